@@ -35,26 +35,26 @@ fn main() {
     let mut blocks: BTreeMap<u64, Vec<u8>> = BTreeMap::new();
     let (mut commands, mut reply, mut feed) = (Vec::new(), Vec::new(), Vec::new());
     let [mut entries, mut behind, mut steps, mut freezes] = [const { Vec::new() }; 4];
-    let (mut dice, mut said, mut op) = (1_u64, 0, 0);
+    let (mut rng, mut published, mut op) = (1_u64, 0, 0);
     let names: Vec<String> = (0..rooms).map(|room| format!("room-{room}")).collect();
-    while said < messages + rooms {
+    while published < messages + rooms {
         op += 1;
         commands.clear();
         for _ in 0..entry {
-            let opens = said < rooms;
-            let room = if opens { said } else { roll(&mut dice, rooms) };
+            let opens = published < rooms;
+            let room = if opens { published } else { random_below(&mut rng, rooms) };
             let (tenant, room, user) = (TenantId(1), &names[room as usize][..], "somebody");
             let command =
-                if opens { Command::RoomOpen { tenant, room, user } } else { publish(room, op, &mut dice) };
+                if opens { Command::RoomOpen { tenant, room, user } } else { publish(room, op, &mut rng) };
             command.encode(&mut commands).expect("a Vec is never full");
-            said += 1;
+            published += 1;
         }
         reply.clear();
         feed.clear();
         let begun = Instant::now();
         chat.apply(At { op, index: 0, time: op * 1_000_000 }, 1, &commands, &mut reply, &mut feed);
         let took = begun.elapsed().as_nanos() as u64;
-        entries.extend((said > rooms).then_some(took));
+        entries.extend((published > rooms).then_some(took));
         // The first entry after a freeze must copy every captured page that it changes.
         behind.extend((op > INTERVAL && op % INTERVAL == 1).then_some(took));
         if op.is_multiple_of(INTERVAL) {
@@ -79,9 +79,9 @@ fn main() {
 }
 
 /// A 100-byte message with a unique idempotency key.
-fn publish<'a>(room: &'a str, op: u64, dice: &mut u64) -> Command<'a> {
+fn publish<'a>(room: &'a str, op: u64, rng: &mut u64) -> Command<'a> {
     let mut random = [0; 10];
-    random[..8].copy_from_slice(&roll(dice, u64::MAX).to_le_bytes());
+    random[..8].copy_from_slice(&random_below(rng, u64::MAX).to_le_bytes());
     Command::Publish(Publish {
         tenant: TenantId(1),
         room,
@@ -121,9 +121,9 @@ fn pauses(nanos: &mut [u64]) -> String {
     format!("{:.2} median, {:.2} p99, {:.2} max", at(0.5), at(0.99), at(1.0))
 }
 
-fn roll(dice: &mut u64, sides: u64) -> u64 {
-    *dice ^= *dice << 13;
-    *dice ^= *dice >> 7;
-    *dice ^= *dice << 17;
-    *dice % sides.max(1)
+fn random_below(rng: &mut u64, sides: u64) -> u64 {
+    *rng ^= *rng << 13;
+    *rng ^= *rng >> 7;
+    *rng ^= *rng << 17;
+    *rng % sides.max(1)
 }

@@ -101,16 +101,17 @@ fn main() {
 
 impl Bench {
     fn run(&mut self, messages: u64, rooms: u32, interval: u64) {
-        let (mut heads, mut dice) = (vec![0u64; rooms as usize], 1u64);
-        let (mut said, mut next_report, mut since) = (0, messages.div_ceil(5).min(1_000_000), Instant::now());
-        let mut said_before = 0;
-        while said < messages {
-            let end = (said + interval).min(messages);
-            while said < end {
-                said += 1;
-                self.say(said, &mut heads, &mut dice);
+        let (mut heads, mut rng) = (vec![0u64; rooms as usize], 1u64);
+        let (mut published, mut next_report, mut since) =
+            (0, messages.div_ceil(5).min(1_000_000), Instant::now());
+        let mut sent_before = 0;
+        while published < messages {
+            let end = (published + interval).min(messages);
+            while published < end {
+                published += 1;
+                self.append(published, &mut heads, &mut rng);
                 // Pace checkpoint work by ops, so that it finishes within one interval.
-                if said.is_multiple_of(32) && !self.forest.is_complete() {
+                if published.is_multiple_of(32) && !self.forest.is_complete() {
                     self.work();
                 }
             }
@@ -118,30 +119,30 @@ impl Bench {
                 self.work();
             }
             let begun = Instant::now();
-            self.forest.freeze(said, &[0; 128]);
+            self.forest.freeze(published, &[0; 128]);
             self.forest.begin();
             self.freezes.push(begun.elapsed().as_nanos() as u64);
-            if said >= next_report || said == messages {
+            if published >= next_report || published == messages {
                 while !self.forest.is_complete() {
                     self.work();
                 }
-                let rate = (said - said_before) as f64 / since.elapsed().as_secs_f64() / 1000.0;
-                self.report(said, rate, &heads, &mut dice);
-                (said_before, since, next_report) = (said, Instant::now(), said + messages / 5);
+                let rate = (published - sent_before) as f64 / since.elapsed().as_secs_f64() / 1000.0;
+                self.report(published, rate, &heads, &mut rng);
+                (sent_before, since, next_report) = (published, Instant::now(), published + messages / 5);
             }
         }
     }
 
-    fn say(&mut self, said: u64, heads: &mut [u64], dice: &mut u64) {
-        let room = roll(dice, heads.len() as u64) as u32;
+    fn append(&mut self, published: u64, heads: &mut [u64], rng: &mut u64) {
+        let room = random_below(rng, heads.len() as u64) as u32;
         heads[room as usize] += 1;
         let mut content = [0; 16 + BODY];
         for part in content.chunks_mut(8) {
-            let word = roll(dice, u64::MAX).to_le_bytes();
+            let word = random_below(rng, u64::MAX).to_le_bytes();
             part.copy_from_slice(&word[..part.len()]);
         }
-        let chain = Digest([said as u8; 32]);
-        let (seq, time, state) = (heads[room as usize], said * 1000, State::Whole);
+        let chain = Digest([published as u8; 32]);
+        let (seq, time, state) = (heads[room as usize], published * 1000, State::Whole);
         self.forest.append(&Record {
             room,
             seq,
@@ -153,7 +154,7 @@ impl Bench {
             content: &content,
         });
         self.forest.slot_mut(0, room)[..8].copy_from_slice(&seq.to_le_bytes());
-        self.forest.slot_mut(1, said as u32 % KEYS)[..8].copy_from_slice(&said.to_le_bytes());
+        self.forest.slot_mut(1, published as u32 % KEYS)[..8].copy_from_slice(&published.to_le_bytes());
     }
 
     fn work(&mut self) {
@@ -208,17 +209,17 @@ impl Bench {
         }
     }
 
-    fn report(&mut self, said: u64, rate: f64, heads: &[u64], dice: &mut u64) {
+    fn report(&mut self, published: u64, rate: f64, heads: &[u64], rng: &mut u64) {
         let payload = (RECORD_HEAD + META + 16 + BODY) as f64;
         let blocks = self.forest.free_set().used() - self.forest.free_set().released();
-        let on_disk = (blocks * self.shape.grid.block_bytes() as u64) as f64 / said as f64;
+        let on_disk = (blocks * self.shape.grid.block_bytes() as u64) as f64 / published as f64;
         let written = self.forest.writer().counts().bytes;
-        let times = |kind: Kind| written[kind as usize - 1] as f64 / said as f64 / payload;
-        let all = written.iter().sum::<u64>() as f64 / said as f64 / payload;
+        let times = |kind: Kind| written[kind as usize - 1] as f64 / published as f64 / payload;
+        let all = written.iter().sum::<u64>() as f64 / published as f64 / payload;
         let (mut sum, mut max) = (0, 0);
         for _ in 0..1000 {
-            let room = roll(dice, heads.len() as u64) as u32;
-            let from = roll(dice, heads[room as usize] + 1);
+            let room = random_below(rng, heads.len() as u64) as u32;
+            let from = random_below(rng, heads[room as usize] + 1);
             let blocks = self.page(room, from, heads[room as usize]);
             (sum, max) = (sum + blocks, max.max(blocks));
         }
@@ -233,7 +234,7 @@ impl Bench {
         assert!(opened, "the checkpoint opens");
         let open = begun.elapsed().as_secs_f64() * 1000.0;
         println!(
-            "{said:>9} {rate:>6.0} {on_disk:>10.1} {:>9.2} {all:>14.2} {:>7.2} {:>6.2} {:>6} {:>9.1} {:>17.1} {max:>5} {open:>11.0}   {}   {}",
+            "{published:>9} {rate:>6.0} {on_disk:>10.1} {:>9.2} {all:>14.2} {:>7.2} {:>6.2} {:>6} {:>9.1} {:>17.1} {max:>5} {open:>11.0}   {}   {}",
             on_disk / payload,
             times(Kind::Records),
             times(Kind::Pages),
@@ -271,9 +272,9 @@ fn pauses(nanos: &mut Vec<u64>) -> String {
     text
 }
 
-fn roll(dice: &mut u64, sides: u64) -> u64 {
-    *dice ^= *dice << 13;
-    *dice ^= *dice >> 7;
-    *dice ^= *dice << 17;
-    *dice % sides.max(1)
+fn random_below(rng: &mut u64, sides: u64) -> u64 {
+    *rng ^= *rng << 13;
+    *rng ^= *rng >> 7;
+    *rng ^= *rng << 17;
+    *rng % sides.max(1)
 }

@@ -28,7 +28,7 @@ pub enum NodeEvent<'a> {
 /// The state machines of one event loop: replicas of one or more shards, an edge, or both.
 #[derive(Debug, Default)]
 pub struct Node {
-    replicas: Vec<Seat>,
+    replicas: Vec<HostedReplica>,
     edge: Option<Edge>,
     edge_counter: u64,
     /// The edge's config number that was last reported to the IO layer.
@@ -43,7 +43,7 @@ pub struct Node {
 }
 
 #[derive(Debug)]
-struct Seat {
+struct HostedReplica {
     file: FileId,
     replica: Replica<Chat>,
     /// The counter of the last frame sent. It starts at the wall-clock time in microseconds, so a
@@ -56,7 +56,7 @@ struct Seat {
 }
 
 /// These are not generic, so the replica is compiled with this crate's optimizations, and not with those of the IO layer.
-impl Seat {
+impl HostedReplica {
     #[inline(never)]
     fn on_event(&mut self, now: Now, event: Event, effects: &mut Effects) {
         self.replica.on_event(now, event, effects);
@@ -87,7 +87,7 @@ impl Node {
     /// Adds a replica and performs the `effects` that opening it produced.
     pub fn add_replica(&mut self, file: FileId, replica: Replica<Chat>, effects: Effects, io: &mut impl Io) {
         let counter = io.now().wall.0 / 1_000;
-        self.replicas.push(Seat {
+        self.replicas.push(HostedReplica {
             file,
             replica,
             counter,
@@ -103,7 +103,7 @@ impl Node {
 
     /// Drops a replica, as if its process had ended. Later events for its file are ignored.
     pub fn remove_replica(&mut self, file: FileId) {
-        self.replicas.retain(|seat| seat.file != file);
+        self.replicas.retain(|hosted| hosted.file != file);
         self.effects.clear();
         self.running = None;
     }
@@ -126,11 +126,11 @@ impl Node {
             self.directory = Some(directory.clone());
         }
         for at in 0..self.replicas.len() {
-            let Seat { file, steward, replica, stopped: false, .. } = &mut self.replicas[at] else {
+            let HostedReplica { file, steward, replica, stopped: false, .. } = &mut self.replicas[at] else {
                 continue;
             };
             self.running = Some(*file);
-            steward.obey(order, io.now(), replica, &mut self.effects);
+            steward.execute_order(order, io.now(), replica, &mut self.effects);
             self.carry_out(at, io);
         }
     }
@@ -156,16 +156,16 @@ impl Node {
 
     /// Sets or replaces the key with which the replicas sign receipts.
     pub fn set_receipt_key(&mut self, key: Option<&Arc<dyn ReceiptKey>>) {
-        self.replicas.iter_mut().for_each(|seat| seat.replica.set_receipt_key(key.cloned()));
+        self.replicas.iter_mut().for_each(|hosted| hosted.replica.set_receipt_key(key.cloned()));
     }
 
     pub fn replicas(&self) -> impl Iterator<Item = (FileId, &Replica<Chat>)> {
-        self.replicas.iter().map(|seat| (seat.file, &seat.replica))
+        self.replicas.iter().map(|hosted| (hosted.file, &hosted.replica))
     }
 
     #[must_use]
     pub fn replica(&self, file: FileId) -> Option<&Replica<Chat>> {
-        self.replicas.iter().find(|seat| seat.file == file).map(|seat| &seat.replica)
+        self.replicas.iter().find(|hosted| hosted.file == file).map(|hosted| &hosted.replica)
     }
 
     /// Runs one turn. It also handles expired deadlines, so the caller need not send `Elapsed`.
@@ -177,7 +177,8 @@ impl Node {
         for event in events {
             match event {
                 NodeEvent::Replica(file, event) => {
-                    if let Some(at) = self.replicas.iter().position(|seat| seat.file == file && !seat.stopped)
+                    if let Some(at) =
+                        self.replicas.iter().position(|hosted| hosted.file == file && !hosted.stopped)
                     {
                         self.running = Some(file);
                         self.replicas[at].on_event(now, event, &mut self.effects);
@@ -204,8 +205,8 @@ impl Node {
     /// The time at which the node next needs a turn.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        let replicas = self.replicas.iter().filter(|seat| !seat.stopped);
-        let replicas = replicas.filter_map(|seat| seat.replica.deadline()).map(|(at, _)| at);
+        let replicas = self.replicas.iter().filter(|hosted| !hosted.stopped);
+        let replicas = replicas.filter_map(|hosted| hosted.replica.deadline()).map(|(at, _)| at);
         let edge = self.edge.iter().filter_map(Edge::deadline).map(|(at, _)| at);
         replicas.chain(edge).min()
     }
@@ -218,7 +219,7 @@ impl Node {
         target: Option<ReplicaId>,
         io: &mut impl Io,
     ) -> Result<(), ErrorCode> {
-        let at = self.replicas.iter().position(|seat| seat.file == file && !seat.stopped);
+        let at = self.replicas.iter().position(|hosted| hosted.file == file && !hosted.stopped);
         let at = at.ok_or(ErrorCode::NoLeader)?;
         self.running = Some(file);
         let result = self.replicas[at].replica.hand_over(io.now(), target, &mut self.effects);
@@ -229,7 +230,7 @@ impl Node {
     /// Whether any replica has a leader transfer in progress.
     #[must_use]
     pub fn is_handing_over(&self) -> bool {
-        self.replicas.iter().any(|seat| !seat.stopped && seat.replica.is_handing_over())
+        self.replicas.iter().any(|hosted| !hosted.stopped && hosted.replica.is_handing_over())
     }
 
     /// Starts a leader transfer for every shard that this process leads, before a shutdown. Keep
@@ -250,46 +251,46 @@ impl Node {
     }
 
     fn end_replica_turn(&mut self, at: usize, now: Now, io: &mut impl Io) {
-        let seat = &mut self.replicas[at];
-        if seat.stopped {
+        let hosted = &mut self.replicas[at];
+        if hosted.stopped {
             return;
         }
-        self.running = Some(seat.file);
+        self.running = Some(hosted.file);
         if let Some(state) = io.clock_state() {
-            seat.replica.set_clock(now, state);
+            hosted.replica.set_clock(now, state);
         }
-        if seat.replica.deadline().is_some_and(|(deadline, _)| deadline <= now.mono) {
-            seat.on_event(now, Event::Elapsed, &mut self.effects);
+        if hosted.replica.deadline().is_some_and(|(deadline, _)| deadline <= now.mono) {
+            hosted.on_event(now, Event::Elapsed, &mut self.effects);
         }
         if let Some(directory) = &self.directory {
-            seat.steward.tick(now, directory, &mut seat.replica, &mut self.effects, &mut self.notices);
+            hosted.steward.tick(now, directory, &mut hosted.replica, &mut self.effects, &mut self.notices);
         }
-        if seat.replicate(now, &mut self.effects) {
+        if hosted.replicate(now, &mut self.effects) {
             // Execution takes long, and meanwhile the disk and the peers can work on the next entries.
-            if seat.replica.has_entries_to_execute() {
+            if hosted.replica.has_entries_to_execute() {
                 self.carry_out(at, io);
                 io.start_early();
                 self.running = Some(self.replicas[at].file);
             }
             self.replicas[at].execute_and_answer(&mut self.effects);
         }
-        let seat = &mut self.replicas[at];
-        let members = seat.replica.members();
-        if members.number > seat.members {
-            seat.members = members.number;
-            io.members_changed(seat.replica.config().shard, members);
+        let hosted = &mut self.replicas[at];
+        let members = hosted.replica.members();
+        if members.number > hosted.members {
+            hosted.members = members.number;
+            io.members_changed(hosted.replica.config().shard, members);
         }
         self.carry_out(at, io);
     }
 
     /// Runs a replica's background work, and flushes again only if it produced effects.
     fn work(&mut self, at: usize, io: &mut impl Io) {
-        let seat = &mut self.replicas[at];
-        if seat.stopped {
+        let hosted = &mut self.replicas[at];
+        if hosted.stopped {
             return;
         }
-        self.running = Some(seat.file);
-        seat.work(&mut self.effects);
+        self.running = Some(hosted.file);
+        hosted.work(&mut self.effects);
         self.running = None;
         if !self.effects.is_empty() {
             self.carry_out(at, io);
@@ -329,24 +330,24 @@ impl Node {
 
     fn carry_out(&mut self, at: usize, io: &mut impl Io) {
         self.running = None;
-        let seat = &mut self.replicas[at];
-        let from = seat.replica.address();
-        let incarnation = seat.replica.incarnation();
-        let steward = self.directory.as_ref().map(|_| Steward::address(&seat.replica));
+        let hosted = &mut self.replicas[at];
+        let from = hosted.replica.address();
+        let incarnation = hosted.replica.incarnation();
+        let steward = self.directory.as_ref().map(|_| Steward::address(&hosted.replica));
         for effect in self.effects.drain(..) {
             match effect {
                 Effect::Send { to, frame } if Some(to) == steward => {
                     Steward::on_frame(&frame, &mut self.notices);
                 }
                 Effect::Send { to, mut frame } => {
-                    seat.counter += 1;
-                    frame.seal(from, to, incarnation, seat.counter);
+                    hosted.counter += 1;
+                    frame.seal(from, to, incarnation, hosted.counter);
                     io.send(from, to, frame);
                 }
-                Effect::Disk(op) => io.submit(seat.file, op),
+                Effect::Disk(op) => io.submit(hosted.file, op),
                 Effect::Stop(why) => {
-                    seat.stopped = true;
-                    io.stop(seat.file, why);
+                    hosted.stopped = true;
+                    io.stop(hosted.file, why);
                 }
             }
         }

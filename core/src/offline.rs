@@ -162,7 +162,7 @@ impl Stopped {
         read: &mut ReadAt<'_>,
     ) -> Option<Vec<u8>> {
         let mut entry = Vec::new();
-        match self.look(header.op.get(), sealing, read, &mut entry)? {
+        match self.examine(header.op.get(), sealing, read, &mut entry)? {
             SlotFound::Entry { header: found, .. } if found == *header => Some(entry),
             _ => None,
         }
@@ -173,23 +173,23 @@ impl Stopped {
     #[must_use]
     pub fn missing(&self, sealing: Option<&dyn Sealing>, read: &mut ReadAt<'_>) -> Vec<Missing> {
         let last = self.view().op + u64::from(self.head_uncertain);
-        let lacking = self.replica.lacking(self.superblock.checkpoint.op() + 1..=last);
+        let lacking = self.replica.missing_entries(self.superblock.checkpoint.op() + 1..=last);
         let mut entry = Vec::new();
         let missing = lacking.map(|(op, expected, was_here)| {
             // An entry that was once durable counts as damaged, unless its header is unknown and
             // the slot holds an intact entry of that op.
-            let mut lies_here = || {
-                let found = self.look(op, sealing, read, &mut entry);
+            let mut is_stored = || {
+                let found = self.examine(op, sealing, read, &mut entry);
                 matches!(found, Some(SlotFound::Entry { header, .. }) if header.op.get() == op)
             };
-            let is_damaged = was_here && (expected.is_some() || !lies_here());
+            let is_damaged = was_here && (expected.is_some() || !is_stored());
             Missing { op, is_damaged }
         });
         missing.collect()
     }
 
     /// Reads and classifies the slot of an op.
-    fn look(
+    fn examine(
         &self,
         op: u64,
         sealing: Option<&dyn Sealing>,
@@ -245,8 +245,8 @@ fn run(replica: &mut Replica<Chat>, read: &mut ReadAt<'_>, mut effects: Effects)
         for effect in effects {
             let (token, result) = match effect {
                 Effect::Disk(DiskOp::Read { token, offset, mut into }) => {
-                    let whole = read(offset, into.bytes_mut());
-                    (token, if whole { Ok(Some(into.seal())) } else { Err(DiskError::Read) })
+                    let intact = read(offset, into.bytes_mut());
+                    (token, if intact { Ok(Some(into.seal())) } else { Err(DiskError::Read) })
                 }
                 Effect::Disk(
                     DiskOp::Write { token, .. } | DiskOp::Sync { token } | DiskOp::Discard { token, .. },
@@ -342,14 +342,14 @@ pub struct Verified {
 }
 
 impl Verified {
-    fn look(&mut self, blocks: &mut FileBlocks<'_>, reference: &BlockRef) -> bool {
-        let whole = blocks.read(reference).is_ok();
-        if whole {
+    fn examine(&mut self, blocks: &mut FileBlocks<'_>, reference: &BlockRef) -> bool {
+        let intact = blocks.read(reference).is_ok();
+        if intact {
             self.whole += 1;
         } else {
             self.damaged.push(*reference);
         }
-        whole
+        intact
     }
 }
 
@@ -375,11 +375,11 @@ pub fn verify_sealed(sealing: Option<&dyn Sealing>, read: &mut ReadAt<'_>) -> Re
     };
     let mut opening = Opening::new(chat::forest_shape(limits, layout), checkpoint);
     while let Some(reference) = opening.wanted().first().copied() {
-        if !verified.look(&mut blocks, &reference) {
+        if !verified.examine(&mut blocks, &reference) {
             // The blocks that this one references are unknown, but its siblings can still be
             // checked.
             for reference in &opening.wanted()[1..] {
-                verified.look(&mut blocks, reference);
+                verified.examine(&mut blocks, reference);
             }
             return Ok(verified);
         }
@@ -390,7 +390,7 @@ pub fn verify_sealed(sealing: Option<&dyn Sealing>, read: &mut ReadAt<'_>) -> Re
     let Some(forest) = opening.done() else { return Ok(verified) };
     verified = Verified { is_complete: true, ..Verified::default() };
     for reference in forest.references() {
-        verified.look(&mut blocks, reference);
+        verified.examine(&mut blocks, reference);
     }
     Ok(verified)
 }

@@ -36,10 +36,10 @@ pub struct Class {
 /// A bounded set of buffers in a few size classes. Cloning shares it.
 #[derive(Clone)]
 pub struct Pool {
-    shelves: Arc<[Arc<Shelf>]>,
+    free_lists: Arc<[Arc<FreeList>]>,
 }
 
-struct Shelf {
+struct FreeList {
     class: Class,
     /// A few recently returned buffers, likely still in the CPU cache. They are reused first,
     /// because cycling through `free` would miss the cache every time.
@@ -48,12 +48,12 @@ struct Shelf {
     /// Buffers never used. They are taken last, because untouched pages use no physical memory.
     fresh: ArrayQueue<Arc<Buffer>>,
     /// The number of buffers that a lazy pool has not allocated yet.
-    unmade: AtomicUsize,
+    unallocated: AtomicUsize,
 }
 
 struct Buffer {
     /// Weak, so that outstanding buffers do not keep a dropped pool alive.
-    home: Weak<Shelf>,
+    owner: Weak<FreeList>,
     /// The number of `SharedBuffer`s that share this buffer. It is separate from the `Arc` count
     /// because exactly one reader must see itself as the last while it still holds the allocation
     /// to return.
@@ -68,7 +68,7 @@ impl Pool {
     pub fn new(classes: &[Class]) -> Self {
         let mut classes = classes.to_vec();
         classes.sort_by_key(|class| class.size);
-        Self { shelves: classes.into_iter().map(Shelf::stocked).collect() }
+        Self { free_lists: classes.into_iter().map(FreeList::preallocated).collect() }
     }
 
     /// Creates a pool that allocates each buffer on first use. This speeds up startup and keeps
@@ -77,7 +77,7 @@ impl Pool {
     pub fn lazy(classes: &[Class]) -> Self {
         let mut classes = classes.to_vec();
         classes.sort_by_key(|class| class.size);
-        Self { shelves: classes.into_iter().map(|class| Arc::new(Shelf::empty(class, 0))).collect() }
+        Self { free_lists: classes.into_iter().map(|class| Arc::new(FreeList::empty(class, 0))).collect() }
     }
 
     /// Takes a writable buffer from the smallest class that holds `size` bytes. Returns `None` if
@@ -85,15 +85,15 @@ impl Pool {
     /// small frames cannot starve batches.
     #[must_use]
     pub fn draft(&self, size: usize) -> Option<Draft> {
-        let shelf = self.shelves.iter().find(|shelf| shelf.class.size >= size)?;
+        let free_list = self.free_lists.iter().find(|free_list| free_list.class.size >= size)?;
         // The last reader may return a buffer just before other readers drop their `Arc`. Put such
         // a buffer back and try another.
-        for _ in 0..shelf.class.count.min(64) {
-            let mut buffer = shelf.take()?;
+        for _ in 0..free_list.class.count.min(64) {
+            let mut buffer = free_list.take()?;
             if Arc::get_mut(&mut buffer).is_some() {
-                return Some(Draft { buffer: Some(buffer), len: 0, capacity: shelf.class.size });
+                return Some(Draft { buffer: Some(buffer), len: 0, capacity: free_list.class.size });
             }
-            let _ = shelf.free.push(buffer);
+            let _ = free_list.free.push(buffer);
         }
         None
     }
@@ -102,14 +102,14 @@ impl Pool {
     /// or has an alternative, so that essential work still gets a buffer.
     #[must_use]
     pub fn draft_of_plenty(&self, size: usize) -> Option<Draft> {
-        let shelf = self.shelves.iter().find(|shelf| shelf.class.size >= size)?;
-        if shelf.level() <= shelf.class.count / 4 { None } else { self.draft(size) }
+        let free_list = self.free_lists.iter().find(|free_list| free_list.class.size >= size)?;
+        if free_list.level() <= free_list.class.count / 4 { None } else { self.draft(size) }
     }
 
     /// Moves a short content from a large buffer to one of the smallest class, if that has plenty.
     /// A burst of short frames then reuses one large buffer, and does not make many resident.
     pub(crate) fn shrink(&self, draft: Draft) -> Draft {
-        let smallest = self.shelves.first().map_or(0, |shelf| shelf.class.size);
+        let smallest = self.free_lists.first().map_or(0, |free_list| free_list.class.size);
         let is_short = draft.len() <= smallest && draft.capacity() > smallest;
         let Some(mut small) = is_short.then(|| self.draft_of_plenty(smallest)).flatten() else {
             return draft;
@@ -122,25 +122,30 @@ impl Pool {
     /// is capped at a quarter of the class; a caller that needs more takes them one at a time.
     #[must_use]
     pub fn has_plenty(&self, size: usize, buffers: usize) -> bool {
-        let shelf = self.shelves.iter().find(|shelf| shelf.class.size >= size);
-        shelf.is_some_and(|shelf| shelf.level() >= shelf.class.count / 2 + buffers.min(shelf.class.count / 4))
+        let free_list = self.free_lists.iter().find(|free_list| free_list.class.size >= size);
+        free_list.is_some_and(|free_list| {
+            free_list.level() >= free_list.class.count / 2 + buffers.min(free_list.class.count / 4)
+        })
     }
 
     /// Each class with its number of free buffers.
     pub fn levels(&self) -> impl Iterator<Item = (Class, usize)> + '_ {
-        self.shelves.iter().map(|shelf| (shelf.class, shelf.level()))
+        self.free_lists.iter().map(|free_list| (free_list.class, free_list.level()))
     }
 
     /// The number of free buffers in the class that serves `size` bytes.
     #[must_use]
     pub fn free(&self, size: usize) -> usize {
-        self.shelves.iter().find(|shelf| shelf.class.size >= size).map_or(0, |shelf| shelf.level())
+        self.free_lists
+            .iter()
+            .find(|free_list| free_list.class.size >= size)
+            .map_or(0, |free_list| free_list.level())
     }
 
     /// Whether every buffer has been returned.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.shelves.iter().all(|shelf| shelf.level() == shelf.class.count)
+        self.free_lists.iter().all(|free_list| free_list.level() == free_list.class.count)
     }
 }
 
@@ -150,25 +155,25 @@ impl fmt::Debug for Pool {
     }
 }
 
-impl Shelf {
+impl FreeList {
     fn empty(class: Class, fresh: usize) -> Self {
         Self {
             class,
             warm: ArrayQueue::new(WARM),
             free: ArrayQueue::new(class.count.max(1)),
             fresh: ArrayQueue::new(fresh.max(1)),
-            unmade: AtomicUsize::new(class.count),
+            unallocated: AtomicUsize::new(class.count),
         }
     }
 
-    fn stocked(class: Class) -> Arc<Self> {
-        let shelf = Arc::new(Self::empty(class, class.count));
-        while let Some(buffer) = shelf.make() {
+    fn preallocated(class: Class) -> Arc<Self> {
+        let free_list = Arc::new(Self::empty(class, class.count));
+        while let Some(buffer) = free_list.make() {
             // Keep the side effect outside the assertion.
-            let held = shelf.fresh.push(buffer).is_ok();
+            let held = free_list.fresh.push(buffer).is_ok();
             assert!(held, "the queue holds all buffers of its class");
         }
-        shelf
+        free_list
     }
 
     fn take(self: &Arc<Self>) -> Option<Arc<Buffer>> {
@@ -178,26 +183,26 @@ impl Shelf {
 
     /// Allocates a buffer, unless the class has reached its limit.
     fn make(self: &Arc<Self>) -> Option<Arc<Buffer>> {
-        let one_less = |unmade: usize| unmade.checked_sub(1);
-        self.unmade.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less).ok()?;
+        let one_less = |unallocated: usize| unallocated.checked_sub(1);
+        self.unallocated.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less).ok()?;
         let Class { size, .. } = self.class;
         let slack = if size >= ALIGNMENT { ALIGNMENT } else { 0 };
         let bytes = vec![0; size + slack];
         let start = if slack == 0 { 0 } else { bytes.as_ptr().align_offset(ALIGNMENT) };
-        let home = Arc::downgrade(self);
-        Some(Arc::new(Buffer { home, readers: AtomicU32::new(0), start, bytes }))
+        let owner = Arc::downgrade(self);
+        Some(Arc::new(Buffer { owner, readers: AtomicU32::new(0), start, bytes }))
     }
 
     /// The number of available buffers, including unallocated ones.
     fn level(&self) -> usize {
-        self.warm.len() + self.free.len() + self.fresh.len() + self.unmade.load(Ordering::Relaxed)
+        self.warm.len() + self.free.len() + self.fresh.len() + self.unallocated.load(Ordering::Relaxed)
     }
 }
 
 impl Buffer {
-    fn give_back(self: Arc<Self>) {
-        if let Some(home) = self.home.upgrade() {
-            let was_returned = home.warm.push(self).or_else(|buffer| home.free.push(buffer));
+    fn recycle(self: Arc<Self>) {
+        if let Some(owner) = self.owner.upgrade() {
+            let was_returned = owner.warm.push(self).or_else(|buffer| owner.free.push(buffer));
             assert!(was_returned.is_ok(), "a buffer was returned twice");
         }
     }
@@ -220,7 +225,7 @@ impl Draft {
         self.buffer.as_ref().expect("present until sealed")
     }
 
-    fn room(&mut self) -> &mut [u8] {
+    fn storage(&mut self) -> &mut [u8] {
         let buffer = self.buffer.as_mut().expect("present until sealed");
         let buffer = Arc::get_mut(buffer).expect("a draft has one owner");
         &mut buffer.bytes[buffer.start..buffer.start + self.capacity]
@@ -260,7 +265,7 @@ impl Draft {
             return Err(Full);
         }
         let at = self.len;
-        self.room()[at..at + bytes.len()].copy_from_slice(bytes);
+        self.storage()[at..at + bytes.len()].copy_from_slice(bytes);
         self.len += bytes.len();
         Ok(())
     }
@@ -273,7 +278,7 @@ impl Draft {
         assert!(len <= self.capacity(), "a draft of {} bytes can't hold {len}", self.capacity());
         let old = self.len;
         if len > old {
-            self.room()[old..len].fill(0);
+            self.storage()[old..len].fill(0);
         }
         self.len = len;
     }
@@ -291,7 +296,7 @@ impl Draft {
     /// The content, writable.
     pub fn bytes_mut(&mut self) -> &mut [u8] {
         let len = self.len;
-        &mut self.room()[..len]
+        &mut self.storage()[..len]
     }
 
     #[must_use]
@@ -313,7 +318,7 @@ impl Draft {
 impl Drop for Draft {
     fn drop(&mut self) {
         if let Some(buffer) = self.buffer.take() {
-            buffer.give_back();
+            buffer.recycle();
         }
     }
 }
@@ -359,7 +364,7 @@ impl Drop for SharedBuffer {
         if let Some(buffer) = self.buffer.take()
             && buffer.readers.fetch_sub(1, Ordering::AcqRel) == 1
         {
-            buffer.give_back();
+            buffer.recycle();
         }
     }
 }

@@ -64,12 +64,17 @@ struct Window {
     incarnation: u64,
     latest: u64,
     counters: Counters,
-    heard: Instant,
+    last_seen: Instant,
 }
 
 impl Window {
     fn of(incarnation: u64) -> Self {
-        Self { incarnation, latest: incarnation, counters: Counters::default(), heard: Instant::default() }
+        Self {
+            incarnation,
+            latest: incarnation,
+            counters: Counters::default(),
+            last_seen: Instant::default(),
+        }
     }
 
     fn hear(&mut self, incarnation: u64, counter: u64, now: Instant) -> bool {
@@ -78,7 +83,7 @@ impl Window {
         }
         let counts = incarnation == self.incarnation && self.counters.insert(counter);
         if counts {
-            self.heard = now;
+            self.last_seen = now;
         }
         counts
     }
@@ -119,7 +124,7 @@ impl Windows {
             return window.hear(incarnation, counter, now);
         }
         if self.of.len() == self.most {
-            let silent = self.of.iter().min_by_key(|(other, window)| (keeps(**other), window.heard));
+            let silent = self.of.iter().min_by_key(|(other, window)| (keeps(**other), window.last_seen));
             let silent = silent.map(|(other, _)| *other).expect("the limit is at least one");
             self.of.remove(&silent);
         }
@@ -136,7 +141,9 @@ impl Windows {
         asked: Instant,
         now: Instant,
     ) -> bool {
-        let Some(window) = self.of.get_mut(&from).filter(|window| asked > window.heard) else { return false };
+        let Some(window) = self.of.get_mut(&from).filter(|window| asked > window.last_seen) else {
+            return false;
+        };
         let incarnation = header.incarnation.get();
         *window = Window { latest: window.latest, ..Window::of(incarnation) };
         window.hear(incarnation, header.counter.get(), now)
@@ -173,16 +180,16 @@ mod tests {
         fn each_counter_within_the_window_is_accepted_exactly_once(
             steps in prop::collection::vec((0..3_000_u64, 0..1_200_u64), 1..200)
         ) {
-            let (mut windows, mut heard, mut newest) = (Windows::new(1), Vec::new(), 0);
+            let (mut windows, mut received, mut newest) = (Windows::new(1), Vec::new(), 0);
             for (ahead, back) in steps {
                 // Mostly small steps forward, and sometimes a large jump.
                 let ahead = if ahead < 2_900 { ahead % 40 } else { ahead };
                 let counter = (newest + ahead).saturating_sub(back);
                 let first = hear(&mut windows, (1, counter), 1);
-                prop_assert!(!(first && heard.contains(&counter)), "{counter} counted twice");
-                let is_due = counter + WIDTH > newest && !heard.contains(&counter);
+                prop_assert!(!(first && received.contains(&counter)), "{counter} counted twice");
+                let is_due = counter + WIDTH > newest && !received.contains(&counter);
                 prop_assert!(first || !is_due, "{counter} was lost, the newest is {newest}");
-                heard.push(counter);
+                received.push(counter);
                 newest = newest.max(counter);
             }
         }
@@ -194,14 +201,14 @@ mod tests {
         assert!(hear(&mut windows, (3, 5), 10));
         assert!(!hear(&mut windows, (2, 900), 20));
         assert!(hear(&mut windows, (4, 7), 30), "a later incarnation starts a new window");
-        let mut answers = |said: (u64, u64), asked| {
-            windows.answers(FROM, &header(said.0, said.1), Instant(asked), Instant(50))
+        let mut answers = |frame: (u64, u64), asked| {
+            windows.answers(FROM, &header(frame.0, frame.1), Instant(asked), Instant(50))
         };
         assert!(!answers((2, 901), 30), "the later incarnation was alive then");
         assert!(answers((2, 901), 31));
         assert_eq!([901, 902].map(|counter| hear(&mut windows, (2, counter), 60)), [false, true]);
         // Replayed frames of other incarnations do not make them current again.
-        assert_eq!([(4, 8), (3, 6)].map(|said| hear(&mut windows, said, 70)), [false; 2]);
+        assert_eq!([(4, 8), (3, 6)].map(|frame| hear(&mut windows, frame, 70)), [false; 2]);
         assert!(hear(&mut windows, (5, 1_000_000), 70));
         // A new disk under the old id reaches the same incarnation, with lower counters.
         assert!(!hear(&mut windows, (5, 1), 80));

@@ -249,22 +249,22 @@ mod tests {
     }
 
     fn begin(old: &Superblock) -> Result<Reborn, Refused> {
-        Reborn::begin(old, NEW, ReplicaId(0), &mut |_| None).map(|(reborn, _)| reborn)
+        Reborn::begin(old, NEW, ReplicaId(0), &mut |_| None).map(|(restored, _)| restored)
     }
 
     #[test]
     fn a_restored_log_differs_only_in_its_cluster() {
         let old = old();
-        let mut reborn = begin(&old).unwrap();
-        let mut parent = reborn.config().root().digest();
-        let place = reborn.config().place(Zone::Wal);
+        let mut restored = begin(&old).unwrap();
+        let mut parent = restored.config().root().digest();
+        let place = restored.config().place(Zone::Wal);
         let mut headers = Vec::new();
         for entry in log(&old, 31) {
-            let (offset, image) = reborn.entry(&entry).unwrap();
+            let (offset, image) = restored.entry(&entry).unwrap();
             let (header, body) = EntryHeader::split(&entry).unwrap();
             let mut found = Vec::new();
-            let looked = slot::examine(place, &old.config.layout, offset, &image, &mut found);
-            let SlotFound::Entry { header: renamed, witness: 0 } = looked else { panic!("{looked:?}") };
+            let examined = slot::examine(place, &old.config.layout, offset, &image, &mut found);
+            let SlotFound::Entry { header: renamed, witness: 0 } = examined else { panic!("{examined:?}") };
             assert_eq!(renamed, EntryHeader { cluster: NEW.0.into(), parent, ..header });
             assert_eq!(&found[ENTRY_HEADER..], body);
             let of_old =
@@ -273,7 +273,7 @@ mod tests {
             parent = renamed.digest();
             headers.insert(0, renamed);
         }
-        let new = reborn.finish();
+        let new = restored.finish();
         assert_eq!((new.config.cluster, new.config.replica), (NEW, ReplicaId(0)));
         assert_eq!((new.lineage, new.view, new.log_view, new.commit, new.incarnation), (5, 7, 7, 31, 0));
         assert_eq!(new.suffix, headers[..SUFFIX_MAX]);
@@ -285,8 +285,8 @@ mod tests {
         let old = old();
         let log = log(&old, 33);
         let refused = |order: &[usize]| {
-            let mut reborn = begin(&old).unwrap();
-            order.iter().find_map(|at| reborn.entry(&log[*at]).err())
+            let mut restored = begin(&old).unwrap();
+            order.iter().find_map(|at| restored.entry(&log[*at]).err())
         };
         assert_eq!(refused(&[0, 1, 2]), None);
         assert_eq!(refused(&[1]), Some(Refused::Entry { expected: 1 }));
@@ -295,18 +295,18 @@ mod tests {
         let all: Vec<usize> = (0..33).collect();
         assert_eq!(refused(&all), Some(Refused::Entry { expected: 33 }), "more than a log holds");
         for at in 0..log[3].len() {
-            let mut reborn = begin(&old).unwrap();
-            log[..3].iter().for_each(|entry| drop(reborn.entry(entry).unwrap()));
+            let mut restored = begin(&old).unwrap();
+            log[..3].iter().for_each(|entry| drop(restored.entry(entry).unwrap()));
             let mut changed = log[3].clone();
             changed[at] ^= 1;
-            let taken = reborn.entry(&changed);
+            let taken = restored.entry(&changed);
             // A changed header is detected through the next entry's parent digest.
-            let next = taken.and_then(|_| reborn.entry(&log[4]));
+            let next = taken.and_then(|_| restored.entry(&log[4]));
             assert!(next.is_err(), "byte {at}");
         }
         assert!(begin(&Superblock { log_view: 2, ..old.clone() }).is_ok());
-        let mut reborn = begin(&Superblock { log_view: 0, ..old.clone() }).unwrap();
-        let taken = log[..8].iter().filter(|entry| reborn.entry(entry).is_ok()).count();
+        let mut restored = begin(&Superblock { log_view: 0, ..old.clone() }).unwrap();
+        let taken = log[..8].iter().filter(|entry| restored.entry(entry).is_ok()).count();
         assert_eq!(taken, 7, "an entry of a view that this replica did not know");
     }
 

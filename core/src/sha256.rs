@@ -78,19 +78,19 @@ impl Sha256 {
 /// as much as hashing a short piece.
 #[derive(Debug)]
 pub struct Pieces {
-    bytes: [u8; TOGETHER],
+    bytes: [u8; BUFFER_SIZE],
     len: usize,
     /// The hash state of the bytes that overflowed the buffer.
     before: Option<Sha256>,
 }
 
 /// Buffer size in bytes: enough for a message's chain input, unless its names are long.
-const TOGETHER: usize = 320;
+const BUFFER_SIZE: usize = 320;
 
 impl Pieces {
     #[must_use]
     pub fn new() -> Self {
-        Self { bytes: [0; TOGETHER], len: 0, before: None }
+        Self { bytes: [0; BUFFER_SIZE], len: 0, before: None }
     }
 
     #[inline]
@@ -100,12 +100,12 @@ impl Pieces {
                 room.copy_from_slice(piece);
                 self.len += piece.len();
             }
-            None => self.pass_on(piece),
+            None => self.flush(piece),
         }
     }
 
     #[cold]
-    fn pass_on(&mut self, piece: &[u8]) {
+    fn flush(&mut self, piece: &[u8]) {
         let before = self.before.get_or_insert_default();
         before.update(&self.bytes[..self.len]);
         before.update(piece);
@@ -142,7 +142,7 @@ impl core::fmt::Debug for Sha256 {
 
 #[cfg(test)]
 mod tests {
-    use super::{Pieces, Sha256, TOGETHER};
+    use super::{BUFFER_SIZE, Pieces, Sha256};
     use alloc::vec::Vec;
     use sha2::Digest as _;
 
@@ -163,9 +163,9 @@ mod tests {
     /// Covers inputs that overflow the buffer, in one piece or in many.
     #[test]
     fn incremental_hashing_matches_one_shot_hashing() {
-        let bytes: Vec<u8> = (0..2 * TOGETHER + 9).map(|n| n as u8).collect();
-        for len in [0, 1, TOGETHER - 1, TOGETHER, TOGETHER + 1, bytes.len()] {
-            for part in [1, 7, TOGETHER - 1, TOGETHER, TOGETHER + 1] {
+        let bytes: Vec<u8> = (0..2 * BUFFER_SIZE + 9).map(|n| n as u8).collect();
+        for len in [0, 1, BUFFER_SIZE - 1, BUFFER_SIZE, BUFFER_SIZE + 1, bytes.len()] {
+            for part in [1, 7, BUFFER_SIZE - 1, BUFFER_SIZE, BUFFER_SIZE + 1] {
                 let mut pieces = Pieces::new();
                 bytes[..len].chunks(part).for_each(|piece| pieces.put(piece));
                 assert_eq!(

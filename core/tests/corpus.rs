@@ -54,7 +54,7 @@ fn truncated_and_flipped_inputs_pass_their_target() {
 }
 
 /// A client corpus entry with bytes changed, removed and inserted, or random bytes.
-fn said() -> impl Strategy<Value = Vec<u8>> {
+fn client_input() -> impl Strategy<Value = Vec<u8>> {
     let corpora: Vec<Vec<u8>> = CLIENT_TARGETS.iter().flat_map(|(name, _)| inputs(name)).collect();
     let edits = prop::collection::vec((any::<prop::sample::Index>(), 0..4_u8, any::<u8>()), 0..12);
     let edited = (prop::sample::select(corpora), edits).prop_map(|(mut bytes, edits)| {
@@ -83,7 +83,7 @@ proptest! {
 
     /// Each target has a second client, which must be unaffected.
     #[test]
-    fn arbitrary_client_input_does_not_affect_other_clients(bytes in said()) {
+    fn arbitrary_client_input_does_not_affect_other_clients(bytes in client_input()) {
         for (_, target) in CLIENT_TARGETS {
             target(&bytes);
         }

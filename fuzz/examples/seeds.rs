@@ -173,7 +173,7 @@ fn texts() -> io::Result<()> {
 fn streams() -> io::Result<()> {
     let pool = Pool::new(&[Class { size: 4096, count: 1 }]);
     let of = |replica| Address::Replica { shard: ShardId(1), replica: ReplicaId(replica) };
-    let mut said = Vec::new();
+    let mut encoded = Vec::new();
     for (counter, command) in [(1, Command::Ping), (2, Command::Members)] {
         let mut frame = Frame { header: FrameHeader::new(command, ClusterId(1), ShardId(1)), payload: None };
         if command == Command::Members {
@@ -184,11 +184,11 @@ fn streams() -> io::Result<()> {
             frame.payload = Some(draft.seal());
         }
         frame.seal(of(2), of(0), 1, counter);
-        said.extend([frame.header.as_bytes(), frame.body()].concat());
+        encoded.extend([frame.header.as_bytes(), frame.body()].concat());
     }
     link_streams()?;
-    save("peer_stream", "unchanged", &[&[99, 1], &said[..]].concat())?;
-    save("peer_stream", "with-new-digests", &[&[0, 0], &said[..]].concat())
+    save("peer_stream", "unchanged", &[&[99, 1], &encoded[..]].concat())?;
+    save("peer_stream", "with-new-digests", &[&[0, 0], &encoded[..]].concat())
 }
 
 /// A hello, a heartbeat and a batch of two frames, with and without signatures.

@@ -37,7 +37,7 @@ const CLUSTER: ClusterId = ClusterId(1);
 const SHARD: ShardId = ShardId(1);
 const REPLICA: Address = Address::Replica { shard: SHARD, replica: ReplicaId(0) };
 const EDGE: Address = Address::Edge(EdgeId(9));
-const TALKER: ConnectionId = ConnectionId(1);
+const SENDER: ConnectionId = ConnectionId(1);
 const WATCHER: ConnectionId = ConnectionId(2);
 /// The maximum number of frames in one turn, far more than any input can cause.
 const TURNS_MAX: usize = 1000;
@@ -61,47 +61,47 @@ pub fn client_http(bytes: &[u8]) {
 
 /// Fuzzes the binary messages of a connected WebSocket client. They are separated by a byte that no text has.
 pub fn client_protobuf(bytes: &[u8]) {
-    let mut world = World::new();
-    world.edge.set_client_encoding(TALKER, Encoding::Protobuf);
-    world.open(TALKER, Transport::WebSocket, Some(b"demo:talker"));
-    bytes.split(|byte| *byte == 0xFF).for_each(|message| world.say(TALKER, message));
-    let output = world.heard.remove(&TALKER).unwrap_or_default();
+    let mut harness = Harness::new();
+    harness.edge.set_client_encoding(SENDER, Encoding::Protobuf);
+    harness.open(SENDER, Transport::WebSocket, Some(b"demo:talker"));
+    bytes.split(|byte| *byte == 0xFF).for_each(|message| harness.send_input(SENDER, message));
+    let output = harness.received.remove(&SENDER).unwrap_or_default();
     assert!(matches!(output.first(), None | Some(0x82)), "a binary frame");
     let has_internal = |bytes: &[u8]| bytes.windows(8).any(|part| part == b"internal");
     assert!(!has_internal(&output) || has_internal(bytes), "every frame has a binary form");
 }
 
 fn converse(transport: Transport, bytes: &[u8]) {
-    let mut world = World::new();
-    world.open(WATCHER, Transport::WebSocket, None);
-    for said in [
+    let mut harness = Harness::new();
+    harness.open(WATCHER, Transport::WebSocket, None);
+    for encoded in [
         r#"{"id":1,"connect":{"token":"demo:watcher"}}"#,
         r#"{"id":2,"room_open":{"room":"r"}}"#,
         r#"{"id":3,"subscribe":{"room":"r"}}"#,
     ] {
-        world.say(WATCHER, said.as_bytes());
+        harness.send_input(WATCHER, encoded.as_bytes());
     }
     if transport == Transport::Http {
-        request_each(&mut world, bytes);
+        request_each(&mut harness, bytes);
     } else {
-        world.open(TALKER, transport, None);
+        harness.open(SENDER, transport, None);
         for part in bytes.split(|byte| *byte == b'\n') {
-            world.say(TALKER, part);
+            harness.send_input(SENDER, part);
         }
     }
-    let talker = world.heard.remove(&TALKER).unwrap_or_default();
+    let sender = harness.received.remove(&SENDER).unwrap_or_default();
     if transport == Transport::Line {
-        assert!(talker.is_empty() || talker.ends_with(b"\n"), "output ends with a complete line");
-        let text = std::str::from_utf8(&talker).expect("output is UTF-8");
+        assert!(sender.is_empty() || sender.ends_with(b"\n"), "output ends with a complete line");
+        let text = std::str::from_utf8(&sender).expect("output is UTF-8");
         assert!(
             !text.contains(|char: char| char.is_control() && !"\n\t".contains(char)),
             "output has no terminal control characters"
         );
     } else if transport == Transport::WebSocket {
-        read_frames(&talker);
+        read_frames(&sender);
     }
-    world.say(WATCHER, br#"{"id":4,"ping":{}}"#);
-    let watched = read_frames(&world.heard[&WATCHER]);
+    harness.send_input(WATCHER, br#"{"id":4,"ping":{}}"#);
+    let watched = read_frames(&harness.received[&WATCHER]);
     for answer in
         [r#"{"id":1,"connect""#, r#"{"id":2,"room_open""#, r#"{"id":3,"subscribe""#, r#"{"id":4,"ping""#]
     {
@@ -113,15 +113,15 @@ fn converse(transport: Transport, bytes: &[u8]) {
 }
 
 /// Checks that each request gets one JSON value and that its connection ends up closed.
-fn request_each(world: &mut World, bytes: &[u8]) {
+fn request_each(harness: &mut Harness, bytes: &[u8]) {
     for part in bytes.split(|byte| *byte == b'\n').take(HTTP_MAX) {
-        world.open(TALKER, Transport::Http, Some(b"demo:talker"));
-        world.say(TALKER, part);
-        world.turn(EdgeEvent::Closed { connection: TALKER });
-        let reply = world.heard.remove(&TALKER).unwrap_or_default();
+        harness.open(SENDER, Transport::Http, Some(b"demo:talker"));
+        harness.send_input(SENDER, part);
+        harness.turn(EdgeEvent::Closed { connection: SENDER });
+        let reply = harness.received.remove(&SENDER).unwrap_or_default();
         let text = std::str::from_utf8(&reply).expect("JSON is UTF-8");
         assert!(serde_json::from_str::<&RawValue>(text).is_ok(), "not JSON: {text}");
-        assert!(!world.open[&TALKER], "the connection is closed after the reply");
+        assert!(!harness.open[&SENDER], "the connection is closed after the reply");
     }
 }
 
@@ -149,7 +149,7 @@ fn read_frames(mut bytes: &[u8]) -> Vec<String> {
 }
 
 /// An edge, and a shard of one replica that answers at once.
-struct World {
+struct Harness {
     edge: Edge,
     pool: Pool,
     chat: Chat,
@@ -157,11 +157,11 @@ struct World {
     op: u64,
     following: u128,
     /// The bytes sent to each client.
-    heard: BTreeMap<ConnectionId, Vec<u8>>,
+    received: BTreeMap<ConnectionId, Vec<u8>>,
     open: BTreeMap<ConnectionId, bool>,
 }
 
-impl World {
+impl Harness {
     fn new() -> Self {
         let limits = EdgeLimits {
             connections: 4,
@@ -193,10 +193,11 @@ impl World {
         };
         let now = Now { mono: Instant(1), wall: UnixNanos(1_700_000_000_000_000_000) };
         let edge = Edge::new(config, pool.clone(), [7; 32], now);
-        let (heard, open) = (BTreeMap::new(), BTreeMap::new());
-        let mut world = Self { edge, pool, chat: targets::new_chat(), now, op: 0, following: 0, heard, open };
-        world.turn(EdgeEvent::Elapsed);
-        world
+        let (received, open) = (BTreeMap::new(), BTreeMap::new());
+        let mut harness =
+            Self { edge, pool, chat: targets::new_chat(), now, op: 0, following: 0, received, open };
+        harness.turn(EdgeEvent::Elapsed);
+        harness
     }
 
     fn open(&mut self, connection: ConnectionId, transport: Transport, token: Option<&[u8]>) {
@@ -204,7 +205,7 @@ impl World {
         self.turn(EdgeEvent::Opened { connection, transport, token });
     }
 
-    fn say(&mut self, connection: ConnectionId, bytes: &[u8]) {
+    fn send_input(&mut self, connection: ConnectionId, bytes: &[u8]) {
         if self.open[&connection] {
             self.turn(EdgeEvent::Frame { connection, bytes });
         }
@@ -234,7 +235,7 @@ impl World {
     fn carry(&mut self, effect: EdgeEffect) -> Vec<EdgeEvent<'static>> {
         match effect {
             EdgeEffect::Client { to, bytes } => {
-                self.heard.entry(to).or_default().extend_from_slice(&bytes);
+                self.received.entry(to).or_default().extend_from_slice(&bytes);
                 vec![EdgeEvent::Drained { connection: to, bytes: bytes.len() }]
             }
             EdgeEffect::Close { to, .. } => {

@@ -20,11 +20,11 @@ mod replica;
 mod targets;
 #[path = "../../io-real/src/cli/tokens_file.rs"]
 mod tokens_file;
-mod worlds;
+mod simulator;
 
 pub use clients::*;
 pub use disks::*;
 pub use outside::*;
 pub use replica::*;
 pub use targets::*;
-pub use worlds::*;
+pub use simulator::*;

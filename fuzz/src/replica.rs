@@ -44,12 +44,12 @@ const SUFFIX: usize = 6;
 /// Fuzzes a replica. Each event consumes a few input bytes.
 pub fn replica(bytes: &[u8]) {
     let input = &mut Unstructured::new(bytes);
-    let mut world = World::new(ReplicaId(u16::from(take::<u8>(input) % REPLICAS)));
+    let mut harness = Harness::new(ReplicaId(u16::from(take::<u8>(input) % REPLICAS)));
     for _ in 0..EVENTS_MAX {
         if input.is_empty() {
             break;
         }
-        world.step(input);
+        harness.step(input);
     }
 }
 
@@ -96,7 +96,7 @@ struct Made {
     parent: Option<usize>,
 }
 
-struct World {
+struct Harness {
     me: ReplicaId,
     config: ShardConfig,
     pool: Pool,
@@ -112,7 +112,7 @@ struct World {
     seen: u64,
 }
 
-impl World {
+impl Harness {
     fn new(me: ReplicaId) -> Self {
         let config = ShardConfig {
             cluster: CLUSTER,
@@ -129,7 +129,7 @@ impl World {
         let mut disk = vec![0; usize::try_from(config.layout.file_size_max()).expect("small")];
         disk[..SUPERBLOCK_ZONE].copy_from_slice(&Superblock::born(config.clone(), members).zone());
         let root = Made { header: config.root(), entry: Vec::new(), parent: None };
-        let mut world = Self {
+        let mut harness = Self {
             me,
             pool: Pool::new(&pool_classes(&config, 8)),
             config,
@@ -143,8 +143,8 @@ impl World {
             executed: BTreeMap::new(),
             seen: 0,
         };
-        world.start();
-        world
+        harness.start();
+        harness
     }
 
     fn step(&mut self, input: &mut Unstructured<'_>) {
@@ -324,7 +324,7 @@ impl World {
 }
 
 /// Frames from peers.
-impl World {
+impl Harness {
     /// Sends any command, with plausible or implausible numbers and any payload.
     fn peer_frame(&mut self, input: &mut Unstructured<'_>) {
         let from = self.peer(input);

@@ -79,11 +79,11 @@ fn message(payload: &[u8]) -> Option<SharedBuffer> {
 pub fn entry(bytes: &[u8]) {
     let _ = EntryHeader::split(bytes);
     let Some((header, body)) = bytes.split_first_chunk::<ENTRY_HEADER>() else { return };
-    let mut mended = bytes.to_vec();
-    mended[48..80].copy_from_slice(&Digest::of(body).0);
-    mended[104..108].copy_from_slice(&u32::try_from(bytes.len()).unwrap_or(0).to_le_bytes());
-    if let Some((decoded, inside)) = EntryHeader::split(&mended) {
-        assert_eq!((decoded.as_bytes(), inside), (&mended[..header.len()], body));
+    let mut repaired = bytes.to_vec();
+    repaired[48..80].copy_from_slice(&Digest::of(body).0);
+    repaired[104..108].copy_from_slice(&u32::try_from(bytes.len()).unwrap_or(0).to_le_bytes());
+    if let Some((decoded, inside)) = EntryHeader::split(&repaired) {
+        assert_eq!((decoded.as_bytes(), inside), (&repaired[..header.len()], body));
     }
     let mut walked = 0;
     for (request, commands) in Requests::new(body) {
@@ -167,9 +167,9 @@ pub fn chat_apply(bytes: &[u8]) {
 pub fn chat_state(bytes: &[u8]) {
     let mut chat = new_chat();
     let (mut reply, mut feed) = (Vec::new(), Vec::new());
-    let said = commands();
+    let encoded = commands();
     let at = At { op: 1, index: 0, time: 1_700_000_000_000_000_000 };
-    chat.apply(at, 1, &said, &mut reply, &mut feed);
+    chat.apply(at, 1, &encoded, &mut reply, &mut feed);
     let mut blocks = BTreeMap::new();
     let checkpoint = checkpoint_of(&mut chat, 2, &[], &mut blocks);
     let mut forest = opened(&chat, checkpoint, &blocks).expect("an unmodified checkpoint opens");
@@ -187,7 +187,7 @@ pub fn chat_state(bytes: &[u8]) {
     assert!(is_sound || !bytes.is_empty(), "unmodified rows are a valid state");
     if is_sound {
         let at = At { op: 3, time: at.time + 1_000_000, ..at };
-        other.apply(at, 2, &said, &mut reply, &mut feed);
+        other.apply(at, 2, &encoded, &mut reply, &mut feed);
         other.session_closed(At { op: 4, ..at }, 1, &mut feed);
         checkpoint_of(&mut other, 5, &[], &mut blocks);
     }
@@ -301,17 +301,17 @@ pub fn slot(bytes: &[u8]) {
 /// valid export must invalidate it.
 pub fn export(bytes: &[u8]) {
     let mut text = bytes.to_vec();
-    let mut mended = Vec::new();
+    let mut repaired = Vec::new();
     let verified = loop {
         match verified(&text) {
             Ok(verified) => break verified,
             Err(wrong) => {
-                let Some(better) = mend(&text, &wrong) else { return };
+                let Some(better) = repair(&text, &wrong) else { return };
                 assert!(
-                    !mended.contains(&(wrong.line, wrong.what)),
+                    !repaired.contains(&(wrong.line, wrong.what)),
                     "a repaired field is still wrong: {wrong}"
                 );
-                mended.push((wrong.line, wrong.what));
+                repaired.push((wrong.line, wrong.what));
                 text = better;
             }
         }
@@ -331,7 +331,7 @@ fn verified(text: &[u8]) -> Result<Verified, Wrong> {
 }
 
 /// Replaces the wrong digest in the text with the expected one.
-fn mend(text: &[u8], wrong: &Wrong) -> Option<Vec<u8>> {
+fn repair(text: &[u8], wrong: &Wrong) -> Option<Vec<u8>> {
     let Wrong { line, what: what @ ("chain" | "sha256"), expected, found } = wrong else { return None };
     let number = usize::try_from(line - 1).ok()?;
     let mut lines: Vec<&[u8]> = text.split_inclusive(|byte| *byte == b'\n').collect();

@@ -20,7 +20,7 @@ const BOUND: Duration = Duration::from_secs(60);
 /// Time allowed for the last commits, of expired leases, to reach every replica.
 const LAST_COMMITS: Duration = Duration::from_secs(5);
 /// How long edges may take to learn that clients are gone.
-const LAST_NEWS: Duration = Duration::from_secs(5);
+const PROPAGATION: Duration = Duration::from_secs(5);
 /// How long an edge may take to find a replica that it can follow: a few seconds for each that it cannot.
 const LAST_FEEDS: Duration = Duration::from_secs(15);
 /// How long a run must be idle before it ends: longer than an edge's retry timeout.
@@ -30,7 +30,7 @@ const POLL: Duration = Duration::from_millis(50);
 /// The factor by which the fault phase may be extended while the log has not wrapped often enough.
 const OVERTIME: u32 = 10;
 /// Overtime ends if nothing is executed for this long: too many replicas are down, and only healing helps.
-const STANDSTILL: Duration = Duration::from_secs(6);
+const STALL_TIMEOUT: Duration = Duration::from_secs(6);
 /// The number of remaining calls that users are topped up to meanwhile, at each poll.
 const CALLS_LEFT: u32 = 64;
 
@@ -40,9 +40,9 @@ pub fn run(plan: &Plan, seed: u64, observer: &mut Observer<'_>) -> RunReport {
     run_recipe(&Recipe::of(plan, seed), observer, None)
 }
 
-/// Runs a recipe, and sends trace events to `tell` if it is given.
-pub fn run_recipe<'a>(recipe: &Recipe, observer: &'a mut Observer<'a>, tell: Option<Tell<'a>>) -> RunReport {
-    examine(recipe, observer, None, tell).0
+/// Runs a recipe, and sends trace events to `emit` if it is given.
+pub fn run_recipe<'a>(recipe: &Recipe, observer: &'a mut Observer<'a>, emit: Option<Tell<'a>>) -> RunReport {
+    examine(recipe, observer, None, emit).0
 }
 
 /// Like [`run_recipe`], and also sends client events to `clients` and returns the simulator's own findings.
@@ -50,7 +50,7 @@ pub fn examine<'a>(
     recipe: &Recipe,
     observer: &'a mut Observer<'a>,
     clients: Option<&'a mut ClientObserver<'a>>,
-    tell: Option<Tell<'a>>,
+    emit: Option<Tell<'a>>,
 ) -> (RunReport, Findings) {
     let drawn = recipe.drawn();
     let lease = drawn.shape.session_lease;
@@ -58,18 +58,18 @@ pub fn examine<'a>(
     let echo = drawn.frames.as_ref().map_or(Duration::ZERO, |frames| *frames.replay_after.end());
     let mut world = World::new(drawn, recipe.dice, observer);
     world.client_observer = clients;
-    if links::draw(&world.drawn, recipe.seed) {
+    if links::sample(&world.drawn, recipe.seed) {
         world.sign_links(recipe.dice);
     }
     world.scheduler.restrict_to(recipe.troubles.clone());
-    if let Some(tell) = tell {
-        world.show(tell);
+    if let Some(emit) = emit {
+        world.show(emit);
     }
-    let mut sequences = Sequences::draw(&world.drawn, recipe.seed, recipe.dice);
+    let mut sequences = Sequences::sample(&world.drawn, recipe.seed, recipe.dice);
     world.begin_users();
     sequences.play_early(&mut world);
     world.begin_faults_when_ready();
-    world.torn_writes = TornWrites::draw(&world.drawn, recipe.seed);
+    world.torn_writes = TornWrites::sample(&world.drawn, recipe.seed);
     world.run_fault_phase(&mut sequences);
     if !world.healed {
         world.heal();
@@ -85,7 +85,7 @@ pub fn examine<'a>(
         let grace = echo + 2 * lease + Duration::from_millis(300);
         settle(&mut world, healed, grace);
         world.count_buffers();
-        world.report_leaned();
+        world.report_dependencies();
         world.verify_erasures();
         world.audit_disks();
         world.audit_keys();
@@ -110,14 +110,14 @@ fn close(mut world: World<'_>, end: Option<Final>) -> RunReport {
         operations: world.users.operations,
         crashes: world.crashes,
         troubles: world.scheduler.count().into(),
-        story: world.drill.told(),
+        story: world.drill.outcome(),
         view_changes: world.views.iter().filter(|view| **view > 0).count() as u64,
         frames: world.network.counts().clone(),
         struck: std::mem::take(&mut world.struck),
         marks: world.marks,
         disks: world.disk_counts(),
         rotated: world.rotated(),
-        intrusions: world.outsider.intrusions(),
+        intrusions: world.outsider.injections(),
         harm: world.outsider.take_violation(),
         starved: world.starved(),
         virtual_time,
@@ -155,7 +155,7 @@ impl World<'_> {
             if self.executed() > executed {
                 (executed, executed_at) = (self.executed(), self.now);
             }
-            if self.needs_more_wraps() && self.now < latest.min(executed_at.after(STANDSTILL)) {
+            if self.needs_more_wraps() && self.now < latest.min(executed_at.after(STALL_TIMEOUT)) {
                 let left = self.users.left.max(CALLS_LEFT);
                 self.users.left = left;
                 self.run_until(self.now.after(POLL));
@@ -219,13 +219,13 @@ impl World<'_> {
 /// Waits for the leases of dead edges to expire, within `grace`, and for the last commits to reach every
 /// replica.
 fn settle(world: &mut World<'_>, healed: Instant, grace: Duration) {
-    let patience = world.now.after(LAST_NEWS);
-    while !world.stopped && world.now < patience && world.connections.has_ghosts() {
+    let deadline = world.now.after(PROPAGATION);
+    while !world.stopped && world.now < deadline && world.connections.has_ghosts() {
         world.run_until(world.now.after(POLL));
     }
-    let (mut patience, mut sessions) = (world.now.after(grace), world.sessions());
+    let (mut deadline, mut sessions) = (world.now.after(grace), world.sessions());
     let mut settled = world.now;
-    while !world.stopped && world.now < patience && world.now < settled.after(SETTLED) {
+    while !world.stopped && world.now < deadline && world.now < settled.after(SETTLED) {
         world.run_until(world.now.after(POLL));
         if !world.has_settled() || world.has_pending_query() {
             settled = world.now;
@@ -235,11 +235,11 @@ fn settle(world: &mut World<'_>, healed: Instant, grace: Duration) {
         if (!is_served || sessions != before) && world.now < healed.after(BOUND) {
             // Leases restart with each primary and each session. With more edges than sessions, one edge may
             // still evict another, and its users with it.
-            (patience, settled) = (world.now.after(grace), world.now);
+            (deadline, settled) = (world.now.after(grace), world.now);
         }
     }
-    let patience = world.now.after(LAST_COMMITS);
-    while !world.stopped && world.now < patience && !world.has_converged() {
+    let deadline = world.now.after(LAST_COMMITS);
+    while !world.stopped && world.now < deadline && !world.has_converged() {
         world.run_until(world.now.after(POLL));
     }
 }

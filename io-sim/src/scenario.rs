@@ -56,13 +56,13 @@ pub fn play(text: &str, listener: &mut dyn FnMut(&Observation)) -> Result<String
     play_before(text, listener, None)
 }
 
-/// Like [`play`], and sends trace events to `tell` if it is given.
+/// Like [`play`], and sends trace events to `emit` if it is given.
 pub fn play_before(
     text: &str,
     listener: &mut dyn FnMut(&Observation),
-    tell: Option<Tell<'_>>,
+    emit: Option<Tell<'_>>,
 ) -> Result<String, String> {
-    play_with_clients(text, listener, &mut |_, _| {}, tell)
+    play_with_clients(text, listener, &mut |_, _| {}, emit)
 }
 
 /// Like [`play_before`], and also sends client events to `client_listener`.
@@ -70,7 +70,7 @@ pub fn play_with_clients(
     text: &str,
     listener: &mut dyn FnMut(&Observation),
     client_listener: &mut dyn FnMut(Instant, &ClientEvent),
-    tell: Option<Tell<'_>>,
+    emit: Option<Tell<'_>>,
 ) -> Result<String, String> {
     let steps = parse(text);
     let drawn = steps.iter().flat_map(|step| &step.commands).find_map(|command| cluster(command));
@@ -90,8 +90,8 @@ pub fn play_with_clients(
     stage.world.client_observer = Some(&mut client_observer);
     // A scenario starts at the first release, whichever is the newest.
     stage.world.processes.iter_mut().for_each(|process| process.binary = upgrade::OLD);
-    if let Some(tell) = tell {
-        stage.world.show(tell);
+    if let Some(emit) = emit {
+        stage.world.show(emit);
     }
     let mut played = String::new();
     for step in steps {
@@ -100,14 +100,14 @@ pub fn play_with_clients(
         for command in &step.commands {
             played.push_str(command);
             played.push('\n');
-            let told = stage.execute(command).map_err(|why| format!("{command}: {why}"))?;
+            let output = stage.execute(command).map_err(|why| format!("{command}: {why}"))?;
             for observation in seen.borrow_mut().drain(..) {
-                if let Some(line) = stage.tell(&observation.what) {
+                if let Some(line) = stage.transcript_line(&observation.what) {
                     printed.push_str(&line);
                     printed.push('\n');
                 }
             }
-            printed.push_str(&told);
+            printed.push_str(&output);
         }
         if !step.commands.is_empty() {
             played.push_str("----\n");
@@ -208,12 +208,12 @@ fn cluster(command: &str) -> Option<Result<(Drawn, u64), String>> {
             sealed: false,
             rotates: true,
         };
-        Ok((still(shape), number(&words, "seed", 1)?))
+        Ok((fault_free(shape), number(&words, "seed", 1)?))
     })
 }
 
 /// A configuration without random faults and with fixed latencies.
-fn still(shape: Shape) -> Drawn {
+fn fault_free(shape: Shape) -> Drawn {
     let us = |micros| Duration::from_micros(micros)..=Duration::from_micros(micros);
     let think = Duration::from_millis(1);
     let work = Work {
@@ -275,24 +275,24 @@ impl Stage<'_> {
             ["user", name, rest @ ..] => self.user(name, rest),
             ["visitors", room, rest @ ..] if value(rest, "count").is_some() => self.visitors(room, rest),
             ["run", time] => self.run(time),
-            ["crash", who, point @ ..] => self.crash(who, false, point),
-            ["power-cut", who, point @ ..] => self.crash(who, true, point),
-            ["restart", who] => self.restart(who),
-            ["upgrade", who] => {
-                let place = self.place(who)?;
+            ["crash", target, point @ ..] => self.crash(target, false, point),
+            ["power-cut", target, point @ ..] => self.crash(target, true, point),
+            ["restart", target] => self.restart(target),
+            ["upgrade", target] => {
+                let place = self.place(target)?;
                 if place >= self.world.replicas() {
                     return Err("only replicas can be upgraded".to_owned());
                 }
                 self.world.restart_as(place, upgrade::NEW);
                 Ok(String::new())
             }
-            ["hand-over", who] => {
-                let place = self.place(who)?;
+            ["hand-over", target] => {
+                let place = self.place(target)?;
                 let refused = self.world.hand_over(Some(place)).err();
                 Ok(refused.map_or_else(String::new, |error| format!("refused: {}\n", error.entry().name)))
             }
-            ["isolate", who] => {
-                let place = self.place(who)?;
+            ["isolate", target] => {
+                let place = self.place(target)?;
                 self.world.network.set_isolated(place, true);
                 Ok(String::new())
             }
@@ -306,7 +306,7 @@ impl Stage<'_> {
                 (0..self.world.processes.len()).for_each(|at| self.world.network.set_isolated(at, false));
                 Ok(String::new())
             }
-            ["slow", who, factor] => self.slow(who, factor),
+            ["slow", target, factor] => self.slow(target, factor),
             ["status"] => Ok(self.status()),
             ["messages", room] => Ok(self.messages(room)),
             ["present", room] => Ok(self.present(room)),
@@ -316,15 +316,15 @@ impl Stage<'_> {
         }
     }
 
-    fn place(&self, who: &str) -> Result<Place, String> {
-        let (kind, digits) = who.split_at_checked(1).ok_or("expected a process, such as r0 or e0")?;
-        let at: usize = digits.parse().map_err(|_| format!("unknown process: {who}"))?;
+    fn place(&self, target: &str) -> Result<Place, String> {
+        let (kind, digits) = target.split_at_checked(1).ok_or("expected a process, such as r0 or e0")?;
+        let at: usize = digits.parse().map_err(|_| format!("unknown process: {target}"))?;
         let (first, count) = match kind {
             "r" => (0, self.world.replicas()),
             "e" => (self.world.replicas(), self.world.edges()),
-            _ => return Err(format!("unknown process: {who}")),
+            _ => return Err(format!("unknown process: {target}")),
         };
-        if at < count { Ok(first + at) } else { Err(format!("unknown process: {who}")) }
+        if at < count { Ok(first + at) } else { Err(format!("unknown process: {target}")) }
     }
 
     fn user(&mut self, name: &str, rest: &[&str]) -> Result<String, String> {
@@ -376,12 +376,12 @@ impl Stage<'_> {
         Ok(String::new())
     }
 
-    fn crash(&mut self, who: &str, power: bool, point: &[&str]) -> Result<String, String> {
-        if who == "all" {
+    fn crash(&mut self, target: &str, power: bool, point: &[&str]) -> Result<String, String> {
+        if target == "all" {
             (0..self.world.replicas()).for_each(|place| self.world.crash(place, power));
             return Ok(String::new());
         }
-        let place = self.place(who)?;
+        let place = self.place(target)?;
         let count = u32::try_from(number(point, "count", 1)?).map_err(|error| error.to_string())?;
         let effects = u32::try_from(number(point, "effects", 0)?).map_err(|error| error.to_string())?;
         if let Some(command) = value(point, "after") {
@@ -398,11 +398,11 @@ impl Stage<'_> {
         Ok(String::new())
     }
 
-    fn restart(&mut self, who: &str) -> Result<String, String> {
-        let places = if who == "all" {
+    fn restart(&mut self, target: &str) -> Result<String, String> {
+        let places = if target == "all" {
             0..self.world.processes.len()
         } else {
-            let place = self.place(who)?;
+            let place = self.place(target)?;
             place..place + 1
         };
         for place in places {
@@ -413,8 +413,8 @@ impl Stage<'_> {
         Ok(String::new())
     }
 
-    fn slow(&mut self, who: &str, factor: &str) -> Result<String, String> {
-        let place = self.place(who)?;
+    fn slow(&mut self, target: &str, factor: &str) -> Result<String, String> {
+        let place = self.place(target)?;
         let factor = factor.parse().map_err(|_| "the slowdown factor must be a number")?;
         self.world.processes[place].disk.as_mut().ok_or("only replicas have disks")?.slowness = factor;
         Ok(String::new())
@@ -448,10 +448,10 @@ impl Stage<'_> {
                 .map(|it| format!("{} {}: {}", it.seq, it.author, text_of(&it.body)))
                 .collect();
             let text = if messages.is_empty() { "nothing".to_owned() } else { messages.join("; ") };
-            let who = format!("r{}", replica.replica.0);
+            let target = format!("r{}", replica.replica.0);
             match lines.iter_mut().find(|(held, _)| *held == text) {
-                Some((_, holders)) => holders.push(who),
-                None => lines.push((text, vec![who])),
+                Some((_, holders)) => holders.push(target),
+                None => lines.push((text, vec![target])),
             }
         }
         lines.into_iter().map(|(text, holders)| format!("{}: {text}\n", holders.join(" "))).collect()
@@ -520,7 +520,7 @@ impl Stage<'_> {
     }
 
     /// The transcript line for an observation, if it has one.
-    fn tell(&self, what: &What) -> Option<String> {
+    fn transcript_line(&self, what: &What) -> Option<String> {
         let name = |user: &crate::observe::history::UserId| self.names[user.0 as usize].as_ref();
         let line = match what {
             What::Acknowledged { user, seq, duplicate, .. } => {
@@ -539,7 +539,7 @@ impl Stage<'_> {
             What::HistoryRead { user, room, head, ends, messages, .. } => {
                 let mut line =
                     format!("{}: read {} messages of {room}, head {head}", name(user)?, messages.len());
-                line.push_str(&reads::told(ends, messages));
+                line.push_str(&reads::describe_page(ends, messages));
                 line
             }
             What::Crashed { replica, power: true } => format!("r{} lost power", replica.0),

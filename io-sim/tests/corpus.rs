@@ -4,12 +4,12 @@
 #[path = "../../fuzz/src/corpus.rs"]
 mod corpus;
 #[expect(unreachable_pub, reason = "the crate of the fuzz targets exports these functions")]
-#[path = "../../fuzz/src/worlds.rs"]
-mod worlds;
+#[path = "../../fuzz/src/simulator.rs"]
+mod simulator;
 
 #[test]
 fn every_corpus_input_passes_its_target() {
-    for (name, target) in worlds::WORLD_TARGETS {
+    for (name, target) in simulator::SIMULATOR_TARGETS {
         corpus::inputs(name).iter().for_each(|input| target(input));
     }
 }

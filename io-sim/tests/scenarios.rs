@@ -34,7 +34,7 @@ fn rejected_calls_are_printed_and_invalid_commands_fail() {
     assert!(played.contains("ada: refused: room_unknown\n"), "{played}");
     assert_eq!(play(&played, &mut |_| {}).as_ref(), Ok(&played));
     for bad in ["a\u{11}b", "a\"b", "a\\b", &"x".repeat(600)] {
-        let said = play(&format!("{script}ada open {bad}\n"), &mut |_| {}).unwrap_err();
-        assert!(said.contains("in a command") || said.contains("at most 500 bytes"), "{said}");
+        let error = play(&format!("{script}ada open {bad}\n"), &mut |_| {}).unwrap_err();
+        assert!(error.contains("in a command") || error.contains("at most 500 bytes"), "{error}");
     }
 }

@@ -70,10 +70,10 @@ impl Boundaries {
 impl Serialize for Boundaries {
     /// A map from each combination's description to its count.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let told = self.struck.iter().map(|((point, side, strike), count)| {
+        let text = self.struck.iter().map(|((point, side, strike), count)| {
             (format!("{strike:?} {side:?} {point}").to_lowercase(), count)
         });
-        serializer.collect_map(told)
+        serializer.collect_map(text)
     }
 }
 
@@ -115,14 +115,14 @@ mod tests {
         assert_eq!(boundaries.missing(JUDGED_FROM), ["no powercut before lead a view"]);
         boundaries.merge(&Boundaries::new(all));
         assert_eq!(boundaries.missing(JUDGED_FROM), [""; 0]);
-        let told = boundaries.to_string();
-        assert!(told.contains("lead a view                              2         1         2"), "{told}");
+        let text = boundaries.to_string();
+        assert!(text.contains("lead a view                              2         1         2"), "{text}");
     }
 
     #[test]
     fn rare_crash_points_are_required_only_in_larger_swarms() {
-        let seldom = |pair: &Pair| SELDOM_PASSED.contains(&pair.0);
-        let most = pairs().into_iter().filter(|pair| !seldom(pair)).map(|pair| (pair, 1));
+        let rare = |pair: &Pair| SELDOM_PASSED.contains(&pair.0);
+        let most = pairs().into_iter().filter(|pair| !rare(pair)).map(|pair| (pair, 1));
         let lacking = Boundaries::new(most.collect());
         assert_eq!(lacking.missing(SELDOM_JUDGED_FROM - 1), [""; 0]);
         assert_eq!(lacking.missing(SELDOM_JUDGED_FROM).len(), 6 * SELDOM_PASSED.len());

@@ -72,8 +72,8 @@ impl Coverage {
             return Vec::new();
         }
         let judged = |command: Command| {
-            let seldom = SELDOM_SENT.iter().find(|(seldom, _)| *seldom == command);
-            let are_faults_judged = seldom.is_none_or(|(_, from)| seeds >= *from);
+            let rare = SELDOM_SENT.iter().find(|(rare, _)| *rare == command);
+            let are_faults_judged = rare.is_none_or(|(_, from)| seeds >= *from);
             if are_faults_judged { FATES.len() } else { 1 }
         };
         Command::ALL.into_iter().flat_map(|command| self.missing_of(command, judged(command))).collect()

@@ -41,7 +41,7 @@ impl Distribution {
     /// Formats the quantiles and the histogram under the label `what`, which should include the unit.
     #[must_use]
     pub fn told<'a>(&'a self, what: &'a str) -> impl fmt::Display + 'a {
-        Told { what, distribution: self }
+        Labeled { what, distribution: self }
     }
 }
 
@@ -66,12 +66,12 @@ fn bins(ascending: &[u64]) -> Vec<Bin> {
     bins
 }
 
-struct Told<'a> {
+struct Labeled<'a> {
     what: &'a str,
     distribution: &'a Distribution,
 }
 
-impl fmt::Display for Told<'_> {
+impl fmt::Display for Labeled<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Distribution { count, median, p90, p99, most, bins } = self.distribution;
         let what = self.what;
@@ -111,10 +111,10 @@ mod tests {
 
     #[test]
     fn a_distribution_is_drawn_with_bars() {
-        let told = Distribution::of([30, 40, 90]).told("view changes, ms").to_string();
+        let text = Distribution::of([30, 40, 90]).told("view changes, ms").to_string();
         let expected = "view changes, ms: 3 values, median 40, p90 90, p99 90, max 90\n  \
                         up to        50         2  ########################################\n  \
                         up to       100         1  ####################\n";
-        assert_eq!(told, expected);
+        assert_eq!(text, expected);
     }
 }

@@ -18,12 +18,12 @@ pub fn document(report: &Report) -> String {
         let name = format!("seed {}", failure.seed);
         case(&mut cases, &name, Some((&failure.checker, &failure.what, &text)));
     }
-    for (name, kind, complaints) in [
+    for (name, kind, problems) in [
         ("the median seed did enough", "work", &report.below),
         ("coverage is complete", "coverage", &report.missed),
     ] {
-        let text = complaints.join("\n");
-        let first = complaints.first().map(|first| format!("{first} ({} in all)", complaints.len()));
+        let text = problems.join("\n");
+        let first = problems.first().map(|first| format!("{first} ({} in all)", problems.len()));
         failures += usize::from(first.is_some());
         case(&mut cases, name, first.as_ref().map(|first| (kind, first.as_str(), text.as_str())));
     }
@@ -106,9 +106,9 @@ mod tests {
     #[test]
     fn any_failure_text_gives_valid_xml() {
         let document = document(&report(&[(17, "<b> & \"c\" 'd'\n\u{1}\u{7f}é")]));
-        let said = "&lt;b&gt; &amp; &quot;c&quot; &apos;d&apos;&#10;\u{FFFD}\u{7f}é";
+        let text = "&lt;b&gt; &amp; &quot;c&quot; &apos;d&apos;&#10;\u{FFFD}\u{7f}é";
         assert!(
-            document.contains(&format!("type=\"agreement\" message=\"{said}\">{said}&#10;")),
+            document.contains(&format!("type=\"agreement\" message=\"{text}\">{text}&#10;")),
             "{document}"
         );
         assert!(document.contains("replay: cargo run -p vopr -- --seed 17</failure>"), "{document}");

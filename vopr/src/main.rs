@@ -49,15 +49,15 @@ fn main() -> ExitCode {
     let plan = Plan::named(&args.plan);
     if plan.is_none() && args.plan != cluster::PLAN {
         let known: Vec<_> = Plan::ALL.iter().map(|plan| plan.name).chain([cluster::PLAN]).collect();
-        let complaint = format!("unknown plan {}; expected one of: {}", args.plan, known.join(", "));
-        Cli::command().error(clap::error::ErrorKind::InvalidValue, complaint).exit();
+        let problem = format!("unknown plan {}; expected one of: {}", args.plan, known.join(", "));
+        Cli::command().error(clap::error::ErrorKind::InvalidValue, problem).exit();
     }
     if let Some(file) = &args.junit
         && let Err(error) = std::fs::write(file, "")
     {
         // Fail now rather than after hours of simulation.
-        let complaint = format!("--junit {}: cannot write the report: {error}", file.display());
-        Cli::command().error(clap::error::ErrorKind::Io, complaint).exit();
+        let problem = format!("--junit {}: cannot write the report: {error}", file.display());
+        Cli::command().error(clap::error::ErrorKind::Io, problem).exit();
     }
     catch_panics();
     let passed = plan.map_or_else(|| clusters(&cli), |plan| ordinary(&cli, &plan));
@@ -71,8 +71,8 @@ fn ordinary(cli: &Cli, plan: &Plan) -> bool {
         (Some(file), _) => from_file(cli, file),
         (None, Some(seed)) => one(cli, &Recipe::of(plan, seed)),
         (None, None) if args.shrink || args.trace.is_some() => {
-            let complaint = "--trace and --shrink need a single run: pass --seed S or --scenario FILE";
-            Cli::command().error(clap::error::ErrorKind::MissingRequiredArgument, complaint).exit()
+            let problem = "--trace and --shrink need a single run: pass --seed S or --scenario FILE";
+            Cli::command().error(clap::error::ErrorKind::MissingRequiredArgument, problem).exit()
         }
         (None, None) if plan.name == Plan::SWARM.name => {
             many(cli, &|seed| cluster::add_to(run_seed(plan, seed, twice), twice))
@@ -85,9 +85,9 @@ fn ordinary(cli: &Cli, plan: &Plan) -> bool {
 fn clusters(cli: &Cli) -> bool {
     let args = &cli.args;
     if args.shrink || args.trace.is_some() {
-        let complaint =
+        let problem =
             "--trace and --shrink do not work with --plan cluster: --seed S prints the run's records";
-        Cli::command().error(clap::error::ErrorKind::ArgumentConflict, complaint).exit()
+        Cli::command().error(clap::error::ErrorKind::ArgumentConflict, problem).exit()
     }
     if let Some(seed) = args.seed.filter(|_| !args.json) {
         cluster::print_seed(seed, &mut |line| print(&format!("{line}\n")));
@@ -137,12 +137,12 @@ fn one(cli: &Cli, recipe: &Recipe) -> bool {
     let (began, seed, drawn) = (Instant::now(), recipe.seed, recipe.drawn());
     let (replicas, edges) = (drawn.replicas(), usize::from(drawn.shape.edges));
     let recorder = args.trace.is_some().then(|| Recorder::new(replicas, edges));
-    let telling = !args.json && recorder.is_none();
-    if telling {
+    let prints_events = !args.json && recorder.is_none();
+    if prints_events {
         print(&format!("{drawn:#?}\n\n"));
     }
     let mut listener = |event: Event<'_>| {
-        if telling {
+        if prints_events {
             print(&format!("{}\n", event.describe()));
         }
         if let Some(recorder) = &recorder {
@@ -255,8 +255,8 @@ fn write_junit(args: &Args, report: &Report) -> bool {
 fn from_file(cli: &Cli, file: &Path) -> bool {
     let args = &cli.args;
     let refuse = |why: String| -> ! {
-        let complaint = format!("{}: {why}", file.display());
-        Cli::command().error(clap::error::ErrorKind::InvalidValue, complaint).exit()
+        let problem = format!("{}: {why}", file.display());
+        Cli::command().error(clap::error::ErrorKind::InvalidValue, problem).exit()
     };
     let text = std::fs::read_to_string(file).unwrap_or_else(|error| refuse(error.to_string()));
     if Recipe::is_recipe(&text) {
@@ -290,7 +290,8 @@ fn scripted(args: &Args, text: &str) -> Result<bool, String> {
     if let Err(violation) = &played.verdict {
         print(&format!("\nFAILED: {}: {}\n", violation.checker, violation.what));
     }
-    let differs = text.lines().zip(played.transcript.lines()).position(|(told, really)| told != really);
+    let differs =
+        text.lines().zip(played.transcript.lines()).position(|(expected, actual)| expected != actual);
     let same = text == played.transcript;
     if !same {
         let line = differs.unwrap_or(text.lines().count().min(played.transcript.lines().count())) + 1;

@@ -70,8 +70,8 @@ impl Reached {
     #[must_use]
     pub fn missing(&self, seeds: usize) -> Vec<String> {
         let judged = |mark| {
-            let seldom = SELDOM_REACHED.iter().find(|(seldom, _)| *seldom == mark);
-            seeds >= seldom.map_or(JUDGED_FROM, |(_, from)| *from)
+            let rare = SELDOM_REACHED.iter().find(|(rare, _)| *rare == mark);
+            seeds >= rare.map_or(JUDGED_FROM, |(_, from)| *from)
         };
         let wrong = self.counts().filter(|(mark, _)| judged(*mark)).filter_map(|(mark, seeds)| {
             match (seeds, reason(mark)) {
@@ -93,8 +93,8 @@ impl Reached {
         let rare = often.filter_map(|(mark, percent)| {
             let reached = self.seeds[*mark as usize];
             let wanted = percent * seeds as u64 / 100;
-            let told = mark.told();
-            (reached < wanted).then(|| format!("reached by {reached} seeds, not {wanted} of {seeds}: {told}"))
+            let text = mark.told();
+            (reached < wanted).then(|| format!("reached by {reached} seeds, not {wanted} of {seeds}: {text}"))
         });
         rare.collect()
     }
@@ -124,11 +124,11 @@ impl fmt::Display for Reached {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{:>7}  branches reached", "seeds")?;
         for (mark, seeds) in self.counts() {
-            let told = mark.told();
+            let text = mark.told();
             match reason(mark) {
-                Some(why) => writeln!(f, "{:>7}  {told} (unreachable: {why})", "-")?,
-                None if seeds == 0 => writeln!(f, "{:>7}  {told}", "-")?,
-                None => writeln!(f, "{seeds:>7}  {told}")?,
+                Some(why) => writeln!(f, "{:>7}  {text} (unreachable: {why})", "-")?,
+                None if seeds == 0 => writeln!(f, "{:>7}  {text}", "-")?,
+                None => writeln!(f, "{seeds:>7}  {text}")?,
             }
         }
         Ok(())

@@ -57,13 +57,13 @@ impl Progress {
         match &self.bar {
             Some(bar) => {
                 bar.set_position(self.done);
-                bar.set_message(self.told(harvest.failed, Instant::now()));
+                bar.set_message(self.status_line(harvest.failed, Instant::now()));
             }
             None if self.last_line.elapsed() >= LINE_EVERY => {
                 self.last_line = Instant::now();
                 let of = self.total.map_or(String::new(), |total| format!(" of {total}"));
-                let told = self.told(harvest.failed, self.last_line);
-                eprintln!("{}{of} seeds, {:.1}/s, {told}", self.done, self.rate(self.last_line));
+                let line = self.status_line(harvest.failed, self.last_line);
+                eprintln!("{}{of} seeds, {:.1}/s, {line}", self.done, self.rate(self.last_line));
             }
             None => {}
         }
@@ -82,7 +82,7 @@ impl Progress {
         self.began.elapsed()
     }
 
-    fn told(&self, failed: u64, now: Instant) -> String {
+    fn status_line(&self, failed: u64, now: Instant) -> String {
         let minutes = self.virtual_time.as_secs() / 60;
         let failed = if failed == 0 { String::new() } else { format!(", {failed} FAILED") };
         let left = self.left(now).map_or(String::new(), |left| format!(", {} left", in_words(left)));
@@ -143,8 +143,8 @@ mod tests {
         };
         let later = now + minutes(1);
         let by_clock = progress(0..u64::MAX, Some(now + minutes(4)));
-        let told = by_clock.told(0, later);
-        assert_eq!(told, "0 virtual minutes, 900 faults (30 crashes), 0 view changes, 3 min left");
+        let line = by_clock.status_line(0, later);
+        assert_eq!(line, "0 virtual minutes, 900 faults (30 crashes), 0 view changes, 3 min left");
         // Ten seeds took a minute, so the remaining twenty take two.
         assert_eq!(progress(0..30, None).left(later), Some(minutes(2)));
         assert_eq!(progress(0..30, Some(now + minutes(2))).left(later), Some(minutes(1)));

@@ -20,7 +20,7 @@ use crate::stories::Stories;
 use crate::swarm::{Failure, Harvest};
 
 /// The number of failures printed in full. The others are listed by seed.
-const TOLD: usize = 10;
+const PRINTED_MAX: usize = 10;
 
 /// The results of a swarm.
 #[derive(Clone, Debug, Serialize)]
@@ -85,7 +85,7 @@ impl Report {
             start: args.seed.unwrap_or(args.start),
             plan: args.plan.clone(),
             failed: harvest.failed,
-            failures: told(args, harvest),
+            failures: describe_failures(args, harvest),
             below,
             work,
             coverage: harvest.coverage.clone(),
@@ -151,8 +151,8 @@ fn per_event((run, cpu): (&Stats, Duration)) -> u64 {
     u64::try_from(cpu.as_nanos()).unwrap_or(u64::MAX) / run.events.max(1)
 }
 
-fn told(args: &Args, harvest: &Harvest) -> Vec<Told> {
-    let tell = |seed: u64, checker: &String, failure: Option<&Failure>| Told {
+fn describe_failures(args: &Args, harvest: &Harvest) -> Vec<Told> {
+    let describe = |seed: u64, checker: &String, failure: Option<&Failure>| Told {
         seed,
         checker: checker.clone(),
         what: failure.map(|failure| failure.what.clone()).unwrap_or_default(),
@@ -163,7 +163,11 @@ fn told(args: &Args, harvest: &Harvest) -> Vec<Told> {
             args.replay(seed)
         },
     };
-    harvest.listed.iter().map(|(seed, checker)| tell(*seed, checker, harvest.failures.get(seed))).collect()
+    harvest
+        .listed
+        .iter()
+        .map(|(seed, checker)| describe(*seed, checker, harvest.failures.get(seed)))
+        .collect()
 }
 
 /// The full report, with all tables.
@@ -257,11 +261,11 @@ impl Report {
             "\n{:.1} s, {:.1} seeds/s{cpu}, {minutes} virtual minutes",
             self.seconds, self.seeds_per_second
         )?;
-        for failure in self.failures.iter().take(TOLD) {
+        for failure in self.failures.iter().take(PRINTED_MAX) {
             write!(f, "{failure}")?;
         }
-        for complaint in &self.below {
-            writeln!(f, "TOO LITTLE ACTIVITY: {complaint}")?;
+        for problem in &self.below {
+            writeln!(f, "TOO LITTLE ACTIVITY: {problem}")?;
         }
         for cell in &self.missed {
             writeln!(f, "NOT COVERED: {cell}")?;
@@ -276,12 +280,12 @@ impl Report {
     /// The failing seeds with their checkers. `.ci/nightly` parses this list from the report's last line.
     fn failed_seeds(&self) -> String {
         let mut list = String::new();
-        for failure in self.failures.iter().take(TOLD * TOLD) {
+        for failure in self.failures.iter().take(PRINTED_MAX * PRINTED_MAX) {
             let comma = if list.is_empty() { "" } else { ", " };
             // Writing to a string can't fail.
             let _ = write!(list, "{comma}{} ({})", failure.seed, failure.checker);
         }
-        if self.failures.len() > TOLD * TOLD {
+        if self.failures.len() > PRINTED_MAX * PRINTED_MAX {
             list.push_str(", ...");
         }
         list
@@ -351,17 +355,17 @@ mod tests {
     #[test]
     fn a_failure_is_printed_with_its_events_and_replay_command() {
         let report = report(&[17], BUSY);
-        let told = report.to_string();
+        let text = report.to_string();
         assert!(
-            told.contains("    1.5 s  replica 1 crashed\nseed 17 failed agreement: two logs\n"),
-            "{told}"
+            text.contains("    1.5 s  replica 1 crashed\nseed 17 failed agreement: two logs\n"),
+            "{text}"
         );
-        assert!(told.contains(&format!("  build:  {BUILD}\n")), "{told}");
+        assert!(text.contains(&format!("  build:  {BUILD}\n")), "{text}");
         assert!(BUILD.contains("sources "), "{BUILD}");
-        assert!(told.contains("  replay: cargo run -p vopr -- --seed 17\n"), "{told}");
-        assert!(told.contains("  trace:  cargo run -p vopr -- --seed 17 --trace seed-17.html\n"), "{told}");
-        assert!(told.contains("  shrink: cargo run -p vopr -- --seed 17 --shrink\n"), "{told}");
-        assert!(told.ends_with("FAILED: 1 of 100 seeds: 17 (agreement)\n"), "{told}");
+        assert!(text.contains("  replay: cargo run -p vopr -- --seed 17\n"), "{text}");
+        assert!(text.contains("  trace:  cargo run -p vopr -- --seed 17 --trace seed-17.html\n"), "{text}");
+        assert!(text.contains("  shrink: cargo run -p vopr -- --seed 17 --shrink\n"), "{text}");
+        assert!(text.ends_with("FAILED: 1 of 100 seeds: 17 (agreement)\n"), "{text}");
         assert!(!report.passed());
     }
 

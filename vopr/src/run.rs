@@ -83,14 +83,14 @@ pub fn run_recipe(recipe: &Recipe, twice: bool) -> SeedResult {
     let first = match first {
         Ok(first) => first,
         Err(panic) => {
-            result.failure = Some(tell_failure(recipe, "panic", &panic));
+            result.failure = Some(replay_failure(recipe, "panic", &panic));
             return result;
         }
     };
     fill(&mut result, &first);
     result.cpu = before.zip(cpu_time()).map(|(before, after)| after.saturating_sub(before));
     if let Err(violation) = &first.verdict {
-        result.failure = Some(tell_failure(recipe, violation.checker, &violation.what));
+        result.failure = Some(replay_failure(recipe, violation.checker, &violation.what));
     } else if twice {
         let again = attempt(recipe, &mut |_| {}, None).map(|again| again.report.digest);
         result.failure = differ(first.report.digest, &again);
@@ -236,7 +236,7 @@ fn simulator_checks(report: &RunReport) -> Result<(), Violation> {
 }
 
 /// Runs the recipe again to collect the events before its failure.
-fn tell_failure(recipe: &Recipe, checker: &str, what: &str) -> Failure {
+fn replay_failure(recipe: &Recipe, checker: &str, what: &str) -> Failure {
     let mut last: VecDeque<String> = VecDeque::with_capacity(EVENTS + 1);
     let mut remember = |event: Event<'_>| {
         last.push_back(event.describe());
@@ -331,10 +331,10 @@ pub fn catch_panics() {
             return usual(info);
         }
         let payload = info.payload();
-        let said = payload.downcast_ref::<&str>().map(|said| (*said).to_owned());
-        let said = said.or_else(|| payload.downcast_ref::<String>().cloned()).unwrap_or_default();
+        let text = payload.downcast_ref::<&str>().map(|text| (*text).to_owned());
+        let text = text.or_else(|| payload.downcast_ref::<String>().cloned()).unwrap_or_default();
         let place = info.location().map(|place| format!(" ({}:{})", place.file(), place.line()));
-        PANIC.set(Some(format!("{said}{}", place.unwrap_or_default())));
+        PANIC.set(Some(format!("{text}{}", place.unwrap_or_default())));
     }));
 }
 
@@ -347,8 +347,8 @@ pub(crate) fn catch<T>(run: impl FnOnce() -> T + panic::UnwindSafe) -> Result<T,
 
 /// This thread's CPU time so far, where the OS reports it.
 pub(crate) fn cpu_time() -> Option<Duration> {
-    let told = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
-    told.split(' ').next()?.parse().ok().map(Duration::from_nanos)
+    let text = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
+    text.split(' ').next()?.parse().ok().map(Duration::from_nanos)
 }
 
 #[cfg(test)]
@@ -411,8 +411,8 @@ mod tests {
     #[test]
     fn a_panic_is_caught_with_its_message_and_its_place() {
         catch_panics();
-        let said = catch(|| panic!("op {} on head {}", 7, 5)).unwrap_err();
-        assert!(said.starts_with("op 7 on head 5 (vopr/src/run.rs:"), "{said}");
+        let text = catch(|| panic!("op {} on head {}", 7, 5)).unwrap_err();
+        assert!(text.starts_with("op 7 on head 5 (vopr/src/run.rs:"), "{text}");
         assert_eq!(catch(|| 3), Ok(3));
     }
 }

@@ -19,11 +19,11 @@ use crate::BUILD;
 use crate::run::tell_recipe;
 
 /// The number of sub-seeds tried for a candidate, in addition to the current one.
-const DICE: u64 = 6;
+const SUB_SEEDS: u64 = 6;
 /// The same, for candidates that remove individual faults.
-const DICE_OF_TROUBLE: u64 = 1;
+const SUB_SEEDS_FOR_FAULTS: u64 = 1;
 /// The number of sub-seeds tried on the final recipe to find its shortest run.
-const DICE_AT_LAST: u64 = 40;
+const SUB_SEEDS_FINAL: u64 = 40;
 
 /// Limits on the search.
 #[derive(Clone, Copy, Debug)]
@@ -86,21 +86,21 @@ pub fn judge(recipe: &Recipe) -> Option<Broken> {
 /// Minimizes a failing recipe, calling `progress` before each candidate. Returns `None` if the recipe passes.
 #[must_use]
 pub fn shrink(
-    whole: &Recipe,
+    original: &Recipe,
     limits: Limits,
     judge: &mut dyn FnMut(&Recipe) -> Option<Broken>,
     progress: &mut dyn FnMut(u32, &Recipe, &Broken),
 ) -> Option<Shrunk> {
-    let before = judge(whole)?;
+    let before = judge(original)?;
     let until = Instant::now() + limits.time;
-    let (best, after) = (whole.clone(), before.clone());
+    let (best, after) = (original.clone(), before.clone());
     let mut search = Search { best, after, runs: 1, limits, until, judge, progress };
     loop {
         let last = search.best.clone();
         search.turn_off();
         search.make_fewer();
-        search.keep_few_aims();
-        search.keep_few_troubles();
+        search.reduce_crash_points();
+        search.reduce_faults();
         if search.best == last || search.is_over() {
             break;
         }
@@ -152,7 +152,7 @@ impl Search<'_> {
         for at in 0..OFF.len() {
             let mut smaller = self.best.clone();
             if smaller.off.insert(at) && smaller.drawn() != self.best.drawn() {
-                self.take(&smaller, DICE);
+                self.take(&smaller, SUB_SEEDS);
             }
         }
     }
@@ -165,7 +165,7 @@ impl Search<'_> {
             while few + 1 < enough && !self.is_over() {
                 let mut smaller = self.best.clone();
                 smaller.numbers[at] = Some(next);
-                if self.take(&smaller, DICE) {
+                if self.take(&smaller, SUB_SEEDS) {
                     enough = next;
                 } else {
                     few = next;
@@ -175,25 +175,25 @@ impl Search<'_> {
         }
     }
 
-    fn keep_few_aims(&mut self) {
+    fn reduce_crash_points(&mut self) {
         let drawn = self.best.plan.draw(self.best.seed).aims.len();
         let all = (0..u32::try_from(drawn).unwrap_or(u32::MAX)).collect();
         let kept = self.best.aims.clone().unwrap_or(all);
         // If crash points are turned off, there are none to select from.
         if !self.best.drawn().aims.is_empty() {
-            self.keep_few(kept, DICE, |recipe, kept| recipe.aims = Some(kept));
+            self.keep_few(kept, SUB_SEEDS, |recipe, kept| recipe.aims = Some(kept));
         }
     }
 
-    fn keep_few_troubles(&mut self) {
+    fn reduce_faults(&mut self) {
         let kept = self.after.troubles.clone();
         if !kept.is_empty() {
-            self.keep_few(kept, DICE_OF_TROUBLE, |recipe, kept| recipe.troubles = Some(kept));
+            self.keep_few(kept, SUB_SEEDS_FOR_FAULTS, |recipe, kept| recipe.troubles = Some(kept));
         }
     }
 
     /// Delta debugging: tries to remove the whole set, then halves, quarters, and so on down to single items.
-    fn keep_few(&mut self, mut kept: BTreeSet<u32>, dice: u64, set: fn(&mut Recipe, BTreeSet<u32>)) {
+    fn keep_few(&mut self, mut kept: BTreeSet<u32>, sub_seed: u64, set: fn(&mut Recipe, BTreeSet<u32>)) {
         let mut piece = kept.len();
         while piece > 0 && !self.is_over() {
             let mut at = 0;
@@ -206,7 +206,7 @@ impl Search<'_> {
                     .collect();
                 let mut smaller = self.best.clone();
                 set(&mut smaller, rest.clone());
-                if self.take(&smaller, dice) {
+                if self.take(&smaller, sub_seed) {
                     kept = rest;
                 } else {
                     at += piece;
@@ -217,7 +217,7 @@ impl Search<'_> {
     }
 
     fn find_shortest_run(&mut self) {
-        for dice in 0..DICE_AT_LAST {
+        for dice in 0..SUB_SEEDS_FINAL {
             let candidate = Recipe { dice, ..self.best.clone() };
             if let Some(broken) = self.run(&candidate)
                 && broken.sights < self.after.sights
@@ -283,12 +283,12 @@ mod tests {
                 fails.then(|| broken("made-up", recipe))
             })
         };
-        let mut heard = 0;
-        let shrunk = shrink(&busy(), FEW, &mut judge, &mut |_, _, _| heard += 1).unwrap();
+        let mut received = 0;
+        let shrunk = shrink(&busy(), FEW, &mut judge, &mut |_, _, _| received += 1).unwrap();
         let drawn = shrunk.recipe.drawn();
         assert!(shrunk.finished, "{} runs", shrunk.runs);
         assert_eq!(shrunk.after.checker, "made-up");
-        assert_eq!(heard + 1, shrunk.runs);
+        assert_eq!(received + 1, shrunk.runs);
         assert_eq!((drawn.shape.replicas, drawn.work.users, drawn.work.operations), (3, 2, 33));
         assert_eq!(shrunk.recipe.troubles, Some([7, 30].into()));
         assert!(drawn.crashes.is_some() && drawn.frames.is_some());
@@ -299,12 +299,12 @@ mod tests {
     #[test]
     fn other_sub_seeds_reveal_a_hidden_failure() {
         // The failure needs crashes and, once the recipe has changed, particular sub-seeds.
-        let whole = busy();
+        let original = busy();
         let mut judge = |recipe: &Recipe| {
-            let luck = *recipe == whole || recipe.dice % 3 == 2;
-            (luck && recipe.drawn().crashes.is_some()).then(|| broken("made-up", recipe))
+            let reproduces = *recipe == original || recipe.dice % 3 == 2;
+            (reproduces && recipe.drawn().crashes.is_some()).then(|| broken("made-up", recipe))
         };
-        let shrunk = shrink(&whole, FEW, &mut judge, &mut |_, _, _| {}).unwrap();
+        let shrunk = shrink(&original, FEW, &mut judge, &mut |_, _, _| {}).unwrap();
         assert_eq!(shrunk.recipe.drawn().shape.replicas, 1);
         assert!(shrunk.recipe.drawn().frames.is_none());
     }

@@ -218,12 +218,12 @@ mod tests {
         };
         assert_eq!(Work::of(&[enough]).below(Floors::SWARM), [""; 0]);
         let idle = Stats { operations: 499, crashes: 1, ..enough };
-        let complaints = Work::of(&[idle, idle, enough]).below(Floors::SWARM);
+        let problems = Work::of(&[idle, idle, enough]).below(Floors::SWARM);
         let expected = [
             "the median seed has 499 operations, expected at least 500",
             "the median seed has 1 crashes, expected at least 2",
         ];
-        assert_eq!(complaints, expected);
+        assert_eq!(problems, expected);
     }
 
     #[test]

@@ -25,9 +25,9 @@ pub struct Played {
 impl Stories {
     /// The counts of one run, from its drill's name and whether the drill completed.
     #[must_use]
-    pub fn of_one(story: Option<(&'static str, bool)>) -> Self {
+    pub fn of_one(case: Option<(&'static str, bool)>) -> Self {
         let played = |(name, whole)| (name, Played { worlds: 1, to_the_end: u64::from(whole) });
-        Self { played: story.into_iter().map(played).collect() }
+        Self { played: case.into_iter().map(played).collect() }
     }
 
     pub fn merge(&mut self, other: &Self) {

@@ -171,7 +171,9 @@ fn of_user(what: &What) -> String {
             format!("user {} subscribed to {room} (epoch {epoch}), message {next} is next", user.0)
         }
         What::Unsubscribed { user, room } => format!("user {} is no longer subscribed to {room}", user.0),
-        What::Delivered { user, message } => format!("user {} received {}", user.0, told_message(message)),
+        What::Delivered { user, message } => {
+            format!("user {} received {}", user.0, describe_message(message))
+        }
         What::HistoryCalled { user, call, room, asked, .. } => {
             format!("user {} requests the history of {room} ({asked:?}): call {}", user.0, call.0)
         }
@@ -187,7 +189,7 @@ fn of_user(what: &What) -> String {
     }
 }
 
-fn told_message(message: &SeenMessage) -> String {
+fn describe_message(message: &SeenMessage) -> String {
     let (seq, room, author, key) = (message.seq, &message.room, &message.author, hex(&message.key.0));
     format!("message {seq} of {room} by {author}, key {key}")
 }

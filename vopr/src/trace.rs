@@ -48,7 +48,7 @@ type Frame = (u64, i64, Place, Place, usize, usize, usize, u8);
 /// An event: time, lane, kind and description.
 type Mark = (u64, Place, &'static str, String);
 /// A process state: time, lane, whether it is up, status, view, and whether it is primary.
-type Stance = (u64, Place, u8, String, u64, u8);
+type ProcessState = (u64, Place, u8, String, u64, u8);
 
 #[derive(Debug)]
 struct Record {
@@ -57,7 +57,7 @@ struct Record {
     users: Place,
     frames: Last<Frame>,
     marks: Last<Mark>,
-    stands: Last<Stance>,
+    stands: Last<ProcessState>,
     links: Last<(u64, Place, Place, u8)>,
     spans: Last<(u64, u64, Place, &'static str)>,
     end: u64,
@@ -98,7 +98,7 @@ struct Run<'a> {
     end: u64,
     frames: &'a VecDeque<Frame>,
     marks: &'a VecDeque<Mark>,
-    stands: &'a VecDeque<Stance>,
+    stands: &'a VecDeque<ProcessState>,
     links: &'a VecDeque<(u64, Place, Place, u8)>,
     spans: &'a VecDeque<(u64, u64, Place, &'static str)>,
     left_out: LeftOut,
@@ -149,14 +149,14 @@ impl Recorder {
     }
 
     pub fn hear(&self, seen: &Observation) {
-        self.0.borrow_mut().hear(seen);
+        self.0.borrow_mut().observe(seen);
     }
 
     /// Like [`Self::hear`], and also for client events.
     pub fn record(&self, event: Event<'_>) {
         match event {
             Event::Observation(seen) => self.hear(seen),
-            Event::Client(at, event) => self.0.borrow_mut().hear_client(at.0, event),
+            Event::Client(at, event) => self.0.borrow_mut().observe_client(at.0, event),
         }
     }
 
@@ -221,7 +221,7 @@ impl Record {
         }
     }
 
-    fn hear(&mut self, seen: &Observation) {
+    fn observe(&mut self, seen: &Observation) {
         self.end = self.end.max(seen.at.0);
         let (place, kind) = match &seen.what {
             // Positions are drawn as a band, and durability is implied by other events.
@@ -256,7 +256,7 @@ impl Record {
         self.mark(seen.at.0, place, kind, told(&seen.what));
     }
 
-    fn hear_client(&mut self, at: u64, event: &ClientEvent) {
+    fn observe_client(&mut self, at: u64, event: &ClientEvent) {
         self.end = self.end.max(at);
         let (place, kind) = match event {
             ClientEvent::BodyServed { replica, .. } => (replica.0.into(), "served"),

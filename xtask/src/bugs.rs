@@ -3,8 +3,8 @@
 //! The patches become run-time switches in one build of a copy of the tracked files. With no switch on, that
 //! build is the control: a seed that also fails there does not count.
 
-mod farm;
-mod known;
+mod builds;
+mod cache;
 mod switches;
 mod table;
 mod together;
@@ -17,10 +17,10 @@ use std::sync::{Mutex, PoisonError, mpsc};
 use std::thread;
 use std::time::Instant;
 
-use crate::nest::build_folder;
 use crate::repository::Outcome;
-use farm::Farm;
-use known::Known;
+use crate::scratch_copy::build_folder;
+use builds::Builds;
+use cache::Cache;
 use table::Table;
 
 const HELP: &str = "\
@@ -90,7 +90,7 @@ impl Bug {
 
 /// The outcome of the search for one bug.
 #[derive(Debug)]
-enum Hunt {
+enum Finding {
     Found {
         seed: u64,
         checker: String,
@@ -103,7 +103,7 @@ enum Hunt {
 }
 
 pub(crate) fn run(arguments: impl Iterator<Item = String>) -> ExitCode {
-    match parse(arguments).and_then(|options| options.map_or(Ok(true), |options| hunt_all(&options))) {
+    match parse(arguments).and_then(|options| options.map_or(Ok(true), |options| search_all(&options))) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
@@ -139,7 +139,7 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Outcome<Option<Options>
     Ok(Some(options))
 }
 
-fn hunt_all(options: &Options) -> Outcome<bool> {
+fn search_all(options: &Options) -> Outcome<bool> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().ok_or("cannot find the workspace root")?;
     let bugs = read_bugs(&root.join("vopr/bugs"))?;
     let asked =
@@ -151,32 +151,33 @@ fn hunt_all(options: &Options) -> Outcome<bool> {
         }
         return Ok(true);
     }
-    let (hunted, others): (Vec<&Bug>, Vec<&Bug>) =
+    let (searched, others): (Vec<&Bug>, Vec<&Bug>) =
         bugs.iter().filter(asked).partition(|bug| options.asks_for(bug));
     let mut report = Report::new(root, options)?;
     println!("{:<34} {:<10} {:>6}  {:<16} {:>7}", "bug", "hazard", "seed", "found by", "seconds");
     let mut unknown = Vec::new();
-    for bug in &hunted {
+    for bug in &searched {
         // Which finding counts depends on `Expected:`, which the cache does not cover.
-        let is_valid = |hunt: &Hunt| !matches!(hunt, Hunt::Found { checker, .. } if !bug.expects(checker));
-        match report.known.get(bug, options.seeds).filter(|hunt| !options.tests && is_valid(hunt)) {
-            Some(hunt) => report.add(bug, &hunt, 0)?,
+        let is_valid =
+            |finding: &Finding| !matches!(finding, Finding::Found { checker, .. } if !bug.expects(checker));
+        match report.cache.get(bug, options.seeds).filter(|finding| !options.tests && is_valid(finding)) {
+            Some(finding) => report.add(bug, &finding, 0)?,
             None => unknown.push(*bug),
         }
     }
-    let mut to_see_one = None;
+    let mut replay_hint = None;
     if !unknown.is_empty() {
         let cores = thread::available_parallelism().map_or(1, usize::from);
         let at_a_time = if options.deep { 1 } else { cores.min(unknown.len()) };
-        let farm = Farm::new(root, &bugs, options, cores / at_a_time)?;
+        let builds = Builds::new(root, &bugs, options, cores / at_a_time)?;
         if options.deep && !options.tests {
             let is_unknown = |bug: &Bug| unknown.iter().any(|one| one.name == bug.name);
             let numbered = (0..).zip(&bugs).filter(|(_, bug)| is_unknown(bug));
-            together::hunt(&farm, numbered.collect(), &mut report)?;
+            together::search(&builds, numbered.collect(), &mut report)?;
         } else {
-            hunt_each(&farm, unknown, at_a_time, &mut report)?;
+            search_each(&builds, unknown, at_a_time, &mut report)?;
         }
-        to_see_one = farm.to_see_one();
+        replay_hint = builds.replay_hint();
     }
     for (bug, why) in others.iter().filter_map(|bug| Some((bug, bug.deep.as_ref()?))) {
         println!("{:<34} {:<10}      -  skipped (deep): {why}", bug.name, bug.hazard);
@@ -187,32 +188,38 @@ fn hunt_all(options: &Options) -> Outcome<bool> {
             bug.name, bug.hazard
         );
     }
-    println!("\n{}", report.table.markdown(&hunted));
-    to_see_one.iter().for_each(|how| println!("{how}"));
-    Ok(report.all_found && !hunted.is_empty())
+    println!("\n{}", report.table.markdown(&searched));
+    replay_hint.iter().for_each(|how| println!("{how}"));
+    Ok(report.all_found && !searched.is_empty())
 }
 
 /// Searches for `at_a_time` bugs in parallel, and reports each as it finishes.
-fn hunt_each(farm: &Farm<'_>, bugs: Vec<&Bug>, at_a_time: usize, report: &mut Report<'_>) -> Outcome<()> {
+fn search_each(
+    builds: &Builds<'_>,
+    bugs: Vec<&Bug>,
+    at_a_time: usize,
+    report: &mut Report<'_>,
+) -> Outcome<()> {
     let bugs = Mutex::new(bugs.into_iter());
     let next = || bugs.lock().unwrap_or_else(PoisonError::into_inner).next();
     thread::scope(|scope| {
-        let (tell, told) = mpsc::channel();
+        let (sender, receiver) = mpsc::channel();
         for _ in 0..at_a_time {
-            let tell = tell.clone();
+            let sender = sender.clone();
             scope.spawn(move || {
                 while let Some(bug) = next() {
                     let began = Instant::now();
                     // An error for one bug must not stop the others.
-                    let hunt = farm.hunt(bug).unwrap_or_else(|error| Hunt::Broken(error.to_string()));
-                    if tell.send((bug, hunt, began.elapsed().as_secs())).is_err() {
+                    let finding =
+                        builds.search(bug).unwrap_or_else(|error| Finding::Broken(error.to_string()));
+                    if sender.send((bug, finding, began.elapsed().as_secs())).is_err() {
                         return;
                     }
                 }
             });
         }
-        drop(tell);
-        told.into_iter().try_for_each(|(bug, hunt, seconds)| report.add(bug, &hunt, seconds))
+        drop(sender);
+        receiver.into_iter().try_for_each(|(bug, finding, seconds)| report.add(bug, &finding, seconds))
     })
 }
 
@@ -220,7 +227,7 @@ fn hunt_each(farm: &Farm<'_>, bugs: Vec<&Bug>, at_a_time: usize, report: &mut Re
 #[derive(Debug)]
 struct Report<'a> {
     options: &'a Options,
-    known: Known,
+    cache: Cache,
     table: Table,
     all_found: bool,
 }
@@ -231,43 +238,48 @@ impl<'a> Report<'a> {
         let name = if options.unasserted { "bugs/unasserted.json" } else { "bugs/bugs.json" };
         let mut swarm = contents(root, &["core/src", "io-sim/src", "vopr/src"])?;
         swarm.extend(fs::read(root.join("Cargo.lock"))?);
-        let known = Known::open(folder.join(name), &swarm);
+        let cache = Cache::open(folder.join(name), &swarm);
         let table = Table::open(folder.join("bugs.json"), root, options)?;
-        Ok(Self { options, known, table, all_found: true })
+        Ok(Self { options, cache, table, all_found: true })
     }
 
-    fn add(&mut self, bug: &Bug, hunt: &Hunt, seconds: u64) -> Outcome<()> {
+    fn add(&mut self, bug: &Bug, finding: &Finding, seconds: u64) -> Outcome<()> {
         let seeds = self.options.seeds;
         if !self.options.tests {
-            self.known.keep(bug, seeds, hunt)?;
+            self.cache.keep(bug, seeds, finding)?;
         }
-        self.table.add(bug, seeds, hunt)?;
-        println!("{:<34} {:<10} {hunt}  {seconds:>7}{}", bug.name, bug.hazard, surprise(bug, hunt));
-        self.all_found &= is_as_expected(bug, hunt);
+        self.table.add(bug, seeds, finding)?;
+        println!(
+            "{:<34} {:<10} {finding}  {seconds:>7}{}",
+            bug.name,
+            bug.hazard,
+            unexpected_checker(bug, finding)
+        );
+        self.all_found &= is_as_expected(bug, finding);
         Ok(())
     }
 }
 
-fn is_as_expected(bug: &Bug, hunt: &Hunt) -> bool {
-    match hunt {
-        Hunt::Found { checker, .. } => bug.expects(checker),
-        Hunt::Tested(_) => true,
-        Hunt::Survived | Hunt::Broken(_) => false,
+fn is_as_expected(bug: &Bug, finding: &Finding) -> bool {
+    match finding {
+        Finding::Found { checker, .. } => bug.expects(checker),
+        Finding::Tested(_) => true,
+        Finding::Survived | Finding::Broken(_) => false,
     }
 }
 
-fn surprise(bug: &Bug, hunt: &Hunt) -> String {
-    match hunt {
-        Hunt::Found { checker, .. } if !bug.expects(checker) => {
+fn unexpected_checker(bug: &Bug, finding: &Finding) -> String {
+    match finding {
+        Finding::Found { checker, .. } if !bug.expects(checker) => {
             format!("  UNEXPECTED CHECKER (expected: {})", bug.expected)
         }
-        Hunt::Tested(tests) => tests.iter().map(|test| format!("\n    {test}")).collect(),
-        Hunt::Broken(why) => format!("\n    {}", why.trim_end().replace('\n', "\n    ")),
+        Finding::Tested(tests) => tests.iter().map(|test| format!("\n    {test}")).collect(),
+        Finding::Broken(why) => format!("\n    {}", why.trim_end().replace('\n', "\n    ")),
         _ => String::new(),
     }
 }
 
-impl fmt::Display for Hunt {
+impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Found { seed, checker } => write!(f, "{seed:>6}  {checker:<16}"),
@@ -358,9 +370,9 @@ mod tests {
     #[test]
     fn a_bug_counts_as_found_only_by_an_expected_checker() {
         let bug = Bug { expected: "liveness, view_change".into(), ..bug("stall", "") };
-        let by = |checker: &str| is_as_expected(&bug, &Hunt::Found { seed: 1, checker: checker.into() });
+        let by = |checker: &str| is_as_expected(&bug, &Finding::Found { seed: 1, checker: checker.into() });
         assert!(by("liveness") && by("view_change"));
-        assert!(!by("view") && !by("panic") && !is_as_expected(&bug, &Hunt::Survived));
+        assert!(!by("view") && !by("panic") && !is_as_expected(&bug, &Finding::Survived));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::built;
+use crate::cargo_output;
 use crate::repository::{Outcome, cargo, output_of, root, target, verdict};
 
 const BASELINE: &str = "core/examples/gate/baseline.json";
@@ -53,19 +53,19 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
         let change = expected.get(name).map_or(f64::NAN, |expected| change_percent(*expected, *count));
         println!("{name:<20} {count:>12} instructions  {change:+.2} %");
     }
-    Ok(verdict("gate", &judge(&expected, &measured.counts)))
+    Ok(verdict("gate", &problems_of(&expected, &measured.counts)))
 }
 
 fn change_percent(expected: u64, found: u64) -> f64 {
     100.0 * (found as f64 - expected as f64) / expected.max(1) as f64
 }
 
-fn judge(expected: &Counts, found: &Counts) -> Vec<String> {
+fn problems_of(expected: &Counts, found: &Counts) -> Vec<String> {
     let update = "run `cargo xtask gate --update` and commit the baseline";
     if !expected.keys().eq(found.keys()) {
         return vec![format!("the workloads are not those of the baseline: {update}")];
     }
-    let complaint = |(name, count): (&String, &u64)| match change_percent(expected[name], *count) {
+    let problem = |(name, count): (&String, &u64)| match change_percent(expected[name], *count) {
         change if change > TOLERANCE_PERCENT => {
             Some(format!("{name} takes {change:.2} % more instructions. If that is intended, {update}"))
         }
@@ -74,7 +74,7 @@ fn judge(expected: &Counts, found: &Counts) -> Vec<String> {
         }
         _ => None,
     };
-    found.iter().filter_map(complaint).collect()
+    found.iter().filter_map(problem).collect()
 }
 
 /// Builds and counts the commit that last changed the baseline.
@@ -110,7 +110,7 @@ fn measure(source: &Path, target: &Path) -> Outcome<Measured> {
     build.args(["build", "--locked", "--profile", "test", "--workspace", "--example", "gate"]);
     build.arg("--message-format=json-render-diagnostics").stderr(Stdio::inherit());
     let built = output_of(build.current_dir(source).env("CARGO_TARGET_DIR", target))?;
-    let (_, program) = built::programs(built.as_bytes()).pop().ok_or("cargo built no workload")?;
+    let (_, program) = cargo_output::programs(built.as_bytes()).pop().ok_or("cargo built no workload")?;
 
     let folder = target.join("gate");
     if folder.exists() {
@@ -171,7 +171,7 @@ mod tests {
     #[test]
     fn more_than_two_percent_either_way_fails() {
         let counts = |name: &str, count| Counts::from([(name.to_owned(), count)]);
-        let judge = |name, count| judge(&counts("publish", 10_000), &counts(name, count)).concat();
+        let judge = |name, count| problems_of(&counts("publish", 10_000), &counts(name, count)).concat();
         assert_eq!([judge("publish", 10_200), judge("publish", 9_800)], ["", ""]);
         assert!(judge("publish", 10_201).starts_with("publish takes 2.01 % more instructions"));
         assert!(judge("publish", 9_799).starts_with("publish takes 2.01 % fewer instructions"));

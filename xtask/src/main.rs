@@ -2,7 +2,7 @@
 #![forbid(unsafe_code)]
 
 mod bugs;
-mod built;
+mod cargo_output;
 mod compare;
 mod dist;
 mod errors;
@@ -12,10 +12,10 @@ mod invariants;
 mod layers;
 mod links;
 mod mutants;
-mod nest;
 mod processes;
 mod purity;
 mod repository;
+mod scratch_copy;
 mod sizes;
 mod tidy;
 mod tutorial;

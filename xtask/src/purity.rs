@@ -45,7 +45,7 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
         return Err("purity takes no argument".into());
     }
     let root = root();
-    let mut complaints = attributes(&fs::read_to_string(root.join("core/src/lib.rs"))?);
+    let mut problems = attributes(&fs::read_to_string(root.join("core/src/lib.rs"))?);
     let tree = Command::new("cargo")
         .args(["tree", "--locked", "--package", "tigerchat-core", "--edges", "normal,no-proc-macro"])
         .args(["--prefix", "none", "--format", "{p}|{f}"])
@@ -54,46 +54,46 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
     if !tree.status.success() {
         return Err(String::from_utf8_lossy(&tree.stderr).into());
     }
-    complaints.extend(dependencies(&String::from_utf8(tree.stdout)?));
-    Ok(verdict("purity", &complaints))
+    problems.extend(dependencies(&String::from_utf8(tree.stdout)?));
+    Ok(verdict("purity", &problems))
 }
 
 /// Checks the crate-level attributes.
 fn attributes(lib: &str) -> Vec<String> {
-    let mut complaints = Vec::new();
+    let mut problems = Vec::new();
     for wanted in ["#![no_std]", "#![forbid(unsafe_code)]"] {
         if !lib.lines().any(|line| line.trim() == wanted) {
-            complaints.push(format!("core/src/lib.rs lacks {wanted}"));
+            problems.push(format!("core/src/lib.rs lacks {wanted}"));
         }
     }
     if lib.lines().any(|line| line.trim_start().starts_with("extern crate std")) {
-        complaints.push("core/src/lib.rs links the standard library".to_owned());
+        problems.push("core/src/lib.rs links the standard library".to_owned());
     }
-    complaints
+    problems
 }
 
 /// Checks `cargo tree` lines of the form `NAME VERSION ...|FEATURE,FEATURE`. The first line is core itself.
 fn dependencies(tree: &str) -> Vec<String> {
-    let mut complaints = Vec::new();
+    let mut problems = Vec::new();
     let mut seen = 0;
     for line in tree.lines().skip(1) {
         let (package, features) = line.split_once('|').unwrap_or((line, ""));
         let name = package.split(' ').next().unwrap_or_default();
         seen += 1;
         if !ALLOWED.contains(&name) {
-            complaints.push(format!("{name} is not an allowed dependency of core"));
+            problems.push(format!("{name} is not an allowed dependency of core"));
         }
         // Cargo appends ` (*)` to a crate that it has already listed.
         let features = features.trim_end_matches(" (*)");
         for feature in features.split(',').filter(|feature| FORBIDDEN.contains(feature)) {
-            complaints.push(format!("{name} is built with its feature {feature}"));
+            problems.push(format!("{name} is built with its feature {feature}"));
         }
     }
     if seen == 0 {
-        complaints.push("cargo tree listed no dependencies, so nothing was checked".to_owned());
+        problems.push("cargo tree listed no dependencies, so nothing was checked".to_owned());
     }
-    complaints.dedup();
-    complaints
+    problems.dedup();
+    problems
 }
 
 #[cfg(test)]

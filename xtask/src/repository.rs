@@ -51,14 +51,14 @@ pub(crate) fn files(root: &Path) -> Outcome<Vec<String>> {
 }
 
 /// Prints a check's problems and returns whether there were none.
-pub(crate) fn verdict(check: &str, complaints: &[String]) -> bool {
-    for complaint in complaints {
-        eprintln!("{check}: {complaint}");
+pub(crate) fn verdict(check: &str, problems: &[String]) -> bool {
+    for problem in problems {
+        eprintln!("{check}: {problem}");
     }
-    if complaints.is_empty() {
+    if problems.is_empty() {
         println!("{check}: ok");
     }
-    complaints.is_empty()
+    problems.is_empty()
 }
 
 #[cfg(test)]

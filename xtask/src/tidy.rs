@@ -29,52 +29,52 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
     }
     let root = root();
     let names = files(&root)?;
-    let mut complaints = sizes::check_folders(&names);
+    let mut problems = sizes::check_folders(&names);
     for name in names {
         let path = root.join(&name);
         let size = fs::metadata(&path)?.len();
         if size > MAX_FILE_BYTES {
-            complaints.push(format!("{name}: {size} bytes; the limit is {MAX_FILE_BYTES}"));
+            problems.push(format!("{name}: {size} bytes; the limit is {MAX_FILE_BYTES}"));
             continue;
         }
         // What is no text has no lines to judge.
         if let Ok(text) = String::from_utf8(fs::read(&path)?) {
-            complaints.extend(judge(&name, &text));
-            complaints.extend(layers::check(&name, &text));
-            complaints.extend(sizes::check_page(&name, &text));
+            problems.extend(problems_of(&name, &text));
+            problems.extend(layers::check(&name, &text));
+            problems.extend(sizes::check_page(&name, &text));
         }
     }
-    Ok(verdict("tidy", &complaints))
+    Ok(verdict("tidy", &problems))
 }
 
-fn judge(name: &str, text: &str) -> Vec<String> {
-    let mut complaints = Vec::new();
+fn problems_of(name: &str, text: &str) -> Vec<String> {
+    let mut problems = Vec::new();
     let is_lock = name.ends_with(".lock") || name.ends_with("package-lock.json");
     if !is_lock && !name.starts_with("LICENSE") {
-        too_long(name, text, &mut complaints);
+        too_long(name, text, &mut problems);
     }
     if name.ends_with(".rs") {
-        long_functions(name, text, &mut complaints);
-        silenced_lints(name, text, &mut complaints);
+        long_functions(name, text, &mut problems);
+        silenced_lints(name, text, &mut problems);
     }
     for (number, line) in text.lines().enumerate() {
         for what in traces(line) {
-            complaints.push(format!("{name}:{}: {what}", number + 1));
+            problems.push(format!("{name}:{}: {what}", number + 1));
         }
     }
-    complaints
+    problems
 }
 
-fn too_long(name: &str, text: &str, complaints: &mut Vec<String>) {
+fn too_long(name: &str, text: &str, problems: &mut Vec<String>) {
     let is_code = ["rs", "js", "mjs", "html", "sh"].iter().any(|end| name.ends_with(&format!(".{end}")));
     let lines = text.lines().count();
     if is_code && lines > MAX_FILE_LINES && !text.starts_with("// This file is @generated") {
-        complaints.push(format!("{name}: {lines} lines; the limit is {MAX_FILE_LINES}"));
+        problems.push(format!("{name}: {lines} lines; the limit is {MAX_FILE_LINES}"));
     }
 }
 
 /// Counts from a line that begins a function to the brace in the same column that ends it.
-fn long_functions(name: &str, text: &str, complaints: &mut Vec<String>) {
+fn long_functions(name: &str, text: &str, problems: &mut Vec<String>) {
     let mut open: Option<(usize, usize, &str)> = None;
     for (number, line) in text.lines().enumerate() {
         let code = line.trim_start();
@@ -88,7 +88,7 @@ fn long_functions(name: &str, text: &str, complaints: &mut Vec<String>) {
             let lines = number - start + 1;
             if lines > MAX_FUNCTION_LINES {
                 let at = start + 1;
-                complaints.push(format!(
+                problems.push(format!(
                     "{name}:{at}: {function} has {lines} lines; the limit is {MAX_FUNCTION_LINES}"
                 ));
             }
@@ -114,7 +114,7 @@ fn function_name(code: &str) -> Option<&str> {
     }
 }
 
-fn silenced_lints(name: &str, text: &str, complaints: &mut Vec<String>) {
+fn silenced_lints(name: &str, text: &str, problems: &mut Vec<String>) {
     for opening in ["[allow(", "[expect("] {
         for (at, _) in text.match_indices(opening) {
             let is_attribute = text[..at].ends_with('#') || text[..at].ends_with("#!");
@@ -122,7 +122,7 @@ fn silenced_lints(name: &str, text: &str, complaints: &mut Vec<String>) {
             let attribute = &attribute[..attribute.find(")]").unwrap_or(attribute.len())];
             if is_attribute && !attribute.contains("reason") {
                 let line = text[..at].lines().count();
-                complaints.push(format!("{name}:{line}: a lint is silenced without a reason"));
+                problems.push(format!("{name}:{line}: a lint is silenced without a reason"));
             }
         }
     }
@@ -132,7 +132,7 @@ fn silenced_lints(name: &str, text: &str, complaints: &mut Vec<String>) {
 fn traces(line: &str) -> Vec<String> {
     let mut found = Vec::new();
     for word in UNDONE {
-        if line.match_indices(word).any(|(at, _)| stands_alone(line, at, word)) {
+        if line.match_indices(word).any(|(at, _)| is_separate_word(line, at, word)) {
             found.push(format!("left undone: {word}"));
         }
     }
@@ -152,7 +152,7 @@ fn traces(line: &str) -> Vec<String> {
     found
 }
 
-fn stands_alone(line: &str, at: usize, word: &str) -> bool {
+fn is_separate_word(line: &str, at: usize, word: &str) -> bool {
     let is_letter = |character: char| character.is_alphanumeric() || character == '_';
     let after = &line[at + word.len()..];
     !line[..at].ends_with(is_letter) && (word.ends_with('(') || !after.starts_with(is_letter))
@@ -175,49 +175,52 @@ mod tests {
 
     #[test]
     fn a_function_may_have_seventy_lines_and_not_one_more() {
-        assert_eq!(judge("a.rs", &function(70)), Vec::<String>::new());
-        assert_eq!(judge("a.rs", &function(71)), ["a.rs:2: long has 71 lines; the limit is 70"]);
+        assert_eq!(problems_of("a.rs", &function(70)), Vec::<String>::new());
+        assert_eq!(problems_of("a.rs", &function(71)), ["a.rs:2: long has 71 lines; the limit is 70"]);
     }
 
     #[test]
     fn short_functions_in_a_long_row_are_not_counted_together() {
         let row = "fn a() {\n    b();\n}\nfn c() {}\ntrait D {\n    fn e(&self);\n}\n".repeat(40);
-        assert_eq!(judge("a.rs", &row), Vec::<String>::new());
+        assert_eq!(problems_of("a.rs", &row), Vec::<String>::new());
     }
 
     #[test]
     fn a_file_may_have_eight_hundred_lines_and_not_one_more() {
-        assert_eq!(judge("a.rs", &"a();\n".repeat(800)), Vec::<String>::new());
-        assert_eq!(judge("a.rs", &"a();\n".repeat(801)).len(), 1);
-        assert_eq!(judge("Cargo.lock", &"a\n".repeat(8000)), Vec::<String>::new());
+        assert_eq!(problems_of("a.rs", &"a();\n".repeat(800)), Vec::<String>::new());
+        assert_eq!(problems_of("a.rs", &"a();\n".repeat(801)).len(), 1);
+        assert_eq!(problems_of("Cargo.lock", &"a\n".repeat(8000)), Vec::<String>::new());
     }
 
     #[test]
     fn a_lint_needs_a_reason() {
         let bare = format!("#[{}(dead_code)]\nfn a() {{}}\n", "allow");
-        assert_eq!(judge("a.rs", &bare), ["a.rs:1: a lint is silenced without a reason"]);
+        assert_eq!(problems_of("a.rs", &bare), ["a.rs:1: a lint is silenced without a reason"]);
         let reasoned = format!("#[{}(\n    dead_code,\n    reason = \"b\"\n)]\nfn a() {{}}\n", "expect");
-        assert_eq!(judge("a.rs", &reasoned), Vec::<String>::new());
+        assert_eq!(problems_of("a.rs", &reasoned), Vec::<String>::new());
     }
 
     #[test]
     fn work_left_undone_is_found_as_a_word() {
         let word = UNDONE[0];
-        assert_eq!(judge("a.md", &format!("text\n{word}: more\n")), [format!("a.md:2: left undone: {word}")]);
-        assert_eq!(judge("a.md", &format!("{word}S are other things\n")), Vec::<String>::new());
+        assert_eq!(
+            problems_of("a.md", &format!("text\n{word}: more\n")),
+            [format!("a.md:2: left undone: {word}")]
+        );
+        assert_eq!(problems_of("a.md", &format!("{word}S are other things\n")), Vec::<String>::new());
     }
 
     #[test]
     fn paths_of_a_machine_are_found_and_paths_of_the_repository_are_not() {
         let path = format!("see /{}/somebody/x", MACHINE_FOLDERS[1]);
-        assert_eq!(judge("a.md", &path).len(), 1);
-        assert_eq!(judge("a.md", &format!("docs/{}/x", MACHINE_FOLDERS[1])), Vec::<String>::new());
+        assert_eq!(problems_of("a.md", &path).len(), 1);
+        assert_eq!(problems_of("a.md", &format!("docs/{}/x", MACHINE_FOLDERS[1])), Vec::<String>::new());
     }
 
     #[test]
     fn hosts_for_packages_are_found() {
         let lock = format!("\"resolved\": \"https://{}.example.org/a.tgz\"", PACKAGE_HOSTS[0]);
-        assert_eq!(judge("package-lock.json", &lock).len(), 1);
-        assert_eq!(judge("a.md", "https://example.org/registry/"), Vec::<String>::new());
+        assert_eq!(problems_of("package-lock.json", &lock).len(), 1);
+        assert_eq!(problems_of("a.md", "https://example.org/registry/"), Vec::<String>::new());
     }
 }

@@ -42,7 +42,7 @@ const IDLE: Duration = Duration::from_millis(100);
 const ATTEMPTS: u32 = 25;
 const STUCK: Duration = Duration::from_secs(1);
 /// A peer counts toward the primary's quorum for this long after its last frame.
-const HEARD: Duration = Duration::from_secs(1);
+const REACHABLE_FOR: Duration = Duration::from_secs(1);
 /// The time over which the load is averaged.
 const LOAD_WINDOW: Duration = Duration::from_secs(10);
 /// Bucket ranges in one request, and entries in one read.
@@ -103,7 +103,7 @@ impl Steward {
         Address::Edge(client(replica))
     }
 
-    pub(crate) fn obey(
+    pub(crate) fn execute_order(
         &mut self,
         order: &Order,
         now: Now,
@@ -116,7 +116,7 @@ impl Steward {
             Order::Transfer { shard, view, to } if (*shard, *view) == (own, state.view) => {
                 let _ = replica.hand_over(now, Some(*to), effects);
             }
-            Order::Append { version, entry } if own == keeper_of(*version) => {
+            Order::Append { version, entry } if own == log_shard_of(*version) => {
                 self.append = Some((*version, entry.clone()));
             }
             Order::Directory(_) => {}
@@ -160,7 +160,7 @@ impl Steward {
         if writes {
             self.submit(now, &commands, replica, effects);
         }
-        let reads = shard == keeper_of(directory.version + 1) && stored > directory.version;
+        let reads = shard == log_shard_of(directory.version + 1) && stored > directory.version;
         if reads {
             self.read(now, directory.version + 1, replica, effects);
         }
@@ -317,9 +317,9 @@ impl Steward {
 
     fn report(&mut self, now: Instant, directory: &Directory, replica: &Replica<Chat>) -> ReplicaReport {
         let (state, members, config) = (replica.observe(), replica.members(), replica.config());
-        let (heard, needed) = replica.quorum_heard(HEARD);
+        let (reachable, needed) = replica.quorum_heard(REACHABLE_FOR);
         let since = self.leads.filter(|(view, _)| *view == state.view).map_or(now, |(_, since)| since);
-        self.leads = (state.is_primary && heard >= needed).then_some((state.view, since));
+        self.leads = (state.is_primary && reachable >= needed).then_some((state.view, since));
         let (window, commands) = (LOAD_WINDOW.as_millis() as u64, replica.machine().commands());
         let elapsed = (now.since(core::mem::replace(&mut self.counted, now)).as_millis() as u64).min(window);
         let new = commands.saturating_sub(core::mem::replace(&mut self.commands, commands));
@@ -388,7 +388,7 @@ fn client(replica: &Replica<Chat>) -> EdgeId {
 }
 
 /// The shard whose log holds this version. The first shard decides between two attempts to found a directory.
-fn keeper_of(version: u64) -> ShardId {
+fn log_shard_of(version: u64) -> ShardId {
     if version == 1 { FIRST_SHARD } else { DIRECTORY }
 }
 

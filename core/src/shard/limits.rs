@@ -206,8 +206,8 @@ mod tests {
             assert!(limits.is_sane());
             assert_eq!(Limits::decode(&limits.encode(), 256), Ok(limits));
         }
-        let insane = Limits { keys: u32::MAX, ..Limits::tiny() };
-        assert_eq!(Limits::decode(&insane.encode(), 256), Err(Malformed));
+        let invalid = Limits { keys: u32::MAX, ..Limits::tiny() };
+        assert_eq!(Limits::decode(&invalid.encode(), 256), Err(Malformed));
         let kept = Limits { room_messages: u32::MAX, ..Limits::tiny() };
         assert_eq!(Limits::decode(&kept.encode(), 256), Ok(kept));
         let before_threads = Limits { threads: 0, ..Limits::tiny() };

@@ -19,13 +19,13 @@ pub struct Home {
 
 impl Home {
     /// A placeholder that decodes as `None`.
-    pub(super) const NOWHERE: Self = Self { inode: 0, made: 0 };
+    pub(super) const UNKNOWN: Self = Self { inode: 0, made: 0 };
 
     /// Whether both identify the same file. Creation times are compared only if both are known.
     #[must_use]
     pub fn is(&self, other: &Self) -> bool {
-        let told = self.made != 0 && other.made != 0;
-        self.inode == other.inode && (!told || self.made == other.made)
+        let is_known = self.made != 0 && other.made != 0;
+        self.inode == other.inode && (!is_known || self.made == other.made)
     }
 
     /// Appends inode and time. `None` appends nothing, so the encoding matches that of older files.

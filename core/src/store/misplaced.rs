@@ -38,8 +38,8 @@ pub fn home(
     let of_log = (claimed.index < layout.slot_sectors).then(|| layout.slot_offset(slot) + within);
     let of_grid = (claimed.index < layout.block_sectors && grid.holds(claimed.view))
         .then(|| grid.offset_of(claimed.view) + within);
-    let homes = [(Zone::Wal, of_log), (Zone::Grid, of_grid)];
-    homes.into_iter().find_map(|(zone, at)| {
+    let origins = [(Zone::Wal, of_log), (Zone::Grid, of_grid)];
+    origins.into_iter().find_map(|(zone, at)| {
         let at = at.filter(|at| *at != offset)?;
         matches!(opens(zone, at, scratch), Found::Valid(_)).then_some(at)
     })
@@ -50,7 +50,7 @@ mod tests {
     use alloc::vec;
 
     use super::*;
-    use crate::store::sealing::toy::Toy;
+    use crate::store::sealing::fake::FakeCipher;
     use crate::store::sector::Stamp;
     use crate::store::testing::config;
 
@@ -58,12 +58,12 @@ mod tests {
     fn h42_a_misplaced_sector_is_traced_and_a_corrupt_one_is_not() {
         let config = config();
         let layout = config.layout;
-        let toy = Toy::new(1);
+        let cipher = FakeCipher::new(1);
         let (entry, block) = (layout.slot_offset(3), layout.grid().offset_of(5));
         let of_entry = Stamp { op: 19, view: 2, witness: 18, index: 0 };
         let of_block = Stamp { op: 4, view: 5, witness: 0, index: 0 };
         let mut scratch = Vec::new();
-        for sealing in [None, Some(&toy as &dyn Sealing)] {
+        for sealing in [None, Some(&cipher as &dyn Sealing)] {
             for (zone, at, stamp) in [(Zone::Wal, entry, of_entry), (Zone::Grid, block, of_block)] {
                 let mut image = vec![0; 2 * SECTOR];
                 sector::seal(config.place(zone).under(sealing), at, stamp, &[7; 5000], &mut image);

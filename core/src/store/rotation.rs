@@ -117,11 +117,11 @@ pub fn change(file: &mut dyn DataFile, change: impl FnOnce(&mut Superblock)) -> 
 }
 
 /// Re-encrypts every sector that is under the old key, then drops that key from the superblock.
-/// `sealing` must have both keys. `tell` receives progress as (bytes scanned, total bytes).
+/// `sealing` must have both keys. `report` receives progress as (bytes scanned, total bytes).
 pub fn finish(
     file: &mut dyn DataFile,
     sealing: &dyn Sealing,
-    tell: &mut dyn FnMut(u64, u64),
+    report: &mut dyn FnMut(u64, u64),
 ) -> Result<Counts, Failed> {
     let superblock = superblock(file)?;
     let wrong = |why| Failed::Open(OpenError::Key(why));
@@ -135,41 +135,41 @@ pub fn finish(
     replace(file, envelope)?;
     let mut rewritten = 0;
     for _ in 0..SCANS_MAX {
-        let mut look = Look {
+        let mut scanner = Scanner {
             place: superblock.config.place(Zone::Wal).under(Some(sealing)),
             counts: Counts::default(),
             payload: Vec::new(),
         };
-        look.all(file, &superblock, tell)?;
+        scanner.all(file, &superblock, report)?;
         file.flush()?;
-        rewritten += look.counts.rewritten;
-        if look.counts.rewritten == 0 {
+        rewritten += scanner.counts.rewritten;
+        if scanner.counts.rewritten == 0 {
             replace(file, Envelope { before: None, ..envelope })?;
-            return Ok(Counts { rewritten, ..look.counts });
+            return Ok(Counts { rewritten, ..scanner.counts });
         }
     }
     Err(Failed::NotKept)
 }
 
 /// One scan over all sectors.
-struct Look<'a> {
+struct Scanner<'a> {
     place: Place<'a>,
     counts: Counts,
     payload: Vec<u8>,
 }
 
-impl Look<'_> {
+impl Scanner<'_> {
     fn all(
         &mut self,
         file: &mut dyn DataFile,
         superblock: &Superblock,
-        tell: &mut dyn FnMut(u64, u64),
+        report: &mut dyn FnMut(u64, u64),
     ) -> Result<(), Failed> {
         let (log, size) = (superblock.config.layout.hot_size(), file.size()?);
         let mut image = vec![0; CHUNK * SECTOR];
         let mut at = SUPERBLOCK_ZONE as u64;
         while at < size {
-            tell(at, size);
+            report(at, size);
             let (zone, end) = if at < log { (Zone::Wal, log.min(size)) } else { (Zone::Grid, size) };
             let sectors = usize::try_from((end - at) / SECTOR as u64).unwrap_or(CHUNK).min(CHUNK);
             if sectors == 0 {
@@ -182,19 +182,19 @@ impl Look<'_> {
             self.chunk(file, at, image)?;
             at += image.len() as u64;
         }
-        tell(size, size);
+        report(size, size);
         Ok(())
     }
 
     fn chunk(&mut self, file: &mut dyn DataFile, at: u64, image: &mut [u8]) -> Result<(), Failed> {
         let mut changed = [false; CHUNK];
-        let whole = file.read(at, image).is_ok();
+        let intact = file.read(at, image).is_ok();
         for ((sector, offset), changed) in
             image.chunks_exact_mut(SECTOR).zip((at..).step_by(SECTOR)).zip(&mut changed)
         {
             // After a failed read, retry sector by sector, so that only unreadable ones count as
             // damaged.
-            if whole || file.read(offset, sector).is_ok() {
+            if intact || file.read(offset, sector).is_ok() {
                 *changed = self.sector(offset, sector);
             } else {
                 self.counts.damaged += 1;
@@ -231,7 +231,7 @@ mod tests {
     use super::*;
     use crate::shard::membership::Members;
     use crate::store::layout::PAYLOAD;
-    use crate::store::sealing::toy::Toy;
+    use crate::store::sealing::fake::FakeCipher;
     use crate::store::sealing::{NodeKeyBefore, SALT, WRAPPED};
     use crate::store::sector::{Found, Stamp};
     use crate::store::testing::config;
@@ -316,13 +316,13 @@ mod tests {
         }
     }
 
-    fn envelope(sealing: &Toy) -> Envelope {
+    fn envelope(sealing: &FakeCipher) -> Envelope {
         let before = sealing.before().map(|old| NodeKeyBefore { check: old.check(), wrapped: [2; WRAPPED] });
         Envelope { master: [7; 8], check: sealing.check(), wrapped: [1; WRAPPED], before }
     }
 
     /// An encrypted file with some written sectors, two blank ones and a corrupt one.
-    fn file(sealing: &Toy) -> Vec<u8> {
+    fn file(sealing: &FakeCipher) -> Vec<u8> {
         let config = config();
         let members = Members::first(3, 2).unwrap();
         let superblock =
@@ -363,19 +363,19 @@ mod tests {
     }
 
     /// The keys that the superblock lists, as the holder of the master key would unwrap them.
-    fn as_named(bytes: &[u8]) -> Toy {
+    fn listed_keys(bytes: &[u8]) -> FakeCipher {
         let envelope = Superblock::open(bytes).unwrap().envelope.unwrap();
         let newest = u64::from_le_bytes(envelope.check) ^ u64::MAX;
         match envelope.before {
-            None => Toy::new(newest),
-            Some(_) => Toy::after(Toy::new(newest - 1)),
+            None => FakeCipher::new(newest),
+            Some(_) => FakeCipher::after(FakeCipher::new(newest - 1)),
         }
     }
 
     fn all(file: &mut Memory) -> Result<Counts, Failed> {
-        let both = Toy::after(Toy::new(1));
-        let named = as_named(&file.durable);
-        if named.check() == Toy::new(1).check() {
+        let both = FakeCipher::after(FakeCipher::new(1));
+        let named = listed_keys(&file.durable);
+        if named.check() == FakeCipher::new(1).check() {
             replace(file, envelope(&both))?;
         } else if named.before().is_none() {
             return Ok(Counts::default());
@@ -385,7 +385,7 @@ mod tests {
 
     #[test]
     fn h41_rotation_preserves_contents_and_retires_the_old_key() {
-        let old = Toy::new(1);
+        let old = FakeCipher::new(1);
         let before = file(&old);
         let expected = seen(&before, &old);
         let written = expected.iter().filter(|(found, _)| matches!(found, Found::Valid(_))).count() as u64;
@@ -393,7 +393,7 @@ mod tests {
         let counts = all(&mut file).unwrap();
         assert_eq!(counts, Counts { rewritten: written, whole: written, damaged: 1 });
         assert!(file.cached.is_empty(), "all of it was flushed");
-        let new = as_named(&file.durable);
+        let new = listed_keys(&file.durable);
         assert!(new.before().is_none() && new.check() != old.check());
         assert_eq!(seen(&file.durable, &new), expected);
         assert!(seen(&file.durable, &old).iter().all(|(found, _)| !matches!(found, Found::Valid(_))));
@@ -408,10 +408,10 @@ mod tests {
     /// surviving sectors.
     #[test]
     fn h41_a_rotation_resumes_after_a_crash_at_any_point() {
-        let old = Toy::new(1);
+        let old = FakeCipher::new(1);
         let before = file(&old);
         let expected = seen(&before, &old);
-        let whole = {
+        let intact = {
             let mut file = Memory::new(before.clone());
             all(&mut file).unwrap();
             file.written.len() + 4 * 2 * 3
@@ -419,14 +419,14 @@ mod tests {
         let kinds: [fn(usize) -> bool; 4] =
             [|_| false, |_| true, |number| number % 2 == 0, |number| number % 2 == 1];
         let mut phases = BTreeSet::new();
-        for point in 0..=whole {
+        for point in 0..=intact {
             for kept in kinds {
                 let mut file = Memory::new(before.clone());
                 file.left = point;
                 let crashed = all(&mut file);
                 assert!(crashed.is_err(), "point {point}");
                 file.crash(kept);
-                let named = as_named(&file.durable);
+                let named = listed_keys(&file.durable);
                 phases.insert((named.check(), named.before().is_some()));
                 assert_eq!(seen(&file.durable, &named), expected, "point {point}");
                 // Resume, and crash a second time.
@@ -434,14 +434,14 @@ mod tests {
                 if all(&mut file).is_err() {
                     file.crash(kept);
                     assert_eq!(
-                        seen(&file.durable, &as_named(&file.durable)),
+                        seen(&file.durable, &listed_keys(&file.durable)),
                         expected,
                         "point {point}, again"
                     );
                 }
                 file.left = usize::MAX;
                 all(&mut file).unwrap();
-                let new = as_named(&file.durable);
+                let new = listed_keys(&file.durable);
                 assert!(new.before().is_none() && new.check() != old.check());
                 assert_eq!(seen(&file.durable, &new), expected, "point {point}, in the end");
             }
@@ -453,7 +453,7 @@ mod tests {
     /// rotation.
     #[test]
     fn h41_a_killed_replicas_file_is_flushed_before_rotation_relies_on_it() {
-        let old = Toy::new(1);
+        let old = FakeCipher::new(1);
         let mut file = Memory::new(file(&old));
         let durable = Superblock::open(&file.durable).unwrap();
         let newer = Superblock { sequence: durable.sequence + 1, ..durable }.zone();
@@ -462,7 +462,7 @@ mod tests {
         file.durable[..pair].fill(7);
         file.write(0, &newer[..pair]).unwrap();
         file.left = 3;
-        let both = Toy::after(Toy::new(1));
+        let both = FakeCipher::after(FakeCipher::new(1));
         assert!(replace(&mut file, envelope(&both)).is_err());
         let lost = file.cached.len().saturating_sub(3);
         // Keep the first sector of both copies being written, and nothing that was cached earlier.
@@ -474,7 +474,7 @@ mod tests {
     /// first.
     #[test]
     fn h41_a_half_rotated_file_survives_the_loss_of_any_superblock_copy() {
-        let old = Toy::new(1);
+        let old = FakeCipher::new(1);
         let before = file(&old);
         let expected = seen(&before, &old);
         let mut file = Memory::new(before);
@@ -485,18 +485,18 @@ mod tests {
         assert!(all(&mut file).is_err());
         file.crash(|_| true);
         for copy in 0..4 {
-            let mut rotten = file.durable.clone();
-            rotten[copy * Superblock::COPY + 99] ^= 1;
-            assert_eq!(seen(&rotten, &as_named(&rotten)), expected, "without copy {copy}");
+            let mut corrupt = file.durable.clone();
+            corrupt[copy * Superblock::COPY + 99] ^= 1;
+            assert_eq!(seen(&corrupt, &listed_keys(&corrupt)), expected, "without copy {copy}");
         }
     }
 
     #[test]
     fn a_wrong_key_writes_nothing_and_lost_writes_keep_both_keys() {
-        let both = Toy::after(Toy::new(1));
-        let mut file = Memory::new(file(&Toy::new(1)));
+        let both = FakeCipher::after(FakeCipher::new(1));
+        let mut file = Memory::new(file(&FakeCipher::new(1)));
         let before = file.durable.clone();
-        for wrong in [&both, &Toy::new(2)] {
+        for wrong in [&both, &FakeCipher::new(2)] {
             let refused = finish(&mut file, wrong, &mut |_, _| {});
             assert!(
                 matches!(refused, Err(Failed::Open(OpenError::Key(WrongKey::Another { .. })))),
@@ -507,7 +507,7 @@ mod tests {
         let bad = SUPERBLOCK_ZONE + 3 * SECTOR;
         (file.forgets, file.unreadable) = (true, Some(bad));
         assert_eq!(all(&mut file), Err(Failed::NotKept));
-        assert!(as_named(&file.durable).before().is_some());
+        assert!(listed_keys(&file.durable).before().is_some());
         file.forgets = false;
         assert_eq!(all(&mut file).unwrap().damaged, 2, "only the unreadable sector is added");
     }

@@ -161,21 +161,21 @@ pub(crate) fn must_fit(envelope: Option<&Envelope>, sealing: Option<&dyn Sealing
 /// An insecure cipher for this crate's tests. Its tag depends on every bit of the key, nonce,
 /// payload and associated data.
 #[cfg(test)]
-pub(crate) mod toy {
+pub(crate) mod fake {
     use super::*;
     use crate::sha256::Sha256;
     use core::sync::atomic::{AtomicU64, Ordering};
 
     #[derive(Debug)]
-    pub(crate) struct Toy {
+    pub(crate) struct FakeCipher {
         node: u64,
-        drawn: AtomicU64,
+        salts: AtomicU64,
         before: Option<alloc::boxed::Box<Self>>,
     }
 
-    impl Toy {
+    impl FakeCipher {
         pub(crate) fn new(node: u64) -> Self {
-            Self { node, drawn: AtomicU64::new(0), before: None }
+            Self { node, salts: AtomicU64::new(0), before: None }
         }
 
         /// The next key in a rotation, which can also decrypt what `before` encrypted.
@@ -185,12 +185,12 @@ pub(crate) mod toy {
         }
     }
 
-    impl Sealing for Toy {
+    impl Sealing for FakeCipher {
         fn draw_salt(&self) -> [u8; SALT] {
-            (u128::from(self.drawn.fetch_add(1, Ordering::Relaxed)) | 1 << 100).to_le_bytes()
+            (u128::from(self.salts.fetch_add(1, Ordering::Relaxed)) | 1 << 100).to_le_bytes()
         }
         fn with_key(&self, salt: &[u8; SALT], with: &mut dyn FnMut(&dyn SectorKey)) {
-            with(&ToyKey(Sha256::new().chain_update(self.node.to_le_bytes()).chain_update(salt)));
+            with(&FakeKey(Sha256::new().chain_update(self.node.to_le_bytes()).chain_update(salt)));
         }
         fn check(&self) -> [u8; 8] {
             (!self.node).to_le_bytes()
@@ -200,9 +200,9 @@ pub(crate) mod toy {
         }
     }
 
-    struct ToyKey(Sha256);
+    struct FakeKey(Sha256);
 
-    impl ToyKey {
+    impl FakeKey {
         fn tag(&self, nonce: u32, bound: &[u8; BOUND], sealed: &[u8; PAYLOAD]) -> [u8; TAG] {
             let hash = self.0.clone().chain_update(nonce.to_le_bytes()).chain_update(bound);
             let digest: [u8; 32] = hash.chain_update(sealed).finalize();
@@ -215,7 +215,7 @@ pub(crate) mod toy {
         }
     }
 
-    impl SectorKey for ToyKey {
+    impl SectorKey for FakeKey {
         fn seal(&self, nonce: u32, bound: &[u8; BOUND], payload: &mut [u8; PAYLOAD]) -> [u8; TAG] {
             self.flip(nonce, payload);
             self.tag(nonce, bound, payload)
@@ -227,9 +227,9 @@ pub(crate) mod toy {
             tag: &[u8; TAG],
             payload: &mut [u8; PAYLOAD],
         ) -> bool {
-            let whole = self.tag(nonce, bound, payload) == *tag;
+            let is_valid = self.tag(nonce, bound, payload) == *tag;
             self.flip(nonce, payload);
-            whole
+            is_valid
         }
     }
 }

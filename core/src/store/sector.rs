@@ -142,14 +142,14 @@ pub fn open(place: Place<'_>, offset: u64, sector: &[u8], out: &mut Vec<u8>) -> 
     if sector[ZONE] == 0 && is_zero(sector) {
         return Found::Blank;
     }
-    let whole = sector[ZONE] == place.zone as u8
+    let intact = sector[ZONE] == place.zone as u8
         && match place.sealing {
             None => {
-                let whole = sector[TAG..SALT] == tag(place, offset, sector);
-                if whole {
+                let intact = sector[TAG..SALT] == tag(place, offset, sector);
+                if intact {
                     out.extend_from_slice(&sector[..PAYLOAD]);
                 }
-                whole
+                intact
             }
             Some(sealing) => {
                 unseal(sealing, place, offset, sector, out)
@@ -160,7 +160,7 @@ pub fn open(place: Place<'_>, offset: u64, sector: &[u8], out: &mut Vec<u8>) -> 
                     }
             }
         };
-    if whole { Found::Valid(stamp(sector)) } else { Found::Corrupt }
+    if intact { Found::Valid(stamp(sector)) } else { Found::Corrupt }
 }
 
 /// The result of [`reseal`].
@@ -208,12 +208,12 @@ fn unseal(sealing: &dyn Sealing, place: Place<'_>, offset: u64, sector: &[u8], o
     let salt = salt(sector);
     let tag = sector[TAG..SALT].first_chunk().expect("16 bytes");
     let payload = out[before..].first_chunk_mut().expect("just appended");
-    let mut whole = false;
-    sealing.with_key(salt, &mut |key| whole = key.open(nonce, &bound, tag, payload));
-    if !whole {
+    let mut intact = false;
+    sealing.with_key(salt, &mut |key| intact = key.open(nonce, &bound, tag, payload));
+    if !intact {
         out.truncate(before);
     }
-    whole
+    intact
 }
 
 /// The salt of the write that a sector belongs to.
@@ -287,7 +287,7 @@ fn tag(place: Place<'_>, offset: u64, sector: &[u8]) -> [u8; 16] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::sealing::toy::Toy;
+    use crate::store::sealing::fake::FakeCipher;
     use alloc::vec;
 
     const PLACE: Place<'_> =
@@ -338,7 +338,7 @@ mod tests {
     }
 
     /// An encrypted write of two sectors.
-    fn under_key(sealing: &Toy, payload: &[u8]) -> Vec<u8> {
+    fn under_key(sealing: &FakeCipher, payload: &[u8]) -> Vec<u8> {
         let mut image = vec![0; 2 * SECTOR];
         seal(PLACE.under(Some(sealing)), 8192, STAMP, payload, &mut image);
         image
@@ -346,7 +346,7 @@ mod tests {
 
     #[test]
     fn an_encrypted_sector_opens_only_with_its_key() {
-        let (key, other) = (Toy::new(1), Toy::new(2));
+        let (key, other) = (FakeCipher::new(1), FakeCipher::new(2));
         let payload = [9; PAYLOAD + 10];
         let image = under_key(&key, &payload);
         assert!(!image.windows(8).any(|bytes| bytes == [9; 8]), "no plaintext is visible");
@@ -371,7 +371,7 @@ mod tests {
 
     #[test]
     fn h41_each_write_has_its_own_salt_and_each_sector_its_own_nonce() {
-        let key = Toy::new(1);
+        let key = FakeCipher::new(1);
         let (one, again) = (under_key(&key, &[9; 2 * PAYLOAD]), under_key(&key, &[9; 2 * PAYLOAD]));
         let salt = |sector: &[u8]| sector[SALT..OP].to_vec();
         let [a, b] = [&one[..SECTOR], &one[SECTOR..]];
@@ -384,7 +384,7 @@ mod tests {
 
     #[test]
     fn h42_a_moved_or_restamped_encrypted_sector_is_corrupt() {
-        let key = Toy::new(1);
+        let key = FakeCipher::new(1);
         let image = under_key(&key, &[9; PAYLOAD + 10]);
         let (place, sector) = (PLACE.under(Some(&key)), &image[..SECTOR]);
         assert_eq!(open(place, 8192, sector), Found::Valid(STAMP));
@@ -407,7 +407,7 @@ mod tests {
 
     #[test]
     fn h28_every_flipped_bit_of_an_encrypted_sector_is_found() {
-        let key = Toy::new(1);
+        let key = FakeCipher::new(1);
         let mut image = under_key(&key, &[9; 100]);
         // Flip every bit of the trailer, the data and some of the padding.
         for bit in (0..8 * 128).chain(8 * PAYLOAD..8 * SECTOR) {
@@ -419,7 +419,7 @@ mod tests {
 
     #[test]
     fn the_superblock_is_never_encrypted() {
-        let key = Toy::new(1);
+        let key = FakeCipher::new(1);
         let place = Place { zone: Zone::Superblock, ..PLACE }.under(Some(&key));
         let mut image = vec![0; SECTOR];
         seal(place, 0, STAMP, b"who I am", &mut image);

@@ -182,19 +182,19 @@ mod tests {
         image
     }
 
-    fn look(slot: &[u8]) -> SlotFound {
+    fn classify(slot: &[u8]) -> SlotFound {
         examine(PLACE, &LAYOUT, OFFSET, slot, &mut Vec::new())
     }
 
     #[test]
     fn h28_every_flipped_bit_of_an_entry_header_in_a_slot_is_noticed() {
-        let whole = written(9, 2, 3);
-        assert!(matches!(look(&whole), SlotFound::Entry { .. }));
-        let start = sector::payloads(&whole).next().unwrap().as_ptr().addr() - whole.as_ptr().addr();
+        let intact = written(9, 2, 3);
+        assert!(matches!(classify(&intact), SlotFound::Entry { .. }));
+        let start = sector::payloads(&intact).next().unwrap().as_ptr().addr() - intact.as_ptr().addr();
         for bit in 0..8 * ENTRY_HEADER {
-            let mut damaged = whole.clone();
+            let mut damaged = intact.clone();
             damaged[start + bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(look(&damaged), SlotFound::Faulty(None), "bit {bit}");
+            assert_eq!(classify(&damaged), SlotFound::Faulty(None), "bit {bit}");
         }
     }
 
@@ -237,7 +237,7 @@ mod tests {
                     first if first != ' ' && rest.iter().all(|kind| *kind == first) => "entry",
                     _ => "torn",
                 };
-                let found = match look(&slot) {
+                let found = match classify(&slot) {
                     SlotFound::Blank => "blank",
                     SlotFound::Torn { op, view } => {
                         let newest = if have[..claimed].contains(&'n') { (9, 2) } else { (1, 1) };
@@ -263,9 +263,9 @@ mod tests {
         header.size = u32::try_from(ENTRY_HEADER + body.len()).unwrap().into();
         let stamp = Stamp { op: 9, view: 2, witness: 8, index: 0 };
         sector::seal(PLACE, OFFSET, stamp, &[header.as_bytes(), &body].concat(), &mut second);
-        assert!(matches!(look(&second), SlotFound::Entry { .. }));
+        assert!(matches!(classify(&second), SlotFound::Entry { .. }));
         let mixed = [&first[..SECTOR], &second[SECTOR..]].concat();
-        assert_eq!(look(&mixed), SlotFound::Torn { op: 9, view: 2 });
+        assert_eq!(classify(&mixed), SlotFound::Torn { op: 9, view: 2 });
     }
 
     #[test]

@@ -445,7 +445,7 @@ impl Superblock {
         // Absent trailing fields are omitted. One that is present needs placeholders before it.
         let history = self.members.history;
         let disk = self.disk.map(DiskId::get).or(history.and(Some(0)));
-        Home::encode(self.home.or(disk.and(Some(Home::NOWHERE))).as_ref(), &mut out);
+        Home::encode(self.home.or(disk.and(Some(Home::UNKNOWN))).as_ref(), &mut out);
         out.extend(disk.iter().flat_map(|disk| disk.to_le_bytes()));
         out.extend(history.iter().flat_map(|id| id.bits().to_le_bytes()));
         assert!(out.len() <= COPY_PAYLOAD, "a superblock fits its copy");
@@ -513,11 +513,11 @@ impl Superblock {
     pub fn rotten_copies(&self, zone: &[u8]) -> Vec<usize> {
         let (place, mut payload) = (self.config.place(Zone::Superblock), Vec::new());
         let sectors = zone.chunks(SECTOR).enumerate();
-        let rotten = sectors.filter(|(index, sector)| {
+        let corrupt = sectors.filter(|(index, sector)| {
             payload.clear();
             sector::open(place, (index * SECTOR) as u64, sector, &mut payload) == Found::Corrupt
         });
-        let mut copies: Vec<usize> = rotten.map(|(index, _)| index / SUPERBLOCK_COPY_SECTORS).collect();
+        let mut copies: Vec<usize> = corrupt.map(|(index, _)| index / SUPERBLOCK_COPY_SECTORS).collect();
         copies.dedup();
         copies
     }
@@ -566,14 +566,14 @@ impl Superblock {
             return Err(OpenError::TooShort);
         }
         let copies = Self::read_copies(zone);
-        let whole = |copy: &'_ Result<Self, OpenError>| copy.as_ref().ok().map(|copy| copy.sequence);
+        let intact = |copy: &'_ Result<Self, OpenError>| copy.as_ref().ok().map(|copy| copy.sequence);
         let pairs = copies.chunks_exact(2).filter(|pair| pair[0] == pair[1]).map(|pair| &pair[0]);
-        let newest = pairs.filter(|copy| copy.is_ok()).max_by_key(|copy| whole(copy));
+        let newest = pairs.filter(|copy| copy.is_ok()).max_by_key(|copy| intact(copy));
         // An interrupted update may have left one copy with the same sequence as the next update.
         // Prefer the version with more copies, then the later incarnation.
         let rank = |copy: &&Result<Self, OpenError>| {
             let incarnation = copy.as_ref().ok().map(|copy| copy.incarnation);
-            (whole(copy), copies.iter().filter(|other| other == copy).count(), incarnation)
+            (intact(copy), copies.iter().filter(|other| other == copy).count(), incarnation)
         };
         match newest.or_else(|| copies.iter().max_by_key(rank)) {
             Some(Ok(newest)) => Ok(newest.clone()),
@@ -586,9 +586,9 @@ impl Superblock {
     #[must_use]
     pub fn weaker_pair(&self, zone: &[u8]) -> usize {
         let copies = Self::read_copies(zone);
-        let whole =
+        let intact =
             |pair: usize| copies.iter().skip(pair).take(2).filter(|copy| copy.as_ref() == Ok(self)).count();
-        if whole(2) < whole(0) { 2 } else { 0 }
+        if intact(2) < intact(0) { 2 } else { 0 }
     }
 
     /// The head op at the time this replica entered `log_view`.
@@ -725,8 +725,8 @@ mod tests {
             zone.chunks_exact_mut(COPY).for_each(|copy| copy[16] = found);
             let refused = Superblock::open(&zone).unwrap_err();
             assert_eq!(refused, OpenError::Version { found: found.into(), release: 1 });
-            let said = alloc::format!("{refused}");
-            assert!(said.contains("format version 2 to 4") && said.contains(what), "{said}");
+            let message = alloc::format!("{refused}");
+            assert!(message.contains("format version 2 to 4") && message.contains(what), "{message}");
         }
     }
 }

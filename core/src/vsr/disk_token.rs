@@ -29,7 +29,7 @@ pub(super) enum Waits {
     /// A corrupt block was rewritten.
     BlockRepaired { address: u32 },
     /// A block was read to see whether a state transfer can reuse it.
-    BlockLooked { address: u32 },
+    BlockProbed { address: u32 },
     /// A block of a peer's checkpoint was written.
     BlockTransferred { address: u32 },
     /// All blocks of a peer's checkpoint are durable.
@@ -63,7 +63,7 @@ impl Waits {
             Self::Synced => (8, 0),
             Self::BlockServed { address } => (9, address),
             Self::BlockRepaired { address } => (10, address),
-            Self::BlockLooked { address } => (11, address),
+            Self::BlockProbed { address } => (11, address),
             Self::BlockTransferred { address } => (12, address),
             Self::CheckpointFlushed => (13, 0),
             Self::TransferFlushed => (14, 0),
@@ -94,7 +94,7 @@ impl Waits {
             8 => Self::Synced,
             9 => Self::BlockServed { address: number },
             10 => Self::BlockRepaired { address: number },
-            11 => Self::BlockLooked { address: number },
+            11 => Self::BlockProbed { address: number },
             12 => Self::BlockTransferred { address: number },
             13 => Self::CheckpointFlushed,
             14 => Self::TransferFlushed,

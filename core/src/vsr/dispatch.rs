@@ -55,15 +55,15 @@ impl<M: Machine> Replica<M> {
                 // Compare even for an unknown sender, which may belong to an older or newer configuration.
                 // Do not ask a peer that is sending its membership: until we adopt it, the exchange would
                 // loop.
-                let tells = header.command() == Command::Members && frame.payload.is_some();
-                let same = self.compare_members(replica, header.config.get(), tells, effects);
+                let has_members = header.command() == Command::Members && frame.payload.is_some();
+                let same = self.compare_members(replica, header.config.get(), has_members, effects);
                 if ![0, self.sizes].contains(&header.sizes.get()) {
                     return self.on_size_mismatch(replica, effects);
                 }
                 if header.command() == Command::Members {
                     return self.on_members(&frame, effects);
                 }
-                if self.peer_heard.get(replica).is_none() {
+                if self.peer_seen_at.get(replica).is_none() {
                     return self.ignore(Ignored::Stranger);
                 }
                 if self.handle_bootstrap_frame(replica, &frame, effects) {
@@ -80,7 +80,7 @@ impl<M: Machine> Replica<M> {
                 if self.status == Status::Recovering {
                     return self.ignore(Ignored::NotNow);
                 }
-                self.peer_heard.set(replica, self.now.mono);
+                self.peer_seen_at.set(replica, self.now.mono);
                 self.learn_history_id(&frame.header);
                 self.note_release(replica, &frame.header);
                 self.wake_for_frame(from, &frame.header);
@@ -92,7 +92,7 @@ impl<M: Machine> Replica<M> {
     /// Handles a peer formatted with other sizes, which would execute the log differently (H39). A running
     /// replica ignores it. A starting replica exits if that peer is a voter.
     fn on_size_mismatch(&mut self, from: ReplicaId, effects: &mut Effects) {
-        let begins = self.status == Status::Recovering || self.recalls();
+        let begins = self.status == Status::Recovering || self.awaits_rollback_check();
         if begins && (self.members.is_unknown() || self.members.is_voter(from)) {
             effects.push(Effect::Stop(Fatal::SizesDiffer));
         }
@@ -130,7 +130,7 @@ impl<M: Machine> Replica<M> {
             Command::Query => self.on_query(edge, frame, effects),
             Command::Signal => self.on_signal(Some(edge), frame, effects),
             Command::Reconfigure => self.on_reconfigure(edge, frame, effects),
-            Command::HandOver => self.on_hand_over_request(edge, frame, effects),
+            Command::HandOver => self.on_leader_transfer_request(edge, frame, effects),
             _ => self.ignore(Ignored::NotNow),
         }
     }
@@ -151,7 +151,7 @@ impl<M: Machine> Replica<M> {
             Command::RequestPrepare => self.on_request_prepare(from, &frame, effects),
             Command::RequestBlocks => self.on_request_blocks(from, &frame, effects),
             Command::Block => self.on_block(from, &frame, effects),
-            Command::HandOver => self.on_hand_over(from, &frame, effects),
+            Command::HandOver => self.on_leader_transfer(from, &frame, effects),
             Command::Checkpoint => self.on_checkpoint(from, &frame, effects),
             Command::Signal => self.on_signal(None, &frame, effects),
             Command::PingClient | Command::Request | Command::Query => self.on_forwarded(&frame, effects),

@@ -62,14 +62,14 @@ impl<M: Machine> Replica<M> {
         frame.header.set_lowest_linked_op(self.journal.low);
         let no_room = if self.is_own_disk_full() { DISK_FULL } else { 0 };
         // A replica confirms nothing until its rollback check is complete.
-        let stands = if self.recalls() {
+        let position = if self.awaits_rollback_check() {
             ROLLBACK_CHECK_PENDING
         } else if self.status == Status::Normal {
             NORMAL
         } else {
             0
         };
-        frame.header.flags = (stands | no_room | if self.may_idle() { MAY_IDLE } else { 0 }).into();
+        frame.header.flags = (position | no_room | if self.may_idle() { MAY_IDLE } else { 0 }).into();
         frame
     }
 
@@ -85,8 +85,8 @@ impl<M: Machine> Replica<M> {
         let mut pong = self.position_frame(Command::Pong);
         pong.header.set_probe(self.time_reply_nonce(frame.header.probe()));
         if self.needs_rollback_report(from, &frame.header) {
-            let Some(heard) = self.rollback_report_of(from) else { return self.ignore(Ignored::NoRoom) };
-            pong.payload = Some(heard);
+            let Some(report) = self.rollback_report_of(from) else { return self.ignore(Ignored::NoRoom) };
+            pong.payload = Some(report);
         }
         self.send(from, pong, effects);
     }
@@ -94,7 +94,7 @@ impl<M: Machine> Replica<M> {
     pub(super) fn on_ping(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
         self.answer_ping(from, frame, effects);
         self.ask_back(from, &frame.header, effects);
-        self.look_at_position(from, frame, effects);
+        self.note_position(from, frame, effects);
     }
 
     pub(super) fn on_pong(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
@@ -109,12 +109,12 @@ impl<M: Machine> Replica<M> {
                 self.detector.note_answered(from, self.now.mono);
             }
         }
-        self.look_at_position(from, frame, effects);
+        self.note_position(from, frame, effects);
     }
 
     /// Records a peer's position, which may reveal a view that we missed or a log that has moved past our
     /// needs.
-    fn look_at_position(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
+    fn note_position(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
         let header = &frame.header;
         self.note_disk_full_flag(from, header);
         self.progress.on_position(from, (header.lowest_linked_op(), header.op.get()), self.commit_max);
@@ -125,7 +125,7 @@ impl<M: Machine> Replica<M> {
         self.progress.on_checkpoint(from, header.checkpoint_op());
         if header.view.get() > self.view || (self.status != Status::Normal && header.view.get() == self.view)
         {
-            return self.heard_of_view(header.view.get(), effects);
+            return self.on_view_seen(header.view.get(), effects);
         }
         if self.is_backup() && header.view.get() == self.view && header.op.get() > self.journal.head {
             self.repair.behind(header.op.get());

@@ -27,7 +27,7 @@ use super::edges::sessions::Sessions;
 use super::lifecycle::history::Histories;
 use super::lifecycle::reconfigure::Reconfiguration;
 use super::lifecycle::recovery::Recovery;
-use super::lifecycle::rollback_check::Recall;
+use super::lifecycle::rollback_check::RollbackCheck;
 use super::lifecycle::upgrade::Release;
 use super::log::ack_state::AckState;
 use super::log::applied::Applied;
@@ -268,9 +268,9 @@ pub struct Replica<M> {
     pub(super) progress: Progress,
     pub(super) pipeline: Pipeline,
     /// When each peer's last frame arrived.
-    pub(super) peer_heard: ByMember<Instant>,
+    pub(super) peer_seen_at: ByMember<Instant>,
     pub(super) windows: Windows,
-    pub(super) recall: Recall,
+    pub(super) rollback_check: RollbackCheck,
     pub(super) clock: Clock,
     pub(super) detector: Detector,
     pub(super) idle: Idle,
@@ -292,7 +292,7 @@ pub struct Replica<M> {
     pub(super) reads: Reads,
     pub(super) scratch: Scratch,
     pub(super) now: Now,
-    told: Told,
+    counters: Counters,
 }
 
 /// Reusable buffers, so that execution does not allocate.
@@ -305,7 +305,7 @@ pub(super) struct Scratch {
 
 /// Counters for observers. The replica's logic never reads them.
 #[derive(Debug, Default)]
-struct Told {
+struct Counters {
     ignored: [u64; IGNORED],
     marks: Marks,
     stages: Stages,
@@ -340,9 +340,9 @@ impl<M: Machine> Replica<M> {
             acks: AckState::default(),
             progress: Progress::new(&members),
             pipeline: Pipeline::new(usize::from(config.sessions) * usize::from(config.window)),
-            peer_heard: ByMember::new(members.ids(), &Instant::default()),
+            peer_seen_at: ByMember::new(members.ids(), &Instant::default()),
             windows: Windows::new(if hears_once { super::dispatch::senders_max(&config) } else { 0 }),
-            recall: Recall::new(&members),
+            rollback_check: RollbackCheck::new(&members),
             release: Release::new(binary, members.ids()),
             clock: Clock::new(&members),
             detector: Detector::new(&members),
@@ -363,7 +363,7 @@ impl<M: Machine> Replica<M> {
             reads: Reads::new(&members),
             scratch: Scratch::default(),
             now: Now::default(),
-            told: Told::default(),
+            counters: Counters::default(),
             members,
             reconfiguration: Reconfiguration::default(),
             superblock,
@@ -409,7 +409,7 @@ impl<M: Machine> Replica<M> {
         }
         self.superblock.pump(&self.pool, effects);
         self.write_pending_entries(effects);
-        self.look_for_change(effects);
+        self.find_inherited_change(effects);
         self.advance_durable(effects);
         if self.is_primary() && self.has_entries_to_execute() {
             self.build_entries(effects);
@@ -427,7 +427,7 @@ impl<M: Machine> Replica<M> {
         if self.is_primary() {
             self.build_entries(effects);
             self.execute_committed(effects);
-            self.hand_over_turn(effects);
+            self.leader_transfer_turn(effects);
             self.announce(effects);
         }
         self.reads_turn(effects);
@@ -468,8 +468,8 @@ impl<M: Machine> Replica<M> {
             Timer::Wiping => self.on_wiping_timer(effects),
             Timer::Ping => self.on_ping_timer(effects),
             Timer::Lease => self.on_lease_timer(),
-            Timer::Freeing => self.make_room(),
-            Timer::HandOver => self.on_hand_over_timer(),
+            Timer::Freeing => self.reclaim_space(),
+            Timer::HandOver => self.on_leader_transfer_timer(),
             Timer::Recall => self.on_rollback_check_timer(effects),
         }
     }
@@ -516,7 +516,7 @@ impl<M: Machine> Replica<M> {
             Waits::BlockWiped { .. } => self.on_block_wiped(result.is_ok(), effects),
             Waits::WipedFlushed => self.on_wiped_flushed(),
             Waits::ChunkDiscarded { chunk } => self.on_discarded(chunk, result.is_ok(), effects),
-            Waits::BlockLooked { address } => self.on_part_read(address, result.ok().flatten(), effects),
+            Waits::BlockProbed { address } => self.on_part_read(address, result.ok().flatten(), effects),
             Waits::BlockTransferred { address } => self.on_part_ended(address, result.is_ok()),
             Waits::CheckpointFlushed => self.on_checkpoint_flushed(),
             Waits::TransferFlushed => self.on_transfer_flushed(),
@@ -603,40 +603,40 @@ impl<M: Machine> Replica<M> {
 
     #[must_use]
     pub fn stages(&self) -> Stages {
-        self.told.stages
+        self.counters.stages
     }
 
     pub(super) fn stages_mut(&mut self) -> &mut Stages {
-        &mut self.told.stages
+        &mut self.counters.stages
     }
 
     #[must_use]
     pub fn measures(&self) -> &Measures {
-        &self.told.measures
+        &self.counters.measures
     }
 
     pub(super) fn measures_mut(&mut self) -> &mut Measures {
-        &mut self.told.measures
+        &mut self.counters.measures
     }
 
     /// Counts of dropped events, indexed by [`Ignored`].
     #[must_use]
     pub fn ignored(&self) -> &[u64; IGNORED] {
-        &self.told.ignored
+        &self.counters.ignored
     }
 
     /// The rare branches that were reached since this replica was opened.
     #[must_use]
     pub fn marks(&self) -> Marks {
-        self.told.marks
+        self.counters.marks
     }
 
     pub(super) fn mark(&mut self, mark: Mark) {
-        self.told.marks.set(mark);
+        self.counters.marks.set(mark);
     }
 
     pub(super) fn ignore(&mut self, why: Ignored) {
-        self.told.ignored[why as usize] += 1;
+        self.counters.ignored[why as usize] += 1;
     }
 
     pub(super) fn commit_min(&self) -> u64 {
@@ -674,18 +674,18 @@ impl<M: Machine> Replica<M> {
     /// The number of voters seen within the given time, including this replica, and the replication quorum.
     #[must_use]
     pub fn quorum_heard(&self, within: Duration) -> (usize, usize) {
-        let heard =
-            self.voters_heard(within + self.idle_allowance()) + usize::from(self.members.is_voter(self.me));
-        (heard, usize::from(self.members.quorums().replication))
+        let reachable = self.reachable_voters(within + self.idle_allowance())
+            + usize::from(self.members.is_voter(self.me));
+        (reachable, usize::from(self.members.quorums().replication))
     }
 
     /// The number of other voters seen within the given time.
-    pub(super) fn voters_heard(&self, within: Duration) -> usize {
-        self.members.voters().filter(|id| *id != self.me && self.hears(*id, within)).count()
+    pub(super) fn reachable_voters(&self, within: Duration) -> usize {
+        self.members.voters().filter(|id| *id != self.me && self.is_reachable(*id, within)).count()
     }
 
-    pub(super) fn hears(&self, id: ReplicaId, within: Duration) -> bool {
-        self.peer_heard.get(id).is_some_and(|at| self.now.mono.since(*at) < within)
+    pub(super) fn is_reachable(&self, id: ReplicaId, within: Duration) -> bool {
+        self.peer_seen_at.get(id).is_some_and(|at| self.now.mono.since(*at) < within)
     }
 
     pub(super) fn peer(&self, replica: ReplicaId) -> Address {

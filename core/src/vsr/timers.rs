@@ -68,7 +68,7 @@ impl Timers {
     }
 
     /// Sets a timer, unless it is already set to an earlier time.
-    pub(super) fn hasten(&mut self, timer: Timer, at: Instant) {
+    pub(super) fn set_if_earlier(&mut self, timer: Timer, at: Instant) {
         self.set(timer, self.at[timer as usize].map_or(at, |old| old.min(at)));
     }
 

@@ -62,7 +62,7 @@ mod tests {
     }
 
     /// The table whose first column has this title: each stage, and in the last column those that it leads to.
-    fn drawn(title: &str) -> Vec<(String, Vec<String>)> {
+    fn documented(title: &str) -> Vec<(String, Vec<String>)> {
         let rows = PAGE.lines().skip_while(|line| !line.starts_with(&format!("| {title} |"))).skip(2);
         let cells = |row: &str| -> Vec<String> { row.split('|').map(ToString::to_string).collect() };
         rows.take_while(|row| row.starts_with('|'))
@@ -80,14 +80,20 @@ mod tests {
 
     #[test]
     fn the_documented_state_diagrams_match_the_declared_transitions() {
-        assert_eq!(drawn("status"), declared(replica::Status::ALL, replica::Status::leads_to));
+        assert_eq!(documented("status"), declared(replica::Status::ALL, replica::Status::leads_to));
         assert_eq!(
-            drawn("rollback check"),
+            documented("rollback check"),
             declared(rollback_check::Stage::ALL, rollback_check::Stage::leads_to)
         );
-        assert_eq!(drawn("commit"), declared(commit::Stage::ALL, commit::Stage::leads_to));
-        assert_eq!(drawn("view change"), declared(view_change::Stage::ALL, view_change::Stage::leads_to));
-        assert_eq!(drawn("transfer"), declared(state_transfer::Stage::ALL, state_transfer::Stage::leads_to));
+        assert_eq!(documented("commit"), declared(commit::Stage::ALL, commit::Stage::leads_to));
+        assert_eq!(
+            documented("view change"),
+            declared(view_change::Stage::ALL, view_change::Stage::leads_to)
+        );
+        assert_eq!(
+            documented("transfer"),
+            declared(state_transfer::Stage::ALL, state_transfer::Stage::leads_to)
+        );
     }
 
     #[test]

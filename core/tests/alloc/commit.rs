@@ -7,7 +7,7 @@ use tigerchat_core::io::EdgeEvent;
 
 use crate::ALLOCATIONS;
 use crate::support::cluster::Cluster;
-use crate::support::gateway::{World, seqs};
+use crate::support::gateway::{Harness, seqs};
 
 thread_local! {
     static IN_TURNS: Cell<u64> = const { Cell::new(0) };
@@ -24,7 +24,7 @@ fn count_turn(begins: bool) {
 #[test]
 fn ten_thousand_commits_of_three_replicas_allocate_nothing() {
     // The log is long enough that no checkpoint, which may allocate, falls in the measured part.
-    let mut cluster = Cluster::with_slots(3, 65_536).hearing_once();
+    let mut cluster = Cluster::with_slots(3, 65_536).rejecting_replays();
     cluster.pass(std::time::Duration::from_millis(50));
     cluster.register();
     cluster.open_room();
@@ -52,30 +52,30 @@ fn ten_thousand_commits_of_three_replicas_allocate_nothing() {
 /// reply and the feed, and the encoded acknowledgement and event out to the client.
 #[test]
 fn ten_thousand_publishes_through_edge_and_replicas_allocate_nothing() {
-    let mut world = World::with_slots(65_536);
-    let ada = world.client(0, 1, "ada");
-    let publish = |world: &mut World, number: u32| {
-        let key = world.key(number);
+    let mut harness = Harness::with_slots(65_536);
+    let ada = harness.client(0, 1, "ada");
+    let publish = |harness: &mut Harness, number: u32| {
+        let key = harness.key(number);
         let text = format!(
             r#"{{"id":9,"publish":{{"room":"general","key":"{key}","body":{{"text":"{number}"}}}}}}"#
         );
-        world.turn(0, Some(EdgeEvent::Frame { connection: ada, bytes: text.as_bytes() }));
-        world.settle();
+        harness.turn(0, Some(EdgeEvent::Frame { connection: ada, bytes: text.as_bytes() }));
+        harness.settle();
         if number.is_multiple_of(4) {
-            world.pass(1);
+            harness.pass(1);
         }
-        assert_eq!(seqs(&world.frames(ada)), [u64::from(number)], "acknowledged and delivered");
+        assert_eq!(seqs(&harness.frames(ada)), [u64::from(number)], "acknowledged and delivered");
     };
     for number in 1..=6_000 {
-        publish(&mut world, number);
+        publish(&mut harness, number);
     }
-    world.around_turn = count_turn;
-    world.cluster.around_turn = count_turn;
+    harness.around_turn = count_turn;
+    harness.cluster.around_turn = count_turn;
     for number in 6_001..=16_000 {
-        publish(&mut world, number);
+        publish(&mut harness, number);
     }
-    world.around_turn = |_| {};
-    world.cluster.around_turn = |_| {};
-    assert_eq!(world.cluster.view(0).checkpoint, 0);
+    harness.around_turn = |_| {};
+    harness.cluster.around_turn = |_| {};
+    assert_eq!(harness.cluster.view(0).checkpoint, 0);
     assert_eq!(IN_TURNS.take(), 0);
 }

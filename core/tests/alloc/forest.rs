@@ -29,18 +29,18 @@ fn an_op_on_a_warm_forest_allocates_nothing() {
         interval_bytes: 400 * 200,
         interval_bytes_max: 400 * 200,
     });
-    let (mut allocations, mut said) = (0, 0u64);
+    let (mut allocations, mut published) = (0, 0u64);
     for interval in 0..40 {
         for op in 0..400u64 {
             let before = ALLOCATIONS.get();
-            said += 1;
-            let (room, seq) = ((said % u64::from(ROOMS)) as u32, said / u64::from(ROOMS) + 1);
+            published += 1;
+            let (room, seq) = ((published % u64::from(ROOMS)) as u32, published / u64::from(ROOMS) + 1);
             let (chain, state) = (Digest::ZERO, State::Whole);
             let (meta, content) = (&[1; 40][..], &[2; 80][..]);
-            let (seq, time, parent) = (seq - u64::from(room == 0), said, 0);
+            let (seq, time, parent) = (seq - u64::from(room == 0), published, 0);
             forest.append(&Record { room, seq, time, parent, chain, state, meta, content });
-            forest.slot_mut(0, (said * 7 % 200) as u32)[0] = said as u8;
-            assert_eq!(forest.slot(0, (said * 7 % 200) as u32)[0], said as u8);
+            forest.slot_mut(0, (published * 7 % 200) as u32)[0] = published as u8;
+            assert_eq!(forest.slot(0, (published * 7 % 200) as u32)[0], published as u8);
             if op.is_multiple_of(50) {
                 forest.cut(room, seq.saturating_sub(20).max(1));
                 forest.erase(Key { room, seq });
@@ -54,7 +54,7 @@ fn an_op_on_a_warm_forest_allocates_nothing() {
         while !forest.is_complete() {
             work(&mut forest);
         }
-        forest.freeze(said, &[]);
+        forest.freeze(published, &[]);
         forest.begin();
     }
     assert_eq!(allocations, 0);

@@ -1,22 +1,22 @@
 //! Tests of JSON commands with small mistakes, and with valid but unusual spellings.
 
-use crate::support::gateway::World;
+use crate::support::gateway::Harness;
 use tigerchat_core::io::{EdgeEvent, Transport};
 use tigerchat_core::types::ConnectionId;
 
-/// A world in which `general` has three messages, and a client that is not subscribed.
-fn world() -> (World, ConnectionId) {
-    let mut world = World::new();
-    let bob = world.client(1, 2, "bob");
-    (1..=3).for_each(|number| world.publish(1, bob, 9, &world.key(number), "x"));
-    let ada = world.open(0, 1, Transport::WebSocket);
-    world.ask(0, ada, r#"{"id":1,"connect":{"token":"demo:ada"}}"#);
-    (world, ada)
+/// A harness in which `general` has three messages, and a client that is not subscribed.
+fn harness() -> (Harness, ConnectionId) {
+    let mut harness = Harness::new();
+    let bob = harness.client(1, 2, "bob");
+    (1..=3).for_each(|number| harness.publish(1, bob, 9, &harness.key(number), "x"));
+    let ada = harness.open(0, 1, Transport::WebSocket);
+    harness.ask(0, ada, r#"{"id":1,"connect":{"token":"demo:ada"}}"#);
+    (harness, ada)
 }
 
 #[test]
 fn a_mistake_is_answered_under_its_id_and_names_the_member() {
-    let (mut world, ada) = world();
+    let (mut harness, ada) = harness();
     for (method, member) in [
         (r#""room_open":{}"#, "room"),
         (r#""room_open":{"room":7}"#, "room"),
@@ -38,20 +38,20 @@ fn a_mistake_is_answered_under_its_id_and_names_the_member() {
         (r#""room_open":{"room":"other"},"publish":{"room":"general","body":1}"#, "publish"),
     ] {
         for frame in [format!(r#"{{"id":3,{method}}}"#), format!(r#"{{{method},"id":3}}"#)] {
-            let reply = world.ask(0, ada, &frame);
+            let reply = harness.ask(0, ada, &frame);
             assert!(reply.starts_with(r#"{"id":3,"error":{"code":10001,"#), "{frame}: {reply}");
             assert!(reply.ends_with(&format!(r#""member":"{member}"}}}}"#)), "{frame}: {reply}");
         }
     }
-    assert!(world.ask(0, ada, r#"{"ping":1e999,"id":3}"#).starts_with(r#"{"id":3,"error":{"code":10001,"#));
-    let page = world.ask(0, ada, r#"{"id":4,"history":{"room":"general"}}"#);
+    assert!(harness.ask(0, ada, r#"{"ping":1e999,"id":3}"#).starts_with(r#"{"id":3,"error":{"code":10001,"#));
+    let page = harness.ask(0, ada, r#"{"id":4,"history":{"room":"general"}}"#);
     assert!(page.contains(r#""head":"3""#), "nothing was published: {page}");
-    assert!(world.ask(0, ada, r#"{"id":5,"history":{"room":"other"}}"#).contains("13001"));
+    assert!(harness.ask(0, ada, r#"{"id":5,"history":{"room":"other"}}"#).contains("13001"));
 }
 
 #[test]
 fn a_frame_without_a_usable_id_is_malformed() {
-    let (mut world, ada) = world();
+    let (mut harness, ada) = harness();
     for frame in [
         "[7,null,{}]",
         "[7]",
@@ -60,14 +60,14 @@ fn a_frame_without_a_usable_id_is_malformed() {
         r#"{"id":12"#,
         r#"{"whoami":{}}"#,
     ] {
-        let reply = world.ask(0, ada, frame);
+        let reply = harness.ask(0, ada, frame);
         assert!(reply.starts_with(r#"{"error":{"code":10001,"#), "{frame}: {reply}");
     }
 }
 
 #[test]
 fn every_valid_spelling_is_understood() {
-    let (mut world, ada) = world();
+    let (mut harness, ada) = harness();
     for (frame, expected) in [
         (r#"{"id":9007199254740991,"ping":{}}"#, r#"{"id":9007199254740991,"ping":{}}"#),
         (
@@ -91,31 +91,31 @@ fn every_valid_spelling_is_understood() {
         ),
         (r#"{"id":3,"subscribe":{"room":"general","since":{"seq":4}}}"#, r#""next":"5""#),
     ] {
-        let reply = world.ask(0, ada, frame);
+        let reply = harness.ask(0, ada, frame);
         assert!(reply.contains(expected), "{frame}: {reply}");
     }
-    assert_eq!(world.ask(0, ada, " { } "), "", "a heartbeat");
+    assert_eq!(harness.ask(0, ada, " { } "), "", "a heartbeat");
 }
 
 #[test]
 fn the_edge_makes_a_key_for_a_publish_without_one() {
-    let (mut world, _) = world();
+    let (mut harness, _) = harness();
     for seq in [4, 5] {
         let (connection, token) = (ConnectionId(10 + seq), Some(&b"secret"[..]));
-        world.turn(0, Some(EdgeEvent::Opened { connection, transport: Transport::Http, token }));
-        world.say(0, connection, r#"{"id":1,"publish":{"room":"general","body":{"text":"hi"}}}"#);
-        world.pass(5);
-        assert!(world.lines(connection)[0].starts_with(&format!(r#"{{"id":1,"publish":{{"seq":"{seq}""#)));
+        harness.turn(0, Some(EdgeEvent::Opened { connection, transport: Transport::Http, token }));
+        harness.send(0, connection, r#"{"id":1,"publish":{"room":"general","body":{"text":"hi"}}}"#);
+        harness.pass(5);
+        assert!(harness.lines(connection)[0].starts_with(&format!(r#"{{"id":1,"publish":{{"seq":"{seq}""#)));
     }
 }
 
 #[test]
 fn the_error_for_a_random_key_says_that_keys_begin_with_a_time() {
-    let (mut world, ada) = world();
+    let (mut harness, ada) = harness();
     for (key, code) in
         [("9b1deb4d-3b7d-4bad-9bdd-2b0d7b3dcb6d", 13004), ("001deb4d-3b7d-4bad-9bdd-2b0d7b3dcb6d", 13003)]
     {
-        let reply = world.ask(
+        let reply = harness.ask(
             0,
             ada,
             &format!(r#"{{"id":3,"publish":{{"room":"general","key":"{key}","body":1}}}}"#),
@@ -126,28 +126,28 @@ fn the_error_for_a_random_key_says_that_keys_begin_with_a_time() {
 
 #[test]
 fn a_position_beyond_the_head_names_the_head() {
-    let (mut world, ada) = world();
+    let (mut harness, ada) = harness();
     for _ in 0..2 {
-        world.ask(0, ada, r#"{"id":3,"publish":{"room":"general","body":1,"parent":"1"}}"#);
+        harness.ask(0, ada, r#"{"id":3,"publish":{"room":"general","body":1,"parent":"1"}}"#);
     }
     for (members, head) in [(r#""from":"11""#, 5), (r#""around":"11""#, 5), (r#""thread":"1","from":"9""#, 2)]
     {
-        let reply = world.ask(0, ada, &format!(r#"{{"id":3,"history":{{"room":"general",{members}}}}}"#));
+        let reply = harness.ask(0, ada, &format!(r#"{{"id":3,"history":{{"room":"general",{members}}}}}"#));
         assert!(reply.contains("14003") && reply.contains(&format!(r#""seq":"{head}""#)), "{reply}");
     }
 }
 
 #[test]
 fn an_unfit_demo_name_is_refused_with_its_cause() {
-    let mut world = World::new();
-    let client = world.open(0, 1, Transport::WebSocket);
+    let mut harness = Harness::new();
+    let client = harness.open(0, 1, Transport::WebSocket);
     for (name, cause) in [
         ("李".repeat(22), "longer than 64 bytes"),
         ("ada\u{3164}".into(), "invisible"),
         ("\u{2800}".into(), "invisible"),
         (String::new(), "empty"),
     ] {
-        let reply = world.ask(0, client, &format!(r#"{{"id":1,"connect":{{"token":"demo:{name}"}}}}"#));
+        let reply = harness.ask(0, client, &format!(r#"{{"id":1,"connect":{{"token":"demo:{name}"}}}}"#));
         assert!(reply.contains("10005") && reply.contains(cause), "{reply}");
     }
 }

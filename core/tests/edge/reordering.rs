@@ -1,6 +1,6 @@
 //! Tests of an edge whose later requests, or their replies, overtake the first one.
 
-use crate::support::gateway::World;
+use crate::support::gateway::Harness;
 use tigerchat_core::io::EdgeEvent;
 use tigerchat_core::types::ConnectionId;
 use tigerchat_core::wire::frame::Command;
@@ -9,25 +9,25 @@ use tigerchat_core::wire::frame::Command;
 const PUBLISHES: u32 = 80;
 
 /// A client's requests that the edge has sent and no replica has received yet.
-fn under_way() -> (World, ConnectionId) {
-    let mut world = World::new();
-    let (ada, body) = (world.client(0, 1, "ada"), "x".repeat(100));
-    world.pass(20);
+fn in_flight() -> (Harness, ConnectionId) {
+    let mut harness = Harness::new();
+    let (ada, body) = (harness.client(0, 1, "ada"), "x".repeat(100));
+    harness.pass(20);
     for number in 1..=PUBLISHES {
-        let key = world.key(number);
+        let key = harness.key(number);
         let text =
             format!(r#"{{"id":{number},"publish":{{"room":"general","key":"{key}","body":"{body}"}}}}"#);
-        world.turn(0, Some(EdgeEvent::Frame { connection: ada, bytes: text.as_bytes() }));
+        harness.turn(0, Some(EdgeEvent::Frame { connection: ada, bytes: text.as_bytes() }));
     }
     let requests =
-        world.edges[0].2.sent.iter().filter(|(.., frame)| frame.header.command() == Command::Request);
+        harness.edges[0].2.sent.iter().filter(|(.., frame)| frame.header.command() == Command::Request);
     assert!(requests.count() >= 2);
-    (world, ada)
+    (harness, ada)
 }
 
-fn must_be_answered_in_order(mut world: World, ada: ConnectionId) {
-    world.pass(2_000);
-    let frames = world.frames(ada);
+fn assert_answered_in_order(mut harness: Harness, ada: ConnectionId) {
+    harness.pass(2_000);
+    let frames = harness.frames(ada);
     for number in 1..=PUBLISHES {
         let ack = format!(r#"{{"id":{number},"publish":{{"seq":"{number}""#);
         assert!(frames.iter().any(|frame| frame.starts_with(&ack)), "{ack} in {frames:?}");
@@ -36,16 +36,16 @@ fn must_be_answered_in_order(mut world: World, ada: ConnectionId) {
 
 #[test]
 fn h50_a_request_that_overtook_another_is_executed_after_it() {
-    let (mut world, ada) = under_way();
-    world.edges[0].2.sent.reverse();
-    must_be_answered_in_order(world, ada);
+    let (mut harness, ada) = in_flight();
+    harness.edges[0].2.sent.reverse();
+    assert_answered_in_order(harness, ada);
 }
 
 #[test]
 fn h46_reordered_replies_match_their_own_requests() {
-    let (mut world, ada) = under_way();
-    world.cluster.wire.extend(world.edges[0].2.sent.drain(..));
-    world.cluster.settle();
-    world.cluster.to_edge.reverse();
-    must_be_answered_in_order(world, ada);
+    let (mut harness, ada) = in_flight();
+    harness.cluster.wire.extend(harness.edges[0].2.sent.drain(..));
+    harness.cluster.settle();
+    harness.cluster.to_edge.reverse();
+    assert_answered_in_order(harness, ada);
 }

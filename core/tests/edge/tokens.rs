@@ -8,7 +8,7 @@ use tigerchat_core::edge::{Cap, Claims, TokenError, TokenRules, TokenVerifier};
 use tigerchat_core::io::{CloseCode, EdgeEvent, Transport};
 use tigerchat_core::types::{ConnectionId, TenantId};
 
-use crate::support::gateway::{World, seqs};
+use crate::support::gateway::{Harness, seqs};
 
 /// Accepts `KEY.CLAIMS`. The key `own` may sign server tokens, and `oidc` is of an identity provider of tenant 2.
 #[derive(Debug)]
@@ -33,19 +33,19 @@ impl TokenVerifier for Unsigned {
     }
 }
 
-pub(super) fn world() -> World {
-    let mut world = World::new();
-    (0..2).for_each(|edge| world.edge(edge).set_token_verifier(Some(Arc::new(Unsigned))));
-    world
+pub(super) fn harness() -> Harness {
+    let mut harness = Harness::new();
+    (0..2).for_each(|edge| harness.edge(edge).set_token_verifier(Some(Arc::new(Unsigned))));
+    harness
 }
 
-fn now(world: &World) -> u64 {
-    world.cluster.now.wall.0 / 1_000_000_000
+fn now(harness: &Harness) -> u64 {
+    harness.cluster.now.wall.0 / 1_000_000_000
 }
 
 /// A token of ada for a minute, with these claims changed.
-pub(super) fn token(world: &World, key: &str, changes: Value) -> String {
-    let mut claims = json!({"sub": "ada", "exp": now(world) + 60});
+pub(super) fn token(harness: &Harness, key: &str, changes: Value) -> String {
+    let mut claims = json!({"sub": "ada", "exp": now(harness) + 60});
     if key == "oidc" {
         (claims["iss"], claims["aud"]) = (json!("idp"), json!(["other", "chat"]));
     }
@@ -54,11 +54,11 @@ pub(super) fn token(world: &World, key: &str, changes: Value) -> String {
 }
 
 /// Sends a command to edge 0, and returns its reply. Pushes are discarded.
-pub(super) fn call(world: &mut World, client: ConnectionId, mut command: Value) -> Value {
+pub(super) fn call(harness: &mut Harness, client: ConnectionId, mut command: Value) -> Value {
     command["id"] = json!(9);
-    world.say(0, client, &command.to_string());
-    world.pass(5);
-    let frames = world.frames(client);
+    harness.send(0, client, &command.to_string());
+    harness.pass(5);
+    let frames = harness.frames(client);
     frames
         .iter()
         .map(|frame| serde_json::from_str::<Value>(frame).unwrap())
@@ -66,22 +66,22 @@ pub(super) fn call(world: &mut World, client: ConnectionId, mut command: Value) 
         .unwrap()
 }
 
-pub(super) fn log_in(world: &mut World, id: u64, token: &str) -> (ConnectionId, Value) {
-    let client = world.open(0, id, Transport::WebSocket);
-    (client, call(world, client, json!({"connect": {"token": token}})))
+pub(super) fn log_in(harness: &mut Harness, id: u64, token: &str) -> (ConnectionId, Value) {
+    let client = harness.open(0, id, Transport::WebSocket);
+    (client, call(harness, client, json!({"connect": {"token": token}})))
 }
 
-pub(super) fn join(world: &mut World, client: ConnectionId, room: &str) {
+pub(super) fn join(harness: &mut Harness, client: ConnectionId, room: &str) {
     for method in ["room_open", "subscribe"] {
-        let reply = call(world, client, json!({method: {"room": room}}));
+        let reply = call(harness, client, json!({method: {"room": room}}));
         assert!(reply[method].is_object(), "{reply}");
     }
 }
 
 #[test]
 fn a_token_that_breaks_a_rule_is_refused_with_the_cause() {
-    let mut world = world();
-    let now = now(&world);
+    let mut harness = harness();
+    let now = now(&harness);
     for (id, (key, changes, code, cause)) in (1..).zip([
         ("own", json!({"exp": now}), 10014, "expired"),
         ("own", json!({"exp": null}), 10005, "no `exp`"),
@@ -100,25 +100,25 @@ fn a_token_that_breaks_a_rule_is_refused_with_the_cause() {
         ("oidc", json!({"server": true}), 10005, "server_tokens"),
         ("new", json!({}), 10016, "fetching"),
     ]) {
-        let token = token(&world, key, changes);
-        let error = &log_in(&mut world, id, &token).1["error"];
+        let token = token(&harness, key, changes);
+        let error = &log_in(&mut harness, id, &token).1["error"];
         assert!(
             error["code"] == code && error["message"].as_str().unwrap().contains(cause),
             "{token}: {error}"
         );
     }
-    let slightly_ahead = token(&world, "own", json!({"iat": now + 3, "nbf": now + 3, "aud": "tigerchat"}));
-    let reply = log_in(&mut world, 99, &slightly_ahead).1;
+    let slightly_ahead = token(&harness, "own", json!({"iat": now + 3, "nbf": now + 3, "aud": "tigerchat"}));
+    let reply = log_in(&mut harness, 99, &slightly_ahead).1;
     assert!(reply["connect"]["expires_at"].is_string(), "{reply}");
 }
 
 #[test]
 fn each_method_needs_its_right_in_its_room() {
-    let mut world = world();
-    let bob = world.client(0, 1, "bob");
-    ["r", "w", "m"].into_iter().for_each(|room| join(&mut world, bob, room));
-    let scoped = token(&world, "own", json!({"cap": {"r": ["read"], "w*": ["write"], "m": ["manage"]}}));
-    let (ada, _) = log_in(&mut world, 2, &scoped);
+    let mut harness = harness();
+    let bob = harness.client(0, 1, "bob");
+    ["r", "w", "m"].into_iter().for_each(|room| join(&mut harness, bob, room));
+    let scoped = token(&harness, "own", json!({"cap": {"r": ["read"], "w*": ["write"], "m": ["manage"]}}));
+    let (ada, _) = log_in(&mut harness, 2, &scoped);
     for (method, rooms) in [
         ("room_open", &["w", "m"][..]),
         ("publish", &["w"]),
@@ -128,7 +128,7 @@ fn each_method_needs_its_right_in_its_room() {
         ("presence", &["r"]),
     ] {
         for room in ["r", "w", "m", "general"] {
-            let reply = call(&mut world, ada, json!({method: {"room": room, "body": 1, "seq": 1}}));
+            let reply = call(&mut harness, ada, json!({method: {"room": room, "body": 1, "seq": 1}}));
             assert!(
                 if rooms.contains(&room) {
                     reply[method].is_object()
@@ -143,106 +143,107 @@ fn each_method_needs_its_right_in_its_room() {
 
 #[test]
 fn a_key_decides_the_tenant_and_the_default_rights() {
-    let mut world = world();
-    let (of_default, token) = (world.client(0, 1, "ada"), token(&world, "oidc", json!({})));
-    let (of_acme, _) = log_in(&mut world, 2, &token);
-    assert_eq!(call(&mut world, of_acme, json!({"history": {"room": "general"}}))["error"]["code"], 13001);
-    assert_eq!(call(&mut world, of_acme, json!({"room_open": {"room": "other"}}))["error"]["code"], 10006);
-    join(&mut world, of_acme, "general");
+    let mut harness = harness();
+    let (of_default, token) = (harness.client(0, 1, "ada"), token(&harness, "oidc", json!({})));
+    let (of_acme, _) = log_in(&mut harness, 2, &token);
+    assert_eq!(call(&mut harness, of_acme, json!({"history": {"room": "general"}}))["error"]["code"], 13001);
+    assert_eq!(call(&mut harness, of_acme, json!({"room_open": {"room": "other"}}))["error"]["code"], 10006);
+    join(&mut harness, of_acme, "general");
     assert_eq!(
-        call(&mut world, of_acme, json!({"publish": {"room": "general", "body": 1}}))["publish"]["seq"],
+        call(&mut harness, of_acme, json!({"publish": {"room": "general", "body": 1}}))["publish"]["seq"],
         "1"
     );
-    assert_eq!(seqs(&world.frames(of_default)), [0; 0]);
+    assert_eq!(seqs(&harness.frames(of_default)), [0; 0]);
 }
 
 #[test]
 fn only_a_server_token_acts_as_another_user() {
-    let mut world = world();
-    let bob = world.client(0, 1, "bob");
-    let signed = token(&world, "own", json!({"sub": "app", "server": true}));
+    let mut harness = harness();
+    let bob = harness.client(0, 1, "bob");
+    let signed = token(&harness, "own", json!({"sub": "app", "server": true}));
     for (id, token) in [(2, signed.as_str()), (3, "demo-server:app")] {
-        let (server, _) = log_in(&mut world, id, token);
-        call(&mut world, server, json!({"as": "eve", "publish": {"room": "general", "body": 1}}));
-        call(&mut world, server, json!({"publish": {"room": "general", "body": 1}}));
-        let seen = world.frames(bob);
+        let (server, _) = log_in(&mut harness, id, token);
+        call(&mut harness, server, json!({"as": "eve", "publish": {"room": "general", "body": 1}}));
+        call(&mut harness, server, json!({"publish": {"room": "general", "body": 1}}));
+        let seen = harness.frames(bob);
         assert!(seen[0].contains(r#""author":"eve""#) && seen[1].contains(r#""author":"app""#), "{seen:?}");
         let subscribe = json!({"as": "eve", "subscribe": {"room": "general"}});
-        assert_eq!(call(&mut world, server, subscribe)["error"]["member"], "as");
-        assert_eq!(call(&mut world, server, json!({"as": "", "whoami": {}}))["error"]["code"], 13007);
+        assert_eq!(call(&mut harness, server, subscribe)["error"]["member"], "as");
+        assert_eq!(call(&mut harness, server, json!({"as": "", "whoami": {}}))["error"]["code"], 13007);
     }
-    let eve = world.open(0, 4, Transport::WebSocket);
+    let eve = harness.open(0, 4, Transport::WebSocket);
     assert_eq!(
-        call(&mut world, eve, json!({"connect": {"token": "demo:bob", "as": "eve"}}))["error"]["code"],
+        call(&mut harness, eve, json!({"connect": {"token": "demo:bob", "as": "eve"}}))["error"]["code"],
         10006
     );
     assert_eq!(
-        call(&mut world, eve, json!({"connect": {"token": signed, "as": "eve"}}))["connect"]["user"],
+        call(&mut harness, eve, json!({"connect": {"token": signed, "as": "eve"}}))["connect"]["user"],
         "eve"
     );
-    assert_eq!(call(&mut world, eve, json!({"refresh": {"token": signed}}))["refresh"]["user"], "eve");
+    assert_eq!(call(&mut harness, eve, json!({"refresh": {"token": signed}}))["refresh"]["user"], "eve");
     for client in [bob, eve] {
         let publish = json!({"as": "ada", "publish": {"room": "general", "body": 1}});
-        assert_eq!(call(&mut world, client, publish)["error"]["code"], 10006);
+        assert_eq!(call(&mut harness, client, publish)["error"]["code"], 10006);
     }
 }
 
 #[test]
 fn h56_nothing_is_delivered_after_expiry_unless_the_token_was_refreshed() {
-    let mut world = world();
-    let bob = world.client(1, 1, "bob");
+    let mut harness = harness();
+    let bob = harness.client(1, 1, "bob");
     let (short, long) =
-        (token(&world, "own", json!({"exp": now(&world) + 2})), token(&world, "own", json!({})));
-    let [expiring, renewing] = [2, 3].map(|id| log_in(&mut world, id, &short).0);
-    [expiring, renewing].into_iter().for_each(|client| join(&mut world, client, "general"));
+        (token(&harness, "own", json!({"exp": now(&harness) + 2})), token(&harness, "own", json!({})));
+    let [expiring, renewing] = [2, 3].map(|id| log_in(&mut harness, id, &short).0);
+    [expiring, renewing].into_iter().for_each(|client| join(&mut harness, client, "general"));
     assert!(
-        call(&mut world, renewing, json!({"refresh": {"token": long}}))["refresh"]["expires_at"].is_string()
+        call(&mut harness, renewing, json!({"refresh": {"token": long}}))["refresh"]["expires_at"]
+            .is_string()
     );
-    world.frames(expiring);
+    harness.frames(expiring);
 
     // The edge's next event is the message, not its timer.
-    world.cluster.pass(Duration::from_secs(2));
-    let key = world.key(1);
-    world.publish(1, bob, 5, &key, "late");
-    world.pass(500);
-    let last = world.frames(expiring);
+    harness.cluster.pass(Duration::from_secs(2));
+    let key = harness.key(1);
+    harness.publish(1, bob, 5, &key, "late");
+    harness.pass(500);
+    let last = harness.frames(expiring);
     assert!(last.len() == 1 && last[0].contains(r#""code":10014"#), "{last:?}");
-    assert_eq!(world.closed(0), [(expiring, CloseCode::TOKEN_EXPIRED)]);
-    assert_eq!(seqs(&world.frames(renewing)), [1]);
+    assert_eq!(harness.closed(0), [(expiring, CloseCode::TOKEN_EXPIRED)]);
+    assert_eq!(seqs(&harness.frames(renewing)), [1]);
 }
 
 #[test]
 fn a_refresh_keeps_the_user_and_ends_the_subscriptions_that_it_does_not_allow() {
-    let mut world = world();
-    let wide = token(&world, "own", json!({}));
-    let (ada, _) = log_in(&mut world, 1, &wide);
-    ["general", "other"].into_iter().for_each(|room| join(&mut world, ada, room));
+    let mut harness = harness();
+    let wide = token(&harness, "own", json!({}));
+    let (ada, _) = log_in(&mut harness, 1, &wide);
+    ["general", "other"].into_iter().for_each(|room| join(&mut harness, ada, room));
     for (key, changes) in
         [("own", json!({"sub": "bob"})), ("oidc", json!({})), ("own", json!({"server": true}))]
     {
-        let token = token(&world, key, changes);
-        assert_eq!(call(&mut world, ada, json!({"refresh": {"token": token}}))["error"]["code"], 10006);
+        let token = token(&harness, key, changes);
+        assert_eq!(call(&mut harness, ada, json!({"refresh": {"token": token}}))["error"]["code"], 10006);
     }
-    let narrow = token(&world, "own", json!({"cap": {"other": ["read"]}}));
-    let answer = world.ask(0, ada, &json!({"id": 1, "refresh": {"token": narrow}}).to_string());
+    let narrow = token(&harness, "own", json!({"cap": {"other": ["read"]}}));
+    let answer = harness.ask(0, ada, &json!({"id": 1, "refresh": {"token": narrow}}).to_string());
     assert!(answer.starts_with(r#"{"push":{"room":"general","resync":{"code":10006"#), "{answer}");
-    assert_eq!(world.edge(0).stats().subscriptions, 1);
+    assert_eq!(harness.edge(0).stats().subscriptions, 1);
     assert_eq!(
-        call(&mut world, ada, json!({"publish": {"room": "other", "body": 1}}))["error"]["code"],
+        call(&mut harness, ada, json!({"publish": {"room": "other", "body": 1}}))["error"]["code"],
         10006
     );
 }
 
 #[test]
 fn a_line_client_joins_only_rooms_that_it_may_read() {
-    let mut world = world();
-    world.client(0, 1, "bob");
-    let reader = token(&world, "own", json!({"cap": {"g*": ["read"]}}));
-    let line = world.open(0, 2, Transport::Line);
+    let mut harness = harness();
+    harness.client(0, 1, "bob");
+    let reader = token(&harness, "own", json!({"cap": {"g*": ["read"]}}));
+    let line = harness.open(0, 2, Transport::Line);
     let (login, refresh) = (format!("login {reader}"), format!("refresh {reader}"));
-    world.pipe(0, line, &[&login, "join other", "join gone", "join general", "send hi", &refresh]);
-    world.pass(50);
-    let lines = world.lines(line).join("\n");
+    harness.pipe(0, line, &[&login, "join other", "join gone", "join general", "send hi", &refresh]);
+    harness.pass(50);
+    let lines = harness.lines(line).join("\n");
     let mut rest = lines.as_str();
     for expected in ["* you are ada", "! 10006", "! 13001", "* joined general", "! 10006", "* token renewed"]
     {
@@ -252,13 +253,13 @@ fn a_line_client_joins_only_rooms_that_it_may_read() {
 
 #[test]
 fn a_refused_token_in_a_header_tells_whether_to_retry() {
-    let mut world = world();
+    let mut harness = harness();
     for (id, key, why) in [(1, "own", CloseCode::UNAUTHENTICATED), (2, "new", CloseCode::KEY_PENDING)] {
-        let (connection, token) = (ConnectionId(id), token(&world, key, json!({"exp": 1})));
-        world.turn(
+        let (connection, token) = (ConnectionId(id), token(&harness, key, json!({"exp": 1})));
+        harness.turn(
             0,
             [EdgeEvent::Opened { connection, transport: Transport::Http, token: Some(token.as_bytes()) }],
         );
-        assert_eq!(world.closed(0).last(), Some(&(connection, why)));
+        assert_eq!(harness.closed(0).last(), Some(&(connection, why)));
     }
 }

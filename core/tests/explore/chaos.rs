@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::support::cluster::{Cluster, say};
+use crate::support::cluster::{Cluster, message_of};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 use tigerchat_core::io::DiskOp;
@@ -72,7 +72,7 @@ impl Chaos {
         let Some(mut taken) = self.taken.take() else { return };
         if self.chance(2) {
             let (at, leaves) = (self.below(taken.len()), self.below(4));
-            let pool = self.cluster.outside[at].pool.clone();
+            let pool = self.cluster.io[at].pool.clone();
             let left = pool.free(SECTOR);
             if std::mem::take(&mut taken[at]).is_empty() {
                 taken[at].extend((leaves..left).map(|_| pool.draft(SECTOR).expect("counted")));
@@ -113,10 +113,10 @@ impl Chaos {
 
     fn disks(&mut self) {
         for at in 0..self.executed.len() {
-            while !self.cluster.outside[at].submitted.is_empty() && self.chance(60) {
-                let pending = self.cluster.outside[at].submitted.len();
+            while !self.cluster.io[at].submitted.is_empty() && self.chance(60) {
+                let pending = self.cluster.io[at].submitted.len();
                 let which = self.below(pending);
-                let op = self.cluster.outside[at].submitted.remove(which);
+                let op = self.cluster.io[at].submitted.remove(which);
                 let event = self.cluster.complete(at, op);
                 self.cluster.turn(at, Some(event));
             }
@@ -125,7 +125,7 @@ impl Chaos {
 
     fn frames(&mut self) {
         for at in 0..self.executed.len() {
-            let sent: Vec<_> = self.cluster.outside[at].sent.drain(..).collect();
+            let sent: Vec<_> = self.cluster.io[at].sent.drain(..).collect();
             self.cluster.wire.extend(sent);
         }
         for _ in 0..self.cluster.wire.len() {
@@ -145,8 +145,7 @@ impl Chaos {
 
     fn has_buffer(&self, to: Address, frame: &Frame) -> bool {
         let Address::Replica { replica, .. } = to else { return true };
-        frame.payload.is_none()
-            || self.cluster.outside[usize::from(replica.0)].pool.free(frame.body().len()) > 0
+        frame.payload.is_none() || self.cluster.io[usize::from(replica.0)].pool.free(frame.body().len()) > 0
     }
 
     /// Crashes a process, keeping a random subset of its unflushed sectors.
@@ -155,12 +154,12 @@ impl Chaos {
             return;
         }
         self.crashes += 1;
-        for op in std::mem::take(&mut self.cluster.outside[at].submitted) {
+        for op in std::mem::take(&mut self.cluster.io[at].submitted) {
             if let DiskOp::Write { offset, data, .. } = op {
                 for (index, sector) in data.chunks_exact(SECTOR).enumerate() {
                     if self.chance(50) {
                         let start = offset + (index * SECTOR) as u64;
-                        self.cluster.outside[at].part(start, SECTOR).copy_from_slice(sector);
+                        self.cluster.io[at].part(start, SECTOR).copy_from_slice(sector);
                     }
                 }
             }
@@ -212,7 +211,7 @@ impl Chaos {
         if self.commands.is_empty() {
             let key = self.cluster.key(self.asked);
             let body = self.asked.to_string();
-            say(key, &body).encode(&mut self.commands).unwrap();
+            message_of(key, &body).encode(&mut self.commands).unwrap();
         }
     }
 
@@ -221,7 +220,7 @@ impl Chaos {
             if self.cluster.nodes[at].is_none() {
                 continue;
             }
-            assert_eq!(self.cluster.outside[at].stopped, None);
+            assert_eq!(self.cluster.io[at].stopped, None);
             let view = self.cluster.view(at);
             self.views = self.views.max(view.view);
             for op in self.executed[at] + 1..=view.commit {
@@ -245,7 +244,7 @@ impl Chaos {
         self.cluster.pass(Duration::from_secs(12));
         self.cluster.register();
         let key = self.cluster.key(1 << 40);
-        let last = self.cluster.request(&[say(key, "last")]).unwrap_or_else(|| {
+        let last = self.cluster.request(&[message_of(key, "last")]).unwrap_or_else(|| {
             panic!(
                 "seed {seed}: no service: {:#?}",
                 (0..self.executed.len()).map(|at| self.cluster.view(at)).collect::<Vec<_>>()

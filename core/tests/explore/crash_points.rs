@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use Back::{AtOnce, Later};
 
-use crate::support::cluster::{AtStake, Cluster, replica, say};
+use crate::support::cluster::{Cluster, Undurable, message_of, replica};
 use tigerchat_core::io::DiskOp;
 use tigerchat_core::vsr::replica::Status;
 use tigerchat_core::wire::entry::RequestKind;
@@ -62,19 +62,19 @@ enum Back {
 const INTERVAL: u64 = 8;
 
 /// The non-durable writes of each replica after each step.
-type Steps = Vec<Vec<AtStake>>;
+type Steps = Vec<Vec<Undurable>>;
 
 impl Left {
     /// All outcomes to try after this many steps.
-    fn all(at_stake: &AtStake, after: usize) -> Vec<Self> {
-        let AtStake { written, on_their_way } = at_stake;
-        let writes = written.len() + on_their_way.len();
-        let has_sectors = written.iter().chain(on_their_way).any(|sectors| *sectors > 1);
+    fn all(undurable: &Undurable, after: usize) -> Vec<Self> {
+        let Undurable { written, in_flight } = undurable;
+        let writes = written.len() + in_flight.len();
+        let has_sectors = written.iter().chain(in_flight).any(|sectors| *sectors > 1);
         let odd = !after.is_multiple_of(2);
         let tried = [
             (Self::Nothing, true),
             (Self::Everything, writes > 0),
-            (Self::Written, odd && !written.is_empty() && !on_their_way.is_empty()),
+            (Self::Written, odd && !written.is_empty() && !in_flight.is_empty()),
             (Self::First, !odd && writes > 1),
             (Self::Last, odd && writes > 1),
             (Self::Torn(after.is_multiple_of(4)), !odd && has_sectors),
@@ -86,8 +86,8 @@ impl Left {
         if self == Self::Written {
             return cluster.crash(at);
         }
-        let AtStake { written, on_their_way } = cluster.at_stake(at);
-        let writes = [written, on_their_way].concat();
+        let Undurable { written, in_flight } = cluster.undurable(at);
+        let writes = [written, in_flight].concat();
         let torn = writes.iter().rposition(|sectors| *sectors > 1);
         cluster.lose_power(at, |write, sector| match self {
             Self::Nothing | Self::Written => false,
@@ -104,7 +104,7 @@ impl Left {
 /// false if the cluster is idle.
 pub(crate) fn step(cluster: &mut Cluster) -> bool {
     for at in 0..cluster.nodes.len() {
-        let sent: Vec<_> = cluster.outside[at].sent.drain(..).collect();
+        let sent: Vec<_> = cluster.io[at].sent.drain(..).collect();
         cluster.wire.extend(sent);
     }
     if let Some((from, to, frame)) = cluster.wire.pop_front() {
@@ -119,7 +119,7 @@ fn up(cluster: &Cluster) -> impl Iterator<Item = usize> {
 }
 
 /// A replica without state must be in a state transfer; otherwise a crash has lost durable data.
-fn must_have_states(cluster: &Cluster, context: &str) {
+fn assert_have_states(cluster: &Cluster, context: &str) {
     for at in up(cluster) {
         let view = cluster.view(at);
         assert!(view.transferring || !view.state_lost, "{context}: {at} has lost its state");
@@ -135,7 +135,7 @@ fn until(cluster: &mut Cluster, mut crash: Option<Crash<'_>>, done: impl Fn(&Clu
             break;
         }
         while step(cluster) {
-            steps.push((0..cluster.nodes.len()).map(|at| cluster.at_stake(at)).collect());
+            steps.push((0..cluster.nodes.len()).map(|at| cluster.undurable(at)).collect());
             if let Some(Crash { victims, left, back, .. }) = crash.take_if(|crash| crash.after == steps.len())
             {
                 victims.iter().for_each(|at| left.end(cluster, *at));
@@ -144,7 +144,7 @@ fn until(cluster: &mut Cluster, mut crash: Option<Crash<'_>>, done: impl Fn(&Clu
                 away.filter(is_back).collect::<Vec<_>>().into_iter().for_each(|at| cluster.start(at));
             }
         }
-        must_have_states(cluster, &context);
+        assert_have_states(cluster, &context);
         cluster.now.mono.0 += 1_000_000;
         cluster.now.wall.0 += 1_000_000;
         for at in 0..cluster.nodes.len() {
@@ -158,17 +158,17 @@ fn until(cluster: &mut Cluster, mut crash: Option<Crash<'_>>, done: impl Fn(&Clu
 /// A replica that crashes during bootstrap rejoins, and no disk is mistaken for another.
 #[test]
 fn h23_a_crash_at_every_point_of_bootstrap() {
-    let is_born = |cluster: &Cluster| {
+    let is_bootstrapped = |cluster: &Cluster| {
         (0..3).all(|at| cluster.nodes[at].is_some() && cluster.view(at).status == Status::Normal)
     };
     let story = |crash: Option<Crash<'_>>| {
         let mut cluster = Cluster::with_slots(3, 16);
         (0..3).for_each(|at| cluster.format(at));
         (0..3).for_each(|at| cluster.start(at));
-        let steps = until(&mut cluster, crash, is_born);
+        let steps = until(&mut cluster, crash, is_bootstrapped);
         // If the crashed replica was the primary, another takes over.
         cluster.pass(Duration::from_millis(400));
-        assert!((0..3).all(|at| cluster.outside[at].stopped.is_none()), "{crash:?}");
+        assert!((0..3).all(|at| cluster.io[at].stopped.is_none()), "{crash:?}");
         assert_eq!(cluster.statuses(), [Status::Normal; 3], "{crash:?}");
         cluster.register();
         cluster.open_room();
@@ -180,17 +180,17 @@ fn h23_a_crash_at_every_point_of_bootstrap() {
 }
 
 /// Restarts all replicas, and asserts that acknowledged messages survive and service continues.
-pub(crate) fn must_be_whole(cluster: &mut Cluster, acknowledged: u64, context: &str) {
+pub(crate) fn assert_recovers(cluster: &mut Cluster, acknowledged: u64, context: &str) {
     for at in 0..cluster.nodes.len() {
         if cluster.nodes[at].is_none() {
             cluster.start(at);
         }
     }
-    must_serve(cluster, acknowledged, context);
+    assert_serves(cluster, acknowledged, context);
 }
 
 /// Asserts that the running replicas serve, hold the acknowledged messages and converge.
-fn must_serve(cluster: &mut Cluster, acknowledged: u64, context: &str) {
+fn assert_serves(cluster: &mut Cluster, acknowledged: u64, context: &str) {
     let up: Vec<usize> = up(cluster).collect();
     cluster.settle();
     cluster.pass(Duration::from_millis(1_500));
@@ -213,18 +213,18 @@ fn must_serve(cluster: &mut Cluster, acknowledged: u64, context: &str) {
 
 /// Asserts that the others serve without the crashed replicas, acknowledging everything up to a newer
 /// checkpoint.
-fn must_go_on(cluster: &mut Cluster, acknowledged: u64, context: &str) -> u64 {
-    must_serve(cluster, acknowledged, context);
+fn assert_others_serve(cluster: &mut Cluster, acknowledged: u64, context: &str) -> u64 {
+    assert_serves(cluster, acknowledged, context);
     (1..=INTERVAL).map(|number| cluster.publish(number).expect(context).seq).max().unwrap_or(acknowledged)
 }
 
 /// The checks that must hold after any run of a scenario.
-fn must_end_well(cluster: &mut Cluster, crash: Option<Crash<'_>>, mut acknowledged: u64) {
+fn assert_final_state(cluster: &mut Cluster, crash: Option<Crash<'_>>, mut acknowledged: u64) {
     let context = format!("{crash:?}");
     if crash.is_some_and(|crash| crash.back == Later) {
-        acknowledged = must_go_on(cluster, acknowledged, &context);
+        acknowledged = assert_others_serve(cluster, acknowledged, &context);
     }
-    must_be_whole(cluster, acknowledged, &context);
+    assert_recovers(cluster, acknowledged, &context);
 }
 
 /// The replicas that crash, when they restart, and the stride between the points tried.
@@ -236,8 +236,8 @@ fn enumerate(story: impl Fn(Option<Crash<'_>>) -> Steps, groups: &[Group]) -> us
     assert!(steps.len() > 10, "a story with something in it: {}", steps.len());
     let mut points = 0;
     for (victims, back, every) in groups {
-        for (at_stake, after) in steps.iter().zip(1..).step_by(*every) {
-            let of_all = victims.iter().flat_map(|at| Left::all(&at_stake[*at], after));
+        for (undurable, after) in steps.iter().zip(1..).step_by(*every) {
+            let of_all = victims.iter().flat_map(|at| Left::all(&undurable[*at], after));
             let mut tried = Vec::new();
             for left in of_all {
                 if !tried.contains(&left) {
@@ -263,7 +263,7 @@ pub(crate) fn ready(messages: u64) -> Cluster {
 pub(crate) fn post(cluster: &mut Cluster, number: u64) {
     let mut bytes = Vec::new();
     let body = number.to_string();
-    say(cluster.key(number), &body).encode(&mut bytes).unwrap();
+    message_of(cluster.key(number), &body).encode(&mut bytes).unwrap();
     cluster.number += 1;
     cluster.post_request(RequestKind::Commands, &bytes);
 }
@@ -288,7 +288,7 @@ fn h37_a_crash_at_every_point_of_a_view_change() {
         let steps = until(&mut cluster, crash, |cluster| {
             cluster.primary().is_some() && up(cluster).all(|at| cluster.view(at).status == Status::Normal)
         });
-        must_end_well(&mut cluster, crash, 3);
+        assert_final_state(&mut cluster, crash, 3);
         steps
     };
     // 0 is down from the start. It restarts when all three lose power, or when another replica stays down.
@@ -316,7 +316,7 @@ fn h37_a_crash_at_every_point_of_a_checkpoint() {
         post(&mut cluster, 91);
         let steps =
             until(&mut cluster, crash, |cluster| up(cluster).all(|at| cluster.view(at).checkpoint > before));
-        must_end_well(&mut cluster, crash, INTERVAL - 3);
+        assert_final_state(&mut cluster, crash, INTERVAL - 3);
         steps
     };
     let points = enumerate(
@@ -350,7 +350,7 @@ fn h37_a_crash_at_every_point_of_a_state_transfer() {
                 .map(|at| cluster.view(at))
                 .all(|view| view.status == Status::Normal && Some(view.commit) == commit)
         });
-        must_end_well(&mut cluster, crash, 40);
+        assert_final_state(&mut cluster, crash, 40);
         steps
     };
     let points = enumerate(
@@ -385,7 +385,7 @@ fn h32_a_torn_entry_of_the_chosen_log_leaves_the_head_certain() {
         cluster.pass(Duration::from_millis(800));
         cluster.number -= 2;
         let bodies = [6, 7, 8, 9, 10, 11, 12, 13].map(|number| (cluster.key(number), "x".repeat(600)));
-        let long: Vec<_> = bodies.iter().map(|(key, body)| say(*key, body)).collect();
+        let long: Vec<_> = bodies.iter().map(|(key, body)| message_of(*key, body)).collect();
         cluster.request(&long).expect("two are a quorum");
         // 2 is the primary of the next view, and 0 of the one after.
         cluster.crash(1);
@@ -397,9 +397,9 @@ fn h32_a_torn_entry_of_the_chosen_log_leaves_the_head_certain() {
         // 0 never receives the start_view of 2's view.
         cluster.lost = vec![Command::StartView];
         let writes_it = |op: &DiskOp| matches!(op, DiskOp::Write { offset, .. } if *offset == slot);
-        while !cluster.outside[0].submitted.iter().any(writes_it) {
+        while !cluster.io[0].submitted.iter().any(writes_it) {
             if !step(&mut cluster) {
-                cluster.only_time(Duration::from_millis(1));
+                cluster.advance_clock(Duration::from_millis(1));
             }
             assert!(cluster.view(0).log_view == 0, "it has that log already");
         }
@@ -408,6 +408,6 @@ fn h32_a_torn_entry_of_the_chosen_log_leaves_the_head_certain() {
         cluster.start(0);
         cluster.pass(Duration::from_millis(1_500));
         assert_eq!((cluster.view(0).status, cluster.view(1).status), (Status::Normal, Status::Normal));
-        must_be_whole(&mut cluster, 11, &format!("half {half}"));
+        assert_recovers(&mut cluster, 11, &format!("half {half}"));
     }
 }

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
-use crate::explore::crash_points::{must_be_whole, post, ready, step, without_its_primary};
+use crate::explore::crash_points::{assert_recovers, post, ready, step, without_its_primary};
 use crate::support::cluster::Cluster;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::shard::membership::Change;
@@ -61,7 +61,7 @@ impl Deviation {
             Self::Twice => cluster.wire.extend(cluster.wire.front().cloned()),
             Self::Late => cluster.wire.rotate_left(usize::from(!cluster.wire.is_empty())),
             Self::DisksFirst => while (0..cluster.nodes.len()).any(|at| cluster.complete_one(at)) {},
-            Self::Silence => cluster.only_time(Duration::from_millis(200)),
+            Self::Silence => cluster.advance_clock(Duration::from_millis(200)),
             Self::PowerCut(at) => {
                 cluster.lose_power(at, |_, _| false);
                 cluster.start(at);
@@ -83,7 +83,7 @@ fn play(cluster: &mut Cluster, schedule: &Schedule, done: impl Fn(&Cluster) -> b
         }
         loop {
             for at in 0..cluster.nodes.len() {
-                let sent: Vec<_> = cluster.outside[at].sent.drain(..).collect();
+                let sent: Vec<_> = cluster.io[at].sent.drain(..).collect();
                 cluster.wire.extend(sent);
             }
             while let Some(((before, deviation), rest)) = to_come.split_first()
@@ -96,7 +96,7 @@ fn play(cluster: &mut Cluster, schedule: &Schedule, done: impl Fn(&Cluster) -> b
                 break;
             }
             steps += 1;
-            must_agree(cluster, &mut committed, schedule);
+            assert_agree(cluster, &mut committed, schedule);
         }
         cluster.now.mono.0 += 1_000_000;
         cluster.now.wall.0 += 1_000_000;
@@ -107,7 +107,7 @@ fn play(cluster: &mut Cluster, schedule: &Schedule, done: impl Fn(&Cluster) -> b
 }
 
 /// Asserts that all replicas execute the same entry at each op (I02).
-fn must_agree(cluster: &Cluster, committed: &mut BTreeMap<u64, Digest>, schedule: &Schedule) {
+fn assert_agree(cluster: &Cluster, committed: &mut BTreeMap<u64, Digest>, schedule: &Schedule) {
     for at in (0..cluster.nodes.len()).filter(|at| cluster.nodes[*at].is_some()) {
         let op = cluster.view(at).commit;
         if let Some((_, digest)) = cluster.replica(at).committed(op) {
@@ -153,7 +153,7 @@ fn h01_a_view_change_in_every_order() {
         let steps = play(&mut cluster, schedule, |cluster| {
             cluster.primary().is_some() && cluster.statuses() == [Status::Normal; 3]
         });
-        must_be_whole(&mut cluster, 3, &format!("{schedule:?}"));
+        assert_recovers(&mut cluster, 3, &format!("{schedule:?}"));
         steps
     });
     assert!(orders >= ORDERS, "{orders}");
@@ -167,12 +167,12 @@ fn h58_a_leader_transfer_in_every_order() {
         for _ in 0..2 {
             step(&mut cluster);
         }
-        assert_eq!(cluster.hand_over(1), None);
+        assert_eq!(cluster.transfer_leader(1), None);
         post(&mut cluster, 5);
         let steps = play(&mut cluster, schedule, |cluster| {
             cluster.primary() == Some(1) && cluster.statuses() == [Status::Normal; 3]
         });
-        must_be_whole(&mut cluster, 3, &format!("{schedule:?}"));
+        assert_recovers(&mut cluster, 3, &format!("{schedule:?}"));
         steps
     });
     assert!(orders >= ORDERS, "{orders}");
@@ -194,7 +194,7 @@ fn h57_a_promotion_in_every_order() {
         let is_voter =
             |cluster: &Cluster, at| cluster.replica(at).members().voters().any(|voter| voter == id);
         let steps = play(&mut cluster, schedule, |cluster| (0..4).all(|at| is_voter(cluster, at)));
-        must_be_whole(&mut cluster, 3, &format!("{schedule:?}"));
+        assert_recovers(&mut cluster, 3, &format!("{schedule:?}"));
         steps
     });
     assert!(orders >= ORDERS, "{orders}");

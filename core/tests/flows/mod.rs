@@ -7,7 +7,7 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use crate::support::cluster::{CLUSTER, Cluster, EDGE, SHARD, replica, say};
+use crate::support::cluster::{CLUSTER, Cluster, EDGE, SHARD, message_of, replica};
 use tigerchat_core::io::DiskOp;
 use tigerchat_core::machine::Machine as _;
 use tigerchat_core::shard::membership::Change;
@@ -30,13 +30,13 @@ struct Flow {
     names: Vec<u128>,
     last: Option<Line>,
     /// Periodic commands that are irrelevant to the flow and are omitted.
-    untold: &'static [Command],
+    omitted: &'static [Command],
 }
 
 /// One trace line. A frame sent to several receivers, or a disk operation repeated in several places, is one
 /// line.
 struct Line {
-    who: String,
+    actor: String,
     /// A frame's contents, or a disk operation and its mode.
     what: (String, String),
     /// The frame's receivers, or the operation's locations.
@@ -58,15 +58,15 @@ fn place_of(address: &Address) -> u64 {
 fn listed(places: &[u64]) -> String {
     let name = |place: u64| if place == TO_EDGE { "edge".to_owned() } else { place.to_string() };
     let runs = places.chunk_by(|one, next| one.wrapping_add(1) == *next && *next != TO_EDGE);
-    let told = runs.map(|run| match run {
+    let texts = runs.map(|run| match run {
         [first, _, .., last] => format!("{first}-{last}"),
         few => few.iter().map(|place| name(*place)).collect::<Vec<_>>().join(" "),
     });
-    told.collect::<Vec<_>>().join(" ")
+    texts.collect::<Vec<_>>().join(" ")
 }
 
 /// A disk operation's kind, location and mode.
-fn told_of(layout: &Layout, op: &DiskOp) -> (String, u64, String) {
+fn describe_disk_op(layout: &Layout, op: &DiskOp) -> (String, u64, String) {
     let slot = u64::from(layout.slot_sectors) * SECTOR as u64;
     let place = |offset: u64| match offset {
         _ if offset < SUPERBLOCK_ZONE as u64 => {
@@ -95,7 +95,7 @@ impl Flow {
     fn of(mut cluster: Cluster) -> Self {
         cluster.collect();
         let began = cluster.now.mono;
-        Self { cluster, began, text: String::new(), names: Vec::new(), last: None, untold: &[] }
+        Self { cluster, began, text: String::new(), names: Vec::new(), last: None, omitted: &[] }
     }
 
     fn number(&mut self, number: u128) -> String {
@@ -110,26 +110,26 @@ impl Flow {
         format!("#{}", at + 1)
     }
 
-    fn say(&mut self, who: &str, what: &str) {
+    fn log_line(&mut self, actor: &str, what: &str) {
         self.end_line();
         let ms = self.cluster.now.mono.since(self.began).as_millis();
-        writeln!(self.text, "{ms:>4} ms  {who:<12} {what}").unwrap();
+        writeln!(self.text, "{ms:>4} ms  {actor:<12} {what}").unwrap();
     }
 
     fn end_line(&mut self) {
-        let Some(Line { who, what: (what, how), places, is_frame }) = self.last.take() else { return };
+        let Some(Line { actor, what: (what, how), places, is_frame }) = self.last.take() else { return };
         let places = listed(&places);
         match (is_frame, how.is_empty()) {
-            (true, _) => self.say(&format!("{who} -> {places}"), &what),
-            (false, true) => self.say(&who, &what),
-            (false, false) => self.say(&who, &format!("{what} {places}, {how}")),
+            (true, _) => self.log_line(&format!("{actor} -> {places}"), &what),
+            (false, true) => self.log_line(&actor, &what),
+            (false, false) => self.log_line(&actor, &format!("{what} {places}, {how}")),
         }
     }
 
-    fn add(&mut self, who: String, what: (String, String), place: u64, is_frame: bool) {
-        let line = Line { who, what, places: Vec::new(), is_frame };
+    fn add(&mut self, actor: String, what: (String, String), place: u64, is_frame: bool) {
+        let line = Line { actor, what, places: Vec::new(), is_frame };
         let is_same = |last: &&mut Line| {
-            (&last.who, &last.what, last.is_frame) == (&line.who, &line.what, line.is_frame)
+            (&last.actor, &last.what, last.is_frame) == (&line.actor, &line.what, line.is_frame)
         };
         if let Some(last) = self.last.as_mut().filter(is_same) {
             return last.places.push(place);
@@ -140,7 +140,7 @@ impl Flow {
 
     fn sent(&mut self, from: &Address, to: &Address, frame: &Frame) {
         let header = &frame.header;
-        if self.untold.contains(&header.command()) {
+        if self.omitted.contains(&header.command()) {
             return;
         }
         let fields = [
@@ -173,8 +173,8 @@ impl Flow {
                 self.cluster.deliver(from, to, frame);
             }
             for at in 0..self.cluster.nodes.len() {
-                while let Some(op) = self.cluster.outside[at].submitted.first() {
-                    let (what, place, how) = told_of(&self.cluster.config.layout, op);
+                while let Some(op) = self.cluster.io[at].submitted.first() {
+                    let (what, place, how) = describe_disk_op(&self.cluster.config.layout, op);
                     self.add(at.to_string(), (what, how), place, false);
                     self.cluster.complete_one(at);
                     idle = false;
@@ -189,7 +189,7 @@ impl Flow {
     fn pass(&mut self, time: Duration) {
         self.settle();
         for _ in 0..time.as_millis() {
-            self.cluster.only_time(Duration::from_millis(1));
+            self.cluster.advance_clock(Duration::from_millis(1));
             self.cluster.now.wall.0 += 1_000_000;
             self.settle();
         }
@@ -197,7 +197,7 @@ impl Flow {
 
     fn publish(&mut self, number: u64) -> Vec<u8> {
         let mut bytes = Vec::new();
-        say(self.cluster.key(number), "text").encode(&mut bytes).unwrap();
+        message_of(self.cluster.key(number), "text").encode(&mut bytes).unwrap();
         self.cluster.number += 1;
         self.cluster.post_request(RequestKind::Commands, &bytes);
         self.settle();
@@ -214,14 +214,14 @@ impl Flow {
     }
 
     /// Asserts that the trace, including each replica's final state, matches its file.
-    fn must_be(mut self, name: &str) {
+    fn assert_matches(mut self, name: &str) {
         let running: Vec<usize> =
             (0..self.cluster.nodes.len()).filter(|at| self.cluster.nodes[*at].is_some()).collect();
         for at in running {
             let (deadline, timer) = self.cluster.replica(at).deadline().expect("there is always a next ping");
             let left = deadline.since(self.cluster.now.mono).as_micros();
-            let stands = self.cluster.replica(at).waits_for();
-            self.say(&at.to_string(), &format!("{stands}; then {timer:?} in {left} us"));
+            let waits = self.cluster.replica(at).waits_for();
+            self.log_line(&at.to_string(), &format!("{waits}; then {timer:?} in {left} us"));
         }
         let path = format!("{}/tests/flows/{name}.txt", env!("CARGO_MANIFEST_DIR"));
         if std::env::var_os("TIGERCHAT_FLOWS").is_some_and(|what| what == "write") {
@@ -252,10 +252,10 @@ const MS: Duration = Duration::from_millis(1);
 
 #[test]
 fn bootstrap_matches_its_transcript() {
-    let mut flow = Flow::of(Cluster::unborn(3));
+    let mut flow = Flow::of(Cluster::before_bootstrap(3));
     (0..3).for_each(|at| flow.cluster.start(at));
     flow.pass(MS * 5);
-    flow.must_be("birth");
+    flow.assert_matches("bootstrap");
 }
 
 /// Includes a request that is resent because its reply was lost.
@@ -266,7 +266,7 @@ fn the_normal_case_matches_its_transcript() {
     flow.pass(MS * 22);
     flow.cluster.post_request(RequestKind::Commands, &request);
     flow.settle();
-    flow.must_be("normal-case");
+    flow.assert_matches("normal-case");
 }
 
 #[test]
@@ -275,7 +275,7 @@ fn a_view_change_matches_its_transcript() {
     flow.cluster.crash(0);
     flow.pass(MS * 260);
     flow.publish(2);
-    flow.must_be("view-change");
+    flow.assert_matches("view-change");
 }
 
 #[test]
@@ -283,7 +283,7 @@ fn a_leader_transfer_matches_its_transcript() {
     let mut flow = Flow::of(ready(32));
     flow.ask(0, Command::HandOver, |header| (header.a, header.nonce) = (2.into(), 77.into()));
     flow.pass(MS * 5);
-    flow.must_be("hand-over");
+    flow.assert_matches("leader-transfer");
 }
 
 /// A backup restarts, passes the rollback check and repairs the entries that it missed.
@@ -295,7 +295,7 @@ fn rollback_check_and_repair_match_their_transcript() {
     let mut flow = Flow::of(cluster);
     flow.cluster.start(1);
     flow.pass(MS * 60);
-    flow.must_be("recall-and-repair");
+    flow.assert_matches("rollback-check-and-repair");
 }
 
 #[test]
@@ -310,7 +310,7 @@ fn a_checkpoint_matches_its_transcript() {
     flow.publish(101);
     flow.pass(MS * 40);
     flow.ask(0, Command::HandOver, |header| header.a = 2.into());
-    flow.must_be("checkpoint");
+    flow.assert_matches("checkpoint");
 }
 
 /// The whole shard restarts, and replays the log above the checkpoint.
@@ -324,7 +324,7 @@ fn startup_matches_its_transcript() {
     (0..3).for_each(|at| flow.cluster.start(at));
     flow.pass(MS * 50);
     flow.publish(19);
-    flow.must_be("start");
+    flow.assert_matches("start");
 }
 
 /// Corruption in the log and in a block is detected and repaired from peers.
@@ -337,14 +337,14 @@ fn scrubbing_matches_its_transcript() {
     let block = cluster.replica(1).machine().forest().references().map(|block| block.address).max();
     let block = cluster.config.layout.grid().offset_of(block.expect("there is a checkpoint"));
     for offset in [entry, block] {
-        cluster.outside[1].disk[usize::try_from(offset).unwrap() + 100] ^= 1;
+        cluster.io[1].disk[usize::try_from(offset).unwrap() + 100] ^= 1;
     }
     [0, 2].iter().for_each(|other| cluster.crash(*other));
     [0, 2].iter().for_each(|other| cluster.start(*other));
     cluster.pass(MS * 200);
-    let mut flow = Flow { untold: &[Command::Ping, Command::Pong, Command::Commit], ..Flow::of(cluster) };
+    let mut flow = Flow { omitted: &[Command::Ping, Command::Pong, Command::Commit], ..Flow::of(cluster) };
     flow.pass(MS * 600);
-    flow.must_be("scrubbing");
+    flow.assert_matches("scrubbing");
 }
 
 #[test]
@@ -356,7 +356,7 @@ fn a_state_transfer_matches_its_transcript() {
     let mut flow = Flow::of(cluster);
     flow.cluster.start(2);
     flow.pass(MS * 60);
-    flow.must_be("state-transfer");
+    flow.assert_matches("state-transfer");
 }
 
 #[test]
@@ -371,7 +371,7 @@ fn a_membership_change_matches_its_transcript() {
         flow.cluster.post_change(&Change::Promote { id });
         flow.pass(MS * 5);
     }
-    flow.must_be("members");
+    flow.assert_matches("members");
 }
 
 /// A ping for the primary, a linearizable read and a feed subscription.
@@ -385,5 +385,5 @@ fn edge_requests_match_their_transcript() {
     flow.ask(1, Command::Follow, |header| (header.nonce, header.op) = (6.into(), 1.into()));
     flow.publish(2);
     flow.pass(MS * 22);
-    flow.must_be("edges");
+    flow.assert_matches("edges");
 }

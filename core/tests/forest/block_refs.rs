@@ -12,8 +12,8 @@ use tigerchat_core::store::history::reader::{Blocks, Direction, Ended, Page};
 use tigerchat_core::store::pages::TableShape;
 use tigerchat_core::wire::codec::Malformed;
 
-use super::disk::{Dice, Disk};
-use super::model::{Do, ROOMS, World, shape};
+use super::disk::{Disk, Rng};
+use super::model::{Action, Fixture, ROOMS, shape};
 
 #[test]
 fn forest_sizes_are_accepted_only_within_their_bounds() {
@@ -46,14 +46,14 @@ fn forest_sizes_are_accepted_only_within_their_bounds() {
 }
 
 /// A forest with compactions in progress.
-pub(super) fn merging() -> World {
-    let mut world = World::new(shape(), 3, 0, false);
+pub(super) fn merging() -> Fixture {
+    let mut fixture = Fixture::new(shape(), 3, 0, false);
     for _ in 0..37 {
-        (0..50).for_each(|say| world.step(Do::Say { room: say % ROOMS, size: 500 }).unwrap());
-        world.checkpoint().unwrap();
+        (0..50).for_each(|index| fixture.step(Action::Append { room: index % ROOMS, size: 500 }).unwrap());
+        fixture.checkpoint().unwrap();
     }
-    assert!(world.forest.tree().levels.iter().filter(|level| level.job.is_some()).count() >= 2);
-    world
+    assert!(fixture.forest.tree().levels.iter().filter(|level| level.job.is_some()).count() >= 2);
+    fixture
 }
 
 /// A block source that has only the announced blocks, and records which were used.
@@ -83,14 +83,14 @@ impl Blocks for Named<'_> {
 /// A reader that fetches the blocks announced by a page waits once, and fetches nothing unnecessary.
 #[test]
 fn a_page_requests_exactly_the_blocks_that_it_needs_in_order() {
-    let (world, mut dice, mut waited) = (merging(), Dice(5), 0);
+    let (fixture, mut rng, mut waited) = (merging(), Rng(5), 0);
     for round in 0..600 {
-        let room = dice.roll(ROOMS as usize) as u32;
-        let head = world.model.head(room);
-        let (from, limit) = (1 + dice.roll(head as usize) as u64, 1 + dice.roll(90) as u32);
+        let room = rng.below(ROOMS as usize) as u32;
+        let head = fixture.model.head(room);
+        let (from, limit) = (1 + rng.below(head as usize) as u64, 1 + rng.below(90) as u32);
         let direction = [Direction::Up, Direction::Down][round % 2];
         let mut page = Page::new(room, from, direction, limit, 1, head);
-        let (view, disk) = (world.forest.view(), &world.disk);
+        let (view, disk) = (fixture.forest.view(), &fixture.disk);
         let (here, used) = (BTreeSet::new(), BTreeSet::new());
         let mut blocks = Named { disk, here, named: Vec::new(), used, last: Vec::new() };
         let mut seqs = Vec::new();
@@ -125,14 +125,14 @@ fn a_page_requests_exactly_the_blocks_that_it_needs_in_order() {
 /// A scrubber lists blocks by address in batches, and visits each once.
 #[test]
 fn h30_all_blocks_are_listed_by_address_from_any_start() {
-    let world = merging();
-    let mut all: Vec<BlockRef> = world.forest.references().copied().collect();
+    let fixture = merging();
+    let mut all: Vec<BlockRef> = fixture.forest.references().copied().collect();
     all.sort_unstable();
     let mut listed = vec![all[0]; 3];
     for from in (0..all.last().unwrap().address + 2).step_by(7) {
         let start = all.partition_point(|reference| reference.address < from);
         for limit in [0, 1, 2, 5, all.len()] {
-            world.forest.references_from(from, limit, &mut listed);
+            fixture.forest.references_from(from, limit, &mut listed);
             assert_eq!(listed, all[start..(start + limit).min(all.len())], "{limit} from {from}");
         }
     }
@@ -141,12 +141,12 @@ fn h30_all_blocks_are_listed_by_address_from_any_start() {
 /// What `restore` does to a checkpoint: the tail changes, and everything else keeps its content and address.
 #[test]
 fn a_different_tail_changes_nothing_else_in_a_checkpoint() {
-    let mut world = merging();
+    let mut fixture = merging();
     // More than a block of the manifest holds.
     let tail: Vec<u8> = (0..9_000_u32).map(|at| (at / 7) as u8).collect();
-    world.forest.freeze(world.model.op + 1, &tail);
-    let checkpoint = world.complete().unwrap();
-    let (shape, disk) = (shape(), &world.disk);
+    fixture.forest.freeze(fixture.model.op + 1, &tail);
+    let checkpoint = fixture.complete().unwrap();
+    let (shape, disk) = (shape(), &fixture.disk);
     let mut get = |reference: &BlockRef| disk.read(reference).ok();
     let mut change = |found: &mut [u8]| {
         assert!(found == tail, "the tail and nothing else");
@@ -156,7 +156,7 @@ fn a_different_tail_changes_nothing_else_in_a_checkpoint() {
     let (renamed, made) = with_tail(&shape, checkpoint, &mut get, &mut change).unwrap();
     assert_eq!((renamed.number, renamed.op), (checkpoint.number, checkpoint.op));
     assert!(made.len() >= 4, "a root and {} blocks of a manifest", made.len() - 1);
-    let old: BTreeSet<u64> = world.forest.references().map(|reference| reference.address).collect();
+    let old: BTreeSet<u64> = fixture.forest.references().map(|reference| reference.address).collect();
     assert!(made.iter().all(|(reference, _)| old.contains(&reference.address)));
     let mut opening = Opening::new(shape.clone(), renamed);
     while let Some(reference) = opening.wanted().first().copied() {
@@ -166,8 +166,8 @@ fn a_different_tail_changes_nothing_else_in_a_checkpoint() {
     let forest = opening.done().unwrap();
     assert!(forest.tail().iter().eq(tail.iter().rev()));
     assert_eq!(forest.newest(), Some(renamed));
-    assert_eq!(forest.tree(), world.forest.tree());
-    assert!(forest.pages().bytes() == world.forest.pages().bytes());
+    assert_eq!(forest.tree(), fixture.forest.tree());
+    assert!(forest.pages().bytes() == fixture.forest.pages().bytes());
     assert_eq!(forest.references().map(|reference| reference.address).collect::<BTreeSet<_>>(), old);
 
     let mut keep = |_: &mut [u8]| Ok(());
@@ -175,7 +175,7 @@ fn a_different_tail_changes_nothing_else_in_a_checkpoint() {
         Checkpoint { number: checkpoint.number + 1, ..checkpoint },
         Checkpoint { op: checkpoint.op + 1, ..checkpoint },
         // A block of another kind.
-        Checkpoint { root: *world.forest.tree().references().next().unwrap(), ..checkpoint },
+        Checkpoint { root: *fixture.forest.tree().references().next().unwrap(), ..checkpoint },
     ] {
         assert_eq!(with_tail(&shape, wrong, &mut get, &mut keep), Err(Malformed), "{wrong:?}");
     }
@@ -189,41 +189,42 @@ fn a_different_tail_changes_nothing_else_in_a_checkpoint() {
 #[test]
 fn pending_erasures_can_reach_their_limit() {
     let grid = GridShape { blocks_max: 400, ..shape().grid };
-    let mut world =
-        World::new(ForestShape { erasures_max: 3, erasures_per_work: 0, grid, ..shape() }, 3, 8, false);
-    (0..5).for_each(|_| world.step(Do::Say { room: 1, size: 100 }).unwrap());
-    world.checkpoint().unwrap();
-    let mut erase = |seq| world.forest.erase(Key { room: 1, seq });
+    let mut fixture =
+        Fixture::new(ForestShape { erasures_max: 3, erasures_per_work: 0, grid, ..shape() }, 3, 8, false);
+    (0..5).for_each(|_| fixture.step(Action::Append { room: 1, size: 100 }).unwrap());
+    fixture.checkpoint().unwrap();
+    let mut erase = |seq| fixture.forest.erase(Key { room: 1, seq });
     assert_eq!([2, 1, 2, 3, 4, 1].map(&mut erase), [true, true, true, true, false, true]);
-    assert_eq!(world.forest.erasures_seen(), 3, "each once");
-    world.forest.freeze(100, &[]);
-    assert!(!world.forest.erase(Key { room: 1, seq: 4 }), "they still wait");
-    assert_eq!(world.forest.view().erased[0].iter().map(|key| key.seq).collect::<Vec<_>>(), [1, 2, 3]);
+    assert_eq!(fixture.forest.erasures_seen(), 3, "each once");
+    fixture.forest.freeze(100, &[]);
+    assert!(!fixture.forest.erase(Key { room: 1, seq: 4 }), "they still wait");
+    assert_eq!(fixture.forest.view().erased[0].iter().map(|key| key.seq).collect::<Vec<_>>(), [1, 2, 3]);
 }
 
 /// Checkpoints are paced by their estimated work, including compactions, tables and wipes. An underestimate
 /// would fill the log first, and an overestimate would delay commits.
 #[test]
 fn the_work_estimate_is_close_to_the_actual_work() {
-    let mut world = World::new(shape(), 3, 0, false);
-    world.reads_ahead = true;
+    let mut fixture = Fixture::new(shape(), 3, 0, false);
+    fixture.reads_ahead = true;
     let mut wipes = 0;
     for round in 0..100_u32 {
-        (0..round % 7 * 12).for_each(|say| world.step(Do::Say { room: say % ROOMS, size: 500 }).unwrap());
-        (0..round % 5 * 40).for_each(|slot| world.step(Do::Set { slot, value: round as u8 }).unwrap());
+        (0..round % 7 * 12)
+            .for_each(|index| fixture.step(Action::Append { room: index % ROOMS, size: 500 }).unwrap());
+        (0..round % 5 * 40).for_each(|slot| fixture.step(Action::Set { slot, value: round as u8 }).unwrap());
         if round == 50 {
             // From here on much of the grid is free, and a wipe covers the free blocks.
-            (0..ROOMS).for_each(|room| world.step(Do::Cut { room, left: 9 }).unwrap());
+            (0..ROOMS).for_each(|room| fixture.step(Action::Cut { room, left: 9 }).unwrap());
         }
         if round > 70 && round % 10 == 6 {
-            world.step(Do::Erase { room: 1, back: 1 }).unwrap();
+            fixture.step(Action::Erase { room: 1, back: 1 }).unwrap();
         }
-        world.step(Do::End).unwrap();
-        world.forest.begin();
-        let (expected, is_wiping) = (world.forest.work_expected(), world.forest.is_wiping());
-        let reads = world.forest.reads_expected();
-        world.finish().unwrap();
-        let (made, read) = (world.forest.writer().made(), world.given.len() as u64);
+        fixture.step(Action::End).unwrap();
+        fixture.forest.begin();
+        let (expected, is_wiping) = (fixture.forest.work_expected(), fixture.forest.is_wiping());
+        let reads = fixture.forest.reads_expected();
+        fixture.finish().unwrap();
+        let (made, read) = (fixture.forest.writer().made(), fixture.given.len() as u64);
         assert!(read <= reads + read / 8 + 2, "round {round}: {read} blocks read, and {reads} were expected");
         // The compaction estimate uses the interval's block count, and not all of those blocks are full.
         assert!(

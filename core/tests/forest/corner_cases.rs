@@ -8,27 +8,27 @@ use tigerchat_core::store::history::run::Run;
 use tigerchat_core::store::history::tree::{Level, Tree};
 use tigerchat_core::store::pages::PageLog;
 
-use super::model::{Do, ROOMS, World, shape};
+use super::model::{Action, Fixture, ROOMS, shape};
 
 /// With standard sizes this can happen from 32 GiB, if the free blocks are scattered. The test withholds blocks
 /// to scatter a few as widely.
 #[test]
 fn h38_a_free_set_of_several_blocks_round_trips() {
     let grid = GridShape { blocks_max: 40_000, ..shape().grid };
-    let mut world = World::new(ForestShape { grid, fan_out: 16, ..shape() }, 1, 8, false);
+    let mut fixture = Fixture::new(ForestShape { grid, fan_out: 16, ..shape() }, 1, 8, false);
     let held = || (1..=grid.blocks_max - 1_000).filter(|address| address % 64 != 0);
-    held().for_each(|address| assert!(world.forest.writer().free.take_at(address)));
-    (0..2_200).for_each(|say| world.step(Do::Say { room: say % ROOMS, size: 900 }).unwrap());
-    world.checkpoint().unwrap();
-    held().for_each(|address| world.forest.writer().free.release(address));
-    world.checkpoint().unwrap();
-    let mut world = world.restart();
+    held().for_each(|address| assert!(fixture.forest.writer().free.take_at(address)));
+    (0..2_200).for_each(|index| fixture.step(Action::Append { room: index % ROOMS, size: 900 }).unwrap());
+    fixture.checkpoint().unwrap();
+    held().for_each(|address| fixture.forest.writer().free.release(address));
+    fixture.checkpoint().unwrap();
+    let mut fixture = fixture.restart();
     let kind = |reference: &BlockRef| {
-        block::check(&grid, reference, &world.disk.read(reference).unwrap()).unwrap().kind
+        block::check(&grid, reference, &fixture.disk.read(reference).unwrap()).unwrap().kind
     };
-    assert_eq!(world.forest.references().filter(|reference| kind(reference) == Kind::FreeSet).count(), 2);
-    world.check_blocks();
-    world.check_reads(5);
+    assert_eq!(fixture.forest.references().filter(|reference| kind(reference) == Kind::FreeSet).count(), 2);
+    fixture.check_blocks();
+    fixture.check_reads(5);
 }
 
 /// If space was scarce and too many runs are waiting, a compaction gets three quarters of the intervals that it
@@ -46,13 +46,13 @@ fn a_merge_is_due_sooner_when_more_runs_wait() {
 }
 
 /// A forest with two runs that are about to be compacted.
-fn two_runs() -> World {
-    let mut world = World::new(shape(), 1, 8, false);
+fn two_runs() -> Fixture {
+    let mut fixture = Fixture::new(shape(), 1, 8, false);
     for _ in 0..2 {
-        (0..30).for_each(|say| world.step(Do::Say { room: say % ROOMS, size: 500 }).unwrap());
-        world.checkpoint().unwrap();
+        (0..30).for_each(|index| fixture.step(Action::Append { room: index % ROOMS, size: 500 }).unwrap());
+        fixture.checkpoint().unwrap();
     }
-    world
+    fixture
 }
 
 /// Two runs, filtered for checkpoints 1 and 2.
@@ -73,8 +73,8 @@ fn a_sweep_selects_runs_older_than_the_last_cut_until_all_dead_records_are_cover
 }
 
 /// The compaction of two runs that starts with checkpoint 3.
-fn merge_of(world: &World) -> Job {
-    let mut tree = world.forest.tree().clone();
+fn merge_of(fixture: &Fixture) -> Job {
+    let mut tree = fixture.forest.tree().clone();
     tree.plan(3, 2, false, 1);
     tree.levels[0].job.take().expect("two runs are merged")
 }
@@ -88,14 +88,14 @@ fn h60_an_overdue_sweep_of_an_earlier_build_is_still_paced() {
 /// A bug in one replica could spread to its peers through transferred blocks.
 #[test]
 fn h38_a_merge_of_runs_that_have_the_same_message_ends_with_an_error() {
-    let mut world = two_runs();
-    let mut job = merge_of(&world);
+    let mut fixture = two_runs();
+    let mut job = merge_of(&fixture);
     job.inputs[1] = Input { run: job.inputs[0].run.clone(), consumed: 0 };
     let (mut step, first) = (Step::new(&job, 9, 0), job.inputs[0].run.entries[0].reference);
     for _ in &job.inputs {
-        step.give(&job, &shape().grid, &first, &mut world.disk.read(&first).unwrap()).unwrap();
+        step.give(&job, &shape().grid, &first, &mut fixture.disk.read(&first).unwrap()).unwrap();
     }
-    let advanced = step.advance(&mut job, world.forest.writer(), &|_| Verdict::Keep);
+    let advanced = step.advance(&mut job, fixture.forest.writer(), &|_| Verdict::Keep);
     assert_eq!(advanced, Err(WorkError::Malformed));
 }
 
@@ -116,15 +116,15 @@ fn h40_the_forest_serves_a_block_until_it_is_written() {
 /// The figures in the storage docs (`docs/internals/storage/`).
 #[test]
 fn an_index_takes_72_bytes_of_memory_for_a_block_and_12_for_a_room() {
-    let world = two_runs();
-    for run in world.forest.tree().runs() {
+    let fixture = two_runs();
+    for run in fixture.forest.tree().runs() {
         let (blocks, rooms) = (run.entries.len(), ROOMS as usize);
         assert_eq!(
             (run.memory(), run.index_bytes()),
             (72 * blocks + 12 * rooms + 48, 68 * blocks + 12 * rooms)
         );
     }
-    assert_eq!(world.forest.index_memory(), world.forest.tree().runs().map(Run::memory).sum::<usize>());
+    assert_eq!(fixture.forest.index_memory(), fixture.forest.tree().runs().map(Run::memory).sum::<usize>());
 }
 
 /// A block of pages holds a count, then each page's number and bytes.
@@ -141,16 +141,16 @@ fn a_block_holds_as_many_pages_as_fit_and_no_more() {
 #[test]
 fn h48_a_wipe_leaves_out_no_free_block() {
     for quiet in 0..4 {
-        let mut world = World::new(shape(), 1, 8, false);
-        world.step(Do::Say { room: 0, size: 900 }).unwrap();
-        (0..=quiet).for_each(|_| _ = world.checkpoint().unwrap());
-        world.step(Do::Erase { room: 0, back: 0 }).unwrap();
-        world.checkpoint().unwrap();
-        world.step(Do::End).unwrap();
-        world.forest.begin();
-        let free = world.forest.high_water() - world.forest.free_set().used();
-        world.finish().unwrap();
-        assert_eq!(world.forest.writer().counts().blocks[Kind::Wiped as usize - 1], free);
+        let mut fixture = Fixture::new(shape(), 1, 8, false);
+        fixture.step(Action::Append { room: 0, size: 900 }).unwrap();
+        (0..=quiet).for_each(|_| _ = fixture.checkpoint().unwrap());
+        fixture.step(Action::Erase { room: 0, back: 0 }).unwrap();
+        fixture.checkpoint().unwrap();
+        fixture.step(Action::End).unwrap();
+        fixture.forest.begin();
+        let free = fixture.forest.high_water() - fixture.forest.free_set().used();
+        fixture.finish().unwrap();
+        assert_eq!(fixture.forest.writer().counts().blocks[Kind::Wiped as usize - 1], free);
     }
 }
 
@@ -158,18 +158,18 @@ fn h48_a_wipe_leaves_out_no_free_block() {
 /// it.
 #[test]
 fn h48_an_erasure_may_split_an_index_block() {
-    let mut world = World::new(shape(), 1, 8, false);
-    (0..3_200).for_each(|_| world.step(Do::Say { room: 0, size: 9 }).unwrap());
-    world.checkpoint().unwrap();
-    let blocks = |world: &World| {
-        let run = world.forest.tree().runs().next().expect("that of the interval");
+    let mut fixture = Fixture::new(shape(), 1, 8, false);
+    (0..3_200).for_each(|_| fixture.step(Action::Append { room: 0, size: 9 }).unwrap());
+    fixture.checkpoint().unwrap();
+    let blocks = |fixture: &Fixture| {
+        let run = fixture.forest.tree().runs().next().expect("that of the interval");
         (run.entries.len(), run.index.len())
     };
-    let (entries, index) = blocks(&world);
-    (3_190..3_199).for_each(|back| world.step(Do::Erase { room: 0, back }).unwrap());
-    world.checkpoint().unwrap();
-    assert_eq!(blocks(&world), (entries + 1, index + 1));
-    let mut world = world.restart();
-    world.check_blocks();
-    world.check_reads(5);
+    let (entries, index) = blocks(&fixture);
+    (3_190..3_199).for_each(|back| fixture.step(Action::Erase { room: 0, back }).unwrap());
+    fixture.checkpoint().unwrap();
+    assert_eq!(blocks(&fixture), (entries + 1, index + 1));
+    let mut fixture = fixture.restart();
+    fixture.check_blocks();
+    fixture.check_reads(5);
 }

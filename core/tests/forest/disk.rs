@@ -14,10 +14,10 @@ pub(crate) const PLACE: Place<'_> =
 
 /// A pseudo-random number generator.
 #[derive(Clone, Debug)]
-pub(crate) struct Dice(pub u64);
+pub(crate) struct Rng(pub u64);
 
-impl Dice {
-    pub(crate) fn roll(&mut self, sides: usize) -> usize {
+impl Rng {
+    pub(crate) fn below(&mut self, sides: usize) -> usize {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) as usize % sides.max(1)
     }
@@ -62,9 +62,9 @@ impl Disk {
     }
 
     /// Simulates a power loss, which keeps a random subset of the unflushed sectors.
-    pub(crate) fn cut_power(&mut self, dice: &mut Dice) {
+    pub(crate) fn cut_power(&mut self, rng: &mut Rng) {
         for (offset, image) in std::mem::take(&mut self.unflushed) {
-            self.put(offset, &image, |_| dice.roll(2) == 0);
+            self.put(offset, &image, |_| rng.below(2) == 0);
         }
     }
 

@@ -5,8 +5,8 @@ use tigerchat_core::store::forest::{Admits, ForestShape};
 use tigerchat_core::store::grid::GridShape;
 use tigerchat_core::store::history::Key;
 
-use super::disk::Dice;
-use super::model::{Do, ROOMS, World, shape};
+use super::disk::Rng;
+use super::model::{Action, Fixture, ROOMS, shape};
 
 /// Bytes of a record apart from its content.
 const HEAD: usize = 68 + 4;
@@ -39,104 +39,104 @@ fn filling() -> impl Strategy<Value = Filling> {
 
 impl Filling {
     /// Appends up to `most` bytes in one interval, interleaving all rooms.
-    fn bring(&self, world: &mut World, dice: &mut Dice, most: u64) {
+    fn append_interval(&self, fixture: &mut Fixture, rng: &mut Rng, most: u64) {
         let mut left = most;
         loop {
-            let room = dice.roll(ROOMS as usize);
+            let room = rng.below(ROOMS as usize);
             let size = (HEAD + self.sizes[room]) as u64;
             if size > left {
                 return;
             }
             left -= size;
-            world.step(Do::Say { room: room as u32, size: self.sizes[room] }).unwrap();
-            if self.erases && dice.roll(20) == 0 {
-                world.step(Do::Erase { room: room as u32, back: dice.roll(300) as u64 }).unwrap();
+            fixture.step(Action::Append { room: room as u32, size: self.sizes[room] }).unwrap();
+            if self.erases && rng.below(20) == 0 {
+                fixture.step(Action::Erase { room: room as u32, back: rng.below(300) as u64 }).unwrap();
             }
         }
     }
 
-    fn world(&self) -> World {
+    fn fixture(&self) -> Fixture {
         let grid = GridShape { blocks_max: self.blocks, ..shape().grid };
         let shape = ForestShape { grid, fan_out: self.fan_out, record_max: self.record_max, ..shape() };
-        World::new(shape, 3, 8, false)
+        Fixture::new(shape, 3, 8, false)
     }
 
     /// Makes a checkpoint and asserts that the next one will fit, whatever is appended until then.
-    fn checkpoint(world: &mut World) {
-        world.checkpoint().unwrap();
-        let shape = world.forest.shape();
-        let most = match world.forest.admits() {
+    fn checkpoint(fixture: &mut Fixture) {
+        fixture.checkpoint().unwrap();
+        let shape = fixture.forest.shape();
+        let most = match fixture.forest.admits() {
             Admits::Anything => MOST,
             Admits::Erasures => u64::from(shape.erasures_max * shape.erasure_bytes),
             Admits::Nothing => 0,
         };
-        assert!(world.forest.has_room(most));
+        assert!(fixture.forest.has_room(most));
     }
 
     /// Erases as many messages as the grid admits, some twice, each with an erasure entry. Returns the count.
-    fn erase(world: &mut World, dice: &mut Dice) -> usize {
-        let size = world.forest.shape().erasure_bytes as usize - HEAD;
+    fn erase(fixture: &mut Fixture, rng: &mut Rng) -> usize {
+        let size = fixture.forest.shape().erasure_bytes as usize - HEAD;
         let mut erased = 0;
         while erased < 50 {
-            let room = dice.roll(ROOMS as usize) as u32;
-            let (first, head) = (world.model.first(room), world.model.head(room));
-            let back = dice.roll((head + 1 - first).min(300) as usize) as u64;
-            if !world.forest.erase(Key { room, seq: head - back }) {
+            let room = rng.below(ROOMS as usize) as u32;
+            let (first, head) = (fixture.model.first(room), fixture.model.head(room));
+            let back = rng.below((head + 1 - first).min(300) as usize) as u64;
+            if !fixture.forest.erase(Key { room, seq: head - back }) {
                 break;
             }
-            world.step(Do::Erase { room, back }).unwrap();
-            world.step(Do::Say { room, size }).unwrap();
+            fixture.step(Action::Erase { room, back }).unwrap();
+            fixture.step(Action::Append { room, size }).unwrap();
             erased += 1;
         }
         erased
     }
 
     /// Appends intervals, some of maximum size, until the grid is full. Returns the number of blocks in use.
-    fn fill(&self, world: &mut World, dice: &mut Dice) -> u64 {
+    fn fill(&self, fixture: &mut Fixture, rng: &mut Rng) -> u64 {
         let mut most = MOST;
-        while !world.forest.is_full() {
-            self.bring(world, dice, most);
-            Self::checkpoint(world);
-            most = if dice.roll(9) == 0 { MOST + FEW - most } else { most };
+        while !fixture.forest.is_full() {
+            self.append_interval(fixture, rng, most);
+            Self::checkpoint(fixture);
+            most = if rng.below(9) == 0 { MOST + FEW - most } else { most };
         }
         // Includes blocks that the last checkpoint freed: dead data counts as of the decision, and much may go
         // at once.
-        world.forest.free_set().used()
+        fixture.forest.free_set().used()
     }
 
     fn check(&self) {
-        let (mut world, mut dice) = (self.world(), Dice(self.seed));
+        let (mut fixture, mut rng) = (self.fixture(), Rng(self.seed));
         let body = shape().grid.body_max() as u64;
         for round in 0..2 {
-            let used = self.fill(&mut world, &mut dice);
+            let used = self.fill(&mut fixture, &mut rng);
             // The minimum fill of all blocks except those reserved for checkpoint work and erasures.
             let least = (self.blocks - 480) * (body - u64::from(self.record_max)) / body;
             assert!(used >= least, "round {round}: refused with {used} of {} blocks in use", self.blocks);
             // Finishing compactions admit some more, which must not overflow the grid either.
             let (mut erased, mut full) = (0, 0);
             for _ in 0..60 {
-                full += usize::from(world.forest.is_full());
-                if !world.forest.is_full() {
-                    self.bring(&mut world, &mut dice, MOST);
+                full += usize::from(fixture.forest.is_full());
+                if !fixture.forest.is_full() {
+                    self.append_interval(&mut fixture, &mut rng, MOST);
                 } else if self.erases {
-                    erased += Self::erase(&mut world, &mut dice);
+                    erased += Self::erase(&mut fixture, &mut rng);
                 }
-                Self::checkpoint(&mut world);
+                Self::checkpoint(&mut fixture);
             }
             assert!(
                 !self.erases || erased >= 4 * full,
                 "round {round}: {erased} erasures while it was full {full} times"
             );
-            (0..ROOMS).for_each(|room| world.step(Do::Cut { room, left: 40 }).unwrap());
+            (0..ROOMS).for_each(|room| fixture.step(Action::Cut { room, left: 40 }).unwrap());
             let mut waited = 0;
-            while world.forest.is_full() || waited < 10 {
-                Self::checkpoint(&mut world);
+            while fixture.forest.is_full() || waited < 10 {
+                Self::checkpoint(&mut fixture);
                 waited += 1;
                 assert!(waited < 30, "round {round}: what is gone makes no room");
             }
         }
-        world.check_blocks();
-        world.check_reads(5);
+        fixture.check_blocks();
+        fixture.check_reads(5);
     }
 }
 
@@ -144,7 +144,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 8, ..ProptestConfig::default() })]
 
     /// A writer that fills every interval while `is_full` allows uses most of the grid, and no checkpoint ever
-    /// runs out of blocks (`World` unwraps each step). This holds for records that pack well in append order
+    /// runs out of blocks (`Fixture` unwraps each step). This holds for records that pack well in append order
     /// and badly in compaction order, with concurrent erasures, and over any idle period. Cutting rooms frees
     /// space again.
     #[test]
@@ -158,7 +158,7 @@ proptest! {
 fn h35_nothing_is_refused_before_seven_tenths_of_a_grid_are_in_use() {
     let (record_max, sizes) = (1000, [100, 200, 300, 400, 500, 600]);
     let filling = Filling { fan_out: 16, blocks: 4000, record_max, sizes, erases: false, seed: 1 };
-    let used = filling.fill(&mut filling.world(), &mut Dice(1));
+    let used = filling.fill(&mut filling.fixture(), &mut Rng(1));
     assert!(used * 10 >= filling.blocks * 7, "{used} blocks");
 }
 
@@ -166,11 +166,11 @@ fn h35_nothing_is_refused_before_seven_tenths_of_a_grid_are_in_use() {
 /// recover, whatever is cut.
 #[test]
 fn h35_new_levels_take_no_extra_space() {
-    let mut world = World::new(ForestShape { fan_out: 2, ..shape() }, 1, 8, false);
+    let mut fixture = Fixture::new(ForestShape { fan_out: 2, ..shape() }, 1, 8, false);
     let mut quiet_interval = || {
-        world.step(Do::Say { room: 0, size: 9 }).unwrap();
-        world.checkpoint().unwrap();
-        (world.forest.tree().levels.len(), world.forest.blocks_wanted(0))
+        fixture.step(Action::Append { room: 0, size: 9 }).unwrap();
+        fixture.checkpoint().unwrap();
+        (fixture.forest.tree().levels.len(), fixture.forest.blocks_wanted(0))
     };
     let (_, first) = quiet_interval();
     let (levels, last) = (0..60).map(|_| quiet_interval()).last().expect("sixty");

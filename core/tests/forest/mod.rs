@@ -18,10 +18,10 @@ use tigerchat_core::store::history::Key;
 use tigerchat_core::store::history::reader::Direction;
 use tigerchat_core::store::history::run::Records;
 
-use self::model::{Do, ROOMS, World, open, shape, steps};
+use self::model::{Action, Fixture, ROOMS, open, shape, steps};
 
 /// Asserts that two forests with the same input agree on every block and on all in-memory state.
-fn assert_alike(one: &World, other: &World) {
+fn assert_same(one: &Fixture, other: &Fixture) {
     assert_eq!(one.forest.tree(), other.forest.tree());
     assert!(one.forest.pages().bytes() == other.forest.pages().bytes(), "equal tables");
     let references = |forest: &Forest| forest.references().copied().collect::<Vec<_>>();
@@ -34,14 +34,14 @@ proptest! {
     #[test]
     fn messages_are_read_back_through_every_kind_of_page(steps in steps(500), seed: u64, erasures in 0u32..4) {
         let shape = ForestShape { erasures_per_work: erasures * 5, fan_out: 2 + erasures, ..shape() };
-        let mut world = World::new(shape, seed, 8, true);
+        let mut fixture = Fixture::new(shape, seed, 8, true);
         for part in steps.chunks(97) {
-            world.play(part).unwrap();
-            world.check_reads(20);
+            fixture.play(part).unwrap();
+            fixture.check_reads(20);
         }
-        world.checkpoint().unwrap();
-        world.check_blocks();
-        world.check_reads(20);
+        fixture.checkpoint().unwrap();
+        fixture.check_blocks();
+        fixture.check_reads(20);
     }
 
     /// Three forests: one works all at once from a large cache, one incrementally with reordered reads and
@@ -49,20 +49,20 @@ proptest! {
     #[test]
     fn h39_a_checkpoint_follows_from_the_log_alone(steps in steps(400), seed: u64) {
         let shape = ForestShape { fan_out: 2 + (seed % 4) as u32, ..shape() };
-        let mut quick = World::new(shape.clone(), 1, 500, false);
-        let mut slow = World::new(shape.clone(), seed, 0, true);
-        let mut again = World::new(shape, seed ^ 1, 0, false);
-        for part in steps.split(|step| matches!(step, Do::End)) {
-            for world in [&mut quick, &mut slow, &mut again] {
-                world.play(part).unwrap();
-                world.checkpoint().unwrap();
-                world.check_blocks();
+        let mut quick = Fixture::new(shape.clone(), 1, 500, false);
+        let mut slow = Fixture::new(shape.clone(), seed, 0, true);
+        let mut again = Fixture::new(shape, seed ^ 1, 0, false);
+        for part in steps.split(|step| matches!(step, Action::End)) {
+            for fixture in [&mut quick, &mut slow, &mut again] {
+                fixture.play(part).unwrap();
+                fixture.checkpoint().unwrap();
+                fixture.check_blocks();
             }
             prop_assert_eq!(&quick.made, &slow.made);
             prop_assert_eq!(&quick.made, &again.made);
-            assert_alike(&quick, &slow);
+            assert_same(&quick, &slow);
             again = again.restart();
-            assert_alike(&quick, &again);
+            assert_same(&quick, &again);
         }
         again.check_reads(20);
     }
@@ -70,25 +70,25 @@ proptest! {
     /// Checkpoint work overlaps with ops, as in production.
     #[test]
     fn h39_concurrent_ops_do_not_change_a_checkpoint(steps in steps(400), seed: u64) {
-        let mut worlds = [World::new(shape(), seed, 0, true), World::new(shape(), seed ^ 9, 30, true)];
-        for world in &mut worlds {
-            world.play(&steps).unwrap();
-            world.checkpoint().unwrap();
+        let mut worlds = [Fixture::new(shape(), seed, 0, true), Fixture::new(shape(), seed ^ 9, 30, true)];
+        for fixture in &mut worlds {
+            fixture.play(&steps).unwrap();
+            fixture.checkpoint().unwrap();
         }
         prop_assert_eq!(&worlds[0].made, &worlds[1].made);
-        assert_alike(&worlds[0], &worlds[1]);
+        assert_same(&worlds[0], &worlds[1]);
     }
 }
 
 /// A deterministic list of steps that includes every kind.
-fn story(seed: u64, count: usize) -> Vec<Do> {
-    let mut dice = disk::Dice(seed);
-    let step = |_| match dice.roll(20) {
-        0 => Do::Cut { room: dice.roll(ROOMS as usize) as u32, left: dice.roll(20) as u64 },
-        1 => Do::Erase { room: dice.roll(ROOMS as usize) as u32, back: dice.roll(20) as u64 },
-        2..5 => Do::Set { slot: dice.roll(200) as u32, value: dice.roll(256) as u8 },
-        5 => Do::End,
-        _ => Do::Say { room: dice.roll(ROOMS as usize) as u32, size: dice.roll(700) },
+fn mixed_steps(seed: u64, count: usize) -> Vec<Action> {
+    let mut rng = disk::Rng(seed);
+    let step = |_| match rng.below(20) {
+        0 => Action::Cut { room: rng.below(ROOMS as usize) as u32, left: rng.below(20) as u64 },
+        1 => Action::Erase { room: rng.below(ROOMS as usize) as u32, back: rng.below(20) as u64 },
+        2..5 => Action::Set { slot: rng.below(200) as u32, value: rng.below(256) as u8 },
+        5 => Action::End,
+        _ => Action::Append { room: rng.below(ROOMS as usize) as u32, size: rng.below(700) },
     };
     (0..count).map(step).collect()
 }
@@ -98,42 +98,42 @@ fn story(seed: u64, count: usize) -> Vec<Do> {
 #[test]
 fn h36_nothing_of_the_durable_checkpoint_is_overwritten_before_the_next_is_durable() {
     for seed in 0..20 {
-        let mut world = World::new(shape(), seed, 8, true);
-        for part in story(seed, 600).chunks(60) {
-            world.play(part).unwrap();
-            world = world.restart();
-            if world.durable.is_some() {
-                world.check_blocks();
+        let mut fixture = Fixture::new(shape(), seed, 8, true);
+        for part in mixed_steps(seed, 600).chunks(60) {
+            fixture.play(part).unwrap();
+            fixture = fixture.restart();
+            if fixture.durable.is_some() {
+                fixture.check_blocks();
             }
-            world.check_reads(3);
+            fixture.check_reads(3);
         }
-        assert!(world.durable.is_some(), "seed {seed}");
+        assert!(fixture.durable.is_some(), "seed {seed}");
     }
 }
 
 /// Changes any metadata byte and fixes all digests. The checkpoint is rejected or opens, and nothing panics.
 #[test]
 fn h38_invalid_metadata_with_valid_digests_never_panics() {
-    let mut world = World::new(shape(), 3, 8, true);
-    world.play(&story(8, 500)).unwrap();
-    let checkpoint = world.checkpoint().unwrap();
+    let mut fixture = Fixture::new(shape(), 3, 8, true);
+    fixture.play(&mixed_steps(8, 500)).unwrap();
+    let checkpoint = fixture.checkpoint().unwrap();
     let mut payloads = Vec::new();
     let mut opening = Opening::new(shape(), checkpoint);
     while let Some(reference) = opening.wanted().first().copied() {
-        payloads.push((reference, world.disk.read(&reference).unwrap()));
+        payloads.push((reference, fixture.disk.read(&reference).unwrap()));
         opening.give(&payloads.last().unwrap().1).unwrap();
     }
-    let (mut dice, mut opened) = (disk::Dice(1), 0);
+    let (mut rng, mut opened) = (disk::Rng(1), 0);
     for round in 0..4000 {
-        let mut lying = payloads.clone();
-        let which = round % lying.len();
-        let body = lying[which].1.len() - 32;
-        let at = 32 + if dice.roll(2) == 0 { dice.roll(body) } else { dice.roll(body.min(60)) };
-        lying[which].1[at] ^= [1, 0x80, 0xFF, 7][dice.roll(4)];
-        let root = make_fit(&mut lying, which);
+        let mut forged = payloads.clone();
+        let which = round % forged.len();
+        let body = forged[which].1.len() - 32;
+        let at = 32 + if rng.below(2) == 0 { rng.below(body) } else { rng.below(body.min(60)) };
+        forged[which].1[at] ^= [1, 0x80, 0xFF, 7][rng.below(4)];
+        let root = make_fit(&mut forged, which);
         let mut opening = Opening::new(shape(), Checkpoint { root, ..checkpoint });
         while let Some(reference) = opening.wanted().first().copied() {
-            let found = lying.iter().find(|(known, _)| *known == reference);
+            let found = forged.iter().find(|(known, _)| *known == reference);
             if found.is_none_or(|(_, payload)| opening.give(payload).is_err()) {
                 break;
             }
@@ -167,57 +167,60 @@ fn make_fit(blocks: &mut [(BlockRef, Vec<u8>)], which: usize) -> BlockRef {
 /// Cuts the power before each write in turn, and continues from the superblock's checkpoint.
 #[test]
 fn h37_a_crash_at_any_write_of_a_checkpoint_loses_nothing_that_was_durable() {
-    let steps = story(5, 330);
-    let mut whole = World::new(shape(), 3, 8, true);
-    whole.play(&steps).unwrap();
-    let last = whole.checkpoint().unwrap();
-    let writes = whole.disk.writes;
+    let steps = mixed_steps(5, 330);
+    let mut intact = Fixture::new(shape(), 3, 8, true);
+    intact.play(&steps).unwrap();
+    let last = intact.checkpoint().unwrap();
+    let writes = intact.disk.writes;
     assert!(writes > 150, "{writes} writes are something");
     for point in 0..writes {
-        let mut world = World::new(shape(), 3, 8, true);
-        world.writes_left = point;
-        assert!(world.play(&steps).and_then(|()| world.checkpoint().map(|_| ())).is_err(), "point {point}");
-        let mut world = world.restart();
+        let mut fixture = Fixture::new(shape(), 3, 8, true);
+        fixture.writes_left = point;
+        assert!(
+            fixture.play(&steps).and_then(|()| fixture.checkpoint().map(|_| ())).is_err(),
+            "point {point}"
+        );
+        let mut fixture = fixture.restart();
         // Exactly the state of that checkpoint,
         assert_eq!(
-            world.durable.as_ref().map(|(_, model)| model),
-            Some(&world.model).filter(|model| model.op > 0)
+            fixture.durable.as_ref().map(|(_, model)| model),
+            Some(&fixture.model).filter(|model| model.op > 0)
         );
-        if world.durable.is_some() {
-            world.check_blocks();
+        if fixture.durable.is_some() {
+            fixture.check_blocks();
         }
-        world.check_reads(5);
+        fixture.check_reads(5);
         // and from there on the same checkpoints as if nothing had happened.
-        let op = world.model.op as usize;
-        world.play(&steps[op..]).unwrap();
-        assert_eq!(world.checkpoint().unwrap(), last, "point {point}");
-        assert_eq!(world.made, whole.made, "point {point}");
+        let op = fixture.model.op as usize;
+        fixture.play(&steps[op..]).unwrap();
+        assert_eq!(fixture.checkpoint().unwrap(), last, "point {point}");
+        assert_eq!(fixture.made, intact.made, "point {point}");
     }
 }
 
 #[test]
 fn a_checkpoint_can_be_opened_repeatedly() {
-    let mut world = World::new(shape(), 3, 8, true);
-    world.play(&story(8, 700)).unwrap();
-    let checkpoint = world.checkpoint().unwrap();
-    let forest = open(&world.disk, shape(), checkpoint);
-    assert_eq!(forest.tail(), world.model.op.to_le_bytes());
+    let mut fixture = Fixture::new(shape(), 3, 8, true);
+    fixture.play(&mixed_steps(8, 700)).unwrap();
+    let checkpoint = fixture.checkpoint().unwrap();
+    let forest = open(&fixture.disk, shape(), checkpoint);
+    assert_eq!(forest.tail(), fixture.model.op.to_le_bytes());
     assert_eq!(forest.newest(), Some(checkpoint));
-    assert_eq!(forest.tree(), world.forest.tree());
+    assert_eq!(forest.tree(), fixture.forest.tree());
 }
 
 /// Damages each block that opening reads. It is rejected, never treated as empty, and the intact copy still
 /// opens.
 #[test]
 fn h38_damaged_metadata_is_refused_without_further_loss() {
-    let mut world = World::new(shape(), 3, 8, true);
-    world.play(&story(8, 500)).unwrap();
-    let checkpoint = world.checkpoint().unwrap();
+    let mut fixture = Fixture::new(shape(), 3, 8, true);
+    fixture.play(&mixed_steps(8, 500)).unwrap();
+    let checkpoint = fixture.checkpoint().unwrap();
     let mut wanted = vec![];
     let mut opening = Opening::new(shape(), checkpoint);
     while let Some(reference) = opening.wanted().first().copied() {
-        let payload = world.disk.read(&reference).unwrap();
-        let mut disk = world.disk.clone();
+        let payload = fixture.disk.read(&reference).unwrap();
+        let mut disk = fixture.disk.clone();
         disk.flip(&reference, wanted.len() * 7919);
         assert!(disk.read(&reference).is_err(), "the disk's own check");
         for at in (0..payload.len()).step_by(61) {
@@ -237,110 +240,110 @@ fn h38_damaged_metadata_is_refused_without_further_loss() {
 /// Under steady retention the file reaches a size and keeps it.
 #[test]
 fn a_file_does_not_grow_without_bound_under_steady_retention() {
-    let mut world = World::new(shape(), 3, 8, false);
+    let mut fixture = Fixture::new(shape(), 3, 8, false);
     let mut highest = Vec::new();
     for round in 0..240 {
-        for say in 0..24 {
-            world.step(Do::Say { room: (say * 5 + round) % ROOMS, size: 300 }).unwrap();
+        for index in 0..24 {
+            fixture.step(Action::Append { room: (index * 5 + round) % ROOMS, size: 300 }).unwrap();
         }
-        (0..ROOMS).for_each(|room| world.step(Do::Cut { room, left: 60 }).unwrap());
-        world.checkpoint().unwrap();
-        highest.push(world.forest.free_set().highest());
-        let (dead, records) = (world.forest.tree().dead, world.forest.tree().records());
+        (0..ROOMS).for_each(|room| fixture.step(Action::Cut { room, left: 60 }).unwrap());
+        fixture.checkpoint().unwrap();
+        highest.push(fixture.forest.free_set().highest());
+        let (dead, records) = (fixture.forest.tree().dead, fixture.forest.tree().records());
         assert!(dead * 2 <= records, "round {round}: {dead} of {records} are dead");
     }
     // 360 messages of 372 bytes are 34 blocks.
     let settled = highest[60..].iter().max().unwrap();
     assert!(*settled <= *highest[..60].iter().max().unwrap() + 8, "it settled: {highest:?}");
     assert!(*settled < 34 * 4, "{settled} blocks for 34");
-    world.check_blocks();
-    world.check_reads(50);
+    fixture.check_blocks();
+    fixture.check_reads(50);
 }
 
 /// With a high fan-out, the remains of sweeps share a level with newer runs, and must not starve those of
 /// sweeps.
 #[test]
 fn leftovers_of_a_sweep_do_not_starve_other_sweeps() {
-    let mut world = World::new(ForestShape { fan_out: 24, ..shape() }, 3, 8, false);
+    let mut fixture = Fixture::new(ForestShape { fan_out: 24, ..shape() }, 3, 8, false);
     for round in 0..150 {
-        for say in 0..60 {
+        for index in 0..60 {
             // The last room gets few messages, so part of each interval is retained for long.
-            let room = if say == 0 { ROOMS - 1 } else { say % (ROOMS - 1) };
-            world.step(Do::Say { room, size: 300 }).unwrap();
+            let room = if index == 0 { ROOMS - 1 } else { index % (ROOMS - 1) };
+            fixture.step(Action::Append { room, size: 300 }).unwrap();
         }
-        (0..ROOMS).for_each(|room| world.step(Do::Cut { room, left: 36 }).unwrap());
-        world.checkpoint().unwrap();
-        let (dead, records) = (world.forest.tree().dead, world.forest.tree().records());
+        (0..ROOMS).for_each(|room| fixture.step(Action::Cut { room, left: 36 }).unwrap());
+        fixture.checkpoint().unwrap();
+        let (dead, records) = (fixture.forest.tree().dead, fixture.forest.tree().records());
         // Two intervals' worth of messages may have expired since the last sweep.
         assert!(dead <= records / 4 + 120, "round {round}: {dead} of {records} are dead");
     }
-    world.check_blocks();
-    world.check_reads(50);
+    fixture.check_blocks();
+    fixture.check_reads(50);
 }
 
 /// Compaction never reaches a level's oldest runs, so sweeps clean them.
 #[test]
 fn expired_messages_leave_the_disk_without_a_merge() {
-    let mut world = World::new(shape(), 3, 8, false);
+    let mut fixture = Fixture::new(shape(), 3, 8, false);
     for _ in 0..64 {
-        (0..24).for_each(|say| world.step(Do::Say { room: say % ROOMS, size: 300 }).unwrap());
-        world.checkpoint().unwrap();
+        (0..24).for_each(|index| fixture.step(Action::Append { room: index % ROOMS, size: 300 }).unwrap());
+        fixture.checkpoint().unwrap();
     }
     // Every level now has at most one run, and none will ever be compacted with another.
     for _ in 0..400 {
-        world.checkpoint().unwrap();
+        fixture.checkpoint().unwrap();
     }
-    assert!(world.forest.tree().levels.iter().all(|level| level.runs.len() <= 1 && level.job.is_none()));
-    let before = world.forest.references().count();
-    (0..ROOMS).for_each(|room| world.step(Do::Cut { room, left: 2 }).unwrap());
+    assert!(fixture.forest.tree().levels.iter().all(|level| level.runs.len() <= 1 && level.job.is_none()));
+    let before = fixture.forest.references().count();
+    (0..ROOMS).for_each(|room| fixture.step(Action::Cut { room, left: 2 }).unwrap());
     for _ in 0..100 {
-        world.checkpoint().unwrap();
+        fixture.checkpoint().unwrap();
     }
-    let after = world.forest.references().count();
+    let after = fixture.forest.references().count();
     assert!(before > 140 && after < 20, "from {before} blocks to {after}");
-    world.check_reads(20);
+    fixture.check_reads(20);
 }
 
 /// Old data may be in a compaction for as many intervals as it spans, and nothing else removes it meanwhile.
 #[test]
 fn expired_messages_leave_the_disk_soon_during_a_merge() {
-    let mut world = World::new(ForestShape { fan_out: 6, ..shape() }, 3, 8, false);
-    let interval = |world: &mut World| {
-        (0..24).for_each(|say| world.step(Do::Say { room: say % ROOMS, size: 300 }).unwrap());
-        world.checkpoint().unwrap();
+    let mut fixture = Fixture::new(ForestShape { fan_out: 6, ..shape() }, 3, 8, false);
+    let interval = |fixture: &mut Fixture| {
+        (0..24).for_each(|index| fixture.step(Action::Append { room: index % ROOMS, size: 300 }).unwrap());
+        fixture.checkpoint().unwrap();
     };
-    while world.forest.tree().levels.get(1).is_none_or(|level| level.job.is_none()) {
-        interval(&mut world);
+    while fixture.forest.tree().levels.get(1).is_none_or(|level| level.job.is_none()) {
+        interval(&mut fixture);
     }
-    let before = world.forest.references().count();
+    let before = fixture.forest.references().count();
     for _ in 0..12 {
-        (0..ROOMS).for_each(|room| world.step(Do::Cut { room, left: 8 }).unwrap());
-        interval(&mut world);
+        (0..ROOMS).for_each(|room| fixture.step(Action::Cut { room, left: 8 }).unwrap());
+        interval(&mut fixture);
     }
-    assert!(world.forest.tree().levels[1].job.is_none(), "a third of the 36 intervals is enough");
-    let after = world.forest.references().count();
+    assert!(fixture.forest.tree().levels[1].job.is_none(), "a third of the 36 intervals is enough");
+    let after = fixture.forest.references().count();
     assert!(after * 4 < before, "from {before} blocks to {after}");
-    world.check_blocks();
-    world.check_reads(20);
+    fixture.check_blocks();
+    fixture.check_reads(20);
 }
 
 /// Replicas that restart during expedited work make the same checkpoints as those that do not.
 #[test]
 fn h39_expedited_work_resumes_after_a_restart() {
     let made = |restarts: bool| {
-        let mut world = World::new(shape(), 3, 8, false);
-        world.play(&story(8, 700)).unwrap();
-        (0..3).for_each(|back| world.step(Do::Erase { room: 1, back }).unwrap());
-        let until = world.forest.hurry();
-        world.checkpoint().unwrap();
+        let mut fixture = Fixture::new(shape(), 3, 8, false);
+        fixture.play(&mixed_steps(8, 700)).unwrap();
+        (0..3).for_each(|back| fixture.step(Action::Erase { room: 1, back }).unwrap());
+        let until = fixture.forest.hurry();
+        fixture.checkpoint().unwrap();
         if restarts {
-            world = world.restart();
-            world.forest.hurry_until(until);
+            fixture = fixture.restart();
+            fixture.forest.hurry_until(until);
         }
         for _ in 0..12 {
-            world.checkpoint().unwrap();
+            fixture.checkpoint().unwrap();
         }
-        world.made
+        fixture.made
     };
     assert_eq!(made(false), made(true));
 }
@@ -349,25 +352,25 @@ fn h39_expedited_work_resumes_after_a_restart() {
 #[test]
 fn h35_a_full_grid_is_predicted_and_retention_frees_space() {
     let full = ForestShape { grid: GridShape { blocks_max: 260, ..shape().grid }, ..shape() };
-    let mut world = World::new(full, 3, 8, true);
+    let mut fixture = Fixture::new(full, 3, 8, true);
     let interval = 30 * 900;
     for round in 0..4 {
-        let mut said = 0;
-        while world.forest.has_room(interval) {
-            for say in 0..30 {
-                world.step(Do::Say { room: say % ROOMS, size: 800 }).unwrap();
+        let mut count = 0;
+        while fixture.forest.has_room(interval) {
+            for index in 0..30 {
+                fixture.step(Action::Append { room: index % ROOMS, size: 800 }).unwrap();
             }
-            world.checkpoint().unwrap();
-            said += 30;
+            fixture.checkpoint().unwrap();
+            count += 30;
         }
-        assert!(said >= 90, "round {round}: {said} messages found room");
-        world.check_blocks();
-        world.check_reads(5);
-        (0..ROOMS).for_each(|room| world.step(Do::Cut { room, left: 1 }).unwrap());
+        assert!(count >= 90, "round {round}: {count} messages found room");
+        fixture.check_blocks();
+        fixture.check_reads(5);
+        (0..ROOMS).for_each(|room| fixture.step(Action::Cut { room, left: 1 }).unwrap());
         for _ in 0..20 {
-            world.checkpoint().unwrap();
+            fixture.checkpoint().unwrap();
         }
-        assert!(world.forest.has_room(interval), "round {round}: space came back");
+        assert!(fixture.forest.has_room(interval), "round {round}: space came back");
     }
 }
 
@@ -375,43 +378,43 @@ fn h35_a_full_grid_is_predicted_and_retention_frees_space() {
 #[test]
 fn h35_whether_the_grid_is_full_follows_from_the_log_and_is_known_in_time() {
     let full = ForestShape { grid: GridShape { blocks_max: 430, ..shape().grid }, ..shape() };
-    let mut world = World::new(full.clone(), 3, 8, false);
+    let mut fixture = Fixture::new(full.clone(), 3, 8, false);
     let mut rounds = [0, 0];
     for round in 0..200 {
-        let is_full = world.forest.is_full();
+        let is_full = fixture.forest.is_full();
         rounds[usize::from(is_full)] += 1;
-        for say in 0..if is_full { 0 } else { 30 } {
-            world.step(Do::Say { room: say % ROOMS, size: 800 }).unwrap();
+        for index in 0..if is_full { 0 } else { 30 } {
+            fixture.step(Action::Append { room: index % ROOMS, size: 800 }).unwrap();
         }
         if round % 40 == 39 {
-            (0..ROOMS).for_each(|room| world.step(Do::Cut { room, left: 1 }).unwrap());
+            (0..ROOMS).for_each(|room| fixture.step(Action::Cut { room, left: 1 }).unwrap());
         }
-        world.checkpoint().expect("it was seen coming");
-        let checkpoint = world.forest.newest().unwrap();
-        assert_eq!(open(&world.disk, full.clone(), checkpoint).admits(), world.forest.admits());
+        fixture.checkpoint().expect("it was seen coming");
+        let checkpoint = fixture.forest.newest().unwrap();
+        assert_eq!(open(&fixture.disk, full.clone(), checkpoint).admits(), fixture.forest.admits());
     }
     assert!(rounds[0] >= 20 && rounds[1] >= 20, "{rounds:?}");
-    world.check_blocks();
+    fixture.check_blocks();
 }
 
 /// With read-ahead, a compaction waits only for the first blocks of its inputs.
 #[test]
 fn a_merge_does_not_wait_for_blocks_that_were_read_ahead() {
     let mut worlds = [false, true].map(|ahead| {
-        let mut world = World::new(shape(), 3, 0, false);
-        world.reads_ahead = ahead;
-        world
+        let mut fixture = Fixture::new(shape(), 3, 0, false);
+        fixture.reads_ahead = ahead;
+        fixture
     });
-    for world in &mut worlds {
+    for fixture in &mut worlds {
         for _ in 0..60 {
-            for say in 0..100 {
-                world.step(Do::Say { room: say % ROOMS, size: 250 + say as usize }).unwrap();
+            for index in 0..100 {
+                fixture.step(Action::Append { room: index % ROOMS, size: 250 + index as usize }).unwrap();
             }
-            world.checkpoint().unwrap();
+            fixture.checkpoint().unwrap();
         }
     }
     let [late, ahead] = &worlds;
-    assert_alike(late, ahead);
+    assert_same(late, ahead);
     assert!(late.waits > 300 && ahead.waits * 3 < late.waits, "{} and {}", late.waits, ahead.waits);
     ahead.check_blocks();
 }
@@ -419,35 +422,38 @@ fn a_merge_does_not_wait_for_blocks_that_were_read_ahead() {
 /// Without retention, disk use stays close to the bytes appended, even during compactions.
 #[test]
 fn merges_take_hardly_any_space_of_their_own() {
-    let mut world = World::new(shape(), 3, 8, false);
-    let mut said = 0;
+    let mut fixture = Fixture::new(shape(), 3, 8, false);
+    let mut count = 0;
     for round in 0..160 {
-        for say in 0..25 {
-            world.step(Do::Say { room: say % ROOMS, size: 250 + say as usize }).unwrap();
-            said += 68 + 4 + 250 + say as usize;
+        for index in 0..25 {
+            fixture.step(Action::Append { room: index % ROOMS, size: 250 + index as usize }).unwrap();
+            count += 68 + 4 + 250 + index as usize;
         }
-        world.checkpoint().unwrap();
+        fixture.checkpoint().unwrap();
         if round % 5 == 0 {
-            world.check_reads(2);
+            fixture.check_reads(2);
         }
         if round % 7 == 0 {
             // Also for a compaction whose inputs have lost the start of their indexes.
-            let checkpoint = world.forest.newest().unwrap();
-            assert!(open(&world.disk, shape(), checkpoint).tree() == world.forest.tree(), "round {round}");
+            let checkpoint = fixture.forest.newest().unwrap();
+            assert!(
+                open(&fixture.disk, shape(), checkpoint).tree() == fixture.forest.tree(),
+                "round {round}"
+            );
         }
         // A block may end up to a record early; index, pages and trailer come on top.
-        let used = world.forest.references().count();
-        let bound = said / (4000 - 350) * 106 / 100 + 30;
-        assert!(used <= bound, "round {round}: {used} blocks for {said} bytes");
+        let used = fixture.forest.references().count();
+        let bound = count / (4000 - 350) * 106 / 100 + 30;
+        assert!(used <= bound, "round {round}: {used} blocks for {count} bytes");
     }
-    let levels = &world.forest.tree().levels;
+    let levels = &fixture.forest.tree().levels;
     assert!(levels.len() >= 5, "merges of merges took place");
     assert!(levels.iter().all(|level| level.runs.len() <= 4), "no level has more than twice the fan-out");
     // The tree counts all records of blocks that a compaction has partly consumed.
-    let records: u64 = (0..ROOMS).map(|room| world.model.head(room)).sum();
+    let records: u64 = (0..ROOMS).map(|room| fixture.model.head(room)).sum();
     let jobs = levels.iter().filter(|level| level.job.is_some()).count() as u64;
-    assert!((records..=records + jobs * 2 * 13).contains(&world.forest.tree().records()), "none is lost");
-    world.check_reads(100);
+    assert!((records..=records + jobs * 2 * 13).contains(&fixture.forest.tree().records()), "none is lost");
+    fixture.check_reads(100);
 }
 
 /// An erased message is hidden at once, absent from the next checkpoint, and soon gone from the whole disk: old
@@ -456,76 +462,76 @@ fn merges_take_hardly_any_space_of_their_own() {
 fn an_erased_message_leaves_the_disk_within_a_bound() {
     let mut copies = 0;
     for seed in 0..6 {
-        let mut world = World::new(shape(), seed, 8, seed % 2 == 0);
-        let steps: Vec<Do> =
-            story(seed, 700).into_iter().filter(|step| !matches!(step, Do::Cut { .. })).collect();
-        world.play(&steps).unwrap();
-        let mut dice = disk::Dice(seed);
+        let mut fixture = Fixture::new(shape(), seed, 8, seed % 2 == 0);
+        let steps: Vec<Action> =
+            mixed_steps(seed, 700).into_iter().filter(|step| !matches!(step, Action::Cut { .. })).collect();
+        fixture.play(&steps).unwrap();
+        let mut rng = disk::Rng(seed);
         if seed % 2 == 1 {
             // The data shrinks, leaving old copies beyond the blocks in use.
-            (0..ROOMS).for_each(|room| world.step(Do::Cut { room, left: 25 }).unwrap());
+            (0..ROOMS).for_each(|room| fixture.step(Action::Cut { room, left: 25 }).unwrap());
             for _ in 0..60 {
-                world.checkpoint().unwrap();
+                fixture.checkpoint().unwrap();
             }
         }
-        while !world.forest.view().erased.iter().all(|keys| keys.is_empty()) {
-            world.checkpoint().unwrap();
+        while !fixture.forest.view().erased.iter().all(|keys| keys.is_empty()) {
+            fixture.checkpoint().unwrap();
         }
         let mut erased = Vec::new();
         for _ in 0..7 {
-            let room = dice.roll(ROOMS as usize) as u32;
-            let (first, head) = (world.model.first(room), world.model.head(room));
-            erased.push((room, first + dice.roll((head - first + 1) as usize) as u64));
+            let room = rng.below(ROOMS as usize) as u32;
+            let (first, head) = (fixture.model.first(room), fixture.model.head(room));
+            erased.push((room, first + rng.below((head - first + 1) as usize) as u64));
         }
         let before = erased.len();
-        erased.extend(in_two_places(&world));
+        erased.extend(in_two_places(&fixture));
         copies += erased.len() - before;
         assert!(erased.len() <= 16, "as many as one work goes after");
         for (room, seq) in &erased {
-            let (room, back) = (*room, world.model.head(*room) - seq);
-            world.step(Do::Erase { room, back }).unwrap();
-            world.check_page(room, 1, Direction::Up, u32::MAX);
+            let (room, back) = (*room, fixture.model.head(*room) - seq);
+            fixture.step(Action::Erase { room, back }).unwrap();
+            fixture.check_page(room, 1, Direction::Up, u32::MAX);
         }
-        world.checkpoint().unwrap();
+        fixture.checkpoint().unwrap();
         if seed % 3 == 0 {
-            world = world.restart();
+            fixture = fixture.restart();
         }
         // Search for messages that were never erased, to prove that the search works.
         let kept = |room: u32, seq: u64| {
-            seq >= world.model.first(room) && !world.model.rooms[&room][seq as usize - 1].is_erased
+            seq >= fixture.model.first(room) && !fixture.model.rooms[&room][seq as usize - 1].is_erased
         };
         let others: Vec<_> = (0..ROOMS).flat_map(|room| (1..30).map(move |seq| (room, seq))).collect();
         let others: Vec<_> = others.into_iter().filter(|(room, seq)| kept(*room, *seq)).collect();
         let needle = |(room, seq): (u32, u64)| format!("<{room}.{seq}>");
         let payloads: Vec<Vec<u8>> =
-            world.forest.references().map(|reference| world.disk.read(reference).unwrap()).collect();
+            fixture.forest.references().map(|reference| fixture.disk.read(reference).unwrap()).collect();
         let named = |needle: &str| payloads.iter().any(|payload| contains(payload, needle.as_bytes()));
         erased.iter().for_each(|message| assert!(!named(&needle(*message)), "seed {seed}: {message:?}"));
         assert!(others.iter().all(|message| named(&needle(*message))), "seed {seed}: others are there");
 
         let mut checkpoints = 0;
-        while world.forest.is_wiping() {
-            world.checkpoint().unwrap();
+        while fixture.forest.is_wiping() {
+            fixture.checkpoint().unwrap();
             checkpoints += 1;
         }
         assert!(checkpoints <= 130, "{checkpoints} checkpoints to wipe");
         erased
             .iter()
-            .for_each(|message| assert!(!world.disk.contains(needle(*message).as_bytes()), "{message:?}"));
-        world.check_blocks();
-        world.check_reads(20);
+            .for_each(|message| assert!(!fixture.disk.contains(needle(*message).as_bytes()), "{message:?}"));
+        fixture.check_blocks();
+        fixture.check_reads(20);
     }
     assert!(copies >= 6, "some of them lay in two places");
 }
 
 /// Messages that are both in a compaction's output and in a partly consumed input block.
-fn in_two_places(world: &World) -> Vec<(u32, u64)> {
+fn in_two_places(fixture: &Fixture) -> Vec<(u32, u64)> {
     let mut found = Vec::new();
-    for job in world.forest.tree().levels.iter().filter_map(|level| level.job.as_ref()) {
+    for job in fixture.forest.tree().levels.iter().filter_map(|level| level.job.as_ref()) {
         let partly = job.inputs.iter().filter_map(|input| input.run.entries.get(input.consumed));
         let keys = partly.map(|entry| entry.first).filter(|key| *key < job.position);
         found.extend(
-            keys.map(|key| (key.room, key.seq)).filter(|(room, seq)| *seq >= world.model.first(*room)),
+            keys.map(|key| (key.room, key.seq)).filter(|(room, seq)| *seq >= fixture.model.first(*room)),
         );
     }
     found
@@ -534,30 +540,30 @@ fn in_two_places(world: &World) -> Vec<(u32, u64)> {
 /// After the data shrinks, old copies lie beyond the blocks in use.
 #[test]
 fn a_wipe_covers_blocks_beyond_those_in_use() {
-    let mut world = World::new(shape(), 3, 8, false);
+    let mut fixture = Fixture::new(shape(), 3, 8, false);
     for round in 0..64 {
-        (0..24).for_each(|say| world.step(Do::Say { room: say % 5, size: 500 }).unwrap());
+        (0..24).for_each(|index| fixture.step(Action::Append { room: index % 5, size: 500 }).unwrap());
         if round < 50 && round % 7 == 0 {
-            world.step(Do::Say { room: 5, size: 800 }).unwrap();
+            fixture.step(Action::Append { room: 5, size: 800 }).unwrap();
         }
-        world.checkpoint().unwrap();
+        fixture.checkpoint().unwrap();
     }
-    (0..5).for_each(|room| world.step(Do::Cut { room, left: 0 }).unwrap());
+    (0..5).for_each(|room| fixture.step(Action::Cut { room, left: 0 }).unwrap());
     for _ in 0..300 {
-        world.checkpoint().unwrap();
+        fixture.checkpoint().unwrap();
     }
-    let head = world.model.head(5);
-    (0..head).for_each(|back| world.step(Do::Erase { room: 5, back }).unwrap());
-    world.checkpoint().unwrap();
+    let head = fixture.model.head(5);
+    (0..head).for_each(|back| fixture.step(Action::Erase { room: 5, back }).unwrap());
+    fixture.checkpoint().unwrap();
     assert!(
-        (1..=head).any(|seq| world.disk.contains(format!("<5.{seq}>").as_bytes())),
+        (1..=head).any(|seq| fixture.disk.contains(format!("<5.{seq}>").as_bytes())),
         "old copies are there"
     );
-    while world.forest.is_wiping() {
-        world.checkpoint().unwrap();
+    while fixture.forest.is_wiping() {
+        fixture.checkpoint().unwrap();
     }
-    assert!(!(1..=head).any(|seq| world.disk.contains(format!("<5.{seq}>").as_bytes())), "none is left");
-    world.check_reads(5);
+    assert!(!(1..=head).any(|seq| fixture.disk.contains(format!("<5.{seq}>").as_bytes())), "none is left");
+    fixture.check_reads(5);
 }
 
 /// A message erased in a partly consumed input block is, or will be, in the compaction's output too.
@@ -565,35 +571,35 @@ fn a_wipe_covers_blocks_beyond_those_in_use() {
 fn a_message_stored_twice_is_erased_in_both_places() {
     for erasures_per_work in [0, 16] {
         let shape = ForestShape { erasures_per_work, erasures_max: 5000, ..shape() };
-        let (mut world, mut erased) = (World::new(shape, 3, 8, false), 0);
+        let (mut fixture, mut erased) = (Fixture::new(shape, 3, 8, false), 0);
         for _ in 0..60 {
-            (0..40).for_each(|say| world.step(Do::Say { room: say % 3, size: 600 }).unwrap());
+            (0..40).for_each(|index| fixture.step(Action::Append { room: index % 3, size: 600 }).unwrap());
             let mut keys = Vec::new();
-            for job in world.forest.tree().levels.iter().filter_map(|level| level.job.as_ref()) {
+            for job in fixture.forest.tree().levels.iter().filter_map(|level| level.job.as_ref()) {
                 for input in &job.inputs {
                     let Some(entry) = input.run.entries.get(input.consumed) else { continue };
                     let (key, at) = (entry.first, job.position);
                     // Before the compaction's position, or in its next step.
                     keys.extend((key < at && erasures_per_work > 0).then_some((key.room, key.seq)));
                     let next =
-                        (at.seq..at.seq.saturating_add(40)).filter(|seq| *seq < world.model.head(at.room));
+                        (at.seq..at.seq.saturating_add(40)).filter(|seq| *seq < fixture.model.head(at.room));
                     let next = next.filter(|_| key < at && erasures_per_work == 0);
                     keys.extend(next.map(|seq| (at.room, seq)));
                 }
             }
             for (room, seq) in &keys {
-                world.step(Do::Erase { room: *room, back: world.model.head(*room) - seq }).unwrap();
+                fixture.step(Action::Erase { room: *room, back: fixture.model.head(*room) - seq }).unwrap();
             }
             erased += keys.len();
-            world.step(Do::End).unwrap();
+            fixture.step(Action::End).unwrap();
             // What the previous checkpoint's compactions dropped is no longer hidden explicitly, but its old
             // copy remains.
             for room in 0..3 {
-                world.check_page(room, u64::MAX, Direction::Down, u32::MAX);
+                fixture.check_page(room, u64::MAX, Direction::Down, u32::MAX);
             }
-            world.complete().unwrap();
+            fixture.complete().unwrap();
             let payloads: Vec<Vec<u8>> =
-                world.forest.references().map(|reference| world.disk.read(reference).unwrap()).collect();
+                fixture.forest.references().map(|reference| fixture.disk.read(reference).unwrap()).collect();
             for (room, seq) in keys.iter().filter(|_| erasures_per_work > 0) {
                 let needle = format!("<{room}.{seq}>");
                 assert!(!payloads.iter().any(|payload| contains(payload, needle.as_bytes())), "{needle}");
@@ -609,51 +615,52 @@ fn a_message_stored_twice_is_erased_in_both_places() {
 /// backward.
 #[test]
 fn h39_a_merge_keeps_its_position_when_an_erasure_splits_a_block() {
-    let mut stood = 0;
+    let mut stalled = 0;
     // This many concurrent erasures need space.
     let grid = GridShape { blocks_max: 9000, ..shape().grid };
     for seed in 0..6 {
         let shape = ForestShape { fan_out: 4, erasures_max: 5000, erasures_per_work: 500, grid, ..shape() };
-        let mut worlds = [World::new(shape.clone(), 1, 500, false), World::new(shape, seed, 0, true)];
+        let mut worlds = [Fixture::new(shape.clone(), 1, 500, false), Fixture::new(shape, seed, 0, true)];
         for round in 0..70 {
             let before = merges(&worlds[0]);
-            for world in &mut worlds {
-                (0..27 + seed as u32).for_each(|say| world.step(Do::Say { room: say % 3, size: 9 }).unwrap());
-                let keys = if round % 2 == 0 { partly_handled(world) } else { Vec::new() };
+            for fixture in &mut worlds {
+                (0..27 + seed as u32)
+                    .for_each(|index| fixture.step(Action::Append { room: index % 3, size: 9 }).unwrap());
+                let keys = if round % 2 == 0 { partly_handled(fixture) } else { Vec::new() };
                 for (room, seq) in keys {
-                    world.step(Do::Erase { room, back: world.model.head(room) - seq }).unwrap();
+                    fixture.step(Action::Erase { room, back: fixture.model.head(room) - seq }).unwrap();
                 }
-                world.checkpoint().unwrap();
-                for (now, then) in merges(world).iter().zip(&before) {
+                fixture.checkpoint().unwrap();
+                for (now, then) in merges(fixture).iter().zip(&before) {
                     let is_same = now.0 == then.0;
                     assert!(
                         !is_same || now.1 >= then.1,
                         "seed {seed}, round {round}: {now:?} after {then:?}"
                     );
-                    stood += u32::from(now == then && now.0 > 0);
+                    stalled += u32::from(now == then && now.0 > 0);
                 }
             }
             assert_eq!(worlds[0].made, worlds[1].made, "seed {seed}, round {round}");
         }
-        worlds.iter_mut().for_each(|world| world.check_reads(20));
+        worlds.iter_mut().for_each(|fixture| fixture.check_reads(20));
     }
-    assert!(stood > 10, "{stood} steps ended where they began");
+    assert!(stalled > 10, "{stalled} steps ended where they began");
 }
 
 /// Each level's compaction deadline and position.
-fn merges(world: &World) -> Vec<(u64, Key)> {
-    let jobs = world.forest.tree().levels.iter().map(|level| level.job.as_ref());
+fn merges(fixture: &Fixture) -> Vec<(u64, Key)> {
+    let jobs = fixture.forest.tree().levels.iter().map(|level| level.job.as_ref());
     jobs.map(|job| job.map_or((0, Key::MIN), |job| (job.due, job.position))).collect()
 }
 
 /// All messages in blocks that compactions have partly consumed.
-fn partly_handled(world: &World) -> Vec<(u32, u64)> {
+fn partly_handled(fixture: &Fixture) -> Vec<(u32, u64)> {
     let mut keys = Vec::new();
-    for job in world.forest.tree().levels.iter().filter_map(|level| level.job.as_ref()) {
+    for job in fixture.forest.tree().levels.iter().filter_map(|level| level.job.as_ref()) {
         for input in &job.inputs {
             let partly = input.run.entries.get(input.consumed).filter(|entry| entry.first < job.position);
             let Some(entry) = partly else { continue };
-            let payload = world.disk.read(&entry.reference).unwrap();
+            let payload = fixture.disk.read(&entry.reference).unwrap();
             let block = block::check(&shape().grid, &entry.reference, &payload).unwrap();
             keys.extend(Records::new(block.body).map(|record| (record.room, record.seq)));
         }
@@ -669,26 +676,26 @@ fn data_reported_as_cleared_is_gone() {
     let mut seen = 0;
     for erasures_per_work in [0, 1, 2] {
         let shape = ForestShape { erasures_per_work, erasures_max: 5000, ..shape() };
-        let (mut world, mut dice) = (World::new(shape, 3, 8, false), disk::Dice(7));
+        let (mut fixture, mut rng) = (Fixture::new(shape, 3, 8, false), disk::Rng(7));
         // Contents that may still exist, each with the op of the first checkpoint without it.
         let mut erased: Vec<(String, u64)> = Vec::new();
         for round in 0..160 {
-            (0..20).for_each(|say| world.step(Do::Say { room: say % 3, size: 600 }).unwrap());
+            (0..20).for_each(|index| fixture.step(Action::Append { room: index % 3, size: 600 }).unwrap());
             let mut now = Vec::new();
             for room in (0..3).filter(|_| round < 100 && round % 3 == 0) {
-                let head = world.model.head(room);
-                let seq = head - (dice.roll(head as usize) as u64).min(200).min(head - 1);
-                world.step(Do::Erase { room, back: head - seq }).unwrap();
+                let head = fixture.model.head(room);
+                let seq = head - (rng.below(head as usize) as u64).min(200).min(head - 1);
+                fixture.step(Action::Erase { room, back: head - seq }).unwrap();
                 now.push(format!("<{room}.{seq}>"));
             }
-            let op = world.checkpoint().unwrap().op;
+            let op = fixture.checkpoint().unwrap().op;
             erased.extend(now.into_iter().map(|needle| (needle, op)));
-            let cleared = world.forest.cleared();
+            let cleared = fixture.forest.cleared();
             erased.retain(|(needle, op)| {
                 let is_cleared = *op <= cleared;
                 seen += u32::from(is_cleared);
                 assert!(
-                    !is_cleared || !world.disk.contains(needle.as_bytes()),
+                    !is_cleared || !fixture.disk.contains(needle.as_bytes()),
                     "{needle}, {erasures_per_work} for each work: erased before {op}, cleared up to {cleared}"
                 );
                 !is_cleared
@@ -708,24 +715,24 @@ fn contains(bytes: &[u8], needle: &[u8]) -> bool {
 fn an_erasure_meets_its_bound_despite_other_erasures() {
     // Hardly anything is merged.
     let shape = ForestShape { erasures_per_work: 2, fan_out: 60, ..shape() };
-    let mut world = World::new(shape, 3, 8, false);
+    let mut fixture = Fixture::new(shape, 3, 8, false);
     for _ in 0..20 {
         for room in 0..ROOMS {
-            (0..10).for_each(|_| world.step(Do::Say { room, size: 300 }).unwrap());
+            (0..10).for_each(|_| fixture.step(Action::Append { room, size: 300 }).unwrap());
         }
-        world.checkpoint().unwrap();
+        fixture.checkpoint().unwrap();
     }
-    world.step(Do::Erase { room: ROOMS - 1, back: 20 }).unwrap();
-    let (erased, victim) = (world.model.op, format!("<{}.180>", ROOMS - 1));
-    assert!(world.disk.contains(victim.as_bytes()));
+    fixture.step(Action::Erase { room: ROOMS - 1, back: 20 }).unwrap();
+    let (erased, victim) = (fixture.model.op, format!("<{}.180>", ROOMS - 1));
+    assert!(fixture.disk.contains(victim.as_bytes()));
     let mut checkpoints = 0;
-    while world.forest.cleared() < erased {
-        (0..5).for_each(|nth| world.step(Do::Erase { room: 0, back: checkpoints * 5 + nth }).unwrap());
-        world.step(Do::Say { room: 1, size: 10 }).unwrap();
-        world.checkpoint().unwrap();
+    while fixture.forest.cleared() < erased {
+        (0..5).for_each(|nth| fixture.step(Action::Erase { room: 0, back: checkpoints * 5 + nth }).unwrap());
+        fixture.step(Action::Append { room: 1, size: 10 }).unwrap();
+        fixture.checkpoint().unwrap();
         checkpoints += 1;
         assert!(checkpoints < 38, "others go first");
     }
-    assert!(!world.disk.contains(victim.as_bytes()));
-    assert!(world.forest.cleared() < world.model.op, "there is always more to erase");
+    assert!(!fixture.disk.contains(victim.as_bytes()));
+    assert!(fixture.forest.cleared() < fixture.model.op, "there is always more to erase");
 }

@@ -14,7 +14,7 @@ use tigerchat_core::store::history::record::{Record, State};
 use tigerchat_core::store::pages::TableShape;
 use tigerchat_core::wire::entry::Digest;
 
-use super::disk::{Dice, Disk};
+use super::disk::{Disk, Rng};
 
 pub(crate) const ROOMS: u32 = 6;
 pub(crate) const SLOTS: u32 = 200;
@@ -42,8 +42,8 @@ pub(crate) fn shape() -> ForestShape {
 
 /// One op of the log, or the end of an interval.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Do {
-    Say {
+pub(crate) enum Action {
+    Append {
         room: u32,
         size: usize,
     },
@@ -69,21 +69,21 @@ pub(crate) enum Do {
     End,
 }
 
-pub(crate) fn steps(count: usize) -> impl Strategy<Value = Vec<Do>> {
+pub(crate) fn steps(count: usize) -> impl Strategy<Value = Vec<Action>> {
     let step = prop_oneof![
-        12 => (0..ROOMS, 0usize..900).prop_map(|(room, size)| Do::Say { room, size: if size < 600 { size / 8 } else { size } }),
-        4 => (0..SLOTS, any::<u8>()).prop_map(|(slot, value)| Do::Set { slot, value }),
-        1 => (0..ROOMS, 0u64..30).prop_map(|(room, left)| Do::Cut { room, left }),
-        1 => (0..ROOMS, 0u64..30).prop_map(|(room, back)| Do::Erase { room, back }),
-        1 => (0..ROOMS, 0u64..40).prop_map(|(room, count)| Do::EraseMany { room, count }),
-        2 => Just(Do::End),
+        12 => (0..ROOMS, 0usize..900).prop_map(|(room, size)| Action::Append { room, size: if size < 600 { size / 8 } else { size } }),
+        4 => (0..SLOTS, any::<u8>()).prop_map(|(slot, value)| Action::Set { slot, value }),
+        1 => (0..ROOMS, 0u64..30).prop_map(|(room, left)| Action::Cut { room, left }),
+        1 => (0..ROOMS, 0u64..30).prop_map(|(room, back)| Action::Erase { room, back }),
+        1 => (0..ROOMS, 0u64..40).prop_map(|(room, count)| Action::EraseMany { room, count }),
+        2 => Just(Action::End),
     ];
     prop::collection::vec(step, 0..count)
 }
 
 /// A message in the model.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Said {
+pub(crate) struct Message {
     pub(crate) time: u64,
     pub(crate) content: Rc<[u8]>,
     pub(crate) is_erased: bool,
@@ -91,7 +91,7 @@ pub(crate) struct Said {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Model {
-    pub(crate) rooms: BTreeMap<u32, Vec<Said>>,
+    pub(crate) rooms: BTreeMap<u32, Vec<Message>>,
     pub(crate) firsts: BTreeMap<u32, u64>,
     pub(crate) slots: BTreeMap<u32, u8>,
     pub(crate) op: u64,
@@ -99,7 +99,7 @@ pub(crate) struct Model {
 
 impl Model {
     pub(crate) fn head(&self, room: u32) -> u64 {
-        self.rooms.get(&room).map_or(0, |said| said.len() as u64)
+        self.rooms.get(&room).map_or(0, |stored| stored.len() as u64)
     }
 
     pub(crate) fn first(&self, room: u32) -> u64 {
@@ -107,11 +107,11 @@ impl Model {
     }
 }
 
-pub(crate) struct World {
+pub(crate) struct Fixture {
     pub(crate) forest: Forest,
     pub(crate) disk: Disk,
     pub(crate) cache: Cache,
-    dice: Dice,
+    rng: Rng,
     /// Whether work runs in small steps between ops, with writes completing in any order.
     is_busy: bool,
     pub(crate) model: Model,
@@ -138,13 +138,13 @@ pub(crate) struct World {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PowerCut;
 
-impl World {
+impl Fixture {
     pub(crate) fn new(shape: ForestShape, seed: u64, cache_blocks: usize, is_busy: bool) -> Self {
         Self {
             disk: Disk::new(shape.grid),
             cache: Cache::new(cache_blocks, shape.grid.payload_max()),
             forest: Forest::new(shape),
-            dice: Dice(seed),
+            rng: Rng(seed),
             is_busy,
             model: Model::default(),
             frozen: Model::default(),
@@ -159,31 +159,31 @@ impl World {
         }
     }
 
-    pub(crate) fn play(&mut self, steps: &[Do]) -> Result<(), PowerCut> {
+    pub(crate) fn play(&mut self, steps: &[Action]) -> Result<(), PowerCut> {
         steps.iter().try_for_each(|step| self.step(*step))
     }
 
-    pub(crate) fn step(&mut self, step: Do) -> Result<(), PowerCut> {
+    pub(crate) fn step(&mut self, step: Action) -> Result<(), PowerCut> {
         self.model.op += 1;
         if self.forest.is_due() {
             self.forest.begin();
         }
         match step {
-            Do::Say { room, size } => self.say(room, size),
-            Do::Set { slot, value } => {
+            Action::Append { room, size } => self.append(room, size),
+            Action::Set { slot, value } => {
                 self.forest.slot_mut(0, slot)[..2].copy_from_slice(&[value, 1]);
                 self.model.slots.insert(slot, value);
             }
-            Do::Cut { room, left } => {
+            Action::Cut { room, left } => {
                 let first = (self.model.head(room) + 1).saturating_sub(left).max(1);
                 self.forest.cut(room, first);
                 let cut = self.model.firsts.entry(room).or_insert(1);
                 *cut = first.max(*cut);
                 assert_eq!(self.forest.first(room), *cut);
             }
-            Do::Erase { room, back } => self.erase(room, back),
-            Do::EraseMany { room, count } => (0..count).for_each(|back| self.erase(room, back)),
-            Do::End => {
+            Action::Erase { room, back } => self.erase(room, back),
+            Action::EraseMany { room, count } => (0..count).for_each(|back| self.erase(room, back)),
+            Action::End => {
                 self.finish()?;
                 self.name();
                 self.given.clear();
@@ -191,10 +191,10 @@ impl World {
                 self.frozen = self.model.clone();
             }
         }
-        if self.is_busy && self.dice.roll(3) == 0 { self.turn().map(|_| ()) } else { Ok(()) }
+        if self.is_busy && self.rng.below(3) == 0 { self.turn().map(|_| ()) } else { Ok(()) }
     }
 
-    fn say(&mut self, room: u32, size: usize) {
+    fn append(&mut self, room: u32, size: usize) {
         let (seq, time) = (self.model.head(room) + 1, self.model.op * 10);
         let content = content(room, seq, size);
         let (parent, state, chain) = (seq / 2, State::Whole, chain(room, seq));
@@ -208,7 +208,7 @@ impl World {
             meta: b"meta",
             content: &content,
         });
-        self.model.rooms.entry(room).or_default().push(Said { time, content, is_erased: false });
+        self.model.rooms.entry(room).or_default().push(Message { time, content, is_erased: false });
     }
 
     fn erase(&mut self, room: u32, back: u64) {
@@ -232,7 +232,7 @@ impl World {
 
     /// Ends the interval and works until its checkpoint is durable.
     pub(crate) fn checkpoint(&mut self) -> Result<Checkpoint, PowerCut> {
-        self.step(Do::End)?;
+        self.step(Action::End)?;
         self.complete()
     }
 
@@ -247,7 +247,7 @@ impl World {
 
     /// Runs part of the work, some reads and some writes.
     fn turn(&mut self) -> Result<(), PowerCut> {
-        let steps = if self.is_busy { self.dice.roll(3) as u32 } else { 100 };
+        let steps = if self.is_busy { self.rng.below(3) as u32 } else { 100 };
         let standing = self.forest.advance(steps).expect("there is room");
         self.waits += usize::from(standing == Standing::Reads);
         while let Some((reference, payload)) = self.forest.writer().next_write() {
@@ -256,12 +256,12 @@ impl World {
             self.submitted.push(reference.address);
         }
         let ended =
-            if self.is_busy { self.dice.roll(self.submitted.len() + 1) } else { self.submitted.len() };
+            if self.is_busy { self.rng.below(self.submitted.len() + 1) } else { self.submitted.len() };
         for _ in 0..ended {
-            let nth = if self.is_busy { self.dice.roll(self.submitted.len()) } else { 0 };
+            let nth = if self.is_busy { self.rng.below(self.submitted.len()) } else { 0 };
             let address = self.submitted.remove(nth);
             // The disk occasionally refuses a write, which is retried.
-            if self.is_busy && self.dice.roll(10) == 0 {
+            if self.is_busy && self.rng.below(10) == 0 {
                 self.forest.writer().refused(address);
             } else {
                 self.forest.writer().written(address);
@@ -269,7 +269,7 @@ impl World {
         }
         self.read_wanted();
         // The superblock write may be delayed until the next freeze waits for it.
-        if !self.is_busy || self.dice.roll(8) == 0 {
+        if !self.is_busy || self.rng.below(8) == 0 {
             self.name();
         }
         Ok(())
@@ -277,10 +277,10 @@ impl World {
 
     fn read_wanted(&mut self) {
         let wanted: Vec<BlockRef> = self.forest.wanted().copied().collect();
-        let first = if self.is_busy { self.dice.roll(wanted.len()) } else { 0 };
+        let first = if self.is_busy { self.rng.below(wanted.len()) } else { 0 };
         let ahead: Vec<BlockRef> = self.forest.ahead().copied().collect();
-        let (dice, is_busy, all) = (&mut self.dice, self.is_busy, self.reads_ahead);
-        let ahead: Vec<_> = ahead.iter().filter(|_| all || is_busy && dice.roll(3) == 0).collect();
+        let (rng, is_busy, all) = (&mut self.rng, self.is_busy, self.reads_ahead);
+        let ahead: Vec<_> = ahead.iter().filter(|_| all || is_busy && rng.below(3) == 0).collect();
         // Some come twice, and in any order.
         for reference in
             ahead.iter().rev().copied().chain(wanted.iter().skip(first)).chain(ahead.first().copied())
@@ -327,8 +327,8 @@ impl World {
 
     /// Like `restart`, with another shape.
     pub(crate) fn restart_as(self, shape: ForestShape) -> Self {
-        let Self { mut disk, mut dice, durable, made, is_busy, cache, reads_ahead, waits, .. } = self;
-        disk.cut_power(&mut dice);
+        let Self { mut disk, mut rng, durable, made, is_busy, cache, reads_ahead, waits, .. } = self;
+        disk.cut_power(&mut rng);
         let (forest, model) = match &durable {
             Some((checkpoint, model)) => (open(&disk, shape, *checkpoint), model.clone()),
             None => (Forest::new(shape), Model::default()),
@@ -339,7 +339,7 @@ impl World {
             forest,
             disk,
             cache,
-            dice,
+            rng,
             is_busy,
             frozen: model.clone(),
             model,
@@ -382,10 +382,10 @@ impl World {
             self.check_page(room, 0, Direction::Up, u32::MAX);
         }
         for _ in 0..pages {
-            let room = self.dice.roll(ROOMS as usize) as u32;
-            let from = self.dice.roll(self.model.head(room) as usize + 2) as u64;
-            let direction = [Direction::Up, Direction::Down][self.dice.roll(2)];
-            let limit = self.dice.roll(30) as u32;
+            let room = self.rng.below(ROOMS as usize) as u32;
+            let from = self.rng.below(self.model.head(room) as usize + 2) as u64;
+            let direction = [Direction::Up, Direction::Down][self.rng.below(2)];
+            let limit = self.rng.below(30) as u32;
             self.check_page(room, from, direction, limit);
             self.check_seek(room);
         }
@@ -400,19 +400,19 @@ impl World {
         let (first, last) = (self.model.first(room), self.model.head(room));
         let mut page = Page::new(room, from, direction, limit, first, last);
         let (mut seqs, mut bytes) = (Vec::new(), 0);
-        let model = self.model.rooms.get(&room).map_or(&[][..], |said| said);
+        let model = self.model.rooms.get(&room).map_or(&[][..], |stored| stored);
         loop {
             let mut sink = |record: &Record<'_>| {
-                let said = &model[record.seq as usize - 1];
+                let stored = &model[record.seq as usize - 1];
                 assert_eq!(
                     (record.room, record.time, record.chain),
-                    (room, said.time, chain(room, record.seq))
+                    (room, stored.time, chain(room, record.seq))
                 );
-                if said.is_erased {
+                if stored.is_erased {
                     assert_eq!(record.state, State::Erased);
-                    assert_eq!(record.content, Digest::of(&said.content).0);
+                    assert_eq!(record.content, Digest::of(&stored.content).0);
                 } else {
-                    assert_eq!((record.state, record.content), (State::Whole, &said.content[..]));
+                    assert_eq!((record.state, record.content), (State::Whole, &stored.content[..]));
                 }
                 seqs.push(record.seq);
                 bytes += record.size();
@@ -447,7 +447,7 @@ impl World {
 
     fn check_seek(&mut self, room: u32) {
         let (first, last) = (self.model.first(room), self.model.head(room));
-        let time = self.dice.roll(self.model.op as usize * 10 + 20) as u64;
+        let time = self.rng.below(self.model.op as usize * 10 + 20) as u64;
         let mut seek = Seek::new(room, time, first, last);
         let mut needs = 0;
         let found = loop {
@@ -461,8 +461,8 @@ impl World {
             }
         };
         assert!(needs <= 3, "a seek reads three blocks at most");
-        let said = self.model.rooms.get(&room).map_or(&[][..], |said| said);
-        let expected = (first..=last).find(|seq| said[*seq as usize - 1].time >= time).unwrap_or(last + 1);
+        let stored = self.model.rooms.get(&room).map_or(&[][..], |stored| stored);
+        let expected = (first..=last).find(|seq| stored[*seq as usize - 1].time >= time).unwrap_or(last + 1);
         assert_eq!(found, expected, "room {room} since {time} {first} {last}");
     }
 }

@@ -17,7 +17,7 @@ const MOMENT: Duration = Duration::from_millis(100);
 const LONG: Duration = Duration::from_secs(3);
 
 fn started(replicas: u8) -> Cluster {
-    let mut cluster = Cluster::unborn(replicas);
+    let mut cluster = Cluster::before_bootstrap(replicas);
     (0..usize::from(replicas)).for_each(|at| cluster.start(at));
     cluster.settle();
     cluster.pass(MOMENT);
@@ -68,18 +68,18 @@ fn h23_a_reformatted_disk_cannot_vote_away_committed_ops() {
     cluster.start(1);
     cluster.pass(LONG);
     assert_eq!(cluster.primary(), None, "those who are there lack message 2");
-    assert_eq!(cluster.outside[1].stopped, Some(Fatal::FormattedAnew));
+    assert_eq!(cluster.io[1].stopped, Some(Fatal::FormattedAnew));
     // It exits with the same error at every start, and the shard continues without it.
     cluster.start(0);
     cluster.start(1);
     cluster.pass(LONG);
-    assert_eq!(cluster.outside[1].stopped, Some(Fatal::FormattedAnew));
+    assert_eq!(cluster.io[1].stopped, Some(Fatal::FormattedAnew));
     cluster.register();
     assert_eq!(publish(&mut cluster, 3), 3, "message 2 is where it was");
     cluster.pass(MOMENT);
     assert!(cluster.state(0) == cluster.state(2));
-    let told = Fatal::FormattedAnew.to_string();
-    assert!(told.starts_with("17011 ") && told.contains("replace-replica"), "{told}");
+    let reported = Fatal::FormattedAnew.to_string();
+    assert!(reported.starts_with("17011 ") && reported.contains("replace-replica"), "{reported}");
 }
 
 #[test]
@@ -97,42 +97,42 @@ fn h23_a_reformatted_disk_waits_for_every_peer_that_may_know_a_history() {
     assert_eq!(cluster.primary(), None);
     cluster.start(0);
     cluster.pass(LONG);
-    assert_eq!([1, 2].map(|at| cluster.outside[at].stopped), [Some(Fatal::FormattedAnew); 2]);
+    assert_eq!([1, 2].map(|at| cluster.io[at].stopped), [Some(Fatal::FormattedAnew); 2]);
 }
 
 /// Answers that peers sent to the previous disk do not count for its replacement.
 #[test]
 fn h23_an_answer_for_another_disk_is_ignored() {
-    let mut cluster = Cluster::unborn(3);
+    let mut cluster = Cluster::before_bootstrap(3);
     (0..3).for_each(|at| cluster.start(at));
-    let mut said = Vec::new();
+    let mut output = Vec::new();
     while cluster.statuses() != [Status::Normal; 3] {
         for (from, to, frame) in cluster.collect() {
             if to == replica(1) && frame.header.command() == Command::Pong {
-                said.push((from, frame.clone()));
+                output.push((from, frame.clone()));
             }
             cluster.deliver(from, to, frame);
         }
         (0..3).for_each(|at| while cluster.complete_one(at) {});
     }
-    assert!(said.len() >= 4, "two from each of the others: {}", said.len());
+    assert!(output.len() >= 4, "two from each of the others: {}", output.len());
     cluster.settle();
     cluster.format(1);
     cut(&mut cluster, 1);
     cluster.start(1);
     cluster.settle();
-    for (from, frame) in said {
+    for (from, frame) in output {
         cluster.turn(1, Some(Event::Received { from, frame }));
     }
     cluster.pass(MOMENT);
-    assert_eq!(cluster.outside[1].stopped, None);
+    assert_eq!(cluster.io[1].stopped, None);
     assert_eq!(cluster.replica(1).waits_to_begin_for(), [ReplicaId(0), ReplicaId(2)]);
 }
 
 #[test]
 fn h23_a_new_shard_starts_once_all_its_voters_have_been_seen() {
     for late in 0..3 {
-        let mut cluster = Cluster::unborn(3);
+        let mut cluster = Cluster::before_bootstrap(3);
         let others = (0..3).filter(|at| *at != late);
         others.clone().for_each(|at| cluster.start(at));
         cluster.pass(LONG);
@@ -161,19 +161,18 @@ fn h23_a_new_shard_starts_once_all_its_voters_have_been_seen() {
 
 /// A running shard, and images of its disks from late in bootstrap: all replicas had met, and none took part
 /// yet.
-fn with_disks_of_the_eve() -> (Cluster, [Vec<u8>; 3]) {
-    let mut cluster = Cluster::unborn(3);
+fn with_bootstrap_snapshots() -> (Cluster, [Vec<u8>; 3]) {
+    let mut cluster = Cluster::before_bootstrap(3);
     (0..3).for_each(|at| cluster.start(at));
-    let births = |cluster: &Cluster| {
-        [0, 1, 2].map(|at: usize| Superblock::open(&cluster.outside[at].disk).unwrap().birth)
-    };
+    let births =
+        |cluster: &Cluster| [0, 1, 2].map(|at: usize| Superblock::open(&cluster.io[at].disk).unwrap().birth);
     while births(&cluster) != [Birth::Ready; 3] {
         for (from, to, frame) in cluster.collect() {
             cluster.deliver(from, to, frame);
         }
         (0..3).for_each(|at| while cluster.complete_one(at) {});
     }
-    let disks = [0, 1, 2].map(|at: usize| cluster.outside[at].disk.clone());
+    let disks = [0, 1, 2].map(|at: usize| cluster.io[at].disk.clone());
     cluster.pass(MOMENT);
     cluster.register();
     cluster.open_room();
@@ -183,7 +182,7 @@ fn with_disks_of_the_eve() -> (Cluster, [Vec<u8>; 3]) {
 /// A snapshot from before bootstrap completed is restored. Message 1 is on replicas 0 and 1, and 0 crashes.
 #[test]
 fn h23_a_snapshot_from_before_bootstrap_cannot_vote_away_committed_ops() {
-    let (mut cluster, [_, older, _]) = with_disks_of_the_eve();
+    let (mut cluster, [_, older, _]) = with_bootstrap_snapshots();
     // Replica 2 learns the length of replica 1's log, but not its entries.
     cluster.cut.extend([(replica(0), replica(2)), (replica(2), replica(0))]);
     cluster.lost = vec![Command::RequestPrepare];
@@ -191,11 +190,11 @@ fn h23_a_snapshot_from_before_bootstrap_cannot_vote_away_committed_ops() {
     cluster.pass(MOMENT);
     assert!(cluster.view(2).op < cluster.view(1).op);
     cluster.crash(0);
-    cluster.put_back(1, older);
+    cluster.roll_back(1, older);
     cluster.cut.clear();
     cluster.lost.clear();
     cluster.pass(LONG);
-    assert_eq!((cluster.primary(), cluster.outside[1].stopped), (None, None), "they lack message 1");
+    assert_eq!((cluster.primary(), cluster.io[1].stopped), (None, None), "they lack message 1");
     cluster.start(0);
     cluster.pass(LONG);
     cluster.register();
@@ -204,11 +203,11 @@ fn h23_a_snapshot_from_before_bootstrap_cannot_vote_away_committed_ops() {
 
 #[test]
 fn h23_a_first_primary_rolled_back_to_bootstrap_does_not_restart_the_shard() {
-    let (mut cluster, [older, ..]) = with_disks_of_the_eve();
+    let (mut cluster, [older, ..]) = with_bootstrap_snapshots();
     assert_eq!(publish(&mut cluster, 1), 1);
     cluster.pass(MOMENT);
     cluster.crash(0);
-    cluster.outside[0].disk = older;
+    cluster.io[0].disk = older;
     cluster.start(0);
     for _ in 0..LONG.as_millis() {
         cluster.pass(Duration::from_millis(1));
@@ -222,7 +221,7 @@ fn h23_a_first_primary_rolled_back_to_bootstrap_does_not_restart_the_shard() {
 /// A file that predates the bootstrap field has zero there.
 #[test]
 fn h23_the_bootstrap_state_round_trips_and_zero_means_complete() {
-    let disk = &Cluster::unborn(3).outside[1].disk;
+    let disk = &Cluster::before_bootstrap(3).io[1].disk;
     let new = Superblock::open(disk).unwrap();
     assert_eq!(new.birth, Birth::Formatted);
     for birth in [Birth::Formatted, Birth::Ready, Birth::Born] {
@@ -252,7 +251,7 @@ fn h23_bootstrap_completes_despite_frame_faults() {
     for seed in 0..100 {
         let mut random = ChaCha8Rng::from_seed([seed; 32]);
         let mut one_in = |of: u32| random.next_u32() % of == 0;
-        let mut cluster = Cluster::unborn(3);
+        let mut cluster = Cluster::before_bootstrap(3);
         (0..3).for_each(|at| cluster.start(at));
         for _ in 0..400 {
             let mut later = Vec::new();
@@ -274,10 +273,10 @@ fn h23_bootstrap_completes_despite_frame_faults() {
                     cluster.start(at);
                 }
             }
-            cluster.only_time(Duration::from_millis(1));
+            cluster.advance_clock(Duration::from_millis(1));
         }
         cluster.pass(LONG);
-        assert!((0..3).all(|at| cluster.outside[at].stopped.is_none()), "seed {seed}");
+        assert!((0..3).all(|at| cluster.io[at].stopped.is_none()), "seed {seed}");
         assert_eq!(cluster.statuses(), [Status::Normal; 3], "seed {seed}");
         cluster.register();
         cluster.open_room();
@@ -296,7 +295,7 @@ fn h23_an_initial_voter_on_a_new_disk_learns_of_later_members() {
     cluster.format(1);
     cluster.start(1);
     cluster.pass(LONG);
-    assert_eq!(cluster.outside[1].stopped, Some(Fatal::FormattedAnew));
+    assert_eq!(cluster.io[1].stopped, Some(Fatal::FormattedAnew));
 }
 
 /// A file formatted for joining becomes a voter only after it has acknowledged the log.
@@ -319,7 +318,7 @@ fn h23_a_disk_reformatted_to_join_does_not_vote() {
     cluster.format_to_join(3);
     cluster.start(3);
     cluster.pass(LONG);
-    assert_eq!(cluster.outside[3].stopped, Some(Fatal::FormattedAnew));
+    assert_eq!(cluster.io[3].stopped, Some(Fatal::FormattedAnew));
 }
 
 #[test]
@@ -329,7 +328,7 @@ fn h23_a_first_voter_that_is_formatted_to_join_exits_although_the_members_never_
     cluster.format_to_join(2);
     cluster.start(2);
     cluster.pass(LONG);
-    assert_eq!(cluster.outside[2].stopped, Some(Fatal::FormattedAnew));
+    assert_eq!(cluster.io[2].stopped, Some(Fatal::FormattedAnew));
 }
 
 /// A single-replica shard has grown. Its first replica may rejoin, even if its superblock lacks the new
@@ -345,19 +344,19 @@ fn h23_a_grown_shard_admits_its_first_replica_but_no_new_disk_in_its_place() {
     cluster.superblock_held.push(0);
     assert_eq!(cluster.change(&Change::Promote { id }), None);
     cluster.pass(MOMENT);
-    let on_disk = Superblock::open(&cluster.outside[0].disk).unwrap().members;
+    let on_disk = Superblock::open(&cluster.io[0].disk).unwrap().members;
     assert_eq!((on_disk.is_voter(id), cluster.replica(1).members().is_voter(id)), (false, true));
     cluster.crash(0);
     cluster.superblock_held.clear();
     cluster.start(0);
     cluster.pass(LONG);
-    assert_eq!((cluster.outside[0].stopped, cluster.statuses()), (None, vec![Status::Normal; 2]));
+    assert_eq!((cluster.io[0].stopped, cluster.statuses()), (None, vec![Status::Normal; 2]));
     cluster.register();
     assert_eq!(publish(&mut cluster, 2), 2);
     cluster.format(0);
     cluster.start(0);
     cluster.pass(LONG);
-    assert_eq!(cluster.outside[0].stopped, Some(Fatal::FormattedAnew));
+    assert_eq!(cluster.io[0].stopped, Some(Fatal::FormattedAnew));
 }
 
 /// A restored file has the whole log, and would be trusted to have always had it. A non-voter needs no restore:
@@ -368,25 +367,25 @@ fn h23_a_backup_is_not_restored_for_a_non_voter() {
     cluster.register();
     let id = cluster.join();
     assert_eq!(cluster.change(&Change::Standby { id, address: Vec::new() }), None);
-    let old = Superblock::open(&cluster.outside[0].disk).unwrap();
+    let old = Superblock::open(&cluster.io[0].disk).unwrap();
     let begin = |replica| Reborn::begin(&old, ClusterId(9), replica, &mut |_| None).map(drop);
     assert_eq!(begin(ReplicaId(2)), Ok(()));
-    let said = begin(id).unwrap_err().to_string();
-    assert!(said.contains("standby") && said.contains("format --standby"), "{said}");
+    let output = begin(id).unwrap_err().to_string();
+    assert!(output.contains("standby") && output.contains("format --standby"), "{output}");
 }
 
 /// With quorums of 2 copies and 4 votes on some replicas and 3 and 3 on others, a shard of five could split in
 /// two.
 #[test]
 fn h01_voters_that_were_formatted_with_other_quorums_do_not_begin_a_shard() {
-    let mut cluster = Cluster::unborn(5);
+    let mut cluster = Cluster::before_bootstrap(5);
     cluster.put(0, Members::first(5, 2).expect("safe"));
     (0..5).for_each(|at| cluster.start(at));
     cluster.pass(LONG);
     assert_eq!(cluster.primary(), None);
-    assert_eq!(cluster.outside[0].stopped, Some(Fatal::BegunOtherwise));
-    let told = Fatal::BegunOtherwise.to_string();
-    assert!(told.starts_with("17015 ") && told.contains("--replication-quorum"), "{told}");
+    assert_eq!(cluster.io[0].stopped, Some(Fatal::BegunOtherwise));
+    let reported = Fatal::BegunOtherwise.to_string();
+    assert!(reported.starts_with("17015 ") && reported.contains("--replication-quorum"), "{reported}");
     // With the same quorums on all replicas, bootstrap succeeds.
     (0..5).for_each(|at| cluster.put(at, Members::first(5, 2).expect("safe")));
     (0..5).for_each(|at| cluster.start(at));
@@ -410,7 +409,7 @@ fn h39_a_replica_formatted_with_other_sizes_is_refused() {
     assert_eq!(publish(&mut cluster, 1), 1);
     assert_eq!(cluster.change(&Change::Standby { id: ReplicaId(joins as u16), address: Vec::new() }), None);
     cluster.pass(MOMENT);
-    let stopped: Vec<_> = cluster.outside.iter().map(|outside| outside.stopped).collect();
+    let stopped: Vec<_> = cluster.io.iter().map(|io| io.stopped).collect();
     assert_eq!(stopped, [None, None, Some(Fatal::SizesDiffer), Some(Fatal::SizesDiffer)]);
     assert_eq!(publish(&mut cluster, 2), 2);
 }
@@ -423,10 +422,10 @@ fn h23_a_bootstrapped_replica_answers_a_bootstrapping_one() {
     cluster.forge(1, 0, Command::Ping, |frame| {
         (frame.header.flags, frame.header.nonce) = ((Birth::Formatted as u16 * 2).into(), 77.into());
     });
-    let said = cluster.collect();
-    let said: Vec<_> =
-        said.iter().map(|(_, to, frame)| (*to, frame.header.command(), frame.header.nonce.get())).collect();
-    assert_eq!(said, [(replica(1), Command::Pong, 77)]);
+    let output = cluster.collect();
+    let output: Vec<_> =
+        output.iter().map(|(_, to, frame)| (*to, frame.header.command(), frame.header.nonce.get())).collect();
+    assert_eq!(output, [(replica(1), Command::Pong, 77)]);
 }
 
 /// A standby sends the only voter the membership that it learned from that voter.
@@ -437,12 +436,12 @@ fn h23_a_sole_voter_continues_after_receiving_its_own_configuration() {
     assert_eq!(cluster.change(&Change::Standby { id, address: Vec::new() }), None);
     let (mut bytes, members) = (Vec::new(), cluster.replica(0).members().clone());
     members.encode(&mut bytes);
-    let mut draft = cluster.outside[0].pool.draft(bytes.len()).expect("pool");
+    let mut draft = cluster.io[0].pool.draft(bytes.len()).expect("pool");
     draft.extend(&bytes).unwrap();
     cluster.forge(1, 0, Command::Members, |frame| {
         (frame.header.config, frame.payload) = (members.number.into(), Some(draft.seal()));
     });
-    assert_eq!(cluster.outside[0].stopped, None);
+    assert_eq!(cluster.io[0].stopped, None);
     cluster.settle();
     publish(&mut cluster, 1);
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::cluster::{Cluster, replica, say};
+use crate::support::cluster::{Cluster, message_of, replica};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::Fatal;
 use tigerchat_core::shard::membership::{Change, Members, Role};
@@ -146,7 +146,7 @@ fn h57_a_change_costs_no_view_change() {
     assert_eq!(cluster.change(&Change::Remove { id: ReplicaId(u16::try_from(other).unwrap()) }), None);
     assert_eq!((cluster.view(0).view, members(&cluster).number), (view, 3));
     publish(&mut cluster, 2);
-    assert_eq!(cluster.outside[other].stopped, Some(Fatal::Removed));
+    assert_eq!(cluster.io[other].stopped, Some(Fatal::Removed));
 }
 
 #[test]
@@ -174,7 +174,7 @@ fn h23_a_lost_disk_is_replaced_while_the_shard_serves() {
     // If the lost replica returns, it learns that it was removed.
     cluster.start(lost);
     cluster.pass(LONG);
-    assert_eq!(cluster.outside[lost].stopped, Some(Fatal::Removed));
+    assert_eq!(cluster.io[lost].stopped, Some(Fatal::Removed));
 }
 
 #[test]
@@ -231,7 +231,7 @@ fn h57_a_primary_that_removes_itself_transfers_leadership() {
     let primary = cluster.primary().unwrap();
     assert_eq!(cluster.change(&Change::Remove { id: ReplicaId(u16::try_from(primary).unwrap()) }), None);
     cluster.pass(LONG);
-    assert_eq!(cluster.outside[primary].stopped, Some(Fatal::Removed));
+    assert_eq!(cluster.io[primary].stopped, Some(Fatal::Removed));
     cluster.crash(primary);
     publish(&mut cluster, 2);
     assert_eq!(voters(&cluster).len(), 2);
@@ -300,7 +300,7 @@ fn h05_the_only_voter_does_not_resume_its_view_before_standbys_that_saw_more_of_
     // Sent but not written: the standby has an entry that the only voter loses.
     cluster.number += 1;
     let mut bytes = Vec::new();
-    say(cluster.key(9), "x").encode(&mut bytes).unwrap();
+    message_of(cluster.key(9), "x").encode(&mut bytes).unwrap();
     cluster.post_request(tigerchat_core::wire::entry::RequestKind::Commands, &bytes);
     let (from, to, frame) = cluster.wire.pop_front().unwrap();
     cluster.deliver(from, to, frame);
@@ -325,10 +325,10 @@ fn a_joining_replica_waits_for_a_configuration_that_lists_it() {
     assert_eq!(cluster.change(&standby(first)), None);
     let second = cluster.join();
     let at = usize::from(second.0);
-    let mut told = Vec::new();
-    members(&cluster).encode(&mut told);
-    let mut draft = cluster.outside[at].pool.draft(told.len()).expect("pool");
-    draft.extend(&told).unwrap();
+    let mut reported = Vec::new();
+    members(&cluster).encode(&mut reported);
+    let mut draft = cluster.io[at].pool.draft(reported.len()).expect("pool");
+    draft.extend(&reported).unwrap();
     cluster.forge(0, at, Command::Members, |frame| frame.payload = Some(draft.seal()));
     cluster.pass(LONG);
     assert!(cluster.replica(at).members().is_unknown());
@@ -413,15 +413,15 @@ fn h57_a_removed_replica_without_state_exits_as_removed() {
     cluster.crash(1);
     assert_eq!(cluster.change(&Change::Remove { id }), None);
     let root = cluster.root_of(1);
-    let disk = &mut cluster.outside[1].disk;
+    let disk = &mut cluster.io[1].disk;
     disk[root + 99] ^= 1;
     let old = Superblock::open(disk).unwrap();
     let (sequence, parent, members) = (old.sequence + 1, old.digest(), cluster.replica(0).members().clone());
     let new = Superblock { sequence, parent, members, ..old };
-    cluster.outside[1].disk[..SUPERBLOCK_ZONE].copy_from_slice(&new.zone());
+    cluster.io[1].disk[..SUPERBLOCK_ZONE].copy_from_slice(&new.zone());
     cluster.start(1);
     cluster.pass(LONG);
-    assert_eq!(cluster.outside[1].stopped, Some(Fatal::Removed));
+    assert_eq!(cluster.io[1].stopped, Some(Fatal::Removed));
 }
 
 /// A primary promotes a standby and crashes. The standby hears nothing for longer than the primary timeout,

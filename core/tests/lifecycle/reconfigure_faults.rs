@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::storage::offline::read_from;
-use crate::support::cluster::{Cluster, replica, say};
+use crate::support::cluster::{Cluster, message_of, replica};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::Fatal;
 use tigerchat_core::offline::Stopped;
@@ -52,7 +52,7 @@ fn promote(id: u16) -> Change {
 fn damage(cluster: &mut Cluster, at: usize, op: u64) {
     let layout = cluster.config.layout;
     let slot = layout.slot_offset(u32::try_from(op % u64::from(layout.wal_slots)).unwrap());
-    cluster.outside[at].disk[usize::try_from(slot).unwrap() + 300] ^= 1;
+    cluster.io[at].disk[usize::try_from(slot).unwrap() + 300] ^= 1;
 }
 
 /// Publishes a message in a new session, retrying until it is answered. Returns whether it was a duplicate.
@@ -60,7 +60,7 @@ fn retry(cluster: &mut Cluster, key: Key) -> bool {
     for _ in 0..20 {
         if cluster.primary().is_some() {
             cluster.register();
-            if let Some(outcomes) = cluster.request(&[say(key, "once")]) {
+            if let Some(outcomes) = cluster.request(&[message_of(key, "once")]) {
                 return outcomes[0].duplicate;
             }
         }
@@ -132,7 +132,7 @@ fn h57_a_new_configuration_keeps_all_ops_that_the_old_one_committed() {
     cluster.lost = vec![Command::PrepareOk];
     cluster.log_held = vec![2, 3];
     let key = cluster.key(50);
-    assert!(cluster.request(&[say(key, "once")]).is_none());
+    assert!(cluster.request(&[message_of(key, "once")]).is_none());
     let op = cluster.view(1).op;
     // A view starts with the message in its log, so 1 knows where the log ends.
     cluster.crash(0);
@@ -163,17 +163,17 @@ fn h57_a_new_configuration_keeps_all_ops_that_the_old_one_committed() {
 #[test]
 fn h57_a_new_configuration_keeps_ops_that_a_rolled_back_disk_once_had() {
     let mut cluster = with_standbys(3, 1);
-    let older = cluster.outside[1].disk.clone();
+    let older = cluster.io[1].disk.clone();
     cut(&mut cluster, &[0], &[2, 3]);
     cluster.lost = vec![Command::RequestPrepare];
     let key = cluster.key(50);
-    assert!(cluster.request(&[say(key, "once")]).is_some());
+    assert!(cluster.request(&[message_of(key, "once")]).is_some());
     assert_eq!(cluster.change_once(&promote(3)), None);
     cluster.pass(MOMENT);
     assert_eq!([0, 1, 2, 3].map(|at| cluster.replica(at).members().voters().count()), [4; 4]);
     assert!([2, 3].iter().all(|at| cluster.view(*at).commit < cluster.view(1).commit - 1));
     cluster.crash(0);
-    cluster.put_back(1, older);
+    cluster.roll_back(1, older);
     cluster.cut.clear();
     cluster.lost.clear();
     cluster.pass(LONG);
@@ -193,7 +193,7 @@ fn with_an_entry_behind_a_promotion(key_of: u64) -> (Cluster, Key) {
     assert_eq!([0, 1, 2].map(|at| cluster.replica(at).members().number), [2, 1, 1]);
     cluster.log_held = vec![0, 3];
     let key = cluster.key(key_of);
-    assert!(cluster.request(&[say(key, "once")]).is_none());
+    assert!(cluster.request(&[message_of(key, "once")]).is_none());
     (cluster, key)
 }
 
@@ -265,10 +265,10 @@ fn h23_a_voter_on_a_new_disk_gets_no_vote_through_a_lagging_member() {
     cluster.start(0);
     cluster.start(1);
     cluster.pass(LONG);
-    assert_eq!(cluster.outside[4].stopped, Some(Fatal::FormattedAnew));
+    assert_eq!(cluster.io[4].stopped, Some(Fatal::FormattedAnew));
 }
 
-fn promote_behind_the_back_of_0(cluster: &mut Cluster) {
+fn promote_without_0(cluster: &mut Cluster) {
     cut(cluster, &[0], &[1, 2, 3, 4]);
     while cluster.primary() == Some(0) {
         cluster.pass(Duration::from_millis(1));
@@ -294,11 +294,11 @@ fn join_0_as_a_standby(cluster: &mut Cluster) {
 #[test]
 fn h23_a_voter_on_a_new_disk_that_joins_a_deposed_primary_exits_on_learning_of_its_vote() {
     let mut cluster = with_standbys(4, 1);
-    promote_behind_the_back_of_0(&mut cluster);
+    promote_without_0(&mut cluster);
     cluster.format_to_join(4);
     join_0_as_a_standby(&mut cluster);
     cluster.pass(LONG);
-    assert_eq!(cluster.outside[4].stopped, Some(Fatal::FormattedAnew));
+    assert_eq!(cluster.io[4].stopped, Some(Fatal::FormattedAnew));
     assert!(cluster.primary().is_some());
 }
 
@@ -307,19 +307,19 @@ fn h23_a_voter_on_a_new_disk_that_joins_a_deposed_primary_exits_on_learning_of_i
 #[test]
 fn h23_a_vote_belongs_to_the_disk_that_was_promoted() {
     let mut cluster = with_standbys(4, 1);
-    promote_behind_the_back_of_0(&mut cluster);
+    promote_without_0(&mut cluster);
     cluster.format_to_join(4);
     join_0_as_a_standby(&mut cluster);
     (1..=3).for_each(|at| cluster.crash(at));
     cluster.start(3);
     for _ in 0..2 {
         cluster.pass(LONG);
-        assert_eq!(cluster.outside[4].stopped, Some(Fatal::FormattedAnew));
+        assert_eq!(cluster.io[4].stopped, Some(Fatal::FormattedAnew));
         assert_eq!(cluster.primary(), None, "0, 3 and 4 lack the message");
         cluster.crash(4);
         cluster.start(4);
     }
-    Stopped::read(&mut read_from(&cluster.outside[4].disk)).expect("an operator can still look into it");
+    Stopped::read(&mut read_from(&cluster.io[4].disk)).expect("an operator can still look into it");
 }
 
 /// A standby's snapshot has the id of the promoted disk. What peers have seen of the voter distinguishes the
@@ -327,13 +327,13 @@ fn h23_a_vote_belongs_to_the_disk_that_was_promoted() {
 #[test]
 fn h23_a_snapshot_of_a_standby_exits_on_learning_of_its_promotion() {
     let mut cluster = with_standbys(4, 1);
-    let older = cluster.outside[4].disk.clone();
-    promote_behind_the_back_of_0(&mut cluster);
+    let older = cluster.io[4].disk.clone();
+    promote_without_0(&mut cluster);
     cluster.crash(4);
-    cluster.outside[4].disk = older;
+    cluster.io[4].disk = older;
     join_0_as_a_standby(&mut cluster);
     cluster.pass(LONG);
-    assert_eq!(cluster.outside[4].stopped, Some(Fatal::FormattedAnew));
+    assert_eq!(cluster.io[4].stopped, Some(Fatal::FormattedAnew));
 }
 
 /// A removal leaves quorums that need all remaining voters. Any later change shrinks them again.
@@ -370,7 +370,7 @@ fn h57_a_later_primary_does_not_count_a_departing_voter() {
     assert_eq!((cluster.view(1).op, cluster.view(1).commit), (change, change - 1));
     cluster.start(0);
     cluster.pass(LONG);
-    assert_eq!(cluster.outside[2].stopped, Some(Fatal::Removed));
+    assert_eq!(cluster.io[2].stopped, Some(Fatal::Removed));
     cluster.register();
     cluster.publish(50).expect("acknowledged by 0 and 1");
     assert_agree(&mut cluster);
@@ -402,7 +402,7 @@ fn h57_a_removed_replica_notifies_its_peers_before_it_exits() {
     cluster.superblock_held = vec![1, 2];
     assert_eq!(cluster.change_once(&Change::Remove { id: ReplicaId(3) }), None);
     cluster.pass(MOMENT);
-    assert_eq!(cluster.outside[3].stopped, Some(Fatal::Removed));
+    assert_eq!(cluster.io[3].stopped, Some(Fatal::Removed));
     (0..4).for_each(|at| cluster.crash(at));
     cluster.superblock_held.clear();
     cluster.start(1);
@@ -411,6 +411,6 @@ fn h57_a_removed_replica_notifies_its_peers_before_it_exits() {
     assert_eq!(cluster.primary(), None, "two of four");
     cluster.start(3);
     cluster.pass(LONG);
-    assert_eq!(cluster.outside[3].stopped, Some(Fatal::Removed));
+    assert_eq!(cluster.io[3].stopped, Some(Fatal::Removed));
     assert!(cluster.primary().is_some());
 }

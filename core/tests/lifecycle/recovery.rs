@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::cluster::{Cluster, say};
+use crate::support::cluster::{Cluster, message_of};
 use tigerchat_core::io::DiskOp;
 use tigerchat_core::store::layout::SECTOR;
 use tigerchat_core::vsr::replica::Status;
@@ -19,8 +19,8 @@ fn hold_back(cluster: &mut Cluster, at: usize, op: u64) -> Vec<DiskOp> {
     let from = layout.slot_offset(slot);
     let slot = from..from + u64::from(layout.slot_sectors) * SECTOR as u64;
     let is_of_slot = |op: &DiskOp| matches!(op, DiskOp::Write { offset, .. } if slot.contains(offset));
-    let (held, others) = cluster.outside[at].submitted.drain(..).partition(is_of_slot);
-    cluster.outside[at].submitted = others;
+    let (held, others) = cluster.io[at].submitted.drain(..).partition(is_of_slot);
+    cluster.io[at].submitted = others;
     held
 }
 
@@ -40,7 +40,7 @@ fn a_replica_that_recovered_intact_nacks_ops_that_it_never_had() {
     assert_eq!((cluster.primary(), cluster.statuses()), (Some(0), vec![Status::Normal; 3]));
     let op = cluster.view(0).op + 1;
     let (mut bytes, body) = (Vec::new(), "22".to_owned());
-    say(cluster.key(22), &body).encode(&mut bytes).unwrap();
+    message_of(cluster.key(22), &body).encode(&mut bytes).unwrap();
     cluster.number += 1;
     cluster.post_request(RequestKind::Commands, &bytes);
     cluster.settle_frames();
@@ -51,7 +51,7 @@ fn a_replica_that_recovered_intact_nacks_ops_that_it_never_had() {
     let primary = cluster.primary().expect("two who never had it decide");
     assert_eq!(cluster.view(primary).op, op - 1);
     for (at, writes) in held {
-        cluster.outside[at].submitted.extend(writes);
+        cluster.io[at].submitted.extend(writes);
     }
     cluster.pass(LONG);
     cluster.register();
@@ -67,17 +67,17 @@ fn a_replica_that_recovered_intact_nacks_ops_that_it_never_had() {
 fn h41_a_short_entry_fully_overwrites_a_long_one_from_before_a_restart() {
     let mut cluster = Cluster::with_slots(3, 16).with_room();
     let body = "long ".repeat(190);
-    let long: Vec<_> = (1..=6).map(|number| say(cluster.key(number), &body)).collect();
+    let long: Vec<_> = (1..=6).map(|number| message_of(cluster.key(number), &body)).collect();
     cluster.request(&long).expect("acknowledged");
     cluster.pass(LONG);
     let layout = cluster.config.layout;
     let slot = u32::try_from(cluster.view(1).op % u64::from(layout.wal_slots)).unwrap();
     let second = usize::try_from(layout.slot_offset(slot)).unwrap() + SECTOR;
-    let says_long = |cluster: &Cluster| {
-        let sector = &cluster.outside[1].disk[second..second + SECTOR];
+    let has_long_entry = |cluster: &Cluster| {
+        let sector = &cluster.io[1].disk[second..second + SECTOR];
         sector.windows(10).any(|words| words == b"long long ")
     };
-    assert!(says_long(&cluster), "it fills more than a sector");
+    assert!(has_long_entry(&cluster), "it fills more than a sector");
     cluster.crash(1);
     cluster.start(1);
     cluster.pass(Duration::from_millis(30));
@@ -85,7 +85,7 @@ fn h41_a_short_entry_fully_overwrites_a_long_one_from_before_a_restart() {
         cluster.publish(number).expect("acknowledged");
     }
     cluster.settle();
-    assert!(!says_long(&cluster));
+    assert!(!has_long_entry(&cluster));
 }
 
 /// The disk lost the head of a replica's log. A delayed earlier frame from the primary would place the end of
@@ -101,11 +101,11 @@ fn h24_an_unsolicited_start_view_does_not_resolve_an_uncertain_head() {
     let older = cluster.replica(0).header(head - 1).expect("it is in the log");
     cluster.crash(2);
     let slot = u32::try_from(head % u64::from(layout.wal_slots)).unwrap();
-    cluster.outside[2].disk[usize::try_from(layout.slot_offset(slot)).unwrap() + 300] ^= 1;
+    cluster.io[2].disk[usize::try_from(layout.slot_offset(slot)).unwrap() + 300] ^= 1;
     cluster.start(2);
     while cluster.complete_one(2) {}
     assert_eq!(cluster.view(2).status, Status::RecoveringHead);
-    let mut late = cluster.outside[2].pool.draft(160).expect("pool");
+    let mut late = cluster.io[2].pool.draft(160).expect("pool");
     late.extend(&[0; 32]).and_then(|()| late.extend(older.as_bytes())).unwrap();
     cluster.forge(0, 2, Command::StartView, |frame| {
         frame.header.op = (head - 1).into();
@@ -128,7 +128,7 @@ fn log_replay_reads_ahead() {
     while cluster.view(0).commit < head {
         assert!(cluster.complete_one(0), "something is read as long as something is to be executed");
         // The next one may be in memory.
-        let (commit, reads) = (cluster.view(0).commit, cluster.outside[0].submitted.len() as u64);
+        let (commit, reads) = (cluster.view(0).commit, cluster.io[0].submitted.len() as u64);
         assert!(
             commit == 0 || reads + 1 >= pipeline.min(head - commit),
             "{reads} reads at op {commit} of {head}"
@@ -141,14 +141,14 @@ fn log_replay_reads_ahead() {
 fn a_long_log_is_replayed_in_small_steps() {
     let mut cluster = Cluster::with_slots(1, 64);
     cluster.config.pipeline = 16;
-    let mut cluster = cluster.formatted_anew().with_room();
+    let mut cluster = cluster.reformatted().with_room();
     (1..=28).for_each(|number| assert!(cluster.publish(number).is_some()));
     let head = cluster.view(0).commit;
     cluster.crash(0);
     cluster.start(0);
     while cluster.view(0).commit < head {
         let before = cluster.view(0).commit;
-        let op = cluster.outside[0].submitted.pop().expect("something is read");
+        let op = cluster.io[0].submitted.pop().expect("something is read");
         let event = cluster.complete(0, op);
         cluster.turn(0, Some(event));
         let view = cluster.view(0);

@@ -30,15 +30,15 @@ fn token_of(op: &DiskOp) -> Token {
 /// Advances time. `refuses` selects the disk operations that fail.
 fn pass(cluster: &mut Cluster, time: Duration, refuses: &mut dyn FnMut(&DiskOp) -> Option<DiskError>) {
     for _ in 0..time.as_millis() {
-        while !cluster.outside[0].submitted.is_empty() && cluster.outside[0].stopped.is_none() {
-            let op = cluster.outside[0].submitted.remove(0);
+        while !cluster.io[0].submitted.is_empty() && cluster.io[0].stopped.is_none() {
+            let op = cluster.io[0].submitted.remove(0);
             let event = match refuses(&op) {
                 Some(error) => Event::Stored { token: token_of(&op), result: Err(error) },
                 None => cluster.complete(0, op),
             };
             cluster.turn(0, Some(event));
         }
-        cluster.only_time(Duration::from_millis(1));
+        cluster.advance_clock(Duration::from_millis(1));
     }
 }
 
@@ -59,7 +59,7 @@ fn h24_an_entry_is_read_twice_before_it_counts_as_lost() {
             refused += usize::from(hit);
             hit.then_some(DiskError::Read)
         });
-        assert_eq!((refused, cluster.outside[0].stopped), (times, stopped));
+        assert_eq!((refused, cluster.io[0].stopped), (times, stopped));
         assert!(stopped.is_some() || cluster.primary() == Some(0));
     }
 }
@@ -70,13 +70,13 @@ fn h24_the_intact_part_of_a_damaged_log_is_readable() {
     let (op, layout) = (cluster.view(0).op, cluster.config.layout);
     cluster.crash(0);
     let slot = layout.slot_offset(u32::try_from(op % u64::from(layout.wal_slots)).unwrap());
-    cluster.outside[0].disk[usize::try_from(slot).unwrap() + SECTOR / 2] ^= 1;
+    cluster.io[0].disk[usize::try_from(slot).unwrap() + SECTOR / 2] ^= 1;
     cluster.start(0);
     cluster.pass(LONG);
-    assert_eq!(cluster.outside[0].stopped, Some(Fatal::LogLost));
-    let told = Fatal::LogLost.to_string();
-    assert!(told.starts_with("17016 ") && told.contains("inspect"), "{told}");
-    let disk = cluster.outside[0].disk.clone();
+    assert_eq!(cluster.io[0].stopped, Some(Fatal::LogLost));
+    let reported = Fatal::LogLost.to_string();
+    assert!(reported.starts_with("17016 ") && reported.contains("inspect"), "{reported}");
+    let disk = cluster.io[0].disk.clone();
     let mut read = |offset: u64, into: &mut [u8]| {
         let from = usize::try_from(offset).unwrap();
         disk.get(from..from + into.len()).is_some_and(|bytes| {
@@ -101,7 +101,7 @@ fn a_replica_exits_if_superblock_writes_fail_permanently() {
             let DiskOp::Write { offset, .. } = op else { return None };
             (*offset < SUPERBLOCK_ZONE as u64).then_some(error)
         });
-        assert_eq!(cluster.outside[0].stopped, stopped);
+        assert_eq!(cluster.io[0].stopped, stopped);
         pass(&mut cluster, LONG, &mut |_| None);
         assert!(stopped.is_some() || cluster.primary() == Some(0));
     }

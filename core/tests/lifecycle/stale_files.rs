@@ -47,7 +47,7 @@ fn with_message_2_on_0_and_1() -> (Cluster, Vec<u8>) {
 }
 
 fn with_message_2(mut cluster: Cluster) -> (Cluster, Vec<u8>) {
-    let older = cluster.outside[1].disk.clone();
+    let older = cluster.io[1].disk.clone();
     cluster.cut.extend([links(0, 2), links(1, 2)].concat());
     publish(&mut cluster, 2);
     (cluster, older)
@@ -62,15 +62,15 @@ fn waits(cluster: &Cluster) -> Vec<usize> {
 #[test]
 fn h23_a_moved_data_file_is_refused() {
     let mut cluster = Cluster::new(3);
-    let home = |cluster: &Cluster| Superblock::open(&cluster.outside[1].disk).unwrap().home;
+    let home = |cluster: &Cluster| Superblock::open(&cluster.io[1].disk).unwrap().home;
     assert_eq!(home(&cluster), None, "a file from before there were homes");
     let own = Home { inode: 7, made: 70 };
     let mut start_at = |home| {
         cluster.crash(1);
-        cluster.homes = vec![(1, home)];
+        cluster.file_identities = vec![(1, home)];
         let opened = cluster.try_start(1);
         cluster.settle();
-        (opened, Superblock::open(&cluster.outside[1].disk).unwrap().home)
+        (opened, Superblock::open(&cluster.io[1].disk).unwrap().home)
     };
     assert_eq!(start_at(own), (Ok(()), Some(own)), "noted at its first start");
     assert_eq!(start_at(own), (Ok(()), Some(own)));
@@ -78,10 +78,10 @@ fn h23_a_moved_data_file_is_refused() {
         assert_eq!(start_at(copy), (Err(OpenError::Copied), Some(own)));
     }
     assert_eq!(start_at(own), (Ok(()), Some(own)), "nothing was done to it");
-    let said = OpenError::Copied.to_string();
+    let output = OpenError::Copied.to_string();
     assert!(
-        said.starts_with("17012 ")
-            && ["replace-replica", "tigerchat moved"].map(|word| said.contains(word)) == [true; 2]
+        output.starts_with("17012 ")
+            && ["replace-replica", "tigerchat moved"].map(|word| output.contains(word)) == [true; 2]
     );
 }
 
@@ -89,7 +89,7 @@ fn h23_a_moved_data_file_is_refused() {
 #[test]
 fn h23_the_file_identity_only_extends_the_superblock_encoding() {
     let cluster = Cluster::new(1);
-    let old = Superblock::open(&cluster.outside[0].disk).unwrap();
+    let old = Superblock::open(&cluster.io[0].disk).unwrap();
     let new = Superblock { home: Some(Home { inode: 1 << 40, made: 9 }), ..old.clone() };
     assert_eq!(new.payload().strip_prefix(&old.payload()[..]).map(<[u8]>::len), Some(16));
     for superblock in [old, new] {
@@ -101,7 +101,7 @@ fn h23_the_file_identity_only_extends_the_superblock_encoding() {
 #[test]
 fn h23_a_rolled_back_disk_is_refused_by_peers_that_saw_later_progress() {
     let lead_changes = |cluster: &mut Cluster| {
-        assert_eq!(cluster.hand_over(2), None);
+        assert_eq!(cluster.transfer_leader(2), None);
         cluster.pass(MOMENT);
     };
     let checkpoints = |cluster: &mut Cluster| {
@@ -110,15 +110,15 @@ fn h23_a_rolled_back_disk_is_refused_by_peers_that_saw_later_progress() {
         assert!(cluster.view(1).checkpoint > number);
     };
     let starts: fn(&mut Cluster) = |cluster| restart(cluster, 1);
-    for (goes_on, again) in [(lead_changes as fn(&mut Cluster), 5), (checkpoints, 5), (starts, 0)] {
+    for (continues, again) in [(lead_changes as fn(&mut Cluster), 5), (checkpoints, 5), (starts, 0)] {
         let mut cluster = ready(3);
-        let older = cluster.outside[1].disk.clone();
-        goes_on(&mut cluster);
+        let older = cluster.io[1].disk.clone();
+        continues(&mut cluster);
         cluster.pass(MOMENT);
-        let newest = std::mem::replace(&mut cluster.outside[1].disk, older);
+        let newest = std::mem::replace(&mut cluster.io[1].disk, older);
         restart(&mut cluster, 1);
         cluster.pass(MOMENT);
-        assert_eq!(cluster.outside[1].stopped, Some(Fatal::FileOlder));
+        assert_eq!(cluster.io[1].stopped, Some(Fatal::FileOlder));
         assert!(
             cluster.replica(1).marks().has(Mark::RecallRefused) && cluster.replica(1).recall_waits_for() > 0
         );
@@ -126,37 +126,37 @@ fn h23_a_rolled_back_disk_is_refused_by_peers_that_saw_later_progress() {
         for _ in 0..again {
             restart(&mut cluster, 1);
             cluster.pass(MOMENT);
-            assert_eq!(cluster.outside[1].stopped, Some(Fatal::FileOlder));
+            assert_eq!(cluster.io[1].stopped, Some(Fatal::FileOlder));
         }
         // The others keep serving, and the replica's current file is still accepted.
         cluster.crash(1);
         cluster.register();
         assert!(cluster.publish(900).is_some());
-        cluster.outside[1].disk = newest;
+        cluster.io[1].disk = newest;
         cluster.start(1);
         cluster.pass(LONG);
-        assert_eq!((cluster.outside[1].stopped, cluster.view(1).status), (None, Status::Normal));
+        assert_eq!((cluster.io[1].stopped, cluster.view(1).status), (None, Status::Normal));
         assert!(cluster.state(0) == cluster.state(1));
     }
-    let said = Fatal::FileOlder.to_string();
-    assert!(said.starts_with("17013 ") && said.contains("replace-replica"), "{said}");
+    let output = Fatal::FileOlder.to_string();
+    assert!(output.starts_with("17013 ") && output.contains("replace-replica"), "{output}");
 }
 
 /// Message 2 is on replicas 0 and 1. The disk of 1 is rolled back with an unchanged superblock, and 0 crashes.
 /// The remaining replicas wait for 0.
 #[test]
 fn h23_a_rolled_back_disk_with_the_same_superblock_cannot_vote_away_committed_ops() {
-    waits_for_who_has_message_2(ready(3));
+    assert_waits_for_message_2(ready(3));
     // The same in a later view.
     let mut cluster = ready(3);
     for next in [1, 2, 0] {
-        assert_eq!(cluster.hand_over(next), None);
+        assert_eq!(cluster.transfer_leader(next), None);
         cluster.pass(MOMENT);
     }
-    waits_for_who_has_message_2(cluster);
+    assert_waits_for_message_2(cluster);
 }
 
-fn waits_for_who_has_message_2(cluster: Cluster) {
+fn assert_waits_for_message_2(cluster: Cluster) {
     let (mut cluster, older) = with_message_2(cluster);
     // Replica 2 learns the length of replica 1's log, but not its entries.
     cluster.cut = links(0, 2).to_vec();
@@ -164,17 +164,13 @@ fn waits_for_who_has_message_2(cluster: Cluster) {
     cluster.pass(MOMENT);
     assert!(cluster.view(2).op < cluster.view(1).op);
     let superblock = |disk: &[u8]| Superblock::open(disk).unwrap();
-    assert_eq!(superblock(&older), superblock(&cluster.outside[1].disk));
+    assert_eq!(superblock(&older), superblock(&cluster.io[1].disk));
     cluster.crash(0);
-    cluster.put_back(1, older);
+    cluster.roll_back(1, older);
     cluster.cut.clear();
     cluster.lost.clear();
     cluster.pass(LONG);
-    assert_eq!(
-        (cluster.primary(), cluster.outside[1].stopped),
-        (None, None),
-        "nobody may lead without message 2"
-    );
+    assert_eq!((cluster.primary(), cluster.io[1].stopped), (None, None), "nobody may lead without message 2");
     assert!(cluster.replica(1).marks().has(Mark::RecallShort));
     assert!([1, 2].iter().any(|at| cluster.replica(*at).marks().has(Mark::ChoiceWaits)));
     cluster.start(0);
@@ -194,7 +190,7 @@ fn h23_no_view_starts_with_a_log_that_lacks_committed_ops() {
     cluster.pass(MOMENT);
     assert!(cluster.view(2).op < cluster.view(0).commit);
     cluster.crash(0);
-    cluster.put_back(1, older);
+    cluster.roll_back(1, older);
     cluster.cut.clear();
     cluster.lost.clear();
     cluster.pass(LONG);
@@ -207,10 +203,10 @@ fn h23_no_view_starts_with_a_log_that_lacks_committed_ops() {
 }
 
 /// Advances time, holding back the frames from replica 0 to replica 1, and returns them.
-fn pass_without_word_of_0(cluster: &mut Cluster, time: Duration) -> Vec<Frame> {
+fn pass_holding_frames_of_0(cluster: &mut Cluster, time: Duration) -> Vec<Frame> {
     let mut late = Vec::new();
     for _ in 0..time.as_millis() {
-        cluster.only_time(Duration::from_millis(1));
+        cluster.advance_clock(Duration::from_millis(1));
         loop {
             let worked = (0..3).any(|at| cluster.complete_one(at));
             let frames = cluster.collect();
@@ -235,8 +231,8 @@ fn pass_without_word_of_0(cluster: &mut Cluster, time: Duration) -> Vec<Frame> {
 fn h23_a_late_report_of_a_rollback_still_counts() {
     let (mut cluster, older) = with_message_2_on_0_and_1();
     cluster.cut = links(0, 2).to_vec();
-    cluster.put_back(1, older);
-    let late = pass_without_word_of_0(&mut cluster, HEARTBEAT * 3 / 2);
+    cluster.roll_back(1, older);
+    let late = pass_holding_frames_of_0(&mut cluster, HEARTBEAT * 3 / 2);
     assert_eq!(cluster.replica(1).recall_waits_for(), 0);
     assert!(!cluster.replica(1).marks().has(Mark::RecallShort));
     late.into_iter().for_each(|frame| cluster.deliver(replica(0), replica(1), frame));
@@ -260,7 +256,7 @@ fn log_of_view_2(cluster: &Cluster, head: u64) -> Option<SharedBuffer> {
     let newest = EntryHeader { view: 2.into(), op: op.into(), parent, timestamp: timestamp.into(), ..last };
     let (present, nacks) = (7_u128.to_le_bytes(), 0_u128.to_le_bytes());
     let headers = [newest, last, header(head - 1)];
-    let mut draft = cluster.outside[1].pool.draft(1024).expect("pool");
+    let mut draft = cluster.io[1].pool.draft(1024).expect("pool");
     [&present, &nacks, headers.as_bytes()].into_iter().for_each(|part| draft.extend(part).unwrap());
     Some(draft.seal())
 }
@@ -322,10 +318,10 @@ fn h27_a_replica_stops_waiting_for_ops_that_a_newer_log_replaced() {
 /// entry cannot be among those that replica 1 lost.
 #[test]
 fn h27_remembered_ops_of_a_rolled_back_disk_exclude_newer_views() {
-    let older = ready(3).outside[1].disk.clone();
+    let older = ready(3).io[1].disk.clone();
     let (mut cluster, head) = last_is_on_1();
     cluster.cut.extend(links(0, 1));
-    cluster.put_back(1, older);
+    cluster.roll_back(1, older);
     cluster.pass(HEARTBEAT * 3 / 2);
     assert!(cluster.replica(1).marks().has(Mark::RecallShort));
     cluster.crash(2);
@@ -404,7 +400,7 @@ fn h23_a_reformatted_standby_is_not_a_rollback() {
     cluster.pass(MOMENT);
     restart(&mut cluster, 3);
     cluster.pass(MOMENT);
-    assert_eq!((cluster.outside[3].stopped, cluster.view(3).status), (None, Status::Normal));
+    assert_eq!((cluster.io[3].stopped, cluster.view(3).status), (None, Status::Normal));
 }
 
 /// Two processes share an id. When the older one sends a frame after the newer one, it is notified and exits.
@@ -416,24 +412,24 @@ fn h23_the_older_of_two_processes_with_one_id_exits() {
     cluster.collect();
     // A ping as its first incarnation would send it.
     cluster.forge(1, 0, Command::Ping, |frame| frame.header.flags = 1.into());
-    let told: Vec<_> = cluster.collect().into_iter().filter(|(_, to, _)| *to == replica(1)).collect();
-    let [(_, _, pong)] = told.as_slice() else { panic!("one answer: {told:?}") };
+    let reported: Vec<_> = cluster.collect().into_iter().filter(|(_, to, _)| *to == replica(1)).collect();
+    let [(_, _, pong)] = reported.as_slice() else { panic!("one answer: {reported:?}") };
     assert_eq!(
         (pong.header.command(), pong.body().first_chunk()),
         (Command::Pong, Some(&2_u64.to_le_bytes()))
     );
-    let mut tell = |heard: &[u8]| {
-        let mut said = cluster.outside[1].pool.draft(heard.len()).expect("pool");
-        said.extend(heard).unwrap();
-        cluster.forge(0, 1, Command::Pong, |frame| frame.payload = Some(said.seal()));
-        cluster.outside[1].stopped
+    let mut report = |received: &[u8]| {
+        let mut output = cluster.io[1].pool.draft(received.len()).expect("pool");
+        output.extend(received).unwrap();
+        cluster.forge(0, 1, Command::Pong, |frame| frame.payload = Some(output.seal()));
+        cluster.io[1].stopped
     };
     // The newer process ignores that pong, and impossible contents are rejected.
-    assert_eq!(tell(pong.body()), None);
-    assert_eq!(tell(&[0xFF; 40]), None);
-    assert_eq!(tell(&[1; 39]), None);
+    assert_eq!(report(pong.body()), None);
+    assert_eq!(report(&[0xFF; 40]), None);
+    assert_eq!(report(&[1; 39]), None);
     let later: Vec<u8> = [3_u64, 0, 0, 0, 0].iter().flat_map(|field| field.to_le_bytes()).collect();
-    assert_eq!(tell(&later), Some(Fatal::FileOlder));
+    assert_eq!(report(&later), Some(Fatal::FileOlder));
 }
 
 /// One peer saw the process that ran on the newer state of the file, and one did not. The second peer's answer
@@ -442,14 +438,14 @@ fn h23_the_older_of_two_processes_with_one_id_exits() {
 fn h23_a_replica_notified_of_its_rollback_waits_for_no_other_peer() {
     let mut cluster = Cluster::new(3).with_room();
     cluster.pass(Duration::from_millis(200));
-    let older = cluster.outside[1].disk.clone();
+    let older = cluster.io[1].disk.clone();
     cluster.cut = vec![(replica(1), replica(2)), (replica(2), replica(1))];
     cluster.crash(1);
     cluster.start(1);
     cluster.pass(Duration::from_millis(200));
     cluster.cut.clear();
-    cluster.put_back(1, older);
+    cluster.roll_back(1, older);
     cluster.pass(Duration::from_millis(500));
-    assert_eq!(cluster.outside[1].stopped, Some(Fatal::FileOlder));
+    assert_eq!(cluster.io[1].stopped, Some(Fatal::FileOlder));
     assert!(cluster.replica(1).recall_waits_for() > 0);
 }

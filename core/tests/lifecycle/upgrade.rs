@@ -46,7 +46,7 @@ fn all_but_one(cluster: &mut Cluster) -> usize {
         cluster.register();
     }
     if cluster.primary() == Some(2) {
-        assert_eq!(cluster.hand_over(0), None);
+        assert_eq!(cluster.transfer_leader(0), None);
         cluster.pass(ENOUGH);
         cluster.register();
     }
@@ -115,8 +115,8 @@ fn h60_a_binary_too_old_for_its_log_exits_and_names_the_required_release() {
     publish(&mut cluster, 1);
     let backup = (0..3).find(|at| cluster.primary() != Some(*at)).unwrap();
     restart(&mut cluster, backup, OLD);
-    assert_eq!(cluster.outside[backup].stopped, Some(Fatal::Release(TOO_OLD)));
-    assert!(cluster.outside[backup].sent.is_empty(), "it said nothing");
+    assert_eq!(cluster.io[backup].stopped, Some(Fatal::Release(TOO_OLD)));
+    assert!(cluster.io[backup].sent.is_empty(), "it said nothing");
     assert_eq!(
         TOO_OLD.to_string(),
         "16012: the data file needs release 2, but this binary supports 1 to 1: use a newer binary"
@@ -199,7 +199,7 @@ fn h60_a_late_downgrade_refuses_the_upgrade_entry_and_exits_when_it_commits() {
     assert_eq!(cluster.replica(primary).release(), 2);
     restart(&mut cluster, last, OLD);
     cluster.pass(ENOUGH);
-    assert_eq!(cluster.outside[last].stopped, Some(Fatal::Release(TOO_OLD)));
+    assert_eq!(cluster.io[last].stopped, Some(Fatal::Release(TOO_OLD)));
     let marks = cluster.replica(last).marks();
     assert!(marks.has(Mark::ReleaseBeyond) && marks.has(Mark::ReleaseEnds));
     assert_eq!(cluster.replica(last).release(), 1, "it executed nothing of it");
@@ -267,7 +267,7 @@ fn h60_a_joining_replica_with_too_old_a_binary_exits() {
     assert_eq!(cluster.change(&Change::Standby { id: standby, address: Vec::new() }), None);
     cluster.pass(Duration::from_secs(2));
     let at = usize::from(standby.0);
-    assert_eq!(cluster.outside[at].stopped, Some(Fatal::Release(TOO_OLD)), "the state is of a newer release");
+    assert_eq!(cluster.io[at].stopped, Some(Fatal::Release(TOO_OLD)), "the state is of a newer release");
     assert_eq!(cluster.replica(at).release(), 1);
     publish(&mut cluster, 40);
 }
@@ -429,13 +429,13 @@ fn h60_a_binary_too_old_for_a_views_log_names_the_release_of_the_head() {
         (frame.header.view, frame.header.op) = (3.into(), header.op);
         frame.payload = payload;
     });
-    assert_eq!(cluster.outside[1].stopped, Some(Fatal::Release(TOO_OLD)));
+    assert_eq!(cluster.io[1].stopped, Some(Fatal::Release(TOO_OLD)));
 }
 
 /// A reformatted disk restarts its incarnation numbers, and its frames must still count.
 #[test]
 fn h60_a_reformatted_standby_does_not_block_an_upgrade() {
-    let mut cluster = Cluster::new(3).hearing_once();
+    let mut cluster = Cluster::new(3).rejecting_replays();
     cluster.binaries.fill(OLD);
     cluster.register();
     cluster.open_room();

@@ -20,7 +20,7 @@ fn ready() -> Cluster {
 /// Advances time and passes every frame sent to `see`.
 fn watch(cluster: &mut Cluster, time: Duration, mut see: impl FnMut(&Address, &Address, &Frame)) {
     for _ in 0..time.as_millis() {
-        cluster.only_time(Duration::from_millis(1));
+        cluster.advance_clock(Duration::from_millis(1));
         cluster.now.wall.0 += 1_000_000;
         while let frames = cluster.collect()
             && !frames.is_empty()
@@ -116,7 +116,7 @@ fn a_replica_about_to_start_a_view_joins_the_next_view_change() {
     cluster.crash(2);
     let layout = cluster.config.layout;
     let slot = layout.slot_offset(u32::try_from(head).unwrap());
-    cluster.outside[2].disk[usize::try_from(slot).unwrap() + 200] ^= 1;
+    cluster.io[2].disk[usize::try_from(slot).unwrap() + 200] ^= 1;
     cluster.lost = vec![Command::StartView];
     cluster.start(2);
     cluster.settle();
@@ -143,10 +143,10 @@ fn a_replica_about_to_start_a_view_joins_the_next_view_change() {
 fn leases_continue_under_the_next_primary() {
     let mut cluster = ready();
     let session = cluster.session;
-    assert_eq!(cluster.hand_over(1), None);
+    assert_eq!(cluster.transfer_leader(1), None);
     cluster.pass(Duration::from_millis(100));
     assert_eq!(cluster.primary(), Some(1));
-    let told = |cluster: &Cluster, of: u64| {
+    let reported = |cluster: &Cluster, of: u64| {
         let evicts =
             |frame: &&Frame| frame.header.command() == Command::Eviction && frame.header.a.get() == of;
         cluster.to_edge.iter().filter(evicts).count()
@@ -154,9 +154,9 @@ fn leases_continue_under_the_next_primary() {
     // Nothing was committed in its view yet.
     cluster.session = session + 999;
     cluster.ping();
-    assert_eq!((told(&cluster, session), told(&cluster, session + 999)), (0, 1));
+    assert_eq!((reported(&cluster, session), reported(&cluster, session + 999)), (0, 1));
     cluster.pass(Duration::from_secs(8));
-    assert_eq!(told(&cluster, session), 1);
+    assert_eq!(reported(&cluster, session), 1);
 }
 
 /// A deposed primary drops the requests that it had queued.
@@ -244,13 +244,13 @@ fn h17_a_backup_withdraws_its_vote_when_its_primary_returns() {
 #[test]
 fn a_start_view_is_sent_for_the_own_view_unless_a_newer_one_is_requested() {
     let mut cluster = ready();
-    assert_eq!(cluster.hand_over(1), None);
+    assert_eq!(cluster.transfer_leader(1), None);
     cluster.pass(Duration::from_millis(50));
     for (wanted, answers) in [(0_u64, 1), (1, 1), (2, 0)] {
         cluster.forge(2, 1, Command::RequestStartView, |frame| frame.header.op = wanted.into());
-        let said = cluster.collect();
-        let said = said.iter().filter(|(_, _, frame)| frame.header.command() == Command::StartView);
-        assert_eq!(said.count(), answers, "of view {wanted}");
+        let sent = cluster.collect();
+        let sent = sent.iter().filter(|(_, _, frame)| frame.header.command() == Command::StartView);
+        assert_eq!(sent.count(), answers, "of view {wanted}");
     }
 }
 
@@ -259,7 +259,7 @@ fn a_start_view_is_sent_for_the_own_view_unless_a_newer_one_is_requested() {
 fn h57_a_change_waits_only_for_entries_in_flight() {
     for in_flight in [true, false] {
         let mut cluster = ready();
-        assert_eq!(cluster.hand_over(1), None);
+        assert_eq!(cluster.transfer_leader(1), None);
         cluster.pass(Duration::from_millis(150));
         let head = cluster.view(1).op;
         cluster.log_held = vec![0, 2];
@@ -289,7 +289,7 @@ fn h36_a_replica_notifies_an_edge_that_it_lost_its_state() {
     };
     cluster.crash(2);
     let root = cluster.root_of(2);
-    cluster.outside[2].disk[root + 40] ^= 1;
+    cluster.io[2].disk[root + 40] ^= 1;
     cluster.lost = vec![Command::Block];
     cluster.start(2);
     cluster.pass(Duration::from_millis(200));
@@ -310,7 +310,7 @@ fn h36_a_replica_notifies_an_edge_that_it_lost_its_state() {
 #[test]
 fn h35_an_isolated_replica_with_a_full_disk_waits_for_peers_and_not_for_space() {
     let mut cluster = ready();
-    (cluster.full, cluster.full_takes_nothing) = (vec![0], true);
+    (cluster.full, cluster.full_refuses_overwrites) = (vec![0], true);
     for other in [1, 2] {
         cluster.cut.extend([(replica(0), replica(other)), (replica(other), replica(0))]);
     }
@@ -324,13 +324,17 @@ fn h35_an_isolated_replica_with_a_full_disk_waits_for_peers_and_not_for_space() 
 #[test]
 fn h17_an_old_vote_makes_no_quorum_with_a_new_one() {
     let mut cluster = ready();
-    for (who, time) in [(2, 400), (1, 400)] {
-        cluster.cut.push((replica(0), replica(who)));
+    for (sender, time) in [(2, 400), (1, 400)] {
+        cluster.cut.push((replica(0), replica(sender)));
         cluster.pass(Duration::from_millis(time));
-        assert!(cluster.replica(who).marks().has(Mark::AskPrimarySilent));
+        assert!(cluster.replica(sender).marks().has(Mark::AskPrimarySilent));
         cluster.cut.clear();
         cluster.pass(Duration::from_secs(2));
-        assert_eq!((cluster.statuses(), cluster.view(1).view), (vec![Status::Normal; 3], 0), "{who} asked");
+        assert_eq!(
+            (cluster.statuses(), cluster.view(1).view),
+            (vec![Status::Normal; 3], 0),
+            "{sender} asked"
+        );
     }
 }
 
@@ -338,7 +342,7 @@ fn h17_an_old_vote_makes_no_quorum_with_a_new_one() {
 #[test]
 fn h58_a_lost_leader_transfer_request_is_resent() {
     let mut cluster = ready();
-    assert_eq!(cluster.hand_over(1), None);
+    assert_eq!(cluster.transfer_leader(1), None);
     cluster.wire.retain(|(_, to, _)| *to != replica(1));
     cluster.pass(Duration::from_millis(70));
     assert_eq!(cluster.primary(), Some(1));
@@ -375,7 +379,7 @@ fn the_first_entry_needs_a_replication_quorum_of_clocks() {
     for away in 2..5 {
         cluster.cut.extend([(replica(away), replica(0)), (replica(0), replica(away))]);
     }
-    let mut cluster = cluster.formatted_anew();
+    let mut cluster = cluster.reformatted();
     cluster.pass(Duration::from_millis(150));
     cluster.register();
     assert_eq!(cluster.view(0).commit, 1);
@@ -390,7 +394,7 @@ fn h60_the_next_primary_continues_from_the_last_timestamp() {
     cluster.register();
     let before = cluster.publish(1).expect("served").time;
     cluster.pass(Duration::from_secs(2));
-    assert_eq!(cluster.hand_over(2), None);
+    assert_eq!(cluster.transfer_leader(2), None);
     cluster.pass(Duration::from_millis(50));
     let after = cluster.publish(2).expect("served").time;
     assert!((2_000_000_000..2_200_000_000).contains(&(after - before)), "{} ns", after - before);
@@ -399,9 +403,9 @@ fn h60_the_next_primary_continues_from_the_last_timestamp() {
 #[test]
 fn the_count_of_reachable_voters_includes_the_reporter() {
     let mut cluster = ready();
-    let heard = |cluster: &Cluster| cluster.replica(0).quorum_heard(Duration::from_millis(300));
-    assert_eq!(heard(&cluster), (3, 2));
+    let received = |cluster: &Cluster| cluster.replica(0).quorum_heard(Duration::from_millis(300));
+    assert_eq!(received(&cluster), (3, 2));
     cluster.crash(2);
     cluster.pass(Duration::from_millis(400));
-    assert_eq!(heard(&cluster), (2, 2));
+    assert_eq!(received(&cluster), (2, 2));
 }

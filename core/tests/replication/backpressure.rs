@@ -9,7 +9,7 @@ use tigerchat_core::vsr::diagnostics::marks::Mark;
 use tigerchat_core::wire::entry::{Digest, ENTRY_HEADER, EntryHeader, RequestKind};
 use tigerchat_core::wire::frame::Command;
 
-use crate::support::cluster::{Cluster, say};
+use crate::support::cluster::{Cluster, message_of};
 use zerocopy::IntoBytes as _;
 
 const SLOTS: u32 = 64;
@@ -25,17 +25,15 @@ fn settle_but_blocks(cluster: &mut Cluster, of: &[usize]) {
     loop {
         let mut idle = true;
         for at in 0..cluster.nodes.len() {
-            while let Some(nth) = cluster.outside[at]
-                .submitted
-                .iter()
-                .position(|op| !of.contains(&at) || !is_block(cluster, op))
+            while let Some(nth) =
+                cluster.io[at].submitted.iter().position(|op| !of.contains(&at) || !is_block(cluster, op))
             {
                 idle = false;
-                let op = cluster.outside[at].submitted.remove(nth);
+                let op = cluster.io[at].submitted.remove(nth);
                 let event = cluster.complete(at, op);
                 cluster.turn(at, Some(event));
             }
-            let sent: Vec<_> = cluster.outside[at].sent.drain(..).collect();
+            let sent: Vec<_> = cluster.io[at].sent.drain(..).collect();
             cluster.wire.extend(sent);
         }
         while let Some((from, to, frame)) = cluster.wire.pop_front() {
@@ -53,7 +51,7 @@ fn prepare_one(cluster: &mut Cluster, slow: &[usize]) -> u64 {
     let number = cluster.view(0).op + 1;
     let (key, body) = (cluster.key(number), "long ".repeat(190));
     let mut bytes = Vec::new();
-    say(key, &body).encode(&mut bytes).unwrap();
+    message_of(key, &body).encode(&mut bytes).unwrap();
     cluster.number += 1;
     cluster.post_request(RequestKind::Commands, &bytes);
     settle_but_blocks(cluster, slow);
@@ -78,20 +76,20 @@ fn a_turn_sends_its_frames_before_it_builds_blocks() {
     let mut made = 0;
     for number in 0..INTERVAL / 2 {
         let mut bytes = Vec::new();
-        say(cluster.key(number), "short").encode(&mut bytes).unwrap();
+        message_of(cluster.key(number), "short").encode(&mut bytes).unwrap();
         cluster.number += 1;
         cluster.post_request(RequestKind::Commands, &bytes);
         let frames = cluster.collect();
         frames.into_iter().for_each(|(from, to, frame)| cluster.deliver(from, to, frame));
         loop {
-            let before = cluster.outside[0].submitted.len().saturating_sub(1);
+            let before = cluster.io[0].submitted.len().saturating_sub(1);
             if !cluster.complete_one(0) {
                 break;
             }
-            let ops = &cluster.outside[0].submitted;
-            let (said, worked) = ops[before..].split_at(cluster.outside[0].left.unwrap() - before);
+            let ops = &cluster.io[0].submitted;
+            let (sent, worked) = ops[before..].split_at(cluster.io[0].left.unwrap() - before);
             let blocks = |ops: &[DiskOp]| ops.iter().filter(|op| is_block(&cluster, op)).count();
-            assert_eq!(blocks(said), 0, "blocks before what op {} had to say", cluster.view(0).commit);
+            assert_eq!(blocks(sent), 0, "blocks before what op {} had to say", cluster.view(0).commit);
             made += blocks(worked);
         }
     }
@@ -113,8 +111,11 @@ fn until_held(cluster: &mut Cluster, slow: &[usize]) -> u64 {
 fn entries_wait_for_checkpoint_work_and_advance_with_it() {
     let mut cluster = about_to_work(1);
     let mut head = until_held(&mut cluster, &[0]);
-    let wall = 2 * INTERVAL;
-    assert!((INTERVAL + INTERVAL / 4..wall).contains(&head), "held at {head}, before the wall {wall}");
+    let op_limit = 2 * INTERVAL;
+    assert!(
+        (INTERVAL + INTERVAL / 4..op_limit).contains(&head),
+        "held at {head}, before the wall {op_limit}"
+    );
     assert!(cluster.replica(0).marks().has(Mark::EntriesHeld));
     let mut steps = 0;
     while cluster.view(0).checkpoint == 0 {
@@ -127,7 +128,7 @@ fn entries_wait_for_checkpoint_work_and_advance_with_it() {
         assert!(now >= head && now <= head + INTERVAL / 2, "{head}, then {now}");
         steps += usize::from(now > head);
         head = now;
-        cluster.only_time(Duration::from_millis(30));
+        cluster.advance_clock(Duration::from_millis(30));
     }
     assert!(steps > 0, "it went on while the work did");
 }
@@ -136,7 +137,7 @@ fn entries_wait_for_checkpoint_work_and_advance_with_it() {
 fn stalled_checkpoint_work_stops_holding_back_entries() {
     let mut cluster = about_to_work(1);
     let head = until_held(&mut cluster, &[0]);
-    cluster.only_time(Duration::from_millis(300));
+    cluster.advance_clock(Duration::from_millis(300));
     settle_but_blocks(&mut cluster, &[0]);
     assert!(cluster.view(0).op > head, "{:?}", cluster.view(0));
     assert_eq!(cluster.view(0).checkpoint, 0);
@@ -155,7 +156,7 @@ fn one_slow_backup_causes_no_backpressure_but_two_do() {
     assert!(head < 2 * INTERVAL, "{head}");
     // One backup makes progress and reports it unprompted, which completes a quorum.
     settle_but_blocks(&mut cluster, &[2]);
-    cluster.only_time(Duration::from_millis(30));
+    cluster.advance_clock(Duration::from_millis(30));
     settle_but_blocks(&mut cluster, &[2]);
     assert!(cluster.view(0).op > head, "{:?}", cluster.view(0));
 }
@@ -167,11 +168,11 @@ fn a_lost_op_limit_update_delays_entries_only_briefly() {
     let head = until_held(&mut cluster, &[1, 2]);
     for at in [1, 2] {
         while cluster.complete_one(at) {}
-        cluster.outside[at].sent.clear();
+        cluster.io[at].sent.clear();
     }
     settle_but_blocks(&mut cluster, &[]);
     assert_eq!(cluster.view(0).op, head, "nobody said anything");
-    cluster.only_time(Duration::from_millis(300));
+    cluster.advance_clock(Duration::from_millis(300));
     settle_but_blocks(&mut cluster, &[]);
     assert!(cluster.view(0).op > head, "{:?}", cluster.view(0));
 }
@@ -181,7 +182,7 @@ fn a_lost_op_limit_update_delays_entries_only_briefly() {
 fn h49_an_arbitrary_checkpoint_claim_does_not_stop_the_shard() {
     let mut cluster = Cluster::new(3).with_room();
     // Let their earlier reports expire, so that only the following ones count.
-    cluster.only_time(Duration::from_millis(300));
+    cluster.advance_clock(Duration::from_millis(300));
     cluster.collect();
     for peer in [1, 2] {
         cluster.forge(peer, 0, Command::Ping, |frame| {
@@ -195,7 +196,7 @@ fn h49_an_arbitrary_checkpoint_claim_does_not_stop_the_shard() {
 #[test]
 fn h49_maximal_numbers_in_a_peers_headers_do_not_stop_the_shard() {
     let mut cluster = Cluster::new(3).with_room();
-    let pool = cluster.outside[0].pool.clone();
+    let pool = cluster.io[0].pool.clone();
     let payload = |bytes: &[u8]| {
         let mut draft = pool.draft(bytes.len()).expect("pool");
         draft.extend(bytes).unwrap();
@@ -224,7 +225,7 @@ fn h49_maximal_timestamps_from_a_peer_do_not_stop_the_shard() {
     let last = cluster.replica(0).header(head).expect("in the log");
     let (op, parent, size) = ((head + 1).into(), last.digest(), u32::try_from(ENTRY_HEADER).unwrap().into());
     let late = EntryHeader { op, parent, size, body: Digest::of(&[]), timestamp: u64::MAX.into(), ..last };
-    let pool = cluster.outside[0].pool.clone();
+    let pool = cluster.io[0].pool.clone();
     let payload = |parts: &[&[u8]]| {
         let mut draft = pool.draft(1024).expect("pool");
         parts.iter().for_each(|part| draft.extend(part).unwrap());
@@ -251,17 +252,17 @@ fn no_op_waits_for_all_reads_of_a_merge() {
     const RUNS: u32 = 8;
     let mut cluster = Cluster::with_slots(1, 512);
     (cluster.config.layout.blocks_max, cluster.config.limits.fan_out) = (8_192, RUNS);
-    let mut cluster = cluster.formatted_anew().with_room();
+    let mut cluster = cluster.reformatted().with_room();
     let (body, mut reads) = ("long ".repeat(100), Vec::new());
     for number in 1..u64::from(RUNS + 2) * 256 {
         let mut command = Vec::new();
-        say(cluster.key(number), &body).encode(&mut command).unwrap();
+        message_of(cluster.key(number), &body).encode(&mut command).unwrap();
         cluster.number += 1;
         cluster.post_request(RequestKind::Commands, &command);
         let (from, to, request) = cluster.wire.pop_back().expect("posted");
         cluster.deliver(from, to, request);
         let mut count = 0;
-        while let Some(op) = cluster.outside[0].submitted.first() {
+        while let Some(op) = cluster.io[0].submitted.first() {
             count += u32::from(matches!(op, DiskOp::Read { .. }));
             cluster.complete_one(0);
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::cluster::{Cluster, replica, say};
+use crate::support::cluster::{Cluster, message_of, replica};
 use tigerchat_core::io::Event;
 use tigerchat_core::vsr::replica::Status;
 use tigerchat_core::vsr::view::abdication::Abdication;
@@ -36,7 +36,7 @@ fn busy(cluster: &mut Cluster, time: Duration, number: &mut u64) -> u64 {
         let mut random = [0; 10];
         random[..8].copy_from_slice(&next.to_be_bytes());
         let (key, body) = (Key::new(1_700_000_000_000, random), next.to_string());
-        match cluster.request(&[say(key, &body)]) {
+        match cluster.request(&[message_of(key, &body)]) {
             Some(outcomes) => {
                 assert_eq!(outcomes[0].error, None);
                 (acknowledged, *number) = (acknowledged + 1, next);
@@ -219,7 +219,7 @@ fn h35_the_primary_stays_when_no_quorum_can_write() {
     for (full, away) in [(vec![0, 1, 2], None), (vec![1, 2], None), (vec![0, 1], None), (vec![1], Some(2))] {
         let mut cluster = ready(3);
         let mut number = 1;
-        (cluster.full, cluster.full_takes_nothing) = (full.clone(), true);
+        (cluster.full, cluster.full_refuses_overwrites) = (full.clone(), true);
         away.into_iter().for_each(|at| cluster.crash(at));
         assert_eq!(busy(&mut cluster, Duration::from_millis(100), &mut number), 0, "{full:?}");
         cluster.pass(Duration::from_secs(10));
@@ -233,7 +233,7 @@ fn h35_the_primary_stays_when_no_quorum_can_write() {
     }
     // The replicas with space form a quorum without the primary, which reaches only one of them.
     let mut cluster = ready(5);
-    (cluster.full, cluster.full_takes_nothing) = (vec![1], true);
+    (cluster.full, cluster.full_refuses_overwrites) = (vec![1], true);
     let cut = [2, 3].into_iter().flat_map(|at| [(replica(0), replica(at)), (replica(at), replica(0))]);
     cluster.cut.extend(cut);
     assert_eq!(busy(&mut cluster, Duration::from_millis(100), &mut 1), 0);
@@ -241,11 +241,11 @@ fn h35_the_primary_stays_when_no_quorum_can_write() {
     assert_eq!(abdicated(&cluster, 0, Abdication::NoProgress), 1);
 }
 
-/// Failover time after the primary's process exits, when the replicas in `told` see its connections refused.
-fn replaced_after(told: &[usize]) -> u32 {
+/// Failover time after the primary's process exits, when the replicas in `reported` see its connections refused.
+fn replaced_after(reported: &[usize]) -> u32 {
     let mut cluster = ready(3);
     cluster.crash(0);
-    for at in told {
+    for at in reported {
         cluster.turn(*at, Some(Event::PeerReset(replica(0))));
     }
     let mut took = 0;
@@ -365,7 +365,7 @@ fn h17_views_per_minute_are_bounded_however_slow_the_disks_and_one_view_wins() {
                 cluster.pass(Duration::from_millis(10));
                 if tick % (flush / 10) == 0 {
                     for at in &all {
-                        for _ in 0..cluster.outside[*at].submitted.len() {
+                        for _ in 0..cluster.io[*at].submitted.len() {
                             cluster.complete_one(*at);
                         }
                     }

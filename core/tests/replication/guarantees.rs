@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::support::cluster::{CLUSTER, Cluster, EDGE, SHARD, replica, say};
+use crate::support::cluster::{CLUSTER, Cluster, EDGE, SHARD, message_of, replica};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::DiskOp;
 use tigerchat_core::shard::membership::Change;
@@ -35,7 +35,7 @@ fn ready(replicas: u8) -> Cluster {
 fn a_superblock_references_only_a_fully_durable_checkpoint() {
     let mut cluster = ready(1);
     let (zone, area) = (SUPERBLOCK_ZONE as u64, cluster.config.layout.hot_size());
-    let named = |cluster: &Cluster| Superblock::open(&cluster.outside[0].disk).unwrap().checkpoint.op();
+    let named = |cluster: &Cluster| Superblock::open(&cluster.io[0].disk).unwrap().checkpoint.op();
     let before = named(&cluster);
     let mut held = Vec::new();
     let mut superblocks = 0;
@@ -49,12 +49,12 @@ fn a_superblock_references_only_a_fully_durable_checkpoint() {
         cluster.number += 1;
         let body = number.to_string();
         let mut bytes = Vec::new();
-        say(cluster.key(number), &body).encode(&mut bytes).unwrap();
+        message_of(cluster.key(number), &body).encode(&mut bytes).unwrap();
         cluster.post_request(RequestKind::Commands, &bytes);
         for _ in 0..20 {
-            cluster.only_time(Duration::from_millis(1));
+            cluster.advance_clock(Duration::from_millis(1));
             cluster.settle_frames();
-            for op in std::mem::take(&mut cluster.outside[0].submitted) {
+            for op in std::mem::take(&mut cluster.io[0].submitted) {
                 superblocks += usize::from(matches!(op, DiskOp::Write { offset, .. } if offset < zone));
                 if is_of_a_checkpoint(&op) {
                     held.push(op);
@@ -71,10 +71,10 @@ fn a_superblock_references_only_a_fully_durable_checkpoint() {
         let event = cluster.complete(0, op);
         cluster.turn(0, Some(event));
         // The last of them was the flush, after which the superblock is written.
-        let more = std::mem::take(&mut cluster.outside[0].submitted);
+        let more = std::mem::take(&mut cluster.io[0].submitted);
         let (of_it, other): (Vec<_>, Vec<_>) = more.into_iter().partition(is_of_a_checkpoint);
         held.extend(of_it);
-        cluster.outside[0].submitted = other;
+        cluster.io[0].submitted = other;
     }
     cluster.settle();
     assert!(named(&cluster) > before, "and then it is named; {superblocks} writes of the superblock before");
@@ -96,9 +96,10 @@ fn an_edge_is_notified_when_its_session_expires() {
     let session = cluster.session;
     cluster.to_edge.clear();
     cluster.pass(LEASE);
-    let told = |frame: &Frame| frame.header.command() == Command::Eviction && frame.header.a.get() == session;
+    let reported =
+        |frame: &Frame| frame.header.command() == Command::Eviction && frame.header.a.get() == session;
     let why = |cluster: &Cluster| {
-        cluster.to_edge.iter().find(|frame| told(frame)).map(|frame| frame.header.flags.get())
+        cluster.to_edge.iter().find(|frame| reported(frame)).map(|frame| frame.header.flags.get())
     };
     assert_eq!(why(&cluster), Some(2), "the lease of session {session} ran out");
     // The eviction may be lost, so a ping with that session gets another one.
@@ -128,8 +129,8 @@ fn a_follower_catches_up_from_the_op_that_it_names() {
         cluster.deliver(Address::Edge(EDGE), replica(0), frame);
         cluster.settle();
         let committed = |frame: &&Frame| frame.header.command() == Command::Committed;
-        let told = |frame: &Frame| (frame.header.op.get(), frame.header.flags.get() & RESET);
-        cluster.to_edge.iter().filter(committed).map(told).collect::<Vec<_>>()
+        let reported = |frame: &Frame| (frame.header.op.get(), frame.header.flags.get() & RESET);
+        cluster.to_edge.iter().filter(committed).map(reported).collect::<Vec<_>>()
     };
     assert_eq!(follow(0, 9), [(commit, RESET)], "whoever names none begins now");
     let lacking = [(commit - 2, 0), (commit - 1, 0), (commit, 0)];
@@ -161,9 +162,9 @@ fn a_departing_voter_does_not_commit_its_own_removal() {
 }
 
 /// Submits a publish to replica 0 and drops the frames that it sends.
-fn prepare_unheard(cluster: &mut Cluster, number: u64) {
+fn prepare_unsent(cluster: &mut Cluster, number: u64) {
     let mut bytes = Vec::new();
-    say(cluster.key(number), "x").encode(&mut bytes).unwrap();
+    message_of(cluster.key(number), "x").encode(&mut bytes).unwrap();
     cluster.number += 1;
     cluster.post_request(RequestKind::Commands, &bytes);
     let (from, to, frame) = cluster.wire.pop_front().unwrap();
@@ -171,7 +172,7 @@ fn prepare_unheard(cluster: &mut Cluster, number: u64) {
     cluster.collect();
 }
 
-fn is_first_hand_prepare(from: &Address, frame: &Frame) -> bool {
+fn is_direct_prepare(from: &Address, frame: &Frame) -> bool {
     *from == replica(0) && frame.header.command() == Command::Prepare && frame.header.flags.get() & 1 == 0
 }
 
@@ -179,14 +180,14 @@ fn is_first_hand_prepare(from: &Address, frame: &Frame) -> bool {
 #[test]
 fn a_primary_resends_unacknowledged_entries_only_while_it_leads() {
     let mut cluster = ready(3);
-    prepare_unheard(&mut cluster, 2);
+    prepare_unsent(&mut cluster, 2);
     let op = cluster.view(0).op;
     let (mut again, mut deposed) = (0, 0);
     for _ in 0..3_000 {
-        cluster.only_time(Duration::from_millis(1));
+        cluster.advance_clock(Duration::from_millis(1));
         let (leads, view) = (cluster.view(0).is_primary, cluster.view(0).view);
         for (from, to, frame) in cluster.collect() {
-            if is_first_hand_prepare(&from, &frame) {
+            if is_direct_prepare(&from, &frame) {
                 assert!(frame.header.view.get() == 0 && frame.header.op.get() == op, "in view {view}");
                 again += 1;
             }
@@ -208,7 +209,7 @@ fn a_heartbeat_triggers_the_resend_of_a_lost_acknowledgement() {
     let mut cluster = ready(3);
     let head = cluster.view(0).op + 1;
     let mut bytes = Vec::new();
-    say(cluster.key(2), "x").encode(&mut bytes).unwrap();
+    message_of(cluster.key(2), "x").encode(&mut bytes).unwrap();
     cluster.number += 1;
     cluster.post_request(RequestKind::Commands, &bytes);
     for step in 0.. {
@@ -240,7 +241,7 @@ fn a_heartbeat_triggers_the_resend_of_a_lost_acknowledgement() {
 
 /// The reply to a membership query. Per member: its acknowledged op, its binary's release, and milliseconds
 /// since it was last heard. Then the current release and this replica's erasure progress.
-fn told(cluster: &mut Cluster) -> (Vec<(u64, u32, u32)>, Vec<u8>) {
+fn member_status(cluster: &mut Cluster) -> (Vec<(u64, u32, u32)>, Vec<u8>) {
     let mut frame = Frame { header: FrameHeader::new(Command::Reconfigure, CLUSTER, SHARD), payload: None };
     frame.seal(Address::Edge(EDGE), replica(0), 1, 7_000);
     cluster.to_edge.clear();
@@ -266,7 +267,7 @@ fn the_member_list_shows_lagging_and_silent_replicas() {
     let behind = cluster.view(0).op;
     (2..=5).for_each(|number| assert!(cluster.publish(number).is_some()));
     cluster.pass(MOMENT * 10);
-    let (members, rest) = told(&mut cluster);
+    let (members, rest) = member_status(&mut cluster);
     let known: Vec<_> = members.iter().map(|(op, release, _)| (*op, *release)).collect();
     assert_eq!(known, [(behind + 4, 1), (behind + 4, 1), (behind, 1)]);
     let silent = [0, 1, 2].map(|at: usize| members[at].2);
@@ -277,14 +278,14 @@ fn the_member_list_shows_lagging_and_silent_replicas() {
     let mut ping = Frame { header: FrameHeader::new(Command::Ping, CLUSTER, SHARD), payload: None };
     ping.seal(replica(2), replica(0), 99, 1);
     cluster.deliver(replica(2), replica(0), ping);
-    assert_eq!(told(&mut cluster).0[2], (0, RELEASE, 0));
+    assert_eq!(member_status(&mut cluster).0[2], (0, RELEASE, 0));
 }
 
 /// An acknowledgement counts only within the same configuration.
 #[test]
 fn h57_an_acknowledgement_from_another_configuration_is_not_counted() {
     let mut cluster = ready(3);
-    prepare_unheard(&mut cluster, 2);
+    prepare_unsent(&mut cluster, 2);
     while cluster.complete_one(0) {}
     let view = cluster.view(0);
     assert_eq!(view.commit_max + 1, view.op);
@@ -309,8 +310,8 @@ fn h25_a_truncated_entry_is_not_recovered_even_if_it_links() {
     let mut cluster = ready(3);
     let links = [(0, 1), (0, 2), (1, 0), (2, 0)].map(|(from, to)| (replica(from), replica(to)));
     cluster.cut.extend(links);
-    prepare_unheard(&mut cluster, 2);
-    prepare_unheard(&mut cluster, 3);
+    prepare_unsent(&mut cluster, 2);
+    prepare_unsent(&mut cluster, 3);
     while cluster.complete_one(0) {}
     let alone = cluster.view(0).op;
     // Not long enough to expire the session: the entry for that would overwrite these.
@@ -337,8 +338,8 @@ fn h45_a_session_with_a_pending_registration_is_not_evicted() {
     cluster.session = cluster.view(0).op;
     cluster.to_edge.clear();
     cluster.ping();
-    let is_told = |frame: &Frame| frame.header.command() == Command::Eviction;
-    assert!(!cluster.to_edge.iter().any(is_told));
+    let is_notified = |frame: &Frame| frame.header.command() == Command::Eviction;
+    assert!(!cluster.to_edge.iter().any(is_notified));
     cluster.stalled.clear();
     cluster.settle();
     let sessions: Vec<u64> = cluster.replica(0).sessions().iter().map(|one| one.session).collect();
@@ -349,7 +350,7 @@ fn h45_a_session_with_a_pending_registration_is_not_evicted() {
 #[test]
 fn a_feed_expires_after_five_seconds() {
     let mut cluster = ready(3);
-    for (renews, hears) in [(true, true), (false, false)] {
+    for (renews, receives) in [(true, true), (false, false)] {
         for second in 0..7_u64 {
             if renews || second == 0 {
                 let mut frame =
@@ -365,6 +366,6 @@ fn a_feed_expires_after_five_seconds() {
         cluster.to_edge.clear();
         cluster.publish(100 + u64::from(renews)).expect("acknowledged");
         let committed = |frame: &Frame| frame.header.command() == Command::Committed;
-        assert_eq!(cluster.to_edge.iter().any(committed), hears);
+        assert_eq!(cluster.to_edge.iter().any(committed), receives);
     }
 }

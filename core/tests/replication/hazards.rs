@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::cluster::{CLUSTER, Cluster, EDGE, SHARD, replica, say};
+use crate::support::cluster::{CLUSTER, Cluster, EDGE, SHARD, message_of, replica};
 use tigerchat_core::io::{DiskError, DiskOp, Event, Fatal};
 use tigerchat_core::shard::PIPELINE_MAX;
 use tigerchat_core::store::superblock::Superblock;
@@ -28,7 +28,7 @@ fn commands(frames: &[(Address, Address, Frame)]) -> Vec<Command> {
 /// Submits a publish to the primary, without delivering frames or completing disk operations.
 fn prepare_one(cluster: &mut Cluster, number: u64) {
     let mut bytes = Vec::new();
-    say(cluster.key(number), "x").encode(&mut bytes).unwrap();
+    message_of(cluster.key(number), "x").encode(&mut bytes).unwrap();
     cluster.number += 1;
     cluster.post_request(RequestKind::Commands, &bytes);
     let (from, to, frame) = cluster.wire.pop_front().unwrap();
@@ -59,7 +59,7 @@ fn h01_the_log_of_the_newest_view_wins_over_a_longer_one() {
     cluster.pass(Duration::from_millis(50));
     assert!(alone > cluster.view(1).op, "replica 0 has the longer log");
     (0..3).for_each(|at| cluster.crash(at));
-    assert!(Superblock::open(&cluster.outside[1].disk).unwrap().log_view > 0);
+    assert!(Superblock::open(&cluster.io[1].disk).unwrap().log_view > 0);
     cluster.cut.clear();
     cluster.start(0);
     cluster.start(1);
@@ -74,7 +74,7 @@ fn h01_the_log_of_the_newest_view_wins_over_a_longer_one() {
 fn h03_no_do_view_change_leaves_before_its_view_is_durable() {
     let mut cluster = ready(3);
     cluster.crash(0);
-    cluster.only_time(Duration::from_millis(400));
+    cluster.advance_clock(Duration::from_millis(400));
     // Both backups vote, receive each other's vote and enter the view. Their disks are stalled.
     let mut seen = Vec::new();
     for _ in 0..5 {
@@ -161,20 +161,20 @@ fn h07_a_replica_entering_a_newer_view_sends_no_commit_number_in_the_older_one()
     }
     let before = cluster.view(0).commit_max;
     cluster.cut.clear();
-    let mut said = 0;
+    let mut sent = 0;
     for _ in 0..500 {
-        cluster.only_time(Duration::from_millis(1));
+        cluster.advance_clock(Duration::from_millis(1));
         while cluster.complete_one(1) || cluster.complete_one(2) {}
         for (from, to, frame) in cluster.collect() {
             if from == replica(0) && matches!(to, Address::Replica { .. }) {
                 assert_eq!(frame.header.view.get(), 0, "what it says is durable");
                 assert!(frame.header.commit.get() <= before, "{:?}", frame.header.command());
-                said += u32::from(cluster.view(0).commit_max > before);
+                sent += u32::from(cluster.view(0).commit_max > before);
             }
             cluster.deliver(from, to, frame);
         }
     }
-    assert!(said > 0, "it knows of more, and speaks");
+    assert!(sent > 0, "it knows of more, and speaks");
     cluster.pass(LONG);
     assert_agree(&cluster);
 }
@@ -237,18 +237,18 @@ fn h09_duplicate_votes_of_one_replica_count_once() {
 fn h09_duplicate_do_view_changes_count_once() {
     let mut cluster = ready(5);
     [0, 3].into_iter().for_each(|at| cluster.crash(at));
-    let mut heard: Vec<(u64, Address)> = Vec::new();
+    let mut received: Vec<(u64, Address)> = Vec::new();
     for _ in 0..2_000 {
-        cluster.only_time(Duration::from_millis(1));
+        cluster.advance_clock(Duration::from_millis(1));
         for (from, to, frame) in cluster.collect() {
             assert_ne!(frame.header.command(), Command::StartView, "two of five elect nobody");
             if frame.header.command() == Command::DoViewChange && from != to {
                 let view = frame.header.view.get();
-                let first = heard.iter().find(|(of, _)| *of == view).map(|(_, from)| *from);
+                let first = received.iter().find(|(of, _)| *of == view).map(|(_, from)| *from);
                 if first.is_some_and(|first| first != from) {
                     continue;
                 }
-                heard.push((view, from));
+                received.push((view, from));
                 cluster.deliver(from, to, frame.clone());
                 cluster.deliver(from, to, frame.clone());
             }
@@ -258,7 +258,7 @@ fn h09_duplicate_do_view_changes_count_once() {
             while cluster.complete_one(at) {}
         }
     }
-    assert!(heard.len() > 1, "it was tried: {heard:?}");
+    assert!(received.len() > 1, "it was tried: {received:?}");
     assert_eq!(cluster.primary(), None);
     cluster.pass(LONG * 2);
     assert!(cluster.primary().is_some(), "with the third vote there is one");
@@ -271,7 +271,7 @@ fn h09_a_restarted_replica_votes_in_no_view_that_it_may_have_voted_in() {
     cluster.crash(0);
     let mut voted = Vec::new();
     for _ in 0..4_000 {
-        cluster.only_time(Duration::from_millis(1));
+        cluster.advance_clock(Duration::from_millis(1));
         let before = voted.len();
         for (from, to, frame) in cluster.collect() {
             // No do_view_change is delivered, so view changes keep repeating.
@@ -299,13 +299,13 @@ fn h10_no_start_view_leaves_before_the_new_log_is_durable() {
     cluster.crash(0);
     let mut announced = false;
     for _ in 0..2000 {
-        cluster.only_time(Duration::from_millis(1));
+        cluster.advance_clock(Duration::from_millis(1));
         let frames = cluster.collect();
         for (from, to, frame) in frames {
             if frame.header.command() == Command::StartView {
                 let view = frame.header.view.get();
                 let Address::Replica { replica: sender, .. } = from else { panic!("a replica") };
-                let disk = &cluster.outside[usize::from(sender.0)].disk;
+                let disk = &cluster.io[usize::from(sender.0)].disk;
                 assert_eq!(Superblock::open(disk).unwrap().log_view, view, "the disk says it first");
                 announced = true;
             }
@@ -499,7 +499,7 @@ fn h27_a_damaged_entry_is_fetched_from_a_peer_and_never_reported_as_absent() {
     assert_eq!([0, 1].map(|at| cluster.view(at).commit_max), [op - 1, op]);
     (0..2).for_each(|at| cluster.crash(at));
     let slot = cluster.config.layout.slot_offset(u32::try_from(op).unwrap());
-    cluster.outside[0].disk[usize::try_from(slot).unwrap() + 200] ^= 1;
+    cluster.io[0].disk[usize::try_from(slot).unwrap() + 200] ^= 1;
     cluster.cut.clear();
     cluster.lost.clear();
     cluster.start(0);
@@ -522,10 +522,10 @@ fn h31_only_a_failed_flush_stops_the_replica() {
         for (from, to, frame) in cluster.collect() {
             cluster.deliver(from, to, frame);
         }
-        let op = cluster.outside[1].submitted.remove(0);
+        let op = cluster.io[1].submitted.remove(0);
         let DiskOp::Write { token, .. } = op else { panic!("a write of the log") };
         cluster.turn(1, Some(Event::Stored { token, result: Err(error) }));
-        assert_eq!(cluster.outside[1].stopped, ends.then_some(Fatal::FsyncFailed), "{error:?}");
+        assert_eq!(cluster.io[1].stopped, ends.then_some(Fatal::FsyncFailed), "{error:?}");
         if !ends {
             cluster.settle();
             cluster.pass(Duration::from_millis(300));
@@ -563,11 +563,11 @@ fn h33_the_log_overwrites_only_durably_checkpointed_entries() {
     for number in 2..slots * 2 {
         if number == slots / 2 + 2 {
             // The checkpoint work is stalled, so no entry waits for it before the last slot.
-            cluster.only_time(Duration::from_millis(300));
+            cluster.advance_clock(Duration::from_millis(300));
         }
         prepare_one(&mut cluster, number);
-        while let Some(at) = cluster.outside[0].submitted.iter().position(|op| !of_a_checkpoint(op)) {
-            let op = cluster.outside[0].submitted.remove(at);
+        while let Some(at) = cluster.io[0].submitted.iter().position(|op| !of_a_checkpoint(op)) {
+            let op = cluster.io[0].submitted.remove(at);
             let event = cluster.complete(0, op);
             cluster.turn(0, Some(event));
         }
@@ -615,7 +615,7 @@ fn crash_in_a_checkpoint(stop_after: u32, power_lost: bool) -> bool {
     assert_eq!((cluster.view(0).op, cluster.view(0).checkpoint), (interval + 1, 0));
     for _ in 0..stop_after {
         if !cluster.complete_one(0) {
-            cluster.only_time(Duration::from_millis(1));
+            cluster.advance_clock(Duration::from_millis(1));
         }
     }
     let is_named = cluster.view(0).checkpoint > 0;
@@ -625,7 +625,7 @@ fn crash_in_a_checkpoint(stop_after: u32, power_lost: bool) -> bool {
     cluster.crash(0);
     cluster.start(0);
     cluster.settle();
-    assert_eq!(cluster.outside[0].stopped, None, "{context}");
+    assert_eq!(cluster.io[0].stopped, None, "{context}");
     cluster.pass(Duration::from_secs(8));
     cluster.register();
     let seq = cluster.publish(9_002).expect("serves again").seq;
@@ -637,9 +637,9 @@ fn crash_in_a_checkpoint(stop_after: u32, power_lost: bool) -> bool {
 fn h46_a_reply_names_the_request_that_it_answers() {
     let mut cluster = ready(3);
     let key = cluster.key(2);
-    cluster.request(&[say(key, "mine")]).unwrap();
+    cluster.request(&[message_of(key, "mine")]).unwrap();
     // The same request number with different commands must not get the other request's reply.
-    assert_eq!(cluster.again(&[say(key, "other")]), None);
+    assert_eq!(cluster.again(&[message_of(key, "other")]), None);
 }
 
 /// The link from the primary to one backup is permanently cut. That backup keeps up through the other one.
@@ -678,7 +678,7 @@ fn h12_a_full_pipeline_that_was_committed_survives_its_primary() {
     let pipeline = u8::try_from(PIPELINE_MAX).unwrap();
     let mut cluster = Cluster::with_slots(3, 64);
     (cluster.config.pipeline, cluster.config.window) = (pipeline, pipeline + 1);
-    let mut cluster = cluster.formatted_anew().with_room();
+    let mut cluster = cluster.reformatted().with_room();
     cluster.pass(Duration::from_millis(30));
     let before = cluster.view(0).op;
     cluster.cut = vec![(replica(0), replica(2)), (replica(2), replica(0))];
@@ -686,7 +686,7 @@ fn h12_a_full_pipeline_that_was_committed_survives_its_primary() {
     let body = "x".repeat(1_000);
     for request in 0..=u64::from(pipeline) {
         let mut bytes = Vec::new();
-        let long = (0..5).map(|one| say(cluster.key(request * 5 + one), &body));
+        let long = (0..5).map(|one| message_of(cluster.key(request * 5 + one), &body));
         long.for_each(|publish| publish.encode(&mut bytes).unwrap());
         cluster.number += 1;
         cluster.post_request(RequestKind::Commands, &bytes);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::cluster::{Cluster, say};
+use crate::support::cluster::{Cluster, message_of};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::{DiskError, DiskOp, Event};
 use tigerchat_core::shard::membership::Change;
@@ -43,13 +43,13 @@ fn h58_leadership_moves_to_the_target_without_a_pause() {
                 continue;
             }
             let before = cluster.primary().expect("somebody leads");
-            assert_eq!(cluster.hand_over(target), None);
+            assert_eq!(cluster.transfer_leader(target), None);
             cluster.settle();
             cluster.pass(SHORT);
             assert_eq!(cluster.primary(), Some(target));
-            let told = cluster.replica(before).hand_overs();
-            assert!(told.begun > 0);
-            assert_eq!((told.done, told.given_up, told.refused), (told.begun, 0, 0));
+            let reported = cluster.replica(before).hand_overs();
+            assert!(reported.begun > 0);
+            assert_eq!((reported.done, reported.given_up, reported.refused), (reported.begun, 0, 0));
             number += 1;
             assert_eq!(cluster.publish(number).expect("served").seq, number);
             cluster.pass(Duration::from_millis(150));
@@ -64,18 +64,18 @@ fn h58_leadership_moves_to_the_target_without_a_pause() {
 fn h58_entries_in_flight_commit_first_and_new_requests_wait() {
     let mut cluster = ready(3);
     let mut bytes = Vec::new();
-    say(cluster.key(11), "in flight").encode(&mut bytes).unwrap();
+    message_of(cluster.key(11), "in flight").encode(&mut bytes).unwrap();
     cluster.number += 1;
     cluster.post_request(RequestKind::Commands, &bytes);
     let (from, to, frame) = cluster.wire.pop_front().unwrap();
     cluster.deliver(from, to, frame);
     let head = cluster.view(0).op;
-    assert_eq!(cluster.hand_over(1), None);
+    assert_eq!(cluster.transfer_leader(1), None);
     assert!(cluster.replica(0).is_handing_over());
     // Another request while the pipeline drains.
     let key = cluster.key(12);
     let mut late = Vec::new();
-    say(key, "late").encode(&mut late).unwrap();
+    message_of(key, "late").encode(&mut late).unwrap();
     cluster.number += 1;
     cluster.post_request(RequestKind::Commands, &late);
     let (from, to, frame) = cluster.wire.pop_back().unwrap();
@@ -93,19 +93,19 @@ fn h58_entries_in_flight_commit_first_and_new_requests_wait() {
             && frame.header.b.get() != 0
     });
     assert!(announced, "the new one says so without being asked");
-    assert_eq!(cluster.again(&[say(key, "late")]).expect("served")[0].seq, 12);
+    assert_eq!(cluster.again(&[message_of(key, "late")]).expect("served")[0].seq, 12);
 }
 
 #[test]
 fn h58_a_transfer_without_an_eligible_target_is_refused_at_once() {
     let mut cluster = ready(3);
-    assert_eq!(cluster.hand_over(0), Some(ErrorCode::ReplicaUnknown), "it leads already");
-    assert_eq!(cluster.hand_over(9), Some(ErrorCode::ReplicaUnknown));
+    assert_eq!(cluster.transfer_leader(0), Some(ErrorCode::ReplicaUnknown), "it leads already");
+    assert_eq!(cluster.transfer_leader(9), Some(ErrorCode::ReplicaUnknown));
     let id = cluster.join();
     assert_eq!(cluster.change(&Change::Standby { id, address: Vec::new() }), None);
     cluster.pass(LONG);
     assert_eq!(
-        cluster.hand_over(usize::from(id.0)),
+        cluster.transfer_leader(usize::from(id.0)),
         Some(ErrorCode::ReplicaUnknown),
         "a standby does not lead"
     );
@@ -118,13 +118,13 @@ fn h58_leadership_is_not_transferred_to_a_crashed_replica() {
     let mut cluster = ready(3);
     cluster.crash(1);
     // The primary does not know yet, so it attempts the transfer and times out.
-    assert_eq!(cluster.hand_over(1), None);
-    assert_eq!(cluster.hand_over(2), Some(ErrorCode::ChangeInFlight));
+    assert_eq!(cluster.transfer_leader(1), None);
+    assert_eq!(cluster.transfer_leader(2), Some(ErrorCode::ChangeInFlight));
     assert_stays(&mut cluster, 11);
     assert_eq!(cluster.replica(0).hand_overs().given_up, 1);
     cluster.pass(Duration::from_secs(1));
-    assert_eq!(cluster.hand_over(1), Some(ErrorCode::NotCaughtUp));
-    assert_eq!(cluster.hand_over(2), None);
+    assert_eq!(cluster.transfer_leader(1), Some(ErrorCode::NotCaughtUp));
+    assert_eq!(cluster.transfer_leader(2), None);
     cluster.settle();
     cluster.pass(SHORT);
     assert_eq!(cluster.primary(), Some(2));
@@ -137,13 +137,13 @@ fn h58_leadership_is_not_transferred_to_a_lagging_replica() {
     for number in 11..=20 {
         cluster.publish(number).expect("acknowledged");
     }
-    assert_eq!(cluster.hand_over(1), Some(ErrorCode::NotCaughtUp));
+    assert_eq!(cluster.transfer_leader(1), Some(ErrorCode::NotCaughtUp));
     cluster.stalled.clear();
     cluster.pass(Duration::from_millis(100));
     // The target is slightly behind: it knows of an entry that is not durable on its disk, and declines.
     cluster.stalled.push(1);
     cluster.publish(21).expect("acknowledged");
-    assert_eq!(cluster.hand_over(1), None);
+    assert_eq!(cluster.transfer_leader(1), None);
     cluster.settle();
     assert_eq!(cluster.replica(0).hand_overs().refused, 1);
     assert_stays(&mut cluster, 22);
@@ -168,7 +168,7 @@ fn h58_leadership_is_not_transferred_during_a_state_transfer() {
             break;
         }
         refused += 1;
-        assert!(cluster.hand_over(1).is_some() || cluster.replica(0).is_handing_over());
+        assert!(cluster.transfer_leader(1).is_some() || cluster.replica(0).is_handing_over());
         cluster.settle();
         assert_eq!(cluster.primary(), Some(0));
     }
@@ -182,12 +182,12 @@ fn h58_leadership_is_not_transferred_to_a_failing_disk_or_a_skewed_clock() {
     let mut cluster = ready(3);
     cluster.stalled.push(1);
     cluster.publish(11).expect("acknowledged");
-    let write = cluster.outside[1].submitted.iter().position(|op| matches!(op, DiskOp::Write { .. }));
-    let DiskOp::Write { token, .. } = cluster.outside[1].submitted.remove(write.expect("its log")) else {
+    let write = cluster.io[1].submitted.iter().position(|op| matches!(op, DiskOp::Write { .. }));
+    let DiskOp::Write { token, .. } = cluster.io[1].submitted.remove(write.expect("its log")) else {
         panic!("a write")
     };
     cluster.turn(1, Some(Event::Stored { token, result: Err(DiskError::Full) }));
-    assert_eq!(cluster.hand_over(1), None);
+    assert_eq!(cluster.transfer_leader(1), None);
     cluster.settle();
     assert_eq!(cluster.replica(0).hand_overs().refused, 1);
     assert_stays(&mut cluster, 12);
@@ -195,7 +195,7 @@ fn h58_leadership_is_not_transferred_to_a_failing_disk_or_a_skewed_clock() {
     cluster.pass(LONG);
 
     cluster.clocks.push((1, 5_000));
-    assert_eq!(cluster.hand_over(1), None);
+    assert_eq!(cluster.transfer_leader(1), None);
     cluster.settle();
     assert_eq!(cluster.replica(0).hand_overs().refused, 2);
     assert_stays(&mut cluster, 13);
@@ -207,7 +207,7 @@ fn h58_an_interrupted_transfer_loses_nothing() {
     for victim in [0, 1] {
         for delivered in 0..12 {
             let mut cluster = ready(3);
-            assert_eq!(cluster.hand_over(1), None);
+            assert_eq!(cluster.transfer_leader(1), None);
             for _ in 0..delivered {
                 let frames = cluster.collect();
                 frames.into_iter().for_each(|(from, to, frame)| cluster.deliver(from, to, frame));
@@ -252,7 +252,7 @@ fn h58_two_balancers_that_disagree_cost_a_view_each_and_no_request() {
     let mut cluster = ready(3);
     let (mut asked, mut number) = (0, 10);
     for round in 0..60 {
-        if cluster.hand_over(1 + round % 2).is_none() {
+        if cluster.transfer_leader(1 + round % 2).is_none() {
             asked += 1;
         }
         cluster.settle();
@@ -290,13 +290,13 @@ fn h58_leadership_is_not_transferred_during_a_superblock_write() {
     }
     cluster.pass(Duration::from_millis(150));
     assert!(cluster.view(0).checkpoint > 0 && cluster.view(1).checkpoint == 0);
-    assert_eq!(cluster.hand_over(1), None);
+    assert_eq!(cluster.transfer_leader(1), None);
     cluster.settle();
     assert_eq!(cluster.replica(0).hand_overs().refused, 1);
     assert_stays(&mut cluster, 11);
     cluster.superblock_held.clear();
     cluster.pass(SHORT);
-    assert_eq!(cluster.hand_over(1), None);
+    assert_eq!(cluster.transfer_leader(1), None);
     cluster.settle();
     assert_eq!(cluster.primary(), Some(1));
 }

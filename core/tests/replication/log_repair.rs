@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::storage::disk_faults::isolate;
-use crate::support::cluster::{Cluster, EDGE, replica, say};
+use crate::support::cluster::{Cluster, EDGE, message_of, replica};
 use tigerchat_core::store::superblock::Superblock;
 use tigerchat_core::types::Address;
 use tigerchat_core::vsr::replica::Status;
@@ -26,7 +26,7 @@ fn ready(wal_slots: u32) -> Cluster {
 fn only_committed_ops_execute_even_after_a_state_transfer() {
     let mut cluster = ready(16);
     isolate(&mut cluster, 2);
-    assert_eq!(cluster.hand_over(1), None);
+    assert_eq!(cluster.transfer_leader(1), None);
     cluster.pass(MOMENT);
     assert_eq!(cluster.primary(), Some(1));
     cluster.register();
@@ -36,7 +36,7 @@ fn only_committed_ops_execute_even_after_a_state_transfer() {
     let behind = cluster.view(2).checkpoint;
     cluster.cut.clear();
     for _ in 0..3_000 {
-        cluster.only_time(Duration::from_millis(1));
+        cluster.advance_clock(Duration::from_millis(1));
         while let frames = cluster.collect()
             && !frames.is_empty()
         {
@@ -68,7 +68,7 @@ fn with_damaged(damaged: impl Fn(u64) -> bool) -> Cluster {
     let layout = cluster.config.layout;
     for op in (1..=400).filter(|op| damaged(*op)) {
         let slot = layout.slot_offset(u32::try_from(op).unwrap());
-        cluster.outside[1].disk[usize::try_from(slot).unwrap() + 200] ^= 1;
+        cluster.io[1].disk[usize::try_from(slot).unwrap() + 200] ^= 1;
     }
     cluster.lost = vec![Command::Prepare];
     cluster.start(1);
@@ -93,9 +93,9 @@ fn a_log_longer_than_memory_is_served_to_peers() {
             frame.header.b = u64::try_from(half >> 64).unwrap().into();
         });
         while cluster.complete_one(1) {}
-        let is_it = |frame: &Frame| frame.header.command() == Command::Prepare && frame.header.op == op;
+        let matches = |frame: &Frame| frame.header.command() == Command::Prepare && frame.header.op == op;
         given +=
-            cluster.collect().iter().filter(|(from, _, frame)| *from == replica(1) && is_it(frame)).count();
+            cluster.collect().iter().filter(|(from, _, frame)| *from == replica(1) && matches(frame)).count();
     }
     assert_eq!(given, 399);
 }
@@ -108,7 +108,7 @@ fn a_new_primary_first_repairs_a_log_longer_than_memory() {
     cluster.crash(0);
     cluster.lost.clear();
     for _ in 0..LONG.as_millis() {
-        cluster.only_time(Duration::from_millis(1));
+        cluster.advance_clock(Duration::from_millis(1));
         while let frames = cluster.collect()
             && !frames.is_empty()
         {
@@ -134,7 +134,7 @@ fn a_new_primary_first_repairs_a_log_longer_than_memory() {
 /// Submits a publish to replica 0 and returns the frames that it sends.
 fn prepare(cluster: &mut Cluster, number: u64) -> Vec<(Address, Address, Frame)> {
     let mut bytes = Vec::new();
-    say(cluster.key(number), "x").encode(&mut bytes).unwrap();
+    message_of(cluster.key(number), "x").encode(&mut bytes).unwrap();
     cluster.number += 1;
     cluster.post_request(RequestKind::Commands, &bytes);
     let (from, to, frame) = cluster.wire.pop_front().expect("there is a primary");
@@ -186,10 +186,10 @@ fn the_superblock_of_a_new_view_records_the_commit_number() {
     }
     cluster.pass(MOMENT);
     let committed = cluster.view(1).commit;
-    assert_eq!((cluster.hand_over(1), cluster.view(1).checkpoint), (None, 0));
+    assert_eq!((cluster.transfer_leader(1), cluster.view(1).checkpoint), (None, 0));
     cluster.pass(MOMENT);
     for at in 0..3 {
-        let superblock = Superblock::open(&cluster.outside[at].disk).unwrap();
+        let superblock = Superblock::open(&cluster.io[at].disk).unwrap();
         assert_eq!((superblock.log_view, superblock.commit), (1, committed), "replica {at}");
     }
 }
@@ -210,7 +210,7 @@ fn an_entry_is_acknowledged_once() {
             cluster.deliver(from, to, frame);
         }
         while (0..3).any(|at| cluster.complete_one(at)) {}
-        cluster.only_time(Duration::from_millis(1));
+        cluster.advance_clock(Duration::from_millis(1));
         frames = cluster.collect();
     }
     acks.sort_unstable();
@@ -239,7 +239,7 @@ fn h36_entries_stay_in_the_log_until_their_checkpoint_is_in_the_superblock() {
     cluster.superblock_held.clear();
     cluster.start(0);
     cluster.pass(MOMENT);
-    assert_eq!((cluster.outside[0].stopped, cluster.view(0).commit), (None, view.op));
+    assert_eq!((cluster.io[0].stopped, cluster.view(0).commit), (None, view.op));
     cluster.register();
     cluster.number = acknowledged + 1;
     assert_eq!(cluster.publish(99).expect("it serves").seq, acknowledged + 1);
@@ -250,7 +250,7 @@ fn h36_entries_stay_in_the_log_until_their_checkpoint_is_in_the_superblock() {
 fn h20_a_long_repair_does_not_pause_between_batches() {
     let mut cluster = Cluster::with_slots(3, 64);
     cluster.config.pipeline = 8;
-    let mut cluster = cluster.formatted_anew().with_room();
+    let mut cluster = cluster.reformatted().with_room();
     cluster.pass(MOMENT);
     isolate(&mut cluster, 2);
     (1..=14).for_each(|number| assert!(cluster.publish(number).is_some()));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::cluster::{CLUSTER, Cluster, EDGE, SHARD, replica, say};
+use crate::support::cluster::{CLUSTER, Cluster, EDGE, SHARD, message_of, replica};
 use tigerchat_core::io::Fatal;
 use tigerchat_core::shard::membership::Change;
 use tigerchat_core::types::{Address, TenantId};
@@ -28,7 +28,7 @@ fn ask_alone(cluster: &mut Cluster, requests: u64) {
     }
     for number in 0..requests {
         let mut bytes = Vec::new();
-        say(cluster.key(100 + number), "short").encode(&mut bytes).unwrap();
+        message_of(cluster.key(100 + number), "short").encode(&mut bytes).unwrap();
         cluster.number += 1;
         cluster.send_request(RequestKind::Commands, &bytes);
     }
@@ -61,7 +61,7 @@ fn the_reply_to_a_change_names_its_request() {
     let mut cluster = ready(3);
     let mut frame = Frame { header: FrameHeader::new(Command::Reconfigure, CLUSTER, SHARD), payload: None };
     let bytes = Change::Remove { id: tigerchat_core::types::ReplicaId(9) }.encode();
-    let mut draft = cluster.outside[0].pool.draft(bytes.len()).expect("pool");
+    let mut draft = cluster.io[0].pool.draft(bytes.len()).expect("pool");
     draft.extend(&bytes).unwrap();
     frame.payload = Some(draft.seal());
     frame.header.nonce = 77_u128.into();
@@ -83,10 +83,10 @@ fn h24_a_sole_voter_with_an_uncertain_head_exits() {
     cluster.crash(0);
     let slot = u32::try_from(next % u64::from(cluster.config.layout.wal_slots)).unwrap();
     let offset = usize::try_from(cluster.config.layout.slot_offset(slot)).unwrap();
-    cluster.outside[0].disk[offset..offset + 512].fill(0xA7);
+    cluster.io[0].disk[offset..offset + 512].fill(0xA7);
     cluster.start(0);
     cluster.pass(Duration::from_millis(500));
-    assert_eq!(cluster.outside[0].stopped, Some(Fatal::LogLost));
+    assert_eq!(cluster.io[0].stopped, Some(Fatal::LogLost));
 }
 
 /// A request for entries without digests refers to one view's log, so a replica in another view has no answer.
@@ -129,7 +129,7 @@ fn a_single_replica_answers_a_linearizable_read_at_once() {
     let history = Query::History { tenant: TenantId(1), room: "general", from: 1, limit: 3 };
     history.encode(&mut query).unwrap();
     let mut frame = Frame { header: FrameHeader::new(Command::Query, CLUSTER, SHARD), payload: None };
-    let mut draft = cluster.outside[0].pool.draft(query.len()).expect("pool");
+    let mut draft = cluster.io[0].pool.draft(query.len()).expect("pool");
     draft.extend(&query).unwrap();
     frame.payload = Some(draft.seal());
     (frame.header.nonce, frame.header.flags) = (7.into(), 1.into());
@@ -151,7 +151,7 @@ fn a_replica_requests_exactly_its_three_missing_entries() {
         cluster.publish(number).expect("two are a quorum");
     }
     cluster.cut.clear();
-    cluster.only_time(Duration::from_millis(21));
+    cluster.advance_clock(Duration::from_millis(21));
     for (from, to, frame) in cluster.collect() {
         if to == replica(2) && frame.header.command() == Command::Commit {
             cluster.deliver(from, to, frame);

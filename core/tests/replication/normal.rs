@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::cluster::{Cluster, replica, say};
+use crate::support::cluster::{Cluster, message_of, replica};
 use tigerchat_core::machine::Machine as _;
 use tigerchat_core::offline::Stopped;
 use tigerchat_core::vsr::replica::Status;
@@ -58,13 +58,13 @@ fn the_log_wraps_many_times_and_a_restart_replays_the_rest() {
 fn another_primary_takes_over_and_a_retry_is_not_doubled() {
     let mut cluster = ready(3);
     let (key, body) = (cluster.key(1), "once");
-    let first = cluster.request(&[say(key, body)]).unwrap()[0];
+    let first = cluster.request(&[message_of(key, body)]).unwrap()[0];
     cluster.crash(0);
     cluster.pass(LONG);
     assert_eq!(cluster.primary(), Some(1));
     // The same request again: its reply. A new request with the same key: a duplicate.
-    assert_eq!(cluster.again(&[say(key, body)]).unwrap()[0], first);
-    let again = cluster.request(&[say(key, body)]).unwrap()[0];
+    assert_eq!(cluster.again(&[message_of(key, body)]).unwrap()[0], first);
+    let again = cluster.request(&[message_of(key, body)]).unwrap()[0];
     assert!(again.duplicate && again.seq == first.seq && again.chain == first.chain);
     cluster.start(0);
     cluster.pass(LONG);
@@ -150,14 +150,14 @@ fn h18_every_pattern_of_one_way_links_leads_to_service_after_healing_and_never_t
             }
         }
         let key = cluster.key(1);
-        let before = cluster.request(&[say(key, "x")]);
+        let before = cluster.request(&[message_of(key, "x")]);
         cluster.pass(LONG);
         cluster.cut.clear();
         cluster.pass(LONG * 2);
         // The edge was silent for longer than its lease. In the new session, the key reveals what was
         // committed.
         cluster.register();
-        let outcome = cluster.request(&[say(key, "x")]).expect("served after healing")[0];
+        let outcome = cluster.request(&[message_of(key, "x")]).expect("served after healing")[0];
         assert!(before.is_none_or(|before| before[0].seq == outcome.seq && outcome.duplicate));
         assert_eq!(outcome.error, None, "pattern {pattern:06b}");
         cluster.pass(Duration::from_millis(500));
@@ -174,7 +174,7 @@ fn a_stopped_replicas_file_is_read_without_changing_it() {
     }
     cluster.pass(Duration::from_millis(100));
     for at in 0..3 {
-        let disk = &cluster.outside[at].disk;
+        let disk = &cluster.io[at].disk;
         let stopped = Stopped::read(&mut |offset, into: &mut [u8]| {
             let from = usize::try_from(offset).unwrap();
             into.copy_from_slice(&disk[from..from + into.len()]);
@@ -198,7 +198,7 @@ fn a_slow_backup_needs_no_state_transfer() {
     for number in 1..=120 {
         let mut bytes = Vec::new();
         let body = number.to_string();
-        say(cluster.key(number), &body).encode(&mut bytes).unwrap();
+        message_of(cluster.key(number), &body).encode(&mut bytes).unwrap();
         cluster.number += 1;
         cluster.post_request(RequestKind::Commands, &bytes);
         // Its disk completes one operation while the others complete all of theirs.
@@ -213,7 +213,7 @@ fn a_slow_backup_needs_no_state_transfer() {
         if number % 3 != 0 {
             cluster.complete_one(2);
         }
-        cluster.only_time(Duration::from_millis(2));
+        cluster.advance_clock(Duration::from_millis(2));
         let lag = cluster.view(0).op - cluster.view(2).op.min(cluster.view(0).op);
         assert!(lag <= 16, "{lag} behind at message {number}");
     }
@@ -324,7 +324,7 @@ fn h20_a_replica_requests_nothing_beyond_its_op_limit() {
     cluster.pass(Duration::from_millis(100));
     let mut asked = 0;
     for _ in 0..300 {
-        cluster.only_time(Duration::from_millis(1));
+        cluster.advance_clock(Duration::from_millis(1));
         for (from, to, frame) in cluster.collect() {
             asked +=
                 usize::from(from == replica(behind) && frame.header.command() == Command::RequestPrepare);

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::support::cluster::{CLUSTER, Cluster, SHARD, replica, say};
+use crate::support::cluster::{CLUSTER, Cluster, SHARD, message_of, replica};
 use tigerchat_core::io::Event;
 use tigerchat_core::pool::Pool;
 use tigerchat_core::types::{Address, EdgeId, TenantId};
@@ -52,16 +52,16 @@ impl Edges {
     fn publish(&mut self, edge: u64, session: u64, number: u64) {
         let (key, body) = (self.cluster.key(edge * 100 + number), "x".repeat(300));
         let mut commands = Vec::new();
-        say(key, &body).encode(&mut commands).unwrap();
+        message_of(key, &body).encode(&mut commands).unwrap();
         self.ask(edge, session, number, &commands);
     }
 
     /// The number of queued and in-flight requests together, and their limit.
     fn requests(&self) -> (usize, usize) {
-        let [waiting, flying, ..] = self.cluster.replica(0).loads();
-        assert_eq!((waiting.what, flying.what), ("requests that wait", "requests in flight"));
-        assert_eq!(waiting.limit, flying.limit);
-        (waiting.holds + flying.holds, flying.limit)
+        let [waiting, in_flight, ..] = self.cluster.replica(0).loads();
+        assert_eq!((waiting.what, in_flight.what), ("requests that wait", "requests in flight"));
+        assert_eq!(waiting.limit, in_flight.limit);
+        (waiting.holds + in_flight.holds, in_flight.limit)
     }
 
     fn refused(&self) -> u64 {
@@ -148,9 +148,9 @@ fn h20_new_entries_do_not_starve_repairs() {
     cluster.cut.clear();
     let prepares = cluster.missed.take().expect("wanted");
     let of = |op: u64| {
-        let is_it =
+        let matches =
             |frame: &&Frame| frame.header.command() == Command::Prepare && frame.header.op.get() == op;
-        prepares.iter().find(is_it).expect("it was sent").clone()
+        prepares.iter().find(matches).expect("it was sent").clone()
     };
     let new = head + 10..=head + 20;
     let missing = [head + 3, head + 2, head + 2, head + 4, head + 1];
@@ -173,9 +173,9 @@ fn a_backup_redirects_a_read_meant_for_the_primary() {
     frame.seal(from, to, 1, cluster.counter);
     cluster.deliver(from, to, frame);
     cluster.settle();
-    let said: Vec<_> =
+    let sent: Vec<_> =
         cluster.to_edge.iter().map(|frame| (frame.header.command(), frame.header.a.get())).collect();
-    assert_eq!(said, [(Command::PongClient, 0)]);
+    assert_eq!(sent, [(Command::PongClient, 0)]);
 }
 
 /// The requester waits for a block or for a negative answer, which names the missing block.
@@ -187,12 +187,12 @@ fn a_missing_block_is_reported_by_its_reference() {
     let checkpoint = cluster.view(0).checkpoint;
     assert!(checkpoint > 0);
     let name = [&5_u64.to_le_bytes()[..], &[7; 32]].concat();
-    let mut names = cluster.outside[1].pool.draft(name.len()).expect("a buffer");
+    let mut names = cluster.io[1].pool.draft(name.len()).expect("a buffer");
     names.extend(&name).expect("it fits");
     cluster.forge(1, 0, Command::RequestBlocks, |frame| frame.payload = Some(names.seal()));
     while cluster.complete_one(0) {}
-    let said = cluster.collect();
-    let gone = said.iter().find(|(_, _, frame)| frame.header.command() == Command::Block).expect("an answer");
+    let sent = cluster.collect();
+    let gone = sent.iter().find(|(_, _, frame)| frame.header.command() == Command::Block).expect("an answer");
     assert_eq!((gone.1, gone.2.header.flags.get(), gone.2.body()), (replica(1), 1, &name[..]));
     assert_eq!(
         gone.2.header.op.get(),
@@ -233,13 +233,13 @@ fn h45_an_edge_is_notified_if_sessions_run_out_before_its_registration_executes(
     edges.ask(sessions, 0, 0, &[]);
     edges.ask(sessions + 1, 0, 0, &[]);
     edges.cluster.settle();
-    let told: Vec<_> = edges
+    let reported: Vec<_> = edges
         .cluster
         .to_edge
         .iter()
         .map(|frame| (frame.header.command(), frame.header.flags.get()))
         .collect();
-    assert_eq!(told, [(Command::Reply, 0), (Command::Eviction, SESSIONS_FULL)]);
+    assert_eq!(reported, [(Command::Reply, 0), (Command::Eviction, SESSIONS_FULL)]);
 }
 
 /// A request of many small commands fits in an entry, but its outcomes would not fit in a reply.
@@ -264,7 +264,7 @@ fn h55_block_requests_of_peers_stay_within_their_buffer_budget() {
     for first in (1..=40_u64).step_by(8) {
         let names = (first..first + 8).flat_map(|address| [&address.to_le_bytes()[..], &[7; 32]].concat());
         let names: Vec<u8> = names.collect();
-        let mut draft = cluster.outside[1].pool.draft(names.len()).expect("a buffer");
+        let mut draft = cluster.io[1].pool.draft(names.len()).expect("a buffer");
         draft.extend(&names).expect("it fits");
         cluster.forge(1, 0, Command::RequestBlocks, |frame| frame.payload = Some(draft.seal()));
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::cluster::{Cluster, replica, say};
+use crate::support::cluster::{Cluster, message_of, replica};
 use tigerchat_core::vsr::replica::Status;
 
 const LONG: Duration = Duration::from_secs(3);
@@ -22,7 +22,7 @@ fn serves(cluster: &mut Cluster, number: u64) -> bool {
     let (key, body) = (cluster.key(number), number.to_string());
     cluster.number += 1;
     for _ in 0..60 {
-        if cluster.again(&[say(key, &body)]).is_some_and(|outcomes| outcomes[0].error.is_none()) {
+        if cluster.again(&[message_of(key, &body)]).is_some_and(|outcomes| outcomes[0].error.is_none()) {
             return true;
         }
         cluster.ping();

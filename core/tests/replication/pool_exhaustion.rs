@@ -22,7 +22,7 @@ fn ready() -> Cluster {
 
 /// Takes all but `leaves` of a replica's buffers that fit a sector. Small frames still find buffers.
 fn take(cluster: &Cluster, at: usize, leaves: usize) -> Vec<Draft> {
-    let pool = &cluster.outside[at].pool;
+    let pool = &cluster.io[at].pool;
     let taken = pool.free(SECTOR) - leaves;
     (0..taken).map(|_| pool.draft(SECTOR).expect("counted")).collect()
 }
@@ -86,7 +86,7 @@ fn h19_a_primary_that_finds_no_buffer_for_an_entry_is_replaced() {
 /// Fails all pending log writes of a replica.
 fn refuse_log(cluster: &mut Cluster, at: usize) {
     let log = SUPERBLOCK_ZONE as u64..cluster.config.layout.hot_size();
-    for op in std::mem::take(&mut cluster.outside[at].submitted) {
+    for op in std::mem::take(&mut cluster.io[at].submitted) {
         let DiskOp::Write { token, offset, .. } = op else { panic!("only the log waits: {op:?}") };
         assert!(log.contains(&offset));
         cluster.turn(at, Some(Event::Stored { token, result: Err(DiskError::Write) }));
@@ -111,13 +111,13 @@ fn h19_entries_with_failed_writes_are_released_once_checkpointed() {
         cluster.log_held.clear();
         cluster.pass(5 * MOMENT);
         assert!(cluster.view(1).checkpoint > 50);
-        let free = [1, 2].map(|at| cluster.outside[at].pool.free(1));
+        let free = [1, 2].map(|at| cluster.io[at].pool.free(1));
         assert_eq!(free[0], free[1], "as where nothing was refused");
     }
 }
 
 /// The backups report that they have reached their op limit.
-fn say_no_room(cluster: &mut Cluster) {
+fn report_op_limit(cluster: &mut Cluster) {
     let head = cluster.view(0).op;
     let half = cluster.replica(0).header(head).expect("known").digest().half();
     for backup in [1, 2] {
@@ -136,13 +136,13 @@ fn h35_a_brief_buffer_shortage_is_not_treated_as_a_full_disk() {
     let mut cluster = ready();
     let taken = take(&cluster, 0, 0);
     assert!(cluster.publish(2).is_none(), "there is no buffer");
-    say_no_room(&mut cluster);
+    report_op_limit(&mut cluster);
     drop(taken);
     let head = cluster.view(0).op;
     for _ in 0..10 {
         cluster.pass(MOMENT);
         assert_eq!(cluster.view(0).op, head, "held");
-        say_no_room(&mut cluster);
+        report_op_limit(&mut cluster);
     }
     assert_eq!(cluster.replica(0).abdications()[Abdication::NoProgress as usize], 0);
     cluster.pass(2 * MOMENT);

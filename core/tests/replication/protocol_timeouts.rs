@@ -8,10 +8,10 @@ use crate::support::cluster::Cluster;
 fn a_leader_transfer_is_abandoned_after_leader_transfer() {
     let mut cluster = Cluster::new(3);
     cluster.protocol_timeouts.leader_transfer = Duration::from_millis(400);
-    let mut cluster = cluster.formatted_anew().with_room();
+    let mut cluster = cluster.reformatted().with_room();
     cluster.pass(Duration::from_millis(150));
     cluster.crash(1);
-    assert_eq!(cluster.hand_over(1), None);
+    assert_eq!(cluster.transfer_leader(1), None);
     cluster.pass(Duration::from_millis(390));
     assert!(cluster.replica(0).is_handing_over());
     cluster.pass(Duration::from_millis(20));

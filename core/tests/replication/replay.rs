@@ -13,12 +13,12 @@ use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 const MOMENT: Duration = Duration::from_millis(150);
 const AGAIN: Duration = Duration::from_millis(50);
 
-type Said = (Address, Address, Frame);
+type Sent = (Address, Address, Frame);
 
 /// A shard that serves, with message 1.
 fn ready(hears_once: bool) -> Cluster {
     let cluster = Cluster::new(3);
-    let mut cluster = if hears_once { cluster.hearing_once() } else { cluster };
+    let mut cluster = if hears_once { cluster.rejecting_replays() } else { cluster };
     cluster.pass(MOMENT);
     cluster.register();
     cluster.open_room();
@@ -28,9 +28,9 @@ fn ready(hears_once: bool) -> Cluster {
 }
 
 /// Replays all the frames every 50 ms.
-fn say_again(cluster: &mut Cluster, said: &[Said], time: Duration) {
+fn replay_all(cluster: &mut Cluster, sent: &[Sent], time: Duration) {
     for _ in 0..time.as_millis() / AGAIN.as_millis() {
-        said.iter().for_each(|(from, to, frame)| cluster.deliver(*from, *to, frame.clone()));
+        sent.iter().for_each(|(from, to, frame)| cluster.deliver(*from, *to, frame.clone()));
         cluster.pass(AGAIN);
     }
 }
@@ -50,15 +50,15 @@ fn restart(cluster: &mut Cluster, at: usize) {
 fn h60_replayed_frames_of_a_dead_primary_do_not_prevent_failover() {
     for hears_once in [true, false] {
         let mut cluster = ready(hears_once);
-        let mut said = Vec::new();
-        while said.is_empty() {
-            cluster.only_time(Duration::from_millis(1));
-            said = cluster.collect();
-            said.retain(|(from, _, frame)| *from == replica(0) && frame.header.command() == Command::Commit);
+        let mut sent = Vec::new();
+        while sent.is_empty() {
+            cluster.advance_clock(Duration::from_millis(1));
+            sent = cluster.collect();
+            sent.retain(|(from, _, frame)| *from == replica(0) && frame.header.command() == Command::Commit);
         }
-        assert_eq!(said.len(), 2, "both backups are told");
+        assert_eq!(sent.len(), 2, "both backups are told");
         cluster.crash(0);
-        say_again(&mut cluster, &said, Duration::from_secs(2));
+        replay_all(&mut cluster, &sent, Duration::from_secs(2));
         assert_eq!(cluster.primary().is_some(), hears_once);
         if hears_once {
             assert!(cluster.replica(1).ignored()[Ignored::SaidAgain as usize] > 30);
@@ -78,7 +78,7 @@ fn h60_replayed_frames_do_not_keep_a_dead_edges_session() {
         frame.header.a = cluster.session.into();
         cluster.counter += 1;
         frame.seal(from, to, 1, cluster.counter);
-        say_again(&mut cluster, &[(from, to, frame)], Duration::from_secs(7));
+        replay_all(&mut cluster, &[(from, to, frame)], Duration::from_secs(7));
         assert_eq!(cluster.replica(0).sessions().of_client(EDGE.0).is_none(), hears_once);
     }
 }
@@ -107,14 +107,14 @@ fn h60_frames_of_a_reformatted_standby_are_accepted() {
 #[test]
 fn h60_frames_of_a_disk_are_accepted_after_an_older_copy_ran_in_its_place() {
     let mut cluster = ready(true);
-    let older = cluster.outside[1].disk.clone();
-    assert_eq!(cluster.hand_over(2), None);
+    let older = cluster.io[1].disk.clone();
+    assert_eq!(cluster.transfer_leader(2), None);
     cluster.pass(MOMENT);
-    let newest = std::mem::replace(&mut cluster.outside[1].disk, older);
+    let newest = std::mem::replace(&mut cluster.io[1].disk, older);
     (0..5).for_each(|_| restart(&mut cluster, 1));
-    assert!(cluster.outside[1].stopped.is_some());
+    assert!(cluster.io[1].stopped.is_some());
     cluster.crash(1);
-    cluster.outside[1].disk = newest;
+    cluster.io[1].disk = newest;
     restart(&mut cluster, 1);
     assert_eq!(cluster.view(1).status, Status::Normal);
     cluster.crash(0);
@@ -132,12 +132,12 @@ fn h60_replayed_frames_of_a_lost_disk_do_not_count_for_its_replacement() {
         cluster.publish(number).expect("acknowledged");
     }
     cluster.pass(Duration::from_secs(3));
-    let mut said: Vec<Said> = Vec::new();
-    while said.is_empty() {
-        cluster.only_time(Duration::from_millis(1));
+    let mut sent: Vec<Sent> = Vec::new();
+    while sent.is_empty() {
+        cluster.advance_clock(Duration::from_millis(1));
         for (from, to, frame) in cluster.collect() {
             if (from, to, frame.header.command()) == (replica(3), replica(0), Command::Ping) {
-                said.push((from, to, frame.clone()));
+                sent.push((from, to, frame.clone()));
             }
             cluster.deliver(from, to, frame);
         }
@@ -149,8 +149,8 @@ fn h60_replayed_frames_of_a_lost_disk_do_not_count_for_its_replacement() {
     cluster.pass(Duration::from_secs(1));
     let promote = Change::Promote { id };
     assert_eq!(cluster.change_once(&promote), Some(ErrorCode::NotCaughtUp));
-    assert_eq!(said[0].2.header.incarnation.get(), cluster.replica(3).incarnation());
-    said.into_iter().for_each(|(from, to, frame)| cluster.deliver(from, to, frame));
+    assert_eq!(sent[0].2.header.incarnation.get(), cluster.replica(3).incarnation());
+    sent.into_iter().for_each(|(from, to, frame)| cluster.deliver(from, to, frame));
     assert_eq!(cluster.change_once(&promote), Some(ErrorCode::NotCaughtUp));
     cluster.lost.clear();
     assert_eq!(cluster.change(&promote), None, "it has the log by now");

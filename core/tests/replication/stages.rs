@@ -22,8 +22,8 @@ fn pass_until(cluster: &mut Cluster, is_so: impl Fn(&Cluster) -> bool) {
     assert!(waited.is_some(), "it never was: {waits:#?}");
 }
 
-/// Asserts that a replica's next entry waits at `stage`, and is executed after `goes_on`.
-fn assert_waits_at(cluster: &mut Cluster, at: usize, stage: &str, goes_on: impl FnOnce(&mut Cluster)) {
+/// Asserts that a replica's next entry waits at `stage`, and is executed after `continues`.
+fn assert_waits_at(cluster: &mut Cluster, at: usize, stage: &str, continues: impl FnOnce(&mut Cluster)) {
     let (before, next) =
         (cluster.view(at), format!("to execute op {} ({stage};", cluster.view(at).commit + 1));
     pass_until(cluster, |cluster| cluster.view(at).commit_max > before.commit);
@@ -31,7 +31,7 @@ fn assert_waits_at(cluster: &mut Cluster, at: usize, stage: &str, goes_on: impl 
     let waits = cluster.replica(at).waits_for();
     assert!(waits.contains(&next), "{next} {waits}");
     assert_eq!(cluster.view(at).commit, before.commit);
-    goes_on(cluster);
+    continues(cluster);
     cluster.pass(LONG);
     assert!(cluster.view(at).commit > before.commit);
     assert_agree(cluster);
@@ -45,7 +45,7 @@ fn h15_an_entry_waits_for_the_headers_that_link_it() {
     for number in 2..=29 {
         cluster.publish(number).expect("two are a quorum");
     }
-    assert_eq!(cluster.hand_over(1), None);
+    assert_eq!(cluster.transfer_leader(1), None);
     pass_until(&mut cluster, |cluster| cluster.view(1).is_primary);
     cluster.collect();
     cluster.cut.clear();
@@ -64,18 +64,18 @@ fn an_entry_waits_until_the_state_before_it_can_be_frozen() {
     cluster.pass(LONG);
     let (hot, due) = (cluster.config.layout.hot_size(), cluster.view(1).commit.next_multiple_of(8));
     let hot = usize::try_from(hot).unwrap();
-    cluster.outside[1].disk[hot..].iter_mut().skip(40).step_by(512).for_each(|byte| *byte ^= 4);
+    cluster.io[1].disk[hot..].iter_mut().skip(40).step_by(512).for_each(|byte| *byte ^= 4);
     let is_repair = |op: &DiskOp| matches!(op, DiskOp::Write { offset, .. } if *offset >= hot as u64);
-    while !cluster.outside[1].submitted.iter().any(is_repair) {
+    while !cluster.io[1].submitted.iter().any(is_repair) {
         for at in 0..3 {
-            while cluster.outside[at].submitted.first().is_some_and(|op| !is_repair(op)) {
+            while cluster.io[at].submitted.first().is_some_and(|op| !is_repair(op)) {
                 cluster.complete_one(at);
             }
         }
         for (from, to, frame) in cluster.collect() {
             cluster.deliver(from, to, frame);
         }
-        cluster.only_time(SOON);
+        cluster.advance_clock(SOON);
     }
     cluster.stalled = vec![1];
     while cluster.view(0).commit <= due {
@@ -110,7 +110,7 @@ fn a_replica_enters_a_view_stage_by_stage() {
     cluster.cut.clear();
     cluster.lost = vec![Command::Prepare];
     let stand = |cluster: &mut Cluster, first: &str, second: &str| {
-        let stands = |cluster: &Cluster, at, stage: &str| {
+        let is_at_stage = |cluster: &Cluster, at, stage: &str| {
             let waits = cluster.replica(at).waits_for();
             if stage == "Idle" {
                 !waits.contains("ViewChange")
@@ -120,7 +120,7 @@ fn a_replica_enters_a_view_stage_by_stage() {
         };
         let waited = (0..300).any(|_| {
             cluster.pass(SOON);
-            stands(cluster, 1, first) && stands(cluster, 2, second)
+            is_at_stage(cluster, 1, first) && is_at_stage(cluster, 2, second)
         });
         let (one, other) = (cluster.replica(1).waits_for(), cluster.replica(2).waits_for());
         assert!(waited, "{first} and {second} it never was: {one}\n{other}");
@@ -150,7 +150,7 @@ fn a_replica_enters_a_view_stage_by_stage() {
 fn h02_an_installed_log_keeps_its_log_view_when_the_next_view_change_starts() {
     let mut cluster = ready(3, 1);
     cluster.superblock_held = vec![1];
-    assert_eq!(cluster.hand_over(2), None);
+    assert_eq!(cluster.transfer_leader(2), None);
     pass_until(&mut cluster, |cluster| cluster.replica(1).waits_for().contains("ViewChange: Installing,"));
     assert_eq!((cluster.view(0).view, cluster.view(2).is_primary), (2, true));
     cluster.crash(2);
@@ -159,10 +159,10 @@ fn h02_an_installed_log_keeps_its_log_view_when_the_next_view_change_starts() {
     }
     cluster.collect();
     while cluster.complete_one(1) {}
-    let said = cluster
+    let sent = cluster
         .collect()
         .into_iter()
         .find(|(from, _, frame)| *from == replica(1) && frame.header.command() == Command::DoViewChange);
-    let header = said.expect("it votes").2.header;
+    let header = sent.expect("it votes").2.header;
     assert_eq!((header.view.get(), header.a.get()), (3, 2));
 }

@@ -15,7 +15,7 @@ fn the_first_entry_of_a_log_waits_for_a_second_clock() {
     let year = 365 * 24 * 3_600_000_i64;
     cluster.clocks = (0..3).map(|at| (at, if at == 0 { year } else { 0 })).collect();
     cluster.lost = vec![Command::Pong];
-    let mut cluster = cluster.formatted_anew();
+    let mut cluster = cluster.reformatted();
     assert_eq!((cluster.primary(), cluster.view(0).op), (Some(0), 0));
     cluster.send_request(RequestKind::Register, &[]);
     cluster.pass(Duration::from_millis(20));
@@ -54,7 +54,7 @@ fn a_lost_read_confirmation_is_retried_with_each_heartbeat() {
             }
         }
         while (0..3).any(|at| cluster.complete_one(at)) {}
-        cluster.only_time(Duration::from_millis(1));
+        cluster.advance_clock(Duration::from_millis(1));
         cluster.now.wall.0 += 1_000_000;
     }
     let answers = |cluster: &Cluster| {

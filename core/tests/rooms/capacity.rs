@@ -2,35 +2,35 @@
 
 use serde_json::json;
 
-use super::{restart_from_checkpoint, team, world, world_with};
-use crate::support::gateway::World;
+use super::{harness, harness_with, restart_from_checkpoint, team};
+use crate::support::gateway::Harness;
 use crate::support::users::column_of;
 use tigerchat_core::chat::Limits;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::TenantId;
 use tigerchat_core::wire::rooms::{Action, Capacity, Context, Quotas, RoomCommand};
 
-fn grow(world: &mut World, sizes: Capacity) -> Option<ErrorCode> {
+fn grow(harness: &mut Harness, sizes: Capacity) -> Option<ErrorCode> {
     let mut bytes = Vec::new();
     RoomCommand { context: Context::default(), action: Action::Grow(sizes) }.encode(&mut bytes).unwrap();
-    world.cluster.register();
-    world.cluster.request_encoded(&bytes).unwrap()[0].error
+    harness.cluster.register();
+    harness.cluster.request_encoded(&bytes).unwrap()[0].error
 }
 
 #[test]
 fn rooms_and_threads_grow_in_turns_and_keep_their_history() {
-    let world = &mut world_with(Limits { rooms: 1, threads: 1, keys: 64, present: 1, ..Limits::tiny() });
-    let (mut ada, mut bob) = team(world);
+    let harness = &mut harness_with(Limits { rooms: 1, threads: 1, keys: 64, present: 1, ..Limits::tiny() });
+    let (mut ada, mut bob) = team(harness);
     let mut rooms = vec!["team".to_owned()];
     for size in 2..=4 {
         let (room, last) = (format!("room{size}"), rooms.last().unwrap().clone());
-        let parent = ada.send(world, &last, &last);
-        ada.ok(world, "publish", json!({"room": last, "parent": parent, "body": last}));
+        let parent = ada.send(harness, &last, &last);
+        ada.ok(harness, "publish", json!({"room": last, "parent": parent, "body": last}));
         assert_eq!(
-            ada.error(world, "publish", json!({"room": last, "parent": 1, "body": 1})),
+            ada.error(harness, "publish", json!({"room": last, "parent": 1, "body": 1})),
             "too_many_threads"
         );
-        assert_eq!(ada.error(world, "room_create", json!({"room": room})), "too_many_rooms");
+        assert_eq!(ada.error(harness, "room_create", json!({"room": room})), "too_many_rooms");
         let sizes = Capacity {
             rooms: size,
             threads: size,
@@ -39,64 +39,64 @@ fn rooms_and_threads_grow_in_turns_and_keep_their_history() {
             members: 50 * size,
             ..Capacity::default()
         };
-        assert_eq!(grow(world, sizes), None);
-        ada.ok(world, "room_create", json!({"room": room, "members": ["bob"], "title": room}));
-        bob.ok(world, "subscribe", json!({"room": room}));
+        assert_eq!(grow(harness, sizes), None);
+        ada.ok(harness, "room_create", json!({"room": room, "members": ["bob"], "title": room}));
+        bob.ok(harness, "subscribe", json!({"room": room}));
         rooms.push(room);
         if size == 3 {
-            restart_from_checkpoint(world);
+            restart_from_checkpoint(harness);
         }
     }
-    restart_from_checkpoint(world);
+    restart_from_checkpoint(harness);
     for room in &rooms[..3] {
         assert_eq!(
-            column_of(&bob.ok(world, "history", json!({"room": room, "thread": 2}))["messages"], "body"),
+            column_of(&bob.ok(harness, "history", json!({"room": room, "thread": 2}))["messages"], "body"),
             json!([room])
         );
     }
-    assert_eq!(bob.ok(world, "rooms", json!({}))["unread"], 6);
-    let chat = world.cluster.replica(1).machine();
+    assert_eq!(bob.ok(harness, "rooms", json!({}))["unread"], 6);
+    let chat = harness.cluster.replica(1).machine();
     assert_eq!((chat.limits().keys, chat.capacity().members, chat.occupancy().present), (256, 200, 3));
 }
 
 #[test]
 fn sizes_that_shrink_or_do_not_fit_are_refused_without_effect() {
-    let world = &mut world();
-    let before = world.cluster.replica(0).machine().capacity();
-    assert_eq!(grow(world, Capacity { rooms: 1, ..Capacity::default() }), Some(ErrorCode::CapacityInvalid));
+    let harness = &mut harness();
+    let before = harness.cluster.replica(0).machine().capacity();
+    assert_eq!(grow(harness, Capacity { rooms: 1, ..Capacity::default() }), Some(ErrorCode::CapacityInvalid));
     assert_eq!(
-        grow(world, Capacity { keys: u32::MAX, ..Capacity::default() }),
+        grow(harness, Capacity { keys: u32::MAX, ..Capacity::default() }),
         Some(ErrorCode::CapacityInvalid)
     );
     assert_eq!(
-        grow(world, Capacity { members: 1 << 20, ..Capacity::default() }),
+        grow(harness, Capacity { members: 1 << 20, ..Capacity::default() }),
         Some(ErrorCode::CapacityUnfit)
     );
-    assert_eq!(world.cluster.replica(0).machine().capacity(), before);
-    restart_from_checkpoint(world);
+    assert_eq!(harness.cluster.replica(0).machine().capacity(), before);
+    restart_from_checkpoint(harness);
 }
 
 #[test]
 fn a_user_and_a_tenant_fill_only_their_share() {
-    let world = &mut world_with(Limits { rooms: 20, ..Limits::tiny() });
+    let harness = &mut harness_with(Limits { rooms: 20, ..Limits::tiny() });
     (0..2).for_each(|edge| {
-        world.edge(edge).set_quotas([(TenantId(1), Quotas { tenant_percent: 15, user_percent: 10 })]);
+        harness.edge(edge).set_quotas([(TenantId(1), Quotas { tenant_percent: 15, user_percent: 10 })]);
     });
-    let (mut ada, mut bob) = team(world);
-    ada.ok(world, "room_open", json!({"room": "second"}));
-    restart_from_checkpoint(world);
+    let (mut ada, mut bob) = team(harness);
+    ada.ok(harness, "room_open", json!({"room": "second"}));
+    restart_from_checkpoint(harness);
     for method in ["room_open", "room_create"] {
-        assert_eq!(ada.error(world, method, json!({"room": "third"})), "quota_exceeded");
+        assert_eq!(ada.error(harness, method, json!({"room": "third"})), "quota_exceeded");
     }
-    bob.ok(world, "room_create", json!({"room": "third"}));
-    assert_eq!(bob.error(world, "room_create", json!({"room": "fourth"})), "quota_exceeded");
-    let share = world.cluster.replica(0).machine().capacity().members.div_ceil(10);
+    bob.ok(harness, "room_create", json!({"room": "third"}));
+    assert_eq!(bob.error(harness, "room_create", json!({"room": "fourth"})), "quota_exceeded");
+    let share = harness.cluster.replica(0).machine().capacity().members.div_ceil(10);
     let add = |number: u32| json!({"room": "team", "user": format!("u{number}")});
     for number in 2..share {
-        world.pass(1);
-        ada.ok(world, "member_set", add(number));
+        harness.pass(1);
+        ada.ok(harness, "member_set", add(number));
     }
-    assert_eq!(ada.error(world, "member_set", add(0)), "quota_exceeded");
-    ada.ok(world, "room_delete", json!({"room": "team"}));
-    bob.ok(world, "room_create", json!({"room": "fourth"}));
+    assert_eq!(ada.error(harness, "member_set", add(0)), "quota_exceeded");
+    ada.ok(harness, "room_delete", json!({"room": "team"}));
+    bob.ok(harness, "room_create", json!({"room": "fourth"}));
 }

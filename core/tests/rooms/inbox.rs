@@ -4,52 +4,52 @@ use serde_json::json;
 use tigerchat_core::chat::Limits;
 use tigerchat_core::wire::frame::Command;
 
-use super::{restart_from_checkpoint, team, world};
+use super::{harness, restart_from_checkpoint, team};
 use crate::support::users::{column, column_of};
 
 #[test]
 fn only_the_messages_of_others_are_unread() {
-    let world = &mut world();
-    let (mut ada, mut bob) = team(world);
-    let first = ada.send(world, "team", "one");
-    bob.send(world, "team", "own");
-    ada.ok(world, "edit", json!({"room": "team", "seq": first, "body": "one!"}));
-    ada.ok(world, "react", json!({"room": "team", "seq": first, "emoji": "x"}));
-    ada.ok(world, "member_set", json!({"room": "team", "user": "cy"}));
-    let second = ada.send(world, "team", "two");
-    bob.send(world, "team", "own again");
-    ada.send(world, "team", "three");
-    restart_from_checkpoint(world);
-    let inbox = bob.ok(world, "rooms", json!({}));
+    let harness = &mut harness();
+    let (mut ada, mut bob) = team(harness);
+    let first = ada.send(harness, "team", "one");
+    bob.send(harness, "team", "own");
+    ada.ok(harness, "edit", json!({"room": "team", "seq": first, "body": "one!"}));
+    ada.ok(harness, "react", json!({"room": "team", "seq": first, "emoji": "x"}));
+    ada.ok(harness, "member_set", json!({"room": "team", "user": "cy"}));
+    let second = ada.send(harness, "team", "two");
+    bob.send(harness, "team", "own again");
+    ada.send(harness, "team", "three");
+    restart_from_checkpoint(harness);
+    let inbox = bob.ok(harness, "rooms", json!({}));
     let room = &inbox["rooms"][0];
     assert_eq!((&inbox["unread"], &room["unread"]), (&json!(3), &json!(3)));
     assert_eq!((&room["title"], &room["last"]["body"]), (&json!("Tëam 🐯"), &json!("three")));
-    assert_eq!(world.user(0, "cy").ok(world, "rooms", json!({}))["unread"], 3);
+    assert_eq!(harness.user(0, "cy").ok(harness, "rooms", json!({}))["unread"], 3);
     for (seq, unread) in
         [(first, 2), (second - 1, 2), (second, 1), (first, 1), (second + 1, 1), (second + 2, 0)]
     {
-        assert_eq!(bob.ok(world, "read", json!({"room": "team", "seq": seq}))["unread"], unread, "{seq}");
+        assert_eq!(bob.ok(harness, "read", json!({"room": "team", "seq": seq}))["unread"], unread, "{seq}");
     }
-    assert_eq!(bob.error(world, "read", json!({"room": "team", "seq": 99})), "position_ahead");
-    assert_eq!(ada.ok(world, "read", json!({"room": "team"}))["unread"], 0);
+    assert_eq!(bob.error(harness, "read", json!({"room": "team", "seq": 99})), "position_ahead");
+    assert_eq!(ada.ok(harness, "read", json!({"room": "team"}))["unread"], 0);
 }
 
 #[test]
 fn rooms_are_listed_by_activity_in_pages() {
-    let world = &mut world();
-    let (mut ada, mut bob) = (world.user(0, "ada"), world.user(1, "bob"));
+    let harness = &mut harness();
+    let (mut ada, mut bob) = (harness.user(0, "ada"), harness.user(1, "bob"));
     for room in ["a", "b", "c", "d"] {
-        ada.ok(world, "room_create", json!({"room": room, "members": ["bob"]}));
+        ada.ok(harness, "room_create", json!({"room": room, "members": ["bob"]}));
     }
-    ada.ok(world, "room_create", json!({"room": "without-bob"}));
-    ada.send(world, "c", "hi");
-    ada.send_many(world, "a", "hi", 2);
-    let page = bob.ok(world, "rooms", json!({"limit": 3}));
+    ada.ok(harness, "room_create", json!({"room": "without-bob"}));
+    ada.send(harness, "c", "hi");
+    ada.send_many(harness, "a", "hi", 2);
+    let page = bob.ok(harness, "rooms", json!({"limit": 3}));
     assert_eq!(
         (column_of(&page["rooms"], "room"), column_of(&page["rooms"], "unread")),
         (json!(["a", "c", "d"]), json!([2, 1, 0]))
     );
-    let rest = bob.ok(world, "rooms", json!({"before": page["before"]}));
+    let rest = bob.ok(harness, "rooms", json!({"before": page["before"]}));
     assert_eq!(
         (column_of(&rest["rooms"], "room"), column_of(&rest["rooms"], "last")),
         (json!(["b"]), json!([null]))
@@ -59,81 +59,84 @@ fn rooms_are_listed_by_activity_in_pages() {
 
 #[test]
 fn every_device_of_a_member_gets_coalesced_changes_without_subscribing() {
-    let world = &mut world();
-    let (mut ada, mut phone) = team(world);
-    world.pass(200);
+    let harness = &mut harness();
+    let (mut ada, mut phone) = team(harness);
+    harness.pass(200);
     assert_eq!(
-        phone.pushes(world, "room_changed"),
+        phone.pushes(harness, "room_changed"),
         [json!({"head": "1", "role": "member", "read": "1", "unread": 0})]
     );
-    ada.send_many(world, "team", "hi", 30);
-    let mut laptop = world.user(0, "bob");
-    world.pass(200);
+    ada.send_many(harness, "team", "hi", 30);
+    let mut laptop = harness.user(0, "bob");
+    harness.pass(200);
     for device in [&mut phone, &mut laptop] {
-        let unread = column(&device.pushes(world, "room_changed"), "unread");
+        let unread = column(&device.pushes(harness, "room_changed"), "unread");
         let unread = unread.as_array().unwrap();
         assert!(unread.len() <= 2 && unread.last().unwrap() == 30, "{unread:?}");
     }
-    laptop.ok(world, "read", json!({"room": "team", "seq": 21}));
-    world.pass(200);
+    laptop.ok(harness, "read", json!({"room": "team", "seq": 21}));
+    harness.pass(200);
     assert_eq!(
-        phone.pushes(world, "room_changed"),
+        phone.pushes(harness, "room_changed"),
         [json!({"head": "31", "role": "member", "read": "21", "unread": 10})]
     );
-    ada.ok(world, "room_delete", json!({"room": "team"}));
-    world.pass(200);
-    assert_eq!(phone.all_pushes(world), [json!({"room": "team", "room_changed": {"removed": true}})]);
+    ada.ok(harness, "room_delete", json!({"room": "team"}));
+    harness.pass(200);
+    assert_eq!(phone.all_pushes(harness), [json!({"room": "team", "room_changed": {"removed": true}})]);
 }
 
 #[test]
 fn a_client_that_does_not_read_is_owed_one_push_per_room() {
-    let world = &mut world();
-    let (mut ada, mut bob) = team(world);
-    world.stop_reading(1, bob.connection);
+    let harness = &mut harness();
+    let (mut ada, mut bob) = team(harness);
+    harness.stop_reading(1, bob.connection);
     for _ in 0..100 {
-        ada.send(world, "team", "hi");
-        world.pass(100);
+        ada.send(harness, "team", "hi");
+        harness.pass(100);
     }
-    world.resume_reading(1, bob.connection);
-    world.pass(200);
-    let pushes = bob.pushes(world, "room_changed");
+    harness.resume_reading(1, bob.connection);
+    harness.pass(200);
+    let pushes = bob.pushes(harness, "room_changed");
     assert!(pushes.len() < 80 && pushes.last().unwrap()["unread"] == 100, "{pushes:?}");
-    assert!(world.closed(1).is_empty());
+    assert!(harness.closed(1).is_empty());
 }
 
 #[test]
 fn a_second_connection_to_one_edge_is_pushed_the_unread_rooms() {
-    let world = &mut world();
-    let (mut ada, _phone) = team(world);
-    ada.send(world, "team", "hi");
-    world.pass(200);
-    let mut laptop = world.user(1, "bob");
-    world.pass(200);
-    assert_eq!(column(&laptop.pushes(world, "room_changed"), "unread"), json!([1]));
+    let harness = &mut harness();
+    let (mut ada, _phone) = team(harness);
+    ada.send(harness, "team", "hi");
+    harness.pass(200);
+    let mut laptop = harness.user(1, "bob");
+    harness.pass(200);
+    assert_eq!(column(&laptop.pushes(harness, "room_changed"), "unread"), json!([1]));
 }
 
 #[test]
 fn h51_every_member_on_an_edge_is_pushed_what_the_feed_skipped() {
-    let world = &mut world();
-    let (mut ada, mut bob) = team(world);
-    ada.ok(world, "member_set", json!({"room": "team", "user": "cy"}));
-    let mut cy = world.user(1, "cy");
-    world.pass(200);
-    world.cluster.lost.push(Command::Committed);
-    ada.send_many(world, "team", "hi", 60);
-    world.cluster.lost.clear();
-    world.pass(2_000);
+    let harness = &mut harness();
+    let (mut ada, mut bob) = team(harness);
+    ada.ok(harness, "member_set", json!({"room": "team", "user": "cy"}));
+    let mut cy = harness.user(1, "cy");
+    harness.pass(200);
+    harness.cluster.lost.push(Command::Committed);
+    ada.send_many(harness, "team", "hi", 60);
+    harness.cluster.lost.clear();
+    harness.pass(2_000);
     for member in [&mut bob, &mut cy] {
-        assert_eq!(member.pushes(world, "room_changed").last().map(|push| &push["unread"]), Some(&json!(60)));
+        assert_eq!(
+            member.pushes(harness, "room_changed").last().map(|push| &push["unread"]),
+            Some(&json!(60))
+        );
     }
 }
 
 #[test]
 fn a_message_in_a_room_whose_history_has_expired_is_pushed_as_unread() {
-    let world = &mut super::world_with(Limits { room_age_s: 1, ..Limits::tiny() });
-    let (mut ada, mut bob) = team(world);
-    world.pass(4_000);
-    ada.send(world, "team", "hi");
-    world.pass(200);
-    assert_eq!(bob.pushes(world, "room_changed").last().map(|push| &push["unread"]), Some(&json!(1)));
+    let harness = &mut super::harness_with(Limits { room_age_s: 1, ..Limits::tiny() });
+    let (mut ada, mut bob) = team(harness);
+    harness.pass(4_000);
+    ada.send(harness, "team", "hi");
+    harness.pass(200);
+    assert_eq!(bob.pushes(harness, "room_changed").last().map(|push| &push["unread"]), Some(&json!(1)));
 }

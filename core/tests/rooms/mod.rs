@@ -12,23 +12,23 @@ mod recovery;
 use serde_json::json;
 
 use crate::support::cluster::Cluster;
-use crate::support::gateway::World;
+use crate::support::gateway::Harness;
 use crate::support::users::User;
 use tigerchat_core::chat::Limits;
 
-fn world() -> World {
-    world_with(Limits::tiny())
+fn harness() -> Harness {
+    harness_with(Limits::tiny())
 }
 
-pub(crate) fn world_with(limits: Limits) -> World {
-    World::on(Cluster::with_limits(limits).upgraded())
+pub(crate) fn harness_with(limits: Limits) -> Harness {
+    Harness::on(Cluster::with_limits(limits).upgraded())
 }
 
 /// The private room `team`: ada owns it on edge 0, and bob is a member on edge 1.
-pub(crate) fn team(world: &mut World) -> (User, User) {
-    let (mut ada, bob) = (world.user(0, "ada"), world.user(1, "bob"));
+pub(crate) fn team(harness: &mut Harness) -> (User, User) {
+    let (mut ada, bob) = (harness.user(0, "ada"), harness.user(1, "bob"));
     ada.ok(
-        world,
+        harness,
         "room_create",
         json!({"room": "team", "kind": "private", "members": ["bob"], "title": "Tëam 🐯"}),
     );
@@ -36,16 +36,16 @@ pub(crate) fn team(world: &mut World) -> (User, User) {
 }
 
 /// Passes two checkpoints and restarts every replica, so that all state comes from a checkpoint.
-pub(crate) fn restart_from_checkpoint(world: &mut World) {
-    let mut filler = world.user(0, "filler");
+pub(crate) fn restart_from_checkpoint(harness: &mut Harness) {
+    let mut filler = harness.user(0, "filler");
     for _ in 0..40 {
-        let _ = filler.call(world, "publish", json!({"room": "nowhere", "body": 0}));
+        let _ = filler.call(harness, "publish", json!({"room": "nowhere", "body": 0}));
     }
-    world.pass(100);
-    let state = world.cluster.state(0);
-    assert!((1..3).all(|at| world.cluster.state(at) == state));
-    (0..3).for_each(|at| world.cluster.crash(at));
-    (0..3).for_each(|at| world.cluster.start(at));
-    world.pass(2_000);
-    assert!((0..3).all(|at| world.cluster.state(at) == state));
+    harness.pass(100);
+    let state = harness.cluster.state(0);
+    assert!((1..3).all(|at| harness.cluster.state(at) == state));
+    (0..3).for_each(|at| harness.cluster.crash(at));
+    (0..3).for_each(|at| harness.cluster.start(at));
+    harness.pass(2_000);
+    assert!((0..3).all(|at| harness.cluster.state(at) == state));
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde_json::json;
 use tigerchat_core::wire::receipt::ReceiptKey;
 
-use super::{team, world};
+use super::{harness, team};
 use crate::support::cluster::replica;
 
 #[derive(Debug)]
@@ -23,16 +23,16 @@ impl ReceiptKey for BlankKey {
 
 #[test]
 fn a_receipt_asks_each_unreachable_replica_a_few_times_and_then_frees_its_read() {
-    let (mut world, key) = (world(), Arc::new(BlankKey) as Arc<dyn ReceiptKey>);
-    world.cluster.nodes.iter_mut().flatten().for_each(|node| node.set_receipt_key(Some(&key)));
-    let ((mut ada, _), edge) = (team(&mut world), world.edges[0].0);
-    world.cluster.cut.push((edge, replica(1)));
-    let receipt = ada.ok(&mut world, "receipt", json!({"room": "team"}));
+    let (mut harness, key) = (harness(), Arc::new(BlankKey) as Arc<dyn ReceiptKey>);
+    harness.cluster.nodes.iter_mut().flatten().for_each(|node| node.set_receipt_key(Some(&key)));
+    let ((mut ada, _), edge) = (team(&mut harness), harness.edges[0].0);
+    harness.cluster.cut.push((edge, replica(1)));
+    let receipt = ada.ok(&mut harness, "receipt", json!({"room": "team"}));
     assert_eq!(receipt["signatures"].as_array().unwrap().len(), 2);
 
-    world.cluster.cut.push((edge, replica(2)));
-    let began = world.cluster.now.mono;
-    assert_eq!(ada.error(&mut world, "receipt", json!({"room": "team"})), "behind");
-    assert_eq!(world.cluster.now.mono.since(began).as_millis(), 2 * 3 * 150);
-    assert_eq!(world.edge(0).questions(), 0);
+    harness.cluster.cut.push((edge, replica(2)));
+    let began = harness.cluster.now.mono;
+    assert_eq!(ada.error(&mut harness, "receipt", json!({"room": "team"})), "behind");
+    assert_eq!(harness.cluster.now.mono.since(began).as_millis(), 2 * 3 * 150);
+    assert_eq!(harness.edge(0).questions(), 0);
 }

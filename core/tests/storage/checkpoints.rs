@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::grid::flip_bit;
-use crate::support::cluster::{CLUSTER, Cluster, EDGE, SCRUB_CYCLE, SHARD, replica, say};
+use crate::support::cluster::{CLUSTER, Cluster, EDGE, SCRUB_CYCLE, SHARD, message_of, replica};
 use tigerchat_core::io::{DiskOp, Fatal};
 use tigerchat_core::machine::Machine as _;
 use tigerchat_core::shard::membership::{Change, Members};
@@ -27,7 +27,7 @@ const QUIET: Duration = Duration::from_millis(30);
 /// Long messages that fit in one entry.
 const BATCH: u64 = 6;
 /// Unanswered requests for a block after which a replica asks for another checkpoint.
-const IN_VAIN: usize = 8;
+const UNANSWERED_MAX: usize = 8;
 /// Flag of a `request_blocks`: asks the peer to offer a checkpoint.
 const OFFER: u16 = 2;
 
@@ -47,13 +47,13 @@ fn publish(cluster: &mut Cluster, numbers: std::ops::RangeInclusive<u64>) {
 /// Puts a message on the wire.
 fn post(cluster: &mut Cluster, number: u64) {
     let (mut bytes, body) = (Vec::new(), number.to_string());
-    say(cluster.key(number), &body).encode(&mut bytes).unwrap();
+    message_of(cluster.key(number), &body).encode(&mut bytes).unwrap();
     cluster.number += 1;
     cluster.post_request(RequestKind::Commands, &bytes);
 }
 
 fn superblock(cluster: &Cluster, at: usize) -> Superblock {
-    Superblock::open(&cluster.outside[at].disk).expect("whole")
+    Superblock::open(&cluster.io[at].disk).expect("whole")
 }
 
 fn references(cluster: &Cluster, at: usize) -> Vec<BlockRef> {
@@ -65,8 +65,8 @@ fn is_block_write(cluster: &Cluster, op: &DiskOp) -> bool {
     matches!(op, DiskOp::Write { offset, .. } if *offset >= grid.offset_of(1))
 }
 
-fn blocks_on_their_way(cluster: &Cluster, at: usize) -> usize {
-    cluster.outside[at].submitted.iter().filter(|op| is_block_write(cluster, op)).count()
+fn blocks_in_flight(cluster: &Cluster, at: usize) -> usize {
+    cluster.io[at].submitted.iter().filter(|op| is_block_write(cluster, op)).count()
 }
 
 /// The superblock that names a checkpoint also records the known commit number, so a replica that restarts
@@ -102,12 +102,12 @@ fn checkpoint_work_per_turn_is_bounded() {
     for number in 0..80 {
         let mut bytes = Vec::new();
         for one in 0..BATCH {
-            say(cluster.key(1_000 + number * BATCH + one), &body).encode(&mut bytes).unwrap();
+            message_of(cluster.key(1_000 + number * BATCH + one), &body).encode(&mut bytes).unwrap();
         }
         cluster.number += 1;
         cluster.post_request(RequestKind::Commands, &bytes);
         let (from, to, frame) = cluster.wire.pop_back().expect("just put there");
-        let mut before = blocks_on_their_way(&cluster, 0);
+        let mut before = blocks_in_flight(&cluster, 0);
         cluster.deliver(from, to, frame);
         let mut is_quiet = false;
         loop {
@@ -116,18 +116,18 @@ fn checkpoint_work_per_turn_is_bounded() {
             expected = if begun == checkpoint { expected } else { 0 }
                 .max(forest.work_expected() + forest.reads_expected());
             checkpoint = begun;
-            let now = blocks_on_their_way(&cluster, 0);
+            let now = blocks_in_flight(&cluster, 0);
             let made = now.saturating_sub(before);
             // One op's share, rounded up, plus one block by which the last step may overshoot.
             let share = usize::try_from(expected).unwrap() / ops + 2;
             let most = if is_quiet { IN_A_QUIET_TURN } else { share };
             assert!(made <= most, "{made} blocks in one turn, quiet {is_quiet}, {expected} expected");
             *if is_quiet { &mut quiet } else { &mut paced } += made;
-            let Some(next) = cluster.outside[0].submitted.first() else { break };
+            let Some(next) = cluster.io[0].submitted.first() else { break };
             if number % 2 == 1 && !is_quiet && is_block_write(&cluster, next) {
                 // The op is executed, and no other one comes.
                 before = now;
-                cluster.only_time(QUIET);
+                cluster.advance_clock(QUIET);
                 is_quiet = true;
                 continue;
             }
@@ -185,7 +185,7 @@ fn answers(cluster: &mut Cluster, at: usize) -> bool {
     let mut query = Vec::new();
     Query::History { tenant: TenantId(1), room: "general", from: 1, limit: 9 }.encode(&mut query).unwrap();
     let mut frame = Frame { header: FrameHeader::new(Command::Query, CLUSTER, SHARD), payload: None };
-    let mut draft = cluster.outside[at].pool.draft(query.len()).expect("pool");
+    let mut draft = cluster.io[at].pool.draft(query.len()).expect("pool");
     draft.extend(&query).unwrap();
     frame.payload = Some(draft.seal());
     let edge = Address::Edge(EDGE);
@@ -201,7 +201,7 @@ fn answers(cluster: &mut Cluster, at: usize) -> bool {
 
 fn is_message(cluster: &Cluster, block: &BlockRef) -> bool {
     let offset = usize::try_from(cluster.config.layout.grid().offset_of(block.address)).unwrap();
-    cluster.outside[0].disk[offset + 4] == Kind::Records as u8
+    cluster.io[0].disk[offset + 4] == Kind::Records as u8
 }
 
 /// No replica had an intact copy of a block. Repair succeeds once one disk can read it again.
@@ -222,7 +222,7 @@ fn an_unavailable_block_is_requested_again_when_it_is_next_needed() {
     assert!(answers(&mut cluster, 0), "one has them");
 }
 
-/// The only block that a transfer lacks is damaged on all peers too. After exactly `IN_VAIN` requests the
+/// The only block that a transfer lacks is damaged on all peers too. After exactly `UNANSWERED_MAX` requests the
 /// replica asks for a checkpoint offer, and takes one as soon as a peer has it intact.
 #[test]
 fn a_checkpoint_with_an_unavailable_block_is_abandoned() {
@@ -236,7 +236,7 @@ fn a_checkpoint_with_an_unavailable_block_is_abandoned() {
     cluster.start(2);
     let mut questions = Vec::new();
     for _ in 0..20_000 {
-        cluster.only_time(Duration::from_millis(1));
+        cluster.advance_clock(Duration::from_millis(1));
         for (from, to, frame) in cluster.collect() {
             if from == replica(2) && frame.header.command() == Command::RequestBlocks {
                 questions.push(frame.header.flags.get() & OFFER != 0);
@@ -249,7 +249,7 @@ fn a_checkpoint_with_an_unavailable_block_is_abandoned() {
         }
     }
     let attempts: Vec<usize> = questions.split(|offer| *offer).skip(1).map(<[bool]>::len).collect();
-    assert_eq!(attempts[..3], [IN_VAIN; 3], "{attempts:?}");
+    assert_eq!(attempts[..3], [UNANSWERED_MAX; 3], "{attempts:?}");
     assert!(cluster.view(2).state_lost);
     flip_bit(&mut cluster, 1, &root);
     cluster.pass(LONG * 3);
@@ -263,7 +263,7 @@ fn a_checkpoint_with_an_unavailable_block_is_abandoned() {
 fn h37_a_transfer_waits_for_block_writes_in_flight() {
     let mut cluster = ready(3, 20);
     let mut last = 20;
-    while blocks_on_their_way(&cluster, 2) == 0 {
+    while blocks_in_flight(&cluster, 2) == 0 {
         last += 1;
         assert!(last < 100, "a checkpoint is due some time");
         post(&mut cluster, last);
@@ -272,7 +272,7 @@ fn h37_a_transfer_waits_for_block_writes_in_flight() {
             let frames = cluster.collect();
             let none = frames.is_empty();
             frames.into_iter().for_each(|(from, to, frame)| cluster.deliver(from, to, frame));
-            if blocks_on_their_way(&cluster, 2) > 0 {
+            if blocks_in_flight(&cluster, 2) > 0 {
                 break;
             }
             if !(0..3).any(|at| cluster.complete_one(at)) && none {
@@ -292,8 +292,8 @@ fn h37_a_transfer_waits_for_block_writes_in_flight() {
     assert!(cluster.replica(2).marks().has(Mark::TransferBusy), "it was offered one");
     let names_it =
         |op: &DiskOp| matches!(op, DiskOp::Write { offset, .. } if *offset < SUPERBLOCK_ZONE as u64);
-    assert!(blocks_on_their_way(&cluster, 2) > 0);
-    assert!(!cluster.outside[2].submitted.iter().any(names_it), "its own checkpoint is given up too early");
+    assert!(blocks_in_flight(&cluster, 2) > 0);
+    assert!(!cluster.io[2].submitted.iter().any(names_it), "its own checkpoint is given up too early");
     cluster.stalled.clear();
     cluster.pass(LONG * 2);
     assert!(cluster.replica(2).marks().has(Mark::TransferDone));
@@ -315,10 +315,10 @@ fn h34_a_block_repair_after_another_checkpoint_is_written_if_still_referenced() 
         later.pass(LONG);
         let (stays, root) = (references(&later, 1), cluster.root_of(1) as u64);
         let grid = cluster.config.layout.grid();
-        let is_it = |block: &&BlockRef| {
+        let matches = |block: &&BlockRef| {
             if is_named { stays.contains(block) } else { grid.offset_of(block.address) == root }
         };
-        let block = *references(&cluster, 1).iter().find(is_it).expect("there is one");
+        let block = *references(&cluster, 1).iter().find(matches).expect("there is one");
         flip_bit(&mut cluster, 1, &block);
         cluster.lost.push(Command::Block);
         let waits_for = |cluster: &mut Cluster, what: Mark| {
@@ -371,13 +371,13 @@ fn h34_a_single_replica_exits_if_its_checkpoint_lacks_a_block() {
         references(&cluster, 0).into_iter().filter(|block| is_message(&cluster, block)).collect();
     messages.iter().for_each(|block| flip_bit(&mut cluster, 0, block));
     for number in 61..=160 {
-        if cluster.outside[0].stopped.is_some() {
+        if cluster.io[0].stopped.is_some() {
             break;
         }
         cluster.publish(number);
         cluster.pass(Duration::from_millis(2));
     }
-    assert_eq!(cluster.outside[0].stopped, Some(Fatal::CheckpointLost));
+    assert_eq!(cluster.io[0].stopped, Some(Fatal::CheckpointLost));
 }
 
 /// A replica that asks for a checkpoint and gets no offer continues with its own, which the others may need.
@@ -418,7 +418,7 @@ fn h60_a_duplicate_or_unsolicited_offer_is_ignored() {
     cluster.start(2);
     let mut offers = 0;
     for _ in 0..400 {
-        cluster.only_time(Duration::from_millis(1));
+        cluster.advance_clock(Duration::from_millis(1));
         for (from, to, frame) in cluster.collect() {
             let is_offer = frame.header.command() == Command::Block && frame.header.flags.get() & OFFER != 0;
             if is_offer && to == replica(2) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::cluster::{CLUSTER, Cluster, SHARD, replica, say};
+use crate::support::cluster::{CLUSTER, Cluster, SHARD, message_of, replica};
 use tigerchat_core::io::{DiskError, DiskOp, Event, Fatal};
 use tigerchat_core::shard::membership::Change;
 use tigerchat_core::store::layout::{SECTOR, SUPERBLOCK_COPIES, SUPERBLOCK_ZONE};
@@ -47,14 +47,13 @@ fn make_of_view(cluster: &mut Cluster, at: usize, slot: std::ops::Range<usize>, 
     let (offset, first) = (slot.start as u64, slot.start..slot.start + SECTOR);
     let place = Place { cluster: CLUSTER, shard: SHARD, zone: Zone::Wal, sealing: None };
     let mut entry = Vec::new();
-    let Found::Valid(stamp) = open(place, offset, &cluster.outside[at].disk[first.clone()], &mut entry)
-    else {
+    let Found::Valid(stamp) = open(place, offset, &cluster.io[at].disk[first.clone()], &mut entry) else {
         panic!("an entry was written there");
     };
     let (mut header, body) = EntryHeader::read_from_prefix(&entry).unwrap();
     header.view = view.into();
     let entry = [header.as_bytes(), &body[..header.size.get() as usize - ENTRY_HEADER]].concat();
-    seal(place, offset, Stamp { view, ..stamp }, &entry, &mut cluster.outside[at].disk[first]);
+    seal(place, offset, Stamp { view, ..stamp }, &entry, &mut cluster.io[at].disk[first]);
 }
 
 /// Isolates a replica from all others, both ways.
@@ -70,7 +69,7 @@ pub(crate) fn isolate(cluster: &mut Cluster, at: usize) {
 fn h26_one_damaged_sector_anywhere_costs_nothing() {
     let written = {
         let cluster = ready(3, 30);
-        let disk = &cluster.outside[1].disk;
+        let disk = &cluster.io[1].disk;
         let sectors = disk.chunks(SECTOR).enumerate();
         sectors.filter(|(_, bytes)| bytes.iter().any(|byte| *byte != 0)).map(|(at, _)| at).collect::<Vec<_>>()
     };
@@ -79,7 +78,7 @@ fn h26_one_damaged_sector_anywhere_costs_nothing() {
         let mut cluster = ready(3, 30);
         cluster.crash(1);
         for byte in [0, 17, 4000, 4070, 4095] {
-            cluster.outside[1].disk[sector * SECTOR + byte] ^= 0x40;
+            cluster.io[1].disk[sector * SECTOR + byte] ^= 0x40;
         }
         cluster.publish(31).expect("the others serve meanwhile");
         cluster.start(1);
@@ -96,7 +95,7 @@ fn h32_a_lost_write_is_not_treated_as_never_written() {
     for behind_it in [2, 4] {
         let mut cluster = ready(3, 4);
         isolate(&mut cluster, 2);
-        let before = cluster.outside[1].disk.clone();
+        let before = cluster.io[1].disk.clone();
         let lost = cluster.view(0).op + 1;
         for number in 5..5 + behind_it {
             cluster.publish(number).expect("two are a quorum");
@@ -105,7 +104,7 @@ fn h32_a_lost_write_is_not_treated_as_never_written() {
         cluster.crash(0);
         cluster.crash(1);
         let slot = slot_at(&cluster, lost);
-        cluster.outside[1].disk[slot.clone()].copy_from_slice(&before[slot]);
+        cluster.io[1].disk[slot.clone()].copy_from_slice(&before[slot]);
         cluster.cut.clear();
         cluster.start(1);
         cluster.pass(LONG);
@@ -125,7 +124,7 @@ fn h32_a_lost_write_is_not_treated_as_never_written() {
 fn h32_a_lost_entry_from_the_start_of_a_view_is_not_nacked() {
     let mut cluster = ready(3, 1);
     isolate(&mut cluster, 2);
-    let before = cluster.outside[1].disk.clone();
+    let before = cluster.io[1].disk.clone();
     let lost = cluster.view(0).op + 1;
     // Replicas 0 and 1 have it, and both crash before it is known to be committed.
     cluster.cut.push((replica(1), replica(0)));
@@ -142,10 +141,10 @@ fn h32_a_lost_entry_from_the_start_of_a_view_is_not_nacked() {
     for at in [0, 1] {
         cluster.crash(at);
     }
-    let suffix = Superblock::open(&cluster.outside[1].disk).unwrap().suffix;
+    let suffix = Superblock::open(&cluster.io[1].disk).unwrap().suffix;
     assert!(suffix.iter().any(|header| header.op.get() == lost), "the superblock names it");
     let slot = slot_at(&cluster, lost);
-    cluster.outside[1].disk[slot.clone()].copy_from_slice(&before[slot]);
+    cluster.io[1].disk[slot.clone()].copy_from_slice(&before[slot]);
     cluster.cut.clear();
     cluster.start(1);
     cluster.pass(LONG);
@@ -168,7 +167,7 @@ fn h24_a_replica_that_is_not_certain_of_its_head_does_not_vote() {
     cluster.crash(0);
     cluster.crash(1);
     let slot = slot_at(&cluster, head);
-    cluster.outside[1].disk[slot.start + 300] ^= 1;
+    cluster.io[1].disk[slot.start + 300] ^= 1;
     cluster.cut.clear();
     cluster.start(1);
     cluster.pass(LONG);
@@ -189,13 +188,13 @@ fn h24_a_removed_replica_exits_even_with_an_uncertain_head() {
     let head = cluster.view(left).op;
     let id = ReplicaId(u16::try_from(left).unwrap());
     assert_eq!(cluster.change(&Change::Remove { id }), None);
-    assert_eq!(cluster.outside[left].stopped.take(), Some(Fatal::Removed));
+    assert_eq!(cluster.io[left].stopped.take(), Some(Fatal::Removed));
     cluster.crash(left);
     let slot = slot_at(&cluster, head);
-    cluster.outside[left].disk[slot.start + 300] ^= 1;
+    cluster.io[left].disk[slot.start + 300] ^= 1;
     cluster.start(left);
     cluster.pass(LONG);
-    assert_eq!(cluster.outside[left].stopped, Some(Fatal::Removed));
+    assert_eq!(cluster.io[left].stopped, Some(Fatal::Removed));
 }
 
 /// 0 and 1 have an entry that 2 lacks, and 0 stays down. When 1 opens its log, the read of that slot is
@@ -215,21 +214,21 @@ fn one_read_lands_on_blank_sectors(which: usize) {
     cluster.crash(1);
     cluster.cut.clear();
     cluster.start(1);
-    let (mut reads, mut astray) = (0, false);
-    while let Some(op) = cluster.outside[1].submitted.first() {
+    let (mut reads, mut misdirected) = (0, false);
+    while let Some(op) = cluster.io[1].submitted.first() {
         let hits = matches!(op, DiskOp::Read { offset, .. } if *offset == slot.start as u64);
         reads += usize::from(hits);
         if hits && reads == which + 1 {
-            astray = true;
-            let there = cluster.outside[1].disk[slot.clone()].to_vec();
-            cluster.outside[1].disk[slot.clone()].fill(0);
+            misdirected = true;
+            let there = cluster.io[1].disk[slot.clone()].to_vec();
+            cluster.io[1].disk[slot.clone()].fill(0);
             cluster.complete_one(1);
-            cluster.outside[1].disk[slot.clone()].copy_from_slice(&there);
+            cluster.io[1].disk[slot.clone()].copy_from_slice(&there);
         } else {
             cluster.complete_one(1);
         }
     }
-    assert!(astray, "the slot was read");
+    assert!(misdirected, "the slot was read");
     cluster.pass(LONG);
     cluster.register();
     assert_eq!(cluster.publish(6).expect("acknowledged").seq, 6);
@@ -254,11 +253,11 @@ fn witnesses_are_refused(which: usize) {
     cluster.pass(Duration::from_millis(50));
     (0..2).for_each(|at| cluster.crash(at));
     let slot = slot_at(&cluster, lost);
-    cluster.outside[1].disk[slot].fill(0);
+    cluster.io[1].disk[slot].fill(0);
     let witnesses = [lost + 1, lost + 2].map(|op| slot_at(&cluster, op).start as u64);
     cluster.start(1);
     let mut reads = [0, 0];
-    while let Some(op) = cluster.outside[1].submitted.first() {
+    while let Some(op) = cluster.io[1].submitted.first() {
         let hit = match op {
             DiskOp::Read { offset, token, .. } => {
                 witnesses.iter().position(|witness| witness == offset).map(|at| (at, *token))
@@ -268,7 +267,7 @@ fn witnesses_are_refused(which: usize) {
         if let Some((at, token)) = hit {
             reads[at] += 1;
             if reads[at] == which + 1 {
-                cluster.outside[1].submitted.remove(0);
+                cluster.io[1].submitted.remove(0);
                 cluster.turn(1, Some(Event::Stored { token, result: Err(DiskError::Read) }));
                 continue;
             }
@@ -316,7 +315,7 @@ fn h24_an_uncertain_replica_that_alone_entered_a_newer_view_rejoins() {
     assert_eq!((cluster.view(2).view, cluster.view(2).status), (newer, Status::ViewChange));
     cluster.crash(2);
     let slot = slot_at(&cluster, head);
-    cluster.outside[2].disk[slot.start + 300] ^= 1;
+    cluster.io[2].disk[slot.start + 300] ^= 1;
     cluster.cut.clear();
     cluster.start(2);
     cluster.settle();
@@ -334,16 +333,16 @@ fn h24_an_uncertain_replica_that_alone_entered_a_newer_view_rejoins() {
 /// earlier view.
 #[test]
 fn h32_a_lost_write_past_an_uncertain_head_is_not_voted_away() {
-    for cut_off_lies_there in [false, true] {
-        a_write_is_lost_past_the_head(cut_off_lies_there);
+    for has_truncated_entry in [false, true] {
+        a_write_is_lost_past_the_head(has_truncated_entry);
     }
 }
 
-fn a_write_is_lost_past_the_head(cut_off_lies_there: bool) {
+fn a_write_is_lost_past_the_head(has_truncated_entry: bool) {
     let mut cluster = ready(3, 7);
     // Create an earlier view, ending with 0 as primary again.
     for target in [1, 2, 0] {
-        assert_eq!(cluster.hand_over(target), None);
+        assert_eq!(cluster.transfer_leader(target), None);
         cluster.pass(Duration::from_millis(50));
     }
     assert_eq!(cluster.primary(), Some(0));
@@ -357,10 +356,10 @@ fn a_write_is_lost_past_the_head(cut_off_lies_there: bool) {
     cluster.crash(0);
     cluster.crash(1);
     let slot = slot_at(&cluster, lost);
-    if cut_off_lies_there {
+    if has_truncated_entry {
         make_of_view(&mut cluster, 1, slot, 1);
     } else {
-        cluster.outside[1].disk[slot].fill(0);
+        cluster.io[1].disk[slot].fill(0);
     }
     cluster.cut.clear();
     cluster.lost = vec![Command::Prepare];
@@ -368,11 +367,11 @@ fn a_write_is_lost_past_the_head(cut_off_lies_there: bool) {
     cluster.start(1);
     cluster.settle();
     assert_eq!(cluster.view(1).status, Status::RecoveringHead);
-    let told = |cluster: &Cluster| [1, 2].map(|at| (cluster.view(at).status, cluster.view(at).op));
+    let reported = |cluster: &Cluster| [1, 2].map(|at| (cluster.view(at).status, cluster.view(at).op));
     let mut waits = 10_000;
-    while told(&cluster) != [(Status::Normal, lost + 2); 2] {
+    while reported(&cluster) != [(Status::Normal, lost + 2); 2] {
         waits -= 1;
-        assert!(waits > 0, "0 tells them: {:?}", told(&cluster));
+        assert!(waits > 0, "0 tells them: {:?}", reported(&cluster));
         cluster.pass(Duration::from_millis(1));
     }
     cluster.crash(0);
@@ -396,12 +395,12 @@ fn h36_a_replica_without_state_votes_but_does_not_acknowledge() {
     cluster.crash(1);
     cluster.crash(0);
     let root = cluster.root_of(1);
-    cluster.outside[1].disk[root + 99] ^= 1;
+    cluster.io[1].disk[root + 99] ^= 1;
     cluster.start(1);
     cluster.start(0);
     // Until it receives a checkpoint, it follows the view and acknowledges nothing.
     for _ in 0..1_000 {
-        cluster.only_time(Duration::from_millis(1));
+        cluster.advance_clock(Duration::from_millis(1));
         while cluster.complete_one(0) || cluster.complete_one(1) {}
         for (from, to, frame) in cluster.collect() {
             let command = frame.header.command();
@@ -431,7 +430,7 @@ fn h34_a_primary_with_a_damaged_entry_keeps_serving() {
         // It restarts, and becomes primary again when the views come round to it.
         cluster.crash(primary);
         let slot = slot_at(&cluster, op);
-        cluster.outside[primary].disk[slot.start + 200] ^= 1;
+        cluster.io[primary].disk[slot.start + 200] ^= 1;
         cluster.start(primary);
         cluster.pass(LONG);
         for _ in 0..6 {
@@ -478,7 +477,7 @@ fn h34_serving_repairs_does_not_delay_commits() {
     cluster.pass(Duration::from_millis(30));
     let being_read = |ops: std::ops::RangeInclusive<u64>| {
         let offsets: Vec<u64> = ops.map(|op| slot_at(&cluster, op).start as u64).collect();
-        let submitted = cluster.outside[1].submitted.iter();
+        let submitted = cluster.io[1].submitted.iter();
         submitted.filter(|op| matches!(op, DiskOp::Read { offset, .. } if offsets.contains(offset))).count()
     };
     assert!(being_read(1..=5) >= 5, "what is executed next");
@@ -493,7 +492,7 @@ fn h34_serving_repairs_does_not_delay_commits() {
 fn h35_a_backup_whose_disk_is_full_lags_and_returns() {
     let mut cluster = ready(3, 2);
     let refuse = |cluster: &mut Cluster| {
-        for op in std::mem::take(&mut cluster.outside[2].submitted) {
+        for op in std::mem::take(&mut cluster.io[2].submitted) {
             let event = match op {
                 DiskOp::Write { token, .. } => Event::Stored { token, result: Err(DiskError::Full) },
                 other => cluster.complete(2, other),
@@ -504,7 +503,7 @@ fn h35_a_backup_whose_disk_is_full_lags_and_returns() {
     for number in 3..=12 {
         let mut bytes = Vec::new();
         let body = number.to_string();
-        say(cluster.key(number), &body).encode(&mut bytes).unwrap();
+        message_of(cluster.key(number), &body).encode(&mut bytes).unwrap();
         cluster.number += 1;
         cluster.post_request(RequestKind::Commands, &bytes);
         let (from, to, frame) = cluster.wire.pop_front().unwrap();
@@ -533,17 +532,17 @@ fn h02_a_failed_superblock_write_is_retried_before_anything_is_announced() {
     cluster.crash(0);
     let mut refused = 0;
     for _ in 0..1500 {
-        cluster.only_time(Duration::from_millis(1));
+        cluster.advance_clock(Duration::from_millis(1));
         let frames = cluster.collect();
         for (from, to, frame) in frames {
             if from == replica(1) && frame.header.command() == Command::DoViewChange {
-                let disk = &cluster.outside[1].disk;
+                let disk = &cluster.io[1].disk;
                 assert!(Superblock::open(disk).unwrap().view >= frame.header.view.get());
             }
             cluster.deliver(from, to, frame);
         }
         while cluster.complete_one(2) {}
-        for op in std::mem::take(&mut cluster.outside[1].submitted) {
+        for op in std::mem::take(&mut cluster.io[1].submitted) {
             let event = match op {
                 DiskOp::Write { token, offset, .. } if offset < SUPERBLOCK_ZONE as u64 && refused < 9 => {
                     refused += 1;
@@ -566,13 +565,13 @@ fn h02_a_failed_superblock_write_is_retried_before_anything_is_announced() {
 fn h32_a_start_leaves_no_copy_of_a_superblock_that_was_never_durable() {
     let mut cluster = ready(3, 4);
     cluster.crash(1);
-    let zone = |cluster: &Cluster| cluster.outside[1].disk[..SUPERBLOCK_ZONE].to_vec();
+    let zone = |cluster: &Cluster| cluster.io[1].disk[..SUPERBLOCK_ZONE].to_vec();
     let durable = Superblock::open(&zone(&cluster)).unwrap();
     let mut torn = durable.clone();
     torn.sequence += 1;
     torn.view += 7;
     let copy_bytes = SUPERBLOCK_ZONE / SUPERBLOCK_COPIES;
-    cluster.outside[1].disk[..copy_bytes].copy_from_slice(&torn.zone()[..copy_bytes]);
+    cluster.io[1].disk[..copy_bytes].copy_from_slice(&torn.zone()[..copy_bytes]);
     assert_eq!(Superblock::open(&zone(&cluster)).unwrap(), durable);
     cluster.start(1);
     cluster.pass(LONG);
@@ -587,7 +586,7 @@ fn h32_a_start_leaves_no_copy_of_a_superblock_that_was_never_durable() {
 #[test]
 fn h32_a_superblock_that_was_never_durable_does_not_win_by_its_number() {
     let cluster = ready(1, 3);
-    let older = Superblock::open(&cluster.outside[0].disk).unwrap();
+    let older = Superblock::open(&cluster.io[0].disk).unwrap();
     let sequence = older.sequence + 1;
     let never = Superblock { sequence, view: older.view + 7, ..older.clone() };
     let durable = Superblock { sequence, incarnation: older.incarnation + 1, ..older.clone() };
@@ -621,8 +620,8 @@ fn h32_a_superblock_that_was_never_durable_does_not_win_by_its_number() {
 #[test]
 fn h28_every_flipped_bit_of_every_superblock_copy_is_survived() {
     let cluster = ready(1, 3);
-    let zone = cluster.outside[0].disk[..SUPERBLOCK_ZONE].to_vec();
-    let whole = Superblock::open(&zone).unwrap();
+    let zone = cluster.io[0].disk[..SUPERBLOCK_ZONE].to_vec();
+    let intact = Superblock::open(&zone).unwrap();
     let copy_bytes = SUPERBLOCK_ZONE / SUPERBLOCK_COPIES;
     let mut bytes = zone.clone();
     for copy in 0..SUPERBLOCK_COPIES {
@@ -634,7 +633,7 @@ fn h28_every_flipped_bit_of_every_superblock_copy_is_survived() {
         }
         // Open the zone once per copy, with that copy destroyed.
         bytes[range.clone()].fill(0xFF);
-        assert_eq!(Superblock::open(&bytes).unwrap(), whole);
+        assert_eq!(Superblock::open(&bytes).unwrap(), intact);
         bytes[range.clone()].copy_from_slice(&zone[range]);
     }
 }
@@ -642,14 +641,14 @@ fn h28_every_flipped_bit_of_every_superblock_copy_is_survived() {
 /// A lagging replica crashes during a state transfer, and does not request the received blocks again.
 #[test]
 fn a_state_transfer_resumes_after_a_crash() {
-    let blocks_until_whole = |crash_after: Option<usize>| {
+    let blocks_until_intact = |crash_after: Option<usize>| {
         let mut cluster = ready(3, 2);
         cluster.crash(2);
         cluster.pass(Duration::from_millis(100));
         for number in 3..=56 {
             let body = number.to_string().repeat(300);
             let key = cluster.key(number);
-            cluster.request(&[say(key, &body)]).expect("two are a quorum");
+            cluster.request(&[message_of(key, &body)]).expect("two are a quorum");
         }
         cluster.start(2);
         let mut blocks = 0;
@@ -670,17 +669,17 @@ fn a_state_transfer_resumes_after_a_crash() {
             if cluster.view(2).checkpoint > 0 && cluster.view(2).status == Status::Normal {
                 break;
             }
-            cluster.only_time(Duration::from_millis(1));
+            cluster.advance_clock(Duration::from_millis(1));
         }
         cluster.pass(LONG);
         assert_agree(&cluster);
         blocks
     };
-    let all = blocks_until_whole(None);
+    let all = blocks_until_intact(None);
     assert!(all >= 15, "a state of many blocks: {all}");
     for crash_after in 4..all {
         // The first answer is the offer, and up to eight blocks of the last request may have been in flight.
-        let blocks = blocks_until_whole(Some(crash_after));
+        let blocks = blocks_until_intact(Some(crash_after));
         assert!(blocks <= all + 2 + 8, "after {crash_after}: {blocks} blocks in all instead of {all}");
     }
 }
@@ -696,14 +695,14 @@ fn h20_a_checkpoint_damaged_on_all_peers_is_abandoned_for_an_older_one() {
     let mut publish = |cluster: &mut Cluster| {
         let (key, body) = (cluster.key(number), number.to_string().repeat(300));
         number += 1;
-        cluster.request(&[say(key, &body)]).expect("two are a quorum");
+        cluster.request(&[message_of(key, &body)]).expect("two are a quorum");
     };
     while cluster.view(0).checkpoint < 40 {
         publish(&mut cluster);
     }
     cluster.pass(LONG);
     let (leads, follows) = if cluster.view(0).is_primary { (0, 1) } else { (1, 0) };
-    let older = cluster.outside[follows].disk.clone();
+    let older = cluster.io[follows].disk.clone();
     let before = cluster.view(follows).checkpoint;
     while cluster.view(leads).checkpoint == before {
         publish(&mut cluster);
@@ -720,20 +719,20 @@ fn h20_a_checkpoint_damaged_on_all_peers_is_abandoned_for_an_older_one() {
                 cluster.deliver(from, to, frame);
             }
         }
-        cluster.only_time(Duration::from_millis(1));
+        cluster.advance_clock(Duration::from_millis(1));
     }
     // The follower never had the newer checkpoint; it has all of the log.
     let layout = cluster.config.layout;
     cluster.crash(leads);
     cluster.crash(follows);
-    let newer = cluster.outside[follows].disk.clone();
+    let newer = cluster.io[follows].disk.clone();
     let log = usize::try_from(layout.slot_offset(0)).unwrap()..usize::try_from(layout.hot_size()).unwrap();
     let root = cluster.root_of(leads);
     let other = |at: &usize| newer[*at..*at + SECTOR] != older[*at..*at + SECTOR] && *at != root;
     let changed = (log.end..newer.len()).step_by(SECTOR).find(other).expect("a checkpoint has many blocks");
-    cluster.outside[follows].disk = older;
-    cluster.outside[follows].disk[log.clone()].copy_from_slice(&newer[log]);
-    cluster.outside[leads].disk[changed + 9] ^= 1;
+    cluster.io[follows].disk = older;
+    cluster.io[follows].disk[log.clone()].copy_from_slice(&newer[log]);
+    cluster.io[leads].disk[changed + 9] ^= 1;
     cluster.start(leads);
     cluster.start(follows);
     cluster.pass(LONG * 2);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::storage::grid::taken;
-use crate::support::cluster::{CLUSTER, Cluster, EDGE, SCRUB_CYCLE, SHARD, replica, say};
+use crate::support::cluster::{CLUSTER, Cluster, EDGE, SCRUB_CYCLE, SHARD, message_of, replica};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::machine::Machine as _;
 use tigerchat_core::offline::{Stopped, verify};
@@ -13,7 +13,7 @@ use tigerchat_core::wire::chat::{Command as ChatCommand, Erase, Key, Outcome};
 use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 use tigerchat_core::wire::retention::Retain;
 
-const WORD: &[u8] = b"the-secret.";
+const SECRET_MARKER: &[u8] = b"the-secret.";
 const SLOTS: u32 = 16;
 
 fn erase<'a>(key: Key, of: Key, epoch: u64, seq: u64, now: bool) -> ChatCommand<'a> {
@@ -22,7 +22,7 @@ fn erase<'a>(key: Key, of: Key, epoch: u64, seq: u64, now: bool) -> ChatCommand<
 }
 
 fn holds(cluster: &Cluster, at: usize) -> bool {
-    cluster.outside[at].disk.windows(WORD.len()).any(|window| window == WORD)
+    cluster.io[at].disk.windows(SECRET_MARKER.len()).any(|window| window == SECRET_MARKER)
 }
 
 /// A shard with a secret whose entry extends into its slot's second sector. Also returns its key, epoch and
@@ -39,11 +39,12 @@ fn with_secret_in(mut cluster: Cluster, before: u64) -> (Cluster, Key, u64, u64)
         cluster.publish(number).expect("acknowledged");
     }
     let filler = "x".repeat(900);
-    let secret = String::from_utf8(WORD.repeat(60)).unwrap();
+    let secret = String::from_utf8(SECRET_MARKER.repeat(60)).unwrap();
     let key = cluster.key(1_000);
-    let mut said: Vec<_> = (2_000..2_004).map(|number| say(cluster.key(number), &filler)).collect();
-    said.push(say(key, &secret));
-    let outcome = *cluster.request(&said).expect("acknowledged").last().unwrap();
+    let mut published: Vec<_> =
+        (2_000..2_004).map(|number| message_of(cluster.key(number), &filler)).collect();
+    published.push(message_of(key, &secret));
+    let outcome = *cluster.request(&published).expect("acknowledged").last().unwrap();
     assert_eq!(outcome.error, None);
     (cluster, key, outcome.epoch, outcome.seq)
 }
@@ -53,13 +54,16 @@ fn until_clean(cluster: &mut Cluster, op: u64, most: u64) -> u64 {
     for number in 1..=most {
         // A full shard rejects it, but it still takes an op.
         let key = cluster.key(10_000 + op * 1_000 + number);
-        cluster.request(&[say(key, "more")]).expect("answered");
+        cluster.request(&[message_of(key, "more")]).expect("answered");
         cluster.pass(Duration::from_millis(20));
         let mut all = true;
         for at in 0..3 {
-            let says = cluster.nodes[at].is_some() && cluster.replica(at).cleared() >= op;
-            assert!(!says || !holds(cluster, at), "replica {at} says that it is clean as of op {op}");
-            all &= says;
+            let reports_clean = cluster.nodes[at].is_some() && cluster.replica(at).cleared() >= op;
+            assert!(
+                !reports_clean || !holds(cluster, at),
+                "replica {at} says that it is clean as of op {op}"
+            );
+            all &= reports_clean;
         }
         if all {
             return number;
@@ -104,7 +108,8 @@ fn is_sent(cluster: &mut Cluster) -> bool {
         cluster.to_edge.clear();
         cluster.deliver(Address::Edge(EDGE), replica(primary), frame);
         cluster.settle();
-        let shows = |frame: &Frame| frame.body().windows(WORD.len()).any(|window| window == WORD);
+        let shows =
+            |frame: &Frame| frame.body().windows(SECRET_MARKER.len()).any(|window| window == SECRET_MARKER);
         cluster.to_edge.iter().any(|frame| frame.header.command() == Command::Committed && shows(frame))
     })
 }
@@ -141,7 +146,7 @@ fn a_message_that_expires_right_after_its_erasure_is_wiped() {
     for behind in [0, 3, 20] {
         let mut small = Cluster::with_slots(3, SLOTS);
         small.config.limits.room_messages = 10;
-        let (mut cluster, of, epoch, seq) = with_secret_in(small.formatted_anew(), 3);
+        let (mut cluster, of, epoch, seq) = with_secret_in(small.reformatted(), 3);
         for _ in 0..behind {
             // Publish nothing to the room, so that the secret is still retained.
             cluster.request(&[]).expect("acknowledged");
@@ -151,8 +156,8 @@ fn a_message_that_expires_right_after_its_erasure_is_wiped() {
         assert_eq!(done.error, None);
         for two in 0..2 {
             let keys = (9_001..9_007).map(|number| cluster.key(number + 10 * two));
-            let said: Vec<_> = keys.map(|key| say(key, "x")).collect();
-            cluster.request(&said).expect("acknowledged");
+            let published: Vec<_> = keys.map(|key| message_of(key, "x")).collect();
+            cluster.request(&published).expect("acknowledged");
         }
         until_clean(&mut cluster, done.op, 5 * u64::from(SLOTS / 2));
     }
@@ -164,10 +169,10 @@ fn a_message_that_expires_right_after_its_erasure_is_wiped() {
 fn erasing_a_long_expired_message_wipes_it() {
     let mut few = Cluster::with_slots(3, SLOTS);
     few.config.limits.room_messages = 200;
-    let (mut cluster, of, epoch, seq) = with_secret_in(few.formatted_anew(), 150);
+    let (mut cluster, of, epoch, seq) = with_secret_in(few.reformatted(), 150);
     for number in 0..50 {
         let keys: [Key; 4] = core::array::from_fn(|at| cluster.key(3_000 + number * 4 + at as u64));
-        cluster.request(&keys.map(|key| say(key, "x"))).expect("acknowledged");
+        cluster.request(&keys.map(|key| message_of(key, "x"))).expect("acknowledged");
     }
     let first = seq + 1;
     assert!((0..3).all(|at| holds(&cluster, at)), "it is there before, and gone from the room");
@@ -188,7 +193,7 @@ fn fill(cluster: &mut Cluster) {
         cluster.ping();
         cluster.pass(Duration::from_millis(2));
         let (key, body) = (cluster.key(100_000 + number), "long ".repeat(190));
-        let outcome = cluster.request(&[say(key, &body)]).expect("answered")[0];
+        let outcome = cluster.request(&[message_of(key, &body)]).expect("answered")[0];
         assert!(outcome.error.is_none_or(|error| error == ErrorCode::StorageFull), "{outcome:?}");
         refused = if outcome.error.is_some() { refused + 1 } else { 0 };
         if refused == 4 * SLOTS {
@@ -202,7 +207,7 @@ fn fill(cluster: &mut Cluster) {
 fn small() -> Cluster {
     let mut small = Cluster::with_slots(3, SLOTS);
     small.config.layout.blocks_max = 600;
-    small.formatted_anew()
+    small.reformatted()
 }
 
 /// An erasure needs space for its entry and for rewritten blocks. That is reserved, or a full shard could not
@@ -219,9 +224,9 @@ fn h35_a_full_shard_erases_and_the_bytes_are_gone_within_the_bound() {
     until_clean(&mut cluster, done.op, 5 * u64::from(SLOTS / 2));
     // One erasure per interval, as many as are allowed.
     for number in 0..30 {
-        let said = seq - 1 - number % 3;
+        let published = seq - 1 - number % 3;
         let (key, of) = (cluster.key(9_100 + number), cluster.key(2_003 - number % 3));
-        let done = cluster.request(&[erase(key, of, epoch, said, false)]).unwrap()[0];
+        let done = cluster.request(&[erase(key, of, epoch, published, false)]).unwrap()[0];
         assert_eq!(done.error, None, "erasure {number}");
         for _ in 0..SLOTS / 2 {
             cluster.pass(Duration::from_millis(2));
@@ -242,7 +247,7 @@ fn erased_while_one_is_away() -> (Cluster, usize, u64) {
     for number in 0..400 {
         cluster.pass(Duration::from_millis(2));
         let (key, body) = (cluster.key(10_000 + number), "long ".repeat(190));
-        cluster.request(&[say(key, &body)]).expect("acknowledged");
+        cluster.request(&[message_of(key, &body)]).expect("acknowledged");
     }
     cluster.pass(Duration::from_millis(50));
     let away = (0..3).find(|at| cluster.primary() != Some(*at)).unwrap();
@@ -278,13 +283,13 @@ fn a_returning_replica_wipes_messages_erased_in_its_absence() {
             cluster.crash(away);
         }
         cluster.start(away);
-        let looks = 2 * SCRUB_CYCLE.as_millis() / 50;
-        let says = (0..looks).any(|number| {
+        let polls = 2 * SCRUB_CYCLE.as_millis() / 50;
+        let reports_clean = (0..polls).any(|number| {
             cluster.publish(8_000 + number as u64).expect("acknowledged");
             cluster.pass(Duration::from_millis(50));
             cluster.replica(away).cleared() >= op
         });
-        assert!(says, "it is not clean after two cycles");
+        assert!(reports_clean, "it is not clean after two cycles");
         assert!(cluster.replica(away).marks().has(Mark::FreeBlocksWiped));
         assert!(!holds(&cluster, away));
         assert!((1..3).all(|at| cluster.state(at) == cluster.state(0)));
@@ -300,8 +305,8 @@ fn a_repeated_erasure_cleans_a_returning_replica_as_fast_as_its_peers() {
     for number in 0..10 {
         cluster.publish(7_000 + number).expect("acknowledged");
         cluster.pass(Duration::from_millis(20));
-        let says = cluster.replica(away).cleared() >= op;
-        assert!(!says || !holds(&cluster, away));
+        let reports_clean = cluster.replica(away).cleared() >= op;
+        assert!(!reports_clean || !holds(&cluster, away));
     }
     let (key, of) = (cluster.key(9_001), cluster.key(2_000));
     let room = cluster.replica(0).machine().room(TenantId(1), "general").expect("it is there");
@@ -312,7 +317,7 @@ fn a_repeated_erasure_cleans_a_returning_replica_as_fast_as_its_peers() {
 }
 
 /// Retries a request until it is answered, because entries wait for checkpoint work.
-fn insist(cluster: &mut Cluster, commands: &[ChatCommand<'_>]) -> Vec<Outcome> {
+fn retry_request(cluster: &mut Cluster, commands: &[ChatCommand<'_>]) -> Vec<Outcome> {
     cluster.number += 1;
     let mut again = (0..100).filter_map(|_| {
         cluster.pass(Duration::from_millis(10));
@@ -322,15 +327,16 @@ fn insist(cluster: &mut Cluster, commands: &[ChatCommand<'_>]) -> Vec<Outcome> {
 }
 
 /// Publishes `count` messages and erases them, in two ops. Returns the last erasure's error, if any.
-fn say_and_erase(cluster: &mut Cluster, number: u64, count: u64) -> Option<ErrorCode> {
+fn publish_and_erase(cluster: &mut Cluster, number: u64, count: u64) -> Option<ErrorCode> {
     let keys: Vec<Key> = (0..2 * count).map(|at| cluster.key(number * 100 + at)).collect();
     let (of, keys) = keys.split_at(keys.len() / 2);
-    let said: Vec<_> = of.iter().map(|key| say(*key, "not for long")).collect();
-    let said = insist(cluster, &said);
-    let erased = keys.iter().zip(of).zip(&said);
-    let erased: Vec<_> =
-        erased.map(|((key, of), said)| erase(*key, *of, said.epoch, said.seq, false)).collect();
-    insist(cluster, &erased).last().expect("some").error
+    let published: Vec<_> = of.iter().map(|key| message_of(*key, "not for long")).collect();
+    let published = retry_request(cluster, &published);
+    let erased = keys.iter().zip(of).zip(&published);
+    let erased: Vec<_> = erased
+        .map(|((key, of), published)| erase(*key, *of, published.epoch, published.seq, false))
+        .collect();
+    retry_request(cluster, &erased).last().expect("some").error
 }
 
 /// The number of erasures allowed depends on those that checkpoints have completed. A replica stops in the
@@ -348,24 +354,24 @@ fn h39_a_stopped_replicas_file_shows_the_same_history() {
         while !cluster.view(1).commit.is_multiple_of(interval) {
             number += 1;
             let key = cluster.key(number);
-            insist(cluster, &[say(key, "here to stay")]);
+            retry_request(cluster, &[message_of(key, "here to stay")]);
         }
         cluster.view(1).commit
     };
     up_to_the_next(&mut cluster);
-    assert_eq!(say_and_erase(&mut cluster, 100, 10), None);
+    assert_eq!(publish_and_erase(&mut cluster, 100, 10), None);
     let checkpoint = up_to_the_next(&mut cluster);
-    assert_eq!(say_and_erase(&mut cluster, 101, 5), None);
+    assert_eq!(publish_and_erase(&mut cluster, 101, 5), None);
     cluster.pass(Duration::from_millis(300));
     // No block is written any more.
     cluster.full.push(1);
     up_to_the_next(&mut cluster);
-    assert_eq!(say_and_erase(&mut cluster, 102, 7), None);
+    assert_eq!(publish_and_erase(&mut cluster, 102, 7), None);
     cluster.pass(Duration::from_millis(100));
     let view = cluster.view(1);
     assert_eq!(view.checkpoint, checkpoint);
     assert!(view.commit > checkpoint + interval + 1, "{view:?}");
-    let disk = &cluster.outside[1].disk;
+    let disk = &cluster.io[1].disk;
     let mut read = |offset, into: &mut [u8]| {
         let from = usize::try_from(offset).unwrap();
         into.copy_from_slice(&disk[from..from + into.len()]);
@@ -402,24 +408,24 @@ fn h41_a_restarted_replica_reports_clean_again_after_scrubbing() {
 #[test]
 fn a_wipe_skips_discarded_blocks() {
     let (mut cluster, _, _, _) = with_secret(1);
-    let say_all = |cluster: &mut Cluster, numbers: std::ops::Range<u64>| {
+    let publish_all = |cluster: &mut Cluster, numbers: std::ops::Range<u64>| {
         for number in numbers {
             cluster.ping();
             let key = cluster.key(number);
-            insist(cluster, &[say(key, &"long ".repeat(190))]);
+            retry_request(cluster, &[message_of(key, &"long ".repeat(190))]);
             cluster.pass(Duration::from_millis(20));
         }
     };
-    say_all(&mut cluster, 3_000..3_600);
+    publish_all(&mut cluster, 3_000..3_600);
     let most = taken(&cluster, 0);
     let retain = Retain { tenant: TenantId(1), room: "", user: "operator", messages: Some(5), age_s: None };
-    insist(&mut cluster, &[ChatCommand::Retain(retain)]);
-    say_all(&mut cluster, 4_000..4_150);
+    retry_request(&mut cluster, &[ChatCommand::Retain(retain)]);
+    publish_all(&mut cluster, 4_000..4_150);
     let left = taken(&cluster, 0);
     assert!(left * 2 < most, "{left} of {most} blocks are left");
     let (of, key) = (cluster.key(5_000), cluster.key(5_001));
-    let said = insist(&mut cluster, &[say(of, "regretted")])[0];
-    let done = insist(&mut cluster, &[erase(key, of, said.epoch, said.seq, true)])[0];
+    let published = retry_request(&mut cluster, &[message_of(of, "regretted")])[0];
+    let done = retry_request(&mut cluster, &[erase(key, of, published.epoch, published.seq, true)])[0];
     assert_eq!(done.error, None);
     until_clean(&mut cluster, done.op, 200);
     assert!(taken(&cluster, 0) * 2 < most, "{} blocks after the wipe, {left} before", taken(&cluster, 0));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::iter::repeat;
 use std::time::Duration;
 
-use crate::support::cluster::{CLUSTER, Cluster, EDGE, SHARD, replica, say};
+use crate::support::cluster::{CLUSTER, Cluster, EDGE, SHARD, message_of, replica};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::{DiskError, DiskOp, Event, Fatal};
 use tigerchat_core::machine::Machine as _;
@@ -40,7 +40,7 @@ fn post(cluster: &mut Cluster, at: usize, from: u64, limit: u32) {
     let mut query = Vec::new();
     Query::History { tenant: TenantId(1), room: "general", from, limit }.encode(&mut query).unwrap();
     let mut frame = Frame { header: FrameHeader::new(Command::Query, CLUSTER, SHARD), payload: None };
-    let mut draft = cluster.outside[at].pool.draft(query.len()).expect("pool");
+    let mut draft = cluster.io[at].pool.draft(query.len()).expect("pool");
     draft.extend(&query).unwrap();
     frame.payload = Some(draft.seal());
     frame.header.nonce = u128::from(from * 1_000 + u64::from(limit)).into();
@@ -78,17 +78,17 @@ fn references(cluster: &Cluster, at: usize) -> Vec<BlockRef> {
 /// Damages a block in a file, or undoes that.
 pub(super) fn flip_bit(cluster: &mut Cluster, at: usize, block: &BlockRef) {
     let offset = usize::try_from(cluster.config.layout.grid().offset_of(block.address)).unwrap();
-    cluster.outside[at].disk[offset + 40] ^= 4;
+    cluster.io[at].disk[offset + 40] ^= 4;
 }
 
 fn kind_of(cluster: &Cluster, at: usize, block: &BlockRef) -> u8 {
     let offset = usize::try_from(cluster.config.layout.grid().offset_of(block.address)).unwrap();
-    cluster.outside[at].disk[offset + 4]
+    cluster.io[at].disk[offset + 4]
 }
 
-fn is_whole(cluster: &Cluster, at: usize, other: usize, block: &BlockRef) -> bool {
+fn is_intact(cluster: &Cluster, at: usize, other: usize, block: &BlockRef) -> bool {
     let offset = usize::try_from(cluster.config.layout.grid().offset_of(block.address)).unwrap();
-    cluster.outside[at].disk[offset + 40] == cluster.outside[other].disk[offset + 40]
+    cluster.io[at].disk[offset + 40] == cluster.io[other].disk[offset + 40]
 }
 
 /// The receiver of a longer frame would close the connection, ask again and get the same frame.
@@ -136,7 +136,7 @@ fn h34_a_damaged_block_is_repaired_from_a_peer() {
     for _ in 0..all.len() / 4 {
         cluster.pass(LONG);
     }
-    let damaged = all.iter().filter(|block| !is_whole(&cluster, 1, 0, block)).count();
+    let damaged = all.iter().filter(|block| !is_intact(&cluster, 1, 0, block)).count();
     assert_eq!(damaged, 0, "of {}", all.len());
     assert!(cluster.replica(1).scrubbed().blocks >= all.len() as u64);
 }
@@ -155,22 +155,22 @@ fn h34_a_page_that_waited_writes_no_old_block_over_a_live_one() {
     // Occupy all concurrent read slots with reads of the oldest messages.
     (1..=8).for_each(|limit| post(&mut cluster, 1, 1, limit));
     let reads = |op: &mut DiskOp| matches!(op, DiskOp::Read { .. });
-    let held: Vec<DiskOp> = cluster.outside[1].submitted.extract_if(.., reads).collect();
+    let held: Vec<DiskOp> = cluster.io[1].submitted.extract_if(.., reads).collect();
     assert!(!held.is_empty());
     post(&mut cluster, 1, 97, 8);
-    assert!(cluster.outside[1].submitted.is_empty(), "it has to wait for the others");
+    assert!(cluster.io[1].submitted.is_empty(), "it has to wait for the others");
     for number in 121..=160 {
         cluster.publish(number).expect("acknowledged");
         cluster.pass(Duration::from_millis(20));
     }
     cluster.to_edge.clear();
-    cluster.outside[1].submitted.extend(held);
+    cluster.io[1].submitted.extend(held);
     cluster.settle();
     cluster.pass(Duration::from_millis(100));
     let answers = cluster.to_edge.iter().filter(|frame| frame.header.command() == Command::Answer);
     assert_eq!(answers.count(), 9);
     let all = references(&cluster, 1);
-    let damaged = all.iter().filter(|block| !is_whole(&cluster, 1, 0, block)).count();
+    let damaged = all.iter().filter(|block| !is_intact(&cluster, 1, 0, block)).count();
     assert_eq!(damaged, 0, "of {}", all.len());
     assert_eq!(cluster.replica(1).scrubbed().rotten, 0);
 }
@@ -182,18 +182,18 @@ fn h30_corruption_in_log_and_superblock_is_found_and_repaired() {
     let mut cluster = ready(3, 120);
     cluster.pass(LONG);
     let layout = cluster.config.layout;
-    let before = cluster.outside[1].disk.clone();
+    let before = cluster.io[1].disk.clone();
     let slots = 0..layout.wal_slots;
     let offset = |slot| usize::try_from(layout.slot_offset(slot)).unwrap();
-    let disk = &mut cluster.outside[1].disk;
+    let disk = &mut cluster.io[1].disk;
     slots.clone().for_each(|slot| disk[offset(slot) + 200] ^= 8);
     for copy in [0, 3] {
         disk[usize::try_from(Superblock::copy_offset(copy)).unwrap() + 100] ^= 8;
     }
-    let looks = 8 * 4 * slots.len() as u64;
-    for look in 0..looks {
+    let polls = 8 * 4 * slots.len() as u64;
+    for poll in 0..polls {
         cluster.pass(Duration::from_millis(50));
-        if look % 8 == 0 {
+        if poll % 8 == 0 {
             // Otherwise an entry would end the session.
             cluster.ping();
         }
@@ -202,10 +202,10 @@ fn h30_corruption_in_log_and_superblock_is_found_and_repaired() {
     assert!(replica.marks().has(Mark::EntryRotten) && replica.marks().has(Mark::SuperblockRotten));
     assert!(replica.scrubbed().rotten > 2, "{:?}", replica.scrubbed());
     assert!(replica.scrubbed().logs > 1 && replica.scrubbed().entries > 0, "{:?}", replica.scrubbed());
-    let disk = &cluster.outside[1].disk;
-    let is_there =
+    let disk = &cluster.io[1].disk;
+    let is_present =
         |slot: &u32| disk[offset(*slot)..offset(*slot) + 4032] == before[offset(*slot)..offset(*slot) + 4032];
-    assert_eq!(slots.clone().filter(is_there).count(), slots.len());
+    assert_eq!(slots.clone().filter(is_present).count(), slots.len());
     let copies = Superblock::read_copies(&disk[..SUPERBLOCK_ZONE]);
     assert!(copies.iter().all(|copy| copy.is_ok() && *copy == copies[0]), "{copies:?}");
     assert_eq!(copies[0].as_ref().unwrap().incarnation, 1);
@@ -223,11 +223,11 @@ fn after_a_start_all_of_the_log_is_read_before_anything_else() {
     let done = cluster.replica(1).scrubbed();
     assert!(done.entries == u64::from(cluster.config.layout.wal_slots) && done.logs == 1, "{done:?}");
     let key = cluster.key(121);
-    cluster.outside[1].submitted.clear();
+    cluster.io[1].submitted.clear();
     cluster.stalled.push(1);
-    cluster.request(&[say(key, "short")]).expect("two are a quorum");
+    cluster.request(&[message_of(key, "short")]).expect("two are a quorum");
     let wal = SUPERBLOCK_ZONE as u64..cluster.config.layout.hot_size();
-    let written = cluster.outside[1].submitted.iter().find_map(|op| match op {
+    let written = cluster.io[1].submitted.iter().find_map(|op| match op {
         DiskOp::Write { offset, data, .. } if wal.contains(offset) => Some(data.len()),
         _ => None,
     });
@@ -280,21 +280,21 @@ fn a_transfer_reuses_local_blocks() {
 fn a_transfer_completes_while_the_shard_serves() {
     let mut large = Cluster::with_slots(3, 64);
     large.config.layout.blocks_max = 4_096;
-    let mut cluster = ready_with(large.formatted_anew(), 0);
-    let mut said = 0;
-    let mut say_one = |cluster: &mut Cluster| {
-        said += 1;
-        let (key, body) = (cluster.key(said), "long ".repeat(190));
-        if said % 100 == 0 {
+    let mut cluster = ready_with(large.reformatted(), 0);
+    let mut published = 0;
+    let mut publish_one = |cluster: &mut Cluster| {
+        published += 1;
+        let (key, body) = (cluster.key(published), "long ".repeat(190));
+        if published % 100 == 0 {
             cluster.ping();
         }
-        assert_eq!(cluster.request(&[say(key, &body)]).expect("two are a quorum")[0].seq, said);
+        assert_eq!(cluster.request(&[message_of(key, &body)]).expect("two are a quorum")[0].seq, published);
         cluster.pass(Duration::from_millis(2));
     };
-    (0..4_000).for_each(|_| say_one(&mut cluster));
+    (0..4_000).for_each(|_| publish_one(&mut cluster));
     cluster.pass(LONG);
     cluster.crash(2);
-    cluster.outside[2].disk[SUPERBLOCK_ZONE..].fill(0);
+    cluster.io[2].disk[SUPERBLOCK_ZONE..].fill(0);
     let all = references(&cluster, 0).len();
     cluster.start(2);
     // It reads its empty log first.
@@ -303,7 +303,7 @@ fn a_transfer_completes_while_the_shard_serves() {
     let (per_op, interval) = (6, cluster.config.layout.interval() as usize);
     assert!(all > 2 * per_op * interval, "a checkpoint of {all} blocks is gone before all were looked at");
     for _ in 0..2 * all {
-        say_one(&mut cluster);
+        publish_one(&mut cluster);
         for _ in 0..per_op {
             cluster.complete_one(2);
         }
@@ -329,7 +329,7 @@ fn a_transfer_completes_while_the_shard_serves() {
 fn changed(cluster: &Cluster, at: usize, before: &[u8]) -> usize {
     let grid = cluster.config.layout.grid();
     let (from, size) = (usize::try_from(grid.offset_of(1)).unwrap(), grid.block_bytes());
-    let now = cluster.outside[at].disk[from..].chunks_exact(size);
+    let now = cluster.io[at].disk[from..].chunks_exact(size);
     // Space that the disk has gained counts as zeros before.
     let (nothing, before) = (vec![0; size], before[from..].chunks_exact(size));
     now.zip(before.chain(repeat(&nothing[..]))).filter(|(now, before)| now != before).count()
@@ -341,10 +341,10 @@ fn changed(cluster: &Cluster, at: usize, before: &[u8]) -> usize {
 fn the_work_of_a_checkpoint_keeps_pace_with_ops() {
     let mut large = Cluster::with_slots(3, 128);
     large.config.layout.blocks_max = 4_096;
-    let mut cluster = ready_with(large.formatted_anew(), 0);
+    let mut cluster = ready_with(large.reformatted(), 0);
     let publish = |cluster: &mut Cluster, number| {
         let (key, body) = (cluster.key(number), "long ".repeat(190));
-        assert_eq!(cluster.request(&[say(key, &body)]).expect("answered")[0].error, None);
+        assert_eq!(cluster.request(&[message_of(key, &body)]).expect("answered")[0].error, None);
     };
     let interval = cluster.config.layout.interval();
     for number in 1.. {
@@ -353,7 +353,7 @@ fn the_work_of_a_checkpoint_keeps_pace_with_ops() {
             break;
         }
     }
-    let before: Vec<Vec<u8>> = cluster.outside.iter().map(|outside| outside.disk.clone()).collect();
+    let before: Vec<Vec<u8>> = cluster.io.iter().map(|io| io.disk.clone()).collect();
     let mut made = vec![Vec::new(); 3];
     for number in 1..interval {
         publish(&mut cluster, 1_000_000 + number);
@@ -380,47 +380,47 @@ fn the_work_of_a_checkpoint_keeps_pace_with_ops() {
 fn h35_a_full_grid_refuses_growth_and_loses_nothing() {
     let mut small = Cluster::with_slots(3, 16);
     small.config.layout.blocks_max = 560;
-    let mut cluster = ready_with(small.formatted_anew(), 0);
-    let mut said = 0;
+    let mut cluster = ready_with(small.reformatted(), 0);
+    let mut published = 0;
     let refused = loop {
-        let (key, body) = (cluster.key(said + 1), "long ".repeat(190));
-        let outcome = cluster.request(&[say(key, &body)]).expect("answered")[0];
+        let (key, body) = (cluster.key(published + 1), "long ".repeat(190));
+        let outcome = cluster.request(&[message_of(key, &body)]).expect("answered")[0];
         match outcome.error {
-            None => said = outcome.seq,
+            None => published = outcome.seq,
             Some(error) => break error,
         }
-        assert!(said < 5_000, "it never filled up");
+        assert!(published < 5_000, "it never filled up");
     };
     assert_eq!(refused, ErrorCode::StorageFull);
-    assert!(said > 60, "{said}");
+    assert!(published > 60, "{published}");
     let open = ChatCommand::RoomOpen { tenant: TenantId(1), room: "another", user: "ada" };
     assert_eq!(cluster.request(&[open]).expect("answered")[0].error, Some(ErrorCode::StorageFull));
     // Checkpoints continue over many more ops. Occasionally one frees some space, and a publish succeeds.
     let mut refusals = 0;
     for number in 0..120 {
         let (key, body) = (cluster.key(10_000 + number), "long ".repeat(190));
-        let outcome = cluster.request(&[say(key, &body)]).expect("answered")[0];
+        let outcome = cluster.request(&[message_of(key, &body)]).expect("answered")[0];
         assert!(outcome.error.is_none_or(|error| error == ErrorCode::StorageFull), "{outcome:?}");
         refusals += u32::from(outcome.error.is_some());
-        said = said.max(if outcome.error.is_none() { outcome.seq } else { 0 });
+        published = published.max(if outcome.error.is_none() { outcome.seq } else { 0 });
     }
     assert!(refusals > 60, "{refusals}");
     cluster.pass(LONG);
-    let (head, bodies) = ask(&mut cluster, 1, said, 1).expect("an answer");
-    assert_eq!((head.head, bodies.len()), (said, 1));
-    assert!((0..3).all(|at| cluster.outside[at].stopped.is_none()));
+    let (head, bodies) = ask(&mut cluster, 1, published, 1).expect("an answer");
+    assert_eq!((head.head, bodies.len()), (published, 1));
+    assert!((0..3).all(|at| cluster.io[at].stopped.is_none()));
     assert!((1..3).all(|at| cluster.state(at) == cluster.state(0)));
 }
 
 /// Publishes until the shard stays full. Returns the number of messages.
 fn fill(cluster: &mut Cluster) -> u64 {
-    let (mut said, mut refused) = (0, 0);
+    let (mut published, mut refused) = (0, 0);
     for number in 1..5_000 {
         cluster.ping();
         let (key, body) = (cluster.key(number), "long ".repeat(190));
-        let outcome = cluster.request(&[say(key, &body)]).expect("answered")[0];
+        let outcome = cluster.request(&[message_of(key, &body)]).expect("answered")[0];
         match outcome.error {
-            None => (said, refused) = (outcome.seq, 0),
+            None => (published, refused) = (outcome.seq, 0),
             Some(error) => {
                 assert_eq!(error, ErrorCode::StorageFull);
                 refused += 1;
@@ -428,7 +428,7 @@ fn fill(cluster: &mut Cluster) -> u64 {
         }
         // Finishing compactions free some space, so continue until none is left.
         if refused == 200 {
-            return said;
+            return published;
         }
     }
     panic!("it never filled up");
@@ -438,7 +438,7 @@ fn fill(cluster: &mut Cluster) -> u64 {
 fn filled() -> (Cluster, u64) {
     let mut small = Cluster::with_slots(3, 16);
     small.config.layout.blocks_max = 580;
-    let mut cluster = small.formatted_anew();
+    let mut cluster = small.reformatted();
     cluster.pass(Duration::from_millis(50));
     cluster.register();
     let tenant = TenantId(1);
@@ -447,8 +447,8 @@ fn filled() -> (Cluster, u64) {
         assert_eq!(cluster.request(&[open]).expect("answered")[0].error, None);
     }
     cluster.open_room();
-    let said = fill(&mut cluster);
-    (cluster, said)
+    let published = fill(&mut cluster);
+    (cluster, published)
 }
 
 /// Advances time without any request.
@@ -465,7 +465,7 @@ fn rest(cluster: &mut Cluster, seconds: u64) {
 #[test]
 fn h35_an_idle_full_shard_frees_space_by_itself() {
     for (messages, age_s) in [(Some(20), None), (None, Some(3))] {
-        let (mut cluster, said) = filled();
+        let (mut cluster, published) = filled();
         let interval = cluster.config.layout.interval();
         rest(&mut cluster, 3);
         let before = cluster.view(0).commit;
@@ -482,8 +482,8 @@ fn h35_an_idle_full_shard_frees_space_by_itself() {
         rest(&mut cluster, 3);
         assert_eq!(cluster.view(0).commit, before, "{retain:?}: it goes on for nothing");
         let key = cluster.key(10_000);
-        let next = cluster.request(&[say(key, "short")]).expect("answered")[0];
-        assert_eq!((next.error, next.seq), (None, said + 1), "{retain:?}");
+        let next = cluster.request(&[message_of(key, "short")]).expect("answered")[0];
+        assert_eq!((next.error, next.seq), (None, published + 1), "{retain:?}");
         cluster.pass(LONG);
         assert!((1..3).all(|at| cluster.state(at) == cluster.state(0)));
     }
@@ -494,7 +494,7 @@ fn h35_an_idle_full_shard_frees_space_by_itself() {
 #[test]
 fn h35_a_new_retention_rule_frees_space_in_a_full_shard() {
     for (room, messages, age_s) in [("", Some(20), None), ("general", Some(20), None), ("", None, Some(3))] {
-        let (mut cluster, said) = filled();
+        let (mut cluster, published) = filled();
         let retain = Retain { tenant: TenantId(1), room, user: "operator", messages, age_s };
         let done = cluster.request(&[ChatCommand::Retain(retain)]).expect("answered")[0];
         assert_eq!(done.error, None);
@@ -502,7 +502,7 @@ fn h35_a_new_retention_rule_frees_space_in_a_full_shard() {
         let next = loop {
             cluster.ping();
             let (key, body) = (cluster.key(10_000), "short");
-            let outcome = cluster.request(&[say(key, body)]).expect("answered")[0];
+            let outcome = cluster.request(&[message_of(key, body)]).expect("answered")[0];
             match outcome.error {
                 None => break outcome.seq,
                 Some(error) => assert_eq!(error, ErrorCode::StorageFull),
@@ -511,7 +511,7 @@ fn h35_a_new_retention_rule_frees_space_in_a_full_shard() {
             assert!(refusals < 200, "{retain:?}: no room after 25 checkpoints and 20 s");
             cluster.pass(Duration::from_millis(100));
         };
-        assert_eq!(next, said + 1, "nothing that was refused is there, and nothing else is lost");
+        assert_eq!(next, published + 1, "nothing that was refused is there, and nothing else is lost");
         cluster.pass(LONG);
         assert!((1..3).all(|at| cluster.state(at) == cluster.state(0)));
     }
@@ -522,10 +522,10 @@ fn h35_with_retention_a_small_grid_never_fills_up() {
     let mut small = Cluster::with_slots(3, 16);
     small.config.layout.blocks_max = 560;
     small.config.limits.room_messages = 20;
-    let mut cluster = ready_with(small.formatted_anew(), 0);
+    let mut cluster = ready_with(small.reformatted(), 0);
     for number in 1..=900 {
         let (key, body) = (cluster.key(number), "long ".repeat(190));
-        let outcome = cluster.request(&[say(key, &body)]).expect("answered")[0];
+        let outcome = cluster.request(&[message_of(key, &body)]).expect("answered")[0];
         assert_eq!((outcome.error, outcome.seq), (None, number));
         cluster.pass(Duration::from_millis(2));
     }
@@ -553,7 +553,7 @@ fn h37_a_complete_transfer_does_not_restart() {
         for (from, to, frame) in cluster.collect() {
             cluster.deliver(from, to, frame);
         }
-        if cluster.view(2).transferring && cluster.outside[2].submitted.iter().any(names_it) {
+        if cluster.view(2).transferring && cluster.io[2].submitted.iter().any(names_it) {
             for from in [0, 1] {
                 cluster.forge(from, 2, Command::Block, |frame| {
                     frame.header.flags = 1.into();
@@ -563,7 +563,7 @@ fn h37_a_complete_transfer_does_not_restart() {
             interrupted += 1;
         }
         if !(0..3).any(|at| cluster.complete_one(at)) {
-            cluster.only_time(Duration::from_millis(1));
+            cluster.advance_clock(Duration::from_millis(1));
         }
         let view = cluster.view(2);
         assert!(view.checkpoint <= view.commit, "what is named is what is executed: {view:?}");
@@ -593,19 +593,19 @@ fn h34_a_single_replica_reports_damaged_history() {
     cluster.register();
     cluster.number = cluster.replica(0).sessions().iter().map(|session| session.number).max().unwrap_or(0);
     for number in 121..=200 {
-        if cluster.outside[0].stopped.is_some() {
+        if cluster.io[0].stopped.is_some() {
             break;
         }
         cluster.publish(number);
     }
-    assert_eq!(cluster.outside[0].stopped, Some(Fatal::CheckpointLost));
+    assert_eq!(cluster.io[0].stopped, Some(Fatal::CheckpointLost));
 }
 
 /// Completes replica 0's disk operations, failing the first read of each block.
 fn refuse_once(cluster: &mut Cluster, failed: &mut BTreeSet<u64>) {
     let blocks = cluster.config.layout.hot_size();
-    while !cluster.outside[0].submitted.is_empty() {
-        let event = match cluster.outside[0].submitted.remove(0) {
+    while !cluster.io[0].submitted.is_empty() {
+        let event = match cluster.io[0].submitted.remove(0) {
             DiskOp::Read { token, offset, .. } if offset >= blocks && failed.insert(offset) => {
                 Event::Stored { token, result: Err(DiskError::Read) }
             }
@@ -623,14 +623,14 @@ fn h34_a_single_replica_reads_a_block_twice_before_it_counts_as_lost() {
     cluster.start(0);
     let mut failed = BTreeSet::new();
     refuse_once(&mut cluster, &mut failed);
-    assert_eq!((cluster.outside[0].stopped, failed.is_empty()), (None, false), "as it starts");
+    assert_eq!((cluster.io[0].stopped, failed.is_empty()), (None, false), "as it starts");
     cluster.pass(LONG);
     cluster.register();
     cluster.number = cluster.replica(0).sessions().iter().map(|session| session.number).max().unwrap_or(0);
     failed.clear();
     for number in 121..=200 {
         let (key, body, mut bytes) = (cluster.key(number), number.to_string(), Vec::new());
-        say(key, &body).encode(&mut bytes).unwrap();
+        message_of(key, &body).encode(&mut bytes).unwrap();
         cluster.number += 1;
         cluster.post_request(RequestKind::Commands, &bytes);
         for _ in 0..50 {
@@ -638,9 +638,9 @@ fn h34_a_single_replica_reads_a_block_twice_before_it_counts_as_lost() {
                 cluster.deliver(from, to, frame);
             }
             refuse_once(&mut cluster, &mut failed);
-            cluster.only_time(Duration::from_millis(1));
+            cluster.advance_clock(Duration::from_millis(1));
         }
-        assert_eq!(cluster.outside[0].stopped, None, "message {number}, {} blocks", failed.len());
+        assert_eq!(cluster.io[0].stopped, None, "message {number}, {} blocks", failed.len());
     }
     assert!(failed.len() > 10, "merges read: {}", failed.len());
     assert_eq!(ask(&mut cluster, 0, 151, 50).expect("an answer").1, numbers(151..=200));
@@ -657,7 +657,7 @@ fn h34_read_repairs_do_not_delay_a_checkpoint() {
     references(&cluster, 1).iter().for_each(|block| flip_bit(&mut cluster, 1, block));
     cluster.blocks_held = vec![1];
     assert_eq!(ask(&mut cluster, 1, 1, 4).expect("an answer").1, numbers(1..=4));
-    assert!(!cluster.outside[1].submitted.is_empty(), "repairs are on their way");
+    assert!(!cluster.io[1].submitted.is_empty(), "repairs are on their way");
     for number in 121.. {
         cluster.publish(number).expect("two are a quorum");
         cluster.pass(Duration::from_millis(50));
@@ -665,11 +665,11 @@ fn h34_read_repairs_do_not_delay_a_checkpoint() {
             break;
         }
     }
-    let writes = cluster.outside[1].submitted.len();
+    let writes = cluster.io[1].submitted.len();
     for from in [30, 50, 70] {
         assert_eq!(ask(&mut cluster, 1, from, 4).expect("an answer").1, numbers(from..=from + 3));
     }
-    assert_eq!(cluster.outside[1].submitted.len(), writes, "no other ones");
+    assert_eq!(cluster.io[1].submitted.len(), writes, "no other ones");
     cluster.blocks_held.clear();
     cluster.pass(LONG);
     assert_eq!(cluster.view(1).commit, cluster.view(0).commit);
@@ -719,7 +719,7 @@ fn h34_an_unbuildable_checkpoint_is_transferred_despite_later_executed_ops() {
 /// The number of a replica's grid blocks that occupy disk space.
 pub(crate) fn taken(cluster: &Cluster, at: usize) -> usize {
     let begins = usize::try_from(cluster.config.layout.hot_size()).unwrap();
-    let blocks = cluster.outside[at].disk[begins..].chunks(cluster.config.layout.grid().block_bytes());
+    let blocks = cluster.io[at].disk[begins..].chunks(cluster.config.layout.grid().block_bytes());
     blocks.filter(|block| block.iter().any(|byte| *byte != 0)).count()
 }
 
@@ -727,28 +727,28 @@ pub(crate) fn taken(cluster: &Cluster, at: usize) -> usize {
 #[test]
 fn space_freed_by_retention_returns_to_the_file_system() {
     let mut cluster = ready(3, 0);
-    let mut said = 0;
-    let mut say_many = |cluster: &mut Cluster, count: u64| {
+    let mut published = 0;
+    let mut publish_many = |cluster: &mut Cluster, count: u64| {
         for _ in 0..count {
             cluster.ping();
-            said += 1;
-            let (key, body) = (cluster.key(said), "long ".repeat(190));
-            let outcome = cluster.request(&[say(key, &body)]).expect("answered")[0];
-            assert_eq!((outcome.error, outcome.seq), (None, said));
+            published += 1;
+            let (key, body) = (cluster.key(published), "long ".repeat(190));
+            let outcome = cluster.request(&[message_of(key, &body)]).expect("answered")[0];
+            assert_eq!((outcome.error, outcome.seq), (None, published));
             cluster.pass(Duration::from_millis(3));
         }
         cluster.pass(LONG);
-        said
+        published
     };
     let retain = |cluster: &mut Cluster, messages| {
         let (tenant, messages) = (TenantId(1), Some(messages));
         let retain = Retain { tenant, room: "", user: "operator", messages, age_s: None };
         assert_eq!(cluster.request(&[ChatCommand::Retain(retain)]).expect("answered")[0].error, None);
     };
-    say_many(&mut cluster, 900);
+    publish_many(&mut cluster, 900);
     let most = taken(&cluster, 0);
     retain(&mut cluster, 20);
-    say_many(&mut cluster, 250);
+    publish_many(&mut cluster, 250);
     for at in 0..3 {
         assert!(cluster.replica(at).marks().has(Mark::RoomDiscarded));
         assert!(taken(&cluster, at) * 3 < most * 2, "{} of {most} blocks are left", taken(&cluster, at));
@@ -756,10 +756,10 @@ fn space_freed_by_retention_returns_to_the_file_system() {
     cluster.crash(1);
     cluster.start(1);
     retain(&mut cluster, 1_000);
-    let said = say_many(&mut cluster, 400);
+    let published = publish_many(&mut cluster, 400);
     for at in 0..3 {
         assert_eq!(cluster.state(at), cluster.state(0));
-        let (head, bodies) = ask(&mut cluster, at, said - 300, 6).expect("an answer");
+        let (head, bodies) = ask(&mut cluster, at, published - 300, 6).expect("an answer");
         assert_eq!((head.error, bodies.is_empty()), (None, false));
         assert_eq!(cluster.replica(at).scrubbed().rotten, 0);
     }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::support::cluster::{Cluster, say};
+use crate::support::cluster::{Cluster, message_of};
 use tigerchat_core::offline::Stopped;
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
 use tigerchat_core::wire::chat::Command as ChatCommand;
@@ -16,10 +16,10 @@ fn ready() -> Cluster {
 }
 
 /// Submits an entry so large that six fill an interval of eight ops. Returns whether it was answered in time.
-fn asks_much(cluster: &mut Cluster, number: u64) -> bool {
+fn try_publish_large(cluster: &mut Cluster, number: u64) -> bool {
     let body = "long ".repeat(190);
     let commands: Vec<ChatCommand<'_>> =
-        (0..6).map(|one| say(cluster.key(number * 6 + one), &body)).collect();
+        (0..6).map(|one| message_of(cluster.key(number * 6 + one), &body)).collect();
     let mut outcomes = cluster.request(&commands);
     for _ in 0..3 {
         cluster.pass(Duration::from_millis(50));
@@ -31,8 +31,8 @@ fn asks_much(cluster: &mut Cluster, number: u64) -> bool {
     outcomes.is_some_and(|outcomes| outcomes.iter().all(|outcome| outcome.error.is_none()))
 }
 
-fn say_much(cluster: &mut Cluster, number: u64) {
-    assert!(asks_much(cluster, number));
+fn publish_large(cluster: &mut Cluster, number: u64) {
+    assert!(try_publish_large(cluster, number));
 }
 
 fn checkpoint(cluster: &Cluster, at: usize) -> (u64, Digest) {
@@ -46,7 +46,7 @@ fn h39_a_restart_does_not_move_the_end_of_an_interval() {
     let mut cluster = ready();
     let mut ended = Vec::new();
     for number in 0..40 {
-        say_much(&mut cluster, number);
+        publish_large(&mut cluster, number);
         cluster.crash(2);
         cluster.start(2);
         cluster.pass(Duration::from_millis(400));
@@ -70,16 +70,17 @@ fn h36_nothing_is_acknowledged_beyond_the_op_limit() {
     cluster.crash(2);
     cluster.blocks_held = vec![1];
     let (held, _) = checkpoint(&cluster, 1);
-    let said = (0..u64::from(SLOTS)).take_while(|number| asks_much(&mut cluster, *number)).count() as u64;
+    let published =
+        (0..u64::from(SLOTS)).take_while(|number| try_publish_large(&mut cluster, *number)).count() as u64;
     let (made, _) = checkpoint(&cluster, 0);
     assert_eq!(checkpoint(&cluster, 1).0, held);
     assert!((held + 1..held + 8).contains(&made), "the first interval ends by bytes: {made}");
     let committed = cluster.view(0).commit;
-    assert_eq!(committed, made + 6, "answered: {said}");
+    assert_eq!(committed, made + 6, "answered: {published}");
 
     cluster.blocks_held.clear();
     cluster.pass(Duration::from_millis(400));
-    say_much(&mut cluster, said + 1);
+    publish_large(&mut cluster, published + 1);
     assert!(checkpoint(&cluster, 1).0 > held);
 }
 
@@ -99,10 +100,10 @@ fn an_interval_has_no_more_ops_than_half_the_log() {
 #[test]
 fn a_stopped_file_is_executed_to_the_second_end_of_an_interval() {
     let mut cluster = ready();
-    let first = cluster.outside[1].disk[..SUPERBLOCK_ZONE].to_vec();
+    let first = cluster.io[1].disk[..SUPERBLOCK_ZONE].to_vec();
     let mut ends = vec![0];
     for number in 0..13 {
-        say_much(&mut cluster, number);
+        publish_large(&mut cluster, number);
         let (op, _) = checkpoint(&cluster, 1);
         if ends.last() != Some(&op) {
             ends.push(op);
@@ -110,7 +111,7 @@ fn a_stopped_file_is_executed_to_the_second_end_of_an_interval() {
     }
     assert!(ends.len() >= 3 && cluster.view(1).op <= u64::from(SLOTS), "{ends:?}");
     // As if no checkpoint had been named since.
-    let mut disk = cluster.outside[1].disk.clone();
+    let mut disk = cluster.io[1].disk.clone();
     disk[..SUPERBLOCK_ZONE].copy_from_slice(&first);
     let mut read = |offset: u64, into: &mut [u8]| {
         let from = usize::try_from(offset).unwrap();

@@ -27,7 +27,7 @@ fn ready(replicas: u8, messages: u64) -> Cluster {
 /// What `key rotate --begin` does to the file of a replica that is down.
 fn begin(cluster: &mut Cluster, at: usize) {
     cluster.crash(at);
-    let disk = &mut cluster.outside[at].disk;
+    let disk = &mut cluster.io[at].disk;
     let old = Superblock::open(disk).unwrap();
     let both = Key::of(&old.envelope.unwrap()).next();
     let (sequence, parent) = (old.sequence + 1, old.digest());
@@ -38,7 +38,7 @@ fn begin(cluster: &mut Cluster, at: usize) {
 
 /// The result of decrypting each sector after the superblock with `key`.
 fn seen(cluster: &Cluster, at: usize, key: &Key) -> Vec<Found> {
-    let disk = &cluster.outside[at].disk;
+    let disk = &cluster.io[at].disk;
     let hot = cluster.config.layout.hot_size();
     let one = |(offset, sector): (u64, &[u8])| {
         let place = cluster.config.place(if offset < hot { Zone::Wal } else { Zone::Grid });
@@ -83,7 +83,7 @@ fn h41_a_running_replica_reencrypts_its_file_within_two_cycles_and_retires_the_o
             assert!(passed < 2 * SCRUB_CYCLE, "{}", cluster.replica(at).rotation().unwrap());
         }
         assert!(cluster.replica(at).marks().has(Mark::KeyGone));
-        let envelope = Superblock::open(&cluster.outside[at].disk).unwrap().envelope;
+        let envelope = Superblock::open(&cluster.io[at].disk).unwrap().envelope;
         assert_eq!(envelope, Some(Key::new(2).envelope()));
         assert_eq!(count(&seen(&cluster, at, &Key::new(1)), is_valid), 0, "the key before opens nothing");
         let after = seen(&cluster, at, &Key::new(2));
@@ -111,10 +111,10 @@ fn h41_data_after_the_last_checkpoint_is_reencrypted_too() {
     let offset = grid.offset_of(cluster.replica(0).machine().forest().high_water() + 20);
     let place = cluster.config.place(Zone::Grid);
     let stamp = Stamp { op: 1, view: 0, witness: 0, index: 0 };
-    let (outside, first) = (&mut cluster.outside[0], usize::try_from(offset).unwrap());
-    let image = outside.part(offset, SECTOR);
+    let (io, first) = (&mut cluster.io[0], usize::try_from(offset).unwrap());
+    let image = io.part(offset, SECTOR);
     sector::seal(place.under(Some(&Key::new(1))), offset, stamp, b"left behind", image);
-    outside.written = outside.written.max(offset + grid.block_bytes() as u64);
+    io.written = io.written.max(offset + grid.block_bytes() as u64);
     assert!(is_valid(&seen(&cluster, 0, &Key::new(1))[(first - SUPERBLOCK_ZONE) / SECTOR]));
     begin(&mut cluster, 0);
     cluster.pass(2 * SCRUB_CYCLE);
@@ -133,18 +133,18 @@ fn h41_an_online_rotation_resumes_after_a_crash_at_any_point() {
     for (round, operations) in (0..).step_by(9).enumerate() {
         begin(&mut cluster, 0);
         cluster.pass(Duration::from_millis(100));
-        let key = Key::of(&Superblock::open(&cluster.outside[0].disk).unwrap().envelope.unwrap());
+        let key = Key::of(&Superblock::open(&cluster.io[0].disk).unwrap().envelope.unwrap());
         let valid = count(&seen(&cluster, 0, &key), is_valid);
         let mut left = operations;
         while left > 0 && is_rotating(&cluster, 0) {
-            cluster.only_time(Duration::from_millis(1));
+            cluster.advance_clock(Duration::from_millis(1));
             while left > 0 && cluster.complete_one(0) {
                 left -= 1;
             }
         }
         *(if is_rotating(&cluster, 0) { &mut interrupted } else { &mut ended }) += 1;
         cluster.lose_power(0, keeps[round % keeps.len()]);
-        let named = Key::of(&Superblock::open(&cluster.outside[0].disk).unwrap().envelope.unwrap());
+        let named = Key::of(&Superblock::open(&cluster.io[0].disk).unwrap().envelope.unwrap());
         assert_eq!(count(&seen(&cluster, 0, &named), is_valid), valid, "after {operations} operations");
         cluster.start(0);
         cluster.pass(2 * SCRUB_CYCLE);
@@ -175,8 +175,8 @@ fn h41_rotation_does_not_overwrite_a_newer_write() {
     let is_to_reseal = |op: &mut DiskOp| matches!(op, DiskOp::Read { token, offset, .. } if token.0 >> 32 == TO_RESEAL && *offset < hot);
     let mut held = Vec::new();
     while held.is_empty() {
-        cluster.only_time(Duration::from_millis(1));
-        held.extend(cluster.outside[0].submitted.extract_if(.., is_to_reseal));
+        cluster.advance_clock(Duration::from_millis(1));
+        held.extend(cluster.io[0].submitted.extract_if(.., is_to_reseal));
         cluster.settle();
     }
     let events = held.into_iter().map(|op| cluster.complete(0, op)).collect();
@@ -202,9 +202,9 @@ fn h41_no_write_overlaps_a_part_being_reencrypted() {
         |op: &mut DiskOp| matches!(op, DiskOp::Write { offset, durable: false, .. } if *offset < hot);
     let mut held = Vec::new();
     while held.is_empty() {
-        cluster.only_time(Duration::from_millis(1));
+        cluster.advance_clock(Duration::from_millis(1));
         while held.is_empty() && cluster.complete_one(0) {
-            held.extend(cluster.outside[0].submitted.extract_if(.., is_resealed));
+            held.extend(cluster.io[0].submitted.extract_if(.., is_resealed));
         }
     }
     let last = (31..=60).find(|number| cluster.publish(*number).is_none()).expect("one has to wait");

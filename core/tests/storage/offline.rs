@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::cluster::{Cluster, say};
+use crate::support::cluster::{Cluster, message_of};
 use tigerchat_core::io::DiskOp;
 use tigerchat_core::offline::{FileBlocks, Stopped, verify};
 use tigerchat_core::store::grid::block::{BlockRef, Fault};
@@ -46,15 +46,15 @@ fn a_file_shows_all_messages_and_every_entry_of_its_log() {
     let cluster = ready(120);
     let all: Vec<String> = (1..=120_u32).map(|number| number.to_string()).collect();
     for at in 0..3 {
-        let disk = &cluster.outside[at].disk;
+        let disk = &cluster.io[at].disk;
         let mut read = read_from(disk);
         let stopped = Stopped::read(&mut read).expect("a whole file");
         assert_eq!((stopped.executed(), stopped.head_uncertain), (cluster.view(at).commit, false));
         assert!(stopped.known_commit >= cluster.view(at).checkpoint);
         assert_eq!(bodies(&stopped, disk), all, "replica {at}");
         let mut entries = 0;
-        for (header, _, whole) in stopped.log() {
-            assert!(whole, "{header:?}");
+        for (header, _, intact) in stopped.log() {
+            assert!(intact, "{header:?}");
             let entry = stopped.entry(&header, None, &mut read).expect("it is there");
             assert_eq!(entry.len(), header.size.get() as usize);
             entries += 1;
@@ -71,13 +71,13 @@ fn a_file_shows_all_messages_and_every_entry_of_its_log() {
 fn entries_not_proven_committed_can_be_left_out() {
     let cluster = ready(21);
     for at in 0..3 {
-        let disk = &cluster.outside[at].disk;
-        let whole = Stopped::read(&mut read_from(disk)).expect("a whole file");
-        let (proven, left_out) = (whole.proven, whole.executed() - whole.proven);
+        let disk = &cluster.io[at].disk;
+        let intact = Stopped::read(&mut read_from(disk)).expect("a whole file");
+        let (proven, left_out) = (intact.proven, intact.executed() - intact.proven);
         assert!((1..=u64::from(cluster.config.pipeline)).contains(&left_out), "{left_out}");
-        let mut bodies_proven = bodies(&whole, disk);
+        let mut bodies_proven = bodies(&intact, disk);
         bodies_proven.truncate(bodies_proven.len() - usize::try_from(left_out).unwrap());
-        let stopped = whole.until_proven(None, &mut read_from(disk)).expect("it was just read");
+        let stopped = intact.until_proven(None, &mut read_from(disk)).expect("it was just read");
         assert_eq!((stopped.executed(), stopped.proven), (proven, proven));
         assert_eq!(bodies(&stopped, disk), bodies_proven);
         // Again, and nothing changes.
@@ -88,7 +88,7 @@ fn entries_not_proven_committed_can_be_left_out() {
 #[test]
 fn only_unreadable_data_is_missing() {
     let cluster = ready(120);
-    let disk = &cluster.outside[0].disk;
+    let disk = &cluster.io[0].disk;
     let stopped = Stopped::read(&mut read_from(disk)).expect("a whole file");
     let (header, ..) = stopped.log().last().expect("a log");
     assert_eq!(stopped.entry(&header, None, &mut |_, _| false), None);
@@ -105,9 +105,9 @@ fn only_unreadable_data_is_missing() {
     damaged[offset(first.address) + 40] ^= 1;
     let mut read = read_from(&damaged);
     let mut found = FileBlocks::new(config, &mut read);
-    let whole: Vec<bool> = blocks.iter().map(|block| found.read(block).is_ok()).collect();
+    let intact: Vec<bool> = blocks.iter().map(|block| found.read(block).is_ok()).collect();
     let expected: Vec<bool> = blocks.iter().map(|block| *block != first && *block != last).collect();
-    assert_eq!(whole, expected);
+    assert_eq!(intact, expected);
     assert_eq!(found.read(&last).err(), Some(Fault::Damaged));
 }
 
@@ -116,12 +116,12 @@ fn only_unreadable_data_is_missing() {
 fn h30_a_damaged_entry_is_reported_anywhere_in_the_log_but_a_torn_one_is_not() {
     // The last entry comes after the checkpoint was named.
     let cluster = ready(126);
-    let whole = &cluster.outside[0].disk;
-    let stopped = Stopped::read(&mut read_from(whole)).expect("a whole file");
+    let intact = &cluster.io[0].disk;
+    let stopped = Stopped::read(&mut read_from(intact)).expect("a whole file");
     let layout = &stopped.superblock.config.layout;
     let slot_bytes = layout.slot_offset(1) - layout.slot_offset(0);
     let log: Vec<u64> = stopped.log().map(|(header, ..)| header.op.get()).collect();
-    assert!(log.len() > 3 && stopped.missing(None, &mut read_from(whole)).is_empty(), "{log:?}");
+    assert!(log.len() > 3 && stopped.missing(None, &mut read_from(intact)).is_empty(), "{log:?}");
     let damaged = |disk: &[u8]| {
         let mut read = read_from(disk);
         let stopped = Stopped::read(&mut read).expect("its superblock and checkpoint are whole");
@@ -131,7 +131,7 @@ fn h30_a_damaged_entry_is_reported_anywhere_in_the_log_but_a_torn_one_is_not() {
     for op in &log {
         let slot = u32::try_from(op % u64::from(layout.wal_slots)).unwrap();
         let at = usize::try_from(layout.slot_offset(slot)).unwrap();
-        let mut disk = whole.clone();
+        let mut disk = intact.clone();
         disk[at + 100] ^= 1;
         assert_eq!(damaged(&disk), [*op], "a flipped bit, log {log:?}");
         disk[at..at + usize::try_from(slot_bytes).unwrap()].fill(0);
@@ -145,11 +145,11 @@ fn h30_a_damaged_entry_is_reported_anywhere_in_the_log_but_a_torn_one_is_not() {
 #[test]
 fn known_blocks_are_checked_even_if_the_start_of_a_checkpoint_is_damaged() {
     let cluster = ready(120);
-    let whole = &cluster.outside[0].disk;
-    let stopped = Stopped::read(&mut read_from(whole)).expect("a whole file");
+    let intact = &cluster.io[0].disk;
+    let stopped = Stopped::read(&mut read_from(intact)).expect("a whole file");
     let grid = stopped.superblock.config.layout.grid();
     let at = |block: &BlockRef| usize::try_from(grid.offset_of(block.address)).unwrap() + 40;
-    let mut disk = whole.clone();
+    let mut disk = intact.clone();
     stopped.references().for_each(|block| disk[at(block)] ^= 1);
     // At first only the root is known, then the blocks that it references, and so on.
     let mut beside = 0;
@@ -176,17 +176,17 @@ fn a_file_whose_log_is_longer_than_an_interval_is_read_as_it_is() {
         DiskOp::Read { .. } | DiskOp::Sync { .. } | DiskOp::Discard { .. } => false,
     };
     let without_checkpoints = |cluster: &mut Cluster| {
-        while let Some(at) = cluster.outside[0].submitted.iter().position(|op| !of_a_checkpoint(op)) {
-            let op = cluster.outside[0].submitted.remove(at);
+        while let Some(at) = cluster.io[0].submitted.iter().position(|op| !of_a_checkpoint(op)) {
+            let op = cluster.io[0].submitted.remove(at);
             let event = cluster.complete(0, op);
             cluster.turn(0, Some(event));
         }
     };
-    let mut bodies_said = Vec::new();
+    let mut bodies_sent = Vec::new();
     for number in cluster.view(0).op..62 {
         let mut bytes = Vec::new();
-        bodies_said.push(format!("{number} {}", "long ".repeat(180)));
-        say(cluster.key(number), &bodies_said[bodies_said.len() - 1]).encode(&mut bytes).unwrap();
+        bodies_sent.push(format!("{number} {}", "long ".repeat(180)));
+        message_of(cluster.key(number), &bodies_sent[bodies_sent.len() - 1]).encode(&mut bytes).unwrap();
         cluster.number += 1;
         cluster.post_request(RequestKind::Commands, &bytes);
         let (from, to, frame) = cluster.wire.pop_back().expect("just put there");
@@ -194,13 +194,13 @@ fn a_file_whose_log_is_longer_than_an_interval_is_read_as_it_is() {
         without_checkpoints(&mut cluster);
         if cluster.view(0).op == number {
             // The entry waits for the checkpoint until that is seen to be stalled.
-            cluster.only_time(Duration::from_millis(300));
+            cluster.advance_clock(Duration::from_millis(300));
             without_checkpoints(&mut cluster);
         }
         assert_eq!(cluster.view(0).op, number + 1);
     }
     assert_eq!((cluster.view(0).checkpoint, cluster.view(0).commit), (0, 62));
-    let mut disk = cluster.outside[0].disk.clone();
+    let mut disk = cluster.io[0].disk.clone();
     let mut superblock = Superblock::open(&disk).unwrap();
     superblock.commit = 62;
     let zone = superblock.zone();
@@ -208,5 +208,5 @@ fn a_file_whose_log_is_longer_than_an_interval_is_read_as_it_is() {
     let stopped = Stopped::read(&mut read_from(&disk)).expect("a whole file");
     assert_eq!((stopped.executed(), stopped.known_commit), (62, 62));
     assert_eq!(stopped.references().count(), 0, "there is no checkpoint");
-    assert_eq!(bodies(&stopped, &disk), bodies_said);
+    assert_eq!(bodies(&stopped, &disk), bodies_sent);
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::support::cluster::{CLUSTER, Cluster, EDGE, SHARD, replica, say};
+use crate::support::cluster::{CLUSTER, Cluster, EDGE, SHARD, message_of, replica};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::{Address, TenantId};
 use tigerchat_core::wire::chat::{AnswerHead, Command as ChatCommand, Outcome, Query};
@@ -24,15 +24,15 @@ fn ready(age_s: u32, blocks_max: u32) -> Cluster {
     let mut cluster = Cluster::with_slots(3, SLOTS);
     cluster.config.limits.room_age_s = age_s;
     cluster.config.layout.blocks_max = blocks_max;
-    cluster.formatted_anew().with_room()
+    cluster.reformatted().with_room()
 }
 
 /// Publishes a long message and advances time a little.
-fn said(cluster: &mut Cluster, number: u64) -> Outcome {
+fn publish_long(cluster: &mut Cluster, number: u64) -> Outcome {
     // Renew the lease, because the test runs for seconds.
     cluster.ping();
     let (key, body) = (cluster.key(number), format!("{number} {}", "long ".repeat(180)));
-    let outcome = cluster.request(&[say(key, &body)]).expect("acknowledged")[0];
+    let outcome = cluster.request(&[message_of(key, &body)]).expect("acknowledged")[0];
     assert_eq!(outcome.error, None);
     cluster.pass(Duration::from_millis(20));
     outcome
@@ -52,7 +52,7 @@ fn ask(cluster: &mut Cluster, at: usize, query: &Query<'_>) -> (AnswerHead, Vec<
     let mut bytes = Vec::new();
     query.encode(&mut bytes).unwrap();
     let mut frame = Frame { header: FrameHeader::new(Command::Query, CLUSTER, SHARD), payload: None };
-    let mut draft = cluster.outside[at].pool.draft(bytes.len()).expect("pool");
+    let mut draft = cluster.io[at].pool.draft(bytes.len()).expect("pool");
     draft.extend(&bytes).unwrap();
     frame.payload = Some(draft.seal());
     frame.header.nonce = u128::from(cluster.now.mono.0).into();
@@ -71,9 +71,9 @@ fn history(cluster: &mut Cluster, at: usize, from: u64) -> AnswerHead {
 }
 
 /// Asserts that all replicas have the same state, and the history that it implies.
-fn must_agree(cluster: &mut Cluster) {
+fn assert_agree(cluster: &mut Cluster) {
     cluster.pass(Duration::from_secs(2));
-    assert!((0..3).all(|at| cluster.outside[at].stopped.is_none()));
+    assert!((0..3).all(|at| cluster.io[at].stopped.is_none()));
     for at in 1..3 {
         assert!(cluster.state(at) == cluster.state(0), "replica {at} has another state");
         assert_eq!(first(cluster, at), first(cluster, 0));
@@ -94,14 +94,14 @@ fn a_grid_does_not_grow_while_messages_expire() {
     let mut used = [0; 4];
     let count = 600;
     for number in 1..=count {
-        assert_eq!(said(&mut cluster, number).seq, number);
+        assert_eq!(publish_long(&mut cluster, number).seq, number);
         assert!(first(&cluster, 0) + 151 >= number, "message {} is still served", first(&cluster, 0));
         let now = cluster.replica(1).machine().usage().blocks;
         let most = &mut used[((number - 1) * 4 / count) as usize];
         *most = now.max(*most);
     }
     assert!(used[3] <= used[1] + used[1] / 4, "more and more blocks are in use: {used:?}");
-    must_agree(&mut cluster);
+    assert_agree(&mut cluster);
     assert!(first(&cluster, 0) > 440);
 }
 
@@ -109,7 +109,7 @@ fn a_grid_does_not_grow_while_messages_expire() {
 fn a_replica_that_missed_rule_changes_has_the_same_history() {
     let mut cluster = ready(0, 2048);
     for number in 1..=160 {
-        said(&mut cluster, number);
+        publish_long(&mut cluster, number);
     }
     assert_eq!(first(&cluster, 0), 1);
     let away = (0..3).find(|at| cluster.primary() != Some(*at)).expect("one leads");
@@ -118,7 +118,7 @@ fn a_replica_that_missed_rule_changes_has_the_same_history() {
     // The room had lived for three seconds: its marks are a second wide.
     assert!(first(&cluster, 0).max(first(&cluster, 2)) > 1);
     for number in 161..=260 {
-        said(&mut cluster, number);
+        publish_long(&mut cluster, number);
     }
     do_one(&mut cluster, retain(Some(7), Some(FOREVER)));
     let begins = first(&cluster, cluster.primary().expect("one leads"));
@@ -127,9 +127,9 @@ fn a_replica_that_missed_rule_changes_has_the_same_history() {
     cluster.start(away);
     cluster.pass(LONG);
     for number in 261..=290 {
-        said(&mut cluster, number);
+        publish_long(&mut cluster, number);
     }
-    must_agree(&mut cluster);
+    assert_agree(&mut cluster);
     assert_eq!(first(&cluster, away), 284);
     let (_, shown) = ask(&mut cluster, away, &Query::Retention { tenant: TenantId(1), room: "general" });
     let shown = Retained::decode(&mut Reader::new(&shown)).unwrap();
@@ -142,7 +142,7 @@ fn a_replica_that_missed_rule_changes_has_the_same_history() {
         cluster.start(at);
     }
     cluster.pass(Duration::from_secs(2));
-    must_agree(&mut cluster);
+    assert_agree(&mut cluster);
     assert_eq!(first(&cluster, 1), 284);
 }
 
@@ -150,7 +150,7 @@ fn a_replica_that_missed_rule_changes_has_the_same_history() {
 fn an_idle_room_is_emptied_and_continues_its_sequence() {
     let mut cluster = ready(2, 1024);
     for number in 1..=20 {
-        said(&mut cluster, number);
+        publish_long(&mut cluster, number);
     }
     cluster.pass(Duration::from_secs(4));
     // The shard executed nothing meanwhile, so its clock has not advanced.
@@ -161,7 +161,7 @@ fn an_idle_room_is_emptied_and_continues_its_sequence() {
     assert!((0..3).all(|at| first(&cluster, at) == 21));
     let gone = history(&mut cluster, 1, 20);
     assert_eq!((gone.error, gone.first, gone.head), (Some(ErrorCode::PositionGone), 21, 20));
-    must_agree(&mut cluster);
+    assert_agree(&mut cluster);
     for at in 0..3 {
         cluster.crash(at);
         cluster.start(at);
@@ -169,8 +169,8 @@ fn an_idle_room_is_emptied_and_continues_its_sequence() {
     cluster.pass(Duration::from_secs(1));
     assert!((0..3).all(|at| first(&cluster, at) == 21), "it stays so");
     cluster.register();
-    assert_eq!(said(&mut cluster, 21).seq, 21);
-    must_agree(&mut cluster);
+    assert_eq!(publish_long(&mut cluster, 21).seq, 21);
+    assert_agree(&mut cluster);
 }
 
 /// The grid is full, so every command is rejected, and then requests stop. Messages still expire and free
@@ -183,7 +183,7 @@ fn h35_messages_expire_in_a_full_shard_that_refuses_all_writes() {
         number += 1;
         cluster.ping();
         let (key, body) = (cluster.key(number), "long ".repeat(190));
-        let commands = [say(key, &body)];
+        let commands = [message_of(key, &body)];
         let outcome = cluster.request(&commands).or_else(|| {
             // Entries wait a little for a checkpoint that is being made.
             cluster.pass(Duration::from_millis(25));
@@ -194,15 +194,15 @@ fn h35_messages_expire_in_a_full_shard_that_refuses_all_writes() {
         outcome.error.is_none()
     };
     // A finishing compaction may free space again, so continue until several intervals accept nothing.
-    let (mut said, mut refused) = (0, 0);
-    while refused < 60 && said < 5_000 {
+    let (mut published, mut refused) = (0, 0);
+    while refused < 60 && published < 5_000 {
         let is_taken = ask_for_room(&mut cluster);
-        (said, refused) = if is_taken { (said + 1, 0) } else { (said, refused + 1) };
+        (published, refused) = if is_taken { (published + 1, 0) } else { (published, refused + 1) };
     }
-    assert!((60..5_000).contains(&said), "{said}");
+    assert!((60..5_000).contains(&published), "{published}");
     cluster.pass(Duration::from_secs(40));
-    assert!(first(&cluster, 0) > said / 2, "time goes on in the log");
+    assert!(first(&cluster, 0) > published / 2, "time goes on in the log");
     cluster.register();
     assert!(ask_for_room(&mut cluster), "there is room again");
-    must_agree(&mut cluster);
+    assert_agree(&mut cluster);
 }

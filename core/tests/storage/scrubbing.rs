@@ -18,7 +18,7 @@ fn h30_a_replica_that_was_uncertain_of_its_head_scrubs_too() {
     let mut cluster = ready(3, 4);
     let next = slot_at(&cluster, cluster.view(1).op + 1);
     cluster.crash(1);
-    cluster.outside[1].disk[next.start + 300] ^= 1;
+    cluster.io[1].disk[next.start + 300] ^= 1;
     cluster.start(1);
     cluster.pass(LONG);
     assert!(cluster.replica(1).marks().has(Mark::RecoverCorruptNext), "it was uncertain");
@@ -41,7 +41,7 @@ fn h30_a_corrupt_committed_entry_is_repaired_for_a_new_view() {
             && cluster.view(1).commit > 3 + 2 * u64::from(cluster.config.pipeline)
     );
     let offset = usize::try_from(cluster.config.layout.slot_offset(slot)).unwrap();
-    cluster.outside[1].disk[offset + 200] ^= 8;
+    cluster.io[1].disk[offset + 200] ^= 8;
     for other in [0, 2] {
         cluster.cut.extend([(replica(1), replica(other)), (replica(other), replica(1))]);
     }
@@ -67,8 +67,8 @@ fn h30_a_corrupt_entry_is_requested_until_it_is_repaired() {
         let mut cluster = ready_of(Cluster::with_slots(3, 64), 26);
         cluster.pass(LONG);
         let offset = usize::try_from(cluster.config.layout.slot_offset(op)).unwrap();
-        let before = cluster.outside[1].disk[offset..offset + 4032].to_vec();
-        cluster.outside[1].disk[offset + 200] ^= 8;
+        let before = cluster.io[1].disk[offset..offset + 4032].to_vec();
+        cluster.io[1].disk[offset + 200] ^= 8;
         for other in [0, 2] {
             cluster.cut.extend([(replica(1), replica(other)), (replica(other), replica(1))]);
         }
@@ -76,7 +76,7 @@ fn h30_a_corrupt_entry_is_requested_until_it_is_repaired() {
             cluster.pass(Duration::from_millis(20));
         }
         cluster.pass(Duration::from_millis(20));
-        let is_back = |cluster: &Cluster| cluster.outside[1].disk[offset..offset + 4032] == before;
+        let is_back = |cluster: &Cluster| cluster.io[1].disk[offset..offset + 4032] == before;
         assert_eq!(
             is_back(&cluster),
             op == 26,
@@ -95,14 +95,14 @@ fn h30_a_single_corrupt_superblock_copy_is_rewritten() {
         let mut cluster = ready(1, 4);
         cluster.pass(LONG);
         let at = usize::try_from(Superblock::copy_offset(copy)).unwrap() + 100;
-        cluster.outside[0].disk[at] ^= 1;
-        let rotten = |cluster: &Cluster| {
-            let zone = &cluster.outside[0].disk[..SUPERBLOCK_ZONE];
+        cluster.io[0].disk[at] ^= 1;
+        let corrupt = |cluster: &Cluster| {
+            let zone = &cluster.io[0].disk[..SUPERBLOCK_ZONE];
             Superblock::open(zone).expect("three are whole").rotten_copies(zone)
         };
-        assert_eq!(rotten(&cluster), [copy]);
+        assert_eq!(corrupt(&cluster), [copy]);
         cluster.pass(2 * SCRUB_CYCLE);
-        assert_eq!(rotten(&cluster), [0; 0], "copy {copy}");
+        assert_eq!(corrupt(&cluster), [0; 0], "copy {copy}");
     }
 }
 
@@ -112,8 +112,8 @@ fn h30_several_corrupt_entries_are_all_repaired() {
     let mut cluster = ready_of(Cluster::with_slots(3, 64), 26);
     cluster.pass(LONG);
     let places = [3, 7].map(|op| usize::try_from(cluster.config.layout.slot_offset(op)).unwrap() + 200);
-    let whole = cluster.outside[1].disk.clone();
-    places.iter().for_each(|at| cluster.outside[1].disk[*at] ^= 8);
+    let intact = cluster.io[1].disk.clone();
+    places.iter().for_each(|at| cluster.io[1].disk[*at] ^= 8);
     for other in [0, 2] {
         cluster.cut.extend([(replica(1), replica(other)), (replica(other), replica(1))]);
     }
@@ -122,7 +122,7 @@ fn h30_several_corrupt_entries_are_all_repaired() {
     }
     cluster.cut.clear();
     cluster.pass(Duration::from_millis(500));
-    assert!(places.iter().all(|at| cluster.outside[1].disk[*at] == whole[*at]));
+    assert!(places.iter().all(|at| cluster.io[1].disk[*at] == intact[*at]));
 }
 
 /// A replica that finds an entry corrupted while serving it repairs it without waiting for the next cycle.
@@ -132,8 +132,8 @@ fn h34_an_entry_found_corrupt_while_serving_a_peer_is_repaired() {
     cluster.pass(LONG);
     let (op, view) = (3, cluster.view(1).view);
     let at = usize::try_from(cluster.config.layout.slot_offset(3)).unwrap() + 200;
-    let whole = cluster.outside[1].disk[at];
-    cluster.outside[1].disk[at] ^= 8;
+    let intact = cluster.io[1].disk[at];
+    cluster.io[1].disk[at] ^= 8;
     let half = cluster.replica(1).header(op).expect("known").digest().half();
     cluster.forge(2, 1, Command::RequestPrepare, |frame| {
         (frame.header.view, frame.header.op) = (view.into(), op.into());
@@ -141,7 +141,7 @@ fn h34_an_entry_found_corrupt_while_serving_a_peer_is_repaired() {
         frame.header.b = u64::try_from(half >> 64).unwrap().into();
     });
     cluster.pass(Duration::from_millis(100));
-    assert_eq!(cluster.outside[1].disk[at], whole);
+    assert_eq!(cluster.io[1].disk[at], intact);
 }
 
 /// Two peers request an entry that must be read from disk. It is read once and sent to both.
@@ -155,7 +155,7 @@ fn one_read_of_an_entry_serves_all_requesters() {
             (frame.header.view, frame.header.op, frame.header.flags) = (view.into(), op.into(), 1.into());
         });
     }
-    assert_eq!(cluster.outside[0].submitted.len(), 1);
+    assert_eq!(cluster.io[0].submitted.len(), 1);
     while cluster.complete_one(0) {}
     let mut given: Vec<_> =
         cluster.collect().into_iter().map(|(_, to, frame)| (to, frame.header.op.get())).collect();

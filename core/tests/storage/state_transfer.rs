@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::storage::disk_faults::{assert_agree, isolate, ready, ready_of};
-use crate::support::cluster::{Cluster, EDGE, replica, say};
+use crate::support::cluster::{Cluster, EDGE, message_of, replica};
 use tigerchat_core::io::DiskOp;
 use tigerchat_core::shard::membership::Change;
 use tigerchat_core::store::layout::{SECTOR, SUPERBLOCK_ZONE};
@@ -31,7 +31,7 @@ fn h37_a_transfer_started_at_op_0_keeps_the_initial_state() {
     cluster.crash(2);
     for number in 3..=56 {
         let (key, body) = (cluster.key(number), number.to_string().repeat(300));
-        cluster.request(&[say(key, &body)]).expect("two are a quorum");
+        cluster.request(&[message_of(key, &body)]).expect("two are a quorum");
     }
     cluster.start(2);
     let mut blocks = 0;
@@ -41,7 +41,7 @@ fn h37_a_transfer_started_at_op_0_keeps_the_initial_state() {
             blocks += usize::from(frame.header.command() == Command::Block && to == replica(2));
             cluster.deliver(from, to, frame);
         }
-        cluster.only_time(Duration::from_millis(1));
+        cluster.advance_clock(Duration::from_millis(1));
     }
     while cluster.complete_one(2) {}
     let view = cluster.view(2);
@@ -59,7 +59,7 @@ fn h37_a_transfer_started_at_op_0_keeps_the_initial_state() {
 /// Only replica 0 has a checkpoint, and its log starts there, so replica 2 requests it. Replica 0 then crashes,
 /// before or during the transfer. Replica 1 has the whole log, but can neither commit nor checkpoint without
 /// replica 2.
-fn takes_a_checkpoint_whose_only_holder_goes(messages: u64, given: usize) {
+fn transfer_that_loses_its_source(messages: u64, given: usize) {
     let mut cluster = ready(3, messages);
     let (executed, checkpoint) = (messages + 2, messages + 6);
     assert_eq!(cluster.view(2).commit, executed);
@@ -93,7 +93,7 @@ fn takes_a_checkpoint_whose_only_holder_goes(messages: u64, given: usize) {
                 cluster.deliver(from, to, frame);
             }
         }
-        cluster.only_time(Duration::from_millis(1));
+        cluster.advance_clock(Duration::from_millis(1));
     }
     cluster.crash(0);
     cluster.lost.clear();
@@ -109,14 +109,14 @@ fn takes_a_checkpoint_whose_only_holder_goes(messages: u64, given: usize) {
 
 #[test]
 fn h37_a_transfer_falls_back_to_log_repair_when_its_only_source_is_lost() {
-    [0, 1, 3].into_iter().for_each(|given| takes_a_checkpoint_whose_only_holder_goes(2, given));
+    [0, 1, 3].into_iter().for_each(|given| transfer_that_loses_its_source(2, given));
 }
 
 /// The same one interval later: replica 2 abandons a checkpoint and the ops after it for the transfer. The
 /// checkpoint that replica 1 offers is as old as its own.
 #[test]
 fn h37_a_replica_without_state_accepts_a_checkpoint_as_old_as_its_own() {
-    [0, 1, 3].into_iter().for_each(|given| takes_a_checkpoint_whose_only_holder_goes(10, given));
+    [0, 1, 3].into_iter().for_each(|given| transfer_that_loses_its_source(10, given));
 }
 
 /// Replica 2 is partitioned just when its first checkpoint is due, and keeps that state until a transfer
@@ -150,7 +150,7 @@ fn h07_commits_of_a_transferred_newer_view_are_not_announced_in_the_older_one() 
     for uncertain in [false, true] {
         let mut cluster = ready(3, 10);
         isolate(&mut cluster, 2);
-        assert_eq!(cluster.hand_over(1), None);
+        assert_eq!(cluster.transfer_leader(1), None);
         cluster.pass(Duration::from_millis(100));
         for number in 11..=50 {
             cluster.publish(number).expect("two are a quorum");
@@ -170,14 +170,14 @@ fn h07_commits_of_a_transferred_newer_view_are_not_announced_in_the_older_one() 
         }
         let mut taken = false;
         for _ in 0..500 {
-            cluster.only_time(Duration::from_millis(1));
+            cluster.advance_clock(Duration::from_millis(1));
             while (0..3).any(|at| cluster.complete_one(at)) {}
             for (from, to, frame) in cluster.collect() {
                 if from == replica(2) && frame.header.view.get() == 0 && to != Address::Edge(EDGE) {
-                    let said = frame.header.commit.get();
+                    let sent = frame.header.commit.get();
                     assert!(
-                        said <= before,
-                        "{:?} says {said}, uncertain: {uncertain}",
+                        sent <= before,
+                        "{:?} says {sent}, uncertain: {uncertain}",
                         frame.header.command()
                     );
                 }
@@ -198,7 +198,7 @@ fn lose_state_and_head(cluster: &mut Cluster, at: usize) {
     let (layout, root) = (cluster.config.layout, cluster.root_of(at));
     let slot = u32::try_from(next % u64::from(layout.wal_slots)).unwrap();
     let slot = usize::try_from(layout.slot_offset(slot)).unwrap();
-    let disk = &mut cluster.outside[at].disk;
+    let disk = &mut cluster.io[at].disk;
     disk[root + 9] ^= 1;
     disk[slot..slot + SECTOR].fill(0x55);
     cluster.start(at);
@@ -211,7 +211,7 @@ fn lose_state_and_head(cluster: &mut Cluster, at: usize) {
 fn h20_occasional_lost_answers_do_not_discard_a_valid_state() {
     let mut large = Cluster::with_slots(3, 256);
     large.config.layout.blocks_max = 4_096;
-    let mut cluster = ready_of(large.formatted_anew(), 2);
+    let mut cluster = ready_of(large.reformatted(), 2);
     cluster.crash(2);
     cluster.pass(Duration::from_millis(100));
     for number in 3..=200 {
@@ -221,7 +221,7 @@ fn h20_occasional_lost_answers_do_not_discard_a_valid_state() {
     cluster.start(2);
     let mut answers = 0;
     while cluster.view(2).commit < cluster.view(0).commit {
-        cluster.only_time(Duration::from_millis(1));
+        cluster.advance_clock(Duration::from_millis(1));
         loop {
             while (0..3).any(|at| cluster.complete_one(at)) {}
             let frames = cluster.collect();
@@ -304,12 +304,12 @@ fn h31_startup_flushes_the_recovered_data_before_it_writes() {
     (11..=50).for_each(|number| assert!(cluster.publish(number).is_some()));
     cluster.pass(LONG);
     cluster.crash(1);
-    let superblock = Superblock::open(&cluster.outside[1].disk).unwrap();
+    let superblock = Superblock::open(&cluster.io[1].disk).unwrap();
     let between = Superblock { members: first.clone(), ..superblock };
-    cluster.outside[1].disk[..SUPERBLOCK_ZONE].copy_from_slice(&between.zone());
+    cluster.io[1].disk[..SUPERBLOCK_ZONE].copy_from_slice(&between.zone());
     cluster.start(1);
-    while !cluster.outside[1].submitted.iter().any(|op| matches!(op, DiskOp::Sync { .. })) {
-        let writes = cluster.outside[1].submitted.iter().filter(|op| matches!(op, DiskOp::Write { .. }));
+    while !cluster.io[1].submitted.iter().any(|op| matches!(op, DiskOp::Sync { .. })) {
+        let writes = cluster.io[1].submitted.iter().filter(|op| matches!(op, DiskOp::Write { .. }));
         assert_eq!(writes.count(), 0);
         assert!(cluster.complete_one(1), "it never flushes");
     }
@@ -349,7 +349,7 @@ fn h27_the_entry_of_a_transferred_checkpoint_is_reported_as_present() {
     (cluster.missed, cluster.lost) = (Some(Vec::new()), vec![Command::Prepare, Command::DoViewChange]);
     cluster.crash(0);
     cluster.pass(Duration::from_millis(300));
-    let said = cluster.missed.take().expect("wanted");
-    let said = said.iter().find(|frame| frame.header.op.get() == 40).expect("it votes");
-    assert_eq!(said.body()[..32], [&1_u128.to_le_bytes()[..], &[0; 16]].concat(), "present, and not missing");
+    let sent = cluster.missed.take().expect("wanted");
+    let sent = sent.iter().find(|frame| frame.header.op.get() == 40).expect("it votes");
+    assert_eq!(sent.body()[..32], [&1_u128.to_le_bytes()[..], &[0; 16]].concat(), "present, and not missing");
 }

@@ -49,10 +49,10 @@ fn h28_a_block_with_a_wrong_header_is_rejected_despite_a_valid_digest() {
         Kind::Pages,
         Kind::Wiped,
     ]) {
-        let whole = payload(132, kind, 1, 0, 5, 0, &body);
-        assert_eq!(open(&whole, stamp), Ok(()));
-        let reference = BlockRef { address: 5, digest: Digest::of(&whole) };
-        let block = block::check(&SHAPE, &reference, &whole).unwrap();
+        let intact = payload(132, kind, 1, 0, 5, 0, &body);
+        assert_eq!(open(&intact, stamp), Ok(()));
+        let reference = BlockRef { address: 5, digest: Digest::of(&intact) };
+        let block = block::check(&SHAPE, &reference, &intact).unwrap();
         assert_eq!((block.kind, block.checkpoint, block.body), (of, 9, &body[..]));
     }
     let most = 2 * PAYLOAD - 32;
@@ -77,9 +77,9 @@ fn h28_a_block_with_a_wrong_header_is_rejected_despite_a_valid_digest() {
     let large = payload(2 * PAYLOAD as u32 + 1, 5, 1, 0, 5, 0, &vec![3; most + 1]);
     let reference = BlockRef { address: 5, digest: Digest::of(&large) };
     assert!(block::check(&SHAPE, &reference, &large).is_err(), "a peer sent more than a block holds");
-    let whole = payload(132, 5, 1, 0, 5, 0, &body);
-    assert_eq!(open(&whole, Stamp { op: 8, ..stamp }), Err(Fault::Another), "another checkpoint's write");
-    assert_eq!(open(&whole, Stamp { index: 1, ..stamp }), Err(Fault::Damaged), "not the first of its write");
+    let intact = payload(132, 5, 1, 0, 5, 0, &body);
+    assert_eq!(open(&intact, Stamp { op: 8, ..stamp }), Err(Fault::Another), "another checkpoint's write");
+    assert_eq!(open(&intact, Stamp { index: 1, ..stamp }), Err(Fault::Damaged), "not the first of its write");
 }
 
 #[test]

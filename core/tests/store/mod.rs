@@ -4,9 +4,9 @@
 //! stricter nor a laxer rule passes. `forest` tests the parts together, and `storage` tests them with replicas.
 
 mod blocks;
+mod key_rotation;
 mod records;
 mod restored;
-mod sealed;
 mod sizes;
 mod slots;
 mod superblocks;

@@ -15,7 +15,7 @@ const SHAPE: GridShape = GridShape { offset: 0, block_sectors: 1, blocks_max: 50
 
 #[test]
 fn a_record_needs_a_valid_position_and_content_that_matches_its_state() {
-    let whole = Record {
+    let intact = Record {
         room: 3,
         seq: 9,
         time: 1,
@@ -33,19 +33,19 @@ fn a_record_needs_a_valid_position_and_content_that_matches_its_state() {
         read.is_ok()
     };
     for (room, is_room) in [(0, true), (u32::MAX - 1, true), (u32::MAX, false)] {
-        assert_eq!(is_taken(Record { room, ..whole }), is_room, "room {room}");
+        assert_eq!(is_taken(Record { room, ..intact }), is_room, "room {room}");
     }
     for (seq, is_seq) in [(0, false), (1, true), (SEQ_MAX - 1, true), (SEQ_MAX, false)] {
-        assert_eq!(is_taken(Record { seq, ..whole }), is_seq, "message {seq}");
+        assert_eq!(is_taken(Record { seq, ..intact }), is_seq, "message {seq}");
     }
     for (parent, is_parent) in [(1, true), (8, true), (9, false), (10, false)] {
-        assert_eq!(is_taken(Record { parent, ..whole }), is_parent, "an answer to {parent}");
+        assert_eq!(is_taken(Record { parent, ..intact }), is_parent, "an answer to {parent}");
     }
     for (len, is_digest) in [(0, false), (31, false), (32, true), (33, false)] {
-        let erased = Record { state: State::Erased, content: &[5; 40][..len], ..whole };
+        let erased = Record { state: State::Erased, content: &[5; 40][..len], ..intact };
         assert_eq!(is_taken(erased), is_digest, "{len} bytes of a digest");
     }
-    let anchor = whole.to_anchor();
+    let anchor = intact.to_anchor();
     assert!(is_taken(anchor));
     assert!(!is_taken(Record { meta: b"m", ..anchor }) && !is_taken(Record { content: b"c", ..anchor }));
     assert!(!is_taken(Record { parent: 1, ..anchor }));

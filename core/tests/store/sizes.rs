@@ -5,7 +5,7 @@ use tigerchat_core::store::layout::{Layout, PAYLOAD, SECTOR, SUPERBLOCK_ZONE};
 
 #[test]
 fn data_file_sizes_are_accepted_only_within_their_bounds() {
-    let mut sane = 0;
+    let mut valid = 0;
     for wal_slots in 0..6 {
         for slot_sectors in [0, 1, 2, 1024, 1025] {
             for block_sectors in [0, 1, 2, 3, 1024, 1025] {
@@ -16,13 +16,13 @@ fn data_file_sizes_are_accepted_only_within_their_bounds() {
                         let is_block = block_sectors != 0 && block_sectors <= slot_sectors;
                         let is_grid = [1, 1 << 28].contains(&blocks_max) && grid_step != 0;
                         assert_eq!(layout.is_sane(), is_log && is_block && is_grid, "{layout:?}");
-                        sane += u32::from(layout.is_sane());
+                        valid += u32::from(layout.is_sane());
                     }
                 }
             }
         }
     }
-    assert_eq!(sane, 2 * (1 + 2 + 4) * 2 * 2, "blocks of up to 1, 2 and 1024 sectors");
+    assert_eq!(valid, 2 * (1 + 2 + 4) * 2 * 2, "blocks of up to 1, 2 and 1024 sectors");
 }
 
 #[test]
@@ -30,16 +30,16 @@ fn a_grid_shape_is_accepted_only_within_its_bounds() {
     let shape = GridShape { offset: 0, block_sectors: 1, blocks_max: 1, step: 1 };
     assert!(shape.is_sane());
     let (sector, quarter) = (SECTOR as u64, 1 << 62);
-    for (offset, is_sane) in
+    for (offset, is_valid) in
         [(sector, true), (sector + 1, false), (1, false), (quarter - sector, true), (quarter, false)]
     {
-        assert_eq!(GridShape { offset, ..shape }.is_sane(), is_sane, "offset {offset}");
+        assert_eq!(GridShape { offset, ..shape }.is_sane(), is_valid, "offset {offset}");
     }
-    for (block_sectors, is_sane) in [(0, false), (1024, true), (1025, false)] {
-        assert_eq!(GridShape { block_sectors, ..shape }.is_sane(), is_sane, "{block_sectors} sectors");
+    for (block_sectors, is_valid) in [(0, false), (1024, true), (1025, false)] {
+        assert_eq!(GridShape { block_sectors, ..shape }.is_sane(), is_valid, "{block_sectors} sectors");
     }
-    for (blocks_max, is_sane) in [(0, false), (1 << 28, true), ((1 << 28) + 1, false)] {
-        assert_eq!(GridShape { blocks_max, ..shape }.is_sane(), is_sane, "{blocks_max} blocks");
+    for (blocks_max, is_valid) in [(0, false), (1 << 28, true), ((1 << 28) + 1, false)] {
+        assert_eq!(GridShape { blocks_max, ..shape }.is_sane(), is_valid, "{blocks_max} blocks");
     }
     assert!(!GridShape { step: 0, ..shape }.is_sane());
 }

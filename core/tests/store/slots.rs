@@ -31,7 +31,7 @@ fn slot(stamp: Stamp, header: &EntryHeader, body: &[u8]) -> Vec<u8> {
 }
 
 /// The classification of the whole slot and of its first sector. Earlier buffer contents must not affect it.
-fn look(slot: &[u8]) -> (SlotFound, SlotFound, Vec<u8>) {
+fn classify(slot: &[u8]) -> (SlotFound, SlotFound, Vec<u8>) {
     let (mut first, mut all) = (vec![7; 99], vec![7; 99]);
     let of_first = look_at_first(PLACE, &LAYOUT, OFFSET, &slot[..SECTOR], &mut first);
     (examine(PLACE, &LAYOUT, OFFSET, slot, &mut all), of_first, all)
@@ -43,7 +43,7 @@ fn an_entry_of_any_size_is_found_in_its_slot_byte_for_byte() {
     for size in [0, 1, PAYLOAD - ENTRY_HEADER, PAYLOAD - ENTRY_HEADER + 1, 2 * PAYLOAD, most - 1, most] {
         let body = vec![3; size];
         let header = header(&body);
-        let (found, first, entry) = look(&slot(STAMP, &header, &body));
+        let (found, first, entry) = classify(&slot(STAMP, &header, &body));
         assert_eq!((found, first), (SlotFound::Entry { header, witness: 5 }, found), "{size} bytes");
         assert_eq!(entry, [header.as_bytes(), &body].concat());
     }
@@ -63,7 +63,7 @@ fn h32_each_sector_of_an_entry_is_a_witness() {
             mixed[at..at + SECTOR].copy_from_slice(&newer[at..at + SECTOR]);
         }
         let witness = if kept == 0 { 5 } else { 8 };
-        assert_eq!(look(&mixed).0, SlotFound::Entry { header, witness }, "{kept:b}");
+        assert_eq!(classify(&mixed).0, SlotFound::Entry { header, witness }, "{kept:b}");
     }
 }
 
@@ -79,11 +79,11 @@ fn h24_an_intact_sector_that_starts_no_entry_is_faulty() {
         size(ENTRY_HEADER - 1),
         size(3 * PAYLOAD + 1),
     ] {
-        let (found, first, _) = look(&slot(STAMP, &wrong, &[]));
+        let (found, first, _) = classify(&slot(STAMP, &wrong, &[]));
         assert_eq!((found, first), (SlotFound::Faulty(None), SlotFound::Faulty(None)), "{wrong:?}");
     }
     let second = Stamp { index: 1, ..STAMP };
-    let (found, first, _) = look(&slot(second, &right, &[]));
+    let (found, first, _) = classify(&slot(second, &right, &[]));
     assert_eq!(
         (found, first),
         (SlotFound::Faulty(None), SlotFound::Faulty(None)),
@@ -91,7 +91,7 @@ fn h24_an_intact_sector_that_starts_no_entry_is_faulty() {
     );
     // The sectors are from one write, but the body does not match the header.
     let wrong = EntryHeader { body: Digest::of(b"another"), ..right };
-    assert_eq!(look(&slot(STAMP, &wrong, &[])).0, SlotFound::Faulty(Some(wrong)));
+    assert_eq!(classify(&slot(STAMP, &wrong, &[])).0, SlotFound::Faulty(Some(wrong)));
 }
 
 /// Stamp and header are written together, so a mismatch means that no write completed.
@@ -99,13 +99,16 @@ fn h24_an_intact_sector_that_starts_no_entry_is_faulty() {
 fn h24_a_stamp_of_another_op_or_view_is_a_torn_write() {
     let header = header(b"body");
     for stamp in [Stamp { op: 8, ..STAMP }, Stamp { view: 3, ..STAMP }] {
-        let (found, first, _) = look(&slot(stamp, &header, b"body"));
+        let (found, first, _) = classify(&slot(stamp, &header, b"body"));
         let torn = SlotFound::Torn { op: stamp.op, view: stamp.view };
         assert_eq!((found, first), (torn, torn), "{stamp:?}");
     }
-    assert_eq!(look(&[0; 3 * SECTOR]).1, SlotFound::Blank);
+    assert_eq!(classify(&[0; 3 * SECTOR]).1, SlotFound::Blank);
     let damaged = [7; 3 * SECTOR];
-    assert_eq!((look(&damaged).0, look(&damaged).1), (SlotFound::Faulty(None), SlotFound::Faulty(None)));
+    assert_eq!(
+        (classify(&damaged).0, classify(&damaged).1),
+        (SlotFound::Faulty(None), SlotFound::Faulty(None))
+    );
 }
 
 /// Buffers are reused. Their old contents, which may have been erased, must never reach the disk.
@@ -153,6 +156,6 @@ fn h24_a_sector_of_another_write_tears_an_entry_despite_equal_content() {
     for other in [Stamp { op: 5, ..STAMP }, Stamp { view: 1, ..STAMP }] {
         let mut mixed = slot(other, &header, &body);
         mixed[..SECTOR].copy_from_slice(&slot(STAMP, &header, &body)[..SECTOR]);
-        assert_eq!(look(&mixed).0, SlotFound::Torn { op: STAMP.op, view: STAMP.view }, "{other:?}");
+        assert_eq!(classify(&mixed).0, SlotFound::Torn { op: STAMP.op, view: STAMP.view }, "{other:?}");
     }
 }

@@ -45,9 +45,9 @@ fn h32_a_copy_is_chosen_by_pair_then_sequence_then_count() {
         let many = |kind: usize| kinds.iter().filter(|other| **other == kind).count();
         // Ordered by age: 5, then 6, then 6 from a later process.
         let pairs = [kinds[0], kinds[2]].into_iter().zip([kinds[1], kinds[3]]);
-        let whole = pairs.filter(|(one, other)| one == other && *one < 3).map(|(kind, _)| kind).max();
-        let expected = match (whole, many(1), many(2)) {
-            (Some(whole), ..) => Some(whole),
+        let intact = pairs.filter(|(one, other)| one == other && *one < 3).map(|(kind, _)| kind).max();
+        let expected = match (intact, many(1), many(2)) {
+            (Some(intact), ..) => Some(intact),
             (None, 0, 0) => (many(0) > 0).then_some(0),
             (None, older, later) => Some(if older > later { 1 } else { 2 }),
         };
@@ -93,9 +93,9 @@ fn the_superblock_encoding_is_canonical() {
             if is_older {
                 assert_eq!(sealed(&old, &changed), Ok(old.clone()));
             } else if let Ok(read) = sealed(&old, &changed) {
-                let said = read.payload();
+                let output = read.payload();
                 // A copy that claims more headers reads them from the zero padding.
-                let (same, rest) = said.split_at(changed.len());
+                let (same, rest) = output.split_at(changed.len());
                 assert!(read != old && same == changed && rest.iter().all(|byte| *byte == 0), "byte {at}");
                 taken += 1;
             }

@@ -9,7 +9,7 @@ use tigerchat_core::store::sealing::{
 use tigerchat_core::wire::entry::Digest;
 
 /// Number of salts generated, across all keys.
-static DRAWN: AtomicU64 = AtomicU64::new(0);
+static SALTS: AtomicU64 = AtomicU64::new(0);
 
 /// A numbered file key, and the previous one during a rotation.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ impl Key {
 
 impl Sealing for Key {
     fn draw_salt(&self) -> [u8; SALT] {
-        u128::from(DRAWN.fetch_add(1, Ordering::Relaxed)).to_le_bytes()
+        u128::from(SALTS.fetch_add(1, Ordering::Relaxed)).to_le_bytes()
     }
     fn with_key(&self, salt: &[u8; SALT], with: &mut dyn FnMut(&dyn SectorKey)) {
         with(&Write(Digest::of(&[&[self.number], &salt[..]].concat())));
@@ -71,8 +71,8 @@ impl SectorKey for Write {
         self.tag(nonce, bound, payload)
     }
     fn open(&self, nonce: u32, bound: &[u8; BOUND], tag: &[u8; TAG], payload: &mut [u8; PAYLOAD]) -> bool {
-        let whole = self.tag(nonce, bound, payload) == *tag;
+        let intact = self.tag(nonce, bound, payload) == *tag;
         payload.iter_mut().for_each(|byte| *byte ^= self.0.0[0]);
-        whole
+        intact
     }
 }

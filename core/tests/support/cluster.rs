@@ -27,7 +27,7 @@ use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 use zerocopy::IntoBytes;
 
 use super::cipher::Key as NodeKey;
-pub(crate) use super::outside::Outside;
+pub(crate) use super::node_io::NodeIo;
 use super::page_cache::reach;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xC1);
@@ -39,7 +39,7 @@ pub(crate) const SCRUB_CYCLE: Duration = Duration::from_secs(5);
 
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Option<Node>>,
-    pub(crate) outside: Vec<Outside>,
+    pub(crate) io: Vec<NodeIo>,
     pub(crate) config: ShardConfig,
     pub(crate) wire: VecDeque<(Address, Address, Frame)>,
     pub(crate) now: Now,
@@ -61,17 +61,17 @@ pub(crate) struct Cluster {
     /// Nodes whose disks are full: the log is preallocated, but blocks get no space.
     pub(crate) full: Vec<usize>,
     /// Full disks also refuse writes to space that is already allocated.
-    pub(crate) full_takes_nothing: bool,
+    pub(crate) full_refuses_overwrites: bool,
     /// Wall clock offset per node, in milliseconds.
     pub(crate) clocks: Vec<(usize, i64)>,
     /// The file identity of each node that checks it.
-    pub(crate) homes: Vec<(usize, Home)>,
+    pub(crate) file_identities: Vec<(usize, Home)>,
     /// How often each initial voter was reformatted. It varies the random seed from one file to the next.
     pub(crate) formats: Vec<u8>,
     /// The releases that each node's binary supports. By default only the first, so that no upgrade takes an op.
     pub(crate) binaries: Vec<Releases>,
     /// Whether replicas ignore replayed frames. Frames that a test builds itself are not tracked.
-    pub(crate) hears_once: bool,
+    pub(crate) rejects_replays: bool,
     /// Takes effect when a node is next started.
     pub(crate) protocol_timeouts: ProtocolTimeouts,
     pub(crate) counter: u64,
@@ -82,9 +82,9 @@ pub(crate) struct Cluster {
 }
 
 /// What a power loss may keep or drop: the sector count of each unflushed and each in-flight write, in order.
-pub(crate) struct AtStake {
+pub(crate) struct Undurable {
     pub(crate) written: Vec<usize>,
-    pub(crate) on_their_way: Vec<usize>,
+    pub(crate) in_flight: Vec<usize>,
 }
 
 pub(crate) fn replica(at: usize) -> Address {
@@ -138,12 +138,12 @@ impl Cluster {
             limits,
         };
         let now = Now { mono: Instant(1_000_000_000), wall: UnixNanos(1_700_000_000_000_000_000) };
-        let outside = (0..replicas)
-            .map(|at| Outside::formatted(&config, ReplicaId(u16::from(at)), members.clone(), now))
+        let io = (0..replicas)
+            .map(|at| NodeIo::formatted(&config, ReplicaId(u16::from(at)), members.clone(), now))
             .collect();
         let mut cluster = Self {
             nodes: (0..replicas).map(|_| None).collect(),
-            outside,
+            io,
             config,
             wire: VecDeque::new(),
             now,
@@ -156,12 +156,12 @@ impl Cluster {
             log_held: Vec::new(),
             blocks_held: Vec::new(),
             full: Vec::new(),
-            full_takes_nothing: false,
+            full_refuses_overwrites: false,
             clocks: Vec::new(),
-            homes: Vec::new(),
+            file_identities: Vec::new(),
             formats: vec![0; usize::from(replicas)],
             binaries: vec![Releases { newest: FIRST_RELEASE, ..Releases::OURS }; usize::from(replicas)],
-            hears_once: false,
+            rejects_replays: false,
             protocol_timeouts: ProtocolTimeouts::default(),
             counter: 0,
             session: 0,
@@ -184,7 +184,7 @@ impl Cluster {
     }
 
     /// A shard before bootstrap: freshly formatted files, and no replica has ever started.
-    pub(crate) fn unborn(replicas: u8) -> Self {
+    pub(crate) fn before_bootstrap(replicas: u8) -> Self {
         let mut cluster = Self::new(replicas);
         (0..usize::from(replicas)).for_each(|at| cluster.format(at));
         cluster
@@ -204,21 +204,21 @@ impl Cluster {
     pub(crate) fn put(&mut self, at: usize, members: Members) {
         self.crash(at);
         let config = ShardConfig { replica: ReplicaId(at as u16), ..self.config.clone() };
-        self.outside[at] = Outside::on(&Superblock::format(config, members), self.now);
+        self.io[at] = NodeIo::on(&Superblock::format(config, members), self.now);
         self.formats.get_mut(at).into_iter().for_each(|formats| *formats += 1);
     }
 
     /// The same cluster with replay protection enabled, as in production.
-    pub(crate) fn hearing_once(self) -> Self {
-        Self { hears_once: true, ..self }.formatted_anew()
+    pub(crate) fn rejecting_replays(self) -> Self {
+        Self { rejects_replays: true, ..self }.reformatted()
     }
 
     /// The same cluster on new files, so that a changed configuration takes effect.
-    pub(crate) fn formatted_anew(mut self) -> Self {
+    pub(crate) fn reformatted(mut self) -> Self {
         for at in 0..self.nodes.len() {
             self.crash(at);
-            let members = self.outside[at].members();
-            self.outside[at] = Outside::formatted(&self.config, ReplicaId(at as u16), members, self.now);
+            let members = self.io[at].members();
+            self.io[at] = NodeIo::formatted(&self.config, ReplicaId(at as u16), members, self.now);
         }
         (0..self.nodes.len()).for_each(|at| self.start(at));
         self.settle();
@@ -231,8 +231,8 @@ impl Cluster {
             self.crash(at);
             let config = ShardConfig { replica: ReplicaId(at as u16), ..self.config.clone() };
             let envelope = Some(NodeKey::new(1).envelope());
-            let superblock = Superblock { envelope, ..Superblock::born(config, self.outside[at].members()) };
-            self.outside[at] = Outside::on(&superblock, self.now);
+            let superblock = Superblock { envelope, ..Superblock::born(config, self.io[at].members()) };
+            self.io[at] = NodeIo::on(&superblock, self.now);
         }
         (0..self.nodes.len()).for_each(|at| self.start(at));
         self.settle();
@@ -245,10 +245,10 @@ impl Cluster {
 
     pub(crate) fn try_start(&mut self, at: usize) -> Result<(), OpenError> {
         let now = self.time_of(at);
-        let outside = &mut self.outside[at];
-        outside.now = now;
+        let io = &mut self.io[at];
+        io.now = now;
         let mut effects = Vec::new();
-        let zone = outside.disk[..SUPERBLOCK_ZONE].to_vec();
+        let zone = io.disk[..SUPERBLOCK_ZONE].to_vec();
         let machine = Chat::new(self.config.limits, &self.config.layout);
         let timeouts = Timeouts { scrub_cycle: SCRUB_CYCLE, ..Timeouts::default() };
         let mut seed = [at as u8 + 1 + 16 * self.formats.get(at).unwrap_or(&0); 32];
@@ -256,11 +256,11 @@ impl Cluster {
             // Each joining disk must generate a distinct id.
             seed[..8].copy_from_slice(&now.mono.0.to_le_bytes());
         }
-        let home = self.homes.iter().find(|(of, _)| *of == at).map(|(_, home)| *home);
+        let home = self.file_identities.iter().find(|(of, _)| *of == at).map(|(_, home)| *home);
         let envelope = Superblock::open(&zone)?.envelope;
         let sealing = envelope.map(|envelope| Arc::new(NodeKey::of(&envelope)) as Arc<dyn Sealing>);
-        let (binary, hears_once) = (self.binaries[at], self.hears_once);
-        let file_size = outside.written;
+        let (binary, hears_once) = (self.binaries[at], self.rejects_replays);
+        let file_size = io.written;
         let start = StartOptions {
             timeouts,
             binary,
@@ -270,20 +270,20 @@ impl Cluster {
             file_size,
             ..StartOptions::with_seed(seed)
         };
-        let pool = outside.pool.clone();
+        let pool = io.pool.clone();
         let replica =
             Replica::open_with(&zone, machine, pool, start, self.protocol_timeouts, now, &mut effects)?;
         let mut node = Node::new();
-        node.add_replica(FILE, replica, effects, outside);
+        node.add_replica(FILE, replica, effects, io);
         self.nodes[at] = Some(node);
-        self.outside[at].stopped = None;
+        self.io[at].stopped = None;
         Ok(())
     }
 
     /// Starts a replica with the next id, on a file formatted for joining.
     pub(crate) fn join(&mut self) -> ReplicaId {
         let (at, id) = (self.nodes.len(), ReplicaId(self.nodes.len() as u16));
-        self.outside.push(Outside::formatted(&self.config, id, Members::unknown(), self.now));
+        self.io.push(NodeIo::formatted(&self.config, id, Members::unknown(), self.now));
         self.nodes.push(None);
         self.binaries.push(self.binaries[0]);
         self.start(at);
@@ -308,7 +308,7 @@ impl Cluster {
         let mut frame =
             Frame { header: FrameHeader::new(Command::Reconfigure, CLUSTER, SHARD), payload: None };
         let bytes = change.encode();
-        let mut draft = self.outside[primary].pool.draft(bytes.len()).expect("pool");
+        let mut draft = self.io[primary].pool.draft(bytes.len()).expect("pool");
         draft.extend(&bytes).unwrap();
         frame.payload = Some(draft.seal());
         frame.header.op = u64::from(self.replica(primary).members().number).into();
@@ -319,7 +319,7 @@ impl Cluster {
     }
 
     /// Requests a leader transfer to `target`. Returns its error, if any.
-    pub(crate) fn hand_over(&mut self, target: usize) -> Option<ErrorCode> {
+    pub(crate) fn transfer_leader(&mut self, target: usize) -> Option<ErrorCode> {
         let Some(primary) = self.primary() else { return Some(ErrorCode::NoLeader) };
         let mut frame = Frame { header: FrameHeader::new(Command::HandOver, CLUSTER, SHARD), payload: None };
         frame.header.a = (target as u64 + 1).into();
@@ -353,23 +353,23 @@ impl Cluster {
     }
 
     /// Restarts a node on an older image of its disk.
-    pub(crate) fn put_back(&mut self, at: usize, older: Vec<u8>) {
+    pub(crate) fn roll_back(&mut self, at: usize, older: Vec<u8>) {
         self.crash(at);
-        self.outside[at].disk = older;
+        self.io[at].disk = older;
         self.start(at);
     }
 
     /// Kills the process and drops its in-flight disk operations. Completed writes survive, flushed or not.
     pub(crate) fn crash(&mut self, at: usize) {
         self.nodes[at] = None;
-        self.outside[at].submitted.clear();
-        self.outside[at].sent.clear();
+        self.io[at].submitted.clear();
+        self.io[at].sent.clear();
     }
 
     /// Cuts the power. Of unflushed and in-flight writes, the disk keeps the sectors for which `keeps(write,
     /// sector)` is true. Both indexes start at 0.
     pub(crate) fn lose_power(&mut self, at: usize, keeps: impl Fn(usize, usize) -> bool) {
-        let Outside { disk, cache, submitted, .. } = &mut self.outside[at];
+        let NodeIo { disk, cache, submitted, .. } = &mut self.io[at];
         for op in submitted.drain(..) {
             if let DiskOp::Write { offset, data, .. } = op {
                 cache.write(disk, usize::try_from(offset).unwrap(), &data, false);
@@ -379,12 +379,12 @@ impl Cluster {
         self.crash(at);
     }
 
-    pub(crate) fn at_stake(&self, at: usize) -> AtStake {
-        let on_their_way = self.outside[at].submitted.iter().filter_map(|op| match op {
+    pub(crate) fn undurable(&self, at: usize) -> Undurable {
+        let in_flight = self.io[at].submitted.iter().filter_map(|op| match op {
             DiskOp::Write { data, .. } => Some(data.len() / SECTOR),
             _ => None,
         });
-        AtStake { written: self.outside[at].cache.unflushed(), on_their_way: on_their_way.collect() }
+        Undurable { written: self.io[at].cache.unflushed(), in_flight: in_flight.collect() }
     }
 
     pub(crate) fn view(&self, at: usize) -> ReplicaInfo {
@@ -393,7 +393,7 @@ impl Cluster {
 
     /// The file offset of the root block of the checkpoint in a node's superblock.
     pub(crate) fn root_of(&self, at: usize) -> usize {
-        let root = Superblock::open(&self.outside[at].disk).unwrap().checkpoint.root;
+        let root = Superblock::open(&self.io[at].disk).unwrap().checkpoint.root;
         usize::try_from(self.config.layout.grid().offset_of(root.address)).unwrap()
     }
 
@@ -415,32 +415,32 @@ impl Cluster {
     }
 
     pub(crate) fn turn(&mut self, at: usize, event: Option<Event>) {
-        (self.outside[at].now, self.outside[at].left) = (self.time_of(at), None);
+        (self.io[at].now, self.io[at].left) = (self.time_of(at), None);
         let Some(node) = &mut self.nodes[at] else { return };
         (self.around_turn)(true);
-        node.turn(&mut self.outside[at], event.into_iter().map(|event| NodeEvent::Replica(FILE, event)));
+        node.turn(&mut self.io[at], event.into_iter().map(|event| NodeEvent::Replica(FILE, event)));
         (self.around_turn)(false);
         // No input may push a queue over its limit (I21).
         let loads = node.replica(FILE).into_iter().flat_map(Replica::loads);
         loads.for_each(|load| assert!(load.holds <= load.limit, "replica {at}: {load:?}"));
         // A checkpoint could write to the space that is being discarded.
-        let discards = self.outside[at].submitted.iter().any(|op| matches!(op, DiskOp::Discard { .. }));
+        let discards = self.io[at].submitted.iter().any(|op| matches!(op, DiskOp::Discard { .. }));
         let works = node.replica(FILE).is_some_and(Replica::is_checkpointing);
         assert!(!(discards && works), "replica {at} gives room back while it makes a checkpoint");
     }
 
     /// Asks the process to shut down gracefully.
     pub(crate) fn shut_down(&mut self, at: usize) {
-        self.outside[at].now = self.time_of(at);
+        self.io[at].now = self.time_of(at);
         if let Some(node) = &mut self.nodes[at] {
-            node.give_up_lead(&mut self.outside[at]);
+            node.give_up_lead(&mut self.io[at]);
         }
     }
 
     /// Takes what the nodes have sent off the wire, undelivered.
     pub(crate) fn collect(&mut self) -> Vec<(Address, Address, Frame)> {
         for at in 0..self.nodes.len() {
-            self.wire.extend(self.outside[at].sent.drain(..));
+            self.wire.extend(self.io[at].sent.drain(..));
         }
         self.wire.drain(..).collect()
     }
@@ -458,10 +458,10 @@ impl Cluster {
 
     /// Completes one disk operation of a node; false when there is none.
     pub(crate) fn complete_one(&mut self, at: usize) -> bool {
-        if self.outside[at].submitted.is_empty() {
+        if self.io[at].submitted.is_empty() {
             return false;
         }
-        let op = self.outside[at].submitted.remove(0);
+        let op = self.io[at].submitted.remove(0);
         let event = self.complete(at, op);
         self.turn(at, Some(event));
         true
@@ -477,7 +477,7 @@ impl Cluster {
     }
 
     /// Advances time without delivering frames or completing disk operations.
-    pub(crate) fn only_time(&mut self, time: Duration) {
+    pub(crate) fn advance_clock(&mut self, time: Duration) {
         for _ in 0..time.as_millis() {
             self.now.mono.0 += 1_000_000;
             for at in 0..self.nodes.len() {
@@ -497,7 +497,7 @@ impl Cluster {
             DiskOp::Write { .. } => self.blocks_held.contains(&at),
             DiskOp::Read { .. } | DiskOp::Sync { .. } | DiskOp::Discard { .. } => false,
         };
-        let submitted = self.outside[at].submitted.iter();
+        let submitted = self.io[at].submitted.iter();
         submitted.take_while(|_| !self.stalled.contains(&at)).position(|op| !is_held(op))
     }
 
@@ -508,11 +508,11 @@ impl Cluster {
             for at in 0..self.nodes.len() {
                 while let Some(next) = self.next_op(at) {
                     idle = false;
-                    let op = self.outside[at].submitted.remove(next);
+                    let op = self.io[at].submitted.remove(next);
                     let event = self.complete(at, op);
                     self.turn(at, Some(event));
                 }
-                self.wire.extend(self.outside[at].sent.drain(..));
+                self.wire.extend(self.io[at].sent.drain(..));
             }
             while let Some((from, to, frame)) = self.wire.pop_front() {
                 idle = false;
@@ -528,11 +528,11 @@ impl Cluster {
     pub(crate) fn complete(&mut self, at: usize, op: DiskOp) -> Event {
         if let DiskOp::Write { token, offset, .. } = op
             && self.full.contains(&at)
-            && (self.full_takes_nothing || offset >= self.config.layout.hot_size())
+            && (self.full_refuses_overwrites || offset >= self.config.layout.hot_size())
         {
             return Event::Stored { token, result: Err(DiskError::Full) };
         }
-        let Outside { disk, cache, written, .. } = &mut self.outside[at];
+        let NodeIo { disk, cache, written, .. } = &mut self.io[at];
         let (token, read) = match op {
             DiskOp::Read { token, offset, mut into } => {
                 let from = usize::try_from(offset).unwrap();
@@ -574,7 +574,7 @@ impl Cluster {
                 let header =
                     FrameHeader::decode(frame.header.as_bytes().try_into().unwrap(), 1 << 20).unwrap();
                 let payload = frame.payload.map(|payload| {
-                    let mut draft = self.outside[at].pool.draft(payload.len()).expect("pool");
+                    let mut draft = self.io[at].pool.draft(payload.len()).expect("pool");
                     draft.extend(&payload).unwrap();
                     draft.seal()
                 });
@@ -618,7 +618,7 @@ impl Cluster {
         };
         let payload = [request.as_bytes(), commands].concat();
         let Some(primary) = self.primary() else { return };
-        let Some(mut draft) = self.outside[primary].pool.draft(REQUEST_HEADER + commands.len()) else {
+        let Some(mut draft) = self.io[primary].pool.draft(REQUEST_HEADER + commands.len()) else {
             return;
         };
         draft.extend(&payload).unwrap();
@@ -710,7 +710,7 @@ impl Cluster {
 
     pub(crate) fn publish(&mut self, number: u64) -> Option<Outcome> {
         let body = number.to_string();
-        let publish = say(self.key(number), &body);
+        let publish = message_of(self.key(number), &body);
         let outcome = self.request(&[publish])?[0];
         assert_ne!(outcome.error, Some(ErrorCode::StorageFull), "the test's grid is too small for it");
         Some(outcome)
@@ -721,7 +721,7 @@ impl Cluster {
     }
 }
 
-pub(crate) fn say(key: Key, body: &str) -> ChatCommand<'_> {
+pub(crate) fn message_of(key: Key, body: &str) -> ChatCommand<'_> {
     ChatCommand::Publish(Publish {
         tenant: TenantId(1),
         room: "general",

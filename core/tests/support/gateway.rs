@@ -16,7 +16,7 @@ use tigerchat_core::wire::frame::{Command, Frame};
 pub(crate) struct Side {
     pub(crate) now: Now,
     pub(crate) sent: Vec<(Address, Address, Frame)>,
-    pub(crate) said: Vec<(ConnectionId, Vec<u8>)>,
+    pub(crate) output: Vec<(ConnectionId, Vec<u8>)>,
     pub(crate) closed: Vec<(ConnectionId, CloseCode)>,
     /// Buffers queued for clients that have stopped reading.
     pub(crate) unread: BTreeMap<ConnectionId, Vec<SharedBuffer>>,
@@ -42,7 +42,7 @@ impl Storage for Side {
 impl Clients for Side {
     fn send(&mut self, to: ConnectionId, bytes: SharedBuffer) {
         (self.around_turn)(false);
-        self.said.push((to, bytes.to_vec()));
+        self.output.push((to, bytes.to_vec()));
         if let Some(unread) = self.unread.get_mut(&to) {
             unread.push(bytes);
         }
@@ -60,7 +60,7 @@ impl Io for Side {
     fn stop(&mut self, _: FileId, _: Fatal) {}
 }
 
-pub(crate) struct World {
+pub(crate) struct Harness {
     pub(crate) cluster: Cluster,
     /// Shards 2 and up. Each believes that it is shard 1, so their frames are renumbered on the way.
     pub(crate) others: Vec<Cluster>,
@@ -85,7 +85,7 @@ pub(crate) fn limits() -> EdgeLimits {
     EdgeLimits { send_queue: 4096, ..EdgeLimits::for_shard(2 * 4032, 4) }
 }
 
-impl World {
+impl Harness {
     pub(crate) fn new() -> Self {
         Self::with_slots(32)
     }
@@ -95,8 +95,8 @@ impl World {
     }
 
     pub(crate) fn on(cluster: Cluster) -> Self {
-        let mut world = Self {
-            cluster: cluster.hearing_once(),
+        let mut harness = Self {
+            cluster: cluster.rejecting_replays(),
             others: Vec::new(),
             fed: BTreeMap::new(),
             edges: Vec::new(),
@@ -106,10 +106,10 @@ impl World {
             tap: None,
             has_old_replicas: false,
         };
-        world.add_edge(501);
-        world.add_edge(502);
-        world.pass(500);
-        world
+        harness.add_edge(501);
+        harness.add_edge(502);
+        harness.pass(500);
+        harness
     }
 
     pub(crate) fn add_edge(&mut self, id: u64) {
@@ -130,14 +130,14 @@ impl World {
             tokens: vec![token],
             demo: true,
             limits,
-            hears_once: self.cluster.hears_once,
+            hears_once: self.cluster.rejects_replays,
         };
         let pool = Pool::new(&limits.pool_classes(16));
         let now = self.cluster.now;
         let mut node = Node::new();
         node.set_edge(Edge::with_timeouts(config, timeouts, pool, [id as u8; 32], now));
-        let (sent, said, closed, unread) = (Vec::new(), Vec::new(), Vec::new(), BTreeMap::new());
-        let side = Side { now, sent, said, closed, unread, around_turn: |_| {} };
+        let (sent, output, closed, unread) = (Vec::new(), Vec::new(), Vec::new(), BTreeMap::new());
+        let side = Side { now, sent, output, closed, unread, around_turn: |_| {} };
         self.edges.push((Address::Edge(EdgeId(id)), node, side));
     }
 
@@ -169,7 +169,7 @@ impl World {
         node.turn(side, events.into_iter().map(NodeEvent::Edge));
         (self.around_turn)(false);
         let mut drained = Vec::new();
-        for (connection, bytes) in side.said.drain(..) {
+        for (connection, bytes) in side.output.drain(..) {
             if !self.stuck.contains(&connection) {
                 drained.push(EdgeEvent::Drained { connection, bytes: bytes.len() });
             }
@@ -239,7 +239,7 @@ impl World {
         connection
     }
 
-    pub(crate) fn say(&mut self, edge: usize, connection: ConnectionId, text: &str) {
+    pub(crate) fn send(&mut self, edge: usize, connection: ConnectionId, text: &str) {
         self.turn(edge, Some(EdgeEvent::Frame { connection, bytes: text.as_bytes() }));
         self.settle();
     }
@@ -252,7 +252,7 @@ impl World {
 
     /// Sends one frame, and returns all that the client receives within a few milliseconds.
     pub(crate) fn ask(&mut self, edge: usize, connection: ConnectionId, text: &str) -> String {
-        self.say(edge, connection, text);
+        self.send(edge, connection, text);
         self.pass(5);
         self.frames(connection).concat()
     }
@@ -293,9 +293,9 @@ impl World {
     /// A connected WebSocket client in `general`.
     pub(crate) fn client(&mut self, edge: usize, id: u64, name: &str) -> ConnectionId {
         let connection = self.open(edge, id, Transport::WebSocket);
-        self.say(edge, connection, &format!(r#"{{"id":1,"connect":{{"token":"demo:{name}"}}}}"#));
-        self.say(edge, connection, r#"{"id":2,"room_open":{"room":"general"}}"#);
-        self.say(edge, connection, r#"{"id":3,"subscribe":{"room":"general"}}"#);
+        self.send(edge, connection, &format!(r#"{{"id":1,"connect":{{"token":"demo:{name}"}}}}"#));
+        self.send(edge, connection, r#"{"id":2,"room_open":{"room":"general"}}"#);
+        self.send(edge, connection, r#"{"id":3,"subscribe":{"room":"general"}}"#);
         self.pass(5);
         let frames = self.frames(connection);
         assert!(
@@ -313,7 +313,7 @@ impl World {
         let publish = format!(
             r#"{{"id":{id},"publish":{{"room":"general","key":"{key}","body":{{"text":"{text}"}}}}}}"#
         );
-        self.say(edge, connection, &publish);
+        self.send(edge, connection, &publish);
     }
 }
 

@@ -3,6 +3,6 @@
 pub(crate) mod cipher;
 pub(crate) mod cluster;
 pub(crate) mod gateway;
-mod outside;
+mod node_io;
 pub(crate) mod page_cache;
 pub(crate) mod users;

@@ -1,10 +1,10 @@
-//! WebSocket users of a [`World`], with JSON values for commands and replies.
+//! WebSocket users of a [`Harness`], with JSON values for commands and replies.
 
 use serde_json::{Value, json};
 use tigerchat_core::io::Transport;
 use tigerchat_core::types::ConnectionId;
 
-use super::gateway::World;
+use super::gateway::Harness;
 
 pub(crate) struct User {
     pub(crate) edge: usize,
@@ -12,7 +12,7 @@ pub(crate) struct User {
     pushes: Vec<Value>,
 }
 
-impl World {
+impl Harness {
     /// Connects with a demo token. The name `server` gets a server token.
     pub(crate) fn user(&mut self, edge: usize, name: &str) -> User {
         let id = 1_000 + (0..self.edges.len()).map(|at| self.opened(at)).sum::<u64>();
@@ -30,44 +30,49 @@ impl World {
 
 impl User {
     /// Returns the method's result, or else the error.
-    pub(crate) fn call(&mut self, world: &mut World, method: &str, members: Value) -> Result<Value, Value> {
-        world.say(self.edge, self.connection, &json!({"id": 7, method: members}).to_string());
+    pub(crate) fn call(
+        &mut self,
+        harness: &mut Harness,
+        method: &str,
+        members: Value,
+    ) -> Result<Value, Value> {
+        harness.send(self.edge, self.connection, &json!({"id": 7, method: members}).to_string());
         for _ in 0..2_000 {
-            if let Some(mut reply) = self.receive(world) {
+            if let Some(mut reply) = self.receive(harness) {
                 return reply.get(method).cloned().ok_or_else(|| reply["error"].take());
             }
-            world.pass(1);
+            harness.pass(1);
         }
         panic!("no reply to {method}");
     }
 
     #[track_caller]
-    pub(crate) fn ok(&mut self, world: &mut World, method: &str, members: Value) -> Value {
-        self.call(world, method, members).unwrap()
+    pub(crate) fn ok(&mut self, harness: &mut Harness, method: &str, members: Value) -> Value {
+        self.call(harness, method, members).unwrap()
     }
 
     /// The name of the error.
     #[track_caller]
-    pub(crate) fn error(&mut self, world: &mut World, method: &str, members: Value) -> String {
-        self.call(world, method, members).unwrap_err()["name"].as_str().unwrap().into()
+    pub(crate) fn error(&mut self, harness: &mut Harness, method: &str, members: Value) -> String {
+        self.call(harness, method, members).unwrap_err()["name"].as_str().unwrap().into()
     }
 
     /// Publishes, and returns the sequence.
     #[track_caller]
-    pub(crate) fn send(&mut self, world: &mut World, room: &str, text: &str) -> u64 {
-        world.pass(1);
-        number(&self.ok(world, "publish", json!({"room": room, "body": text}))["seq"])
+    pub(crate) fn send(&mut self, harness: &mut Harness, room: &str, text: &str) -> u64 {
+        harness.pass(1);
+        number(&self.ok(harness, "publish", json!({"room": room, "body": text}))["seq"])
     }
 
     #[track_caller]
-    pub(crate) fn send_many(&mut self, world: &mut World, room: &str, text: &str, count: u32) {
+    pub(crate) fn send_many(&mut self, harness: &mut Harness, room: &str, text: &str, count: u32) {
         for _ in 0..count {
-            self.send(world, room, text);
+            self.send(harness, room, text);
         }
     }
 
-    fn receive(&mut self, world: &mut World) -> Option<Value> {
-        let frames = world
+    fn receive(&mut self, harness: &mut Harness) -> Option<Value> {
+        let frames = harness
             .frames(self.connection)
             .into_iter()
             .map(|frame| serde_json::from_str::<Value>(&frame).unwrap());
@@ -77,14 +82,14 @@ impl User {
     }
 
     /// All pushes since the last call.
-    pub(crate) fn all_pushes(&mut self, world: &mut World) -> Vec<Value> {
-        self.receive(world);
+    pub(crate) fn all_pushes(&mut self, harness: &mut Harness) -> Vec<Value> {
+        self.receive(harness);
         std::mem::take(&mut self.pushes)
     }
 
     /// Removes and returns the pushes of one kind.
-    pub(crate) fn pushes(&mut self, world: &mut World, kind: &str) -> Vec<Value> {
-        self.receive(world);
+    pub(crate) fn pushes(&mut self, harness: &mut Harness, kind: &str) -> Vec<Value> {
+        self.receive(harness);
         self.pushes
             .extract_if(.., |push| push.get(kind).is_some())
             .map(|mut push| push[kind].take())

@@ -53,7 +53,7 @@ pub fn all() -> Vec<Row> {
         row("transfer-under-load", 20, 400, transfer_under_load),
         row("hang-backup-under-load", 6, 300, |stage, round| without_backup(stage, round, true)),
         row("kill-backup-under-load", 6, 300, |stage, round| without_backup(stage, round, false)),
-        row("restart-backups-in-haste", 6, 400, restart_in_haste),
+        row("restart-backups-in-haste", 6, 400, restart_without_waiting),
         proxied(row("cut-primary", 10, 400, |stage, _| cut(stage, true, true))),
         proxied(row("cut-primary-is-not-heard", 10, 400, |stage, _| cut(stage, true, false))),
         proxied(row("cut-primary-hears-nobody", 10, 1_500, |stage, _| cut(stage, false, true))),
@@ -130,7 +130,7 @@ fn without_backup(stage: &mut Stage, round: usize, hangs: bool) -> Instant {
 }
 
 /// A hasty rolling restart: the second backup is killed before the first has caught up. There is no quorum until it has.
-fn restart_in_haste(stage: &mut Stage, round: usize) -> Instant {
+fn restart_without_waiting(stage: &mut Stage, round: usize) -> Instant {
     let (first, second) = (stage.backup(round), stage.backup(round + 1));
     stage.load(300);
     stage.cluster.kill(first);
@@ -186,7 +186,7 @@ fn cut_edges(stage: &mut Stage, from_them: bool, to_them: bool) -> Instant {
     let set = |stage: &Stage, cut: bool| {
         let links = stage.cluster.links.as_ref().expect("a row with proxies");
         links.of_edges(primary).for_each(|link| {
-            link.cut_there(cut && from_them);
+            link.cut_forward(cut && from_them);
             link.cut_back(cut && to_them);
         });
     };

@@ -66,7 +66,7 @@ impl Links {
     /// Frames from one replica to another are held back; the other way is open.
     pub fn cut(&self, from: usize, to: usize, cut: bool) {
         match &self.replicas[from.min(to)][from.max(to)] {
-            Some(proxy) if from < to => proxy.cut_there(cut),
+            Some(proxy) if from < to => proxy.cut_forward(cut),
             Some(proxy) => proxy.cut_back(cut),
             None => {}
         }
@@ -109,13 +109,13 @@ pub struct Member {
     /// The op that its most recently heard process acknowledged.
     pub acknowledged: u64,
     /// A lower bound on when it was last heard.
-    pub heard: Instant,
+    pub last_seen: Instant,
 }
 
 pub struct Cluster {
     pub folder: PathBuf,
     /// How many replicas it began with.
-    founders: usize,
+    initial_replicas: usize,
     /// The `--size` of `format` and `edge`.
     size: &'static str,
     /// The `--scrub-cycle` of `start`.
@@ -150,14 +150,14 @@ impl Cluster {
     /// `proxied` routes all links through proxies. That adds latency, so only link faults use it.
     pub fn start(
         name: &str,
-        founders: usize,
+        initial_replicas: usize,
         proxied: bool,
         size: &'static str,
         scrub_cycle: &'static str,
     ) -> Self {
         let folder = std::env::temp_dir().join(format!("tigerchat-faults-{}-{name}", std::process::id()));
         std::fs::create_dir_all(&folder).unwrap();
-        let addresses: Vec<SocketAddr> = (0..founders).map(|_| free_port()).collect();
+        let addresses: Vec<SocketAddr> = (0..initial_replicas).map(|_| free_port()).collect();
         let printed = tigerchat().args(["token", "tester"]).output().unwrap().stdout;
         let printed = String::from_utf8(printed).unwrap();
         let after =
@@ -167,7 +167,7 @@ impl Cluster {
             links: proxied.then(|| Links::new(&addresses)),
             key: sealed_with(size, &folder),
             folder,
-            founders,
+            initial_replicas,
             size,
             scrub_cycle,
             addresses,
@@ -176,8 +176,8 @@ impl Cluster {
             edge_processes: Vec::new(),
             token: after("token"),
         };
-        for replica in 0..founders {
-            this.format(replica, &["--replicas", &founders.to_string()]);
+        for replica in 0..initial_replicas {
+            this.format(replica, &["--replicas", &initial_replicas.to_string()]);
             this.replicas.push(None);
             this.start_replica(replica);
         }
@@ -207,14 +207,14 @@ impl Cluster {
 
     /// Appends the process's log to a file, for failure reports.
     fn spawn(&self, name: &str, command: &mut Command) -> Process {
-        let said = File::options().create(true).append(true).open(self.folder.join(name)).unwrap();
-        Process(command.stdout(Stdio::null()).stderr(said).spawn().unwrap())
+        let log = File::options().create(true).append(true).open(self.folder.join(name)).unwrap();
+        Process(command.stdout(Stdio::null()).stderr(log).spawn().unwrap())
     }
 
     pub fn start_replica(&mut self, replica: usize) {
-        let peers = list((0..self.founders).map(|to| {
+        let peers = list((0..self.initial_replicas).map(|to| {
             match &self.links {
-                Some(links) => links.replicas[replica.min(self.founders - 1)][to]
+                Some(links) => links.replicas[replica.min(self.initial_replicas - 1)][to]
                     .as_ref()
                     .map_or(self.addresses[to], Proxy::address),
                 None => self.addresses[to],
@@ -227,7 +227,7 @@ impl Cluster {
         File::create(self.checkpoints_of(replica)).unwrap();
         start.arg("--tell-checkpoints").arg(self.checkpoints_of(replica));
         start.args(["--scrub-cycle", self.scrub_cycle]);
-        if replica < self.founders {
+        if replica < self.initial_replicas {
             start.args(["--peers", &peers]);
         } else {
             start.args(["--listen", &self.addresses[replica].to_string()]);
@@ -338,15 +338,15 @@ impl Cluster {
         let mut read = |offset, into: &mut [u8]| file.read_exact_at(into, offset).is_ok();
         let mut zone = vec![0; SUPERBLOCK_ZONE];
         let copies = read(0, &mut zone) && Superblock::read_copies(&zone).iter().all(Result::is_ok);
-        let log = Stopped::read(&mut read).is_ok_and(|stopped| stopped.log().all(|(_, _, whole)| whole));
+        let log = Stopped::read(&mut read).is_ok_and(|stopped| stopped.log().all(|(_, _, intact)| intact));
         copies && log && self.is_damaged(replica, None) == Some(false)
     }
 
     /// How much corruption the replica has reported in its log.
     pub fn corruption_reported(&self, replica: usize) -> u64 {
-        let said = self.folder.join(format!("replica-{replica}.said"));
-        let said = std::fs::read_to_string(said).unwrap_or_default();
-        let mut counts = said.lines().filter_map(|line| Some(line.split_once(" damaged=")?.1));
+        let log = self.folder.join(format!("replica-{replica}.said"));
+        let log = std::fs::read_to_string(log).unwrap_or_default();
+        let mut counts = log.lines().filter_map(|line| Some(line.split_once(" damaged=")?.1));
         counts.next_back().map_or(0, |rest| rest.split(' ').next().unwrap().parse().unwrap())
     }
 
@@ -409,8 +409,8 @@ impl Cluster {
                 }
                 ["replica", id, role, "acknowledged", "op", op, "heard", ms, ..] => {
                     let (id, acknowledged) = (id.parse().unwrap(), op.parse().unwrap());
-                    let heard = asked - Duration::from_millis(ms.parse().unwrap());
-                    status.members.push(Member { id, role: role.into(), acknowledged, heard });
+                    let last_seen = asked - Duration::from_millis(ms.parse().unwrap());
+                    status.members.push(Member { id, role: role.into(), acknowledged, last_seen });
                 }
                 _ => {}
             }
@@ -451,14 +451,14 @@ impl Cluster {
 
     /// The last log lines of each process.
     pub fn log_tails(&self) -> String {
-        let mut said = String::new();
+        let mut log = String::new();
         let mut files: Vec<PathBuf> =
             std::fs::read_dir(&self.folder).unwrap().map(|file| file.unwrap().path()).collect();
         files.sort();
         for file in files.iter().filter(|file| file.extension().is_some_and(|kind| kind == "said")) {
-            said += &last_lines(file);
+            log += &last_lines(file);
         }
-        said
+        log
     }
 }
 

@@ -98,15 +98,15 @@ fn main() -> ExitCode {
         arguments.rounds.unwrap_or(if arguments.full { row.count } else { short })
     };
     let mut table = table::Table::new(arguments.full);
-    for (row, outcome) in play(&rows, if arguments.full { 1 } else { AT_A_TIME }, rounds) {
+    for (row, outcome) in run_cases(&rows, if arguments.full { 1 } else { AT_A_TIME }, rounds) {
         table.add(row, outcome);
     }
     table.print(arguments.json);
-    if table.is_good() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if table.has_passed() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Runs the cases, and returns their outcomes in order.
-fn play(
+fn run_cases(
     rows: &[Row],
     at_a_time: usize,
     rounds: impl Fn(&Row) -> usize + Sync,
@@ -121,7 +121,7 @@ fn play(
                     let Some((at, row)) = next.lock().unwrap().next() else { break };
                     let rounds = rounds(row);
                     eprintln!("{}: {rounds} rounds", row.name);
-                    let outcome = runner::play(row, rounds);
+                    let outcome = runner::run_case(row, rounds);
                     played.lock().unwrap().push((at, *row, outcome));
                 }
             });

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::table::ms;
+
 /// The most that a leader transfer may add to the 99th percentile of latency.
 const ADDED: Duration = Duration::from_millis(20);
 /// The percentage of throughput that must remain when one of three replicas hangs or is dead.

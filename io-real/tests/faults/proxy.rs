@@ -20,7 +20,7 @@ const CHUNK: usize = 64 * 1024;
 struct State {
     ended: AtomicBool,
     /// The direction from the dialer to the listener.
-    cut_there: AtomicBool,
+    cut_forward: AtomicBool,
     cut_back: AtomicBool,
     /// The delay of each chunk, in ms.
     delay: AtomicU64,
@@ -49,8 +49,8 @@ impl Proxy {
         self.address
     }
 
-    pub fn cut_there(&self, cut: bool) {
-        self.state.cut_there.store(cut, SeqCst);
+    pub fn cut_forward(&self, cut: bool) {
+        self.state.cut_forward.store(cut, SeqCst);
     }
 
     pub fn cut_back(&self, cut: bool) {
@@ -113,7 +113,7 @@ fn accept(listener: &TcpListener, target: SocketAddr, state: &Arc<State>) {
 }
 
 fn pump(mut from: TcpStream, mut to: TcpStream, there: bool, state: &State) {
-    let cut = if there { &state.cut_there } else { &state.cut_back };
+    let cut = if there { &state.cut_forward } else { &state.cut_back };
     let over = || state.ended.load(SeqCst);
     let mut chunk = vec![0; CHUNK];
     'pump: while !over() {

@@ -168,7 +168,7 @@ impl Stage {
             if leads && vote.count() == REPLICAS {
                 let goal = *goal.get_or_insert(self.status.committed);
                 // An acknowledgement from before a kill says nothing about the restarted process.
-                if members.iter().all(|member| member.heard > began && member.acknowledged >= goal) {
+                if members.iter().all(|member| member.last_seen > began && member.acknowledged >= goal) {
                     return;
                 }
             }
@@ -179,7 +179,7 @@ impl Stage {
 }
 
 /// Runs all rounds of a case, and checks the final state.
-pub fn play(row: &Row, rounds: usize) -> Outcome {
+pub fn run_case(row: &Row, rounds: usize) -> Outcome {
     let mut outcome = Outcome::default();
     let mut stage = Stage::start(row);
     let played = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
@@ -203,7 +203,7 @@ pub fn play(row: &Row, rounds: usize) -> Outcome {
     }
     let Stage { mut cluster, traffic, .. } = stage;
     match traffic.finish() {
-        Ok(observed) => judge(&mut cluster, &observed, &mut outcome),
+        Ok(observed) => verify(&mut cluster, &observed, &mut outcome),
         Err(why) => outcome.failed = Some(why),
     }
     if let Some(why) = &mut outcome.failed {
@@ -213,7 +213,7 @@ pub fn play(row: &Row, rounds: usize) -> Outcome {
 }
 
 /// Every acknowledged message once, in its place, in the log of every replica and in what the subscriber saw.
-fn judge(cluster: &mut Cluster, observed: &Observed, outcome: &mut Outcome) {
+fn verify(cluster: &mut Cluster, observed: &Observed, outcome: &mut Outcome) {
     outcome.acknowledged = observed.acknowledged.len();
     cluster.stop_edges();
     let mut lost = BTreeSet::new();

@@ -57,7 +57,7 @@ impl Table {
         }
     }
 
-    pub fn is_good(&self) -> bool {
+    pub fn has_passed(&self) -> bool {
         let good =
             |row, outcome| Self::is_safe(outcome) && (!self.judges_time || Self::is_quick(row, outcome));
         self.rows.iter().all(|(row, outcome)| good(row, outcome))

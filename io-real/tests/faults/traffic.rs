@@ -261,7 +261,7 @@ fn key(number: u64) -> String {
 /// Publishes steadily, and in bursts on request. After a temporary error it retries with the same key.
 fn publish(mut client: Client, shared: &Shared) {
     let mut waiting: BTreeMap<u64, Waiting> = BTreeMap::new();
-    let (mut next, mut due, mut heard) = (0, Instant::now(), Instant::now());
+    let (mut next, mut due, mut last_seen) = (0, Instant::now(), Instant::now());
     while !shared.enough.load(SeqCst) || !waiting.is_empty() {
         let window = IN_FLIGHT + usize::try_from(shared.beyond.load(SeqCst)).unwrap();
         while waiting.len() < window && !shared.enough.load(SeqCst) {
@@ -277,10 +277,10 @@ fn publish(mut client: Client, shared: &Shared) {
             shared.burst.fetch_sub(burst.min(1), SeqCst);
         }
         let Some(reply) = client.read() else {
-            assert!(waiting.is_empty() || heard.elapsed() < TIMEOUT, "no service for {TIMEOUT:?}");
+            assert!(waiting.is_empty() || last_seen.elapsed() < TIMEOUT, "no service for {TIMEOUT:?}");
             continue;
         };
-        heard = Instant::now();
+        last_seen = Instant::now();
         let Some(number) = reply["id"].as_u64().and_then(|id| id.checked_sub(10)) else { continue };
         if let Some(error) = reply.get("error") {
             assert_eq!(error["temporary"], json!(true), "{reply}");
@@ -296,7 +296,7 @@ fn publish(mut client: Client, shared: &Shared) {
         let seq = number_of(&reply["publish"]["seq"]);
         let Waiting { sent, .. } = waiting.remove(&number).expect("answered once");
         shared.in_flight.store(waiting.len() as u64, SeqCst);
-        let acknowledged = Acknowledged { number, seq, sent, at: heard };
+        let acknowledged = Acknowledged { number, seq, sent, at: last_seen };
         shared.acknowledged.lock().unwrap().push(acknowledged);
     }
 }

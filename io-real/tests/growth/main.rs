@@ -59,9 +59,9 @@ const PAGES: u64 = 1_000;
 const PAIRS: u64 = 3;
 /// The messages, runs and rate of the light load before each sample, which shows what a checkpoint adds to a commit on
 /// a mostly idle machine. At twice this rate, a hypervisor was seen to pause its guest ten times a second.
-const CALM: u64 = 100_000;
-const CALM_RUNS: u64 = 5;
-const CALM_RATE: u64 = 500;
+const LIGHT_MESSAGES: u64 = 100_000;
+const LIGHT_RUNS: u64 = 5;
+const LIGHT_RATE: u64 = 500;
 /// The pause before the light load, because a disk is slow for a while after the new shard's gigabytes are deleted.
 const REST: Duration = Duration::from_secs(30);
 /// The free disk space required per message and replica, in bytes.
@@ -167,7 +167,7 @@ fn main() -> ExitCode {
         ends[1..].iter().for_each(|end| println!("{end}"));
     }
     if !plan.full {
-        plot::must_be_drawn(&plot::svg(&samples), samples.len());
+        plot::assert_plotted(&plot::svg(&samples), samples.len());
         // An open loop that falls behind by more than its window must still finish.
         shard.bench(&[("--messages", 3_000), ("--rate", 1_000_000), ("--runs", 1)]);
         let alone = Plan { only_rates: true, replicas: 1, plot: None, ..plan };
@@ -262,13 +262,13 @@ fn print(plan: &Plan, sample: &Value) {
         "            a new shard does {baseline:.0} per second; this one {:+.0} %",
         100.0 * (share - 1.0)
     );
-    for (when, beside, between) in [
+    for (when, during, between) in [
         ("", "beside_checkpoints", "between_checkpoints"),
-        (&format!(" at {CALM_RATE} a second"), "calm_beside_checkpoints", "calm_between_checkpoints"),
+        (&format!(" at {LIGHT_RATE} a second"), "calm_beside_checkpoints", "calm_between_checkpoints"),
     ] {
         println!(
             "            p50 / p99 / p99.9{when}: during checkpoints {}, between them {}",
-            of(beside),
+            of(during),
             of(between)
         );
     }
@@ -306,8 +306,8 @@ impl<'a> Shard<'a> {
             command.args([*option, &value.to_string()]);
         }
         let output = command.output().unwrap();
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "bench: {said}{}", self.cluster.log_tails());
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "bench: {printed}{}", self.cluster.log_tails());
         let text = String::from_utf8(output.stdout).unwrap();
         serde_json::from_str(text.lines().next().unwrap_or_default()).unwrap()
     }
@@ -316,7 +316,7 @@ impl<'a> Shard<'a> {
     /// of all runs, and the median rates of the runs that were paired with a new shard.
     fn publish_until(&mut self, goal: u64) -> Value {
         let (mut least, mut most, mut pairs) = (f64::MAX, 0, Vec::new());
-        let is_last = goal + CALM >= self.plan.messages;
+        let is_last = goal + LIGHT_MESSAGES >= self.plan.messages;
         let paired = if is_last { PAIRS * PART } else { PART };
         loop {
             let more = PART.min(goal - self.messages);
@@ -341,9 +341,10 @@ impl<'a> Shard<'a> {
     fn grow_to(&mut self, goal: u64) -> Value {
         let first = self.messages == 0;
         let more = goal - self.messages;
-        let few = if self.plan.full { CALM.min(more / 2) } else { more / 5 } / CALM_RUNS * CALM_RUNS;
+        let few =
+            if self.plan.full { LIGHT_MESSAGES.min(more / 2) } else { more / 5 } / LIGHT_RUNS * LIGHT_RUNS;
         let ran = self.publish_until(goal - few);
-        let calm = self.calm(few);
+        let light_load = self.light_load(few);
         let pages = self.bench(&[("--pages", if self.plan.full { PAGES } else { 20 })]);
         assert!(pages["messages"].as_u64().unwrap() > 0, "pages are empty: {pages}");
         let memory: Vec<(u64, u64)> = self.cluster.alive().iter().map(|one| self.memory(*one)).collect();
@@ -355,7 +356,7 @@ impl<'a> Shard<'a> {
             "acks_per_second_at_least": ran["acks_least"], "beside_checkpoints": ran["beside_checkpoints"],
             "between_checkpoints": ran["between_checkpoints"],
             "new_shard_acks_per_second": ran["baseline"], "of_new_shard": ran["of_baseline"],
-            "calm_beside_checkpoints": calm.0, "calm_between_checkpoints": calm.1,
+            "calm_beside_checkpoints": light_load.0, "calm_between_checkpoints": light_load.1,
             "restart_backup_ms": restarts.0, "restart_all_ms": restarts.1,
             "file_bytes": file, "bytes_each": (file - self.empty) as f64 / goal as f64,
             "memory_mib": memory.iter().map(|(now, _)| now).max(),
@@ -365,22 +366,22 @@ impl<'a> Shard<'a> {
     }
 
     /// Publishes at a low rate. Returns the median latencies during and between checkpoints over several runs.
-    fn calm(&mut self, messages: u64) -> (Value, Value) {
+    fn light_load(&mut self, messages: u64) -> (Value, Value) {
         if self.plan.full {
             sleep(REST);
         }
-        let each = messages / CALM_RUNS;
-        let runs: Vec<Value> = (0..CALM_RUNS)
-            .map(|_| self.bench(&[("--messages", each), ("--rate", CALM_RATE), ("--runs", 1)]))
+        let each = messages / LIGHT_RUNS;
+        let runs: Vec<Value> = (0..LIGHT_RUNS)
+            .map(|_| self.bench(&[("--messages", each), ("--rate", LIGHT_RATE), ("--runs", 1)]))
             .collect();
-        self.messages += each * CALM_RUNS;
+        self.messages += each * LIGHT_RUNS;
         rates::medians(&runs)
     }
 
     /// The messages per second of a new shard, measured while this one is idle.
     fn baseline(&self) -> f64 {
         let other = Shard::start(self.plan, "new-growth");
-        let messages = if self.plan.full { PART - CALM } else { self.plan.messages / 4 };
+        let messages = if self.plan.full { PART - LIGHT_MESSAGES } else { self.plan.messages / 4 };
         let ran = other.bench(&[("--messages", messages), ("--windows", self.plan.window), ("--runs", 1)]);
         ran["acks_per_second"].as_f64().expect("a rate")
     }
@@ -412,7 +413,8 @@ impl<'a> Shard<'a> {
         let goal = self.cluster.status().committed;
         loop {
             let status = self.cluster.status();
-            let member = status.members.iter().find(|member| member.id == replica && member.heard > since);
+            let member =
+                status.members.iter().find(|member| member.id == replica && member.last_seen > since);
             if member.is_some_and(|member| member.role != "standby" && member.acknowledged >= goal) {
                 return;
             }

@@ -115,7 +115,7 @@ fn number(value: f64) -> String {
 }
 
 /// The short form's check: each curve has one point per sample, and every coordinate is a number.
-pub fn must_be_drawn(svg: &str, samples: usize) {
+pub fn assert_plotted(svg: &str, samples: usize) {
     let curves: usize = CHARTS.iter().map(|(_, _, curves)| curves.len()).sum();
     assert_eq!(svg.matches("<circle").count(), curves * samples, "{svg}");
     assert_eq!(svg.matches("<polyline").count(), curves);

@@ -4,7 +4,7 @@ use std::thread::sleep;
 
 use serde_json::{Value, json};
 
-use crate::{CALM_RUNS, Plan, REST, Shard, median};
+use crate::{LIGHT_RUNS, Plan, REST, Shard, median};
 
 /// Messages per second.
 const RATES: [u64; 5] = [2_000, 10_000, 20_000, 30_000, 45_000];
@@ -22,13 +22,13 @@ fn at_full_load(plan: &Plan) -> u64 {
 
 /// The number of messages in all runs together.
 pub fn messages(plan: &Plan) -> u64 {
-    (RATES.iter().sum::<u64>() * SECONDS + at_full_load(plan)) * CALM_RUNS
+    (RATES.iter().sum::<u64>() * SECONDS + at_full_load(plan)) * LIGHT_RUNS
 }
 
 impl Shard<'_> {
     /// A row for each rate, and one for a closed loop. The runs are interleaved, because a host's speed drifts.
     pub fn rates(&mut self) -> Value {
-        let (rates, rounds) = if self.plan.full { (&RATES[..], CALM_RUNS) } else { (&RATES[..1], 1) };
+        let (rates, rounds) = if self.plan.full { (&RATES[..], LIGHT_RUNS) } else { (&RATES[..1], 1) };
         let open = rates.iter().map(|rate| (("--rate", *rate), rate * SECONDS));
         let loads: Vec<_> =
             open.chain([(("--windows", self.plan.window), at_full_load(self.plan))]).collect();
@@ -45,11 +45,11 @@ impl Shard<'_> {
             }
         }
         let row = |(nth, runs): (usize, &Vec<Value>)| {
-            let (beside, between) = medians(runs);
+            let (during, between) = medians(runs);
             let acks = median(runs.iter().map(|run| run["acks_per_second"].as_f64().expect("a rate")));
             json!({
                 "rate": rates.get(nth), "acks_per_second": acks,
-                "beside_checkpoints": beside, "between_checkpoints": between,
+                "beside_checkpoints": during, "between_checkpoints": between,
             })
         };
         runs.iter().enumerate().map(row).collect()
@@ -74,10 +74,10 @@ pub fn print(rows: &Value) {
         let ms = |when: &str| {
             ["p50_ns", "p99_ns", "p999_ns"].map(|at| row[when][at].as_f64().expect("a time") / 1e6)
         };
-        let (beside, between) = (ms("beside_checkpoints"), ms("between_checkpoints"));
+        let (during, between) = (ms("beside_checkpoints"), ms("between_checkpoints"));
         let shown = |times: [f64; 3]| times.map(|time| format!("{time:5.1}")).join(" / ");
         let rate = row["rate"].as_u64().map_or("full load".into(), |rate| rate.to_string());
-        let added = beside[2] - between[2];
-        println!("{rate:>11} {:>29} {:>25} {added:>+16.1}", shown(beside), shown(between));
+        let added = during[2] - between[2];
+        println!("{rate:>11} {:>29} {:>25} {added:>+16.1}", shown(during), shown(between));
     }
 }

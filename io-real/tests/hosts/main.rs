@@ -36,7 +36,7 @@ fn main() {
     kill_the_primary_and_bring_it_back_at_a_new_address(&network, &mut nodes, &traffic);
     black_hole_the_publishers_host(&network, &nodes, &traffic);
     rotate_a_key(&nodes, &traffic);
-    refuse_strangers(&mut nodes);
+    refuse_unknown_peers(&mut nodes);
     traffic.flows();
 
     let count = traffic.finish();
@@ -155,7 +155,7 @@ fn rotate_a_key(nodes: &Nodes, traffic: &Traffic) {
     assert!(ABC.iter().all(|name| !nodes.log(name).contains("peer link refused")));
 }
 
-fn refuse_strangers(nodes: &mut Nodes) {
+fn refuse_unknown_peers(nodes: &mut Nodes) {
     let rejections = |nodes: &Nodes, reason: &str| {
         wait_until(reason, || {
             nodes.metric("b", &format!("tigerchat_peer_rejections_total{{reason=\"{reason}\"}}")) > 0

@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::support::shard::Shard;
-use crate::support::{Dev, Folder, hear, say};
+use crate::support::{Dev, Folder, read_until, send_line};
 use serde_json::{Value, json};
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
 use tigerchat_core::store::superblock::Superblock;
@@ -58,7 +58,7 @@ fn restored(backup: &Path, into: &Path, lineage: u32) -> String {
     let mut cluster = "new".to_owned();
     for replica in 0..REPLICAS {
         let (number, out) = (replica.to_string(), data_file(into, replica));
-        let said = done(&[
+        let printed = done(&[
             "restore",
             "--unverified",
             "--from",
@@ -70,9 +70,9 @@ fn restored(backup: &Path, into: &Path, lineage: u32) -> String {
             "--out",
             text(&out),
         ]);
-        assert!(said.contains(&format!("lineage {lineage}, ")), "{said}");
+        assert!(printed.contains(&format!("lineage {lineage}, ")), "{printed}");
         cluster =
-            said.split("cluster ").nth(1).and_then(|rest| rest.get(..32)).expect("it is named").to_owned();
+            printed.split("cluster ").nth(1).and_then(|rest| rest.get(..32)).expect("it is named").to_owned();
         done(&["verify", text(&out)]);
     }
     cluster
@@ -85,11 +85,11 @@ fn a_serving_shard_is_backed_up_and_restored_into_a_working_cluster() {
     let (old, new) = (folder.join("old"), folder.join("new"));
     let mut dev = Dev::start(&old);
     let mut ada = dev.line_client();
-    say(&mut ada, "join general\n");
-    hear(&mut ada, "joined general");
+    send_line(&mut ada, "join general\n");
+    read_until(&mut ada, "joined general");
     let mut send = |number: u64| {
-        say(&mut ada, &format!("send number {number} of them\n"));
-        hear(&mut ada, &format!("number {number} of them"));
+        send_line(&mut ada, &format!("send number {number} of them\n"));
+        read_until(&mut ada, &format!("number {number} of them"));
     };
     // Before there is any checkpoint.
     (1..=3).for_each(&mut send);
@@ -97,19 +97,19 @@ fn a_serving_shard_is_backed_up_and_restored_into_a_working_cluster() {
     (4..=BEFORE).for_each(&mut send);
 
     // While a client publishes.
-    let (said, enough) = (AtomicU64::new(BEFORE), AtomicBool::new(false));
+    let (printed, enough) = (AtomicU64::new(BEFORE), AtomicBool::new(false));
     let backup = std::thread::scope(|scope| {
         scope.spawn(|| {
             while !enough.load(Ordering::Relaxed) {
-                send(said.load(Ordering::Relaxed) + 1);
-                said.fetch_add(1, Ordering::Relaxed);
+                send(printed.load(Ordering::Relaxed) + 1);
+                printed.fetch_add(1, Ordering::Relaxed);
             }
         });
         // Stop the publisher even if an assertion fails, or the test would hang.
         let _stop = Stop(&enough);
         let mut newest = None;
         for round in 0..3 {
-            let acknowledged = said.load(Ordering::Relaxed);
+            let acknowledged = printed.load(Ordering::Relaxed);
             newest = Some(best_backup(&old, &folder, &format!("round-{round}"), acknowledged));
         }
         newest.expect("three rounds")
@@ -129,7 +129,7 @@ fn a_serving_shard_is_backed_up_and_restored_into_a_working_cluster() {
     let youngest = folder.join("youngest");
     restored(&young, &youngest, 1);
     assert_eq!(messages(&data_file(&youngest, 2))[..3], of_old[..3]);
-    what_is_refused(&folder, &backup, &data_file(&old, 0));
+    refusals(&folder, &backup, &data_file(&old, 0));
 }
 
 /// Stops the publisher when dropped.
@@ -179,13 +179,13 @@ fn continues(new: &Path, before: &[String]) {
         let had = messages(&data_file(new, 0)).len();
         let mut dev = Dev::start(new);
         let mut bob = dev.line_client();
-        say(&mut bob, "join general\n");
-        hear(&mut bob, "joined general");
-        say(&mut bob, "history\n");
-        hear(&mut bob, &format!("#{had}]"));
+        send_line(&mut bob, "join general\n");
+        read_until(&mut bob, "joined general");
+        send_line(&mut bob, "history\n");
+        read_until(&mut bob, &format!("#{had}]"));
         for number in 0..MORE {
-            say(&mut bob, &format!("send more {number} of it\n"));
-            hear(&mut bob, &format!("more {number} of it"));
+            send_line(&mut bob, &format!("send more {number} of it\n"));
+            read_until(&mut bob, &format!("more {number} of it"));
         }
         dev.stop();
         let after = (0..REPLICAS).map(|replica| messages(&data_file(new, replica)));
@@ -209,7 +209,7 @@ fn a_restored_cluster_is_backed_up(folder: &Path, new: &Path) {
     assert!(rows(0).len() == 2 && rows(0) == rows(1) && rows(1) == rows(2));
 }
 
-fn what_is_refused(folder: &Path, backup: &Path, old: &Path) {
+fn refusals(folder: &Path, backup: &Path, old: &Path) {
     let out = folder.join("no-file");
     let restore = |from: &Path, cluster: &str, replica: &str| {
         refused(&[
@@ -260,9 +260,9 @@ fn what_is_refused(folder: &Path, backup: &Path, old: &Path) {
             let mut bytes = copy(backup, &damaged, part);
             bytes[at] ^= 1;
             std::fs::write(damaged.join(part), bytes).expect("room");
-            let complaint = restore(&damaged, "new", "0");
-            assert!(complaint.contains("damaged"), "{part} at {at}: {complaint}");
-            assert!(part == "SHA256SUMS" || complaint.contains(part), "{complaint}");
+            let error = restore(&damaged, "new", "0");
+            assert!(error.contains("damaged"), "{part} at {at}: {error}");
+            assert!(part == "SHA256SUMS" || error.contains(part), "{error}");
         }
         let bytes = copy(backup, &damaged, part);
         std::fs::write(damaged.join(part), &bytes[..len / 2]).expect("room");
@@ -275,8 +275,8 @@ fn what_is_refused(folder: &Path, backup: &Path, old: &Path) {
     let foreign = folder.join("foreign");
     std::fs::write(&foreign, b"Dear diary. ".repeat(10_000)).expect("room");
     let nothing = folder.join("nothing");
-    let complaint = refused(&["backup", "--file", text(&foreign), "--out", text(&nothing)]);
-    assert!(complaint.contains("found something else"), "{complaint}");
+    let error = refused(&["backup", "--file", text(&foreign), "--out", text(&nothing)]);
+    assert!(error.contains("found something else"), "{error}");
     assert!(!nothing.exists() && !folder.join("nothing.part").exists());
 }
 
@@ -320,17 +320,17 @@ fn a_single_replica_with_a_damaged_entry_is_backed_up_to_the_damage_and_restored
     (1..=8).for_each(|number| shard.publish(&json!({"number": number})));
     (shard.edge, shard.replicas[0]) = (None, None);
     let file = shard.file(0);
-    let (op, said) = heads(&file);
-    assert_eq!(said, 8);
+    let (op, published) = heads(&file);
+    assert_eq!(published, 8);
     // Each message had an op of its own: the last three of them are lost.
     let lost = op - 2;
     damage(&file, lost);
 
     let backup = shard.folder.join("backup");
     let words = ["backup", "--file", text(&file), "--out", text(&backup)];
-    for complaint in [refused(&words), refused(&["start", text(&file), "--peers", &shard.peers()])] {
-        assert!(complaint.contains("17016 log_lost"), "{complaint}");
-        assert!(complaint.contains("--without-damaged"), "it says what helps: {complaint}");
+    for error in [refused(&words), refused(&["start", text(&file), "--peers", &shard.peers()])] {
+        assert!(error.contains("17016 log_lost"), "{error}");
+        assert!(error.contains("--without-damaged"), "it says what helps: {error}");
     }
     assert!(!backup.exists());
     let made = tigerchat(&[&words[..], &["--without-damaged"]].concat());

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use crate::support::process::{key, tigerchat, wait_until};
-use crate::support::{Dev, Folder, connect, hear, say};
+use crate::support::{Dev, Folder, connect, read_until, send_line};
 use serde_json::{Value, json};
 use tungstenite::{Message, WebSocket};
 
@@ -25,19 +25,19 @@ fn messages_survive_a_restart() {
     let mut dev = Dev::start(&folder);
     let (mut ada, mut bob) = (dev.line_client(), dev.line_client());
     for client in [&mut ada, &mut bob] {
-        say(client, "join general\n");
-        hear(client, "joined general");
+        send_line(client, "join general\n");
+        read_until(client, "joined general");
     }
-    say(&mut ada, "send kept for ever\n");
-    hear(&mut bob, "kept for ever");
+    send_line(&mut ada, "send kept for ever\n");
+    read_until(&mut bob, "kept for ever");
     dev.stop();
 
     let mut dev = Dev::start(&folder);
     let mut carol = dev.line_client();
-    say(&mut carol, "join general\n");
-    hear(&mut carol, "joined general");
-    say(&mut carol, "history\n");
-    hear(&mut carol, "kept for ever");
+    send_line(&mut carol, "join general\n");
+    read_until(&mut carol, "joined general");
+    send_line(&mut carol, "history\n");
+    read_until(&mut carol, "kept for ever");
     dev.stop();
 }
 
@@ -61,12 +61,12 @@ fn malformed_requests_are_refused_and_do_not_affect_others() {
     assert_eq!(ask(&dev, b"GET / HTTP/1.1\r\nHo"), "");
 
     let mut ada = dev.line_client();
-    say(&mut ada, "\x01\x02 nonsense\n");
-    hear(&mut ada, "!");
-    say(&mut ada, "join general\n");
-    hear(&mut ada, "joined general");
-    say(&mut ada, "send still here\n");
-    hear(&mut ada, "still here");
+    send_line(&mut ada, "\x01\x02 nonsense\n");
+    read_until(&mut ada, "!");
+    send_line(&mut ada, "join general\n");
+    read_until(&mut ada, "joined general");
+    send_line(&mut ada, "send still here\n");
+    read_until(&mut ada, "still here");
     dev.stop();
 }
 

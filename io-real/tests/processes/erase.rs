@@ -9,7 +9,7 @@ fn publish(shard: &mut Shard, text: &str) {
     shard.publish(&json!({"text": text}));
 }
 
-fn say(shard: &mut Shard, count: u64) {
+fn publish_many(shard: &mut Shard, count: u64) {
     for _ in 0..count {
         let text = format!("number {}", shard.published + 1);
         publish(shard, &text);
@@ -23,8 +23,8 @@ fn found(shard: &Shard, text: &str) -> Vec<usize> {
 
 /// Erases a message with `--now`, and returns the duration in ms.
 fn took(shard: &Shard, seq: &str) -> u64 {
-    let said = shard.operate("erase", &["--room", "general", "--seq", seq, "--now"]).unwrap();
-    let last = said.lines().last().unwrap().strip_suffix(" ms").unwrap();
+    let text = shard.operate("erase", &["--room", "general", "--seq", seq, "--now"]).unwrap();
+    let last = text.lines().last().unwrap().strip_suffix(" ms").unwrap();
     last.rsplit(' ').next().unwrap().parse().unwrap()
 }
 
@@ -69,11 +69,11 @@ fn erase_now_removes_the_message_from_every_replicas_file() {
     let mut shard = Shard::start("erase");
     shard.open_room();
     // One message that was compacted into runs, and one that is only in memory and the log.
-    say(&mut shard, 100);
+    publish_many(&mut shard, 100);
     publish(&mut shard, &secret("an-old-secret."));
-    say(&mut shard, 400);
+    publish_many(&mut shard, 400);
     publish(&mut shard, &secret("a-new-secret."));
-    say(&mut shard, 3);
+    publish_many(&mut shard, 3);
     for word in ["an-old-secret.", "a-new-secret."] {
         wait_until("all have it", || found(&shard, word).iter().all(|count| *count > 0));
     }
@@ -86,17 +86,17 @@ fn erase_now_removes_the_message_from_every_replicas_file() {
     let wrong = shard.operate("erase", &["--room", "general", "--seq", "506"]).unwrap_err();
     assert!(wrong.contains("13008") && wrong.contains("the record of an erasure"), "{wrong}");
     errors_have_advice_for_operators(&shard);
-    let said = shard.operate("erase", &["--room", "general", "--seq", "502", "--now"]).unwrap();
+    let printed = shard.operate("erase", &["--room", "general", "--seq", "502", "--now"]).unwrap();
     for replica in 0..3 {
-        assert!(said.contains(&format!("replica {replica}: gone from its disk")), "{said}");
+        assert!(printed.contains(&format!("replica {replica}: gone from its disk")), "{printed}");
     }
-    assert_eq!(found(&shard, "an-old-secret."), [0, 0, 0], "{said}");
-    assert_eq!(found(&shard, "a-new-secret."), [0, 0, 0], "{said}");
-    println!("{said}");
+    assert_eq!(found(&shard, "an-old-secret."), [0, 0, 0], "{printed}");
+    assert_eq!(found(&shard, "a-new-secret."), [0, 0, 0], "{printed}");
+    println!("{printed}");
 
     // The other messages remain, and the room accepts new ones.
     shard.published += 2;
-    say(&mut shard, 3);
+    publish_many(&mut shard, 3);
     let page = |from: &str| {
         let history = json!({"id": 1, "history": {"room": "general", "from": from, "limit": 3,
             "consistency": "linearizable"}});
@@ -110,8 +110,8 @@ fn erase_now_removes_the_message_from_every_replicas_file() {
     }
     // A range of two messages and two erasure records.
     let range = ["--room", "general", "--from", "504", "--to", "507"];
-    let said = shard.operate("erase", &range).unwrap();
-    assert!(said.contains("2 of messages 504 to 507 of room general are erased"), "{said}");
+    let printed = shard.operate("erase", &range).unwrap();
+    assert!(printed.contains("2 of messages 504 to 507 of room general are erased"), "{printed}");
     let messages = page("504");
     let erased = |at: usize| (messages[at]["kind"].clone(), messages[at]["erased"] == json!(true));
     assert_eq!([0, 1, 2].map(erased), [(json!(1), true), (json!(1), true), (json!(2), false)], "{messages}");

@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use crate::support::{Dev, Folder, hear, say};
+use crate::support::{Dev, Folder, read_until, send_line};
 use serde_json::Value;
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
 use tigerchat_core::store::superblock::Superblock;
@@ -19,16 +19,16 @@ fn tigerchat(arguments: &[&str], file: &Path) -> Output {
     command.args(arguments).arg(file).output().expect("the binary starts")
 }
 
-fn said(output: &Output) -> String {
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(!said.contains("panicked"), "{said}");
-    said
+fn printed(output: &Output) -> String {
+    let text = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(!text.contains("panicked"), "{text}");
+    text
 }
 
 /// The exit code and error of `verify`.
 fn verify(file: &Path, options: &[&str]) -> (Option<i32>, String) {
     let output = tigerchat(&[&["verify"], options].concat(), file);
-    (output.status.code(), said(&output))
+    (output.status.code(), printed(&output))
 }
 
 fn json(file: &Path) -> Value {
@@ -44,7 +44,7 @@ fn exported(folder: &Path) -> (PathBuf, PathBuf) {
         let out = folder.join(format!("general-{replica}.jsonl"));
         let to = out.to_str().expect("ours");
         let output = tigerchat(&["export", "--room", "general", "--out", to, "--file"], &file);
-        assert!(output.status.success(), "{}", said(&output));
+        assert!(output.status.success(), "{}", printed(&output));
         assert!(!folder.join(format!("general-{replica}.jsonl.part")).exists());
         let head = json(&out)["head"].as_u64().expect("a number");
         if best.as_ref().is_none_or(|best| best.0 < head) {
@@ -62,34 +62,34 @@ fn a_room_is_exported_and_verified_away_from_its_cluster() {
     let folder = temporary.0.clone();
     let mut dev = Dev::start(&folder);
     let mut ada = dev.line_client();
-    say(&mut ada, "join general\n");
-    hear(&mut ada, "joined general");
+    send_line(&mut ada, "join general\n");
+    read_until(&mut ada, "joined general");
     for number in 0..MESSAGES {
-        say(&mut ada, &format!("send number {number} of them\n"));
-        hear(&mut ada, &format!("number {number} of them"));
+        send_line(&mut ada, &format!("send number {number} of them\n"));
+        read_until(&mut ada, &format!("number {number} of them"));
     }
     dev.stop();
     let (file, out) = exported(&folder);
-    a_whole_export(&file, &out);
+    intact_export(&file, &out);
     changed_exports(&out);
     signed_exports(&folder, &file, &out);
-    what_can_not_be_exported(&folder, &file, &out);
+    refused_exports(&folder, &file, &out);
     data_files(&folder, &file);
 }
 
-fn a_whole_export(file: &Path, out: &Path) {
+fn intact_export(file: &Path, out: &Path) {
     assert_eq!(verify(out, &[]), (Some(0), String::new()));
-    let whole = json(out);
-    assert_eq!(whole["whole"], true);
-    assert_eq!((&whole["first"], &whole["count"]), (&1.into(), &MESSAGES.into()));
+    let intact = json(out);
+    assert_eq!(intact["whole"], true);
+    assert_eq!((&intact["first"], &intact["count"]), (&1.into(), &MESSAGES.into()));
     // One file cannot prove that its last ops are committed, but that affects at most one pipeline of them.
-    assert!(whole["unproven"].as_u64().is_some_and(|unproven| unproven <= 8), "{whole}");
-    let chain = whole["chain"].as_str().expect("a text");
+    assert!(intact["unproven"].as_u64().is_some_and(|unproven| unproven <= 8), "{intact}");
+    let chain = intact["chain"].as_str().expect("a text");
     let inspected = tigerchat(&["inspect"], file);
     assert!(String::from_utf8_lossy(&inspected.stdout).contains(chain), "inspect says the same");
     assert_eq!(verify(out, &["--chain", chain]).0, Some(0));
-    let (code, said) = verify(out, &["--chain", &"0".repeat(64)]);
-    assert!(code == Some(1) && said.contains(&format!("found {chain}")), "{said}");
+    let (code, printed) = verify(out, &["--chain", &"0".repeat(64)]);
+    assert!(code == Some(1) && printed.contains(&format!("found {chain}")), "{printed}");
     assert_eq!(verify(out, &["--chain", "00"]).0, Some(2));
     // Without --out the same text.
     let output = tigerchat(&["export", "--room", "general", "--file"], file);
@@ -109,16 +109,16 @@ fn signed_exports(folder: &Path, file: &Path, all: &Path) {
         (key.to_str().expect("ours").to_owned(), public.trim().to_owned())
     });
     let output = tigerchat(&["export", "--room", "general", "--sign-key", &key, "--out", to, "--file"], file);
-    assert!(output.status.success() && said(&output).contains(&mine), "{}", said(&output));
-    let whole = json(&out);
-    assert_eq!(whole["signed_by"], Value::from(vec![mine.clone()]));
+    assert!(output.status.success() && printed(&output).contains(&mine), "{}", printed(&output));
+    let intact = json(&out);
+    assert_eq!(intact["signed_by"], Value::from(vec![mine.clone()]));
     // Unproven messages are exported, but never signed.
     let unproven = json(all)["unproven"].as_u64().expect("a number");
-    assert_eq!((&whole["unproven"], &whole["count"]), (&0.into(), &(MESSAGES as u64 - unproven).into()));
+    assert_eq!((&intact["unproven"], &intact["count"]), (&0.into(), &(MESSAGES as u64 - unproven).into()));
     let left_out = format!("the newest {unproven} messages are left out");
-    assert_eq!(said(&output).contains(&left_out), unproven > 0, "{}", said(&output));
+    assert_eq!(printed(&output).contains(&left_out), unproven > 0, "{}", printed(&output));
     let refused = tigerchat(&["sign", all.to_str().expect("ours"), "--sign-key", &key, "--file"], file);
-    assert_eq!(said(&refused).contains(&format!("found {unproven} that may not be")), unproven > 0);
+    assert_eq!(printed(&refused).contains(&format!("found {unproven} that may not be")), unproven > 0);
     let _ = std::fs::remove_file(all.with_extension("jsonl.sig"));
     let both = format!("{mine},{yours}");
     assert_eq!(verify(&out, &["--signed-by", &mine]), (Some(0), String::new()));
@@ -132,11 +132,11 @@ fn signed_exports(folder: &Path, file: &Path, all: &Path) {
     assert_eq!(verify(&out, &["--signed-by", &both]), (Some(0), String::new()));
     let foreign = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/v2/general.jsonl");
     let refused = sign(foreign);
-    assert!(!refused.status.success() && said(&refused).contains("expected a file of cluster 601d"));
+    assert!(!refused.status.success() && printed(&refused).contains("expected a file of cluster 601d"));
 
     // Recomputing the export's digest does not repair its signature.
     let text = std::fs::read_to_string(&out).expect("ours");
-    let (op, head) = (whole["op"].as_u64().expect("a number"), whole["head"].as_u64().expect("a number"));
+    let (op, head) = (intact["op"].as_u64().expect("a number"), intact["head"].as_u64().expect("a number"));
     let changes = [
         (format!(r#""op":"{op}""#), format!(r#""op":"{}""#, op + 1)),
         (r#""unproven":"0""#.into(), r#""unproven":"1""#.into()),
@@ -151,17 +151,18 @@ fn signed_exports(folder: &Path, file: &Path, all: &Path) {
     }
     // An export that omits the room's last message is not signed.
     std::fs::write(&out, shortened(&text, head)).expect("room");
-    let refused = said(&sign(to));
+    let refused = printed(&sign(to));
     let expected =
         format!("expected message {} to be the newest of room general as of op {op}, found {head}", head - 1);
     assert!(refused.contains(&expected), "{refused}");
     std::fs::write(&out, text).expect("room");
 
     // An invalid signature is an error even if --signed-by does not name its key.
-    let beside = out.with_extension("jsonl.sig");
-    let signatures = std::fs::read_to_string(&beside).expect("signed");
+    let signature = out.with_extension("jsonl.sig");
+    let signatures = std::fs::read_to_string(&signature).expect("signed");
     let (rest, digits) = signatures.trim_end().rsplit_once(' ').expect("three words in each line");
-    std::fs::write(&beside, format!("{rest} {}\n", digits.chars().rev().collect::<String>())).expect("room");
+    std::fs::write(&signature, format!("{rest} {}\n", digits.chars().rev().collect::<String>()))
+        .expect("room");
     let (code, wrong) = verify(&out, &["--signed-by", &mine]);
     assert!(code == Some(1) && wrong.contains("signed.jsonl.sig:2: 17010"), "{wrong}");
 }
@@ -190,31 +191,31 @@ fn shortened(text: &str, head: u64) -> String {
 fn changed_exports(out: &Path) {
     let text = std::fs::read_to_string(out).expect("ours");
     let changed = out.with_file_name("changed");
-    let look = |text: &str, what: &str| {
+    let check = |text: &str, what: &str| {
         std::fs::write(&changed, text).expect("room");
-        let (code, said) = verify(&changed, &[]);
-        assert_eq!(code, Some(1), "{said}");
-        assert!(said.contains(what), "expected {what:?}, found {said}");
+        let (code, printed) = verify(&changed, &[]);
+        assert_eq!(code, Some(1), "{printed}");
+        assert!(printed.contains(what), "expected {what:?}, found {printed}");
         assert_eq!(json(&changed)["whole"], false);
     };
-    look(&text.replace("number 7 of them", "number 8 of them"), "line 9: chain: expected ");
+    check(&text.replace("number 7 of them", "number 8 of them"), "line 9: chain: expected ");
     assert_eq!(json(&changed)["line"], 9);
     let lines: Vec<&str> = text.split_inclusive('\n').collect();
-    look(&[&lines[..5], &lines[6..]].concat().concat(), "line 6: seq: expected 5, found 6");
-    look(&lines[..50].concat(), "line 51: ");
-    look(&text[..text.len() / 2], "a line break at its end");
-    look(&text.replacen("\"shard\":1", "\"shard\":2", 1), &format!("line {}: sha256: ", MESSAGES + 2));
+    check(&[&lines[..5], &lines[6..]].concat().concat(), "line 6: seq: expected 5, found 6");
+    check(&lines[..50].concat(), "line 51: ");
+    check(&text[..text.len() / 2], "a line break at its end");
+    check(&text.replacen("\"shard\":1", "\"shard\":2", 1), &format!("line {}: sha256: ", MESSAGES + 2));
     let long = format!("{}{}", lines[0], "x".repeat(65 << 20));
     std::fs::write(&changed, long).expect("room");
     assert!(verify(&changed, &[]).1.contains("line 2: expected at most 67108864 bytes"));
 }
 
-fn what_can_not_be_exported(folder: &Path, file: &Path, out: &Path) {
+fn refused_exports(folder: &Path, file: &Path, out: &Path) {
     let failed = |arguments: &[&str], file: &Path| {
         let output = tigerchat(&[&["export"], arguments, &["--file"]].concat(), file);
         assert_eq!(output.status.code(), Some(1));
         assert!(output.stdout.is_empty());
-        said(&output)
+        printed(&output)
     };
     let unknown = failed(&["--room", "generel"], file);
     assert!(unknown.contains(r#"no room "generel" here; it has ["general"]"#), "{unknown}");
@@ -242,22 +243,19 @@ fn data_files(folder: &Path, file: &Path) {
     let len = std::fs::metadata(&copy).expect("ours").len() - grid;
     let damaged = OpenOptions::new().write(true).open(&copy).expect("ours");
     damaged.write_all_at(&vec![0x55; usize::try_from(len).expect("small")], grid).expect("ours");
-    let (code, complaint) = verify(&copy, &[]);
-    assert!(code == Some(1) && complaint.contains("damaged"), "{complaint}");
+    let (code, error) = verify(&copy, &[]);
+    assert!(code == Some(1) && error.contains("damaged"), "{error}");
     let out = folder.join("no-export");
     let to = out.to_str().expect("ours");
     let output = tigerchat(&["export", "--room", "general", "--out", to, "--file"], &copy);
-    assert!(!output.status.success() && said(&output).contains("not intact"), "{}", said(&output));
+    assert!(!output.status.success() && printed(&output).contains("not intact"), "{}", printed(&output));
     assert!(!out.exists(), "nothing is left of it");
 
     for (name, bytes) in [("foreign", &b"Dear diary. "[..]), ("empty", b""), ("json", b"{\"a\":1}\n")] {
         let path = folder.join(name);
         std::fs::write(&path, bytes.repeat(usize::from(!bytes.is_empty()) * 5000)).expect("room");
-        let (code, complaint) = verify(&path, &[]);
-        assert!(
-            code == Some(2) && complaint.contains("expected an export from `tigerchat export`"),
-            "{complaint}"
-        );
+        let (code, error) = verify(&path, &[]);
+        assert!(code == Some(2) && error.contains("expected an export from `tigerchat export`"), "{error}");
     }
     assert_eq!(verify(&folder.join("none"), &[]).0, Some(2));
     assert_eq!(verify(folder, &[]).0, Some(2));

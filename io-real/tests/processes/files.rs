@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::support::process::{Process, tigerchat, wait_until};
-use crate::support::{Dev, Folder, hear, say};
+use crate::support::{Dev, Folder, read_until, send_line};
 
 const FORMAT: &str = "format --cluster new --replica 0 --replicas 1 --unsealed";
 
@@ -34,10 +34,10 @@ fn exported(name: &str) -> (Folder, String) {
     let folder = Folder::new(name);
     let mut dev = Dev::start(&folder.0.join("dev/files"));
     let mut client = dev.line_client();
-    say(&mut client, "join general\n");
-    hear(&mut client, "joined general");
-    say(&mut client, "send hello\n");
-    hear(&mut client, ": hello");
+    send_line(&mut client, "join general\n");
+    read_until(&mut client, "joined general");
+    send_line(&mut client, "send hello\n");
+    read_until(&mut client, ": hello");
     dev.stop();
     // A restored file proves that its messages are committed, which signing requires. One replica may lag, so each is tried.
     let script = "tigerchat key make-signing keys/new/signing && for file in dev/files/*; do

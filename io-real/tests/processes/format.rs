@@ -22,11 +22,11 @@ fn format_like_copies_sizes_and_quorums() {
     let format = |file: &Path, replica: &str, options: &[&str]| {
         let words = ["format", "--json", "--cluster", CLUSTER, "--replica", replica];
         let output = tigerchat().args(words).args(options).arg(file).output().unwrap();
-        let said = String::from_utf8(output.stderr).unwrap();
+        let text = String::from_utf8(output.stderr).unwrap();
         if output.status.success() {
             Ok(serde_json::from_slice::<Value>(&output.stdout).unwrap())
         } else {
-            Err(said)
+            Err(text)
         }
     };
     let unusual = [
@@ -93,8 +93,8 @@ fn the_limits_given_to_format_are_stored_in_the_file() {
         &["--block-size", "128"],
     ] {
         let refused = format(wrong);
-        let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-        assert!(!refused.status.success() && said.contains("expected"), "{wrong:?}: {said}");
+        let text = String::from_utf8_lossy(&refused.stderr).into_owned();
+        assert!(!refused.status.success() && text.contains("expected"), "{wrong:?}: {text}");
         assert!(!file.exists());
     }
     let rules = ["--retain-age", "90d", "--retain-messages", "5000"];

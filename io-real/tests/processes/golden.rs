@@ -23,7 +23,7 @@ use tigerchat_core::store::layout::Layout;
 use tigerchat_core::store::superblock::{ShardConfig, Superblock};
 use tigerchat_core::types::{ClusterId, ReplicaId, ShardId};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const PARTS: [&str; 5] = ["backup.json", "superblock", "blocks", "log", "SHA256SUMS"];
 const SIGNATURE: &str = "SHA256SUMS.sig";
 /// Golden files stay small.
@@ -145,7 +145,7 @@ impl Shard {
             if let Some(answer) = reply.as_ref().and_then(|reply| reply.get(field).cloned()) {
                 return answer;
             }
-            assert!(began.elapsed() < PATIENCE, "no answer within {PATIENCE:?} to {command}: {reply:?}");
+            assert!(began.elapsed() < TIMEOUT, "no answer within {TIMEOUT:?} to {command}: {reply:?}");
             sleep(Duration::from_millis(20));
         }
     }
@@ -301,8 +301,8 @@ fn the_file_of_a_promoted_voter_keeps_its_content() {
     let expected = std::fs::read_to_string(golden().join("v2-promoted/data.json")).unwrap();
     assert_rows_kept(&expected, &inspected(&file, None));
     let disk = rows(&expected).iter().find_map(|row| row["promoted_disk"].as_str().map(str::to_owned));
-    let said = done(&["inspect", &file]);
-    assert!(said.contains(&format!("disk {}; it was promoted", disk.unwrap())), "{said}");
+    let text = done(&["inspect", &file]);
+    assert!(text.contains(&format!("disk {}; it was promoted", disk.unwrap())), "{text}");
     done(&["verify", &file]);
 }
 
@@ -312,8 +312,12 @@ fn exports_and_backups_of_every_format_are_read() {
     for (name, erased) in [("v2", 0), ("v2-erased", ERASED.len())] {
         let export = golden().join(name).join("general.jsonl");
         let export = export.to_str().unwrap();
-        let whole = rows(&done(&["verify", "--json", export]));
-        assert_eq!((&whole[0]["head"], &whole[0]["erased"]), (&json!(MESSAGES), &json!(erased)), "{whole:?}");
+        let intact = rows(&done(&["verify", "--json", export]));
+        assert_eq!(
+            (&intact[0]["head"], &intact[0]["erased"]),
+            (&json!(MESSAGES), &json!(erased)),
+            "{intact:?}"
+        );
         let file = folder.unpacked(&format!("{name}/data"));
         let again = done(&["export", "--room", "general", "--file", &file]);
         assert_eq!(again, std::fs::read_to_string(export).unwrap(), "the same text, byte by byte");
@@ -330,12 +334,12 @@ fn exports_and_backups_of_every_format_are_read() {
         let words = ["restore", "--from", &backup, "--cluster", "new", "--replica", "0", "--out", &out];
         done(&[&words[..], made_by, &["--key", &key]].concat());
         // Rooms, messages and chain values are unchanged.
-        let said = |text: &str| {
+        let printed = |text: &str| {
             let rows = rows(text).into_iter().filter(|row| row.get("chain").is_some());
             rows.collect::<Vec<_>>()
         };
         let expected = std::fs::read_to_string(golden().join(name).join("data.json")).unwrap();
-        assert_eq!(said(&inspected(&out, Some(&key))), said(&expected));
+        assert_eq!(printed(&inspected(&out, Some(&key))), printed(&expected));
     }
 }
 
@@ -343,14 +347,14 @@ fn exports_and_backups_of_every_format_are_read() {
 fn a_file_of_another_format_is_refused_by_the_release_that_reads_it() {
     let folder = Folder::new("other");
     let file = folder.unpacked("v2/data");
-    let whole = std::fs::read(&file).unwrap();
+    let intact = std::fs::read(&file).unwrap();
     let peers = free_port().to_string();
     for (version, release, what) in [
         (1_u32, 1_u32, "no release reads it"),
         (5, 7, "start one that runs release 7"),
         (u32::MAX, 9, "start one that runs release 9"),
     ] {
-        let mut other = whole.clone();
+        let mut other = intact.clone();
         for copy in other[..32768].chunks_mut(8192) {
             copy[16..20].copy_from_slice(&version.to_le_bytes());
             copy[20..24].copy_from_slice(&release.to_le_bytes());
@@ -365,9 +369,9 @@ fn a_file_of_another_format_is_refused_by_the_release_that_reads_it() {
             &["backup", "--unsigned", "--file", &file, "--out", &out],
             &["key", "rotate", &file],
         ] {
-            let complaint = refused(words);
-            let said = format!("17008: expected a data file of format version 2 to 4, found {version}");
-            assert!(complaint.contains(&said) && complaint.contains(what), "{words:?}: {complaint}");
+            let error = refused(words);
+            let text = format!("17008: expected a data file of format version 2 to 4, found {version}");
+            assert!(error.contains(&text) && error.contains(what), "{words:?}: {error}");
         }
         assert_eq!(std::fs::read(&file).unwrap(), other, "nothing was written to it");
     }
@@ -484,8 +488,8 @@ fn make_golden_files_of_threads_erasures_and_keys() {
     let (file, backup, sealed) = (folder.path("data"), folder.path("backup"), folder.path("sealed"));
     let shard = Shard::start(&folder, &tiny(&file), &file, None);
     ["general", "tea"].iter().for_each(|room| shard.open(room));
-    let said = MESSAGES - ERASED.len() as u64;
-    for number in 1..=said {
+    let published = MESSAGES - ERASED.len() as u64;
+    for number in 1..=published {
         let key = key(number);
         let mut publish = json!({"room": "general", "key": key, "body": format!("message {number}, 🐯")});
         if number % 3 == 0 && number > 3 {

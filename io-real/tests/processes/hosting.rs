@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tigerchat_core::shard::map::shard_among;
 use tigerchat_core::types::ShardId;
 
-use crate::support::nodes::{Nodes, PATIENCE, http};
+use crate::support::nodes::{Nodes, TIMEOUT, http};
 use crate::support::process::{key, times_in_file, wait_until};
 use crate::support::websocket::Client;
 use crate::support::{Dev, Folder};
@@ -57,15 +57,15 @@ fn placement(at: SocketAddr, path: &str) -> Value {
 }
 
 /// Waits until every shard has three replicas that serve, and `holds`. Returns the shards, the directory's group first.
-fn wait_until_whole(at: SocketAddr, path: &str, holds: impl Fn(&[Value]) -> bool) -> Vec<Value> {
+fn wait_until_replicated(at: SocketAddr, path: &str, holds: impl Fn(&[Value]) -> bool) -> Vec<Value> {
     let mut shards = Vec::new();
     wait_until("every shard has three replicas that serve", || {
         shards = placement(at, path)["shards"].as_array().cloned().unwrap_or_default();
-        let is_whole = |shard: &Value| {
+        let is_intact = |shard: &Value| {
             let replicas = shard["replicas"].as_array().unwrap();
             replicas.len() == 3 && replicas.iter().all(|replica| replica["condition"] == "serving")
         };
-        !shards.is_empty() && shards.iter().all(is_whole) && holds(&shards)
+        !shards.is_empty() && shards.iter().all(is_intact) && holds(&shards)
     });
     shards
 }
@@ -102,7 +102,7 @@ fn four_shards_serve_on_three_nodes_and_an_edge_and_survive_a_restart() {
         assert_eq!(text.unwrap(), format!("second in {}", room[0]));
     }
 
-    assert_eq!(wait_until_whole(nodes.port("c", 3), "/placement", |_| true).len(), 5);
+    assert_eq!(wait_until_replicated(nodes.port("c", 3), "/placement", |_| true).len(), 5);
     let seen = placement(nodes.port("e", 3), "/placement");
     assert_eq!(
         (&seen["nodes"][1]["zone"], &seen["tenants"][0]["shards"]),
@@ -137,7 +137,7 @@ fn four_shards_serve_on_three_nodes_and_an_edge_and_survive_a_restart() {
 fn a_broken_file_stops_only_its_replica_and_lost_files_are_replaced() {
     let (mut nodes, rooms) = (started(&ABC, "--shards 2"), rooms(2));
     publish(&mut nodes.client("a"), &rooms, "before");
-    let shards = wait_until_whole(nodes.port("a", 3), "/placement", |_| true);
+    let shards = wait_until_replicated(nodes.port("a", 3), "/placement", |_| true);
     let on_c = |shard: &Value| {
         shard["replicas"].as_array().unwrap().iter().find(|it| it["node"] == 2).unwrap()["id"]
             .as_u64()
@@ -160,13 +160,13 @@ fn a_broken_file_stops_only_its_replica_and_lost_files_are_replaced() {
     publish(&mut nodes.client("c"), &rooms[1..], "during");
 
     fs::remove_file(&file).unwrap();
-    wait_until_whole(nodes.port("a", 3), "/placement", |shards| on_c(&shards[2]) == 3);
+    wait_until_replicated(nodes.port("a", 3), "/placement", |shards| on_c(&shards[2]) == 3);
     wait_until("the file of the lost replica is deleted", || !file.exists());
 
     stop(&mut nodes, "c");
     fs::remove_dir_all(nodes.path("cluster/c/data")).unwrap();
     start(&mut nodes, "c");
-    wait_until_whole(nodes.port("a", 3), "/placement", |shards| shards.iter().map(on_c).eq([3, 3, 4]));
+    wait_until_replicated(nodes.port("a", 3), "/placement", |shards| shards.iter().map(on_c).eq([3, 3, 4]));
     stop(&mut nodes, "a");
     publish(&mut nodes.client("c"), &rooms, "after");
     assert_histories(&mut nodes.client("c"), &rooms, &["before", "during", "after"]);
@@ -175,14 +175,14 @@ fn a_broken_file_stops_only_its_replica_and_lost_files_are_replaced() {
 #[test]
 fn dev_keeps_its_shards_through_a_killed_node_and_a_restart() {
     let (folder, rooms) = (Folder::new("shards"), rooms(3));
-    let client = |dev: &Dev| Client::connect(dev.web.parse().unwrap(), "demo:ada", PATIENCE).unwrap();
+    let client = |dev: &Dev| Client::connect(dev.web.parse().unwrap(), "demo:ada", TIMEOUT).unwrap();
     let mut dev = Dev::start_with(&folder.0, &["--shards", "3"]);
     let web = dev.web.parse().unwrap();
     publish(&mut client(&dev), &rooms, "one");
     assert_eq!(http(web, "POST", "/dev/replicas/0/kill").unwrap().0, 200);
     publish(&mut client(&dev), &rooms, "two");
     assert_eq!(http(web, "POST", "/dev/replicas/0/start").unwrap().0, 200);
-    assert_eq!(wait_until_whole(web, "/dev/placement", |_| true).len(), 4);
+    assert_eq!(wait_until_replicated(web, "/dev/placement", |_| true).len(), 4);
     dev.stop();
 
     let mut dev = Dev::start(&folder.0);

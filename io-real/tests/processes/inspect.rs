@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::support::{Dev, Folder, hear, say};
+use crate::support::{Dev, Folder, read_until, send_line};
 use memchr::memmem;
 use serde_json::{Value, json};
 use tigerchat_core::offline::{FileBlocks, Stopped};
@@ -22,7 +22,7 @@ const MESSAGES: usize = 300;
 /// The JSON rows that `inspect` printed, and its error.
 struct Shown {
     rows: Vec<Value>,
-    complaint: Option<String>,
+    error: Option<String>,
 }
 
 impl Shown {
@@ -33,8 +33,8 @@ impl Shown {
             .arg(file)
             .output()
             .expect("the binary starts");
-        let said = String::from_utf8(output.stderr).expect("UTF-8");
-        assert!(!said.contains("panicked"), "{said}");
+        let printed = String::from_utf8(output.stderr).expect("UTF-8");
+        assert!(!printed.contains("panicked"), "{printed}");
         let text = String::from_utf8(output.stdout).expect("UTF-8");
         let rows = text.lines().map(|line| serde_json::from_str(line).expect("a row is JSON")).collect();
         // The text output must not panic either.
@@ -43,7 +43,7 @@ impl Shown {
         let plain = plain.expect("the binary starts");
         assert_eq!(plain.status.code(), output.status.code());
         assert!(!String::from_utf8_lossy(&plain.stderr).contains("panicked"));
-        Self { rows, complaint: (!output.status.success()).then_some(said) }
+        Self { rows, error: (!output.status.success()).then_some(printed) }
     }
 
     /// The value of this field, of all rows that have it.
@@ -62,8 +62,8 @@ impl Shown {
         self.rows.iter().find(|row| row.get("room").is_some())?["head"].as_u64()
     }
 
-    fn complaint(&self) -> &str {
-        self.complaint.as_deref().expect("it complains")
+    fn error(&self) -> &str {
+        self.error.as_deref().expect("it complains")
     }
 }
 
@@ -114,21 +114,21 @@ fn intact_parts_are_shown_despite_damage_elsewhere() {
     let folder = temporary.0.clone();
     let dev = Dev::start(&folder);
     let mut ada = dev.line_client();
-    say(&mut ada, "join general\n");
-    hear(&mut ada, "joined general");
+    send_line(&mut ada, "join general\n");
+    read_until(&mut ada, "joined general");
     for number in 0..MESSAGES {
-        say(&mut ada, &format!("send number {number} of them\n"));
-        hear(&mut ada, &format!("number {number} of them"));
+        send_line(&mut ada, &format!("send number {number} of them\n"));
+        read_until(&mut ada, &format!("number {number} of them"));
     }
     let file = stopped_at_rest(dev, &folder);
-    a_whole_file(&file);
+    intact_file(&file);
     damaged_messages(&file);
     wrong_messages(&file);
     damaged_logs(&file);
     damaged_checkpoints(&file);
     damaged_superblocks(&file);
-    files_that_are_cut_short(&file);
-    nothing_of_ours(&folder);
+    truncated_files(&file);
+    foreign_files(&folder);
 }
 
 /// Stops the cluster, and returns a file with all messages; a replica that stopped early may lack the last. A replica may
@@ -147,9 +147,9 @@ fn stopped_at_rest(mut dev: Dev, folder: &Path) -> PathBuf {
     panic!("a superblock was being written whenever it stopped");
 }
 
-fn a_whole_file(file: &Path) {
+fn intact_file(file: &Path) {
     let shown = Shown::of(file, &["--log", "--verify"]);
-    assert_eq!(shown.complaint, None);
+    assert_eq!(shown.error, None);
     assert_eq!(shown.all("agrees"), vec![&json!(true); 4]);
     assert!(shown.one("root").as_u64().is_some_and(|root| root > 0), "{:?}", shown.rows);
     assert_eq!(shown.one("transferring"), &json!(false));
@@ -169,9 +169,9 @@ fn damaged_messages(file: &Path) {
     let (address, offset) = block_of(&copy.0, Kind::Records);
     copy.flip(offset + 100);
     let shown = Shown::of(&copy.0, &[]);
-    assert_eq!(shown.complaint, None, "nobody asked for messages");
+    assert_eq!(shown.error, None, "nobody asked for messages");
     let shown = Shown::of(&copy.0, &["--log", "--verify"]);
-    assert!(shown.complaint().contains(&format!("block {address} is damaged")), "{}", shown.complaint());
+    assert!(shown.error().contains(&format!("block {address} is damaged")), "{}", shown.error());
     assert_eq!(shown.one("damaged"), &json!([address]));
     assert_eq!(shown.one("complete"), &json!(true));
     assert_eq!(shown.head(), Some(MESSAGES as u64), "the room is known");
@@ -206,10 +206,10 @@ fn wrong_messages(file: &Path) {
     let mut blocks = FileBlocks::new(&superblock.config, &mut read);
     let mut payload = |of: &BlockRef| (of.address, blocks.read(of).expect("a whole file").to_vec());
     let mut payloads: Payloads = stopped.references().map(&mut payload).collect();
-    let (said, other) = (b"number 7 of them", b"number 8 of them");
-    let has_it = |payload: &Vec<u8>| memmem::find(payload, said).is_some();
+    let (text, other) = (b"number 7 of them", b"number 8 of them");
+    let has_it = |payload: &Vec<u8>| memmem::find(payload, text).is_some();
     let address = payloads.iter().find(|(_, payload)| has_it(payload)).map(|(address, _)| *address);
-    rewrite(&mut payloads, address.expect("it is in a block by now"), said, other);
+    rewrite(&mut payloads, address.expect("it is in a block by now"), text, other);
 
     let grid = superblock.config.layout.grid();
     let mut image = vec![0; grid.block_bytes()];
@@ -221,11 +221,11 @@ fn wrong_messages(file: &Path) {
     superblock.checkpoint.root.digest = Digest::of(&payloads[&superblock.checkpoint.root.address]);
     open.write_all_at(&superblock.zone(), 0).expect("ours");
 
-    assert_eq!(Shown::of(&copy.0, &["--log"]).complaint, None, "nobody asked whether it belongs there");
+    assert_eq!(Shown::of(&copy.0, &["--log"]).error, None, "nobody asked whether it belongs there");
     let shown = Shown::of(&copy.0, &["--verify"]);
     assert_eq!((shown.one("damaged"), shown.one("complete")), (&json!([]), &json!(true)));
     let expected = "room general: its chain is broken: line 9: chain: expected ";
-    assert!(shown.complaint().contains(expected), "{}", shown.complaint());
+    assert!(shown.error().contains(expected), "{}", shown.error());
     assert_eq!((shown.one("chains"), shown.all("broken")[0].as_array().map(Vec::len)), (&json!(0), Some(1)));
 }
 
@@ -242,9 +242,9 @@ fn damaged_logs(file: &Path) {
         copy.flip(layout.slot_offset(slot) + 100);
         let shown = Shown::of(&copy.0, &["--verify"]);
         assert!(
-            shown.complaint().contains(&format!("damaged entries of the log: op {op}\n")),
+            shown.error().contains(&format!("damaged entries of the log: op {op}\n")),
             "{}",
-            shown.complaint()
+            shown.error()
         );
         assert_eq!(shown.one("damaged_entries"), &json!([op]));
         let verified = Command::new(env!("CARGO_BIN_EXE_tigerchat")).arg("verify").arg(&copy.0).output();
@@ -258,10 +258,7 @@ fn damaged_checkpoints(file: &Path) {
         let (address, offset) = block_of(&copy.0, kind);
         copy.flip(offset + 100);
         let shown = Shown::of(&copy.0, &["--log", "--verify"]);
-        assert!(
-            shown.complaint().contains("the checkpoint that the superblock names is damaged"),
-            "{kind:?}"
-        );
+        assert!(shown.error().contains("the checkpoint that the superblock names is damaged"), "{kind:?}");
         assert_eq!(shown.one("damaged"), &json!([address]), "{kind:?}");
         assert_eq!(shown.one("complete"), &json!(false), "{kind:?}");
         assert_eq!(shown.one("state_lost"), &json!(true), "{kind:?}");
@@ -274,22 +271,18 @@ fn damaged_superblocks(file: &Path) {
     let copy = Copied::of(file, "superblock");
     copy.flip(100);
     let shown = Shown::of(&copy.0, &[]);
-    assert_eq!((shown.all("agrees").len(), shown.complaint.as_deref()), (3, None));
+    assert_eq!((shown.all("agrees").len(), shown.error.as_deref()), (3, None));
     let shown = Shown::of(&copy.0, &["--verify"]);
-    assert!(shown.complaint().contains("damaged copies of the superblock: [0]"), "{}", shown.complaint());
+    assert!(shown.error().contains("damaged copies of the superblock: [0]"), "{}", shown.error());
     for number in 1..4 {
         copy.flip(number * Superblock::COPY as u64 + 100);
     }
     let shown = Shown::of(&copy.0, &["--log", "--verify"]);
-    assert!(
-        shown.complaint().contains("all 4 copies of the superblock are damaged"),
-        "{}",
-        shown.complaint()
-    );
+    assert!(shown.error().contains("all 4 copies of the superblock are damaged"), "{}", shown.error());
     assert!(shown.all("agrees").is_empty());
 }
 
-fn files_that_are_cut_short(file: &Path) {
+fn truncated_files(file: &Path) {
     let len = std::fs::metadata(file).expect("ours").len();
     let mut zone = vec![0; SUPERBLOCK_ZONE];
     File::open(file).expect("ours").read_exact_at(&mut zone, 0).expect("as long");
@@ -300,20 +293,20 @@ fn files_that_are_cut_short(file: &Path) {
         copy.cut(cut);
         let shown = Shown::of(&copy.0, &["--log", "--verify"]);
         // Part of the last growth step was never used, but without any block there is no checkpoint.
-        assert!(shown.complaint.is_some() || at == 0, "cut to {cut}");
+        assert!(shown.error.is_some() || at == 0, "cut to {cut}");
         if (SUPERBLOCK_ZONE as u64..=hot_size).contains(&cut) {
             assert_eq!(shown.one("complete"), &json!(false), "cut to {cut}");
             assert_eq!(shown.one("cut_short"), &json!(cut < hot_size));
         }
         if cut < Superblock::COPY as u64 {
-            assert!(shown.complaint().contains("found a shorter one"), "{}", shown.complaint());
+            assert!(shown.error().contains("found a shorter one"), "{}", shown.error());
         }
         if cut < hot_size {
             let start =
                 ["start", "--listen", "127.0.0.1:0", "--peers", "127.0.0.1:1,127.0.0.1:2,127.0.0.1:3"];
             let refused = Command::new(env!("CARGO_BIN_EXE_tigerchat")).args(start).arg(&copy.0).output();
             let refused = String::from_utf8(refused.expect("the binary starts").stderr).expect("UTF-8");
-            assert_eq!(shown.complaint(), refused, "cut to {cut}: both say the same");
+            assert_eq!(shown.error(), refused, "cut to {cut}: both say the same");
             let is_ours = cut > Superblock::COPY as u64;
             assert_eq!(refused.contains("17017 cut_short"), is_ours, "{refused}");
             assert_eq!(refused.contains("`replace-replica`"), is_ours, "{refused}");
@@ -321,13 +314,13 @@ fn files_that_are_cut_short(file: &Path) {
     }
 }
 
-fn nothing_of_ours(folder: &Path) {
+fn foreign_files(folder: &Path) {
     let foreign = folder.join("foreign");
     std::fs::write(&foreign, b"Dear diary. ".repeat(10_000)).expect("room");
     let shown = Shown::of(&foreign, &["--log", "--verify"]);
-    assert!(shown.complaint().contains("found something else"), "{}", shown.complaint());
-    assert!(Shown::of(&folder.join("none"), &[]).complaint().contains("cannot read"));
-    assert!(Shown::of(folder, &[]).complaint.is_some(), "a folder is no file");
+    assert!(shown.error().contains("found something else"), "{}", shown.error());
+    assert!(Shown::of(&folder.join("none"), &[]).error().contains("cannot read"));
+    assert!(Shown::of(folder, &[]).error.is_some(), "a folder is no file");
 }
 
 /// With `tigerchat ... | head`, the command exits silently.

@@ -8,7 +8,7 @@ use std::process::Stdio;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::nodes::{Nodes, PATIENCE, http};
+use crate::support::nodes::{Nodes, TIMEOUT, http};
 use crate::support::port::free_port;
 use crate::support::process::{Process, rpc, wait_until};
 use crate::support::websocket::Client;
@@ -27,7 +27,7 @@ fn the_most_verbose_log_has_times_and_levels_and_no_body_token_or_key() {
         assert!(
             nodes.client(name).call("publish", &json!({"room": PLANTED, "body": PLANTED})).unwrap().is_err()
         );
-        assert!(Client::connect(nodes.port(name, 1), PLANTED, PATIENCE).is_none());
+        assert!(Client::connect(nodes.port(name, 1), PLANTED, TIMEOUT).is_none());
         rpc(nodes.port(name, 1), PLANTED, &json!(PLANTED)).unwrap();
         nodes.admin(name, &format!("/{PLANTED}")).unwrap();
         TcpStream::connect(nodes.port(name, 0)).unwrap().write_all(PLANTED.as_bytes()).unwrap();

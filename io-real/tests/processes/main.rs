@@ -9,6 +9,7 @@ mod chat;
 #[cfg(target_os = "linux")]
 mod descriptors;
 mod dev;
+mod encryption;
 mod erase;
 mod export;
 mod files;
@@ -21,7 +22,6 @@ mod logging;
 mod members;
 mod retention;
 mod sdk;
-mod sealed;
 mod serve;
 mod signals;
 mod signed;

@@ -133,7 +133,7 @@ fn h23_a_reformatted_data_file_is_refused_while_the_shard_serves() {
     std::fs::remove_file(shard.file(lost)).unwrap();
     shard.format(lost, &[]);
     let (file, peers) = (shard.file(lost), shard.peers());
-    must_be_refused(&mut shard, &file, &peers, "17011 formatted_anew");
+    assert_refused(&mut shard, &file, &peers, "17011 formatted_anew");
 }
 
 /// A backup replica's file is overwritten in place with an earlier state, as a volume snapshot would do.
@@ -154,7 +154,7 @@ fn h23_an_older_state_of_a_data_file_in_its_place_is_refused_while_the_shard_ser
     shard.begin(other);
     shard.replicas[backup] = None;
     std::fs::copy(&earlier, &file).unwrap();
-    must_be_refused(&mut shard, &file, &peers, "17013 file_older");
+    assert_refused(&mut shard, &file, &peers, "17013 file_older");
 }
 
 /// A backup replica's file is replaced by an earlier copy, as a backup tool or `cp` would do.
@@ -173,21 +173,21 @@ fn h23_a_copy_of_a_data_file_is_refused_until_moved_confirms_it() {
     shard.replicas[backup] = None;
     std::fs::rename(&file, &own).unwrap();
     std::fs::copy(&earlier, &file).unwrap();
-    must_be_refused(&mut shard, &file, &peers, "17012 file_copied");
+    assert_refused(&mut shard, &file, &peers, "17012 file_copied");
 
     // Move its current file, which has lost nothing.
     std::fs::copy(&own, &file).unwrap();
     let moved = |options: &[&str]| {
         let output = tigerchat().arg("moved").arg(&file).args(options).output().unwrap();
-        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        (output.status.success(), said)
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        (output.status.success(), text)
     };
-    let (done, said) = moved(&[]);
-    assert!(!done && said.contains("expected --stopped-before-copying"), "{said}");
-    let (done, said) = moved(&["--stopped-before-copying"]);
-    assert!(done && said.contains("now the replica's data file"), "{said}");
-    let (done, said) = moved(&[]);
-    assert!(done && said.contains("nothing to do"), "{said}");
+    let (done, text) = moved(&[]);
+    assert!(!done && text.contains("expected --stopped-before-copying"), "{text}");
+    let (done, text) = moved(&["--stopped-before-copying"]);
+    assert!(done && text.contains("now the replica's data file"), "{text}");
+    let (done, text) = moved(&[]);
+    assert!(done && text.contains("nothing to do"), "{text}");
     shard.begin(backup);
     let other = (0..3).find(|id| *id != backup).unwrap();
     shard.replicas[other] = None;
@@ -196,7 +196,7 @@ fn h23_a_copy_of_a_data_file_is_refused_until_moved_confirms_it() {
 }
 
 /// Starts a replica on an unusable file. It must exit with `error` while the shard keeps serving.
-fn must_be_refused(shard: &mut Shard, file: &Path, peers: &str, error: &str) {
+fn assert_refused(shard: &mut Shard, file: &Path, peers: &str, error: &str) {
     let mut start = tigerchat();
     start.arg("start").arg(file).args(["--peers", peers]);
     let mut reformatted = Process(start.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
@@ -205,9 +205,9 @@ fn must_be_refused(shard: &mut Shard, file: &Path, peers: &str, error: &str) {
         reformatted.0.try_wait().unwrap().is_some()
     });
     assert!(!reformatted.0.wait().unwrap().success());
-    let mut said = String::new();
-    reformatted.0.stderr.take().unwrap().read_to_string(&mut said).unwrap();
-    assert!(said.contains(error) && said.contains("replace-replica"), "{said}");
+    let mut text = String::new();
+    reformatted.0.stderr.take().unwrap().read_to_string(&mut text).unwrap();
+    assert!(text.contains(error) && text.contains("replace-replica"), "{text}");
     (0..5).for_each(|_| publish(shard));
 }
 
@@ -239,8 +239,8 @@ fn restored_with_other_members(shard: &mut Shard, lost: usize) {
         tigerchat().args(words).arg(&backup).arg("--out").arg(out).output().unwrap()
     };
     let refused = restore("new", lost, &shard.folder.join("none"));
-    let complaint = String::from_utf8(refused.stderr).unwrap();
-    assert!(complaint.contains("expected the id of a member"), "{complaint}");
+    let error = String::from_utf8(refused.stderr).unwrap();
+    assert!(error.contains("expected the id of a member"), "{error}");
 
     // Use new addresses: those among the members belong to the old cluster.
     let places: Vec<(usize, SocketAddr)> = members.iter().map(|id| (*id, free_port())).collect();
@@ -249,9 +249,9 @@ fn restored_with_other_members(shard: &mut Shard, lost: usize) {
     for id in &members {
         let out = shard.folder.join(format!("restored-{id}"));
         let made = restore(&cluster, *id, &out);
-        let said = String::from_utf8(made.stdout).unwrap();
-        assert!(made.status.success() && said.contains(&format!("replica {id} of 3")), "{said}");
-        cluster = said.split("cluster ").nth(1).and_then(|rest| rest.get(..32)).unwrap().to_string();
+        let text = String::from_utf8(made.stdout).unwrap();
+        assert!(made.status.success() && text.contains(&format!("replica {id} of 3")), "{text}");
+        cluster = text.split("cluster ").nth(1).and_then(|rest| rest.get(..32)).unwrap().to_string();
     }
     let folder = shard.folder.clone();
     let start = |id: &usize| {
@@ -262,10 +262,10 @@ fn restored_with_other_members(shard: &mut Shard, lost: usize) {
     let started: Vec<_> = members.iter().map(start).collect();
     shard.replicas = started;
     shard.start_edge_of(&cluster, &peers);
-    let said = shard.published.to_string();
+    let text = shard.published.to_string();
     wait_until("the new cluster serves", || {
         let reply = shard.rpc(&json!({"id": 1, "history": {"room": "general", "limit": 200}}));
-        reply.is_some_and(|reply| reply["history"]["head"] == json!(said))
+        reply.is_some_and(|reply| reply["history"]["head"] == json!(text))
     });
     // Stop the replica that joined later first. It must be dialed again, and count while another one is down.
     for away in [2, 0, 1] {
@@ -280,5 +280,5 @@ fn restored_with_other_members(shard: &mut Shard, lost: usize) {
     shard.replicas[1] = None;
     std::fs::remove_file(&again).unwrap();
     assert!(restore(&cluster, members[1], &again).status.success());
-    must_be_refused(shard, &again, &peers, "17011 formatted_anew");
+    assert_refused(shard, &again, &peers, "17011 formatted_anew");
 }

@@ -5,7 +5,7 @@ use crate::support::process::{tigerchat, wait_until};
 use crate::support::shard::Shard;
 use serde_json::{Value, json};
 
-fn say(shard: &mut Shard, count: u64) {
+fn publish_many(shard: &mut Shard, count: u64) {
     for _ in 0..count {
         let text = format!("number {}", shard.published + 1);
         shard.publish(&json!({"text": text}));
@@ -26,7 +26,7 @@ fn shown(shard: &Shard, command: &str, options: &[&str]) -> Value {
 fn rules_change_online_and_expired_messages_are_neither_served_nor_exported() {
     let mut shard = Shard::start("retention");
     shard.open_room();
-    say(&mut shard, 30);
+    publish_many(&mut shard, 30);
     let of_room = ["--room", "general"];
     let before = shown(&shard, "retention show", &of_room);
     assert_eq!((&before["first"], &before["head"]), (&json!("1"), &json!("30")), "{before}");
@@ -64,26 +64,26 @@ fn rules_change_online_and_expired_messages_are_neither_served_nor_exported() {
     let aged = shown(&shard, "retention set", &["--room", "general", "--age", "2s"]);
     assert_eq!((&aged["effective"]["age_s"], &aged["late_s"]), (&json!(2), &json!(2)), "{aged}");
     wait_until("messages become too old", || {
-        say(&mut shard, 1);
+        publish_many(&mut shard, 1);
         let first: u64 = history(&shard, 0)["history"]["first"].as_str().unwrap().parse().unwrap();
         first > 31
     });
     shown(&shard, "retention set", &["--room", "general", "--age", "forever"]);
     let first: u64 = history(&shard, 0)["history"]["first"].as_str().unwrap().parse().unwrap();
 
-    files_know_the_rules(shard, first);
+    assert_files_have_rules(shard, first);
 }
 
 /// Restarted replicas and offline readers apply the rules too: nothing before `first` remains. Only a quorum of the
 /// files is sure to have the last message, because a killed replica may not have received it.
-fn files_know_the_rules(mut shard: Shard, first: u64) {
+fn assert_files_have_rules(mut shard: Shard, first: u64) {
     shard.replicas.clear();
     for replica in 0..3 {
         let peers = shard.peers();
         let process = shard.run(replica, &["--peers", &peers]);
         shard.replicas.push(Some(process));
     }
-    say(&mut shard, 1);
+    publish_many(&mut shard, 1);
     let after = shown(&shard, "retention show", &["--room", "general"]);
     assert_eq!(after["first"], json!(first.to_string()), "{after}");
     assert_eq!(after["of_tenant"]["messages"], json!(20), "{after}");

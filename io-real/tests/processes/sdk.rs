@@ -9,12 +9,12 @@ use tigerchat_client::{
     Result, Role, RoomKind, RoomSettings, Start, SubscribeOptions, Subscription, TenantId, Update,
 };
 
-use crate::support::nodes::{Nodes, PATIENCE};
+use crate::support::nodes::{Nodes, TIMEOUT};
 use crate::support::{Dev, Folder};
 
 fn block_on(test: impl Future<Output = Result<()>>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(async { tokio::time::timeout(2 * PATIENCE, test).await }).unwrap().unwrap();
+    runtime.block_on(async { tokio::time::timeout(2 * TIMEOUT, test).await }).unwrap().unwrap();
 }
 
 async fn connect(dev: &Dev, user: &str) -> Result<Client> {

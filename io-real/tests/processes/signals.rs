@@ -6,7 +6,7 @@ use std::process::Command;
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::support::nodes::{Nodes, PATIENCE, http, send_signal};
+use crate::support::nodes::{Nodes, TIMEOUT, http, send_signal};
 use crate::support::port::free_port;
 use crate::support::process::{rpc, tigerchat, wait_until};
 use crate::support::shard::Shard;
@@ -24,7 +24,7 @@ fn serve_reloads_tokens_limits_and_log_level_and_keeps_its_connections() {
     nodes.edit(&["a"], "[timeouts]\n", "[timeouts]\nping = \"90ms\"\n");
     assert!(nodes.reload("a"));
 
-    let connect = |token: &str| Client::connect(nodes.port("a", 1), token, PATIENCE);
+    let connect = |token: &str| Client::connect(nodes.port("a", 1), token, TIMEOUT);
     assert_eq!(connect(&token).unwrap().welcome["limits"]["body"], 64);
     assert!(connect(&nodes.token).is_none());
     assert_eq!(
@@ -45,7 +45,7 @@ fn serve_keeps_all_of_its_configuration_if_any_part_of_the_new_one_is_wrong() {
     nodes.edit(&["a"], "[edge]\n", "[edge]\nmax_body_bytes = 0\n");
     assert!(!nodes.reload("a"));
     assert!(nodes.log("a").contains("18003 config_value_invalid: cluster/a/tigerchat.toml:"));
-    assert!(Client::connect(nodes.port("a", 1), &token, PATIENCE).is_none());
+    assert!(Client::connect(nodes.port("a", 1), &token, TIMEOUT).is_none());
 
     nodes.edit(&["a"], "max_body_bytes = 0", "max_body_bytes = 1");
     fs::write(tokens, "not a token line at all\n").unwrap();
@@ -89,7 +89,7 @@ fn dev(nodes: &mut Nodes, ignores_hangup: bool) -> Client {
     nodes.spawn("dev", command);
     nodes.wait_for_log("dev", "TigerChat is ready");
     assert_eq!(http(at, "GET", "/readyz").unwrap().0, 200);
-    Client::connect(at, "demo:ada", PATIENCE).unwrap()
+    Client::connect(at, "demo:ada", TIMEOUT).unwrap()
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::process::Command;
 use crate::support::Folder;
 
 /// What a command printed, or its error.
-fn said(words: &[&str]) -> Result<String, String> {
+fn output_of(words: &[&str]) -> Result<String, String> {
     let mut command = Command::new(env!("CARGO_BIN_EXE_tigerchat"));
     let output = command.args(words).env_remove("TIGERCHAT_SIGNING_KEY_FILE").output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
@@ -15,13 +15,16 @@ fn said(words: &[&str]) -> Result<String, String> {
 
 /// Creates a signing key, and returns its public key.
 fn make_key(file: &str) -> String {
-    let made = said(&["key", "make-signing", file]).unwrap();
-    let public = said(&["key", "public", file]).unwrap().trim().to_owned();
+    let made = output_of(&["key", "make-signing", file]).unwrap();
+    let public = output_of(&["key", "public", file]).unwrap().trim().to_owned();
     assert!(public.len() == 64 && made.contains(&format!("public key {public}")), "{made}");
     let secret = std::fs::read_to_string(file).unwrap();
     let secret = secret.trim().strip_prefix("ed25519-secret ").unwrap();
     assert!(!made.contains(secret) && secret != public);
-    assert!(said(&["key", "make-signing", file]).unwrap_err().contains("cannot create"), "never overwrites");
+    assert!(
+        output_of(&["key", "make-signing", file]).unwrap_err().contains("cannot create"),
+        "never overwrites"
+    );
     public
 }
 
@@ -31,18 +34,19 @@ fn a_backup_is_restored_only_if_the_named_key_signed_it() {
     let (key, other) = (folder.path("key"), folder.path("other"));
     let (public, other_public) = (make_key(&key), make_key(&other));
     let (file, backup) = (folder.path("file"), folder.path("monday"));
-    said(&["format", "--cluster", "new", "--replica", "0", "--replicas", "1", "--unsealed", &file]).unwrap();
+    output_of(&["format", "--cluster", "new", "--replica", "0", "--replicas", "1", "--unsealed", &file])
+        .unwrap();
 
     // A production file is not backed up unsigned by mistake, or with a key of the wrong kind.
     let words = ["backup", "--file", &file, "--out", &backup];
-    let more = |more: &[&str]| said(&[&words[..], more].concat());
+    let more = |more: &[&str]| output_of(&[&words[..], more].concat());
     let unnamed = more(&[]).unwrap_err();
     assert!(unnamed.contains("17009") && unnamed.contains("--sign-key"), "{unnamed}");
     let master = folder.path("master");
-    said(&["key", "make", &master]).unwrap();
+    output_of(&["key", "make", &master]).unwrap();
     assert!(more(&["--sign-key", &master]).unwrap_err().contains("17005"), "a master key signs nothing");
     let sealed = ["format", "--cluster", "new", "--replica", "0", "--key", &key, &folder.path("none")];
-    assert!(said(&sealed).unwrap_err().contains("17005"), "and a signing key seals nothing");
+    assert!(output_of(&sealed).unwrap_err().contains("17005"), "and a signing key seals nothing");
     std::fs::set_permissions(&other, std::os::unix::fs::PermissionsExt::from_mode(0o640)).unwrap();
     assert!(more(&["--sign-key", &other]).unwrap_err().contains("17004"));
     assert!(!Path::new(&backup).exists());
@@ -52,7 +56,7 @@ fn a_backup_is_restored_only_if_the_named_key_signed_it() {
     let out = folder.path("out");
     let restore = |more: &[&str]| {
         let words = ["restore", "--from", &backup, "--cluster", "new", "--replica", "0", "--out", &out];
-        let done = said(&[&words[..], &["--unsealed"], more].concat());
+        let done = output_of(&[&words[..], &["--unsealed"], more].concat());
         assert_eq!(Path::new(&out).exists(), done.is_ok());
         let _ = std::fs::remove_file(&out);
         done

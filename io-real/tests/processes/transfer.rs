@@ -56,8 +56,8 @@ fn h58_no_request_fails_during_a_leader_transfer() {
         before = target;
     }
     // Without a target, any other replica will do.
-    let said = shard.operate("transfer-leader", &[]).unwrap();
-    assert!(said.contains(&format!("replica {before} transferred leadership in")), "{said}");
+    let text = shard.operate("transfer-leader", &[]).unwrap();
+    assert!(text.contains(&format!("replica {before} transferred leadership in")), "{text}");
     assert_ne!(primary(&shard), before);
     enough.store(true, SeqCst);
     publisher.join().expect("no request failed");

@@ -41,21 +41,21 @@ impl Dev {
             .spawn()
             .expect("the binary starts");
         let mut output = BufReader::new(process.stdout.take().expect("piped"));
-        let (mut web, mut talk) = (None, None);
+        let (mut web, mut line_port) = (None, None);
         for line in output.by_ref().lines().map_while(Result::ok) {
             let words: Vec<&str> = line.split_whitespace().collect();
             match words[..] {
                 ["open", url] => {
                     web = url.strip_prefix("http://").map(|url| url.trim_end_matches('/').to_string());
                 }
-                ["talk", "nc", host, port, ..] => talk = Some(format!("{host}:{port}")),
+                ["talk", "nc", host, port, ..] => line_port = Some(format!("{host}:{port}")),
                 _ => {}
             }
-            if talk.is_some() {
+            if line_port.is_some() {
                 break;
             }
         }
-        let (web, lines) = (web.expect("a URL"), talk.expect("a port for lines"));
+        let (web, lines) = (web.expect("a URL"), line_port.expect("a port for lines"));
         Self { process, _output: output, web, lines }
     }
 
@@ -85,12 +85,12 @@ pub fn connect(to: &str) -> TcpStream {
     stream
 }
 
-pub fn say(client: &mut BufReader<TcpStream>, line: &str) {
+pub fn send_line(client: &mut BufReader<TcpStream>, line: &str) {
     client.get_mut().write_all(line.as_bytes()).expect("it reads");
 }
 
 /// Reads lines until one contains `what`.
-pub fn hear(client: &mut BufReader<TcpStream>, what: &str) {
+pub fn read_until(client: &mut BufReader<TcpStream>, what: &str) {
     let mut line = String::new();
     while !line.contains(what) {
         line.clear();

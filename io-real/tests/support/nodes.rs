@@ -17,7 +17,7 @@ use super::process::{Process, tigerchat, wait_until};
 use super::websocket::Client;
 
 /// Generous: a loaded machine is slow, not wrong.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub struct Nodes {
     pub processes: BTreeMap<String, Process>,
@@ -125,7 +125,7 @@ impl Nodes {
     }
 
     pub fn client(&self, name: &str) -> Client {
-        Client::connect(self.port(name, 1), &self.token, PATIENCE).expect("the edge accepts the token")
+        Client::connect(self.port(name, 1), &self.token, TIMEOUT).expect("the edge accepts the token")
     }
 
     pub fn admin(&self, name: &str, path: &str) -> Option<(u16, String)> {
@@ -200,8 +200,8 @@ pub fn send_signal(child: &Child, signal: Signal) {
 
 /// The status and body of the response.
 pub fn http(at: SocketAddr, method: &str, path: &str) -> Option<(u16, String)> {
-    let mut stream = TcpStream::connect_timeout(&at, PATIENCE).ok()?;
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    let mut stream = TcpStream::connect_timeout(&at, TIMEOUT).ok()?;
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream
         .write_all(format!("{method} {path} HTTP/1.1\r\nHost: {at}\r\nConnection: close\r\n\r\n").as_bytes())
         .ok()?;

@@ -16,7 +16,7 @@ pub const CLUSTER: &str = "d15c00d15c00d15c00d15c00d15c00d1";
 pub struct Shard {
     pub folder: PathBuf,
     /// Replicas that the shard began with.
-    founders: usize,
+    initial_replicas: usize,
     addresses: Vec<SocketAddr>,
     pub replicas: Vec<Option<Process>>,
     pub edge: Option<(SocketAddr, Process)>,
@@ -39,8 +39,8 @@ impl Shard {
         Self::formatted_of(name, 3)
     }
 
-    /// Formats `founders` replicas without starting them.
-    pub fn formatted_of(name: &str, founders: usize) -> Self {
+    /// Formats `initial_replicas` replicas without starting them.
+    pub fn formatted_of(name: &str, initial_replicas: usize) -> Self {
         let temporary = Folder::new(name);
         let folder = temporary.0.clone();
         let printed = tigerchat().args(["token", "ada"]).output().unwrap().stdout;
@@ -49,11 +49,20 @@ impl Shard {
             |word: &str| printed.lines().find_map(|line| line.strip_prefix(word)).unwrap().trim().to_string();
         let token = after("token");
         std::fs::write(folder.join("tokens"), after("line")).unwrap();
-        let addresses = (0..founders).map(|_| free_port()).collect();
-        let replicas = (0..founders).map(|_| None).collect();
-        let this = Self { folder, founders, addresses, replicas, edge: None, token, published: 0, temporary };
-        let count = founders.to_string();
-        (0..founders).for_each(|replica| this.format(replica, &["--replicas", &count]));
+        let addresses = (0..initial_replicas).map(|_| free_port()).collect();
+        let replicas = (0..initial_replicas).map(|_| None).collect();
+        let this = Self {
+            folder,
+            initial_replicas,
+            addresses,
+            replicas,
+            edge: None,
+            token,
+            published: 0,
+            temporary,
+        };
+        let count = initial_replicas.to_string();
+        (0..initial_replicas).for_each(|replica| this.format(replica, &["--replicas", &count]));
         this
     }
 
@@ -67,7 +76,7 @@ impl Shard {
     }
 
     pub fn peers(&self) -> String {
-        self.addresses[..self.founders].iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+        self.addresses[..self.initial_replicas].iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
     }
 
     pub fn format(&self, replica: usize, options: &[&str]) {

@@ -19,7 +19,7 @@ use crate::world::random::Random;
 const INDEXES: u64 = 16;
 const NEVER: Instant = Instant(u64::MAX);
 /// The mean time between two steps of a client.
-const THINK: Duration = Duration::from_millis(250);
+const THINK_TIME: Duration = Duration::from_millis(250);
 /// The most steps of a client outside the outage.
 const STEPS_MAX: u32 = 70;
 const WS_TEXT: u8 = 0x81;
@@ -90,7 +90,7 @@ impl Cluster<'_> {
         }
         client.wake_at = NEVER;
         if client.step_at <= Some(now) {
-            client.step_at = Some(now.after(client.app.random.waiting(THINK)));
+            client.step_at = Some(now.after(client.app.random.waiting(THINK_TIME)));
             match self.phase {
                 Phase::Faults | Phase::Healing if client.steps < STEPS_MAX => {
                     client.steps += client.app.step(now);

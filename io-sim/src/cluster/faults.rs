@@ -110,8 +110,8 @@ impl Cluster<'_> {
     }
 
     fn some_replica(&mut self, place: Place) -> Option<Key> {
-        let seats = &self.machines[place].process.as_ref()?.seats;
-        (!seats.is_empty()).then(|| self.faults.random.pick(seats).key)
+        let replicas = &self.machines[place].process.as_ref()?.replicas;
+        (!replicas.is_empty()).then(|| self.faults.random.pick(replicas).key)
     }
 
     pub(super) fn crash(&mut self, place: Place, fault: Fault) {

@@ -12,7 +12,7 @@ use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
 use tigerchat_core::store::superblock::Superblock;
 use tigerchat_core::vsr::replica::{ProtocolTimeouts, Replica, ShardConfig, StartOptions, pool_classes};
 
-use super::machine::{Input, Key, Machine, Seat};
+use super::machine::{HostedReplica, Input, Key, Machine};
 use super::record::{Fault, Record};
 use super::setup::timeouts;
 use super::{Cluster, Event};
@@ -125,7 +125,10 @@ impl Cluster<'_> {
         let start =
             StartOptions { timeouts: timeouts(), file_size, ..StartOptions::with_seed(self.random.bytes()) };
         self.with_io(place, |process, io| {
-            assert!(process.seats.iter().all(|seat| seat.key != key), "node {place} starts {key:?} twice");
+            assert!(
+                process.replicas.iter().all(|hosted| hosted.key != key),
+                "node {place} starts {key:?} twice"
+            );
             let (pool, mut effects) = (Pool::lazy(&pool_classes(&config, INCOMING)), Effects::new());
             let machine = Chat::new(config.limits, &config.layout);
             let mut replica = Replica::open_with(
@@ -139,7 +142,7 @@ impl Cluster<'_> {
             )
             .unwrap_or_else(|error| panic!("node {place} cannot open {key:?}: {error}"));
             replica.identify_history();
-            process.seats.push(Seat { file, key, pool });
+            process.replicas.push(HostedReplica { file, key, pool });
             process.node.add_replica(file, replica, effects, io);
         });
     }
@@ -147,12 +150,12 @@ impl Cluster<'_> {
     /// Stops a replica if it runs. Returns whether it did.
     fn close_replica(&mut self, place: Place, key: Key) -> bool {
         let Machine { process: Some(process), files, .. } = &mut self.machines[place] else { return false };
-        let Some(at) = process.seats.iter().position(|seat| seat.key == key) else { return false };
-        let seat = process.seats.remove(at);
-        process.node.remove_replica(seat.file);
-        process.inbox.retain(|input| !matches!(input, Input::Stored { file, .. } if *file == seat.file));
+        let Some(at) = process.replicas.iter().position(|hosted| hosted.key == key) else { return false };
+        let hosted = process.replicas.remove(at);
+        process.node.remove_replica(hosted.file);
+        process.inbox.retain(|input| !matches!(input, Input::Stored { file, .. } if *file == hosted.file));
         files.get_mut(&key).expect("a running replica has a file").process_ended();
-        assert!(seat.pool.is_full(), "{key:?} stopped without returning all buffers to its pool");
+        assert!(hosted.pool.is_full(), "{key:?} stopped without returning all buffers to its pool");
         true
     }
 

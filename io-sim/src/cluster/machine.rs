@@ -56,7 +56,7 @@ pub(super) struct Process {
     pub(super) agent: Agent,
     /// The version of the directory by which it routes frames.
     pub(super) routes: Arc<Directory>,
-    pub(super) seats: Vec<Seat>,
+    pub(super) replicas: Vec<HostedReplica>,
     pub(super) connections: BTreeSet<ConnectionId>,
     pub(super) inbox: Vec<Input>,
     pub(super) paused_until: Instant,
@@ -67,7 +67,7 @@ pub(super) struct Process {
 }
 
 /// A replica that is running.
-pub(super) struct Seat {
+pub(super) struct HostedReplica {
     pub(super) file: FileId,
     pub(super) key: Key,
     pub(super) pool: Pool,
@@ -110,11 +110,11 @@ impl Machine {
 
 impl Process {
     pub(super) fn key_of(&self, file: FileId) -> Option<Key> {
-        self.seats.iter().find(|seat| seat.file == file).map(|seat| seat.key)
+        self.replicas.iter().find(|hosted| hosted.file == file).map(|hosted| hosted.key)
     }
 
     /// Passes the inbox to the agent and the node, and runs the node's turn.
-    fn turn(&mut self, io: &mut Outside) {
+    fn turn(&mut self, io: &mut TurnIo) {
         let (mut inbox, mut events) = (std::mem::take(&mut self.inbox), Vec::new());
         for input in &mut inbox {
             let event = match input {
@@ -128,9 +128,11 @@ impl Process {
                     continue;
                 }
                 Input::Reset(peer) => {
-                    let is_peer = |seat: &&Seat| !matches!(*peer, Address::Replica { shard, .. } if shard != seat.key.0);
-                    let reset = |seat: &Seat| NodeEvent::Replica(seat.file, ReplicaEvent::PeerReset(*peer));
-                    events.extend(self.seats.iter().filter(is_peer).map(reset));
+                    let is_peer = |hosted: &&HostedReplica| !matches!(*peer, Address::Replica { shard, .. } if shard != hosted.key.0);
+                    let reset = |hosted: &HostedReplica| {
+                        NodeEvent::Replica(hosted.file, ReplicaEvent::PeerReset(*peer))
+                    };
+                    events.extend(self.replicas.iter().filter(is_peer).map(reset));
                     EdgeEvent::PeerReset(*peer)
                 }
                 &mut Input::Opened(connection) => {
@@ -151,21 +153,21 @@ impl Process {
     fn admit(&mut self, now: Now, bytes: &[u8]) -> Option<NodeEvent<'static>> {
         let (header, body) = checked(bytes).expect("the network does not corrupt frames");
         let (from, to, is_for_agent) = (header.from()?, header.to()?, header.shard.get() == NODES.0);
-        let seat = match to {
+        let hosted = match to {
             Address::Replica { shard, replica } if !is_for_agent => {
-                Some(self.seats.iter().find(|seat| seat.key == (shard, replica))?)
+                Some(self.replicas.iter().find(|hosted| hosted.key == (shard, replica))?)
             }
             _ => None,
         };
         let mut payload = None;
         if !body.is_empty() {
-            let mut draft = seat.map_or(&self.pool, |seat| &seat.pool).draft(body.len())?;
+            let mut draft = hosted.map_or(&self.pool, |hosted| &hosted.pool).draft(body.len())?;
             draft.extend(body).expect("measured");
             payload = Some(draft.seal());
         }
         let frame = Frame::join(header, payload).expect("the network does not corrupt frames");
-        match seat {
-            Some(seat) => Some(NodeEvent::Replica(seat.file, ReplicaEvent::Received { from, frame })),
+        match hosted {
+            Some(hosted) => Some(NodeEvent::Replica(hosted.file, ReplicaEvent::Received { from, frame })),
             None if is_for_agent => {
                 self.agent.on_frame(now, from, &frame);
                 None
@@ -211,7 +213,7 @@ impl Cluster<'_> {
             node,
             agent,
             routes,
-            seats: Vec::new(),
+            replicas: Vec::new(),
             connections: BTreeSet::new(),
             inbox: Vec::new(),
             paused_until: Instant(0),
@@ -239,8 +241,10 @@ impl Cluster<'_> {
         for connection in process.connections {
             self.send_to_client(connection, ToClient::Closed);
         }
-        let replicas =
-            process.seats.iter().map(|seat| Address::Replica { shard: seat.key.0, replica: seat.key.1 });
+        let replicas = process
+            .replicas
+            .iter()
+            .map(|hosted| Address::Replica { shard: hosted.key.0, replica: hosted.key.1 });
         for address in replicas.chain(edge).filter(|_| !power) {
             self.reset_peers(place, address);
         }
@@ -284,9 +288,9 @@ impl Cluster<'_> {
     }
 
     /// Calls into a process, and carries out the effects.
-    pub(super) fn with_io(&mut self, place: Place, call: impl FnOnce(&mut Process, &mut Outside)) {
+    pub(super) fn with_io(&mut self, place: Place, call: impl FnOnce(&mut Process, &mut TurnIo)) {
         let Machine { process: Some(process), clock, .. } = &mut self.machines[place] else { return };
-        let mut io = Outside { now: clock.read(self.now), clock: clock.node.state(), acts: Vec::new() };
+        let mut io = TurnIo { now: clock.read(self.now), clock: clock.node.state(), acts: Vec::new() };
         call(process, &mut io);
         let mut stops = Vec::new();
         for act in io.acts {
@@ -314,13 +318,13 @@ enum Act {
 }
 
 /// The IO of a process, which only collects effects.
-pub(super) struct Outside {
+pub(super) struct TurnIo {
     pub(super) now: Now,
     clock: ClockState,
     acts: Vec<Act>,
 }
 
-impl Clock for Outside {
+impl Clock for TurnIo {
     fn now(&self) -> Now {
         self.now
     }
@@ -329,13 +333,13 @@ impl Clock for Outside {
     }
 }
 
-impl Network for Outside {
+impl Network for TurnIo {
     fn send(&mut self, _: Address, to: Address, frame: Frame) {
         self.acts.push(Act::Send(to, frame));
     }
 }
 
-impl Storage for Outside {
+impl Storage for TurnIo {
     fn submit(&mut self, file: FileId, op: DiskOp) {
         self.acts.push(Act::Submit(file, op));
     }
@@ -343,7 +347,7 @@ impl Storage for Outside {
     fn turn_ended(&mut self) {}
 }
 
-impl Clients for Outside {
+impl Clients for TurnIo {
     fn send(&mut self, to: ConnectionId, bytes: SharedBuffer) {
         match self.acts.last_mut() {
             Some(Act::Client(last, ToClient::Bytes(before))) if *last == to => {
@@ -357,7 +361,7 @@ impl Clients for Outside {
     }
 }
 
-impl Io for Outside {
+impl Io for TurnIo {
     fn clients(&mut self) -> &mut dyn Clients {
         self
     }

@@ -35,7 +35,7 @@ use self::faults::Faults;
 use self::machine::{Input, Machine};
 use self::network::Network;
 use self::observe::Seen;
-use self::operator::{Operator, Wish};
+use self::operator::{Operator, Task};
 use self::record::{Phase, Record};
 pub use self::setup::Setup;
 use crate::disk::Ticket;
@@ -94,7 +94,7 @@ enum Event {
     Start(Place),
     ToClient(ConnectionId, ToClient),
     ClientTimer(usize),
-    Wish(Wish),
+    Task(Task),
     Operator,
     Fault,
     Undrain(Place),
@@ -177,7 +177,7 @@ impl<'a> Cluster<'a> {
             self.install(place);
         }
         self.setup.configured().chain(self.setup.unlisted()).for_each(|tenant| self.start_clients(tenant));
-        self.schedule_wishes();
+        self.schedule_tasks();
         self.after(Duration::ZERO, Event::Fault);
         self.run_for(self.setup.fault_time);
         self.heal();
@@ -253,11 +253,11 @@ impl<'a> Cluster<'a> {
             self.events += 1;
             let (kind, one, two) = fingerprint(&event);
             self.trace.add(at, kind, one, two);
-            self.happen(event);
+            self.handle(event);
         }
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) {
         match event {
             Event::Turn(place) => self.turn(place),
             Event::Frame { from, to, bytes } => self.deliver(from, to, bytes),
@@ -269,7 +269,7 @@ impl<'a> Cluster<'a> {
             Event::Start(place) => self.start(place),
             Event::ToClient(connection, what) => self.reach_client(connection, what),
             Event::ClientTimer(client) => self.wake_client(client),
-            Event::Wish(wish) => self.adopt(wish),
+            Event::Task(task) => self.adopt(task),
             Event::Operator => self.operate(),
             Event::Fault => self.inject_fault(),
             Event::Undrain(place) => self.set_draining(place, false),

@@ -39,7 +39,13 @@ struct SeenShard {
 }
 
 impl Seen {
-    fn look(&mut self, now: Instant, node: NodeId, replica: &Replica<Chat>, records: &mut Vec<Record>) {
+    fn observe_replica(
+        &mut self,
+        now: Instant,
+        node: NodeId,
+        replica: &Replica<Chat>,
+        records: &mut Vec<Record>,
+    ) {
         let (state, members, shard) = (replica.observe(), replica.members(), replica.config().shard);
         if state.status != Status::Normal || state.state_lost || members.is_unknown() {
             return;
@@ -79,7 +85,7 @@ impl Cluster<'_> {
     pub(super) fn observe_replicas(&mut self, place: Place) {
         let mut records = Vec::new();
         for (_, replica) in self.machines[place].process.iter().flat_map(|process| process.node.replicas()) {
-            self.seen.look(self.now, NodeId(place as u16), replica, &mut records);
+            self.seen.observe_replica(self.now, NodeId(place as u16), replica, &mut records);
         }
         records.into_iter().for_each(|record| self.record(record));
     }

@@ -18,7 +18,7 @@ const STATUS_EVERY: usize = 4;
 const STEP_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
-pub(super) enum Wish {
+pub(super) enum Task {
     Migrate,
     AddShards,
     CreateTenants,
@@ -44,49 +44,49 @@ pub(super) struct Operator {
 }
 
 impl Cluster<'_> {
-    pub(super) fn schedule_wishes(&mut self) {
+    pub(super) fn schedule_tasks(&mut self) {
         let (mut random, ms) = (Random::new(self.setup.seed, "cluster operator", 0), Duration::from_millis);
         let settings = &mut self.operator.settings;
         (settings.step_pause, settings.replace_after) = (STEP_PAUSE, ms(random.within(2_000..=4_000)));
         let (nodes, time) = (self.setup.nodes.len(), self.setup.fault_time);
-        let mut early = vec![Wish::AddShards, Wish::CreateTenants];
-        early.extend(self.setup.migrates().then_some(Wish::Migrate));
-        early.extend((0..nodes).filter(|place| self.setup.is_late(*place)).map(Wish::AddNode));
-        let mut later = Vec::from_iter(self.setup.retires.map(Wish::Retire));
+        let mut early = vec![Task::AddShards, Task::CreateTenants];
+        early.extend(self.setup.migrates().then_some(Task::Migrate));
+        early.extend((0..nodes).filter(|place| self.setup.is_late(*place)).map(Task::AddNode));
+        let mut later = Vec::from_iter(self.setup.retires.map(Task::Retire));
         if random.chance(400_000) {
-            later.push(Wish::Drain(random.index(nodes), ms(random.within(500..=3_000))));
+            later.push(Task::Drain(random.index(nodes), ms(random.within(500..=3_000))));
         }
         if random.chance(300_000) {
-            later.extend([Wish::Pause(true), Wish::Pause(false)]);
+            later.extend([Task::Pause(true), Task::Pause(false)]);
         }
         if random.chance(400_000) {
-            later.push(Wish::PreferZone(self.setup.nodes[random.index(nodes)].zone));
+            later.push(Task::PreferZone(self.setup.nodes[random.index(nodes)].zone));
         }
-        for (wishes, within) in [(early, time / 2), (later, time - ms(1))] {
-            wishes
+        for (tasks, within) in [(early, time / 2), (later, time - ms(1))] {
+            tasks
                 .into_iter()
-                .for_each(|wish| self.after(random.duration(&(ms(500)..=within)), Event::Wish(wish)));
+                .for_each(|task| self.after(random.duration(&(ms(500)..=within)), Event::Task(task)));
         }
         self.after(INTERVAL, Event::Operator);
     }
 
-    pub(super) fn adopt(&mut self, wish: Wish) {
-        self.record(Record::Note(format!("the operator decides: {wish:?}")));
-        match wish {
-            Wish::Migrate => self.operator.migrates = true,
-            Wish::AddShards => self.operator.adds_shards = true,
-            Wish::CreateTenants => self.operator.creates_tenants = true,
-            Wish::AddNode(place) => {
+    pub(super) fn adopt(&mut self, task: Task) {
+        self.record(Record::Note(format!("the operator decides: {task:?}")));
+        match task {
+            Task::Migrate => self.operator.migrates = true,
+            Task::AddShards => self.operator.adds_shards = true,
+            Task::CreateTenants => self.operator.creates_tenants = true,
+            Task::AddNode(place) => {
                 self.operator.added.push(place);
                 self.install(place);
             }
-            Wish::Retire(place) => self.operator.retired = Some(place),
-            Wish::Drain(place, time) => {
+            Task::Retire(place) => self.operator.retired = Some(place),
+            Task::Drain(place, time) => {
                 self.set_draining(place, true);
                 self.after(time, Event::Undrain(place));
             }
-            Wish::Pause(is_paused) => self.operator.settings.is_paused = is_paused,
-            Wish::PreferZone(zone) => self.operator.settings.preferred_zone = zone.into(),
+            Task::Pause(is_paused) => self.operator.settings.is_paused = is_paused,
+            Task::PreferZone(zone) => self.operator.settings.preferred_zone = zone.into(),
         }
     }
 

@@ -14,7 +14,7 @@ use crate::world::random::{Ppm, Random};
 /// The share of the runs that have this operator, and the nodes that it visits.
 const CHANCE: Ppm = 250_000;
 const STEPS: usize = 3;
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// What the operator waits for.
 #[derive(Clone, Copy, Debug)]
@@ -106,7 +106,7 @@ impl Cluster<'_> {
             if self.is_stopped || self.now >= end {
                 return self.record_claim(Claim::NeverReady(obstacle));
             }
-            self.run_for(LOOK_EVERY);
+            self.run_for(POLL_INTERVAL);
         }
         self.record_claim(Claim::NextStep);
     }

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::{Disk, Harm, Held, SECTOR, Sector};
+use super::{Corruption, Disk, Held, SECTOR, Sector};
 
 /// A fault that affects a single read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,22 +24,23 @@ impl Disk {
         let at = usize::try_from(pattern >> 8).unwrap_or(0) % SECTOR;
         let bits = u8::try_from(pattern & 0xFF).expect("masked").max(1);
         let versions = cell.durable.iter_mut().chain(cell.cached.iter_mut().map(|(_, bytes)| bytes));
-        let mut harmed = false;
+        let mut corrupted = false;
         for version in versions {
             version.flip(at, bits);
-            harmed = true;
+            corrupted = true;
         }
-        harmed && self.note_damage(sector, held)
+        corrupted && self.note_damage(sector, held)
     }
 
     /// Moves the last durable write of `from` to the sectors starting at `to`, overwriting them. `from`
     /// reverts to its previous contents. Returns whether that was possible.
     pub fn misdirect(&mut self, from: Range<usize>, to: usize) -> bool {
-        let astray: Vec<Option<Sector>> = from.clone().map(|at| self.cells[at].durable.clone()).collect();
-        if to + astray.len() > self.cells.len() || !self.lose_write(from) {
+        let misdirected: Vec<Option<Sector>> =
+            from.clone().map(|at| self.cells[at].durable.clone()).collect();
+        if to + misdirected.len() > self.cells.len() || !self.lose_write(from) {
             return false;
         }
-        for (at, sector) in (to..).zip(astray) {
+        for (at, sector) in (to..).zip(misdirected) {
             let Some(sector) = sector else { continue };
             let held = self.held(at);
             let cell = &mut self.cells[at];
@@ -77,14 +78,14 @@ impl Disk {
 
     /// The stamp that a sector should have.
     fn held(&self, sector: usize) -> Option<Held> {
-        let harm = self.damaged.get(&sector);
-        harm.map_or_else(|| self.cells[sector].shown().map(Sector::stamp), |harm| harm.held)
+        let corruption = self.damaged.get(&sector);
+        corruption.map_or_else(|| self.cells[sector].shown().map(Sector::stamp), |corruption| corruption.held)
     }
 
     fn note_damage(&mut self, sector: usize, held: Option<Held>) -> bool {
-        self.harms += 1;
-        let harm = Harm { write: self.writes, held, met: false };
-        self.counts.damaged += u64::from(self.damaged.insert(sector, harm).is_none());
+        self.corruptions += 1;
+        let corruption = Corruption { write: self.writes, held, met: false };
+        self.counts.damaged += u64::from(self.damaged.insert(sector, corruption).is_none());
         true
     }
 }

@@ -25,13 +25,13 @@ impl Disk {
     /// count.
     #[must_use]
     pub fn wrongs(&self) -> u64 {
-        self.harms
+        self.corruptions
     }
 
     /// The durable contents of a sector, unless it has a newer unflushed version.
     #[must_use]
     pub fn durable(&self, sector: usize) -> Option<[u8; SECTOR]> {
-        self.survivor(sector).map(Sector::whole)
+        self.survivor(sector).map(Sector::to_bytes)
     }
 
     /// Like [`Self::durable`] for consecutive sectors, with zeros where nothing is sure to survive.
@@ -57,12 +57,12 @@ impl Disk {
         if self.damaged.range(all.clone()).next().is_some() {
             return Left::Harmed;
         }
-        let is_of_it = |(cell, index): (&Cell, u32)| {
+        let belongs = |(cell, index): (&Cell, u32)| {
             let mut newer = cell.cached.iter().map(|(_, sector)| sector);
             let is = |sector: &Sector| sector.stamp() == (op, view, index);
             cell.durable.as_ref().is_some_and(is) && newer.all(is)
         };
-        if all.map(|at| &self.cells[at]).zip(0..).all(is_of_it) { Left::Whole } else { Left::Nothing }
+        if all.map(|at| &self.cells[at]).zip(0..).all(belongs) { Left::Whole } else { Left::Nothing }
     }
 
     /// The op and view in the stamp of this sector's newest version.

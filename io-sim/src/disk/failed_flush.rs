@@ -33,7 +33,7 @@ impl Disk {
     pub fn open(&mut self) {
         self.drop_unwritten();
         let copies = self.damaged.range_mut(..SUPERBLOCK_ZONE / SECTOR);
-        copies.for_each(|(_, harm)| harm.met = true);
+        copies.for_each(|(_, corruption)| corruption.met = true);
     }
 
     pub(super) fn drop_unwritten(&mut self) {

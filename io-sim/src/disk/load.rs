@@ -4,7 +4,7 @@ use super::Disk;
 
 impl Disk {
     /// The number of operations in flight.
-    pub(crate) fn under_way(&self) -> usize {
+    pub(crate) fn in_flight(&self) -> usize {
         self.in_flight.len()
     }
 }

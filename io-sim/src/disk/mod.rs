@@ -75,16 +75,16 @@ pub struct Disk {
     /// The chances that operations fail.
     pub faults: Option<DiskErrors>,
     /// Sectors that differ from their last write.
-    damaged: BTreeMap<usize, Harm>,
+    damaged: BTreeMap<usize, Corruption>,
     unreadable: BTreeSet<usize>,
     /// One-time faults, by the first sector of the read.
     once: BTreeMap<usize, Once>,
     /// Offsets whose last read was misdirected.
-    astray: BTreeSet<u64>,
+    misdirected: BTreeSet<u64>,
     /// The number of faults that affected stored data.
-    harms: u64,
+    corruptions: u64,
     /// A read has failed or been misdirected since the process started, so its view of the disk may be wrong.
-    misled: bool,
+    had_bad_read: bool,
     /// A flush has failed since the process started.
     flush_failed: bool,
     /// The damaged sectors whose last write was lost.
@@ -99,7 +99,7 @@ pub struct Disk {
 
 /// The record of a sector's corruption.
 #[derive(Clone, Copy, Debug)]
-struct Harm {
+struct Corruption {
     /// The last write before the corruption. Only a durable later write ends it, since a power cut may undo
     /// others.
     write: u64,
@@ -175,9 +175,9 @@ impl Disk {
             damaged: BTreeMap::new(),
             unreadable: BTreeSet::new(),
             once: BTreeMap::new(),
-            astray: BTreeSet::new(),
-            harms: 0,
-            misled: false,
+            misdirected: BTreeSet::new(),
+            corruptions: 0,
+            had_bad_read: false,
             flush_failed: false,
             lost: BTreeSet::new(),
             replaced: BTreeSet::new(),
@@ -198,7 +198,7 @@ impl Disk {
     pub fn replace(&mut self, bytes: &[u8]) {
         self.cells = Cells::blank(self.cells.len());
         (self.dirty, self.damaged, self.unreadable) = Default::default();
-        (self.astray, self.lost, self.replaced, self.recent, self.unwritten) = Default::default();
+        (self.misdirected, self.lost, self.replaced, self.recent, self.unwritten) = Default::default();
         self.format(bytes);
     }
 
@@ -251,17 +251,17 @@ impl Disk {
                 if once == Some(Once::Astray) {
                     into.bytes_mut().fill(0);
                 }
-                let refused = self.fails(|faults| faults.read) || self.can_not_read(offset, len);
+                let refused = self.fails(|faults| faults.read) || self.cannot_read(offset, len);
                 let refused = refused || once == Some(Once::Refused);
                 self.counts.errors += u64::from(refused);
-                self.misled |= refused || from != offset || once.is_some();
+                self.had_bad_read |= refused || from != offset || once.is_some();
                 let result = if refused { Err(DiskError::Read) } else { Ok(Some(into.seal())) };
                 Step::Done(Done { token, result })
             }
             Work::Write { token, offset, data, durable } => {
                 if let Some(error) = self.refuses_write(now, sector_at(offset)) {
                     self.counts.errors += 1;
-                    self.harms += 1;
+                    self.corruptions += 1;
                     let pattern = self.random.u64();
                     self.write(offset, &data, |sector| pattern >> (sector % 64) & 1 == 1);
                     return Some(Step::Done(Done { token, result: Err(error) }));
@@ -285,7 +285,7 @@ impl Disk {
             Work::Flush { token, up_to } if self.fails(|faults| faults.flush) => {
                 self.counts.errors += 1;
                 self.flush_failed = true;
-                self.harms += 1;
+                self.corruptions += 1;
                 self.fail_flush(up_to);
                 Step::Done(Done { token, result: Err(DiskError::Fsync) })
             }
@@ -299,7 +299,7 @@ impl Disk {
 
     /// Handles the end of the process: each write in flight reaches the cache fully, partly or not at all.
     pub fn process_ended(&mut self) {
-        (self.misled, self.flush_failed) = (false, false);
+        (self.had_bad_read, self.flush_failed) = (false, false);
         for work in std::mem::take(&mut self.in_flight).into_values() {
             let Work::Write { offset, data, .. } = work else { continue };
             let (mode, pattern) = (self.random.below(3), self.random.u64());
@@ -327,7 +327,7 @@ impl Disk {
                 cell.unwritten = None;
                 cell.before = cell.durable.replace(sector);
                 replaced.remove(at);
-                counts.repaired += u64::from(mend(damaged, *at, write, cell.durable.as_ref()));
+                counts.repaired += u64::from(clear_corruption(damaged, *at, write, cell.durable.as_ref()));
             }
             !cell.cached.is_empty()
         };
@@ -343,8 +343,8 @@ impl Disk {
             let is_old = self.cells[at].cached.is_empty() && self.has_lost_write(at..=at);
             if (is_old || self.lost.contains(&at)) && self.cells[at].is_shown_as(&sector) {
                 // The stale data under a lost write is being re-encrypted. The write is still lost.
-                let held = self.damaged.get(&at).and_then(|harm| harm.held);
-                self.damaged.insert(at, Harm { write: self.writes, held, met: false });
+                let held = self.damaged.get(&at).and_then(|corruption| corruption.held);
+                self.damaged.insert(at, Corruption { write: self.writes, held, met: false });
                 self.lost.insert(at);
             } else if self.lost.remove(&at) {
                 self.replaced.insert(at);
@@ -394,7 +394,7 @@ impl Disk {
     /// # Errors
     /// [`DiskError::Read`] if any of the sectors is unreadable.
     pub fn read_now(&self, offset: u64, into: &mut [u8]) -> Result<(), DiskError> {
-        if self.can_not_read(offset, into.len()) {
+        if self.cannot_read(offset, into.len()) {
             return Err(DiskError::Read);
         }
         self.read(offset, into);
@@ -435,7 +435,7 @@ impl Disk {
         self.fails(|faults| faults.write).then_some(DiskError::Write)
     }
 
-    fn can_not_read(&self, offset: u64, len: usize) -> bool {
+    fn cannot_read(&self, offset: u64, len: usize) -> bool {
         let first = sector_at(offset);
         self.unreadable.range(first..first + len.div_ceil(SECTOR)).next().is_some()
     }
@@ -443,14 +443,14 @@ impl Disk {
     /// The offset at which a misdirected read lands. The next read of the same offset is correct, because two
     /// blank reads in a row are indistinguishable from a blank sector.
     fn misdirected_read(&mut self, offset: u64, len: usize) -> Option<u64> {
-        if !self.fails(|faults| faults.misdirected_read) || !self.astray.insert(offset) {
-            self.astray.remove(&offset);
+        if !self.fails(|faults| faults.misdirected_read) || !self.misdirected.insert(offset) {
+            self.misdirected.remove(&offset);
             return None;
         }
         self.counts.errors += 1;
         let last = self.cells.len() - len.div_ceil(SECTOR);
-        let astray = offset + (self.random.within(1..=8) * len as u64);
-        Some(astray).filter(|astray| sector_at(*astray) <= last)
+        let misdirected = offset + (self.random.within(1..=8) * len as u64);
+        Some(misdirected).filter(|misdirected| sector_at(*misdirected) <= last)
     }
 
     /// Whether a sector differs from its last write.
@@ -465,7 +465,7 @@ impl Disk {
     pub fn is_sound(&self) -> bool {
         let reads =
             self.faults.as_ref().is_none_or(|faults| faults.read == 0 && faults.misdirected_read == 0);
-        reads && !self.misled && self.counts.damaged == 0
+        reads && !self.had_bad_read && self.counts.damaged == 0
     }
 
     /// Whether a flush has failed since its process began.
@@ -479,7 +479,7 @@ impl Disk {
         self.cells
             .touched()
             .flat_map(|cell| cell.durable.iter().chain(cell.cached.iter().map(|(_, sector)| sector)))
-            .map(Sector::whole)
+            .map(Sector::to_bytes)
     }
 
     /// Sectors of a range that were ever written.
@@ -496,10 +496,17 @@ impl Disk {
 }
 
 /// Clears any corruption that precedes a durable write. Returns whether the write was a repair.
-fn mend(damaged: &mut BTreeMap<usize, Harm>, at: usize, write: u64, now: Option<&Sector>) -> bool {
-    let Some(harm) = damaged.get(&at).copied().filter(|harm| write > harm.write) else { return false };
+fn clear_corruption(
+    damaged: &mut BTreeMap<usize, Corruption>,
+    at: usize,
+    write: u64,
+    now: Option<&Sector>,
+) -> bool {
+    let Some(corruption) = damaged.get(&at).copied().filter(|corruption| write > corruption.write) else {
+        return false;
+    };
     damaged.remove(&at);
-    harm.met || harm.held.is_some() && harm.held == now.map(Sector::stamp)
+    corruption.met || corruption.held.is_some() && corruption.held == now.map(Sector::stamp)
 }
 
 fn sector_at(offset: u64) -> usize {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::RangeBounds;
 
-use super::{Disk, mend};
+use super::{Disk, clear_corruption};
 
 impl Disk {
     /// Whether any sector in a range is stale because of a lost write, or would be after a power cut.
@@ -45,7 +45,8 @@ impl Disk {
         if let Some((write, sector)) = cell.cached.drain(..).take(kept).next_back() {
             cell.durable = Some(sector);
             self.replaced.remove(&at);
-            self.counts.repaired += u64::from(mend(&mut self.damaged, at, write, cell.durable.as_ref()));
+            self.counts.repaired +=
+                u64::from(clear_corruption(&mut self.damaged, at, write, cell.durable.as_ref()));
         }
     }
 

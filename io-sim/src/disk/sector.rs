@@ -22,9 +22,9 @@ impl Sector {
                 Self([&head[..filled(head)], tail].concat().into())
             }
             _ => {
-                let mut whole = [0; SECTOR];
-                whole[..bytes.len()].copy_from_slice(bytes);
-                Self::of(&whole)
+                let mut full = [0; SECTOR];
+                full[..bytes.len()].copy_from_slice(bytes);
+                Self::of(&full)
             }
         }
     }
@@ -33,16 +33,16 @@ impl Sector {
     pub(crate) fn read(&self, into: &mut [u8]) {
         let (head, tail) = self.0.split_at(self.0.len() - TAIL);
         let (first, last) = into.split_at_mut(into.len().min(SECTOR - TAIL));
-        let said = head.len().min(first.len());
-        first[..said].copy_from_slice(&head[..said]);
-        first[said..].fill(0);
+        let used = head.len().min(first.len());
+        first[..used].copy_from_slice(&head[..used]);
+        first[used..].fill(0);
         last.copy_from_slice(&tail[..last.len()]);
     }
 
-    pub(crate) fn whole(&self) -> [u8; SECTOR] {
-        let mut whole = [0; SECTOR];
-        self.read(&mut whole);
-        whole
+    pub(crate) fn to_bytes(&self) -> [u8; SECTOR] {
+        let mut full = [0; SECTOR];
+        self.read(&mut full);
+        full
     }
 
     /// The op, view and index of its write, which the trailer holds unencrypted
@@ -55,9 +55,9 @@ impl Sector {
 
     /// Flips bits of one byte.
     pub(crate) fn flip(&mut self, at: usize, bits: u8) {
-        let mut whole = self.whole();
-        whole[at] ^= bits;
-        *self = Self::of(&whole);
+        let mut full = self.to_bytes();
+        full[at] ^= bits;
+        *self = Self::of(&full);
     }
 }
 
@@ -73,19 +73,19 @@ mod tests {
 
     #[test]
     fn a_sector_round_trips_and_its_padding_is_not_stored() {
-        for said in [0, 1, STEP, STEP + 1, 1_000, SECTOR - TAIL - 1, SECTOR - TAIL, SECTOR - 1, SECTOR] {
-            let mut whole = [0; SECTOR];
-            whole[..said].fill(7);
-            whole[SECTOR - 1] = 9;
-            let mut sector = Sector::of(&whole);
-            assert!(sector.0.len() <= (said + STEP).min(SECTOR - TAIL) + TAIL, "{said} bytes are said");
+        for used in [0, 1, STEP, STEP + 1, 1_000, SECTOR - TAIL - 1, SECTOR - TAIL, SECTOR - 1, SECTOR] {
+            let mut full = [0; SECTOR];
+            full[..used].fill(7);
+            full[SECTOR - 1] = 9;
+            let mut sector = Sector::of(&full);
+            assert!(sector.0.len() <= (used + STEP).min(SECTOR - TAIL) + TAIL, "{used} bytes are said");
             for at in [0, 5, 2_000, SECTOR - TAIL - 1, SECTOR - TAIL, SECTOR - 1] {
                 sector.flip(at, 0x80);
-                whole[at] ^= 0x80;
+                full[at] ^= 0x80;
                 for len in [SECTOR, SECTOR - 1, SECTOR - TAIL, 100, 0] {
                     let mut read = vec![1; len];
                     sector.read(&mut read);
-                    assert_eq!(read, whole[..len], "{said} bytes said, byte {at} changed");
+                    assert_eq!(read, full[..len], "{used} bytes said, byte {at} changed");
                 }
             }
         }

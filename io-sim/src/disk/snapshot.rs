@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Cells, Disk, Harm};
+use super::{Cells, Corruption, Disk};
 use crate::disk::sector::Sector;
 use tigerchat_core::store::layout::SECTOR;
 
@@ -10,7 +10,7 @@ use tigerchat_core::store::layout::SECTOR;
 #[derive(Debug)]
 pub struct Image {
     sectors: Vec<Option<Sector>>,
-    damaged: BTreeMap<usize, Harm>,
+    damaged: BTreeMap<usize, Corruption>,
     lost: BTreeSet<usize>,
     unreadable: BTreeSet<usize>,
 }
@@ -46,7 +46,7 @@ impl Disk {
         }
         self.replaced = BTreeSet::new();
         (self.damaged, self.lost, self.unreadable) = (image.damaged, image.lost, image.unreadable);
-        (self.dirty, self.astray, self.recent, self.unwritten) = Default::default();
+        (self.dirty, self.misdirected, self.recent, self.unwritten) = Default::default();
     }
 }
 

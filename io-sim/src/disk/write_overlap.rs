@@ -20,13 +20,13 @@ impl Disk {
             DiskOp::Discard { offset, len, .. } => (*offset, *len),
             DiskOp::Read { .. } | DiskOp::Sync { .. } => return,
         };
-        let is_beside = |other: u64, also: u64| offset + len <= other || other + also <= offset;
+        let is_disjoint = |other: u64, also: u64| offset + len <= other || other + also <= offset;
         let is_discarding = matches!(op, DiskOp::Discard { .. });
         for work in self.in_flight.values() {
             let clear = match work {
-                Work::Discard { offset: other, len: also, .. } => is_beside(*other, *also),
+                Work::Discard { offset: other, len: also, .. } => is_disjoint(*other, *also),
                 Work::Write { offset: other, data, .. } if is_discarding => {
-                    is_beside(*other, data.len() as u64)
+                    is_disjoint(*other, data.len() as u64)
                 }
                 _ => true,
             };

@@ -23,7 +23,7 @@ pub(super) struct ForeignEdge {
 
 impl ForeignEdge {
     /// Reads its replies from outgoing frames, since it has no process to receive them.
-    pub(super) fn hear(&mut self, to: Address, command: Command, bytes: &Bytes) {
+    pub(super) fn observe_frame(&mut self, to: Address, command: Command, bytes: &Bytes) {
         let header = FrameHeader::read_from_prefix(bytes).ok().filter(|_| to == Address::Edge(ID));
         if let (Some((header, _)), Command::Reply) = (header, command) {
             self.session = self.session.max(header.session());
@@ -61,7 +61,7 @@ impl World<'_> {
         let to = Address::Replica { shard: SHARD, replica: id_of(primary) };
         frame.seal(Address::Edge(ID), to, 1, self.events);
         let bytes = [frame.header.as_bytes(), frame.body()].concat();
-        let beside = self.replicas();
-        self.send(beside, to, Command::Request, bytes.into());
+        let edge = self.replicas();
+        self.send(edge, to, Command::Request, bytes.into());
     }
 }

@@ -89,10 +89,10 @@ enum Step {
     /// The foreign edge sends a request.
     SendMalformed,
     /// Injects brief crashes, cuts, slow links and leader transfers, until the drill has had this many.
-    Shake(u32),
+    InjectFaults(u32),
     /// Repeats steps this many times.
     Repeat(u32, &'static [Step]),
-    Until(Sight),
+    Until(Condition),
     /// Waits between this minimum and maximum, in milliseconds.
     Wait(u64, u64),
 }
@@ -108,7 +108,7 @@ enum To {
 
 /// A condition that a script waits for. Offsets are relative to the op of the last [`Step::Note`].
 #[derive(Clone, Copy, Debug)]
-enum Sight {
+enum Condition {
     /// Its log reaches this offset.
     Head(Place, u64),
     /// Some replica has committed up to this offset.
@@ -155,10 +155,10 @@ pub(crate) struct Drill {
     held: Vec<(Place, Zone)>,
     unflushed: Vec<(Place, Zone)>,
     away: BTreeSet<Place>,
-    shaken: u32,
+    faults_injected: u32,
     foreign_edge: ForeignEdge,
     replay: Option<Replay>,
-    is_whole: bool,
+    is_complete: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -174,7 +174,7 @@ struct Replay {
     command: Command,
     from: Place,
     to: Place,
-    said: Option<Bytes>,
+    recorded: Option<Bytes>,
 }
 
 /// The polling interval of a wait. `TIMEOUT` is its timeout.
@@ -183,7 +183,7 @@ const TIMEOUT: Duration = Duration::from_millis(2_500);
 /// Calls made after the script, to check that the shard still serves.
 const AFTERWARDS: u32 = 60;
 /// Ops that every voter must have executed before a script begins.
-const BEGUN: u64 = 6;
+const WARM_UP_OPS: u64 = 6;
 /// The operator's retry interval.
 const AGAIN: Duration = Duration::from_millis(3);
 /// A mean interval so long that the fault never recurs within a run.
@@ -195,7 +195,7 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 }
 
 /// The drill of this run, if it has one.
-pub(crate) fn draw(chance: Ppm, seed: u64) -> Option<usize> {
+pub(crate) fn sample(chance: Ppm, seed: u64) -> Option<usize> {
     let mut random = Random::new(seed, "drill", 0);
     random.chance(chance).then(|| random.index(SCRIPTS.len()))
 }
@@ -226,13 +226,13 @@ fn with_spares(drawn: &mut Drawn, spares: u8) {
 }
 
 impl Drill {
-    pub(crate) fn keeps_away(&self, place: Place) -> bool {
+    pub(crate) fn keeps_down(&self, place: Place) -> bool {
         self.away.contains(&place)
     }
 
     /// Inspects an outgoing frame, whose receiver may have no process.
-    pub(crate) fn hear(&mut self, from: Place, to: Address, command: Command, bytes: &Bytes) {
-        self.foreign_edge.hear(to, command, bytes);
+    pub(crate) fn observe_frame(&mut self, from: Place, to: Address, command: Command, bytes: &Bytes) {
+        self.foreign_edge.observe_frame(to, command, bytes);
         let Some(replay) = &mut self.replay else { return };
         let is_to = matches!(to, Address::Replica { replica, .. } if replica == id_of(replay.to));
         // Record only frames that identify their entry, since those mean the same at any time.
@@ -242,7 +242,7 @@ impl Drill {
             _ => true,
         });
         if names && is_to && (from, command) == (replay.from, replay.command) {
-            replay.said = Some(bytes.clone());
+            replay.recorded = Some(bytes.clone());
         }
     }
 
@@ -251,8 +251,8 @@ impl Drill {
     }
 
     /// The drill's name, and whether it completed every step.
-    pub(crate) fn told(&self) -> Option<(&'static str, bool)> {
-        (self.since > Instant(0)).then(|| (SCRIPTS[self.number].name, self.is_whole))
+    pub(crate) fn outcome(&self) -> Option<(&'static str, bool)> {
+        (self.since > Instant(0)).then(|| (SCRIPTS[self.number].name, self.is_complete))
     }
 
     /// Whether a write to this zone is held back.
@@ -302,14 +302,14 @@ impl World<'_> {
             };
             return self.schedule(self.now.after(wait), Event::Trouble(Trouble::Drill));
         }
-        self.drill.is_whole = self.drill.steps.is_empty();
+        self.drill.is_complete = self.drill.steps.is_empty();
         self.end_drill();
     }
 
     /// Whether replica 0 is primary and every voter has executed a few ops.
     fn is_ready_for_drill(&self) -> bool {
         let mut voters = (0..usize::from(self.drawn.shape.replicas)).map(|place| self.view_of(place));
-        self.primary() == Some(0) && voters.all(|view| view.is_some_and(|view| view.commit >= BEGUN))
+        self.primary() == Some(0) && voters.all(|view| view.is_some_and(|view| view.commit >= WARM_UP_OPS))
     }
 
     /// Ends all of the script's faults and heals the run.
@@ -325,12 +325,15 @@ impl World<'_> {
     fn take(&mut self, step: Step) -> Option<Duration> {
         match step {
             Step::Cut(links) => {
-                let links: Vec<_> = links.iter().map(|(from, to)| (self.who(*from), self.who(*to))).collect();
+                let links: Vec<_> = links
+                    .iter()
+                    .map(|(from, to)| (self.resolve_place(*from), self.resolve_place(*to)))
+                    .collect();
                 self.cut_for_drill(links);
             }
             Step::Partition(these, those) => {
                 let pairs = these.iter().flat_map(|one| those.iter().map(move |other| (*one, *other)));
-                let pairs = pairs.map(|(one, other)| (self.who(one), self.who(other)));
+                let pairs = pairs.map(|(one, other)| (self.resolve_place(one), self.resolve_place(other)));
                 let links = pairs.flat_map(|(one, other)| [(one, other), (other, one)]).collect();
                 self.cut_for_drill(links);
             }
@@ -346,7 +349,7 @@ impl World<'_> {
             }
             Step::Crash(places) => places.iter().for_each(|place| self.crash(*place, false)),
             Step::PowerCut(place) => self.crash(place, true),
-            Step::Start(places) => places.iter().for_each(|place| self.rise(*place)),
+            Step::Start(places) => places.iter().for_each(|place| self.start_for_drill(*place)),
             Step::CrashForever(place) => {
                 self.crash(place, false);
                 self.drill.away.insert(place);
@@ -358,34 +361,34 @@ impl World<'_> {
                 self.drill.noted = Noted { op: view.op, view: view.view, members };
             }
             Step::LoseEntry(place, behind) => self.lose_entry(place, self.drill.noted.op + behind),
-            Step::CorruptEntry(place, behind) => self.rot_entry(place, self.drill.noted.op + behind),
-            Step::CorruptState(place) => self.rot_state(place),
+            Step::CorruptEntry(place, behind) => self.corrupt_entry(place, self.drill.noted.op + behind),
+            Step::CorruptState(place) => self.corrupt_state(place),
             Step::Record(command, from, to) => {
-                self.drill.replay = Some(Replay { command, from, to, said: None });
+                self.drill.replay = Some(Replay { command, from, to, recorded: None });
             }
             Step::ReplayRecorded => self.replay_recorded(),
-            Step::Read(edge) => self.read_through_edge(self.who(edge)),
+            Step::Read(edge) => self.read_through_edge(self.resolve_place(edge)),
             Step::Change(to) => return self.change_members(to),
             Step::Propose(to) => return self.propose(to),
             Step::Lead(place) => return self.let_lead(place),
             // Later steps check the outcome.
             Step::Offer(place) => drop(self.hand_over(Some(place))),
             Step::SendMalformed => self.step_foreign_edge(),
-            Step::Shake(times) => return self.shake(times),
+            Step::InjectFaults(times) => return self.inject_brief_fault(times),
             Step::Repeat(..) => unreachable!("its steps are taken"),
-            Step::Until(sight) => return (!self.is_met(sight)).then_some(POLL),
+            Step::Until(condition) => return (!self.is_met(condition)).then_some(POLL),
             Step::Wait(least, most) => {
                 // Sampled at each poll, so the wait ends at a random time within the range.
                 let passed = self.now.since(self.drill.since);
                 let (least, most) = (Duration::from_millis(least), Duration::from_millis(most));
-                let goes_on = passed < least || (passed < most && self.random.chance(KEEP_WAITING));
-                return goes_on.then(|| (most / 16).max(POLL));
+                let continues = passed < least || (passed < most && self.random.chance(KEEP_WAITING));
+                return continues.then(|| (most / 16).max(POLL));
             }
         }
         None
     }
 
-    fn who(&self, place: Place) -> Place {
+    fn resolve_place(&self, place: Place) -> Place {
         if place < EDGE { place } else { self.replicas() + place - EDGE }
     }
 
@@ -404,38 +407,38 @@ impl World<'_> {
         self.drill.unflushed.clear();
     }
 
-    fn rise(&mut self, place: Place) {
+    fn start_for_drill(&mut self, place: Place) {
         if !self.processes[place].is_up() {
             self.start(place);
         }
     }
 
-    fn is_met(&self, sight: Sight) -> bool {
+    fn is_met(&self, condition: Condition) -> bool {
         let Noted { op, view, .. } = self.drill.noted;
         let of = |place: Place| self.view_of(place);
         let is = |place: Place, is: &dyn Fn(tigerchat_core::vsr::replica::ReplicaInfo) -> bool| {
             of(place).is_some_and(is)
         };
-        match sight {
-            Sight::Head(place, behind) => is(place, &|now| now.op >= op + behind),
-            Sight::Committed(behind) => {
+        match condition {
+            Condition::Head(place, behind) => is(place, &|now| now.op >= op + behind),
+            Condition::Committed(behind) => {
                 (0..self.replicas()).any(|place| is(place, &|now| now.commit >= op + behind))
             }
-            Sight::Knows(place, behind) => is(place, &|now| now.commit_max >= op + behind),
-            Sight::NewLeader => self.primary().is_some_and(|place| is(place, &|now| now.view > view)),
-            Sight::Beyond(place) => is(place, &|now| now.view > view),
-            Sight::NormalAt(place, behind) => {
+            Condition::Knows(place, behind) => is(place, &|now| now.commit_max >= op + behind),
+            Condition::NewLeader => self.primary().is_some_and(|place| is(place, &|now| now.view > view)),
+            Condition::Beyond(place) => is(place, &|now| now.view > view),
+            Condition::NormalAt(place, behind) => {
                 is(place, &|now| now.status == Status::Normal && now.op >= op + behind)
             }
-            Sight::AtEnd(place) => {
+            Condition::AtEnd(place) => {
                 let interval = self.layout().interval();
                 is(place, &|now| now.commit > 0 && now.commit % interval == 0 && now.op == now.commit)
             }
-            Sight::Ahead(place, other) => {
+            Condition::Ahead(place, other) => {
                 is(place, &|now| of(other).is_some_and(|other| now.checkpoint > other.checkpoint))
             }
-            Sight::Transferring(place) => is(place, &|now| now.transferring),
-            Sight::Members(place) => {
+            Condition::Transferring(place) => is(place, &|now| now.transferring),
+            Condition::Members(place) => {
                 self.replica(place).is_some_and(|one| one.members().number > self.drill.noted.members)
             }
         }
@@ -487,7 +490,7 @@ impl World<'_> {
     }
 
     fn replay_recorded(&mut self) {
-        let Some(Replay { command, from, to, said: Some(bytes) }) = &self.drill.replay else { return };
+        let Some(Replay { command, from, to, recorded: Some(bytes) }) = &self.drill.replay else { return };
         let (command, from, to, bytes) = (*command, *from, *to, bytes.clone());
         self.schedule(self.now, Event::Arrival { from, to, command, bytes, connection: None, number: 0 });
     }
@@ -501,11 +504,11 @@ impl World<'_> {
     }
 
     /// Injects one brief random fault.
-    fn shake(&mut self, times: u32) -> Option<Duration> {
-        if self.drill.shaken == times {
+    fn inject_brief_fault(&mut self, times: u32) -> Option<Duration> {
+        if self.drill.faults_injected == times {
             return None;
         }
-        self.drill.shaken += 1;
+        self.drill.faults_injected += 1;
         self.join();
         let replicas = self.replicas();
         let (one, other) = (self.random.index(replicas), self.random.index(replicas));
@@ -545,17 +548,17 @@ mod tests {
     fn every_drill_completes_in_some_run() {
         for (number, story) in SCRIPTS.iter().enumerate() {
             let recipes = (0..).map(|seed| Recipe::of(&Plan::DRILLS, seed));
-            let (mut worlds, mut whole) = (0, 0);
+            let (mut worlds, mut complete) = (0, 0);
             for recipe in recipes.filter(|recipe| recipe.drawn().drill == Some(number)).take(50) {
                 let mut observer = |_: &crate::observe::history::Observation| ControlFlow::Continue(());
                 let report = crate::run_recipe(&recipe, &mut observer, None);
                 worlds += 1;
-                whole += u32::from(report.story.is_some_and(|(_, whole)| whole));
-                if worlds >= 10 && whole * 8 >= worlds {
+                complete += u32::from(report.story.is_some_and(|(_, complete)| complete));
+                if worlds >= 10 && complete * 8 >= worlds {
                     break;
                 }
             }
-            assert!(whole * 8 >= worlds, "{}: {whole} of {worlds} runs completed it", story.name);
+            assert!(complete * 8 >= worlds, "{}: {complete} of {worlds} runs completed it", story.name);
         }
     }
 }

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use tigerchat_core::wire::frame::Command;
 
-use super::Sight::{
+use super::Condition::{
     Ahead, AtEnd, Beyond, Committed, Head, Knows, Members, NewLeader, NormalAt, Transferring,
 };
 use super::Step::{
     Change, CorruptEntry, CorruptState, Crash, CrashForever, Cut, DropFrames, FailReadsAfter, Hold,
-    HoldFlush, Lead, LoseEntry, Note, Offer, Partition, PowerCut, Propose, Read, Reconnect, Record, Release,
-    Repeat, Replace, ReplayRecorded, SendMalformed, Shake, Start, Until, Wait,
+    HoldFlush, InjectFaults, Lead, LoseEntry, Note, Offer, Partition, PowerCut, Propose, Read, Reconnect,
+    Record, Release, Repeat, Replace, ReplayRecorded, SendMalformed, Start, Until, Wait,
 };
 use super::{EDGE, Script, Step, To, with_spares};
 use crate::disk::Once;
@@ -18,7 +18,7 @@ use crate::faults::Drawn;
 use crate::nemesis::crash_points::Zone;
 use crate::world::random::ALWAYS;
 
-fn as_it_is(_: &mut Drawn) {}
+fn unchanged(_: &mut Drawn) {}
 
 /// Makes log replay after a restart slow.
 fn one_by_one(drawn: &mut Drawn) {
@@ -43,7 +43,7 @@ fn of_replicas(drawn: &mut Drawn, replicas: u8, copies: u8) {
 }
 
 /// Kills and restarts replica 1 while it writes its superblock.
-const KILLED_AS_IT_WRITES: &[Step] =
+const KILL_DURING_WRITE: &[Step] =
     &[HoldFlush(Zone::Superblock, &[1]), Wait(1, 12), Crash(&[1]), Release, Start(&[1]), Wait(20, 60)];
 
 /// A seed selects its script by index, so the order matters.
@@ -106,7 +106,7 @@ pub(super) const SCRIPTS: [Script; 32] = [
         ],
     },
     // Many small faults, to find unforeseen cases.
-    Script { name: "unrest", shape: as_it_is, victim: None, steps: &[Shake(150)] },
+    Script { name: "unrest", shape: unchanged, victim: None, steps: &[InjectFaults(150)] },
     // A standby is promoted as the primary crashes, learns of it while the primary is briefly back, and is
     // needed from then on (H17).
     Script {
@@ -311,7 +311,7 @@ pub(super) const SCRIPTS: [Script; 32] = [
     // One replica enters the next view alone, crashes, and is unsure of its head (H24).
     Script {
         name: "alone-and-uncertain",
-        shape: as_it_is,
+        shape: unchanged,
         victim: Some(2),
         steps: &[
             Note(2),
@@ -329,7 +329,7 @@ pub(super) const SCRIPTS: [Script; 32] = [
     // (H32).
     Script {
         name: "lost-past-the-head",
-        shape: as_it_is,
+        shape: unchanged,
         victim: Some(1),
         steps: &[
             Partition(&[2], &[0, 1]),
@@ -352,7 +352,7 @@ pub(super) const SCRIPTS: [Script; 32] = [
     // The same, with a truncated entry of an earlier view under the lost write (H32).
     Script {
         name: "cut-off-below-the-lost",
-        shape: as_it_is,
+        shape: unchanged,
         victim: Some(1),
         steps: &[
             Hold(Zone::Log, &[0]),
@@ -391,7 +391,7 @@ pub(super) const SCRIPTS: [Script; 32] = [
     // The same, and the first reads of the entries that witness it fail (H32).
     Script {
         name: "witnesses-refused",
-        shape: as_it_is,
+        shape: unchanged,
         victim: Some(1),
         steps: &[
             Partition(&[2], &[0, 1]),
@@ -410,7 +410,7 @@ pub(super) const SCRIPTS: [Script; 32] = [
     // Reads of the newest entries are misdirected to blank sectors, and their other holder stays down (H29).
     Script {
         name: "newest-read-astray",
-        shape: as_it_is,
+        shape: unchanged,
         victim: Some(1),
         steps: &[
             Partition(&[2], &[0, 1]),
@@ -523,7 +523,7 @@ pub(super) const SCRIPTS: [Script; 32] = [
             // Makes the superblock's data for a new view span more than one sector.
             Note(0),
             Until(Committed(30)),
-            Repeat(6, &[Lead(2), Repeat(1, KILLED_AS_IT_WRITES), Lead(0), Repeat(1, KILLED_AS_IT_WRITES)]),
+            Repeat(6, &[Lead(2), Repeat(1, KILL_DURING_WRITE), Lead(0), Repeat(1, KILL_DURING_WRITE)]),
         ],
     },
     // A read goes to a primary that has yet to store the membership that the others already use (H48).
@@ -558,7 +558,7 @@ pub(super) const SCRIPTS: [Script; 32] = [
     // Valid frames carry undecodable commands (H49).
     Script {
         name: "strange-commands",
-        shape: as_it_is,
+        shape: unchanged,
         victim: None,
         steps: &[
             SendMalformed,
@@ -713,7 +713,7 @@ pub(super) const SCRIPTS: [Script; 32] = [
     // A leader transfer reaches its target after the others have moved on without it (H58).
     Script {
         name: "late-offer",
-        shape: as_it_is,
+        shape: unchanged,
         victim: None,
         steps: &[
             Record(Command::HandOver, 0, 2),
@@ -736,15 +736,21 @@ pub(super) const SCRIPTS: [Script; 32] = [
     // Many small faults, then power cuts, and one replica of three is gone permanently.
     Script {
         name: "unrest-and-one-gone",
-        shape: as_it_is,
+        shape: unchanged,
         victim: None,
-        steps: &[Shake(40), PowerCut(1), PowerCut(2), CrashForever(0), Start(&[1, 2]), Wait(50, 300)],
+        steps: &[InjectFaults(40), PowerCut(1), PowerCut(2), CrashForever(0), Start(&[1, 2]), Wait(50, 300)],
     },
     // Many small faults among five replicas while superblock writes stall on one, to find unforeseen cases.
     Script {
         name: "unrest-of-five",
         shape: |drawn| of_replicas(drawn, 5, 3),
         victim: None,
-        steps: &[Shake(60), Hold(Zone::Superblock, &[1]), Shake(90), Release, Shake(150)],
+        steps: &[
+            InjectFaults(60),
+            Hold(Zone::Superblock, &[1]),
+            InjectFaults(90),
+            Release,
+            InjectFaults(150),
+        ],
     },
 ];

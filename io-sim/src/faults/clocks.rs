@@ -16,11 +16,11 @@ pub struct Clocks {
 }
 
 impl Clocks {
-    pub(super) fn draw(random: &mut Random) -> Self {
+    pub(super) fn sample(random: &mut Random) -> Self {
         Self {
             offset: ms(0..=1_500, random),
             drift: *random.pick(&[0, 200, 5_000, 20_000]),
-            steps: random.chance(500_000).then(|| ClockSteps::draw(random)),
+            steps: random.chance(500_000).then(|| ClockSteps::sample(random)),
         }
     }
 }
@@ -37,7 +37,7 @@ pub struct ClockSteps {
 }
 
 impl ClockSteps {
-    fn draw(random: &mut Random) -> Self {
+    fn sample(random: &mut Random) -> Self {
         let most = *random.pick(&[5, 200, 2_000, 60_000, 3_600_000]);
         Self {
             every: ms(200..=2_000, random),

@@ -19,7 +19,7 @@ pub struct Latency {
 }
 
 impl Latency {
-    pub(super) fn draw(random: &mut Random) -> Self {
+    pub(super) fn sample(random: &mut Random) -> Self {
         Self {
             base: us(if random.chance(LONG) { 500..=3_000 } else { 10..=500 }, random),
             uneven: *random.pick(&[1, 1, 2, 5]),
@@ -47,7 +47,7 @@ pub struct FrameFaults {
 }
 
 impl FrameFaults {
-    pub(super) fn draw(random: &mut Random) -> Self {
+    pub(super) fn sample(random: &mut Random) -> Self {
         let mut ppm = |highest: Ppm| match random.below(3) {
             0 => 0,
             _ => ppm_up_to(highest, random),
@@ -70,7 +70,7 @@ pub struct Bandwidth {
 }
 
 impl Bandwidth {
-    pub(super) fn draw(random: &mut Random) -> Self {
+    pub(super) fn sample(random: &mut Random) -> Self {
         // Roughly log-uniform, so low rates are as likely as high ones.
         let doublings = random.within(0..=5);
         Self { rate: random.within(60_000..=120_000) << doublings, buffer: random.within(1..=16) * 1024 }
@@ -88,7 +88,7 @@ pub struct SlowLinks {
 }
 
 impl SlowLinks {
-    pub(super) fn draw(random: &mut Random) -> Self {
+    pub(super) fn sample(random: &mut Random) -> Self {
         let least = ms(20..=150, random);
         Self {
             every: ms(300..=2_000, random),
@@ -116,7 +116,7 @@ pub struct Partitions {
 }
 
 impl Partitions {
-    pub(super) fn draw(random: &mut Random) -> Self {
+    pub(super) fn sample(random: &mut Random) -> Self {
         let least = ms(10..=150, random);
         let mut shapes: Vec<_> = PartitionShape::ALL.into_iter().filter(|_| random.chance(400_000)).collect();
         shapes.push(*random.pick(&[PartitionShape::Isolate, PartitionShape::Split]));

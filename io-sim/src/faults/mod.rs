@@ -86,63 +86,63 @@ impl Plan {
     /// Samples the configuration of a seed's run.
     #[must_use]
     pub fn draw(&self, seed: u64) -> Drawn {
-        match drills::draw(self.drills, seed) {
+        match drills::sample(self.drills, seed) {
             Some(story) => drills::set_up(Self::CALM.draw(seed), story),
-            None if self.long => long::stretch(self.draw_faults(seed).without_membership_conflicts(), seed),
-            None => self.draw_faults(seed).without_membership_conflicts(),
+            None if self.long => long::stretch(self.sample_faults(seed).without_membership_conflicts(), seed),
+            None => self.sample_faults(seed).without_membership_conflicts(),
         }
     }
 
-    fn draw_faults(&self, seed: u64) -> Drawn {
+    fn sample_faults(&self, seed: u64) -> Drawn {
         let mut random = Random::new(seed, "plan", 0);
-        let shape = Shape::draw(&mut random, seed);
-        let frames = random.chance(self.frames).then(|| FrameFaults::draw(&mut random));
-        let partitions = random.chance(self.partitions).then(|| Partitions::draw(&mut random));
-        let bandwidth = random.chance(self.links / 2).then(|| Bandwidth::draw(&mut random));
-        let slow_links = random.chance(self.links).then(|| SlowLinks::draw(&mut random));
+        let shape = Shape::sample(&mut random, seed);
+        let frames = random.chance(self.frames).then(|| FrameFaults::sample(&mut random));
+        let partitions = random.chance(self.partitions).then(|| Partitions::sample(&mut random));
+        let bandwidth = random.chance(self.links / 2).then(|| Bandwidth::sample(&mut random));
+        let slow_links = random.chance(self.links).then(|| SlowLinks::sample(&mut random));
         let resets = random.chance(self.links).then(|| ms(300..=3_000, &mut random));
         let power = random.chance(self.power);
-        let crashes = random.chance(self.crashes).then(|| Crashes::draw(&mut random, power));
+        let crashes = random.chance(self.crashes).then(|| Crashes::sample(&mut random, power));
         let ambushes = random.chance(self.crashes / 2).then(|| ms(300..=1_500, &mut random));
         let aims = if random.chance(self.aims) { crash_points::draw(seed, &mut random) } else { Vec::new() };
         let depositions = random.chance(self.depositions).then(|| ms(300..=1_500, &mut random));
-        let slow_disk = random.chance(self.disks).then(|| SlowDisk::draw(&mut random, shape.replicas));
-        let damage = random.chance(self.damage).then(|| Damage::draw(&mut random, &shape));
-        let disk_errors = random.chance(self.disks).then(|| DiskErrors::draw(&mut random));
-        let full_disk = random.chance(self.disks / 2).then(|| FullDisk::draw(seed, &mut random));
-        let pauses = random.chance(self.pauses).then(|| Pauses::draw(&mut random));
+        let slow_disk = random.chance(self.disks).then(|| SlowDisk::sample(&mut random, shape.replicas));
+        let damage = random.chance(self.damage).then(|| Damage::sample(&mut random, &shape));
+        let disk_errors = random.chance(self.disks).then(|| DiskErrors::sample(&mut random));
+        let full_disk = random.chance(self.disks / 2).then(|| FullDisk::sample(seed, &mut random));
+        let pauses = random.chance(self.pauses).then(|| Pauses::sample(&mut random));
         let outsider = random.chance(self.outsider).then(|| ms(5..=100, &mut random));
-        let clocks = random.chance(self.clocks).then(|| Clocks::draw(&mut random));
+        let clocks = random.chance(self.clocks).then(|| Clocks::sample(&mut random));
         let breaks = random.chance(self.connections).then(|| ms(400..=6000, &mut random));
         let hand_overs = random.chance(self.hand_overs).then(|| ms(100..=2_000, &mut random));
         let (hostile, broken) = (random.chance(self.hostile), random.chance(self.broken));
-        let erasures = Erasures::draw(seed, &shape, damage.as_ref());
+        let erasures = Erasures::sample(seed, &shape, damage.as_ref());
         Drawn {
-            keeping: retention::draw(seed, &shape, erasures.as_ref()),
-            hears_once: Random::new(seed, "again", 0).chance(HEARS_ONCE),
-            timing: Timing::draw(seed),
-            members: random.chance(self.members).then(|| Changes::draw(&mut random)),
+            keeping: retention::sample(seed, &shape, erasures.as_ref()),
+            hears_once: Random::new(seed, "again", 0).chance(REJECTS_REPLAYS),
+            timing: Timing::sample(seed),
+            members: random.chance(self.members).then(|| Changes::sample(&mut random)),
             erasures,
-            latency: Latency::draw(&mut random),
-            disk: DiskSpeed::draw(&mut random),
-            work: Work::draw(&mut random, hostile, shape.spare_blocks > 0),
+            latency: Latency::sample(&mut random),
+            disk: DiskSpeed::sample(&mut random),
+            work: Work::sample(&mut random, hostile, shape.spare_blocks > 0),
             faulty_for: ms(1_000..=3_000, &mut random),
             frames,
             partitions,
-            apart: edge_partition::draw(self.partitions / 2, shape.replicas, seed),
+            apart: edge_partition::sample(self.partitions / 2, shape.replicas, seed),
             crashes,
             ambushes,
             aims,
             depositions,
-            branches: rare_branches::draw(self.crashes, seed),
-            echoes: stale_ack::draw(self.crashes, seed),
-            heirs: abandoned_view::draw(self.crashes, &shape, seed),
+            branches: rare_branches::sample(self.crashes, seed),
+            echoes: stale_ack::sample(self.crashes, seed),
+            heirs: abandoned_view::sample(self.crashes, &shape, seed),
             hand_overs,
             slow_disk,
             damage,
             disk_errors,
             full_disk,
-            stalls: Stalls::draw(self.disks / 2, seed),
+            stalls: Stalls::sample(self.disks / 2, seed),
             pauses,
             outsider,
             clocks,
@@ -156,9 +156,9 @@ impl Plan {
             in_part: IN_PART,
             breaks,
             broken,
-            rolling: Rolling::draw(self.releases, seed),
-            reformat: reformat::draw(self.reformats, seed),
-            older: disk_rollback::draw(self.older, seed),
+            rolling: Rolling::sample(self.releases, seed),
+            reformat: reformat::sample(self.reformats, seed),
+            older: disk_rollback::sample(self.older, seed),
             drill: None,
             shape,
         }
@@ -257,10 +257,10 @@ pub struct Timing {
 }
 
 impl Timing {
-    fn draw(seed: u64) -> Self {
+    fn sample(seed: u64) -> Self {
         let chance = |of: &str, chance| Random::new(seed, of, 0).chance(chance);
         Self {
-            troubled_birth: chance("birth", TROUBLED_BIRTH),
+            troubled_birth: chance("birth", BOOTSTRAP_FAULTS),
             patient: chance("patience", PATIENT),
             progress: 12,
             wraps: 0,
@@ -274,10 +274,10 @@ impl Drawn {
     /// so runs with disk faults never have fewer voters and never lose an entire disk. No minority stays
     /// broken, because the final members are not known in advance.
     fn without_membership_conflicts(mut self) -> Self {
-        let harmed = self.damage.is_some() || self.disk_errors.is_some() || self.full_disk.is_some();
+        let has_disk_faults = self.damage.is_some() || self.disk_errors.is_some() || self.full_disk.is_some();
         if let Some(changes) = &mut self.members {
             self.broken = false;
-            if harmed {
+            if has_disk_faults {
                 (changes.lost_disk, changes.least_voters) = (0, self.shape.replicas);
             }
         }
@@ -306,7 +306,7 @@ pub struct Changes {
 }
 
 impl Changes {
-    fn draw(random: &mut Random) -> Self {
+    fn sample(random: &mut Random) -> Self {
         Self {
             every: ms(40..=600, random),
             spares: u8::try_from(random.within(1..=5)).expect("at most 5"),
@@ -334,10 +334,10 @@ const SLOW_READERS: Ppm = 200_000;
 const HALF_OPEN: Ppm = 300_000;
 const IN_PART: Ppm = 500_000;
 
-const HEARS_ONCE: Ppm = 500_000;
+const REJECTS_REPLAYS: Ppm = 500_000;
 const LATECOMER: Ppm = 650_000;
 const PATIENT: Ppm = 600_000;
-const TROUBLED_BIRTH: Ppm = 200_000;
+const BOOTSTRAP_FAULTS: Ppm = 200_000;
 
 /// The share of runs with encrypted disks.
 const SEALED: Ppm = 300_000;
@@ -397,7 +397,7 @@ impl Shape {
         Quorums::of(self.replicas, self.replication_quorum).expect("only safe quorums are drawn")
     }
 
-    fn draw(random: &mut Random, seed: u64) -> Self {
+    fn sample(random: &mut Random, seed: u64) -> Self {
         let pipeline = random.within(1..=8);
         let wal_most = *random.pick(&[16, 16, 32, 64]);
         let replicas = *random.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 4, 4, 5, 5, 5, 6, 7]);
@@ -429,7 +429,7 @@ impl Shape {
             block_sectors: *random.pick(&[1, 1, 2]),
             spare_blocks: 0,
             room_messages: *random.pick(&[20, 50, 100, 0]),
-            room_age_s: draw_age(seed),
+            room_age_s: sample_age(seed),
             keys: *random.pick(&[100, 1_024, 1_024, 1_024]),
             fan_out: *Random::new(seed, "merging", 0).pick(&[2, 2, 2, 3, 5, 24]),
             names: !Random::new(seed, "older tables", 0).chance(OLDER_TABLES),
@@ -439,7 +439,7 @@ impl Shape {
         if edges > 1 && Random::new(seed, "an edge too many", 0).chance(EDGE_TOO_MANY) {
             return Self { sessions: u16::from(edges) - 1, ..shape };
         }
-        match retention::draw_spare(seed, shape.sessions, edges) {
+        match retention::sample_spare(seed, shape.sessions, edges) {
             0 => shape,
             // Only the operator lets messages expire.
             spare_blocks => Self { spare_blocks, room_messages: 0, room_age_s: 0, ..shape },
@@ -447,7 +447,7 @@ impl Shape {
     }
 }
 
-fn draw_age(seed: u64) -> u32 {
+fn sample_age(seed: u64) -> u32 {
     let mut random = Random::new(seed, "ages", 0);
     if random.chance(AGED) { *random.pick(&[1, 2, 4]) } else { 0 }
 }
@@ -480,7 +480,7 @@ pub struct Crashes {
 }
 
 impl Crashes {
-    fn draw(random: &mut Random, power: bool) -> Self {
+    fn sample(random: &mut Random, power: bool) -> Self {
         let mut ppm = |highest: u64| u32::try_from(random.within(0..=highest)).expect("a million at most");
         let power = if power { ppm(ALWAYS.into()) } else { 0 };
         let (all, edges, at_primary) = (ppm(250_000), ppm(400_000), ppm(ALWAYS.into()));
@@ -511,7 +511,7 @@ pub struct DiskSpeed {
 }
 
 impl DiskSpeed {
-    fn draw(random: &mut Random) -> Self {
+    fn sample(random: &mut Random) -> Self {
         let slow = random.chance(LONG);
         let (flush, more) = if slow { (500..=3_000, 4_000) } else { (30..=600, 600) };
         let flush = us(flush, random);
@@ -533,7 +533,7 @@ pub struct SlowDisk {
 }
 
 impl SlowDisk {
-    fn draw(random: &mut Random, replicas: u8) -> Self {
+    fn sample(random: &mut Random, replicas: u8) -> Self {
         Self {
             replica: u8::try_from(random.below(replicas.into())).expect("below a u8"),
             factor: u32::try_from(random.within(3..=200)).expect("small"),
@@ -555,7 +555,7 @@ pub struct Damage {
 }
 
 impl Damage {
-    fn draw(random: &mut Random, shape: &Shape) -> Self {
+    fn sample(random: &mut Random, shape: &Shape) -> Self {
         let most = Self::victims_max(&shape.quorums());
         let replicas = shape.replicas;
         let count = random.within(u64::from(most.min(1))..=most.into());
@@ -584,7 +584,7 @@ pub struct DiskErrors {
 }
 
 impl DiskErrors {
-    fn draw(random: &mut Random) -> Self {
+    fn sample(random: &mut Random) -> Self {
         Self {
             read: ppm_up_to(20_000, random),
             misdirected_read: ppm_up_to(10_000, random),
@@ -606,7 +606,7 @@ pub struct FullDisk {
 }
 
 impl FullDisk {
-    fn draw(seed: u64, random: &mut Random) -> Self {
+    fn sample(seed: u64, random: &mut Random) -> Self {
         let least = ms(20..=100, random);
         Self {
             has_its_place: Random::new(seed, "growth", 0).chance(500_000),
@@ -629,7 +629,7 @@ pub struct Pauses {
 }
 
 impl Pauses {
-    fn draw(random: &mut Random) -> Self {
+    fn sample(random: &mut Random) -> Self {
         let least = ms(5..=80, random);
         Self {
             every: ms(300..=2_500, random),
@@ -663,7 +663,7 @@ pub struct Work {
 }
 
 impl Work {
-    fn draw(random: &mut Random, hostile: bool, grid_is_small: bool) -> Self {
+    fn sample(random: &mut Random, hostile: bool, grid_is_small: bool) -> Self {
         Self {
             users: u8::try_from(random.within(2..=6)).expect("at most 6"),
             rooms: u8::try_from(random.within(1..=3)).expect("at most 3"),

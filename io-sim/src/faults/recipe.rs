@@ -367,8 +367,8 @@ mod tests {
             ("world seed=1\nworld seed=2", "a second"),
             ("world seed=1\nonly-troubles x", "x is not a number"),
         ] {
-            let said = Recipe::parse(text).unwrap_err();
-            assert!(said.contains(complaint), "{text}: {said}");
+            let error = Recipe::parse(text).unwrap_err();
+            assert!(error.contains(complaint), "{text}: {error}");
         }
     }
 
@@ -377,16 +377,16 @@ mod tests {
         let seeds =
             || (0..300).map(|seed| Recipe::of(&Plan::SWARM, seed)).chain([Recipe::of(&Plan::LONG, 0)]);
         for (at, switch) in OFF.iter().enumerate() {
-            let turned = seeds().any(|whole| {
-                let less = Recipe { off: [at].into(), ..whole.clone() };
-                less.drawn() != whole.drawn()
+            let turned = seeds().any(|full| {
+                let less = Recipe { off: [at].into(), ..full.clone() };
+                less.drawn() != full.drawn()
             });
             assert!(turned, "{} changes no seed", switch.name);
         }
         let mut recipe = Recipe::of(&Plan::SWARM, 1);
-        let whole = recipe.drawn();
+        let full = recipe.drawn();
         recipe.numbers = [Some(u64::MAX); NUMBERS.len()];
-        assert_eq!(recipe.drawn(), whole);
+        assert_eq!(recipe.drawn(), full);
     }
 
     #[test]

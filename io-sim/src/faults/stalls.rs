@@ -23,7 +23,7 @@ pub struct Stalls {
 }
 
 impl Stalls {
-    pub(super) fn draw(chance: Ppm, seed: u64) -> Option<Self> {
+    pub(super) fn sample(chance: Ppm, seed: u64) -> Option<Self> {
         let random = &mut Random::new(seed, "stalls", 0);
         random.chance(chance).then(|| {
             let least = ms(10..=150, random);

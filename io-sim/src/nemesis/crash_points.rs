@@ -115,7 +115,7 @@ const RARE_COMMANDS: [Command; 8] = [
 /// All pairs that a swarm must try.
 #[must_use]
 pub fn pairs() -> Vec<Pair> {
-    [common(), seldom()].concat()
+    [common(), rare()].concat()
 }
 
 /// The pairs whose points most runs pass.
@@ -128,7 +128,7 @@ fn common() -> Vec<Pair> {
 }
 
 /// The pairs whose points few runs pass.
-fn seldom() -> Vec<Pair> {
+fn rare() -> Vec<Pair> {
     let frames =
         RARE_COMMANDS.into_iter().flat_map(|command| [Point::Send(command), Point::Receive(command)]);
     let others = [Point::Receive(Command::Reconfigure), Point::Become(Status::RecoveringHead)];
@@ -192,7 +192,7 @@ const AT_ONCE: Ppm = 400_000;
 #[must_use]
 pub fn draw(seed: u64, random: &mut Random) -> Vec<Aim> {
     let mut aims = Vec::new();
-    for (pairs, each) in [(common(), AIMS), (seldom(), RARE_AIMS)] {
+    for (pairs, each) in [(common(), AIMS), (rare(), RARE_AIMS)] {
         for turn in (0..each).map(|turn| seed.wrapping_mul(each).wrapping_add(turn)) {
             // A step coprime to the number of pairs visits all of them, and spreads out similar ones.
             let at = turn % pairs.len() as u64 * STEP % pairs.len() as u64;

@@ -18,7 +18,7 @@ use crate::world::network::Place;
 use crate::world::random::{Ppm, Random};
 
 /// The mean time from snapshot to rollback, if this run has one.
-pub(crate) fn draw(chance: Ppm, seed: u64) -> Option<Duration> {
+pub(crate) fn sample(chance: Ppm, seed: u64) -> Option<Duration> {
     let mut random = Random::new(seed, "older", 0);
     random.chance(chance).then(|| Duration::from_millis(random.within(50..=500)))
 }
@@ -71,11 +71,11 @@ impl World<'_> {
         let Some(members) = self.newest_members().filter(|_| self.losable_disks().contains(place)) else {
             return false;
         };
-        let heard = |other: Place| {
+        let received = |other: Place| {
             let replica = self.replica(other);
             replica.is_some_and(|replica| replica.heard_beyond(id_of(*place), superblock))
         };
-        members.voters().map(|id| usize::from(id.0)).filter(|other| other != place).all(heard)
+        members.voters().map(|id| usize::from(id.0)).filter(|other| other != place).all(received)
     }
 
     /// Removes a rolled-back disk that is not rejected yet, because a crash may have erased the peers'

@@ -25,7 +25,7 @@ pub struct Apart {
     pub for_good: bool,
 }
 
-pub(crate) fn draw(chance: Ppm, replicas: u8, seed: u64) -> Option<Apart> {
+pub(crate) fn sample(chance: Ppm, replicas: u8, seed: u64) -> Option<Apart> {
     let mut random = Random::new(seed, "edges apart", 0);
     if replicas < 2 || !random.chance(chance) {
         return None;
@@ -36,7 +36,7 @@ pub(crate) fn draw(chance: Ppm, replicas: u8, seed: u64) -> Option<Apart> {
 }
 
 impl World<'_> {
-    pub(crate) fn set_edge_apart(&mut self) {
+    pub(crate) fn partition_edge(&mut self) {
         let Some(Apart { every, lasting, .. }) = self.drawn.apart.clone() else { return };
         self.schedule_fault(every, Trouble::Apart);
         let Some(primary) = self.primary() else { return };
@@ -49,7 +49,7 @@ impl World<'_> {
 
     /// After healing, leaves one edge connected to a single healthy replica, primary or not. Skipped when the
     /// membership changes, because that replica might be removed.
-    pub(crate) fn leave_edge_apart(&mut self) {
+    pub(crate) fn keep_edge_partitioned(&mut self) {
         if self.drawn.members.is_some() || !self.drawn.apart.as_ref().is_some_and(|apart| apart.for_good) {
             return;
         }

@@ -69,7 +69,7 @@ impl Harm {
     ];
 
     /// Whether this may hit any replica's disk, not only a victim's.
-    fn hits_anybody(self) -> bool {
+    fn hits_any_replica(self) -> bool {
         matches!(self, Self::Superblock | Self::LostCopy)
     }
 }
@@ -113,7 +113,7 @@ pub fn harm(
     random: &mut Random,
 ) -> bool {
     let log = log_of(layout);
-    let may_harm_log = !disk.has_lost_write(log.clone());
+    let may_corrupt_log = !disk.has_lost_write(log.clone());
     match harm {
         Harm::Superblock => {
             let Some(copy) = spare_copy(disk, random) else { return false };
@@ -124,11 +124,11 @@ pub fn harm(
             let recent = disk.recent(log);
             let newest = &recent[recent.len().saturating_sub(NEWEST)..];
             let Some(sector) = pick(newest, random) else { return false };
-            may_harm_log && disk.rot(sector, random.u64())
+            may_corrupt_log && disk.rot(sector, random.u64())
         }
         Harm::Entry => {
             let Some(sector) = pick(&disk.written(log), random) else { return false };
-            may_harm_log && disk.rot(sector, random.u64())
+            may_corrupt_log && disk.rot(sector, random.u64())
         }
         Harm::Block => {
             let Some(block) = some_block(disk, layout, random) else { return false };
@@ -139,12 +139,12 @@ pub fn harm(
         }
         Harm::LostCopy => spare_copy(disk, random).is_some_and(|copy| disk.lose_write(copy)),
         Harm::LostBlock => some_block(disk, layout, random).is_some_and(|block| disk.lose_write(block)),
-        Harm::Misdirected => send_astray(disk, sealing, layout, random),
+        Harm::Misdirected => misdirect_write(disk, sealing, layout, random),
         Harm::Unreadable => {
             let Some(sector) = pick(&disk.written(log.start..grid_of(layout).end), random) else {
                 return false;
             };
-            may_harm_log && disk.make_unreadable(sector)
+            may_corrupt_log && disk.make_unreadable(sector)
         }
     }
 }
@@ -185,10 +185,10 @@ fn spare_copy(disk: &Disk, random: &mut Random) -> Option<Range<usize>> {
     let sectors = |copy: usize| copy * SUPERBLOCK_COPY_SECTORS..(copy + 1) * SUPERBLOCK_COPY_SECTORS;
     let other = copy ^ 1;
     let durable: Option<Vec<[u8; SECTOR]>> = sectors(other).map(|sector| disk.durable(sector)).collect();
-    let whole = durable.is_some_and(|durable| Superblock::read_copy(other, &durable.concat()).is_ok());
+    let intact = durable.is_some_and(|durable| Superblock::read_copy(other, &durable.concat()).is_ok());
     // A write over a lost write does not count until it is durable.
     let is_newest = !disk.has_lost_write(sectors(other)) && !disk.is_being_written(sectors(other));
-    (whole && is_newest).then(|| sectors(copy))
+    (intact && is_newest).then(|| sectors(copy))
 }
 
 /// An entry whose write may be lost.
@@ -249,7 +249,12 @@ fn witnessed(
 }
 
 /// Misdirects a write from a random zone into the log or the grid.
-fn send_astray(disk: &mut Disk, sealing: Option<&dyn Sealing>, layout: &Layout, random: &mut Random) -> bool {
+fn misdirect_write(
+    disk: &mut Disk,
+    sealing: Option<&dyn Sealing>,
+    layout: &Layout,
+    random: &mut Random,
+) -> bool {
     let slots = || (0..layout.wal_slots).collect::<Vec<u32>>();
     let (from, over) = match random.below(3) {
         0 => (spare_copy(disk, random), slots()),
@@ -288,7 +293,7 @@ impl World<'_> {
         let Some(knobs) = self.drawn.damage.clone() else { return };
         let kind = *self.random.pick(&knobs.kinds);
         let victim = knobs.victims.iter().any(|victim| usize::from(*victim) == place);
-        self.damage_by(place, if victim || kind.hits_anybody() { kind } else { Harm::Superblock });
+        self.damage_by(place, if victim || kind.hits_any_replica() { kind } else { Harm::Superblock });
     }
 
     fn damage_by(&mut self, place: usize, kind: Harm) {
@@ -336,7 +341,7 @@ impl World<'_> {
     }
 
     /// Flips bits in the entry of an op.
-    pub(crate) fn rot_entry(&mut self, place: usize, op: u64) {
+    pub(crate) fn corrupt_entry(&mut self, place: usize, op: u64) {
         let slot = u32::try_from(op % u64::from(self.layout().wal_slots)).expect("few slots");
         let sector = slot_of(&self.layout(), slot).start;
         let pattern = self.random.u64();
@@ -346,7 +351,7 @@ impl World<'_> {
     }
 
     /// Flips bits in every second written sector of the grid.
-    pub(crate) fn rot_state(&mut self, place: usize) {
+    pub(crate) fn corrupt_state(&mut self, place: usize) {
         let grid = grid_of(&self.layout());
         let Some(disk) = &mut self.processes[place].disk else { return };
         for sector in disk.written(grid).into_iter().step_by(2) {
@@ -410,7 +415,7 @@ impl World<'_> {
     }
 
     /// Stops new faults on a disk. Existing corruption stays, and a stall runs its course.
-    pub(crate) fn calm_disk(&mut self, place: usize) {
+    pub(crate) fn stop_disk_faults(&mut self, place: usize) {
         if let Some(disk) = &mut self.processes[place].disk {
             disk.slowness = 1;
             disk.fill(disk.full_until.min(self.now));
@@ -468,12 +473,12 @@ mod tests {
     #[test]
     fn h29_a_misdirected_write_counts_as_missing_at_its_target() {
         let config = shard_config(&Plan::CALM.draw(0).shape);
-        let went = (0..50).filter(|seed| {
+        let misdirected = (0..50).filter(|seed| {
             let (mut disk, mut random) = (disk(&config.layout, &config), Random::new(*seed, "harm", 0));
-            let went = harm(&mut disk, None, &config.layout, Harm::Misdirected, &mut random);
-            assert_eq!(went, disk.has_lost_write(..));
-            went
+            let misdirected = harm(&mut disk, None, &config.layout, Harm::Misdirected, &mut random);
+            assert_eq!(misdirected, disk.has_lost_write(..));
+            misdirected
         });
-        assert!(went.count() > 10);
+        assert!(misdirected.count() > 10);
     }
 }

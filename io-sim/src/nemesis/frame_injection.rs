@@ -27,7 +27,7 @@ use crate::world::random::{Ppm, Random};
 
 /// What the outsider does with a recorded frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Trick {
+enum Tampering {
     /// Sends it to a different process.
     OtherReceiver,
     /// Sends it back to its sender.
@@ -45,15 +45,15 @@ enum Trick {
 }
 
 /// All tricks but the replay, which is handled separately.
-const TRICKS: [Trick; 8] = [
-    Trick::OtherReceiver,
-    Trick::Reflection,
-    Trick::OtherCluster,
-    Trick::OtherShard,
-    Trick::UnknownMember,
-    Trick::OwnName,
-    Trick::FlippedBit,
-    Trick::CutShort,
+const TAMPERINGS: [Tampering; 8] = [
+    Tampering::OtherReceiver,
+    Tampering::Reflection,
+    Tampering::OtherCluster,
+    Tampering::OtherShard,
+    Tampering::UnknownMember,
+    Tampering::OwnName,
+    Tampering::FlippedBit,
+    Tampering::CutShort,
 ];
 
 /// A frame recorded in transit.
@@ -68,7 +68,7 @@ pub(crate) struct RecordedFrame {
 #[derive(Clone, Debug)]
 struct Replay {
     frame: RecordedFrame,
-    heard_in: Option<u64>,
+    recorded_in: Option<u64>,
 }
 
 /// The chance of a replay instead of a forgery, and the chance of switching to another frame.
@@ -82,22 +82,22 @@ const COVERED: std::ops::Range<usize> = 32..192;
 /// The outsider's recordings and results.
 #[derive(Debug, Default)]
 pub(crate) struct Outsider {
-    heard: VecDeque<RecordedFrame>,
+    recorded: VecDeque<RecordedFrame>,
     replay: Option<Replay>,
     /// Present in runs with signed links.
     pub(super) attacker: Option<Attacker>,
-    intrusions: u64,
+    injections: u64,
     /// The first forged frame that had an effect, or the first wrong verdict of a signed link.
     violation: Option<String>,
 }
 
 impl Outsider {
-    pub(crate) fn intrusions(&self) -> u64 {
-        self.intrusions
+    pub(crate) fn injections(&self) -> u64 {
+        self.injections
     }
 
-    pub(super) fn count_intrusion(&mut self) {
-        self.intrusions += 1;
+    pub(super) fn count_injection(&mut self) {
+        self.injections += 1;
     }
 
     /// Records a violation. Only the first one of a run is kept.
@@ -119,11 +119,11 @@ impl Outsider {
         }
     }
 
-    pub(crate) fn hear(&mut self, from: Place, to: Place, bytes: &Bytes) {
-        if self.heard.len() == REMEMBERED {
-            self.heard.pop_front();
+    pub(crate) fn record_frame(&mut self, from: Place, to: Place, bytes: &Bytes) {
+        if self.recorded.len() == REMEMBERED {
+            self.recorded.pop_front();
         }
-        self.heard.push_back(RecordedFrame { from, to, bytes: bytes.clone() });
+        self.recorded.push_back(RecordedFrame { from, to, bytes: bytes.clone() });
     }
 }
 
@@ -137,61 +137,62 @@ impl World<'_> {
             self.outsider.attacker = Some(attacker);
             return;
         }
-        if self.outsider.heard.is_empty() {
+        if self.outsider.recorded.is_empty() {
             return;
         }
         if self.drawn.hears_once && self.random.chance(AGAIN) {
             return self.replay_frame();
         }
-        let heard = self.some_frame();
-        let trick = *self.random.pick(&TRICKS);
-        let place = match trick {
-            Trick::OtherReceiver => {
-                (heard.to + 1 + self.random.index(self.processes.len() - 1)) % self.processes.len()
+        let recorded = self.some_frame();
+        let tampering = *self.random.pick(&TAMPERINGS);
+        let place = match tampering {
+            Tampering::OtherReceiver => {
+                (recorded.to + 1 + self.random.index(self.processes.len() - 1)) % self.processes.len()
             }
-            Trick::Reflection => heard.from,
-            _ => heard.to,
+            Tampering::Reflection => recorded.from,
+            _ => recorded.to,
         };
-        let Some(bytes) = forged(trick, &heard.bytes, place, &self.processes[place].role, &mut self.random)
+        let Some(bytes) =
+            forged(tampering, &recorded.bytes, place, &self.processes[place].role, &mut self.random)
         else {
             return;
         };
         if self.drain_until_idle(place) {
-            self.inject_frame(place, trick, bytes);
+            self.inject_frame(place, tampering, bytes);
         }
     }
 
     fn some_frame(&mut self) -> RecordedFrame {
-        self.outsider.heard[self.random.index(self.outsider.heard.len())].clone()
+        self.outsider.recorded[self.random.index(self.outsider.recorded.len())].clone()
     }
 
     /// Replays a frame. The first delivery in each life of the receiver is not checked: the original may have
     /// been lost, or received by an earlier process.
     fn replay_frame(&mut self) {
         let replay = self.outsider.replay.take().filter(|_| !self.random.chance(ANOTHER));
-        let replay = replay.unwrap_or_else(|| Replay { frame: self.some_frame(), heard_in: None });
-        let Replay { frame: RecordedFrame { from, to, bytes }, mut heard_in } = replay.clone();
+        let replay = replay.unwrap_or_else(|| Replay { frame: self.some_frame(), recorded_in: None });
+        let Replay { frame: RecordedFrame { from, to, bytes }, mut recorded_in } = replay.clone();
         // A recovering replica ignores frames.
         let listens = self.view_of(to).is_none_or(|view| view.status != Status::Recovering);
         if self.drain_until_idle(to) && listens {
             let life = Some(self.processes[to].life);
-            if heard_in == life {
-                self.inject_frame(to, Trick::Again, bytes);
+            if recorded_in == life {
+                self.inject_frame(to, Tampering::Again, bytes);
             } else {
                 self.inform(to, Inbound::Frame { from, bytes });
-                heard_in = life;
+                recorded_in = life;
             }
         }
-        self.outsider.replay = Some(Replay { heard_in, ..replay });
+        self.outsider.replay = Some(Replay { recorded_in, ..replay });
     }
 
     /// Runs turns until the process has no work of its own. Checkpoint work continues in every turn, and
     /// resources that one turn releases may let the next begin something.
     fn drain_until_idle(&mut self, place: Place) -> bool {
-        let mut calm_turns = 0;
-        while calm_turns < CALM_TURNS {
+        let mut idle_turns = 0;
+        while idle_turns < IDLE_TURNS {
             let acted = self.turn_now(place);
-            calm_turns = if acted && self.is_idle(place) { 0 } else { calm_turns + 1 };
+            idle_turns = if acted && self.is_idle(place) { 0 } else { idle_turns + 1 };
         }
         self.is_idle(place)
     }
@@ -202,12 +203,15 @@ impl World<'_> {
         process.is_up() && process.paused_until <= self.now && process.inbox.is_empty() && waits
     }
 
-    fn inject_frame(&mut self, place: Place, trick: Trick, bytes: Bytes) {
+    fn inject_frame(&mut self, place: Place, tampering: Tampering, bytes: Bytes) {
         // A replay must not postpone a deadline either, or a dead primary would never be detected.
-        let stands = |world: &Self| {
-            (world.view_of(place), world.processes[place].deadline().filter(|_| trick == Trick::Again))
+        let state = |world: &Self| {
+            (
+                world.view_of(place),
+                world.processes[place].deadline().filter(|_| tampering == Tampering::Again),
+            )
         };
-        let before = stands(self);
+        let before = state(self);
         let command = FrameHeader::ref_from_prefix(&bytes).map(|(header, _)| header.command);
         let of_blocks = [Command::RequestBlocks, Command::Block, Command::Query].map(|command| command as u8);
         let of_blocks = command.is_ok_and(|command| of_blocks.contains(&command));
@@ -218,20 +222,21 @@ impl World<'_> {
         // frame.
         let layout = self.layout();
         let is_own = |act: &Act| !of_blocks && matches!(act, Act::Submit(op) if is_of_the_grid(&layout, op));
-        let wants = acts.iter().any(|act| !is_harmless(trick, act) && !is_own(act));
-        let goes_on = acts.iter().any(is_own);
-        let after = stands(self);
-        if wants || (before != after && !(goes_on && before.0 == after.0)) {
-            let what =
-                format!("{trick:?} at process {place}: effects {acts:?}, state {before:?} became {after:?}");
+        let wants = acts.iter().any(|act| !is_harmless(tampering, act) && !is_own(act));
+        let continues = acts.iter().any(is_own);
+        let after = state(self);
+        if wants || (before != after && !(continues && before.0 == after.0)) {
+            let what = format!(
+                "{tampering:?} at process {place}: effects {acts:?}, state {before:?} became {after:?}"
+            );
             self.outsider.report(what);
         }
-        if goes_on {
+        if continues {
             self.after_turn(place, acts);
         } else {
             self.processes[place].recycle(acts);
         }
-        self.outsider.count_intrusion();
+        self.outsider.count_injection();
     }
 }
 
@@ -247,24 +252,26 @@ fn is_of_the_grid(layout: &Layout, op: &DiskOp) -> bool {
 /// Whether a reply is allowed, at one frame per injected frame. An unknown sender with a different config
 /// number may belong to another configuration, so members are exchanged (H57). A replayed ping may come from
 /// an older process, which needs the pong for its rollback check (H23).
-fn is_harmless(trick: Trick, act: &Act) -> bool {
+fn is_harmless(tampering: Tampering, act: &Act) -> bool {
     let Act::Send { command, .. } = act else { return matches!(act, Act::Flush) };
-    match trick {
-        Trick::UnknownMember => *command == Command::Members,
-        Trick::Again => matches!(command, Command::Members | Command::Pong),
+    match tampering {
+        Tampering::UnknownMember => *command == Command::Members,
+        Tampering::Again => matches!(command, Command::Members | Command::Pong),
         _ => false,
     }
 }
 
 /// The frame as the outsider sends it, or `None` if the trick does not apply.
-fn forged(trick: Trick, frame: &Bytes, to: Place, role: &Role, random: &mut Random) -> Option<Bytes> {
+fn forged(tampering: Tampering, frame: &Bytes, to: Place, role: &Role, random: &mut Random) -> Option<Bytes> {
     let mut bytes = frame.to_vec();
     let header = FrameHeader::mut_from_prefix(&mut bytes).ok()?.0;
-    match (trick, role) {
+    match (tampering, role) {
         // A genuine member list is valid from any sender.
-        (Trick::UnknownMember, _) if header.command() == Command::Members => return None,
-        (Trick::OtherReceiver | Trick::Reflection | Trick::Again, _) => return Some(frame.clone()),
-        (Trick::FlippedBit, _) => {
+        (Tampering::UnknownMember, _) if header.command() == Command::Members => return None,
+        (Tampering::OtherReceiver | Tampering::Reflection | Tampering::Again, _) => {
+            return Some(frame.clone());
+        }
+        (Tampering::FlippedBit, _) => {
             // Skip the reserved bytes, which the digest does not cover, and entries, which have their own
             // digest and would be requested again.
             let end = if header.command().carries_entry() { FRAME_HEADER } else { frame.len() };
@@ -273,16 +280,18 @@ fn forged(trick: Trick, frame: &Bytes, to: Place, role: &Role, random: &mut Rand
             bytes[at] ^= 1 << random.below(8);
             return Some(bytes.into());
         }
-        (Trick::CutShort, _) => return Some(bytes[..random.index(bytes.len())].into()),
-        (Trick::OtherCluster, _) => header.cluster = U128::new(header.cluster.get() ^ 1 << random.below(128)),
-        (Trick::OtherShard, _) => header.shard = U32::new(header.shard.get() ^ 1 << random.below(32)),
-        (Trick::UnknownMember, Role::Replica(_)) => {
+        (Tampering::CutShort, _) => return Some(bytes[..random.index(bytes.len())].into()),
+        (Tampering::OtherCluster, _) => {
+            header.cluster = U128::new(header.cluster.get() ^ 1 << random.below(128));
+        }
+        (Tampering::OtherShard, _) => header.shard = U32::new(header.shard.get() ^ 1 << random.below(32)),
+        (Tampering::UnknownMember, Role::Replica(_)) => {
             (header.sender_kind, header.sender) = (REPLICA, U64::new(random.within(8..=u64::from(u16::MAX))));
         }
-        (Trick::OwnName, Role::Replica(_)) => {
+        (Tampering::OwnName, Role::Replica(_)) => {
             (header.sender_kind, header.sender) = (REPLICA, U64::new(to as u64));
         }
-        (Trick::UnknownMember | Trick::OwnName, Role::Edge(_)) => return None,
+        (Tampering::UnknownMember | Tampering::OwnName, Role::Edge(_)) => return None,
     }
     let digest = Digest::of(&bytes[COVERED]);
     bytes[..digest.0.len()].copy_from_slice(&digest.0);
@@ -290,7 +299,7 @@ fn forged(trick: Trick, frame: &Bytes, to: Place, role: &Role, random: &mut Rand
 }
 
 /// Consecutive idle turns required before a frame is injected. Checkpoint work pauses for a turn or two.
-const CALM_TURNS: u32 = 4;
+const IDLE_TURNS: u32 = 4;
 
 /// The address kind of a replica.
 const REPLICA: u8 = 1;

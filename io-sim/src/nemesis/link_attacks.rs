@@ -162,7 +162,7 @@ impl World<'_> {
         self.links = Some(links);
         let Some(outcome) = outcome else { return };
         self.network.count_attack(attack);
-        self.outsider.count_intrusion();
+        self.outsider.count_injection();
         if let Some(violation) = outcome.violation(attack) {
             self.outsider.report(violation);
         }

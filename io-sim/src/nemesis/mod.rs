@@ -167,9 +167,9 @@ impl World<'_> {
     /// Schedules the first fault of each enabled kind.
     pub(crate) fn begin_faults(&mut self) {
         self.crash_points.arm(&self.drawn.aims);
-        for (mean, trouble) in self.recurring_faults() {
+        for (mean, fault) in self.recurring_faults() {
             if let Some(mean) = mean {
-                self.schedule_fault(mean, trouble);
+                self.schedule_fault(mean, fault);
             }
         }
         self.begin_drill();
@@ -205,17 +205,17 @@ impl World<'_> {
     }
 
     /// The mean interval of a recurring fault; `None` for a follow-up event.
-    fn mean_interval(&self, trouble: &Trouble) -> Option<Duration> {
-        let kind = discriminant(trouble);
+    fn mean_interval(&self, fault: &Trouble) -> Option<Duration> {
+        let kind = discriminant(fault);
         self.recurring_faults().into_iter().find(|(_, known)| discriminant(known) == kind)?.0
     }
 
     /// Numbers a recurring fault. If the recipe leaves it out, schedules the next one of its kind.
-    fn is_left_out(&mut self, trouble: &Trouble) -> bool {
-        let Some(mean) = self.mean_interval(trouble) else { return false };
-        let is_admitted = self.admit_fault(trouble.label());
+    fn is_left_out(&mut self, fault: &Trouble) -> bool {
+        let Some(mean) = self.mean_interval(fault) else { return false };
+        let is_admitted = self.admit_fault(fault.label());
         if !is_admitted {
-            self.schedule_fault(mean, trouble.clone());
+            self.schedule_fault(mean, fault.clone());
         }
         !is_admitted
     }
@@ -228,47 +228,47 @@ impl World<'_> {
     }
 
     /// Postpones a recurring fault, in paced runs, until ops have been committed since the last one.
-    fn is_postponed(&mut self, trouble: &Trouble) -> bool {
-        if !self.drawn.timing.patient || self.mean_interval(trouble).is_none() {
+    fn is_postponed(&mut self, fault: &Trouble) -> bool {
+        if !self.drawn.timing.patient || self.mean_interval(fault).is_none() {
             return false;
         }
         if self.scheduler.is_ready(self.executed(), self.now) {
             let more = self.random.index(self.drawn.timing.progress);
             let is_overtime = self.needs_more_wraps() && self.now > Instant(0).after(self.drawn.faulty_for);
-            let patience = if is_overtime { OVERTIME_PROGRESS_WAIT } else { PROGRESS_WAIT };
-            self.scheduler.hold(self.executed() + more, self.now.after(patience));
+            let timeout = if is_overtime { OVERTIME_PROGRESS_WAIT } else { PROGRESS_WAIT };
+            self.scheduler.hold(self.executed() + more, self.now.after(timeout));
             return false;
         }
         let later = self.soon(PROGRESS_WAIT / 30);
-        self.schedule(later, Event::Trouble(trouble.clone()));
+        self.schedule(later, Event::Trouble(fault.clone()));
         true
     }
 
-    pub(crate) fn schedule_fault(&mut self, mean: Duration, trouble: Trouble) {
+    pub(crate) fn schedule_fault(&mut self, mean: Duration, fault: Trouble) {
         let at = self.now.after(self.random.waiting(mean));
-        self.schedule(at, Event::Trouble(trouble));
+        self.schedule(at, Event::Trouble(fault));
     }
 
-    pub(crate) fn inject(&mut self, trouble: Trouble) {
-        if let Trouble::Mend(links, _) | Trouble::Spring(links, _) | Trouble::Promote(links, ..) = &trouble {
+    pub(crate) fn inject(&mut self, fault: Trouble) {
+        if let Trouble::Mend(links, _) | Trouble::Spring(links, _) | Trouble::Promote(links, ..) = &fault {
             self.set_cut(links, false);
         }
-        if self.healed || self.is_postponed(&trouble) || self.is_left_out(&trouble) {
+        if self.healed || self.is_postponed(&fault) || self.is_left_out(&fault) {
             return;
         }
-        match trouble {
+        match fault {
             Trouble::Crash => self.some_crash(),
             Trouble::Partition => self.some_partition(),
             Trouble::Mend(links, 0) => {
                 drop(links);
-                self.perhaps_lose_leader();
+                self.maybe_crash_primary();
             }
             Trouble::Mend(links, flaps) => self.flap_after(Trouble::Flap(links, flaps)),
             Trouble::Flap(links, flaps) => {
                 self.set_cut(&links, true);
                 self.flap_after(Trouble::Mend(links, flaps - 1));
             }
-            Trouble::Apart => self.set_edge_apart(),
+            Trouble::Apart => self.partition_edge(),
             Trouble::SlowLink => self.some_slow_link(),
             Trouble::Reset => self.some_reset(),
             Trouble::ClockStep => self.some_clock_step(),
@@ -282,7 +282,7 @@ impl World<'_> {
             Trouble::Doubt(since) => self.read_from_stale_primary(since),
             Trouble::Desert(since) => self.detach_standbys(since),
             Trouble::Redeem(since) => self.end_isolation(since),
-            Trouble::Branch(place, whom, how) => self.strike_at_branch(place, whom, how),
+            Trouble::Branch(place, whom, how) => self.inject_at_branch(place, whom, how),
             Trouble::Echo => self.begin_stale_ack(),
             Trouble::EchoGoesOn(since) => self.advance_stale_ack(since),
             Trouble::Heirs => self.begin_abandoned_view(),
@@ -294,7 +294,7 @@ impl World<'_> {
             Trouble::Older => self.roll_back_disk(),
             Trouble::Clear => self.step_erase_operator(),
             Trouble::Keep => self.step_retention_operator(),
-            Trouble::HandOver => self.some_hand_over(),
+            Trouble::HandOver => self.some_leader_transfer(),
             Trouble::Promote(links, target, until) => self.promote(links, target, until),
             Trouble::Restart => self.some_restart(),
             Trouble::Swap(place, binary) => self.swap(place, binary),
@@ -305,7 +305,7 @@ impl World<'_> {
 
     /// Sometimes crashes the primary as a partition ends. Its log then competes with what a deposed primary
     /// wrote in isolation, before that has been truncated (H01).
-    fn perhaps_lose_leader(&mut self) {
+    fn maybe_crash_primary(&mut self) {
         let chance = self.drawn.crashes.as_ref().map_or(0, |knobs| knobs.at_mend);
         if self.random.chance(chance)
             && let Some(primary) = self.primary()
@@ -328,7 +328,7 @@ impl World<'_> {
             let edge = self.replicas() + self.random.index(self.edges());
             return self.crash_and_restart(edge, false);
         }
-        let place = if self.random.chance(AT_VICTIMS) { self.harmed_victim() } else { None };
+        let place = if self.random.chance(AT_VICTIMS) { self.corruption_victim() } else { None };
         let place = place.unwrap_or_else(|| self.victim(knobs.at_primary));
         match self.point(&knobs) {
             Some(at) => self.set_trap(place, at, power),
@@ -395,7 +395,7 @@ impl World<'_> {
     }
 
     /// A random corruption victim.
-    fn harmed_victim(&mut self) -> Option<Place> {
+    fn corruption_victim(&mut self) -> Option<Place> {
         let victims = self.drawn.damage.as_ref().map(|damage| damage.victims.clone())?;
         (!victims.is_empty()).then(|| usize::from(*self.random.pick(&victims)))
     }
@@ -457,7 +457,7 @@ impl World<'_> {
         self.release_frames();
         let replicas = self.replicas();
         let quorum = usize::from(self.drawn.shape.replicas - self.drawn.shape.quorums().tolerated());
-        let is_gone = |place: &Place| self.lost.contains(*place) || self.drill.keeps_away(*place);
+        let is_gone = |place: &Place| self.lost.contains(*place) || self.drill.keeps_down(*place);
         let mut healthy: Vec<Place> = (0..replicas).filter(|place| !is_gone(place)).collect();
         // Replicas that are healthy except that their files cannot grow.
         let mut cramped = Vec::new();
@@ -489,7 +489,7 @@ impl World<'_> {
                 self.network.heal(*one, *other);
             }
         }
-        self.leave_edge_apart();
+        self.keep_edge_partitioned();
         self.connections.heal();
         let late = self.choose_latecomer(quorum);
         for place in sound {
@@ -498,7 +498,7 @@ impl World<'_> {
             process.paused_until = self.now;
             self.finish_rolling(place);
             let up = self.processes[place].is_up();
-            self.calm_disk(place);
+            self.stop_disk_faults(place);
             if late == Some(place) {
                 self.crash(place, true);
                 // Invalidates any pending start.

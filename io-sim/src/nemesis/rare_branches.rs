@@ -85,7 +85,7 @@ pub enum How {
 /// The share of runs with such faults, among those with crashes.
 const RUNS: Ppm = 500_000;
 /// The share of rare branches that trigger a fault in such a run.
-const STRUCK: Ppm = 600_000;
+const FAULT_CHANCE: Ppm = 600_000;
 /// The most faults per run. A shard that is always down tests nothing.
 const MOST: u64 = 5;
 
@@ -93,7 +93,7 @@ const MOST: u64 = 5;
 const LAST: Ppm = 250_000;
 
 /// The number of faults that this run may inject at rare branches.
-pub(crate) fn draw(chance: Ppm, seed: u64) -> u64 {
+pub(crate) fn sample(chance: Ppm, seed: u64) -> u64 {
     let random = &mut Random::new(seed, "branches", 0);
     let drawn = random.chance(RUNS) && random.chance(chance);
     if drawn { random.within(1..=MOST) } else { 0 }
@@ -105,7 +105,7 @@ impl World<'_> {
         if self.drawn.branches == 0 || self.healed || reached == Marks::default() {
             return;
         }
-        if !RARE.iter().any(|mark| reached.has(*mark)) || !self.random.chance(STRUCK) {
+        if !RARE.iter().any(|mark| reached.has(*mark)) || !self.random.chance(FAULT_CHANCE) {
             return;
         }
         self.drawn.branches -= 1;
@@ -117,29 +117,29 @@ impl World<'_> {
         self.schedule(at, Event::Trouble(Trouble::Branch(place, whom, how)));
     }
 
-    pub(crate) fn strike_at_branch(&mut self, place: Place, whom: Whom, how: How) {
+    pub(crate) fn inject_at_branch(&mut self, place: Place, whom: Whom, how: How) {
         let may_end = self.now > Instant(0).after(self.drawn.faulty_for / 3) && !self.needs_more_wraps();
         let last = may_end && self.random.chance(LAST);
         // A run that is healed here usually gets no fault, so the decision has to play out alone.
         if !last || self.random.chance(400_000) {
-            self.strike(place, whom, how);
+            self.crash_targets(place, whom, how);
         }
         if last {
             self.heal();
         }
     }
 
-    fn strike(&mut self, place: Place, whom: Whom, how: How) {
-        let struck: Vec<Place> = match whom {
+    fn crash_targets(&mut self, place: Place, whom: Whom, how: How) {
+        let targets: Vec<Place> = match whom {
             Whom::Itself => vec![place],
             Whom::Primary => self.primary().into_iter().collect(),
             Whom::Others => (0..self.replicas()).filter(|other| *other != place).collect(),
             Whom::Everybody => (0..self.replicas()).collect(),
         };
-        for one in &struck {
+        for one in &targets {
             match how {
                 // Isolating several replicas would leave no working shard.
-                How::Isolation if struck.len() == 1 => self.isolate(*one),
+                How::Isolation if targets.len() == 1 => self.isolate(*one),
                 How::PowerCut | How::Crash if self.random.chance(500_000) => {
                     self.crash_and_restart(*one, how == How::PowerCut);
                 }

@@ -18,7 +18,7 @@ use crate::world::random::{Ppm, Random};
 use crate::world::setup::formatted;
 
 /// The mean time until the reformat, if this run has one.
-pub(crate) fn draw(chance: Ppm, seed: u64) -> Option<Duration> {
+pub(crate) fn sample(chance: Ppm, seed: u64) -> Option<Duration> {
     let mut random = Random::new(seed, "reformat", 0);
     random.chance(chance).then(|| Duration::from_millis(random.within(100..=1_000)))
 }
@@ -64,17 +64,17 @@ impl World<'_> {
     /// disk and the process must agree: an unflushed write may be lost, and a process that has not seen its
     /// write complete would still tell a new disk that the shard has no history.
     pub(crate) fn is_bootstrapped(&self) -> bool {
-        let is_born = |place: Place| {
+        let is_bootstrapped = |place: Place| {
             let disk = self.processes[place].disk.as_ref().expect("replicas have disks");
-            let says_so = |zone: &[u8]| {
+            let is_recorded = |zone: &[u8]| {
                 let mut copies = Superblock::read_copies(zone).into_iter().flatten().peekable();
                 copies.peek().is_some() && copies.all(|copy| copy.birth == Birth::Born)
             };
             let takes_part = !self.processes[place].is_up() || self.watches[place].stance().is_some();
             takes_part
-                && says_so(&disk.beginning(SUPERBLOCK_ZONE))
-                && says_so(&disk.image().beginning(SUPERBLOCK_ZONE))
+                && is_recorded(&disk.beginning(SUPERBLOCK_ZONE))
+                && is_recorded(&disk.image().beginning(SUPERBLOCK_ZONE))
         };
-        (0..usize::from(self.drawn.shape.replicas)).all(is_born)
+        (0..usize::from(self.drawn.shape.replicas)).all(is_bootstrapped)
     }
 }

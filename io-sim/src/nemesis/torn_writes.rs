@@ -50,7 +50,7 @@ enum Next {
 }
 
 impl TornWrites {
-    pub(crate) fn draw(drawn: &Drawn, seed: u64) -> Option<Self> {
+    pub(crate) fn sample(drawn: &Drawn, seed: u64) -> Option<Self> {
         drawn.crashes.as_ref().filter(|crashes| crashes.power > 0 && crashes.at_start > 0)?;
         let mut random = Random::new(seed, "torn writes", 0);
         if !random.chance(RUNS) {

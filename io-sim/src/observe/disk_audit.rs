@@ -15,7 +15,7 @@ use crate::world::network::Place;
 /// Only runs with a scrub cycle up to this are audited, because replicas keep pinging throughout the wait.
 pub(crate) const CYCLE_MOST: Duration = Duration::from_secs(5);
 /// Corruptions injected into each victim's disk before the cycle begins.
-const HARMS: u32 = 4;
+const CORRUPTIONS: u32 = 4;
 /// Time allowed to repair what the end of the cycle finds.
 const REPAIRED: Duration = Duration::from_secs(2);
 
@@ -39,7 +39,7 @@ impl World<'_> {
         let victims = self.drawn.damage.as_ref().map_or(Vec::new(), |damage| damage.victims.clone());
         let core = self.core_members();
         for place in victims.into_iter().map(usize::from).filter(|place| core.contains(place)) {
-            (0..HARMS).for_each(|_| self.damage(place));
+            (0..CORRUPTIONS).for_each(|_| self.damage(place));
         }
     }
 

@@ -43,7 +43,7 @@ pub(crate) struct Evidence {
     /// The number of the last checkpoint that each disk's superblock named.
     named: Vec<u64>,
     /// Each replica's checkpoint, and the highest op that it acknowledged on top of it.
-    leaned: Vec<(u64, u64)>,
+    dependencies: Vec<(u64, u64)>,
 }
 
 /// An entry in the log of a disk.
@@ -67,14 +67,14 @@ struct Excuse {
     /// The highest op that was ever in its log, or under its checkpoint.
     head: u64,
     /// The disk's fault count at the last check, and the head at the time of the last fault.
-    wrongs: u64,
+    faults: u64,
     at_last: u64,
 }
 
 impl Excuse {
     /// Updates after a turn. A fault since the previous turn may have destroyed anything held before it.
-    fn look(&mut self, wrongs: u64, head: u64, state_lost: bool) {
-        (self.at_last, self.wrongs) = (self.may_miss(wrongs), wrongs);
+    fn update(&mut self, faults: u64, head: u64, state_lost: bool) {
+        (self.at_last, self.faults) = (self.may_miss(faults), faults);
         self.head = self.head.max(head);
         if state_lost {
             // The corruption may predate the checkpoint that it invalidates.
@@ -83,8 +83,8 @@ impl Excuse {
     }
 
     /// Up to which op entries may be missing.
-    fn may_miss(&self, wrongs: u64) -> u64 {
-        if wrongs > self.wrongs { self.head } else { self.at_last }
+    fn may_miss(&self, faults: u64) -> u64 {
+        if faults > self.faults { self.head } else { self.at_last }
     }
 }
 
@@ -114,7 +114,7 @@ impl Evidence {
             bound_to: vec![BTreeMap::new(); replicas],
             held,
             named: vec![0; replicas],
-            leaned: vec![(0, 0); replicas],
+            dependencies: vec![(0, 0); replicas],
         }
     }
 }
@@ -124,12 +124,12 @@ impl World<'_> {
     pub(crate) fn record_head(&mut self, place: Place) {
         let Some(ReplicaInfo { op, state_lost, .. }) = self.view_of(place) else { return };
         if let Some(disk) = self.processes[place].disk.as_ref().filter(|_| !self.lost.contains(place)) {
-            self.evidence.held[place].look(disk.wrongs(), op, state_lost);
+            self.evidence.held[place].update(disk.wrongs(), op, state_lost);
         }
     }
 
     /// After a replica's turn, reports which disks hold each newly executed op.
-    pub(crate) fn look_for_executed(&mut self, place: Place) {
+    pub(crate) fn report_executed(&mut self, place: Place) {
         let known = self.evidence.executed.len() as u64;
         let Some(replica) = self.replica(place) else { return };
         let newest = replica.observe().commit;
@@ -248,7 +248,7 @@ impl World<'_> {
                 now.acknowledged = (view, header.op.get());
                 self.evidence.bound[place] = self.evidence.bound[place].max(now.acknowledged);
                 self.note_bound_to(place, claims.acknowledged, now.acknowledged);
-                self.lean(place, self.watches[place].checkpoint(), header.op.get());
+                self.note_dependency(place, self.watches[place].checkpoint(), header.op.get());
                 self.missing_of_log(place, claims.acknowledged, now.acknowledged)
             }
             Command::DoViewChange | Command::StartView => self.missing_of_suffix(place, payload, &read),
@@ -278,21 +278,21 @@ impl World<'_> {
 
     /// An acknowledgement depends on its sender's checkpoint (H36). When that changes, reports the highest op
     /// acknowledged on top of the previous one.
-    fn lean(&mut self, place: Place, checkpoint: u64, op: u64) {
-        let leaned = &mut self.evidence.leaned[place];
-        if leaned.0 == checkpoint {
-            leaned.1 = leaned.1.max(op);
+    fn note_dependency(&mut self, place: Place, checkpoint: u64, op: u64) {
+        let dependencies = &mut self.evidence.dependencies[place];
+        if dependencies.0 == checkpoint {
+            dependencies.1 = dependencies.1.max(op);
             return;
         }
-        let (checkpoint, op) = std::mem::replace(leaned, (checkpoint, op));
+        let (checkpoint, op) = std::mem::replace(dependencies, (checkpoint, op));
         if op > 0 {
             self.observe(What::Leaned { replica: id_of(place), checkpoint, op });
         }
     }
 
     /// At the end of a run, reports the same for each replica's last checkpoint.
-    pub(crate) fn report_leaned(&mut self) {
-        (0..self.replicas()).for_each(|place| self.lean(place, u64::MAX, 0));
+    pub(crate) fn report_dependencies(&mut self) {
+        (0..self.replicas()).for_each(|place| self.note_dependency(place, u64::MAX, 0));
     }
 
     fn superblock<'a>(&self, place: Place, read: &'a Read) -> Option<&'a Superblock> {
@@ -339,7 +339,7 @@ impl World<'_> {
             let disk = self.superblock(usize::from(id.0), &Read::new()).map(|superblock| superblock.view);
             disk.map(|view| (view, self.evidence.bound[usize::from(id.0)]))
         };
-        was_to_lead && can_not_be_committed(members, (log_view, op), view_of)
+        was_to_lead && cannot_be_committed(members, (log_view, op), view_of)
     }
 
     /// The newest view in which any sector of an op's log slot was written for that op, or 0. Any sector
@@ -448,7 +448,7 @@ impl World<'_> {
 
     /// When a superblock that names a new checkpoint is submitted, reports how many of that checkpoint's
     /// sectors are not durable. From now on, a power cut may keep the superblock and lose them.
-    pub(crate) fn look_for_blocks(&mut self, place: Place, op: &DiskOp) {
+    pub(crate) fn report_missing_blocks(&mut self, place: Place, op: &DiskOp) {
         let DiskOp::Write { offset, data, .. } = op else { return };
         let Some(replica) = self.replica(place).filter(|_| *offset < SUPERBLOCK_ZONE as u64) else { return };
         let (named, forest) = (self.evidence.named[place], replica.machine().forest());
@@ -493,7 +493,7 @@ fn durable_superblock(disk: &Disk) -> Option<Superblock> {
 
 /// Whether too few replicas can have acknowledged an entry in a log view for it to commit. `claims` gives the
 /// view on a replica's disk, and the view and op of its latest acknowledgement.
-fn can_not_be_committed(
+fn cannot_be_committed(
     members: &Members,
     (log_view, op): (u64, u64),
     claims: impl Fn(ReplicaId) -> Option<(u64, (u64, u64))>,
@@ -526,7 +526,7 @@ mod tests {
     use crate::{Plan, Recipe};
 
     /// Applies `harm` to the disk of replica 2 of three and crashes it permanently. The others continue.
-    fn others_go_on_after(harm: fn(&mut World<'_>)) {
+    fn run_after_fault(harm: fn(&mut World<'_>)) {
         let is_fit = |drawn: &Drawn| drawn.replicas() == 3 && drawn.shape.quorums().replication == 2;
         let mut drawn = (0..).map(|seed| Plan::CALM.draw(seed)).find(is_fit).expect("there are many");
         let every = Duration::from_secs(1);
@@ -552,7 +552,7 @@ mod tests {
     fn an_entry_is_excused_only_where_no_quorum_can_have_it() {
         let members = Members::first(5, 3).unwrap();
         let excused = |claims: [(u64, (u64, u64)); 5]| {
-            can_not_be_committed(&members, (2, 7), |id| Some(claims[usize::from(id.0)]))
+            cannot_be_committed(&members, (2, 7), |id| Some(claims[usize::from(id.0)]))
         };
         let (held, never) = ((3, (2, 7)), (3, (2, 6)));
         assert!(
@@ -588,7 +588,7 @@ mod tests {
 
     #[test]
     fn a_disk_fault_does_not_excuse_later_entries() {
-        others_go_on_after(|world| {
+        run_after_fault(|world| {
             let (layout, disk) =
                 (world.layout(), world.processes[2].disk.as_mut().expect("replicas have disks"));
             let first = usize::try_from(layout.slot_offset(1)).expect("small") / SECTOR;
@@ -598,7 +598,7 @@ mod tests {
 
     #[test]
     fn a_lost_disk_does_not_count_for_later_entries() {
-        others_go_on_after(|world| {
+        run_after_fault(|world| {
             assert!(!world.lost.contains(2));
             world.lost.lose(2);
         });

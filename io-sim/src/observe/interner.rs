@@ -36,11 +36,11 @@ impl Interner {
     }
 
     /// The op and message of an earlier push with exactly this payload.
-    pub(crate) fn heard(&self, payload: &[u8]) -> Option<(u64, Arc<SeenMessage>)> {
+    pub(crate) fn lookup(&self, payload: &[u8]) -> Option<(u64, Arc<SeenMessage>)> {
         self.pushes.get(payload).cloned()
     }
 
-    pub(crate) fn hear(&mut self, payload: &[u8], op: u64, message: SeenMessage) -> Arc<SeenMessage> {
+    pub(crate) fn insert(&mut self, payload: &[u8], op: u64, message: SeenMessage) -> Arc<SeenMessage> {
         let message = self.share(message);
         self.pushes.insert(payload.into(), (op, message.clone()));
         message
@@ -52,7 +52,7 @@ impl World<'_> {
         let room = tenants::qualified(self.users.users[user].tenant, push.room);
         if let Some(message) = push.event {
             let op = message.op;
-            let message = self.users.interner.hear(payload, op, message.seen(&room));
+            let message = self.users.interner.insert(payload, op, message.seen(&room));
             self.on_message(user, op, message);
         } else if let Some(change) = push.presence {
             self.on_presence_change(user, room, change);
@@ -66,7 +66,7 @@ impl World<'_> {
     }
 
     pub(crate) fn on_message(&mut self, user: usize, op: u64, message: Arc<SeenMessage>) {
-        self.saw(user, op);
+        self.note_op(user, op);
         self.users.erasers.delivered(&message);
         let one = &mut self.users.users[user];
         if let Some(it) = one.subscriptions.get_mut(&message.room) {
@@ -115,9 +115,9 @@ mod tests {
     #[test]
     fn a_push_is_identified_by_all_its_bytes() {
         let mut interner = Interner::default();
-        let pushed = interner.hear(b"a push", 7, message(1));
-        let (op, again) = interner.heard(b"a push").expect("it came before");
+        let pushed = interner.insert(b"a push", 7, message(1));
+        let (op, again) = interner.lookup(b"a push").expect("it came before");
         assert!(op == 7 && Arc::ptr_eq(&pushed, &again));
-        assert_eq!((interner.heard(b"a pusH"), interner.heard(b"a pus")), (None, None));
+        assert_eq!((interner.lookup(b"a pusH"), interner.lookup(b"a pus")), (None, None));
     }
 }

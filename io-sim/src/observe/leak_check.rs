@@ -40,7 +40,7 @@ impl World<'_> {
 /// Describes the excess, if any. Buffers in the inbox or in disk operations are only in transit.
 fn kept_too_much(process: &Process) -> Option<String> {
     let node = process.node.as_ref()?;
-    let passing = process.inbox.len() + process.disk.as_ref().map_or(0, Disk::under_way);
+    let passing = process.inbox.len() + process.disk.as_ref().map_or(0, Disk::in_flight);
     let of_replicas = node.replicas().map(|(_, replica)| replica.keeps_at_rest());
     // An edge coalesces small writes to a client that does not read into one buffer.
     let of_edge = node.edge().map_or(0, |edge| edge.stats().connections);
@@ -71,8 +71,8 @@ mod tests {
     /// The check at process end cannot find this leak, because ending drops the table.
     #[test]
     fn a_leaking_table_is_found_before_its_process_exits() {
-        let mut nobody = |_: &Observation| ControlFlow::Continue(());
-        let mut world = World::new(Plan::CALM.draw(3), 3, &mut nobody);
+        let mut no_observer = |_: &Observation| ControlFlow::Continue(());
+        let mut world = World::new(Plan::CALM.draw(3), 3, &mut no_observer);
         world.run_until(Instant(0).after(Duration::from_secs(1)));
         let process = &mut world.processes[0];
         assert_eq!(kept_too_much(process), None);

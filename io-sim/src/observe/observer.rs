@@ -53,14 +53,14 @@ pub struct EdgeWatch {
 
 impl EdgeWatch {
     /// Reports what changed since the last call. A restarted edge has a new id and starts empty.
-    pub fn look(&mut self, id: EdgeId, edge: &Edge, mut tell: impl FnMut(What)) {
+    pub fn look(&mut self, id: EdgeId, edge: &Edge, mut emit: impl FnMut(What)) {
         if self.edge != Some(id) {
             *self = Self { edge: Some(id), fullest: [0; loads::LOADS] };
         }
         for (load, fullest) in edge.loads().into_iter().zip(&mut self.fullest) {
             if load.holds > *fullest {
                 *fullest = load.holds;
-                tell(What::Fuller { at: Address::Edge(id), load });
+                emit(What::Fuller { at: Address::Edge(id), load });
             }
         }
     }
@@ -108,13 +108,13 @@ impl Watch {
         replica: &Replica<Chat>,
         sound_disk: bool,
         views: &mut BTreeSet<u64>,
-        mut tell: impl FnMut(What),
+        mut emit: impl FnMut(What),
     ) {
         for (load, fullest) in replica.loads().iter().zip(&mut self.fullest) {
             if load.holds > *fullest {
                 *fullest = load.holds;
                 let at = Address::Replica { shard: SHARD, replica: id };
-                tell(What::Fuller { at, load: *load });
+                emit(What::Fuller { at, load: *load });
             }
         }
         let now = replica.observe();
@@ -125,18 +125,18 @@ impl Watch {
             views.insert(now.view);
         }
         if self.last.is_none() && now.state_lost && !now.transferring {
-            tell(What::StateLost { replica: id, sound_disk });
+            emit(What::StateLost { replica: id, sound_disk });
         }
         if self.last.is_some_and(|last| !last.state_lost) && now.state_lost {
-            tell(What::StateGivenUp { replica: id });
+            emit(What::StateGivenUp { replica: id });
         }
         if self.last.is_none_or(|last| last.members != now.members) {
-            tell(What::Members { replica: id, members: replica.members().clone() });
+            emit(What::Members { replica: id, members: replica.members().clone() });
         }
         let moved = self.last.is_none_or(|last| position(&last) != position(&now));
         if moved {
             let ReplicaInfo { incarnation, view, log_view, op, commit, checkpoint, .. } = now;
-            tell(What::Position { replica: id, incarnation, view, log_view, op, commit, checkpoint });
+            emit(What::Position { replica: id, incarnation, view, log_view, op, commit, checkpoint });
         }
         let from = if self.last.is_none() { now.checkpoint } else { self.executed };
         for op in from + 1..=now.commit {
@@ -144,7 +144,7 @@ impl Watch {
             let Some((header, entry)) = replica.committed(op) else { continue };
             let (entry_view, config, release) =
                 (header.view.get(), header.config.get(), header.release.get());
-            tell(What::Executed {
+            emit(What::Executed {
                 replica: id,
                 op,
                 entry,
@@ -159,16 +159,16 @@ impl Watch {
         let release = Some(replica.machine().release()).filter(|_| !now.state_lost);
         if let Some(release) = release.filter(|release| self.release != Some(*release)) {
             self.release = Some(release);
-            tell(What::Release { replica: id, op: now.commit, release });
+            emit(What::Release { replica: id, op: now.commit, release });
         }
         let full = replica.machine().forest().is_full() && !now.state_lost;
         if full != std::mem::replace(&mut self.full, full) {
-            tell(What::GridFull { replica: id, full });
+            emit(What::GridFull { replica: id, full });
         }
         self.executed = now.commit;
         if now.checkpoint > self.checkpoint {
             self.checkpoint = now.checkpoint;
-            tell(What::Checkpointed { replica: id, op: now.checkpoint, state: now.checkpoint_digest });
+            emit(What::Checkpointed { replica: id, op: now.checkpoint, state: now.checkpoint_digest });
         }
         self.last = Some(now);
     }
@@ -220,13 +220,13 @@ impl Blocks for DiskBlocks<'_> {
         let (grid, image) = (self.layout.grid(), &mut self.image);
         if !self.opened.contains_key(reference) {
             let mut payload = Vec::new();
-            let is_whole = self.disks.iter().any(|(disk, sealing)| {
+            let is_intact = self.disks.iter().any(|(disk, sealing)| {
                 let place =
                     Place { cluster: CLUSTER, shard: self.shard, zone: Zone::Grid, sealing: *sealing };
                 disk.peek(grid.offset_of(reference.address), image);
                 block::open(place, &grid, reference, image, &mut payload).is_ok()
             });
-            is_whole.then(|| self.opened.insert(*reference, payload))?;
+            is_intact.then(|| self.opened.insert(*reference, payload))?;
         }
         self.opened.get(reference).map(Vec::as_slice)
     }

@@ -76,7 +76,7 @@ pub type Tell<'a> = Box<dyn FnMut(Instant, Sight) + 'a>;
 
 /// The receiver of the trace, and the state last reported to it.
 pub(crate) struct Tracer<'a> {
-    tell: Tell<'a>,
+    emit: Tell<'a>,
     numbered: u64,
     processes: Vec<Seen>,
     /// Links that are cut, by `from * processes + to`.
@@ -101,9 +101,9 @@ impl fmt::Debug for Tracer<'_> {
 }
 
 impl<'a> Tracer<'a> {
-    pub(crate) fn new(tell: Tell<'a>, processes: usize) -> Self {
+    pub(crate) fn new(emit: Tell<'a>, processes: usize) -> Self {
         let seen = Seen { slowness: 1, ..Seen::default() };
-        Self { tell, numbered: 0, processes: vec![seen; processes], cuts: vec![false; processes * processes] }
+        Self { emit, numbered: 0, processes: vec![seen; processes], cuts: vec![false; processes * processes] }
     }
 }
 
@@ -120,14 +120,14 @@ impl World<'_> {
         let Some(tracer) = &mut self.tracer else { return 0 };
         tracer.numbered += 1;
         let number = tracer.numbered;
-        (tracer.tell)(now, Sight::Sent { number, from, to, command, len, fate, arrives });
+        (tracer.emit)(now, Sight::Sent { number, from, to, command, len, fate, arrives });
         number
     }
 
     pub(crate) fn see(&mut self, sight: impl FnOnce() -> Sight) {
         let now = self.now;
         if let Some(tracer) = &mut self.tracer {
-            (tracer.tell)(now, sight());
+            (tracer.emit)(now, sight());
         }
     }
 
@@ -135,45 +135,45 @@ impl World<'_> {
     pub(crate) fn trace_changes(&mut self) {
         let Some(mut tracer) = self.tracer.take() else { return };
         for place in 0..self.processes.len() {
-            self.look_at(place, &mut tracer);
+            self.trace_process(place, &mut tracer);
             for to in (0..self.processes.len()).filter(|to| *to != place) {
                 let cut = !self.network.is_up(place, to);
                 let was = &mut tracer.cuts[place * self.processes.len() + to];
                 if *was != cut {
                     *was = cut;
-                    (tracer.tell)(self.now, Sight::Link { from: place, to, cut });
+                    (tracer.emit)(self.now, Sight::Link { from: place, to, cut });
                 }
             }
         }
         self.tracer = Some(tracer);
     }
 
-    fn look_at(&self, place: Place, tracer: &mut Tracer<'_>) {
+    fn trace_process(&self, place: Place, tracer: &mut Tracer<'_>) {
         let process = &self.processes[place];
         let view = if place < self.replicas() { self.view_of(place) } else { None };
         let seen = &mut tracer.processes[place];
-        let tell = &mut tracer.tell;
+        let emit = &mut tracer.emit;
         let stance =
             |view: &Option<ReplicaInfo>| view.map(|it| (it.status, it.view, it.is_primary, it.checkpoint));
         if (seen.up, stance(&seen.view)) != (process.is_up(), stance(&view)) {
             (seen.up, seen.view) = (process.is_up(), view);
-            tell(self.now, Sight::Stands { place, up: seen.up, view });
+            emit(self.now, Sight::Stands { place, up: seen.up, view });
         }
         if seen.paused_until != process.paused_until {
             seen.paused_until = process.paused_until;
             if process.paused_until > self.now {
-                tell(self.now, Sight::Paused { place, until: process.paused_until });
+                emit(self.now, Sight::Paused { place, until: process.paused_until });
             }
         }
         let Some(disk) = &process.disk else { return };
         if seen.slowness != disk.slowness {
             seen.slowness = disk.slowness;
-            tell(self.now, Sight::Slow { place, factor: disk.slowness });
+            emit(self.now, Sight::Slow { place, factor: disk.slowness });
         }
         if seen.full_until != disk.full_until {
             seen.full_until = disk.full_until;
             if disk.full_until > self.now {
-                tell(self.now, Sight::Full { place, until: disk.full_until });
+                emit(self.now, Sight::Full { place, until: disk.full_until });
             }
         }
         if seen.disk != disk.counts {
@@ -183,7 +183,7 @@ impl World<'_> {
                 errors: disk.counts.errors - seen.disk.errors,
             };
             seen.disk = disk.counts;
-            tell(self.now, Sight::Disk { place, more });
+            emit(self.now, Sight::Disk { place, more });
         }
     }
 }

@@ -38,7 +38,7 @@ const IDLE_POLL: Duration = Duration::from_millis(50);
 const CYCLE_MOST: Duration = Duration::from_secs(15);
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Time allowed for the last entries to reach all replicas and users.
-const LAST_NEWS: Duration = Duration::from_secs(5);
+const PROPAGATION: Duration = Duration::from_secs(5);
 /// The prefix of users' message bodies. The user's number and the call's number follow.
 const BEGINS: &[u8] = b"{\"text\":\"user";
 
@@ -47,21 +47,21 @@ const BEGINS: &[u8] = b"{\"text\":\"user";
 pub(crate) struct EraseOperator {
     /// The pending request: an erasure with its command, or an empty request that advances the log.
     wanted: Option<(Option<Erasure>, Vec<u8>)>,
-    errand: OperatorSession,
+    session: OperatorSession,
     /// The op of the last erasure.
     erased: u64,
 }
 
 impl Default for EraseOperator {
     fn default() -> Self {
-        Self { wanted: None, errand: OperatorSession::of(CLIENT), erased: 0 }
+        Self { wanted: None, session: OperatorSession::of(CLIENT), erased: 0 }
     }
 }
 
 impl EraseOperator {
     /// Uses the id that belongs to the operator's node key, in runs with signed links.
     pub(crate) fn use_id(&mut self, client: EdgeId) {
-        self.errand = OperatorSession::of(client);
+        self.session = OperatorSession::of(client);
     }
 }
 
@@ -115,13 +115,13 @@ impl World<'_> {
     fn poll_erase_request(&mut self) {
         let Some((_, command)) = self.erase_operator.wanted.clone() else { return };
         let Some(primary) = self.primary() else { return };
-        let mut errand = std::mem::replace(&mut self.erase_operator.errand, OperatorSession::of(CLIENT));
-        let next = self.replica(primary).map(|replica| errand.next(replica.sessions()));
+        let mut session = std::mem::replace(&mut self.erase_operator.session, OperatorSession::of(CLIENT));
+        let next = self.replica(primary).map(|replica| session.next(replica.sessions()));
         if let Some(Next::Send(kind, numbers)) = next {
-            let beside = self.replicas() + self.users.erasers.random.index(self.edges());
-            self.send_operator_request(&errand, (beside, primary), (kind, numbers), &command);
+            let via = self.replicas() + self.users.erasers.random.index(self.edges());
+            self.send_operator_request(&session, (via, primary), (kind, numbers), &command);
         }
-        self.erase_operator.errand = errand;
+        self.erase_operator.session = session;
         if let Some(Next::Executed(outcomes)) = next {
             self.was_executed(&outcomes);
         }
@@ -134,7 +134,7 @@ impl World<'_> {
         let call = erasure.call;
         match error {
             None => {
-                self.users.saw_head(&erasure.room, seq);
+                self.users.note_head(&erasure.room, seq);
                 self.erase_operator.erased = op;
                 let user = USER;
                 self.observe(What::Acknowledged {
@@ -156,8 +156,8 @@ impl World<'_> {
         }
     }
 
-    fn finish_request(&mut self, patience: Instant) {
-        while !self.stopped && self.erase_operator.wanted.is_some() && self.now < patience {
+    fn finish_request(&mut self, deadline: Instant) {
+        while !self.stopped && self.erase_operator.wanted.is_some() && self.now < deadline {
             self.poll_erase_request();
             self.run_until(self.now.after(POLL));
         }
@@ -171,9 +171,9 @@ impl World<'_> {
         }
         self.erase_and_search();
         // Let the last erasure reach everyone.
-        let patience = self.now.after(LAST_NEWS);
+        let deadline = self.now.after(PROPAGATION);
         let is_over = |world: &Self| world.users.are_done() && world.has_converged();
-        while !self.stopped && self.now < patience && !is_over(self) {
+        while !self.stopped && self.now < deadline && !is_over(self) {
             self.run_until(self.now.after(POLL));
         }
     }
@@ -187,20 +187,20 @@ impl World<'_> {
             while !self.stopped && self.now < end && !self.are_clean(before) {
                 self.run_until(self.now.after(IDLE_POLL));
             }
-            self.look_at_disks(before);
+            self.search_disks(before);
         }
         self.want_erasure();
         self.finish_request(self.now.after(TIMEOUT));
         let due = self.erase_operator.erased;
         if due > before {
             self.advance_log(due);
-            self.look_at_disks(due);
+            self.search_disks(due);
         }
     }
 
     /// Commits empty ops until all disks are clean or the documented bound is reached.
     fn advance_log(&mut self, due: u64) {
-        let patience = self.now.after(TIMEOUT);
+        let deadline = self.now.after(TIMEOUT);
         let (begins, interval) = (self.highest_commit(), u64::from(self.drawn.shape.wal_slots / 2));
         // A message that was republished after its erasure, without effect, stays in the log for two more
         // intervals.
@@ -209,16 +209,16 @@ impl World<'_> {
             let op = world.highest_commit();
             op >= most || op >= least && world.are_clean(due)
         };
-        while !self.stopped && self.now < patience && !is_over(self) {
+        while !self.stopped && self.now < deadline && !is_over(self) {
             let empty = || (None, Vec::new());
             self.erase_operator.wanted.get_or_insert_with(empty);
             self.poll_erase_request();
             self.run_until(self.now.after(POLL));
         }
-        self.finish_request(patience);
+        self.finish_request(deadline);
     }
 
-    fn look_at_disks(&mut self, due: u64) {
+    fn search_disks(&mut self, due: u64) {
         for place in self.core_members() {
             let Some(op) = self.replica(place).map(|replica| replica.cleared()) else { continue };
             let (replica, holds) = (id_of(place), self.bodies_on(place));
@@ -258,8 +258,8 @@ fn calls_in(bytes: &[u8]) -> Vec<u64> {
     let mut rest = bytes;
     while let Some(at) = rest.iter().position(|byte| *byte == BEGINS[0]) {
         rest = &rest[at..];
-        if let Some(said) = rest.strip_prefix(BEGINS) {
-            let mut numbers = said.split(|byte| *byte == b'/').map(number);
+        if let Some(body) = rest.strip_prefix(BEGINS) {
+            let mut numbers = body.split(|byte| *byte == b'/').map(number);
             if numbers.next().flatten().is_some() {
                 calls.extend(numbers.next().flatten());
             }

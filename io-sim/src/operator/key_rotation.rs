@@ -23,7 +23,7 @@ use crate::world::random::Ppm;
 /// The chance of a rotation at a restart with an encrypted disk. It is higher if the replica was killed while
 /// writing its superblock, because the tool then reads data that is not durable.
 const ROTATED: Ppm = 200_000;
-const ROTATED_AS_IT_WROTE: Ppm = 600_000;
+const ROTATED_DURING_WRITE: Ppm = 600_000;
 
 /// The ways in which a rotation ends early.
 struct Interruptions {
@@ -40,7 +40,7 @@ struct Interruptions {
 const AT_ANY_TIME: Interruptions =
     Interruptions { begun: 500_000, interrupted: 400_000, power_lost: 500_000, written: (0, 60) };
 /// Interrupts when the first two copies are written but not flushed.
-const AS_IT_WROTE: Interruptions =
+const DURING_WRITE: Interruptions =
     Interruptions { begun: 200_000, interrupted: 800_000, power_lost: 800_000, written: (2, 2) };
 
 /// The longest scrub cycle of a replica that starts with two keys, so that it finishes within a run.
@@ -103,11 +103,11 @@ impl World<'_> {
         let was_writing = disk.is_being_written(0..SUPERBLOCK_ZONE / SECTOR);
         let (begins, left, power) = {
             let mut random = ledger.rotations.lock().expect("one thread");
-            if !random.chance(if was_writing { ROTATED_AS_IT_WROTE } else { ROTATED }) {
+            if !random.chance(if was_writing { ROTATED_DURING_WRITE } else { ROTATED }) {
                 return;
             }
             let Interruptions { begun, interrupted, written, power_lost } =
-                if was_writing { AS_IT_WROTE } else { AT_ANY_TIME };
+                if was_writing { DURING_WRITE } else { AT_ANY_TIME };
             let begins = random.chance(begun);
             let left =
                 if random.chance(interrupted) { random.within(written.0..=written.1) } else { u64::MAX };

@@ -12,28 +12,28 @@ use crate::world::random::Ppm;
 use crate::world::{Event, World};
 
 /// The chance that the primary chooses the target.
-const ANYBODY: Ppm = 300_000;
+const ANY_TARGET: Ppm = 300_000;
 /// The chance that the target crashes during the transfer.
-const TARGET_FALLS: Ppm = 100_000;
+const TARGET_CRASHES: Ppm = 100_000;
 /// The chance that the target has just missed the newest entries.
 const TARGET_LAGS: Ppm = 300_000;
 /// How long the target is cut off to miss an entry: less than the primary timeout.
-const UNHEARD: Duration = Duration::from_millis(20);
+const CUT_OFF: Duration = Duration::from_millis(20);
 
 impl World<'_> {
     /// Requests a transfer as uncoordinated balancers would, regardless of other transfers and the target's
     /// health.
-    pub(crate) fn some_hand_over(&mut self) {
+    pub(crate) fn some_leader_transfer(&mut self) {
         let Some(every) = self.drawn.hand_overs else { return };
         self.schedule_fault(every, Trouble::HandOver);
         let target = self.random.index(self.replicas());
-        let anybody = self.random.chance(ANYBODY);
-        let falls = self.random.chance(TARGET_FALLS) && self.drawn.crashes.is_some();
-        if !anybody && self.random.chance(TARGET_LAGS) {
+        let any_target = self.random.chance(ANY_TARGET);
+        let crashes = self.random.chance(TARGET_CRASHES) && self.drawn.crashes.is_some();
+        if !any_target && self.random.chance(TARGET_LAGS) {
             return self.leave_behind(target);
         }
-        let begun = self.hand_over((!anybody).then_some(target)).is_ok();
-        if begun && falls && !anybody {
+        let begun = self.hand_over((!any_target).then_some(target)).is_ok();
+        if begun && crashes && !any_target {
             self.crash_and_restart(target, false);
         }
     }
@@ -41,7 +41,7 @@ impl World<'_> {
     /// Cuts the link from the primary to the target until the target lags, then transfers leadership to it.
     fn leave_behind(&mut self, target: Place) {
         let Some(primary) = self.primary().filter(|primary| *primary != target) else { return };
-        self.promote(vec![(primary, target)], target, self.now.after(UNHEARD));
+        self.promote(vec![(primary, target)], target, self.now.after(CUT_OFF));
     }
 
     pub(crate) fn promote(&mut self, links: Vec<(Place, Place)>, target: Place, until: Instant) {
@@ -68,10 +68,10 @@ impl World<'_> {
         });
         let primary = self.primary().filter(|place| self.processes[*place].paused_until <= self.now);
         let primary = primary.ok_or(ErrorCode::NoLeader)?;
-        self.hand_over_from(primary, target)
+        self.transfer_leader_from(primary, target)
     }
 
-    fn hand_over_from(&mut self, primary: Place, target: Option<ReplicaId>) -> Result<(), ErrorCode> {
+    fn transfer_leader_from(&mut self, primary: Place, target: Option<ReplicaId>) -> Result<(), ErrorCode> {
         let (result, acts) = self.processes[primary].hand_over(self.now, target);
         self.after_turn(primary, acts);
         result

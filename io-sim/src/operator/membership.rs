@@ -139,8 +139,8 @@ impl World<'_> {
         let id = self.links.as_ref().map(|links| links.operator_id(Operator::Membership));
         frame.seal(id.map_or(OPERATOR, Address::Edge), to, 1, self.events);
         let bytes = [frame.header.as_bytes(), frame.body()].concat();
-        let beside = self.replicas() + self.random.index(self.edges());
-        self.send(beside, to, Command::Reconfigure, bytes.into());
+        let via = self.replicas() + self.random.index(self.edges());
+        self.send(via, to, Command::Reconfigure, bytes.into());
     }
 }
 

@@ -54,17 +54,17 @@ const AGAIN: Duration = Duration::from_millis(100);
 /// The `retry_after_ms` that edges send with other temporary errors.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// How long a full disk can explain a rejection afterwards, since errors take time to reach users.
-const TOLD_WITHIN: Duration = Duration::from_secs(5);
+const REPORTED_WITHIN: Duration = Duration::from_secs(5);
 
 /// The grid's blocks beyond an empty shard's needs. Zero means more than any run fills.
-pub(crate) fn draw_spare(seed: u64, sessions: u16, edges: u8) -> u32 {
+pub(crate) fn sample_spare(seed: u64, sessions: u16, edges: u8) -> u32 {
     let mut random = Random::new(seed, "small grid", 0);
     let has_session = sessions > u16::from(edges);
     if has_session && random.chance(SMALL) { *random.pick(&SPARE) } else { 0 }
 }
 
 /// The mean time between the operator's steps, if there is one. Its session must not evict an edge's.
-pub(crate) fn draw(seed: u64, shape: &Shape, erasures: Option<&Erasures>) -> Option<Duration> {
+pub(crate) fn sample(seed: u64, shape: &Shape, erasures: Option<&Erasures>) -> Option<Duration> {
     let mut random = Random::new(seed, "keeping", 0);
     let every = Duration::from_millis(random.within(5..=60));
     let others = u16::from(erasures.is_some_and(|erasures| erasures.operator.is_some()));
@@ -84,7 +84,7 @@ pub(crate) fn small_grid(limits: &Limits, layout: Layout, spare: u32) -> u32 {
 /// The state of the retention operator.
 #[derive(Debug)]
 pub(crate) struct RetentionOperator {
-    errand: OperatorSession,
+    session: OperatorSession,
     random: Random,
     /// The pending command.
     wanted: Option<Vec<u8>>,
@@ -98,7 +98,7 @@ pub(crate) struct RetentionOperator {
 impl RetentionOperator {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
-            errand: OperatorSession::of(CLIENT),
+            session: OperatorSession::of(CLIENT),
             random: Random::new(seed, "keeper", 0),
             wanted: None,
             is_growing: false,
@@ -109,7 +109,7 @@ impl RetentionOperator {
 
     /// Uses the id that belongs to the operator's node key, in runs with signed links.
     pub(crate) fn use_id(&mut self, client: EdgeId) {
-        self.errand = OperatorSession::of(client);
+        self.session = OperatorSession::of(client);
     }
 }
 
@@ -197,13 +197,14 @@ impl World<'_> {
     fn poll_retention_request(&mut self) {
         let Some(command) = self.retention_operator.wanted.clone() else { return };
         let Some(primary) = self.primary() else { return };
-        let mut errand = std::mem::replace(&mut self.retention_operator.errand, OperatorSession::of(CLIENT));
-        let next = self.replica(primary).map(|replica| errand.next(replica.sessions()));
+        let mut session =
+            std::mem::replace(&mut self.retention_operator.session, OperatorSession::of(CLIENT));
+        let next = self.replica(primary).map(|replica| session.next(replica.sessions()));
         if let Some(Next::Send(kind, numbers)) = next {
-            let beside = self.replicas() + self.retention_operator.random.index(self.edges());
-            self.send_operator_request(&errand, (beside, primary), (kind, numbers), &command);
+            let via = self.replicas() + self.retention_operator.random.index(self.edges());
+            self.send_operator_request(&session, (via, primary), (kind, numbers), &command);
         }
-        self.retention_operator.errand = errand;
+        self.retention_operator.session = session;
         if let Some(Next::Executed(outcomes)) = next
             && let Ok(outcome) = Outcome::decode(&mut Reader::new(&outcomes))
         {
@@ -235,7 +236,7 @@ impl World<'_> {
         let was_full = |place: &usize| {
             let disk = self.processes[*place].disk.as_ref();
             disk.map(|disk| disk.full_until)
-                .is_some_and(|until| until > Instant(0) && self.now.since(until) <= TOLD_WITHIN)
+                .is_some_and(|until| until > Instant(0) && self.now.since(until) <= REPORTED_WITHIN)
         };
         let full_disks = (0..self.replicas()).filter(was_full).count();
         let user = self.users.users[user].id;

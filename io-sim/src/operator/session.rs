@@ -62,17 +62,17 @@ impl OperatorSession {
 }
 
 impl World<'_> {
-    /// Sends a request to the primary, over the links of the edge `beside` if that reaches it.
+    /// Sends a request to the primary, over the links of the edge `via` if that reaches it.
     pub(crate) fn send_operator_request(
         &mut self,
-        errand: &OperatorSession,
-        (beside, primary): (Place, Place),
+        operator: &OperatorSession,
+        (via, primary): (Place, Place),
         (kind, (session, number)): (RequestKind, (u64, u64)),
         commands: &[u8],
     ) {
         let commands = if kind == RequestKind::Register { &[] } else { commands };
         let header = RequestHeader {
-            client: errand.client.0.into(),
+            client: operator.client.0.into(),
             session: session.into(),
             number: number.into(),
             size: u32::try_from(commands.len()).expect("one command").into(),
@@ -86,10 +86,10 @@ impl World<'_> {
         let header = FrameHeader::new(Command::Request, CLUSTER, SHARD);
         let mut frame = Frame { header, payload: Some(draft.seal()) };
         let to = Address::Replica { shard: SHARD, replica: id_of(primary) };
-        frame.seal(Address::Edge(errand.client), to, 1, self.events);
+        frame.seal(Address::Edge(operator.client), to, 1, self.events);
         let bytes = [frame.header.as_bytes(), frame.body()].concat();
         let other = self.core.iter().copied().find(|place| *place != primary);
-        let beside = other.filter(|_| self.network.is_cut(beside, primary)).unwrap_or(beside);
-        self.send(beside, to, Command::Request, bytes.into());
+        let via = other.filter(|_| self.network.is_cut(via, primary)).unwrap_or(via);
+        self.send(via, to, Command::Request, bytes.into());
     }
 }

@@ -51,7 +51,7 @@ pub struct Rolling {
 
 impl Rolling {
     /// Uses its own random stream, so that it does not affect other runs.
-    pub(crate) fn draw(chance: Ppm, seed: u64) -> Option<Self> {
+    pub(crate) fn sample(chance: Ppm, seed: u64) -> Option<Self> {
         let mut random = Random::new(seed, "releases", 0);
         random.chance(chance).then(|| Self {
             every: Duration::from_millis(random.within(30..=300)),

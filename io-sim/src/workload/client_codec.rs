@@ -181,10 +181,14 @@ pub(crate) struct Message<'a> {
 
 impl Message<'_> {
     pub(crate) fn seen(self, room: &str) -> SeenMessage {
-        let is_whole = self.body.is_some();
-        assert_eq!((self.erased, self.content.is_some()), (!is_whole, !is_whole), "has a body or is erased");
+        let is_intact = self.body.is_some();
+        assert_eq!(
+            (self.erased, self.content.is_some()),
+            (!is_intact, !is_intact),
+            "has a body or is erased"
+        );
         let json = self.body.map_or("", RawValue::get);
-        let body = if !is_whole || self.content_type == "application/json" {
+        let body = if !is_intact || self.content_type == "application/json" {
             json.to_owned()
         } else {
             serde_json::from_str(json).unwrap_or_else(|why| panic!("the body is not a string: {why}"))

@@ -56,7 +56,7 @@ enum Phase {
 
 impl Crowd {
     /// Sometimes adds a crowd to `users`. A small grid has no space for one.
-    pub(crate) fn draw(drawn: &Drawn, seed: u64, users: &mut Vec<User>) -> Option<Self> {
+    pub(crate) fn sample(drawn: &Drawn, seed: u64, users: &mut Vec<User>) -> Option<Self> {
         let mut random = Random::new(seed, "crowd", 0);
         let fits = drawn.drill.is_none() && drawn.work.users > 0 && drawn.shape.spare_blocks == 0;
         if !fits || !random.chance(CROWDED) {
@@ -143,11 +143,11 @@ impl World<'_> {
             self.make_call(visitor, Request::Open(LOBBY.to_owned()));
         } else if belongs && !is_in {
             self.make_call(visitor, Request::Subscribe { room: LOBBY.to_owned(), mode: Mode::Now });
-        } else if !belongs && is_in && one.home.is_some() {
+        } else if !belongs && is_in && one.attachment.is_some() {
             self.make_call(visitor, Request::Unsubscribe(LOBBY.to_owned()));
         }
         let one = &self.users.users[visitor];
-        if one.home.is_none() && (is_in || !one.in_flight.is_empty()) {
+        if one.attachment.is_none() && (is_in || !one.in_flight.is_empty()) {
             let edges = self.replicas()..self.processes.len();
             // An edge without a session refuses its clients.
             let serves = |place: &usize| {

@@ -31,7 +31,7 @@ pub(crate) struct EdgeOptions {
 
 impl EdgeOptions {
     /// Drills and scenarios have none. Visitors share names, so a run with a crowd has no limit per user.
-    pub(crate) fn draw(drawn: &Drawn, seed: u64, has_crowd: bool) -> Self {
+    pub(crate) fn sample(drawn: &Drawn, seed: u64, has_crowd: bool) -> Self {
         if drawn.drill.is_some() || drawn.work.users == 0 {
             return Self::default();
         }
@@ -89,7 +89,7 @@ impl World<'_> {
     /// Reports an answer to any attempt of a call, in runs with a rate limit.
     pub(crate) fn observe_answer(&mut self, user: usize, call: CallId, rate_limited: bool) {
         let one = &self.users.users[user];
-        if let Some(home) = one.home.as_ref().filter(|_| self.users.edge_options.user_rate.is_some()) {
+        if let Some(home) = one.attachment.as_ref().filter(|_| self.users.edge_options.user_rate.is_some()) {
             let (user, connection) = (one.id, home.connection);
             self.observe_client(ClientEvent::CommandAnswered { user, connection, call, rate_limited });
         }

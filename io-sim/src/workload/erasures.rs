@@ -45,7 +45,7 @@ impl Erasures {
     /// There is no operator if disks are encrypted (a search finds nothing) or corrupted (overwritten data
     /// may survive or move), if its session would evict an edge's, or if the grid is small (a full shard
     /// rejects erasures).
-    pub(crate) fn draw(seed: u64, shape: &Shape, damage: Option<&Damage>) -> Option<Self> {
+    pub(crate) fn sample(seed: u64, shape: &Shape, damage: Option<&Damage>) -> Option<Self> {
         let mut random = Random::new(seed, "erasures", 0);
         let every = Duration::from_millis(random.within(5..=60));
         let has_session = shape.sessions > u16::from(shape.edges) && shape.spare_blocks == 0;
@@ -117,7 +117,7 @@ impl Erasers {
     }
 
     /// A message was acknowledged, perhaps not for the first time.
-    pub(crate) fn said(&mut self, user: usize, message: &Message, (epoch, seq): (u64, u64)) {
+    pub(crate) fn on_acknowledged(&mut self, user: usize, message: &Message, (epoch, seq): (u64, u64)) {
         if self.enabled && !self.known.iter().rev().any(|known| known.call == message.call) {
             let Message { call, room, key, parent, .. } = message;
             if *parent > 0 {
@@ -206,7 +206,7 @@ impl World<'_> {
     }
 
     /// Reports a subscription request. The edge's answer must reflect what the user knows now.
-    pub(crate) fn observe_question(&mut self, user: usize, room: String) {
+    pub(crate) fn observe_subscribe(&mut self, user: usize, room: String) {
         if self.users.erasers.enabled {
             let user = self.users.users[user].id;
             self.observe(What::Subscribes { user, room });

@@ -37,7 +37,7 @@ pub(crate) struct Style {
 }
 
 impl Style {
-    pub(crate) fn draw_all(seed: u64, options: EdgeOptions, users: &mut [User]) {
+    pub(crate) fn sample_all(seed: u64, options: EdgeOptions, users: &mut [User]) {
         let mut random = Random::new(seed, "presence", 0);
         // Any subscriber's list repairs its edge's count, so in some runs all of them ask for counts.
         let counting: Ppm = *random.pick(&[500_000, 1_000_000]);

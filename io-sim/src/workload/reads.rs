@@ -19,7 +19,7 @@ const PAGES: Ppm = 700_000;
 /// The share of those that read a thread.
 const THREADS: Ppm = 400_000;
 /// The distance between messages that start threads, so that each thread gets several replies.
-const APART: u64 = 8;
+const THREAD_SPACING: u64 = 8;
 /// Commit times kept per room.
 const TIMES: usize = 64;
 
@@ -50,12 +50,12 @@ impl Readers {
 
     /// One of the last few messages that have a thread.
     fn parent_near(&mut self, head: u64) -> u64 {
-        let newest = head / APART * APART;
-        newest.saturating_sub(self.random.below(4) * APART).clamp(1, head.max(1))
+        let newest = head / THREAD_SPACING * THREAD_SPACING;
+        newest.saturating_sub(self.random.below(4) * THREAD_SPACING).clamp(1, head.max(1))
     }
 
     /// Records the commit time of an acknowledged message.
-    pub(crate) fn saw(&mut self, room: &str, time: u64) {
+    pub(crate) fn note_time(&mut self, room: &str, time: u64) {
         if self.enabled {
             let times = self.times.entry(room.to_owned()).or_default();
             if times.len() < TIMES {
@@ -100,7 +100,7 @@ impl Readers {
 }
 
 /// The JSON fields of a history request that follow the room.
-pub(crate) fn said(asked: &Asked) -> String {
+pub(crate) fn request_fields(asked: &Asked) -> String {
     let Asked { thread, way, limit } = *asked;
     let of = if thread > 0 { format!(r#","thread":"{thread}""#) } else { String::new() };
     let at = match way {
@@ -137,29 +137,29 @@ pub(crate) fn scripted(words: &[&str]) -> Result<Asked, String> {
 }
 
 /// Formats a page for a transcript: its sequence numbers, the thread's range, and whether more exist.
-pub(crate) fn told(ends: &Ends, messages: &[Arc<SeenMessage>]) -> String {
+pub(crate) fn describe_page(ends: &Ends, messages: &[Arc<SeenMessage>]) -> String {
     let number = |message: &Arc<SeenMessage>| match ends.thread {
         Some(_) => format!(" {}={}", message.thread_seq, message.seq),
         None => format!(" {}", message.seq),
     };
-    let mut told: String = messages.iter().map(number).collect();
-    if !told.is_empty() {
-        told.insert(0, ':');
+    let mut text: String = messages.iter().map(number).collect();
+    if !text.is_empty() {
+        text.insert(0, ':');
     }
     if let Some((first, head)) = ends.thread {
-        told.push_str(&format!(", of the thread {first} to {head}"));
+        text.push_str(&format!(", of the thread {first} to {head}"));
     }
     for (is, end) in [(ends.older, ", older"), (ends.newer, ", newer")] {
-        told.push_str(if is { end } else { "" });
+        text.push_str(if is { end } else { "" });
     }
-    told
+    text
 }
 
 impl World<'_> {
     /// Makes a user of this edge read a room's newest messages linearizably.
     pub(crate) fn read_through_edge(&mut self, edge: Place) {
         let served = |user: &User| {
-            let home = user.home.as_ref().filter(|home| home.open && user.kind == Kind::App);
+            let home = user.attachment.as_ref().filter(|home| home.open && user.kind == Kind::App);
             home.and_then(|home| self.connections.edge_of(home.connection)) == Some(edge)
         };
         let users = &self.users;

@@ -35,7 +35,7 @@ pub(crate) struct Sessions {
     apps: Vec<App>,
     timers: Vec<Timers>,
     /// The mean time between two steps of an application.
-    think: Duration,
+    think_time: Duration,
     seen: Inspected,
 }
 
@@ -49,7 +49,7 @@ struct Timers {
 
 impl Sessions {
     /// Sometimes adds applications to `users`. A small grid has no space for them.
-    pub(crate) fn draw(drawn: &Drawn, seed: u64, users: &mut Vec<User>) -> Option<Self> {
+    pub(crate) fn sample(drawn: &Drawn, seed: u64, users: &mut Vec<User>) -> Option<Self> {
         let mut random = Random::new(seed, "sessions", 0);
         let fits = drawn.drill.is_none() && drawn.work.users > 0 && drawn.shape.spare_blocks == 0;
         if !fits || !random.chance(WITH_SESSIONS) {
@@ -64,8 +64,8 @@ impl Sessions {
             users.push(user);
         }
         let timers = vec![Timers { steps_left: STEPS, step_at: Instant(0), wake_at: NEVER }; APPS];
-        let think = Duration::from_millis(*random.pick(&[10, 30, 80]));
-        Some(Self { random, first, apps, timers, think, seen: Inspected::default() })
+        let think_time = Duration::from_millis(*random.pick(&[10, 30, 80]));
+        Some(Self { random, first, apps, timers, think_time, seen: Inspected::default() })
     }
 
     /// Whether all steps are taken, all writes resolved, and all subscriptions at the head.
@@ -105,7 +105,7 @@ impl World<'_> {
         if self.users.users[user].breaks_at.is_some_and(|at| at <= now) {
             self.break_user_connection(user);
         }
-        let Sessions { random, first, apps, timers, think, .. } = self.sessions_mut();
+        let Sessions { random, first, apps, timers, think_time, .. } = self.sessions_mut();
         let (app, timers) = (&mut apps[user - *first], &mut timers[user - *first]);
         if timers.wake_at <= now {
             timers.wake_at = NEVER;
@@ -113,7 +113,7 @@ impl World<'_> {
         if timers.step_at <= now {
             // Steps before the first connection would only fill the outbox for rooms that do not exist yet.
             timers.steps_left -= u32::from(app.has_begun());
-            timers.step_at = now.after(random.waiting(*think) + Duration::from_millis(1));
+            timers.step_at = now.after(random.waiting(*think_time) + Duration::from_millis(1));
             if timers.steps_left == 0 {
                 timers.step_at = NEVER;
                 app.resume_all();
@@ -170,8 +170,8 @@ impl World<'_> {
             Output::Dial(edge) => self.settle(user, self.replicas() + edge),
             Output::HangUp => self.disconnect(user),
             Output::Send(text) => {
-                if let Some(home) = &self.users.users[user].home {
-                    self.say(home.connection, text.into_bytes());
+                if let Some(home) = &self.users.users[user].attachment {
+                    self.send_input(home.connection, text.into_bytes());
                 }
             }
             output => {

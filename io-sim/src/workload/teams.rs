@@ -49,19 +49,19 @@ pub(crate) struct Teams {
     random: Random,
     /// The index of the first teammate among the users.
     first: usize,
-    mates: Vec<Mate>,
+    teammates: Vec<Teammate>,
     /// Every call so far. Its id is its index plus one.
     calls: Vec<Call>,
     left: u32,
     /// The mean time between two calls of a teammate.
-    think: Duration,
+    think_time: Duration,
     refusals: u32,
     seen: history::Inspected,
     fewest_voters: usize,
 }
 
 #[derive(Debug, Default)]
-struct Mate {
+struct Teammate {
     in_flight: Vec<usize>,
     /// By local room name.
     subscriptions: BTreeMap<String, Subscription>,
@@ -92,7 +92,7 @@ struct Call {
 
 impl Teams {
     /// Sometimes adds teams to `users`. A small grid has no space for them.
-    pub(crate) fn draw(drawn: &Drawn, seed: u64, users: &mut Vec<User>) -> Option<Self> {
+    pub(crate) fn sample(drawn: &Drawn, seed: u64, users: &mut Vec<User>) -> Option<Self> {
         let mut random = Random::new(seed, "teams", 0);
         let fits = drawn.drill.is_none() && drawn.work.users > 0 && drawn.shape.spare_blocks == 0;
         if !fits || !random.chance(WITH_TEAMS) {
@@ -109,10 +109,10 @@ impl Teams {
             }
         }
         Some(Self {
-            think: Duration::from_millis(*random.pick(&[5, 20, 60])),
+            think_time: Duration::from_millis(*random.pick(&[5, 20, 60])),
             random,
             first,
-            mates: std::iter::repeat_with(Mate::default).take(users.len() - first).collect(),
+            teammates: std::iter::repeat_with(Teammate::default).take(users.len() - first).collect(),
             calls: Vec::new(),
             left: CALLS,
             refusals: 0,
@@ -123,26 +123,27 @@ impl Teams {
 
     /// Whether all calls are answered, or the shard has turned out to stay without release 2.
     pub(crate) fn are_done(&self) -> bool {
-        self.has_given_up() || (self.left == 0 && self.mates.iter().all(|mate| mate.in_flight.is_empty()))
+        self.has_given_up()
+            || (self.left == 0 && self.teammates.iter().all(|teammate| teammate.in_flight.is_empty()))
     }
 
     fn has_given_up(&self) -> bool {
         self.refusals >= REFUSALS_MAX
     }
 
-    fn mate(&mut self, user: usize) -> &mut Mate {
-        &mut self.mates[user - self.first]
+    fn teammate(&mut self, user: usize) -> &mut Teammate {
+        &mut self.teammates[user - self.first]
     }
 
     /// Begins a call, which is sent at the user's next timer or connection.
     fn begin(&mut self, user: usize, floor: u64, (method, params): (&'static str, Value)) {
         let call = self.calls.len();
         self.calls.push(Call { method, params, floor, resend_at: Instant(0) });
-        self.mate(user).in_flight.push(call);
+        self.teammate(user).in_flight.push(call);
     }
 }
 
-impl Mate {
+impl Teammate {
     /// Whether the pushes show what `rooms` does. After retention, a push may count more as unread.
     fn is_up_to_date(&self) -> bool {
         let Some((listed, _)) = &self.listed else { return false };
@@ -171,8 +172,8 @@ impl World<'_> {
     /// Handles a teammate's timer: reconnects, makes a call, and sends those that are due.
     pub(crate) fn wake_teammate(&mut self, user: usize) {
         let (now, teams) = (self.now, self.teams());
-        let is_busy = teams.left > 0 && teams.mate(user).in_flight.len() < IN_FLIGHT_MAX;
-        let pause = if teams.left > 0 { teams.random.waiting(teams.think) } else { IDLE };
+        let is_busy = teams.left > 0 && teams.teammate(user).in_flight.len() < IN_FLIGHT_MAX;
+        let pause = if teams.left > 0 { teams.random.waiting(teams.think_time) } else { IDLE };
         let pause = if is_busy { pause } else { pause.max(Duration::from_millis(30)) };
         if teams.has_given_up() {
             return;
@@ -182,11 +183,11 @@ impl World<'_> {
             self.break_user_connection(user);
         }
         let one = &self.users.users[user];
-        match (&one.home, self.users.teams.as_mut()) {
+        match (&one.attachment, self.users.teams.as_mut()) {
             (None, _) => self.connect_to_any_edge(user),
             (Some(home), Some(teams)) if home.open => {
                 // Until release 2 is in force, one waiting call is enough.
-                if is_busy && (!teams.seen.rooms.is_empty() || teams.mate(user).in_flight.is_empty()) {
+                if is_busy && (!teams.seen.rooms.is_empty() || teams.teammate(user).in_flight.is_empty()) {
                     teams.left -= 1;
                     let request = teams.choose(user, one, now);
                     teams.begin(user, one.floor, request);
@@ -198,15 +199,15 @@ impl World<'_> {
     }
 
     fn send_due_calls(&mut self, user: usize) {
-        let home = self.users.users[user].home.as_ref().filter(|home| home.open);
+        let home = self.users.users[user].attachment.as_ref().filter(|home| home.open);
         let Some(connection) = home.map(|home| home.connection) else { return };
         let now = self.now;
-        for index in self.teams().mate(user).in_flight.clone() {
+        for index in self.teams().teammate(user).in_flight.clone() {
             let call = &mut self.teams().calls[index];
             if call.resend_at <= now {
                 call.resend_at = now.after(TIMEOUT);
                 let text = format!(r#"{{"id":{},"{}":{}}}"#, index + 1, call.method, call.params);
-                self.say(connection, text.into_bytes());
+                self.send_input(connection, text.into_bytes());
             }
         }
     }
@@ -216,14 +217,14 @@ impl World<'_> {
         let User { tenant, name, floor, .. } = &self.users.users[user];
         let (token, floor) = (tenants::token(*tenant, name), *floor);
         let connect = format!(r#"{{"id":{CONNECT_ID},"connect":{{"token":"{token}","floor":"{floor}"}}}}"#);
-        self.say(connection, connect.into_bytes());
+        self.send_input(connection, connect.into_bytes());
         let teams = self.teams();
-        teams.mate(user).pushed.clear();
-        for (room, it) in std::mem::take(&mut teams.mate(user).subscriptions) {
+        teams.teammate(user).pushed.clear();
+        for (room, it) in std::mem::take(&mut teams.teammate(user).subscriptions) {
             let since = json!({"epoch": it.epoch, "seq": it.next - 1});
             teams.begin(user, floor, ("subscribe", json!({"room": room, "since": since})));
         }
-        for call in teams.mate(user).in_flight.clone() {
+        for call in teams.teammate(user).in_flight.clone() {
             teams.calls[call].resend_at = Instant(0);
         }
         self.send_due_calls(user);
@@ -232,15 +233,18 @@ impl World<'_> {
     /// At quiescence, lists each teammate's rooms, waits for the pushes to agree, and reports both.
     pub(crate) fn audit_inboxes(&mut self) {
         let Some(teams) = self.users.teams.as_mut().filter(|teams| !teams.has_given_up()) else { return };
-        let users = teams.first..teams.first + teams.mates.len();
+        let users = teams.first..teams.first + teams.teammates.len();
         for user in users.clone() {
             let (floor, teams) = (self.users.users[user].floor, self.teams());
-            teams.mate(user).listed = None;
+            teams.teammate(user).listed = None;
             teams.begin(user, floor, ("rooms", json!({"consistency": "linearizable"})));
             self.send_due_calls(user);
         }
         let deadline = self.now.after(CONVERGENCE);
-        while !self.stopped && self.now < deadline && !self.teams().mates.iter().all(Mate::is_up_to_date) {
+        while !self.stopped
+            && self.now < deadline
+            && !self.teams().teammates.iter().all(Teammate::is_up_to_date)
+        {
             self.run_until(self.now.after(Duration::from_millis(20)));
         }
         for user in users {
@@ -248,9 +252,9 @@ impl World<'_> {
                 return;
             }
             let (tenant, name) = self.identity(user);
-            let mate = self.teams().mate(user);
-            let (listed, total) = mate.listed.take().expect("`rooms` is answered at quiescence");
-            let (pushed, tenant) = (mate.pushed.clone(), tenants::qualified(tenant, ""));
+            let teammate = self.teams().teammate(user);
+            let (listed, total) = teammate.listed.take().expect("`rooms` is answered at quiescence");
+            let (pushed, tenant) = (teammate.pushed.clone(), tenants::qualified(tenant, ""));
             self.observe_team(TeamEvent::Inbox { user: name, tenant, listed, total, pushed });
         }
     }

@@ -44,7 +44,7 @@ pub(crate) fn local(tenant: TenantId, room: &str) -> &str {
 }
 
 /// The number of tenants in a run. Drills and scenarios have one.
-pub(crate) fn draw(drawn: &Drawn, seed: u64) -> u32 {
+pub(crate) fn sample(drawn: &Drawn, seed: u64) -> u32 {
     let mut random = Random::new(seed, "tenants", 0);
     let users = u32::from(drawn.work.users);
     if drawn.drill.is_some() || !(2..=2 * USERS_MAX).contains(&users) || !random.chance(SEVERAL) {

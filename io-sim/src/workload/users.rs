@@ -105,7 +105,7 @@ pub(crate) struct User {
     pub(crate) name: String,
     pub(crate) kind: Kind,
     /// The connection to the edge that serves it.
-    pub(crate) home: Option<Home>,
+    pub(crate) attachment: Option<Attachment>,
     /// The highest op whose effects it has seen. It sends this when it connects.
     pub(crate) floor: u64,
     pub(crate) in_flight: Vec<CallId>,
@@ -121,19 +121,19 @@ pub(crate) struct User {
 }
 
 #[derive(Debug)]
-pub(crate) struct Home {
+pub(crate) struct Attachment {
     pub(crate) connection: ConnectionId,
     /// The edge has accepted the connection.
     pub(crate) open: bool,
     /// The bytes of an incomplete frame.
-    heard: Vec<u8>,
+    partial: Vec<u8>,
     /// A line user is in its room.
     pub(crate) joined: bool,
 }
 
 /// What reaches a user over its connection.
 #[derive(Debug)]
-pub(crate) enum Heard<'a> {
+pub(crate) enum Input<'a> {
     Opened,
     Bytes(&'a [u8]),
     Closed,
@@ -216,7 +216,7 @@ impl User {
             tenant: TENANT,
             name,
             kind,
-            home: None,
+            attachment: None,
             floor: 0,
             in_flight: Vec::new(),
             subscriptions: BTreeMap::new(),
@@ -230,7 +230,7 @@ impl User {
     }
 
     fn is_connected(&self) -> bool {
-        self.home.as_ref().is_some_and(|home| home.open)
+        self.attachment.as_ref().is_some_and(|attachment| attachment.open)
     }
 }
 
@@ -242,7 +242,7 @@ impl Users {
         let mut kinds = vec![Kind::App; work.users.into()];
         kinds.extend(work.line.then_some(Kind::Line));
         kinds.extend(work.hostile.then_some(Kind::Hostile));
-        let tenants = tenants::draw(drawn, seed);
+        let tenants = tenants::sample(drawn, seed);
         let user = |(id, kind): (u32, Kind)| {
             let (tenant, number) = if kind == Kind::App { (id % tenants, id / tenants) } else { (0, id) };
             User {
@@ -258,16 +258,16 @@ impl Users {
             (0..work.rooms).map(move |room| tenants::qualified(tenants::nth(tenant), &format!("room{room}")))
         };
         let keys = Keys::new(seed, users.len());
-        let crowd = Crowd::draw(drawn, seed, &mut users);
-        let edge_options = EdgeOptions::draw(drawn, seed, crowd.is_some());
-        Style::draw_all(seed, edge_options, &mut users);
-        let teams = if crowd.is_none() { Teams::draw(drawn, seed, &mut users) } else { None };
+        let crowd = Crowd::sample(drawn, seed, &mut users);
+        let edge_options = EdgeOptions::sample(drawn, seed, crowd.is_some());
+        Style::sample_all(seed, edge_options, &mut users);
+        let teams = if crowd.is_none() { Teams::sample(drawn, seed, &mut users) } else { None };
         let is_plain = crowd.is_none() && teams.is_none();
-        let sessions = if is_plain { Sessions::draw(drawn, seed, &mut users) } else { None };
+        let sessions = if is_plain { Sessions::sample(drawn, seed, &mut users) } else { None };
         Self {
             teams,
             sessions,
-            webhooks: Webhooks::draw(drawn, seed).filter(|_| crowd.is_none()),
+            webhooks: Webhooks::sample(drawn, seed).filter(|_| crowd.is_none()),
             keys,
             crowd,
             edge_options,
@@ -315,7 +315,7 @@ impl Users {
             Kind::App => {
                 user.is_connected() && user.in_flight.is_empty() && user.subscriptions.iter().all(through)
             }
-            Kind::Line => user.home.as_ref().is_some_and(|home| home.joined),
+            Kind::Line => user.attachment.as_ref().is_some_and(|attachment| attachment.joined),
             Kind::Hostile | Kind::Visitor | Kind::Teammate | Kind::Session => true,
         }
     }
@@ -324,12 +324,15 @@ impl Users {
     /// still be in flight on a slow link.
     #[must_use]
     pub(crate) fn connected(&self, connections: &Connections) -> Vec<(String, Vec<String>)> {
-        let held =
-            |user: &User| user.home.as_ref().is_some_and(|home| connections.edge_holds(home.connection));
+        let held = |user: &User| {
+            user.attachment.as_ref().is_some_and(|attachment| connections.edge_holds(attachment.connection))
+        };
         let is_here = |user: &User, room: &String| match user.kind {
             _ if !held(user) => false,
             Kind::App | Kind::Visitor => user.subscriptions.get(room).is_some_and(|it| it.live),
-            Kind::Line => self.rooms.first() == Some(room) && user.home.as_ref().is_some_and(|it| it.joined),
+            Kind::Line => {
+                self.rooms.first() == Some(room) && user.attachment.as_ref().is_some_and(|it| it.joined)
+            }
             Kind::Hostile | Kind::Teammate | Kind::Session => false,
         };
         let present = |room: &String| {
@@ -362,7 +365,7 @@ impl Users {
     }
 
     /// Records that a message was acknowledged at this sequence number.
-    pub(crate) fn saw_head(&mut self, room: &str, seq: u64) {
+    pub(crate) fn note_head(&mut self, room: &str, seq: u64) {
         self.heads.entry(room.to_owned()).and_modify(|head| *head = seq.max(*head)).or_insert(seq);
     }
 
@@ -479,17 +482,18 @@ impl World<'_> {
             _ => {}
         }
         let busy = self.users.left > 0;
-        let think = self.users.work.think;
-        let think = if self.healed { think / 4 } else { think };
-        let pause = if busy { self.users.random.waiting(think) } else { Duration::from_millis(150) };
+        let think_time = self.users.work.think;
+        let think_time = if self.healed { think_time / 4 } else { think_time };
+        let pause = if busy { self.users.random.waiting(think_time) } else { Duration::from_millis(150) };
         let again = self.now.after(pause + Duration::from_micros(1));
         self.schedule(again, Event::User(user));
         if self.users.users[user].breaks_at.is_some_and(|at| at <= self.now) {
             self.break_user_connection(user);
         }
-        match (&self.users.users[user].home, self.users.users[user].kind) {
+        match (&self.users.users[user].attachment, self.users.users[user].kind) {
             (None, _) => self.connect_to_any_edge(user),
-            (Some(Home { open: false, .. }), _) | (_, Kind::Visitor | Kind::Teammate | Kind::Session) => {}
+            (Some(Attachment { open: false, .. }), _)
+            | (_, Kind::Visitor | Kind::Teammate | Kind::Session) => {}
             (Some(_), Kind::App) => self.act(user),
             (Some(_), Kind::Line) => self.type_line(user),
             (Some(_), Kind::Hostile) => self.send_garbage(user),
@@ -503,7 +507,9 @@ impl World<'_> {
         if next.is_none() {
             return;
         }
-        if let Some(connection) = self.users.users[user].home.as_ref().map(|home| home.connection) {
+        if let Some(connection) =
+            self.users.users[user].attachment.as_ref().map(|attachment| attachment.connection)
+        {
             self.break_connection(connection);
         }
     }
@@ -521,13 +527,15 @@ impl World<'_> {
     pub(crate) fn settle(&mut self, user: usize, edge: Place) {
         let line = self.users.users[user].kind == Kind::Line;
         let connection = self.dial(user, edge, if line { Transport::Line } else { Transport::WebSocket });
-        let home = Home { connection, open: false, heard: Vec::new(), joined: false };
-        self.users.users[user].home = Some(home);
+        let attachment = Attachment { connection, open: false, partial: Vec::new(), joined: false };
+        self.users.users[user].attachment = Some(attachment);
     }
 
     /// Closes a user's connection, if it has one. Its calls and subscriptions resume on the next.
     pub(crate) fn disconnect(&mut self, user: usize) {
-        if let Some(connection) = self.users.users[user].home.as_ref().map(|home| home.connection) {
+        if let Some(connection) =
+            self.users.users[user].attachment.as_ref().map(|attachment| attachment.connection)
+        {
             self.hang_up(connection);
         }
         self.on_disconnect(user);
@@ -544,7 +552,7 @@ impl World<'_> {
 
     /// Handles the loss of the connection, which ends all live subscriptions.
     pub(crate) fn on_disconnect(&mut self, user: usize) {
-        self.users.users[user].home = None;
+        self.users.users[user].attachment = None;
         self.users.users[user].rosters.clear();
         let id = self.users.users[user].id;
         let mut lost = Vec::new();
@@ -574,28 +582,31 @@ impl World<'_> {
     }
 
     /// Handles input from a connection.
-    pub(crate) fn hear(&mut self, user: usize, connection: ConnectionId, heard: Heard<'_>) {
-        let Some(home) = self.users.users[user].home.as_mut().filter(|home| home.connection == connection)
+    pub(crate) fn on_input(&mut self, user: usize, connection: ConnectionId, input: Input<'_>) {
+        let Some(attachment) = self.users.users[user]
+            .attachment
+            .as_mut()
+            .filter(|attachment| attachment.connection == connection)
         else {
             return;
         };
-        let is_closed = matches!(heard, Heard::Closed);
-        match heard {
-            Heard::Opened => {
-                home.open = true;
+        let is_closed = matches!(input, Input::Closed);
+        match input {
+            Input::Opened => {
+                attachment.open = true;
                 self.greet(user, connection);
             }
-            Heard::Closed => self.on_disconnect(user),
-            Heard::Bytes(bytes) => {
-                let rest = if home.heard.is_empty() {
+            Input::Closed => self.on_disconnect(user),
+            Input::Bytes(bytes) => {
+                let rest = if attachment.partial.is_empty() {
                     self.listen(user, bytes)
                 } else {
-                    home.heard.extend_from_slice(bytes);
-                    let heard = std::mem::take(&mut home.heard);
-                    self.listen(user, &heard)
+                    attachment.partial.extend_from_slice(bytes);
+                    let input = std::mem::take(&mut attachment.partial);
+                    self.listen(user, &input)
                 };
-                if let Some(home) = &mut self.users.users[user].home {
-                    home.heard = rest;
+                if let Some(attachment) = &mut self.users.users[user].attachment {
+                    attachment.partial = rest;
                 }
                 self.probe_erased(user);
             }
@@ -613,7 +624,7 @@ impl World<'_> {
                 let (id, token) = (u32::MAX, tenants::token(*tenant, name));
                 let connect = format!(r#"{{"id":{id},"connect":{{"token":"{token}","floor":"{floor}"}}}}"#);
                 let first_time = !opened && self.users.users[user].in_flight.is_empty();
-                self.say(connection, connect.into_bytes());
+                self.send_input(connection, connect.into_bytes());
                 if first_time {
                     for room in self.users.rooms_of(user) {
                         self.users.begin(user, Request::Open(self.users.rooms[room].clone()), self.now);
@@ -627,7 +638,7 @@ impl World<'_> {
             }
             Kind::Line => {
                 let login = format!("login demo:{name}");
-                self.say(connection, login.into_bytes());
+                self.send_input(connection, login.into_bytes());
                 self.type_line(user);
             }
             Kind::Hostile => self.send_garbage(user),
@@ -639,11 +650,15 @@ impl World<'_> {
     /// Sends or resends a call.
     pub(crate) fn ask(&mut self, call: CallId) {
         let Some(user) = self.users.calls.get(&call).map(|call| call.user) else { return };
-        let Some(home) = self.users.users[user].home.as_ref().filter(|home| home.open) else { return };
-        let (connection, request) = (home.connection, self.users.encode(call));
+        let Some(attachment) =
+            self.users.users[user].attachment.as_ref().filter(|attachment| attachment.open)
+        else {
+            return;
+        };
+        let (connection, request) = (attachment.connection, self.users.encode(call));
         match &self.users.calls[&call].what {
             Request::Subscribe { room, .. } | Request::Resume(room) => {
-                self.observe_question(user, room.clone());
+                self.observe_subscribe(user, room.clone());
             }
             Request::Publish(_) => {
                 let user = self.users.users[user].id;
@@ -655,7 +670,7 @@ impl World<'_> {
             (call.asked, call.owed, call.waits) = (self.now, true, false);
             call.attempts += 1;
         }
-        self.say(connection, request.into_bytes());
+        self.send_input(connection, request.into_bytes());
     }
 
     pub(crate) fn retry_overdue(&mut self, user: usize) {
@@ -678,11 +693,11 @@ impl World<'_> {
                 return;
             }
             self.users.left -= 1;
-            self.do_something(user);
+            self.start_random_call(user);
         }
     }
 
-    fn do_something(&mut self, user: usize) {
+    fn start_random_call(&mut self, user: usize) {
         let now = self.now;
         if self.users.random.chance(self.users.work.again) && !self.users.users[user].remembered.is_empty() {
             return self.send_again(user);
@@ -734,11 +749,11 @@ impl World<'_> {
 
     /// Joins the room until that succeeds, then occasionally publishes without tracking the outcome.
     fn type_line(&mut self, user: usize) {
-        let Some(home) = &self.users.users[user].home else { return };
-        let (connection, joined) = (home.connection, home.joined);
+        let Some(attachment) = &self.users.users[user].attachment else { return };
+        let (connection, joined) = (attachment.connection, attachment.joined);
         let room = self.users.rooms[0].clone();
         if !joined {
-            return self.say(connection, format!("join {room}").into_bytes());
+            return self.send_input(connection, format!("join {room}").into_bytes());
         }
         if self.users.left == 0 || self.users.lines == 0 || !self.users.random.chance(300_000) {
             return;
@@ -750,15 +765,17 @@ impl World<'_> {
         let line = format!("send-key {} {}", key_text(key), String::from_utf8_lossy(&body));
         self.observe(What::Published { user: id, call, room, author, key, parent, body });
         self.observe_client(ClientEvent::PublishSent { user: id, connection, call });
-        self.say(connection, line.into_bytes());
+        self.send_input(connection, line.into_bytes());
     }
 
     /// Sends an invalid request, which must not affect any user.
     fn send_garbage(&mut self, user: usize) {
-        let Some(connection) = self.users.users[user].home.as_ref().map(|home| home.connection) else {
+        let Some(connection) =
+            self.users.users[user].attachment.as_ref().map(|attachment| attachment.connection)
+        else {
             return;
         };
         let garbage = client_codec::garbage(&mut self.users.random);
-        self.say(connection, garbage);
+        self.send_input(connection, garbage);
     }
 }

@@ -72,7 +72,7 @@ pub(crate) fn is_control_room(room: &str) -> bool {
 
 impl Webhooks {
     /// A small grid has no space for the cursors.
-    pub(crate) fn draw(drawn: &Drawn, seed: u64) -> Option<Self> {
+    pub(crate) fn sample(drawn: &Drawn, seed: u64) -> Option<Self> {
         let mut random = Random::new(seed, "webhooks", 0);
         let fits = drawn.drill.is_none() && drawn.work.users > 0 && drawn.shape.spare_blocks == 0;
         (fits && random.chance(WITH_WEBHOOKS)).then(|| Self {

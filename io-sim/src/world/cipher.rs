@@ -220,9 +220,9 @@ impl SectorKey for OneWrite<'_> {
     fn open(&self, nonce: u32, bound: &[u8; BOUND], tag: &[u8; TAG], payload: &mut [u8; PAYLOAD]) -> bool {
         let filled = filled(payload);
         let payload = &mut payload[..filled];
-        let whole = self.tag(nonce, bound, payload) == *tag;
+        let is_valid = self.tag(nonce, bound, payload) == *tag;
         self.flip(nonce, payload);
-        whole
+        is_valid
     }
 }
 

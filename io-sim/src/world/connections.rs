@@ -14,7 +14,7 @@ use tigerchat_core::io::Transport;
 use tigerchat_core::types::{ConnectionId, Instant};
 
 use crate::observe::history::clients::ClientEvent;
-use crate::workload::users::Heard;
+use crate::workload::users::Input;
 use crate::world::network::Place;
 use crate::world::process::Inbound;
 use crate::world::random::{Ppm, Random};
@@ -24,14 +24,14 @@ use crate::world::{Event, World};
 #[derive(Debug)]
 pub struct Crossing {
     pub(crate) connection: ConnectionId,
-    what: Crosses,
+    what: InTransit,
 }
 
 #[derive(Debug)]
-enum Crosses {
+enum InTransit {
     /// To the edge.
     Connect,
-    Said(Vec<u8>),
+    Input(Vec<u8>),
     HungUp,
     /// To the user.
     Accepted,
@@ -148,18 +148,18 @@ impl World<'_> {
             last_to_user: self.now,
         };
         self.connections.open.insert(id, connection);
-        self.send_to_edge(id, Crosses::Connect);
+        self.send_to_edge(id, InTransit::Connect);
         id
     }
 
     /// Sends a frame's payload, or a line without its terminator, to the edge.
-    pub(crate) fn say(&mut self, id: ConnectionId, bytes: Vec<u8>) {
-        self.send_to_edge(id, Crosses::Said(bytes));
+    pub(crate) fn send_input(&mut self, id: ConnectionId, bytes: Vec<u8>) {
+        self.send_to_edge(id, InTransit::Input(bytes));
     }
 
     /// The user closes the connection.
     pub(crate) fn hang_up(&mut self, id: ConnectionId) {
-        self.send_to_edge(id, Crosses::HungUp);
+        self.send_to_edge(id, InTransit::HungUp);
         if let Some(connection) = self.connections.open.get_mut(&id) {
             connection.user_holds = false;
         }
@@ -169,7 +169,7 @@ impl World<'_> {
     /// Sends bytes from an edge to a client.
     pub(crate) fn write_to_user(&mut self, place: Place, id: ConnectionId, bytes: Vec<u8>) {
         if self.connections.open.get(&id).is_some_and(|connection| connection.edge == place) {
-            self.send_to_user(id, Crosses::Bytes(bytes));
+            self.send_to_user(id, InTransit::Bytes(bytes));
         }
     }
 
@@ -182,7 +182,7 @@ impl World<'_> {
             if let Some(code) = self.processes[place].close_code(id) {
                 self.observe_client(ClientEvent::Closed { user, code, healthy });
             }
-            self.send_to_user(id, Crosses::Closed);
+            self.send_to_user(id, InTransit::Closed);
         }
     }
 
@@ -194,7 +194,7 @@ impl World<'_> {
             if let Some(connection) = self.connections.open.get_mut(&id) {
                 connection.edge_holds = false;
             }
-            self.send_to_user(id, Crosses::Closed);
+            self.send_to_user(id, InTransit::Closed);
             self.connections.drop_if_unheld(id);
         }
     }
@@ -208,38 +208,38 @@ impl World<'_> {
         let edge_learns = self.connections.micros(0, if late { 3_000_000 } else { 20_000 });
         let user_learns = self.connections.micros(0, 200_000);
         let crossing = |what| Event::Crossing(Crossing { connection: id, what });
-        self.schedule(self.now.after(edge_learns), crossing(Crosses::HungUp));
-        self.schedule(self.now.after(user_learns), crossing(Crosses::Closed));
+        self.schedule(self.now.after(edge_learns), crossing(InTransit::HungUp));
+        self.schedule(self.now.after(user_learns), crossing(InTransit::Closed));
     }
 
     /// Delivers a message at the other end.
     pub(crate) fn cross(&mut self, crossing: Crossing) {
         let Crossing { connection: id, what } = crossing;
         match what {
-            Crosses::Connect | Crosses::Said(_) | Crosses::HungUp => self.arrive_at_edge(id, what),
-            Crosses::Accepted | Crosses::Bytes(_) | Crosses::Closed => self.arrive_at_user(id, what),
+            InTransit::Connect | InTransit::Input(_) | InTransit::HungUp => self.arrive_at_edge(id, what),
+            InTransit::Accepted | InTransit::Bytes(_) | InTransit::Closed => self.arrive_at_user(id, what),
         }
         self.connections.drop_if_unheld(id);
     }
 
-    fn arrive_at_edge(&mut self, id: ConnectionId, what: Crosses) {
+    fn arrive_at_edge(&mut self, id: ConnectionId, what: InTransit) {
         let Some(connection) = self.connections.open.get_mut(&id) else { return };
         let place = connection.edge;
         let listens = self.processes[place].is_up() && self.processes[place].life == connection.life;
         match what {
-            Crosses::Connect if connection.broken => {}
-            Crosses::Connect if listens => {
+            InTransit::Connect if connection.broken => {}
+            InTransit::Connect if listens => {
                 connection.edge_holds = true;
                 let transport = connection.transport;
                 self.inform(place, Inbound::Opened { connection: id, transport });
-                self.send_to_user(id, Crosses::Accepted);
+                self.send_to_user(id, InTransit::Accepted);
             }
             // The edge is down, so the connection is refused.
-            Crosses::Connect => self.send_to_user(id, Crosses::Closed),
-            Crosses::Said(bytes) if connection.edge_holds && !connection.broken && listens => {
+            InTransit::Connect => self.send_to_user(id, InTransit::Closed),
+            InTransit::Input(bytes) if connection.edge_holds && !connection.broken && listens => {
                 self.inform(place, Inbound::Said { connection: id, bytes });
             }
-            Crosses::HungUp => {
+            InTransit::HungUp => {
                 let held = std::mem::take(&mut connection.edge_holds);
                 if held && listens {
                     self.inform(place, Inbound::Closed { connection: id });
@@ -249,15 +249,15 @@ impl World<'_> {
         }
     }
 
-    fn arrive_at_user(&mut self, id: ConnectionId, what: Crosses) {
+    fn arrive_at_user(&mut self, id: ConnectionId, what: InTransit) {
         let Some(connection) = self.connections.open.get_mut(&id) else { return };
         let (user, place) = (connection.user, connection.edge);
         let listens = self.processes[place].is_up() && self.processes[place].life == connection.life;
         match what {
-            Crosses::Accepted if connection.user_holds && !connection.broken => {
-                self.hear(user, id, Heard::Opened);
+            InTransit::Accepted if connection.user_holds && !connection.broken => {
+                self.on_input(user, id, Input::Opened);
             }
-            Crosses::Bytes(mut bytes) if connection.user_holds => {
+            InTransit::Bytes(mut bytes) if connection.user_holds => {
                 if std::mem::take(&mut connection.in_part) {
                     bytes.truncate(bytes.len() / 2);
                 } else if connection.broken {
@@ -266,16 +266,16 @@ impl World<'_> {
                 if connection.edge_holds && listens {
                     self.inform(place, Inbound::Drained { connection: id, bytes: bytes.len() });
                 }
-                self.hear(user, id, Heard::Bytes(&bytes));
+                self.on_input(user, id, Input::Bytes(&bytes));
             }
-            Crosses::Closed if std::mem::take(&mut connection.user_holds) => {
-                self.hear(user, id, Heard::Closed);
+            InTransit::Closed if std::mem::take(&mut connection.user_holds) => {
+                self.on_input(user, id, Input::Closed);
             }
             _ => {}
         }
     }
 
-    fn send_to_edge(&mut self, id: ConnectionId, what: Crosses) {
+    fn send_to_edge(&mut self, id: ConnectionId, what: InTransit) {
         let jitter = self.connections.micros(0, 300);
         let Some(connection) = self.connections.open.get_mut(&id) else { return };
         let at = self.now.after(connection.latency + jitter).max(connection.last_to_edge);
@@ -283,10 +283,10 @@ impl World<'_> {
         self.schedule(at, Event::Crossing(Crossing { connection: id, what }));
     }
 
-    fn send_to_user(&mut self, id: ConnectionId, what: Crosses) {
+    fn send_to_user(&mut self, id: ConnectionId, what: InTransit) {
         let jitter = self.connections.micros(0, 300);
         let Some(connection) = self.connections.open.get_mut(&id) else { return };
-        let len = if let Crosses::Bytes(bytes) = &what { bytes.len() } else { 0 };
+        let len = if let InTransit::Bytes(bytes) = &what { bytes.len() } else { 0 };
         let reading = connection.per_byte * u32::try_from(len).expect("bytes of one turn");
         let at = self.now.after(connection.latency + jitter).max(connection.last_to_user).after(reading);
         connection.last_to_user = at;

@@ -44,7 +44,7 @@ pub(crate) enum Operator {
 const OPERATORS: usize = 3;
 
 /// Whether the run of this seed has signed links.
-pub(crate) fn draw(drawn: &Drawn, seed: u64) -> bool {
+pub(crate) fn sample(drawn: &Drawn, seed: u64) -> bool {
     drawn.outsider.is_some() && drawn.hears_once && Random::new(seed, "signed links", 0).chance(SIGNED)
 }
 
@@ -424,7 +424,7 @@ mod tests {
     fn some_runs_with_an_outsider_and_replay_windows_stay_unsigned() {
         let runs = (0..1_000).map(|seed| (Plan::SWARM.draw(seed), seed));
         let eligible = runs.filter(|(drawn, _)| drawn.outsider.is_some() && drawn.hears_once);
-        let (signed, unsigned): (Vec<_>, Vec<_>) = eligible.partition(|(drawn, seed)| draw(drawn, *seed));
+        let (signed, unsigned): (Vec<_>, Vec<_>) = eligible.partition(|(drawn, seed)| sample(drawn, *seed));
         assert!(signed.len() >= 60 && unsigned.len() >= 15, "{} and {}", signed.len(), unsigned.len());
     }
 }

@@ -224,7 +224,7 @@ impl<'a> World<'a> {
         let mut world = Self {
             now: Instant(0),
             users: Users::new(&drawn, seed),
-            pacing: pacing::Pacing::draw(&drawn, seed),
+            pacing: pacing::Pacing::sample(&drawn, seed),
             crash_points: CrashPoints::default(),
             connections: Connections::new(drawn.own_lines.then(|| Random::new(seed, "connections", 0))),
             drawn,
@@ -282,9 +282,9 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Sends trace events to `tell`.
-    pub fn show(&mut self, tell: Tell<'a>) {
-        self.tracer = Some(Tracer::new(tell, self.processes.len()));
+    /// Sends trace events to `emit`.
+    pub fn show(&mut self, emit: Tell<'a>) {
+        self.tracer = Some(Tracer::new(emit, self.processes.len()));
     }
 
     /// Handles events up to `end`, or until the observer stops the run.
@@ -300,7 +300,7 @@ impl<'a> World<'a> {
             }
             let Some((at, event)) = self.queue.next_until(end) else { break };
             self.now = at;
-            self.happen(event);
+            self.handle(event);
             self.trace_changes();
         }
         self.now = self.now.max(end);
@@ -364,7 +364,7 @@ impl<'a> World<'a> {
     /// disk is stalled (pending writes hold buffers).
     #[must_use]
     pub(crate) fn has_settled(&self) -> bool {
-        let is_there =
+        let is_present =
             |client| self.processes.iter().any(|one| one.address == Some(Address::Edge(EdgeId(client))));
         let mut members = self.core_members().into_iter().filter_map(|place| self.replica(place));
         let mut edges = self.processes.iter().filter_map(|one| one.node.as_ref()?.edge());
@@ -373,7 +373,7 @@ impl<'a> World<'a> {
             && self.edges_know_their_sessions()
             && edges.all(|edge| edge.is_idle())
             && self.no_disk_is_stalled()
-            && members.all(|one| one.sessions().iter().all(|session| is_there(session.client)))
+            && members.all(|one| one.sessions().iter().all(|session| is_present(session.client)))
     }
 
     fn no_disk_is_stalled(&self) -> bool {
@@ -444,7 +444,7 @@ impl<'a> World<'a> {
         self.processes.iter().map(|process| process.starved).sum()
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) {
         match event {
             Event::Turn(place) => {
                 self.count(1, place as u64, self.processes[place].inbox.len() as u64);
@@ -452,14 +452,14 @@ impl<'a> World<'a> {
             }
             Event::Arrival { from, to, command, bytes, connection, number } => {
                 self.count(2, (from as u64) << 32 | to as u64, beginning(&bytes));
-                let heard = self.network.carries(from, to, connection) && self.processes[to].is_up();
-                self.deliver((from, to), command, heard.then_some(bytes), number);
+                let received = self.network.carries(from, to, connection) && self.processes[to].is_up();
+                self.deliver((from, to), command, received.then_some(bytes), number);
             }
             Event::SignedArrival { from, sent, bytes, connection, number } => {
                 let (to, command) = (sent.to, sent.frame_header().command());
                 self.count(9, (from as u64) << 32 | to as u64, beginning(sent.frame()));
-                let heard = self.network.carries(from, to, connection) && self.processes[to].is_up();
-                let frame = if heard { self.admit(from, &sent, &bytes) } else { None };
+                let received = self.network.carries(from, to, connection) && self.processes[to].is_up();
+                let frame = if received { self.admit(from, &sent, &bytes) } else { None };
                 self.deliver((from, to), command, frame, number);
             }
             Event::Disk { place, ticket, write } => self.on_disk(place, ticket, write),
@@ -488,9 +488,9 @@ impl<'a> World<'a> {
                 self.count(10, 0, 0);
                 self.on_attempt(attempt);
             }
-            Event::Trouble(trouble) => {
+            Event::Trouble(fault) => {
                 self.count(8, 0, 0);
-                self.inject(trouble);
+                self.inject(fault);
             }
         }
     }
@@ -560,7 +560,7 @@ impl<'a> World<'a> {
         // In production, the receiver of a longer frame closes the connection.
         let (payload, most) = (bytes.len() - FRAME_HEADER, self.config.layout.entry_max());
         assert!(payload <= most, "{command:?} has a payload of {payload} bytes, but the limit is {most}");
-        self.drill.hear(from, to, command, &bytes);
+        self.drill.observe_frame(from, to, command, &bytes);
         if command == Command::Follow {
             self.processes[from].follows = self.place_of(to);
         }
@@ -571,7 +571,7 @@ impl<'a> World<'a> {
         if let Some(signed) = &signed {
             self.outsider.record(command, signed);
         } else if self.drawn.outsider.is_some() {
-            self.outsider.hear(from, to, &bytes);
+            self.outsider.record_frame(from, to, &bytes);
         }
         let bytes = signed.as_ref().map_or(bytes, |signed| signed.bytes.clone());
         self.record_stale_ack((from, to), command, &bytes, signed.as_ref());

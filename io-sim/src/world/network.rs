@@ -70,10 +70,10 @@ pub struct Arriving {
 
 /// The minimum chance of each fault for the first `FEW` frames of a command. Rare commands, some sent once in
 /// twenty runs, would otherwise almost never be hit.
-const SELDOM: Ppm = 300_000;
+const RARE_FAULT_MIN: Ppm = 300_000;
 const FEW: u64 = 4;
 /// The chance that such a frame overflows a bandwidth-limited link, which few runs have.
-const SQUEEZED: Ppm = 700_000;
+const OVERFLOW: Ppm = 700_000;
 
 impl Network {
     #[must_use]
@@ -115,14 +115,14 @@ impl Network {
             return Some(self.drop(command, Fate::Dropped));
         }
         let faults = self.faults_for(command).filter(|_| !sound);
-        let seldom = faults.is_some() && self.is_seldom(command);
+        let rare = faults.is_some() && self.is_rare(command);
         let in_order = faults.as_ref().is_none_or(|faults| !faults.reorder);
-        let narrow = self.bandwidth.is_some() && !sound && self.is_seldom(command);
-        let squeezed = narrow && self.random.chance(SQUEEZED);
-        let Some(left) = self.leave(now, link, bytes.len()).filter(|_| !squeezed) else {
+        let narrow = self.bandwidth.is_some() && !sound && self.is_rare(command);
+        let overflows = narrow && self.random.chance(OVERFLOW);
+        let Some(left) = self.leave(now, link, bytes.len()).filter(|_| !overflows) else {
             return Some(self.drop(command, Fate::Overflowed));
         };
-        let at = self.arrival(left, link, in_order, (command, seldom));
+        let at = self.arrival(left, link, in_order, (command, rare));
         let mut arrive =
             |at, bytes, connection, fate| arrivals.push(Arriving { at, bytes, connection, fate });
         let Some(faults) = faults else {
@@ -243,23 +243,23 @@ impl Network {
     }
 
     /// Whether this command has been sent only a few times in this run.
-    fn is_seldom(&self, command: Command) -> bool {
+    fn is_rare(&self, command: Command) -> bool {
         self.counts.of(command)[Fate::Sent as usize] <= FEW
     }
 
     /// The run's frame faults, amplified for rare commands.
     fn faults_for(&self, command: Command) -> Option<FrameFaults> {
         let drawn = self.faults.clone()?;
-        if !self.is_seldom(command) {
+        if !self.is_rare(command) {
             return Some(drawn);
         }
         let FrameFaults { drop, duplicate, replay, corrupt, truncate, .. } = drawn;
         Some(FrameFaults {
-            drop: drop.max(SELDOM),
-            duplicate: duplicate.max(SELDOM),
-            replay: replay.max(SELDOM),
-            corrupt: corrupt.max(SELDOM),
-            truncate: truncate.max(SELDOM),
+            drop: drop.max(RARE_FAULT_MIN),
+            duplicate: duplicate.max(RARE_FAULT_MIN),
+            replay: replay.max(RARE_FAULT_MIN),
+            corrupt: corrupt.max(RARE_FAULT_MIN),
+            truncate: truncate.max(RARE_FAULT_MIN),
             ..drawn
         })
     }
@@ -285,11 +285,11 @@ impl Network {
         left: Instant,
         link: usize,
         in_order: bool,
-        (command, seldom): (Command, bool),
+        (command, rare): (Command, bool),
     ) -> Instant {
         let Latency { jitter, mut tail_chance, tail, .. } = self.latency;
-        if seldom {
-            tail_chance = tail_chance.max(SELDOM);
+        if rare {
+            tail_chance = tail_chance.max(RARE_FAULT_MIN);
         }
         let Link { base, sound, slow_until, slowness, .. } = self.links[link];
         let mut usual = base + Duration::from_nanos(self.random.within(0..=nanos(jitter)));
@@ -322,7 +322,7 @@ mod tests {
     use crate::world::random::ALWAYS;
 
     const COMMAND: Command = Command::Prepare;
-    const SAID: u64 = FEW + 1;
+    const SENT: u64 = FEW + 1;
 
     fn network(frames: Option<FrameFaults>) -> Network {
         let (base, jitter) = (Duration::from_micros(100), Duration::from_micros(50));
@@ -331,7 +331,7 @@ mod tests {
         let drawn = Drawn { latency, frames, ..Plan::CALM.draw(0) };
         let mut network = Network::new(3, &drawn, Random::new(1, "network", 0));
         // Make the command a common one.
-        (0..SAID).for_each(|_| network.counts.count(COMMAND, Fate::Sent));
+        (0..SENT).for_each(|_| network.counts.count(COMMAND, Fate::Sent));
         network
     }
 
@@ -384,13 +384,13 @@ mod tests {
         assert_eq!(replayed.len(), 100);
         assert!(replayed.iter().all(|at| *at >= Instant(1_000_000_000)));
         let [sent, dropped, duplicated, delayed, again, ..] = network.counts().of(COMMAND);
-        assert_eq!((sent, dropped, duplicated, again), (300 + SAID, 200, 100, 100));
+        assert_eq!((sent, dropped, duplicated, again), (300 + SENT, 200, 100, 100));
         assert!(delayed > 0);
     }
 
     #[test]
     fn rare_commands_get_more_faults() {
-        let mut hurt = [0; Fate::ALL.len()];
+        let mut counts = [0; Fate::ALL.len()];
         for seed in 0..100 {
             let mut network = network(Some(faults()));
             network.random = Random::new(seed, "network", 0);
@@ -399,12 +399,12 @@ mod tests {
                 network.send(Instant(0), (0, 1), COMMAND, bytes(), &mut Vec::new());
             }
             let first = network.counts().of(COMMAND);
-            hurt.iter_mut().zip(first).for_each(|(sum, count)| *sum += count);
+            counts.iter_mut().zip(first).for_each(|(sum, count)| *sum += count);
             hundred(&mut network, 0, 1);
             let [_, dropped, ..] = network.counts().of(COMMAND);
             assert_eq!(dropped, first[1], "what is said often is hurt as often as was drawn: never");
         }
-        assert!(hurt[..Fate::Overflowed as usize].iter().all(|count| *count > 20), "{hurt:?}");
+        assert!(counts[..Fate::Overflowed as usize].iter().all(|count| *count > 20), "{counts:?}");
     }
 
     #[test]

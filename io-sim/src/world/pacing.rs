@@ -22,7 +22,7 @@ pub(crate) struct Pacing {
 
 impl Pacing {
     /// Drills and scenarios have the default.
-    pub(crate) fn draw(drawn: &Drawn, seed: u64) -> Self {
+    pub(crate) fn sample(drawn: &Drawn, seed: u64) -> Self {
         let (mut random, mut timeouts) = (Random::new(seed, "pacing", 0), ProtocolTimeouts::recommended());
         if drawn.drill.is_some() || drawn.work.users == 0 || !random.chance(AS_SERVERS) {
             return Self::default();

@@ -176,7 +176,7 @@ impl Process {
     /// [`Process::recycle`].
     pub fn turn(&mut self, now: Instant) -> Vec<Act> {
         let Some(node) = &mut self.node else { return Vec::new() };
-        let mut outside = Outside::new(self.skew.read(now), std::mem::take(&mut self.acts));
+        let mut io = TurnIo::new(self.skew.read(now), std::mem::take(&mut self.acts));
         let mut inbox = std::mem::take(&mut self.inbox);
         self.calls_read.clear();
         self.calls_read.extend(inbox.iter().filter_map(|inbound| match inbound {
@@ -191,11 +191,11 @@ impl Process {
         };
         let is_edge = matches!(self.role, Role::Edge(_));
         let events = inbox.iter_mut().filter_map(|inbound| event_of(inbound, is_edge, &mut gate));
-        node.turn(&mut outside, events);
+        node.turn(&mut io, events);
         inbox.clear();
         self.inbox = inbox;
-        self.close_codes = outside.close_codes;
-        outside.acts
+        self.close_codes = io.close_codes;
+        io.acts
     }
 
     /// The code with which its last turn closed a connection.
@@ -209,10 +209,10 @@ impl Process {
         now: Instant,
         target: Option<ReplicaId>,
     ) -> (Result<(), ErrorCode>, Vec<Act>) {
-        let mut outside = Outside::new(self.skew.read(now), std::mem::take(&mut self.acts));
+        let mut io = TurnIo::new(self.skew.read(now), std::mem::take(&mut self.acts));
         let node = self.node.as_mut().ok_or(ErrorCode::NoLeader);
-        let result = node.and_then(|node| node.hand_over(FILE, target, &mut outside));
-        (result, outside.acts)
+        let result = node.and_then(|node| node.hand_over(FILE, target, &mut io));
+        (result, io.acts)
     }
 
     /// Takes back the list that [`Process::turn`] handed out.
@@ -321,25 +321,25 @@ pub(crate) fn checked(bytes: &[u8]) -> Option<(FrameHeader, &[u8])> {
 
 /// The IO implementation during a turn, which only records effects.
 #[derive(Debug)]
-struct Outside {
+struct TurnIo {
     now: Now,
     acts: Vec<Act>,
     close_codes: Vec<(ConnectionId, CloseCode)>,
 }
 
-impl Outside {
+impl TurnIo {
     fn new(now: Now, acts: Vec<Act>) -> Self {
         Self { now, acts, close_codes: Vec::new() }
     }
 }
 
-impl Clock for Outside {
+impl Clock for TurnIo {
     fn now(&self) -> Now {
         self.now
     }
 }
 
-impl Network for Outside {
+impl Network for TurnIo {
     fn send(&mut self, _: Address, to: Address, frame: Frame) {
         let bytes = match frame.body() {
             [] => frame.header.as_bytes().into(),
@@ -349,7 +349,7 @@ impl Network for Outside {
     }
 }
 
-impl Storage for Outside {
+impl Storage for TurnIo {
     fn submit(&mut self, _: FileId, op: DiskOp) {
         self.acts.push(Act::Submit(op));
     }
@@ -358,7 +358,7 @@ impl Storage for Outside {
     }
 }
 
-impl Clients for Outside {
+impl Clients for TurnIo {
     fn send(&mut self, to: ConnectionId, bytes: SharedBuffer) {
         // Consecutive sends are coalesced into one write, as in production.
         match self.acts.last_mut() {
@@ -372,7 +372,7 @@ impl Clients for Outside {
     }
 }
 
-impl Io for Outside {
+impl Io for TurnIo {
     fn clients(&mut self) -> &mut dyn Clients {
         self
     }
@@ -388,7 +388,7 @@ pub fn add_replica(
     effects: tigerchat_core::io::Effects,
     now: Now,
 ) -> Vec<Act> {
-    let mut outside = Outside::new(now, Vec::new());
-    node.add_replica(FILE, replica, effects, &mut outside);
-    outside.acts
+    let mut io = TurnIo::new(now, Vec::new());
+    node.add_replica(FILE, replica, effects, &mut io);
+    io.acts
 }

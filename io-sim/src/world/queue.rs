@@ -110,15 +110,15 @@ mod tests {
         for (at, user) in [(5, 0), (3, 1), (5, 2), (9, 3)] {
             queue.push(Instant(at), Event::User(user));
         }
-        let mut came = Vec::new();
+        let mut arrived = Vec::new();
         while let Some((at, event)) = queue.next_until(Instant(5)) {
             let Event::User(user) = event else { panic!("only users were put here") };
-            came.push(user);
+            arrived.push(user);
             if user == 1 {
                 queue.push(at, Event::User(4));
             }
         }
-        assert_eq!(came, [1, 4, 0, 2]);
+        assert_eq!(arrived, [1, 4, 0, 2]);
         assert!(queue.next_until(Instant(8)).is_none() && queue.next_until(Instant(9)).is_some());
     }
 
@@ -132,11 +132,11 @@ mod tests {
         queue.plan_turn(0, Instant(4));
         queue.plan_turn(2, Instant(4));
         queue.forget_turn(2);
-        let mut came = Vec::new();
+        let mut arrived = Vec::new();
         while let Some((at, event)) = queue.next_until(Instant(9)) {
-            came.push((at.0, matches!(event, Event::Turn(_))));
+            arrived.push((at.0, matches!(event, Event::Turn(_))));
         }
-        assert_eq!(came, [(4, true), (5, false), (5, true)]);
+        assert_eq!(arrived, [(4, true), (5, false), (5, true)]);
         queue.plan_turn(0, Instant(9));
         assert!(queue.next_until(Instant(8)).is_none() && queue.next_until(Instant(9)).is_some());
     }

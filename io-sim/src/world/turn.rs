@@ -54,10 +54,10 @@ impl World<'_> {
 
     pub(crate) fn after_turn(&mut self, place: Place, acts: Vec<Act>) {
         self.observe_turn_for_clients(place, &acts);
-        let became = self.watch(place);
-        became.iter().for_each(|point| self.pass_point(place, *point, Side::Before));
+        let transition_points = self.watch(place);
+        transition_points.iter().for_each(|point| self.pass_point(place, *point, Side::Before));
         self.carry_out(place, acts);
-        became.iter().for_each(|point| self.pass_point(place, *point, Side::After));
+        transition_points.iter().for_each(|point| self.pass_point(place, *point, Side::After));
         self.send_webhooks(place);
         self.turn_is_over(place);
         if let Some(deadline) = self.processes[place].deadline() {
@@ -92,11 +92,11 @@ impl World<'_> {
         self.inspect_control_rooms(place);
         self.watch_role(place);
         self.record_head(place);
-        self.look_for_executed(place);
+        self.report_executed(place);
         self.target_new_view();
         self.target_upgrade(place);
         self.target_branches(place, reached);
-        became(before, self.watches[place].stance())
+        transition_points(before, self.watches[place].stance())
     }
 
     fn watch_edge(&mut self, place: Place) {
@@ -129,9 +129,9 @@ impl World<'_> {
             if point.is_some_and(|point| self.crashes_at(place, point, Side::Before)) {
                 break;
             }
-            let sprung = self.advance_trap(place, &act);
+            let triggered = self.advance_trap(place, &act);
             self.carry_out_one(place, act, batches.next().flatten());
-            if sprung || point.is_some_and(|point| self.crashes_at(place, point, Side::After)) {
+            if triggered || point.is_some_and(|point| self.crashes_at(place, point, Side::After)) {
                 break;
             }
         }
@@ -186,7 +186,7 @@ impl World<'_> {
             Act::Submit(op) => {
                 let write = zone_of(&self.config.layout, &op);
                 self.processes[place].must_seal(&op, write);
-                self.look_for_blocks(place, &op);
+                self.report_missing_blocks(place, &op);
                 let disk = self.processes[place].disk.as_mut().expect("only replicas have disks");
                 let (ticket, at) = disk.submit(self.now, op);
                 self.disk_work += u64::from(self.watches[place].stance().is_some());
@@ -202,7 +202,7 @@ impl World<'_> {
 }
 
 /// The crash points for a change of status or role.
-fn became(before: Option<(Status, bool)>, now: Option<(Status, bool)>) -> Vec<Point> {
+fn transition_points(before: Option<(Status, bool)>, now: Option<(Status, bool)>) -> Vec<Point> {
     let Some((status, leads)) = now.filter(|now| Some(*now) != before) else { return Vec::new() };
     let new = before.is_none_or(|(before, _)| before != status);
     let status = new.then_some(Point::Become(status));

@@ -57,7 +57,7 @@ const USERS: [&str; 2] = ["alice", "bob"];
 
 /// A history of observations and its final state.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Story {
+pub(super) struct Case {
     seen: Vec<Observation>,
     /// Client events, each after the observations up to its time.
     clients: Vec<(Instant, ClientEvent)>,
@@ -103,24 +103,24 @@ impl Fresh for Retention {
     }
 }
 
-impl Story {
+impl Case {
     /// Ops 1 and 2 open a session and a room; op 3 holds message 1, op 4 message 2, op 5 message 3; op 6 ends it.
-    pub(super) fn good() -> Self {
-        let mut story = Self::default();
+    pub(super) fn valid() -> Self {
+        let mut case = Self::default();
         for replica in 0..3 {
             let replica = ReplicaId(replica);
-            story.push(What::Started { replica });
-            story.push(What::Clock { replica, ahead: 0 });
-            story.push(What::Members { replica, members: Members::first(3, 2).expect("a majority") });
+            case.push(What::Started { replica });
+            case.push(What::Clock { replica, ahead: 0 });
+            case.push(What::Members { replica, members: Members::first(3, 2).expect("a majority") });
             let at = Address::Replica { shard: ShardId(1), replica };
-            story.push(What::Fuller { at, load: Load { what: "sessions", holds: 8, limit: 8 } });
+            case.push(What::Fuller { at, load: Load { what: "sessions", holds: 8, limit: 8 } });
         }
         for user in 0..2 {
-            story.push(What::Entered { user: UserId(user), room: ROOM.into() });
-            story.push(What::Subscribed { user: UserId(user), room: ROOM.into(), epoch: 1, next: 1 });
+            case.push(What::Entered { user: UserId(user), room: ROOM.into() });
+            case.push(What::Subscribed { user: UserId(user), room: ROOM.into(), epoch: 1, next: 1 });
         }
         let (replica, command, disk) = (ReplicaId(1), Command::PrepareOk, Some((0, 0)));
-        story.push(What::Claimed {
+        case.push(What::Claimed {
             replica,
             command,
             view: 0,
@@ -129,24 +129,24 @@ impl Story {
             missing: None,
             denied: None,
         });
-        story.commit(1);
-        story.commit(2);
+        case.commit(1);
+        case.commit(2);
         let messages: Vec<_> = messages().into_iter().map(Arc::new).collect();
         for (message, call) in messages.iter().zip(1..) {
-            story.say(message, call);
+            case.add_message(message, call);
             if message.seq == 2 {
-                story.crash_and_checkpoint();
+                case.crash_and_checkpoint();
             }
         }
-        story.commit(6);
-        story.push(What::HistoryCalled {
+        case.commit(6);
+        case.push(What::HistoryCalled {
             user: UserId(1),
             call: CallId(50),
             room: ROOM.into(),
             asked: Asked { thread: 0, way: Way::From(1), limit: 8 },
             linearizable: false,
         });
-        story.push(What::HistoryRead {
+        case.push(What::HistoryRead {
             user: UserId(1),
             call: CallId(50),
             room: ROOM.into(),
@@ -155,18 +155,18 @@ impl Story {
             ends: Ends::default(),
             messages: messages.clone(),
         });
-        story.push(What::Healed { core: (0..3).map(ReplicaId).collect() });
-        story.push(What::Worked { frames: 120, disk: 90 });
-        story.push(What::Quiet);
+        case.push(What::Healed { core: (0..3).map(ReplicaId).collect() });
+        case.push(What::Worked { frames: 120, disk: 90 });
+        case.push(What::Quiet);
         for replica in (0..3).map(ReplicaId) {
-            story.push(What::Audited { replica, whole: 9, damaged: 0, fits: true, entries: Vec::new() });
+            case.push(What::Audited { replica, whole: 9, damaged: 0, fits: true, entries: Vec::new() });
         }
-        story.end = end(&messages);
-        story
+        case.end = end(&messages);
+        case
     }
 
     /// Appends a publish with its op, acknowledgment and deliveries.
-    fn say(&mut self, message: &Arc<SeenMessage>, call: u64) {
+    fn add_message(&mut self, message: &Arc<SeenMessage>, call: u64) {
         let user = UserId(u32::from(message.author == USERS[1]));
         let (call, op) = (CallId(call), message.seq + 2);
         self.publish(user, call, ROOM, &message.author, message.key, &message.body);
@@ -354,7 +354,7 @@ impl Story {
     }
 
     /// The verdict of one checker.
-    pub(super) fn judge<C: Fresh>(&self) -> Result<(), Violation> {
+    pub(super) fn verdict<C: Fresh>(&self) -> Result<(), Violation> {
         let mut checker = C::fresh();
         self.replay(&mut checker, C::observe, C::observe_client)?;
         checker.finish(&self.end)
@@ -362,7 +362,7 @@ impl Story {
 
     /// Asserts that checker `C` fails with a message containing `sentence`, and that the whole suite fails.
     pub(super) fn violates<C: Fresh>(&self, sentence: &str) {
-        let violation = self.judge::<C>().expect_err("this history has a violation");
+        let violation = self.verdict::<C>().expect_err("this history has a violation");
         assert_eq!(violation.checker, C::fresh().name());
         assert!(violation.what.contains(sentence), "actual message: {}", violation.what);
         assert!(!self.violations().is_empty());

@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use super::{Bug, Hunt, Options, contents, known::digest};
-use crate::nest::write_whole;
+use super::{Bug, Finding, Options, cache::digest, contents};
 use crate::repository::Outcome;
+use crate::scratch_copy::write_atomically;
 
 /// The modes, each with its column heading.
-const WAYS: [(&str, &str); 3] =
+const MODES: [(&str, &str); 3] =
     [("asserted", "found by (seed)"), ("unasserted", "without assertions"), ("tests", "failing core tests")];
 
 /// The stored results of all modes.
@@ -21,7 +21,7 @@ const WAYS: [(&str, &str); 3] =
 pub(super) struct Table {
     path: PathBuf,
     tree: String,
-    way: &'static str,
+    mode: &'static str,
     /// Results by bug name and mode.
     found: BTreeMap<String, BTreeMap<String, Value>>,
 }
@@ -30,28 +30,28 @@ impl Table {
     /// Opens the table for the sources at `root`, with the earlier results stored in `path`.
     pub(super) fn open(path: PathBuf, root: &Path, options: &Options) -> Outcome<Self> {
         let tree = contents(root, &["core", "io-sim", "vopr"])?;
-        let way = match (options.tests, options.unasserted) {
+        let mode = match (options.tests, options.unasserted) {
             (true, _) => "tests",
             (_, true) => "unasserted",
             _ => "asserted",
         };
         // An unreadable file is treated as empty.
         let found = fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        Ok(Self { path, tree: digest(&tree), way, found: found.unwrap_or_default() })
+        Ok(Self { path, tree: digest(&tree), mode, found: found.unwrap_or_default() })
     }
 
-    pub(super) fn add(&mut self, bug: &Bug, seeds: u64, hunt: &Hunt) -> Outcome<()> {
-        let told = match hunt {
-            Hunt::Found { seed, checker } if bug.plan == "swarm" => format!("{checker} ({seed})"),
-            Hunt::Found { seed, checker } => format!("{checker} ({seed} of plan {})", bug.plan),
-            Hunt::Tested(tests) => tests.len().to_string(),
-            Hunt::Survived if self.way == "tests" => "none".into(),
-            Hunt::Survived => format!("not in {seeds} seeds"),
-            Hunt::Broken(_) => "broken patch".into(),
+    pub(super) fn add(&mut self, bug: &Bug, seeds: u64, finding: &Finding) -> Outcome<()> {
+        let text = match finding {
+            Finding::Found { seed, checker } if bug.plan == "swarm" => format!("{checker} ({seed})"),
+            Finding::Found { seed, checker } => format!("{checker} ({seed} of plan {})", bug.plan),
+            Finding::Tested(tests) => tests.len().to_string(),
+            Finding::Survived if self.mode == "tests" => "none".into(),
+            Finding::Survived => format!("not in {seeds} seeds"),
+            Finding::Broken(_) => "broken patch".into(),
         };
-        let known = json!({"tree": self.tree, "patch": digest(bug.diff.as_bytes()), "told": told});
-        self.found.entry(bug.name.clone()).or_default().insert(self.way.into(), known);
-        write_whole(&self.path, &serde_json::to_string_pretty(&self.found)?)
+        let cache = json!({"tree": self.tree, "patch": digest(bug.diff.as_bytes()), "told": text});
+        self.found.entry(bug.name.clone()).or_default().insert(self.mode.into(), cache);
+        write_atomically(&self.path, &serde_json::to_string_pretty(&self.found)?)
     }
 
     /// The table in Markdown, with a column for each mode that has a current result for any of `bugs`.
@@ -59,24 +59,24 @@ impl Table {
         let mut rows = Vec::new();
         for bug in bugs {
             let patch = digest(bug.diff.as_bytes());
-            let told = |way: &str| {
-                let known = self.found.get(&bug.name)?.get(way)?;
-                let is_current = known["tree"] == self.tree && known["patch"] == patch;
-                known["told"].as_str().filter(|_| is_current).map(str::to_owned)
+            let parsed = |mode: &str| {
+                let cache = self.found.get(&bug.name)?.get(mode)?;
+                let is_current = cache["tree"] == self.tree && cache["patch"] == patch;
+                cache["told"].as_str().filter(|_| is_current).map(str::to_owned)
             };
-            rows.push((bug, WAYS.map(|(way, _)| told(way))));
+            rows.push((bug, MODES.map(|(mode, _)| parsed(mode))));
         }
-        let is_hunted = |column: &usize| rows.iter().any(|(_, told)| told[*column].is_some());
-        let columns: Vec<usize> = (0..WAYS.len()).filter(is_hunted).collect();
+        let is_searched = |column: &usize| rows.iter().any(|(_, parsed)| parsed[*column].is_some());
+        let columns: Vec<usize> = (0..MODES.len()).filter(is_searched).collect();
         let mut text = String::from("| bug | hazard |");
-        columns.iter().for_each(|column| text += &format!(" {} |", WAYS[*column].1));
+        columns.iter().for_each(|column| text += &format!(" {} |", MODES[*column].1));
         text += "\n|---|---|";
         text += &"---|".repeat(columns.len());
         text.push('\n');
-        for (bug, told) in &rows {
+        for (bug, parsed) in &rows {
             text += &format!("| `{}` | {} |", bug.name, bug.hazard);
             for column in &columns {
-                text += &format!(" {} |", told[*column].as_deref().unwrap_or("-"));
+                text += &format!(" {} |", parsed[*column].as_deref().unwrap_or("-"));
             }
             text.push('\n');
         }
@@ -101,9 +101,9 @@ mod tests {
             let options = Options { unasserted, ..Options::default() };
             Table::open(root.join("table.json"), &root, &options).unwrap()
         };
-        let found = |seed| Hunt::Found { seed, checker: "agreement".into() };
+        let found = |seed| Finding::Found { seed, checker: "agreement".into() };
         open(false).add(&bugs[0], 2_000, &found(71)).unwrap();
-        open(false).add(&bugs[1], 2_000, &Hunt::Survived).unwrap();
+        open(false).add(&bugs[1], 2_000, &Finding::Survived).unwrap();
         let one = "| bug | hazard | found by (seed) |\n|---|---|---|\n| `ack` | H04 | agreement (71) |\n\
                    | `lost` | H04 | not in 2000 seeds |\n";
         assert_eq!(open(false).markdown(&all), one);

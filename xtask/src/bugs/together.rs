@@ -5,8 +5,8 @@
 
 use std::time::Instant;
 
-use super::farm::Farm;
-use super::{Bug, Hunt, Report};
+use super::builds::Builds;
+use super::{Bug, Finding, Report};
 use crate::repository::Outcome;
 
 /// The number of seeds after which found bugs are switched off.
@@ -14,24 +14,28 @@ const ROUND: u64 = 1_000;
 
 /// Searches for `bugs`, given with their switch numbers. Reports each when it is found, and survivors at the
 /// end.
-pub(super) fn hunt(farm: &Farm<'_>, mut bugs: Vec<(u32, &Bug)>, report: &mut Report<'_>) -> Outcome<()> {
+pub(super) fn search(
+    builds: &Builds<'_>,
+    mut bugs: Vec<(u32, &Bug)>,
+    report: &mut Report<'_>,
+) -> Outcome<()> {
     while !bugs.is_empty() {
-        let group = farm.together(&bugs);
+        let group = builds.together(&bugs);
         bugs.retain(|(number, _)| group.iter().all(|(one, _)| one != number));
         if group.is_empty() {
             // Each bug that is not a switch needs its own swarm.
             for (_, bug) in bugs.drain(..) {
                 let began = Instant::now();
-                let hunt = farm.hunt(bug).unwrap_or_else(|error| Hunt::Broken(error.to_string()));
-                report.add(bug, &hunt, began.elapsed().as_secs())?;
+                let finding = builds.search(bug).unwrap_or_else(|error| Finding::Broken(error.to_string()));
+                report.add(bug, &finding, began.elapsed().as_secs())?;
             }
         }
-        hunt_group(farm, group.into_iter().map(|(_, bug)| bug).collect(), report)?;
+        search_group(builds, group.into_iter().map(|(_, bug)| bug).collect(), report)?;
     }
     Ok(())
 }
 
-fn hunt_group(farm: &Farm<'_>, mut hidden: Vec<&Bug>, report: &mut Report<'_>) -> Outcome<()> {
+fn search_group(builds: &Builds<'_>, mut hidden: Vec<&Bug>, report: &mut Report<'_>) -> Outcome<()> {
     let (began, seeds) = (Instant::now(), report.options.seeds);
     let plan = hidden.first().map_or("swarm", |bug| bug.plan.as_str());
     let mut found: Vec<&Bug> = Vec::new();
@@ -41,18 +45,18 @@ fn hunt_group(farm: &Farm<'_>, mut hidden: Vec<&Bug>, report: &mut Report<'_>) -
         }
         eprintln!("{} bugs at once, plan {plan}, starting at seed {start}", hidden.len());
         let all: Vec<&str> = hidden.iter().map(|bug| bug.name.as_str()).collect();
-        for (seed, _) in farm.swarm(plan, &all, start, ROUND.min(seeds - start))? {
+        for (seed, _) in builds.swarm(plan, &all, start, ROUND.min(seeds - start))? {
             let shown_by =
-                |bug: &Bug| farm.swarm(plan, &[&bug.name], seed, 1).map(|failed| failed.into_iter().next());
+                |bug: &Bug| builds.swarm(plan, &[&bug.name], seed, 1).map(|failed| failed.into_iter().next());
             // A bug found earlier in this round explains most of the round's later failures.
             let is_explained = found.iter().any(|bug| matches!(shown_by(bug), Ok(Some(_))));
-            if is_explained || !farm.swarm(plan, &[], seed, 1)?.is_empty() {
+            if is_explained || !builds.swarm(plan, &[], seed, 1)?.is_empty() {
                 continue;
             }
             let mut left = Vec::new();
             for bug in hidden.drain(..) {
                 if let Some((seed, checker)) = shown_by(bug)? {
-                    report.add(bug, &Hunt::Found { seed, checker }, began.elapsed().as_secs())?;
+                    report.add(bug, &Finding::Found { seed, checker }, began.elapsed().as_secs())?;
                     found.push(bug);
                 } else {
                     left.push(bug);
@@ -62,5 +66,5 @@ fn hunt_group(farm: &Farm<'_>, mut hidden: Vec<&Bug>, report: &mut Report<'_>) -
         }
         found.clear();
     }
-    hidden.into_iter().try_for_each(|bug| report.add(bug, &Hunt::Survived, began.elapsed().as_secs()))
+    hidden.into_iter().try_for_each(|bug| report.add(bug, &Finding::Survived, began.elapsed().as_secs()))
 }

@@ -1,12 +1,12 @@
-//! `cargo xtask mutants`: mutation testing of replication and storage (the paths in `farm::FOLDERS`).
+//! `cargo xtask mutants`: mutation testing of replication and storage (the paths in `build::FOLDERS`).
 //!
 //! All mutants are in one build and selected by an environment variable. One build per mutant would take
 //! days.
 
-mod farm;
-mod judge;
+mod build;
 mod reach;
 mod results;
+mod runner;
 mod sites;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,11 +20,11 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use self::farm::{Farm, Mutant};
-use self::judge::{Judge, Verdict};
+use self::build::{Build, Mutant};
 use self::results::{Entry, Results};
-use crate::nest::build_folder;
+use self::runner::{Runner, Verdict};
 use crate::repository::{Outcome, root};
+use crate::scratch_copy::build_folder;
 
 const HELP: &str = "\
 cargo xtask mutants [--dir DIR]... [--sample N] [--seed S] [--only TEXT] [--seeds N] [--jobs N] [--minutes N]
@@ -72,7 +72,7 @@ struct Options {
 }
 
 pub(crate) fn run(arguments: impl Iterator<Item = String>) -> ExitCode {
-    match parse(arguments).and_then(|options| options.map_or(Ok(true), |options| hunt(&options))) {
+    match parse(arguments).and_then(|options| options.map_or(Ok(true), |options| test_mutants(&options))) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
@@ -108,9 +108,9 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Outcome<Option<Options>
             "--minutes" => options.minutes = Some(value()?.parse()?),
             "--dir" => {
                 let dir = value()?;
-                if !farm::FOLDERS.iter().any(|folder| farm::is_below(&dir, folder)) {
+                if !build::FOLDERS.iter().any(|folder| build::is_below(&dir, folder)) {
                     return Err(
-                        format!("--dir {dir}: expected a path in {}", farm::FOLDERS.join(", ")).into()
+                        format!("--dir {dir}: expected a path in {}", build::FOLDERS.join(", ")).into()
                     );
                 }
                 options.dirs.push(dir);
@@ -130,34 +130,34 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Outcome<Option<Options>
         options.seeds = 0;
     }
     if options.dirs.is_empty() {
-        options.dirs.push(farm::FOLDERS[0].to_owned());
+        options.dirs.push(build::FOLDERS[0].to_owned());
     }
     Ok(Some(options))
 }
 
-fn hunt(options: &Options) -> Outcome<bool> {
+fn test_mutants(options: &Options) -> Outcome<bool> {
     let root = root();
     let equivalent = results::read_equivalents(&root.join("vopr/mutants.txt"))?;
     if options.list {
-        for mutant in choose(options, farm::list(&root)?, &equivalent, None) {
+        for mutant in choose(options, build::list(&root)?, &equivalent, None) {
             println!("{}:{}: {} (MUTANT={})", mutant.file, mutant.mutation.line, mutant.name, mutant.number);
         }
         return Ok(true);
     }
-    let farm = Farm::build(&root)?;
+    let build = Build::new(&root)?;
     let kept = build_folder(&root).join("mutants.json");
-    let results = Results::load(&kept, farm.programs().map(|program| program.digest.clone()).collect());
+    let results = Results::load(&kept, build.programs().map(|program| program.digest.clone()).collect());
     let missed = options.missed.then(|| results.missed());
-    let chosen = choose(options, farm.mutants.clone(), &equivalent, missed.as_ref());
+    let chosen = choose(options, build.mutants.clone(), &equivalent, missed.as_ref());
     let folder = build_folder(&root).join("mutants/scratch");
     let began = Instant::now();
     let results = Mutex::new(results);
-    judge_all(&farm, options, &chosen, &results, &folder)?;
+    test_all(&build, options, &chosen, &results, &folder)?;
     let results = results.into_inner().map_err(|_| "a worker panicked")?;
     let known =
-        equivalent.keys().filter(|name| farm.mutants.iter().any(|mutant| mutant.name == **name)).count();
-    let report = results.report(&chosen, options.seeds, &farm, known, began.elapsed());
-    for name in equivalent.keys().filter(|name| !farm.mutants.iter().any(|mutant| mutant.name == **name)) {
+        equivalent.keys().filter(|name| build.mutants.iter().any(|mutant| mutant.name == **name)).count();
+    let report = results.report(&chosen, options.seeds, &build, known, began.elapsed());
+    for name in equivalent.keys().filter(|name| !build.mutants.iter().any(|mutant| mutant.name == **name)) {
         eprintln!("vopr/mutants.txt lists an unknown mutant: {name}");
     }
     if options.json {
@@ -177,25 +177,25 @@ fn choose(
 ) -> Vec<Mutant> {
     mutants.retain(|mutant| {
         !mutant.mutation.idle
-            && options.dirs.iter().any(|dir| farm::is_below(&mutant.file, dir))
+            && options.dirs.iter().any(|dir| build::is_below(&mutant.file, dir))
             && !equivalent.contains_key(&mutant.name)
             && (options.only.is_empty() || options.only.iter().any(|only| mutant.name.contains(only)))
             && missed.is_none_or(|missed| missed.contains(&mutant.name))
     });
     if let Some(sample) = options.sample {
-        mutants.sort_by_cached_key(|mutant| lot(options.seed, mutant));
+        mutants.sort_by_cached_key(|mutant| sample_key(options.seed, mutant));
         mutants.truncate(sample);
     }
     mutants.sort_by_key(|mutant| mutant.number);
     mutants
 }
 
-fn lot(seed: u64, mutant: &Mutant) -> impl Ord + use<> {
+fn sample_key(seed: u64, mutant: &Mutant) -> impl Ord + use<> {
     Sha256::digest(format!("{seed} {}", mutant.name))
 }
 
-fn judge_all(
-    farm: &Farm,
+fn test_all(
+    build: &Build,
     options: &Options,
     chosen: &[Mutant],
     results: &Mutex<Results>,
@@ -206,7 +206,7 @@ fn judge_all(
         let mut waiting: Vec<&Mutant> =
             chosen.iter().filter(|mutant| results.get(&mutant.name, options.seeds).is_none()).collect();
         // Test in sample order, so that an interrupted run still has an unbiased sample.
-        waiting.sort_by_cached_key(|mutant| lot(options.seed, mutant));
+        waiting.sort_by_cached_key(|mutant| sample_key(options.seed, mutant));
         waiting
     };
     if waiting.is_empty() {
@@ -214,8 +214,8 @@ fn judge_all(
     }
     let folders: Vec<PathBuf> = (0..options.jobs).map(|worker| folder.join(worker.to_string())).collect();
     folders.iter().try_for_each(fs::create_dir_all)?;
-    let judge = baseline(farm, options, &folders)?;
-    judge.has_caught(&results.lock().map_err(|_| "a worker panicked")?.caught_by());
+    let runner = baseline(build, options, &folders)?;
+    runner.has_caught(&results.lock().map_err(|_| "a worker panicked")?.caught_by());
     let limit = options.minutes.map_or(Duration::MAX, |minutes| Duration::from_secs(60 * minutes));
     let (next, done) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let all = Instant::now();
@@ -229,19 +229,19 @@ fn judge_all(
                 let results = results.lock().map_err(|_| "a worker panicked")?;
                 results.passed(&mutant.name, options.seeds)
             };
-            let judged = judge.judge(mutant, &passed, scratch).map_err(|error| error.to_string())?;
+            let tested = runner.test_mutant(mutant, &passed, scratch).map_err(|error| error.to_string())?;
             let count = done.fetch_add(1, Ordering::Relaxed) + 1;
-            let told = match &judged.verdict {
+            let text = match &tested.verdict {
                 Verdict::Caught(by) => format!("caught by {by}"),
                 Verdict::TimedOut(what) => format!("timed out in {what}"),
-                Verdict::Survived(who) => format!("SURVIVED, {who}"),
+                Verdict::Survived(reason) => format!("SURVIVED, {reason}"),
             };
             let (took, left) = (began.elapsed().as_secs(), waiting.len() - count);
             let minutes = all.elapsed().as_secs() * u64::try_from(left).unwrap_or(u64::MAX)
                 / (60 * u64::try_from(count).unwrap_or(1));
             let of = waiting.len();
-            eprintln!("{count}/{of}, about {minutes} min left: {took} s  {}  {told}", mutant.name);
-            let entry = Entry::new(mutant, &judged, farm, options.seeds, began.elapsed());
+            eprintln!("{count}/{of}, about {minutes} min left: {took} s  {}  {text}", mutant.name);
+            let entry = Entry::new(mutant, &tested, build, options.seeds, began.elapsed());
             let mut results = results.lock().map_err(|_| "a worker panicked")?;
             results.keep(entry).map_err(|error| error.to_string())?;
         }
@@ -258,19 +258,19 @@ fn judge_all(
 }
 
 /// Builds the baseline, reusing cached measurements for unchanged executables.
-fn baseline<'a>(farm: &'a Farm, options: &Options, folders: &[PathBuf]) -> Outcome<Judge<'a>> {
+fn baseline<'a>(build: &'a Build, options: &Options, folders: &[PathBuf]) -> Outcome<Runner<'a>> {
     let path = build_folder(&root()).join("mutants/reach.json");
     let kept: Option<Value> = fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
     let mut kept = kept.filter(Value::is_object).unwrap_or_else(|| json!({}));
     if let Some(kept) = kept.as_object_mut() {
-        kept.retain(|digest, _| farm.programs().any(|program| program.digest == *digest));
+        kept.retain(|digest, _| build.programs().any(|program| program.digest == *digest));
     }
-    let mut judge = Judge::new(farm, options.seeds, folders, &mut kept)?;
-    crate::nest::write_whole(&path, &kept.to_string())?;
+    let mut runner = Runner::new(build, options.seeds, folders, &mut kept)?;
+    crate::scratch_copy::write_atomically(&path, &kept.to_string())?;
     if options.quick {
-        judge.be_quick(QUICK);
+        runner.keep_quick_tests(QUICK);
     }
-    Ok(judge)
+    Ok(runner)
 }
 
 #[cfg(test)]
@@ -279,7 +279,7 @@ mod tests {
 
     #[test]
     fn replication_has_many_mutants_and_each_has_a_name_of_its_own() {
-        let mutants = farm::list(&root()).unwrap();
+        let mutants = build::list(&root()).unwrap();
         assert!(mutants.len() > 1000);
         let names: BTreeSet<_> = mutants.iter().map(|mutant| &mutant.name).collect();
         assert_eq!(names.len(), mutants.len());
@@ -289,7 +289,7 @@ mod tests {
     fn a_folder_has_the_mutants_below_it() {
         let drawn = |dir: &str| {
             let options = parse(["--dir", dir].map(str::to_owned).into_iter()).unwrap().unwrap();
-            choose(&options, farm::list(&root()).unwrap(), &BTreeMap::new(), None)
+            choose(&options, build::list(&root()).unwrap(), &BTreeMap::new(), None)
         };
         let store = drawn("core/src/store");
         assert!(store.len() > 500, "{}", store.len());
@@ -306,7 +306,7 @@ mod tests {
         let options =
             parse(["--sample", "20", "--seed", "3"].map(str::to_owned).into_iter()).unwrap().unwrap();
         let draw = || {
-            let drawn = choose(&options, farm::list(&root()).unwrap(), &BTreeMap::new(), None);
+            let drawn = choose(&options, build::list(&root()).unwrap(), &BTreeMap::new(), None);
             drawn.into_iter().map(|mutant| mutant.name).collect::<Vec<_>>()
         };
         assert_eq!((draw().len(), draw()), (20, draw()));
@@ -315,7 +315,7 @@ mod tests {
     #[test]
     fn each_mutant_that_is_excused_has_a_reason_and_exists() {
         let excused = results::read_equivalents(&root().join("vopr/mutants.txt")).unwrap();
-        let mutants = farm::list(&root()).unwrap();
+        let mutants = build::list(&root()).unwrap();
         for (name, reason) in excused {
             assert!(!reason.is_empty(), "{name}");
             assert!(mutants.iter().any(|mutant| mutant.name == name), "there is no mutant {name}");

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::farm::{Farm, Mutant};
-use super::judge::{Judged, Verdict};
-use crate::nest::write_whole;
+use super::build::{Build, Mutant};
+use super::runner::{Tested, Verdict};
 use crate::repository::Outcome;
+use crate::scratch_copy::write_atomically;
 
 /// The verdict for one mutant.
 #[derive(Clone, Debug)]
@@ -50,15 +50,21 @@ pub(crate) struct Report {
 }
 
 impl Entry {
-    pub(crate) fn new(mutant: &Mutant, judged: &Judged<'_>, farm: &Farm, seeds: u64, took: Duration) -> Self {
-        let (verdict, by) = match &judged.verdict {
+    pub(crate) fn new(
+        mutant: &Mutant,
+        tested: &Tested<'_>,
+        build: &Build,
+        seeds: u64,
+        took: Duration,
+    ) -> Self {
+        let (verdict, by) = match &tested.verdict {
             Verdict::Caught(by) => ("caught", by),
             Verdict::TimedOut(by) => ("timeout", by),
             Verdict::Survived(by) => ("survived", by),
         };
-        let programs = match judged.program {
+        let programs = match tested.program {
             Some(program) => BTreeSet::from([program.digest.clone()]),
-            None => farm.programs().map(|program| program.digest.clone()).collect(),
+            None => build.programs().map(|program| program.digest.clone()).collect(),
         };
         Self {
             name: mutant.name.clone(),
@@ -136,7 +142,7 @@ impl Results {
     pub(crate) fn keep(&mut self, entry: Entry) -> Outcome<()> {
         self.entries.insert(entry.name.clone(), entry);
         let entries: Vec<Value> = self.entries.values().map(Entry::to_json).collect();
-        write_whole(&self.path, &serde_json::to_string_pretty(&json!({ "mutants": entries }))?)
+        write_atomically(&self.path, &serde_json::to_string_pretty(&json!({ "mutants": entries }))?)
     }
 
     /// For each caught mutant, the test or seed that caught it.
@@ -149,15 +155,15 @@ impl Results {
         &self,
         chosen: &[Mutant],
         seeds: u64,
-        farm: &Farm,
+        build: &Build,
         equivalent: usize,
         took: Duration,
     ) -> Report {
         let entries: Vec<Entry> =
             chosen.iter().filter_map(|mutant| self.get(&mutant.name, seeds).cloned()).collect();
         let waiting = chosen.len() - entries.len();
-        let (all, dropped) = (farm.mutants.len(), farm.dropped);
-        let idle = farm.mutants.iter().filter(|mutant| mutant.mutation.idle).count();
+        let (all, dropped) = (build.mutants.len(), build.dropped);
+        let idle = build.mutants.iter().filter(|mutant| mutant.mutation.idle).count();
         Report { entries, waiting, all, dropped, idle, equivalent, seconds: took.as_secs() }
     }
 }
@@ -247,7 +253,7 @@ pub(crate) fn read_equivalents(path: &Path) -> Outcome<BTreeMap<String, String>>
 mod tests {
     use super::*;
 
-    fn judged(name: &str, verdict: &str, programs: &[&str]) -> Entry {
+    fn tested(name: &str, verdict: &str, programs: &[&str]) -> Entry {
         let (name, verdict, programs) = (name.to_owned(), verdict.to_owned(), digests(programs));
         let (file, by) = (String::new(), String::new());
         Entry { name, file, line: 1, verdict, by, programs, seeds: 300, seconds: 1 }
@@ -261,9 +267,9 @@ mod tests {
     fn a_verdict_is_valid_only_for_the_programs_that_gave_it() {
         let path = std::env::temp_dir().join(format!("mutants-{}.json", std::process::id()));
         let mut first = Results::load(&path, digests(&["test", "swarm"]));
-        first.keep(judged("a", "survived", &["test", "swarm"])).unwrap();
-        first.keep(judged("b", "caught", &["test"])).unwrap();
-        first.keep(judged("c", "caught", &["swarm"])).unwrap();
+        first.keep(tested("a", "survived", &["test", "swarm"])).unwrap();
+        first.keep(tested("b", "caught", &["test"])).unwrap();
+        first.keep(tested("c", "caught", &["swarm"])).unwrap();
         assert!(["a", "b", "c"].iter().all(|name| first.get(name, 300).is_some()));
         assert!(first.get("a", 301).is_none(), "it survived fewer seeds");
         // One more test binary, and a changed simulator.

@@ -314,7 +314,7 @@ impl Finder<'_> {
         }
         let outer = std::mem::replace(&mut self.function, signature.ident.to_string());
         let idle = self.idle;
-        self.idle |= tells(&signature.output);
+        self.idle |= returns_text(&signature.output);
         self.body(signature, block);
         self.visit_block(block);
         (self.function, self.idle) = (outer, idle);
@@ -485,7 +485,7 @@ fn only_counts(block: &Block) -> bool {
 }
 
 /// Whether a function returns a `String`, which is text for people and guarantees nothing.
-fn tells(output: &ReturnType) -> bool {
+fn returns_text(output: &ReturnType) -> bool {
     let ReturnType::Type(_, of) = output else { return false };
     matches!(of.as_ref(), Type::Path(path) if path.path.is_ident("String"))
 }
@@ -568,11 +568,11 @@ mod tests {
         let text = "fn f() -> String { g(1) } fn h() -> D { Vec::with_capacity(2 * n); Duration::from_millis(3); i(4) }";
         let source = Source::parse(text.to_owned()).unwrap();
         let all: Vec<&Mutation> = source.mutations().flatten().collect();
-        let earnest: Vec<&str> =
+        let active: Vec<&str> =
             all.iter().filter(|mutation| !mutation.idle).map(|mutation| mutation.what.as_str()).collect();
         assert_eq!(all.len(), 7, "{all:?}");
-        assert_eq!(earnest.len(), 3, "two calls that can be deleted, and a literal: {earnest:?}");
-        assert!(earnest.iter().any(|what| what.starts_with("`4` becomes one more")));
+        assert_eq!(active.len(), 3, "two calls that can be deleted, and a literal: {active:?}");
+        assert!(active.iter().any(|what| what.starts_with("`4` becomes one more")));
         let text =
             "fn f(&self) -> D { if a < b { self.mark(X); } if c { self.mark(X); g(); } self.ignore(d < e); }";
         let source = Source::parse(text.to_owned()).unwrap();

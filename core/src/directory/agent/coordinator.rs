@@ -46,7 +46,7 @@ pub enum Outcome {
 #[derive(Debug, Default)]
 pub(super) struct Coordinator {
     /// Something may have changed since the last look.
-    pub(super) has_news: bool,
+    pub(super) may_have_changed: bool,
     /// The version of the last proposal, and its time.
     proposed: (u64, Instant),
     next_step: Instant,
@@ -192,7 +192,7 @@ impl Agent {
         let configured = self.config.tenants.iter().map(|(id, _)| id).filter(|_| !shards.is_empty());
         let Some(&id) = strays.iter().chain(configured).find(|id| directory.tenant(**id).is_none()) else {
             let is_done = strays.is_empty() && directory.tenants.iter().all(|tenant| tenant.is_ready);
-            let may_extend = !directory.is_extended() && !self.has_heard_all();
+            let may_extend = !directory.is_extended() && !self.has_all_heartbeats();
             return (is_done && !may_extend).then(|| Step {
                 action: Action::Change(Change::Complete),
                 reason: "the directory is set up".into(),

@@ -59,7 +59,7 @@ impl Agent {
     pub fn require_extended(&self) -> Result<(), Refusal> {
         match self.extension_obstacle() {
             _ if self.directory().is_extended() => Ok(()),
-            Some(cause) if self.has_heard_all() => Err(Refusal::new(
+            Some(cause) if self.has_all_heartbeats() => Err(Refusal::new(
                 ErrorCode::PlacementInvalid,
                 format!("this needs a finished upgrade of all nodes, but {cause}"),
             )),
@@ -92,12 +92,12 @@ impl Agent {
     }
 
     /// Whether this node has coordinated for long enough to have a heartbeat of every process that reaches it.
-    pub(super) fn has_heard_all(&self) -> bool {
+    pub(super) fn has_all_heartbeats(&self) -> bool {
         self.leading(DIRECTORY).and_then(|report| report.leads_for) >= Some(SILENT)
     }
 
     pub(super) fn extend(&self) -> Option<Step> {
-        let is_due = !self.directory().is_extended() && (self.is_new_cluster() || self.has_heard_all());
+        let is_due = !self.directory().is_extended() && (self.is_new_cluster() || self.has_all_heartbeats());
         (is_due && self.extension_obstacle().is_none()).then(|| Step {
             action: Action::Change(Change::Extend),
             reason: "upgrade the format of the directory".into(),

@@ -20,7 +20,7 @@ use crate::wire::frame::{Command, Frame, FrameHeader};
 
 /// The interval of heartbeats, and the shortest when there is news.
 const HEARTBEAT: Duration = Duration::from_millis(250);
-const HURRIED: Duration = Duration::from_millis(20);
+const EXPEDITED: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
 pub(super) enum Message {
@@ -62,14 +62,14 @@ pub(super) struct Gossip {
     pub(super) incarnation: u64,
     counter: u64,
     rounds: usize,
-    heard: BTreeMap<NodeId, Heard>,
+    peers: BTreeMap<NodeId, Peer>,
     has_noted_stuck: bool,
     /// Its log has been as long as that of another node, at some time since this process started.
     pub(super) has_been_level: bool,
 }
 
 #[derive(Debug, Default)]
-struct Heard {
+struct Peer {
     /// When the last report came, or when waiting for the first began.
     at: Instant,
     up_since: Option<Instant>,
@@ -87,21 +87,21 @@ impl Gossip {
             incarnation,
             counter: 0,
             rounds: 0,
-            heard: BTreeMap::new(),
+            peers: BTreeMap::new(),
             has_noted_stuck: false,
             has_been_level: false,
         }
     }
 
     /// Brings the next heartbeat forward.
-    pub(super) fn hurry(&mut self) {
-        self.due = self.due.min(self.sent.after(HURRIED));
+    pub(super) fn expedite(&mut self) {
+        self.due = self.due.min(self.sent.after(EXPEDITED));
     }
 
     /// Time in which this process did not run says nothing about other nodes.
     pub(super) fn discount_stall(&mut self, elapsed: Duration) {
         if let Some(stall) = elapsed.checked_sub(2 * HEARTBEAT) {
-            self.heard.values_mut().for_each(|heard| heard.at = heard.at.after(stall));
+            self.peers.values_mut().for_each(|peer| peer.at = peer.at.after(stall));
         }
     }
 }
@@ -152,15 +152,15 @@ impl Agent {
     }
 
     fn record(&mut self, node: NodeId, frame: (u64, u64), report: NodeReport) {
-        let Some(heard) = self.gossip.heard.get_mut(&node) else { return };
-        let (is_up, is_same_process) = (self.now.since(heard.at) < SILENT, frame.0 == heard.frame.0);
-        if is_same_process && frame.1 <= heard.frame.1 {
+        let Some(peer) = self.gossip.peers.get_mut(&node) else { return };
+        let (is_up, is_same_process) = (self.now.since(peer.at) < SILENT, frame.0 == peer.frame.0);
+        if is_same_process && frame.1 <= peer.frame.1 {
             return;
         }
-        let up_since = heard.up_since.filter(|_| is_up && is_same_process).or(Some(self.now));
-        *heard = Heard { at: self.now, up_since, frame, report };
+        let up_since = peer.up_since.filter(|_| is_up && is_same_process).or(Some(self.now));
+        *peer = Peer { at: self.now, up_since, frame, report };
         // Setting up takes several steps that each wait for a report.
-        self.coordinator.has_news |= !self.directory().is_complete;
+        self.coordinator.may_have_changed |= !self.directory().is_complete;
     }
 
     pub(super) fn send(&mut self, to: Address, message: &Message) {
@@ -179,27 +179,28 @@ impl Agent {
         let (now, directory, me) = (self.now, self.directory().clone(), self.node());
         (self.gossip.sent, self.gossip.due) = (now, now.next_multiple(HEARTBEAT));
         self.gossip.rounds += 1;
-        let keepers = directory.shards.get(&DIRECTORY).into_iter().flat_map(|shard| &shard.replicas);
-        let keepers: BTreeSet<NodeId> = keepers.map(|placed| placed.node).collect();
+        let directory_nodes = directory.shards.get(&DIRECTORY).into_iter().flat_map(|shard| &shard.replicas);
+        let directory_nodes: BTreeSet<NodeId> = directory_nodes.map(|placed| placed.node).collect();
         let (log_end, report) = (self.log.end(), me.map(|_| self.report()));
         let is_listed =
             |node: &NodeId| directory.nodes.get(node).is_none_or(|entry| entry.state != NodeState::Removed);
         let all = self.config.nodes.iter().map(|node| node.id).chain(directory.nodes.keys().copied());
-        let others: BTreeSet<NodeId> =
-            all.filter(|node| is_listed(node) && Some(*node) != me && !keepers.contains(node)).collect();
+        let others: BTreeSet<NodeId> = all
+            .filter(|node| is_listed(node) && Some(*node) != me && !directory_nodes.contains(node))
+            .collect();
         if let Some(other) = others.iter().nth(self.gossip.rounds % others.len().max(1)) {
             self.send_support(other.address());
             self.send(other.address(), &Message::Heartbeat { log_end, report: None });
         }
-        for keeper in keepers.iter().filter(|keeper| Some(**keeper) != me) {
-            self.send_support(keeper.address());
-            self.send(keeper.address(), &Message::Heartbeat { log_end, report: report.clone() });
+        for directory_node in directory_nodes.iter().filter(|directory_node| Some(**directory_node) != me) {
+            self.send_support(directory_node.address());
+            self.send(directory_node.address(), &Message::Heartbeat { log_end, report: report.clone() });
         }
         // Only keepers get reports, so the silence of others counts from when this node became one.
-        let is_keeper = me.is_some_and(|me| keepers.contains(&me));
-        self.gossip.heard.retain(|node, _| is_keeper && is_listed(node));
-        for node in directory.nodes.keys().filter(|node| is_keeper && is_listed(node)) {
-            self.gossip.heard.entry(*node).or_insert_with(|| Heard { at: now, ..Heard::default() });
+        let is_directory_node = me.is_some_and(|me| directory_nodes.contains(&me));
+        self.gossip.peers.retain(|node, _| is_directory_node && is_listed(node));
+        for node in directory.nodes.keys().filter(|node| is_directory_node && is_listed(node)) {
+            self.gossip.peers.entry(*node).or_insert_with(|| Peer { at: now, ..Peer::default() });
         }
         if let Some((me, report)) = me.zip(report) {
             self.gossip.counter += 1;
@@ -215,12 +216,12 @@ impl Agent {
     /// The reports that this node has. It is empty unless the node has a replica of the directory.
     #[must_use]
     pub fn observed(&self) -> Observed {
-        let sighting = |heard: &Heard| {
-            let silent = self.now.since(heard.at);
-            let up_for = heard.up_since.filter(|_| silent < SILENT).map(|since| self.now.since(since));
-            Sighting { silent, up_for, report: heard.report.clone() }
+        let sighting = |peer: &Peer| {
+            let silent = self.now.since(peer.at);
+            let up_for = peer.up_since.filter(|_| silent < SILENT).map(|since| self.now.since(since));
+            Sighting { silent, up_for, report: peer.report.clone() }
         };
-        let nodes = self.gossip.heard.iter().map(|(node, heard)| (*node, sighting(heard))).collect();
+        let nodes = self.gossip.peers.iter().map(|(node, peer)| (*node, sighting(peer))).collect();
         Observed { nodes, barred: self.coordinator.barred(self.now) }
     }
 }

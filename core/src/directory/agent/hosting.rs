@@ -75,7 +75,7 @@ impl Agent {
             Err(why.filter(|why| !is_permanent(*why)).map(|why| why.to_string()).unwrap_or_default());
         hosted.is_missing = false;
         hosted.failing_since.get_or_insert(self.now);
-        self.gossip.hurry();
+        self.gossip.expedite();
     }
 
     /// Reports that a replica has no data file, and [may not get an empty one](Self::if_missing). It counts as lost, so a
@@ -182,11 +182,11 @@ impl Agent {
         if core::mem::take(&mut hosted.is_missing) || self.now.since(since) >= RECOVERED {
             (hosted.failing_since, hosted.restarts) = (None, 0);
         }
-        let gist = |it: &ReplicaReport| {
+        let summary = |it: &ReplicaReport| {
             (it.condition, it.leads_for.is_some(), it.config, it.ranges_through, it.strays.len())
         };
-        if hosted.report.as_ref().is_none_or(|(old, _)| gist(old) != gist(&report)) {
-            self.gossip.hurry();
+        if hosted.report.as_ref().is_none_or(|(old, _)| summary(old) != summary(&report)) {
+            self.gossip.expedite();
         }
         hosted.report = Some((report, self.now));
     }
@@ -226,7 +226,7 @@ impl Agent {
     }
 
     /// Restarts the replicas whose wait is over, and moves the leaders off a draining node.
-    pub(super) fn look_after_replicas(&mut self) {
+    pub(super) fn supervise_replicas(&mut self) {
         let (now, mut due) = (self.now, Vec::new());
         if !self.directory().exists() {
             return;

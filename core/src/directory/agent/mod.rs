@@ -162,7 +162,7 @@ impl Agent {
     /// A draining node gives its leaderships away, also while the directory is down, and gets no leaders or replicas.
     pub fn set_draining(&mut self, is_draining: bool) {
         if core::mem::replace(&mut self.is_draining, is_draining) != is_draining {
-            self.gossip.hurry();
+            self.gossip.expedite();
         }
     }
 
@@ -189,14 +189,14 @@ impl Agent {
             (self.version, self.continuity.is_switching) = (self.directory().version, false);
             self.outputs.push_back(Output::Store(self.log.bytes().into()));
             self.announce();
-            self.gossip.hurry();
+            self.gossip.expedite();
         }
         if self.now >= self.deadline() {
-            self.look_after_replicas();
+            self.supervise_replicas();
             self.send_heartbeats();
-            self.coordinator.has_news = true;
+            self.coordinator.may_have_changed = true;
         }
-        if core::mem::take(&mut self.coordinator.has_news) {
+        if core::mem::take(&mut self.coordinator.may_have_changed) {
             self.coordinate();
         }
     }

@@ -26,7 +26,7 @@ pub fn silence_max(ping: Duration) -> Duration {
 
 #[derive(Debug, Default)]
 pub struct Watch {
-    pursuit: Pursuit,
+    catch_up: CatchUp,
     /// When it was last caught up in a view, and whether it voted then.
     caught_up: Option<(Instant, bool)>,
     /// On the primary, when each member last followed closely, and the commit number of that time.
@@ -83,7 +83,7 @@ impl Watch {
         // A primary that cannot commit its own entries does not keep up either.
         let own = if observed.is_primary { observed.op } else { 0 };
         let target = replica.catch_up_target().filter(|_| is_normal).map(|target| target.max(own));
-        let keeps_up = self.pursuit.keeps_up(observed.commit, target, now);
+        let keeps_up = self.catch_up.keeps_up(observed.commit, target, now);
         let is_recent = |(at, voted)| voted == votes && now.since(at) <= VIEW_CHANGE_MAX;
         let state = if observed.state_lost || observed.transferring || replica.transfer().is_some() {
             ReplicaState::Fetching
@@ -104,14 +104,14 @@ impl Watch {
 }
 
 #[derive(Debug, Default)]
-struct Pursuit {
+struct CatchUp {
     /// An op that the replica is to execute, and since when.
     goal: Option<(u64, Instant)>,
     /// Whether it reached the previous goal in time.
     was_in_time: bool,
 }
 
-impl Pursuit {
+impl CatchUp {
     fn keeps_up(&mut self, executed: u64, target: Option<u64>, now: Instant) -> bool {
         let Some(target) = target else { return false };
         let (goal, since) = *self.goal.get_or_insert((target, now));
@@ -142,10 +142,10 @@ mod tests {
             (20, 1_460, Some(1_460), true, "a view change has removed the rest"),
             (99, 1_460, Some(1_461), true, "an idle time does not count"),
         ];
-        let mut pursuit = Pursuit::default();
+        let mut catch_up = CatchUp::default();
         for (second, executed, target, expected, why) in steps {
             assert_eq!(
-                pursuit.keeps_up(executed, target, Instant(second * 1_000_000_000)),
+                catch_up.keeps_up(executed, target, Instant(second * 1_000_000_000)),
                 expected,
                 "{why}"
             );

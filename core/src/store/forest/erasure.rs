@@ -13,7 +13,7 @@
 
 use alloc::vec::Vec;
 
-use super::work::{Work, judge};
+use super::work::{Work, disposition_of};
 use super::{Forest, STEP_BLOCKS};
 use crate::store::grid::block::{self, BlockRef, Kind};
 use crate::store::history::Key;
@@ -31,7 +31,7 @@ const WIPE_SHARE_URGENT: u64 = 8;
 const WIPE_MIN_URGENT: u64 = 4096;
 /// The number of checkpoints that an urgent erasure speeds up: the one that erases, one more if a
 /// compaction was partway through the block, the rest of a wipe in progress, and a full wipe.
-pub(super) const HURRY: u64 = 2 * WIPE_SHARE_URGENT + 3;
+pub(super) const EXPEDITED_CHECKPOINTS: u64 = 2 * WIPE_SHARE_URGENT + 3;
 
 /// The result of one erasure step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ pub(super) struct Erasing {
     at: usize,
     /// Blocks that may hold the current message.
     blocks: Vec<BlockRef>,
-    is_sought: bool,
+    is_wanted: bool,
     /// The payload of the last of `blocks`, once it has been read.
     payload: Option<Vec<u8>>,
 }
@@ -62,7 +62,7 @@ impl Erasing {
         self.blocks.last().filter(|_| self.payload.is_none())
     }
 
-    pub(super) fn give(&mut self, reference: &BlockRef, payload: &[u8]) {
+    pub(super) fn supply(&mut self, reference: &BlockRef, payload: &[u8]) {
         if self.wants() == Some(reference) {
             self.payload = Some(payload.to_vec());
         }
@@ -75,11 +75,11 @@ impl Forest {
         let erasing = &mut work.erasing;
         // A rewrite allocates blocks before it frees any. When space is low, leave the erasure to
         // compaction.
-        let affords = self.writer.free.free() >= work.kept_from_erasures + STEP_BLOCKS as u64;
-        let is_left = erasing.at < self.shape.erasures_per_work as usize && affords;
+        let has_space = self.writer.free.free() >= work.kept_from_erasures + STEP_BLOCKS as u64;
+        let is_left = erasing.at < self.shape.erasures_per_work as usize && has_space;
         let Some(key) = self.erasures.nth(erasing.at).filter(|_| is_left) else { return Ok(Erased::All) };
-        if !erasing.is_sought {
-            erasing.is_sought = true;
+        if !erasing.is_wanted {
+            erasing.is_wanted = true;
             erasing.blocks = self.holders(key);
         }
         let Some(reference) = erasing.blocks.last().copied() else {
@@ -96,7 +96,7 @@ impl Forest {
         };
         let Some(payload) = erasing.payload.take() else { return Ok(Erased::Waits) };
         erasing.blocks.pop();
-        let block = block::look(&self.shape.grid, reference.address, &payload)?;
+        let block = block::parse_verified(&self.shape.grid, reference.address, &payload)?;
         if block.kind != Kind::Records {
             return Err(WorkError::Malformed);
         }
@@ -107,7 +107,8 @@ impl Forest {
     /// Rewrites a records block without the erased content. Creates at most four blocks.
     fn rewrite(&mut self, reference: &BlockRef, body: &[u8]) -> Result<(), WorkError> {
         // Pass no cuts: retention is left to compaction.
-        let is_erased = |record: &Record<'_>| judge(&[], &self.erasures.pending, record) == Verdict::Erase;
+        let is_erased =
+            |record: &Record<'_>| disposition_of(&[], &self.erasures.pending, record) == Verdict::Erase;
         if !Records::new(body).any(|record| is_erased(&record)) {
             return Ok(());
         }
@@ -178,7 +179,7 @@ impl Forest {
     /// The maximum number of blocks that one checkpoint wipes, given the high-water mark `end`.
     fn wipe_quota(&self, end: u64) -> u64 {
         let (share, least) =
-            if self.hurries { (WIPE_SHARE_URGENT, WIPE_MIN_URGENT) } else { (WIPE_SHARE, WIPE_MIN) };
+            if self.is_expedited { (WIPE_SHARE_URGENT, WIPE_MIN_URGENT) } else { (WIPE_SHARE, WIPE_MIN) };
         (end / share).max(least)
     }
 

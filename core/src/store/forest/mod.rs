@@ -162,8 +162,8 @@ pub struct Forest {
     /// See [`Self::erasures_seen`].
     erasures_seen: u64,
     /// Checkpoints up to this number wipe in large steps. `hurries` is set if the current one does.
-    hurry_until: u64,
-    hurries: bool,
+    expedited_until: u64,
+    is_expedited: bool,
     /// See [`Self::erased_through`].
     erased_through: u64,
     /// The op up to which the current wipe removes erased content, if the wipe began in this
@@ -251,8 +251,8 @@ impl Forest {
             high_water: 0,
             admits: Admits::Anything,
             erasures_seen: 0,
-            hurry_until: 0,
-            hurries: false,
+            expedited_until: 0,
+            is_expedited: false,
             erased_through: 0,
             wipe_covers: 0,
             cleared: 0,
@@ -361,18 +361,18 @@ impl Forest {
     /// does. The caller stores that number in its state and [restores](Self::hurry_until) it after
     /// opening a forest.
     pub fn hurry(&mut self) -> u64 {
-        self.hurry_until = self.number + erasure::HURRY;
-        self.hurry_until
+        self.expedited_until = self.number + erasure::EXPEDITED_CHECKPOINTS;
+        self.expedited_until
     }
 
     /// Whether an urgent erasure is speeding up wipes.
     #[must_use]
     pub fn hurries(&self) -> bool {
-        self.hurry_until > 0 && self.number <= self.hurry_until
+        self.expedited_until > 0 && self.number <= self.expedited_until
     }
 
     pub fn hurry_until(&mut self, checkpoint: u64) {
-        self.hurry_until = checkpoint;
+        self.expedited_until = checkpoint;
     }
 
     /// The op up to which erased content is in no block of the grid, as of the newest checkpoint.
@@ -434,7 +434,7 @@ impl Forest {
         assert!(op > self.op, "checkpoint ops increase");
         let before = self.op;
         (self.number, self.op, self.due) = (self.number + 1, op, true);
-        self.hurries = self.number <= self.hurry_until;
+        self.is_expedited = self.number <= self.expedited_until;
         self.tail.clear();
         self.tail.extend_from_slice(tail);
         self.frozen.clear();
@@ -493,14 +493,14 @@ impl Forest {
         self.due = false;
         self.writer.begin(self.number);
         self.begin_wipe();
-        let (free, brought) = (self.writer.free.free(), self.frozen.bytes() as u64);
-        let (kept, wanted) = (self.blocks_kept(brought), self.blocks_wanted(brought));
+        let (free, added) = (self.writer.free.free(), self.frozen.bytes() as u64);
+        let (kept, wanted) = (self.blocks_kept(added), self.blocks_wanted(added));
         self.admits = self.admitted(free, kept, wanted);
         self.allow_growth(free.saturating_sub(wanted));
         let is_scarce = free < wanted + self.shape.grid.blocks_max / SCARCE_SHARE;
         let swept = SWEPT * (1 + self.frozen.bytes() / self.shape.grid.body_max());
-        let hurried = self.tree.plan(self.number, self.shape.fan_out as usize, is_scarce, swept);
-        self.work = Some(Work::new(&self.tree, hurried, kept, kept + self.run_admitted()));
+        let expedited = self.tree.plan(self.number, self.shape.fan_out as usize, is_scarce, swept);
+        self.work = Some(Work::new(&self.tree, expedited, kept, kept + self.run_admitted()));
     }
 
     /// Abandons the work that has just [begun](Self::begin), for offline readers that cannot write.
@@ -626,11 +626,11 @@ impl Forest {
 
     /// The compaction jobs, each with the number of blocks that it is expected to consume.
     fn quotas(&self) -> impl Iterator<Item = (&Job, usize)> {
-        let brought = self.frozen.bytes().div_ceil(self.shape.grid.body_max());
-        let hurried = self.work.as_ref().and_then(|work| work.hurried);
+        let added = self.frozen.bytes().div_ceil(self.shape.grid.body_max());
+        let expedited = self.work.as_ref().and_then(|work| work.expedited);
         let jobs =
             self.tree.levels.iter().enumerate().filter_map(|(at, level)| Some((at, level.job.as_ref()?)));
-        jobs.map(move |(at, job)| (job, self.quota(job, hurried == Some(at), brought)))
+        jobs.map(move |(at, job)| (job, self.quota(job, expedited == Some(at), added)))
     }
 
     /// What the current interval may add, given the space guaranteed to its checkpoint. This

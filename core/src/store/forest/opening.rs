@@ -21,9 +21,9 @@ pub struct Opening {
     forest: Forest,
     checkpoint: Checkpoint,
     stage: Stage,
-    /// The blocks of this stage. `here` counts those received.
+    /// The blocks of this stage. `loaded` counts those received.
     blocks: Vec<BlockRef>,
-    here: usize,
+    loaded: usize,
     root: Option<Root>,
     stream: Vec<u8>,
     /// For each index block of this stage: its run and its number of entries.
@@ -53,7 +53,7 @@ impl Opening {
             checkpoint,
             stage: Stage::Root,
             blocks: [checkpoint.root].into(),
-            here: 0,
+            loaded: 0,
             root: None,
             stream: Vec::new(),
             index: Vec::new(),
@@ -65,7 +65,7 @@ impl Opening {
     /// order.
     #[must_use]
     pub fn wanted(&self) -> &[BlockRef] {
-        &self.blocks[self.here..]
+        &self.blocks[self.loaded..]
     }
 
     /// Supplies the first [wanted](Self::wanted) block. Fails if the block, or the checkpoint so
@@ -86,11 +86,11 @@ impl Opening {
             Stage::Done => return Err(Malformed),
         };
         require(block.kind == kind)?;
-        self.here += 1;
+        self.loaded += 1;
         match self.stage {
             Stage::Root => self.take_root(block.body)?,
             Stage::Index => {
-                let (run, entries) = self.index[self.here - 1];
+                let (run, entries) = self.index[self.loaded - 1];
                 let run = self.forest.tree.runs_mut().nth(run).ok_or(Malformed)?;
                 run.extend(&shape, block.body, entries)?;
             }
@@ -105,9 +105,9 @@ impl Opening {
 
     /// Advances to the next stage that needs blocks.
     fn next_stage(&mut self) -> Result<(), Malformed> {
-        while self.here == self.blocks.len() && self.stage != Stage::Done {
+        while self.loaded == self.blocks.len() && self.stage != Stage::Done {
             let root = self.root.as_ref().ok_or(Malformed)?;
-            (self.here, self.stage) = (
+            (self.loaded, self.stage) = (
                 0,
                 match self.stage {
                     Stage::Root => Stage::Manifest,
@@ -145,7 +145,7 @@ impl Opening {
         let root = Root::decode(body, &self.forest.shape.grid)?;
         require(root.number == self.checkpoint.number && root.op == self.checkpoint.op)?;
         self.blocks.clone_from(&root.manifest);
-        (self.here, self.stage) = (0, Stage::Manifest);
+        (self.loaded, self.stage) = (0, Stage::Manifest);
         self.root = Some(root);
         Ok(())
     }

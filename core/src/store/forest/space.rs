@@ -119,8 +119,8 @@ impl Forest {
 
     /// Whether the record of one more erasure is guaranteed to fit.
     pub(super) fn admits_erasure(&self) -> bool {
-        let brought = self.active.bytes() as u64 + u64::from(self.shape.erasure_bytes);
-        self.admits == Admits::Anything || brought <= self.admits.bytes(self)
+        let added = self.active.bytes() as u64 + u64::from(self.shape.erasure_bytes);
+        self.admits == Admits::Anything || added <= self.admits.bytes(self)
     }
 
     /// Whether the next checkpoint is guaranteed to fit if its interval adds `bytes` of records

@@ -49,7 +49,7 @@ pub(super) struct Work {
     run: Builder,
     cursor: Cursor,
     /// The level whose merge runs faster because it is doing the job of a sweep.
-    pub(super) hurried: Option<usize>,
+    pub(super) expedited: Option<usize>,
     /// The compaction step of the current level.
     step: Option<Step>,
     /// The position that each level's job has reached.
@@ -96,7 +96,7 @@ pub(super) const SWEPT: usize = 4;
 const PACE_WHILE_FULL: usize = 64;
 
 impl Work {
-    pub(super) fn new(tree: &Tree, hurried: Option<usize>, kept: u64, kept_from_erasures: u64) -> Self {
+    pub(super) fn new(tree: &Tree, expedited: Option<usize>, kept: u64, kept_from_erasures: u64) -> Self {
         Self {
             stage: Stage::Erase,
             kept,
@@ -104,7 +104,7 @@ impl Work {
             erasing: Erasing::default(),
             run: Builder::default(),
             cursor: Cursor::default(),
-            hurried,
+            expedited,
             step: None,
             positions: tree.levels.iter().map(|_| None).collect(),
             dropped: 0,
@@ -121,7 +121,7 @@ impl Work {
 }
 
 /// Decides what happens to a record, given the cuts and pending erasures as of the checkpoint's op.
-pub(super) fn judge(cuts: &[u64], pending: &[Key], record: &Record<'_>) -> Verdict {
+pub(super) fn disposition_of(cuts: &[u64], pending: &[Key], record: &Record<'_>) -> Verdict {
     let first = cuts.get(record.room as usize).copied().unwrap_or(1);
     if record.seq + 1 < first {
         Verdict::Drop
@@ -178,7 +178,7 @@ impl Forest {
     /// not copied.
     pub fn hand_over(&mut self, reference: &BlockRef, payload: &mut Vec<u8>) -> Result<(), Malformed> {
         if let Some(work) = &mut self.work {
-            work.erasing.give(reference, payload);
+            work.erasing.supply(reference, payload);
         }
         if let Some(work) = &mut self.work
             && let Stage::Merge { level } = work.stage
@@ -252,7 +252,7 @@ impl Forest {
                 work.stage = Stage::Merge { level: 0 };
                 return Ok(());
             };
-            let verdict = judge(&self.cuts.first, &self.erasures.pending, &record);
+            let verdict = disposition_of(&self.cuts.first, &self.erasures.pending, &record);
             let digest;
             let kept = match verdict {
                 Verdict::Keep => record,
@@ -280,13 +280,13 @@ impl Forest {
     }
 
     /// Input blocks that a job consumes in this checkpoint, if there is space for its output.
-    /// `brought` is the number of blocks that the interval added.
-    pub(super) fn quota(&self, job: &Job, is_hurried: bool, brought: usize) -> usize {
-        let brought = if self.is_full() { brought.max(PACE_WHILE_FULL) } else { brought };
+    /// `added` is the number of blocks that the interval added.
+    pub(super) fn quota(&self, job: &Job, is_expedited: bool, added: usize) -> usize {
+        let added = if self.is_full() { added.max(PACE_WHILE_FULL) } else { added };
         let paced_quota = match job.purpose {
             // At this pace the merge ends by the time as much new data has arrived as it merges.
-            Purpose::Merge if !is_hurried => brought,
-            Purpose::Merge | Purpose::Sweep { .. } => SWEPT * (brought + 1),
+            Purpose::Merge if !is_expedited => added,
+            Purpose::Merge | Purpose::Sweep { .. } => SWEPT * (added + 1),
         };
         paced_quota.max(job.quota(self.number)).min(job.remaining())
     }
@@ -303,13 +303,14 @@ impl Forest {
         if work.step.is_none() {
             // Respect the reserve, but always allow each level its minimum step.
             let others = work.kept.min(self.writer.free.free().saturating_sub(self.step_blocks_min()));
-            let quota = self.quota(job, work.hurried == Some(level), work.run.run.entries.len());
+            let quota = self.quota(job, work.expedited == Some(level), work.run.run.entries.len());
             work.step = Some(Step::new(job, quota, others + STEP_BLOCKS as u64));
         }
         let job = self.tree.levels[level].job.as_mut().expect("checked above");
         let step = work.step.as_mut().expect("set above");
         let (cuts, pending) = (&self.cuts.first, &self.erasures.pending);
-        let progress = step.advance(job, &mut self.writer, &|record| judge(cuts, pending, record))?;
+        let progress =
+            step.advance(job, &mut self.writer, &|record| disposition_of(cuts, pending, record))?;
         match progress {
             Progress::More => Ok(Standing::More),
             Progress::Reads => Ok(Standing::Reads),

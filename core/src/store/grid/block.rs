@@ -137,21 +137,25 @@ pub struct Block<'a> {
 
 /// Verifies that a payload from a disk, a peer or a cache is the block that `reference` identifies.
 pub fn check<'a>(shape: &GridShape, reference: &BlockRef, payload: &'a [u8]) -> Result<Block<'a>, Malformed> {
-    let block = look(shape, reference.address, payload)?;
+    let block = parse_verified(shape, reference.address, payload)?;
     if Digest::of(payload) == reference.digest { Ok(block) } else { Err(Malformed) }
 }
 
 /// Parses a payload whose digest is already verified.
-pub(crate) fn look<'a>(shape: &GridShape, address: u64, payload: &'a [u8]) -> Result<Block<'a>, Malformed> {
+pub(crate) fn parse_verified<'a>(
+    shape: &GridShape,
+    address: u64,
+    payload: &'a [u8],
+) -> Result<Block<'a>, Malformed> {
     let (header, body) = Header::read_from_prefix(payload).map_err(|_| Malformed)?;
     let kind = Kind::from_code(header.kind).ok_or(Malformed)?;
-    let whole = header.size.get() as usize == payload.len()
+    let intact = header.size.get() as usize == payload.len()
         && payload.len() <= shape.payload_max()
         && header.version == VERSION
         && header.reserved.get() == 0
         && header.reserved_too.get() == 0
         && header.address.get() == address;
-    if whole { Ok(Block { kind, checkpoint: header.checkpoint.get(), body }) } else { Err(Malformed) }
+    if intact { Ok(Block { kind, checkpoint: header.checkpoint.get(), body }) } else { Err(Malformed) }
 }
 
 /// Whether a finished payload is a [`Kind::Wiped`] block.
@@ -168,14 +172,18 @@ pub fn seal(place: Place<'_>, shape: &GridShape, reference: &BlockRef, payload: 
     let (header, _) = Header::read_from_prefix(payload).expect("a payload begins with a header");
     debug_assert_eq!(header.size.get() as usize, payload.len(), "the payload is finished");
     debug_assert_eq!(header.address.get(), reference.address, "the reference matches the payload");
-    let stamp =
-        Stamp { op: header.checkpoint.get(), view: reference.address, witness: name(reference), index: 0 };
+    let stamp = Stamp {
+        op: header.checkpoint.get(),
+        view: reference.address,
+        witness: digest_prefix(reference),
+        index: 0,
+    };
     sector::seal(place, shape.offset_of(reference.address), stamp, payload, image);
 }
 
 /// The digest prefix in a block's sector stamps. It distinguishes the blocks ever stored at one
 /// address.
-fn name(reference: &BlockRef) -> u64 {
+fn digest_prefix(reference: &BlockRef) -> u64 {
     u64::from_le_bytes(*reference.digest.0.first_chunk().expect("32 bytes hold 8"))
 }
 
@@ -206,9 +214,9 @@ pub fn open(
     // Allocate once, not per sector.
     out.reserve(image.len());
     let opened = gather(place, shape, reference.address, image, out).and_then(|stamp| {
-        let is_it = look(shape, reference.address, out).is_ok()
-            && (stamp.witness == name(reference) || Digest::of(out) == reference.digest);
-        if is_it { Ok(()) } else { Err(Fault::Another) }
+        let matches = parse_verified(shape, reference.address, out).is_ok()
+            && (stamp.witness == digest_prefix(reference) || Digest::of(out) == reference.digest);
+        if matches { Ok(()) } else { Err(Fault::Another) }
     });
     if opened.is_err() {
         out.clear();
@@ -257,7 +265,7 @@ fn gather(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::sealing::toy::Toy;
+    use crate::store::sealing::fake::FakeCipher;
     use crate::store::sector::Zone;
     use crate::types::{ClusterId, ShardId};
     use alloc::vec;
@@ -348,7 +356,7 @@ mod tests {
     /// Replicas with different file keys hold the same block, so either can repair the other (H42).
     #[test]
     fn h42_a_block_is_the_same_under_any_key_and_a_stale_one_is_rejected() {
-        let (mine, yours) = (Toy::new(1), Toy::new(2));
+        let (mine, yours) = (FakeCipher::new(1), FakeCipher::new(2));
         let (reference, payload) = made(5, &[3; 8000]);
         let mut images = [vec![0; SHAPE.block_bytes()], vec![0; SHAPE.block_bytes()]];
         let mut out = Vec::new();
@@ -397,13 +405,13 @@ mod tests {
             if bytes != payload {
                 prop_assert!(check(&SHAPE, &reference, &bytes).is_err());
             }
-            let _ = look(&SHAPE, 5, &bytes);
-            let whole = sealed(&(reference, payload));
-            let mut image = whole.clone();
+            let _ = parse_verified(&SHAPE, 5, &bytes);
+            let intact = sealed(&(reference, payload));
+            let mut image = intact.clone();
             let len = bytes.len();
             image[..len].copy_from_slice(&bytes);
             prop_assert!(len == 0 || open(PLACE, &SHAPE, &reference, &image, &mut Vec::new()).is_err()
-                || image == whole);
+                || image == intact);
         }
     }
 }

@@ -108,13 +108,13 @@ mod tests {
         assert_eq!(shape.file_size(9), 8192 + 16 * 8192);
         assert_eq!(shape.file_size(21), 8192 + 21 * 8192, "no further than the grid");
         assert!(!shape.holds(0) && shape.holds(21) && !shape.holds(22));
-        for insane in [
+        for invalid in [
             GridShape { offset: 1, ..shape },
             GridShape { block_sectors: 0, ..shape },
             GridShape { blocks_max: 0, ..shape },
             GridShape { step: 0, ..shape },
         ] {
-            assert!(!insane.is_sane(), "{insane:?}");
+            assert!(!invalid.is_sane(), "{invalid:?}");
         }
     }
 }

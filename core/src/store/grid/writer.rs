@@ -18,7 +18,7 @@ pub struct Writer {
     /// The number of the current checkpoint. `made` counts the blocks created for it.
     checkpoint: u64,
     made: u64,
-    under_way: Vec<UnderWay>,
+    in_flight: Vec<InFlight>,
     limit: usize,
     /// Buffers of completed writes, for reuse.
     spare: Vec<Vec<u8>>,
@@ -35,7 +35,7 @@ pub struct Counts {
 }
 
 #[derive(Debug)]
-struct UnderWay {
+struct InFlight {
     reference: BlockRef,
     payload: Vec<u8>,
     submitted: bool,
@@ -45,8 +45,8 @@ impl Writer {
     /// Creates a writer that allows `limit` blocks in flight.
     #[must_use]
     pub fn new(shape: GridShape, free: FreeSet, limit: usize) -> Self {
-        let (under_way, spare) = (Vec::with_capacity(limit), Vec::with_capacity(limit));
-        Self { shape, free, checkpoint: 0, made: 0, under_way, limit, spare, counts: Counts::default() }
+        let (in_flight, spare) = (Vec::with_capacity(limit), Vec::with_capacity(limit));
+        Self { shape, free, checkpoint: 0, made: 0, in_flight, limit, spare, counts: Counts::default() }
     }
 
     /// Begins a checkpoint's work, freeing the blocks that the previous one released.
@@ -69,13 +69,13 @@ impl Writer {
     /// Whether the queue can take `blocks` more blocks.
     #[must_use]
     pub fn has_room(&self, blocks: usize) -> bool {
-        self.under_way.len() + blocks <= self.limit
+        self.in_flight.len() + blocks <= self.limit
     }
 
     /// Whether all writes have completed.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.under_way.is_empty()
+        self.in_flight.is_empty()
     }
 
     /// Allocates and queues a block whose body `fill` appends. Fails if no block is free.
@@ -126,7 +126,7 @@ impl Writer {
         self.made += 1;
         self.counts.blocks[at] += 1;
         self.counts.bytes[at] += payload.len() as u64;
-        self.under_way.push(UnderWay { reference, payload, submitted: false });
+        self.in_flight.push(InFlight { reference, payload, submitted: false });
         reference
     }
 
@@ -137,14 +137,14 @@ impl Writer {
     /// The payload of a queued block, which cannot be read from disk yet.
     #[must_use]
     pub fn get(&self, reference: &BlockRef) -> Option<&[u8]> {
-        let block = self.under_way.iter().find(|block| block.reference == *reference)?;
+        let block = self.in_flight.iter().find(|block| block.reference == *reference)?;
         Some(&block.payload)
     }
 
     /// Returns the next block to write and marks it submitted. Report the result with
     /// [`Self::written`] or [`Self::refused`].
     pub fn next_write(&mut self) -> Option<(BlockRef, &[u8])> {
-        let next = self.under_way.iter_mut().find(|block| !block.submitted)?;
+        let next = self.in_flight.iter_mut().find(|block| !block.submitted)?;
         next.submitted = true;
         Some((next.reference, &next.payload))
     }
@@ -153,7 +153,7 @@ impl Writer {
     /// necessarily durable: that is ensured before the superblock references it.
     pub fn written(&mut self, address: u64) {
         if let Some(at) = self.submitted(address) {
-            let block = self.under_way.remove(at);
+            let block = self.in_flight.remove(at);
             self.spare.push(block.payload);
         }
     }
@@ -161,11 +161,11 @@ impl Writer {
     /// Records a failed write. [`Self::next_write`] will return the block again.
     pub fn refused(&mut self, address: u64) {
         if let Some(at) = self.submitted(address) {
-            self.under_way[at].submitted = false;
+            self.in_flight[at].submitted = false;
         }
     }
 
     fn submitted(&self, address: u64) -> Option<usize> {
-        self.under_way.iter().position(|block| block.reference.address == address && block.submitted)
+        self.in_flight.iter().position(|block| block.reference.address == address && block.submitted)
     }
 }

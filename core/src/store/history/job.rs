@@ -242,8 +242,8 @@ impl Step {
         payload: &mut Vec<u8>,
     ) -> Result<(), Malformed> {
         for (stream, input) in self.streams.iter_mut().zip(&job.inputs) {
-            let coming = input.run.entries.iter().take(stream.reach()).skip(stream.entry);
-            let Some(far) = coming.map(|entry| &entry.reference).position(|coming| coming == reference)
+            let upcoming = input.run.entries.iter().take(stream.reach()).skip(stream.entry);
+            let Some(far) = upcoming.map(|entry| &entry.reference).position(|upcoming| upcoming == reference)
             else {
                 continue;
             };
@@ -251,7 +251,7 @@ impl Step {
             if if is_next { stream.at.is_some() } else { stream.has_ahead(entry) } {
                 continue;
             }
-            let block = block::look(shape, reference.address, payload)?;
+            let block = block::parse_verified(shape, reference.address, payload)?;
             if block.kind != Kind::Records {
                 return Err(Malformed);
             }

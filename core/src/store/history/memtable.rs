@@ -45,7 +45,7 @@ pub struct Memtable {
     /// First and last place of each room.
     rooms: Vec<(u32, u32)>,
     /// The rooms that have messages.
-    spoken: Vec<u32>,
+    active_rooms: Vec<u32>,
     /// The places of one in [`STRIDE`] messages, by key. Never iterated.
     index: HashTable<u32>,
 }
@@ -86,7 +86,7 @@ impl Memtable {
             len: 0,
             bytes: 0,
             rooms: vec![(NONE, NONE); rooms as usize],
-            spoken: Vec::with_capacity(rooms as usize),
+            active_rooms: Vec::with_capacity(rooms as usize),
             index: HashTable::with_capacity(messages / STRIDE as usize),
         }
     }
@@ -95,7 +95,7 @@ impl Memtable {
     pub(crate) fn grow(&mut self, rooms: u32) {
         self.arena.grow(rooms);
         self.rooms.resize(rooms as usize, (NONE, NONE));
-        self.spoken.reserve(rooms as usize - self.spoken.len());
+        self.active_rooms.reserve(rooms as usize - self.active_rooms.len());
     }
 
     #[must_use]
@@ -116,13 +116,13 @@ impl Memtable {
 
     /// Empties the table. This delays commits at each freeze, so it must be fast.
     pub fn clear(&mut self) {
-        if self.spoken.len() > self.rooms.len() / ROOMS_PER_CACHE_LINE {
+        if self.active_rooms.len() > self.rooms.len() / ROOMS_PER_CACHE_LINE {
             self.rooms.fill((NONE, NONE));
         } else {
-            self.spoken.iter().for_each(|room| self.rooms[*room as usize] = (NONE, NONE));
+            self.active_rooms.iter().for_each(|room| self.rooms[*room as usize] = (NONE, NONE));
         }
         (self.len, self.bytes) = (0, 0);
-        self.spoken.clear();
+        self.active_rooms.clear();
         self.arena.clear();
         self.index.clear();
     }
@@ -137,7 +137,7 @@ impl Memtable {
         let start = self.arena.take(key.room, LINK + record.size());
         let place = u32::try_from(start).expect("an interval adds far less than 4 GiB");
         let before = if last == NONE {
-            self.spoken.push(key.room);
+            self.active_rooms.push(key.room);
             0
         } else {
             assert_eq!(record_at(&self.arena, last).seq + 1, key.seq, "messages of a room come in order");
@@ -174,8 +174,8 @@ impl Memtable {
         let before = key.seq.checked_sub(record_at(&self.arena, first).seq)?;
         let steps = before % u64::from(STRIDE);
         let indexed = Key { seq: key.seq - steps, ..key };
-        let is_it = |place: &u32| record_at(&self.arena, *place).key() == indexed;
-        let from = if before == steps { first } else { *self.index.find(hash(indexed), is_it)? };
+        let matches = |place: &u32| record_at(&self.arena, *place).key() == indexed;
+        let from = if before == steps { first } else { *self.index.find(hash(indexed), matches)? };
         let place =
             (0..steps).try_fold(from, |place, _| Some(self.after(place)).filter(|next| *next != NONE));
         place.map(|place| record_at(&self.arena, place))

@@ -78,7 +78,7 @@ impl<'a> View<'a> {
 }
 
 fn records<'a>(shape: &GridShape, reference: &BlockRef, payload: &'a [u8]) -> Result<Records<'a>, Malformed> {
-    match block::look(shape, reference.address, payload)? {
+    match block::parse_verified(shape, reference.address, payload)? {
         Block { kind: Kind::Records, body, .. } => Ok(Records::new(body)),
         _ => Err(Malformed),
     }

@@ -155,11 +155,11 @@ mod tests {
             meta in prop::collection::vec(any::<u8>(), 0..50), content in prop::collection::vec(any::<u8>(), 0..50),
         ) {
             let chain = Digest(chain);
-            let whole =
+            let intact =
                 Record { room, seq, time, parent: seq / 2, chain, state: State::Whole, meta: &meta, content: &content };
             let digest = Digest::of(&content);
             let mut bytes = Vec::new();
-            for record in [whole, whole.to_erased(&digest), whole.to_anchor()] {
+            for record in [intact, intact.to_erased(&digest), intact.to_anchor()] {
                 bytes.clear();
                 record.encode(&mut bytes);
                 prop_assert_eq!(bytes.len(), record.size());

@@ -80,14 +80,14 @@ impl Tree {
     #[must_use]
     pub fn records(&self) -> u64 {
         let of_level = |level: &Level| level.runs.iter().map(|run| run.totals.records).sum::<u64>();
-        let whole: u64 = self.levels.iter().map(of_level).sum();
+        let total: u64 = self.levels.iter().map(of_level).sum();
         // For a job, count its output and the unconsumed blocks of its inputs.
         let jobs = self.levels.iter().filter_map(|level| level.job.as_ref());
         let partial = |job: &Job| {
             let left = job.inputs.iter().flat_map(|input| &input.run.entries[input.consumed..]);
             job.output.run.totals.records + left.map(|entry| u64::from(entry.records)).sum::<u64>()
         };
-        whole + jobs.map(partial).sum::<u64>()
+        total + jobs.map(partial).sum::<u64>()
     }
 
     /// All blocks that a checkpoint of this tree references.

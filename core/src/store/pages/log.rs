@@ -27,7 +27,7 @@ pub struct PageLog {
     blocks: Vec<PageBlock>,
     next_number: u64,
     /// Number of the block that holds a page's newest copy.
-    home: Vec<u64>,
+    block_of_page: Vec<u64>,
     /// The number of pages that have a live copy in a block.
     copies: usize,
     /// The pages to write for the current checkpoint. `done` counts those already in blocks.
@@ -67,7 +67,7 @@ impl PageLog {
             capacity,
             blocks: Vec::new(),
             next_number: NEVER + 1,
-            home: vec![NEVER; pages.len()],
+            block_of_page: vec![NEVER; pages.len()],
             copies: 0,
             list: Vec::with_capacity(pages.len()),
             done: 0,
@@ -76,7 +76,7 @@ impl PageLog {
 
     /// Makes space for the pages that growth has added.
     pub(crate) fn grow(&mut self, pages: &Pages) {
-        self.home.resize(pages.len(), NEVER);
+        self.block_of_page.resize(pages.len(), NEVER);
         self.list.reserve(pages.len() - self.list.len());
     }
 
@@ -95,7 +95,7 @@ impl PageLog {
             let number = self.blocks[at].number;
             let emptied = core::mem::take(&mut self.blocks[at].pages);
             for page in &emptied {
-                if self.home[*page as usize] == number {
+                if self.block_of_page[*page as usize] == number {
                     self.forget(*page);
                     self.list.push(*page);
                 }
@@ -114,7 +114,7 @@ impl PageLog {
 
     /// Marks the page's stored copy as dead, because a newer one replaces it.
     fn forget(&mut self, page: u32) {
-        let number = core::mem::replace(&mut self.home[page as usize], NEVER);
+        let number = core::mem::replace(&mut self.block_of_page[page as usize], NEVER);
         if number != NEVER {
             let at = self.blocks.partition_point(|block| block.number < number);
             self.blocks[at].live -= 1;
@@ -145,7 +145,7 @@ impl PageLog {
         })?;
         let number = self.next_number;
         self.next_number += 1;
-        part.iter().for_each(|page| self.home[*page as usize] = number);
+        part.iter().for_each(|page| self.block_of_page[*page as usize] = number);
         self.copies += part.len();
         self.blocks.push(PageBlock { number, reference, pages: part.to_vec(), live: part.len() });
         self.done = end;
@@ -206,11 +206,11 @@ impl PageLog {
         self.next_number += 1;
         for page in &held {
             // A page listed twice in one block would be marked dead twice.
-            if self.home[*page as usize] == number {
+            if self.block_of_page[*page as usize] == number {
                 return Err(Malformed);
             }
             self.forget(*page);
-            self.home[*page as usize] = number;
+            self.block_of_page[*page as usize] = number;
             self.copies += 1;
             pages.load(*page, fields.take(pages.page_bytes())?);
         }
@@ -281,7 +281,7 @@ mod tests {
                     named.sort_unstable();
                     prop_assert!(writer.free.referenced().eq(named));
                     // At most twice what the pages need, plus slack.
-                    let copies = log.home.iter().filter(|home| **home != 0).count();
+                    let copies = log.block_of_page.iter().filter(|block_of_page| **block_of_page != 0).count();
                     prop_assert!(log.blocks() <= 2 * copies.div_ceil(log.capacity) + SLACK + 1);
                 }
             }

@@ -16,7 +16,7 @@
 use alloc::vec::Vec;
 
 use super::state_transfer::Sync;
-use super::verified_blocks::Held;
+use super::verified_blocks::VerifiedBlocks;
 use crate::io::{DiskOp, Effects};
 use crate::machine::Machine;
 use crate::pool::SharedBuffer;
@@ -46,7 +46,7 @@ pub(in crate::vsr) const PARTS_MAX: usize = 2 * ASKED_MAX;
 /// Maximum number of concurrent block reads for peers.
 pub(in crate::vsr) const SERVED_MAX: usize = 24;
 /// Consecutive failed requests to peers after which a block counts as lost.
-const IN_VAIN_MAX: u32 = 8;
+const UNANSWERED_MAX: u32 = 8;
 /// Maximum number of blocks in the cache.
 pub const CACHED_MAX: usize = 256;
 
@@ -55,7 +55,7 @@ pub const CACHED_MAX: usize = 256;
 pub(in crate::vsr) struct Blocks {
     cache: Cache,
     fetches: Vec<Fetch>,
-    here: Vec<Here>,
+    loaded: Vec<Loaded>,
     /// Being read for peers.
     serving: Vec<(BlockRef, ReplicaId)>,
     /// Number of checkpoint block writes in flight.
@@ -65,7 +65,7 @@ pub(in crate::vsr) struct Blocks {
     /// Number of other block operations in flight: repairs, wipes and discards.
     pub(in crate::vsr) repairs: usize,
     spare: Vec<Vec<u8>>,
-    pub(in crate::vsr) held: Held,
+    pub(in crate::vsr) verified: VerifiedBlocks,
     /// The highest block address that may have been written, by this process or by an unfinished checkpoint
     /// or transfer of an earlier one.
     reach: u64,
@@ -90,15 +90,15 @@ enum Stage {
     /// Reading from our disk. Without peers a bad read is repeated, since it may have failed or been
     /// misdirected.
     Reading { again: bool },
-    /// Requesting it from peers. `in_vain` requests have timed out.
-    Asking { in_vain: u32 },
+    /// Requesting it from peers. `unanswered` requests have timed out.
+    Asking { unanswered: u32 },
     /// No replica supplied it.
     Lost,
 }
 
 /// A block that arrived in this turn.
 #[derive(Debug)]
-struct Here {
+struct Loaded {
     reference: BlockRef,
     payload: Vec<u8>,
     /// It came from a peer and must be written to our disk.
@@ -117,13 +117,13 @@ impl Blocks {
         Self {
             cache: Cache::new(blocks, layout.grid().payload_max()),
             fetches: Vec::new(),
-            here: Vec::new(),
+            loaded: Vec::new(),
             serving: Vec::new(),
             writing: 0,
             refused: Vec::new(),
             repairs: 0,
             spare: Vec::new(),
-            held: Held::default(),
+            verified: VerifiedBlocks::default(),
             reach: layout.grid().last_in(file_size),
         }
     }
@@ -172,8 +172,8 @@ impl Blocks {
     }
 
     /// Whether the block arrived in this turn.
-    pub(in crate::vsr) fn is_here(&self, reference: &BlockRef) -> bool {
-        self.here.iter().any(|here| here.reference == *reference)
+    pub(in crate::vsr) fn is_loaded(&self, reference: &BlockRef) -> bool {
+        self.loaded.iter().any(|loaded| loaded.reference == *reference)
     }
 
     /// Whether the block is being fetched.
@@ -183,7 +183,7 @@ impl Blocks {
 
     fn put(&mut self, reference: BlockRef, payload: Vec<u8>, repairs: bool) {
         self.fetches.retain(|fetch| fetch.reference != reference);
-        self.here.push(Here { reference, payload, repairs });
+        self.loaded.push(Loaded { reference, payload, repairs });
     }
 }
 
@@ -195,23 +195,23 @@ impl<M: Machine> Replica<M> {
         reference: &BlockRef,
         effects: &mut Effects,
     ) -> Option<Vec<u8>> {
-        if let Some(payload) = self.take_here(reference, effects) {
+        if let Some(payload) = self.take_loaded(reference, effects) {
             self.blocks.cache.put(*reference, &payload);
             return Some(payload);
         }
-        self.take_kept(reference, Purpose::Page, effects)
+        self.take_cached(reference, Purpose::Page, effects)
     }
 
     /// Like [`Self::take_block`], looking only at the cache and at blocks being written.
-    pub(in crate::vsr) fn take_kept(
+    pub(in crate::vsr) fn take_cached(
         &mut self,
         reference: &BlockRef,
         purpose: Purpose,
         effects: &mut Effects,
     ) -> Option<Vec<u8>> {
         let blocks = &mut self.blocks;
-        let under_way = self.machine.forest().under_way(reference);
-        let Some(found) = under_way.or_else(|| blocks.cache.get(reference)) else {
+        let in_flight = self.machine.forest().under_way(reference);
+        let Some(found) = in_flight.or_else(|| blocks.cache.get(reference)) else {
             self.fetch(*reference, purpose, effects);
             return None;
         };
@@ -221,13 +221,13 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Takes a block that arrived in this turn. It bypasses the cache, so that scrubbing evicts nothing.
-    pub(in crate::vsr) fn take_here(
+    pub(in crate::vsr) fn take_loaded(
         &mut self,
         reference: &BlockRef,
         effects: &mut Effects,
     ) -> Option<Vec<u8>> {
-        let at = self.blocks.here.iter().position(|here| here.reference == *reference)?;
-        let Here { payload, repairs, .. } = self.blocks.here.swap_remove(at);
+        let at = self.blocks.loaded.iter().position(|loaded| loaded.reference == *reference)?;
+        let Loaded { payload, repairs, .. } = self.blocks.loaded.swap_remove(at);
         // A pending checkpoint or state transfer waits for repair writes, so a stream of reads could stall
         // it and then the shard. Skip the repair; the next read of the block does it.
         let is_awaited = self.checkpoint_is_next() || self.sync.as_ref().is_some_and(Sync::stops_work);
@@ -307,9 +307,9 @@ impl<M: Machine> Replica<M> {
             return;
         }
         self.note_corruption(Mark::BlockRotten);
-        self.blocks.held.lost(reference.address);
+        self.blocks.verified.lost(reference.address);
         self.blocks.fetches[at].stage =
-            if self.is_alone() { Stage::Lost } else { Stage::Asking { in_vain: 0 } };
+            if self.is_alone() { Stage::Lost } else { Stage::Asking { unanswered: 0 } };
         self.ask_for_blocks(effects);
     }
 
@@ -339,7 +339,7 @@ impl<M: Machine> Replica<M> {
         let Some(mut names) = self.pool.draft(wanted.len() * BLOCK_REF) else {
             return self.ignore(Ignored::NoRoom);
         };
-        put_names(&mut names, wanted);
+        put_references(&mut names, wanted);
         let mut frame = self.frame(Command::RequestBlocks);
         frame.payload = Some(names.seal());
         self.send(to, frame, effects);
@@ -348,9 +348,9 @@ impl<M: Machine> Replica<M> {
     /// Retries peer requests that brought no valid block.
     pub(in crate::vsr) fn on_blocks_timer(&mut self, effects: &mut Effects) {
         for fetch in &mut self.blocks.fetches {
-            if let Stage::Asking { in_vain } = &mut fetch.stage {
-                *in_vain += 1;
-                if *in_vain >= IN_VAIN_MAX {
+            if let Stage::Asking { unanswered } = &mut fetch.stage {
+                *unanswered += 1;
+                if *unanswered >= UNANSWERED_MAX {
                     fetch.stage = Stage::Lost;
                 }
             }
@@ -404,7 +404,7 @@ impl<M: Machine> Replica<M> {
         draft.resize_to_overwrite(grid.block_bytes());
         block::seal(place, &grid, reference, payload, draft.bytes_mut());
         let (token, offset) = (waits(address).token(), grid.offset_of(reference.address));
-        self.blocks.held.lost(reference.address);
+        self.blocks.verified.lost(reference.address);
         self.blocks.reach = self.blocks.reach.max(reference.address);
         self.checkpointing.discarding.taken(&grid, reference.address);
         Self::submit(effects, DiskOp::Write { token, offset, data: draft.seal(), durable: false });
@@ -418,8 +418,8 @@ impl<M: Machine> Replica<M> {
 
     /// Drops the blocks that arrived but were not taken, and forgets lost ones so that callers can retry.
     pub(in crate::vsr) fn blocks_turn_ended(&mut self) {
-        while let Some(here) = self.blocks.here.pop() {
-            self.blocks.recycle(here.payload);
+        while let Some(loaded) = self.blocks.loaded.pop() {
+            self.blocks.recycle(loaded.payload);
         }
         self.blocks.fetches.retain(|fetch| fetch.stage != Stage::Lost);
     }
@@ -473,7 +473,7 @@ impl<M: Machine> Replica<M> {
         let Some(at) = self.blocks.serving.iter().position(asked) else { return };
         let (reference, to) = self.blocks.serving.swap_remove(at);
         let Some(payload) = self.open_block(&reference, read.as_ref()) else {
-            self.blocks.held.lost(reference.address);
+            self.blocks.verified.lost(reference.address);
             return self.send_gone(&reference, to, effects);
         };
         if let Some(mut draft) = self.pool.draft(payload.len()) {
@@ -492,7 +492,7 @@ impl<M: Machine> Replica<M> {
 
     fn send_gone(&self, reference: &BlockRef, to: ReplicaId, effects: &mut Effects) {
         let Some(mut names) = self.pool.draft(BLOCK_REF) else { return };
-        put_names(&mut names, &[*reference]);
+        put_references(&mut names, &[*reference]);
         let mut frame = self.frame(Command::Block);
         frame.header.op = self.superblock.durable().checkpoint.op().into();
         frame.header.flags = GONE.into();
@@ -517,7 +517,7 @@ impl<M: Machine> Replica<M> {
     }
 }
 
-fn put_names(into: &mut crate::pool::Draft, names: &[BlockRef]) {
+fn put_references(into: &mut crate::pool::Draft, names: &[BlockRef]) {
     for name in names {
         let encoded = into.extend(&name.address.to_le_bytes()).and_then(|()| into.extend(&name.digest.0));
         encoded.expect("as large as asked for");
@@ -555,7 +555,8 @@ mod tests {
             let reference = BlockRef { address, digest: Digest([7; 32]) };
             Fetch { reference, purpose: Purpose::Work, stage }
         };
-        let fetches = vec![fetch(3, Stage::Asking { in_vain: 0 }), fetch(4, Stage::Reading { again: false })];
+        let fetches =
+            vec![fetch(3, Stage::Asking { unanswered: 0 }), fetch(4, Stage::Reading { again: false })];
         let mut blocks = Blocks { fetches, refused: vec![5], ..blocks() };
         blocks.forget();
         assert_eq!((blocks.refused.len(), blocks.fetches.len(), blocks.fetches[0].is_read()), (0, 1, true));
@@ -566,7 +567,7 @@ mod tests {
         let mut blocks = blocks();
         let reference = BlockRef { address: 3, digest: Digest([7; 32]) };
         blocks.put(reference, vec![1, 2, 3], false);
-        assert!(blocks.is_here(&reference));
+        assert!(blocks.is_loaded(&reference));
         assert_eq!(blocks.cache.get(&reference), None, "scrubbing reads all there is");
     }
 }

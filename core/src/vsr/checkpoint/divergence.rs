@@ -56,8 +56,8 @@ impl Comparison {
 
     /// Number of voters that reported this state.
     fn agree(&self, members: &Members, state: State) -> usize {
-        let told = |id: &ReplicaId| self.theirs.get(*id) == Some(&state);
-        members.voters().filter(told).count()
+        let reported = |id: &ReplicaId| self.theirs.get(*id) == Some(&state);
+        members.voters().filter(reported).count()
     }
 }
 
@@ -67,8 +67,9 @@ impl<M: Machine> Replica<M> {
         let superblock = self.superblock.durable();
         let checkpoint = &superblock.checkpoint;
         let newest = State { op: checkpoint.op(), root: checkpoint.root.digest.half() };
-        let speaks = self.status != Status::Recovering && !self.recalls() && !superblock.transferring;
-        if !speaks || newest == self.comparison.ours[0] || checkpoint.number == 0 {
+        let may_send =
+            self.status != Status::Recovering && !self.awaits_rollback_check() && !superblock.transferring;
+        if !may_send || newest == self.comparison.ours[0] || checkpoint.number == 0 {
             return;
         }
         self.comparison.ours = [newest, self.comparison.ours[0]];

@@ -51,9 +51,9 @@ impl Interval {
         2 * self.last > 3 * self.usual
     }
 
-    /// `whole` times the elapsed fraction of the interval, by ops or by bytes, whichever is larger.
-    pub(in crate::vsr) fn passed(&self, layout: &Layout, whole: u64) -> u64 {
-        (whole * self.now.ops / layout.interval()).max(whole * self.now.bytes / layout.interval_bytes())
+    /// `total` times the elapsed fraction of the interval, by ops or by bytes, whichever is larger.
+    pub(in crate::vsr) fn passed(&self, layout: &Layout, total: u64) -> u64 {
+        (total * self.now.ops / layout.interval()).max(total * self.now.bytes / layout.interval_bytes())
     }
 
     /// Estimates the number of ops until a point is reached, from recent entry sizes. `point` maps the
@@ -126,17 +126,17 @@ mod tests {
         };
         let mut interval = Interval::default();
         let mut entry = EntryHeader::read_from_bytes(&[0; ENTRY_HEADER]).expect("its size");
-        let mut say = |interval: &mut Interval, size: u32, times: u32| {
+        let mut append = |interval: &mut Interval, size: u32, times: u32| {
             entry.size = size.into();
             for _ in 0..times {
                 interval.ends_with(&entry, &layout);
             }
         };
-        say(&mut interval, 500, 5_000);
-        let left = |interval: &Interval| interval.ops_until(&layout, |whole| whole);
+        append(&mut interval, 500, 5_000);
+        let left = |interval: &Interval| interval.ops_until(&layout, |total| total);
         assert_eq!(left(&interval), 2 * layout.interval() - 5_000, "it will end by its ops");
         let size = 100_000;
-        say(&mut interval, size, 24);
+        append(&mut interval, size, 24);
         let (by_bytes, expected) = (layout.interval_bytes() / u64::from(size), 24 + left(&interval));
         assert!((by_bytes..by_bytes * 5 / 4).contains(&expected), "{expected}, not {by_bytes}");
     }

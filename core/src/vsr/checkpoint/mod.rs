@@ -30,7 +30,7 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use super::checkpoint::block_io::Purpose;
 use super::checkpoint::interval::Interval;
-use super::checkpoint::pacer::{Gait, Pace};
+use super::checkpoint::pacer::{Pace, Speed};
 use super::diagnostics::marks::Mark;
 use super::disk_token::Waits;
 use super::maintenance::discard::Discarding;
@@ -115,7 +115,7 @@ impl<M: Machine> Replica<M> {
     pub(super) fn checkpoint_due(&mut self) {
         let Checkpointing { due, interval, pace, .. } = &mut self.checkpointing;
         *due |= interval.ends_with(self.applied.header(), &self.config.layout);
-        pace.earn(interval, &self.config.layout, self.now.mono);
+        pace.add_credit(interval, &self.config.layout, self.now.mono);
     }
 
     /// Starts an interval after a checkpoint was loaded.
@@ -127,7 +127,7 @@ impl<M: Machine> Replica<M> {
     /// distance from the checkpoint in progress, or else from the last interval end.
     pub(super) fn op_expected_at(&self, point: impl Fn(u64) -> u64) -> u64 {
         let is_late = self.checkpointing.due && self.is_making_blocks();
-        let since_end = |whole| point(whole).saturating_sub(if is_late { whole } else { 0 });
+        let since_end = |total| point(total).saturating_sub(if is_late { total } else { 0 });
         self.commit_min() + self.checkpointing.interval.ops_until(&self.config.layout, since_end)
     }
 
@@ -242,13 +242,13 @@ impl<M: Machine> Replica<M> {
         if self.state_lost || self.sync.as_ref().is_some_and(state_transfer::Sync::stops_work) {
             return;
         }
-        let gait = self.gait();
-        let mut steps = gait.steps();
+        let speed = self.speed();
+        let mut steps = speed.steps();
         // With no IO in flight, no completion would trigger another turn, and ops may be waiting
         // (backpressure).
         while steps > 0 || self.blocks.is_idle() {
-            self.give_wanted(gait, effects);
-            if !self.checkpointing.pace.allows(gait) {
+            self.supply_wanted(speed, effects);
+            if !self.checkpointing.pace.allows(speed) {
                 break;
             }
             let before = self.machine.forest_mut().writer().made();
@@ -275,18 +275,18 @@ impl<M: Machine> Replica<M> {
         self.is_making_blocks().then_some(&self.checkpointing.pace)
     }
 
-    fn gait(&self) -> Gait {
+    fn speed(&self) -> Speed {
         // A backup holds the last entry of an interval before it learns of the commit, possibly from the
         // next entry.
-        if self.checkpointing.due || !self.journal.has_room(self.journal.head + 1) {
-            return Gait::Awaited;
+        if self.checkpointing.due || !self.journal.has_slot_for(self.journal.head + 1) {
+            return Speed::Awaited;
         }
-        self.checkpointing.pace.gait(self.journal.head > self.commit_min(), self.now.mono)
+        self.checkpointing.pace.speed(self.journal.head > self.commit_min(), self.now.mono)
     }
 
     /// Gives the forest the blocks that it needs now or soon. Starts reading those that are not in memory,
     /// as far as the pace allows.
-    fn give_wanted(&mut self, gait: Gait, effects: &mut Effects) {
+    fn supply_wanted(&mut self, speed: Speed, effects: &mut Effects) {
         let mut wanted = core::mem::take(&mut self.checkpointing.wanted);
         wanted.clear();
         wanted.extend(self.machine.forest().wanted());
@@ -308,7 +308,7 @@ impl<M: Machine> Replica<M> {
                 self.start_sync(from, effects);
             }
             let payload =
-                self.take_here(reference, effects).or_else(|| self.take_paced(reference, gait, effects));
+                self.take_loaded(reference, effects).or_else(|| self.take_paced(reference, speed, effects));
             if let Some(mut payload) = payload {
                 self.checkpointing.stuck &= number >= needed;
                 let given = self.machine.forest_mut().hand_over(reference, &mut payload);
@@ -322,12 +322,12 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Takes a block from memory, or starts reading it if the pace allows.
-    fn take_paced(&mut self, reference: &BlockRef, gait: Gait, effects: &mut Effects) -> Option<Vec<u8>> {
+    fn take_paced(&mut self, reference: &BlockRef, speed: Speed, effects: &mut Effects) -> Option<Vec<u8>> {
         let is_new = !self.blocks.is_fetched(reference);
-        if is_new && !self.checkpointing.pace.allows(gait) {
+        if is_new && !self.checkpointing.pace.allows(speed) {
             return None;
         }
-        let payload = self.take_kept(reference, Purpose::Work, effects);
+        let payload = self.take_cached(reference, Purpose::Work, effects);
         let is_read = is_new && self.blocks.is_fetched(reference);
         self.checkpointing.pace.spend(0, u64::from(is_read), self.now.mono);
         payload
@@ -354,7 +354,7 @@ impl<M: Machine> Replica<M> {
             }
             draft.resize_to_overwrite(grid.block_bytes());
             block::seal(place, &grid, &reference, payload, draft.bytes_mut());
-            self.blocks.held.lost(reference.address);
+            self.blocks.verified.lost(reference.address);
             let (token, offset) =
                 (Waits::BlockWritten { address }.token(), grid.offset_of(reference.address));
             Self::submit(effects, DiskOp::Write { token, offset, data: draft.seal(), durable: false });
@@ -392,10 +392,10 @@ impl<M: Machine> Replica<M> {
     pub(super) fn on_checkpoint_flushed(&mut self) {
         let Stage::Flushing { checkpoint } = self.checkpointing.stage else { return };
         self.checkpointing.enter(Stage::Naming { checkpoint });
-        self.name_checkpoint(checkpoint);
+        self.record_checkpoint(checkpoint);
     }
 
-    pub(super) fn name_checkpoint(&mut self, checkpoint: CheckpointRef) {
+    pub(super) fn record_checkpoint(&mut self, checkpoint: CheckpointRef) {
         let commit = self.commit_max;
         // During a view change, the log in memory is not the one that the superblock describes.
         let witness = if self.status == Status::Normal { self.writes.durable_op() } else { 0 };
@@ -422,7 +422,7 @@ impl<M: Machine> Replica<M> {
             self.writes.advance(durable.op());
             self.checkpointing.cleared = self.machine.forest().cleared();
             if self.commit_max < self.commit_min() + self.config.layout.interval() {
-                self.blocks.held.forget();
+                self.blocks.verified.forget();
             }
         }
     }

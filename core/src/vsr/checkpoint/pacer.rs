@@ -26,11 +26,11 @@ const READ: u64 = PARTS / 2;
 /// After this long without execution, and with no op pending, the work no longer yields to commits.
 const QUIET: Duration = Duration::from_millis(20);
 /// The same with an op pending. Also the time without progress after which the work counts as stalled.
-pub(in crate::vsr) const STILL: Duration = Duration::from_millis(250);
+pub(in crate::vsr) const STALL_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// How fast the work may run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::vsr) enum Gait {
+pub(in crate::vsr) enum Speed {
     /// Ops are executing, and the work keeps pace with them.
     Paced,
     /// The replica is otherwise idle.
@@ -39,7 +39,7 @@ pub(in crate::vsr) enum Gait {
     Awaited,
 }
 
-impl Gait {
+impl Speed {
     /// Maximum steps per turn, each building a block or two. This bounds the delay of the next event.
     pub(in crate::vsr) fn steps(self) -> u32 {
         match self {
@@ -57,10 +57,10 @@ pub(in crate::vsr) struct Pace {
     /// The expected total effort.
     expected: u64,
     /// The effort that executed entries have paid for, and when the last one was executed.
-    earned: u64,
-    earned_at: Instant,
-    /// The part of `earned` that is deferred.
-    put_off: u64,
+    credit: u64,
+    credited_at: Instant,
+    /// The part of `credit` that is deferred.
+    deferred: u64,
     /// The effort spent, and when it last rose.
     spent: u64,
     spent_at: Instant,
@@ -70,18 +70,18 @@ impl Pace {
     /// Starts a checkpoint that is expected to build `made` blocks and read `read`.
     pub(in crate::vsr) fn begin(made: u64, read: u64, now: Instant) -> Self {
         let expected = made * PARTS + read * READ;
-        Self { expected, earned: 0, earned_at: now, put_off: 0, spent: 0, spent_at: now }
+        Self { expected, credit: 0, credited_at: now, deferred: 0, spent: 0, spent_at: now }
     }
 
     /// Credits an executed entry, which `interval` has already counted.
-    pub(in crate::vsr) fn earn(&mut self, interval: &Interval, layout: &Layout, now: Instant) {
-        let share = (interval.passed(layout, self.expected * 8) / EIGHTHS).saturating_sub(self.earned);
-        self.put_off = if interval.is_crowded() {
-            (self.put_off + share).min(self.expected / DEFERRED_SHARE)
+    pub(in crate::vsr) fn add_credit(&mut self, interval: &Interval, layout: &Layout, now: Instant) {
+        let share = (interval.passed(layout, self.expected * 8) / EIGHTHS).saturating_sub(self.credit);
+        self.deferred = if interval.is_crowded() {
+            (self.deferred + share).min(self.expected / DEFERRED_SHARE)
         } else {
-            self.put_off.saturating_sub(share)
+            self.deferred.saturating_sub(share)
         };
-        (self.earned, self.earned_at) = (self.earned + share, now);
+        (self.credit, self.credited_at) = (self.credit + share, now);
     }
 
     /// Records blocks built and reads started.
@@ -93,24 +93,24 @@ impl Pace {
 
     /// The speed while no other checkpoint is due. An op can take long on a busy machine, so the idle
     /// threshold is higher while one is pending.
-    pub(in crate::vsr) fn gait(&self, is_op_under_way: bool, now: Instant) -> Gait {
-        let quiet = if is_op_under_way { STILL } else { QUIET };
-        if now.since(self.earned_at) >= quiet { Gait::Quiet } else { Gait::Paced }
+    pub(in crate::vsr) fn speed(&self, is_op_in_flight: bool, now: Instant) -> Speed {
+        let quiet = if is_op_in_flight { STALL_TIMEOUT } else { QUIET };
+        if now.since(self.credited_at) >= quiet { Speed::Quiet } else { Speed::Paced }
     }
 
     /// Whether another block may be built or read.
-    pub(in crate::vsr) fn allows(&self, gait: Gait) -> bool {
-        gait != Gait::Paced || self.spent + self.put_off <= self.earned
+    pub(in crate::vsr) fn allows(&self, speed: Speed) -> bool {
+        speed != Speed::Paced || self.spent + self.deferred <= self.credit
     }
 
-    pub(in crate::vsr) fn stands_still(&self, now: Instant) -> bool {
-        now.since(self.spent_at) > STILL
+    pub(in crate::vsr) fn is_stalled(&self, now: Instant) -> bool {
+        now.since(self.spent_at) > STALL_TIMEOUT
     }
 
-    /// `whole` times the fraction of the work that is done or deferred. Deferred work waits for entries, so
+    /// `total` times the fraction of the work that is done or deferred. Deferred work waits for entries, so
     /// backpressure must not make entries wait for it.
-    pub(in crate::vsr) fn done(&self, whole: u64) -> u64 {
-        whole * (self.spent + self.put_off).min(self.expected) / self.expected.max(1)
+    pub(in crate::vsr) fn done(&self, total: u64) -> u64 {
+        total * (self.spent + self.deferred).min(self.expected) / self.expected.max(1)
     }
 
     /// The expected effort, in blocks built.
@@ -144,12 +144,12 @@ mod tests {
         let share = |size: u32| {
             entry.size = size.into();
             assert!(!interval.ends_with(&entry, &LAYOUT));
-            pace.earn(&interval, &LAYOUT, now);
+            pace.add_credit(&interval, &LAYOUT, now);
             let before = pace.spent;
-            while pace.allows(Gait::Paced) {
+            while pace.allows(Speed::Paced) {
                 pace.spend(1, 0, now);
             }
-            assert!(pace.done(EXPECTED) >= (pace.earned / PARTS).min(EXPECTED), "nothing is held back");
+            assert!(pace.done(EXPECTED) >= (pace.credit / PARTS).min(EXPECTED), "nothing is held back");
             (pace.spent - before) / PARTS
         };
         entries.iter().flat_map(|(many, size)| core::iter::repeat_n(*size, *many)).map(share).collect()

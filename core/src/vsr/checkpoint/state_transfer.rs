@@ -52,7 +52,7 @@ use crate::wire::flags::block::{GONE, OFFER};
 use crate::wire::frame::{Command, Frame};
 
 /// Unanswered requests after which a checkpoint is abandoned. No peer may have all of it any more.
-const IN_VAIN_MAX: u32 = 8;
+const UNANSWERED_MAX: u32 = 8;
 
 /// A state transfer in progress.
 #[derive(Debug)]
@@ -73,7 +73,7 @@ pub(in crate::vsr) struct Sync {
     writing: Vec<BlockRef>,
     refused: Vec<BlockRef>,
     /// Consecutive unanswered requests.
-    in_vain: u32,
+    unanswered: u32,
 }
 
 stages! {
@@ -83,9 +83,9 @@ stages! {
         /// Asking a peer which checkpoint it has.
         Asking => [Quiescing],
         /// Waiting for our own writes to complete.
-        Quiescing => [Entrusting, Opening],
+        Quiescing => [Invalidating, Opening],
         /// Waiting until the superblock marks our own checkpoint invalid.
-        Entrusting => [Opening],
+        Invalidating => [Opening],
         /// Fetching the blocks needed to open the forest.
         Opening => [Copying, Asking],
         /// Fetching all other blocks.
@@ -112,7 +112,7 @@ enum PartStage {
     Missing {
         asked: bool,
     },
-    Here(Vec<u8>),
+    Loaded(Vec<u8>),
 }
 
 impl Sync {
@@ -129,7 +129,7 @@ impl Sync {
             parts: VecDeque::new(),
             writing: Vec::new(),
             refused: Vec::new(),
-            in_vain: 0,
+            unanswered: 0,
         }
     }
 
@@ -169,7 +169,7 @@ impl fmt::Display for Sync {
             Stage::Copying => write!(f, "op {op} from replica {from}: block {begun} of {all}"),
             Stage::Opening => write!(f, "op {op} from replica {from}: opening the checkpoint"),
             Stage::Flushing | Stage::Naming => write!(f, "op {op} from replica {from}: flushing to disk"),
-            Stage::Asking | Stage::Quiescing | Stage::Entrusting => {
+            Stage::Asking | Stage::Quiescing | Stage::Invalidating => {
                 write!(f, "op {op} from replica {from}: waiting for the local disk")
             }
         }
@@ -212,8 +212,8 @@ impl<M: Machine> Replica<M> {
             return;
         }
         sync.from = from;
-        sync.in_vain += 1;
-        if sync.in_vain >= IN_VAIN_MAX {
+        sync.unanswered += 1;
+        if sync.unanswered >= UNANSWERED_MAX {
             if sync.stage != Stage::Asking {
                 sync.restart();
             } else if !self.state_lost && sync.writing.is_empty() {
@@ -239,7 +239,7 @@ impl<M: Machine> Replica<M> {
         self.sync = None;
         self.repair.restart();
         if self.status == Status::ViewChange {
-            self.look_for_primary(effects);
+            self.request_start_view(effects);
         }
     }
 
@@ -266,8 +266,8 @@ impl<M: Machine> Replica<M> {
         if !grid.holds(reference.address) || block::check(&grid, &reference, payload).is_err() {
             return self.ignore(Ignored::Mismatch);
         }
-        part.stage = PartStage::Here(payload.to_vec());
-        sync.in_vain = 0;
+        part.stage = PartStage::Loaded(payload.to_vec());
+        sync.unanswered = 0;
         if !self.write_block(&reference, payload, |address| Waits::BlockTransferred { address }, effects) {
             // Retry when a buffer is free.
             return self.on_part_written(reference.address, false);
@@ -302,7 +302,7 @@ impl<M: Machine> Replica<M> {
             return self.require_release_of(&offer.header);
         }
         sync.enter(Stage::Quiescing);
-        (sync.target, sync.view, sync.in_vain) = (Some(offer), frame.header.view.get(), 0);
+        (sync.target, sync.view, sync.unanswered) = (Some(offer), frame.header.view.get(), 0);
         self.sync_turn(effects);
     }
 
@@ -325,7 +325,7 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn sync_turn(&mut self, effects: &mut Effects) {
         let Some(sync) = &mut self.sync else { return };
         match sync.stage {
-            Stage::Asking | Stage::Entrusting | Stage::Flushing | Stage::Naming => {}
+            Stage::Asking | Stage::Invalidating | Stage::Flushing | Stage::Naming => {}
             Stage::Quiescing => {
                 let naming = self.is_checkpointing() && !self.is_making_blocks();
                 let Some(sync) = &mut self.sync else { return };
@@ -335,7 +335,7 @@ impl<M: Machine> Replica<M> {
                 if self.superblock.durable().transferring {
                     return self.begin_opening(effects);
                 }
-                sync.enter(Stage::Entrusting);
+                sync.enter(Stage::Invalidating);
                 self.superblock.change(|superblock| superblock.transferring = true);
             }
             Stage::Opening | Stage::Copying => self.take_parts(effects),
@@ -393,10 +393,10 @@ impl<M: Machine> Replica<M> {
     fn take_front(&mut self) -> Result<(), crate::wire::codec::Malformed> {
         let Some(sync) = &mut self.sync else { return Ok(()) };
         if sync.stage == Stage::Copying {
-            sync.parts.retain(|part| !matches!(part.stage, PartStage::Here(_)));
+            sync.parts.retain(|part| !matches!(part.stage, PartStage::Loaded(_)));
             return Ok(());
         }
-        while let Some(Part { stage: PartStage::Here(payload), .. }) = sync.parts.front() {
+        while let Some(Part { stage: PartStage::Loaded(payload), .. }) = sync.parts.front() {
             let opening = sync.opening.as_mut().expect("it is being opened");
             opening.give(payload)?;
             sync.parts.pop_front();
@@ -408,7 +408,7 @@ impl<M: Machine> Replica<M> {
         if header.ok() != sync.target.map(|target| target.header) {
             return Err(crate::wire::codec::Malformed);
         }
-        sync.blocks = forest.references().filter(|block| !self.blocks.held.has(block)).copied().collect();
+        sync.blocks = forest.references().filter(|block| !self.blocks.verified.has(block)).copied().collect();
         sync.blocks.sort_unstable();
         sync.enter(Stage::Copying);
         sync.forest = Some(forest);
@@ -419,7 +419,7 @@ impl<M: Machine> Replica<M> {
     fn begin_part(&mut self, effects: &mut Effects) -> bool {
         let Some(sync) = &self.sync else { return false };
         let Some(reference) = sync.next().filter(|_| sync.parts.len() < PARTS_MAX) else { return false };
-        let token = |address| Waits::BlockLooked { address };
+        let token = |address| Waits::BlockProbed { address };
         if !self.read_block(&reference, token, effects) {
             return false;
         }
@@ -446,13 +446,13 @@ impl<M: Machine> Replica<M> {
         let stage = match self.open_block(&reference, read.as_ref()) {
             Some(payload) => {
                 self.mark(Mark::TransferKept);
-                PartStage::Here(payload)
+                PartStage::Loaded(payload)
             }
             None => PartStage::Missing { asked: false },
         };
         match stage {
-            PartStage::Here(_) => self.blocks.held.seen(&reference),
-            _ => self.blocks.held.lost(reference.address),
+            PartStage::Loaded(_) => self.blocks.verified.seen(&reference),
+            _ => self.blocks.verified.lost(reference.address),
         }
         if let Some(sync) = &mut self.sync {
             sync.parts[at].stage = stage;
@@ -485,7 +485,7 @@ impl<M: Machine> Replica<M> {
         {
             let block = sync.writing.swap_remove(at);
             if written {
-                self.blocks.held.seen(&block);
+                self.blocks.verified.seen(&block);
             }
         }
         self.on_part_written(address, written);
@@ -523,7 +523,7 @@ impl<M: Machine> Replica<M> {
         sync.enter(Stage::Naming);
         let (target, view) = (sync.target.expect("it is here"), sync.view);
         self.follow_to(view);
-        self.name_checkpoint(target);
+        self.record_checkpoint(target);
     }
 
     /// Continues the transfer after the superblock became durable.
@@ -532,7 +532,7 @@ impl<M: Machine> Replica<M> {
         let (transferring, checkpoint) = (durable.transferring, durable.checkpoint);
         let Some(sync) = &mut self.sync else { return };
         match sync.stage {
-            Stage::Entrusting if transferring => self.begin_opening(effects),
+            Stage::Invalidating if transferring => self.begin_opening(effects),
             Stage::Naming if !transferring && sync.target == Some(checkpoint) => self.install(effects),
             _ => {}
         }
@@ -556,7 +556,7 @@ impl<M: Machine> Replica<M> {
         self.repair.restart();
         if self.status == Status::ViewChange {
             self.mark(Mark::TransferInViewChange);
-            self.look_for_primary(effects);
+            self.request_start_view(effects);
         }
     }
 }

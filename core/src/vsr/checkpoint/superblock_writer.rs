@@ -19,14 +19,14 @@ pub(in crate::vsr) struct Writer {
     /// `wanted` may differ from `durable`. This avoids comparing them in every turn.
     changed: bool,
     /// A copy on disk is corrupt and must be rewritten.
-    rotten: bool,
-    under_way: Option<UnderWay>,
+    corrupt: bool,
+    in_flight: Option<InFlight>,
     /// The first copy (0 or 2) of the pair that the next update writes first.
     first_pair: usize,
 }
 
 #[derive(Debug)]
-struct UnderWay {
+struct InFlight {
     next: Superblock,
     /// The encoded superblock.
     payload: Vec<u8>,
@@ -47,7 +47,7 @@ const TRIES: u32 = 100;
 
 impl Writer {
     pub(in crate::vsr) fn new(durable: Superblock, first_pair: usize) -> Self {
-        Self { wanted: durable.clone(), durable, changed: false, rotten: false, under_way: None, first_pair }
+        Self { wanted: durable.clone(), durable, changed: false, corrupt: false, in_flight: None, first_pair }
     }
 
     pub(in crate::vsr) fn durable(&self) -> &Superblock {
@@ -77,15 +77,15 @@ impl Writer {
 
     /// Rewrites the durable superblock, starting with the first or the second pair of copies.
     pub(in crate::vsr) fn renew(&mut self, second: bool) {
-        (self.first_pair, self.rotten) = (if second { 2 } else { 0 }, true);
+        (self.first_pair, self.corrupt) = (if second { 2 } else { 0 }, true);
     }
 
     /// Starts or continues an update. An empty pool delays it to the next turn.
     pub(in crate::vsr) fn pump(&mut self, pool: &Pool, effects: &mut Effects) {
-        if self.under_way.is_none() && (core::mem::take(&mut self.rotten) | self.differ()) {
+        if self.in_flight.is_none() && (core::mem::take(&mut self.corrupt) | self.differ()) {
             self.wanted.parent = self.durable.digest();
             self.wanted.sequence = self.durable.sequence + 1;
-            self.under_way = Some(UnderWay {
+            self.in_flight = Some(InFlight {
                 next: self.wanted.clone(),
                 payload: self.wanted.payload(),
                 pair: self.first_pair,
@@ -95,15 +95,15 @@ impl Writer {
                 refusals: 0,
             });
         }
-        let Some(under_way) = &mut self.under_way else { return };
-        if under_way.missing > 0 || under_way.failed || pool.free(Superblock::COPY) < 2 {
+        let Some(in_flight) = &mut self.in_flight else { return };
+        if in_flight.missing > 0 || in_flight.failed || pool.free(Superblock::COPY) < 2 {
             return;
         }
-        for copy in under_way.pair..under_way.pair + 2 {
+        for copy in in_flight.pair..in_flight.pair + 2 {
             let Some(mut draft) = pool.draft(Superblock::COPY) else { return };
             draft.resize_to_overwrite(Superblock::COPY);
-            under_way.next.write_copy_of(&under_way.payload, copy, draft.bytes_mut());
-            under_way.missing += 1;
+            in_flight.next.write_copy_of(&in_flight.payload, copy, draft.bytes_mut());
+            in_flight.missing += 1;
             let token = Waits::SuperblockWritten { copy: u32::try_from(copy).expect("0 to 3") }.token();
             let offset = Superblock::copy_offset(copy);
             effects.push(Effect::Disk(DiskOp::Write { token, offset, data: draft.seal(), durable: true }));
@@ -112,9 +112,9 @@ impl Writer {
 
     /// Allows a failed write to be retried. Returns false once the disk counts as broken.
     pub(in crate::vsr) fn retry(&mut self) -> bool {
-        if let Some(under_way) = self.under_way.as_mut().filter(|one| one.missing == 0 && one.failed) {
-            under_way.failed = false;
-            return under_way.refusals < TRIES;
+        if let Some(in_flight) = self.in_flight.as_mut().filter(|one| one.missing == 0 && one.failed) {
+            in_flight.failed = false;
+            return in_flight.refusals < TRIES;
         }
         true
     }
@@ -127,19 +127,19 @@ impl Writer {
         pool: &Pool,
         effects: &mut Effects,
     ) -> bool {
-        let Some(under_way) = &mut self.under_way else { return false };
-        under_way.missing -= 1;
-        under_way.failed |= refused.is_some();
-        under_way.refusals += u32::from(refused.is_some_and(|error| error != DiskError::Full));
-        if under_way.missing > 0 || under_way.failed {
+        let Some(in_flight) = &mut self.in_flight else { return false };
+        in_flight.missing -= 1;
+        in_flight.failed |= refused.is_some();
+        in_flight.refusals += u32::from(refused.is_some_and(|error| error != DiskError::Full));
+        if in_flight.missing > 0 || in_flight.failed {
             return false;
         }
-        if !under_way.second {
-            (under_way.pair, under_way.second, under_way.refusals) = (2 - under_way.pair, true, 0);
+        if !in_flight.second {
+            (in_flight.pair, in_flight.second, in_flight.refusals) = (2 - in_flight.pair, true, 0);
             self.pump(pool, effects);
             return false;
         }
-        let done = self.under_way.take().expect("checked above").next;
+        let done = self.in_flight.take().expect("checked above").next;
         // Changes made during the write are compared with the new durable superblock.
         let unchanged = self.wanted == self.durable || self.wanted.sequence == done.sequence;
         assert!(unchanged, "only a replacement changes the sequence");
@@ -152,7 +152,7 @@ impl Writer {
 
     /// Whether all changes are durable.
     pub(in crate::vsr) fn is_settled(&self) -> bool {
-        self.under_way.is_none() && !(self.changed && self.wanted != self.durable)
+        self.in_flight.is_none() && !(self.changed && self.wanted != self.durable)
     }
 
     /// Whether some change is not durable yet.

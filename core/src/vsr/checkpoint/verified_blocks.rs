@@ -17,11 +17,11 @@ use crate::wire::entry::Digest;
 
 /// Digests of verified blocks by address. Bounded by the size of the grid.
 #[derive(Debug, Default)]
-pub(in crate::vsr) struct Held {
+pub(in crate::vsr) struct VerifiedBlocks {
     digests: BTreeMap<u64, Digest>,
 }
 
-impl Held {
+impl VerifiedBlocks {
     pub(in crate::vsr) fn has(&self, block: &BlockRef) -> bool {
         self.digests.get(&block.address) == Some(&block.digest)
     }
@@ -52,7 +52,7 @@ mod tests {
 
     #[test]
     fn a_block_is_verified_only_under_its_latest_digest() {
-        let mut held = Held::default();
+        let mut held = VerifiedBlocks::default();
         held.seen(&block(3, 1));
         held.seen(&block(4, 1));
         assert!(held.has(&block(3, 1)) && !held.has(&block(3, 2)) && !held.has(&block(5, 1)));

@@ -34,14 +34,14 @@ impl<M: Machine> Replica<M> {
         let (followers, pieces) = self.feed.holds();
         let (asked, slots) = self.repair.holds();
         let (fetched, served) = self.blocks.holds();
-        let (heard, senders) = self.windows.holds();
+        let (received, senders) = self.windows.holds();
         let load = |what, holds, limit| Load { what, holds, limit };
         [
             load("requests that wait", self.pipeline.queued().len(), requests),
             load("requests in flight", self.pipeline.requests_in_flight(), requests),
             load("entries in flight", self.pipeline.entries_in_flight(), PIPELINE_MAX),
             load("sessions", self.sessions.iter().count(), sessions),
-            load("leases", self.edges.heard.len(), sessions),
+            load("leases", self.edges.last_seen.len(), sessions),
             load("early prepares", self.reorder_buffer.len(), usize::from(self.config.pipeline)),
             load("entries asked for", asked, BUDGET + 1),
             load("slots being read", slots, READS),
@@ -51,7 +51,7 @@ impl<M: Machine> Replica<M> {
             load("reads that wait", self.reads.waiting(), READS_MAX),
             load("followers", followers, self.followers_max()),
             load("frames that the feed remembers", pieces, RING),
-            load("senders whose frames count once", heard, senders),
+            load("senders whose frames count once", received, senders),
             load("edges whose requests are passed on", self.edges.relay.holds(), sessions),
         ]
     }

@@ -40,7 +40,7 @@ impl<M: Machine> Replica<M> {
     /// The op that this replica must execute to be level with the primary, or `None` while it cannot know.
     #[must_use]
     pub fn catch_up_target(&self) -> Option<u64> {
-        if self.recalls() {
+        if self.awaits_rollback_check() {
             return None;
         }
         if self.is_primary() {
@@ -58,7 +58,7 @@ impl<M: Machine> Replica<M> {
             return (true, self.commit_max.saturating_sub(self.writes.durable_op()));
         }
         let acked = self.progress.of(member).copied().unwrap_or_default();
-        if self.hears(member, within + self.idle_allowance()) {
+        if self.is_reachable(member, within + self.idle_allowance()) {
             // A report is up to one ping old, so it is compared with the commit number of its time.
             return (true, acked.lag);
         }

@@ -47,7 +47,7 @@ impl<M: Machine> Replica<M> {
                 self.progress.all()
             ));
         }
-        if now.is_primary && self.pipeline.has_queued() && !self.journal.has_room(now.op + 1) {
+        if now.is_primary && self.pipeline.has_queued() && !self.journal.has_slot_for(now.op + 1) {
             waits.push(format!(
                 "for space in the log (requests queued; acknowledged {:?})",
                 self.progress.all()

@@ -36,7 +36,7 @@ struct Piece {
 struct Follower {
     edge: EdgeId,
     nonce: u128,
-    heard: Instant,
+    last_seen: Instant,
     /// The version of its filter, or zero, and the bitmap.
     version: u64,
     filter: Vec<u8>,
@@ -82,15 +82,15 @@ impl Follower {
         pool: &Pool,
         effects: &mut Effects,
     ) {
-        let is_whole = piece.part == 0 && piece.last;
+        let is_intact = piece.part == 0 && piece.last;
         // A frame never covers an op that the ring has missed, nor more than one op if it is a part.
-        if self.left_out.is_some() && (piece.op != self.through + 1 || !is_whole) {
+        if self.left_out.is_some() && (piece.op != self.through + 1 || !is_intact) {
             self.send_position(blank, effects);
         }
         self.through = piece.op;
         let passes = |event: &&EventKeys| self.version == 0 || event.passes(&self.filter);
         let size: usize = keys.iter().filter(passes).map(|event| event.size).sum();
-        if self.version > 0 && size == 0 && is_whole {
+        if self.version > 0 && size == 0 && is_intact {
             self.left_out.get_or_insert(piece.op);
             return;
         }
@@ -147,7 +147,7 @@ impl Feed {
         now: Instant,
         lease: Duration,
     ) -> impl Iterator<Item = (EdgeId, u128)> {
-        let current = self.followers.iter().filter(move |follower| now.since(follower.heard) < lease);
+        let current = self.followers.iter().filter(move |follower| now.since(follower.last_seen) < lease);
         current
             .filter(|it| it.version == 0 || passes_signals(batch, &it.filter))
             .map(|it| (it.edge, it.nonce))
@@ -185,7 +185,7 @@ impl Feed {
         let mut rest = events;
         let mut part = 0;
         loop {
-            let (piece, more) = rest.split_at(whole_events(rest, max));
+            let (piece, more) = rest.split_at(complete_events_len(rest, max));
             let mut message = None;
             if !piece.is_empty() {
                 let Some(mut draft) = pool.draft(piece.len()) else {
@@ -211,7 +211,7 @@ impl Feed {
 }
 
 /// Size in bytes of the leading events that fit in `max`, but of at least one event.
-fn whole_events(events: &[u8], max: usize) -> usize {
+fn complete_events_len(events: &[u8], max: usize) -> usize {
     let mut end = 0;
     while let Some(len) = events.get(end..end + 4) {
         let len = 4 + u32::from_le_bytes(len.try_into().expect("4 bytes")) as usize;
@@ -229,7 +229,7 @@ impl<M: Machine> Replica<M> {
         let now = self.now.mono;
         self.feed
             .followers
-            .retain(|follower| now.since(follower.heard) < self.protocol_timeouts.follow_lease);
+            .retain(|follower| now.since(follower.last_seen) < self.protocol_timeouts.follow_lease);
         let max = self.config.layout.entry_max();
         let erasures = self.machine.forest().erasures_seen();
         if self.feed.erasures != erasures {
@@ -257,12 +257,12 @@ impl<M: Machine> Replica<M> {
         if self.status == Status::Recovering || self.state_lost {
             return self.ignore(Ignored::NotNow);
         }
-        let (from, nonce, heard) = (frame.header.op.get(), frame.header.follow_id(), self.now.mono);
+        let (from, nonce, last_seen) = (frame.header.op.get(), frame.header.follow_id(), self.now.mono);
         let (blank, commit) = (self.frame(Command::Committed), self.commit_min());
         let known = |follower: &&mut Follower| follower.edge == edge && follower.nonce == nonce;
         if let Some(follower) = self.feed.followers.iter_mut().find(known) {
             // Only a renewal: a follower with a gap would subscribe with a new nonce.
-            follower.heard = heard;
+            follower.last_seen = last_seen;
             follower.take_filter(frame);
             if frame.payload.is_some() || follower.left_out.is_some() {
                 follower.send_position(&blank, effects);
@@ -270,12 +270,21 @@ impl<M: Machine> Replica<M> {
             return;
         }
         let lease = self.protocol_timeouts.follow_lease;
-        self.feed.followers.retain(|follower| follower.edge != edge && heard.since(follower.heard) < lease);
+        self.feed
+            .followers
+            .retain(|follower| follower.edge != edge && last_seen.since(follower.last_seen) < lease);
         if self.feed.followers.len() >= self.followers_max() {
             return self.ignore(Ignored::NoRoom);
         }
-        let mut follower =
-            Follower { edge, nonce, heard, version: 0, filter: Vec::new(), through: commit, left_out: None };
+        let mut follower = Follower {
+            edge,
+            nonce,
+            last_seen,
+            version: 0,
+            filter: Vec::new(),
+            through: commit,
+            left_out: None,
+        };
         follower.take_filter(frame);
         let oldest = self.feed.ring.iter().find(|piece| piece.part == 0).map_or(u64::MAX, |piece| piece.op);
         if from > 0 && from <= commit && from >= oldest {
@@ -310,9 +319,9 @@ mod tests {
     #[test]
     fn a_piece_has_as_many_complete_events_as_fit_and_at_least_one() {
         let three = events(&[10, 20, 30]);
-        let of = |max: usize| whole_events(&three, max);
+        let of = |max: usize| complete_events_len(&three, max);
         assert_eq!([0, 37, 38, 71, 72, 500].map(of), [14, 14, 38, 38, 72, 72]);
-        assert_eq!(whole_events(&[], 100), 0);
+        assert_eq!(complete_events_len(&[], 100), 0);
     }
 
     #[test]
@@ -320,18 +329,18 @@ mod tests {
         let pool = Pool::new(&[Class { size: 128, count: 200 }]);
         let mut feed = Feed::new();
         assert_eq!(feed.push(1, &events(&[10, 20, 30]), 40, &pool), 2);
-        let told = |feed: &Feed| -> Vec<(u64, u64, bool, usize)> {
+        let pieces = |feed: &Feed| -> Vec<(u64, u64, bool, usize)> {
             let len = |piece: &Piece| piece.events.as_ref().map_or(0, |events| events.len());
             feed.ring.iter().map(|piece| (piece.op, piece.part, piece.last, len(piece))).collect()
         };
-        assert_eq!(told(&feed), [(1, 0, false, 38), (1, 1, true, 34)]);
+        assert_eq!(pieces(&feed), [(1, 0, false, 38), (1, 1, true, 34)]);
         for op in 2..2 + RING as u64 {
             assert_eq!(feed.push(op, &[], 40, &pool), 1, "an op without events is a piece too");
         }
-        assert_eq!((feed.ring.len(), told(&feed)[0]), (RING, (2, 0, true, 0)));
+        assert_eq!((feed.ring.len(), pieces(&feed)[0]), (RING, (2, 0, true, 0)));
         let many = alloc::vec![30; RING + 5];
         assert_eq!(feed.push(99, &events(&many), 40, &pool), RING + 5);
-        assert_eq!((feed.ring.len(), told(&feed)[0]), (RING + 5, (99, 0, false, 34)));
+        assert_eq!((feed.ring.len(), pieces(&feed)[0]), (RING + 5, (99, 0, false, 34)));
         // Without a buffer the op is skipped, and earlier pieces are dropped too.
         assert_eq!(feed.push(100, &events(&[10]), 40, &Pool::new(&[Class { size: 128, count: 0 }])), 0);
         assert_eq!(feed.ring.len(), 0);

@@ -17,12 +17,12 @@ impl<M: Machine> Replica<M> {
     /// The session to evict for a new one. An active edge is never evicted: it would register again and
     /// evict another, without end.
     pub(in crate::vsr) fn silent_session(&self) -> Option<(u64, u64)> {
-        let (now, patience) = (self.now.mono, self.timeouts.session_lease / 2);
+        let (now, timeout) = (self.now.mono, self.timeouts.session_lease / 2);
         let is_silent = |one: &&Session| {
             self.edges
-                .heard
+                .last_seen
                 .iter()
-                .any(|(client, heard)| *client == one.client && now.since(*heard) >= patience)
+                .any(|(client, last_seen)| *client == one.client && now.since(*last_seen) >= timeout)
         };
         let silent = self.sessions.iter().filter(is_silent).min_by_key(|one| (one.used, one.session));
         silent.map(|one| (one.client, one.session))
@@ -42,16 +42,16 @@ impl<M: Machine> Replica<M> {
     /// Handles the loss of an edge's connection. The edge has at most half a lease to reconnect.
     pub(in crate::vsr) fn on_edge_reset(&mut self, edge: EdgeId) {
         let (now, half) = (self.now.mono, self.timeouts.session_lease / 2);
-        if let Some(heard) = self.edges.heard.iter_mut().find(|(client, _)| *client == edge.0) {
-            heard.1 = heard.1.min(now.before(half));
+        if let Some(last_seen) = self.edges.last_seen.iter_mut().find(|(client, _)| *client == edge.0) {
+            last_seen.1 = last_seen.1.min(now.before(half));
         }
     }
 
     /// Restarts all leases on a new primary. Pings renew them afterwards.
     pub(in crate::vsr) fn restart_leases(&mut self) {
-        self.edges.heard.clear();
+        self.edges.last_seen.clear();
         let now = self.now.mono;
-        self.edges.heard.extend(self.sessions.iter().map(|session| (session.client, now)));
+        self.edges.last_seen.extend(self.sessions.iter().map(|session| (session.client, now)));
         self.timers.set(Timer::Lease, self.deadline_in(self.timeouts.session_lease / 4));
     }
 
@@ -62,21 +62,21 @@ impl<M: Machine> Replica<M> {
         let (now, lease) = (self.now.mono, self.timeouts.session_lease);
         // After a state transfer, the primary's sessions may differ from those for which it has leases.
         let sessions = &self.sessions;
-        self.edges.heard.retain(|(client, _)| sessions.of_client(*client).is_some());
+        self.edges.last_seen.retain(|(client, _)| sessions.of_client(*client).is_some());
         for session in self.sessions.iter() {
-            if !self.edges.heard.iter().any(|(client, _)| *client == session.client) {
-                self.edges.heard.push((session.client, now));
+            if !self.edges.last_seen.iter().any(|(client, _)| *client == session.client) {
+                self.edges.last_seen.push((session.client, now));
             }
         }
-        for at in 0..self.edges.heard.len() {
-            let (client, heard) = self.edges.heard[at];
+        for at in 0..self.edges.last_seen.len() {
+            let (client, last_seen) = self.edges.last_seen[at];
             let Some(session) = self.sessions.of_client(client).map(|one| one.session) else { continue };
             let waits = self
                 .pipeline
                 .queued()
                 .any(|pending| matches!(pending, Pending::Expire { client: of, .. } if *of == client));
-            if now.since(heard) >= lease && !waits {
-                self.edges.heard[at].1 = now;
+            if now.since(last_seen) >= lease && !waits {
+                self.edges.last_seen[at].1 = now;
                 self.enqueue(Pending::Expire { client, session });
             }
         }

@@ -25,7 +25,7 @@ use crate::wire::frame::{Command, Frame};
 #[derive(Debug, Default)]
 pub(super) struct Edges {
     /// Primary: when each session's edge was last seen.
-    pub(super) heard: Vec<(u64, Instant)>,
+    pub(super) last_seen: Vec<(u64, Instant)>,
     /// Primary: this view has been announced to the edges.
     pub(super) announced: bool,
     /// Backup: the edges whose requests it forwards.
@@ -85,8 +85,8 @@ impl<M: Machine> Replica<M> {
     pub(super) fn on_ping_client(&mut self, edge: EdgeId, frame: &Frame, effects: &mut Effects) {
         if self.is_primary() {
             let now = self.now.mono;
-            if let Some(heard) = self.edges.heard.iter_mut().find(|(client, _)| *client == edge.0) {
-                heard.1 = now;
+            if let Some(last_seen) = self.edges.last_seen.iter_mut().find(|(client, _)| *client == edge.0) {
+                last_seen.1 = now;
             }
             let session = frame.header.session();
             let known = self.sessions.of_client(edge.0).is_some_and(|one| one.session == session);
@@ -97,11 +97,11 @@ impl<M: Machine> Replica<M> {
                 self.send_eviction(edge, (session, SESSION_UNKNOWN), Some(frame), effects);
             }
         } else {
-            self.pass_on(edge, frame, effects);
+            self.forward(edge, frame, effects);
         }
         if frame.header.config.get() < self.members.number {
-            let told = self.members_frame(true);
-            effects.extend(told.map(|frame| Effect::Send { to: Address::Edge(edge), frame }));
+            let members = self.members_frame(true);
+            effects.extend(members.map(|frame| Effect::Send { to: Address::Edge(edge), frame }));
         }
         self.send_pong_client(edge, frame, effects);
     }
@@ -112,9 +112,9 @@ impl<M: Machine> Replica<M> {
             return;
         }
         self.edges.announced = true;
-        for at in 0..self.edges.heard.len() {
+        for at in 0..self.edges.last_seen.len() {
             let ping = self.frame(Command::PingClient);
-            self.send_pong_client(EdgeId(self.edges.heard[at].0), &ping, effects);
+            self.send_pong_client(EdgeId(self.edges.last_seen[at].0), &ping, effects);
         }
     }
 

@@ -83,7 +83,7 @@ impl<M: Machine> Replica<M> {
             return self.answer(edge, frame, effects);
         }
         if !self.is_primary() {
-            if !self.pass_on(edge, frame, effects) {
+            if !self.forward(edge, frame, effects) {
                 self.send_pong_client(edge, frame, effects);
             }
             return;
@@ -108,8 +108,8 @@ impl<M: Machine> Replica<M> {
         }
         // Answer before starting the next round: under constant load there is always a next round.
         self.answer_confirmed(effects);
-        let under_way = self.reads.asked_at().is_some() && !self.round_is_confirmed();
-        if self.reads.needs_round() && !under_way {
+        let in_flight = self.reads.asked_at().is_some() && !self.round_is_confirmed();
+        if self.reads.needs_round() && !in_flight {
             self.reads.begin_round();
             self.ask_round(effects);
         }

@@ -50,7 +50,7 @@ impl<M: Machine> Replica<M> {
 
     /// Backup: answers or forwards an edge's frame. Returns false if the edge did not ask for relaying, or
     /// this replica is not executing and so would not learn the result.
-    pub(in crate::vsr) fn pass_on(&mut self, edge: EdgeId, frame: &Frame, effects: &mut Effects) -> bool {
+    pub(in crate::vsr) fn forward(&mut self, edge: EdgeId, frame: &Frame, effects: &mut Effects) -> bool {
         let is_asked = frame.header.flags.get() & PASSED_ON != 0;
         let learns = !self.state_lost && self.sync.is_none() && !self.is_execution_stalled();
         if !is_asked || !self.is_backup() || !learns {
@@ -59,7 +59,7 @@ impl<M: Machine> Replica<M> {
         if frame.header.command() == Command::Request {
             let lease = self.protocol_timeouts.relay_lease;
             self.edges.relay.serve(edge, self.now.mono, lease, usize::from(self.config.sessions));
-            if self.answers_itself(edge, frame, effects) {
+            if self.answer_locally(edge, frame, effects) {
                 return true;
             }
             self.mark(Mark::PassedOn);
@@ -74,7 +74,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Handles malformed and already executed requests without the primary. Returns whether it did.
-    fn answers_itself(&mut self, edge: EdgeId, frame: &Frame, effects: &mut Effects) -> bool {
+    fn answer_locally(&mut self, edge: EdgeId, frame: &Frame, effects: &mut Effects) -> bool {
         let Some((request, _)) = frame.payload.as_ref().and_then(|payload| well_formed(payload, edge)) else {
             self.ignore(Ignored::Malformed);
             return true;

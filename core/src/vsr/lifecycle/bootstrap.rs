@@ -35,9 +35,9 @@ use crate::wire::frame::{Command, Frame, FrameHeader};
 #[derive(Debug)]
 pub(in crate::vsr) struct BootstrapPoll {
     /// A nonce chosen by this process, which proves that an answer is fresh.
-    question: u128,
+    nonce: u128,
     /// The stage that each voter reported.
-    heard: ByMember<Option<Birth>>,
+    stages: ByMember<Option<Birth>>,
     /// The nonce and stage of each voter's last ping, so that each triggers at most one ping in return.
     asked_by: ByMember<Option<(u128, Birth)>>,
 }
@@ -47,7 +47,7 @@ impl BootstrapPoll {
     /// replica that finished bootstrap because a peer participates may instead be running on a rolled-back
     /// disk.
     pub(in crate::vsr) fn all_peers_were_ready(&self) -> bool {
-        self.heard.values().all(|heard| is_enough(*heard, true))
+        self.stages.values().all(|stage| is_enough(*stage, true))
     }
 }
 
@@ -64,10 +64,10 @@ impl<M: Machine> Replica<M> {
     /// Announces our stage, which is now durable, and polls the other voters.
     pub(in crate::vsr) fn poll_bootstrap(&mut self, effects: &mut Effects) {
         if let Some(recovery) = self.recovery.as_mut().filter(|recovery| recovery.bootstrap_poll.is_none()) {
-            let question = u128::from(self.random.next_u64()) << 64 | u128::from(self.random.next_u64());
+            let nonce = u128::from(self.random.next_u64()) << 64 | u128::from(self.random.next_u64());
             let others = || self.members.voters().filter(|id| *id != self.me);
-            let (heard, asked_by) = (ByMember::new(others(), &None), ByMember::new(others(), &None));
-            recovery.bootstrap_poll = Some(BootstrapPoll { question, heard, asked_by });
+            let (stages, asked_by) = (ByMember::new(others(), &None), ByMember::new(others(), &None));
+            recovery.bootstrap_poll = Some(BootstrapPoll { nonce, stages, asked_by });
         }
         self.poll_bootstrap_again(effects);
     }
@@ -75,7 +75,7 @@ impl<M: Machine> Replica<M> {
     /// Polls all peers. This repeats periodically, because some may not be up yet.
     pub(in crate::vsr) fn poll_bootstrap_again(&mut self, effects: &mut Effects) {
         if let Some(roll) = self.bootstrap_poll() {
-            let ping = self.stage_frame(Command::Ping, roll.question);
+            let ping = self.stage_frame(Command::Ping, roll.nonce);
             self.broadcast(&ping, effects);
         }
     }
@@ -95,11 +95,11 @@ impl<M: Machine> Replica<M> {
         frame: &Frame,
         effects: &mut Effects,
     ) -> bool {
-        let Some(said) = stage_of(&frame.header) else {
+        let Some(reported) = stage_of(&frame.header) else {
             self.ignore(Ignored::Malformed);
             return true;
         };
-        match (self.is_bootstrapping(), said) {
+        match (self.is_bootstrapping(), reported) {
             (false, Birth::Born) => return false,
             // A non-voter participates without bootstrap, so its stage proves nothing.
             (true, Birth::Born) if self.members.is_voter(from) => self.on_peer_bootstrapped(effects),
@@ -108,13 +108,13 @@ impl<M: Machine> Replica<M> {
                 self.send_pong(from, frame.header.probe(), effects);
             }
             (false, _) => self.ignore(Ignored::NotNow),
-            (true, _) => self.on_bootstrap_poll(from, said, frame, effects),
+            (true, _) => self.on_bootstrap_poll(from, reported, frame, effects),
         }
         true
     }
 
     /// Handles a ping or pong from another bootstrapping replica.
-    fn on_bootstrap_poll(&mut self, from: ReplicaId, said: Birth, frame: &Frame, effects: &mut Effects) {
+    fn on_bootstrap_poll(&mut self, from: ReplicaId, reported: Birth, frame: &Frame, effects: &mut Effects) {
         let nonce = frame.header.probe();
         let own = self.superblock.durable();
         let is_ready = own.birth == Birth::Ready;
@@ -126,25 +126,25 @@ impl<M: Machine> Replica<M> {
             return;
         };
         if frame.header.command() == Command::Pong {
-            if nonce != roll.question {
+            if nonce != roll.nonce {
                 return self.ignore(Ignored::Duplicate);
             }
             // Stages never go back, but answers may be reordered.
-            if roll.heard.get(from) != Some(&Some(Birth::Ready)) {
-                roll.heard.set(from, Some(said));
+            if roll.stages.get(from) != Some(&Some(Birth::Ready)) {
+                roll.stages.set(from, Some(reported));
             }
             return self.advance_bootstrap();
         }
         // The peer has come up or advanced, and we need its answer. Ask once per such change.
-        let missing = !roll.heard.get(from).is_some_and(|heard| is_enough(*heard, is_ready));
-        let again = missing && is_enough(Some(said), is_ready);
-        let news = roll.asked_by.get(from) != Some(&Some((nonce, said)));
-        roll.asked_by.set(from, Some((nonce, said)));
-        let question = roll.question;
+        let missing = !roll.stages.get(from).is_some_and(|stage| is_enough(*stage, is_ready));
+        let again = missing && is_enough(Some(reported), is_ready);
+        let is_new = roll.asked_by.get(from) != Some(&Some((nonce, reported)));
+        roll.asked_by.set(from, Some((nonce, reported)));
+        let poll_nonce = roll.nonce;
         let pong = self.stage_frame(Command::Pong, nonce);
         self.send(from, pong, effects);
-        if again && news {
-            let ping = self.stage_frame(Command::Ping, question);
+        if again && is_new {
+            let ping = self.stage_frame(Command::Ping, poll_nonce);
             self.send(from, ping, effects);
         }
     }
@@ -187,14 +187,14 @@ impl<M: Machine> Replica<M> {
     pub fn waits_to_begin_for(&self) -> Vec<ReplicaId> {
         let Some(roll) = self.bootstrap_poll() else { return Vec::new() };
         let is_ready = self.superblock.durable().birth == Birth::Ready;
-        let missing = |id: &ReplicaId| roll.heard.get(*id).is_some_and(|heard| !is_enough(*heard, is_ready));
+        let missing = |id: &ReplicaId| roll.stages.get(*id).is_some_and(|stage| !is_enough(*stage, is_ready));
         self.members.voters().filter(missing).collect()
     }
 }
 
 /// Whether a peer's reported stage lets us advance.
-fn is_enough(heard: Option<Birth>, we_are_ready: bool) -> bool {
-    if we_are_ready { heard == Some(Birth::Ready) } else { heard.is_some() }
+fn is_enough(stage: Option<Birth>, we_are_ready: bool) -> bool {
+    if we_are_ready { stage == Some(Birth::Ready) } else { stage.is_some() }
 }
 
 /// The bootstrap stage of a frame's sender, or `None` if the code is invalid.

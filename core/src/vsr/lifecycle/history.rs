@@ -66,10 +66,10 @@ impl<M: Machine> Replica<M> {
     }
 
     pub(in crate::vsr) fn on_foreign_frame(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
-        let tells = frame.header.command() == Command::Members && frame.payload.is_some();
+        let has_members = frame.header.command() == Command::Members && frame.payload.is_some();
         // A sole voter begins without asking anyone. It must still find out that its shard has grown (H23).
-        self.compare_members(from, frame.header.config.get(), tells, effects);
-        if tells {
+        self.compare_members(from, frame.header.config.get(), has_members, effects);
+        if has_members {
             self.on_foreign_members(frame, effects);
         }
         if self.members.get(from).is_some() {

@@ -129,7 +129,7 @@ impl<M: Machine> Replica<M> {
     pub(crate) fn lacks_acknowledgement(&self) -> bool {
         let is_idle = self.journal.head == self.commit_min() && !self.is_changing() && !self.is_upgrading();
         let is_heard =
-            |id| self.peer_heard.get(id).is_some_and(|at| self.now.mono.since(*at) < self.peer_timeout());
+            |id| self.peer_seen_at.get(id).is_some_and(|at| self.now.mono.since(*at) < self.peer_timeout());
         let is_recent = |id| self.progress.of(id).is_some_and(|it| it.lag <= u64::from(self.config.pipeline));
         self.is_primary()
             && is_idle
@@ -202,10 +202,11 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn follows(&self, id: ReplicaId) -> bool {
         let pipeline = u64::from(self.config.pipeline);
         let near = self.commit_max.saturating_sub(pipeline);
-        let heard = self.peer_heard.get(id).is_some_and(|at| self.now.mono.since(*at) < self.peer_timeout());
+        let is_reachable =
+            self.peer_seen_at.get(id).is_some_and(|at| self.now.mono.since(*at) < self.peer_timeout());
         // It may have lost the disk that acknowledged, so its reported log must be recent too.
         let has_it = |acked: &Acked| acked.op >= near && acked.op > 0 && acked.lag <= pipeline;
-        id == self.me || (heard && self.progress.of(id).is_some_and(has_it))
+        id == self.me || (is_reachable && self.progress.of(id).is_some_and(has_it))
     }
 
     /// Checks that the current members (without `leaving`) and the next ones have quorums of caught-up
@@ -217,23 +218,23 @@ impl<M: Machine> Replica<M> {
         };
         let (now, then) = (self.members.quorums(), next.quorums());
         let decides = healthy(&self.members) >= now.replication;
-        let goes_on = healthy(next) >= then.replication.max(then.view_change);
-        if decides && goes_on { Ok(()) } else { Err(ErrorCode::NoHealthyQuorum) }
+        let keeps_quorum = healthy(next) >= then.replication.max(then.view_change);
+        if decides && keeps_quorum { Ok(()) } else { Err(ErrorCode::NoHealthyQuorum) }
     }
 
     /// Queues a no-op entry with the current view and config number, unless one is queued or in flight.
     pub(crate) fn enqueue_noop(&mut self) {
         let waits = |pending: &Pending| matches!(pending, Pending::Reconfigure { .. });
-        let flies = self.journal.head > self.commit_min()
+        let has_in_flight = self.journal.head > self.commit_min()
             && self.journal.header(self.journal.head).is_some_and(|head| head.view.get() == self.view);
-        if !flies && !self.pipeline.queued().any(waits) {
+        if !has_in_flight && !self.pipeline.queued().any(waits) {
             self.enqueue(Pending::Reconfigure { body: Vec::new() });
         }
     }
 
     /// Primary: checks whether the inherited log ends in a reconfiguration. The voter that it removes must
     /// not count towards it, just as under the primary that proposed it.
-    pub(in crate::vsr) fn look_for_change(&mut self, effects: &mut Effects) {
+    pub(in crate::vsr) fn find_inherited_change(&mut self, effects: &mut Effects) {
         let Some(op) = self.reconfiguration.inherited.filter(|op| *op <= self.wanted_through()) else {
             return;
         };
@@ -309,21 +310,21 @@ impl<M: Machine> Replica<M> {
         if !before.is_unknown() && self.members.get(self.me).is_none() {
             // Members that have not learned of the change may lack a quorum of the old membership without
             // us.
-            self.members.ids().collect::<Vec<_>>().into_iter().for_each(|id| self.tell_members(id, effects));
+            self.members.ids().collect::<Vec<_>>().into_iter().for_each(|id| self.send_members(id, effects));
             self.members = before;
             return self.leave_shard(effects);
         }
         self.reconfiguration.leave_view();
         self.drop_changes();
         self.progress.reshape(&self.members, self.me, self.commit_max);
-        self.peer_heard.reshape(self.members.ids());
+        self.peer_seen_at.reshape(self.members.ids());
         self.release.reshape(self.members.ids());
         self.comparison.reshape(&self.members);
         self.reads.reshape(&self.members);
         self.clock.reshape(&self.members);
         self.detector.reshape(&self.members);
         self.view_change.restart(&self.members);
-        self.recall.reshape(&self.members, self.me);
+        self.rollback_check.reshape(&self.members, self.me);
         let starts = self.status == Status::Recovering;
         if starts {
             self.finish_recovery(effects);
@@ -341,7 +342,7 @@ impl<M: Machine> Replica<M> {
     fn resume_after_reconfiguration(&mut self, before: &Members, effects: &mut Effects) {
         match self.status {
             Status::Recovering => {}
-            Status::RecoveringHead => self.look_for_primary(effects),
+            Status::RecoveringHead => self.request_start_view(effects),
             Status::Normal if self.members.primary_of(self.view) == before.primary_of(self.view) => {
                 self.mark(Mark::MembersStay);
                 self.acks.request();
@@ -386,7 +387,7 @@ impl<M: Machine> Replica<M> {
         let Some(left) = self.reconfiguration.removal_announcements.checked_sub(1) else { return false };
         self.reconfiguration.removal_announcements = left;
         let others: Vec<ReplicaId> = self.members.ids().collect();
-        others.into_iter().for_each(|id| self.tell_members(id, effects));
+        others.into_iter().for_each(|id| self.send_members(id, effects));
         if left == 0 {
             effects.push(Effect::Stop(Fatal::Removed));
         }
@@ -398,19 +399,20 @@ impl<M: Machine> Replica<M> {
         &mut self,
         with: ReplicaId,
         number: u32,
-        tells: bool,
+        has_list: bool,
         effects: &mut Effects,
     ) -> bool {
         if number < self.members.number {
-            self.tell_members(with, effects);
-        } else if !tells && (number > self.superblock.wanted().members.number || self.members.is_unknown()) {
+            self.send_members(with, effects);
+        } else if !has_list && (number > self.superblock.wanted().members.number || self.members.is_unknown())
+        {
             let ask = self.frame(Command::Members);
             self.send(with, ask, effects);
         }
         number == self.members.number
     }
 
-    fn tell_members(&mut self, to: ReplicaId, effects: &mut Effects) {
+    fn send_members(&mut self, to: ReplicaId, effects: &mut Effects) {
         if let Some(frame) = self.members_frame(false) {
             self.send(to, frame, effects);
         }
@@ -423,7 +425,7 @@ impl<M: Machine> Replica<M> {
             if let (Some(Address::Replica { replica, .. }), 0) = (frame.header.from(), self.members.number)
                 && self.is_primary()
             {
-                self.tell_members(replica, effects);
+                self.send_members(replica, effects);
             }
             return;
         }

@@ -70,7 +70,7 @@ const IN_FLIGHT: u32 = 8;
 pub(in crate::vsr) struct Recovery {
     stage: Stage,
     /// The identity of the data file, recorded with the new incarnation.
-    home: Option<Home>,
+    file_identity: Option<Home>,
     submitted: u32,
     in_flight: u32,
     /// The checkpoint being opened. `None` if there is none or it is corrupt.
@@ -79,7 +79,7 @@ pub(in crate::vsr) struct Recovery {
     blocks: VecDeque<Awaited>,
     found: Vec<SlotFound>,
     /// Slots that must be read beyond their first sector.
-    whole: Vec<u32>,
+    full_reads: Vec<u32>,
     blank: BlankSlots,
     /// The data that may remain in each slot.
     traces: Vec<Traces>,
@@ -97,7 +97,7 @@ struct Awaited {
 }
 
 /// [`slot::examine`], or [`slot::look_at_first`].
-type Look = fn(Place<'_>, &Layout, u64, &[u8], &mut Vec<u8>) -> SlotFound;
+type Classifier = fn(Place<'_>, &Layout, u64, &[u8], &mut Vec<u8>) -> SlotFound;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
@@ -105,7 +105,7 @@ enum Stage {
     /// Reading the first sector of each slot.
     Slots,
     /// Reading selected slots in full.
-    Wholes,
+    FullReads,
     /// Reading the first sector of blank slots a second time.
     Blanks,
     Flush,
@@ -114,7 +114,7 @@ enum Stage {
 
 impl Recovery {
     /// Whether all operations of the stage have been submitted.
-    fn is_through(&self) -> bool {
+    fn is_submitted(&self) -> bool {
         match self.stage {
             Stage::Checkpoint => self.opening.as_ref().is_none_or(|opening| opening.wanted().is_empty()),
             Stage::Done => false,
@@ -126,7 +126,7 @@ impl Recovery {
     fn steps(&self) -> usize {
         match self.stage {
             Stage::Slots => self.found.len(),
-            Stage::Wholes => self.whole.len(),
+            Stage::FullReads => self.full_reads.len(),
             Stage::Blanks => self.blank.slots.len(),
             Stage::Flush => 1,
             Stage::Checkpoint | Stage::Done => 0,
@@ -339,13 +339,13 @@ impl<M: Machine> Replica<M> {
         let (submitted, in_flight, bootstrap_poll) = (0, 0, None);
         replica.recovery = Some(Box::new(Recovery {
             stage,
-            home,
+            file_identity: home,
             submitted,
             in_flight,
             opening,
             blocks,
             found,
-            whole,
+            full_reads: whole,
             blank: BlankSlots::default(),
             traces,
             bootstrap_poll,
@@ -382,7 +382,7 @@ impl<M: Machine> Replica<M> {
                 Stage::Slots => (number, SECTOR),
                 Stage::Blanks => (recovery.blank.slots[number as usize], SECTOR),
                 _ => {
-                    let slot = recovery.whole[number as usize];
+                    let slot = recovery.full_reads[number as usize];
                     (slot, extent_of(&recovery.found[slot as usize]).unwrap_or(slot_bytes))
                 }
             };
@@ -459,14 +459,14 @@ impl<M: Machine> Replica<M> {
                 self.take_recovered(&mut recovery, address, read.as_ref(), effects);
             }
             Waits::SlotRecovered { slot } if matches!(recovery.stage, Stage::Slots | Stage::Blanks) => {
-                let found = self.look_at(slot, read.as_deref(), slot::look_at_first);
+                let found = self.classify_slot(slot, read.as_deref(), slot::look_at_first);
                 if read.is_none() || self.needs_full_read(&found) {
-                    recovery.whole.push(slot);
+                    recovery.full_reads.push(slot);
                 }
                 recovery.found[slot as usize] = found;
             }
             Waits::SlotRecovered { slot } => {
-                let mut found = self.look_at(slot, read.as_deref(), slot::examine);
+                let mut found = self.classify_slot(slot, read.as_deref(), slot::examine);
                 let before = recovery.found[slot as usize];
                 // Only the entry's extent was read, and it does not match the first sector.
                 let is_other = extent_of(&before).is_some() && !matches!(found, SlotFound::Entry { .. });
@@ -475,7 +475,7 @@ impl<M: Machine> Replica<M> {
                     // more. If it is blank then, its contents are unknown.
                     found = SlotFound::Faulty(None);
                     if before != found {
-                        recovery.whole.push(slot);
+                        recovery.full_reads.push(slot);
                     }
                 }
                 recovery.traces[slot as usize] = match found {
@@ -487,7 +487,7 @@ impl<M: Machine> Replica<M> {
             _ => {}
         }
         if recovery.in_flight == 0 {
-            while recovery.is_through() {
+            while recovery.is_submitted() {
                 self.next_stage(&mut recovery);
             }
             if self.state_lost && self.is_alone() {
@@ -506,17 +506,17 @@ impl<M: Machine> Replica<M> {
             }
             Stage::Slots => {
                 recovery.blank = BlankSlots::among(&recovery.found);
-                Stage::Wholes
+                Stage::FullReads
             }
-            Stage::Wholes => {
-                recovery.whole.clear();
+            Stage::FullReads => {
+                recovery.full_reads.clear();
                 recovery.after_slot_reads(self.superblock.durable())
             }
             Stage::Blanks => recovery.after_slot_reads(self.superblock.durable()),
             Stage::Flush => {
                 // Write the superblock only after the flush. Its newest pair of copies may have been only
                 // in the page cache, and the first write would then overwrite the only durable pair.
-                let home = recovery.home;
+                let home = recovery.file_identity;
                 let disk = self.members.is_unknown().then(|| DiskId::MIN | self.random.next_u64());
                 self.superblock.change(|superblock| {
                     superblock.incarnation += 1;
@@ -588,11 +588,16 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    pub(in crate::vsr) fn look_at(&mut self, slot: u32, read: Option<&[u8]>, look: Look) -> SlotFound {
+    pub(in crate::vsr) fn classify_slot(
+        &mut self,
+        slot: u32,
+        read: Option<&[u8]>,
+        classifier: Classifier,
+    ) -> SlotFound {
         let Some(bytes) = read else { return SlotFound::Faulty(None) };
         let layout = &self.config.layout;
         let place = self.config.place(Zone::Wal).under(self.sealing.as_deref());
-        let found = look(place, layout, layout.slot_offset(slot), bytes, &mut self.scratch.entry);
+        let found = classifier(place, layout, layout.slot_offset(slot), bytes, &mut self.scratch.entry);
         match found {
             SlotFound::Entry { header, .. }
                 if header.op.get() % u64::from(layout.wal_slots) != u64::from(slot) =>
@@ -622,8 +627,7 @@ impl<M: Machine> Replica<M> {
             return self.poll_bootstrap(effects);
         }
         let Recovery { found, traces, bootstrap_poll, .. } = *self.recovery.take().expect("ready");
-        let newborn =
-            bootstrap_poll.is_some_and(|roll| roll.all_peers_were_ready()) || self.incarnation() == 1;
+        let fresh = bootstrap_poll.is_some_and(|roll| roll.all_peers_were_ready()) || self.incarnation() == 1;
         let (certain, ours_through) = self.rebuild_log(&found);
         for (slot, traces) in (0..).zip(traces) {
             self.journal.at_mut(slot).traces = traces;
@@ -637,7 +641,7 @@ impl<M: Machine> Replica<M> {
         self.writes.reset(self.journal.base);
         // Also with an uncertain head, since such a replica rejoins without calling `begin`.
         self.set_scrub_timer();
-        if !newborn {
+        if !fresh {
             self.begin_rollback_check(ours_through);
         }
         self.start_rotation_pass();
@@ -654,9 +658,9 @@ impl<M: Machine> Replica<M> {
                 return self.begin_removal_announcements();
             }
             self.request_rollback_check(effects);
-            return self.look_for_primary(effects);
+            return self.request_start_view(effects);
         }
-        self.begin(newborn, effects);
+        self.begin(fresh, effects);
     }
 
     /// Builds the journal from the slots. Returns whether the head is certain, and the last op whose slot
@@ -704,12 +708,12 @@ impl<M: Machine> Replica<M> {
 
     /// Rejoins in the role that the superblock gives. A former primary does not resume its view (H05),
     /// unless no other replica, not even a standby, can hold entries that it sent but did not write.
-    pub(in crate::vsr) fn begin(&mut self, newborn: bool, effects: &mut Effects) {
+    pub(in crate::vsr) fn begin(&mut self, fresh: bool, effects: &mut Effects) {
         if self.members.get(self.me).is_none() {
             return self.begin_removal_announcements();
         }
         // With a restored log, it would prepare entries before it has seen any peer finish bootstrap.
-        let first_start = newborn && self.members.number == 0 && self.journal.head == 0;
+        let first_start = fresh && self.members.number == 0 && self.journal.head == 0;
         let was_primary = self.primary_of(self.view) == self.me;
         let alone = self.is_alone();
         if self.view == self.log_view && (!was_primary || alone || first_start) {
@@ -725,7 +729,7 @@ impl<M: Machine> Replica<M> {
             self.mark(if between { Mark::RecoverBetweenViews } else { Mark::RecoverWasPrimary });
             self.enter(Status::ViewChange);
             self.ask_view_change(self.view + 1, effects);
-            self.look_for_primary(effects);
+            self.request_start_view(effects);
         }
         // Learn the peers' positions and clocks as early as possible.
         self.on_ping_timer(effects);
@@ -751,7 +755,7 @@ impl<M: Machine> Replica<M> {
 
     /// Offline: the ops in `ops` whose entries this disk cannot supply. Each comes with its expected
     /// digest, if known, and whether the disk corrupted or lost it.
-    pub(crate) fn lacking(
+    pub(crate) fn missing_entries(
         &self,
         ops: RangeInclusive<u64>,
     ) -> impl Iterator<Item = (u64, Option<Digest>, bool)> + '_ {

@@ -37,11 +37,11 @@ stages! {
     /// The answers that the rollback check waits for.
     pub(in crate::vsr) enum Stage {
         /// All other voters, since each may remember something different.
-        Everybody => [Quorum, Refused],
+        AllVoters => [Quorum, Refused],
         /// Enough voters to form a quorum with this replica. It could not commit or elect without them
         /// anyway.
-        Quorum => [Anybody, Refused],
-        Anybody => [Refused],
+        Quorum => [AnyVoter, Refused],
+        AnyVoter => [Refused],
         /// The data file was rolled back, and the replica exits.
         Refused => [],
     }
@@ -49,7 +49,7 @@ stages! {
 
 /// What a replica reported about itself. All of it was durable at the time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Said {
+struct PeerReport {
     incarnation: u64,
     view: u64,
     /// Its log view, and the op up to which it had that log.
@@ -59,31 +59,31 @@ struct Said {
 
 /// What this replica remembers of its peers, and the state of its own rollback check.
 #[derive(Debug)]
-pub(in crate::vsr) struct Recall {
+pub(in crate::vsr) struct RollbackCheck {
     /// The newest report of each voter, kept for that voter's next restart.
-    said: ByMember<Said>,
-    question: Option<Question>,
+    reports: ByMember<PeerReport>,
+    poll: Option<Poll>,
     /// The log view and op up to which peers say this replica once had the log. Its disk may have less.
-    had: (u64, u64),
+    former_head: (u64, u64),
     /// Beyond this op, that log was replaced by the log of a newer view.
     ours_through: u64,
 }
 
 #[derive(Debug)]
-struct Question {
+struct Poll {
     stage: Stage,
     since: Instant,
     /// True for the check at startup, false for the check after a promotion.
     starts: bool,
     /// The superblock's values when the check began.
-    found: Said,
+    found: PeerReport,
     /// Which other voters have answered.
     answered: ByMember<bool>,
     /// The incarnation of each voter that last triggered an extra ping from us.
     asked_back: ByMember<u64>,
 }
 
-impl Said {
+impl PeerReport {
     /// Encoded size in a pong.
     const BYTES: usize = 5 * 8;
 
@@ -139,31 +139,31 @@ impl Said {
     }
 }
 
-impl Recall {
+impl RollbackCheck {
     pub(in crate::vsr) fn new(members: &Members) -> Self {
-        let said = ByMember::new(members.voters(), &Said::default());
-        Self { said, question: None, had: (0, 0), ours_through: u64::MAX }
+        let reports = ByMember::new(members.voters(), &PeerReport::default());
+        Self { reports, poll: None, former_head: (0, 0), ours_through: u64::MAX }
     }
 
     pub(in crate::vsr) fn reshape(&mut self, members: &Members, me: ReplicaId) {
         let others = || members.voters().filter(|id| *id != me);
-        self.said.reshape(members.voters());
-        if let Some(question) = &mut self.question {
-            question.answered.reshape(others());
-            question.asked_back.reshape(others());
+        self.reports.reshape(members.voters());
+        if let Some(poll) = &mut self.poll {
+            poll.answered.reshape(others());
+            poll.asked_back.reshape(others());
         }
     }
 
     /// The op up to which this replica once had the log of `log_view`, excluding what was replaced.
-    pub(in crate::vsr) fn had(&self, log_view: u64) -> u64 {
-        if self.had.0 == log_view { self.had.1.min(self.ours_through) } else { 0 }
+    pub(in crate::vsr) fn former_head(&self, log_view: u64) -> u64 {
+        if self.former_head.0 == log_view { self.former_head.1.min(self.ours_through) } else { 0 }
     }
 }
 
 impl<M: Machine> Replica<M> {
     /// Whether this replica's rollback check is pending.
-    pub(in crate::vsr) fn recalls(&self) -> bool {
-        self.recall.question.is_some()
+    pub(in crate::vsr) fn awaits_rollback_check(&self) -> bool {
+        self.rollback_check.poll.is_some()
     }
 
     /// Starts the check after recovery of an existing replica. Every ping carries the request from now on.
@@ -174,7 +174,7 @@ impl<M: Machine> Replica<M> {
 
     /// Starts the check after a promotion. The disk may be a snapshot from before an earlier promotion.
     pub(in crate::vsr) fn check_rollback_as_voter(&mut self) {
-        if self.recovery.is_none() && !self.recalls() {
+        if self.recovery.is_none() && !self.awaits_rollback_check() {
             self.mark(Mark::RecallAsVoter);
             self.ask_all(false, u64::MAX);
         }
@@ -185,38 +185,38 @@ impl<M: Machine> Replica<M> {
         if others().next().is_none() {
             return;
         }
-        let found = Said::of_superblock(self.superblock.durable());
+        let found = PeerReport::of_superblock(self.superblock.durable());
         let (answered, asked_back) = (ByMember::new(others(), &false), ByMember::new(others(), &0));
-        let (stage, since) = (Stage::Everybody, self.now.mono);
-        (self.recall.had, self.recall.ours_through) = (found.log, ours_through);
-        self.recall.question = Some(Question { stage, since, starts, found, answered, asked_back });
+        let (stage, since) = (Stage::AllVoters, self.now.mono);
+        (self.rollback_check.former_head, self.rollback_check.ours_through) = (found.log, ours_through);
+        self.rollback_check.poll = Some(Poll { stage, since, starts, found, answered, asked_back });
         self.timers.set(Timer::Recall, self.deadline_in(self.timeouts.heartbeat));
     }
 
     /// How many more voters must answer before the rollback check completes. Zero if none is pending.
     #[must_use]
     pub fn recall_waits_for(&self) -> usize {
-        let Some(question) = &self.recall.question else { return 0 };
+        let Some(poll) = &self.rollback_check.poll else { return 0 };
         let quorums = self.members.quorums();
-        let all = question.answered.values().count();
-        let needed = match question.stage {
-            Stage::Everybody => all,
+        let all = poll.answered.values().count();
+        let needed = match poll.stage {
+            Stage::AllVoters => all,
             Stage::Quorum => usize::from(quorums.replication.min(quorums.view_change) - 1).max(1),
-            Stage::Anybody => 1,
+            Stage::AnyVoter => 1,
             Stage::Refused => return all.max(1),
         };
-        needed.min(all).saturating_sub(question.answered.values().filter(|answered| **answered).count())
+        needed.min(all).saturating_sub(poll.answered.values().filter(|answered| **answered).count())
     }
 
     /// Lowers the number of required answers after a timeout, and asks again.
     pub(in crate::vsr) fn on_rollback_check_timer(&mut self, effects: &mut Effects) {
-        let Some(question) = &mut self.recall.question else { return };
+        let Some(poll) = &mut self.rollback_check.poll else { return };
         // A quorum may never answer: of five replicas, two may be down and the link to a third cut.
-        let is_overdue = self.now.mono.since(question.since) >= self.protocol_timeouts.rollback_check;
-        match question.stage {
-            Stage::Everybody => question.stage.enter(Stage::Quorum),
-            Stage::Quorum if is_overdue => question.stage.enter(Stage::Anybody),
-            Stage::Quorum | Stage::Anybody | Stage::Refused => {}
+        let is_overdue = self.now.mono.since(poll.since) >= self.protocol_timeouts.rollback_check;
+        match poll.stage {
+            Stage::AllVoters => poll.stage.enter(Stage::Quorum),
+            Stage::Quorum if is_overdue => poll.stage.enter(Stage::AnyVoter),
+            Stage::Quorum | Stage::AnyVoter | Stage::Refused => {}
         }
         let again = if is_overdue { self.timeouts.ping } else { self.timeouts.heartbeat };
         self.timers.set(Timer::Recall, self.deadline_in(again));
@@ -226,8 +226,8 @@ impl<M: Machine> Replica<M> {
 
     /// Pings the voters that have not answered.
     pub(in crate::vsr) fn request_rollback_check(&self, effects: &mut Effects) {
-        let Some(question) = &self.recall.question else { return };
-        for (id, _) in question.answered.iter().filter(|(_, answered)| !**answered) {
+        let Some(poll) = &self.rollback_check.poll else { return };
+        for (id, _) in poll.answered.iter().filter(|(_, answered)| !**answered) {
             self.ping(id, effects);
         }
     }
@@ -236,7 +236,7 @@ impl<M: Machine> Replica<M> {
         if self.recall_waits_for() > 0 {
             return;
         }
-        if self.recall.question.take().is_none() {
+        if self.rollback_check.poll.take().is_none() {
             return;
         }
         self.timers.clear(Timer::Recall);
@@ -244,48 +244,52 @@ impl<M: Machine> Replica<M> {
         self.acks.request();
         self.view_change_settled(effects);
         if self.status != Status::Normal {
-            self.look_for_primary(effects);
+            self.request_start_view(effects);
         }
     }
 
     /// Records what a voter's frame reports about its sender.
     pub(in crate::vsr) fn remember(&mut self, from: ReplicaId, header: &FrameHeader) {
-        if let Some(said) = Said::of(header)
-            && let Some(known) = self.recall.said.get_mut(from)
+        if let Some(reported) = PeerReport::of(header)
+            && let Some(known) = self.rollback_check.reports.get_mut(from)
         {
-            known.add(&said);
+            known.add(&reported);
         }
     }
 
     /// Whether this replica remembers a later view, log view or checkpoint of `of` than `superblock` has.
     #[must_use]
     pub fn heard_beyond(&self, of: ReplicaId, superblock: &Superblock) -> bool {
-        self.recall.said.get(of).is_some_and(|said| said.is_beyond(&Said::of_superblock(superblock)))
+        self.rollback_check
+            .reports
+            .get(of)
+            .is_some_and(|reported| reported.is_beyond(&PeerReport::of_superblock(superblock)))
     }
 
     /// Whether the pong must carry what we remember of the sender: it asks, or we know a later incarnation
     /// of it. If the ping is merely a delayed one from a dead process, the answer tells the current process
     /// nothing new.
     pub(in crate::vsr) fn needs_rollback_report(&self, from: ReplicaId, ping: &FrameHeader) -> bool {
-        let later = |said: &Said| said.incarnation > ping.incarnation.get();
-        ping.flags.get() & ROLLBACK_CHECK_PENDING != 0 || self.recall.said.get(from).is_some_and(later)
+        let later = |reported: &PeerReport| reported.incarnation > ping.incarnation.get();
+        ping.flags.get() & ROLLBACK_CHECK_PENDING != 0
+            || self.rollback_check.reports.get(from).is_some_and(later)
     }
 
     /// Encodes what we remember of a replica, for a pong. `None` without a buffer; the peer asks again.
     pub(in crate::vsr) fn rollback_report_of(&self, of: ReplicaId) -> Option<SharedBuffer> {
-        let said = self.recall.said.get(of).copied().unwrap_or_default();
-        let mut draft = self.pool.draft(Said::BYTES)?;
-        draft.extend(&said.encode()).ok()?;
+        let reported = self.rollback_check.reports.get(of).copied().unwrap_or_default();
+        let mut draft = self.pool.draft(PeerReport::BYTES)?;
+        draft.extend(&reported.encode()).ok()?;
         Some(draft.seal())
     }
 
     /// Pings a peer that has just started and whose answer we need, once per incarnation of that peer.
     pub(in crate::vsr) fn ask_back(&mut self, from: ReplicaId, ping: &FrameHeader, effects: &mut Effects) {
         let (incarnation, comes) = (ping.incarnation.get(), ping.flags.get() & ROLLBACK_CHECK_PENDING != 0);
-        let Some(question) = self.recall.question.as_mut().filter(|_| comes) else { return };
-        let is_missing = question.answered.get(from) == Some(&false);
-        if is_missing && question.asked_back.get(from) != Some(&incarnation) {
-            question.asked_back.set(from, incarnation);
+        let Some(poll) = self.rollback_check.poll.as_mut().filter(|_| comes) else { return };
+        let is_missing = poll.answered.get(from) == Some(&false);
+        if is_missing && poll.asked_back.get(from) != Some(&incarnation) {
+            poll.asked_back.set(from, incarnation);
             self.ping(from, effects);
         }
     }
@@ -302,28 +306,26 @@ impl<M: Machine> Replica<M> {
         if pong.payload.is_none() {
             return true;
         }
-        let Ok(said) = Said::decode(pong.body()) else {
+        let Ok(reported) = PeerReport::decode(pong.body()) else {
             self.ignore(Ignored::Malformed);
             return true;
         };
-        let now = Said::of_superblock(self.superblock.durable());
-        let (found, starts, answers) = match &self.recall.question {
-            Some(question) => {
-                (question.found, question.starts, asked.is_some_and(|asked| asked >= question.since))
-            }
+        let now = PeerReport::of_superblock(self.superblock.durable());
+        let (found, starts, answers) = match &self.rollback_check.poll {
+            Some(poll) => (poll.found, poll.starts, asked.is_some_and(|asked| asked >= poll.since)),
             None => (now, false, false),
         };
         // Peers remember nothing that a process sends during its startup check, so a record of our
         // incarnation came from another process. That does not hold after a promotion.
-        let is_other = starts && answers && said.incarnation == now.incarnation;
-        let is_later = said.incarnation > now.incarnation || is_other;
-        if is_later || said.is_beyond(&found) {
+        let is_other = starts && answers && reported.incarnation == now.incarnation;
+        let is_later = reported.incarnation > now.incarnation || is_other;
+        if is_later || reported.is_beyond(&found) {
             self.refuse_older_file(effects);
             return false;
         }
-        self.note_had(said.log);
-        if let Some(question) = self.recall.question.as_mut().filter(|_| answers) {
-            question.answered.set(from, true);
+        self.note_former_head(reported.log);
+        if let Some(poll) = self.rollback_check.poll.as_mut().filter(|_| answers) {
+            poll.answered.set(from, true);
             self.try_finish_rollback_check(effects);
         }
         true
@@ -331,12 +333,12 @@ impl<M: Machine> Replica<M> {
 
     /// Records that this replica once had the log of `log_view` up to `op`. Answers that arrive after the
     /// check count too, since that peer may be the only one that knows.
-    fn note_had(&mut self, (log_view, op): (u64, u64)) {
-        if log_view != self.recall.had.0 {
+    fn note_former_head(&mut self, (log_view, op): (u64, u64)) {
+        if log_view != self.rollback_check.former_head.0 {
             return;
         }
-        self.recall.had.1 = self.recall.had.1.max(op);
-        if self.recall.had(log_view) > self.journal.head {
+        self.rollback_check.former_head.1 = self.rollback_check.former_head.1.max(op);
+        if self.rollback_check.former_head(log_view) > self.journal.head {
             self.mark(Mark::RecallShort);
         }
     }
@@ -344,28 +346,29 @@ impl<M: Machine> Replica<M> {
     /// Records that `chosen` (descending) replaces our log, before the superblock says so. If ours is from
     /// an older view, whatever we had beyond the common prefix was never committed. No view change may wait
     /// for it, even if the view that `chosen` is meant for never starts.
-    pub(in crate::vsr) fn give_up_for(&mut self, log_view: u64, chosen: &[EntryHeader]) {
-        if log_view <= self.recall.had.0 {
+    pub(in crate::vsr) fn note_replaced_by(&mut self, log_view: u64, chosen: &[EntryHeader]) {
+        if log_view <= self.rollback_check.former_head.0 {
             return;
         }
         let is_other = |header: &&EntryHeader| {
             let ours = self.journal.digest(header.op.get());
-            header.view.get() > self.recall.had.0 || ours.is_some_and(|ours| ours != header.digest())
+            header.view.get() > self.rollback_check.former_head.0
+                || ours.is_some_and(|ours| ours != header.digest())
         };
         let other = chosen.iter().rfind(is_other).map(|header| header.op.get() - 1);
         let shared = other.unwrap_or_else(|| chosen[0].op.get());
-        self.recall.ours_through = self.recall.ours_through.min(shared);
+        self.rollback_check.ours_through = self.rollback_check.ours_through.min(shared);
     }
 
     /// Exits, because peers remember state that this file does not have.
     fn refuse_older_file(&mut self, effects: &mut Effects) {
         self.mark(Mark::RecallRefused);
-        if let Some(question) = &mut self.recall.question
-            && question.stage != Stage::Refused
+        if let Some(poll) = &mut self.rollback_check.poll
+            && poll.stage != Stage::Refused
         {
-            question.stage.enter(Stage::Refused);
+            poll.stage.enter(Stage::Refused);
         }
-        let starts = self.recall.question.as_ref().is_none_or(|question| question.starts);
+        let starts = self.rollback_check.poll.as_ref().is_none_or(|poll| poll.starts);
         effects.push(Effect::Stop(if starts { Fatal::FileOlder } else { Fatal::FormattedAnew }));
     }
 
@@ -376,7 +379,7 @@ impl<M: Machine> Replica<M> {
         best: &DoViewChange,
         shown: &[&DoViewChange],
     ) -> bool {
-        let had_next = |log: &&&DoViewChange| log.log_view == best.log_view && log.had > best.head();
+        let had_next = |log: &&&DoViewChange| log.log_view == best.log_view && log.former_head > best.head();
         let witnesses = shown.iter().filter(had_next).count();
         let others = shown.len() - witnesses;
         // That log may lack the change to our membership. The missing entries were then held by the old

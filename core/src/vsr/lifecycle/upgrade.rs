@@ -25,7 +25,7 @@ pub use crate::shard::release::{Releases, WrongRelease};
 /// What a member's newest process reported: the release that it supports, and the view and op it
 /// acknowledged.
 #[derive(Clone, Copy, Debug, Default)]
-struct Said {
+struct MemberReport {
     incarnation: u64,
     newest: u32,
     at: Instant,
@@ -46,7 +46,7 @@ pub(in crate::vsr) struct Known {
 #[derive(Debug)]
 pub(in crate::vsr) struct Release {
     pub(in crate::vsr) binary: Releases,
-    said: ByMember<Said>,
+    reports: ByMember<MemberReport>,
     /// Op and release of the first entry in this view that was rejected as too new.
     beyond: Option<(u64, u32)>,
     /// The release that this replica would need to continue. Once set, the replica exits.
@@ -55,11 +55,11 @@ pub(in crate::vsr) struct Release {
 
 impl Release {
     pub(in crate::vsr) fn new(binary: Releases, members: impl Iterator<Item = ReplicaId>) -> Self {
-        Self { binary, said: ByMember::new(members, &Said::default()), beyond: None, needed: None }
+        Self { binary, reports: ByMember::new(members, &MemberReport::default()), beyond: None, needed: None }
     }
 
     pub(in crate::vsr) fn reshape(&mut self, members: impl Iterator<Item = ReplicaId>) {
-        self.said.reshape(members);
+        self.reports.reshape(members);
     }
 
     /// Forgets the rejected entry, which the next view may drop.
@@ -68,8 +68,8 @@ impl Release {
     }
 
     /// The newest release that a member supports; zero if it has not reported.
-    pub(in crate::vsr) fn said_by(&self, member: ReplicaId) -> u32 {
-        self.said.get(member).map_or(0, |said| said.newest)
+    pub(in crate::vsr) fn reported_release(&self, member: ReplicaId) -> u32 {
+        self.reports.get(member).map_or(0, |report| report.newest)
     }
 }
 
@@ -102,13 +102,13 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn note_release(&mut self, from: ReplicaId, header: &FrameHeader) {
         let (incarnation, newest, at) = (header.incarnation.get(), header.newest_release(), self.now.mono);
         let one_counts = self.windows.holds().1 > 0;
-        let counts = |known: &&mut Said| one_counts || incarnation >= known.incarnation;
-        let Some(known) = self.release.said.get_mut(from).filter(counts) else { return };
+        let counts = |known: &&mut MemberReport| one_counts || incarnation >= known.incarnation;
+        let Some(known) = self.release.reports.get_mut(from).filter(counts) else { return };
         let mut acknowledged = if incarnation == known.incarnation { known.acknowledged } else { (0, 0) };
         if header.command() == Command::PrepareOk {
             acknowledged = acknowledged.max((header.view.get(), header.op.get()));
         }
-        *known = Said { incarnation, newest, at, acknowledged };
+        *known = MemberReport { incarnation, newest, at, acknowledged };
     }
 
     pub(in crate::vsr) fn known_of(&self, member: ReplicaId) -> Known {
@@ -116,18 +116,19 @@ impl<M: Machine> Replica<M> {
             let (acknowledged, runs) = (self.writes.durable_op(), self.advertised_release());
             return Known { acknowledged, runs, silent: Some(Duration::ZERO) };
         }
-        let Some(said) = self.release.said.get(member).filter(|said| said.newest > 0) else {
+        let Some(report) = self.release.reports.get(member).filter(|report| report.newest > 0) else {
             return Known::default();
         };
-        let (view, op) = said.acknowledged;
+        let (view, op) = report.acknowledged;
         let acknowledged = if self.is_primary() && view == self.view { op } else { 0 };
-        Known { acknowledged, runs: said.newest, silent: Some(self.now.mono.since(said.at)) }
+        Known { acknowledged, runs: report.newest, silent: Some(self.now.mono.since(report.at)) }
     }
 
     /// Whether a member has advertised support for a release.
     pub(in crate::vsr) fn runs_release(&self, member: ReplicaId, release: u32) -> bool {
-        let said = if member == self.me { self.advertised_release() } else { self.release.said_by(member) };
-        said >= release
+        let report =
+            if member == self.me { self.advertised_release() } else { self.release.reported_release(member) };
+        report >= release
     }
 
     /// Whether an upgrade is queued, or is in the log and not executed.
@@ -139,9 +140,9 @@ impl<M: Machine> Replica<M> {
     /// Whether every member recently advertised the release after that of the head.
     fn all_run_next(&self) -> bool {
         let next = self.release_of_head() + 1;
-        let (now, patience) = (self.now.mono, self.peer_timeout());
+        let (now, timeout) = (self.now.mono, self.peer_timeout());
         let recent = |id: ReplicaId| {
-            id == self.me || self.release.said.get(id).is_some_and(|said| now.since(said.at) < patience)
+            id == self.me || self.release.reports.get(id).is_some_and(|report| now.since(report.at) < timeout)
         };
         self.members.ids().all(|id| self.runs_release(id, next) && recent(id))
     }

@@ -19,36 +19,40 @@
 
 use super::progress::Acked;
 use crate::machine::Machine;
-use crate::vsr::checkpoint::pacer::STILL;
+use crate::vsr::checkpoint::pacer::STALL_TIMEOUT;
 use crate::vsr::replica::Replica;
 
 impl<M: Machine> Replica<M> {
     /// The soft op limit of this replica.
-    pub(in crate::vsr) fn room(&self) -> u64 {
-        let (wall, work) = (self.journal.wall(), self.checkpoint_progress());
-        if work.is_some_and(|work| work.stands_still(self.now.mono)) {
-            return wall;
+    pub(in crate::vsr) fn soft_op_limit(&self) -> u64 {
+        let (op_limit, work) = (self.journal.op_limit(), self.checkpoint_progress());
+        if work.is_some_and(|work| work.is_stalled(self.now.mono)) {
+            return op_limit;
         }
-        let done = |whole| work.map_or(whole, |work| work.done(whole));
-        wall.min(self.op_expected_at(|whole| whole.div_ceil(4) + done(whole)))
+        let done = |total| work.map_or(total, |work| work.done(total));
+        op_limit.min(self.op_expected_at(|total| total.div_ceil(4) + done(total)))
     }
 
     /// Primary: the highest op that both this replica and a quorum allow. A peer without a recent report is
     /// assumed to allow its hard limit, because the report may have been lost. No primary could commit
     /// beyond a quorum's hard limits, so such entries are not prepared and cause no abdication (H35).
     pub(in crate::vsr) fn shard_soft_op_limit(&self) -> u64 {
-        let own = self.room();
+        let own = self.soft_op_limit();
         let mut rooms = [0; 7];
         let counted = self.members.voters().filter(|id| self.reconfiguration.counts(*id));
-        let said = counted.map(|id| match self.progress.of(id) {
+        let acked = counted.map(|id| match self.progress.of(id) {
             _ if id == self.me => own,
-            Some(said) if said.room > 0 && self.now.mono.since(said.soft_limit_at) <= STILL => said.room,
-            Some(said) => {
-                said.checkpoint.map_or(u64::MAX, |checkpoint| self.journal.op_limit_after(checkpoint))
+            Some(acked)
+                if acked.soft_limit > 0 && self.now.mono.since(acked.soft_limit_at) <= STALL_TIMEOUT =>
+            {
+                acked.soft_limit
+            }
+            Some(acked) => {
+                acked.checkpoint.map_or(u64::MAX, |checkpoint| self.journal.op_limit_after(checkpoint))
             }
             None => u64::MAX,
         });
-        rooms.iter_mut().zip(said).for_each(|(into, room)| *into = room);
+        rooms.iter_mut().zip(acked).for_each(|(into, limit)| *into = limit);
         rooms.sort_unstable_by(|a, b| b.cmp(a));
         own.min(rooms[usize::from(self.members.quorums().replication) - 1])
     }
@@ -61,7 +65,7 @@ impl<M: Machine> Replica<M> {
         let has_room = |acked: &Acked| {
             acked.checkpoint.is_some_and(|checkpoint| next <= self.journal.op_limit_after(checkpoint))
         };
-        self.pipeline.has_queued() && !self.journal.has_room(next) && self.holds_for_peer_quorum(has_room)
+        self.pipeline.has_queued() && !self.journal.has_slot_for(next) && self.holds_for_peer_quorum(has_room)
     }
 
     /// How many entries may be in flight. This is the full pipeline unless a live backup is about to fall
@@ -82,6 +86,6 @@ impl<M: Machine> Replica<M> {
     /// Backup: whether our soft limit has risen and the primary may be waiting for it.
     pub(in crate::vsr) fn soft_op_limit_rose(&self) -> bool {
         let may_wait = self.acks.op_limit() < self.journal.head + u64::from(self.config.pipeline);
-        may_wait && self.room() > self.acks.op_limit()
+        may_wait && self.soft_op_limit() > self.acks.op_limit()
     }
 }

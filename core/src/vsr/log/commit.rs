@@ -29,7 +29,7 @@ use crate::wire::flags::eviction::SESSION_EXPIRED;
 /// Maximum number of entries executed per turn while later ones are still being read from disk.
 const BEHIND_MAX: usize = 2;
 /// Execution counts as stalled once a committed entry has waited this long, longer than a disk read takes.
-const STANDS_STILL: Duration = Duration::from_millis(100);
+const STALL_TIMEOUT: Duration = Duration::from_millis(100);
 
 stages! {
     /// The stage of the next entry to execute.
@@ -80,7 +80,7 @@ impl<M: Machine> Replica<M> {
 
     /// Whether execution has stalled here, for any reason. Other replicas may already know the results.
     pub(in crate::vsr) fn is_execution_stalled(&self) -> bool {
-        self.commit.waits.is_some_and(|(_, since)| self.now.mono.since(since) >= STANDS_STILL)
+        self.commit.waits.is_some_and(|(_, since)| self.now.mono.since(since) >= STALL_TIMEOUT)
     }
 
     /// Runs the current stage. Returns the next stage, or `None` if it has to wait.
@@ -96,7 +96,7 @@ impl<M: Machine> Replica<M> {
                 Some(Stage::Publishing)
             }
             Stage::Publishing => {
-                self.let_go(next - 1, effects);
+                self.finish_entry(next - 1, effects);
                 Some(Stage::Idle)
             }
         }
@@ -159,7 +159,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Publishes an executed entry, releases its resources and reads ahead.
-    fn let_go(&mut self, op: u64, effects: &mut Effects) {
+    fn finish_entry(&mut self, op: u64, effects: &mut Effects) {
         self.forget_in_flight(op);
         self.publish(op, effects);
         self.drop_old_entry(op);
@@ -211,8 +211,8 @@ impl<M: Machine> Replica<M> {
         let session = self.sessions.of_client(client).expect("registered").session;
         if self.is_primary() {
             let now = self.now.mono;
-            self.edges.heard.retain(|(of, _)| *of != client);
-            self.edges.heard.push((client, now));
+            self.edges.last_seen.retain(|(of, _)| *of != client);
+            self.edges.last_seen.push((client, now));
         }
         if self.answers(client) {
             self.send_registered(client, session, effects);
@@ -221,7 +221,7 @@ impl<M: Machine> Replica<M> {
 
     fn execute_expire(&mut self, at: &mut At, client: u64, session: u64, effects: &mut Effects) {
         if self.sessions.remove(client, session) {
-            self.edges.heard.retain(|(of, _)| *of != client);
+            self.edges.last_seen.retain(|(of, _)| *of != client);
             self.mark(Mark::SessionExpired);
             at.index += self.machine.session_closed(*at, session, &mut self.scratch.feed);
             if self.answers(client) {

@@ -199,13 +199,13 @@ impl Journal {
     }
 
     /// This replica's op limit.
-    pub(in crate::vsr) fn wall(&self) -> u64 {
+    pub(in crate::vsr) fn op_limit(&self) -> u64 {
         self.op_limit_after(self.base)
     }
 
     /// Whether `op` is above the checkpoint and within the op limit.
-    pub(in crate::vsr) fn has_room(&self, op: u64) -> bool {
-        op > self.base && op <= self.wall()
+    pub(in crate::vsr) fn has_slot_for(&self, op: u64) -> bool {
+        op > self.base && op <= self.op_limit()
     }
 
     /// Whether `op` has a slot: the checkpoint covers whatever it would overwrite.
@@ -215,8 +215,8 @@ impl Journal {
 
     /// Updates the interval ends from the known headers after the checkpoint.
     fn count_ends(&mut self) {
-        let goes_on = |(op, digest)| op >= self.base && self.digest(op) == Some(digest);
-        if !self.ends.last().is_some_and(goes_on) {
+        let continues = |(op, digest)| op >= self.base && self.digest(op) == Some(digest);
+        if !self.ends.last().is_some_and(continues) {
             // The checkpoint's digest comes from its own header or from the parent of the next entry.
             let root = self.digest(self.base).or_else(|| Some(self.header(self.base + 1)?.parent));
             // If the log does not reach down to the checkpoint, no end is known. Drop those of the old log.
@@ -255,14 +255,14 @@ impl Journal {
             self.base
         );
         assert_eq!(Some(header.parent), self.digest(self.head), "the chain is never broken (I09)");
-        self.know(header, digest);
+        self.set_header(header, digest);
         self.head = op;
         self.low = self.low.max((op + 1).saturating_sub(self.slots()));
         self.count_ends();
     }
 
     /// Records which entry belongs to an op.
-    fn know(&mut self, header: EntryHeader, digest: Digest) {
+    fn set_header(&mut self, header: EntryHeader, digest: Digest) {
         let slot = self.place_mut(header.op.get());
         if slot.digest != Some(digest) {
             slot.entry = None;
@@ -278,7 +278,7 @@ impl Journal {
         if op + 1 != self.low || digest != parent || !self.has_place(op) {
             return false;
         }
-        self.know(header, digest);
+        self.set_header(header, digest);
         self.low = op;
         self.relink();
         self.count_ends();
@@ -314,7 +314,7 @@ impl Journal {
         }
         let base = self.base;
         for header in suffix.iter().filter(|header| header.op.get() > base) {
-            self.know(*header, header.digest());
+            self.set_header(*header, header.digest());
         }
         self.head = head;
         if !links {
@@ -348,12 +348,12 @@ impl Journal {
     pub(in crate::vsr) fn restart_at(&mut self, root: &EntryHeader) {
         let (op, digest) = (root.op.get(), root.digest());
         self.base = op;
-        let goes_on = if op >= self.low {
+        let continues = if op >= self.low {
             self.digest(op) == Some(digest)
         } else {
             self.low > op + 1 || self.header(self.low).is_some_and(|lowest| lowest.parent == digest)
         };
-        if !goes_on {
+        if !continues {
             for slot in &mut self.slots {
                 (slot.header, slot.digest, slot.entry) = (None, None, None);
             }
@@ -457,11 +457,11 @@ mod tests {
             (log[at].size, log[at].parent) = (size.into(), log[at - 1].digest());
         }
         let mut journal = Journal::new(layout, &log[0]);
-        assert_eq!(journal.wall(), 64, "nothing is known of what comes");
+        assert_eq!(journal.op_limit(), 64, "nothing is known of what comes");
         log[1..].iter().for_each(|header| journal.append(*header, header.digest()));
-        assert_eq!((journal.wall(), journal.op_limit_after(6), journal.op_limit_after(39)), (6, 12, 103));
+        assert_eq!((journal.op_limit(), journal.op_limit_after(6), journal.op_limit_after(39)), (6, 12, 103));
         journal.base = 3;
-        assert_eq!((journal.wall(), journal.has_room(9), journal.has_room(10)), (9, true, false));
+        assert_eq!((journal.op_limit(), journal.has_slot_for(9), journal.has_slot_for(10)), (9, true, false));
 
         // A newer view's log arrives top first. The ends of the previous log do not apply to it.
         let mut journal = Journal::new(layout, &log[0]);
@@ -471,9 +471,9 @@ mod tests {
         }
         let suffix: Vec<EntryHeader> = log[20..].iter().rev().copied().collect();
         journal.install(&suffix, 0);
-        assert_eq!(journal.wall(), 64);
+        assert_eq!(journal.op_limit(), 64);
         assert!(log[1..20].iter().rev().all(|header| journal.extend_down(*header)));
-        assert_eq!(journal.wall(), 6);
+        assert_eq!(journal.op_limit(), 6);
     }
 
     #[test]
@@ -542,6 +542,6 @@ mod tests {
         let mut journal = knows_above(&log[..20], 5);
         journal.restart_at(&log[25]);
         assert_eq!((journal.base, journal.low, journal.head), (25, 25, 25));
-        assert_eq!(journal.wall(), 25 + 64, "nothing is known of what follows");
+        assert_eq!(journal.op_limit(), 25 + 64, "nothing is known of what follows");
     }
 }

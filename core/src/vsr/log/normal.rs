@@ -28,7 +28,7 @@ use crate::wire::frame::{Command, Frame};
 /// With fewer entries than this in flight, a small batch is prepared without waiting for more requests.
 const EAGER: u64 = 2;
 /// A batch of this many bytes, or of half an entry, outweighs the fixed cost of an entry and never waits.
-const WORTHWHILE: usize = 32 * 1024;
+const FULL_BATCH: usize = 32 * 1024;
 
 impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn on_request(&mut self, edge: EdgeId, frame: &Frame, effects: &mut Effects) {
@@ -37,7 +37,7 @@ impl<M: Machine> Replica<M> {
             if frame.payload.as_ref().is_none_or(|payload| well_formed(payload, edge).is_none()) {
                 return self.ignore(Ignored::Malformed);
             }
-            if !self.pass_on(edge, frame, effects) {
+            if !self.forward(edge, frame, effects) {
                 self.send_pong_client(edge, frame, effects);
             }
             return;
@@ -64,7 +64,7 @@ impl<M: Machine> Replica<M> {
             self.admit_commands(edge, (&request, frame), effects)
         };
         if admitted {
-            self.enqueue(Pending::Request { client, number, payload, came: self.now.mono });
+            self.enqueue(Pending::Request { client, number, payload, arrived: self.now.mono });
         }
     }
 
@@ -208,15 +208,15 @@ impl<M: Machine> Replica<M> {
         // Reset, so that only a lack of buffers counts as starvation.
         let mut starved = self.fitness.starved.take();
         while self.pipeline.has_queued() && self.admits_entries() {
-            let flying = self.journal.head - self.commit_max;
-            let wanted = flying < EAGER
-                || self.next_entry_size() >= WORTHWHILE.min(self.config.layout.entry_max() / 2);
+            let in_flight = self.journal.head - self.commit_max;
+            let wanted = in_flight < EAGER
+                || self.next_entry_size() >= FULL_BATCH.min(self.config.layout.entry_max() / 2);
             let allowed = self.pipeline_allowed();
-            if wanted && allowed <= flying && allowed < u64::from(self.config.pipeline) {
+            if wanted && allowed <= in_flight && allowed < u64::from(self.config.pipeline) {
                 self.mark(Mark::PipelineHeld);
             }
             let next = self.journal.head + 1;
-            if !wanted || flying >= allowed || !self.journal.has_room(next) {
+            if !wanted || in_flight >= allowed || !self.journal.has_slot_for(next) {
                 return;
             }
             if next > self.shard_soft_op_limit() {
@@ -242,10 +242,10 @@ impl<M: Machine> Replica<M> {
         let mut upgrade = 0;
         while let Some(pending) = self.pipeline.pop(max - draft.len()) {
             match pending {
-                Pending::Request { client, number, payload, came } => {
+                Pending::Request { client, number, payload, arrived } => {
                     draft.extend(&payload).expect("measured");
                     self.pipeline.on_batched(op, client, number);
-                    let waited = self.now.mono.since(came);
+                    let waited = self.now.mono.since(arrived);
                     self.measures_mut().batch_wait.record(waited);
                     self.stages_mut().batch_wait += u64::try_from(waited.as_nanos()).unwrap_or(u64::MAX);
                     self.stages_mut().requests += 1;
@@ -305,7 +305,7 @@ impl<M: Machine> Replica<M> {
         let frame = self.prepare_frame(op, false).expect("just appended");
         self.broadcast(&frame, effects);
         self.write_entry(op, effects);
-        self.timers.hasten(Timer::Resend, self.deadline_in(self.resend_after()));
+        self.timers.set_if_earlier(Timer::Resend, self.deadline_in(self.resend_after()));
         self.timers.set(Timer::Heartbeat, self.deadline_in(self.timeouts.heartbeat));
     }
 
@@ -406,11 +406,11 @@ impl<M: Machine> Replica<M> {
             return;
         }
         // A new view may install a log that goes beyond our op limit.
-        let through = self.writes.durable_op().min(self.journal.wall());
+        let through = self.writes.durable_op().min(self.journal.op_limit());
         if self.is_primary() {
             self.note_acked(self.me, through);
             self.count_quorum();
-        } else if !self.recalls() {
+        } else if !self.awaits_rollback_check() {
             // Always clear the flag: one acknowledgement serves both purposes.
             let due = self.acks.take_due() || self.soft_op_limit_rose();
             if due || through > self.acks.acknowledged() {
@@ -424,7 +424,7 @@ impl<M: Machine> Replica<M> {
         let mut frame = self.frame(Command::PrepareOk);
         frame.header.op = through.into();
         frame.header.set_entry_digest(digest.half());
-        let op_limit = self.room();
+        let op_limit = self.soft_op_limit();
         self.acks.sent(through, op_limit);
         let disk = self.superblock.durable().disk;
         frame.header.set_backup_storage(BackupStorage { op_limit, disk });
@@ -484,7 +484,7 @@ impl<M: Machine> Replica<M> {
     fn announce_commit(&mut self) {
         let delay = self.protocol_timeouts.commit_notice;
         if !delay.is_zero() && self.commit_max == self.journal.head {
-            self.timers.hasten(Timer::Heartbeat, self.deadline_in(delay));
+            self.timers.set_if_earlier(Timer::Heartbeat, self.deadline_in(delay));
         }
     }
 
@@ -536,7 +536,7 @@ impl<M: Machine> Replica<M> {
             return self.ignore(Ignored::NotNow);
         }
         let following = self.is_backup() && self.sync.is_none();
-        if !following || !self.journal.has_room(op) {
+        if !following || !self.journal.has_slot_for(op) {
             if following {
                 self.mark(Mark::PrepareWithoutRoom);
             }
@@ -595,7 +595,7 @@ impl<M: Machine> Replica<M> {
         }
         if self.status == Status::ViewChange {
             // The view has begun without us.
-            return self.heard_of_view(self.view, effects);
+            return self.on_view_seen(self.view, effects);
         }
         if !self.is_backup() || from != self.primary_of(self.view) {
             return self.ignore(Ignored::NotNow);
@@ -624,7 +624,7 @@ impl<M: Machine> Replica<M> {
             return;
         }
         self.ask_round_again(effects);
-        self.make_room();
+        self.reclaim_space();
         self.send_heartbeat(effects);
     }
 
@@ -663,7 +663,7 @@ impl<M: Machine> Replica<M> {
         // Any replica in our view reports commits of our log, including a backup that answers a repair.
         self.commit_max = self.commit_max.max(commit);
         if alive && self.is_backup() && from == self.primary_of(self.view) {
-            self.heard_primary();
+            self.note_primary_alive();
         }
     }
 
@@ -678,7 +678,7 @@ impl<M: Machine> Replica<M> {
         }
         if view > self.view {
             self.ignore(Ignored::NewerView);
-            self.heard_of_view(view, effects);
+            self.on_view_seen(view, effects);
             return false;
         }
         true
@@ -704,10 +704,10 @@ pub(in crate::vsr) fn well_formed(payload: &[u8], edge: EdgeId) -> Option<(Reque
         RequestKind::Register => request.number.get() == 0 && commands.is_empty(),
         RequestKind::Expire | RequestKind::Reconfigure | RequestKind::Upgrade => false,
     };
-    let whole = request.client.get() == edge.0
+    let is_valid = request.client.get() == edge.0
         && request.size.get() as usize == commands.len()
         && request.digest.get() == RequestHeader::digest_of(commands);
-    (numbered && whole).then_some((request, commands))
+    (numbered && is_valid).then_some((request, commands))
 }
 
 /// A request that the primary makes itself.

@@ -18,8 +18,8 @@ use crate::wire::entry::REQUEST_HEADER;
 /// A request that waits to be put into a log entry.
 #[derive(Debug)]
 pub(in crate::vsr) enum Pending {
-    /// A request of an edge, which arrived at `came`.
-    Request { client: u64, number: u64, payload: SharedBuffer, came: Instant },
+    /// A request of an edge, which arrived at `arrived`.
+    Request { client: u64, number: u64, payload: SharedBuffer, arrived: Instant },
     /// The members from the next entry on. An empty body makes an entry that changes nothing.
     Reconfigure { body: Vec<u8> },
     /// The end of a session whose lease has expired.

@@ -17,7 +17,7 @@ pub(in crate::vsr) struct Acked {
     /// When `op` last rose.
     pub(in crate::vsr) at: Instant,
     /// The soft op limit in its last acknowledgement, or zero before the first.
-    pub(in crate::vsr) room: u64,
+    pub(in crate::vsr) soft_limit: u64,
     /// When that acknowledgement arrived.
     pub(in crate::vsr) soft_limit_at: Instant,
     /// The op of its checkpoint.
@@ -83,7 +83,7 @@ impl Progress {
     /// Records the soft op limit and the disk that came with an acknowledgement.
     pub(in crate::vsr) fn on_storage(&mut self, member: ReplicaId, storage: BackupStorage, now: Instant) {
         if let Some(acked) = self.acked.get_mut(member) {
-            (acked.room, acked.soft_limit_at, acked.disk) = (storage.op_limit, now, storage.disk);
+            (acked.soft_limit, acked.soft_limit_at, acked.disk) = (storage.op_limit, now, storage.disk);
         }
     }
 

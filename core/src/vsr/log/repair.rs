@@ -38,15 +38,15 @@ const ATTEMPTS: u64 = 8;
 #[derive(Debug, Default)]
 pub(in crate::vsr) struct Repair {
     /// The highest head that a peer reported.
-    heard_head: u64,
+    peer_head: u64,
     /// Ops that were requested and have not arrived.
     outstanding: Vec<u64>,
     /// Timeouts since the log was last complete. Used to spread requests over peers.
     attempts: u64,
     /// The first missing op at the last timeout, and the number of consecutive timeouts with that op.
-    in_vain: (u64, u64),
+    failures: (u64, u64),
     /// The first op above the checkpoint whose entry was durable here and is now corrupt.
-    rotten: Option<u64>,
+    corrupt: Option<u64>,
     reads: Vec<SlotRead>,
 }
 
@@ -62,11 +62,11 @@ struct SlotRead {
 
 impl Repair {
     pub(in crate::vsr) fn behind(&mut self, head: u64) {
-        self.heard_head = self.heard_head.max(head);
+        self.peer_head = self.peer_head.max(head);
     }
 
     /// Whether one more slot may be read: for a peer, or to execute its entry.
-    fn has_place(&self, peer: Option<ReplicaId>) -> bool {
+    fn can_read(&self, peer: Option<ReplicaId>) -> bool {
         let reads_for = |peer| self.reads.iter().filter(|read| read.peers.contains(&peer)).count();
         let for_peers = self.reads.iter().filter(|read| !read.peers.is_empty()).count();
         let fair = |peer| for_peers < READS_FOR_PEERS && reads_for(peer) < BUDGET;
@@ -80,21 +80,21 @@ impl Repair {
 
     /// Abandons all outstanding requests.
     pub(in crate::vsr) fn restart(&mut self) {
-        self.heard_head = 0;
+        self.peer_head = 0;
         self.outstanding.clear();
-        (self.attempts, self.in_vain) = (0, (0, 0));
+        (self.attempts, self.failures) = (0, (0, 0));
     }
 
     /// Records a timeout while `missing` was the first missing op.
     fn note_failed_attempt(&mut self, missing: u64) {
-        let (op, times) = self.in_vain;
-        self.in_vain = (missing, if op == missing { times + 1 } else { 1 });
+        let (op, times) = self.failures;
+        self.failures = (missing, if op == missing { times + 1 } else { 1 });
         self.attempts += 1;
     }
 
     /// Whether repair of this op has failed so often that state transfer should take over.
     fn has_given_up(&self, missing: u64) -> bool {
-        let (sought, times) = self.in_vain;
+        let (sought, times) = self.failures;
         sought == missing && times > ATTEMPTS
     }
 }
@@ -152,11 +152,11 @@ impl<M: Machine> Replica<M> {
     /// new view counts durability from the checkpoint, so the replica could neither lead nor acknowledge
     /// past them.
     pub(in crate::vsr) fn first_to_write(&mut self) -> u64 {
-        if let Some(first) = self.repair.rotten {
-            let whole = self.journal.durable_through(self.journal.base.max(first - 1));
-            self.repair.rotten = Some(whole + 1).filter(|first| *first <= self.writes.durable_op());
+        if let Some(first) = self.repair.corrupt {
+            let durable = self.journal.durable_through(self.journal.base.max(first - 1));
+            self.repair.corrupt = Some(durable + 1).filter(|first| *first <= self.writes.durable_op());
         }
-        let first = self.repair.rotten.unwrap_or(self.writes.durable_op() + 1);
+        let first = self.repair.corrupt.unwrap_or(self.writes.durable_op() + 1);
         first.max(self.journal.low)
     }
 
@@ -168,7 +168,7 @@ impl<M: Machine> Replica<M> {
             return;
         }
         if op > self.journal.base {
-            self.repair.rotten = Some(self.repair.rotten.map_or(op, |first| first.min(op)));
+            self.repair.corrupt = Some(self.repair.corrupt.map_or(op, |first| first.min(op)));
             // If the entry is still cached, it is rewritten from memory.
             self.writes.defer();
         } else if let Some(digest) = self.journal.digest(op) {
@@ -236,7 +236,7 @@ impl<M: Machine> Replica<M> {
     /// op limit: a replica that cannot checkpoint would otherwise be sent the same entries forever.
     fn ask_beyond(&mut self, effects: &mut Effects) -> bool {
         let head = self.journal.head;
-        let last = self.repair.heard_head.min(self.journal.wall());
+        let last = self.repair.peer_head.min(self.journal.op_limit());
         if !self.is_backup() || last <= head {
             return false;
         }
@@ -312,7 +312,7 @@ impl<M: Machine> Replica<M> {
             }
         }
         if self.journal.low < before {
-            self.repair.in_vain = (0, 0);
+            self.repair.failures = (0, 0);
             self.repair.outstanding.clear();
             self.writes.defer();
             self.repair_turn(effects);
@@ -398,7 +398,7 @@ impl<M: Machine> Replica<M> {
             read.peers.extend(peer.filter(|peer| !read.peers.contains(peer)));
             return;
         }
-        if !self.repair.has_place(peer) || self.repair.reads.iter().any(|read| read.slot == slot) {
+        if !self.repair.can_read(peer) || self.repair.reads.iter().any(|read| read.slot == slot) {
             return self.ignore(Ignored::NoRoom);
         }
         self.read_entry(SlotRead { slot, op, peers: peer.into_iter().collect(), again: false }, effects);
@@ -520,10 +520,10 @@ impl<M: Machine> Replica<M> {
     /// Whether a live peer reported that its log holds `op`, or a peer has not reported yet and no request
     /// has timed out. One short log does not justify a state transfer: that peer may have just restarted.
     fn peer_may_have(&self, op: u64) -> bool {
-        let (patience, (_, in_vain)) = (self.peer_timeout(), self.repair.in_vain);
+        let (timeout, (_, failures)) = (self.peer_timeout(), self.repair.failures);
         let has = |peer| match self.progress.of(peer).and_then(|acked| acked.log) {
-            Some((low, durable)) => (low..=durable).contains(&op) && self.hears(peer, patience),
-            None => in_vain == 0,
+            Some((low, durable)) => (low..=durable).contains(&op) && self.is_reachable(peer, timeout),
+            None => failures == 0,
         };
         self.peers().any(has)
     }

@@ -24,7 +24,7 @@ const CHUNKS_OF_STEP: u64 = 64;
 /// compactions.
 const KEPT_SHARE: u64 = 4;
 /// Maximum number of chunks examined per turn.
-const LOOKED_MAX: u32 = 4096;
+const EXAMINED_MAX: u32 = 4096;
 
 /// A repeated scan of the grid, at most once per checkpoint.
 #[derive(Debug, Default)]
@@ -88,7 +88,7 @@ impl<M: Machine> Replica<M> {
         let (offset, len) = (grid.offset_of(first), (end + 1 - first) * grid.block_bytes() as u64);
         let token = Waits::ChunkDiscarded { chunk: u32::try_from(chunk).expect("fewer than blocks") }.token();
         // A later state transfer must not assume that these blocks are still here.
-        (first..=end).for_each(|address| self.blocks.held.lost(address));
+        (first..=end).for_each(|address| self.blocks.verified.lost(address));
         Self::submit(effects, DiskOp::Discard { token, offset, len });
         self.blocks.repairs += 1;
     }
@@ -102,7 +102,7 @@ impl<M: Machine> Replica<M> {
         // Outside the loop: computing it scans the grid's maximum size, and turns would take seconds.
         let high_water = forest.high_water();
         let discarding = &mut self.checkpointing.discarding;
-        for _ in 0..LOOKED_MAX {
+        for _ in 0..EXAMINED_MAX {
             let chunk = discarding.next;
             let (first, to) = blocks_of(&grid, chunk);
             let from = first - 1;

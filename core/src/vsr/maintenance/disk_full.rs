@@ -22,7 +22,7 @@ use crate::wire::frame::FrameHeader;
 /// Ping intervals for which a disk-full error counts. The retry renews it if the disk is still full.
 const COUNTS_FOR: u32 = 3;
 /// Waiting requests count as stalled after this long without a commit.
-const STANDS_STILL: Duration = Duration::from_millis(250);
+const STALL_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Which replicas' disks are full.
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ pub(in crate::vsr) struct Space {
     /// When our disk last reported that it is full.
     refused: Option<Instant>,
     /// Peers that recently reported a full disk, and when.
-    said: Vec<(ReplicaId, Instant)>,
+    full_peers: Vec<(ReplicaId, Instant)>,
 }
 
 impl<M: Machine> Replica<M> {
@@ -44,7 +44,7 @@ impl<M: Machine> Replica<M> {
     }
 
     fn peer_disk_is_full(&self, peer: ReplicaId) -> bool {
-        self.fitness.space.said.iter().any(|(of, at)| *of == peer && self.is_recent(*at))
+        self.fitness.space.full_peers.iter().any(|(of, at)| *of == peer && self.is_recent(*at))
     }
 
     fn is_recent(&self, at: Instant) -> bool {
@@ -53,12 +53,12 @@ impl<M: Machine> Replica<M> {
 
     /// Records the disk-full flag of a ping or pong.
     pub(in crate::vsr) fn note_disk_full_flag(&mut self, from: ReplicaId, header: &FrameHeader) {
-        let mut said = core::mem::take(&mut self.fitness.space.said);
-        said.retain(|(id, at)| *id != from && self.is_recent(*at));
+        let mut full_peers = core::mem::take(&mut self.fitness.space.full_peers);
+        full_peers.retain(|(id, at)| *id != from && self.is_recent(*at));
         if header.flags.get() & DISK_FULL != 0 {
-            said.push((from, self.now.mono));
+            full_peers.push((from, self.now.mono));
         }
-        self.fitness.space.said = said;
+        self.fitness.space.full_peers = full_peers;
     }
 
     /// The flags of a pong_client.
@@ -77,16 +77,17 @@ impl<M: Machine> Replica<M> {
     /// Primary: whether requests wait for disk space on a quorum. Only reachable voters count. If they are
     /// no quorum, space is not the cause.
     pub(in crate::vsr) fn waits_for_space(&self) -> bool {
-        let stands_still = |since| self.now.mono.since(since) >= STANDS_STILL;
-        if !self.is_primary() || !self.waits_since().is_some_and(stands_still) {
+        let is_stalled = |since| self.now.mono.since(since) >= STALL_TIMEOUT;
+        if !self.is_primary() || !self.waits_since().is_some_and(is_stalled) {
             return false;
         }
-        let is_there = |id: &ReplicaId| *id == self.me || self.hears(*id, self.timeouts.ping * COUNTS_FOR);
+        let is_reachable =
+            |id: &ReplicaId| *id == self.me || self.is_reachable(*id, self.timeouts.ping * COUNTS_FOR);
         let has_room = |id: &ReplicaId| {
             !(if *id == self.me { self.is_own_disk_full() } else { self.peer_disk_is_full(*id) })
         };
         let (mut there, mut with_room) = (0, 0);
-        for id in self.members.voters().filter(is_there) {
+        for id in self.members.voters().filter(is_reachable) {
             there += 1;
             with_room += usize::from(has_room(&id));
         }
@@ -98,7 +99,7 @@ impl<M: Machine> Replica<M> {
     /// and a reachable peer.
     pub(in crate::vsr) fn others_have_disk_space(&self) -> bool {
         let with_room = || self.members.voters().filter(|id| *id != self.me && !self.peer_disk_is_full(*id));
-        let is_heard = with_room().any(|id| self.hears(id, self.timeouts.ping * COUNTS_FOR));
+        let is_heard = with_room().any(|id| self.is_reachable(id, self.timeouts.ping * COUNTS_FOR));
         with_room().count() + usize::from(is_heard) >= usize::from(self.members.quorums().replication)
     }
 
@@ -107,10 +108,10 @@ impl<M: Machine> Replica<M> {
         if self.journal.head > self.commit_max {
             return Some(self.progress.advanced_at());
         }
-        let came = self.pipeline.queued().find_map(|pending| match pending {
-            Pending::Request { came, .. } => Some(*came),
+        let arrived = self.pipeline.queued().find_map(|pending| match pending {
+            Pending::Request { arrived, .. } => Some(*arrived),
             _ => None,
         });
-        came.map(|came| came.max(self.progress.advanced_at()))
+        arrived.map(|arrived| arrived.max(self.progress.advanced_at()))
     }
 }

@@ -54,7 +54,7 @@ pub(in crate::vsr) struct Rotation {
     /// Number of parts in this pass: slots, then blocks. The pass starts at `first` and wraps around.
     parts: u64,
     first: u64,
-    looked: u64,
+    scanned: u64,
     /// Sectors already processed in the current part.
     sectors: u32,
     /// This pass cannot prove that no old sector remains, so another is needed.
@@ -98,7 +98,7 @@ impl Rotation {
             stage: Stage::Waiting,
             parts: 0,
             first: 0,
-            looked: 0,
+            scanned: 0,
             sectors: 0,
             found: false,
             rewritten: 0,
@@ -109,7 +109,7 @@ impl Rotation {
     }
 
     fn part(&self) -> Part {
-        let at = (self.first + self.looked) % self.parts.max(1);
+        let at = (self.first + self.scanned) % self.parts.max(1);
         let number = u32::try_from(at).expect("there are less than 2^32 slots and blocks");
         match number.checked_sub(self.layout.wal_slots) {
             None => Part::Slot(number),
@@ -128,17 +128,17 @@ impl Rotation {
     }
 
     /// Moves past the current chunk. Returns whether the pass is complete.
-    fn go_on(&mut self) -> bool {
-        let (_, looked) = self.next();
-        self.sectors += looked;
+    fn advance(&mut self) -> bool {
+        let (_, scanned) = self.next();
+        self.sectors += scanned;
         let all = match self.part() {
             Part::Slot(_) => self.layout.slot_sectors,
             Part::Block(_) => self.layout.block_sectors,
         };
         if self.sectors == all {
-            (self.looked, self.sectors) = (self.looked + 1, 0);
+            (self.scanned, self.sectors) = (self.scanned + 1, 0);
         }
-        self.looked == self.parts
+        self.scanned == self.parts
     }
 
     /// Re-encrypts the first contiguous run of old-key sectors in the chunk. Returns their range, and
@@ -181,7 +181,7 @@ pub(in crate::vsr) fn may_write(rotation: &mut Option<Rotation>, part: Part) -> 
 /// Progress, for operators.
 impl fmt::Display for Rotation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let percent = self.looked * 100 / self.parts.max(1);
+        let percent = self.scanned * 100 / self.parts.max(1);
         write!(f, "{percent} % scanned, {} sectors re-encrypted", self.rewritten)
     }
 }
@@ -216,7 +216,7 @@ impl<M: Machine> Replica<M> {
         let Some(rotation) = &mut self.rotation else { return };
         rotation.parts = u64::from(rotation.layout.wal_slots) + blocks;
         rotation.first = self.random.next_u64() % rotation.parts;
-        (rotation.looked, rotation.sectors, rotation.found) = (0, 0, false);
+        (rotation.scanned, rotation.sectors, rotation.found) = (0, 0, false);
         rotation.stage = Stage::Waiting;
         self.set_rotation_timer();
     }
@@ -274,7 +274,7 @@ impl<M: Machine> Replica<M> {
         let (rewritten, all) =
             rotation.reseal(self.config.place(zone).under(self.sealing.as_deref()), offset);
         if rewritten.is_empty() && (all || again) {
-            return self.looked_at(effects);
+            return self.finish_chunk(effects);
         }
         if rewritten.is_empty() {
             // A read may fail or be misdirected, so unreadable or absent sectors are read a second time.
@@ -298,15 +298,15 @@ impl<M: Machine> Replica<M> {
         // An entry may have waited for its slot.
         self.writes.defer();
         match (written, through) {
-            (true, true) => self.looked_at(effects),
+            (true, true) => self.finish_chunk(effects),
             (true, false) => self.read_to_reseal(false, effects),
             (false, _) => {}
         }
     }
 
-    fn looked_at(&mut self, effects: &mut Effects) {
+    fn finish_chunk(&mut self, effects: &mut Effects) {
         let Some(rotation) = &mut self.rotation else { return };
-        if rotation.go_on() {
+        if rotation.advance() {
             rotation.stage = Stage::Flushing;
             Self::submit(effects, DiskOp::Sync { token: Waits::ResealedFlushed.token() });
         }
@@ -358,7 +358,7 @@ mod tests {
             assert!((1..=CHUNK).contains(&sectors));
             let first = offset / SECTOR as u64;
             seen.extend(first..first + u64::from(sectors));
-            if rotation.go_on() {
+            if rotation.advance() {
                 break;
             }
         }

@@ -18,18 +18,18 @@ use crate::vsr::replica::{Replica, Timer};
 /// Time between no-op entries. An interval of the standard size takes two seconds.
 const PACE: Duration = Duration::from_millis(2);
 /// Time between checks that find nothing to free. Each check scans all rooms.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(in crate::vsr) struct Freeing {
     /// The number of the checkpoint after which no-op entries were found to free space.
     found: Option<u64>,
-    looked: Instant,
+    checked_at: Instant,
 }
 
 impl<M: Machine> Replica<M> {
     /// Primary: queues a no-op entry if that helps. Runs with each heartbeat and after each such entry.
-    pub(in crate::vsr) fn make_room(&mut self) {
+    pub(in crate::vsr) fn reclaim_space(&mut self) {
         if !self.is_primary() || !self.machine.forest().is_full() || !self.noops_free_space() {
             return;
         }
@@ -42,15 +42,15 @@ impl<M: Machine> Replica<M> {
         if self.checkpointing.freeing.found == Some(number) {
             return true;
         }
-        if now.since(self.checkpointing.freeing.looked) < LOOK {
+        if now.since(self.checkpointing.freeing.checked_at) < CHECK_INTERVAL {
             return false;
         }
         // Extrapolate the log's time, so that a wrong wall clock cannot keep this running.
         let passed = u64::try_from(now.since(self.fitness.executed).as_nanos()).unwrap_or(u64::MAX);
         let leads = self.machine.makes_room(self.applied.header().shard_time().saturating_add(passed));
         // After a positive result, the check for the next checkpoint need not wait.
-        let looked = if leads { Instant::default() } else { now };
-        self.checkpointing.freeing = Freeing { found: leads.then_some(number), looked };
+        let checked_at = if leads { Instant::default() } else { now };
+        self.checkpointing.freeing = Freeing { found: leads.then_some(number), checked_at };
         if leads {
             self.mark(Mark::RoomMade);
         }

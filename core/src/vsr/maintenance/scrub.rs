@@ -57,11 +57,11 @@ pub(in crate::vsr) struct Scrub {
     /// The expected contents of the slot being read.
     reading_slot: Option<Expected>,
     /// A slot that failed verification once. It is read again before it counts as corrupt.
-    doubted: Option<u32>,
+    suspect: Option<u32>,
     /// Superblock copies being read, corrupt copies in each pair, and the superblock's sequence at the
     /// start.
     reading_copies: usize,
-    rotten_copies: [u32; 2],
+    corrupt_copies: [u32; 2],
     sequence: u64,
     counts: Scrubbed,
 }
@@ -100,9 +100,9 @@ impl Scrub {
             times: 0,
             slot: 0,
             reading_slot: None,
-            doubted: None,
+            suspect: None,
             reading_copies: 0,
-            rotten_copies: [0; 2],
+            corrupt_copies: [0; 2],
             sequence: 0,
             counts: Scrubbed::default(),
         }
@@ -220,7 +220,7 @@ impl<M: Machine> Replica<M> {
 
     fn read_superblock_to_scrub(&mut self, effects: &mut Effects) {
         self.scrub.sequence = self.superblock.durable().sequence;
-        self.scrub.rotten_copies = [0; 2];
+        self.scrub.corrupt_copies = [0; 2];
         for copy in 0..SUPERBLOCK_COPIES {
             let Some(mut into) = self.pool.draft(Superblock::COPY) else { return };
             into.resize_to_overwrite(Superblock::COPY);
@@ -237,9 +237,9 @@ impl<M: Machine> Replica<M> {
         let is_same = self.scrub.sequence == self.superblock.durable().sequence;
         if is_same && !self.superblock.holds(copy as usize, read.map(|message| &message[..])) {
             self.note_corruption(Mark::SuperblockRotten);
-            self.scrub.rotten_copies[copy as usize / 2] += 1;
+            self.scrub.corrupt_copies[copy as usize / 2] += 1;
         }
-        let [first, second] = self.scrub.rotten_copies;
+        let [first, second] = self.scrub.corrupt_copies;
         if self.scrub.reading_copies == 0 && first + second > 0 {
             self.superblock.renew(second > first);
         }
@@ -265,7 +265,7 @@ impl<M: Machine> Replica<M> {
         effects: &mut Effects,
     ) {
         let Some(expected) = self.scrub.reading_slot.take() else { return };
-        let is_second = self.scrub.doubted.take() == Some(number);
+        let is_second = self.scrub.suspect.take() == Some(number);
         let slot = self.journal.at(number);
         let overtaken = match expected {
             Expected::Entry(digest) => slot.durable != Some(digest),
@@ -276,7 +276,7 @@ impl<M: Machine> Replica<M> {
             return self.mark(Mark::ScrubOvertaken);
         }
         let bytes = read.map(|message| &message[..]);
-        let found = self.look_at(number, bytes, slot::examine);
+        let found = self.classify_slot(number, bytes, slot::examine);
         let is_here = match (&found, expected) {
             (SlotFound::Entry { header, .. }, Expected::Entry(digest)) => header.digest() == digest,
             // An intact entry proves by its sectors' addresses that the read was not misdirected.
@@ -300,7 +300,7 @@ impl<M: Machine> Replica<M> {
         }
         if !is_second {
             // A read may fail or be misdirected.
-            self.scrub.doubted = Some(number);
+            self.scrub.suspect = Some(number);
             return self.read_to_scrub(number, expected, effects);
         }
         self.note_corruption(Mark::EntryRotten);
@@ -313,11 +313,11 @@ impl<M: Machine> Replica<M> {
     /// Finishes the current block once it has arrived, from disk or a peer, or is lost.
     pub(in crate::vsr) fn scrub_turn(&mut self, effects: &mut Effects) {
         let Some(reference) = self.scrub.reading else { return };
-        if self.blocks.is_here(&reference) {
+        if self.blocks.is_loaded(&reference) {
             self.scrub.counts.blocks += 1;
             let is_released = !self.machine.forest().free_set().is_referenced(reference.address);
             if !self.scrub.is_gone && !is_released && !self.state_lost {
-                let payload = self.take_here(&reference, effects);
+                let payload = self.take_loaded(&reference, effects);
                 payload.into_iter().for_each(|payload| self.blocks.recycle(payload));
             } else {
                 self.mark(Mark::ScrubOvertaken);
@@ -339,14 +339,14 @@ fn ahead(blocks: u64) -> usize {
 fn pace(cycle: Duration, blocks: u64, slots: u32) -> Duration {
     let share = u64::from(SHARE);
     // The superblock takes one tick, and so does the end of each list.
-    let looks = ((blocks + 1) * share / (share - 1)).max((u64::from(slots) + 2) * share);
-    pace_of(cycle, looks)
+    let reads = ((blocks + 1) * share / (share - 1)).max((u64::from(slots) + 2) * share);
+    pace_of(cycle, reads)
 }
 
-/// The time between `looks` reads (at least one) that fill 3/4 of a cycle, within [`PACE`].
-pub(in crate::vsr) fn pace_of(cycle: Duration, looks: u64) -> Duration {
-    let looks = u32::try_from(looks).unwrap_or(u32::MAX);
-    (cycle / looks * 3 / 4).clamp(PACE[0], PACE[1])
+/// The time between `reads` reads (at least one) that fill 3/4 of a cycle, within [`PACE`].
+pub(in crate::vsr) fn pace_of(cycle: Duration, reads: u64) -> Duration {
+    let reads = u32::try_from(reads).unwrap_or(u32::MAX);
+    (cycle / reads * 3 / 4).clamp(PACE[0], PACE[1])
 }
 
 #[cfg(test)]

@@ -62,7 +62,7 @@ fn only_the_blank_slot_after_the_head_is_read_in_full() {
 #[test]
 fn h24_damage_behind_a_blank_sector_after_the_head_is_found_and_so_is_all_other_damage() {
     let mut stored = restarting();
-    [3, 20].into_iter().for_each(|slot| stored.rot(second_sector(&stored, slot)));
+    [3, 20].into_iter().for_each(|slot| stored.corrupt(second_sector(&stored, slot)));
     recover(&mut stored);
     let faulty = Vec::from_iter((0..32).filter(|slot| stored.one.journal.at(*slot).faulty));
     assert_eq!((stored.one.status, faulty), (Status::RecoveringHead, vec![3, 20]));
@@ -75,7 +75,7 @@ fn h27_damage_behind_a_blank_sector_within_the_log_is_faulty() {
     let suffix = before.one.journal.suffix(3);
     before.one.superblock.change(|superblock| superblock.suffix = suffix);
     before.settle();
-    before.rot(second_sector(&before, 4));
+    before.corrupt(second_sector(&before, 4));
     let stored = Stored::started(before.file);
     let states = [3, 4, 5].map(|slot| stored.one.journal.at(slot).state());
     assert_eq!(states, [SlotState::Dirty, SlotState::Faulty, SlotState::Dirty]);

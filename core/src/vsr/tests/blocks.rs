@@ -27,9 +27,9 @@ fn h34_queries_and_checkpoint_work_have_separate_read_budgets() {
 #[test]
 fn h30_a_corrupt_block_is_requested_eight_times_and_then_dropped() {
     let mut one = replica(1);
-    one.blocks.held.seen(&block(3));
+    one.blocks.verified.seen(&block(3));
     assert_eq!((miss(&mut one, block(3)).len(), one.scrubbed().rotten), (1, 1));
-    assert!(!one.blocks.held.has(&block(3)) && !one.blocks.is_idle());
+    assert!(!one.blocks.verified.has(&block(3)) && !one.blocks.is_idle());
     assert_eq!(sent_by(|effects| (0..20).for_each(|_| one.on_blocks_timer(effects))).len(), 7);
     assert!(one.blocks.is_lost(&block(3)));
     one.work(&mut vec![]);
@@ -42,9 +42,9 @@ fn a_block_request_is_no_larger_than_a_peer_serves() {
     let (_, last) = (1..=9).flat_map(|address| miss(&mut one, block(address))).last().unwrap();
     assert_eq!(last.body().len(), ASKED_MAX * BLOCK_REF);
     assert_eq!(submitted_by(|effects| peer.on_request_blocks(IDS[1], &last, effects)).len(), ASKED_MAX);
-    peer.blocks.held.seen(&block(3));
+    peer.blocks.verified.seen(&block(3));
     peer.on_block_served(3, None, &mut vec![]);
-    assert!(!peer.blocks.held.has(&block(3)), "it was found rotten");
+    assert!(!peer.blocks.verified.has(&block(3)), "it was found rotten");
 }
 
 #[test]

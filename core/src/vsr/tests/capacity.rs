@@ -20,9 +20,9 @@ fn the_pipeline_narrows_as_a_backup_is_about_to_fall_out_of_the_log() {
 fn the_op_limit_of_the_shard_is_that_of_its_best_quorum() {
     for rooms in [[3, 5], [5, 3]] {
         let mut one = replica(0);
-        for (id, room) in IDS[1..].iter().zip(rooms) {
+        for (id, limit) in IDS[1..].iter().zip(rooms) {
             let acked = one.progress.all_mut().get_mut(*id).unwrap();
-            (acked.room, acked.soft_limit_at) = (room, NOW.mono);
+            (acked.soft_limit, acked.soft_limit_at) = (limit, NOW.mono);
         }
         assert_eq!(one.shard_soft_op_limit(), 5);
     }
@@ -31,33 +31,33 @@ fn the_op_limit_of_the_shard_is_that_of_its_best_quorum() {
 #[test]
 fn the_soft_op_limit_follows_checkpoint_work_until_it_stalls() {
     let mut stored = Stored::working_at(16);
-    assert_eq!(stored.one.room(), 21, "a quarter of an interval, and the deferred sixteenth");
+    assert_eq!(stored.one.soft_op_limit(), 21, "a quarter of an interval, and the deferred sixteenth");
     stored.settle();
     let expected = stored.one.checkpoint_progress().unwrap().expected();
     let made = stored.one.machine.forest_mut().writer().made();
-    assert_eq!(stored.one.room(), 21 + 16 * made / expected);
-    holds_after(&mut stored.one, ms(250) + MOMENT, |one| one.room() == 32);
+    assert_eq!(stored.one.soft_op_limit(), 21 + 16 * made / expected);
+    holds_after(&mut stored.one, ms(250) + MOMENT, |one| one.soft_op_limit() == 32);
 }
 
 #[test]
 fn the_soft_op_limit_counts_from_the_checkpoint_in_progress() {
     let mut stored = Stored::working_at(16);
     (18..=32).for_each(|_| stored.execute_next());
-    assert_eq!([8, 16, 20].map(|ops| stored.one.op_expected_at(|whole| whole * ops / 16)), [32, 32, 36]);
+    assert_eq!([8, 16, 20].map(|ops| stored.one.op_expected_at(|total| total * ops / 16)), [32, 32, 36]);
 }
 
 #[test]
 fn a_backup_reports_a_higher_op_limit_when_the_primary_may_be_waiting() {
-    for (said, tells) in [(3, true), (4, false)] {
+    for (reported, reports) in [(3, true), (4, false)] {
         let mut one = replica(1);
-        one.acks.sent(0, said);
-        assert_eq!(one.soft_op_limit_rose(), tells);
+        one.acks.sent(0, reported);
+        assert_eq!(one.soft_op_limit_rose(), reports);
     }
 }
 
 #[test]
 fn h35_a_primary_detects_that_it_alone_is_at_the_op_limit() {
-    let at_the_wall = || {
+    let at_op_limit = || {
         let mut one = replica(0);
         know_log(&mut one, 32);
         want_entry(&mut one);
@@ -65,14 +65,14 @@ fn h35_a_primary_detects_that_it_alone_is_at_the_op_limit() {
         one
     };
     holds_unless(
-        at_the_wall,
+        at_op_limit,
         |one| one.is_alone_at_op_limit(),
         &[|one| one.pipeline.discard(|_| true), |one| one.journal.base = 16],
     );
 }
 
-fn hear(one: &mut One, from: usize, flags: u16) {
-    one.peer_heard.set(IDS[from], one.now.mono);
+fn receive_flags(one: &mut One, from: usize, flags: u16) {
+    one.peer_seen_at.set(IDS[from], one.now.mono);
     one.on_ping(IDS[from], &frame!(one, Ping, flags = flags), &mut vec![]);
 }
 
@@ -87,7 +87,7 @@ fn h35_a_full_disk_counts_for_three_pings() {
 fn h35_requests_wait_for_space_when_no_reachable_quorum_has_any() {
     // Peers' flags from 200 ms ago; whether requests wait for space; whether another primary might find
     // some.
-    for (said, expected) in [
+    for (reported, expected) in [
         (&[][..], (false, true)),
         (&[(1, 0)], (false, true)),
         (&[(1, DISK_FULL)], (true, false)),
@@ -98,9 +98,9 @@ fn h35_requests_wait_for_space_when_no_reachable_quorum_has_any() {
         let mut one = replica(0);
         know_log(&mut one, 1);
         wait(&mut one, ms(1_000));
-        said.iter().for_each(|(from, flags)| hear(&mut one, *from, *flags));
+        reported.iter().for_each(|(from, flags)| receive_flags(&mut one, *from, *flags));
         wait(&mut one, ms(200));
-        assert_eq!((one.waits_for_space(), one.others_have_disk_space()), expected, "{said:?}");
+        assert_eq!((one.waits_for_space(), one.others_have_disk_space()), expected, "{reported:?}");
     }
 }
 
@@ -145,10 +145,10 @@ fn op_limits_of_backups_hold_back_entries_until_they_are_stale() {
     let mut one = replica(0);
     for id in &IDS[1..] {
         let acked = one.progress.all_mut().get_mut(*id).unwrap();
-        (acked.room, acked.soft_limit_at) = (1, one.now.mono);
+        (acked.soft_limit, acked.soft_limit_at) = (1, one.now.mono);
     }
-    for (time, room) in [(Duration::from_millis(250), 1), (MOMENT, one.room())] {
+    for (time, limit) in [(Duration::from_millis(250), 1), (MOMENT, one.soft_op_limit())] {
         pass(&mut one, time);
-        assert_eq!(one.shard_soft_op_limit(), room);
+        assert_eq!(one.shard_soft_op_limit(), limit);
     }
 }

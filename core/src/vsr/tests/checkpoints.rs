@@ -57,7 +57,7 @@ fn an_idle_turn_builds_two_blocks() {
 fn checkpoint_work_is_unpaced_at_the_op_limit() {
     for (head, is_named) in [(31, false), (32, true)] {
         let mut stored = Stored::working_at(16);
-        (18..=head).for_each(|op| append(&mut stored.one, &disk::story(op)));
+        (18..=head).for_each(|op| append(&mut stored.one, &disk::requests_of(op)));
         stored.settle();
         assert_eq!(stored.one.journal.base == 16, is_named);
     }
@@ -121,7 +121,7 @@ fn h32_a_checkpoints_superblock_records_the_commit_number_and_the_durable_log() 
         let mut one = replica(1);
         (one.status, one.commit_max) = (status, 18);
         one.writes.reset(19);
-        one.name_checkpoint(checkpoint);
+        one.record_checkpoint(checkpoint);
         let wanted = one.superblock.wanted();
         assert_eq!((wanted.commit, wanted.witness, wanted.suffix_head()), (18, witness, 16));
     }
@@ -133,7 +133,7 @@ fn h35_checkpointed_entries_count_as_durable_and_all_but_the_newest_are_released
     for (head, kept) in [(20, 13), (30, 17)] {
         let mut stored = Stored::new(replica(1));
         (0..head).for_each(|_| drop(execute(&mut stored.one, &[])));
-        stored.rest();
+        stored.idle();
         assert_eq!((cached(&stored.one), stored.one.writes.durable_op()), (Vec::from_iter(kept..=head), 16));
     }
 }
@@ -142,19 +142,19 @@ fn h35_checkpointed_entries_count_as_durable_and_all_but_the_newest_are_released
 fn verified_blocks_are_forgotten_once_the_replica_has_caught_up() {
     for (commit, is_held) in [(32, false), (33, true)] {
         let (mut stored, block) = (Stored::working_at(16), BlockRef { address: 999, digest: Digest::ZERO });
-        stored.one.blocks.held.seen(&block);
+        stored.one.blocks.verified.seen(&block);
         stored.one.commit_max = commit;
-        stored.rest();
-        assert_eq!(stored.one.blocks.held.has(&block), is_held);
+        stored.idle();
+        assert_eq!(stored.one.blocks.verified.has(&block), is_held);
     }
 }
 
 #[test]
 fn h39_a_state_transfer_starts_a_new_interval() {
     let mut one = Stored::at(15).one;
-    assert_eq!(one.op_expected_at(|whole| whole), 16);
+    assert_eq!(one.op_expected_at(|total| total), 16);
     one.adopt(headers(&one, 32)[32]);
-    assert_eq!(one.op_expected_at(|whole| whole), 48);
+    assert_eq!(one.op_expected_at(|total| total), 48);
 }
 
 #[test]
@@ -186,7 +186,7 @@ fn full() -> One {
     let mut stored = Stored::at(16);
     let free = &mut stored.one.machine.forest_mut().writer().free;
     (60..=1_024).for_each(|address| assert!(free.take_at(address)));
-    stored.go_to(17);
+    stored.execute_through(17);
     stored.one.view = 1;
     stored.one
 }
@@ -214,17 +214,18 @@ fn efforts(messages: impl Fn(u64) -> u8) -> Vec<(u64, u64, u64)> {
     let mut efforts = Vec::new();
     for op in 1..6 * 128 {
         let number = stored.one.sessions.of_client(EDGE.0).map_or(0, |session| session.number) + 1;
-        let said: Vec<u8> = (0..messages(op % 128)).flat_map(|nth| disk::publish(op, nth, 1_000)).collect();
+        let commands: Vec<u8> =
+            (0..messages(op % 128)).flat_map(|nth| disk::publish(op, nth, 1_000)).collect();
         let requests = match op {
-            1 | 2 => disk::story(op),
-            _ if said.is_empty() => said,
-            _ => request(RequestKind::Commands, 1, number, &said),
+            1 | 2 => disk::requests_of(op),
+            _ if commands.is_empty() => commands,
+            _ => request(RequestKind::Commands, 1, number, &commands),
         };
         execute(&mut stored.one, &requests);
         stored.act(|one, effects| one.write_entry(op, effects));
         let expected = stored.one.checkpoint_progress().map(|work| work.expected());
         stored.settle();
-        assert!(stored.one.room() > op, "work that keeps pace holds nothing back: {op}");
+        assert!(stored.one.soft_op_limit() > op, "work that keeps pace holds nothing back: {op}");
         assert!(op % 128 != 127 || !stored.one.is_checkpointing(), "nothing is left over: {op}");
         let done = core::mem::take(&mut stored.done);
         let read = done.iter().filter(|done| is_read(**done)).count() as u64;

@@ -13,7 +13,7 @@ pub(super) struct Stored {
     /// Completed disk operations.
     pub(super) done: Vec<Waits>,
     /// All other effects.
-    pub(super) said: Effects,
+    pub(super) effects: Effects,
 }
 
 pub(super) fn waits(op: &DiskOp) -> Waits {
@@ -44,7 +44,7 @@ pub(super) fn publish(op: u64, number: u8, bytes: usize) -> Vec<u8> {
 }
 
 /// The requests of an op in the shared scenario: a session, a room, and then three long messages per op.
-pub(super) fn story(op: u64) -> Vec<u8> {
+pub(super) fn requests_of(op: u64) -> Vec<u8> {
     let mut commands = Vec::new();
     let open = ChatCommand::RoomOpen { tenant: TenantId(1), room: "general", user: "ada" };
     match op {
@@ -58,13 +58,13 @@ pub(super) fn story(op: u64) -> Vec<u8> {
 impl Stored {
     pub(super) fn new(one: One) -> Self {
         let file = one.superblock.durable().zone();
-        Self { one, file, asked: Vec::new(), done: Vec::new(), said: Vec::new() }
+        Self { one, file, asked: Vec::new(), done: Vec::new(), effects: Vec::new() }
     }
 
     /// Replica 1 after executing the scenario up to `op`, with all earlier checkpoints complete.
     pub(super) fn at(op: u64) -> Self {
         let mut stored = Self::new(replica(1));
-        stored.go_to(op);
+        stored.execute_through(op);
         stored.done.clear();
         stored
     }
@@ -93,22 +93,22 @@ impl Stored {
         stored
     }
 
-    pub(super) fn go_to(&mut self, op: u64) {
+    pub(super) fn execute_through(&mut self, op: u64) {
         while self.one.journal.head < op {
             self.execute_next();
-            self.rest();
+            self.idle();
         }
-        self.said.clear();
+        self.effects.clear();
     }
 
     pub(super) fn execute_next(&mut self) {
         let op = self.one.journal.head + 1;
-        execute(&mut self.one, &story(op));
+        execute(&mut self.one, &requests_of(op));
         self.act(|one, effects| one.write_entry(op, effects));
     }
 
     /// Stays idle until all checkpoint work is done.
-    pub(super) fn rest(&mut self) {
+    pub(super) fn idle(&mut self) {
         self.settle();
         pass(&mut self.one, ms(20));
         self.settle();
@@ -118,7 +118,7 @@ impl Stored {
         for effect in effects_of(|effects| act(&mut self.one, effects)) {
             match effect {
                 Effect::Disk(op) => self.asked.push(op),
-                other => self.said.push(other),
+                other => self.effects.push(other),
             }
         }
     }
@@ -133,12 +133,12 @@ impl Stored {
         &mut self.file[offset as usize..end]
     }
 
-    pub(super) fn rot(&mut self, offset: u64) {
+    pub(super) fn corrupt(&mut self, offset: u64) {
         self.part(offset, 1)[0] ^= 1;
     }
 
-    pub(super) fn rot_block(&mut self, address: u64) {
-        self.rot(self.one.config.layout.grid().offset_of(address));
+    pub(super) fn corrupt_block(&mut self, address: u64) {
+        self.corrupt(self.one.config.layout.grid().offset_of(address));
     }
 
     /// The blocks of its checkpoint, in address order.
@@ -163,16 +163,16 @@ impl Stored {
             DiskOp::Sync { .. } => {}
         }
         self.done.push(waits);
-        self.tell(waits, Ok(read));
+        self.deliver(waits, Ok(read));
     }
 
     /// Fails the oldest disk operation.
     pub(super) fn refuse(&mut self, why: DiskError) {
         let waits = waits(&self.asked.remove(0));
-        self.tell(waits, Err(why));
+        self.deliver(waits, Err(why));
     }
 
-    fn tell(&mut self, waits: Waits, result: Result<Option<SharedBuffer>, DiskError>) {
+    fn deliver(&mut self, waits: Waits, result: Result<Option<SharedBuffer>, DiskError>) {
         self.act(|one, effects| {
             one.on_event(one.now, Event::Stored { token: waits.token(), result }, effects);
         });
@@ -210,18 +210,18 @@ impl Stored {
     /// Lets `peer` answer all pending block requests. Returns whether there were any.
     pub(super) fn be_served_by(&mut self, peer: &mut Self) -> bool {
         let frames = |of: &mut Self, command| {
-            let all = frames_of(|effects| effects.append(&mut of.said));
+            let all = frames_of(|effects| effects.append(&mut of.effects));
             all.into_iter().filter(|(_, frame)| frame.header.command() == command).collect::<Vec<_>>()
         };
-        let questions = frames(self, Command::RequestBlocks);
-        for (to, question) in &questions {
-            peer.act(|one, effects| one.on_request_blocks(self.one.me, question, effects));
+        let requests = frames(self, Command::RequestBlocks);
+        for (to, request) in &requests {
+            peer.act(|one, effects| one.on_request_blocks(self.one.me, request, effects));
             peer.complete_all();
             for (_, mut block) in frames(peer, Command::Block) {
                 block.seal(peer.one.address(), self.one.address(), 1, 1);
                 self.act(|one, effects| one.on_block(ReplicaId(*to), &block, effects));
             }
         }
-        !questions.is_empty()
+        !requests.is_empty()
     }
 }

@@ -12,8 +12,8 @@ fn h51_a_follower_is_reset_after_a_state_transfer() {
     one.adopt(headers(&one, 16)[16]);
     let mut follow = one.frame(Command::Follow);
     follow.header.op = 1.into();
-    let told = effects_of(|effects| one.on_follow(EdgeId(7), &follow, effects));
-    assert!(matches!(&told[..], [Effect::Send { frame, .. }] if frame.header.a.get() == 17), "{told:?}");
+    let output = effects_of(|effects| one.on_follow(EdgeId(7), &follow, effects));
+    assert!(matches!(&output[..], [Effect::Send { frame, .. }] if frame.header.a.get() == 17), "{output:?}");
 }
 
 #[test]
@@ -48,21 +48,21 @@ fn leases_follow_the_sessions_of_the_state() {
     for (time, ends) in [(lease, 0), (lease - MOMENT, 0), (MOMENT, 1), (lease, 1)] {
         pass(&mut one, time);
         one.on_lease_timer();
-        assert_eq!((one.edges.heard.len(), one.pipeline.queued().len()), (1, ends));
+        assert_eq!((one.edges.last_seen.len(), one.pipeline.queued().len()), (1, ends));
     }
     assert!(matches!(one.pipeline.queued().next(), Some(Pending::Expire { client: 8, session: 2 })));
 }
 
-fn passes_on(one: &mut One, edge: u64) -> bool {
+fn relays(one: &mut One, edge: u64) -> bool {
     let mut request = one.frame(Command::Request);
     request.header.flags = PASSED_ON.into();
-    one.pass_on(EdgeId(edge), &request, &mut Effects::new())
+    one.forward(EdgeId(edge), &request, &mut Effects::new())
 }
 
 #[test]
 fn h18_a_backup_answers_as_many_edges_as_there_are_sessions() {
     let mut one = replica(1);
-    assert!((1..=5).all(|edge| passes_on(&mut one, edge)));
+    assert!((1..=5).all(|edge| relays(&mut one, edge)));
     assert_eq!((one.edges.relay.holds(), one.answers(1), one.answers(2)), (4, false, true));
 }
 
@@ -73,7 +73,7 @@ fn h18_a_stalled_backup_does_not_relay() {
     one.execute_committed(&mut Effects::new());
     for (time, expected) in [(Duration::from_millis(100) - MOMENT, true), (MOMENT, false)] {
         pass(&mut one, time);
-        assert_eq!(passes_on(&mut one, 1), expected);
+        assert_eq!(relays(&mut one, 1), expected);
     }
 }
 
@@ -87,8 +87,8 @@ fn h51_an_edge_has_one_feed_for_as_long_as_it_renews_it() {
     assert_eq!(follow(&mut one, 7, 1)[0].b.get(), 0, "the feed begins with a whole op");
     follow(&mut one, 8, 2);
     follow(&mut one, 7, 3);
-    let told = sent_by(|effects| one.publish(1, effects));
-    assert_eq!(told.iter().map(|header| header.nonce.get()).collect::<Vec<_>>(), [2, 3]);
+    let output = sent_by(|effects| one.publish(1, effects));
+    assert_eq!(output.iter().map(|header| header.nonce.get()).collect::<Vec<_>>(), [2, 3]);
     pass(&mut one, ms(1_000));
     assert!(follow(&mut one, 7, 3).is_empty());
     holds_after(&mut one, ms(5_000), |one| sent_by(|effects| one.publish(2, effects)).is_empty());
@@ -100,7 +100,7 @@ fn a_replica_without_state_serves_no_edge() {
     holds_unless(|| replica(1), |one| follow(one, 7, 1).len() == 1, &flaws);
     let answers = |one: &mut One| sent_by(|effects| one.on_query(EDGE, &one.frame(Command::Query), effects));
     holds_unless(|| replica(1), |one| answers(one).len() == 1, &flaws);
-    holds_unless(|| replica(1), |one| passes_on(one, 7), &[lose_state, ask_for_state]);
+    holds_unless(|| replica(1), |one| relays(one, 7), &[lose_state, ask_for_state]);
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn h45_a_ping_renews_the_lease_of_its_edge_alone() {
     let mut one = with_two_sessions();
     pass(&mut one, ms(2_500));
     one.on_ping_client(EDGE, &one.frame(Command::PingClient), &mut vec![]);
-    assert_eq!((one.edges.heard.len(), one.silent_session()), (2, Some((8, 2))));
+    assert_eq!((one.edges.last_seen.len(), one.silent_session()), (2, Some((8, 2))));
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn h45_a_refusal_names_no_session() {
 #[test]
 fn h45_a_ping_is_answered_with_an_eviction_only_when_that_is_decided() {
     let evicts = |one: &mut One| {
-        says(
+        sends(
             &effects_of(|effects| one.on_ping_client(EDGE, &frame!(one, PingClient, a = 1), effects)),
             Command::Eviction,
         )
@@ -176,9 +176,12 @@ fn h45_a_ping_is_answered_with_an_eviction_only_when_that_is_decided() {
 fn a_pong_carries_the_commit_number_and_follows_a_newer_member_list() {
     let mut one = one_of(with_standby(), 1);
     one.commit_max = 5;
-    let told =
+    let output =
         sent_by(|effects| one.on_ping_client(EDGE, &frame!(one, PingClient, nonce = 9, config = 0), effects));
-    assert_eq!((told[0].command(), told[1].nonce.get(), told[1].commit.get()), (Command::Members, 9, 0));
+    assert_eq!(
+        (output[0].command(), output[1].nonce.get(), output[1].commit.get()),
+        (Command::Members, 9, 0)
+    );
 }
 
 #[test]
@@ -187,26 +190,26 @@ fn a_primary_notifies_edges_once_per_view_after_executing_inherited_ops() {
     for op in [2, 3] {
         append(&mut one, &[]);
         one.become_primary(&mut vec![]);
-        assert!(!says(&turn(&mut one), Command::PongClient));
+        assert!(!sends(&turn(&mut one), Command::PongClient));
         one.commit_max = op;
-        assert_eq!([(); 2].map(|()| says(&turn(&mut one), Command::PongClient)), [true, false]);
+        assert_eq!([(); 2].map(|()| sends(&turn(&mut one), Command::PongClient)), [true, false]);
     }
 }
 
 #[test]
 fn h18_an_edge_is_answered_for_a_while_after_its_last_request() {
     let mut one = replica(1);
-    assert!(passes_on(&mut one, 7) && passes_on(&mut one, 7));
+    assert!(relays(&mut one, 7) && relays(&mut one, 7));
     assert_eq!(one.edges.relay.holds(), 1);
     holds_after(&mut one, ms(2_000), |one| !one.answers(7));
-    assert_eq!((passes_on(&mut one, 8), one.edges.relay.holds()), (true, 1));
+    assert_eq!((relays(&mut one, 8), one.edges.relay.holds()), (true, 1));
 }
 
 #[test]
 fn h18_a_relayed_frame_names_its_edge_and_is_not_relayed_again() {
     let mut one = replica(1);
     let flags = PASSED_ON | LINEARIZABLE;
-    let register = carrying(&one, &disk::story(1), one.frame(Command::Request));
+    let register = carrying(&one, &disk::requests_of(1), one.frame(Command::Request));
     for mut frame in [one.frame(Command::Query), one.frame(Command::PingClient), register] {
         (frame.header.flags, frame.header.op) = (flags.into(), u64::MAX.into());
         let passed = frames_of(|effects| one.on_edge_frame(EDGE, &frame, effects))[0].1.header;

@@ -4,7 +4,7 @@ use super::*;
 use crate::vsr::view::abdication::Abdication;
 use crate::vsr::view::leader_transfer::HandOvers;
 
-fn gives_up(one: &mut One) -> bool {
+fn abdicates(one: &mut One) -> bool {
     one.consider_abdicating(&mut Effects::new());
     one.view_change.asked() > one.view
 }
@@ -20,17 +20,17 @@ fn primary_with_a_slow_disk() -> One {
 #[test]
 fn h19_a_slow_disk_is_tolerated_longer_after_an_abdication() {
     let mut one = primary_with_a_slow_disk();
-    let borne = one.timeouts.unfit;
-    for (time, expected) in [(Duration::ZERO, false), (borne - MOMENT, false), (MOMENT, true)] {
+    let tolerated = one.timeouts.unfit;
+    for (time, expected) in [(Duration::ZERO, false), (tolerated - MOMENT, false), (MOMENT, true)] {
         pass(&mut one, time);
-        assert_eq!(gives_up(&mut one), expected);
+        assert_eq!(abdicates(&mut one), expected);
     }
     assert_eq!(one.abdications()[Abdication::SlowDisk as usize], 1);
     one.view_change.withdraw();
     one.fitness.begin_view(one.now.mono);
-    for (time, expected) in [(Duration::ZERO, false), (borne * 10 - MOMENT, false), (MOMENT, true)] {
+    for (time, expected) in [(Duration::ZERO, false), (tolerated * 10 - MOMENT, false), (MOMENT, true)] {
         pass(&mut one, time);
-        assert_eq!(gives_up(&mut one), expected);
+        assert_eq!(abdicates(&mut one), expected);
     }
 }
 
@@ -39,7 +39,7 @@ fn h20_every_abdication_can_be_canceled_except_for_missing_entries() {
     for why in Abdication::ALL {
         let mut one = replica(0);
         one.abdicate(why, &mut Effects::new());
-        assert_eq!(gives_up(&mut one), why == Abdication::Behind, "{why:?}");
+        assert_eq!(abdicates(&mut one), why == Abdication::Behind, "{why:?}");
     }
 }
 
@@ -51,7 +51,7 @@ fn h20_a_primary_with_stalled_execution_abdicates() {
     one.commit_max = 1;
     for (time, expected) in [(one.timeouts.no_progress * 4, false), (MOMENT, true)] {
         pass(&mut one, time);
-        assert_eq!(gives_up(&mut one), expected);
+        assert_eq!(abdicates(&mut one), expected);
     }
 }
 
@@ -66,7 +66,7 @@ fn h35_a_primary_alone_at_the_op_limit_abdicates() {
     one.enqueue(Pending::Expire { client: 1, session: 1 });
     for (time, expected) in [(one.timeouts.no_progress, false), (MOMENT, true)] {
         pass(&mut one, time);
-        assert_eq!(gives_up(&mut one), expected);
+        assert_eq!(abdicates(&mut one), expected);
     }
 }
 
@@ -77,7 +77,12 @@ fn h35_a_request_waits_before_it_is_refused_for_full_disks() {
     let mut ping = one.frame(Command::Ping).header;
     ping.flags = crate::wire::flags::ping::DISK_FULL.into();
     IDS[1..].iter().for_each(|id| one.note_disk_full_flag(*id, &ping));
-    one.enqueue(Pending::Request { client: 1, number: 1, payload: message(&one, &0_u8), came: one.now.mono });
+    one.enqueue(Pending::Request {
+        client: 1,
+        number: 1,
+        payload: message(&one, &0_u8),
+        arrived: one.now.mono,
+    });
     for (time, expected) in [(Duration::from_millis(250) - MOMENT, false), (MOMENT, true)] {
         pass(&mut one, time);
         assert_eq!(one.waits_for_space(), expected);
@@ -88,7 +93,7 @@ fn h35_a_request_waits_before_it_is_refused_for_full_disks() {
 fn offered(mut one: One, from: usize, view: u64) -> Vec<(u16, Command)> {
     let mut offer = one.frame(Command::HandOver);
     (offer.header.op, offer.header.nonce) = (view.into(), one.applied.digest().half().into());
-    said_by(|effects| one.on_hand_over(IDS[from], &offer, effects))
+    commands_of(|effects| one.on_leader_transfer(IDS[from], &offer, effects))
 }
 
 #[test]
@@ -121,7 +126,7 @@ fn h58_a_leader_transfer_completes_only_if_the_targets_view_starts() {
         let mut one = primary_with_a_slow_disk();
         one.hand_over(one.now, Some(IDS[1]), &mut Effects::new()).unwrap();
         one.enter_view_change(view);
-        one.end_hand_over();
+        one.end_leader_transfer();
         assert_eq!(one.hand_overs(), HandOvers { begun: 1, done, refused: 0, given_up });
     }
 }
@@ -131,20 +136,20 @@ fn h17_a_new_primary_stops_voting_for_further_views() {
     let mut one = replica(0);
     one.ask_view_change(1, &mut Effects::new());
     one.become_primary(&mut Effects::new());
-    assert_eq!(said_by(|effects| one.on_view_change_timer(effects)), []);
+    assert_eq!(commands_of(|effects| one.on_view_change_timer(effects)), []);
 }
 
 #[test]
 fn h18_a_primary_without_a_quorum_abdicates_and_notifies_edges() {
     let mut one = replica(0);
     wait(&mut one, ms(1_000));
-    assert!(gives_up(&mut one));
+    assert!(abdicates(&mut one));
     assert_eq!(
         (one.view_change.asked(), one.pong_client_flags()),
         (1, 1 | crate::wire::flags::pong_client::NO_QUORUM)
     );
     pass(&mut one, MOMENT);
-    assert_eq!((gives_up(&mut one), one.pong_client_flags()), (false, 1));
+    assert_eq!((abdicates(&mut one), one.pong_client_flags()), (false, 1));
     lose_state(&mut one);
     assert_eq!(one.pong_client_flags(), 0, "it cannot serve without a state");
 }
@@ -166,10 +171,10 @@ fn h20_a_primary_without_buffers_abdicates() {
     leave_buffers(&mut one, 0);
     holds_after(&mut one, ms(750) + MOMENT, |one| {
         one.build_entries(&mut vec![]);
-        gives_up(one)
+        abdicates(one)
     });
     one.pipeline.discard(|_| true);
-    assert!(!gives_up(&mut one));
+    assert!(!abdicates(&mut one));
 }
 
 #[test]
@@ -182,7 +187,7 @@ fn h20_the_progress_timeout_counts_from_the_oldest_uncommitted_entry() {
         one.on_slot_written(op, true);
     }
     one.advance_durable(&mut vec![]);
-    holds_after(&mut one, ms(2_000) + MOMENT, gives_up);
+    holds_after(&mut one, ms(2_000) + MOMENT, abdicates);
 }
 
 #[test]
@@ -193,13 +198,13 @@ fn h57_a_stalled_reconfiguration_causes_abdication_only_if_requests_wait() {
         execute(&mut one, &[]);
         want(&mut one);
         learn_of_standby(&mut one);
-        holds_after(&mut one, ms(3_000) + MOMENT, gives_up);
+        holds_after(&mut one, ms(3_000) + MOMENT, abdicates);
     }
     for half in [want_entry, want_read, learn_of_standby] {
         let mut one = replica(0);
         half(&mut one);
         pass(&mut one, ms(9_000));
-        assert!(!gives_up(&mut one));
+        assert!(!abdicates(&mut one));
     }
 }
 
@@ -217,9 +222,9 @@ fn h19_a_write_is_slow_at_eight_times_the_peers_latency_and_at_least_100_ms() {
         one.detector.note_prepared(1, one.now.mono);
         flushes_in(&mut one, IDS[1], ms(theirs));
         flushes_in(&mut one, IDS[2], ms(1));
-        holds_after(&mut one, ms(bound) + MOMENT, gives_up);
+        holds_after(&mut one, ms(bound) + MOMENT, abdicates);
         one.progress.all_mut().get_mut(IDS[2]).unwrap().op = 0;
-        assert!(!gives_up(&mut one), "without it the others have no quorum");
+        assert!(!abdicates(&mut one), "without it the others have no quorum");
     }
 }
 
@@ -234,16 +239,16 @@ fn h19_a_slow_disk_causes_abdication_only_while_peers_progress() {
     ] {
         let mut one = replica(0);
         IDS.into_iter().zip([ours, ms(1), ms(1)]).for_each(|(id, time)| flushes_in(&mut one, id, time));
-        let looks = [(); 2].map(|()| {
+        let checks = [(); 2].map(|()| {
             pass(&mut one, ms(1_000));
             one.progress.all_mut().fill(&crate::vsr::log::progress::Acked {
                 op,
                 at: one.now.mono.before(age),
                 ..Default::default()
             });
-            gives_up(&mut one)
+            abdicates(&mut one)
         });
-        assert_eq!(looks, [false, expected], "{ours:?} {op} {age:?}");
+        assert_eq!(checks, [false, expected], "{ours:?} {op} {age:?}");
     }
 }
 
@@ -255,8 +260,8 @@ fn h19_peer_progress_needs_a_quorum_without_the_primary_or_all_peers() {
 #[test]
 fn a_skewed_clock_is_tolerated_for_a_while() {
     let mut one = replica(0);
-    IDS[1..].iter().for_each(|id| hear_clock(&mut one, *id, ms(2_000)));
-    holds_after(&mut one, ms(1_000), gives_up);
+    IDS[1..].iter().for_each(|id| sample_clock(&mut one, *id, ms(2_000)));
+    holds_after(&mut one, ms(1_000), abdicates);
 }
 
 #[test]
@@ -266,7 +271,7 @@ fn h58_leadership_goes_to_another_voter_that_keeps_up() {
         assert_eq!(one.hand_over(NOW, Some(target), &mut vec![]), Err(ErrorCode::ReplicaUnknown));
     }
     one.progress.all_mut().get_mut(IDS[2]).unwrap().lag = 9;
-    assert_eq!(said_by(|effects| one.hand_over(NOW, None, effects).unwrap()), [(1, Command::HandOver)]);
+    assert_eq!(commands_of(|effects| one.hand_over(NOW, None, effects).unwrap()), [(1, Command::HandOver)]);
 }
 
 #[test]
@@ -274,22 +279,22 @@ fn h58_a_leader_transfer_waits_a_bounded_time_for_entries_in_flight() {
     let mut one = serving();
     append(&mut one, &[]);
     let later = Now { mono: NOW.mono.after(ms(5)), ..NOW };
-    assert_eq!(said_by(|effects| one.hand_over(later, Some(IDS[1]), effects).unwrap()), []);
+    assert_eq!(commands_of(|effects| one.hand_over(later, Some(IDS[1]), effects).unwrap()), []);
     assert_eq!((one.now.mono, timer(&one, Timer::HandOver)), (later.mono, Some(ms(100))));
     one.commit_max = 2;
-    assert!(says(&turn(&mut one), Command::HandOver));
+    assert!(sends(&turn(&mut one), Command::HandOver));
     pass(&mut one, ms(40));
-    one.on_hand_over_timer();
+    one.on_leader_transfer_timer();
     assert_eq!(timer(&one, Timer::HandOver), Some(ms(60)));
 }
 
 #[test]
 fn h58_only_the_target_can_decline_a_leader_transfer_and_only_for_that_view() {
-    for (from, view, goes_on) in [(1, 1, false), (2, 1, true), (1, 4, true)] {
+    for (from, view, continues) in [(1, 1, false), (2, 1, true), (1, 4, true)] {
         let mut one = serving();
         one.hand_over(NOW, Some(IDS[1]), &mut vec![]).unwrap();
-        one.on_hand_over(IDS[from], &frame!(one, HandOver, op = view, flags = 1), &mut vec![]);
-        assert_eq!(one.is_handing_over(), goes_on);
+        one.on_leader_transfer(IDS[from], &frame!(one, HandOver, op = view, flags = 1), &mut vec![]);
+        assert_eq!(one.is_handing_over(), continues);
     }
 }
 

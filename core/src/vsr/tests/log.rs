@@ -65,10 +65,10 @@ fn h37_a_block_is_no_longer_verified_once_an_overwrite_starts() {
     let mut empty = [0; BLOCK_HEADER];
     (empty[0], empty[8]) = (BLOCK_HEADER as u8, 3);
     let [old, new] = [1, 2].map(|content| BlockRef { address: 3, digest: Digest([content; 32]) });
-    one.blocks.held.seen(&old);
+    one.blocks.verified.seen(&old);
     let waits = |address| Waits::BlockTransferred { address };
     assert!(one.write_block(&new, &empty, waits, &mut Effects::new()));
-    assert!(!one.blocks.held.has(&old) && !one.blocks.held.has(&new));
+    assert!(!one.blocks.verified.has(&old) && !one.blocks.verified.has(&new));
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn a_duplicate_entry_is_acknowledged_again_unless_it_is_a_repair() {
         let frame =
             carrying(&one, headers(&one, 1)[1].as_bytes(), frame!(one, Prepare, op = 1, flags = flags));
         one.on_prepare(IDS[0], &frame, &mut vec![]);
-        assert_eq!(says(&turn(&mut one), Command::PrepareOk), again);
+        assert_eq!(sends(&turn(&mut one), Command::PrepareOk), again);
     }
 }
 
@@ -99,7 +99,7 @@ fn the_reorder_buffer_keeps_the_lowest_ops_and_the_gap_is_requested() {
     for op in [9, 5, 4, 3, 2] {
         prepare(&mut one, &log[op]);
     }
-    assert_eq!(said_by(|effects| one.repair_turn(effects)), [(0, Command::RequestPrepare)]);
+    assert_eq!(commands_of(|effects| one.repair_turn(effects)), [(0, Command::RequestPrepare)]);
     prepare(&mut one, &log[1]);
     assert_eq!(one.journal.head, 5);
     assert!(one.reorder_buffer.insert(log[5].op.get(), message(&one, &log[5])));
@@ -177,7 +177,7 @@ fn h36_the_log_has_slots_for_one_wrap_after_the_checkpoint() {
     one.journal.base = 16;
     let ops = [16, 17, 48, 49];
     assert_eq!(ops.map(|op| one.journal.has_place(op)), [false, true, true, false]);
-    assert_eq!(ops.map(|op| one.journal.has_room(op)), [false, true, true, false]);
+    assert_eq!(ops.map(|op| one.journal.has_slot_for(op)), [false, true, true, false]);
 }
 
 #[test]
@@ -235,7 +235,7 @@ fn h36_intervals_are_recounted_after_a_transferred_checkpoint() {
     let log = large_headers(&one);
     one.journal.install(&log[5..].iter().rev().copied().collect::<Vec<_>>(), 0);
     one.journal.restart_at(&log[4]);
-    assert_eq!(one.journal.wall(), 8, "two entries are an interval, to the byte");
+    assert_eq!(one.journal.op_limit(), 8, "two entries are an interval, to the byte");
 }
 
 #[test]
@@ -291,7 +291,7 @@ fn h16_an_entry_commits_exactly_when_its_quorum_is_complete() {
 fn h36_nothing_is_acknowledged_while_the_state_is_lost_or_being_replaced() {
     let acknowledges = |one: &mut One| {
         have_log(one, 1);
-        says(&effects_of(|effects| one.advance_durable(effects)), Command::PrepareOk)
+        sends(&effects_of(|effects| one.advance_durable(effects)), Command::PrepareOk)
     };
     holds_unless(|| replica(1), acknowledges, &[lose_state, ask_for_state]);
 }

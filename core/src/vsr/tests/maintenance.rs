@@ -5,7 +5,7 @@ use alloc::sync::Arc;
 
 use super::*;
 use crate::store::grid::block::{self, Kind};
-use crate::store::sealing::toy::Toy;
+use crate::store::sealing::fake::FakeCipher;
 use crate::store::sealing::{Envelope, NodeKeyBefore, WRAPPED};
 use crate::store::sector::{self, Stamp, Zone};
 use crate::vsr::log::journal::Traces;
@@ -50,19 +50,19 @@ fn h30_scrubbing_counts_its_reads() {
 #[test]
 fn h30_scrubbing_retries_a_block_without_a_buffer_and_skips_an_unrepairable_one() {
     let mut stored = before_blocks();
-    stored.rot_block(1);
+    stored.corrupt_block(1);
     leave_buffers(&mut stored.one, 0);
     assert_eq!(fire(&mut stored, One::on_scrub_timer), []);
     leave_buffers(&mut stored.one, 99);
-    let looks = |stored: &mut Stored| [(); 2].map(|()| fire(stored, One::on_scrub_timer)).concat();
-    assert!(looks(&mut stored).contains(&Waits::BlockRead { address: 1 }));
+    let reads = |stored: &mut Stored| [(); 2].map(|()| fire(stored, One::on_scrub_timer)).concat();
+    assert!(reads(&mut stored).contains(&Waits::BlockRead { address: 1 }));
     (0..8).for_each(|_| stored.act(One::on_blocks_timer));
     stored.turn();
-    assert!(looks(&mut stored).contains(&Waits::BlockRead { address: 2 }));
+    assert!(reads(&mut stored).contains(&Waits::BlockRead { address: 2 }));
 }
 
 /// Releases the first two blocks and reuses their addresses.
-fn give_away(one: &mut One) {
+fn reuse_blocks(one: &mut One) {
     let free = &mut one.machine.forest_mut().writer().free;
     (1..=2).for_each(|address| free.release(address));
     one.scrub.work_begins(free);
@@ -74,7 +74,7 @@ fn give_away(one: &mut One) {
 fn h34_a_corrupt_block_is_repaired_only_while_it_is_referenced() {
     let asking = || {
         let mut stored = before_blocks();
-        stored.rot_block(1);
+        stored.corrupt_block(1);
         fire(&mut stored, One::on_scrub_timer);
         stored.one.scrub.work_begins(stored.one.machine.forest().free_set());
         stored
@@ -88,7 +88,7 @@ fn h34_a_corrupt_block_is_repaired_only_while_it_is_referenced() {
     holds_unless(
         asking,
         repairs,
-        &[release, |stored| give_away(&mut stored.one), |stored| lose_state(&mut stored.one)],
+        &[release, |stored| reuse_blocks(&mut stored.one), |stored| lose_state(&mut stored.one)],
     );
 }
 
@@ -99,10 +99,10 @@ fn h34_scrub_references_are_dropped_with_their_blocks_or_state() {
         transfer::take_offer(stored, &mut peer);
         transfer::take_until(stored, &mut peer, |_| false);
     };
-    for go_on in [|stored: &mut Stored| stored.go_to(129), transfer] {
+    for advance in [|stored: &mut Stored| stored.execute_through(129), transfer] {
         let mut stored = before_blocks();
         fire(&mut stored, One::on_scrub_timer);
-        go_on(&mut stored);
+        advance(&mut stored);
         scrub_until(&mut stored, |counts| counts.cycles > 0);
         assert_eq!(stored.one.scrubbed().rotten, 0);
     }
@@ -110,15 +110,15 @@ fn h34_scrub_references_are_dropped_with_their_blocks_or_state() {
 
 #[test]
 fn h30_corrupt_superblock_copies_are_rewritten_once_starting_with_the_worse_pair() {
-    for (rotten, written) in
+    for (corrupt, written) in
         [(&[][..], &[][..]), (&[1], &[0, 1, 2, 3]), (&[2], &[2, 3, 0, 1]), (&[0, 2, 3], &[2, 3, 0, 1])]
     {
         let mut stored = Stored::at(0);
-        rotten.iter().for_each(|copy| stored.rot(Superblock::copy_offset(*copy)));
+        corrupt.iter().for_each(|copy| stored.corrupt(Superblock::copy_offset(*copy)));
         let mut done = [(); 9].map(|()| fire(&mut stored, One::on_scrub_timer)).concat();
         done.retain(|done| !matches!(done, Waits::SuperblockScrubbed { .. }));
         assert_eq!(done, Vec::from_iter(written.iter().map(|copy| Waits::SuperblockWritten { copy: *copy })));
-        assert_eq!(stored.one.scrubbed().rotten, rotten.len() as u64);
+        assert_eq!(stored.one.scrubbed().rotten, corrupt.len() as u64);
     }
 }
 
@@ -157,10 +157,10 @@ fn h30_scrubbing_retries_a_slot_without_a_buffer_and_skips_one_being_written() {
 fn h41_scrubbing_classifies_slots_that_startup_did_not_read() {
     let mut before = Stored::at(2);
     before.one.journal.at_mut(3).traces = Traces::seen(2, 0);
-    before.go_to(4);
+    before.execute_through(4);
     let layout = before.one.config.layout;
-    before.rot(layout.slot_offset(2) + SECTOR as u64);
-    before.rot(layout.slot_offset(4));
+    before.corrupt(layout.slot_offset(2) + SECTOR as u64);
+    before.corrupt(layout.slot_offset(4));
     let mut stored = Stored { file: before.file, ..Stored::at(0) };
     (1..=4).for_each(|slot| stored.one.journal.at_mut(slot).traces = Traces::unknown(2));
     scrub_until(&mut stored, |counts| counts.logs > 0);
@@ -187,11 +187,12 @@ fn discarded(stored: &mut Stored) -> Vec<u32> {
 #[test]
 fn free_blocks_beyond_the_reserve_are_discarded() {
     let (mut stored, held) = (with_holes([2, 20, 23]), BlockRef { address: 18, digest: Digest::ZERO });
-    stored.one.blocks.held.seen(&held);
-    stored.rot_block(18);
+    stored.one.blocks.verified.seen(&held);
+    stored.corrupt_block(18);
     assert_eq!(discarded(&mut stored), [18, 19, 21, 22]);
     assert!(
-        !stored.one.blocks.held.has(&held) && stored.part(config(0).layout.grid().offset_of(18), 1) == [0]
+        !stored.one.blocks.verified.has(&held)
+            && stored.part(config(0).layout.grid().offset_of(18), 1) == [0]
     );
     assert_eq!(discarded(&mut with_holes(23..103)), [21, 22]);
 }
@@ -209,9 +210,9 @@ fn each_checkpoint_starts_one_discard_pass_that_covers_rewritten_blocks() {
         assert!(stored.one.write_block(&block, &payload, waits, &mut vec![]));
     }
     assert!(discarded(&mut stored).is_empty());
-    stored.go_to(17);
+    stored.execute_through(17);
     assert_eq!(discarded(&mut stored), Vec::from_iter(stored.blocks().len() as u32 + 17..50));
-    stored.go_to(81);
+    stored.execute_through(81);
     assert!(
         stored.blocks().iter().all(|block| !stored.one.checkpointing.discarding.has(&grid, block.address))
     );
@@ -221,7 +222,7 @@ fn each_checkpoint_starts_one_discard_pass_that_covers_rewritten_blocks() {
 fn h37_no_discard_while_blocks_may_be_allocated_or_after_a_failure() {
     let due = || {
         let mut stored = with_holes([60]);
-        stored.go_to(16);
+        stored.execute_through(16);
         stored
     };
     holds_unless(
@@ -250,7 +251,7 @@ fn h37_no_discard_while_blocks_may_be_allocated_or_after_a_failure() {
 #[test]
 fn h41_each_free_block_is_wiped_once_at_a_steady_pace_and_then_flushed() {
     let mut stored = with_holes([120]);
-    stored.go_to(97);
+    stored.execute_through(97);
     let last = stored.one.last_block();
     let free = (1..=last).filter(|address| stored.one.machine.forest().free_set().is_free(*address));
     let all: Vec<Waits> =
@@ -295,7 +296,7 @@ fn rotating(sectors: u32) -> Stored {
     let before = Some(NodeKeyBefore { check: [1; 8], wrapped: [1; WRAPPED] });
     let envelope = Some(Envelope { master: [1; 8], check: [2; 8], wrapped: [2; WRAPPED], before });
     let start = StartOptions {
-        sealing: Some(Arc::new(Toy::after(Toy::new(1)))),
+        sealing: Some(Arc::new(FakeCipher::after(FakeCipher::new(1)))),
         file_size,
         ..StartOptions::with_seed([7; 32])
     };
@@ -312,7 +313,7 @@ fn read_under(stored: &mut Stored, keys: [u64; 2]) -> u64 {
     for (key, at) in keys.into_iter().zip((offset..).step_by(SECTOR)).filter(|(key, _)| *key > 0) {
         let stamp = Stamp { op: 1, view: 0, witness: 0, index: 0 };
         sector::seal(
-            config(0).place(zone).under(Some(&Toy::new(key))),
+            config(0).place(zone).under(Some(&FakeCipher::new(key))),
             at,
             stamp,
             b"x",
@@ -379,7 +380,7 @@ fn h41_a_rotation_pass_starts_anywhere_and_takes_three_quarters_of_a_cycle() {
 
 #[test]
 fn h41_the_old_key_is_retired_after_a_full_pass_finds_no_use_of_it() {
-    let looked = || {
+    let scan = || {
         let mut stored = rotating(2);
         assert!(may_write(&mut stored.one.rotation, Part::Block(1)));
         let written =
@@ -403,7 +404,7 @@ fn h41_the_old_key_is_retired_after_a_full_pass_finds_no_use_of_it() {
         stored.asked.push(flush);
     };
     holds_unless(
-        looked,
+        scan,
         is_gone,
         &[|stored| lose_state(&mut stored.one), |stored| ask_for_state(&mut stored.one), transfer],
     );
@@ -412,7 +413,7 @@ fn h41_the_old_key_is_retired_after_a_full_pass_finds_no_use_of_it() {
 #[test]
 fn h41_wiping_begins_with_the_first_block() {
     let mut stored = with_holes([1]);
-    stored.go_to(33);
+    stored.execute_through(33);
     let free = &mut stored.one.machine.forest_mut().writer().free;
     free.release(1);
     free.begin();

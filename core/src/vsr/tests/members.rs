@@ -17,9 +17,9 @@ fn ask(one: &mut One, change: &Change) -> Option<ErrorCode> {
 }
 
 /// Replica 0 sends a membership and names the primary.
-pub(super) fn tell(one: &mut One, members: &Members, primary: u64) -> Option<Fatal> {
+pub(super) fn receive_members(one: &mut One, members: &Members, primary: u64) -> Option<Fatal> {
     let frame = carrying(one, &encoded(members), frame!(one, Members, b = primary));
-    ends(&effects_of(|effects| one.on_members(&frame, effects)))
+    exit_reason(&effects_of(|effects| one.on_members(&frame, effects)))
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn h57_a_departing_voter_does_not_count_for_an_inherited_removal() {
         one.become_primary(&mut vec![]);
         IDS[1..].iter().for_each(|id| acknowledge(&mut one, *id, 8));
         assert_eq!(one.commit_max, commit.max(7), "not before it is read");
-        one.look_for_change(&mut vec![]);
+        one.find_inherited_change(&mut vec![]);
         assert_eq!(one.reconfiguration.counts(IDS[2]), counts);
     }
 }
@@ -130,7 +130,7 @@ fn h57_a_peer_with_a_newer_configuration_is_asked_for_it_unless_it_sends_it() {
     let frames = [frame!(one, Headers, config = 1), frame!(one, Members, config = 1)]
         .map(|frame| carrying(&one, &[0], frame));
     assert_eq!(
-        frames.map(|frame| says(&receive(&mut one, IDS[0], 1, frame), Command::Members)),
+        frames.map(|frame| sends(&receive(&mut one, IDS[0], 1, frame), Command::Members)),
         [true, false]
     );
 }
@@ -153,7 +153,7 @@ fn h57_a_new_configuration_drops_queued_changes_and_upgrades() {
     one.enqueue_noop();
     one.enqueue(Pending::Upgrade);
     want_entry(&mut one);
-    act_by(&mut one, with_standby());
+    adopt_members(&mut one, with_standby());
     assert!(matches!(Vec::from_iter(one.pipeline.queued())[..], [Pending::Expire { .. }]));
 }
 
@@ -161,15 +161,15 @@ fn h57_a_new_configuration_drops_queued_changes_and_upgrades() {
 fn h57_a_view_change_vote_is_repeated_in_the_new_configuration() {
     let mut one = replica(1);
     one.on_primary_silent(&mut vec![]);
-    assert!(says(&act_by(&mut one, with_standby()), Command::StartViewChange));
+    assert!(sends(&adopt_members(&mut one, with_standby()), Command::StartViewChange));
 }
 
 #[test]
 fn h57_a_removed_replica_notifies_peers_and_a_primary_adds_its_commit_number() {
     for me in [0, 1] {
-        let last = act_by(&mut replica(me), without(me.into()));
-        assert_eq!((says(&last, Command::Members), says(&last, Command::Commit)), (true, me == 0));
-        assert_eq!(ends(&last), Some(Fatal::Removed));
+        let last = adopt_members(&mut replica(me), without(me.into()));
+        assert_eq!((sends(&last, Command::Members), sends(&last, Command::Commit)), (true, me == 0));
+        assert_eq!(exit_reason(&last), Some(Fatal::Removed));
     }
 }
 
@@ -177,7 +177,7 @@ fn h57_a_removed_replica_notifies_peers_and_a_primary_adds_its_commit_number() {
 fn h57_a_primary_deposed_by_a_change_sends_its_commit_number() {
     let turned = voters(3).after(&Change::Remove { id: IDS[2] }, IDS[1], 0).unwrap();
     assert_eq!(
-        [0, 1].map(|me| says(&act_by(&mut replica(me), turned.clone()), Command::Commit)),
+        [0, 1].map(|me| sends(&adopt_members(&mut replica(me), turned.clone()), Command::Commit)),
         [true, false]
     );
 }
@@ -187,7 +187,10 @@ fn h57_a_removed_replica_announces_its_removal_ten_times_starting_at_once() {
     let mut one = one_of(without(2), 2);
     one.begin_removal_announcements();
     assert_eq!(timer(&one, Timer::Ping), Some(Duration::ZERO));
-    assert_eq!((1..20).find(|_| ends(&effects_of(|effects| one.on_ping_timer(effects))).is_some()), Some(10));
+    assert_eq!(
+        (1..20).find(|_| exit_reason(&effects_of(|effects| one.on_ping_timer(effects))).is_some()),
+        Some(10)
+    );
 }
 
 #[test]
@@ -195,7 +198,7 @@ fn h57_a_replica_promoted_during_a_view_change_times_out() {
     let mut one = one_of(with_standby(), 3);
     leave_view(&mut one);
     one.timers.clear(Timer::ViewChange);
-    act_by(&mut one, with_fourth_voter());
+    adopt_members(&mut one, with_fourth_voter());
     assert_eq!((one.view, timer(&one, Timer::ViewChange).is_some()), (1, true));
     assert_eq!(one.members_frame(false).unwrap().header.b.get(), 1, "it names the next primary");
 }
@@ -212,7 +215,7 @@ fn h23_a_joining_replica_trusts_a_primary_that_lists_it_as_a_standby() {
     ] {
         assert!(one.waits_for_members());
         assert_eq!(
-            (tell(&mut one, &members, primary), one.superblock.wanted().members.number),
+            (receive_members(&mut one, &members, primary), one.superblock.wanted().members.number),
             (end, learned)
         );
     }
@@ -221,7 +224,7 @@ fn h23_a_joining_replica_trusts_a_primary_that_lists_it_as_a_standby() {
 
 #[test]
 fn h23_a_sole_voter_exits_on_an_unknown_configuration_after_replaying_its_log() {
-    let ends = |one: &mut One| tell(one, &with_standby(), 0).is_some();
+    let ends = |one: &mut One| receive_members(one, &with_standby(), 0).is_some();
     holds_unless(
         || one_of(voters(1), 0),
         ends,

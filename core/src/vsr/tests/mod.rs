@@ -99,7 +99,7 @@ fn normal_on(superblock: Superblock, start: StartOptions) -> One {
     one.enter(Status::Normal);
     if one.is_primary() {
         one.become_primary(&mut vec![]);
-        one.look_for_change(&mut vec![]);
+        one.find_inherited_change(&mut vec![]);
     } else {
         one.become_backup();
     }
@@ -115,7 +115,7 @@ fn wait(one: &mut One, time: Duration) {
 /// Advances time, with both peers in contact and answering.
 fn pass(one: &mut One, time: Duration) {
     wait(one, time);
-    one.peer_heard.fill(&one.now.mono);
+    one.peer_seen_at.fill(&one.now.mono);
     IDS.into_iter().for_each(|id| one.detector.note_answered(id, one.now.mono));
 }
 
@@ -197,7 +197,7 @@ fn frames_of(act: impl FnOnce(&mut Effects)) -> Vec<(u16, Frame)> {
     effects_of(act).into_iter().filter_map(frame).collect()
 }
 
-fn said_by(act: impl FnOnce(&mut Effects)) -> Vec<(u16, Command)> {
+fn commands_of(act: impl FnOnce(&mut Effects)) -> Vec<(u16, Command)> {
     frames_of(act).iter().map(|(to, frame)| (*to, frame.header.command())).collect()
 }
 
@@ -214,11 +214,11 @@ fn sent(effects: &Effects) -> Vec<FrameHeader> {
     effects.iter().filter_map(header).collect()
 }
 
-fn says(effects: &Effects, command: Command) -> bool {
+fn sends(effects: &Effects, command: Command) -> bool {
     sent(effects).iter().any(|header| header.command() == command)
 }
 
-fn ends(effects: &Effects) -> Option<Fatal> {
+fn exit_reason(effects: &Effects) -> Option<Fatal> {
     effects.iter().find_map(|effect| if let Effect::Stop(why) = effect { Some(*why) } else { None })
 }
 
@@ -364,7 +364,7 @@ fn prepare(one: &mut One, header: &EntryHeader) -> Effects {
 }
 
 /// Records an instant clock sample from a peer whose clock is `ahead` of ours.
-fn hear_clock(one: &mut One, from: ReplicaId, ahead: Duration) {
+fn sample_clock(one: &mut One, from: ReplicaId, ahead: Duration) {
     let wall = u128::from(one.now.wall.0) + ahead.as_nanos();
     one.note_answer(from, &frame!(one, Pong, nonce = wall << 64 | one.time_probe_nonce()));
 }
@@ -383,7 +383,7 @@ fn learn_of_standby(one: &mut One) {
     one.superblock.change(|superblock| superblock.members = with_standby());
 }
 
-fn act_by(one: &mut One, members: Members) -> Effects {
+fn adopt_members(one: &mut One, members: Members) -> Effects {
     one.superblock.change(|superblock| superblock.members = members);
     flush_superblock(one);
     effects_of(|effects| one.members_settled(effects))

@@ -5,7 +5,7 @@ use crate::vsr::view::do_view_change::decode_suffix;
 use crate::wire::flags::ping::ROLLBACK_CHECK_PENDING;
 
 /// A restarted replica whose peers both report that it once had the log of view 0 up to op `had`.
-fn recalled(had: u64) -> One {
+fn after_rollback_check(had: u64) -> One {
     let mut one = replica(2);
     one.superblock.change(|superblock| superblock.incarnation += 1);
     flush_superblock(&mut one);
@@ -20,7 +20,7 @@ fn recalled(had: u64) -> One {
 
 #[test]
 fn h23_ops_that_peers_remember_are_never_nacked() {
-    let mut one = recalled(2);
+    let mut one = after_rollback_check(2);
     know_log(&mut one, 3);
     one.enter_view_change(1);
     flush_superblock(&mut one);
@@ -32,9 +32,9 @@ fn h23_ops_that_peers_remember_are_never_nacked() {
 #[test]
 fn h23_remembered_ops_are_dropped_only_for_a_newer_log() {
     for (log_view, left) in [(0, 5), (1, 2)] {
-        let mut one = recalled(5);
-        one.give_up_for(log_view, &headers(&one, 2)[2..]);
-        assert_eq!(one.recall.had(0), left);
+        let mut one = after_rollback_check(5);
+        one.note_replaced_by(log_view, &headers(&one, 2)[2..]);
+        assert_eq!(one.rollback_check.former_head(0), left);
     }
 }
 
@@ -60,7 +60,7 @@ fn h23_the_rollback_check_retries_silent_peers_and_a_vote_does_not_restart_it() 
     one.begin_rollback_check(u64::MAX);
     assert_eq!(one.recall_waits_for(), 2);
     assert_eq!(
-        said_by(|effects| one.on_rollback_check_timer(effects)),
+        commands_of(|effects| one.on_rollback_check_timer(effects)),
         [(0, Command::Ping), (2, Command::Ping)]
     );
     one.check_rollback_as_voter();
@@ -74,18 +74,18 @@ fn h23_among_replayed_frames_only_pings_are_answered() {
         let (mut frame, from) = (one.frame(command), one.peer(IDS[0]));
         frame.seal(from, one.address(), 1, 1);
         one.on_frame(from, frame.clone(), &mut Effects::new());
-        assert_eq!(said_by(|effects| one.on_frame(from, frame, effects)), answers);
+        assert_eq!(commands_of(|effects| one.on_frame(from, frame, effects)), answers);
     }
 }
 
 #[test]
 fn h60_an_upgrade_needs_recent_reports_from_the_members() {
-    let patience = replica(0).peer_timeout();
-    for (age, expected) in [(patience - MOMENT, true), (patience, false)] {
+    let timeout = replica(0).peer_timeout();
+    for (age, expected) in [(timeout - MOMENT, true), (timeout, false)] {
         let mut one = replica(0);
         one.release.binary.newest = one.release() + 1;
-        let said = one.frame(Command::Ping).header;
-        IDS[1..].iter().for_each(|id| one.note_release(*id, &said));
+        let output = one.frame(Command::Ping).header;
+        IDS[1..].iter().for_each(|id| one.note_release(*id, &output));
         pass(&mut one, age);
         one.consider_upgrade();
         assert_eq!(one.is_upgrading(), expected);
@@ -95,14 +95,14 @@ fn h60_an_upgrade_needs_recent_reports_from_the_members() {
 #[test]
 fn h23_a_replica_remembers_exactly_the_highest_progress_of_a_peer() {
     // Incarnation, view, log view, op, checkpoint.
-    for (command, flags, heard) in [
+    for (command, flags, received) in [
         (Command::Ping, 1, [1, 5, 5, 9, 3]),
         (Command::Ping, 0, [1, 5, 0, 0, 3]),
         (Command::Commit, 0, [1, 5, 5, 0, 3]),
         (Command::DoViewChange, 0, [1_u64, 5, 3, 0, 2]),
     ] {
         let mut one = replica(1);
-        act_by(&mut one, with_fourth_voter());
+        adopt_members(&mut one, with_fourth_voter());
         let (mut most, least) =
             (frame!(one, Ping, view = 5, op = 9, a = 3, b = 2, flags = flags), one.frame(command));
         most.header.command = least.header.command;
@@ -110,24 +110,24 @@ fn h23_a_replica_remembers_exactly_the_highest_progress_of_a_peer() {
         receive(&mut one, NEWCOMER, 2, least);
         assert_eq!(
             &one.rollback_report_of(NEWCOMER).unwrap()[..],
-            heard.map(u64::to_le_bytes).as_bytes(),
+            received.map(u64::to_le_bytes).as_bytes(),
             "{command:?}"
         );
-        let is_told = |incarnation| {
+        let is_notified = |incarnation| {
             one.needs_rollback_report(NEWCOMER, &frame!(one, Ping, incarnation = incarnation).header)
         };
-        assert_eq!([0, 1, 2].map(is_told), [true, false, false]);
+        assert_eq!([0, 1, 2].map(is_notified), [true, false, false]);
     }
 }
 
 /// A peer reports the incarnation of ours that it remembers, as an answer or unasked.
-fn hear(one: &mut One, from: ReplicaId, incarnation: u64, answers: bool) -> bool {
+fn receive_report(one: &mut One, from: ReplicaId, incarnation: u64, answers: bool) -> bool {
     let pong =
         carrying(one, [incarnation, 0, 0, 0, 0].map(u64::to_le_bytes).as_bytes(), one.frame(Command::Pong));
     one.on_rollback_report(from, &pong, answers.then_some(one.now.mono), &mut vec![])
 }
 
-fn recalling(members: Members) -> One {
+fn in_rollback_check(members: Members) -> One {
     let superblock = Superblock { incarnation: 2, ..Superblock::born(config(1), members) };
     let mut one = normal_on(superblock, StartOptions::with_seed([7; 32]));
     one.begin_rollback_check(u64::MAX);
@@ -137,25 +137,29 @@ fn recalling(members: Members) -> One {
 #[test]
 fn h23_a_later_or_reused_incarnation_reveals_a_rollback() {
     let most = crate::wire::frame::NUMBER_MAX;
-    for (heard, answers, goes_on) in
+    for (received, answers, continues) in
         [(1, true, true), (2, false, true), (2, true, false), (most, false, false)]
     {
-        assert_eq!(hear(&mut recalling(voters(3)), IDS[0], heard, answers), goes_on, "{heard} {answers}");
+        assert_eq!(
+            receive_report(&mut in_rollback_check(voters(3)), IDS[0], received, answers),
+            continues,
+            "{received} {answers}"
+        );
     }
 }
 
 #[test]
 fn h23_a_replica_that_failed_the_rollback_check_ignores_all_frames() {
     for many in [2, 3] {
-        let mut one = recalling(voters(many));
-        assert!(!hear(&mut one, IDS[0], 3, true) && hear(&mut one, IDS[0], 1, true));
+        let mut one = in_rollback_check(voters(many));
+        assert!(!receive_report(&mut one, IDS[0], 3, true) && receive_report(&mut one, IDS[0], 1, true));
         assert_eq!(one.recall_waits_for(), usize::from(many) - 1);
     }
 }
 
 #[test]
 fn h23_the_rollback_check_waits_for_all_then_the_smaller_quorum_then_any_peer() {
-    let mut one = recalling(Members::first(7, 3).unwrap());
+    let mut one = in_rollback_check(Members::first(7, 3).unwrap());
     assert_eq!(one.recall_waits_for(), 6);
     for (time, awaited, again) in [(ms(300) - MOMENT, 2, 20), (MOMENT, 1, 100)] {
         wait(&mut one, time);
@@ -163,15 +167,18 @@ fn h23_the_rollback_check_waits_for_all_then_the_smaller_quorum_then_any_peer() 
         assert_eq!((one.recall_waits_for(), timer(&one, Timer::Recall)), (awaited, Some(ms(again))));
     }
     one.acks.take_due();
-    hear(&mut one, IDS[0], 1, true);
-    assert_eq!((one.recalls(), one.acks.take_due(), timer(&one, Timer::Recall)), (false, true, None));
+    receive_report(&mut one, IDS[0], 1, true);
+    assert_eq!(
+        (one.awaits_rollback_check(), one.acks.take_due(), timer(&one, Timer::Recall)),
+        (false, true, None)
+    );
 }
 
 #[test]
 fn h23_each_new_process_that_has_not_answered_is_pinged_back_once() {
-    let mut one = recalling(voters(3));
-    act_by(&mut one, with_fourth_voter());
-    hear(&mut one, IDS[0], 1, true);
+    let mut one = in_rollback_check(voters(3));
+    adopt_members(&mut one, with_fourth_voter());
+    receive_report(&mut one, IDS[0], 1, true);
     let pings = [
         (0, 1, ROLLBACK_CHECK_PENDING),
         (2, 1, 0),
@@ -189,13 +196,13 @@ fn h23_each_new_process_that_has_not_answered_is_pinged_back_once() {
 
 #[test]
 fn h23_remembered_ops_are_reported_and_end_where_the_chosen_log_diverges() {
-    let mut one = recalled(5);
+    let mut one = after_rollback_check(5);
     leave_view(&mut one);
     flush_superblock(&mut one);
     assert_eq!(sent_by(|effects| one.view_change_settled(effects))[0].nonce.get(), 5);
     let log = headers(&one, 2);
-    one.give_up_for(1, &[EntryHeader { view: 1.into(), ..log[2] }, log[1]]);
-    assert_eq!((one.recall.had(0), one.recall.had(1)), (1, 0));
+    one.note_replaced_by(1, &[EntryHeader { view: 1.into(), ..log[2] }, log[1]]);
+    assert_eq!((one.rollback_check.former_head(0), one.rollback_check.former_head(1)), (1, 0));
 }
 
 #[test]
@@ -214,9 +221,9 @@ fn h23_a_view_change_waits_for_remembered_ops_until_a_nack_quorum() {
             present: 1,
             nack: 0,
             headers,
-            had: 0,
+            former_head: 0,
         };
-        let once = crate::vsr::view::do_view_change::DoViewChange { had: 1, ..never.clone() };
+        let once = crate::vsr::view::do_view_change::DoViewChange { former_head: 1, ..never.clone() };
         assert_eq!(one.may_lack_committed_ops(&never, &[&once, &never, &never][..=others]), waits);
     }
 }
@@ -241,8 +248,8 @@ fn an_earlier_process_counts_again_only_by_answering_a_later_question() {
 fn about_to_upgrade() -> One {
     let mut one = serving();
     one.release.binary.newest = one.release() + 1;
-    let said = one.frame(Command::Ping).header;
-    IDS[1..].iter().for_each(|id| one.note_release(*id, &said));
+    let output = one.frame(Command::Ping).header;
+    IDS[1..].iter().for_each(|id| one.note_release(*id, &output));
     one
 }
 
@@ -253,11 +260,11 @@ fn h60_an_upgrade_waits_until_nothing_else_is_in_flight() {
         assert!(!one.marks().has(Mark::UpgradeWaits), "it waits for no member");
         one.is_upgrading()
     };
-    let hand_over = |one: &mut One| one.hand_over(NOW, None, &mut vec![]).unwrap();
+    let transfer = |one: &mut One| one.hand_over(NOW, None, &mut vec![]).unwrap();
     holds_unless(
         about_to_upgrade,
         upgrades,
-        &[leave_view, learn_of_standby, hand_over, |one| one.release.binary.hold = true],
+        &[leave_view, learn_of_standby, transfer, |one| one.release.binary.hold = true],
     );
 }
 
@@ -291,7 +298,7 @@ fn h60_the_release_comes_from_the_accepted_or_else_the_later_process() {
 fn member_status_shows_acknowledgements_of_the_current_process_and_view() {
     let mut one = replica(0);
     assert_eq!(one.known_of(IDS[1]).silent, None);
-    let said = [
+    let inputs = [
         frame!(one, PrepareOk, op = 5),
         frame!(one, PrepareOk, op = 4),
         frame!(one, Ping, op = 9),
@@ -299,11 +306,11 @@ fn member_status_shows_acknowledgements_of_the_current_process_and_view() {
         frame!(one, PrepareOk, incarnation = 1, op = 6),
         frame!(one, PrepareOk, incarnation = 1, op = 7, view = 3),
     ];
-    let told = said.map(|frame| {
+    let reported = inputs.map(|frame| {
         one.note_release(IDS[1], &frame.header);
         one.known_of(IDS[1]).acknowledged
     });
-    assert_eq!(told, [5, 5, 5, 0, 6, 0]);
+    assert_eq!(reported, [5, 5, 5, 0, 6, 0]);
 }
 
 #[test]
@@ -329,11 +336,11 @@ fn h60_an_old_binary_exits_when_a_newer_releases_entry_commits_in_its_view() {
 #[test]
 fn h39_the_checkpoint_before_the_newest_is_compared_too_and_new_voters_count() {
     let mut one = Stored::at(33).one;
-    act_by(&mut one, with_fourth_voter());
+    adopt_members(&mut one, with_fourth_voter());
     let other = frame!(one, Checkpoint, op = 16, nonce = 1);
-    let told = [IDS[0], IDS[2], NEWCOMER]
-        .map(|id| ends(&effects_of(|effects| one.on_checkpoint(id, &other, effects))));
-    assert_eq!(told, [None, None, Some(Fatal::StateDiffers)]);
+    let output = [IDS[0], IDS[2], NEWCOMER]
+        .map(|id| exit_reason(&effects_of(|effects| one.on_checkpoint(id, &other, effects))));
+    assert_eq!(output, [None, None, Some(Fatal::StateDiffers)]);
 }
 
 #[test]

@@ -14,7 +14,7 @@ fn confirm(one: &mut One, from: ReplicaId, nonce: u128) {
 }
 
 fn is_answered(one: &mut One) -> bool {
-    says(&effects_of(|effects| one.reads_turn(effects)), Command::Answer)
+    sends(&effects_of(|effects| one.reads_turn(effects)), Command::Answer)
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn h48_a_read_needs_a_new_round_after_a_configuration_change() {
     let mut one = replica(0);
     want_read(&mut one);
     let before = round(&mut one).unwrap();
-    act_by(&mut one, with_fourth_voter());
+    adopt_members(&mut one, with_fourth_voter());
     let after = round(&mut one).unwrap();
     for (nonce, expected) in [(before, false), (after, true)] {
         confirm(&mut one, NEWCOMER, nonce);
@@ -75,9 +75,9 @@ fn an_answer_reflects_executed_ops_and_reports_an_unmet_floor() {
     let (mut one, mut behind) = (replica(1), Vec::new());
     crate::wire::chat::AnswerHead::bare(Some(ErrorCode::Behind)).encode(&mut behind).unwrap();
     one.commit_max = 5;
-    let told = effects_of(|effects| one.on_query(EDGE, &frame!(one, Query, op = 1), effects));
+    let output = effects_of(|effects| one.on_query(EDGE, &frame!(one, Query, op = 1), effects));
     assert!(
-        matches!(&told[..], [Effect::Send { frame, .. }] if frame.body() == behind && frame.header.commit == 0)
+        matches!(&output[..], [Effect::Send { frame, .. }] if frame.body() == behind && frame.header.commit == 0)
     );
 }
 
@@ -124,10 +124,10 @@ fn h34_a_query_that_outlasts_a_merge_uses_no_stale_block_reference() {
     let mut stored = Stored::at(33);
     ask(&mut stored, 1, 1, 1);
     let waiting = stored.one.reads.take_parked();
-    stored.go_to(161);
+    stored.execute_through(161);
     stored.one.reads.restore_parked(waiting);
     stored.settle();
-    assert!(says(&stored.said, Command::Answer) && !says(&stored.said, Command::RequestBlocks));
+    assert!(sends(&stored.effects, Command::Answer) && !sends(&stored.effects, Command::RequestBlocks));
 }
 
 #[test]
@@ -142,5 +142,5 @@ fn a_query_is_dropped_when_no_replica_has_one_of_its_blocks() {
     assert_eq!(stored.one.reads.parked(), 1);
     (0..8).for_each(|_| stored.act(One::on_blocks_timer));
     stored.turn();
-    assert!(stored.one.reads.parked() == 0 && !says(&stored.said, Command::Answer));
+    assert!(stored.one.reads.parked() == 0 && !sends(&stored.effects, Command::Answer));
 }

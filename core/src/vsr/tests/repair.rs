@@ -7,7 +7,7 @@ fn ops_of(act: impl FnOnce(&mut Effects)) -> Vec<u64> {
     sent_by(act).iter().map(|header| header.op.get()).collect()
 }
 
-fn lacking(head: u64) -> One {
+fn missing_entries(head: u64) -> One {
     let mut one = replica(1);
     know_log(&mut one, head);
     one
@@ -16,7 +16,7 @@ fn lacking(head: u64) -> One {
 #[test]
 fn h33_repair_requests_respect_the_budget_the_op_limit_and_the_retry_timer() {
     for (pipeline, last) in [(2, 4), (8, 8)] {
-        let mut one = lacking(20);
+        let mut one = missing_entries(20);
         (one.config.pipeline, one.journal.low) = (pipeline, 1);
         assert_eq!(ops_of(|effects| one.repair_turn(effects)), Vec::from_iter(1..=last));
         assert!(ops_of(|effects| one.repair_turn(effects)).is_empty());
@@ -27,24 +27,24 @@ fn h33_repair_requests_respect_the_budget_the_op_limit_and_the_retry_timer() {
 #[test]
 fn h14_a_log_that_may_be_replaced_is_not_repaired() {
     let asks = |one: &mut One| !ops_of(|effects| one.repair_turn(effects)).is_empty();
-    holds_unless(|| lacking(1), asks, &[leave_view]);
+    holds_unless(|| missing_entries(1), asks, &[leave_view]);
 }
 
 #[test]
 fn h33_the_primary_is_asked_first_and_every_other_time() {
-    let mut one = lacking(8);
-    let is_primary = |said: Vec<(u16, Command)>| said.iter().all(|(to, _)| *to == 0);
+    let mut one = missing_entries(8);
+    let is_primary = |output: Vec<(u16, Command)>| output.iter().all(|(to, _)| *to == 0);
     let have_all = |one: &mut One| {
         one.journal.head = 0;
         one.on_repair_timer(&mut vec![]);
         one.on_repair_timer(&mut vec![]);
         one.journal.head = 8;
     };
-    for begin_anew in [|_: &mut One| (), |one: &mut One| one.repair.restart(), have_all] {
-        begin_anew(&mut one);
-        assert!(is_primary(said_by(|effects| one.repair_turn(effects))));
+    for restart in [|_: &mut One| (), |one: &mut One| one.repair.restart(), have_all] {
+        restart(&mut one);
+        assert!(is_primary(commands_of(|effects| one.repair_turn(effects))));
         assert_eq!(
-            [(); 3].map(|()| is_primary(said_by(|effects| one.on_repair_timer(effects)))),
+            [(); 3].map(|()| is_primary(commands_of(|effects| one.on_repair_timer(effects)))),
             [false, true, false]
         );
     }
@@ -52,13 +52,13 @@ fn h33_the_primary_is_asked_first_and_every_other_time() {
     assert!((0..20).all(|_| of_two.random_peer() == IDS[0]));
 }
 
-fn hear_headers(one: &mut One, ops: &[usize]) -> Vec<u64> {
+fn receive_headers(one: &mut One, ops: &[usize]) -> Vec<u64> {
     let log = headers(one, 9);
-    let told: Vec<EntryHeader> = ops.iter().map(|op| log[*op]).collect();
-    ops_of(|effects| one.on_headers(&carrying(one, told.as_bytes(), one.frame(Command::Headers)), effects))
+    let chosen: Vec<EntryHeader> = ops.iter().map(|op| log[*op]).collect();
+    ops_of(|effects| one.on_headers(&carrying(one, chosen.as_bytes(), one.frame(Command::Headers)), effects))
 }
 
-fn lacking_headers() -> One {
+fn missing_headers() -> One {
     let mut one = replica(1);
     one.journal.install(&headers(&one, 9)[9..], 0);
     one
@@ -66,23 +66,23 @@ fn lacking_headers() -> One {
 
 #[test]
 fn h14_the_next_headers_are_requested_as_soon_as_some_arrive() {
-    let mut one = lacking_headers();
+    let mut one = missing_headers();
     assert_eq!([(); 2].map(|()| ops_of(|effects| one.repair_turn(effects)).len()), [1, 0]);
-    assert!(hear_headers(&mut one, &[3]).is_empty());
-    assert_eq!((hear_headers(&mut one, &[8, 7]), one.writes.is_pending()), (vec![6], true));
+    assert!(receive_headers(&mut one, &[3]).is_empty());
+    assert_eq!((receive_headers(&mut one, &[8, 7]), one.writes.is_pending()), (vec![6], true));
 }
 
 #[test]
 fn a_replica_that_lacks_the_requested_data_reports_its_position() {
-    let mut one = lacking(2);
-    let told = sent_by(|effects| {
+    let mut one = missing_entries(2);
+    let output = sent_by(|effects| {
         one.on_request_headers(IDS[2], &frame!(one, RequestHeaders, op = 2), effects);
         one.on_request_headers(IDS[2], &frame!(one, RequestHeaders, op = 3), effects);
         one.on_request_prepare(IDS[2], &frame!(one, RequestPrepare, op = 1, a = 1), effects);
     });
-    let told: Vec<_> =
-        told.iter().map(|header| (header.command(), header.op.get(), header.nonce.get())).collect();
-    assert_eq!(told, [(Command::Headers, 2, 0), (Command::Pong, 0, 0), (Command::Pong, 0, 0)]);
+    let output: Vec<_> =
+        output.iter().map(|header| (header.command(), header.op.get(), header.nonce.get())).collect();
+    assert_eq!(output, [(Command::Headers, 2, 0), (Command::Pong, 0, 0), (Command::Pong, 0, 0)]);
 }
 
 #[test]
@@ -150,7 +150,9 @@ fn h30_a_single_replica_exits_only_for_an_unexecuted_corrupt_entry() {
         skip_to(&mut one, 1);
         one.read_own(op, &mut vec![]);
         assert_eq!(
-            ends(&effects_of(|effects| (0..2).for_each(|_| one.on_slot_read(op as u32, None, effects)))),
+            exit_reason(&effects_of(
+                |effects| (0..2).for_each(|_| one.on_slot_read(op as u32, None, effects))
+            )),
             end
         );
     }
@@ -158,7 +160,7 @@ fn h30_a_single_replica_exits_only_for_an_unexecuted_corrupt_entry() {
 
 #[test]
 fn the_first_missing_op_is_neither_in_memory_nor_on_disk() {
-    let mut one = lacking(2);
+    let mut one = missing_entries(2);
     one.journal.low = 1;
     assert_eq!(one.first_missing(), 1);
     cache(&mut one, 1);
@@ -168,13 +170,13 @@ fn the_first_missing_op_is_neither_in_memory_nor_on_disk() {
 }
 
 /// A peer reports the range of its log and its checkpoint.
-fn hear(one: &mut One, from: usize, (low, durable): (u64, u64), checkpoint: u64) {
+fn receive_position(one: &mut One, from: usize, (low, durable): (u64, u64), checkpoint: u64) {
     one.on_ping(IDS[from], &frame!(one, Ping, b = low, op = durable, a = checkpoint, flags = 1), &mut vec![]);
 }
 
 #[test]
 fn h34_state_transfer_starts_when_no_live_peer_has_the_entry() {
-    for (other, is_there, low, checkpoint, expected) in [
+    for (other, is_present, low, checkpoint, expected) in [
         (2, true, 2, 1, true),
         (2, true, 2, 0, false),
         (1, true, 2, 1, false),
@@ -182,12 +184,12 @@ fn h34_state_transfer_starts_when_no_live_peer_has_the_entry() {
         (2, false, 1, 1, false),
     ] {
         let mut one = replica(1);
-        if is_there {
+        if is_present {
             pass(&mut one, MOMENT);
         }
-        hear(&mut one, 2, (other, 9), 0);
-        hear(&mut one, 0, (low, 9), checkpoint);
-        assert_eq!(one.sync.is_some(), expected, "{other} {is_there} {low} {checkpoint}");
+        receive_position(&mut one, 2, (other, 9), 0);
+        receive_position(&mut one, 0, (low, 9), checkpoint);
+        assert_eq!(one.sync.is_some(), expected, "{other} {is_present} {low} {checkpoint}");
     }
 }
 
@@ -195,16 +197,16 @@ fn h34_state_transfer_starts_when_no_live_peer_has_the_entry() {
 fn h34_state_transfer_starts_after_nine_failed_repairs() {
     let get_on: [fn(&mut One); 3] = [
         |one| one.repair.restart(),
-        |one| assert_eq!(hear_headers(one, &[8]), [7]),
+        |one| assert_eq!(receive_headers(one, &[8]), [7]),
         |one| one.adopt(headers(one, 1)[1]),
     ];
     for get_on in get_on {
-        let mut one = lacking_headers();
+        let mut one = missing_headers();
         (0..20).for_each(|_| one.on_repair_timer(&mut vec![]));
         get_on(&mut one);
-        for in_vain in 0..=9 {
-            hear(&mut one, 0, (1, 20), 16);
-            assert_eq!(one.sync.is_some(), in_vain == 9);
+        for failures in 0..=9 {
+            receive_position(&mut one, 0, (1, 20), 16);
+            assert_eq!(one.sync.is_some(), failures == 9);
             one.on_repair_timer(&mut vec![]);
         }
     }
@@ -212,12 +214,12 @@ fn h34_state_transfer_starts_after_nine_failed_repairs() {
 
 #[test]
 fn h34_a_silent_peer_delays_state_transfer_until_a_repair_fails() {
-    let mut one = lacking_headers();
+    let mut one = missing_headers();
     one.repair.restart();
-    hear(&mut one, 0, (5, 20), 16);
-    hear_headers(&mut one, &[8]);
+    receive_position(&mut one, 0, (5, 20), 16);
+    receive_headers(&mut one, &[8]);
     for expected in [false, true] {
-        hear(&mut one, 0, (5, 20), 16);
+        receive_position(&mut one, 0, (5, 20), 16);
         assert_eq!(one.sync.is_some(), expected);
         one.on_repair_timer(&mut vec![]);
     }
@@ -226,10 +228,11 @@ fn h34_a_silent_peer_delays_state_transfer_until_a_repair_fails() {
 #[test]
 fn h20_a_primary_with_an_unrepairable_entry_requests_a_view_change_once() {
     let mut one = replica(0);
-    hear(&mut one, 2, (5, 20), 0);
+    receive_position(&mut one, 2, (5, 20), 0);
     let ping = frame!(one, Ping, b = 5, a = 16, flags = 1);
-    let asks = [(); 2]
-        .map(|()| says(&effects_of(|effects| one.on_ping(IDS[1], &ping, effects)), Command::StartViewChange));
+    let asks = [(); 2].map(|()| {
+        sends(&effects_of(|effects| one.on_ping(IDS[1], &ping, effects)), Command::StartViewChange)
+    });
     assert_eq!(asks, [true, false]);
 }
 
@@ -244,11 +247,11 @@ fn a_ping_reveals_missed_entries_and_views() {
     ] {
         let mut one = replica(1);
         (one.view, one.status) = (3, status);
-        let said = sent_by(|effects| {
+        let output = sent_by(|effects| {
             one.on_ping(IDS[0], &frame!(one, Ping, view = view, op = 1, flags = 1), effects);
             one.repair_turn(effects);
         });
-        assert_eq!(said[1..].iter().map(FrameHeader::command).collect::<Vec<_>>(), asked);
+        assert_eq!(output[1..].iter().map(FrameHeader::command).collect::<Vec<_>>(), asked);
     }
 }
 
@@ -270,7 +273,7 @@ fn h34_a_lost_state_is_requested_during_a_view_change_before_any_log_arrives() {
     let mut one = replica(2);
     leave_view(&mut one);
     lose_state(&mut one);
-    assert_eq!(said_by(|effects| one.repair_turn(effects)), [(1, Command::RequestBlocks)]);
+    assert_eq!(commands_of(|effects| one.repair_turn(effects)), [(1, Command::RequestBlocks)]);
 }
 
 #[test]
@@ -288,5 +291,5 @@ fn h26_a_replica_with_peers_survives_a_corrupt_entry() {
     have_log(&mut one, 2);
     one.read_own(2, &mut vec![]);
     let effects = effects_of(|effects| (0..2).for_each(|_| one.on_slot_read(2, None, effects)));
-    assert_eq!((one.marks().has(Mark::EntryRotten), ends(&effects)), (true, None));
+    assert_eq!((one.marks().has(Mark::EntryRotten), exit_reason(&effects)), (true, None));
 }

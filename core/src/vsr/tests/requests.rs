@@ -17,7 +17,7 @@ fn ask(one: &mut One, request: &[u8]) -> Effects {
 /// Queues a request of `bytes` bytes.
 fn enqueue(one: &mut One, bytes: usize) {
     let payload = message(one, &request(RequestKind::Commands, 9, 1, &vec![0; bytes - REQUEST_HEADER])[..]);
-    one.enqueue(Pending::Request { client: 1, number: 1, payload, came: one.now.mono });
+    one.enqueue(Pending::Request { client: 1, number: 1, payload, arrived: one.now.mono });
 }
 
 /// Builds entries from the queue and returns their sizes.
@@ -46,8 +46,8 @@ fn h49_each_field_of_a_request_is_validated() {
 
 #[test]
 fn a_request_may_reach_the_advertised_size() {
-    let told = effects_of(|effects| serving().send_registered(EDGE.0, 1, effects));
-    let Effect::Send { frame, .. } = &told[0] else { panic!("{told:?}") };
+    let output = effects_of(|effects| serving().send_registered(EDGE.0, 1, effects));
+    let Effect::Send { frame, .. } = &output[0] else { panic!("{output:?}") };
     let most = u32::from_le_bytes(*frame.body().first_chunk().unwrap()) as usize;
     for (bytes, admitted) in [(most, 1), (most + 1, 0)] {
         let (mut one, mut commands) = (serving(), disk::publish(2, 0, 1_000).repeat(7));
@@ -74,16 +74,16 @@ fn commands_per_request_are_limited_by_the_reply_size() {
 
 #[test]
 fn a_backup_redirects_a_request_to_the_primary() {
-    assert!(says(&ask(&mut replica(1), &disk::story(1)), Command::PongClient));
+    assert!(sends(&ask(&mut replica(1), &disk::requests_of(1)), Command::PongClient));
 }
 
 #[test]
 fn h45_a_session_is_reported_unknown_unless_its_registration_is_in_flight() {
     let mut one = replica(0);
-    let told = sent(&ask(&mut one, &disk::story(2)))[0];
-    assert_eq!((told.command(), told.a.get(), told.flags.get()), (Command::Eviction, 1, 1));
-    ask(&mut one, &disk::story(1));
-    assert!(ask(&mut one, &disk::story(2)).is_empty());
+    let output = sent(&ask(&mut one, &disk::requests_of(2)))[0];
+    assert_eq!((output.command(), output.a.get(), output.flags.get()), (Command::Eviction, 1, 1));
+    ask(&mut one, &disk::requests_of(1));
+    assert!(ask(&mut one, &disk::requests_of(2)).is_empty());
 }
 
 #[test]
@@ -111,12 +111,13 @@ fn an_entry_is_filled_to_the_byte_and_no_further() {
 #[test]
 fn behind_two_entries_in_flight_one_waits_until_it_is_half_full() {
     let max = config(0).layout.entry_max();
-    for (flying, size, made) in [(1, 400, 1), (2, max / 2 - 1, 0), (2, max / 2, 1), (3, max, 1), (4, max, 0)]
+    for (in_flight, size, made) in
+        [(1, 400, 1), (2, max / 2 - 1, 0), (2, max / 2, 1), (3, max, 1), (4, max, 0)]
     {
         let mut one = serving();
-        (0..flying).for_each(|_| append(&mut one, &[]));
+        (0..in_flight).for_each(|_| append(&mut one, &[]));
         [100, size - ENTRY_HEADER - 100].into_iter().for_each(|bytes| enqueue(&mut one, bytes));
-        assert_eq!(build(&mut one).len(), made, "{flying} {size}");
+        assert_eq!(build(&mut one).len(), made, "{in_flight} {size}");
     }
 }
 
@@ -136,8 +137,8 @@ fn h60_an_entry_has_the_current_view_and_release_and_internal_requests_have_no_c
     let mut one = serving();
     one.view = 3;
     one.release.binary.newest = one.release() + 1;
-    let said = one.frame(Command::Ping).header;
-    IDS[1..].iter().for_each(|id| one.note_release(*id, &said));
+    let output = one.frame(Command::Ping).header;
+    IDS[1..].iter().for_each(|id| one.note_release(*id, &output));
     one.on_ping_timer(&mut vec![]);
     one.enqueue_noop();
     build(&mut one);
@@ -221,12 +222,15 @@ fn h43_only_the_next_request_of_the_session_itself_is_executed() {
 #[test]
 fn h45_an_evicted_edge_is_notified_once_and_others_keep_their_leases() {
     let mut one = serving();
-    one.edges.heard.push((8, NOW.mono));
-    execute(&mut one, &disk::story(1));
-    assert_eq!(one.edges.heard.len(), 2, "a repeated registration keeps one lease");
-    for told in [true, false] {
+    one.edges.last_seen.push((8, NOW.mono));
+    execute(&mut one, &disk::requests_of(1));
+    assert_eq!(one.edges.last_seen.len(), 2, "a repeated registration keeps one lease");
+    for notified in [true, false] {
         let effects = execute(&mut one, &request(RequestKind::Expire, 1, 0, &[]));
-        assert_eq!((says(&effects, Command::Eviction), &one.edges.heard[..]), (told, &[(8, NOW.mono)][..]));
+        assert_eq!(
+            (sends(&effects, Command::Eviction), &one.edges.last_seen[..]),
+            (notified, &[(8, NOW.mono)][..])
+        );
     }
 }
 

@@ -32,7 +32,9 @@ fn startup_reads_eight_slots_at_a_time_and_retries_failed_reads() {
 fn h09_no_do_view_change_is_sent_for_the_recovered_view() {
     let mut stored = Stored::started(Superblock { view: 3, incarnation: 0, ..used_before(1) }.zone());
     stored.act(One::view_change_settled);
-    assert!(!says(&stored.said, Command::DoViewChange) && says(&stored.said, Command::RequestStartView));
+    assert!(
+        !sends(&stored.effects, Command::DoViewChange) && sends(&stored.effects, Command::RequestStartView)
+    );
     assert!(stored.one.marks().has(Mark::RecoverBetweenViews));
 }
 
@@ -52,7 +54,7 @@ fn h05_only_a_new_shard_begins_with_the_primary_that_its_file_names() {
 #[test]
 fn h23_an_uncertain_head_starts_the_rollback_check_at_once() {
     let stored = Stored::started(Superblock { witness: 1, ..used_before(1) }.zone());
-    assert!(stored.one.status == Status::RecoveringHead && says(&stored.said, Command::Ping));
+    assert!(stored.one.status == Status::RecoveringHead && sends(&stored.effects, Command::Ping));
 }
 
 #[test]
@@ -78,12 +80,12 @@ fn h29_an_entry_missing_on_the_second_read_is_reread_and_never_treated_as_blank(
         let mut stored = Stored::open(Stored::at(1).file).unwrap();
         for read in 0..=times {
             assert!(stored.run_until(|next| next == Waits::SlotRecovered { slot: 1 }));
-            let whole = stored.file.clone();
+            let intact = stored.file.clone();
             if read > 0 {
                 stored.file.clear();
             }
             stored.complete();
-            stored.file = whole;
+            stored.file = intact;
         }
         stored.settle();
         let one = &stored.one;
@@ -135,12 +137,12 @@ fn offline_recovery_reports_damage_only_for_an_entry_that_was_stored() {
     }
 }
 
-fn unborn(birth: Birth) -> Stored {
+fn bootstrapping(birth: Birth) -> Stored {
     Stored::started(Superblock { birth, ..used_before(1) }.zone())
 }
 
 /// Delivers a bootstrap ping or pong. Returns whether the peer is pinged in return.
-fn hear(stored: &mut Stored, from: usize, command: Command, birth: Birth, nonce: u128) -> bool {
+fn receive_poll(stored: &mut Stored, from: usize, command: Command, birth: Birth, nonce: u128) -> bool {
     let one = &mut stored.one;
     let mut frame = frame!(
         one,
@@ -150,38 +152,38 @@ fn hear(stored: &mut Stored, from: usize, command: Command, birth: Birth, nonce:
         a = one.superblock.durable().beginning()
     );
     frame.header.command = command as u8;
-    says(&receive(one, IDS[from], 1, frame), Command::Ping)
+    sends(&receive(one, IDS[from], 1, frame), Command::Ping)
 }
 
 #[test]
 fn h23_bootstrap_pings_a_peer_back_once_per_awaited_change() {
-    let mut stored = unborn(Birth::Ready);
+    let mut stored = bootstrapping(Birth::Ready);
     let pings = [(Birth::Formatted, 1), (Birth::Ready, 1), (Birth::Ready, 1), (Birth::Ready, 2)];
-    let asked = pings.map(|(birth, nonce)| hear(&mut stored, 0, Command::Ping, birth, nonce));
+    let asked = pings.map(|(birth, nonce)| receive_poll(&mut stored, 0, Command::Ping, birth, nonce));
     assert_eq!(asked, [false, true, false, true]);
 }
 
 #[test]
 fn h23_a_late_bootstrap_runs_the_rollback_check() {
     for (second, recalls) in [(Birth::Ready, false), (Birth::Born, true)] {
-        let mut stored = unborn(Birth::Ready);
-        let question = sent(&stored.said)[0].nonce.get();
-        hear(&mut stored, 0, Command::Pong, Birth::Ready, question);
-        hear(&mut stored, 2, Command::Pong, second, question);
+        let mut stored = bootstrapping(Birth::Ready);
+        let nonce = sent(&stored.effects)[0].nonce.get();
+        receive_poll(&mut stored, 0, Command::Pong, Birth::Ready, nonce);
+        receive_poll(&mut stored, 2, Command::Pong, second, nonce);
         stored.settle();
-        assert_eq!((stored.one.status, stored.one.recalls()), (Status::Normal, recalls));
+        assert_eq!((stored.one.status, stored.one.awaits_rollback_check()), (Status::Normal, recalls));
     }
 }
 
 #[test]
 fn h23_only_a_newer_configuration_shows_a_new_disk_that_a_history_exists() {
-    let mut one = unborn(Birth::Formatted).one;
+    let mut one = bootstrapping(Birth::Formatted).one;
     assert_eq!(
         sent_by(|effects| one.on_reconfigure(EDGE, &one.frame(Command::Reconfigure), effects))[0].flags.get(),
         2
     );
-    let told = [voters(3), with_standby()].map(|members| members::tell(&mut one, &members, 0));
-    assert_eq!(told, [None, Some(Fatal::FormattedAnew)]);
+    let output = [voters(3), with_standby()].map(|members| members::receive_members(&mut one, &members, 0));
+    assert_eq!(output, [None, Some(Fatal::FormattedAnew)]);
 }
 
 #[test]

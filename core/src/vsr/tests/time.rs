@@ -20,7 +20,7 @@ fn h17_timeouts_stay_within_their_bounds_for_any_samples() {
 #[test]
 fn h17_the_round_trip_estimate_is_that_of_the_slowest_in_a_quorum() {
     let mut one = replica(0);
-    act_by(&mut one, with_fourth_voter());
+    adopt_members(&mut one, with_fourth_voter());
     for (id, trip) in [(IDS[1], 90), (IDS[2], 10), (NEWCOMER, 30)].repeat(100) {
         let pong = frame!(one, Pong, nonce = one.time_reply_nonce(one.time_probe_nonce()));
         wait(&mut one, ms(trip));
@@ -31,13 +31,13 @@ fn h17_the_round_trip_estimate_is_that_of_the_slowest_in_a_quorum() {
 
 #[test]
 fn h17_the_primary_timeout_is_three_heartbeats_and_ignores_short_gaps() {
-    for (gap, borne) in [(ms(10) - MOMENT, 150), (ms(10), 100), (ms(70), 210)] {
+    for (gap, tolerated) in [(ms(10) - MOMENT, 150), (ms(10), 100), (ms(70), 210)] {
         let mut one = replica(1);
         for _ in 0..100 {
             wait(&mut one, gap);
-            one.heard_primary();
+            one.note_primary_alive();
         }
-        assert_eq!(one.primary_timeout().as_millis(), borne);
+        assert_eq!(one.primary_timeout().as_millis(), tolerated);
     }
 }
 
@@ -55,7 +55,7 @@ fn h18_a_late_answer_does_not_prove_a_working_link() {
 #[test]
 fn h19_an_acknowledgement_is_timed_once_and_is_an_answer() {
     let mut one = serving();
-    act_by(&mut one, with_standby());
+    adopt_members(&mut one, with_standby());
     for op in 2..=5 {
         want_entry(&mut one);
         one.build_entries(&mut vec![]);
@@ -83,7 +83,7 @@ fn h17_jitter_adds_up_to_a_half() {
 fn time_needs_a_replication_quorum_of_samples_and_a_majority_to_agree() {
     let mut one = one_of(Members::first(5, 2).unwrap(), 0);
     for (id, agree) in [(IDS[1], false), (IDS[2], true)] {
-        hear_clock(&mut one, id, Duration::ZERO);
+        sample_clock(&mut one, id, Duration::ZERO);
         assert_eq!((one.time_is_known(), one.clocks_agree()), (true, agree));
     }
 }
@@ -91,8 +91,8 @@ fn time_needs_a_replication_quorum_of_samples_and_a_majority_to_agree() {
 #[test]
 fn the_clock_of_a_new_voter_counts() {
     let mut one = replica(0);
-    act_by(&mut one, with_fourth_voter());
-    [IDS[1], NEWCOMER].into_iter().for_each(|id| hear_clock(&mut one, id, Duration::ZERO));
+    adopt_members(&mut one, with_fourth_voter());
+    [IDS[1], NEWCOMER].into_iter().for_each(|id| sample_clock(&mut one, id, Duration::ZERO));
     assert!(one.clocks_agree());
 }
 
@@ -102,7 +102,7 @@ fn clocks_agree_within_the_tolerance_plus_drift() {
     for (age, apart) in [(ms(0), ms(501)), (ms(10_000), ms(511))] {
         for (ahead, agree) in [(apart, true), (apart + MOMENT, false)] {
             let mut one = replica(0);
-            hear_clock(&mut one, IDS[1], ahead);
+            sample_clock(&mut one, IDS[1], ahead);
             wait(&mut one, age);
             assert_eq!(one.clocks_agree(), agree, "{age:?} {ahead:?}");
         }
@@ -112,7 +112,7 @@ fn clocks_agree_within_the_tolerance_plus_drift() {
 #[test]
 fn a_slow_clock_sample_does_not_replace_a_precise_one() {
     let mut one = replica(0);
-    hear_clock(&mut one, IDS[1], ms(900));
+    sample_clock(&mut one, IDS[1], ms(900));
     let pong = frame!(one, Pong, nonce = u128::from(NOW.wall.0 + 900_000_000) << 64 | one.time_probe_nonce());
     wait(&mut one, ms(800));
     assert!(one.note_answer(IDS[1], &pong).is_some() && !one.clocks_agree());
@@ -143,8 +143,8 @@ fn only_a_clock_request_gets_the_time() {
 fn only_a_reply_to_this_process_is_a_clock_sample() {
     let mut one = replica(1);
     one.now.mono = Instant(1 << 48 | 1);
-    let (question, answer) = (one.time_probe_nonce(), one.time_reply_nonce(one.time_probe_nonce()));
-    let nonces = [answer, question, answer | 1 << 127, answer ^ 1 << 48];
+    let (probe, answer) = (one.time_probe_nonce(), one.time_reply_nonce(one.time_probe_nonce()));
+    let nonces = [answer, probe, answer | 1 << 127, answer ^ 1 << 48];
     let asked = nonces.map(|nonce| one.asked_at(&frame!(one, Pong, nonce = nonce)));
     assert_eq!(asked, [Some(one.now.mono), None, None, None]);
 }
@@ -176,10 +176,10 @@ fn h17_timeouts_adapt_to_round_trips() {
 
 #[test]
 fn h17_the_primary_timeout_has_up_to_half_of_it_as_jitter() {
-    for (leniency, ms) in [(0, 150), (512, 225)] {
+    for (jitter, ms) in [(0, 150), (512, 225)] {
         let mut one = replica(1);
-        one.detector.begin_view_as_backup(leniency, one.now.mono);
-        one.heard_primary();
+        one.detector.begin_view_as_backup(jitter, one.now.mono);
+        one.note_primary_alive();
         assert_eq!(one.deadline(), Some((one.deadline_in(Duration::from_millis(ms)), Timer::PrimarySilent)));
     }
 }

@@ -22,7 +22,7 @@ fn opening() -> (Stored, Stored) {
     take_offer(&mut stored, &mut peer);
     stored.turn();
     stored.complete_all();
-    assert!(says(&stored.said, Command::RequestBlocks), "none of that waits for a turn");
+    assert!(sends(&stored.effects, Command::RequestBlocks), "none of that waits for a turn");
     (stored, peer)
 }
 
@@ -61,7 +61,7 @@ fn h34_a_replica_without_state_asks_its_peers_in_turn_indefinitely() {
     let mut one = replica(1);
     lose_state(&mut one);
     ask_for_state(&mut one);
-    let asked = said_by(|effects| (0..30).for_each(|_| one.on_repair_timer(effects)));
+    let asked = commands_of(|effects| (0..30).for_each(|_| one.on_repair_timer(effects)));
     assert!(asked.len() == 30 && asked.contains(&(2, Command::RequestBlocks)));
 }
 
@@ -71,7 +71,7 @@ fn falling_back_to_log_repair_forgets_the_reported_head() {
     one.repair.behind(9);
     ask_for_state(&mut one);
     (0..8).for_each(|_| one.sync_timed_out(&mut vec![]));
-    assert_eq!(said_by(|effects| one.repair_turn(effects)), []);
+    assert_eq!(commands_of(|effects| one.repair_turn(effects)), []);
 }
 
 #[test]
@@ -122,9 +122,9 @@ fn h20_a_transfer_is_abandoned_after_eight_requests_without_progress() {
     for _ in 0..2 {
         stored.be_served_by(&mut peer);
         stored.settle();
-        stored.said.clear();
+        stored.effects.clear();
         (0..7).for_each(|_| stored.act(One::on_repair_timer));
-        assert_eq!((has_offer(&stored.one), stored.said.len() >= 7), (Some(true), true));
+        assert_eq!((has_offer(&stored.one), stored.effects.len() >= 7), (Some(true), true));
     }
     stored.act(One::on_repair_timer);
     assert_eq!(has_offer(&stored.one), Some(false));
@@ -133,10 +133,10 @@ fn h20_a_transfer_is_abandoned_after_eight_requests_without_progress() {
 #[test]
 fn a_missing_block_restarts_the_transfer_only_for_a_newer_checkpoint() {
     let mut one = opening().0.one;
-    for (op, goes_on) in [(16, true), (32, true), (48, false)] {
+    for (op, continues) in [(16, true), (32, true), (48, false)] {
         let asked =
             sent_by(|effects| one.on_block(IDS[0], &frame!(one, Block, flags = GONE, op = op), effects));
-        assert_eq!((has_offer(&one), asked.is_empty()), (Some(goes_on), goes_on));
+        assert_eq!((has_offer(&one), asked.is_empty()), (Some(continues), continues));
     }
 }
 
@@ -178,7 +178,7 @@ fn h35_a_failed_block_write_is_repeated_before_the_checkpoint_is_installed() {
         assert_eq!(stored.one.journal.base == 32, is_named);
         stored.act(One::on_ping_timer);
     }
-    assert!(peer.blocks().iter().all(|block| stored.one.blocks.held.has(block)));
+    assert!(peer.blocks().iter().all(|block| stored.one.blocks.verified.has(block)));
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn local_blocks_are_verified_in_batches_and_remembered() {
         most = most.max(stored.asked.len());
         stored.complete();
     }
-    assert!(most == PARTS_MAX && peer.blocks().iter().all(|block| stored.one.blocks.held.has(block)));
+    assert!(most == PARTS_MAX && peer.blocks().iter().all(|block| stored.one.blocks.verified.has(block)));
 }
 
 #[test]
@@ -203,7 +203,7 @@ fn h07_a_checkpoint_of_a_newer_view_enters_that_view_and_requests_its_log() {
     take_offer(&mut stored, &mut peer);
     take_until(&mut stored, &mut peer, |next| next == Waits::TransferFlushed);
     stored.settle();
-    assert_eq!((stored.one.view, says(&stored.said, Command::RequestStartView)), (3, true));
+    assert_eq!((stored.one.view, sends(&stored.effects, Command::RequestStartView)), (3, true));
 }
 
 #[test]
@@ -214,8 +214,8 @@ fn a_replica_without_an_offer_during_a_view_change_looks_for_its_primary() {
             one.enter_view_change(1);
         }
         one.start_sync(IDS[0], &mut Effects::new());
-        let said = said_by(|effects| (0..8).for_each(|_| one.sync_timed_out(effects)));
+        let output = commands_of(|effects| (0..8).for_each(|_| one.sync_timed_out(effects)));
         assert!(one.sync.is_none());
-        assert_eq!(said.iter().any(|(_, command)| *command == Command::RequestStartView), is_between);
+        assert_eq!(output.iter().any(|(_, command)| *command == Command::RequestStartView), is_between);
     }
 }

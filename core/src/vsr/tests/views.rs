@@ -8,7 +8,7 @@ fn vote(one: &mut One, from: usize, view: u64) {
     one.on_start_view_change(IDS[from], &frame!(one, StartViewChange, op = view), &mut vec![]);
 }
 
-fn doubt_head(one: &mut One) {
+fn make_head_uncertain(one: &mut One) {
     one.status = Status::RecoveringHead;
 }
 
@@ -36,7 +36,7 @@ fn choosing(durable: u64) -> One {
 }
 
 /// Replica 2 sends a `do_view_change` with the last headers of a log of view 1.
-fn hear_log(one: &mut One, head: u64, commit: u64, present: bool) {
+fn receive_log(one: &mut One, head: u64, commit: u64, present: bool) {
     let log = &headers(one, head)[(head as usize).saturating_sub(4)..];
     let frame = showing(one, log, present, frame!(one, DoViewChange, a = 1, commit = commit));
     one.on_do_view_change(IDS[2], &frame, &mut vec![]);
@@ -49,14 +49,14 @@ fn start_view(one: &One, view: u64, head: u64) -> Frame {
 #[test]
 fn h24_only_a_voter_with_a_certain_head_votes_for_a_view_change() {
     let asks = |one: &mut One| !sent_by(|effects| one.ask_view_change(1, effects)).is_empty();
-    holds_unless(|| replica(1), asks, &[doubt_head, |one| *one = one_of(with_standby(), 3)]);
+    holds_unless(|| replica(1), asks, &[make_head_uncertain, |one| *one = one_of(with_standby(), 3)]);
 }
 
 #[test]
 fn h18_a_backup_stops_voting_when_its_primary_returns() {
     let mut one = replica(1);
     one.on_primary_silent(&mut vec![]);
-    one.heard_primary();
+    one.note_primary_alive();
     vote(&mut one, 2, 1);
     assert_eq!(one.view, 0);
 }
@@ -103,12 +103,12 @@ fn a_peer_in_an_older_view_is_notified_once_the_new_one_has_started() {
     for (status, pongs) in [(Status::Normal, 2), (Status::ViewChange, 0)] {
         let mut one = replica(1);
         (one.view, one.status) = (3, status);
-        let told = sent_by(|effects| {
+        let output = sent_by(|effects| {
             one.check_view(IDS[2], 2, effects);
             one.on_start_view_change(IDS[2], &frame!(one, StartViewChange, op = 3), effects);
         });
         assert_eq!(
-            told.iter().filter(|pong| pong.command() == Command::Pong && pong.nonce == 0).count(),
+            output.iter().filter(|pong| pong.command() == Command::Pong && pong.nonce == 0).count(),
             pongs
         );
     }
@@ -153,10 +153,10 @@ fn h17_a_stalled_view_change_requests_the_start_view_and_votes_for_the_next() {
     ] {
         let mut one = replica(1);
         (one.view, one.log_view, one.status) = (3, log_view, status);
-        let said = sent_by(|effects| one.on_view_change_timer(effects));
-        let mut said: Vec<_> = said.iter().map(|header| (header.command(), header.op.get())).collect();
-        said.dedup();
-        assert_eq!(said, expected);
+        let output = sent_by(|effects| one.on_view_change_timer(effects));
+        let mut output: Vec<_> = output.iter().map(|header| (header.command(), header.op.get())).collect();
+        output.dedup();
+        assert_eq!(output, expected);
     }
 }
 
@@ -165,10 +165,10 @@ fn h24_start_view_requests_are_paced_and_go_to_backups_only_with_a_certain_head(
     for status in [Status::Normal, Status::RecoveringHead] {
         let mut one = replica(1);
         one.status = status;
-        let mut asked = said_by(|effects| one.heard_of_view(3, effects));
+        let mut asked = commands_of(|effects| one.on_view_seen(3, effects));
         for before in 1..20 {
             holds_after(&mut one, ms(10), |one| {
-                asked.extend(said_by(|effects| one.heard_of_view(3, effects)));
+                asked.extend(commands_of(|effects| one.on_view_seen(3, effects)));
                 asked.len() > before
             });
         }
@@ -180,9 +180,9 @@ fn h24_start_view_requests_are_paced_and_go_to_backups_only_with_a_certain_head(
 #[test]
 fn view_state_is_reset_for_the_next_view() {
     let mut one = serving();
-    let payload = message(&one, &disk::story(2)[..]);
+    let payload = message(&one, &disk::requests_of(2)[..]);
     assert!(one.reorder_buffer.insert(2, payload.clone()));
-    one.enqueue(Pending::Request { client: 7, number: 1, payload, came: NOW.mono });
+    one.enqueue(Pending::Request { client: 7, number: 1, payload, arrived: NOW.mono });
     one.enqueue(Pending::Reconfigure { body: encoded(&with_standby()) });
     one.build_entries(&mut vec![]);
     want_entry(&mut one);
@@ -213,9 +213,10 @@ fn h27_a_faulty_entry_is_reported_as_neither_present_nor_nacked() {
 #[test]
 fn h27_beyond_its_headers_a_replica_nacks_only_ops_that_it_never_had() {
     let log = headers(&replica(1), 4);
-    let shown = DoViewChange { log_view: 0, commit: 0, present: 1, nack: 0, headers: vec![log[2]], had: 3 };
+    let shown =
+        DoViewChange { log_view: 0, commit: 0, present: 1, nack: 0, headers: vec![log[2]], former_head: 3 };
     let asked = [log[1], log[3], log[4], EntryHeader { view: 1.into(), ..log[3] }];
-    assert_eq!(asked.map(|header| shown.says(&header, header.digest()).1), [false, false, true, true]);
+    assert_eq!(asked.map(|header| shown.status_of(&header, header.digest()).1), [false, false, true, true]);
 }
 
 #[test]
@@ -235,9 +236,9 @@ fn a_suffix_must_be_a_hash_chain_of_this_shard() {
             |upper| upper.shard += 1,
         ],
     );
-    let whole = of(upper);
-    assert!(decode_suffix(&carrying(&one, &[whole.body(), &[0]].concat(), whole.clone())).is_none());
-    assert!(decode_suffix(&carrying(&one, whole.body(), frame!(one, StartView, op = 2))).is_none());
+    let valid = of(upper);
+    assert!(decode_suffix(&carrying(&one, &[valid.body(), &[0]].concat(), valid.clone())).is_none());
+    assert!(decode_suffix(&carrying(&one, valid.body(), frame!(one, StartView, op = 2))).is_none());
 }
 
 #[test]
@@ -265,7 +266,7 @@ fn h01_the_newest_views_log_wins_and_loses_only_uncommitted_absent_entries() {
         (3, 3, false, 3, &[ChoseOther]),
     ] {
         let mut one = choosing(2);
-        hear_log(&mut one, theirs, commit, present);
+        receive_log(&mut one, theirs, commit, present);
         let mut met = vec![ChoseHigherLogView, ChoseOther, KeptUncommitted, Truncated];
         met.retain(|mark| one.marks().has(*mark));
         assert_eq!((one.journal.head, one.commit_max, &met[..]), (head, commit, marks));
@@ -278,26 +279,26 @@ fn h20_a_candidate_that_cannot_hold_or_execute_the_chosen_log_votes_for_the_next
     for (flaw, head, asked) in [(sound, 32, 0), (sound, 33, 5), (lose_state, 1, 5), (ask_for_state, 1, 5)] {
         let mut one = choosing(0);
         flaw(&mut one);
-        hear_log(&mut one, head, 0, true);
+        receive_log(&mut one, head, 0, true);
         assert_eq!((one.view_change.asked(), one.view_change.is_repairing()), (asked, asked == 0));
     }
 }
 
 #[test]
 fn h20_a_candidate_that_needs_a_state_transfer_votes_for_the_next_view() {
-    for (in_vain, checkpoint, asked) in [(9, 1, 5), (8, 1, 0), (9, 0, 0)] {
+    for (failures, checkpoint, asked) in [(9, 1, 5), (8, 1, 0), (9, 0, 0)] {
         let mut one = choosing(0);
-        hear_log(&mut one, 9, 9, true);
-        (0..in_vain).for_each(|_| one.on_repair_timer(&mut vec![]));
+        receive_log(&mut one, 9, 9, true);
+        (0..failures).for_each(|_| one.on_repair_timer(&mut vec![]));
         one.on_ping(IDS[2], &frame!(one, Ping, a = checkpoint), &mut vec![]);
-        assert_eq!(one.view_change.asked(), asked, "{in_vain} times, checkpoint {checkpoint}");
+        assert_eq!(one.view_change.asked(), asked, "{failures} times, checkpoint {checkpoint}");
     }
 }
 
 #[test]
 fn h12_a_log_that_would_have_no_header_left_is_not_chosen() {
     let mut one = choosing(0);
-    hear_log(&mut one, 9, 0, false);
+    receive_log(&mut one, 9, 0, false);
     assert!(!one.view_change.is_repairing());
 }
 
@@ -309,7 +310,7 @@ fn h60_a_candidate_exits_if_it_cannot_run_the_logs_release() {
     one.release.binary.newest = one.release();
     one.on_do_view_change(IDS[2], &showing(&one, &log, true, one.frame(Command::DoViewChange)), &mut vec![]);
     assert!(
-        matches!(ends(&turn(&mut one)), Some(Fatal::Release(wrong)) if wrong.needed == log[1].release.get())
+        matches!(exit_reason(&turn(&mut one)), Some(Fatal::Release(wrong)) if wrong.needed == log[1].release.get())
     );
 }
 
@@ -317,14 +318,14 @@ fn h60_a_candidate_exits_if_it_cannot_run_the_logs_release() {
 fn h10_a_view_begins_when_its_log_is_durable_and_the_superblock_names_it() {
     let mut one = choosing(0);
     one.progress.all_mut().get_mut(IDS[0]).unwrap().op = 4;
-    hear_log(&mut one, 4, 1, true);
+    receive_log(&mut one, 4, 1, true);
     assert!(one.writes.is_pending(), "its cached entries are written");
     one.journal.low = 1;
-    let asked = said_by(|effects| one.continue_view_change(effects));
+    let asked = commands_of(|effects| one.continue_view_change(effects));
     assert_eq!(asked, [(2, Command::RequestPrepare); 4], "from the replica that sent its log");
     (1..=4).for_each(|op| make_durable(&mut one, op));
     one.continue_view_change(&mut vec![]);
-    assert!(says(&settle(&mut one), Command::StartView));
+    assert!(sends(&settle(&mut one), Command::StartView));
     let named = one.superblock.durable();
     assert_eq!((named.suffix_head(), named.witness, named.commit, one.log_view), (4, 4, 1, 4));
     assert_eq!(IDS.map(|id| one.progress.of(id).unwrap().op), [0, 4, 0], "nothing of an older view counts");
@@ -335,7 +336,7 @@ fn h10_a_view_begins_when_its_log_is_durable_and_the_superblock_names_it() {
 fn h14_no_view_begins_while_a_header_of_its_log_is_missing() {
     for durable in [0, 2] {
         let mut one = choosing(2);
-        hear_log(&mut one, 2, 0, true);
+        receive_log(&mut one, 2, 0, true);
         one.journal.low = 2;
         one.writes.reset(durable);
         one.continue_view_change(&mut vec![]);
@@ -397,24 +398,24 @@ fn h07_a_backup_starts_a_view_with_its_committed_prefix_and_acknowledges_again()
 #[test]
 fn h24_only_an_answer_from_the_primary_resolves_an_uncertain_head() {
     let mut one = replica(1);
-    doubt_head(&mut one);
-    let told = |one: &mut One, from: usize, nonce| {
+    make_head_uncertain(&mut one);
+    let output = |one: &mut One, from: usize, nonce| {
         let mut start = start_view(one, 0, 0);
         start.header.nonce.set(nonce);
         one.on_start_view(IDS[from], &start, &mut vec![]);
         one.status
     };
-    assert_eq!(told(&mut one, 0, 0), Status::RecoveringHead);
-    let nonce = sent_by(|effects| one.look_for_primary(effects))[0].nonce.get();
-    assert_eq!([told(&mut one, 0, nonce + 1), told(&mut one, 2, nonce)], [Status::RecoveringHead; 2]);
-    assert_eq!(told(&mut one, 0, nonce), Status::Normal, "at once: the superblock already matches");
+    assert_eq!(output(&mut one, 0, 0), Status::RecoveringHead);
+    let nonce = sent_by(|effects| one.request_start_view(effects))[0].nonce.get();
+    assert_eq!([output(&mut one, 0, nonce + 1), output(&mut one, 2, nonce)], [Status::RecoveringHead; 2]);
+    assert_eq!(output(&mut one, 0, nonce), Status::Normal, "at once: the superblock already matches");
     assert!(one.marks().has(Mark::HeadTold));
 }
 
 #[test]
 fn h24_the_state_of_a_newer_view_does_not_make_a_head_certain() {
     let mut one = replica(1);
-    doubt_head(&mut one);
+    make_head_uncertain(&mut one);
     one.follow_to(3);
     assert_eq!((one.status, one.view, one.superblock.wanted().view), (Status::RecoveringHead, 3, 3));
 }
@@ -425,8 +426,8 @@ fn h24_the_state_of_a_newer_view_does_not_make_a_head_certain() {
 fn h24_an_unsolicited_start_view_has_no_nonce() {
     let mut one = replica(0);
     let late = one.frame(Command::DoViewChange);
-    let (to, told) = &frames_of(|effects| one.on_do_view_change(IDS[2], &late, effects))[0];
-    assert_eq!((*to, told.header.command(), told.header.nonce.get()), (2, Command::StartView, 0));
+    let (to, output) = &frames_of(|effects| one.on_do_view_change(IDS[2], &late, effects))[0];
+    assert_eq!((*to, output.header.command(), output.header.nonce.get()), (2, Command::StartView, 0));
 }
 
 #[test]
@@ -434,8 +435,8 @@ fn h17_view_change_messages_are_repeated_with_each_round_of_pings() {
     use Command::{DoViewChange, Ping, StartViewChange};
     let repeated = |one: &mut One| {
         let frames = frames_of(|effects| one.on_ping_timer(effects));
-        let said = frames.iter().map(|(to, frame)| (*to, frame.header.command(), frame.header.op.get()));
-        said.filter(|(_, command, _)| *command != Ping).collect::<Vec<_>>()
+        let output = frames.iter().map(|(to, frame)| (*to, frame.header.command(), frame.header.op.get()));
+        output.filter(|(_, command, _)| *command != Ping).collect::<Vec<_>>()
     };
     let mut one = replica(1);
     assert_eq!(repeated(&mut one), []);

@@ -51,7 +51,7 @@ impl Abdication {
 
     /// Whether heartbeats stop, because appearing alive would do harm. For the other reasons the primary
     /// keeps serving until its successor takes over.
-    fn silences(self) -> bool {
+    fn stops_heartbeats(self) -> bool {
         !matches!(self, Self::SlowDisk | Self::Clock)
     }
 }
@@ -71,7 +71,7 @@ impl fmt::Display for Abdication {
 
 /// After abdicating for a bad clock or slow disk, a replica does not do so again for this long. The other
 /// replicas may be worse.
-const CONTENT: Duration = Duration::from_secs(10);
+const COOLDOWN: Duration = Duration::from_secs(10);
 /// A disk with less latency than this never counts as slow.
 const SLOW: Duration = Duration::from_millis(100);
 /// A slow disk also has more than this multiple of its peers' latency.
@@ -115,10 +115,10 @@ impl<M: Machine> Replica<M> {
         match self.reason_to_abdicate() {
             Some(why) => {
                 self.abdicate(why, effects);
-                !why.silences()
+                !why.stops_heartbeats()
             }
             None => {
-                self.stay();
+                self.cancel_abdication();
                 true
             }
         }
@@ -130,7 +130,7 @@ impl<M: Machine> Replica<M> {
             self.fitness.counts[why as usize] += 1;
             self.mark(why.mark());
             self.fitness.asking = Some(why);
-            if !why.silences() {
+            if !why.stops_heartbeats() {
                 self.fitness.unfit = Some(self.now.mono);
             }
         }
@@ -144,7 +144,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Cancels an abdication whose cause went away before another replica took over.
-    fn stay(&mut self) {
+    fn cancel_abdication(&mut self) {
         let passed = self.fitness.asking.is_some_and(|why| why != Abdication::Behind);
         if passed {
             self.mark(Mark::AbdicationPassed);
@@ -155,11 +155,11 @@ impl<M: Machine> Replica<M> {
 
     fn reason_to_abdicate(&mut self) -> Option<Abdication> {
         let needed = usize::from(self.members.quorums().replication) - 1;
-        let patience = self.peer_timeout();
-        if self.voters_heard(patience) < needed {
+        let timeout = self.peer_timeout();
+        if self.reachable_voters(timeout) < needed {
             return Some(Abdication::HearsNobody);
         }
-        if self.voters_answered(patience) < needed {
+        if self.voters_answered(timeout) < needed {
             return Some(Abdication::HeardByNobody);
         }
         if self.is_stuck() {
@@ -170,13 +170,13 @@ impl<M: Machine> Replica<M> {
 
     /// A slow disk or bad clock, which matter only if the other replicas are better.
     fn local_abdication_reason(&mut self) -> Option<Abdication> {
-        let (now, borne) = (self.now.mono, self.timeouts.unfit);
+        let (now, tolerated) = (self.now.mono, self.timeouts.unfit);
         let slow = self.has_slow_disk();
         self.fitness.slow_since = slow.then(|| self.fitness.slow_since.unwrap_or(now));
-        let slow = self.fitness.slow_since.is_some_and(|since| now.since(since) >= borne);
-        let off = self.clock_outside().is_some_and(|time| time >= borne);
+        let slow = self.fitness.slow_since.is_some_and(|since| now.since(since) >= tolerated);
+        let off = self.clock_disagreement().is_some_and(|time| time >= tolerated);
         let asking = self.fitness.asking.is_some();
-        if !asking && self.fitness.unfit.is_some_and(|at| now.since(at) < CONTENT) {
+        if !asking && self.fitness.unfit.is_some_and(|at| now.since(at) < COOLDOWN) {
             return None;
         }
         if slow { Some(Abdication::SlowDisk) } else { off.then_some(Abdication::Clock) }
@@ -190,25 +190,27 @@ impl<M: Machine> Replica<M> {
         let now = self.now.mono;
         let uncommitted = self.journal.head > self.commit_max;
         let unexecuted = self.commit_max > self.commit_min();
-        let borne = self.timeouts.no_progress;
+        let tolerated = self.timeouts.no_progress;
         let stalled = self.writes.durable_op() < self.journal.head;
-        if self.pipeline.has_queued() && self.fitness.starved.is_some_and(|since| now.since(since) > borne) {
+        if self.pipeline.has_queued()
+            && self.fitness.starved.is_some_and(|since| now.since(since) > tolerated)
+        {
             return true;
         }
-        if uncommitted && now.since(self.progress.advanced_at()) > borne {
+        if uncommitted && now.since(self.progress.advanced_at()) > tolerated {
             return !stalled
-                && now.since(self.progress.advanced_at()) > borne * 4
+                && now.since(self.progress.advanced_at()) > tolerated * 4
                 && self.others_have_disk_space();
         }
         // If log writes stall too, either our disk is slow (a separate reason) or all disks have stalled.
-        if !stalled && self.is_alone_at_op_limit() && now.since(self.progress.advanced_at()) > borne {
+        if !stalled && self.is_alone_at_op_limit() && now.since(self.progress.advanced_at()) > tolerated {
             return true;
         }
         // Peers may have adopted a membership that we cannot make durable, which blocks all later entries.
         let is_wanted = self.pipeline.has_queued() || self.reads.waiting() > 0;
         let between = is_wanted && self.is_membership_unsettled();
         (unexecuted || between)
-            && now.since(self.fitness.executed.max(self.progress.advanced_at())) > borne * 4
+            && now.since(self.fitness.executed.max(self.progress.advanced_at())) > tolerated * 4
     }
 
     /// Whether `has` holds for enough other voters to form a quorum, or for all of them if there are fewer.

@@ -90,7 +90,7 @@ pub(in crate::vsr) struct Clock {
     /// The last timestamp in the log, and when we saw it.
     last: Option<(u64, Instant)>,
     /// Since when our clock has disagreed with the majority.
-    outside: Option<Instant>,
+    disagrees_since: Option<Instant>,
     /// What the node knows about our own clock.
     pub(super) node: ClockState,
 }
@@ -100,7 +100,7 @@ impl Clock {
         Self {
             samples: ByMember::new(members.voters(), &None),
             last: None,
-            outside: None,
+            disagrees_since: None,
             node: ClockState::default(),
         }
     }
@@ -173,8 +173,8 @@ impl Clock {
     fn watch(&mut self, now: Now, quorum: usize) -> Option<Duration> {
         let outside = own(now).zip(self.agreed(now, quorum));
         let outside = outside.is_some_and(|(own, agreed)| own.widened(TOLERANCE).shared(agreed).is_none());
-        self.outside = outside.then(|| self.outside.unwrap_or(now.mono));
-        self.outside.map(|since| now.mono.since(since))
+        self.disagrees_since = outside.then(|| self.disagrees_since.unwrap_or(now.mono));
+        self.disagrees_since.map(|since| now.mono.since(since))
     }
 }
 
@@ -231,7 +231,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// How long our clock has disagreed with the majority.
-    pub(in crate::vsr) fn clock_outside(&mut self) -> Option<Duration> {
+    pub(in crate::vsr) fn clock_disagreement(&mut self) -> Option<Duration> {
         let quorum = self.clock_quorum();
         self.clock.watch(self.now, quorum)
     }
@@ -244,11 +244,11 @@ impl<M: Machine> Replica<M> {
 
     /// The nonce of a pong: the ping's nonce, with our wall clock in the upper half if the ping asked for
     /// it.
-    pub(in crate::vsr) fn time_reply_nonce(&self, question: u128) -> u128 {
-        if question & OTHER != 0 || question >> 64 != 0 || question == 0 {
-            return question;
+    pub(in crate::vsr) fn time_reply_nonce(&self, probe: u128) -> u128 {
+        if probe & OTHER != 0 || probe >> 64 != 0 || probe == 0 {
+            return probe;
         }
-        u128::from(self.now.wall.0 & !(1 << 63)) << 64 | question
+        u128::from(self.now.wall.0 & !(1 << 63)) << 64 | probe
     }
 
     /// Samples the clock in a pong. Returns when the ping was sent, if this incarnation sent it.
@@ -262,16 +262,16 @@ impl<M: Machine> Replica<M> {
     /// Like [`Self::note_answer`], without taking a sample.
     pub(in crate::vsr) fn asked_at(&self, pong: &Frame) -> Option<Instant> {
         let nonce = pong.header.probe();
-        let (wall, question) = (nonce >> 64, nonce & u128::from(u64::MAX));
-        let question = u64::try_from(question).expect("masked");
+        let (wall, probe) = (nonce >> 64, nonce & u128::from(u64::MAX));
+        let probe = u64::try_from(probe).expect("masked");
         if nonce & OTHER != 0
             || wall == 0
-            || question >> MONO_BITS != self.incarnation() << MONO_BITS >> MONO_BITS
+            || probe >> MONO_BITS != self.incarnation() << MONO_BITS >> MONO_BITS
         {
             return None;
         }
         let now = self.now.mono;
-        let ago = now.0.wrapping_sub(question) & ((1 << MONO_BITS) - 1);
+        let ago = now.0.wrapping_sub(probe) & ((1 << MONO_BITS) - 1);
         let asked = Instant(now.0.checked_sub(ago)?);
         (now.since(asked) <= FRESH).then_some(asked)
     }
@@ -292,7 +292,7 @@ mod tests {
     }
 
     /// Reference implementation that tries every point.
-    fn by_force(sources: &[Interval]) -> Option<(Interval, usize)> {
+    fn brute_force(sources: &[Interval]) -> Option<(Interval, usize)> {
         let sharing = |at: i64| sources.iter().filter(|one| one.low <= at && at <= one.high).count();
         let most = (-20..40).map(sharing).max().filter(|most| *most > 0)?;
         let mut found = Vec::new();
@@ -316,7 +316,7 @@ mod tests {
     proptest! {
         #[test]
         fn marzullo_matches_a_brute_force_search(sources in sources()) {
-            prop_assert_eq!(agree(&sources), by_force(&sources));
+            prop_assert_eq!(agree(&sources), brute_force(&sources));
         }
 
         #[test]
@@ -338,7 +338,7 @@ mod tests {
     const SECOND: i64 = 1_000_000_000;
 
     /// The clock of one of three replicas, with samples of peers at the given offsets from true time.
-    fn heard(peers: &[(u16, i64)]) -> (Clock, Now) {
+    fn with_samples(peers: &[(u16, i64)]) -> (Clock, Now) {
         let mut clock = Clock::new(&Members::first(3, 2).expect("safe"));
         let now = Now { mono: Instant(5_000_000_000), wall: UnixNanos(1_700_000_000_000_000_000) };
         for (peer, ahead) in peers {
@@ -350,21 +350,21 @@ mod tests {
 
     #[test]
     fn the_local_clock_is_an_outlier_when_the_others_agree_without_it() {
-        let (mut clock, now) = heard(&[(1, 2 * SECOND), (2, 2 * SECOND)]);
+        let (mut clock, now) = with_samples(&[(1, 2 * SECOND), (2, 2 * SECOND)]);
         assert_eq!(clock.watch(now, 2), Some(Duration::ZERO));
         let later = Now { mono: now.mono.after(Duration::from_secs(1)), ..now };
         let later = Now { wall: UnixNanos(later.wall.0 + 1_000_000_000), ..later };
         assert_eq!(clock.watch(later, 2), Some(Duration::from_secs(1)));
-        let (mut clock, now) = heard(&[(1, 2 * SECOND), (2, 0)]);
+        let (mut clock, now) = with_samples(&[(1, 2 * SECOND), (2, 0)]);
         assert_eq!(clock.watch(now, 2), None, "one of the others is off");
-        let (mut clock, now) = heard(&[(1, 2 * SECOND), (2, -2 * SECOND)]);
+        let (mut clock, now) = with_samples(&[(1, 2 * SECOND), (2, -2 * SECOND)]);
         assert_eq!((clock.agreed(now, 2), clock.watch(now, 2)), (None, None), "nobody agrees");
     }
 
     /// Both peers agree with each other, and one of them with us. The interval with our clock wins.
     #[test]
     fn a_tie_between_two_pairs_goes_to_the_one_with_the_local_clock() {
-        let (clock, now) = heard(&[(1, 300_000_000), (2, 700_000_000)]);
+        let (clock, now) = with_samples(&[(1, 300_000_000), (2, 700_000_000)]);
         let ours = own(now).expect("after 1970");
         let agreed = clock.agreed(now, 2).expect("two of three agree");
         assert!(ours.widened(TOLERANCE).shared(agreed).is_some(), "{agreed:?}, ours {ours:?}");
@@ -375,7 +375,7 @@ mod tests {
 
     #[test]
     fn a_clock_that_was_set_is_noticed_at_the_next_sample() {
-        let (mut clock, now) = heard(&[(1, 0)]);
+        let (mut clock, now) = with_samples(&[(1, 0)]);
         assert!(clock.agreed(now, 2).is_some());
         let wall = now.wall.0 + 3_000_000_000;
         clock.sample(ReplicaId(1), wall, Instant(now.mono.0 - 50_000_000), now.mono);
@@ -384,7 +384,7 @@ mod tests {
 
     #[test]
     fn expired_clock_samples_do_not_count() {
-        let (clock, now) = heard(&[(1, 0), (2, 0)]);
+        let (clock, now) = with_samples(&[(1, 0), (2, 0)]);
         let later = Now {
             mono: now.mono.after(Duration::from_secs(11)),
             wall: UnixNanos(now.wall.0 + 11_000_000_000),

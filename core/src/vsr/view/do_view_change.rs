@@ -21,7 +21,7 @@ pub(in crate::vsr) struct DoViewChange {
     /// Descending by op, linked.
     pub(in crate::vsr) headers: Vec<EntryHeader>,
     /// The sender once had the log up to this op. If that is beyond the head, its disk has lost entries.
-    pub(in crate::vsr) had: u64,
+    pub(in crate::vsr) former_head: u64,
 }
 
 impl DoViewChange {
@@ -34,10 +34,10 @@ impl DoViewChange {
     }
 
     /// Returns `(present, nacked)` for an entry. A log holds no entry of a view later than its `log_view`.
-    pub(in crate::vsr) fn says(&self, header: &EntryHeader, digest: Digest) -> (bool, bool) {
+    pub(in crate::vsr) fn status_of(&self, header: &EntryHeader, digest: Digest) -> (bool, bool) {
         let op = header.op.get();
         if op > self.head() {
-            return (false, op > self.had || header.view.get() > self.log_view);
+            return (false, op > self.former_head || header.view.get() > self.log_view);
         }
         match self.at(op) {
             Some(at) if self.headers[at].digest() == digest => {

@@ -56,7 +56,7 @@ impl<M: Machine> Replica<M> {
         let is_log_done = self.commit_min().min(self.writes.durable_op()) >= self.journal.head;
         !is_log_done
             || !is_following
-            || self.recalls()
+            || self.awaits_rollback_check()
             || self.view_change.asked() > self.view
             || self.pipeline.has_queued()
             || self.reads.waiting() > 0
@@ -101,20 +101,20 @@ impl<M: Machine> Replica<M> {
         let Some(period) = self.idle.period.take() else { return };
         self.mark(Mark::IdleWoken);
         self.idle.waking = (period, now.after(self.timeouts.ping * WAKING_PINGS));
-        self.timers.hasten(Timer::Ping, now);
+        self.timers.set_if_earlier(Timer::Ping, now);
         if self.is_primary() {
-            self.timers.hasten(Timer::Heartbeat, now);
+            self.timers.set_if_earlier(Timer::Heartbeat, now);
         } else if self.is_backup() {
             // The ping must wake the primary before its heartbeat can arrive.
             let trip = self.detector.trip_bound(self.primary_of(self.view)).unwrap_or_default();
             let silence = self.detector.with_jitter(self.primary_timeout()) + trip;
-            self.timers.hasten(Timer::PrimarySilent, self.deadline_in(silence));
+            self.timers.set_if_earlier(Timer::PrimarySilent, self.deadline_in(silence));
         }
     }
 
     /// Primary: enters or leaves idle mode before a heartbeat, and returns when the next one is due.
     pub(in crate::vsr) fn plan_heartbeat(&mut self) -> Instant {
-        if self.may_idle() && self.peers().all(|peer| self.hears(peer, self.peer_timeout())) {
+        if self.may_idle() && self.peers().all(|peer| self.is_reachable(peer, self.peer_timeout())) {
             self.mark(Mark::IdleBegun);
             self.idle.period = self.idle_period();
         } else if self.is_idle() {
@@ -141,7 +141,7 @@ impl<M: Machine> Replica<M> {
     /// Counts a punctual heartbeat for all those that it replaces. Otherwise a delay just before idle mode would keep the
     /// primary timeout long for as long as the shard idles.
     fn sample_idle_heartbeat(&mut self, period: Duration) {
-        let (gap, interval) = (self.detector.on_primary_heard(self.now.mono), self.timeouts.heartbeat);
+        let (gap, interval) = (self.detector.on_primary_seen(self.now.mono), self.timeouts.heartbeat);
         if gap <= period + interval {
             let replaced = gap.as_nanos() / interval.as_nanos().max(1);
             (0..replaced.min(SAMPLES_MAX)).for_each(|_| self.detector.note_heartbeat(interval));

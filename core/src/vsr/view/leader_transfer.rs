@@ -76,7 +76,7 @@ impl<M: Machine> Replica<M> {
         let until = self.deadline_in(self.protocol_timeouts.leader_transfer);
         self.leader_transfer.start(Transfer { target, view, until });
         self.timers.set(Timer::HandOver, until);
-        self.hand_over_turn(effects);
+        self.leader_transfer_turn(effects);
         Ok(())
     }
 
@@ -87,7 +87,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Handles an operator's request for a transfer, with or without a target.
-    pub(in crate::vsr) fn on_hand_over_request(
+    pub(in crate::vsr) fn on_leader_transfer_request(
         &mut self,
         operator: EdgeId,
         frame: &Frame,
@@ -103,41 +103,46 @@ impl<M: Machine> Replica<M> {
 
     /// Notifies the target once no entry is in flight. This repeats until it leads or the transfer times
     /// out.
-    pub(in crate::vsr) fn hand_over_turn(&mut self, effects: &mut Effects) {
-        let Some(hand_over) = self.leader_transfer.unsent() else { return };
+    pub(in crate::vsr) fn leader_transfer_turn(&mut self, effects: &mut Effects) {
+        let Some(transfer) = self.leader_transfer.unsent() else { return };
         if self.commit_min() == self.journal.head {
             let mut frame = self.frame(Command::HandOver);
-            frame.header.op = hand_over.view.into();
+            frame.header.op = transfer.view.into();
             frame.header.set_transfer_head(self.journal.head);
             frame.header.set_head_digest(self.applied.digest().half());
-            self.send(hand_over.target, frame, effects);
-            self.timers.set(Timer::HandOver, self.deadline_in(self.resend_after()).min(hand_over.until));
+            self.send(transfer.target, frame, effects);
+            self.timers.set(Timer::HandOver, self.deadline_in(self.resend_after()).min(transfer.until));
             self.leader_transfer.sent();
         }
     }
 
     /// Abandons the transfer at its deadline. Before that, makes the next turn notify the target again.
-    pub(in crate::vsr) fn on_hand_over_timer(&mut self) {
-        let Some(hand_over) = self.leader_transfer.active() else { return };
-        if self.now.mono >= hand_over.until {
+    pub(in crate::vsr) fn on_leader_transfer_timer(&mut self) {
+        let Some(transfer) = self.leader_transfer.active() else { return };
+        if self.now.mono >= transfer.until {
             self.mark(Mark::HandOverTimedOut);
             self.leader_transfer.finish(Outcome::GivenUp);
         } else {
-            self.timers.set(Timer::HandOver, hand_over.until);
+            self.timers.set(Timer::HandOver, transfer.until);
             self.leader_transfer.resend();
         }
     }
 
     /// Records the outcome of the transfer when a new view starts.
-    pub(in crate::vsr) fn end_hand_over(&mut self) {
-        if let Some(hand_over) = self.leader_transfer.active() {
-            let done = hand_over.view == self.view;
+    pub(in crate::vsr) fn end_leader_transfer(&mut self) {
+        if let Some(transfer) = self.leader_transfer.active() {
+            let done = transfer.view == self.view;
             self.mark(if done { Mark::HandOverDone } else { Mark::HandOverOther });
             self.leader_transfer.finish(if done { Outcome::Done } else { Outcome::GivenUp });
         }
     }
 
-    pub(in crate::vsr) fn on_hand_over(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
+    pub(in crate::vsr) fn on_leader_transfer(
+        &mut self,
+        from: ReplicaId,
+        frame: &Frame,
+        effects: &mut Effects,
+    ) {
         let header = &frame.header;
         let (view, head) = (header.op.get(), header.transfer_head());
         if !self.check_view(from, header.view.get(), effects) {
@@ -151,9 +156,9 @@ impl<M: Machine> Replica<M> {
             }
             return;
         }
-        let meant =
+        let intended =
             from == self.primary_of(self.view) && view > self.view && self.primary_of(view) == self.me;
-        if !meant || !self.is_backup() {
+        if !intended || !self.is_backup() {
             return self.ignore(Ignored::NotNow);
         }
         // The primary has executed its entire log, and ours is a prefix of it.
@@ -179,9 +184,9 @@ impl<M: Machine> Replica<M> {
             && self.first_missing() > head;
         let sound = self.sync.is_none()
             && !self.state_lost
-            && !self.recalls()
+            && !self.awaits_rollback_check()
             && !self.writes.is_refused()
             && self.superblock.is_settled();
-        same && sound && self.clock_outside().is_none()
+        same && sound && self.clock_disagreement().is_none()
     }
 }

@@ -55,7 +55,7 @@ pub(in crate::vsr) struct ViewChange {
     nonce: u128,
     asked_for_view_at: Option<Instant>,
     /// Number of `request_start_view` messages sent.
-    questions: u32,
+    start_view_requests: u32,
     rounds: u32,
 }
 
@@ -103,7 +103,7 @@ impl ViewChange {
             stage: Stage::Idle,
             nonce: 0,
             asked_for_view_at: None,
-            questions: 0,
+            start_view_requests: 0,
             rounds: 0,
         }
     }
@@ -145,14 +145,19 @@ impl ViewChange {
 
 impl fmt::Display for ViewChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let told: Vec<u16> = self.dvcs.iter().filter(|(_, dvc)| dvc.is_some()).map(|(id, _)| id.0).collect();
-        write!(f, "{:?}, asks for view {}, votes {:?}, logs of {told:?}", self.stage, self.asked, self.votes)
+        let senders: Vec<u16> =
+            self.dvcs.iter().filter(|(_, dvc)| dvc.is_some()).map(|(id, _)| id.0).collect();
+        write!(
+            f,
+            "{:?}, asks for view {}, votes {:?}, logs of {senders:?}",
+            self.stage, self.asked, self.votes
+        )
     }
 }
 
 impl<M: Machine> Replica<M> {
-    pub(in crate::vsr) fn heard_primary(&mut self) {
-        let gap = self.detector.on_primary_heard(self.now.mono);
+    pub(in crate::vsr) fn note_primary_alive(&mut self) {
+        let gap = self.detector.on_primary_seen(self.now.mono);
         if !self.follow_awake_primary() && gap >= self.timeouts.heartbeat / 2 {
             // A busy primary sends more often. Only gaps as long as heartbeats are useful samples.
             self.detector.note_heartbeat(gap.min(self.timeouts.primary_silent.most));
@@ -193,8 +198,8 @@ impl<M: Machine> Replica<M> {
         let soon = self.timeouts.primary_reset;
         let soon = self.deadline_in(soon);
         match self.status {
-            Status::Normal => self.timers.hasten(Timer::PrimarySilent, soon),
-            Status::ViewChange => self.timers.hasten(Timer::ViewChange, soon),
+            Status::Normal => self.timers.set_if_earlier(Timer::PrimarySilent, soon),
+            Status::ViewChange => self.timers.set_if_earlier(Timer::ViewChange, soon),
             Status::Recovering | Status::RecoveringHead => {}
         }
     }
@@ -317,7 +322,7 @@ impl<M: Machine> Replica<M> {
         self.reconfiguration.leave_view();
         self.release.leave_view();
         self.pipeline.clear();
-        self.edges.heard.clear();
+        self.edges.last_seen.clear();
         self.reorder_buffer.clear();
         self.reads.drop_waiting();
         self.repair.restart();
@@ -332,25 +337,25 @@ impl<M: Machine> Replica<M> {
         if self.view_change.rounds >= 4 {
             self.mark(Mark::TriedInVain);
         }
-        let futile = self.view_change.rounds.saturating_sub(1);
-        let patience = self.view_change_timeout();
-        let longer = (patience * (1 << futile.min(4)))
-            .min(patience.max(self.protocol_timeouts.view_change_backoff_max));
-        let patience = self.jittered(longer);
-        self.timers.set(Timer::ViewChange, self.deadline_in(patience));
+        let failed_views = self.view_change.rounds.saturating_sub(1);
+        let timeout = self.view_change_timeout();
+        let longer = (timeout * (1 << failed_views.min(4)))
+            .min(timeout.max(self.protocol_timeouts.view_change_backoff_max));
+        let timeout = self.jittered(longer);
+        self.timers.set(Timer::ViewChange, self.deadline_in(timeout));
     }
 
     pub(in crate::vsr) fn on_view_change_timer(&mut self, effects: &mut Effects) {
         match self.status {
             Status::ViewChange => {
-                self.look_for_primary(effects);
+                self.request_start_view(effects);
                 let asked = self.view_change.asked.max(self.view + 1);
                 self.ask_view_change(asked, effects);
             }
             Status::Normal if self.view_change.asked > self.view => self.send_start_view_change(effects),
             Status::RecoveringHead => {
                 self.ask_for_a_view_beyond(effects);
-                self.look_for_primary(effects);
+                self.request_start_view(effects);
             }
             Status::Normal | Status::Recovering => {}
         }
@@ -398,7 +403,7 @@ impl<M: Machine> Replica<M> {
 
     /// Reports our log. The report never changes within a view (H09).
     fn send_do_view_change(&mut self, effects: &mut Effects) {
-        if !self.members.is_voter(self.me) || self.recalls() {
+        if !self.members.is_voter(self.me) || self.awaits_rollback_check() {
             return;
         }
         let primary = self.primary_of(self.view);
@@ -413,7 +418,7 @@ impl<M: Machine> Replica<M> {
         if self.view_change.sent.is_none() {
             let mine = self.my_log();
             let Some(mut frame) = self.suffix_frame(Command::DoViewChange, &mine) else { return };
-            frame.header.set_once_held_op(mine.had);
+            frame.header.set_once_held_op(mine.former_head);
             self.view_change.sent = Some(frame);
         }
         self.view_change.stage.enter(Stage::Choosing);
@@ -443,7 +448,7 @@ impl<M: Machine> Replica<M> {
     fn my_log(&mut self) -> DoViewChange {
         // As after a restart, an installed log belongs to its view even if we were never normal in it.
         let log_view = self.superblock.durable().log_view;
-        let had = self.recall.had(log_view);
+        let had = self.rollback_check.former_head(log_view);
         let headers = self.journal.suffix(SUFFIX_MAX);
         let (mut present, mut nack) = (0, 0);
         for (at, header) in headers.iter().enumerate() {
@@ -463,7 +468,7 @@ impl<M: Machine> Replica<M> {
                 self.mark(Mark::FaultySaid);
             }
         }
-        DoViewChange { log_view, commit: self.commit_max, present, nack, headers, had }
+        DoViewChange { log_view, commit: self.commit_max, present, nack, headers, former_head: had }
     }
 
     fn suffix_frame(&self, command: Command, log: &DoViewChange) -> Option<Frame> {
@@ -519,8 +524,8 @@ impl<M: Machine> Replica<M> {
             return self.ignore(Ignored::Duplicate);
         }
         let had = frame.header.once_held_op();
-        let said = DoViewChange { log_view, commit, present, nack, headers, had };
-        self.view_change.dvcs.set(from, Some(said));
+        let reported = DoViewChange { log_view, commit, present, nack, headers, former_head: had };
+        self.view_change.dvcs.set(from, Some(reported));
         self.choose_log(effects);
     }
 
@@ -546,7 +551,7 @@ impl<M: Machine> Replica<M> {
         }
         // Iterate over headers, not ops: the op numbers come from a peer and may be arbitrary.
         for header in best.headers.iter().rev().filter(|header| header.op.get() > commit) {
-            match self.judge(header, &dvcs) {
+            match self.verdict_on(header, &dvcs) {
                 Verdict::Keep => marks[2] = Some(Mark::KeptUncommitted),
                 Verdict::Truncate => {
                     marks[3] = Some(Mark::Truncated);
@@ -571,14 +576,14 @@ impl<M: Machine> Replica<M> {
             // We cannot store or execute this log, so another replica must lead (H20).
             return self.ask_view_change(self.view + 1, effects);
         }
-        self.give_up_for(log_view, &suffix);
+        self.note_replaced_by(log_view, &suffix);
         self.install_suffix(&suffix);
         self.commit_max = self.commit_max.max(commit);
         // `continue_view_change` resumes from here at the end of the turn.
         self.view_change.stage.enter(Stage::Repairing);
     }
 
-    fn judge(&self, header: &EntryHeader, dvcs: &[&DoViewChange]) -> Verdict {
+    fn verdict_on(&self, header: &EntryHeader, dvcs: &[&DoViewChange]) -> Verdict {
         // The entry predates our membership. That reconfiguration is committed and no entry of the old
         // membership follows it, so the entry is committed, even if a nack quorum of the current members
         // lacks it.
@@ -586,11 +591,11 @@ impl<M: Machine> Replica<M> {
             return Verdict::Keep;
         }
         let digest = header.digest();
-        let said: Vec<(bool, bool)> = dvcs.iter().map(|dvc| dvc.says(header, digest)).collect();
-        if said.iter().any(|(present, _)| *present) {
+        let reported: Vec<(bool, bool)> = dvcs.iter().map(|dvc| dvc.status_of(header, digest)).collect();
+        if reported.iter().any(|(present, _)| *present) {
             return Verdict::Keep;
         }
-        let nacks = said.iter().filter(|(_, nack)| *nack).count();
+        let nacks = reported.iter().filter(|(_, nack)| *nack).count();
         if nacks >= usize::from(self.members.quorums().nack) { Verdict::Truncate } else { Verdict::Unknown }
     }
 
@@ -636,14 +641,14 @@ impl<M: Machine> Replica<M> {
     }
 
     pub(in crate::vsr) fn become_primary(&mut self, effects: &mut Effects) {
-        self.end_hand_over();
+        self.end_leader_transfer();
         self.view_change.rounds = 0;
         self.view_change.asked = 0;
         let now = self.now.mono;
         self.progress.begin_view(self.journal.head, now);
         self.reconfiguration.begin_view(self.progress.view_start());
         self.edges.announced = false;
-        self.peer_heard.fill(&now);
+        self.peer_seen_at.fill(&now);
         self.detector.begin_view(now);
         self.fitness.begin_view(now);
         self.restart_leases();
@@ -653,13 +658,13 @@ impl<M: Machine> Replica<M> {
     }
 
     pub(in crate::vsr) fn become_backup(&mut self) {
-        self.end_hand_over();
+        self.end_leader_transfer();
         self.view_change.rounds = 0;
         self.view_change.asked = 0;
         self.acks.begin_view();
         self.detector.begin_view_as_backup(self.random.next_u32() % 512, self.now.mono);
         self.detector.expect_heartbeats(self.timeouts.heartbeat);
-        self.heard_primary();
+        self.note_primary_alive();
     }
 
     /// Sends `start_view` to one replica that asked (with its nonce), or to all.
@@ -679,15 +684,15 @@ impl<M: Machine> Replica<M> {
 
     pub(in crate::vsr) fn on_start_view(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
         let view = frame.header.view.get();
-        if self.recalls() {
+        if self.awaits_rollback_check() {
             // Keep our log: it is the evidence of a rollback, also at the next restart.
             return self.ignore(Ignored::NotNow);
         }
         // Any normal replica may send `start_view`, since all logs of a view share their start. But only
         // the primary knows where the log ends, which a replica with an uncertain head needs.
-        let told_by_primary = from == self.primary_of(view);
-        if view < self.view || self.sync.is_some() || (!told_by_primary && self.is_uncertain()) {
-            if self.is_uncertain() && !told_by_primary {
+        let sent_by_primary = from == self.primary_of(view);
+        if view < self.view || self.sync.is_some() || (!sent_by_primary && self.is_uncertain()) {
+            if self.is_uncertain() && !sent_by_primary {
                 self.mark(Mark::HeadToldByOther);
             }
             return self.ignore(Ignored::OldView);
@@ -728,7 +733,7 @@ impl<M: Machine> Replica<M> {
         }
         if self.is_uncertain() {
             self.mark(Mark::HeadTold);
-        } else if !told_by_primary {
+        } else if !sent_by_primary {
             self.mark(Mark::StartRelayed);
         }
         self.leave_normal();
@@ -740,7 +745,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Requests the `start_view` of a newer view, or of our own if it started without us.
-    pub(in crate::vsr) fn heard_of_view(&mut self, view: u64, effects: &mut Effects) {
+    pub(in crate::vsr) fn on_view_seen(&mut self, view: u64, effects: &mut Effects) {
         let primary = self.primary_of(view);
         if primary == self.me || view < self.view || self.sync.is_some() {
             return;
@@ -755,9 +760,9 @@ impl<M: Machine> Replica<M> {
         let mut frame = self.frame(Command::RequestStartView);
         frame.header.set_question_id(self.view_change.nonce);
         frame.header.op = view.into();
-        self.view_change.questions = self.view_change.questions.wrapping_add(1);
+        self.view_change.start_view_requests = self.view_change.start_view_requests.wrapping_add(1);
         // Every second request goes to a random peer, in case the link from the primary is down.
-        let relay = self.view_change.questions.is_multiple_of(2) && !self.is_uncertain();
+        let relay = self.view_change.start_view_requests.is_multiple_of(2) && !self.is_uncertain();
         let to = if relay { self.random_peer() } else { primary };
         self.send(to, frame, effects);
     }
@@ -767,8 +772,8 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Asks the primary of our view whether the view has begun.
-    pub(in crate::vsr) fn look_for_primary(&mut self, effects: &mut Effects) {
-        self.heard_of_view(self.view, effects);
+    pub(in crate::vsr) fn request_start_view(&mut self, effects: &mut Effects) {
+        self.on_view_seen(self.view, effects);
         if self.status == Status::RecoveringHead {
             let again = self.jittered(self.resend_after());
             self.timers.set(Timer::ViewChange, self.deadline_in(again));

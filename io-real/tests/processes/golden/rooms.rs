@@ -14,7 +14,7 @@ fn call(shard: &Shard, method: &str, members: Value) -> Value {
 }
 
 /// Checks that a shard holds the state that `make_golden_files_of_rooms_with_members` wrote.
-fn assert_serves_managed_rooms(shard: &Shard) {
+fn assert_serves_rooms_with_members(shard: &Shard) {
     let team = json!({"room": "team", "consistency": "linearizable"});
     let members = call(shard, "members", team.clone());
     let roles: Vec<_> = members["members"].as_array().unwrap().iter().map(|row| &row["role"]).collect();
@@ -45,13 +45,13 @@ fn files_of_release_2_keep_their_content_and_serve() {
     done(&["export", "--room", &direct, "--file", &file, "--out", &out]);
     done(&["verify", &out]);
     done(&["moved", "--stopped-before-copying", &file]);
-    assert_serves_managed_rooms(&Shard::start(&folder, &cluster_of(&found), &file, None));
+    assert_serves_rooms_with_members(&Shard::start(&folder, &cluster_of(&found), &file, None));
 
     let (backup, restored) = (folder.unpacked_backup("v2-rooms", &PARTS), folder.path("restored"));
     let cluster = "601d0000000000000000000000000005";
     let words = ["restore", "--unverified", "--from", &backup, "--cluster", cluster, "--replica", "0"];
     done(&[&words[..], &["--out", &restored, "--unsealed"]].concat());
-    assert_serves_managed_rooms(&Shard::start(&folder, cluster, &restored, None));
+    assert_serves_rooms_with_members(&Shard::start(&folder, cluster, &restored, None));
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn a_file_of_release_3_whose_time_was_reset_keeps_its_content_and_takes_current_
     assert_rows_kept(&std::fs::read_to_string(golden().join("v2-reset/data.json")).unwrap(), &found);
     done(&["moved", "--stopped-before-copying", &file]);
     let shard = Shard::start(&folder, &cluster_of(&found), &file, None);
-    assert_serves_managed_rooms(&shard);
+    assert_serves_rooms_with_members(&shard);
     assert_eq!(shard.publish("general", 1)["seq"], "64");
 }
 
@@ -85,7 +85,7 @@ fn make_golden_files_of_rooms_with_members() {
     done(&["capacity", "--cluster", &shard.cluster, "--replicas", &shard.replica, "--rooms", "40"]);
     // These put the growth into a checkpoint.
     (MESSAGES / 2 + 1..=MESSAGES).for_each(|number| drop(shard.publish("general", number)));
-    assert_serves_managed_rooms(&shard);
+    assert_serves_rooms_with_members(&shard);
     drop(shard);
     keep("v2-rooms/data.sparse", &sparse::pack(&std::fs::read(&file).unwrap()));
     keep("v2-rooms/data.json", inspected(&file, None).as_bytes());

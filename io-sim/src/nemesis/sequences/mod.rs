@@ -67,7 +67,7 @@ pub(crate) struct Sequences {
 
 impl Sequences {
     /// `seed` chooses the sequences, and `sub_seed` their steps.
-    pub(crate) fn draw(drawn: &Drawn, seed: u64, sub_seed: u64) -> Self {
+    pub(crate) fn sample(drawn: &Drawn, seed: u64, sub_seed: u64) -> Self {
         let mut random = Random::new(seed, "sequences", 0);
         let mut pending = Vec::new();
         for sequence in SEQUENCES {
@@ -104,12 +104,12 @@ impl Sequences {
 }
 
 impl Sequence {
-    fn run(self, world: &mut World<'_>, random: &mut Random, patience: Duration) {
+    fn run(self, world: &mut World<'_>, random: &mut Random, timeout: Duration) {
         if world.healed || stage::members(world).count() < 2 || !world.admit_fault(self.label) {
             return;
         }
         let calls_left = std::mem::take(&mut world.users.left);
-        if let Some(mut stage) = Stage::set(world, random, patience) {
+        if let Some(mut stage) = Stage::set(world, random, timeout) {
             (self.play)(&mut stage);
             stage.restore_links(|_| true);
         }

@@ -44,7 +44,7 @@ pub(super) fn members<'a>(world: &'a World<'_>) -> impl Iterator<Item = usize> +
 fn available<'a>(world: &'a World<'_>, calls_max: usize) -> impl Iterator<Item = usize> + 'a {
     let is_available = move |user: &User| {
         let has_rooms = user.in_flight.is_empty() || !user.remembered.is_empty();
-        let is_connected = user.home.as_ref().is_some_and(|home| home.open);
+        let is_connected = user.attachment.as_ref().is_some_and(|home| home.open);
         is_connected && has_rooms && user.in_flight.len() <= calls_max
     };
     members(world).filter(move |user| is_available(&world.users.users[*user]))
@@ -56,10 +56,10 @@ pub(super) fn is_ready(world: &World<'_>, calls_max: usize) -> bool {
 }
 
 impl<'a, 'w> Stage<'a, 'w> {
-    /// Chooses the two least busy users, after waiting up to `patience` for them to become idle.
-    pub(super) fn set(world: &'a mut World<'w>, random: &'a mut Random, patience: Duration) -> Option<Self> {
+    /// Chooses the two least busy users, after waiting up to `timeout` for them to become idle.
+    pub(super) fn set(world: &'a mut World<'w>, random: &'a mut Random, timeout: Duration) -> Option<Self> {
         let mut stage = Self { world, random, primary: 0, view: 0, writer: 0, reader: 0, cuts: Vec::new() };
-        stage.wait_at_most(patience, |world| is_ready(world, 0))?;
+        stage.wait_at_most(timeout, |world| is_ready(world, 0))?;
         let mut users: Vec<usize> = available(stage.world, usize::MAX).collect();
         users.sort_by_key(|user| stage.world.users.users[*user].in_flight.len());
         [stage.writer, stage.reader] = *users.first_chunk()?;
@@ -145,7 +145,7 @@ impl<'a, 'w> Stage<'a, 'w> {
     }
 
     pub(super) fn edge_of(&self, user: usize) -> Option<Place> {
-        self.world.connections.edge_of(self.world.users.users[user].home.as_ref()?.connection)
+        self.world.connections.edge_of(self.world.users.users[user].attachment.as_ref()?.connection)
     }
 
     pub(super) fn edges(&self) -> Vec<Place> {

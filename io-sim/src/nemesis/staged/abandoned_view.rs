@@ -42,7 +42,7 @@ const TIMEOUT: Duration = Duration::from_millis(400);
 const POLL: Duration = Duration::from_micros(150);
 
 /// The mean time between abandoned views, if this run has any.
-pub(crate) fn draw(chance: Ppm, shape: &Shape, seed: u64) -> Option<Duration> {
+pub(crate) fn sample(chance: Ppm, shape: &Shape, seed: u64) -> Option<Duration> {
     let random = &mut Random::new(seed, "heirs", 0);
     let drawn = shape.replicas >= 5 && random.chance(chance);
     drawn.then(|| Duration::from_millis(random.within(150..=800)))
@@ -88,8 +88,8 @@ impl World<'_> {
             self.crash(fault.primary, false);
             self.start_after(fault.primary, Duration::from_micros(100));
         } else if self.new_view_has_started(&fault) || self.now.since(since) > TIMEOUT {
-            let falls = self.now.since(since) <= TIMEOUT;
-            for place in [fault.primary, fault.leader].into_iter().filter(|_| falls) {
+            let crashes = self.now.since(since) <= TIMEOUT;
+            for place in [fault.primary, fault.leader].into_iter().filter(|_| crashes) {
                 // A power cut resets no connections, which gives the holders time to hear from the survivor.
                 self.crash(place, true);
                 let away = Duration::from_millis(self.random.within(200..=500));

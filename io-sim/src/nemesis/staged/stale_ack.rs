@@ -28,7 +28,7 @@ enum Stage {
     Alone,
     Returns,
     Leads,
-    Falls,
+    Crashes,
 }
 
 /// A stale acknowledgement in progress.
@@ -54,7 +54,7 @@ const POLL: Duration = Duration::from_millis(2);
 const REMEMBERED: usize = 8;
 
 /// The mean time between stale acknowledgements, if this run has any.
-pub(crate) fn draw(chance: Ppm, seed: u64) -> Option<Duration> {
+pub(crate) fn sample(chance: Ppm, seed: u64) -> Option<Duration> {
     let random = &mut Random::new(seed, "echoes", 0);
     let drawn = random.chance(RUNS) && random.chance(chance);
     drawn.then(|| Duration::from_millis(random.within(150..=700)))
@@ -96,8 +96,8 @@ impl World<'_> {
         signed: Option<&SignedFrame>,
     ) {
         let Some(fault) = &mut self.stale_ack else { return };
-        let meant = command == Command::PrepareOk && (from, to) == (fault.witness, fault.primary);
-        if meant && fault.stage == Stage::Alone {
+        let matches = command == Command::PrepareOk && (from, to) == (fault.witness, fault.primary);
+        if matches && fault.stage == Stage::Alone {
             if fault.acks.len() == REMEMBERED {
                 fault.acks.remove(0);
             }
@@ -111,7 +111,7 @@ impl World<'_> {
             Stage::Alone => Some(self.primary_returns(&mut fault)),
             Stage::Returns => self.primary_leads_again(&mut fault),
             Stage::Leads => Some(self.replay_witness_acks(&mut fault)),
-            Stage::Falls => {
+            Stage::Crashes => {
                 self.crash(fault.primary, false);
                 let away = Duration::from_millis(self.random.within(150..=400));
                 self.start_after(fault.primary, away);
@@ -180,7 +180,7 @@ impl World<'_> {
             };
             self.schedule(at, event);
         }
-        fault.stage = Stage::Falls;
+        fault.stage = Stage::Crashes;
         Duration::from_millis(self.random.within(3..=10))
     }
 }

@@ -29,7 +29,7 @@ pub(crate) struct StalePrimary {
     view: u64,
     replies: u64,
     /// An edge that reaches no other replica.
-    loyal: Option<Place>,
+    pinned_edge: Option<Place>,
     /// Its disk stalls until it has learned the fate of the entries that it is writing.
     stalls: bool,
     /// The config number that the others must reach first.
@@ -39,7 +39,7 @@ pub(crate) struct StalePrimary {
 /// It is reconnected after this long even without a successor.
 const TIMEOUT: Duration = Duration::from_millis(700);
 /// The chance that an edge stays with the stale primary, if there are at least two.
-const LOYAL: Ppm = 500_000;
+const PINNED_EDGE: Ppm = 500_000;
 /// The chance that its disk stalls meanwhile, in runs with stalls.
 const STALLS: Ppm = 500_000;
 /// The chance that the standbys stay with it, in runs with membership changes. Sampled again on each retry.
@@ -74,9 +74,9 @@ impl World<'_> {
             Followers::Of(followers) => followers,
         };
         let others = (0..self.replicas()).filter(|other| *other != place && !followers.contains(other));
-        let loyal = (self.edges() > 1 && self.random.chance(LOYAL))
+        let pinned_edge = (self.edges() > 1 && self.random.chance(PINNED_EDGE))
             .then(|| self.replicas() + self.random.index(self.edges()));
-        let cut_off = || [place].into_iter().chain(loyal).chain(followers.iter().copied());
+        let cut_off = || [place].into_iter().chain(pinned_edge).chain(followers.iter().copied());
         let links: Vec<_> =
             others.flat_map(|other| cut_off().flat_map(move |one| [(one, other), (other, one)])).collect();
         self.set_cut(&links, true);
@@ -86,15 +86,23 @@ impl World<'_> {
         if stalls {
             self.stall(place, TIMEOUT);
         }
-        self.stale_primary =
-            Some(StalePrimary { links, since: self.now, place, view, replies, loyal, stalls, until: 0 });
-        let patience = if followers.is_empty() {
+        self.stale_primary = Some(StalePrimary {
+            links,
+            since: self.now,
+            place,
+            view,
+            replies,
+            pinned_edge,
+            stalls,
+            until: 0,
+        });
+        let timeout = if followers.is_empty() {
             TIMEOUT
         } else {
             self.schedule(self.now.after(STANDBYS_STAY), Event::Trouble(Trouble::Desert(self.now)));
             LONG_TIMEOUT
         };
-        self.schedule(self.now.after(patience), Event::Trouble(Trouble::Redeem(self.now)));
+        self.schedule(self.now.after(timeout), Event::Trouble(Trouble::Redeem(self.now)));
     }
 
     /// Chooses the standbys, in runs that may promote them. If there are too few, requests another first.
@@ -119,9 +127,9 @@ impl World<'_> {
             return;
         };
         self.set_cut(&stale_primary.links, false);
-        let (place, loyal) = (stale_primary.place, stale_primary.loyal);
+        let (place, pinned_edge) = (stale_primary.place, stale_primary.pinned_edge);
         let others = (0..self.replicas()).filter(|other| *other != place);
-        let cut_off = || [place].into_iter().chain(loyal);
+        let cut_off = || [place].into_iter().chain(pinned_edge);
         stale_primary.links =
             others.flat_map(|other| cut_off().flat_map(move |one| [(one, other), (other, one)])).collect();
         self.set_cut(&stale_primary.links, true);
@@ -151,7 +159,7 @@ impl World<'_> {
         let Some(stale_primary) = &mut self.stale_primary else { return };
         stale_primary.replies = stale_primary.replies.saturating_sub(1);
         if stale_primary.replies == 0 {
-            if stale_primary.loyal.is_some() {
+            if stale_primary.pinned_edge.is_some() {
                 // Only once, and only after the reply has reached its user.
                 stale_primary.replies = u64::MAX;
                 let since = stale_primary.since;
@@ -172,7 +180,7 @@ impl World<'_> {
     /// Reads the newest message through the edge that stayed with the stale primary.
     pub(crate) fn read_from_stale_primary(&mut self, since: Instant) {
         let Some(edge) =
-            self.stale_primary.as_ref().filter(|one| one.since == since).and_then(|one| one.loyal)
+            self.stale_primary.as_ref().filter(|one| one.since == since).and_then(|one| one.pinned_edge)
         else {
             return;
         };

@@ -30,7 +30,7 @@ impl World<'_> {
             teams.refusals += u32::from(healed && frame["error"]["code"] == NOT_UPGRADED);
             return;
         }
-        teams.mate(user).in_flight.retain(|other| *other != index);
+        teams.teammate(user).in_flight.retain(|other| *other != index);
         let method = teams.calls[index].method;
         match frame.get("error") {
             Some(error) => self.on_team_error(user, index, error),
@@ -74,7 +74,7 @@ impl World<'_> {
         match method {
             "publish" => {
                 let (epoch, seq) = (number(&reply["epoch"]), number(&reply["seq"]));
-                self.teams().mate(user).published.push((index, seq));
+                self.teams().teammate(user).published.push((index, seq));
                 self.observe_result(user, index, PublishResult::Stored { epoch, seq });
             }
             "read" => {
@@ -84,7 +84,7 @@ impl World<'_> {
             "subscribe" => {
                 let (epoch, next) = (number(&reply["epoch"]), number(&reply["next"]));
                 self.observe_disclosure(user, &room, method, ops);
-                self.teams().mate(user).subscriptions.insert(room, Subscription { epoch, next, floor });
+                self.teams().teammate(user).subscriptions.insert(room, Subscription { epoch, next, floor });
             }
             "history" | "members" | "room_info" | "presence" => {
                 self.observe_disclosure(user, &room, method, ops);
@@ -105,7 +105,7 @@ impl World<'_> {
                     }
                 }
                 let listed = items.iter().map(|item| (qualified(tenant, text(&item["room"])), state(item)));
-                self.teams().mate(user).listed = Some((listed.collect(), number(&reply["unread"])));
+                self.teams().teammate(user).listed = Some((listed.collect(), number(&reply["unread"])));
             }
             _ => {}
         }
@@ -114,17 +114,17 @@ impl World<'_> {
     fn on_team_push(&mut self, user: usize, push: &Value) {
         let Some(room) = push["room"].as_str() else { return };
         let name = qualified(self.users.users[user].tenant, room);
-        let mate = self.teams().mate(user);
+        let teammate = self.teams().teammate(user);
         if let Some(changed) = push.get("room_changed") {
             if changed["removed"] == true {
-                mate.pushed.remove(&name);
+                teammate.pushed.remove(&name);
             } else {
-                mate.pushed.insert(name, state(changed));
+                teammate.pushed.insert(name, state(changed));
                 self.observe_disclosure(user, room, "room_changed", (0, u64::MAX));
             }
             return;
         }
-        let Some(subscription) = mate.subscriptions.get_mut(room) else {
+        let Some(subscription) = teammate.subscriptions.get_mut(room) else {
             panic!("user {user} received a push without a subscription: {push}")
         };
         let Subscription { epoch, next, floor } = *subscription;
@@ -136,7 +136,7 @@ impl World<'_> {
                 "user {user} expects entry {next}: {push}"
             );
         } else if push.get("resync").is_some() {
-            mate.subscriptions.remove(room);
+            teammate.subscriptions.remove(room);
         } else if push.get("presence").is_some() {
             self.observe_disclosure(user, room, "a presence push", (floor, u64::MAX));
         }

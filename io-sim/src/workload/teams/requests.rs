@@ -44,7 +44,7 @@ impl Teams {
                 if is_intruder && self.random.chance(500_000) { "eve" } else { self.random.pick(team) };
             return self.administer(&room, &key, other);
         }
-        if !self.mate(user).subscriptions.contains_key(&room) && self.random.chance(250_000) {
+        if !self.teammate(user).subscriptions.contains_key(&room) && self.random.chance(250_000) {
             return ("subscribe", json!({"room": room, "last": self.random.within(1..=4)}));
         }
         let seq = self.random.within(known.head.saturating_sub(8).max(1)..=known.head.max(1));
@@ -58,7 +58,7 @@ impl Teams {
                 };
                 ("publish", json!({"room": room, "key": key, "body": self.calls.len()}))
             }
-            40..62 if !self.mate(user).published.is_empty() => self.revisit(user, &key),
+            40..62 if !self.teammate(user).published.is_empty() => self.revisit(user, &key),
             40..66 => {
                 let remove = self.random.chance(300_000);
                 ("react", json!({"room": room, "key": key, "seq": seq, "emoji": "+", "remove": remove}))
@@ -92,7 +92,7 @@ impl Teams {
 
     /// Retries, edits or erases one of the user's acknowledged messages.
     fn revisit(&mut self, user: usize, key: &str) -> Request {
-        let (call, seq) = *self.random.pick(&self.mates[user - self.first].published);
+        let (call, seq) = *self.random.pick(&self.teammates[user - self.first].published);
         let publish = &self.calls[call].params;
         match self.random.below(5) {
             0 => ("edit", json!({"room": publish["room"], "key": key, "seq": seq, "body": "edited"})),

@@ -12,30 +12,30 @@ use crate::world::World;
 
 impl World<'_> {
     /// Handles all complete frames or lines, and returns the remaining bytes.
-    pub(super) fn listen(&mut self, user: usize, mut heard: &[u8]) -> Vec<u8> {
+    pub(super) fn listen(&mut self, user: usize, mut input: &[u8]) -> Vec<u8> {
         match self.users.users[user].kind {
             Kind::App | Kind::Visitor | Kind::Teammate | Kind::Session => {
-                while let Some((text, end)) = client_codec::first_frame(heard) {
+                while let Some((text, end)) = client_codec::first_frame(input) {
                     // `io-real` consumes the pong that answers a WebSocket ping, so none is sent.
                     if let Some(payload) = text {
                         self.on_frame(user, payload);
                     }
-                    heard = &heard[end..];
+                    input = &input[end..];
                 }
                 std::mem::take(&mut self.users.turn).into_iter().for_each(|call| self.ask(call));
             }
             Kind::Line => {
-                while let Some(end) = heard.iter().position(|byte| *byte == b'\n') {
-                    if let Some(home) = &mut self.users.users[user].home {
-                        home.joined |= heard.starts_with(b"* joined ");
-                        home.joined &= !client_codec::is_out(&heard[..end]);
+                while let Some(end) = input.iter().position(|byte| *byte == b'\n') {
+                    if let Some(attachment) = &mut self.users.users[user].attachment {
+                        attachment.joined |= input.starts_with(b"* joined ");
+                        attachment.joined &= !client_codec::is_out(&input[..end]);
                     }
-                    heard = &heard[end + 1..];
+                    input = &input[end + 1..];
                 }
             }
-            Kind::Hostile => heard = &[],
+            Kind::Hostile => input = &[],
         }
-        heard.to_vec()
+        input.to_vec()
     }
 
     fn on_frame(&mut self, user: usize, payload: &[u8]) {
@@ -44,8 +44,8 @@ impl World<'_> {
         }
         if payload == b"{}" {
             // A ping.
-            if let Some(home) = &self.users.users[user].home {
-                self.say(home.connection, b"{}".to_vec());
+            if let Some(attachment) = &self.users.users[user].attachment {
+                self.send_input(attachment.connection, b"{}".to_vec());
             }
             return;
         }
@@ -55,7 +55,7 @@ impl World<'_> {
         if !self.users.users[user].tracks_presence && client_codec::is_lobby_presence(payload) {
             return;
         }
-        if let Some((op, message)) = self.users.interner.heard(payload) {
+        if let Some((op, message)) = self.users.interner.lookup(payload) {
             return self.on_message(user, op, message);
         }
         let Frame {
@@ -87,7 +87,7 @@ impl World<'_> {
         } else if let Some(page) = history {
             self.on_page(user, call, *page);
         } else if let Some(client_codec::Opened { op }) = room_open {
-            self.saw(user, op);
+            self.note_op(user, op);
             if self.users.finish(user, call).is_some() && self.users.users[user].in_flight.is_empty() {
                 self.users.users[user].opened = true;
             }
@@ -112,7 +112,7 @@ impl World<'_> {
         self.observe(What::Left { user, room });
     }
 
-    pub(crate) fn saw(&mut self, user: usize, op: u64) {
+    pub(crate) fn note_op(&mut self, user: usize, op: u64) {
         let one = &mut self.users.users[user];
         if op > one.floor {
             one.floor = op;
@@ -162,19 +162,19 @@ impl World<'_> {
     fn on_published(&mut self, user: usize, call: CallId, published: &client_codec::Published) {
         let client_codec::Published { seq, op, index, time, epoch, chain, duplicate } = *published;
         let Some(wanted) = self.users.finish(user, call) else { return };
-        self.saw(user, op);
+        self.note_op(user, op);
         match wanted {
             Request::Publish(message) => {
-                self.users.saw_head(&message.room, seq);
-                self.users.readers.saw(&message.room, time);
-                self.users.erasers.said(user, &message, (epoch, seq));
+                self.users.note_head(&message.room, seq);
+                self.users.readers.note_time(&message.room, time);
+                self.users.erasers.on_acknowledged(user, &message, (epoch, seq));
                 let remembered = &mut self.users.users[user].remembered;
                 if remembered.len() < REMEMBERED && !remembered.iter().any(|other| other.call == call) {
                     remembered.push(message);
                 }
             }
             Request::Erase(erasure) => {
-                self.users.saw_head(&erasure.room, seq);
+                self.users.note_head(&erasure.room, seq);
                 self.users.erasers.erased(user, erasure);
             }
             other => panic!("{other:?} received a publish reply"),
@@ -185,7 +185,7 @@ impl World<'_> {
 
     fn on_subscribed(&mut self, user: usize, call: CallId, subscribed: &client_codec::Subscribed) {
         let client_codec::Subscribed { op, epoch, head, next } = *subscribed;
-        self.saw(user, op);
+        self.note_op(user, op);
         let Some(Request::Subscribe { room, .. } | Request::Resume(room)) = self.users.finish(user, call)
         else {
             return;
@@ -211,7 +211,7 @@ impl World<'_> {
         let (first, head) = (page.first, page.head);
         let thread = page.thread.map(|thread| (thread.first, thread.head));
         let ends = Ends { older: page.older, newer: page.newer, thread };
-        self.saw(user, page.op);
+        self.note_op(user, page.op);
         let interner = &mut self.users.interner;
         let messages = page.messages.into_iter().map(|message| interner.share(message.seen(&room))).collect();
         let user = self.users.users[user].id;

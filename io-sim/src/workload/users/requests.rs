@@ -38,7 +38,7 @@ impl Users {
             }
             Request::History { asked, linearizable, .. } => {
                 let how = if *linearizable { r#","consistency":"linearizable""# } else { "" };
-                ("history", reads::said(asked) + how)
+                ("history", reads::request_fields(asked) + how)
             }
             Request::Subscribe { mode: Mode::Now, .. } => ("subscribe", String::new()),
             Request::Subscribe { mode: Mode::Since(seq), .. } => {

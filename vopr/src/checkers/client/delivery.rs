@@ -93,11 +93,11 @@ impl Delivery {
         };
         let Subscription { epoch, next } = *subscription;
         if (message.epoch, seq) != (epoch, next) {
-            let (user, came) = (user.0, message.epoch);
+            let (user, arrived) = (user.0, message.epoch);
             return violated(
                 NAME,
                 format!(
-                    "user {user} got message {seq} of room {room} (epoch {came}), but message {next} (epoch {epoch}) was next"
+                    "user {user} got message {seq} of room {room} (epoch {arrived}), but message {next} (epoch {epoch}) was next"
                 ),
             );
         }
@@ -112,7 +112,7 @@ impl Delivery {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     fn second_delivery(what: &What) -> bool {
         matches!(what, What::Delivered { user: UserId(1), message } if message.seq == 2)
@@ -120,74 +120,74 @@ mod tests {
 
     #[test]
     fn h52_a_gap_is_found() {
-        let mut story = Story::good();
-        story.remove(second_delivery);
-        story.violates::<Delivery>(
+        let mut case = Case::valid();
+        case.remove(second_delivery);
+        case.violates::<Delivery>(
             "user 1 got message 3 of room general (epoch 1), but message 2 (epoch 1) was next",
         );
     }
 
     #[test]
     fn a_duplicate_is_found() {
-        let mut story = Story::good();
-        story.repeat(second_delivery);
-        story.violates::<Delivery>(
+        let mut case = Case::valid();
+        case.repeat(second_delivery);
+        case.violates::<Delivery>(
             "user 1 got message 2 of room general (epoch 1), but message 3 (epoch 1) was next",
         );
     }
 
     #[test]
     fn two_deliveries_out_of_order_are_found() {
-        let mut story = Story::good();
-        let late = story.take(second_delivery);
-        story.extend(late);
-        story.violates::<Delivery>("user 1 got message 3 of room general");
+        let mut case = Case::valid();
+        let late = case.take(second_delivery);
+        case.extend(late);
+        case.violates::<Delivery>("user 1 got message 3 of room general");
     }
 
     #[test]
     fn a_message_of_a_room_that_was_not_subscribed_to_is_found() {
-        let mut story = Story::good();
-        story.change(|what| {
+        let mut case = Case::valid();
+        case.change(|what| {
             if let What::Delivered { user: UserId(1), message } = what {
                 Arc::make_mut(message).room = "secret".into();
             }
         });
-        story.violates::<Delivery>("user 1 got message 1 of room secret without a subscription");
+        case.violates::<Delivery>("user 1 got message 1 of room secret without a subscription");
     }
 
     #[test]
     fn h54_a_delivered_message_that_was_never_committed_is_found() {
-        let mut story = Story::good();
-        story.change(|what| {
+        let mut case = Case::valid();
+        case.change(|what| {
             if let What::Delivered { message, .. } = what
                 && message.seq == 3
             {
                 Arc::make_mut(message).body = b"speculative".to_vec();
             }
         });
-        story.violates::<Delivery>(
+        case.violates::<Delivery>(
             "message 3 of room general was delivered, but the final history does not hold it",
         );
     }
 
     #[test]
     fn two_subscribers_who_saw_different_contents_are_found() {
-        let mut story = Story::good();
-        story.change(|what| {
+        let mut case = Case::valid();
+        case.change(|what| {
             if let What::Delivered { user: UserId(1), message } = what
                 && message.seq == 2
             {
                 Arc::make_mut(message).body.push(b'!');
             }
         });
-        story.violates::<Delivery>("message 2 of room general was delivered with two contents");
+        case.violates::<Delivery>("message 2 of room general was delivered with two contents");
     }
 
     #[test]
     fn h51_a_subscriber_that_misses_the_last_message_is_found() {
-        let mut story = Story::good();
-        story.remove(|what| matches!(what, What::Delivered { user: UserId(1), message } if message.seq == 3));
-        story.violates::<Delivery>(
+        let mut case = Case::valid();
+        case.remove(|what| matches!(what, What::Delivered { user: UserId(1), message } if message.seq == 3));
+        case.violates::<Delivery>(
             "room general ended at message 3, but user 1 is still waiting for message 3",
         );
     }

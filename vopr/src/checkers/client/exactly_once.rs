@@ -96,7 +96,7 @@ impl ExactlyOnce {
                 ),
             );
         }
-        self.stands_at(&scope, outcome.seq)
+        self.check_position(&scope, outcome.seq)
     }
 
     /// Records a rejection, which guarantees that the call has no effect. These errors give no such
@@ -116,7 +116,7 @@ impl ExactlyOnce {
             return Ok(());
         }
         if let Some(message) = self.bodies.get(scope).filter(|message| has_content(message, content)) {
-            return refused_but_there(call, error, message);
+            return refused_but_stored(call, error, message);
         }
         self.refused.entry(scope.clone()).or_default().push((call, error));
         Ok(())
@@ -129,9 +129,9 @@ impl ExactlyOnce {
         let scope = (message.key, message.room.clone(), message.author.clone());
         let mut refused = self.refused.get(&scope).into_iter().flatten();
         if let Some((call, error)) = refused.find(|(call, _)| has_content(message, &self.calls[call].1)) {
-            return refused_but_there(*call, *error, message);
+            return refused_but_stored(*call, *error, message);
         }
-        self.stands_at(&scope, message.seq)?;
+        self.check_position(&scope, message.seq)?;
         if message.erased.is_none() {
             self.bodies.entry(scope).or_insert_with(|| message.clone());
         }
@@ -140,7 +140,7 @@ impl ExactlyOnce {
         Ok(())
     }
 
-    fn stands_at(&mut self, scope: &Scope, seq: u64) -> Result<(), Violation> {
+    fn check_position(&mut self, scope: &Scope, seq: u64) -> Result<(), Violation> {
         let first = match self.places.get(scope) {
             Some(first) => *first,
             None => *self.places.entry(scope.clone()).or_insert(seq),
@@ -159,7 +159,7 @@ fn has_content(message: &SeenMessage, (body, parent): &Content) -> bool {
     message.erased.is_none() && message.body == *body && message.parent == *parent
 }
 
-fn refused_but_there(call: CallId, error: ErrorCode, message: &SeenMessage) -> Result<(), Violation> {
+fn refused_but_stored(call: CallId, error: ErrorCode, message: &SeenMessage) -> Result<(), Violation> {
     let (SeenMessage { room, author, seq, .. }, call) = (message, call.0);
     let name = error.entry().name;
     violated(
@@ -175,92 +175,92 @@ mod tests {
     use io_sim::observe::history::UserId;
 
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     #[test]
     fn h43_a_retry_that_was_executed_twice_is_found() {
-        let mut story = Story::good();
-        for replica in &mut story.end.replicas {
+        let mut case = Case::valid();
+        for replica in &mut case.end.replicas {
             let room = &mut replica.rooms[0];
             let mut twice = room.messages[0].clone();
             Arc::make_mut(&mut twice).seq = 4;
             room.messages.push(twice);
             room.head = 4;
         }
-        story.violates::<ExactlyOnce>("one key of alice appears in room general as messages 1 and 4");
+        case.violates::<ExactlyOnce>("one key of alice appears in room general as messages 1 and 4");
     }
 
     #[test]
     fn two_acknowledgements_of_one_key_that_differ_are_found() {
-        let mut story = Story::good();
-        let mut again = story.copy(|what| matches!(what, What::Acknowledged { seq: 1, .. }));
+        let mut case = Case::valid();
+        let mut again = case.copy(|what| matches!(what, What::Acknowledged { seq: 1, .. }));
         if let What::Acknowledged { seq, duplicate, .. } = &mut again {
             (*seq, *duplicate) = (4, true);
         }
-        story.push(again);
-        story.violates::<ExactlyOnce>("one key of alice in room general was acknowledged as");
+        case.push(again);
+        case.violates::<ExactlyOnce>("one key of alice in room general was acknowledged as");
     }
 
     #[test]
     fn a_second_acknowledgement_that_repeats_the_first_is_allowed() {
-        let mut story = Story::good();
-        let mut again = story.copy(|what| matches!(what, What::Acknowledged { seq: 1, .. }));
+        let mut case = Case::valid();
+        let mut again = case.copy(|what| matches!(what, What::Acknowledged { seq: 1, .. }));
         if let What::Acknowledged { duplicate, .. } = &mut again {
             *duplicate = true;
         }
-        story.push(again);
-        assert_eq!(story.judge::<ExactlyOnce>(), Ok(()));
+        case.push(again);
+        assert_eq!(case.verdict::<ExactlyOnce>(), Ok(()));
     }
 
     #[test]
     fn a_refused_message_in_the_history_is_found() {
-        let mut story = Story::good();
-        story.change(|what| {
+        let mut case = Case::valid();
+        case.change(|what| {
             if let What::Acknowledged { user: UserId(0), call: call @ CallId(1), .. } = *what {
                 *what = What::Refused { user: UserId(0), call, error: ErrorCode::KeyConflict, again: false };
             }
         });
-        story.violates::<ExactlyOnce>("a message of alice was rejected (key_conflict), but appears");
+        case.violates::<ExactlyOnce>("a message of alice was rejected (key_conflict), but appears");
     }
 
     /// A thread may end between two attempts. After a single attempt the rejection is final.
     #[test]
     fn too_many_threads_is_final_unless_the_call_was_retried() {
         let refused = |again| {
-            let mut story = Story::good();
-            story.change(|what| {
+            let mut case = Case::valid();
+            case.change(|what| {
                 if let What::Acknowledged { user: user @ UserId(0), call: call @ CallId(1), .. } = *what {
                     *what = What::Refused { user, call, error: ErrorCode::TooManyThreads, again };
                 }
             });
-            story
+            case
         };
-        assert_eq!(refused(true).judge::<ExactlyOnce>(), Ok(()));
+        assert_eq!(refused(true).verdict::<ExactlyOnce>(), Ok(()));
         refused(false).violates::<ExactlyOnce>("a message of alice was rejected (too_many_threads)");
     }
 
     #[test]
     fn position_ahead_is_final_except_for_an_erasure() {
-        let mut story = Story::good();
-        story.change(|what| {
+        let mut case = Case::valid();
+        case.change(|what| {
             if let What::Acknowledged { user: UserId(0), call: call @ CallId(1), .. } = *what {
                 *what =
                     What::Refused { user: UserId(0), call, error: ErrorCode::PositionAhead, again: false };
             }
         });
-        let mut erasure = story.clone();
+        let mut erasure = case.clone();
         erasure.insert_after(
             |what| matches!(what, What::Published { call: CallId(1), .. }),
             What::Erases { user: UserId(0), call: CallId(1), room: "general".into(), seq: 1 },
         );
-        assert_eq!(erasure.judge::<ExactlyOnce>(), Ok(()));
-        story.violates::<ExactlyOnce>("a message of alice was rejected (position_ahead), but appears");
+        assert_eq!(erasure.verdict::<ExactlyOnce>(), Ok(()));
+        case.violates::<ExactlyOnce>("a message of alice was rejected (position_ahead), but appears");
     }
 
     #[test]
     fn an_acknowledgement_of_a_call_that_nobody_made_is_found() {
-        let mut story = Story::good();
-        story.remove(|what| matches!(what, What::Published { call: CallId(1), .. }));
-        story.violates::<ExactlyOnce>("call 1 was acknowledged, but was never made");
+        let mut case = Case::valid();
+        case.remove(|what| matches!(what, What::Published { call: CallId(1), .. }));
+        case.violates::<ExactlyOnce>("call 1 was acknowledged, but was never made");
     }
 }

@@ -217,7 +217,7 @@ impl<'a> References<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     #[test]
     fn a_violations_text_refers_to_calls_and_messages() {
@@ -228,8 +228,8 @@ mod tests {
 
     #[test]
     fn a_stale_read_names_the_read_and_the_publish_that_it_missed() {
-        let mut story = Story::good();
-        story.change(|what| {
+        let mut case = Case::valid();
+        case.change(|what| {
             if let What::HistoryRead { head, messages, .. } = what {
                 *head = 2;
                 messages.truncate(2);
@@ -238,15 +238,15 @@ mod tests {
         let expected = "a read of room general ends at 2, but message 3 had been seen. Involved: call 3 (user 0 \
             as alice publishes to general with key 00000000000301010101010101010101, acknowledged as message 3 \
             in op 5); call 50 (user 1 reads general, answered with head 2)";
-        assert_eq!(story.violations(), [expected]);
+        assert_eq!(case.violations(), [expected]);
     }
 
     #[test]
     fn an_unanswered_call_is_found_through_its_key() {
-        let mut story = Story::good();
-        story.remove(|what| matches!(what, What::Acknowledged { seq: 2, .. }));
-        story.repeat(|what| matches!(what, What::Delivered { message, .. } if message.seq == 2));
-        let violation = story.violations().remove(0);
+        let mut case = Case::valid();
+        case.remove(|what| matches!(what, What::Acknowledged { seq: 2, .. }));
+        case.repeat(|what| matches!(what, What::Delivered { message, .. } if message.seq == 2));
+        let violation = case.violations().remove(0);
         assert!(violation.contains("Involved: call 2 (user 1 as bob publishes"), "{violation}");
         assert!(violation.ends_with("unanswered)"), "{violation}");
     }

@@ -150,59 +150,58 @@ mod tests {
     use io_sim::observe::history::UserId;
 
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     const ALICE: UserId = UserId(0);
     const AGAIN: CallId = CallId(9);
 
     /// Alice sends the key of message 1 again.
-    fn reused(body: &[u8], parent: u64) -> Story {
-        let mut story = Story::good();
+    fn reused(body: &[u8], parent: u64) -> Case {
+        let mut case = Case::valid();
         let (room, author, key, body) =
             ("general".into(), "alice".into(), Key::new(1, [1; 10]), body.to_vec());
-        story.push(What::Published { user: ALICE, call: AGAIN, room, author, key, parent, body });
-        story
+        case.push(What::Published { user: ALICE, call: AGAIN, room, author, key, parent, body });
+        case
     }
 
-    fn acknowledge(story: &mut Story) {
-        let mut result = story.copy(|what| matches!(what, What::Acknowledged { seq: 1, .. }));
+    fn acknowledge(case: &mut Case) {
+        let mut result = case.copy(|what| matches!(what, What::Acknowledged { seq: 1, .. }));
         if let What::Acknowledged { call, duplicate, .. } = &mut result {
             (*call, *duplicate) = (AGAIN, true);
         }
-        story.push(result);
+        case.push(result);
     }
 
-    fn refuse(mut story: Story, seq: u64) -> Story {
-        story.push(What::Refused { user: ALICE, call: AGAIN, error: ErrorCode::KeyConflict, again: false });
-        story.push_client(ClientEvent::Conflict { user: ALICE, call: AGAIN, seq });
-        story
+    fn refuse(mut case: Case, seq: u64) -> Case {
+        case.push(What::Refused { user: ALICE, call: AGAIN, error: ErrorCode::KeyConflict, again: false });
+        case.push_client(ClientEvent::Conflict { user: ALICE, call: AGAIN, seq });
+        case
     }
 
     #[test]
     fn other_content_must_be_refused() {
         for (body, parent) in [(&b"changed"[..], 0), (b"message 1", 2)] {
-            let mut story = reused(body, parent);
-            assert_eq!(refuse(story.clone(), 1).violations(), [""; 0]);
-            acknowledge(&mut story);
-            story
-                .violates::<KeyReuse>("call 9 has the key of call 1 and other content, but was acknowledged");
+            let mut case = reused(body, parent);
+            assert_eq!(refuse(case.clone(), 1).violations(), [""; 0]);
+            acknowledge(&mut case);
+            case.violates::<KeyReuse>("call 9 has the key of call 1 and other content, but was acknowledged");
         }
     }
 
     #[test]
     fn other_content_is_found_without_the_first_acknowledgment() {
-        let mut story = reused(b"changed", 0);
-        acknowledge(&mut story);
-        story.remove(|what| matches!(what, What::Acknowledged { call: CallId(1), .. }));
-        story.violates::<KeyReuse>("call 9 was answered with message 1 of room general, which is another");
+        let mut case = reused(b"changed", 0);
+        acknowledge(&mut case);
+        case.remove(|what| matches!(what, What::Acknowledged { call: CallId(1), .. }));
+        case.violates::<KeyReuse>("call 9 was answered with message 1 of room general, which is another");
     }
 
     #[test]
     fn the_key_of_an_erased_message_matches_any_content() {
-        let mut story = reused(b"changed", 0);
-        story.push(What::Erases { user: ALICE, call: CallId(10), room: "general".into(), seq: 1 });
-        acknowledge(&mut story);
-        assert_eq!(story.judge::<KeyReuse>(), Ok(()));
+        let mut case = reused(b"changed", 0);
+        case.push(What::Erases { user: ALICE, call: CallId(10), room: "general".into(), seq: 1 });
+        acknowledge(&mut case);
+        assert_eq!(case.verdict::<KeyReuse>(), Ok(()));
     }
 
     #[test]

@@ -75,7 +75,7 @@ impl Checker for Linearizability {
                 self.acknowledged(*user, *call, Answer { seq, op, index, time, chain, epoch })
             }
             What::Delivered { user, message } => {
-                self.saw(*user, &message.room, message.seq);
+                self.note_seen(*user, &message.room, message.seq);
                 self.message(message)
             }
             What::HistoryCalled { user, call, room, linearizable, .. } => {
@@ -122,7 +122,7 @@ impl Linearizability {
         if answer.seq <= floor {
             return before_its_call(&scope, answer.seq, floor);
         }
-        self.saw(user, &scope.1, answer.seq);
+        self.note_seen(user, &scope.1, answer.seq);
         self.acknowledged.entry(scope).or_insert(answer);
         Ok(())
     }
@@ -136,8 +136,8 @@ impl Linearizability {
         let scope = (message.key, room.clone(), message.author.clone());
         let intents = self.intents.get(&scope).map_or(&[][..], Vec::as_slice);
         // An erased message has no body to compare. The ledger compares its digest with earlier sightings.
-        let is_meant = |intent: &&Intent| message.erased.is_some() || intent.body == message.body;
-        let Some(intent) = intents.iter().find(is_meant) else {
+        let matches = |intent: &&Intent| message.erased.is_some() || intent.body == message.body;
+        let Some(intent) = intents.iter().find(matches) else {
             return violated(NAME, format!("message {seq} of room {room} exists, but was never sent"));
         };
         if seq <= intent.floor {
@@ -185,7 +185,7 @@ impl Linearizability {
         Ok(())
     }
 
-    fn saw(&mut self, user: UserId, room: &str, seq: u64) {
+    fn note_seen(&mut self, user: UserId, room: &str, seq: u64) {
         raise(&mut self.visible, room, seq);
         raise(self.seen.entry(user).or_default(), room, seq);
     }
@@ -308,126 +308,126 @@ fn before_its_call((_, room, author): &Scope, seq: u64, floor: u64) -> Result<()
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     #[test]
     fn a_call_ordered_before_an_earlier_observation_is_found() {
-        let mut story = Story::good();
+        let mut case = Case::valid();
         // Message 2 is sent only after message 3 was acknowledged, and nobody saw it before.
-        story.remove(|what| matches!(what, What::Delivered { message, .. } if message.seq == 2));
-        story.remove(|what| matches!(what, What::HistoryRead { .. }));
-        let late = story.take(|what| matches!(what, What::Published { call: CallId(2), .. }));
-        let answer = story.take(|what| matches!(what, What::Acknowledged { seq: 2, .. }));
-        story.extend(late);
-        story.extend(answer);
-        story.violates::<Linearizability>(
+        case.remove(|what| matches!(what, What::Delivered { message, .. } if message.seq == 2));
+        case.remove(|what| matches!(what, What::HistoryRead { .. }));
+        let late = case.take(|what| matches!(what, What::Published { call: CallId(2), .. }));
+        let answer = case.take(|what| matches!(what, What::Acknowledged { seq: 2, .. }));
+        case.extend(late);
+        case.extend(answer);
+        case.violates::<Linearizability>(
             "bob published to room general after message 3 had been seen, but got sequence",
         );
     }
 
     #[test]
     fn a_message_that_nobody_sent_is_found() {
-        let mut story = Story::good();
-        story.remove(|what| matches!(what, What::Published { call: CallId(2), .. }));
-        story.remove(|what| matches!(what, What::Acknowledged { call: CallId(2), .. }));
-        story.violates::<Linearizability>("message 2 of room general exists, but was never sent");
+        let mut case = Case::valid();
+        case.remove(|what| matches!(what, What::Published { call: CallId(2), .. }));
+        case.remove(|what| matches!(what, What::Acknowledged { call: CallId(2), .. }));
+        case.violates::<Linearizability>("message 2 of room general exists, but was never sent");
     }
 
     #[test]
     fn h47_an_unanswered_call_may_or_may_not_be_in_the_history() {
-        let mut story = Story::good();
-        story.remove(|what| matches!(what, What::Acknowledged { call: CallId(2), .. }));
-        assert_eq!(story.judge::<Linearizability>(), Ok(()), "it stands there");
-        story.publish(UserId(1), CallId(77), "general", "bob", Key([77; 16]), b"lost");
-        assert_eq!(story.judge::<Linearizability>(), Ok(()), "it does not");
+        let mut case = Case::valid();
+        case.remove(|what| matches!(what, What::Acknowledged { call: CallId(2), .. }));
+        assert_eq!(case.verdict::<Linearizability>(), Ok(()), "it stands there");
+        case.publish(UserId(1), CallId(77), "general", "bob", Key([77; 16]), b"lost");
+        assert_eq!(case.verdict::<Linearizability>(), Ok(()), "it does not");
     }
 
     #[test]
     fn another_message_at_an_acknowledged_position_is_found() {
-        let mut story = Story::good();
-        story.change(|what| {
+        let mut case = Case::valid();
+        case.change(|what| {
             if let What::Acknowledged { call: CallId(2), chain, .. } = what {
                 *chain = Digest([9; 32]);
             }
         });
-        story.violates::<Linearizability>("message 2 of room general differs from the acknowledgment to bob");
+        case.violates::<Linearizability>("message 2 of room general differs from the acknowledgment to bob");
     }
 
     #[test]
     fn h48_a_read_below_the_readers_floor_is_found() {
-        let mut story = Story::good();
-        story.change(|what| {
+        let mut case = Case::valid();
+        case.change(|what| {
             if let What::HistoryRead { head, messages, .. } = what {
                 *head = 2;
                 messages.truncate(2);
             }
         });
-        story.violates::<Linearizability>("a read of room general ends at 2, but message 3 had been seen");
+        case.violates::<Linearizability>("a read of room general ends at 2, but message 3 had been seen");
     }
 
     #[test]
     fn h48_a_linearizable_read_that_misses_what_another_had_seen_is_found() {
-        let mut story = Story::good();
-        story.change(|what| {
+        let mut case = Case::valid();
+        case.change(|what| {
             if let What::HistoryCalled { linearizable, user, .. } = what {
                 // A user who has seen nothing yet.
                 (*linearizable, *user) = (true, UserId(77));
             }
         });
-        assert_eq!(story.judge::<Linearizability>(), Ok(()));
-        story.change(|what| {
+        assert_eq!(case.verdict::<Linearizability>(), Ok(()));
+        case.change(|what| {
             if let What::HistoryRead { head, messages, .. } = what {
                 *head = 2;
                 messages.truncate(2);
             }
         });
-        story.violates::<Linearizability>("a read of room general ends at 2, but message 3 had been seen");
+        case.violates::<Linearizability>("a read of room general ends at 2, but message 3 had been seen");
     }
 
     #[test]
     fn a_page_with_a_hole_is_found() {
-        let mut story = Story::good();
-        story.change(|what| {
+        let mut case = Case::valid();
+        case.change(|what| {
             if let What::HistoryRead { messages, .. } = what {
                 drop(messages.remove(1));
             }
         });
-        story.violates::<Linearizability>("holds 3 of room general, expected 2");
+        case.violates::<Linearizability>("holds 3 of room general, expected 2");
     }
 
     #[test]
     fn a_page_that_is_not_the_final_history_is_found() {
-        let mut story = Story::good();
-        story.remove(|what| matches!(what, What::Delivered { .. }));
-        story.change(|what| {
+        let mut case = Case::valid();
+        case.remove(|what| matches!(what, What::Delivered { .. }));
+        case.change(|what| {
             if let What::HistoryRead { messages, .. } = what {
                 Arc::make_mut(&mut messages[1]).time += 1;
             }
         });
-        story.violates::<Linearizability>("message 2 of room general was seen with two contents");
+        case.violates::<Linearizability>("message 2 of room general was seen with two contents");
     }
 
     #[test]
     fn two_messages_at_one_log_position_are_found() {
-        let mut story = Story::good();
-        story.change(|what| {
+        let mut case = Case::valid();
+        case.change(|what| {
             if let What::Acknowledged { call: CallId(2), op, index, .. } = what {
                 (*op, *index) = (3, 0);
             }
         });
-        story.violates::<Linearizability>(
+        case.violates::<Linearizability>(
             "two messages were acknowledged at the same position: op 3, index 0",
         );
     }
 
     #[test]
     fn a_log_position_that_contradicts_the_sequence_is_found() {
-        let mut story = Story::good();
-        story.change(|what| {
+        let mut case = Case::valid();
+        case.change(|what| {
             if let What::Acknowledged { call: CallId(2), op, .. } = what {
                 *op = 40;
             }
         });
-        story.violates::<Linearizability>("does not increase at op 40");
+        case.violates::<Linearizability>("does not increase at op 40");
     }
 }

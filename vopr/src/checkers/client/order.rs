@@ -166,17 +166,17 @@ mod tests {
     use tigerchat_core::errors::ErrorCode;
 
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     const ALICE: UserId = UserId(0);
 
     /// Alice's calls 1 and 3, which are messages 1 and 3, with these attempts. Call 0 stands for a temporary
     /// error for call 3.
-    fn sent(attempts: &[(u64, u64)]) -> Story {
-        let mut story = Story::good();
-        let acknowledged = story.take(|what| matches!(what, What::Acknowledged { user: ALICE, .. }));
+    fn sent(attempts: &[(u64, u64)]) -> Case {
+        let mut case = Case::valid();
+        let acknowledged = case.take(|what| matches!(what, What::Acknowledged { user: ALICE, .. }));
         for (connection, call) in attempts {
-            story.push_client(match call {
+            case.push_client(match call {
                 0 => ClientEvent::Deferred { user: ALICE, call: CallId(3), error: ErrorCode::Overloaded },
                 _ => ClientEvent::PublishSent {
                     user: ALICE,
@@ -185,8 +185,8 @@ mod tests {
                 },
             });
         }
-        story.extend(acknowledged);
-        story
+        case.extend(acknowledged);
+        case
     }
 
     #[test]
@@ -199,32 +199,32 @@ mod tests {
 
     #[test]
     fn an_attempt_loses_its_place_only_through_an_error() {
-        assert_eq!(sent(&[(7, 3), (7, 1), (7, 0), (7, 3)]).judge::<Order>(), Ok(()));
+        assert_eq!(sent(&[(7, 3), (7, 1), (7, 0), (7, 3)]).verdict::<Order>(), Ok(()));
         sent(&[(7, 3), (7, 1), (7, 3)]).violates::<Order>("call 3 was sent before call 1");
         sent(&[(7, 3), (7, 0), (7, 3), (7, 1)]).violates::<Order>("call 3 was sent before call 1");
     }
 
     #[test]
     fn different_connections_have_no_order() {
-        assert_eq!(sent(&[(7, 3), (8, 1)]).judge::<Order>(), Ok(()));
+        assert_eq!(sent(&[(7, 3), (8, 1)]).verdict::<Order>(), Ok(()));
     }
 
     #[test]
     fn resends_on_a_new_connection_keep_their_order_unless_an_earlier_attempt_committed() {
-        let mut story = sent(&[(7, 1), (7, 3), (8, 3), (8, 1)]);
-        story.violates::<Order>("call 3 was sent before call 1 on connection 8");
-        story.change(|what| {
+        let mut case = sent(&[(7, 1), (7, 3), (8, 3), (8, 1)]);
+        case.violates::<Order>("call 3 was sent before call 1 on connection 8");
+        case.change(|what| {
             if let What::Acknowledged { call: CallId(1), duplicate, .. } = what {
                 *duplicate = true;
             }
         });
-        assert_eq!(story.judge::<Order>(), Ok(()));
+        assert_eq!(case.verdict::<Order>(), Ok(()));
     }
 
     #[test]
     fn unacknowledged_publishes_are_judged_by_the_final_history() {
-        let mut story = sent(&[(7, 3), (7, 1)]);
-        story.remove(|what| matches!(what, What::Acknowledged { user: ALICE, .. }));
-        story.violates::<Order>("on connection 7, but they are messages 3 and 1 of room general");
+        let mut case = sent(&[(7, 3), (7, 1)]);
+        case.remove(|what| matches!(what, What::Acknowledged { user: ALICE, .. }));
+        case.violates::<Order>("on connection 7, but they are messages 3 and 1 of room general");
     }
 }

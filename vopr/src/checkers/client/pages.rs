@@ -68,9 +68,9 @@ impl Checker for Pages {
                 let of = |message: &Arc<SeenMessage>| position(&asked, message);
                 let piece = messages.first().map(of).zip(messages.last().map(of));
                 let page = Page { call: *call, room, asked, first, head, ends, piece };
-                page.is_one_piece(messages)?;
-                page.is_where_it_was_asked_for(messages)?;
-                page.tells_its_ends()?;
+                page.check_contiguous(messages)?;
+                page.check_position(messages)?;
+                page.check_ends()?;
                 self.read.push(page);
                 Ok(())
             }
@@ -83,7 +83,7 @@ impl Checker for Pages {
         let mut lines: BTreeMap<(&str, u64), Line<'_>> = BTreeMap::new();
         for room in history.rooms() {
             for message in &room.messages {
-                self.answers_what_was_meant(message)?;
+                self.check_parent(message)?;
                 lines.entry((&room.room, 0)).or_default().insert(message.seq, message);
                 if message.parent > 0 {
                     let thread = lines.entry((&room.room, message.parent)).or_default();
@@ -102,8 +102,8 @@ impl Checker for Pages {
         let nothing = Line::new();
         for page in &self.read {
             let line = lines.get(&(page.room.as_str(), page.asked.thread)).unwrap_or(&nothing);
-            page.holds_all_of_its_times(line)?;
-            page.begins_and_ends_with_its_thread(line, &history)?;
+            page.check_time_range(line)?;
+            page.check_thread_ends(line, &history)?;
         }
         for (CallId(call), room, asked) in &self.gone {
             let at = match asked.way {
@@ -147,7 +147,7 @@ impl Pages {
         Ok(())
     }
 
-    fn answers_what_was_meant(&self, message: &SeenMessage) -> Result<(), Violation> {
+    fn check_parent(&self, message: &SeenMessage) -> Result<(), Violation> {
         let scope = (message.key, message.room.clone(), message.author.clone());
         match self.parents.get(&scope) {
             Some(parent) if *parent != message.parent => {
@@ -183,7 +183,7 @@ impl Page {
         )
     }
 
-    fn is_one_piece(&self, messages: &[Arc<SeenMessage>]) -> Result<(), Violation> {
+    fn check_contiguous(&self, messages: &[Arc<SeenMessage>]) -> Result<(), Violation> {
         if self.ends.thread.is_some() != (self.asked.thread > 0) {
             return self.fault("the page confuses room and thread");
         }
@@ -203,7 +203,7 @@ impl Page {
         Ok(())
     }
 
-    fn is_where_it_was_asked_for(&self, messages: &[Arc<SeenMessage>]) -> Result<(), Violation> {
+    fn check_position(&self, messages: &[Arc<SeenMessage>]) -> Result<(), Violation> {
         let (low, high) = self.bounds();
         let (newer, older) =
             (u64::from(self.asked.limit) - older_of(self.asked.limit), older_of(self.asked.limit));
@@ -242,16 +242,16 @@ impl Page {
         }
     }
 
-    fn tells_its_ends(&self) -> Result<(), Violation> {
+    fn check_ends(&self) -> Result<(), Violation> {
         let ((low, high), Ends { older, newer, .. }) = (self.bounds(), self.ends);
-        let is_something = low <= high;
+        let is_nonempty = low <= high;
         let (expected_older, expected_newer) = match (self.asked.way, self.piece) {
             // Only the final history shows where an empty time range falls.
             (Way::Between(..), None) => return Ok(()),
             (Way::Between(..), Some((first, _))) => (first > low, newer),
             (_, Some((first, last))) => (first > low, last < high),
-            (Way::Before(_) | Way::Until(_), None) => (false, is_something),
-            (_, None) => (is_something, false),
+            (Way::Before(_) | Way::Until(_), None) => (false, is_nonempty),
+            (_, None) => (is_nonempty, false),
         };
         if (older, newer) != (expected_older, expected_newer) {
             return self.fault(format_args!("it reports older: {older}, newer: {newer}"));
@@ -261,7 +261,7 @@ impl Page {
 
     /// Checks that the page omits no message in the time range at its anchored end, and that `newer` is
     /// right.
-    fn holds_all_of_its_times(&self, line: &Line<'_>) -> Result<(), Violation> {
+    fn check_time_range(&self, line: &Line<'_>) -> Result<(), Violation> {
         let (low, high) = self.bounds();
         let (since, until) = self.times();
         let is_in_time =
@@ -273,8 +273,8 @@ impl Page {
             (Way::Since(_), Some((first, _))) => Some(first - 1).filter(|at| *at >= low && is_in_time(*at)),
             (Way::Between(..), Some((first, last))) => {
                 let next = last + 1;
-                let goes_on = next <= high && is_in_time(next);
-                if next <= high && line.contains_key(&next) && goes_on != self.ends.newer {
+                let continues = next <= high && is_in_time(next);
+                if next <= high && line.contains_key(&next) && continues != self.ends.newer {
                     return self.fault(format_args!("it reports newer: {}", self.ends.newer));
                 }
                 Some(first - 1).filter(|at| *at >= low && is_in_time(*at))
@@ -289,11 +289,7 @@ impl Page {
     }
 
     /// Checks that the thread's bounds cover all replies up to the room head that the page reported.
-    fn begins_and_ends_with_its_thread(
-        &self,
-        line: &Line<'_>,
-        history: &FinalHistory<'_>,
-    ) -> Result<(), Violation> {
+    fn check_thread_ends(&self, line: &Line<'_>, history: &FinalHistory<'_>) -> Result<(), Violation> {
         let Some((first, last)) = self.ends.thread else { return Ok(()) };
         let is_held = matches!(history.at(&self.room, self.asked.thread), Place::Held(_));
         let known = line.iter().rev().find(|(_, message)| message.seq <= self.head);
@@ -339,18 +335,18 @@ fn numbers_ascend(parent: u64, line: &Line<'_>, history: &FinalHistory<'_>) -> R
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     /// Messages 2 and 3 reply to message 1, and a user reads that thread.
-    fn thread() -> Story {
-        let mut story = Story::good();
+    fn thread() -> Case {
+        let mut case = Case::valid();
         let answers = |message: &mut Arc<SeenMessage>| {
             let message = Arc::make_mut(message);
             if message.seq > 1 {
                 (message.parent, message.thread_seq) = (1, message.seq - 1);
             }
         };
-        story.change(|what| match what {
+        case.change(|what| match what {
             What::Published { parent, call: CallId(2..=3), .. } => *parent = 1,
             What::Delivered { message, .. } => answers(message),
             What::HistoryCalled { asked, .. } => asked.thread = 1,
@@ -361,22 +357,22 @@ mod tests {
             }
             _ => {}
         });
-        for replica in &mut story.end.replicas {
+        for replica in &mut case.end.replicas {
             replica.rooms[0].messages.iter_mut().for_each(answers);
         }
-        assert_eq!(story.judge::<Pages>(), Ok(()));
-        story
+        assert_eq!(case.verdict::<Pages>(), Ok(()));
+        case
     }
 
     /// The valid history with a different page request.
-    fn asked(way: Way, limit: u32, change: impl Fn(&mut Vec<Arc<SeenMessage>>, &mut Ends)) -> Story {
-        let mut story = Story::good();
-        story.change(|what| match what {
+    fn asked(way: Way, limit: u32, change: impl Fn(&mut Vec<Arc<SeenMessage>>, &mut Ends)) -> Case {
+        let mut case = Case::valid();
+        case.change(|what| match what {
             What::HistoryCalled { asked, .. } => (asked.way, asked.limit) = (way, limit),
             What::HistoryRead { messages, ends, .. } => change(messages, ends),
             _ => {}
         });
-        story
+        case
     }
 
     #[test]
@@ -391,18 +387,18 @@ mod tests {
             Way::Between(500, 3_001),
             Way::Until(3_001),
         ] {
-            assert_eq!(asked(way, 4, all).judge::<Pages>(), Ok(()), "{way:?}");
+            assert_eq!(asked(way, 4, all).verdict::<Pages>(), Ok(()), "{way:?}");
         }
         let last = |messages: &mut Vec<Arc<SeenMessage>>, ends: &mut Ends| {
             messages.drain(..2);
             ends.older = true;
         };
-        assert_eq!(asked(Way::Newest, 1, last).judge::<Pages>(), Ok(()));
+        assert_eq!(asked(Way::Newest, 1, last).verdict::<Pages>(), Ok(()));
         let none = |messages: &mut Vec<Arc<SeenMessage>>, ends: &mut Ends| {
             messages.clear();
             ends.older = true;
         };
-        assert_eq!(asked(Way::From(4), 1, none).judge::<Pages>(), Ok(()));
+        assert_eq!(asked(Way::From(4), 1, none).verdict::<Pages>(), Ok(()));
     }
 
     #[test]
@@ -448,46 +444,46 @@ mod tests {
 
     #[test]
     fn a_reply_with_a_wrong_number_or_parent_is_found() {
-        let mut story = thread();
-        for replica in &mut story.end.replicas {
+        let mut case = thread();
+        for replica in &mut case.end.replicas {
             Arc::make_mut(&mut replica.rooms[0].messages[2]).thread_seq = 3;
         }
-        story.violates::<Pages>("message 3 of room general is wrongly numbered as reply 3 to message 1");
-        let mut story = thread();
-        story.change(|what| {
+        case.violates::<Pages>("message 3 of room general is wrongly numbered as reply 3 to message 1");
+        let mut case = thread();
+        case.change(|what| {
             if let What::Published { parent, call: CallId(3), .. } = what {
                 *parent = 2;
             }
         });
-        story.violates::<Pages>("message 3 of room general replies to 1, expected 2");
+        case.violates::<Pages>("message 3 of room general replies to 1, expected 2");
     }
 
     #[test]
     fn a_thread_that_misses_its_last_reply_is_found() {
-        let mut story = thread();
-        story.change(|what| {
+        let mut case = thread();
+        case.change(|what| {
             if let What::HistoryRead { messages, ends, .. } = what {
                 messages.pop();
                 ends.thread = Some((1, 1));
             }
         });
-        story.violates::<Pages>("its thread ends at 1, but 2 existed");
+        case.violates::<Pages>("its thread ends at 1, but 2 existed");
     }
 
     /// The valid history, with this page request rejected.
-    fn refused(way: Way, error: ErrorCode) -> Story {
-        let mut story = asked(way, 4, |_, _| {});
-        let read = story.take(|what| matches!(what, What::HistoryRead { .. }));
+    fn refused(way: Way, error: ErrorCode) -> Case {
+        let mut case = asked(way, 4, |_, _| {});
+        let read = case.take(|what| matches!(what, What::HistoryRead { .. }));
         let Some(What::HistoryRead { user, call, .. }) = read.first() else { panic!("it was taken") };
-        story.extend(vec![What::Refused { user: *user, call: *call, error, again: false }]);
-        story
+        case.extend(vec![What::Refused { user: *user, call: *call, error, again: false }]);
+        case
     }
 
     #[test]
     fn only_inverted_time_ranges_are_refused_as_empty() {
         for (since, until) in [(2, 1), (2, 2)] {
-            let story = refused(Way::Between(since, until), ErrorCode::RangeEmpty);
-            assert_eq!(story.judge::<Pages>(), Ok(()), "{since} to {until}");
+            let case = refused(Way::Between(since, until), ErrorCode::RangeEmpty);
+            assert_eq!(case.verdict::<Pages>(), Ok(()), "{since} to {until}");
         }
         for way in [Way::Between(2, 3), Way::Since(2), Way::Until(1), Way::From(1)] {
             refused(way, ErrorCode::RangeEmpty).violates::<Pages>("was rejected: range_empty");
@@ -496,13 +492,13 @@ mod tests {
 
     #[test]
     fn a_retained_message_reported_as_gone_is_found() {
-        let mut story = refused(Way::From(1), ErrorCode::PositionGone);
-        story.violates::<Pages>("message 1 of room general was reported gone, but exists");
-        story.change(|what| {
+        let mut case = refused(Way::From(1), ErrorCode::PositionGone);
+        case.violates::<Pages>("message 1 of room general was reported gone, but exists");
+        case.change(|what| {
             if let What::Refused { error, .. } = what {
                 *error = ErrorCode::ParentUnknown;
             }
         });
-        story.violates::<Pages>("was rejected: parent_unknown");
+        case.violates::<Pages>("was rejected: parent_unknown");
     }
 }

@@ -20,7 +20,7 @@ impl Checker for Presence {
     fn finish(&mut self, end: &Final) -> Result<(), Violation> {
         let connected: BTreeMap<&str, BTreeSet<&str>> =
             end.connected.iter().map(|(room, users)| (room.as_str(), names(users))).collect();
-        let nobody = BTreeSet::new();
+        let empty = BTreeSet::new();
         for replica in &end.replicas {
             let mut rooms: BTreeMap<&str, BTreeSet<&str>> =
                 replica.rooms.iter().map(|room| (room.room.as_str(), names(&room.present))).collect();
@@ -28,7 +28,7 @@ impl Checker for Presence {
                 rooms.entry(room).or_default();
             }
             for (room, present) in rooms {
-                let here = connected.get(room).unwrap_or(&nobody);
+                let here = connected.get(room).unwrap_or(&empty);
                 let number = replica.replica.0;
                 if let Some(ghost) = present.difference(here).next() {
                     return violated(
@@ -52,26 +52,26 @@ fn names(users: &[String]) -> BTreeSet<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     #[test]
     fn stale_presence_is_found() {
-        let mut story = Story::good();
-        story.end.replicas[2].rooms[0].present.push("mallory".into());
-        story.violates::<Presence>("replica 2 shows mallory in room general, who is not connected");
+        let mut case = Case::valid();
+        case.end.replicas[2].rooms[0].present.push("mallory".into());
+        case.violates::<Presence>("replica 2 shows mallory in room general, who is not connected");
     }
 
     #[test]
     fn a_connected_user_who_is_not_shown_is_found() {
-        let mut story = Story::good();
-        story.end.replicas[0].rooms[0].present.remove(0);
-        story.violates::<Presence>("replica 0 omits alice, who is in room general");
+        let mut case = Case::valid();
+        case.end.replicas[0].rooms[0].present.remove(0);
+        case.violates::<Presence>("replica 0 omits alice, who is in room general");
     }
 
     #[test]
     fn a_user_connected_to_a_room_that_a_replica_does_not_know_is_found() {
-        let mut story = Story::good();
-        story.end.connected.push(("lobby".into(), vec!["bob".into()]));
-        story.violates::<Presence>("replica 0 omits bob, who is in room lobby");
+        let mut case = Case::valid();
+        case.end.connected.push(("lobby".into(), vec!["bob".into()]));
+        case.violates::<Presence>("replica 0 omits bob, who is in room lobby");
     }
 }

@@ -115,27 +115,27 @@ impl View {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     const USER: UserId = UserId(1);
     const CALL: CallId = CallId(60);
 
-    fn opened() -> Story {
-        let mut story = Story::good();
+    fn opened() -> Case {
+        let mut case = Case::valid();
         let room = "general".into();
-        story.push_client(ClientEvent::SubscriptionOpened {
+        case.push_client(ClientEvent::SubscriptionOpened {
             user: USER,
             room,
             head: 3,
             tracks_presence: true,
         });
-        story
+        case
     }
 
-    fn list(story: &mut Story, after: &str, names: &[&str], more: bool) {
+    fn list(case: &mut Case, after: &str, names: &[&str], more: bool) {
         let (room, names) = (String::from("general"), names.iter().map(ToString::to_string).collect());
-        story.push_client(ClientEvent::PresenceRequested { user: USER, call: CALL, room: room.clone() });
-        story.push_client(ClientEvent::PresenceListed {
+        case.push_client(ClientEvent::PresenceRequested { user: USER, call: CALL, room: room.clone() });
+        case.push_client(ClientEvent::PresenceListed {
             user: USER,
             call: CALL,
             room,
@@ -145,77 +145,77 @@ mod tests {
         });
     }
 
-    fn push(story: &mut Story, name: &str, present: bool) {
+    fn push(case: &mut Case, name: &str, present: bool) {
         let (room, name) = ("general".into(), name.into());
-        story.push_client(ClientEvent::PresencePushed { user: USER, room, name, present });
+        case.push_client(ClientEvent::PresencePushed { user: USER, room, name, present });
     }
 
     #[test]
     fn a_lost_push_is_found() {
-        let mut story = opened();
-        list(&mut story, "", &["bob", "carol"], false);
-        story.violates::<PresenceView>("user 1 still shows carol: no push corrected the reply to call 60");
-        push(&mut story, "carol", false);
-        story.violates::<PresenceView>("in room general, user 1 does not show alice");
-        push(&mut story, "alice", true);
-        assert_eq!(story.violations(), [""; 0]);
+        let mut case = opened();
+        list(&mut case, "", &["bob", "carol"], false);
+        case.violates::<PresenceView>("user 1 still shows carol: no push corrected the reply to call 60");
+        push(&mut case, "carol", false);
+        case.violates::<PresenceView>("in room general, user 1 does not show alice");
+        push(&mut case, "alice", true);
+        assert_eq!(case.violations(), [""; 0]);
     }
 
     #[test]
     fn a_reply_that_is_older_than_a_push_is_found() {
-        let mut story = opened();
-        push(&mut story, "alice", true);
-        list(&mut story, "", &["bob"], false);
-        story.violates::<PresenceView>("does not show alice");
+        let mut case = opened();
+        push(&mut case, "alice", true);
+        list(&mut case, "", &["bob"], false);
+        case.violates::<PresenceView>("does not show alice");
     }
 
     #[test]
     fn a_page_replaces_only_its_range() {
-        let mut story = opened();
-        push(&mut story, "bob", true);
-        list(&mut story, "", &["alice"], true);
-        story.violates::<PresenceView>("has no last page after call 60");
-        let mut complete = story.clone();
+        let mut case = opened();
+        push(&mut case, "bob", true);
+        list(&mut case, "", &["alice"], true);
+        case.violates::<PresenceView>("has no last page after call 60");
+        let mut complete = case.clone();
         list(&mut complete, "alice", &["bob"], false);
-        assert_eq!(complete.judge::<PresenceView>(), Ok(()));
+        assert_eq!(complete.verdict::<PresenceView>(), Ok(()));
         push(&mut complete, "bob", false);
         complete.violates::<PresenceView>("does not show bob: the last push after the reply to call 60");
-        list(&mut story, "alice", &[], false);
-        story.violates::<PresenceView>("does not show bob: no push corrected");
+        list(&mut case, "alice", &[], false);
+        case.violates::<PresenceView>("does not show bob: no push corrected");
     }
 
     #[test]
     fn a_count_stands_for_the_list_until_changes_resume() {
         let counted = |users, counts_only| {
-            let mut story = opened();
-            list(&mut story, "", &[], false);
-            story.push_client(ClientEvent::PresenceCounted {
+            let mut case = opened();
+            list(&mut case, "", &[], false);
+            case.push_client(ClientEvent::PresenceCounted {
                 user: USER,
                 room: "general".into(),
                 users,
                 counts_only,
             });
-            story
+            case
         };
-        assert_eq!(counted(2, true).judge::<PresenceView>(), Ok(()));
+        assert_eq!(counted(2, true).verdict::<PresenceView>(), Ok(()));
         counted(3, true).violates::<PresenceView>("user 1 counts 3 users, but 2 are connected");
         counted(2, false).violates::<PresenceView>("does not show alice");
     }
 
     #[test]
     fn a_subscription_that_never_gets_its_list_is_found() {
-        let mut story = opened();
-        story.violates::<PresenceView>("never became live");
-        story.push_client(ClientEvent::PresenceRequested { user: USER, call: CALL, room: "general".into() });
-        story.violates::<PresenceView>("has no last page after call 60");
+        let mut case = opened();
+        case.violates::<PresenceView>("never became live");
+        case.push_client(ClientEvent::PresenceRequested { user: USER, call: CALL, room: "general".into() });
+        case.violates::<PresenceView>("has no last page after call 60");
     }
 
     #[test]
     fn a_push_after_the_subscription_ended_is_found() {
-        let mut story = opened();
-        story.push(What::Unsubscribed { user: USER, room: "general".into() });
-        assert_eq!(story.judge::<PresenceView>(), Ok(()));
-        push(&mut story, "alice", true);
-        story.violates::<PresenceView>("user 1 got presence of room general without a subscription");
+        let mut case = opened();
+        case.push(What::Unsubscribed { user: USER, room: "general".into() });
+        assert_eq!(case.verdict::<PresenceView>(), Ok(()));
+        push(&mut case, "alice", true);
+        case.violates::<PresenceView>("user 1 got presence of room general without a subscription");
     }
 }

@@ -105,15 +105,15 @@ impl Checker for RateLimit {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     /// Commands under a limit of 100 a second with a burst of 2: each with its time in milliseconds, and whether
     /// it was admitted.
-    fn commands(fates: &[(u64, Option<bool>)]) -> Story {
-        let (mut story, user, connection) = (Story::good(), UserId(0), ConnectionId(1));
+    fn commands(fates: &[(u64, Option<bool>)]) -> Case {
+        let (mut case, user, connection) = (Case::valid(), UserId(0), ConnectionId(1));
         for ((ms, admitted), call) in fates.iter().zip((100..).map(CallId)) {
             let (edge, at, per_second, burst) = ((3, 1), Instant(ms * 1_000_000), 100, 2);
-            story.push_client(ClientEvent::CommandRead {
+            case.push_client(ClientEvent::CommandRead {
                 user,
                 connection,
                 call,
@@ -123,7 +123,7 @@ mod tests {
                 burst,
             });
             if let Some(admitted) = admitted {
-                story.push_client(ClientEvent::CommandAnswered {
+                case.push_client(ClientEvent::CommandAnswered {
                     user,
                     connection,
                     call,
@@ -131,7 +131,7 @@ mod tests {
                 });
             }
         }
-        story
+        case
     }
 
     const ADMITTED: Option<bool> = Some(true);
@@ -153,7 +153,7 @@ mod tests {
     #[test]
     fn an_unanswered_command_may_have_been_admitted_or_refused() {
         for fate in [ADMITTED, REFUSED] {
-            assert_eq!(commands(&[(0, ADMITTED), (0, None), (0, fate)]).judge::<RateLimit>(), Ok(()));
+            assert_eq!(commands(&[(0, ADMITTED), (0, None), (0, fate)]).verdict::<RateLimit>(), Ok(()));
         }
     }
 }

@@ -33,15 +33,15 @@ mod tests {
     use io_sim::observe::history::UserId;
 
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     #[test]
     fn h55_only_a_slow_or_broken_connection_may_be_closed_as_slow() {
-        let (mut story, user) = (Story::good(), UserId(1));
-        story.push_client(ClientEvent::Closed { user, code: CloseCode::SLOW_CONSUMER, healthy: false });
-        story.push_client(ClientEvent::Closed { user, code: CloseCode::GOING_AWAY, healthy: true });
-        assert_eq!(story.violations(), [""; 0]);
-        story.push_client(ClientEvent::Closed { user, code: CloseCode::SLOW_CONSUMER, healthy: true });
-        story.violates::<SlowConsumer>("user 1 reads at full speed, but was closed as a slow consumer");
+        let (mut case, user) = (Case::valid(), UserId(1));
+        case.push_client(ClientEvent::Closed { user, code: CloseCode::SLOW_CONSUMER, healthy: false });
+        case.push_client(ClientEvent::Closed { user, code: CloseCode::GOING_AWAY, healthy: true });
+        assert_eq!(case.violations(), [""; 0]);
+        case.push_client(ClientEvent::Closed { user, code: CloseCode::SLOW_CONSUMER, healthy: true });
+        case.violates::<SlowConsumer>("user 1 reads at full speed, but was closed as a slow consumer");
     }
 }

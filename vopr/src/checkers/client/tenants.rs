@@ -113,18 +113,18 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     const TWIN: UserId = UserId(2);
     const ROOM: &str = "t2/general";
 
     /// Another tenant's alice publishes to its own `general`, with the key of message 1.
-    fn with_twin() -> Story {
-        let mut story = Story::good();
+    fn with_twin() -> Case {
+        let mut case = Case::valid();
         let identity = ClientEvent::Identified { user: TWIN, tenant: TenantId(2), name: "alice".into() };
-        story.push_client_first(identity);
-        story.publish(TWIN, CallId(9), ROOM, "alice", Key::new(1, [1; 10]), b"from the twin");
-        story
+        case.push_client_first(identity);
+        case.publish(TWIN, CallId(9), ROOM, "alice", Key::new(1, [1; 10]), b"from the twin");
+        case
     }
 
     #[test]
@@ -134,28 +134,28 @@ mod tests {
 
     #[test]
     fn a_delivery_to_another_tenant_is_found() {
-        let mut story = with_twin();
-        let mut message = story.end.replicas[0].rooms[0].messages[0].clone();
+        let mut case = with_twin();
+        let mut message = case.end.replicas[0].rooms[0].messages[0].clone();
         Arc::make_mut(&mut message).room = ROOM.into();
-        story.push(What::Delivered { user: TWIN, message });
-        story.violates::<Tenants>("user 2 has call 1 of tenant 1 as message 1 of room t2/general");
+        case.push(What::Delivered { user: TWIN, message });
+        case.violates::<Tenants>("user 2 has call 1 of tenant 1 as message 1 of room t2/general");
     }
 
     #[test]
     fn a_key_that_counts_as_used_in_another_tenant_is_found() {
-        let mut story = with_twin();
-        let mut result = story.copy(|what| matches!(what, What::Acknowledged { seq: 1, .. }));
+        let mut case = with_twin();
+        let mut result = case.copy(|what| matches!(what, What::Acknowledged { seq: 1, .. }));
         if let What::Acknowledged { user, call, duplicate, .. } = &mut result {
             (*user, *call, *duplicate) = (TWIN, CallId(9), true);
         }
-        story.push(result);
-        story.violates::<Tenants>("call 9 of tenant 2 got the result of call 1 of tenant 1: op 3, index 0");
+        case.push(result);
+        case.violates::<Tenants>("call 9 of tenant 2 got the result of call 1 of tenant 1: op 3, index 0");
     }
 
     #[test]
     fn a_message_that_is_stored_in_another_tenant_is_found() {
-        let mut story = with_twin();
-        Arc::make_mut(&mut story.end.replicas[0].rooms[0].messages[0]).body = b"from the twin".to_vec();
-        story.violates::<Tenants>("the final history has call 9 of tenant 2 as message 1 of room general");
+        let mut case = with_twin();
+        Arc::make_mut(&mut case.end.replicas[0].rooms[0].messages[0]).body = b"from the twin".to_vec();
+        case.violates::<Tenants>("the final history has call 9 of tenant 2 as message 1 of room general");
     }
 }

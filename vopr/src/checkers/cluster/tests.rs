@@ -26,7 +26,7 @@ static RUN: LazyLock<Records> = LazyLock::new(|| {
     (0..20).map(run).find(moves).expect("most runs move a replica")
 });
 
-fn judge(records: &Records) -> Result<(), Violation> {
+fn verdict(records: &Records) -> Result<(), Violation> {
     let mut suite = Suite::new();
     records.iter().try_for_each(|(at, record)| suite.check(*at, record))
 }
@@ -35,12 +35,12 @@ fn judge(records: &Records) -> Result<(), Violation> {
 fn violates(checker: &str, sentence: &str, falsify: impl FnOnce(&mut Records)) {
     let mut records = RUN.clone();
     falsify(&mut records);
-    let violation = judge(&records).expect_err(sentence);
+    let violation = verdict(&records).expect_err(sentence);
     assert!(violation.checker == checker && violation.what.contains(sentence), "{violation:?}");
 }
 
-fn first(records: &Records, is_it: impl Fn(&Record) -> bool) -> usize {
-    records.iter().position(|(_, record)| is_it(record)).expect("the run has such a record")
+fn first(records: &Records, matches: impl Fn(&Record) -> bool) -> usize {
+    records.iter().position(|(_, record)| matches(record)).expect("the run has such a record")
 }
 
 fn end(records: &mut Records) -> &mut Snapshot {
@@ -62,7 +62,7 @@ fn last_directory(records: &mut Records) -> &mut Directory {
 
 #[test]
 fn the_true_records_pass() {
-    assert_eq!(judge(&RUN), Ok(()));
+    assert_eq!(verdict(&RUN), Ok(()));
 }
 
 #[test]

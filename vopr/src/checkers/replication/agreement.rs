@@ -67,53 +67,53 @@ impl Agreement {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     #[test]
     fn one_log_on_all_replicas_is_agreement() {
-        assert_eq!(Story::good().violations(), [""; 0]);
+        assert_eq!(Case::valid().violations(), [""; 0]);
     }
 
     #[test]
     fn two_entries_executed_under_one_op_are_found() {
-        let mut story = Story::good();
-        story.change(|what| {
+        let mut case = Case::valid();
+        case.change(|what| {
             if let What::Executed { replica: ReplicaId(2), op: 3, entry, .. } = what {
                 *entry = Digest([9; 32]);
             }
         });
-        story.violates::<Agreement>("replica 2 executed 0909090909090909 as op 3");
+        case.violates::<Agreement>("replica 2 executed 0909090909090909 as op 3");
     }
 
     #[test]
     fn an_op_executed_twice_without_a_restart_is_found() {
-        let mut story = Story::good();
-        story.repeat(|what| matches!(what, What::Executed { replica: ReplicaId(1), op: 2, .. }));
-        story.violates::<Agreement>("replica 1 executed op 2 after op 2");
+        let mut case = Case::valid();
+        case.repeat(|what| matches!(what, What::Executed { replica: ReplicaId(1), op: 2, .. }));
+        case.violates::<Agreement>("replica 1 executed op 2 after op 2");
     }
 
     #[test]
     fn executing_again_after_a_restart_is_allowed() {
-        let mut story = Story::good();
-        let again = story.take(|what| matches!(what, What::Executed { replica: ReplicaId(1), .. }));
-        story.push(What::Crashed { replica: ReplicaId(1), power: true });
-        story.push(What::Started { replica: ReplicaId(1) });
-        story.extend(again);
-        assert_eq!(story.judge::<Agreement>(), Ok(()));
+        let mut case = Case::valid();
+        let again = case.take(|what| matches!(what, What::Executed { replica: ReplicaId(1), .. }));
+        case.push(What::Crashed { replica: ReplicaId(1), power: true });
+        case.push(What::Started { replica: ReplicaId(1) });
+        case.extend(again);
+        assert_eq!(case.verdict::<Agreement>(), Ok(()));
     }
 
     #[test]
     fn only_the_same_entry_may_execute_again_after_the_state_is_discarded() {
-        let mut story = Story::good();
-        let mut again = story.take(|what| matches!(what, What::Executed { replica: ReplicaId(1), .. }));
-        story.push(What::StateGivenUp { replica: ReplicaId(1) });
-        story.extend(again.clone());
-        assert_eq!(story.judge::<Agreement>(), Ok(()));
-        story.push(What::StateGivenUp { replica: ReplicaId(1) });
+        let mut case = Case::valid();
+        let mut again = case.take(|what| matches!(what, What::Executed { replica: ReplicaId(1), .. }));
+        case.push(What::StateGivenUp { replica: ReplicaId(1) });
+        case.extend(again.clone());
+        assert_eq!(case.verdict::<Agreement>(), Ok(()));
+        case.push(What::StateGivenUp { replica: ReplicaId(1) });
         if let Some(What::Executed { entry, .. }) = again.last_mut() {
             *entry = Digest([9; 32]);
         }
-        story.extend(again);
-        story.violates::<Agreement>("replica 1 executed 0909090909090909 as op");
+        case.extend(again);
+        case.violates::<Agreement>("replica 1 executed 0909090909090909 as op");
     }
 }

@@ -29,17 +29,17 @@ impl Checker for Bounds {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     #[test]
     fn a_queue_beyond_its_limit_is_found() {
-        let mut story = Story::good();
-        assert_eq!(story.judge::<Bounds>(), Ok(()));
-        story.change(|what| {
+        let mut case = Case::valid();
+        assert_eq!(case.verdict::<Bounds>(), Ok(()));
+        case.change(|what| {
             if let What::Fuller { load, .. } = what {
                 load.holds = load.limit + 1;
             }
         });
-        story.violates::<Bounds>("replica 0: sessions: 9, the limit is 8");
+        case.violates::<Bounds>("replica 0: sessions: 9, the limit is 8");
     }
 }

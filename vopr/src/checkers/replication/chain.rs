@@ -70,7 +70,7 @@ impl Checker for Chain {
     fn finish(&mut self, end: &Final) -> Result<(), Violation> {
         for replica in &end.replicas {
             for room in &replica.rooms {
-                self.whole_room(replica.replica.0, room)?;
+                self.check_final_room(replica.replica.0, room)?;
             }
         }
         Ok(())
@@ -121,7 +121,7 @@ impl Chain {
     }
 
     /// Checks a replica's final room, which must have every message from the first retained one to the head.
-    fn whole_room(&mut self, replica: u16, room: &FinalRoom) -> Result<(), Violation> {
+    fn check_final_room(&mut self, replica: u16, room: &FinalRoom) -> Result<(), Violation> {
         let expected = room.first..=room.head;
         if !room.messages.iter().map(|message| message.seq).eq(expected.clone()) {
             let name = &room.room;
@@ -189,10 +189,10 @@ mod tests {
     use tigerchat_core::wire::chat::Key;
 
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     /// Computed separately with Python's `hashlib`, from the formula in `docs/reference/chat-format.md`.
-    const BY_HAND: &str = "127b038ac8e3cdc44821c719521dadec78ed0ae9ee5666a76488a8b1ec26b9f7";
+    const REFERENCE: &str = "127b038ac8e3cdc44821c719521dadec78ed0ae9ee5666a76488a8b1ec26b9f7";
 
     #[test]
     fn the_formula_gives_the_value_computed_by_hand() {
@@ -212,56 +212,56 @@ mod tests {
             erased: None,
             body: b"Hello".to_vec(),
         };
-        assert_eq!(link(TenantId(1), Digest::ZERO, &message).to_string(), BY_HAND);
+        assert_eq!(link(TenantId(1), Digest::ZERO, &message).to_string(), REFERENCE);
     }
 
     #[test]
     fn an_entry_that_names_another_parent_is_found() {
-        let mut story = Story::good();
-        story.change(|what| {
+        let mut case = Case::valid();
+        case.change(|what| {
             if let What::Executed { op: 4, parent, .. } = what {
                 *parent = Digest([9; 32]);
             }
         });
-        story.violates::<Chain>("op 4 names 0909090909090909 as its parent");
+        case.violates::<Chain>("op 4 names 0909090909090909 as its parent");
     }
 
     #[test]
     fn an_entry_of_an_older_view_above_a_newer_one_is_found() {
-        let mut story = Story::good();
-        story.change(|what| {
+        let mut case = Case::valid();
+        case.change(|what| {
             if let What::Executed { op: 3, entry_view, .. } = what {
                 *entry_view = 9;
             }
         });
-        story.violates::<Chain>("op 4 was prepared in view 0, the op before it in view 9");
+        case.violates::<Chain>("op 4 was prepared in view 0, the op before it in view 9");
     }
 
     #[test]
     fn a_delivered_body_that_the_chain_does_not_cover_is_found() {
-        let mut story = Story::good();
-        story.change(|what| {
+        let mut case = Case::valid();
+        case.change(|what| {
             if let What::Delivered { message, .. } = what
                 && message.seq == 2
             {
                 Arc::make_mut(message).body = b"forged".to_vec();
             }
         });
-        story.violates::<Chain>("but its content gives");
+        case.violates::<Chain>("but its content gives");
     }
 
     #[test]
     fn a_hole_in_a_replicas_room_is_found() {
-        let mut story = Story::good();
-        story.end.replicas[0].rooms[0].messages.remove(1);
-        story.violates::<Chain>("replica 0 does not hold exactly messages 1..=3 of room general");
+        let mut case = Case::valid();
+        case.end.replicas[0].rooms[0].messages.remove(1);
+        case.violates::<Chain>("replica 0 does not hold exactly messages 1..=3 of room general");
     }
 
     #[test]
     fn a_damaged_message_in_a_replicas_room_is_found() {
-        let mut story = Story::good();
-        Arc::make_mut(&mut story.end.replicas[1].rooms[0].messages[2]).time += 1;
-        assert_eq!(story.end.replicas[1].replica, ReplicaId(1));
-        story.violates::<Chain>("message 3 of room general has chain");
+        let mut case = Case::valid();
+        Arc::make_mut(&mut case.end.replicas[1].rooms[0].messages[2]).time += 1;
+        assert_eq!(case.end.replicas[1].replica, ReplicaId(1));
+        case.violates::<Chain>("message 3 of room general has chain");
     }
 }

@@ -21,108 +21,108 @@ impl Checker for Claims {
         let What::Claimed { replica, command, view, log_view, disk, missing, denied } = seen.what else {
             return Ok(());
         };
-        let says =
+        let claim =
             |what: String| violated(NAME, format!("replica {} sent {command:?}, but {what}", replica.0));
         let Some((disk_view, disk_log_view)) = disk else {
-            return says("its disk has no valid superblock".into());
+            return claim("its disk has no valid superblock".into());
         };
         if view > disk_view {
-            return says(format!("it claims view {view} while its disk has view {disk_view}"));
+            return claim(format!("it claims view {view} while its disk has view {disk_view}"));
         }
         if log_view > disk_log_view {
-            return says(format!(
+            return claim(format!(
                 "it claims log_view {log_view} while its disk has log_view {disk_log_view}"
             ));
         }
         if command == Command::DoViewChange && log_view < disk_log_view {
-            return says(format!(
+            return claim(format!(
                 "it understates its log_view as {log_view} while its disk has {disk_log_view}"
             ));
         }
         if let Some(op) = denied {
-            return says(format!("it nacks op {op}, which it acknowledged in log_view {log_view}"));
+            return claim(format!("it nacks op {op}, which it acknowledged in log_view {log_view}"));
         }
-        missing.map_or(Ok(()), |op| says(format!("it claims op {op}, which is not durable on its disk")))
+        missing.map_or(Ok(()), |op| claim(format!("it claims op {op}, which is not durable on its disk")))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
-    fn changed(change: impl Fn(&mut What)) -> Story {
-        let mut story = Story::good();
-        assert_eq!(story.judge::<Claims>(), Ok(()));
-        story.change(|what| {
+    fn changed(change: impl Fn(&mut What)) -> Case {
+        let mut case = Case::valid();
+        assert_eq!(case.verdict::<Claims>(), Ok(()));
+        case.change(|what| {
             if matches!(what, What::Claimed { .. }) {
                 change(what);
             }
         });
-        story
+        case
     }
 
     #[test]
     fn h03_a_view_announced_before_it_is_durable_is_found() {
-        let story = changed(|what| {
+        let case = changed(|what| {
             if let What::Claimed { view, .. } = what {
                 *view += 1;
             }
         });
-        story.violates::<Claims>("sent PrepareOk, but it claims view 1 while its disk has view 0");
+        case.violates::<Claims>("sent PrepareOk, but it claims view 1 while its disk has view 0");
     }
 
     #[test]
     fn h10_a_log_announced_before_it_is_durable_is_found() {
-        let story = changed(|what| {
+        let case = changed(|what| {
             if let What::Claimed { view, log_view, disk, .. } = what {
                 (*view, *log_view, *disk) = (1, 1, Some((1, 0)));
             }
         });
-        story.violates::<Claims>("it claims log_view 1 while its disk has log_view 0");
+        case.violates::<Claims>("it claims log_view 1 while its disk has log_view 0");
     }
 
     #[test]
     fn h04_an_entry_that_is_acknowledged_before_it_is_durable_is_found() {
-        let story = changed(|what| {
+        let case = changed(|what| {
             if let What::Claimed { missing, .. } = what {
                 *missing = Some(3);
             }
         });
-        story.violates::<Claims>(
+        case.violates::<Claims>(
             "replica 1 sent PrepareOk, but it claims op 3, which is not durable on its disk",
         );
     }
 
     #[test]
     fn h02_an_understated_log_view_is_found() {
-        let story = changed(|what| {
+        let case = changed(|what| {
             if let What::Claimed { command, view, disk, .. } = what {
                 (*command, *view, *disk) = (Command::DoViewChange, 2, Some((2, 1)));
             }
         });
-        story.violates::<Claims>(
+        case.violates::<Claims>(
             "sent DoViewChange, but it understates its log_view as 0 while its disk has 1",
         );
     }
 
     #[test]
     fn h27_a_nack_of_an_acknowledged_entry_is_found() {
-        let story = changed(|what| {
+        let case = changed(|what| {
             if let What::Claimed { command, denied, .. } = what {
                 (*command, *denied) = (Command::DoViewChange, Some(3));
             }
         });
-        story.violates::<Claims>("it nacks op 3, which it acknowledged in log_view 0");
+        case.violates::<Claims>("it nacks op 3, which it acknowledged in log_view 0");
     }
 
     #[test]
     fn a_replica_that_would_not_open_any_more_is_found() {
-        let story = changed(|what| {
+        let case = changed(|what| {
             if let What::Claimed { disk, .. } = what {
                 *disk = None;
             }
         });
-        story.violates::<Claims>("its disk has no valid superblock");
+        case.violates::<Claims>("its disk has no valid superblock");
     }
 }

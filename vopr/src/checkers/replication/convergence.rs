@@ -48,33 +48,33 @@ mod tests {
     use tigerchat_core::wire::entry::Digest;
 
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     #[test]
     fn a_healed_replica_that_stays_behind_is_found() {
-        let mut story = Story::good();
-        story.end.replicas[2].commit -= 1;
-        story.violates::<Convergence>("replica 0 ends at op 6, replica 2 at op 5");
+        let mut case = Case::valid();
+        case.end.replicas[2].commit -= 1;
+        case.violates::<Convergence>("replica 0 ends at op 6, replica 2 at op 5");
     }
 
     #[test]
     fn two_states_at_the_end_are_found() {
-        let mut story = Story::good();
-        story.end.replicas[1].state = Digest([9; 32]);
-        story.violates::<Convergence>("that of 1 as 0909090909090909");
+        let mut case = Case::valid();
+        case.end.replicas[1].state = Digest([9; 32]);
+        case.violates::<Convergence>("that of 1 as 0909090909090909");
     }
 
     #[test]
     fn two_histories_at_the_end_are_found() {
-        let mut story = Story::good();
-        Arc::make_mut(&mut story.end.replicas[1].rooms[0].messages[0]).body.push(b'!');
-        story.violates::<Convergence>("replicas 0 and 1 end with different rooms: general");
+        let mut case = Case::valid();
+        Arc::make_mut(&mut case.end.replicas[1].rooms[0].messages[0]).body.push(b'!');
+        case.violates::<Convergence>("replicas 0 and 1 end with different rooms: general");
     }
 
     #[test]
     fn an_end_without_replicas_is_found() {
-        let mut story = Story::good();
-        story.end.replicas.clear();
-        story.violates::<Convergence>("no replica is left at the end");
+        let mut case = Case::valid();
+        case.end.replicas.clear();
+        case.violates::<Convergence>("no replica is left at the end");
     }
 }

@@ -41,23 +41,23 @@ impl Checker for Idle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     #[test]
     fn h17_a_view_change_in_a_healthy_idle_shard_is_found() {
-        let mut story = Story::good();
-        story.push_client(ClientEvent::Idled { changed_view: false });
-        assert_eq!(story.violations(), [""; 0]);
-        story.push_client(ClientEvent::Idled { changed_view: true });
-        story.violates::<Idle>("an idle shard changed its view without a fault");
+        let mut case = Case::valid();
+        case.push_client(ClientEvent::Idled { changed_view: false });
+        assert_eq!(case.violations(), [""; 0]);
+        case.push_client(ClientEvent::Idled { changed_view: true });
+        case.violates::<Idle>("an idle shard changed its view without a fault");
     }
 
     #[test]
     fn h18_a_slow_failover_of_an_idle_shard_is_found() {
-        let mut story = Story::good();
-        story.push_client(ClientEvent::IdleFailover { detection: DETECTION_MAX });
-        assert_eq!(story.violations(), [""; 0]);
-        story.push_client(ClientEvent::IdleFailover { detection: Duration::from_millis(701) });
-        story.violates::<Idle>("a publish waited 701 ms for an idle shard to miss its primary");
+        let mut case = Case::valid();
+        case.push_client(ClientEvent::IdleFailover { detection: DETECTION_MAX });
+        assert_eq!(case.violations(), [""; 0]);
+        case.push_client(ClientEvent::IdleFailover { detection: Duration::from_millis(701) });
+        case.violates::<Idle>("a publish waited 701 ms for an idle shard to miss its primary");
     }
 }

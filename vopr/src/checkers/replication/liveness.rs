@@ -111,23 +111,23 @@ impl Liveness {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     #[test]
     fn a_run_that_becomes_quiet_too_late_is_found() {
-        let mut story = Story::good();
-        let healed = story.at(|what| matches!(what, What::Healed { .. }));
-        story.delay(|what| matches!(what, What::Quiet), healed.after(BOUND));
-        assert_eq!(story.judge::<Liveness>(), Ok(()));
-        story.delay(|what| matches!(what, What::Quiet), healed.after(BOUND + Duration::from_nanos(1)));
-        story.violates::<Liveness>("not quiescent 60 s after a quorum was healed: 0 calls outstanding");
+        let mut case = Case::valid();
+        let healed = case.at(|what| matches!(what, What::Healed { .. }));
+        case.delay(|what| matches!(what, What::Quiet), healed.after(BOUND));
+        assert_eq!(case.verdict::<Liveness>(), Ok(()));
+        case.delay(|what| matches!(what, What::Quiet), healed.after(BOUND + Duration::from_nanos(1)));
+        case.violates::<Liveness>("not quiescent 60 s after a quorum was healed: 0 calls outstanding");
     }
 
     #[test]
     fn h20_a_stall_is_found_and_reports_each_replicas_position() {
-        let mut story = Story::good();
-        story.remove(|what| matches!(what, What::Quiet));
-        story.remove(|what| matches!(what, What::Acknowledged { call: CallId(2), .. }));
-        story.violates::<Liveness>("1 calls outstanding; replica 0: view 0 (log_view 0), op 6");
+        let mut case = Case::valid();
+        case.remove(|what| matches!(what, What::Quiet));
+        case.remove(|what| matches!(what, What::Acknowledged { call: CallId(2), .. }));
+        case.violates::<Liveness>("1 calls outstanding; replica 0: view 0 (log_view 0), op 6");
     }
 }

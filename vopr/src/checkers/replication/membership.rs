@@ -15,7 +15,7 @@ const NAME: &str = "membership";
 pub struct Membership {
     chain: BTreeMap<u32, Members>,
     /// The highest config number that each replica has adopted.
-    acts_by: BTreeMap<ReplicaId, u32>,
+    adopted: BTreeMap<ReplicaId, u32>,
 }
 
 impl Checker for Membership {
@@ -25,11 +25,11 @@ impl Checker for Membership {
 
     fn observe(&mut self, seen: &Observation) -> Result<(), Violation> {
         if let What::Replaced { replica } = seen.what {
-            self.acts_by.remove(&replica);
+            self.adopted.remove(&replica);
         }
         let What::Members { replica, members } = &seen.what else { return Ok(()) };
         let (id, number) = (replica.0, members.number);
-        let before = self.acts_by.insert(*replica, number);
+        let before = self.adopted.insert(*replica, number);
         if let Some(before) = before.filter(|before| *before > number) {
             return violated(NAME, format!("replica {id} went back from configuration {before} to {number}"));
         }
@@ -92,7 +92,7 @@ mod tests {
     use tigerchat_core::shard::membership::Change;
 
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     fn acts(replica: u16, members: &Members) -> What {
         What::Members { replica: ReplicaId(replica), members: members.clone() }
@@ -104,11 +104,11 @@ mod tests {
 
     #[test]
     fn h57_two_member_lists_with_one_config_number_are_found() {
-        let mut story = Story::good();
+        let mut case = Case::valid();
         let first = Members::first(3, 2).unwrap();
-        story.push(acts(0, &after(&first, &Change::Remove { id: ReplicaId(2) })));
-        story.push(acts(1, &after(&first, &Change::Remove { id: ReplicaId(1) })));
-        story.violates::<Membership>("replica 1 has a different configuration 1");
+        case.push(acts(0, &after(&first, &Change::Remove { id: ReplicaId(2) })));
+        case.push(acts(1, &after(&first, &Change::Remove { id: ReplicaId(1) })));
+        case.violates::<Membership>("replica 1 has a different configuration 1");
     }
 
     #[test]
@@ -117,27 +117,27 @@ mod tests {
         other = after(&other, &Change::Replace { lost: ReplicaId(2), id: ReplicaId(3), address: vec![] });
         other = after(&other, &Change::Promote { id: ReplicaId(3) });
         other.number = 1;
-        let mut story = Story::good();
-        story.push(acts(0, &other));
-        story.violates::<Membership>("configuration 1 has a quorum disjoint from one of its predecessor");
+        let mut case = Case::valid();
+        case.push(acts(0, &other));
+        case.violates::<Membership>("configuration 1 has a quorum disjoint from one of its predecessor");
     }
 
     #[test]
     fn a_reused_id_is_found() {
-        let mut story = Story::good();
+        let mut case = Case::valid();
         let mut first = Members::first(3, 2).unwrap();
-        story.push(acts(0, &after(&first, &Change::Remove { id: ReplicaId(2) })));
+        case.push(acts(0, &after(&first, &Change::Remove { id: ReplicaId(2) })));
         first.number = 2;
-        story.push(acts(1, &first));
-        story.violates::<Membership>("replica 2 reappeared in configuration 2");
+        case.push(acts(1, &first));
+        case.violates::<Membership>("replica 2 reappeared in configuration 2");
     }
 
     #[test]
     fn a_replica_that_reverts_its_configuration_is_found() {
-        let mut story = Story::good();
+        let mut case = Case::valid();
         let first = Members::first(3, 2).unwrap();
-        story.push(acts(0, &after(&first, &Change::Remove { id: ReplicaId(2) })));
-        story.push(acts(0, &first));
-        story.violates::<Membership>("replica 0 went back from configuration 1 to 0");
+        case.push(acts(0, &after(&first, &Change::Remove { id: ReplicaId(2) })));
+        case.push(acts(0, &first));
+        case.violates::<Membership>("replica 0 went back from configuration 1 to 0");
     }
 }

@@ -75,10 +75,10 @@ impl Release {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
-    fn raise(story: &mut Story, from: u64) {
-        story.change(|what| {
+    fn raise(case: &mut Case, from: u64) {
+        case.change(|what| {
             if let What::Executed { op, release, .. } = what
                 && *op >= from
             {
@@ -89,39 +89,39 @@ mod tests {
 
     #[test]
     fn a_log_with_one_upgrade_passes() {
-        let mut story = Story::good();
-        raise(&mut story, 3);
-        story.push(What::Release { replica: ReplicaId(1), op: 2, release: 1 });
-        story.push(What::Release { replica: ReplicaId(1), op: 3, release: 2 });
-        assert_eq!(story.judge::<Release>(), Ok(()));
+        let mut case = Case::valid();
+        raise(&mut case, 3);
+        case.push(What::Release { replica: ReplicaId(1), op: 2, release: 1 });
+        case.push(What::Release { replica: ReplicaId(1), op: 3, release: 2 });
+        assert_eq!(case.verdict::<Release>(), Ok(()));
     }
 
     #[test]
     fn h60_an_op_executed_under_the_release_of_the_binary_is_found() {
-        let mut story = Story::good();
-        story.push(What::Release { replica: ReplicaId(1), op: 2, release: 2 });
-        story.violates::<Release>("replica 1 executed op 2 under release 2, but its entry has release 1");
+        let mut case = Case::valid();
+        case.push(What::Release { replica: ReplicaId(1), op: 2, release: 2 });
+        case.violates::<Release>("replica 1 executed op 2 under release 2, but its entry has release 1");
     }
 
     #[test]
     fn h60_one_op_under_two_releases_is_found() {
-        let mut story = Story::good();
-        story.change(|what| {
+        let mut case = Case::valid();
+        case.change(|what| {
             if let What::Executed { replica: ReplicaId(2), op: 4, release, .. } = what {
                 *release = 2;
             }
         });
-        story.violates::<Release>("op 4 has release 2 at replica 2, and 1 elsewhere");
+        case.violates::<Release>("op 4 has release 2 at replica 2, and 1 elsewhere");
     }
 
     #[test]
     fn h60_a_release_that_goes_back_is_found() {
-        let mut story = Story::good();
-        story.change(|what| {
+        let mut case = Case::valid();
+        case.change(|what| {
             if let What::Executed { op: 2, release, .. } = what {
                 *release = 2;
             }
         });
-        story.violates::<Release>("releases must not decrease");
+        case.violates::<Release>("releases must not decrease");
     }
 }

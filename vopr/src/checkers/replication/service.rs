@@ -94,57 +94,57 @@ mod tests {
     use tigerchat_core::wire::chat::Key;
 
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     /// A valid history with one more publish after healing, which executes after the delay `later`.
-    fn story(later: Duration) -> Story {
-        let mut story = Story::good();
-        let healed = story.at(|what| matches!(what, What::Healed { .. }));
-        story.remove(|what| matches!(what, What::Quiet));
-        story.publish(UserId(0), CallId(9), "general", "alice", Key([9; 16]), b"late");
-        let mut executed = story.copy(|what| matches!(what, What::Executed { op: 6, .. }));
+    fn case_with(later: Duration) -> Case {
+        let mut case = Case::valid();
+        let healed = case.at(|what| matches!(what, What::Healed { .. }));
+        case.remove(|what| matches!(what, What::Quiet));
+        case.publish(UserId(0), CallId(9), "general", "alice", Key([9; 16]), b"late");
+        let mut executed = case.copy(|what| matches!(what, What::Executed { op: 6, .. }));
         if let What::Executed { op, .. } = &mut executed {
             *op = 7;
         }
-        story.push(executed);
-        let began = story.at(|what| matches!(what, What::Published { call: CallId(9), .. }));
+        case.push(executed);
+        let began = case.at(|what| matches!(what, What::Published { call: CallId(9), .. }));
         assert!(began > healed);
-        story.delay(|what| matches!(what, What::Executed { op: 7, .. }), began.after(later));
-        story
+        case.delay(|what| matches!(what, What::Executed { op: 7, .. }), began.after(later));
+        case
     }
 
     #[test]
     fn h20_a_healed_quorum_that_commits_nothing_for_too_long_is_found() {
-        assert_eq!(story(BOUND).judge::<Service>(), Ok(()));
-        let late = story(BOUND + Duration::from_nanos(1)).judge::<Service>().unwrap_err();
+        assert_eq!(case_with(BOUND).verdict::<Service>(), Ok(()));
+        let late = case_with(BOUND + Duration::from_nanos(1)).verdict::<Service>().unwrap_err();
         assert_eq!(late.what, "a healed quorum committed nothing for 10 s while 1 publishes waited");
     }
 
     #[test]
     fn a_stall_after_the_first_commit_is_found() {
-        let mut story = story(Duration::from_secs(1));
-        story.publish(UserId(0), CallId(10), "general", "alice", Key([10; 16]), b"later");
-        assert_eq!(story.judge::<Service>(), Ok(()));
-        let first = story.at(|what| matches!(what, What::Executed { op: 7, .. }));
-        let mut executed = story.copy(|what| matches!(what, What::Executed { op: 7, .. }));
+        let mut case = case_with(Duration::from_secs(1));
+        case.publish(UserId(0), CallId(10), "general", "alice", Key([10; 16]), b"later");
+        assert_eq!(case.verdict::<Service>(), Ok(()));
+        let first = case.at(|what| matches!(what, What::Executed { op: 7, .. }));
+        let mut executed = case.copy(|what| matches!(what, What::Executed { op: 7, .. }));
         if let What::Executed { op, .. } = &mut executed {
             *op = 8;
         }
-        story.push(executed);
-        story.delay(|what| matches!(what, What::Executed { op: 8, .. }), first.after(BOUND * 2));
-        assert!(story.judge::<Service>().is_err());
+        case.push(executed);
+        case.delay(|what| matches!(what, What::Executed { op: 8, .. }), first.after(BOUND * 2));
+        assert!(case.verdict::<Service>().is_err());
     }
 
     #[test]
     fn a_stall_is_found_during_other_activity_but_not_after_quiescence() {
         let instead = |what: What| {
-            let mut story = story(BOUND * 2);
-            story.change(|seen| {
+            let mut case = case_with(BOUND * 2);
+            case.change(|seen| {
                 if matches!(seen, What::Executed { op: 7, .. }) {
                     *seen = what.clone();
                 }
             });
-            story.judge::<Service>()
+            case.verdict::<Service>()
         };
         assert!(instead(What::Crashed { replica: ReplicaId(2), power: true }).is_err());
         assert_eq!(instead(What::Quiet), Ok(()));
@@ -152,8 +152,8 @@ mod tests {
 
     #[test]
     fn no_commit_is_required_without_waiting_calls() {
-        let mut story = story(BOUND * 2);
-        story.remove(|what| matches!(what, What::Published { call: CallId(9), .. }));
-        assert_eq!(story.judge::<Service>(), Ok(()));
+        let mut case = case_with(BOUND * 2);
+        case.remove(|what| matches!(what, What::Published { call: CallId(9), .. }));
+        assert_eq!(case.verdict::<Service>(), Ok(()));
     }
 }

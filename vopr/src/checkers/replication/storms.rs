@@ -80,31 +80,31 @@ impl Checker for Storms {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     /// The valid history has six ops.
-    fn worked(frames: u64, disk: u64) -> Story {
-        let mut story = Story::good();
-        story.change(|what| {
+    fn worked(frames: u64, disk: u64) -> Case {
+        let mut case = Case::valid();
+        case.change(|what| {
             if let What::Worked { frames: all, disk: operations } = what {
                 (*all, *operations) = (frames, disk);
             }
         });
-        story
+        case
     }
 
     #[test]
     fn h60_a_storm_of_frames_or_of_disk_operations_is_found() {
-        assert_eq!(worked(6 * FRAMES, 6 * DISK).judge::<Storms>(), Ok(()));
+        assert_eq!(worked(6 * FRAMES, 6 * DISK).verdict::<Storms>(), Ok(()));
         worked(6 * FRAMES + 1, 0).violates::<Storms>("6 ops took");
         worked(0, 6 * DISK + 1).violates::<Storms>("disk operations");
     }
 
     #[test]
     fn frames_without_any_commit_count_as_a_storm() {
-        let mut story = worked(FRAMES + 1, 0);
-        assert_eq!(story.judge::<Storms>(), Ok(()));
-        story.remove(|what| matches!(what, What::Executed { .. }));
-        story.violates::<Storms>("0 ops took");
+        let mut case = worked(FRAMES + 1, 0);
+        assert_eq!(case.verdict::<Storms>(), Ok(()));
+        case.remove(|what| matches!(what, What::Executed { .. }));
+        case.violates::<Storms>("0 ops took");
     }
 }

@@ -91,13 +91,13 @@ impl Time {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     const MINUTE: u64 = 60_000_000_000;
 
-    fn ahead(replicas: &[u16]) -> Story {
-        let mut story = Story::good();
-        story.change(|what| {
+    fn ahead(replicas: &[u16]) -> Case {
+        let mut case = Case::valid();
+        case.change(|what| {
             if let What::Clock { replica, ahead } = what
                 && replicas.contains(&replica.0)
             {
@@ -109,13 +109,13 @@ mod tests {
                 *time += MINUTE;
             }
         });
-        story
+        case
     }
 
     #[test]
     fn timestamps_that_follow_the_clocks_pass() {
-        assert_eq!(Story::good().judge::<Time>(), Ok(()));
-        assert_eq!(ahead(&[0, 2]).judge::<Time>(), Ok(()), "two of three clocks agree");
+        assert_eq!(Case::valid().verdict::<Time>(), Ok(()));
+        assert_eq!(ahead(&[0, 2]).verdict::<Time>(), Ok(()), "two of three clocks agree");
     }
 
     #[test]

@@ -89,23 +89,23 @@ impl Position {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     fn position(incarnation: u64, log_view: u64, commit: u64) -> What {
         let replica = ReplicaId(0);
         What::Position { replica, incarnation, view: 7, log_view, op: 40, commit, checkpoint: 20 }
     }
 
-    fn judge(positions: &[What]) -> Result<(), Violation> {
-        let mut story = Story::default();
-        story.extend(positions.to_vec());
-        story.judge::<View>()
+    fn verdict(positions: &[What]) -> Result<(), Violation> {
+        let mut case = Case::default();
+        case.extend(positions.to_vec());
+        case.verdict::<View>()
     }
 
     #[test]
     fn h02_a_log_view_that_goes_back_over_a_restart_is_found() {
-        assert_eq!(judge(&[position(1, 6, 30), position(2, 6, 20)]), Ok(()));
-        let violation = judge(&[position(1, 6, 30), position(2, 5, 20)]).unwrap_err();
+        assert_eq!(verdict(&[position(1, 6, 30), position(2, 6, 20)]), Ok(()));
+        let violation = verdict(&[position(1, 6, 30), position(2, 5, 20)]).unwrap_err();
         assert_eq!(violation.what, "replica 0: log_view went back from 6 to 5");
     }
 
@@ -115,7 +115,7 @@ mod tests {
         if let What::Position { view, .. } = &mut before {
             *view = 8;
         }
-        let violation = judge(&[before, position(2, 6, 30)]).unwrap_err();
+        let violation = verdict(&[before, position(2, 6, 30)]).unwrap_err();
         assert_eq!(violation.what, "replica 0: view went back from 8 to 7");
     }
 
@@ -125,13 +125,13 @@ mod tests {
         if let What::Position { checkpoint, .. } = &mut after {
             *checkpoint = 10;
         }
-        let violation = judge(&[position(1, 6, 30), after]).unwrap_err();
+        let violation = verdict(&[position(1, 6, 30), after]).unwrap_err();
         assert_eq!(violation.what, "replica 0: checkpoint went back from 20 to 10");
     }
 
     #[test]
     fn a_commit_number_that_goes_back_without_a_restart_is_found() {
-        let violation = judge(&[position(1, 6, 30), position(1, 6, 29)]).unwrap_err();
+        let violation = verdict(&[position(1, 6, 30), position(1, 6, 29)]).unwrap_err();
         assert_eq!(violation.what, "replica 0: commit went back from 30 to 29");
     }
 
@@ -139,8 +139,8 @@ mod tests {
     fn discarding_state_resets_the_commit_number_to_the_checkpoint() {
         let given_up = What::StateGivenUp { replica: ReplicaId(0) };
         let (before, after) = (position(1, 6, 30), position(1, 6, 20));
-        assert_eq!(judge(&[before.clone(), given_up.clone(), after.clone()]), Ok(()));
-        let violation = judge(&[before.clone(), given_up, before, after]).unwrap_err();
+        assert_eq!(verdict(&[before.clone(), given_up.clone(), after.clone()]), Ok(()));
+        let violation = verdict(&[before.clone(), given_up, before, after]).unwrap_err();
         assert_eq!(violation.what, "replica 0: commit went back from 30 to 20");
     }
 
@@ -155,25 +155,25 @@ mod tests {
             commit: 10,
             checkpoint: 10,
         };
-        let violation = judge(&[position(1, 6, 30), back]).unwrap_err();
+        let violation = verdict(&[position(1, 6, 30), back]).unwrap_err();
         assert_eq!(violation.what, "replica 0: commit went back from 20 to 10");
     }
 
     #[test]
     fn an_incarnation_used_twice_is_found() {
-        let violation = judge(&[position(3, 6, 30), position(2, 6, 30)]).unwrap_err();
+        let violation = verdict(&[position(3, 6, 30), position(2, 6, 30)]).unwrap_err();
         assert_eq!(violation.what, "replica 0: incarnation went back from 3 to 2");
     }
 
     #[test]
     fn a_log_view_above_the_view_is_found() {
-        let violation = judge(&[position(1, 8, 30)]).unwrap_err();
+        let violation = verdict(&[position(1, 8, 30)]).unwrap_err();
         assert_eq!(violation.what, "replica 0: log_view 8 is above view 7");
     }
 
     #[test]
     fn a_commit_number_above_the_head_is_found() {
-        let violation = judge(&[position(1, 6, 41)]).unwrap_err();
+        let violation = verdict(&[position(1, 6, 41)]).unwrap_err();
         assert_eq!(violation.what, "replica 0: commit 41 is above op 40");
     }
 }

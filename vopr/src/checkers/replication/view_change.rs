@@ -40,11 +40,11 @@ pub struct Changes {
 impl Changes {
     /// Records a replica's view and log_view.
     pub fn stands(&mut self, at: Instant, view: u64, log_view: u64) {
-        self.stand(at, self.entered.max(view), self.settled.max(log_view));
+        self.note_views(at, self.entered.max(view), self.settled.max(log_view));
     }
 
     /// Records the highest view and the highest log_view.
-    fn stand(&mut self, at: Instant, entered: u64, settled: u64) {
+    fn note_views(&mut self, at: Instant, entered: u64, settled: u64) {
         (self.entered, self.settled) = (entered, settled);
         if self.entered > self.settled {
             self.since.get_or_insert(at);
@@ -70,17 +70,17 @@ impl Checker for ViewChange {
         match &seen.what {
             What::Position { replica, view, log_view, .. } => {
                 self.positions.insert(*replica, (*view, *log_view));
-                self.look(seen.at);
+                self.check_progress(seen.at);
             }
             What::Members { members, .. }
                 if self.members.as_ref().is_none_or(|newest| newest.number < members.number) =>
             {
                 self.members = Some(members.clone());
-                self.look(seen.at);
+                self.check_progress(seen.at);
             }
             What::Healed { core } => {
                 self.healed = Some((seen.at, core.iter().copied().collect()));
-                self.look(seen.at);
+                self.check_progress(seen.at);
             }
             _ => {}
         }
@@ -91,14 +91,14 @@ impl Checker for ViewChange {
 impl ViewChange {
     /// Considers only healed members. A broken or removed replica may know a newer view, but no peer will
     /// learn of it.
-    fn look(&mut self, now: Instant) {
+    fn check_progress(&mut self, now: Instant) {
         let Some((_, core)) = &self.healed else { return };
         let is_member =
             |replica: &ReplicaId| self.members.as_ref().is_none_or(|members| members.get(*replica).is_some());
         let among = self.positions.iter().filter(|(replica, _)| core.contains(replica) && is_member(replica));
         let highest = |one: (u64, u64), other: &(u64, u64)| (one.0.max(other.0), one.1.max(other.1));
         let (view, log_view) = among.map(|(_, position)| position).fold((0, 0), highest);
-        self.changes.stand(now, view, log_view);
+        self.changes.note_views(now, view, log_view);
     }
 
     fn in_time(&self, now: Instant) -> Result<(), Violation> {
@@ -121,7 +121,7 @@ mod tests {
     use tigerchat_core::shard::membership::Change;
 
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     fn position(replica: u16, view: u64, log_view: u64) -> What {
         let (replica, op, commit, checkpoint) = (ReplicaId(replica), 6, 6, 4);
@@ -129,33 +129,33 @@ mod tests {
     }
 
     /// After healing, replica 0 enters view 1, and replica 1 installs its log after the delay `later`.
-    fn story(core: &[u16], later: Duration) -> Story {
-        let mut story = Story::default();
-        story.extend(vec![position(0, 0, 0), position(1, 0, 0), position(2, 0, 0)]);
-        story.push(What::Healed { core: core.iter().map(|id| ReplicaId(*id)).collect() });
-        story.push(position(0, 1, 0));
-        let began = story.at(|what| *what == position(0, 1, 0));
-        story.push(position(1, 1, 1));
-        story.delay(|what| *what == position(1, 1, 1), began.after(later));
-        story
+    fn case_with(core: &[u16], later: Duration) -> Case {
+        let mut case = Case::default();
+        case.extend(vec![position(0, 0, 0), position(1, 0, 0), position(2, 0, 0)]);
+        case.push(What::Healed { core: core.iter().map(|id| ReplicaId(*id)).collect() });
+        case.push(position(0, 1, 0));
+        let began = case.at(|what| *what == position(0, 1, 0));
+        case.push(position(1, 1, 1));
+        case.delay(|what| *what == position(1, 1, 1), began.after(later));
+        case
     }
 
     #[test]
     fn a_view_change_that_takes_too_long_is_found() {
-        assert_eq!(story(&[0, 1], BOUND).judge::<ViewChange>(), Ok(()));
-        let late = story(&[0, 1], BOUND + Duration::from_nanos(1)).judge::<ViewChange>().unwrap_err();
+        assert_eq!(case_with(&[0, 1], BOUND).verdict::<ViewChange>(), Ok(()));
+        let late = case_with(&[0, 1], BOUND + Duration::from_nanos(1)).verdict::<ViewChange>().unwrap_err();
         assert_eq!(late.what, "a view change among healed replicas took more than 20 s");
     }
 
     #[test]
     fn a_view_change_that_never_ends_is_found_while_other_things_happen() {
-        let mut story = story(&[0, 1], BOUND + Duration::from_secs(1));
-        story.change(|what| {
+        let mut case = case_with(&[0, 1], BOUND + Duration::from_secs(1));
+        case.change(|what| {
             if *what == position(1, 1, 1) {
                 *what = position(1, 1, 0);
             }
         });
-        let stuck = story.judge::<ViewChange>().unwrap_err();
+        let stuck = case.verdict::<ViewChange>().unwrap_err();
         assert!(
             stuck.what.ends_with(": view 1 was entered, but the highest log_view is 0"),
             "{}",
@@ -166,34 +166,34 @@ mod tests {
     #[test]
     fn a_view_known_only_to_a_broken_replica_is_ignored() {
         let late = BOUND + Duration::from_secs(1);
-        assert_eq!(story(&[1, 2], late).judge::<ViewChange>(), Ok(()));
+        assert_eq!(case_with(&[1, 2], late).verdict::<ViewChange>(), Ok(()));
     }
 
     #[test]
     fn a_view_known_only_to_a_removed_replica_is_ignored() {
-        let mut story = Story::default();
-        story.extend(vec![position(0, 1, 0), position(1, 0, 0), position(2, 0, 0)]);
-        story.push(What::Healed { core: [0, 1, 2].map(ReplicaId).into() });
+        let mut case = Case::default();
+        case.extend(vec![position(0, 1, 0), position(1, 0, 0), position(2, 0, 0)]);
+        case.push(What::Healed { core: [0, 1, 2].map(ReplicaId).into() });
         let first = Members::first(3, 2).expect("safe");
         let members =
             first.after(&Change::Remove { id: ReplicaId(0) }, ReplicaId(1), 1).expect("two are left");
-        story.push(What::Members { replica: ReplicaId(1), members });
-        let began = story.at(|what| matches!(what, What::Healed { .. }));
-        story.push(position(1, 0, 0));
-        story.delay_last(began.after(BOUND + Duration::from_secs(1)));
-        assert_eq!(story.judge::<ViewChange>(), Ok(()));
+        case.push(What::Members { replica: ReplicaId(1), members });
+        let began = case.at(|what| matches!(what, What::Healed { .. }));
+        case.push(position(1, 0, 0));
+        case.delay_last(began.after(BOUND + Duration::from_secs(1)));
+        assert_eq!(case.verdict::<ViewChange>(), Ok(()));
     }
 
     #[test]
     fn time_before_the_healing_does_not_count() {
-        let mut story = Story::default();
-        story.extend(vec![position(0, 1, 0)]);
+        let mut case = Case::default();
+        case.extend(vec![position(0, 1, 0)]);
         let core = vec![ReplicaId(0), ReplicaId(1)];
-        story.push(What::Healed { core });
-        let healed = story.at(|what| matches!(what, What::Healed { .. })).after(BOUND);
-        story.delay(|what| matches!(what, What::Healed { .. }), healed);
-        story.push(position(1, 1, 1));
-        assert_eq!(story.judge::<ViewChange>(), Ok(()));
+        case.push(What::Healed { core });
+        let healed = case.at(|what| matches!(what, What::Healed { .. })).after(BOUND);
+        case.delay(|what| matches!(what, What::Healed { .. }), healed);
+        case.push(position(1, 1, 1));
+        assert_eq!(case.verdict::<ViewChange>(), Ok(()));
     }
 
     #[test]

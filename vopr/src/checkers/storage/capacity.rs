@@ -18,7 +18,7 @@ use crate::checkers::{Checker, Setup, violated};
 const NAME: &str = "room";
 
 /// The maximum time for a rejection to reach its user.
-const TOLD_WITHIN: Duration = Duration::from_secs(5);
+const REPORTED_WITHIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub struct Room {
@@ -36,7 +36,7 @@ impl Room {
     }
 
     fn was_full(&self, now: Instant) -> bool {
-        !self.full.is_empty() || self.freed.is_some_and(|at| now.since(at) <= TOLD_WITHIN)
+        !self.full.is_empty() || self.freed.is_some_and(|at| now.since(at) <= REPORTED_WITHIN)
     }
 }
 
@@ -80,7 +80,7 @@ mod tests {
     use io_sim::observe::history::{CallId, UserId};
 
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     fn refused(full_disks: usize) -> What {
         What::NoRoom { user: UserId(1), call: CallId(7), full_disks }
@@ -88,20 +88,20 @@ mod tests {
 
     #[test]
     fn a_rejection_without_a_full_disk_is_found() {
-        let mut story = Story::good();
-        story.push(refused(1));
-        assert_eq!(story.judge::<Room>(), Ok(()));
-        story.push(refused(0));
-        story.violates::<Room>("user 1: call 7 was rejected for lack of space, but no disk was full");
+        let mut case = Case::valid();
+        case.push(refused(1));
+        assert_eq!(case.verdict::<Room>(), Ok(()));
+        case.push(refused(0));
+        case.violates::<Room>("user 1: call 7 was rejected for lack of space, but no disk was full");
     }
 
     #[test]
     fn a_full_grid_justifies_rejections_until_shortly_after_it_has_space() {
-        let (mut story, replica) = (Story::good(), ReplicaId(1));
-        story.push(What::GridFull { replica, full: true });
-        story.push(refused(0));
-        story.push(What::GridFull { replica, full: false });
-        story.push(refused(0));
-        assert_eq!(story.judge::<Room>(), Ok(()));
+        let (mut case, replica) = (Case::valid(), ReplicaId(1));
+        case.push(What::GridFull { replica, full: true });
+        case.push(refused(0));
+        case.push(What::GridFull { replica, full: false });
+        case.push(refused(0));
+        assert_eq!(case.verdict::<Room>(), Ok(()));
     }
 }

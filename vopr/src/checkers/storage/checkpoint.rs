@@ -41,17 +41,17 @@ impl Checker for Checkpoint {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     #[test]
     fn h39_two_states_at_one_op_are_found() {
-        let mut story = Story::good();
-        assert_eq!(story.judge::<Checkpoint>(), Ok(()));
-        story.change(|what| {
+        let mut case = Case::valid();
+        assert_eq!(case.verdict::<Checkpoint>(), Ok(()));
+        case.change(|what| {
             if let What::Checkpointed { replica: ReplicaId(2), state, .. } = what {
                 *state = Digest([9; 32]);
             }
         });
-        story.violates::<Checkpoint>("at op 4 the checkpoint of replica 2 is 0909090909090909");
+        case.violates::<Checkpoint>("at op 4 the checkpoint of replica 2 is 0909090909090909");
     }
 }

@@ -22,7 +22,7 @@ pub struct Storage {
     /// The ops at which any replica made a checkpoint.
     checkpoints: BTreeSet<u64>,
     /// Acknowledgments, as (replica, op of its checkpoint, acknowledged op).
-    leaned: Vec<(ReplicaId, u64, u64)>,
+    acknowledged: Vec<(ReplicaId, u64, u64)>,
 }
 
 impl Checker for Storage {
@@ -37,7 +37,7 @@ impl Checker for Storage {
                 Ok(())
             }
             What::Leaned { replica, checkpoint, op } => {
-                self.leaned.push((*replica, *checkpoint, *op));
+                self.acknowledged.push((*replica, *checkpoint, *op));
                 Ok(())
             }
             What::StateLost { replica, sound_disk: true } => violated(
@@ -69,7 +69,7 @@ impl Checker for Storage {
     }
 
     fn finish(&mut self, _: &Final) -> Result<(), Violation> {
-        for (replica, checkpoint, op) in &self.leaned {
+        for (replica, checkpoint, op) in &self.acknowledged {
             if let Some(second) = self.checkpoints.range(checkpoint + 1..(*op).max(checkpoint + 1)).nth(1) {
                 let what = format!("acknowledged op {op} with its checkpoint of op {checkpoint}");
                 return violated(
@@ -87,32 +87,32 @@ mod tests {
     use tigerchat_core::wire::entry::Digest;
 
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     #[test]
     fn h36_an_incomplete_checkpoint_in_the_superblock_is_found() {
-        let mut story = Story::good();
-        assert_eq!(story.judge::<Storage>(), Ok(()));
-        story.change(|what| {
+        let mut case = Case::valid();
+        assert_eq!(case.verdict::<Storage>(), Ok(()));
+        case.change(|what| {
             if let What::StateLost { sound_disk, .. } = what {
                 *sound_disk = true;
             }
         });
-        story.violates::<Storage>("the disk of replica 2 is fault-free, but its checkpoint is unreadable");
+        case.violates::<Storage>("the disk of replica 2 is fault-free, but its checkpoint is unreadable");
     }
 
     #[test]
     fn h36_an_acknowledgement_beyond_the_op_limit_is_found() {
         let with = |checkpoint, op| {
-            let mut story = Story::good();
+            let mut case = Case::valid();
             let (replica, state) = (ReplicaId(0), Digest::ZERO);
-            story.push(What::Checkpointed { replica, op: 8, state });
-            story.push(What::Leaned { replica: ReplicaId(2), checkpoint, op });
-            story
+            case.push(What::Checkpointed { replica, op: 8, state });
+            case.push(What::Leaned { replica: ReplicaId(2), checkpoint, op });
+            case
         };
         // There are checkpoints at ops 4 and 8.
         [(0, 8), (4, 99), (8, 99)].into_iter().for_each(|(checkpoint, op)| {
-            assert_eq!(with(checkpoint, op).judge::<Storage>(), Ok(()));
+            assert_eq!(with(checkpoint, op).verdict::<Storage>(), Ok(()));
         });
         with(0, 9).violates::<Storage>(
             "replica 2 acknowledged op 9 with its checkpoint of op 0, beyond the checkpoint of op 8",
@@ -121,13 +121,13 @@ mod tests {
 
     #[test]
     fn h37_a_checkpoint_that_is_named_before_its_blocks_are_durable_is_found() {
-        let mut story = Story::good();
-        story.change(|what| {
+        let mut case = Case::valid();
+        case.change(|what| {
             if let What::Named { volatile, .. } = what {
                 *volatile = 2;
             }
         });
-        story.violates::<Storage>(
+        case.violates::<Storage>(
             "replica 0 references its checkpoint of op 4 while 2 sectors of it are not durable",
         );
     }
@@ -135,13 +135,13 @@ mod tests {
     #[test]
     fn h30_damage_that_outlasts_a_scrub_cycle_is_found() {
         let audited = |change: fn(&mut usize, &mut bool, &mut Vec<u64>)| {
-            let mut story = Story::good();
-            story.change(|what| {
+            let mut case = Case::valid();
+            case.change(|what| {
                 if let What::Audited { replica: ReplicaId(1), damaged, fits, entries, .. } = what {
                     change(damaged, fits, entries);
                 }
             });
-            story
+            case
         };
         audited(|damaged, _, _| *damaged = 3)
             .violates::<Storage>("on the disk of replica 1, 3 blocks of its checkpoint are damaged");

@@ -20,14 +20,14 @@ pub struct Durability {
     /// The replication quorum and the voters, by config number.
     quorums: BTreeMap<u32, (usize, Vec<ReplicaId>)>,
     /// The highest config number that each replica has adopted.
-    acts_by: BTreeMap<ReplicaId, u32>,
+    adopted: BTreeMap<ReplicaId, u32>,
     /// The config number in each entry.
     config_of: BTreeMap<u64, u32>,
     /// The last op executed for the first time, and the replicas that had it on disk then.
     last: Option<(u64, Vec<ReplicaId>)>,
     calls: ByCall<(String, Key)>,
     /// The acknowledged messages, by room and sequence number.
-    acknowledged: BTreeMap<(String, u64), Promise>,
+    acknowledged: BTreeMap<(String, u64), Acknowledgement>,
     /// The highest op that was found on disks.
     found: u64,
     /// The highest op that any replica executed, and that is therefore committed.
@@ -37,7 +37,7 @@ pub struct Durability {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Promise {
+struct Acknowledgement {
     key: Key,
     chain: Digest,
 }
@@ -54,8 +54,8 @@ impl Checker for Durability {
                 Ok(())
             }
             What::Members { replica, members } => {
-                let acts_by = self.acts_by.entry(*replica).or_default();
-                *acts_by = members.number.max(*acts_by);
+                let adopted = self.adopted.entry(*replica).or_default();
+                *adopted = members.number.max(*adopted);
                 let quorum = usize::from(members.quorums().replication);
                 self.quorums.insert(members.number, (quorum, members.voters().collect()));
                 Ok(())
@@ -89,8 +89,8 @@ impl Checker for Durability {
             );
         }
         let history = FinalHistory::of(end);
-        for ((room, seq), promise) in &self.acknowledged {
-            let Promise { key, chain } = promise;
+        for ((room, seq), acknowledgement) in &self.acknowledged {
+            let Acknowledgement { key, chain } = acknowledgement;
             let fate = match history.at(room, *seq) {
                 Place::Retired => continue,
                 Place::Held(message) if message.key == *key && message.chain == *chain => continue,
@@ -132,7 +132,7 @@ impl Durability {
         let smallest = self.quorums.values().map(|(quorum, _)| *quorum).min().unwrap_or(1);
         let quorum = config.map_or(smallest, |(quorum, _)| *quorum);
         let counts = |id: &&ReplicaId| {
-            config.is_none_or(|(_, voters)| voters.contains(id)) && self.acts_by.get(id) >= number
+            config.is_none_or(|(_, voters)| voters.contains(id)) && self.adopted.get(id) >= number
         };
         let (whole, harmed) = (whole.iter().filter(counts).count(), harmed.iter().filter(counts).count());
         if whole > 0 && whole + harmed >= quorum {
@@ -172,7 +172,7 @@ impl Durability {
             return violated(NAME, format!("op {op} was acknowledged before any replica had executed it"));
         }
         if let Some((room, key)) = self.calls.get(&call) {
-            self.acknowledged.entry((room.clone(), seq)).or_insert(Promise { key: *key, chain });
+            self.acknowledged.entry((room.clone(), seq)).or_insert(Acknowledgement { key: *key, chain });
         }
         Ok(())
     }
@@ -186,25 +186,25 @@ mod tests {
     use tigerchat_core::types::Instant;
 
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     #[test]
     fn an_acknowledged_message_that_is_gone_is_found() {
-        let mut story = Story::good();
-        for replica in &mut story.end.replicas {
+        let mut case = Case::valid();
+        for replica in &mut case.end.replicas {
             replica.rooms[0].messages.pop();
             replica.rooms[0].head -= 1;
         }
-        story.violates::<Durability>("message 3 of room general was acknowledged and is gone");
+        case.violates::<Durability>("message 3 of room general was acknowledged and is gone");
     }
 
     #[test]
     fn an_acknowledged_message_that_was_replaced_is_found() {
-        let mut story = Story::good();
-        for replica in &mut story.end.replicas {
+        let mut case = Case::valid();
+        for replica in &mut case.end.replicas {
             Arc::make_mut(&mut replica.rooms[0].messages[1]).key = Key([9; 16]);
         }
-        story.violates::<Durability>("message 2 of room general was acknowledged, but another message");
+        case.violates::<Durability>("message 2 of room general was acknowledged, but another message");
     }
 
     #[test]
@@ -229,105 +229,105 @@ mod tests {
     }
 
     /// The valid history, with op `wanted` intact only on `sound` and corrupted on `broken`.
-    fn left_on(wanted: u64, sound: &[u16], broken: &[u16]) -> Story {
-        let mut story = Story::good();
+    fn left_on(wanted: u64, sound: &[u16], broken: &[u16]) -> Case {
+        let mut case = Case::valid();
         let ids = |ids: &[u16]| ids.iter().map(|id| ReplicaId(*id)).collect::<Vec<_>>();
-        story.change(|what| match what {
+        case.change(|what| match what {
             What::OnDisks { op, whole, harmed, .. } if *op == wanted => {
                 (*whole, *harmed) = (ids(sound), ids(broken));
             }
             _ => {}
         });
-        story
+        case
     }
 
     #[test]
     fn h04_an_op_that_is_committed_before_a_quorum_has_it_on_disk_is_found() {
         left_on(4, &[1], &[])
             .violates::<Durability>("op 4 is committed, but durable on 1 disks (0 corrupted), expected 2");
-        assert_eq!(left_on(4, &[0, 1], &[]).judge::<Durability>(), Ok(()));
+        assert_eq!(left_on(4, &[0, 1], &[]).verdict::<Durability>(), Ok(()));
     }
 
     /// Voters 0, 1 and 2 and standby 3, with `change` in force from op 4 and adopted by the replicas `acts`.
-    fn with_change(change: &Change, acts: &[u16]) -> Story {
+    fn with_change(change: &Change, acts: &[u16]) -> Case {
         let first = Members::first(3, 2).expect("a majority");
         let address = Vec::new();
         let joined = first
             .after(&Change::Standby { id: ReplicaId(3), address }, ReplicaId(0), 0)
             .expect("there is room");
         let next = joined.after(change, ReplicaId(0), 0).expect("a change that can be");
-        let mut story = left_on(4, &[0, 1], &[]);
-        story.change(|what| {
+        let mut case = left_on(4, &[0, 1], &[]);
+        case.change(|what| {
             if let What::Executed { op, config, .. } = what {
                 *config = if *op < 4 { joined.number } else { next.number };
             }
         });
         for replica in [0, 1, 2].map(ReplicaId) {
-            story.push_first(What::Members { replica, members: joined.clone() });
+            case.push_first(What::Members { replica, members: joined.clone() });
         }
         for replica in acts {
-            story.push_first(What::Members { replica: ReplicaId(*replica), members: next.clone() });
+            case.push_first(What::Members { replica: ReplicaId(*replica), members: next.clone() });
         }
-        story
+        case
     }
 
     #[test]
     fn h57_replicas_that_never_adopted_an_entrys_configuration_do_not_count() {
         let leaves = Change::Remove { id: ReplicaId(2) };
-        assert_eq!(with_change(&leaves, &[0, 1]).judge::<Durability>(), Ok(()));
+        assert_eq!(with_change(&leaves, &[0, 1]).verdict::<Durability>(), Ok(()));
         with_change(&leaves, &[0]).violates::<Durability>("op 4 is committed, but durable on 1 disks");
     }
 
     #[test]
     fn h57_a_removal_committed_with_the_removed_voters_disk_is_found() {
-        let mut story = with_change(&Change::Remove { id: ReplicaId(2) }, &[0, 1]);
-        story.change(|what| {
+        let mut case = with_change(&Change::Remove { id: ReplicaId(2) }, &[0, 1]);
+        case.change(|what| {
             if let What::OnDisks { op: 3, whole, harmed, .. } = what {
                 (*whole, *harmed) = (vec![ReplicaId(1), ReplicaId(2)], Vec::new());
             }
         });
-        story.violates::<Durability>(
+        case.violates::<Durability>(
             "op 3 removes a voter, but was committed on 1 disks of the remaining voters",
         );
     }
 
     #[test]
     fn h33_a_committed_op_that_is_written_over_is_found() {
-        let mut story = Story::good();
+        let mut case = Case::valid();
         let (whole, harmed) = (vec![ReplicaId(2)], Vec::new());
-        story.push(What::OnDisks { op: 3, newest: 6, whole, harmed });
-        story.violates::<Durability>("op 3 is committed (newest: op 6), but durable on 1 disks");
+        case.push(What::OnDisks { op: 3, newest: 6, whole, harmed });
+        case.violates::<Durability>("op 3 is committed (newest: op 6), but durable on 1 disks");
     }
 
     #[test]
     fn injected_corruption_is_tolerated_while_an_intact_copy_remains() {
-        assert_eq!(left_on(4, &[1], &[2]).judge::<Durability>(), Ok(()));
+        assert_eq!(left_on(4, &[1], &[2]).verdict::<Durability>(), Ok(()));
         left_on(4, &[], &[0, 1, 2]).violates::<Durability>("durable on 0 disks (3 corrupted), expected 2");
     }
 
     #[test]
     fn an_acknowledgement_of_an_unexecuted_op_is_found() {
-        let mut story = Story::good();
-        story.remove(|what| matches!(what, What::OnDisks { op, .. } if *op >= 3));
-        story.violates::<Durability>("op 3 was acknowledged before any replica had executed it");
+        let mut case = Case::valid();
+        case.remove(|what| matches!(what, What::OnDisks { op, .. } if *op >= 3));
+        case.violates::<Durability>("op 3 was acknowledged before any replica had executed it");
     }
 
     #[test]
     fn a_cluster_that_ends_below_what_was_committed_is_found() {
-        let mut story = Story::good();
-        for replica in &mut story.end.replicas {
+        let mut case = Case::valid();
+        for replica in &mut case.end.replicas {
             replica.commit -= 1;
         }
-        story.violates::<Durability>("was committed, but the cluster ends at op");
+        case.violates::<Durability>("was committed, but the cluster ends at op");
     }
 
     #[test]
     fn expired_messages_do_not_count_as_lost() {
-        let mut story = Story::good();
-        for replica in &mut story.end.replicas {
+        let mut case = Case::valid();
+        for replica in &mut case.end.replicas {
             replica.rooms[0].messages.remove(0);
             replica.rooms[0].first += 1;
         }
-        assert_eq!(story.judge::<Durability>(), Ok(()));
+        assert_eq!(case.verdict::<Durability>(), Ok(()));
     }
 }

@@ -46,17 +46,17 @@ impl Floor {
 
 /// What a client has seen: the highest op, and the highest sequence number of each room.
 #[derive(Debug, Default)]
-struct Told {
+struct Seen {
     op: u64,
     rooms: BTreeMap<String, u64>,
 }
 
-impl Told {
+impl Seen {
     fn floor(&self, room: &str) -> Floor {
         Floor { op: self.op, seq: self.rooms.get(room).copied().unwrap_or(0) }
     }
 
-    fn saw(&mut self, room: &str, seq: u64) {
+    fn note_seen(&mut self, room: &str, seq: u64) {
         if let Some(known) = self.rooms.get_mut(room) {
             *known = seq.max(*known);
         } else {
@@ -75,8 +75,8 @@ pub struct Erasing {
     entries: BTreeMap<At, u64>,
     /// The highest floor of any client that was shown each message's body.
     shown: BTreeMap<At, Floor>,
-    told: BTreeMap<UserId, Told>,
-    anybody: Told,
+    seen: BTreeMap<UserId, Seen>,
+    seen_by_any: Seen,
     reads: BTreeMap<CallId, Floor>,
     /// Each subscriber's floor when it requested the subscription.
     asked: BTreeMap<(UserId, String), Floor>,
@@ -124,18 +124,19 @@ impl Checker for Erasing {
             }
             What::Delivered { user, message } => {
                 let floor = self.subscribed.get(&(*user, message.room.clone())).copied().unwrap_or_default();
-                self.saw(*user, &message.room, message.seq);
+                self.note_seen(*user, &message.room, message.seq);
                 self.message(message, floor)
             }
             What::HistoryCalled { user, call, room, linearizable, .. } => {
-                let floor = if *linearizable { self.anybody.floor(room) } else { self.floor(*user, room) };
+                let floor =
+                    if *linearizable { self.seen_by_any.floor(room) } else { self.floor(*user, room) };
                 self.reads.insert(*call, floor);
                 Ok(())
             }
             What::HistoryRead { user, call, room, head, messages, .. } => {
                 let mut floor = self.reads.remove(call).unwrap_or_default();
                 floor.raise(Floor { op: 0, seq: *head });
-                self.saw(*user, room, *head);
+                self.note_seen(*user, room, *head);
                 messages.iter().try_for_each(|message| self.message(message, floor))
             }
             What::Cleared { replica, due, op, holds } => self.cleared(replica.0, *due, *op, holds),
@@ -153,10 +154,10 @@ impl Checker for Erasing {
 
     fn observe_client(&mut self, event: &ClientEvent) -> Result<(), Violation> {
         match event {
-            ClientEvent::FloorRaised { user, op } => self.saw_op(*user, *op),
+            ClientEvent::FloorRaised { user, op } => self.note_op(*user, *op),
             ClientEvent::SubscriptionOpened { user, room, head, .. } if !self.calls.is_empty() => {
                 self.subscribed.entry((*user, room.clone())).or_default().raise(Floor { op: 0, seq: *head });
-                self.saw(*user, room, *head);
+                self.note_seen(*user, room, *head);
             }
             ClientEvent::BodyServed { replica, room, seq, in_feed } => {
                 let (at, op) = ((room.clone(), *seq), self.executed.get(replica).copied().unwrap_or(0));
@@ -194,7 +195,7 @@ impl Checker for Erasing {
                     let is_known =
                         self.erased.get(&(name.clone(), seq)).is_some_and(|erasure| erasure.seq <= room.head);
                     match (message.erased.is_some(), erased.contains_key(&seq)) {
-                        (false, is_there) if is_there || is_known => {
+                        (false, is_present) if is_present || is_known => {
                             return violated(
                                 NAME,
                                 format!(
@@ -228,18 +229,18 @@ fn erased_by(message: &SeenMessage) -> Option<u64> {
 
 impl Erasing {
     fn floor(&self, user: UserId, room: &str) -> Floor {
-        self.told.get(&user).map(|told| told.floor(room)).unwrap_or_default()
+        self.seen.get(&user).map(|known| known.floor(room)).unwrap_or_default()
     }
 
-    fn saw(&mut self, user: UserId, room: &str, seq: u64) {
-        self.told.entry(user).or_default().saw(room, seq);
-        self.anybody.saw(room, seq);
+    fn note_seen(&mut self, user: UserId, room: &str, seq: u64) {
+        self.seen.entry(user).or_default().note_seen(room, seq);
+        self.seen_by_any.note_seen(room, seq);
     }
 
-    fn saw_op(&mut self, user: UserId, op: u64) {
-        let told = self.told.entry(user).or_default();
-        told.op = told.op.max(op);
-        self.anybody.op = self.anybody.op.max(op);
+    fn note_op(&mut self, user: UserId, op: u64) {
+        let known = self.seen.entry(user).or_default();
+        known.op = known.op.max(op);
+        self.seen_by_any.op = self.seen_by_any.op.max(op);
     }
 
     /// Checks that no replica sent a message's body after executing its erasure.
@@ -261,9 +262,9 @@ impl Erasing {
     }
 
     fn acknowledged(&mut self, user: UserId, call: CallId, seq: u64, op: u64) -> Result<(), Violation> {
-        self.saw_op(user, op);
+        self.note_op(user, op);
         let Some((room, target)) = self.calls.get(&call).cloned() else { return Ok(()) };
-        self.saw(user, &room, seq);
+        self.note_seen(user, &room, seq);
         self.entries.insert((room.clone(), seq), target);
         self.learn(room, target, Floor { op, seq })
     }
@@ -350,20 +351,20 @@ mod tests {
     use tigerchat_core::wire::entry::Digest;
 
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     /// The valid history, changed so that message 3 is bob's erasure of his message 2, and the later read
     /// shows that.
-    fn erasing() -> Story {
-        let mut story = Story::good();
-        story.change_with_chain(|message| {
+    fn erasing() -> Case {
+        let mut case = Case::valid();
+        case.change_with_chain(|message| {
             if message.seq == 3 {
                 (message.author, message.kind) = ("bob".into(), KIND_ERASURE);
                 (message.content_type, message.body) =
                     ("application/json".into(), br#"{"erased":"2"}"#.to_vec());
             }
         });
-        story.change(|what| match what {
+        case.change(|what| match what {
             What::Published { call: CallId(3), user, author, body, .. } => {
                 (*user, *author) = (UserId(1), "bob".into());
                 *body = br#"{"erased":"2"}"#.to_vec();
@@ -372,14 +373,14 @@ mod tests {
             What::HistoryRead { messages, .. } => erase(&mut messages[1]),
             _ => {}
         });
-        story.insert_after(
+        case.insert_after(
             |what| matches!(what, What::Published { call: CallId(3), .. }),
             What::Erases { user: UserId(1), call: CallId(3), room: "general".into(), seq: 2 },
         );
-        for replica in &mut story.end.replicas {
+        for replica in &mut case.end.replicas {
             erase(&mut replica.rooms[0].messages[1]);
         }
-        story
+        case
     }
 
     fn erase(message: &mut Arc<SeenMessage>) {
@@ -389,7 +390,7 @@ mod tests {
     }
 
     /// Restores the message to its state before the erasure.
-    fn whole(message: &mut Arc<SeenMessage>) {
+    fn unerase(message: &mut Arc<SeenMessage>) {
         let message = Arc::make_mut(message);
         (message.erased, message.salt, message.body) = (None, [3; 16], b"message 2".to_vec());
     }
@@ -401,147 +402,146 @@ mod tests {
 
     #[test]
     fn a_page_that_reaches_the_erasure_and_shows_the_message_is_found() {
-        let mut story = erasing();
-        story.change(|what| {
+        let mut case = erasing();
+        case.change(|what| {
             if let What::HistoryRead { messages, .. } = what {
-                whole(&mut messages[1]);
+                unerase(&mut messages[1]);
             }
         });
-        story.violates::<Erasing>(
+        case.violates::<Erasing>(
             "message 2 of room general was shown to a client that knew that message 3 erased it",
         );
     }
 
     #[test]
     fn a_reader_unaware_of_the_erasure_may_see_the_message() {
-        let mut story = erasing();
-        story.change(|what| match what {
+        let mut case = erasing();
+        case.change(|what| match what {
             What::HistoryRead { messages, head, .. } => {
                 messages.pop();
                 *head = 2;
-                whole(&mut messages[1]);
+                unerase(&mut messages[1]);
             }
             // A user who has seen nothing.
             What::HistoryCalled { user, .. } => *user = UserId(9),
             _ => {}
         });
-        assert_eq!(story.judge::<Erasing>(), Ok(()));
-        story.change(|what| {
+        assert_eq!(case.verdict::<Erasing>(), Ok(()));
+        case.change(|what| {
             if let What::HistoryCalled { linearizable, .. } = what {
                 *linearizable = true;
             }
         });
-        story.violates::<Erasing>("message 2 of room general was shown to a client that knew");
+        case.violates::<Erasing>("message 2 of room general was shown to a client that knew");
     }
 
     #[test]
     fn a_page_below_its_readers_floor_that_shows_it_is_found() {
-        let mut story = erasing();
-        story.change(|what| {
+        let mut case = erasing();
+        case.change(|what| {
             if let What::HistoryRead { messages, head, .. } = what {
                 messages.pop();
                 *head = 2;
-                whole(&mut messages[1]);
+                unerase(&mut messages[1]);
             }
         });
-        story.violates::<Erasing>("message 2 of room general was shown to a client that knew");
+        case.violates::<Erasing>("message 2 of room general was shown to a client that knew");
     }
 
     #[test]
     fn delivering_the_body_to_a_new_subscription_is_found() {
-        let mut story = erasing();
+        let mut case = erasing();
         let (user, room) = (UserId(1), String::from("general"));
-        let message = story.copy(|what| matches!(what, What::Delivered { message, .. } if message.seq == 2));
-        story.push(What::Unsubscribed { user, room: room.clone() });
-        story.push(What::Subscribes { user, room: room.clone() });
-        story.push(What::Subscribed { user, room, epoch: 1, next: 2 });
+        let message = case.copy(|what| matches!(what, What::Delivered { message, .. } if message.seq == 2));
+        case.push(What::Unsubscribed { user, room: room.clone() });
+        case.push(What::Subscribes { user, room: room.clone() });
+        case.push(What::Subscribed { user, room, epoch: 1, next: 2 });
         let What::Delivered { message, .. } = message else { unreachable!("it was looked for") };
-        let mut late = story.clone();
+        let mut late = case.clone();
         late.push(What::Delivered { user, message: message.clone() });
         late.violates::<Erasing>(
             "message 2 of room general was shown to a client that knew that message 3 erased it",
         );
         let mut gone = message;
         erase(&mut gone);
-        story.push(What::Delivered { user, message: gone });
-        assert_eq!(story.judge::<Erasing>(), Ok(()));
+        case.push(What::Delivered { user, message: gone });
+        assert_eq!(case.verdict::<Erasing>(), Ok(()));
     }
 
     #[test]
     fn an_early_read_is_checked_once_the_erasure_is_known() {
-        let mut story = erasing();
-        let acknowledged = story.take(|what| matches!(what, What::Acknowledged { call: CallId(3), .. }));
-        story.remove(|what| matches!(what, What::Delivered { message, .. } if message.seq == 3));
-        story.change(|what| match what {
+        let mut case = erasing();
+        let acknowledged = case.take(|what| matches!(what, What::Acknowledged { call: CallId(3), .. }));
+        case.remove(|what| matches!(what, What::Delivered { message, .. } if message.seq == 3));
+        case.change(|what| match what {
             What::HistoryRead { messages, head, .. } => {
                 messages.pop();
                 *head = 2;
-                whole(&mut messages[1]);
+                unerase(&mut messages[1]);
             }
             What::Acknowledged { call: CallId(1), op, .. } => *op = 5,
             _ => {}
         });
         // Before his read, bob had an acknowledgment of op 5, which erased the message.
-        let mut heard = story.copy(|what| matches!(what, What::Acknowledged { call: CallId(1), .. }));
-        if let What::Acknowledged { user, .. } = &mut heard {
+        let mut received = case.copy(|what| matches!(what, What::Acknowledged { call: CallId(1), .. }));
+        if let What::Acknowledged { user, .. } = &mut received {
             *user = UserId(1);
         }
-        story.insert_before(|what| matches!(what, What::HistoryCalled { .. }), heard);
-        assert_eq!(story.judge::<Erasing>(), Ok(()));
-        story.extend(acknowledged);
-        story.violates::<Erasing>(
+        case.insert_before(|what| matches!(what, What::HistoryCalled { .. }), received);
+        assert_eq!(case.verdict::<Erasing>(), Ok(()));
+        case.extend(acknowledged);
+        case.violates::<Erasing>(
             "message 2 of room general was shown to a client that knew that message 3 erased it",
         );
     }
 
     #[test]
     fn a_replica_that_keeps_an_erased_body_is_found() {
-        let mut story = erasing();
-        whole(&mut story.end.replicas[2].rooms[0].messages[1]);
-        story.violates::<Erasing>("replica 2 still has message 2 of room general, which was erased");
+        let mut case = erasing();
+        unerase(&mut case.end.replicas[2].rooms[0].messages[1]);
+        case.violates::<Erasing>("replica 2 still has message 2 of room general, which was erased");
     }
 
     #[test]
     fn an_erasure_without_an_entry_is_found() {
-        let mut story = erasing();
-        for replica in &mut story.end.replicas {
+        let mut case = erasing();
+        for replica in &mut case.end.replicas {
             erase(&mut replica.rooms[0].messages[0]);
         }
-        story
-            .violates::<Erasing>("message 1 of room general is erased on replica 0 without an erasure entry");
-        let mut story = erasing();
-        story.change(|what| {
+        case.violates::<Erasing>("message 1 of room general is erased on replica 0 without an erasure entry");
+        let mut case = erasing();
+        case.change(|what| {
             if let What::Delivered { user: UserId(0), message } = what
                 && message.seq == 3
             {
                 Arc::make_mut(message).kind = 1;
             }
         });
-        story.violates::<Erasing>("message 3 of room general is not the erasure entry for 2");
+        case.violates::<Erasing>("message 3 of room general is not the erasure entry for 2");
     }
 
     #[test]
     fn an_erasure_of_another_users_message_is_found() {
-        let mut story = erasing();
-        for replica in &mut story.end.replicas {
+        let mut case = erasing();
+        for replica in &mut case.end.replicas {
             Arc::make_mut(&mut replica.rooms[0].messages[2]).author = "alice".into();
         }
-        story.violates::<Erasing>("alice erased message 2 of room general, which bob wrote");
+        case.violates::<Erasing>("alice erased message 2 of room general, which bob wrote");
     }
 
     #[test]
     fn a_body_on_a_disk_reported_clean_is_found() {
-        let story = erasing();
+        let case = erasing();
         let (replica, holds) = (ReplicaId(1), vec![("general".into(), 1), ("general".into(), 2)]);
-        let mut clean = story.clone();
+        let mut clean = case.clone();
         clean.push(What::Cleared { replica, due: 5, op: 9, holds: vec![("general".into(), 1)] });
-        assert_eq!(clean.judge::<Erasing>(), Ok(()), "the first message was not erased");
-        let mut left = story.clone();
+        assert_eq!(clean.verdict::<Erasing>(), Ok(()), "the first message was not erased");
+        let mut left = case.clone();
         left.push(What::Cleared { replica, due: 5, op: 9, holds });
         left.violates::<Erasing>(
             "message 2 of room general was erased, but its body is on the disk of replica 1",
         );
-        let mut late = story;
+        let mut late = case;
         late.push(What::Cleared { replica, due: 5, op: 4, holds: Vec::new() });
         late.violates::<Erasing>("replica 1 has wiped erasures up to op 4, expected 5");
     }
@@ -549,14 +549,14 @@ mod tests {
     #[test]
     fn an_erased_message_with_a_wrong_digest_is_found() {
         let key = Key::new(2, [1; 10]);
-        let mut story = erasing();
-        story.change(|what| {
+        let mut case = erasing();
+        case.change(|what| {
             if let What::HistoryRead { messages, .. } = what {
                 assert_eq!(messages[1].key, key);
                 Arc::make_mut(&mut messages[1]).erased = Some(Digest([7; 32]));
             }
         });
-        assert!(story.violations()[0].contains("its content gives"), "the chain knows its content");
+        assert!(case.violations()[0].contains("its content gives"), "the chain knows its content");
     }
 
     #[test]
@@ -565,9 +565,9 @@ mod tests {
             ClientEvent::BodyServed { replica: ReplicaId(1), room: "general".into(), seq: 2, in_feed: true };
         let sentence =
             "replica 1 sent message 2 of room general to an edge in its feed at op 6, but op 5 had";
-        let mut story = erasing();
-        story.push_client(served.clone());
-        story.violates::<Erasing>(sentence);
+        let mut case = erasing();
+        case.push_client(served.clone());
+        case.violates::<Erasing>(sentence);
 
         let mut unacknowledged = erasing();
         let late = unacknowledged.take(|what| matches!(what, What::Acknowledged { call: CallId(3), .. }));
@@ -578,24 +578,24 @@ mod tests {
         let mut replaying = erasing();
         replaying.push(What::Crashed { replica: ReplicaId(1), power: false });
         replaying.push_client(served);
-        assert_eq!(replaying.judge::<Erasing>(), Ok(()), "it has yet to execute the erasure again");
+        assert_eq!(replaying.verdict::<Erasing>(), Ok(()), "it has yet to execute the erasure again");
     }
 
     #[test]
     fn a_catch_up_must_reflect_the_head_and_any_op_that_the_subscriber_knew() {
         let catch_up = |op, head| {
-            let (mut story, user, room) = (erasing(), UserId(9), String::from("general"));
+            let (mut case, user, room) = (erasing(), UserId(9), String::from("general"));
             let delivery =
-                story.copy(|what| matches!(what, What::Delivered { message, .. } if message.seq == 2));
+                case.copy(|what| matches!(what, What::Delivered { message, .. } if message.seq == 2));
             let What::Delivered { message, .. } = delivery else { unreachable!("it was looked for") };
-            story.push_client(ClientEvent::FloorRaised { user, op });
-            story.push(What::Subscribes { user, room: room.clone() });
-            story.push(What::Subscribed { user, room: room.clone(), epoch: 1, next: 2 });
-            story.push_client(ClientEvent::SubscriptionOpened { user, room, head, tracks_presence: false });
-            story.push(What::Delivered { user, message });
-            story
+            case.push_client(ClientEvent::FloorRaised { user, op });
+            case.push(What::Subscribes { user, room: room.clone() });
+            case.push(What::Subscribed { user, room: room.clone(), epoch: 1, next: 2 });
+            case.push_client(ClientEvent::SubscriptionOpened { user, room, head, tracks_presence: false });
+            case.push(What::Delivered { user, message });
+            case
         };
-        assert_eq!(catch_up(4, 2).judge::<Erasing>(), Ok(()));
+        assert_eq!(catch_up(4, 2).verdict::<Erasing>(), Ok(()));
         catch_up(5, 2).violates::<Erasing>("message 2 of room general was shown to a client that knew");
         catch_up(4, 3).violates::<Erasing>("message 2 of room general was shown to a client that knew");
     }

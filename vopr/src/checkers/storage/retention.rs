@@ -69,7 +69,7 @@ pub struct Retention {
     idle: bool,
     periods: Vec<Period>,
     /// Message timestamps, by room and sequence number.
-    said: BTreeMap<String, BTreeMap<u64, Duration>>,
+    published_at: BTreeMap<String, BTreeMap<u64, Duration>>,
     /// The timestamp of the first executed entry.
     first: Option<Duration>,
     latest: Duration,
@@ -82,22 +82,22 @@ impl Retention {
             shard: Rule { messages: setup.room_messages, age_s: setup.room_age_s },
             idle: setup.room_age_s == 0 && !setup.rules_change,
             periods: vec![Period { since: Some(Duration::ZERO), ..Period::default() }],
-            said: BTreeMap::new(),
+            published_at: BTreeMap::new(),
             first: None,
             latest: Duration::ZERO,
         }
     }
 
-    fn saw(&mut self, message: &SeenMessage) {
-        if !self.said.contains_key(&message.room) {
-            self.said.insert(message.room.clone(), BTreeMap::new());
+    fn note_message(&mut self, message: &SeenMessage) {
+        if !self.published_at.contains_key(&message.room) {
+            self.published_at.insert(message.room.clone(), BTreeMap::new());
         }
-        let room = self.said.get_mut(&message.room).expect("inserted above");
+        let room = self.published_at.get_mut(&message.room).expect("inserted above");
         room.insert(message.seq, Duration::from_nanos(message.time));
     }
 
-    fn said(&self, room: &str, seq: u64) -> Option<Duration> {
-        self.said.get(room)?.get(&seq).copied()
+    fn published_at(&self, room: &str, seq: u64) -> Option<Duration> {
+        self.published_at.get(room)?.get(&seq).copied()
     }
 
     fn rule(&self, period: &Period, room: &str) -> Rule {
@@ -125,7 +125,8 @@ impl Retention {
 
     /// An upper bound on the room's head at that time, from the messages seen.
     fn head_at(&self, room: &str, time: Duration) -> u64 {
-        let later = self.said.get(room).and_then(|said| said.iter().find(|(_, at)| **at > time));
+        let later =
+            self.published_at.get(room).and_then(|published| published.iter().find(|(_, at)| **at > time));
         later.map_or(u64::MAX, |(seq, _)| seq - 1)
     }
 
@@ -137,7 +138,10 @@ impl Retention {
         });
         let end = period.until.unwrap_or(self.latest);
         // The timestamp of a message that no client saw is unknown.
-        by_number || rule.age().is_some_and(|age| self.said(room, seq).is_none_or(|said| said + age <= end))
+        by_number
+            || rule.age().is_some_and(|age| {
+                self.published_at(room, seq).is_none_or(|published| published + age <= end)
+            })
     }
 
     /// Checks a report that the room holds messages `first` to `head`.
@@ -146,7 +150,9 @@ impl Retention {
         if let Some(seq) = gone.filter(|seq| {
             !self.periods.iter().rev().any(|period| self.may_be_gone(period, (room, *seq, head)))
         }) {
-            let old = self.said(room, seq).map_or(Duration::ZERO, |said| self.latest.saturating_sub(said));
+            let old = self
+                .published_at(room, seq)
+                .map_or(Duration::ZERO, |published| self.latest.saturating_sub(published));
             let rule = self.rule(self.periods.last().expect("there is always one"), room);
             return violated(
                 NAME,
@@ -158,7 +164,7 @@ impl Retention {
 
     fn is_not_late(&self, room: &str, first: u64, head: u64) -> Result<(), Violation> {
         let period = self.periods.last().expect("there is always one");
-        let Some(newest) = self.said(room, head) else { return Ok(()) };
+        let Some(newest) = self.published_at(room, head) else { return Ok(()) };
         // The replica that answered has executed the newest message, and therefore any earlier rule change.
         let Some(since) = period.since.filter(|since| newest > *since) else { return Ok(()) };
         let rule = self.rule(period, room);
@@ -168,7 +174,7 @@ impl Retention {
                 format!("messages {first} to {head} of room {room} are served, but {rule:?} is in force"),
             );
         }
-        let (Some(age), Some(oldest)) = (rule.age(), self.said(room, first)) else { return Ok(()) };
+        let (Some(age), Some(oldest)) = (rule.age(), self.published_at(room, first)) else { return Ok(()) };
         let life = match self.first {
             Some(begins) if !since.is_zero() => since.saturating_sub(begins) / OF_LIFE,
             _ => Duration::ZERO,
@@ -213,9 +219,9 @@ impl Checker for Retention {
             }
             What::Retains { room, messages, age_s } => self.asked(room, *messages, *age_s),
             What::Retained { time } => self.answered(*time),
-            What::Delivered { message, .. } => self.saw(message),
+            What::Delivered { message, .. } => self.note_message(message),
             What::HistoryRead { room, first, head, messages, .. } => {
-                messages.iter().for_each(|message| self.saw(message));
+                messages.iter().for_each(|message| self.note_message(message));
                 return self.room(room, *first, *head);
             }
             _ => {}
@@ -228,7 +234,7 @@ impl Checker for Retention {
             return Ok(());
         }
         for room in end.replicas.iter().flat_map(|replica| &replica.rooms) {
-            room.messages.iter().for_each(|message| self.saw(message));
+            room.messages.iter().for_each(|message| self.note_message(message));
             self.room(&room.room, room.first, room.head)?;
         }
         Ok(())
@@ -238,28 +244,28 @@ impl Checker for Retention {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkers::testing::Story;
+    use crate::checkers::testing::Case;
 
     const ROOM: &str = "general";
 
     /// The valid history with its three messages at these times, in seconds.
-    fn with_times(times: [u64; 3]) -> Story {
-        let mut story = Story::good();
+    fn with_times(times: [u64; 3]) -> Case {
+        let mut case = Case::valid();
         let time = move |message: &mut SeenMessage| {
             message.time = times[usize::try_from(message.seq - 1).expect("three")] * 1_000_000_000;
         };
-        story.change_with_chain(time);
-        story.change(|what| {
+        case.change_with_chain(time);
+        case.change(|what| {
             if let What::Executed { time, .. } = what {
                 *time = times[2] * 1_000_000_000;
             }
         });
-        story
+        case
     }
 
     /// Makes the page report that the room starts at message 3.
-    fn begins_late(story: &mut Story) {
-        story.change(|what| {
+    fn begins_late(case: &mut Case) {
+        case.change(|what| {
             if let What::HistoryRead { first, messages, .. } = what {
                 (*first, *messages) = (3, messages.split_off(2));
             }
@@ -268,18 +274,18 @@ mod tests {
 
     #[test]
     fn expired_messages_may_be_removed() {
-        let mut story = with_times([1, 2, 4]);
-        begins_late(&mut story);
-        assert_eq!(story.judge::<Retention>(), Ok(()));
+        let mut case = with_times([1, 2, 4]);
+        begins_late(&mut case);
+        assert_eq!(case.verdict::<Retention>(), Ok(()));
     }
 
     #[test]
     fn an_early_removal_is_found() {
-        let mut story = with_times([1, 3, 4]);
-        begins_late(&mut story);
+        let mut case = with_times([1, 3, 4]);
+        begins_late(&mut case);
         let sentence =
             "message 2 of room general is gone after 1s, but the rule is Rule { messages: 0, age_s: 2 }";
-        story.violates::<Retention>(sentence);
+        case.violates::<Retention>(sentence);
     }
 
     /// The same, but a rule that allows the removal is requested, and perhaps confirmed, before the read.
@@ -287,12 +293,12 @@ mod tests {
     fn a_removal_under_a_possibly_active_rule_passes() {
         for (messages, age_s) in [(Some(1), None), (None, Some(1))] {
             for answer in [None, Some(What::Retained { time: Some(4_500_000_000) })] {
-                let mut story = with_times([1, 3, 4]);
-                begins_late(&mut story);
+                let mut case = with_times([1, 3, 4]);
+                begins_late(&mut case);
                 let is_read = |what: &What| matches!(what, What::HistoryRead { .. });
-                story.insert_before(is_read, What::Retains { room: ROOM.into(), messages, age_s });
-                answer.into_iter().for_each(|answer| story.insert_before(is_read, answer));
-                assert_eq!(story.judge::<Retention>(), Ok(()));
+                case.insert_before(is_read, What::Retains { room: ROOM.into(), messages, age_s });
+                answer.into_iter().for_each(|answer| case.insert_before(is_read, answer));
+                assert_eq!(case.verdict::<Retention>(), Ok(()));
             }
         }
     }
@@ -300,12 +306,12 @@ mod tests {
     #[test]
     fn a_removal_under_a_refused_or_foreign_rule_is_found() {
         for (room, answer) in [(ROOM, Some(What::Retained { time: None })), ("another", None)] {
-            let mut story = with_times([1, 3, 4]);
-            begins_late(&mut story);
+            let mut case = with_times([1, 3, 4]);
+            begins_late(&mut case);
             let is_read = |what: &What| matches!(what, What::HistoryRead { .. });
-            story.insert_before(is_read, What::Retains { room: room.into(), messages: Some(1), age_s: None });
-            answer.into_iter().for_each(|answer| story.insert_before(is_read, answer));
-            story.violates::<Retention>(
+            case.insert_before(is_read, What::Retains { room: room.into(), messages: Some(1), age_s: None });
+            answer.into_iter().for_each(|answer| case.insert_before(is_read, answer));
+            case.violates::<Retention>(
                 "message 2 of room general is gone after 1s, but the rule is Rule { messages: 0, age_s: 2 }",
             );
         }
@@ -313,20 +319,20 @@ mod tests {
 
     #[test]
     fn messages_beyond_an_active_rules_limit_are_found() {
-        let mut story = with_times([1, 2, 4]);
+        let mut case = with_times([1, 2, 4]);
         let is_read = |what: &What| matches!(what, What::HistoryRead { .. });
-        story.insert_before(is_read, What::Retains { room: String::new(), messages: Some(2), age_s: None });
-        assert_eq!(story.judge::<Retention>(), Ok(()), "perhaps it is not in force yet");
-        story.insert_before(is_read, What::Retained { time: Some(3_000_000_000) });
-        story.violates::<Retention>(
+        case.insert_before(is_read, What::Retains { room: String::new(), messages: Some(2), age_s: None });
+        assert_eq!(case.verdict::<Retention>(), Ok(()), "perhaps it is not in force yet");
+        case.insert_before(is_read, What::Retained { time: Some(3_000_000_000) });
+        case.violates::<Retention>(
             "messages 1 to 3 of room general are served, but Rule { messages: 2, age_s: 2 } is in force",
         );
     }
 
     #[test]
     fn a_message_served_long_after_its_expiry_is_found() {
-        assert_eq!(with_times([1, 3, 5]).judge::<Retention>(), Ok(()));
-        let story = with_times([1, 3, 6]);
-        story.violates::<Retention>("message 1 of room general is served after 5s, but expires after 2s");
+        assert_eq!(with_times([1, 3, 5]).verdict::<Retention>(), Ok(()));
+        let case = with_times([1, 3, 6]);
+        case.violates::<Retention>("message 1 of room general is served after 5s, but expires after 2s");
     }
 }

@@ -46,12 +46,12 @@ impl Recovery {
     pub(super) fn after_slot_reads(&mut self, superblock: &Superblock) -> Stage {
         let blank = &mut self.blank.slots;
         blank.retain(|slot| self.found[*slot as usize] == SlotFound::Blank);
-        if self.whole.is_empty() && !blank.is_empty() {
+        if self.full_reads.is_empty() && !blank.is_empty() {
             let reopened = Reopened::decide(superblock, &self.found);
-            self.whole.extend(blank.extract_if(.., |slot| reopened.depends_on_rest_of(*slot)));
+            self.full_reads.extend(blank.extract_if(.., |slot| reopened.depends_on_rest_of(*slot)));
         }
-        if !self.whole.is_empty() {
-            return Stage::Wholes;
+        if !self.full_reads.is_empty() {
+            return Stage::FullReads;
         }
         if !core::mem::replace(&mut self.blank.is_reread, true) {
             return Stage::Blanks;

@@ -241,8 +241,8 @@ fn h27_an_entry_is_reported_absent_exactly_if_it_was_never_stored() {
             let found = reopened.journal.at(slot);
             (journal.at_mut(slot).durable, journal.at_mut(slot).faulty) = (found.durable, found.faulty);
         }
-        let told: Vec<EntryHeader> = case.log.iter().rev().copied().collect();
-        journal.install(&told, BASE);
+        let headers: Vec<EntryHeader> = case.log.iter().rev().copied().collect();
+        journal.install(&headers, BASE);
         for op in OPS {
             let expected = match case.holds(op) {
                 Holds::TheEntry { .. } => SlotState::Clean,

@@ -46,7 +46,7 @@ impl Estimate {
 #[derive(Debug)]
 pub(in crate::vsr) struct Detector {
     /// Backup: when the primary of this view was last heard.
-    primary_heard: Instant,
+    primary_seen_at: Instant,
     /// Backup: when it began to follow this view.
     view_began: Instant,
     /// Backup: the jitter added to the primary timeout in this view, in units of 1/1024.
@@ -67,7 +67,7 @@ impl Detector {
     pub(in crate::vsr) fn new(members: &Members) -> Self {
         let none = Estimate::default();
         Self {
-            primary_heard: Instant::default(),
+            primary_seen_at: Instant::default(),
             view_began: Instant::default(),
             jitter: 0,
             heartbeats: none,
@@ -93,7 +93,7 @@ impl Detector {
     /// Starts a view as a backup. `jitter`, in units of 1/1024, is sampled for each view, so that two backups
     /// do not time out together (H17).
     pub(in crate::vsr) fn begin_view_as_backup(&mut self, jitter: u32, now: Instant) {
-        (self.jitter, self.primary_heard, self.view_began) = (jitter, now, now);
+        (self.jitter, self.primary_seen_at, self.view_began) = (jitter, now, now);
     }
 
     /// Starts the estimate of heartbeat gaps at their configured interval. A first sample has eight times the weight
@@ -106,8 +106,8 @@ impl Detector {
 
     /// Records a sign of life from the primary, and returns the time since the previous one. That is zero for the
     /// first of a view: the primary may have started later than this backup.
-    pub(in crate::vsr) fn on_primary_heard(&mut self, now: Instant) -> Duration {
-        let previous = core::mem::replace(&mut self.primary_heard, now);
+    pub(in crate::vsr) fn on_primary_seen(&mut self, now: Instant) -> Duration {
+        let previous = core::mem::replace(&mut self.primary_seen_at, now);
         if previous == self.view_began { Duration::ZERO } else { now.since(previous) }
     }
 

@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::sites::{Mutation, Rewritten, Source};
-use crate::built;
-use crate::nest::{Nest, build_folder, write_whole};
+use crate::cargo_output;
 use crate::repository::Outcome;
+use crate::scratch_copy::{ScratchCopy, build_folder, write_atomically};
 
 /// The mutated paths. All are in the build, whichever are sampled.
 pub(crate) const FOLDERS: [&str; 6] = [
@@ -47,7 +47,7 @@ struct File {
 
 /// The mutants and the executables that contain them.
 #[derive(Debug)]
-pub(crate) struct Farm {
+pub(crate) struct Build {
     pub(crate) mutants: Vec<Mutant>,
     pub(crate) dropped: usize,
     /// The test binaries of core.
@@ -132,69 +132,69 @@ pub(crate) fn list(root: &Path) -> Outcome<Vec<Mutant>> {
     Ok(mutants(&files(root)?))
 }
 
-impl Farm {
-    pub(crate) fn build(root: &Path) -> Outcome<Self> {
-        let nest = Nest::new(root, "mutants")?;
+impl Build {
+    pub(crate) fn new(root: &Path) -> Outcome<Self> {
+        let copy = ScratchCopy::new(root, "mutants")?;
         let mut files = files(root)?;
         let written = |path: &str| {
             path == "core/src/lib.rs"
                 || path == "core/src/mutant.rs"
                 || files.iter().any(|file| file.path == path)
         };
-        nest.renew_except(root, &written)?;
+        copy.renew_except(root, &written)?;
         let lib = fs::read_to_string(root.join("core/src/lib.rs"))?;
-        nest.write("core/src/lib.rs", format!("{lib}\npub mod mutant;\n").as_bytes())?;
-        nest.write("core/src/mutant.rs", include_bytes!("mutant.rs"))?;
+        copy.write("core/src/lib.rs", format!("{lib}\npub mod mutant;\n").as_bytes())?;
+        copy.write("core/src/mutant.rs", include_bytes!("mutant.rs"))?;
         let all = mutants(&files).len();
         let known = build_folder(root).join("mutants/unfit.json");
-        recall_unfit(&known, &mut files);
-        settle(&nest, &mut files)?;
+        drop_cached_unfit(&known, &mut files);
+        settle(&copy, &mut files)?;
         keep_unfit(&known, &files)?;
         let mutants = mutants(&files);
         eprintln!("{} mutants; {} more do not compile", mutants.len(), all - mutants.len());
-        let tests = tests(&nest)?;
-        let built = nest.cargo().args(["build", "--quiet", "--package", "vopr"]).output()?;
+        let tests = tests(&copy)?;
+        let built = copy.cargo().args(["build", "--quiet", "--package", "vopr"]).output()?;
         if !built.status.success() {
             return Err(String::from_utf8_lossy(&built.stderr).into());
         }
-        let swarm = nest.target.join("debug").join(format!("vopr{}", std::env::consts::EXE_SUFFIX));
+        let swarm = copy.target.join("debug").join(format!("vopr{}", std::env::consts::EXE_SUFFIX));
         let swarm = Program::new("swarm".to_owned(), swarm)?;
         let dropped = all - mutants.len();
-        Ok(Self { mutants, dropped, tests, swarm, folder: nest.tree.join("core") })
+        Ok(Self { mutants, dropped, tests, swarm, folder: copy.tree.join("core") })
     }
 }
 
-impl Farm {
+impl Build {
     pub(crate) fn programs(&self) -> impl Iterator<Item = &Program> {
         self.tests.iter().chain([&self.swarm])
     }
 }
 
 /// Rewrites the files until they compile, each time dropping the sites that caused errors.
-fn settle(nest: &Nest, files: &mut [File]) -> Outcome<()> {
+fn settle(copy: &ScratchCopy, files: &mut [File]) -> Outcome<()> {
     for _ in 0..ATTEMPTS {
         let mut rewritten = BTreeMap::new();
         for (index, file) in files.iter().enumerate() {
             let new = file.source.rewrite(&file.numbers);
-            nest.write(&file.path, new.text.as_bytes())?;
+            copy.write(&file.path, new.text.as_bytes())?;
             rewritten.insert(file.path.clone(), (index, new));
         }
-        let checked = nest
+        let checked = copy
             .cargo()
             .args(["check", "--quiet", "--package", "tigerchat-core", "--message-format", "json"])
             .output()?;
         if checked.status.success() {
             return Ok(());
         }
-        let complaints = built::complaints(&checked.stdout, |file, byte| {
+        let problems = cargo_output::error_sites(&checked.stdout, |file, byte| {
             let (index, new): &(usize, Rewritten) = rewritten.get(file)?;
             Some((*index, new.site_at(byte)?))
         });
-        eprintln!("{} sites do not compile", complaints.len());
-        if complaints.is_empty() {
-            return Err(built::errors(&checked.stdout).into());
+        eprintln!("{} sites do not compile", problems.len());
+        if problems.is_empty() {
+            return Err(cargo_output::errors(&checked.stdout).into());
         }
-        for (file, site) in complaints {
+        for (file, site) in problems {
             files[file].numbers[site] = None;
         }
     }
@@ -203,7 +203,7 @@ fn settle(nest: &Nest, files: &mut [File]) -> Outcome<()> {
 
 /// Drops the sites that failed to compile last time, in unchanged files. The rewritten text is then the same,
 /// which avoids a rebuild and keeps the binaries' digests.
-fn recall_unfit(kept: &Path, files: &mut [File]) {
+fn drop_cached_unfit(kept: &Path, files: &mut [File]) {
     let kept: Value =
         fs::read(kept).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
     for file in files {
@@ -226,12 +226,12 @@ fn keep_unfit(kept: &Path, files: &[File]) -> Outcome<()> {
             (0..).zip(&file.numbers).filter(|(_, number)| number.is_none()).map(|(at, _)| at).collect();
         (file.path.clone(), json!({ "digest": file.source.digest(), "sites": sites }))
     };
-    write_whole(kept, &serde_json::to_string(&files.iter().map(of).collect::<serde_json::Map<_, _>>())?)
+    write_atomically(kept, &serde_json::to_string(&files.iter().map(of).collect::<serde_json::Map<_, _>>())?)
 }
 
 /// Builds the test binaries of core.
-fn tests(nest: &Nest) -> Outcome<Vec<Program>> {
-    let built = nest
+fn tests(copy: &ScratchCopy) -> Outcome<Vec<Program>> {
+    let built = copy
         .cargo()
         .args([
             "test",
@@ -250,5 +250,5 @@ fn tests(nest: &Nest) -> Outcome<Vec<Program>> {
     if !built.status.success() {
         return Err(String::from_utf8_lossy(&built.stderr).into());
     }
-    built::programs(&built.stdout).into_iter().map(|(name, path)| Program::new(name, path)).collect()
+    cargo_output::programs(&built.stdout).into_iter().map(|(name, path)| Program::new(name, path)).collect()
 }

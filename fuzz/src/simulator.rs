@@ -9,7 +9,7 @@ use io_sim::scenario::play;
 type Target = fn(&[u8]);
 
 /// This module's targets, by corpus name.
-pub const WORLD_TARGETS: &[(&str, Target)] = &[("scenario", scenario), ("recipe", recipe)];
+pub const SIMULATOR_TARGETS: &[(&str, Target)] = &[("scenario", scenario), ("recipe", recipe)];
 
 /// Limits on the commands and virtual seconds of one script, because simulation is slow.
 const COMMANDS_MAX: usize = 30;
@@ -18,7 +18,7 @@ const MILLISECONDS_MAX: u64 = 3_000;
 /// Fuzzes scenario scripts.
 pub fn scenario(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
-    if text.lines().count() > COMMANDS_MAX || asked_for(text) > MILLISECONDS_MAX {
+    if text.lines().count() > COMMANDS_MAX || requested_millis(text) > MILLISECONDS_MAX {
         return;
     }
     if let Ok(played) = play(text, &mut |_| {}) {
@@ -29,7 +29,7 @@ pub fn scenario(bytes: &[u8]) {
 
 /// The virtual time that a script asks for, as far as it parses. Out-of-range times are left for the script
 /// parser to reject.
-fn asked_for(text: &str) -> u64 {
+fn requested_millis(text: &str) -> u64 {
     let times = text.lines().filter_map(|line| line.trim_start().strip_prefix("run")).map(str::trim);
     let read = |time: &str| {
         let (digits, unit) = time.strip_suffix("ms").map(|digits| (digits, 1)).or_else(|| {

@@ -101,8 +101,8 @@ fn an_observer_can_stop_the_run() {
 fn watched(recipe: &Recipe) -> (RunReport, Vec<Sight>) {
     let sights = Rc::new(RefCell::new(Vec::new()));
     let noted = Rc::clone(&sights);
-    let tell = Box::new(move |_, sight| noted.borrow_mut().push(sight));
-    let report = io_sim::run_recipe(recipe, &mut |_| ControlFlow::Continue(()), Some(tell));
+    let emit = Box::new(move |_, sight| noted.borrow_mut().push(sight));
+    let report = io_sim::run_recipe(recipe, &mut |_| ControlFlow::Continue(()), Some(emit));
     (report, sights.take())
 }
 
@@ -114,9 +114,10 @@ fn tracing_changes_nothing_and_shows_every_frame_and_crash() {
     let sent: u64 = Command::ALL.iter().map(|command| report.frames.of(*command)[Fate::Sent as usize]).sum();
     let seen = sights.iter().filter(|sight| matches!(sight, Sight::Sent { .. })).count() as u64;
     assert!(sent > 1_000 && seen >= sent, "{seen} of {sent} frames");
-    let falls = sights.iter().filter(|sight| matches!(sight, Sight::Stands { up: false, .. })).count() as u64;
+    let crashes =
+        sights.iter().filter(|sight| matches!(sight, Sight::Stands { up: false, .. })).count() as u64;
     // A process that crashes during startup is never traced as up.
-    assert!(falls > 0 && falls <= report.crashes, "{falls} of {} crashes", report.crashes);
+    assert!(crashes > 0 && crashes <= report.crashes, "{crashes} of {} crashes", report.crashes);
 }
 
 #[test]

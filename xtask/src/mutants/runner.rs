@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use super::farm::{Farm, Mutant, Program};
+use super::build::{Build, Mutant, Program};
 use super::reach::Reach;
 use crate::repository::Outcome;
 
@@ -44,17 +44,17 @@ pub(crate) enum Verdict {
 
 /// A verdict and the executable that produced it.
 #[derive(Debug)]
-pub(crate) struct Judged<'a> {
+pub(crate) struct Tested<'a> {
     pub(crate) verdict: Verdict,
     pub(crate) program: Option<&'a Program>,
 }
 
 /// The baseline of every test and seed, measured without a mutant.
 #[derive(Debug)]
-pub(crate) struct Judge<'a> {
-    farm: &'a Farm,
+pub(crate) struct Runner<'a> {
+    build: &'a Build,
     tests: Vec<Test<'a>>,
-    worlds: Vec<World>,
+    runs: Vec<SeedRun>,
 }
 
 /// A test of core.
@@ -71,7 +71,7 @@ struct Test<'a> {
 
 /// One simulator seed.
 #[derive(Debug)]
-struct World {
+struct SeedRun {
     seed: u64,
     took: Duration,
     reach: Reach,
@@ -94,47 +94,46 @@ struct Ended {
     output: Vec<u8>,
 }
 
-impl<'a> Judge<'a> {
+impl<'a> Runner<'a> {
     /// Measures the baseline, reusing results in `kept` for unchanged executables. `folders` holds one
     /// scratch folder per parallel job.
-    pub(crate) fn new(farm: &'a Farm, seeds: u64, folders: &[PathBuf], kept: &mut Value) -> Outcome<Self> {
-        let mut judge = Self { farm, tests: Vec::new(), worlds: Vec::new() };
-        for program in &farm.tests {
-            let tests = match recall(&kept[&program.digest], |value| Test::recall(program, value)) {
+    pub(crate) fn new(build: &'a Build, seeds: u64, folders: &[PathBuf], kept: &mut Value) -> Outcome<Self> {
+        let mut runner = Self { build, tests: Vec::new(), runs: Vec::new() };
+        for program in &build.tests {
+            let tests = match from_cache(&kept[&program.digest], |value| Test::from_cache(program, value)) {
                 Some(tests) => tests,
-                None => judge.ask_tests(program, folders)?,
+                None => runner.measure_tests(program, folders)?,
             };
             kept[&program.digest] = tests.iter().map(Test::to_json).collect();
-            judge.tests.extend(tests);
+            runner.tests.extend(tests);
         }
-        let known = recall(&kept[&farm.swarm.digest], World::recall).unwrap_or_default();
-        judge.worlds = known;
-        let unknown: Vec<u64> = (u64::try_from(judge.worlds.len())?..seeds).collect();
-        let worlds = in_parallel(folders, &unknown, |seed, scratch| judge.ask_world(*seed, scratch))?;
-        judge.worlds.extend(worlds);
-        kept[&farm.swarm.digest] = judge.worlds.iter().map(World::to_json).collect();
-        judge.worlds.truncate(usize::try_from(seeds)?);
-        let unsound: Vec<u64> =
-            judge.worlds.iter().filter(|world| world.unsound).map(|world| world.seed).collect();
+        let known = from_cache(&kept[&build.swarm.digest], SeedRun::from_cache).unwrap_or_default();
+        runner.runs = known;
+        let unknown: Vec<u64> = (u64::try_from(runner.runs.len())?..seeds).collect();
+        let runs = in_parallel(folders, &unknown, |seed, scratch| runner.measure_seed(*seed, scratch))?;
+        runner.runs.extend(runs);
+        kept[&build.swarm.digest] = runner.runs.iter().map(SeedRun::to_json).collect();
+        runner.runs.truncate(usize::try_from(seeds)?);
+        let unsound: Vec<u64> = runner.runs.iter().filter(|run| run.unsound).map(|run| run.seed).collect();
         if !unsound.is_empty() {
             eprintln!("skipping seeds that fail without a mutant: {unsound:?}");
         }
-        Ok(judge)
+        Ok(runner)
     }
 
     /// Drops all seeds, and the tests that take `longest` or more. Survivors are then only candidates.
-    pub(crate) fn be_quick(&mut self, longest: Duration) {
+    pub(crate) fn keep_quick_tests(&mut self, longest: Duration) {
         self.tests.retain(|test| test.took < longest);
-        self.worlds.clear();
+        self.runs.clear();
     }
 
     /// Measures the baseline of each test in a binary, one process per test.
-    fn ask_tests(&self, program: &'a Program, folders: &[PathBuf]) -> Outcome<Vec<Test<'a>>> {
-        let (listed, ..) = self.ask(&program.path, &["--list"], &folders[0])?;
+    fn measure_tests(&self, program: &'a Program, folders: &[PathBuf]) -> Outcome<Vec<Test<'a>>> {
+        let (listed, ..) = self.measure(&program.path, &["--list"], &folders[0])?;
         let listed = String::from_utf8(listed.output)?;
         let names: Vec<&str> = listed.lines().filter_map(|line| line.strip_suffix(": test")).collect();
         let tests = in_parallel(folders, &names, |name, scratch| {
-            let (ended, took, reach) = self.ask(&program.path, &[name, "--exact"], scratch)?;
+            let (ended, took, reach) = self.measure(&program.path, &[name, "--exact"], scratch)?;
             if ended.success != Some(true) {
                 return Err(format!("{} {name} fails without a mutant", program.name).into());
             }
@@ -144,16 +143,21 @@ impl<'a> Judge<'a> {
         Ok(tests)
     }
 
-    fn ask_world(&self, seed: u64, scratch: &Path) -> Outcome<World> {
+    fn measure_seed(&self, seed: u64, scratch: &Path) -> Outcome<SeedRun> {
         let start = seed.to_string();
-        let arguments = worlds_arguments(&start, "1", false);
-        let (ended, took, reach) = self.ask(&self.farm.swarm.path, &arguments, scratch)?;
+        let arguments = swarm_arguments(&start, "1", false);
+        let (ended, took, reach) = self.measure(&self.build.swarm.path, &arguments, scratch)?;
         let unsound = ended.success.is_none() || !failures(seed, &ended.output).is_empty();
-        Ok(World { seed, took, reach, unsound })
+        Ok(SeedRun { seed, took, reach, unsound })
     }
 
     /// Runs an executable without a mutant. Returns its outcome, CPU time and reached sites.
-    fn ask(&self, program: &Path, arguments: &[&str], scratch: &Path) -> Outcome<(Ended, Duration, Reach)> {
+    fn measure(
+        &self,
+        program: &Path,
+        arguments: &[&str],
+        scratch: &Path,
+    ) -> Outcome<(Ended, Duration, Reach)> {
         let (reach, times) = (scratch.join("reach"), scratch.join("times"));
         fs::write(&reach, "")?;
         let choice = Choice::None { reach: &reach, times: &times };
@@ -172,12 +176,12 @@ impl<'a> Judge<'a> {
     }
 
     /// Tests a mutant. Skips the executables whose digests are in `passed`, which missed it last time.
-    pub(crate) fn judge(
+    pub(crate) fn test_mutant(
         &self,
         mutant: &Mutant,
         passed: &BTreeSet<String>,
         scratch: &Path,
-    ) -> Outcome<Judged<'a>> {
+    ) -> Outcome<Tested<'a>> {
         let reaching = || self.tests.iter().filter(|test| test.reach.has(mutant.point));
         let mut tests: Vec<&Test<'_>> =
             reaching().filter(|test| !passed.contains(&test.program.digest)).collect();
@@ -194,32 +198,32 @@ impl<'a> Judge<'a> {
                 }
                 None => Verdict::TimedOut(test.to_string()),
             };
-            return Ok(Judged { verdict, program: Some(test.program) });
+            return Ok(Tested { verdict, program: Some(test.program) });
         }
-        let worlds: Vec<&World> =
-            self.worlds.iter().filter(|world| !world.unsound && world.reach.has(mutant.point)).collect();
-        if !passed.contains(&self.farm.swarm.digest)
-            && let Some(verdict) = self.swarm(mutant, &worlds, scratch)?
+        let runs: Vec<&SeedRun> =
+            self.runs.iter().filter(|run| !run.unsound && run.reach.has(mutant.point)).collect();
+        if !passed.contains(&self.build.swarm.digest)
+            && let Some(verdict) = self.swarm(mutant, &runs, scratch)?
         {
-            return Ok(Judged { verdict, program: Some(&self.farm.swarm) });
+            return Ok(Tested { verdict, program: Some(&self.build.swarm) });
         }
-        let verdict = Verdict::Survived(match (reaching().count(), worlds.len()) {
+        let verdict = Verdict::Survived(match (reaching().count(), runs.len()) {
             (0, 0) => "not reached".to_owned(),
-            (tests, worlds) => format!("reached by {tests} tests and {worlds} seeds"),
+            (tests, runs) => format!("reached by {tests} tests and {runs} seeds"),
         });
-        Ok(Judged { verdict, program: None })
+        Ok(Tested { verdict, program: None })
     }
 
     /// Runs the seeds, consecutive ones in one process, until one fails.
-    fn swarm(&self, mutant: &Mutant, worlds: &[&World], scratch: &Path) -> Outcome<Option<Verdict>> {
-        for round in rounds(worlds, |world| world.seed) {
-            let took: Duration = round.iter().map(|world| world.took).sum();
+    fn swarm(&self, mutant: &Mutant, runs: &[&SeedRun], scratch: &Path) -> Outcome<Option<Verdict>> {
+        for round in rounds(runs, |run| run.seed) {
+            let took: Duration = round.iter().map(|run| run.took).sum();
             let (start, many) = (round[0].seed, round.len().to_string());
             let start_text = start.to_string();
-            let arguments = worlds_arguments(&start_text, &many, true);
+            let arguments = swarm_arguments(&start_text, &many, true);
             let choice = Choice::Mutant(mutant.number);
             let timeout = TIMEOUT_MIN.max(took * TIMEOUT_FACTOR);
-            let ended = self.run(&self.farm.swarm.path, &arguments, choice, timeout, scratch)?;
+            let ended = self.run(&self.build.swarm.path, &arguments, choice, timeout, scratch)?;
             if ended.success.is_none() {
                 return Ok(Some(Verdict::TimedOut(format!("seeds from {start}"))));
             }
@@ -248,7 +252,7 @@ impl<'a> Judge<'a> {
         };
         let mut command = Command::new("sh");
         command.args(["-c", &format!("{limits}{script}")]).arg(program).args(arguments);
-        command.current_dir(&self.farm.folder).env("RUST_TEST_THREADS", "1");
+        command.current_dir(&self.build.folder).env("RUST_TEST_THREADS", "1");
         // Fix the proptest seed and persist no failures, or one mutant's failing case would be replayed for
         // the next.
         command.env("PROPTEST_RNG_SEED", "1").env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1");
@@ -326,9 +330,9 @@ fn ticks_of(process: u32) -> Option<u64> {
 
 /// Parses the output of the shell's `times`. Its second line has the children's user and system time, like
 /// `0m1.25s`.
-fn time_of_children(said: &str) -> Option<Duration> {
+fn time_of_children(output: &str) -> Option<Duration> {
     let mut sum = Duration::ZERO;
-    for time in said.lines().nth(1)?.split_whitespace() {
+    for time in output.lines().nth(1)?.split_whitespace() {
         let (minutes, seconds) = time.strip_suffix('s')?.split_once('m')?;
         let seconds: f64 = seconds.parse().ok()?;
         sum += Duration::from_secs(60 * minutes.parse::<u64>().ok()?)
@@ -348,7 +352,7 @@ fn rounds<T>(all: &[T], number: impl Fn(&T) -> u64) -> Vec<&[T]> {
     all.chunk_by(together).flat_map(|part| part.chunks(most)).collect()
 }
 
-fn worlds_arguments<'t>(start: &'t str, many: &'t str, first: bool) -> Vec<&'t str> {
+fn swarm_arguments<'t>(start: &'t str, many: &'t str, first: bool) -> Vec<&'t str> {
     let mut arguments = vec!["--json", "--jobs", "1", "--start", start, "--seeds", many];
     if first {
         arguments.push("--stop-at-first");
@@ -362,12 +366,12 @@ fn failures(start: u64, output: &[u8]) -> Vec<(u64, String)> {
         return vec![(start, "vopr produced no report".to_owned())];
     };
     let failures = report["failures"].as_array().map_or(&[][..], Vec::as_slice);
-    let told = |failure: &Value| Some((failure["seed"].as_u64()?, failure["checker"].as_str()?.to_owned()));
-    failures.iter().filter_map(told).collect()
+    let text = |failure: &Value| Some((failure["seed"].as_u64()?, failure["checker"].as_str()?.to_owned()));
+    failures.iter().filter_map(text).collect()
 }
 
 /// Parses a cached list. `None` if any item is invalid.
-fn recall<T>(kept: &Value, one: impl Fn(&Value) -> Option<T>) -> Option<Vec<T>> {
+fn from_cache<T>(kept: &Value, one: impl Fn(&Value) -> Option<T>) -> Option<Vec<T>> {
     kept.as_array()?.iter().map(one).collect()
 }
 
@@ -382,20 +386,20 @@ impl<'a> Test<'a> {
         json!({ "name": self.name, "took": millis(self.took), "reach": self.reach.to_json() })
     }
 
-    fn recall(program: &'a Program, value: &Value) -> Option<Self> {
+    fn from_cache(program: &'a Program, value: &Value) -> Option<Self> {
         let took = Duration::from_millis(value["took"].as_u64()?);
         let (name, reach) = (value["name"].as_str()?.to_owned(), Reach::from_json(&value["reach"])?);
         Some(Self { program, name, took, reach, caught: AtomicU32::new(0) })
     }
 }
 
-impl World {
+impl SeedRun {
     fn to_json(&self) -> Value {
         let (took, reach) = (millis(self.took), self.reach.to_json());
         json!({ "seed": self.seed, "took": took, "reach": reach, "unsound": self.unsound })
     }
 
-    fn recall(value: &Value) -> Option<Self> {
+    fn from_cache(value: &Value) -> Option<Self> {
         Some(Self {
             seed: value["seed"].as_u64()?,
             took: Duration::from_millis(value["took"].as_u64()?),
@@ -419,8 +423,8 @@ mod tests {
 
     #[test]
     fn cpu_time_is_that_of_the_child_processes() {
-        let said = "0m0.010000s 0m0.000000s\n1m2.250000s 0m0.500000s\n";
-        assert_eq!(time_of_children(said), Some(Duration::from_millis(62_750)));
+        let output = "0m0.010000s 0m0.000000s\n1m2.250000s 0m0.500000s\n";
+        assert_eq!(time_of_children(output), Some(Duration::from_millis(62_750)));
         assert_eq!(time_of_children("0m0.01s 0m0.00s"), None);
     }
 

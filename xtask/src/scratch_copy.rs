@@ -11,18 +11,18 @@ use std::process::Command;
 use crate::repository::Outcome;
 
 #[derive(Debug)]
-pub(crate) struct Nest {
+pub(crate) struct ScratchCopy {
     pub(crate) tree: PathBuf,
     pub(crate) target: PathBuf,
 }
 
-impl Nest {
+impl ScratchCopy {
     /// A copy under the build directory. `name` separates the copies of different tasks.
     pub(crate) fn new(root: &Path, name: &str) -> Outcome<Self> {
         let target = build_folder(root);
-        let nest = Self { tree: target.join(name).join("tree"), target: target.join(name).join("target") };
-        fs::create_dir_all(&nest.tree)?;
-        Ok(nest)
+        let copy = Self { tree: target.join(name).join("tree"), target: target.join(name).join("target") };
+        fs::create_dir_all(&copy.tree)?;
+        Ok(copy)
     }
 
     /// Syncs the copy with the tracked files. Unchanged files keep their timestamps, which avoids rebuilds.
@@ -90,7 +90,7 @@ pub(crate) fn build_folder(root: &Path) -> PathBuf {
 }
 
 /// Replaces a file atomically, so an interruption leaves either the old or the new text.
-pub(crate) fn write_whole(path: &Path, text: &str) -> Outcome<()> {
+pub(crate) fn write_atomically(path: &Path, text: &str) -> Outcome<()> {
     let draft = path.with_extension("draft");
     fs::write(&draft, text)?;
     fs::rename(draft, path)?;

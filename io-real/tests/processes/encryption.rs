@@ -4,7 +4,7 @@
 use std::io::Read;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 const CLUSTER: &str = "5ea1ed005ea1ed005ea1ed005ea1ed00";
 const KEY_FILE: &str = "TIGERCHAT_MASTER_KEY_FILE";
 const KEY_ITSELF: &str = "TIGERCHAT_MASTER_KEY";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const BODY: &str = "what nobody may read who finds this disk";
 
 impl Folder {
@@ -27,13 +27,13 @@ impl Folder {
         let mut words = vec!["format", "--cluster", CLUSTER, "--replica", "0", "--replicas", "1"];
         words.extend(["--size", "dev", &file]);
         words.extend(key.iter().flat_map(|key| ["--key", key]));
-        let printed = said(&words).unwrap();
+        let printed = output_of(&words).unwrap();
         assert_eq!(printed.contains("encrypted with master key"), key.is_some(), "{printed}");
         file
     }
 
     fn token(&self) -> String {
-        let printed = said(&["token", "ada"]).unwrap();
+        let printed = output_of(&["token", "ada"]).unwrap();
         let after =
             |word: &str| printed.lines().find_map(|line| line.strip_prefix(word)).unwrap().trim().to_string();
         std::fs::write(self.0.join("tokens"), after("line")).unwrap();
@@ -42,12 +42,12 @@ impl Folder {
 }
 
 /// What a command printed, or its error.
-fn said(words: &[&str]) -> Result<String, String> {
-    said_with(words, &[])
+fn output_of(words: &[&str]) -> Result<String, String> {
+    output_with(words, &[])
 }
 
 /// The same, with these variables in its environment.
-fn said_with(words: &[&str], environment: &[(&str, &str)]) -> Result<String, String> {
+fn output_with(words: &[&str], environment: &[(&str, &str)]) -> Result<String, String> {
     let output = tigerchat().args(words).envs(environment.iter().copied()).output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
@@ -86,7 +86,7 @@ impl<'a> Served<'a> {
             {
                 return answer;
             }
-            assert!(began.elapsed() < PATIENCE, "no answer within {PATIENCE:?} to {command}");
+            assert!(began.elapsed() < TIMEOUT, "no answer within {TIMEOUT:?} to {command}");
             sleep(Duration::from_millis(20));
         }
     }
@@ -121,9 +121,9 @@ fn h42_an_encrypted_file_has_no_plaintext_serves_with_its_key_and_names_a_missin
     let folder = Folder::new("shown");
     let token = folder.token();
     let (key, other) = (folder.path("key"), folder.path("other-key"));
-    let made = said(&["key", "make", &key]).unwrap();
+    let made = output_of(&["key", "make", &key]).unwrap();
     let id = made.lines().next().unwrap().rsplit(' ').next().unwrap().to_string();
-    said(&["key", "make", &other]).unwrap();
+    output_of(&["key", "make", &other]).unwrap();
     let secret = std::fs::read_to_string(&key).unwrap();
     assert!(!made.contains(secret.trim()), "a key is never printed");
 
@@ -135,25 +135,25 @@ fn h42_an_encrypted_file_has_no_plaintext_serves_with_its_key_and_names_a_missin
     assert!(found(&plain) > 0, "the control: it is found where it is not sealed");
     assert_eq!(found(&sealed), 0);
 
-    let shown = said(&["inspect", "--log", "--verify", "--key", &key, &sealed]).unwrap();
+    let shown = output_of(&["inspect", "--log", "--verify", "--key", &key, &sealed]).unwrap();
     assert_eq!(shown.matches(BODY).count(), 2, "{shown}");
     assert!(shown.contains(&format!("encrypted with master key {id}")), "{shown}");
 
     // A missing key does not make the file count as damaged.
     let unverified = tigerchat().args(["verify", &sealed]).output().unwrap();
-    let complaint = String::from_utf8(unverified.stderr).unwrap();
-    assert_eq!(unverified.status.code(), Some(2), "{complaint}");
+    let stderr = String::from_utf8(unverified.stderr).unwrap();
+    assert_eq!(unverified.status.code(), Some(2), "{stderr}");
     let expected = format!("17001 key_missing: the file is encrypted: expected master key {id}, found none");
-    assert!(complaint.contains(&expected), "{complaint}");
+    assert!(stderr.contains(&expected), "{stderr}");
 
     let peers = free_port().to_string();
     for command in [&["start", "--peers", &peers][..], &["inspect"]] {
-        let refused = |file: &str, key: Option<&str>, complaint: &str| {
+        let refused = |file: &str, key: Option<&str>, stderr: &str| {
             let mut words = command.to_vec();
             words.push(file);
             words.extend(key.iter().flat_map(|key| ["--key", key]));
-            let error = said(&words).unwrap_err();
-            assert!(error.contains(complaint) && error.contains(file), "{words:?}: {error}");
+            let error = output_of(&words).unwrap_err();
+            assert!(error.contains(stderr) && error.contains(file), "{words:?}: {error}");
             assert!(!error.contains("panicked") && !error.contains("damaged"), "{words:?}: {error}");
         };
         refused(
@@ -172,7 +172,7 @@ fn h42_an_encrypted_file_has_no_plaintext_serves_with_its_key_and_names_a_missin
 
 /// Creates a key file, and returns the key's id.
 fn make_key(file: &str) -> String {
-    let made = said(&["key", "make", file]).unwrap();
+    let made = output_of(&["key", "make", file]).unwrap();
     made.lines().next().unwrap().rsplit(' ').next().unwrap().to_string()
 }
 
@@ -188,7 +188,7 @@ fn a_production_file_is_encrypted_by_default_and_keys_come_from_the_environment(
     };
     let run = |words: &[String], more: &[&str], environment: &[(&str, &str)]| {
         let words: Vec<&str> = words.iter().map(String::as_str).chain(more.iter().copied()).collect();
-        said_with(&words, environment)
+        output_with(&words, environment)
     };
     let refused = run(&words("none"), &[], &[]).unwrap_err();
     assert!(refused.contains("17001 key_missing") && refused.contains("--unsealed"), "{refused}");
@@ -203,10 +203,10 @@ fn a_production_file_is_encrypted_by_default_and_keys_come_from_the_environment(
         let made = run(&words(name), &[], &environment).unwrap();
         assert!(made.contains(&sealed), "{made}");
         let file = folder.path(name);
-        assert!(said_with(&["inspect", &file], &environment).unwrap().contains(&sealed));
-        assert!(said_with(&["verify", &file], &environment).is_ok());
-        assert_eq!(said_with(&["key", "id"], &environment).unwrap().trim(), id);
-        assert!(said(&["inspect", &file]).unwrap_err().contains("17001"));
+        assert!(output_with(&["inspect", &file], &environment).unwrap().contains(&sealed));
+        assert!(output_with(&["verify", &file], &environment).is_ok());
+        assert_eq!(output_with(&["key", "id"], &environment).unwrap().trim(), id);
+        assert!(output_of(&["inspect", &file]).unwrap_err().contains("17001"));
         std::fs::remove_file(file).unwrap();
     }
     let both = [(KEY_FILE, key.as_str()), (KEY_ITSELF, itself.as_str())];
@@ -241,11 +241,11 @@ fn h41_the_shard_serves_after_a_key_rotation() {
         sleep(Duration::from_millis(2 * millis));
         let _ = rotating.kill();
         interrupted += u32::from(!rotating.wait().unwrap().success());
-        let shown = said(&["inspect", "--log", "--verify", "--key", &key, &file]).unwrap();
+        let shown = output_of(&["inspect", "--log", "--verify", "--key", &key, &file]).unwrap();
         assert_eq!(shown.matches(BODY).count(), 1, "{shown}");
     }
     assert!(interrupted > 0);
-    let done = said(&["key", "rotate", "--key", &key, &file]).unwrap();
+    let done = output_of(&["key", "rotate", "--key", &key, &file]).unwrap();
     assert!(done.contains("the old key is no longer used"), "{done}");
     let after = std::fs::read(&file).unwrap();
     let sectors = |bytes: &[u8]| bytes[32768..].chunks(4096).map(<[u8]>::to_vec).collect::<Vec<_>>();
@@ -258,14 +258,14 @@ fn h41_the_shard_serves_after_a_key_rotation() {
     forged[..32768].copy_from_slice(&before[..32768]);
     let old = folder.path("old");
     std::fs::write(&old, forged).unwrap();
-    let shown = said(&["inspect", "--log", "--key", &key, &old]).unwrap_or_else(|error| error);
+    let shown = output_of(&["inspect", "--log", "--key", &key, &old]).unwrap_or_else(|error| error);
     assert!(!shown.contains(BODY), "{shown}");
 
     let history = publish(&folder, &token, &file, Some(&key));
     assert_eq!(history["head"], json!("1"), "{history}");
-    let done = said(&["key", "rotate", "--key", &key, "--to", &next, &file]).unwrap();
+    let done = output_of(&["key", "rotate", "--key", &key, "--to", &next, &file]).unwrap();
     assert!(done.contains(&id) && done.contains(&next_id), "{done}");
-    let refused = said(&["inspect", "--key", &key, &file]).unwrap_err();
+    let refused = output_of(&["inspect", "--key", &key, &file]).unwrap_err();
     assert!(refused.contains("17002") && refused.contains(&next_id) && refused.contains(&id), "{refused}");
     let history = publish(&folder, &token, &file, Some(&next));
     assert_eq!(history["head"], json!("2"), "{history}");
@@ -278,11 +278,11 @@ fn h41_the_shard_serves_after_a_key_rotation() {
     let mut running = Process(start.args(words).stdout(Stdio::piped()).spawn().unwrap());
     let mut line = [0; 8];
     running.0.stdout.as_mut().unwrap().read_exact(&mut line).unwrap();
-    assert!(said(&["key", "rotate", "--key", &next, &file]).unwrap_err().contains("stop it first"));
+    assert!(output_of(&["key", "rotate", "--key", &next, &file]).unwrap_err().contains("stop it first"));
     drop(running);
     let plain = folder.format("plain", None);
-    assert!(said(&["key", "rotate", &plain]).unwrap_err().contains("is not encrypted"));
-    assert!(said(&["key", "rotate", "--key", &key, &plain]).unwrap_err().contains("17006"));
+    assert!(output_of(&["key", "rotate", &plain]).unwrap_err().contains("is not encrypted"));
+    assert!(output_of(&["key", "rotate", "--key", &key, &plain]).unwrap_err().contains("17006"));
 }
 
 /// How many sectors still use the previous file key, even if `inspect` fails.
@@ -302,8 +302,8 @@ fn h41_a_replica_changes_the_key_of_its_file_while_it_serves() {
     let file = folder.format("file", Some(&key));
     publish(&folder, &token, &file, Some(&key));
     let begin = ["key", "rotate", "--begin", "--key", &key, &file];
-    assert!(said(&begin).unwrap().contains("start the replica"));
-    assert!(said(&begin).unwrap_err().contains("already in progress"));
+    assert!(output_of(&begin).unwrap().contains("start the replica"));
+    assert!(output_of(&begin).unwrap_err().contains("already in progress"));
     assert!(left(&file, &key) > 0);
     let begun = std::fs::read(&file).unwrap();
 
@@ -315,11 +315,11 @@ fn h41_a_replica_changes_the_key_of_its_file_while_it_serves() {
     while !has_logged("the old key no longer decrypts anything") {
         number += 1;
         served.publish(number);
-        assert!(began.elapsed() < PATIENCE, "{}", std::fs::read_to_string(&log).unwrap());
+        assert!(began.elapsed() < TIMEOUT, "{}", std::fs::read_to_string(&log).unwrap());
     }
     assert!(has_logged("re-encrypting the data file"));
     drop(served);
-    let shown = said(&["inspect", "--verify", "--key", &key, &file]).unwrap();
+    let shown = output_of(&["inspect", "--verify", "--key", &key, &file]).unwrap();
     assert!(!shown.contains("rotation in progress"), "{shown}");
 
     // With the two-key superblock over the final sectors, the old key decrypts none of them.
@@ -356,13 +356,10 @@ fn h42_swapped_sectors_are_reported() {
         std::fs::write(&file, bytes).unwrap();
         let mut words = vec!["inspect", "--verify", &file];
         words.extend(key.iter().flat_map(|key| ["--key", key]));
-        let complaint = said(&words).unwrap_err();
+        let error = output_of(&words).unwrap_err();
         let expected =
             format!("the sector at {one} belongs at {other}, the sector at {other} belongs at {one}");
-        assert!(
-            complaint.contains("17007 sectors_moved: 2 sectors") && complaint.contains(&expected),
-            "{complaint}"
-        );
+        assert!(error.contains("17007 sectors_moved: 2 sectors") && error.contains(&expected), "{error}");
     }
 }
 
@@ -376,10 +373,10 @@ fn a_backup_of_an_encrypted_file_is_encrypted_and_restores_under_any_key() {
     publish(&folder, &token, &file, Some(&key));
     let backup = folder.path("monday");
     let words = ["backup", "--file", &file, "--out", &backup];
-    assert!(said(&words).unwrap_err().contains("17001"));
-    assert!(said(&[&words[..], &["--key", &other]].concat()).unwrap_err().contains("17002"));
+    assert!(output_of(&words).unwrap_err().contains("17001"));
+    assert!(output_of(&[&words[..], &["--key", &other]].concat()).unwrap_err().contains("17002"));
     assert!(!Path::new(&backup).exists());
-    let made = said(&[&words[..], &["--key", &key, "--unsigned"]].concat()).unwrap();
+    let made = output_of(&[&words[..], &["--key", &key, "--unsigned"]].concat()).unwrap();
     assert!(made.contains(&format!("encrypted with master key {id}, not signed")), "{made}");
     for part in ["backup.json", "superblock", "blocks", "log"] {
         assert_eq!(found(&format!("{backup}/{part}")), 0, "{part}");
@@ -399,7 +396,7 @@ fn a_backup_of_an_encrypted_file_is_encrypted_and_restores_under_any_key() {
             "--out",
             &out,
         ];
-        said(&[&words[..], more].concat())
+        output_of(&[&words[..], more].concat())
     };
     let missing = restore("none", &[]).unwrap_err();
     assert!(missing.contains("17001") && missing.contains(&id), "{missing}");
@@ -416,7 +413,7 @@ fn a_backup_of_an_encrypted_file_is_encrypted_and_restores_under_any_key() {
         let file = folder.path(name);
         let mut words = vec!["inspect", "--log", "--verify", &file];
         words.extend(key.iter().flat_map(|key| ["--key", key.as_str()]));
-        assert_eq!(said(&words).unwrap().matches(BODY).count(), 1, "{name}");
+        assert_eq!(output_of(&words).unwrap().matches(BODY).count(), 1, "{name}");
         assert_eq!(found(&file) > 0, key.is_none(), "{name}");
     }
 
@@ -428,7 +425,7 @@ fn a_backup_of_an_encrypted_file_is_encrypted_and_restores_under_any_key() {
         changed[at] ^= 1;
         std::fs::write(&path, changed).unwrap();
         recompute_checksums(&backup);
-        let complaint = restore("none", &["--key", &key]).unwrap_err();
-        assert!(complaint.contains("log"), "byte {at}: {complaint}");
+        let error = restore("none", &["--key", &key]).unwrap_err();
+        assert!(error.contains("log"), "byte {at}: {error}");
     }
 }

@@ -20,7 +20,7 @@ pub(crate) fn programs(output: &[u8]) -> Vec<(String, PathBuf)> {
 }
 
 /// The distinct items at which errors were reported. `at` maps a file and byte offset to an item.
-pub(crate) fn complaints<T: PartialEq>(output: &[u8], at: impl Fn(&str, usize) -> Option<T>) -> Vec<T> {
+pub(crate) fn error_sites<T: PartialEq>(output: &[u8], at: impl Fn(&str, usize) -> Option<T>) -> Vec<T> {
     let mut found = Vec::new();
     for message in messages(output) {
         let message = &message["message"];
@@ -41,8 +41,8 @@ pub(crate) fn complaints<T: PartialEq>(output: &[u8], at: impl Fn(&str, usize) -
 /// The rendered error messages.
 pub(crate) fn errors(output: &[u8]) -> String {
     let is_error = |message: &Value| message["message"]["level"] == "error";
-    let told = |message: Value| message["message"]["rendered"].as_str().map(str::to_owned);
-    messages(output).filter(is_error).filter_map(told).collect()
+    let text = |message: Value| message["message"]["rendered"].as_str().map(str::to_owned);
+    messages(output).filter(is_error).filter_map(text).collect()
 }
 
 #[cfg(test)]
@@ -58,9 +58,9 @@ not json
 {"reason":"compiler-message","message":{"level":"error","rendered":"mismatch","spans":[{"file_name":"a.rs","byte_start":9,"is_primary":false},{"file_name":"a.rs","byte_start":5,"is_primary":true}]}}
 "#;
         assert_eq!(programs(output), [("vopr".to_owned(), PathBuf::from("/b/vopr"))]);
-        assert_eq!(complaints(output, |file, byte| Some((file.to_owned(), byte))), [("a.rs".to_owned(), 5)]);
+        assert_eq!(error_sites(output, |file, byte| Some((file.to_owned(), byte))), [("a.rs".to_owned(), 5)]);
         assert_eq!(
-            complaints(output, |_, byte| (byte == 9).then_some(byte)),
+            error_sites(output, |_, byte| (byte == 9).then_some(byte)),
             [9],
             "falls back to a secondary span"
         );

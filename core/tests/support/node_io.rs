@@ -14,7 +14,7 @@ use tigerchat_core::wire::frame::Frame;
 
 use super::page_cache::{Cache, reach};
 
-pub(crate) struct Outside {
+pub(crate) struct NodeIo {
     pub(crate) now: Now,
     pub(crate) clock: Option<ClockState>,
     /// The disk as reads see it, including unflushed writes.
@@ -42,7 +42,7 @@ fn differ((one, written): (u64, &SharedBuffer), (other, also): (u64, &SharedBuff
     !is_apart && stamped(one, written).into_iter().any(clash)
 }
 
-impl Clock for Outside {
+impl Clock for NodeIo {
     fn now(&self) -> Now {
         self.now
     }
@@ -50,12 +50,12 @@ impl Clock for Outside {
         self.clock
     }
 }
-impl Network for Outside {
+impl Network for NodeIo {
     fn send(&mut self, from: Address, to: Address, frame: Frame) {
         self.sent.push_back((from, to, frame));
     }
 }
-impl Storage for Outside {
+impl Storage for NodeIo {
     /// Operations complete in any order, so two conflicting writes to one place must never be in flight
     /// together.
     fn submit(&mut self, _: FileId, op: DiskOp) {
@@ -69,11 +69,11 @@ impl Storage for Outside {
         self.left.get_or_insert(self.submitted.len());
     }
 }
-impl Clients for Outside {
+impl Clients for NodeIo {
     fn send(&mut self, _: ConnectionId, _: SharedBuffer) {}
     fn close(&mut self, _: ConnectionId, _: CloseCode) {}
 }
-impl Io for Outside {
+impl Io for NodeIo {
     fn clients(&mut self) -> &mut dyn Clients {
         self
     }
@@ -82,7 +82,7 @@ impl Io for Outside {
     }
 }
 
-impl Outside {
+impl NodeIo {
     /// `len` bytes of the disk at `offset`, whether or not they were ever written.
     pub(crate) fn part(&mut self, offset: u64, len: usize) -> &mut [u8] {
         let from = usize::try_from(offset).unwrap();

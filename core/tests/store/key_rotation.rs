@@ -76,8 +76,8 @@ fn h41_a_file_of_any_length_is_fully_reencrypted() {
         let both = old.next();
         let mut file = Memory(bytes);
         replace(&mut file, both.envelope()).unwrap();
-        let mut told = Vec::new();
-        let counts = finish(&mut file, &both, &mut |at, of| told.push((at, of))).unwrap();
+        let mut reported = Vec::new();
+        let counts = finish(&mut file, &both, &mut |at, of| reported.push((at, of))).unwrap();
         assert_eq!(
             counts,
             Counts { rewritten: written, whole: written, damaged },
@@ -87,7 +87,10 @@ fn h41_a_file_of_any_length_is_fully_reencrypted() {
         assert_eq!(superblock(&mut file).unwrap().envelope, Some(Key::new(2).envelope()));
         // Progress is reported for large files.
         let (start, size) = (SUPERBLOCK_ZONE as u64, file.0.len() as u64);
-        assert!(told.iter().all(|(at, of)| *of == size && (start..=size).contains(at)), "{told:?}");
-        assert!(told.len() >= 2 * sectors.div_ceil(64) && told.last() == Some(&(size, size)), "{told:?}");
+        assert!(reported.iter().all(|(at, of)| *of == size && (start..=size).contains(at)), "{reported:?}");
+        assert!(
+            reported.len() >= 2 * sectors.div_ceil(64) && reported.last() == Some(&(size, size)),
+            "{reported:?}"
+        );
     }
 }

@@ -12,10 +12,10 @@ use std::sync::{Mutex, PoisonError};
 use serde_json::Value;
 
 use super::switches::{Combined, Source};
-use super::{Bug, Hunt, Options};
-use crate::built;
-use crate::nest::Nest;
+use super::{Bug, Finding, Options};
+use crate::cargo_output;
 use crate::repository::{self, Outcome};
+use crate::scratch_copy::ScratchCopy;
 
 const PLANTED: &str = "core/src/planted.rs";
 /// The CPU time limit for the tests of one hazard, in case a bug makes one loop forever.
@@ -26,18 +26,18 @@ const UNEXPECTED_MAX: usize = 20;
 
 /// The builds that contain the planted bugs.
 #[derive(Debug)]
-pub(super) struct Farm<'a> {
+pub(super) struct Builds<'a> {
     root: &'a Path,
     options: &'a Options,
     /// The number of parallel runs or tests.
     jobs: usize,
-    nest: Nest,
+    copy: ScratchCopy,
     sources: BTreeMap<String, Source>,
     /// The bugs that are not switches, by name.
     others: BTreeMap<String, NoSwitch>,
     programs: Vec<PathBuf>,
     /// The copy in which those bugs are built, one at a time.
-    bench: Mutex<Nest>,
+    single_copy: Mutex<ScratchCopy>,
 }
 
 #[derive(Debug)]
@@ -48,32 +48,34 @@ enum NoSwitch {
     Broken(String),
 }
 
-impl<'a> Farm<'a> {
+impl<'a> Builds<'a> {
     /// Plants all bugs, not only the selected ones, so that every invocation reuses the same build.
     pub(super) fn new(root: &'a Path, bugs: &[Bug], options: &'a Options, jobs: usize) -> Outcome<Self> {
-        let nest = Nest::new(root, if options.unasserted { "bugs/unasserted" } else { "bugs/asserted" })?;
-        let bench = Mutex::new(Nest::new(root, "bugs/alone")?);
+        let copy =
+            ScratchCopy::new(root, if options.unasserted { "bugs/unasserted" } else { "bugs/asserted" })?;
+        let single_copy = Mutex::new(ScratchCopy::new(root, "bugs/alone")?);
         let (sources, others) = (BTreeMap::new(), BTreeMap::new());
-        let mut farm = Self { root, options, jobs, nest, sources, others, programs: Vec::new(), bench };
+        let mut builds =
+            Self { root, options, jobs, copy, sources, others, programs: Vec::new(), single_copy };
         for (number, bug) in (0..).zip(bugs) {
-            if let Err(why) = farm.plant(number, bug)? {
-                farm.others.insert(bug.name.clone(), why);
+            if let Err(why) = builds.plant(number, bug)? {
+                builds.others.insert(bug.name.clone(), why);
             }
         }
-        farm.build(bugs)?;
-        for (name, why) in &farm.others {
+        builds.build(bugs)?;
+        for (name, why) in &builds.others {
             if let NoSwitch::Alone(why) = why {
                 eprintln!("{name} needs its own build: {why}");
             }
         }
-        Ok(farm)
+        Ok(builds)
     }
 
     /// Turns a patch into a switch.
     fn plant(&mut self, number: u32, bug: &Bug) -> Outcome<Result<(), NoSwitch>> {
         let patch = fs::read_to_string(&bug.patch)?;
         let paths: Vec<&str> = patch.lines().filter_map(|line| line.strip_prefix("+++ b/")).collect();
-        let scratch = self.nest.tree.with_file_name("patched");
+        let scratch = self.copy.tree.with_file_name("patched");
         for path in &paths {
             let to = scratch.join(path);
             fs::create_dir_all(to.parent().ok_or("a file has no parent folder")?)?;
@@ -119,31 +121,31 @@ impl<'a> Farm<'a> {
     /// Builds the switches. Drops those that fail to compile and tries again.
     fn build(&mut self, bugs: &[Bug]) -> Outcome<()> {
         let written = |path: &str| path == PLANTED || is_core(path) && self.root.join(path).is_file();
-        self.nest.renew_except(self.root, &written)?;
+        self.copy.renew_except(self.root, &written)?;
         for path in repository::files(self.root)?.iter().filter(|path| is_core(path)) {
             if !self.sources.contains_key(path) {
                 let text = self.text(&self.root.join(path))?;
-                self.nest.write(path, with_switches(path, text).as_bytes())?;
+                self.copy.write(path, with_switches(path, text).as_bytes())?;
             }
         }
         for _ in 0..=bugs.len() {
-            self.nest.write(PLANTED, self.planted(bugs).as_bytes())?;
+            self.copy.write(PLANTED, self.planted(bugs).as_bytes())?;
             let mut files: BTreeMap<&str, Combined> = BTreeMap::new();
             for (path, source) in &self.sources {
                 let combined = source.combined();
-                self.nest.write(path, with_switches(path, combined.text.clone()).as_bytes())?;
+                self.copy.write(path, with_switches(path, combined.text.clone()).as_bytes())?;
                 files.insert(path, combined);
             }
-            let built = cargo(&self.nest, self.options).output()?;
+            let built = cargo(&self.copy, self.options).output()?;
             if built.status.success() {
-                self.programs = keep(&self.nest, &built.stdout, "switches", self.options)?;
+                self.programs = keep(&self.copy, &built.stdout, "switches", self.options)?;
                 return Ok(());
             }
-            let refused = built::complaints(&built.stdout, |file, byte| {
+            let refused = cargo_output::error_sites(&built.stdout, |file, byte| {
                 Some(files.get(file)?.bugs_at(byte).to_vec()).filter(|bugs| !bugs.is_empty())
             });
             if refused.is_empty() {
-                let why = [built::errors(&built.stdout).as_bytes(), &built.stderr].concat();
+                let why = [cargo_output::errors(&built.stdout).as_bytes(), &built.stderr].concat();
                 return Err(format!(
                     "the tree does not build without a bug:\n{}",
                     String::from_utf8_lossy(&why)
@@ -169,40 +171,40 @@ impl<'a> Farm<'a> {
     }
 
     /// A hint on how to replay a run with one bug.
-    pub(super) fn to_see_one(&self) -> Option<String> {
+    pub(super) fn replay_hint(&self) -> Option<String> {
         let swarm = self.programs.first().filter(|_| !self.options.tests)?;
         Some(format!("to print the events of a run: BUG=NAME {} --seed N", swarm.display()))
     }
 
-    pub(super) fn hunt(&self, bug: &Bug) -> Outcome<Hunt> {
+    pub(super) fn search(&self, bug: &Bug) -> Outcome<Finding> {
         match self.others.get(&bug.name) {
-            None => self.hunt_with(&self.programs, Some(&bug.name), bug),
-            Some(NoSwitch::Broken(why)) => Ok(Hunt::Broken(why.clone())),
-            Some(NoSwitch::Alone(_)) => self.hunt_alone(bug),
+            None => self.search_with(&self.programs, Some(&bug.name), bug),
+            Some(NoSwitch::Broken(why)) => Ok(Finding::Broken(why.clone())),
+            Some(NoSwitch::Alone(_)) => self.search_alone(bug),
         }
     }
 
-    fn hunt_alone(&self, bug: &Bug) -> Outcome<Hunt> {
+    fn search_alone(&self, bug: &Bug) -> Outcome<Finding> {
         // A poisoned lock is harmless, because the copy is renewed first.
-        let bench = self.bench.lock().unwrap_or_else(PoisonError::into_inner);
-        bench.renew(self.root)?;
-        if let Err(why) = apply(&bug.patch, &bench.tree)? {
-            return Ok(Hunt::Broken(why));
+        let single_copy = self.single_copy.lock().unwrap_or_else(PoisonError::into_inner);
+        single_copy.renew(self.root)?;
+        if let Err(why) = apply(&bug.patch, &single_copy.tree)? {
+            return Ok(Finding::Broken(why));
         }
         if self.options.unasserted {
             for path in repository::files(self.root)?.iter().filter(|path| is_core(path)) {
-                bench.write(path, self.text(&bench.tree.join(path))?.as_bytes())?;
+                single_copy.write(path, self.text(&single_copy.tree.join(path))?.as_bytes())?;
             }
         }
-        let built = cargo(&bench, self.options).output()?;
+        let built = cargo(&single_copy, self.options).output()?;
         if !built.status.success() {
-            return Ok(Hunt::Broken(built::errors(&built.stdout)));
+            return Ok(Finding::Broken(cargo_output::errors(&built.stdout)));
         }
-        let programs = keep(&bench, &built.stdout, "alone", self.options)?;
-        self.hunt_with(&programs, None, bug)
+        let programs = keep(&single_copy, &built.stdout, "alone", self.options)?;
+        self.search_with(&programs, None, bug)
     }
 
-    fn hunt_with(&self, programs: &[PathBuf], switch: Option<&str>, bug: &Bug) -> Outcome<Hunt> {
+    fn search_with(&self, programs: &[PathBuf], switch: Option<&str>, bug: &Bug) -> Outcome<Finding> {
         if self.options.tests {
             return self.test(programs, switch, bug);
         }
@@ -235,13 +237,13 @@ impl<'a> Farm<'a> {
             if first_failure(sound, None, &control)?.is_some() {
                 eprintln!("{}: seed {seed} also fails without this bug; ignored", bug.name);
             } else if bug.expects(&checker) {
-                return Ok(Hunt::Found { seed, checker });
+                return Ok(Finding::Found { seed, checker });
             } else {
-                unexpected.push(Hunt::Found { seed, checker });
+                unexpected.push(Finding::Found { seed, checker });
             }
             start = seed + 1;
         }
-        Ok(unexpected.into_iter().next().unwrap_or(Hunt::Survived))
+        Ok(unexpected.into_iter().next().unwrap_or(Finding::Survived))
     }
 
     /// A subset of `bugs` that share a plan and can be active in one process.
@@ -273,14 +275,14 @@ impl<'a> Farm<'a> {
     }
 
     /// Runs the core tests of the bug's hazard. Tests that also fail without the bug do not count.
-    fn test(&self, programs: &[PathBuf], switch: Option<&str>, bug: &Bug) -> Outcome<Hunt> {
+    fn test(&self, programs: &[PathBuf], switch: Option<&str>, bug: &Bug) -> Outcome<Finding> {
         let hazard = format!("{}_", bug.hazard.to_lowercase());
         let mut all = Vec::new();
         for (program, sound) in programs.iter().zip(&self.programs) {
             let ended = self.run(program, switch, &[&hazard])?;
             let failed = failed_tests(&ended.0);
             if failed.is_empty() && !ended.1 {
-                return Ok(Hunt::Broken(format!(
+                return Ok(Finding::Broken(format!(
                     "a test binary exited without a result, or exceeded {TESTS_SECONDS} s of CPU time:\n{}",
                     ended.0
                 )));
@@ -295,14 +297,14 @@ impl<'a> Farm<'a> {
             }
             all.extend(failed.into_iter().filter(|test| !unsound.contains(test)));
         }
-        Ok(if all.is_empty() { Hunt::Survived } else { Hunt::Tested(all) })
+        Ok(if all.is_empty() { Finding::Survived } else { Finding::Tested(all) })
     }
 
     /// Runs a test binary. Returns its output and whether it passed.
     fn run(&self, program: &Path, switch: Option<&str>, arguments: &[&str]) -> Outcome<(String, bool)> {
         let mut command = choose(Path::new("sh"), switch);
         command.args(["-c", &format!("ulimit -t {TESTS_SECONDS} && exec \"$0\" \"$@\"")]).arg(program);
-        command.args(arguments).current_dir(self.nest.tree.join("core"));
+        command.args(arguments).current_dir(self.copy.tree.join("core"));
         command.env("RUST_TEST_THREADS", self.jobs.to_string());
         // Fix the proptest seed and persist no failures, or one bug's failing case would be replayed for the
         // next.
@@ -330,13 +332,13 @@ fn apply(patch: &Path, tree: &Path) -> Outcome<Result<(), String>> {
         .current_dir(tree)
         .env("GIT_CEILING_DIRECTORIES", tree.parent().ok_or("the copy has no parent folder")?)
         .output()?;
-    let said = String::from_utf8_lossy(&applied.stderr).into();
-    Ok(if applied.status.success() { Ok(()) } else { Err(said) })
+    let stderr = String::from_utf8_lossy(&applied.stderr).into();
+    Ok(if applied.status.success() { Ok(()) } else { Err(stderr) })
 }
 
 /// The command that builds `vopr`, or the core tests under `--tests`.
-fn cargo(nest: &Nest, options: &Options) -> Command {
-    let mut cargo = nest.cargo();
+fn cargo(copy: &ScratchCopy, options: &Options) -> Command {
+    let mut cargo = copy.cargo();
     if options.tests {
         // Skip the examples: cargo would list them as executables too, and each takes a minute.
         cargo.args(["test", "--no-run", "--package", "tigerchat-core", "--lib", "--tests"]);
@@ -351,12 +353,12 @@ fn cargo(nest: &Nest, options: &Options) -> Command {
 }
 
 /// The executables of a build. `vopr` is copied to its own name, because the next build overwrites it.
-fn keep(nest: &Nest, built: &[u8], name: &str, options: &Options) -> Outcome<Vec<PathBuf>> {
-    let programs = built::programs(built).into_iter().map(|(_, path)| path);
+fn keep(copy: &ScratchCopy, built: &[u8], name: &str, options: &Options) -> Outcome<Vec<PathBuf>> {
+    let programs = cargo_output::programs(built).into_iter().map(|(_, path)| path);
     if options.tests {
         return Ok(programs.collect());
     }
-    let kept = nest.target.join(format!("vopr-{name}{}", std::env::consts::EXE_SUFFIX));
+    let kept = copy.target.join(format!("vopr-{name}{}", std::env::consts::EXE_SUFFIX));
     for program in programs {
         fs::copy(program, &kept)?;
     }
@@ -379,13 +381,13 @@ fn first_failure(swarm: &Path, switch: Option<&str>, arguments: &[&str]) -> Outc
 fn failures(swarm: &Path, switch: Option<&str>, arguments: &[&str]) -> Outcome<Vec<(u64, String)>> {
     let ended = choose(swarm, switch).args(arguments).output()?;
     let report: Value = serde_json::from_slice(&ended.stdout).map_err(|error| {
-        let said = String::from_utf8_lossy(&ended.stderr);
-        format!("vopr exited without a report ({}, {error}): {said}", ended.status)
+        let stderr = String::from_utf8_lossy(&ended.stderr);
+        format!("vopr exited without a report ({}, {error}): {stderr}", ended.status)
     })?;
     let failures = report["failures"].as_array().ok_or("the report has no `failures` field")?;
-    let told = |failure: &Value| Some((failure["seed"].as_u64()?, failure["checker"].as_str()?.to_owned()));
-    let told: Option<Vec<_>> = failures.iter().map(told).collect();
-    Ok(told.ok_or("a failure in the report lacks its seed or checker")?)
+    let parse = |failure: &Value| Some((failure["seed"].as_u64()?, failure["checker"].as_str()?.to_owned()));
+    let parsed: Option<Vec<_>> = failures.iter().map(parse).collect();
+    Ok(parsed.ok_or("a failure in the report lacks its seed or checker")?)
 }
 
 /// Replaces every `assert` macro with its `debug_assert` form.
