@@ -5,29 +5,15 @@
 use alloc::format;
 use alloc::string::String;
 
-use serde::{Deserialize, Serialize};
-
 use super::chain::verify_chain;
 use super::context::Context;
-use super::entry::Entry;
+use super::entry::{Entry, Position};
 use super::failure::{Failure, ServerError};
 use super::frames::Subscribed;
-use super::json::{self, Hex, quoted};
+use super::json::{Hex, quoted};
 use super::output::{Discontinuity, Output, Ticket, Update};
 use super::roster::Roster;
 use crate::errors::ErrorCode;
-
-/// The last entry that an application has processed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Position {
-    /// Without it, a new room of the same name is taken for the old one.
-    pub epoch: Option<u64>,
-    /// Zero is before the first entry.
-    pub seq: u64,
-    /// Without it, chain verification trusts the first entry that arrives.
-    #[serde(default, serialize_with = "json::write_optional_hex", deserialize_with = "json::optional_hex")]
-    pub chain: Option<[u8; 32]>,
-}
 
 /// Where a subscription begins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -3,10 +3,21 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
-use super::cursor::Position;
 use super::json::{self, Json};
+
+/// The last entry that an application has processed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    /// Without it, a new room of the same name is taken for the old one.
+    pub epoch: Option<u64>,
+    /// Zero is before the first entry.
+    pub seq: u64,
+    /// Without it, chain verification trusts the first entry that arrives.
+    #[serde(default, serialize_with = "json::write_optional_hex", deserialize_with = "json::optional_hex")]
+    pub chain: Option<[u8; 32]>,
+}
 
 /// A message, or a change to a message, a member or the room.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]

@@ -7,16 +7,16 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
 
+use serde::Deserialize;
 use serde::de::IgnoredAny;
-use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::context::{Context, Purpose};
 use super::failure::{Failure, ServerError};
 use super::frames::{self, Garbled, Receipt, Reply};
-use super::json::{self, Hex, Json};
+use super::json::Hex;
 use super::key_search::{Finding, KeySearch};
-use super::output::{Output, Ticket};
+use super::output::{Output, QueuedWrite, Ticket};
 use crate::errors::ErrorCode;
 use crate::types::Instant;
 use crate::wire::chat::Key;
@@ -29,17 +29,6 @@ const KEYS_MAX: u32 = 8;
 pub fn is_keyed(method: &str) -> bool {
     ["publish", "edit", "react", "erase", "room_create", "room_update", "member_set", "member_remove"]
         .contains(&method)
-}
-
-/// A write as the outbox's store holds it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct QueuedWrite {
-    pub ticket: Ticket,
-    pub method: String,
-    pub params: Json,
-    /// `None` until just before its first send.
-    #[serde(default, serialize_with = "json::write_optional_hex", deserialize_with = "json::optional_hex")]
-    pub key: Option<[u8; 16]>,
 }
 
 #[derive(Debug)]

@@ -10,12 +10,22 @@ use serde::{Deserialize, Serialize};
 use super::entry::Entry;
 use super::failure::{Failure, ServerError};
 use super::frames::{Limits, Membership, Receipt};
-use super::json::Json;
-use super::outbox::QueuedWrite;
+use super::json::{self, Json};
 
 /// Identifies a write, a call or a subscription. Later ones have higher numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Ticket(pub u64);
+
+/// A write as the outbox's store holds it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueuedWrite {
+    pub ticket: Ticket,
+    pub method: String,
+    pub params: Json,
+    /// `None` until just before its first send.
+    #[serde(default, serialize_with = "json::write_optional_hex", deserialize_with = "json::optional_hex")]
+    pub key: Option<[u8; 16]>,
+}
 
 /// An effect of a session. The driver carries them out in order.
 #[derive(Clone, PartialEq, Eq)]
