@@ -30,6 +30,7 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
     let root = root();
     let names = files(&root)?;
     let mut problems = sizes::check_folders(&names);
+    let mut texts = Vec::new();
     for name in names {
         let path = root.join(&name);
         let size = fs::metadata(&path)?.len();
@@ -40,10 +41,11 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
         // What is no text has no lines to judge.
         if let Ok(text) = String::from_utf8(fs::read(&path)?) {
             problems.extend(problems_of(&name, &text));
-            problems.extend(layers::check(&name, &text));
             problems.extend(sizes::check_page(&name, &text));
+            texts.push((name, text));
         }
     }
+    problems.extend(layers::check(&texts));
     Ok(verdict("tidy", &problems))
 }
 
