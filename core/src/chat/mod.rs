@@ -7,28 +7,41 @@
 //! Frequently used state has in-memory lookup structures (`Rooms`, `Dedup`, `Presence`) and is written through
 //! to rows of the [`Forest`]. Messages are stored only in the forest.
 
+#[path = "prefetch.rs"]
 mod ahead;
 mod answer;
 pub mod chain;
 mod checkpoint;
+#[path = "tables/keys.rs"]
 mod dedup;
+#[path = "messages/erase.rs"]
 mod erase;
 pub mod export;
+#[path = "tables/records.rs"]
 mod history;
+#[path = "tables/index.rs"]
 mod index;
 mod inspect;
 mod managed;
 mod names;
+#[path = "history/pages.rs"]
 mod pages;
+#[path = "tables/presence.rs"]
 mod presence;
+#[path = "messages/publish.rs"]
 mod publish;
+#[path = "access/ranges.rs"]
 mod ranges;
+#[path = "retention/mod.rs"]
 mod retention;
+#[path = "tables/rooms.rs"]
 mod rooms;
 mod shape;
+#[path = "tables/mod.rs"]
 mod tables;
 #[cfg(test)]
 mod tests;
+#[path = "tables/threads.rs"]
 mod threads;
 mod time_reset;
 

@@ -3,10 +3,10 @@
 mod disk;
 mod erase;
 mod export;
-mod managed;
 mod model;
 mod pages;
 mod ranges;
+mod restarts;
 mod retention;
 
 use alloc::format;

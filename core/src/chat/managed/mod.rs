@@ -8,19 +8,31 @@
 //!
 //! The indexes here are B-trees, so changes of members and annotations allocate. A publish does not.
 
+#[path = "../tables/annotations.rs"]
 mod annotations;
+#[path = "../tables/sizes.rs"]
 mod capacity;
+#[path = "../entries.rs"]
 mod entries;
+#[path = "../inbox/mod.rs"]
 mod inbox;
+#[path = "../rooms/create.rs"]
 mod lifecycle;
+#[path = "../members/mod.rs"]
 mod members;
+#[path = "../queries.rs"]
 mod queries;
+#[path = "../tables/quotas.rs"]
 mod quotas;
 mod restore;
+#[path = "../access/revocations.rs"]
 mod revocations;
+#[path = "../access/rights.rs"]
 mod rights;
 pub(super) mod rows;
+#[path = "../keys/search.rs"]
 mod search;
+#[path = "../retention/trimming.rs"]
 mod trimming;
 
 use alloc::vec::Vec;
