@@ -5,35 +5,43 @@
 //!
 //! Restoring writes no rows: the next checkpoint must not depend on how often a replica restarted.
 
-use super::Chat;
-use super::managed::{self, lane, number, rows};
-use super::names::{is_room_id, is_room_name};
-use super::tables;
-use crate::shard::limits::Limits;
+use zerocopy::IntoBytes as _;
+
+use super::tables::{
+    self, AnnotationRow, AuthorRow, Counters, Details, KeyRow, MemberRow, Origin, PersonRow, RevocationRow,
+    RoomId, Row as _, SettingsRow, StayRow, Table, TenantRow, ThreadRow, lane, number, require,
+};
+use super::{Chat, is_room_id, is_room_name, is_user_name};
 use crate::store::history::record::SEQ_MAX;
 use crate::store::sector::is_zero;
+use crate::types::TenantId;
 use crate::wire::codec::Malformed;
-use crate::wire::entry::Digest;
+use crate::wire::entry::{Digest, RESET_RELEASE};
+use crate::wire::rooms::{ROOMS_RELEASE, Role, RoomKind};
 
 /// Rebuilds the in-memory tables of an otherwise empty `Chat` from its forest.
 pub(super) fn restore(chat: &mut Chat) -> Result<(), Malformed> {
     reindex(chat)?;
     check_history(chat)?;
-    require(claimed(chat)? <= chat.forest.alive_at_most())
+    require(implied_records(chat) <= chat.forest.alive_at_most())
 }
 
 /// The part of [`restore`] that does not look at history, and so also works between checkpoints.
 pub(super) fn reindex(chat: &mut Chat) -> Result<(), Malformed> {
-    let counters = tables::counters(&chat.forest)?;
-    chat.forest.hurry_until(counters.hurry);
+    let counters = *Counters::at(&chat.forest, 0);
+    require(counters.frozen_until() == 0 || counters.release() >= RESET_RELEASE)?;
+    chat.forest.hurry_until(counters.hurry.get());
     chat.date_keys();
-    chat.release = counters.release;
-    chat.dedup.restore_horizon(counters.horizon);
-    (chat.retention.clock, chat.retention.hand) = (counters.clock, counters.hand);
+    chat.release = counters.release();
+    chat.dedup.restore_horizon(counters.horizon.get());
+    (chat.retention.clock, chat.retention.hand) = (counters.clock.get(), counters.hand.get());
     restore_rooms(chat)?;
     restore_retention(chat)?;
     restore_presence(chat)?;
-    managed::restore(chat)?;
+    if chat.is_extended() {
+        restore_extended(chat)?;
+    }
+    restore_usage(chat);
     restore_keys(chat)?;
     restore_threads(chat)
 }
@@ -44,32 +52,29 @@ fn check_history(chat: &Chat) -> Result<(), Malformed> {
     for id in 0..chat.rooms.len() {
         // History must reach back to the anchor at the cut, or to the first message.
         let room = number(forest, id);
-        require(
-            tables::room(forest, id).head == 0 || oldest[room as usize] <= (forest.first(room) - 1).max(1),
-        )?;
+        require(chat.room_row(id).head == 0 || oldest[room as usize] <= (forest.first(room) - 1).max(1))?;
     }
     for slot in 0..chat.limits.threads {
         let lane = lane(forest, slot);
         let (first, oldest) = (forest.first(lane), oldest[lane as usize]);
         require(first == 1 || oldest < first)?;
-        require(tables::thread(forest, slot)?.is_none() || oldest <= first)?;
+        require(ThreadRow::get(forest, slot).is_none() || oldest <= first)?;
     }
     Ok(())
 }
 
 /// The number of history records that the room and thread rows imply. Each row has already been validated. No
 /// index records where a room ends, so only this sum reveals a head that is too high.
-fn claimed(chat: &Chat) -> Result<u64, Malformed> {
+fn implied_records(chat: &Chat) -> u64 {
     // Includes the anchor record at the cut.
     let up_to = |last: u64, room: u32| last + 2 - chat.forest.first(room).max(2);
-    let rooms =
-        (0..chat.rooms.len()).map(|id| up_to(tables::room(&chat.forest, id).head, number(&chat.forest, id)));
+    let rooms = (0..chat.rooms.len()).map(|id| up_to(chat.room_row(id).head, number(&chat.forest, id)));
     let mut sum = rooms.fold(0, u64::saturating_add);
     for slot in 0..chat.limits.threads {
-        let Some(thread) = tables::thread(&chat.forest, slot)? else { continue };
+        let Some(thread) = ThreadRow::get(&chat.forest, slot) else { continue };
         sum = sum.saturating_add(up_to(thread.base.get() + thread.count.get(), lane(&chat.forest, slot)));
     }
-    Ok(sum)
+    sum
 }
 
 /// Checks that the slots in use are contiguous.
@@ -82,13 +87,13 @@ fn restore_rooms(chat: &mut Chat) -> Result<(), Malformed> {
         };
         require(id == chat.rooms.len() && room.head < SEQ_MAX && first <= room.head + 1)?;
         require(room.head > 0 || room.chain == Digest::ZERO)?;
-        let details = rows::details(&chat.forest, id);
-        require(id < chat.formatted.rooms || details.has(rows::RENAMED))?;
-        if details.has(rows::DELETED) {
+        let details = chat.details(id);
+        require(id < chat.formatted.rooms || details.has(tables::RENAMED))?;
+        if details.has(tables::DELETED) {
             chat.rooms.restore(None);
             continue;
         }
-        require(if chat.is_managed() { is_room_id(name) } else { is_room_name(name) })?;
+        require(if chat.is_extended() { is_room_id(name) } else { is_room_name(name) })?;
         require(chat.rooms.find(&chat.forest, room.tenant, name).is_none())?;
         chat.rooms.restore(Some((room.tenant, name)));
     }
@@ -97,54 +102,33 @@ fn restore_rooms(chat: &mut Chat) -> Result<(), Malformed> {
 
 /// Restores retention rules and marks. Only existing rooms may have them.
 fn restore_retention(chat: &mut Chat) -> Result<(), Malformed> {
-    let Limits { tenants, marks, .. } = chat.limits;
     for id in 0..chat.rooms.len() {
         chat.restore_retention(id)?;
     }
-    let rows = chat.forest.used_slots(tables::RETENTION).filter(|_| marks > 0);
+    let rows = chat.forest.used_slots(tables::RETENTION).filter(|_| chat.limits.marks > 0);
     for id in rows.filter(|id| *id >= chat.rooms.len()) {
         require(is_zero(chat.forest.slot(tables::RETENTION, id)))?;
     }
-    for slot in 0..tenants {
-        let Some((tenant, policy)) = tables::tenant(&chat.forest, slot)? else { continue };
-        // Tenant rows are contiguous.
-        require(slot as usize == chat.retention.tenants.len())?;
-        require(chat.retention.restore_tenant(tenant, policy))?;
-    }
-    Ok(())
+    require(TenantRow::all(&chat.forest).all(|(slot, row)| chat.retention.restore_tenant(slot, row)))
 }
 
 /// Key rows are contiguous too: slots are filled in order and then reused, never freed.
 fn restore_keys(chat: &mut Chat) -> Result<(), Malformed> {
-    for slot in chat.forest.used_slots(tables::AUTHORS) {
-        if let Some(author) = tables::author(&chat.forest, slot)? {
-            require(chat.dedup.restore_author(slot, author.tenant, author.name, author.horizon))?;
-        }
-    }
-    for slot in chat.forest.used_slots(tables::KEYS) {
-        let Some(used) = tables::used(&chat.forest, slot)? else { continue };
+    require(AuthorRow::all(&chat.forest).all(|(slot, row)| chat.dedup.restore_author(slot, row)))?;
+    for (slot, &used) in KeyRow::all(&chat.forest) {
         require(slot == chat.dedup.len() && used.room.get() < chat.rooms.len())?;
-        require((1..=tables::room(&chat.forest, used.room.get()).head).contains(&used.seq.get()))?;
-        require(chat.dedup.restore_used(used, rows::base(&chat.forest, used.room.get())))?;
+        require((1..=chat.room_row(used.room.get()).head).contains(&used.seq.get()))?;
+        require(chat.dedup.restore_used(used, chat.base(used.room.get())))?;
     }
     require(chat.dedup.finish_restore())
 }
 
 fn restore_presence(chat: &mut Chat) -> Result<(), Malformed> {
-    for slot in chat.forest.used_slots(tables::PEOPLE) {
-        if let Some(person) = tables::person(&chat.forest, slot)? {
-            require(
-                person.room < chat.rooms.len()
-                    && !rows::details(&chat.forest, person.room).has(rows::DELETED),
-            )?;
-            require(chat.presence.restore_person(slot, person.room, person.name))?;
-        }
+    for (slot, row) in PersonRow::all(&chat.forest) {
+        room_of_row(chat, row.room.get().wrapping_add(1))?;
+        require(chat.presence.restore_person(slot, row))?;
     }
-    for slot in chat.forest.used_slots(tables::STAYS) {
-        if let Some((person, session)) = tables::stay(&chat.forest, slot)? {
-            require(chat.presence.restore_stay(slot, person, session))?;
-        }
-    }
+    require(StayRow::all(&chat.forest).all(|(slot, row)| chat.presence.restore_stay(slot, row)))?;
     require(chat.presence.is_restored())
 }
 
@@ -153,17 +137,100 @@ fn restore_threads(chat: &mut Chat) -> Result<(), Malformed> {
     for slot in 0..limit {
         let first = chat.forest.first(lane(&chat.forest, slot));
         require(first < SEQ_MAX)?;
-        let Some(thread) = tables::thread(&chat.forest, slot)? else { continue };
+        let Some(thread) = ThreadRow::get(&chat.forest, slot) else { continue };
         require(thread.room.get() < chat.rooms.len())?;
-        require(thread.is_possible(tables::room(&chat.forest, thread.room.get()).head))?;
+        require(thread.is_possible(chat.room_row(thread.room.get()).head))?;
         let last = thread.base.get() + thread.count.get();
         require((thread.base.get() + 1..=last).contains(&first))?;
         require(chat.threads.restore(slot, thread.room.get(), thread.parent.get(), &chat.forest))?;
-        super::threads::count(&chat.forest, &mut chat.managed.usage, &thread, 1);
+        thread.count_usage(&chat.forest, &mut chat.quotas, 1);
     }
     require(limit == 0 || tables::hand(&chat.forest, limit)? < limit)
 }
 
-pub(super) fn require(holds: bool) -> Result<(), Malformed> {
-    if holds { Ok(()) } else { Err(Malformed) }
+fn restore_extended(chat: &mut Chat) -> Result<(), Malformed> {
+    require(chat.release >= ROOMS_RELEASE)?;
+    check_rooms(chat)?;
+    restore_settings(chat)?;
+    restore_members(chat)?;
+    restore_annotations(chat)?;
+    for (slot, row) in RevocationRow::all(&chat.forest) {
+        require(row.user.is_valid() && chat.revocations.restore(slot, row))?;
+        chat.quotas.add(Table::Revocations, TenantId(row.tenant.get()), "", 1);
+    }
+    Ok(())
+}
+
+fn restore_usage(chat: &mut Chat) {
+    for id in chat.rooms.iter() {
+        let (tenant, usage) = (chat.room_row(id).tenant, &mut chat.quotas);
+        usage.add(Table::Rooms, tenant, tables::creator(&chat.forest, id).get(), 1);
+        usage.add(Table::Present, tenant, "", chat.presence.in_room(id).count() as i32);
+    }
+}
+
+/// The room of a row, which stores it plus one.
+fn room_of_row(chat: &Chat, stored: u32) -> Result<RoomId, Malformed> {
+    let exists = |id: &u32| *id < chat.rooms.len() && !chat.details(*id).has(tables::DELETED);
+    stored.checked_sub(1).filter(exists).ok_or(Malformed)
+}
+
+fn check_rooms(chat: &Chat) -> Result<(), Malformed> {
+    for (id, details) in Details::all(&chat.forest) {
+        require(id < chat.rooms.len() && details.flags <= tables::ALL_FLAGS)?;
+        RoomKind::from_code(details.kind)?;
+        let (head, base) = (chat.room_row(id).head, details.base.get());
+        require(base < chat.forest.first(number(&chat.forest, id)) && details.others.get() <= head - base)?;
+        require(details.last_message.get().max(details.last_erasure.get()) <= head)?;
+        require(!details.has(tables::DELETED) || details.as_bytes() == Details::deleted(head).as_bytes())?;
+        let slot = details.settings.get().checked_sub(1);
+        require(slot.is_none_or(|slot| slot < chat.forest.slots(SettingsRow::TABLE)))?;
+        require(slot.is_none_or(|slot| SettingsRow::at(&chat.forest, slot).room.get() == id + 1))?;
+        require(slot.is_some() || !details.has(tables::BY_BYTES))?;
+    }
+    for (id, origin) in Origin::all(&chat.forest) {
+        room_of_row(chat, id + 1)?;
+        require(origin.name.is_valid() && origin.creator.is_valid())?;
+    }
+    Ok(())
+}
+
+fn restore_settings(chat: &mut Chat) -> Result<(), Malformed> {
+    for (slot, row) in SettingsRow::all(&chat.forest) {
+        let id = room_of_row(chat, row.room.get())?;
+        require(chat.details(id).settings.get() == slot + 1)?;
+        require(row.chunks.iter().all(|chunk| chunk.from.get() <= chat.room_row(id).head))?;
+        require(row.title.is_valid() && row.meta.is_valid() && chat.settings.take_at(slot))?;
+    }
+    Ok(())
+}
+
+fn restore_members(chat: &mut Chat) -> Result<(), Malformed> {
+    for (slot, row) in MemberRow::all(&chat.forest) {
+        let (id, role) = (room_of_row(chat, row.room.get())?, Role::from_code(row.role)?);
+        let (room, base) = (chat.room_row(id), chat.base(id));
+        require(!role.is_member() || (base..=room.head).contains(&row.read.get()))?;
+        require(row.seen.get().max(row.own.get()) <= chat.ordinal(id) && row.last_own.get() <= room.head)?;
+        require(row.user.is_valid() && is_user_name(row.user.get()))?;
+        require(chat.members.restore(&chat.forest, slot, id, row.user.get()))?;
+        chat.quotas.add(Table::Members, room.tenant, tables::creator(&chat.forest, id).get(), 1);
+    }
+    let count = |id| chat.members.in_room(id, 0).count();
+    require((0..chat.rooms.len()).all(|id| count(id) == chat.details(id).members.get() as usize))
+}
+
+fn restore_annotations(chat: &mut Chat) -> Result<(), Malformed> {
+    for (slot, row) in AnnotationRow::all(&chat.forest) {
+        let id = room_of_row(chat, row.room.get())?;
+        let (room, message) = (chat.room_row(id), row.message.get());
+        require((chat.base(id) + 1..=room.head).contains(&message))?;
+        let is_possible = match row.edit.get() {
+            0 => row.detail.is_valid(),
+            edit => (message + 1..=room.head).contains(&edit) && row.detail.bytes().len() == 16,
+        };
+        require(is_possible && row.user.is_valid() && is_user_name(row.user.get()))?;
+        require(chat.annotations.restore(slot, row))?;
+        chat.quotas.add(Table::Annotations, room.tenant, row.user.get(), 1);
+    }
+    Ok(())
 }

@@ -1,30 +1,107 @@
-//! What release 2 records for each entry of a room.
+//! The append of an entry to a room, which every message and every change ends with, and the counts that follow.
 //!
-//! Invariant: a message in a room without members or a limit in bytes writes no row here.
+//! Invariant: a message writes no member's row but its author's. Everyone else's unread count is the difference
+//! between the room's number of messages and the number in their row.
 
 use alloc::vec::Vec;
 
-use super::rows::{self, Details, Member, Row as _};
-use crate::chat::rooms::RoomId;
-use crate::chat::{Chat, NEVER_FULL};
-use crate::wire::chat::{KIND_ERASURE, KIND_MESSAGE, MessageEvent};
+use super::keys::content_digest;
+use super::tables::{self, Details, KeyRow, MemberRow, RoomId, Row as _, number};
+use super::{Chat, NEVER_FULL, Turn, chain};
+use crate::errors::ErrorCode;
+use crate::wire::chat::{KIND_ERASURE, KIND_MESSAGE, MessageEvent, Outcome, Publish, RoomEvent, Thread};
+use crate::wire::entry::Digest;
 use crate::wire::rooms::{Membership, RoomKind, ShardEvent};
 
 impl Chat {
+    /// The checks that every new entry must pass.
+    pub(super) fn check_entry(&self, turn: Turn, entry: &Publish<'_>) -> Result<(), ErrorCode> {
+        self.check_key(turn, entry)?;
+        if self.forest.is_full() { Err(ErrorCode::StorageFull) } else { Ok(()) }
+    }
+
+    /// Appends a message that has passed all checks.
+    pub(super) fn append(
+        &mut self,
+        turn: Turn,
+        publish: &Publish<'_>,
+        id: RoomId,
+        feed: &mut Vec<u8>,
+    ) -> Outcome {
+        self.cut_off(id);
+        let (room, base) = (self.room_row(id), self.base(id));
+        let position = room.head + 1;
+        let mut message = MessageEvent {
+            tenant: publish.tenant,
+            room: publish.room,
+            epoch: room.epoch,
+            seq: position - base,
+            op: turn.op,
+            index: turn.index,
+            time: turn.time,
+            author: publish.user,
+            key: publish.key,
+            kind: publish.kind,
+            parent: publish.parent,
+            chain: Digest::ZERO,
+            salt: publish.salt,
+            content_type: publish.content_type,
+            body: publish.body,
+            thread: Thread::default(),
+            erased: None,
+        };
+        let body = chain::salted(&publish.salt, publish.body);
+        message.chain = chain::link(room.chain, &message, &body);
+        message.thread.seq = self.add_reply(turn, id, &message);
+
+        tables::put_head(&mut self.forest, id, position, &message.chain);
+        let others = self.count_entry(id, &message, feed);
+        RoomEvent::Message(message).encode(feed).expect(NEVER_FULL);
+        let place = (number(&self.forest, id), position);
+        self.forest.append(&self.scratch.record(place, &message, others));
+        self.mark(id, position, turn.now);
+        self.cut_off(id);
+        self.threads.sweep(&mut self.forest, &mut self.quotas);
+
+        let used = KeyRow {
+            key: publish.key.0,
+            salt: publish.salt,
+            content: content_digest(publish, &body),
+            chain: message.chain,
+            op: turn.op.into(),
+            time: turn.time.into(),
+            seq: position.into(),
+            index: turn.index.into(),
+            room: id.into(),
+            author: 0.into(),
+        };
+        self.dedup.insert(&mut self.forest, publish.tenant, publish.user, used);
+        Outcome { seq: message.seq, epoch: message.epoch, chain: message.chain, ..turn.outcome() }
+    }
+
+    /// Adds a message to its parent's thread and returns its reply number, or zero if it is not a reply.
+    fn add_reply(&mut self, turn: Turn, id: RoomId, message: &MessageEvent<'_>) -> u64 {
+        if message.parent == 0 || message.kind != KIND_MESSAGE {
+            return 0;
+        }
+        let base = self.base(id);
+        let place = (base + message.seq, turn.time);
+        let thread = self.threads.reply(&mut self.forest, id, base + message.parent, place);
+        if thread.count.get() == 1 {
+            thread.count_usage(&self.forest, &mut self.quotas, 1);
+        }
+        thread.count.get()
+    }
+
     /// Counts an entry whose position has just become the room's head. Returns the room's number of entries that
     /// are not messages.
-    pub(in crate::chat) fn count_entry(
-        &mut self,
-        id: RoomId,
-        entry: &MessageEvent<'_>,
-        feed: &mut Vec<u8>,
-    ) -> u64 {
-        if !self.is_managed() {
+    fn count_entry(&mut self, id: RoomId, entry: &MessageEvent<'_>, feed: &mut Vec<u8>) -> u64 {
+        if !self.is_extended() {
             return 0;
         }
         let before = *Details::at(&self.forest, id);
         let (position, has_members) = (before.base.get() + entry.seq, before.members.get() > 0);
-        let author = has_members.then(|| self.managed.members.find(&self.forest, id, entry.author)).flatten();
+        let author = has_members.then(|| self.members.find(&self.forest, id, entry.author)).flatten();
         if entry.kind != KIND_MESSAGE {
             let details = Details::at_mut(&mut self.forest, id);
             details.others += 1;
@@ -42,7 +119,7 @@ impl Chat {
                 self.count_own(id, slot, position, self.reset_time.unwrap_or(entry.time));
             }
         }
-        if before.has(rows::BY_BYTES) {
+        if before.has(tables::BY_BYTES) {
             self.trim_bytes(id, position, entry.body.len() as u64);
         }
         if has_members || before.kind() != RoomKind::Open {
@@ -59,13 +136,33 @@ impl Chat {
     /// One's own message is never unread. The marker follows it if nothing else is.
     fn count_own(&mut self, id: RoomId, slot: u32, position: u64, time: u64) {
         let ordinal = self.ordinal(id);
-        let row = Member::at_mut(&mut self.forest, slot);
+        let row = MemberRow::at_mut(&mut self.forest, slot);
         (row.own, row.last_own, row.last_time) = (row.own + 1, position.into(), time.into());
         if row.role().is_member() {
             row.seen += 1;
             if row.seen.get() == ordinal {
                 row.read = position.into();
             }
+        }
+    }
+
+    /// The number of messages that a room has had.
+    pub(super) fn ordinal(&self, id: RoomId) -> u64 {
+        let details = self.details(id);
+        self.room_row(id).head - details.base.get() - details.others.get()
+    }
+
+    /// The state of the user with this row, or of one without a row.
+    pub(super) fn membership(&self, id: RoomId, slot: Option<u32>) -> Membership {
+        let (base, ordinal) = (self.base(id), self.ordinal(id));
+        let (first, head) = (self.first(id) - base, self.room_row(id).head - base);
+        let guest = Membership { first, head, ordinal, read: head, seen: ordinal, ..Membership::default() };
+        let Some(row) = slot.map(|slot| MemberRow::at(&self.forest, slot)) else { return guest };
+        let guest = Membership { role: row.role(), muted_until: row.muted_until.get(), ..guest };
+        if row.role().is_member() {
+            Membership { read: row.read.get() - base, seen: row.seen.get(), ..guest }
+        } else {
+            guest
         }
     }
 }

@@ -2,16 +2,14 @@
 
 use alloc::vec::Vec;
 
-use super::managed::{number, rows};
-use super::rooms::RoomId;
-use super::{Chat, answer, history, tables};
+use super::tables::{self, RoomId, Row as _, ThreadRow, records};
+use super::{Chat, history, presence};
 use crate::machine::Unanswered;
-use crate::store::history::reader::{Blocks, Direction, Ended, Page};
-use crate::store::history::record::{Record, State};
+use crate::store::history::reader::Blocks;
 use crate::types::TenantId;
 use crate::wire::chat::MessageEvent;
-use crate::wire::codec::Malformed;
 use crate::wire::entry::Digest;
+use crate::wire::rooms::Capacity;
 
 /// A summary of one room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +54,27 @@ impl Chat {
         }
     }
 
+    /// The sizes of the tables. Members, annotations and revocations have none until release 2 is in force.
+    #[must_use]
+    pub fn capacity(&self) -> Capacity {
+        tables::capacity(&self.forest)
+    }
+
+    /// The rows in use in each table.
+    #[must_use]
+    pub fn occupancy(&self) -> Capacity {
+        let usage = self.usage();
+        Capacity {
+            rooms: usage.rooms,
+            members: self.members.len(),
+            keys: usage.keys,
+            threads: usage.threads,
+            present: usage.present,
+            annotations: self.annotations.len(),
+            revocations: self.revocations.len(),
+        }
+    }
+
     /// Whether any room has an age-based retention rule.
     #[must_use]
     pub fn ages(&self) -> bool {
@@ -96,14 +115,21 @@ impl Chat {
         sink: &mut dyn FnMut(MessageEvent<'_>, Option<Digest>),
     ) -> Result<(), Unanswered> {
         let Some(id) = self.rooms.find(&self.forest, tenant, name) else { return Ok(()) };
-        self.records(id, self.first(id), tables::room(&self.forest, id).head, blocks, &mut |record| {
-            let erased = match record.state {
-                State::Erased => Some(Digest(record.content.try_into().map_err(|_| Malformed)?)),
-                State::Whole | State::Anchor => None,
-            };
-            sink(history::event(&self.forest, record)?, erased);
-            Ok(())
-        })
+        let (mut from, head) = (self.first(id), self.room_row(id).head);
+        while from <= head {
+            history::read(
+                self,
+                &mut history::ascending(self, id, (from, head), u32::MAX),
+                blocks,
+                |record| {
+                    let message = records::event(&self.forest, record)?;
+                    sink(message, message.erased);
+                    from = record.seq + 1;
+                    Ok(true)
+                },
+            )?;
+        }
+        Ok(())
     }
 
     /// The chain value at a room's `first - 1`, where verification of its history starts. Zero if retention has
@@ -114,51 +140,32 @@ impl Chat {
         name: &str,
         blocks: &mut dyn Blocks,
     ) -> Result<Digest, Unanswered> {
-        let mut chain = Digest::ZERO;
         let id = self.rooms.find(&self.forest, tenant, name).filter(|id| self.view(*id).first > 1);
-        if let Some(id) = id {
-            let last = self.first(id) - 1;
-            self.records(id, last, last, blocks, &mut |record| {
-                chain = record.chain;
-                Ok(())
-            })?;
-        }
-        Ok(chain)
-    }
-
-    /// Visits a room's records from `first` to `last`, inclusive.
-    fn records(
-        &self,
-        id: RoomId,
-        first: u64,
-        last: u64,
-        blocks: &mut dyn Blocks,
-        each: &mut dyn FnMut(&Record<'_>) -> Result<(), Malformed>,
-    ) -> Result<(), Unanswered> {
-        let (mut from, mut is_whole) = (first, Ok(()));
-        while from <= last {
-            let mut page = Page::new(number(&self.forest, id), from, Direction::Up, u32::MAX, first, last);
-            let ended = page.go_on(&self.forest.view(), blocks, &mut |record| {
-                from = record.seq + 1;
-                is_whole = each(record);
-                is_whole.is_ok()
-            })?;
-            is_whole?;
-            if let Ended::Needs(reference) = ended {
-                return Err(Unanswered::Needs(reference));
-            }
-        }
-        Ok(())
+        let Some(id) = id else { return Ok(Digest::ZERO) };
+        history::read_one(self, (id, self.first(id) - 1), blocks, |record| Ok(record.chain))
     }
 
     /// The users present in a room, sorted by name.
     #[must_use]
     pub fn present(&self, tenant: TenantId, name: &str) -> Vec<&str> {
-        self.rooms.find(&self.forest, tenant, name).map_or_else(Vec::new, |id| answer::sorted(self, id))
+        self.rooms.find(&self.forest, tenant, name).map_or_else(Vec::new, |id| presence::sorted(self, id))
+    }
+
+    /// All threads that have replies, as (room, parent, reply count, sequence of the last reply).
+    #[must_use]
+    pub fn threads(&self) -> Vec<(&str, u64, u64, u64)> {
+        let threads =
+            self.threads.slots.iter().filter_map(|slot| ThreadRow::get(&self.forest, slot).copied());
+        let of_existing_rooms = threads.filter_map(|row| {
+            let (room, base) = (tables::room_name(&self.forest, row.room.get()), self.base(row.room.get()));
+            (row.parent.get() > base)
+                .then(|| (room, row.parent.get() - base, row.count.get(), row.last.get() - base))
+        });
+        of_existing_rooms.collect()
     }
 
     fn view(&self, id: RoomId) -> RoomView<'_> {
-        let (room, base) = (tables::room(&self.forest, id), rows::base(&self.forest, id));
+        let (room, base) = (self.room_row(id), self.base(id));
         RoomView {
             tenant: room.tenant,
             name: tables::room_name(&self.forest, id),

@@ -7,6 +7,9 @@ use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use crate::store::sector::is_zero;
 use crate::wire::chat::{ROOM_NAME_MAX, USER_NAME_MAX};
 use crate::wire::entry::Digest;
 use crate::wire::rooms::DIRECT;
@@ -103,9 +106,10 @@ fn is_visible(char: char) -> bool {
     )
 }
 
-/// A user name stored inline, without allocation.
-#[derive(Clone, Copy)]
-pub(super) struct UserName {
+/// A user name stored inline, in memory or in a row.
+#[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct UserName {
     len: u8,
     bytes: [u8; USER_NAME_MAX],
 }
@@ -116,6 +120,12 @@ impl UserName {
         let mut bytes = [0; USER_NAME_MAX];
         is_user_name(name).then(|| bytes[..name.len()].copy_from_slice(name.as_bytes()))?;
         Some(Self { len: u8::try_from(name.len()).ok()?, bytes })
+    }
+
+    /// Validates a name from a checkpoint, and its padding.
+    pub(super) fn checked(&self) -> Option<&str> {
+        let (name, padding) = self.bytes.split_at_checked(self.len.into())?;
+        core::str::from_utf8(name).ok().filter(|name| is_user_name(name) && is_zero(padding))
     }
 
     pub(super) fn as_bytes(&self) -> &[u8] {

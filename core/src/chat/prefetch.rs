@@ -11,8 +11,8 @@
 //!  ahead          room room room room ──▶ rows rows rows rows ──▶ places ...       then all commands, from the cache
 //! ```
 
-use super::managed::number;
-use super::{Chat, tables};
+use super::Chat;
+use super::tables::{self, number};
 use crate::prefetch::prefetch;
 use crate::wire::chat::Command;
 use crate::wire::rooms::{Action, RoomCommand};

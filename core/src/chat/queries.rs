@@ -1,31 +1,76 @@
-//! The answers to the queries of release 2 that need no history.
+//! The dispatch of each read query, which is answered from this replica's applied state.
 
-use alloc::vec::Vec;
-
-use super::rows::{self, Member, Revocation, Row as _};
-use super::{inbox, search};
-use crate::chat::answer::{Page, begin, readable, refuse};
-use crate::chat::rooms::RoomId;
-use crate::chat::{Chat, NEVER_FULL, tables};
+use super::answer::{Page, begin, refuse};
+use super::history::budget::BLOCKS_MAX;
+use super::history::pages;
+use super::inbox::read_markers;
+use super::keys::search;
+use super::members::listing;
+use super::tables::{RevocationRow, RoomId, Row as _};
+use super::{Chat, history, inbox, presence, rooms};
 use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};
-use crate::pool::Full;
 use crate::store::history::reader::Blocks;
 use crate::types::TenantId;
-use crate::wire::codec::Put as _;
-use crate::wire::rooms::{Asker, MemberItem, Role, RoomInfo, RoomQuery, Settings, ShardEvent};
+use crate::wire::chat::Query;
+use crate::wire::codec::Malformed;
+use crate::wire::presence::PresenceQuery;
+use crate::wire::rooms::{Asker, RoomQuery, ShardEvent};
 
-/// The room slots that one answer examines, so that it does not delay commits.
-const SLOTS_MAX: u32 = 4096;
+pub(super) fn query(
+    chat: &Chat,
+    query: &[u8],
+    blocks: &mut dyn Blocks,
+    answer: &mut dyn PutAnswer,
+) -> Result<(), Unanswered> {
+    let (asker, query) = Asker::split(query);
+    match RoomQuery::decode(query) {
+        // The replica replaces the page with its signature.
+        Ok(RoomQuery::Receipt { tenant, room, seq }) => {
+            let id = readable(chat, asker, (tenant, room), answer);
+            return id.map_or(Ok(()), |id| history::from_sequence(chat, id, (seq, 1), blocks, answer));
+        }
+        Ok(query) => return room_query(chat, asker, query, blocks, answer),
+        Err(Malformed) => {}
+    }
+    let (query, presence_page) = (Query::decode(query).ok(), PresenceQuery::decode(query).ok());
+    let room = match (query, &presence_page) {
+        (Some(Query::Retention { tenant, room: "" }), _) => {
+            retention(chat, tenant, None, answer);
+            return Ok(());
+        }
+        (Some(Query::Page(page)), _) => (page.tenant, page.room),
+        (Some(Query::History { tenant, room, .. } | Query::Presence { tenant, room }), _)
+        | (Some(Query::Retention { tenant, room }), _) => (tenant, room),
+        (None, Some(page)) => (page.tenant, page.room),
+        (None, None) => {
+            refuse(chat, ErrorCode::Malformed, None, answer);
+            return Ok(());
+        }
+    };
+    let Some(id) = readable(chat, asker, room, answer) else { return Ok(()) };
+    match (query, asker) {
+        (Some(Query::History { from, limit, .. }), _) => {
+            return history::from_sequence(chat, id, (from, limit), blocks, answer);
+        }
+        (Some(Query::Page(page)), Some(Asker { user, wants_annotations: true, .. })) => {
+            return chat.annotated_page((id, user), &page, blocks, answer);
+        }
+        (Some(Query::Page(page)), _) => return pages::answer(chat, (id, BLOCKS_MAX), &page, blocks, answer),
+        (Some(Query::Retention { tenant, .. }), _) => retention(chat, tenant, Some(id), answer),
+        (Some(Query::Presence { .. }) | None, _) => presence::list(chat, id, presence_page.as_ref(), answer),
+    }
+    Ok(())
+}
 
-pub(in crate::chat) fn answer(
+fn room_query(
     chat: &Chat,
     asker: Option<Asker<'_>>,
     query: RoomQuery<'_>,
     blocks: &mut dyn Blocks,
     answer: &mut dyn PutAnswer,
 ) -> Result<(), Unanswered> {
-    if !chat.is_managed() && !matches!(query, RoomQuery::FindKey { .. } | RoomQuery::Capacity) {
+    if !chat.is_extended() && !matches!(query, RoomQuery::FindKey { .. } | RoomQuery::Capacity) {
         refuse(chat, ErrorCode::UpgradePending, None, answer);
         return Ok(());
     }
@@ -42,7 +87,7 @@ pub(in crate::chat) fn answer(
         _ => None,
     };
     if let (RoomQuery::Marker { seq, .. }, Some(id)) = (query, id) {
-        return search::marker(chat, (id, user), seq, blocks, answer);
+        return read_markers::marker(chat, (id, user), seq, blocks, answer);
     }
     let Some(page) = begin(chat, None, id, answer) else { return Ok(()) };
     match (query, id) {
@@ -52,117 +97,55 @@ pub(in crate::chat) fn answer(
         (RoomQuery::Inbox { tenant, before, limit }, _) => {
             return inbox::answer(chat, (tenant, user), (before, limit), blocks, page);
         }
-        (RoomQuery::Members { after, limit, .. }, Some(id)) => members(chat, id, (after, limit), page),
-        (RoomQuery::Info { .. }, Some(id)) => info(chat, id, user, page),
-        (RoomQuery::Memberships { tenant, from }, _) => memberships(chat, (tenant, user), from, page),
+        (RoomQuery::Members { after, limit, .. }, Some(id)) => {
+            listing::members(chat, id, (after, limit), page)
+        }
+        (RoomQuery::Info { .. }, Some(id)) => rooms::info(chat, id, user, page),
+        (RoomQuery::Memberships { tenant, from }, _) => {
+            listing::memberships(chat, (tenant, user), from, page)
+        }
         (RoomQuery::Revocations { from }, _) => revocations(chat, from, page),
-        (RoomQuery::Changed { tenant, since, from }, _) => changed(chat, tenant, (since, from), page),
-        (RoomQuery::Offline { limit, .. }, Some(id)) => offline(chat, id, limit, page),
+        (RoomQuery::Changed { tenant, since, from }, _) => rooms::changed(chat, tenant, (since, from), page),
+        (RoomQuery::Offline { limit, .. }, Some(id)) => listing::offline(chat, id, limit, page),
         _ => capacity(chat, page),
     }
     Ok(())
 }
 
-/// Appends an item. Returns false if it does not fit.
-pub(super) fn put(page: &mut Page<'_>, encode: impl FnOnce(&mut Vec<u8>) -> Result<(), Full>) -> bool {
-    let mut bytes = Vec::new();
-    encode(&mut bytes).expect(NEVER_FULL);
-    page.put([&bytes, &[]])
+/// Finds a room that the asker may read, or writes a refusal that tells nothing about it (I28).
+fn readable(
+    chat: &Chat,
+    asker: Option<Asker<'_>>,
+    (tenant, room): (TenantId, &str),
+    answer: &mut dyn PutAnswer,
+) -> Option<RoomId> {
+    let Asker { user, is_admin, .. } = asker.unwrap_or_default();
+    // A query without an asker is from a binary that knows no newer error.
+    let known = |error| if asker.is_some() { error } else { ErrorCode::Forbidden };
+    let id = chat.rooms.find(&chat.forest, tenant, room).ok_or_else(|| chat.missing_room(tenant, room));
+    let id = id.and_then(|id| chat.reader(id, user, is_admin).map(|_| id).map_err(known));
+    id.inspect_err(|error| refuse(chat, *error, None, answer)).ok()
 }
 
-/// Lists all but the guests of slow mode. It sorts only the names of one page.
-fn members(chat: &Chat, id: RoomId, (after, limit): (&str, u32), mut page: Page<'_>) {
-    let all = chat.managed.members.in_room(id, 0).map(|slot| Member::at(&chat.forest, slot));
-    let mut listed: Vec<&Member> =
-        all.filter(|row| row.role() != Role::None || row.muted_until.get() > 0).collect();
-    page.of_thread([listed.iter().filter(|row| row.role().is_member()).count() as u64, 0]);
-    listed.retain(|row| row.user.bytes() > after.as_bytes());
-    let left = listed.len();
-    if left > limit as usize {
-        listed.select_nth_unstable_by_key(limit as usize, |row| row.user.bytes());
-        listed.truncate(limit as usize);
-    }
-    listed.sort_unstable_by_key(|row| row.user.bytes());
-    let base = rows::base(&chat.forest, id);
-    let written = listed.into_iter().take_while(|row| {
-        let (user, role, muted_until) = (row.user.get(), row.role(), row.muted_until.get());
-        let read = if role.is_member() { row.read.get() - base } else { 0 };
-        put(&mut page, |out| MemberItem { user, role, muted_until, read }.encode(out))
-    });
-    let more = written.count() < left;
-    page.finish(more);
-}
-
-fn info(chat: &Chat, id: RoomId, user: &str, mut page: Page<'_>) {
-    let (details, row) = (rows::details(&chat.forest, id), rows::settings(&chat.forest, id));
-    let settings = Settings {
-        title: row.map(|row| row.title.get()),
-        meta: row.map(|row| row.meta.get()),
-        slow_s: Some(details.slow_s.get()),
-        retain_bytes: row.map(|row| row.retain_bytes.get()),
-        retain_until_read: Some(details.has(rows::UNTIL_READ)),
-        is_immutable: details.has(rows::IMMUTABLE),
-    };
-    let state = chat.membership(id, chat.managed.members.find(&chat.forest, id, user));
-    put(&mut page, |out| RoomInfo { kind: details.kind(), settings, state }.encode(out));
+fn retention(chat: &Chat, tenant: TenantId, id: Option<RoomId>, answer: &mut dyn PutAnswer) {
+    let Some(mut page) = begin(chat, None, id, answer) else { return };
+    page.put_with(|out| chat.retained(tenant, id).encode(out));
     page.finish(false);
 }
 
-fn memberships(chat: &Chat, user: (TenantId, &str), from: u32, mut page: Page<'_>) {
-    let next = chat.managed.members.of_user(&chat.forest, user, from).find(|(slot, id, _)| {
-        !put(&mut page, |out| {
-            out.put_short(tables::room_name(&chat.forest, *id).as_bytes())?;
-            chat.membership(*id, Some(*slot)).encode(out)
-        })
-    });
-    page.of_thread([next.map_or(0, |(slot, ..)| slot.into()), 0]);
-    page.finish(next.is_some());
-}
-
 fn revocations(chat: &Chat, from: u32, mut page: Page<'_>) {
-    let next = chat.managed.revocations.slots.iter().skip_while(|slot| *slot < from).find(|slot| {
-        let row = Revocation::at(&chat.forest, *slot);
+    let next = chat.revocations.slots.iter().skip_while(|slot| *slot < from).find(|slot| {
+        let row = RevocationRow::at(&chat.forest, *slot);
         let (tenant, user, before_ms) = (TenantId(row.tenant.get()), row.user.get(), row.before.get());
-        !put(&mut page, |out| ShardEvent::Revoked { tenant, user, before_ms }.encode(out))
+        !page.put_with(|out| ShardEvent::Revoked { tenant, user, before_ms }.encode(out))
     });
-    page.of_thread([next.unwrap_or(0).into(), chat.managed.members.len().into()]);
+    page.set_numbers([next.unwrap_or(0).into(), chat.members.len().into()]);
     page.finish(next.is_some());
-}
-
-fn changed(chat: &Chat, tenant: TenantId, (since, from): (u64, u32), mut page: Page<'_>) {
-    let end = chat.rooms.len().min(from.saturating_add(SLOTS_MAX));
-    let has_changed = |id: &RoomId| {
-        let (room, details) = (tables::room(&chat.forest, *id), rows::details(&chat.forest, *id));
-        let is_empty = room.head == details.base.get();
-        // The time of the last message is kept while a room has members. Retention has a bound for all rooms.
-        let is_exact = details.last_message.get() == room.head && details.members.get() > 0;
-        let latest = || if is_exact { details.last_time.get() } else { chat.latest_time(*id) };
-        room.tenant == tenant && !is_empty && latest() >= since
-    };
-    let name = |id: RoomId| tables::room_name(&chat.forest, id).as_bytes();
-    let next = (from..end).filter(has_changed).find(|id| !put(&mut page, |out| out.put_short(name(*id))));
-    let next = next.unwrap_or(end);
-    page.of_thread([next.into(), 0]);
-    page.finish(next < chat.rooms.len());
-}
-
-fn offline(chat: &Chat, id: RoomId, limit: u32, mut page: Page<'_>) {
-    let (details, all) = (rows::details(&chat.forest, id), chat.managed.members.in_room(id, 0));
-    page.of_thread([details.members.get().into(), 0]);
-    let mut absent = all
-        .map(|slot| Member::at(&chat.forest, slot))
-        .filter(|row| row.role().is_member() && !chat.presence.has(id, row.user.get()));
-    let more = absent.any(|row| {
-        let (user, role, muted_until) = (row.user.get(), row.role(), row.muted_until.get());
-        let item = MemberItem { user, role, muted_until, read: row.read.get() - details.base.get() };
-        page.count == limit || !put(&mut page, |out| item.encode(out))
-    });
-    page.finish(more);
 }
 
 fn capacity(chat: &Chat, mut page: Page<'_>) {
     for sizes in [chat.capacity(), chat.occupancy()] {
-        put(&mut page, |out| sizes.encode(out));
+        page.put_with(|out| sizes.encode(out));
     }
     page.finish(false);
 }

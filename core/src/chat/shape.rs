@@ -3,9 +3,8 @@
 //! Invariant: the shape depends only on the limits and the file layout, which all replicas of a shard share,
 //! because it determines what is written to which block (I34).
 
-use super::erase;
-use super::history;
-use super::tables;
+use super::messages::erase;
+use super::tables::{self, records};
 use crate::shard::limits::Limits;
 use crate::store::forest::ForestShape;
 use crate::store::layout::Layout;
@@ -13,7 +12,7 @@ use crate::store::layout::Layout;
 /// Bytes of a table page: about one sector.
 const PAGE_BYTES: usize = 4000;
 /// Maximum number of block writes in flight.
-const UNDER_WAY: u32 = 16;
+const WRITES_IN_FLIGHT: u32 = 16;
 /// One checkpoint processes `1 / ERASING_SHARE` of the erasure limit, and at least `ERASURES_PER_WORK_MIN` erasures.
 const ERASING_SHARE: u32 = 16;
 const ERASURES_PER_WORK_MIN: u32 = 4;
@@ -36,13 +35,13 @@ pub fn forest_shape(limits: &Limits, layout: &Layout) -> ForestShape {
         grid,
         rooms: limits.rooms + limits.threads,
         fan_out: limits.fan_out,
-        record_max: history::record_max(limits.body_max),
+        record_max: records::record_max(limits.body_max),
         page_bytes: page_bytes as u32,
         tables: tables::shapes(limits, page_bytes),
         erasures_max: limits.erasures,
         erasures_per_work: (limits.erasures / ERASING_SHARE).max(ERASURES_PER_WORK_MIN),
-        erasure_bytes: history::record_max(erase::BODY_MAX as u32),
-        under_way: UNDER_WAY,
+        erasure_bytes: records::record_max(erase::BODY_MAX as u32),
+        under_way: WRITES_IN_FLIGHT,
         interval_records: (interval / RECORD_BYTES_TYPICAL) as u32,
         interval_bytes: interval as u32,
         interval_bytes_max: entries + entries / COMMAND_BYTES_MIN * RECORD_OVERHEAD,

@@ -16,17 +16,23 @@ use alloc::vec::Vec;
 
 use self::disk::{Disk, assert_written};
 use super::*;
+use crate::errors::ErrorCode;
 use crate::store::grid::block::BlockRef;
 use crate::store::history;
 use crate::store::history::reader::NoBlocks;
-use crate::wire::chat::{AnswerHead, KIND_MESSAGE, Key, MessageEvent, OUTCOME, Publish, Query, Thread};
+use crate::types::{FIRST_RELEASE, TenantId};
+use crate::wire::chat::{
+    AnswerHead, CONTENT_TYPE_MAX, Command, KIND_MESSAGE, Key, MessageEvent, OUTCOME, Outcome, Publish, Query,
+    ROOM_NAME_MAX, RoomEvent, Thread, USER_NAME_MAX,
+};
+use crate::wire::entry::Digest;
+use crate::wire::rooms::{Action, Context};
 
 /// One-sector blocks and two runs per level, so that a few hundred messages exercise every path.
 pub(super) const LAYOUT: Layout =
     Layout { wal_slots: 16, slot_sectors: 2, block_sectors: 1, blocks_max: 2000, grid_step: 16 };
 
 const TENANT: TenantId = TenantId(7);
-const SECOND: u64 = 1_000_000_000;
 /// Unix time of the tests' first op, in milliseconds.
 const NOW_MS: u64 = 1_800_000_000_000;
 
@@ -127,7 +133,7 @@ fn error(outcome: Outcome) -> ErrorCode {
     outcome.error.unwrap()
 }
 
-/// Commands are decoded [several at a time](ahead::AHEAD), before the first of them is executed.
+/// Commands are decoded [several at a time](prefetch::AHEAD), before the first of them is executed.
 #[test]
 fn commands_are_executed_up_to_one_that_can_not_be_read_and_no_more_than_a_request_may_have() {
     let executed = |before: usize, between: &[u8]| {
@@ -138,7 +144,7 @@ fn commands_are_executed_up_to_one_that_can_not_be_read_and_no_more_than_a_reque
         assert_eq!(reply.len(), count * OUTCOME);
         count
     };
-    for before in 0..=2 * ahead::AHEAD {
+    for before in 0..=2 * prefetch::AHEAD {
         assert_eq!(executed(before, &[]), before + 1);
         // However many of these bytes the decoder consumes, one length puts the next command right after them.
         (1..=8).for_each(|len| assert_eq!(executed(before, &vec![0xff; len]), before));

@@ -8,16 +8,12 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Chat, KEY_AHEAD_MS, checkpoint, tables};
+use super::tables::{Counters, Row as _};
+use super::{Chat, checkpoint};
 
 const MILLISECOND: u64 = 1_000_000;
 
 impl Chat {
-    /// A bound on all frozen timestamps, in Unix nanoseconds. Zero if the time was never reset.
-    pub(super) fn frozen_until(&self) -> u64 {
-        tables::frozen_until(&self.forest)
-    }
-
     /// Whether every key that was made this long before the shard's `time` is too old.
     pub(crate) fn refuses_keys_made(&self, before: Duration, time: u64) -> bool {
         let age_max =
@@ -31,15 +27,10 @@ impl Chat {
         }
         // The commands of an entry have later times than the entry.
         let last = timestamp.saturating_add(u32::MAX.into());
-        if reset_time.is_some() && last > self.frozen_until() {
-            tables::put_frozen_until(&mut self.forest, last);
+        if reset_time.is_some() && last > Counters::at(&self.forest, 0).frozen_until() {
+            Counters::at_mut(&mut self.forest, 0).set_frozen_until(last);
         }
         self.date_keys();
-    }
-
-    pub(super) fn date_keys(&mut self) {
-        let latest = self.reset_time.map_or(u64::MAX, |time| time / MILLISECOND + KEY_AHEAD_MS);
-        self.dedup.set_frozen(self.frozen_until(), latest);
     }
 
     /// It visits all rooms, keys, members and revocations, which takes about as long as restoring them does.
@@ -47,7 +38,7 @@ impl Chat {
         self.set_retention_back(to);
         let refused_before = (from / MILLISECOND).saturating_sub(self.limits.key_horizon_ms);
         self.dedup.set_horizons_back(&mut self.forest, refused_before, to / MILLISECOND);
-        if self.is_managed() {
+        if self.is_extended() {
             self.set_revocations_back(to / MILLISECOND, feed);
             self.set_members_back(from, to, feed);
         }

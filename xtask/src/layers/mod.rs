@@ -38,7 +38,24 @@ const FORBIDDEN: &[(&str, &str)] = &[
 ];
 
 /// The folders of `core/src` whose modules have an order too. `mod` stands for the code in the folder's `mod.rs`.
-const FOLDERS: &[(&str, Order)] = &[("client", CLIENT)];
+const FOLDERS: &[(&str, Order)] = &[("chat", CHAT), ("client", CLIENT)];
+
+const CHAT: Order = &[
+    &["mod"],
+    &["commands", "queries", "prefetch", "shape", "time_reset", "export"],
+    &["capacity", "inbox", "rooms"],
+    &["checkpoint", "inspect", "messages"],
+    &["members", "presence"],
+    &["entries"],
+    &["keys"],
+    &["history"],
+    &["answer"],
+    &["retention"],
+    &["access"],
+    &["state"],
+    &["tables"],
+    &["chain", "names"],
+];
 
 const CLIENT: Order = &[
     &["mod"],

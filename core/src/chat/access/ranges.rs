@@ -8,8 +8,7 @@
 use alloc::format;
 use core::ops::RangeInclusive;
 
-use super::Chat;
-use super::managed::rows;
+use crate::chat::{Chat, tables};
 use crate::errors::ErrorCode;
 use crate::shard::map::{RANGES_ROOM, SYSTEM, bucket_of};
 use crate::types::TenantId;
@@ -25,28 +24,27 @@ impl Chat {
     #[must_use]
     pub fn range_of(&self, tenant: TenantId) -> Option<RangeInclusive<u16>> {
         let id = self.rooms.find(&self.forest, SYSTEM, &format!("{RANGES_ROOM}.{}", tenant.0))?;
-        let (first, last) = rows::settings(&self.forest, id)?.title.get().split_once('-')?;
+        let (first, last) = tables::settings(&self.forest, id)?.title.get().split_once('-')?;
         Some(first.parse().ok()?..=last.parse().ok()?)
     }
 
     /// The tenants that have rooms here, but no range.
     pub fn tenants_without_range(&self) -> impl Iterator<Item = TenantId> {
-        self.managed
-            .usage
+        self.quotas
             .tenants_with_rooms()
             .filter(|tenant| *tenant != SYSTEM && self.range_of(*tenant).is_none())
     }
 
     /// The error for a room that is not here. An edge that has missed the arrival of a directory asks shard 1 for
     /// every room, and its clients must not conclude that the room does not exist.
-    pub(super) fn missing_room(&self, tenant: TenantId, room: &str) -> ErrorCode {
+    pub(in crate::chat) fn missing_room(&self, tenant: TenantId, room: &str) -> ErrorCode {
         self.check_range(tenant, room).err().unwrap_or(ErrorCode::RoomUnknown)
     }
 
-    pub(super) fn check_range(&self, tenant: TenantId, room: &str) -> Result<(), ErrorCode> {
+    pub(in crate::chat) fn check_range(&self, tenant: TenantId, room: &str) -> Result<(), ErrorCode> {
         let is_ours = || match self.range_of(tenant) {
             Some(range) => range.contains(&bucket_of(room)),
-            None => self.managed.usage.tenants_with_rooms().any(|other| other == tenant),
+            None => self.quotas.tenants_with_rooms().any(|other| other == tenant),
         };
         if tenant == SYSTEM || !self.has_ranges() || is_ours() { Ok(()) } else { Err(ErrorCode::WrongShard) }
     }

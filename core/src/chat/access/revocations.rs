@@ -2,36 +2,14 @@
 //!
 //! Invariant: a revocation is dropped only after every token that it covers has expired.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::Table;
-use super::rows::{Name, Revocation, Row as _};
-use crate::chat::index::Slots;
+use crate::chat::tables::{Name, RevocationRow, Revocations, Row as _, Table};
 use crate::chat::{Chat, Done, NEVER_FULL, Turn, is_user_name};
 use crate::errors::ErrorCode;
 use crate::types::TenantId;
 use crate::wire::chat::Outcome;
 use crate::wire::rooms::{ShardEvent, Subject};
-
-pub(super) struct Revocations {
-    pub(super) slots: Slots,
-    index: BTreeMap<(TenantId, Name), u32>,
-}
-
-impl Revocations {
-    pub(super) fn new(limit: u32) -> Self {
-        Self { slots: Slots::new(limit), index: BTreeMap::new() }
-    }
-
-    pub(super) fn len(&self) -> u32 {
-        self.slots.taken()
-    }
-
-    pub(super) fn restore(&mut self, slot: u32, row: &Revocation) -> bool {
-        self.slots.take_at(slot) && self.index.insert((TenantId(row.tenant.get()), row.user), slot).is_none()
-    }
-}
 
 impl Chat {
     pub(in crate::chat) fn revoke(
@@ -48,32 +26,33 @@ impl Chat {
             return Err(turn.refused(ErrorCode::UserNameInvalid));
         }
         let (key, now) = ((tenant, Name::new(user)), (turn.now / 1_000_000).max(1));
-        let slot = match self.managed.revocations.index.get(&key) {
+        let slot = match self.revocations.index.get(&key) {
             Some(slot) => *slot,
             None => {
                 if self.check_revocation(turn, tenant).is_err() {
                     self.expire_revocations(now);
                 }
                 self.check_revocation(turn, tenant).map_err(|error| turn.refused(error))?;
-                let slot = self.managed.revocations.slots.take();
-                self.managed.revocations.index.insert(key, slot);
-                self.managed.usage.add(Table::Revocations, tenant, "", 1);
+                let slot = self.revocations.slots.take();
+                self.revocations.index.insert(key, slot);
+                self.quotas.add(Table::Revocations, tenant, "", 1);
                 slot
             }
         };
-        let row = Revocation::at_mut(&mut self.forest, slot);
+        let row = RevocationRow::at_mut(&mut self.forest, slot);
         let until = row.until.get().max(now + 1_000 * u64::from(keep_s));
-        *row = Revocation { tenant: tenant.0.into(), before: now.into(), until: until.into(), user: key.1 };
+        *row =
+            RevocationRow { tenant: tenant.0.into(), before: now.into(), until: until.into(), user: key.1 };
         ShardEvent::Revoked { tenant, user, before_ms: now }.encode(feed).expect(NEVER_FULL);
         Ok(Outcome { time: turn.now, ..turn.outcome() })
     }
 
     /// Makes later revocations cover the tokens that were issued until `now`, in Unix milliseconds.
     pub(in crate::chat) fn set_revocations_back(&mut self, now: u64, feed: &mut Vec<u8>) {
-        for (&(tenant, user), &slot) in &self.managed.revocations.index {
-            let lead = Revocation::at(&self.forest, slot).before.get().saturating_sub(now);
+        for (&(tenant, user), &slot) in &self.revocations.index {
+            let lead = RevocationRow::at(&self.forest, slot).before.get().saturating_sub(now);
             if lead > 0 {
-                let row = Revocation::at_mut(&mut self.forest, slot);
+                let row = RevocationRow::at_mut(&mut self.forest, slot);
                 (row.before, row.until) = (now.into(), row.until.get().saturating_sub(lead).into());
                 ShardEvent::Revoked { tenant, user: user.get(), before_ms: now }
                     .encode(feed)
@@ -83,20 +62,20 @@ impl Chat {
     }
 
     fn check_revocation(&self, turn: Turn, tenant: TenantId) -> Result<(), ErrorCode> {
-        if self.managed.revocations.slots.is_full() {
+        if self.revocations.slots.is_full() {
             return Err(ErrorCode::TooManyRevocations);
         }
         self.check_quota(turn, (Table::Revocations, 1), tenant, "")
     }
 
     fn expire_revocations(&mut self, now: u64) {
-        let Revocations { slots, index } = &mut self.managed.revocations;
+        let Revocations { slots, index } = &mut self.revocations;
         index.retain(|(tenant, _), slot| {
-            let is_kept = Revocation::at(&self.forest, *slot).until.get() > now;
+            let is_kept = RevocationRow::at(&self.forest, *slot).until.get() > now;
             if !is_kept {
                 slots.release(*slot);
-                Revocation::clear(&mut self.forest, *slot);
-                self.managed.usage.add(Table::Revocations, *tenant, "", -1);
+                RevocationRow::clear(&mut self.forest, *slot);
+                self.quotas.add(Table::Revocations, *tenant, "", -1);
             }
             is_kept
         });

@@ -13,17 +13,15 @@
 //! | a thread's messages | one per message |
 
 use alloc::vec::Vec;
+use core::ops::Range;
 
-use super::Chat;
-use super::answer::{BLOCKS_MAX, Page, begin};
-use super::history as message;
-use super::managed::{lane, number, room_of, rows};
-use super::rooms::RoomId;
-use super::{tables, threads};
+use super::budget::{BlockBudget, or_partial};
+use crate::chat::Chat;
+use crate::chat::answer::{Page, begin, refuse};
+use crate::chat::tables::{self, RoomId, lane, number, records, room_of};
 use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};
-use crate::store::grid::block::BlockRef;
-use crate::store::history::reader::{self, Blocks, Direction, Ended, Seek, Sought};
+use crate::store::history::reader::{self, Blocks, Direction, Seek};
 use crate::store::history::record::Record;
 use crate::wire::chat::RoomEvent;
 use crate::wire::codec::Malformed;
@@ -32,41 +30,8 @@ use crate::wire::page::{PageQuery, Span};
 /// Maximum number of replies looked up for one page of a thread.
 const REPLIES_MAX: u32 = 256;
 
-/// A block source with a budget of distinct blocks.
-struct Few<'a> {
-    blocks: &'a mut dyn Blocks,
-    seen: Vec<BlockRef>,
-    most: usize,
-    /// Unread blocks announced so far as needed later.
-    expected: usize,
-    /// A block was requested after the budget ran out.
-    is_exhausted: bool,
-}
-
-impl Blocks for Few<'_> {
-    fn get(&mut self, reference: &BlockRef) -> Option<&[u8]> {
-        let is_known = self.seen.contains(reference);
-        self.is_exhausted = !is_known && self.seen.len() >= self.most;
-        if self.is_exhausted {
-            return None;
-        }
-        if !is_known {
-            self.seen.push(*reference);
-        }
-        self.blocks.get(reference)
-    }
-
-    fn expect(&mut self, reference: &BlockRef) {
-        let is_known = self.seen.contains(reference);
-        if is_known || !self.is_exhausted && self.seen.len() + self.expected < self.most {
-            self.expected += usize::from(!is_known);
-            self.blocks.expect(reference);
-        }
-    }
-}
-
 /// The sequence being paged, numbered `first` to `last`: a room's messages or a thread's replies.
-struct Line {
+struct Timeline {
     room: RoomId,
     /// The thread's lane, and the lane number just before its first reply.
     lane: Option<(u32, u64)>,
@@ -84,54 +49,36 @@ struct PageRange {
     until: u64,
 }
 
-/// The range returned, `low` to `high` inclusive. Empty if `high` is `low - 1`.
-struct Got {
-    low: u64,
-    high: u64,
-}
-
 type Refused<T> = Result<Result<T, ErrorCode>, Unanswered>;
 
-pub(super) fn answer(
-    chat: &Chat,
-    id: RoomId,
-    query: &PageQuery<'_>,
-    blocks: &mut dyn Blocks,
-    answer: &mut dyn PutAnswer,
-) -> Result<(), Unanswered> {
-    answer_within(chat, (id, BLOCKS_MAX as usize), query, blocks, answer)
-}
-
 /// Answers from at most `most` blocks.
-pub(super) fn answer_within(
+pub(crate) fn answer(
     chat: &Chat,
-    (id, most): (RoomId, usize),
+    (id, most): (RoomId, u32),
     query: &PageQuery<'_>,
     blocks: &mut dyn Blocks,
     answer: &mut dyn PutAnswer,
 ) -> Result<(), Unanswered> {
-    let query = &in_positions(query, rows::base(&chat.forest, id));
-    let mut few = Few { blocks, seen: Vec::new(), most, expected: 0, is_exhausted: false };
-    let line = match Line::of(chat, id, query.thread, &mut few)? {
-        Ok(line) => line,
+    let query = &in_positions(query, chat.base(id));
+    let mut budget = BlockBudget::new(blocks, most);
+    let timeline = match Timeline::of(chat, id, query.thread, &mut budget)? {
+        Ok(timeline) => timeline,
         Err(error) => {
-            if let Some(page) = begin(chat, Some(error), Some(id), answer) {
-                page.finish_both(false, false);
-            }
+            refuse(chat, error, Some(id), answer);
             return Ok(());
         }
     };
-    let wish = line.wish(chat, query, &mut few)?;
-    let Some(mut page) = begin(chat, wish.as_ref().err().copied(), Some(id), answer) else { return Ok(()) };
-    if line.is_thread {
-        page.of_thread([line.first, line.last]);
+    let range = timeline.range(chat, query, &mut budget)?;
+    let Some(mut page) = begin(chat, range.as_ref().err().copied(), Some(id), answer) else { return Ok(()) };
+    if timeline.is_thread {
+        page.set_numbers([timeline.first, timeline.last]);
     }
-    let Ok(wish) = wish else {
+    let Ok(range) = range else {
         page.finish_both(false, false);
         return Ok(());
     };
-    let got = line.take(chat, &wish, &mut few, &mut page)?;
-    page.finish_both(got.high < line.last.min(wish.until - 1), got.low > line.first);
+    let written = timeline.write(chat, &range, &mut budget, &mut page)?;
+    page.finish_both(written.end <= timeline.last.min(range.until - 1), written.start > timeline.first);
     Ok(())
 }
 
@@ -149,14 +96,14 @@ fn in_positions<'a>(query: &PageQuery<'a>, base: u64) -> PageQuery<'a> {
     PageQuery { span, ..*query }
 }
 
-impl Line {
+impl Timeline {
     /// The room's number in history.
     fn number(&self, chat: &Chat) -> u32 {
         number(&chat.forest, self.room)
     }
 
-    fn of(chat: &Chat, id: RoomId, parent: u64, few: &mut Few<'_>) -> Refused<Self> {
-        let (first, head) = (chat.first(id), tables::room(&chat.forest, id).head);
+    fn of(chat: &Chat, id: RoomId, parent: u64, budget: &mut BlockBudget<'_>) -> Refused<Self> {
+        let (first, head) = (chat.first(id), chat.room_row(id).head);
         if parent == 0 {
             return Ok(Ok(Self { room: id, lane: None, is_thread: false, first, last: head }));
         }
@@ -172,40 +119,36 @@ impl Line {
         let (lane, base) = (lane(&chat.forest, slot), row.base.get());
         let begins = chat.forest.first(lane) - base;
         let lane = Some((lane, base));
-        let mut line = Self { room: id, lane, is_thread: true, first: begins, last: row.count.get() };
+        let mut timeline = Self { room: id, lane, is_thread: true, first: begins, last: row.count.get() };
         if parent < first {
             // Retention may have removed some replies: start at the time of the room's oldest message.
-            let since = time_of(chat, id, first, few)?;
-            line.first = line.seek(chat, since, few)?;
+            let since = super::read_one(chat, (id, first), budget, |record| Ok(record.time))?;
+            timeline.first = timeline.seek(chat, since, budget)?;
         }
-        Ok(Ok(line))
+        Ok(Ok(timeline))
     }
 
     /// The number of the first message published at or after `time`.
-    fn seek(&self, chat: &Chat, time: u64, few: &mut Few<'_>) -> Result<u64, Unanswered> {
+    fn seek(&self, chat: &Chat, time: u64, budget: &mut BlockBudget<'_>) -> Result<u64, Unanswered> {
         if self.is_thread && self.lane.is_none() {
             return Ok(self.first);
         }
         let (room, base) = self.lane.unwrap_or((self.number(chat), 0));
-        let mut seek = Seek::new(room, time, base + self.first, base + self.last);
-        match seek.look(&chat.forest.view(), few)? {
-            Sought::Seq(seq) => Ok(seq - base),
-            Sought::Needs(reference) => Err(Unanswered::Needs(reference)),
-        }
+        Ok(super::seek(chat, Seek::new(room, time, base + self.first, base + self.last), budget)? - base)
     }
 
-    fn wish(&self, chat: &Chat, query: &PageQuery<'_>, few: &mut Few<'_>) -> Refused<PageRange> {
+    fn range(&self, chat: &Chat, query: &PageQuery<'_>, budget: &mut BlockBudget<'_>) -> Refused<PageRange> {
         let (limit, end) = (query.limit, self.last + 1);
         let (at, newer, older) = match query.span {
             Span::Newest => (end, 0, limit),
             Span::From(at) => (at, limit, 0),
             Span::Before(at) => (at, 0, limit),
             Span::Around(at) => (at, limit - limit / 2, limit / 2),
-            Span::Since { since, .. } => (self.seek(chat, since, few)?, limit, 0),
-            Span::Until(until) => (self.seek(chat, until, few)?, 0, limit),
+            Span::Since { since, .. } => (self.seek(chat, since, budget)?, limit, 0),
+            Span::Until(until) => (self.seek(chat, until, budget)?, 0, limit),
         };
         let until = match query.span {
-            Span::Since { until: Some(until), .. } => self.seek(chat, until, few)?,
+            Span::Since { until: Some(until), .. } => self.seek(chat, until, budget)?,
             _ => end,
         };
         let highest = if matches!(query.span, Span::Around(_)) { self.last } else { end };
@@ -219,69 +162,70 @@ impl Line {
     }
 
     /// Writes the requested range to the answer: newer messages ascending, then older ones descending.
-    fn take(
+    /// Returns the part that was written.
+    fn write(
         &self,
         chat: &Chat,
-        wish: &PageRange,
-        few: &mut Few<'_>,
+        range: &PageRange,
+        budget: &mut BlockBudget<'_>,
         page: &mut Page<'_>,
-    ) -> Result<Got, Unanswered> {
-        let PageRange { at, newer, older, until } = *wish;
+    ) -> Result<Range<u64>, Unanswered> {
+        let PageRange { at, newer, older, until } = *range;
         // If both directions are requested, reserve half of the blocks and bytes for the older messages.
-        let kept = if newer > 0 && older > 0 { few.left() / 2 } else { 0 };
-        let room = if kept > 0 { page.answer.remaining() / 2 } else { 0 };
-        few.most -= kept;
-        let up = self.go(chat, (at, Direction::Up), (newer, until), few, (page, room));
-        few.most += kept;
+        let kept = if newer > 0 && older > 0 { budget.left() / 2 } else { 0 };
+        let reserved = if kept > 0 { page.answer.remaining() / 2 } else { 0 };
+        budget.most -= kept;
+        let up = self.write_from(chat, (at, Direction::Up), (newer, until), budget, (page, reserved));
+        budget.most += kept;
         if let (Err(Unanswered::Needs(_)), false) = (&up, self.is_thread) {
             // Announce the blocks of the descending pass too: finding them needs no message contents.
             let (first, last) = (self.first, until - 1);
             let down = reader::Page::new(self.number(chat), at - 1, Direction::Down, older, first, last);
-            down.expect(&chat.forest.view(), few);
+            down.expect(&chat.forest.view(), budget);
         }
         let up = up?;
-        let down = self.go(chat, (at - 1, Direction::Down), (older, until), few, (page, 0))?;
-        Ok(Got { low: at - down, high: at + up - 1 })
+        let down = self.write_from(chat, (at - 1, Direction::Down), (older, until), budget, (page, 0))?;
+        Ok(at - down..at + up)
     }
 
     /// Writes up to `limit` messages starting at `from`, and returns how many it wrote.
-    fn go(
+    fn write_from(
         &self,
         chat: &Chat,
         (from, direction): (u64, Direction),
         (limit, until): (u32, u64),
-        few: &mut Few<'_>,
-        (page, room): (&mut Page<'_>, usize),
+        budget: &mut BlockBudget<'_>,
+        (page, reserved): (&mut Page<'_>, usize),
     ) -> Result<u64, Unanswered> {
         let mut count = 0;
         if !self.is_thread {
             let mut put = |record: &Record<'_>| {
-                let is_put = put(chat, record, page, room)?;
+                let is_put = put(chat, record, page, reserved)?;
                 count += u64::from(is_put);
                 Ok(is_put)
             };
             let pages = reader::Page::new(self.number(chat), from, direction, limit, self.first, until - 1);
-            self.read(chat, pages, few, &mut put)?;
+            self.read(chat, pages, budget, &mut put)?;
             return Ok(count);
         }
-        let (first, head) = (chat.first(self.room), tables::room(&chat.forest, self.room).head);
+        let (first, head) = (chat.first(self.room), chat.room_row(self.room).head);
         // Reserve half of the budget for the messages, however many parts of history the lane spans.
-        let kept = few.left().div_ceil(2);
-        few.most -= kept;
-        let replies = self.replies(chat, (from, direction), (limit, until), few);
-        few.most += kept;
+        let kept = budget.left().div_ceil(2);
+        budget.most -= kept;
+        let replies = self.replies(chat, (from, direction), (limit, until), budget);
+        budget.most += kept;
         let replies = replies?;
         for (nth, seq) in replies.iter().copied().enumerate() {
             let mut is_put = false;
             let mut put = |record: &Record<'_>| {
-                is_put = put(chat, record, page, room)?;
+                is_put = put(chat, record, page, reserved)?;
                 Ok(is_put)
             };
             let message = |seq| reader::Page::new(self.number(chat), seq, Direction::Up, 1, first, head);
-            if let Err(why) = self.read(chat, message(seq), few, &mut put) {
+            if let Err(why) = self.read(chat, message(seq), budget, &mut put) {
                 // Announce the blocks of the remaining replies too, whose positions are already known.
                 let view = chat.forest.view();
-                replies[nth + 1..].iter().for_each(|seq| message(*seq).expect(&view, few));
+                replies[nth + 1..].iter().for_each(|seq| message(*seq).expect(&view, budget));
                 return Err(why);
             }
             if !is_put {
@@ -298,15 +242,15 @@ impl Line {
         chat: &Chat,
         (from, direction): (u64, Direction),
         (limit, until): (u32, u64),
-        few: &mut Few<'_>,
+        budget: &mut BlockBudget<'_>,
     ) -> Result<Vec<u64>, Unanswered> {
         let mut seqs = Vec::new();
         let Some((lane, base)) = self.lane else { return Ok(seqs) };
         let limit = limit.min(REPLIES_MAX);
         let (first, last) = (base + self.first, base + until - 1);
         let entries = reader::Page::new(lane, base + from, direction, limit, first, last);
-        self.read(chat, entries, few, &mut |record| {
-            seqs.push(threads::named(record)?);
+        self.read(chat, entries, budget, &mut |record| {
+            seqs.push(tables::reply_position(record)?);
             Ok(true)
         })?;
         Ok(seqs)
@@ -317,52 +261,20 @@ impl Line {
         &self,
         chat: &Chat,
         mut page: reader::Page,
-        few: &mut Few<'_>,
+        budget: &mut BlockBudget<'_>,
         sink: &mut dyn FnMut(&Record<'_>) -> Result<bool, Malformed>,
     ) -> Result<(), Unanswered> {
-        let mut is_whole = Ok(());
-        let ended = page.go_on(&chat.forest.view(), few, &mut |record| match sink(record) {
-            Ok(more) => more,
-            Err(Malformed) => {
-                is_whole = Err(Malformed);
-                false
-            }
-        })?;
-        is_whole?;
-        match ended {
-            Ended::Needs(reference) if !few.is_exhausted => Err(Unanswered::Needs(reference)),
-            Ended::Needs(_) | Ended::Done => Ok(()),
-        }
+        or_partial(super::read(chat, &mut page, budget, sink), budget.is_exhausted)
     }
 }
 
-impl Few<'_> {
-    fn left(&self) -> usize {
-        self.most - self.seen.len()
-    }
-}
-
-/// Appends a message if it is the page's first, or if at least `room` bytes remain free afterwards.
-fn put(chat: &Chat, record: &Record<'_>, page: &mut Page<'_>, room: usize) -> Result<bool, Malformed> {
-    let mut event = message::event(&chat.forest, record)?;
+/// Appends a message if it is the page's first, or if at least `reserved` bytes remain free afterwards.
+fn put(chat: &Chat, record: &Record<'_>, page: &mut Page<'_>, reserved: usize) -> Result<bool, Malformed> {
+    let mut event = records::event(&chat.forest, record)?;
     let (id, base) = (room_of(&chat.forest, record.room).ok_or(Malformed)?, record.seq - event.seq);
     if let Some((_, thread)) = chat.threads.find(&chat.forest, id, record.seq) {
         (event.thread.replies, event.thread.last_reply) = (thread.count.get(), thread.last.get() - base);
     }
-    let leaves_room = page.count == 0 || page.answer.remaining() >= room + event.size();
-    Ok(leaves_room && page.put_event(&RoomEvent::Message(event)))
-}
-
-/// The timestamp of a message.
-fn time_of(chat: &Chat, room: RoomId, seq: u64, few: &mut Few<'_>) -> Result<u64, Unanswered> {
-    let mut time = None;
-    let mut page = reader::Page::new(number(&chat.forest, room), seq, Direction::Up, 1, seq, seq);
-    let ended = page.go_on(&chat.forest.view(), few, &mut |record| {
-        time = Some(record.time);
-        true
-    })?;
-    match ended {
-        Ended::Needs(reference) => Err(Unanswered::Needs(reference)),
-        Ended::Done => time.ok_or(Unanswered::Malformed),
-    }
+    let leaves_space = page.count == 0 || page.answer.remaining() >= reserved + event.size();
+    Ok(leaves_space && page.put_event(&RoomEvent::Message(event)))
 }

@@ -8,66 +8,35 @@
 
 use alloc::vec::Vec;
 
-use super::managed::{number, rows};
-use super::{Chat, Done, Turn, check_names, tables};
+use crate::chat::tables::{AnnotationRow, Counters, RoomId, Row as _, number};
+use crate::chat::{Chat, Done, Turn};
 use crate::errors::ErrorCode;
 use crate::store::forest::Admits;
 use crate::store::history::Key as HistoryKey;
-use crate::wire::chat::{Erase, JSON, KIND_ERASURE, Outcome, Publish};
+use crate::wire::chat::{Erase, JSON, KIND_ERASURE, Key, Outcome, Publish};
 use crate::wire::rooms::Role;
 
 const BEGINS: &[u8] = b"{\"erased\":\"";
 const ENDS: &[u8] = b"\"}";
 const DIGITS: usize = 20;
 /// Maximum size of an erasure entry's body, in bytes.
-pub(super) const BODY_MAX: usize = BEGINS.len() + DIGITS + ENDS.len();
-
-/// The body of an erasure entry, which names the erased message: `{"erased":"7"}`.
-struct Body {
-    bytes: [u8; BODY_MAX],
-    len: usize,
-}
-
-impl Body {
-    fn new(mut seq: u64) -> Self {
-        let (mut digits, mut first) = ([0; DIGITS], DIGITS);
-        loop {
-            first -= 1;
-            digits[first] = b'0' + (seq % 10) as u8;
-            seq /= 10;
-            if seq == 0 {
-                break;
-            }
-        }
-        let mut body = Self { bytes: [0; _], len: 0 };
-        for part in [BEGINS, &digits[first..], ENDS] {
-            body.bytes[body.len..body.len + part.len()].copy_from_slice(part);
-            body.len += part.len();
-        }
-        body
-    }
-
-    fn bytes(&self) -> &[u8] {
-        &self.bytes[..self.len]
-    }
-}
-
-/// Parses the sequence of the erased message from an erasure entry's body. Returns `None` for any other body.
-#[must_use]
-pub fn erased_seq(body: &[u8]) -> Option<u64> {
-    let digits = body.strip_prefix(BEGINS)?.strip_suffix(ENDS)?;
-    core::str::from_utf8(digits).ok()?.parse().ok()
-}
+pub(crate) const BODY_MAX: usize = BEGINS.len() + DIGITS + ENDS.len();
 
 impl Chat {
     /// Erases a message for a user with at least this role. Without a role, only an operator may name another
     /// author, which the link has checked.
-    pub(super) fn erase(&mut self, turn: Turn, erase: &Erase<'_>, role: Role, feed: &mut Vec<u8>) -> Done {
-        check_names(turn, erase.room, erase.user)?;
-        let id = self.find(turn, erase.tenant, erase.room)?;
-        let room = tables::room(&self.forest, id);
+    pub(in crate::chat) fn erase(
+        &mut self,
+        turn: Turn,
+        erase: &Erase<'_>,
+        role: Role,
+        feed: &mut Vec<u8>,
+    ) -> Done {
+        turn.check_names(erase.room, erase.user)?;
+        let id = self.require_room(turn, erase.tenant, erase.room)?;
+        let room = self.room_row(id);
         let refused = |error| Outcome { epoch: room.epoch, ..turn.refused(error) };
-        let body = Body::new(erase.seq);
+        let mut body = [0; BODY_MAX];
         let entry = Publish {
             tenant: erase.tenant,
             room: erase.room,
@@ -78,7 +47,7 @@ impl Chat {
             expect_seq: None,
             salt: erase.salt,
             content_type: JSON,
-            body: body.bytes(),
+            body: encode_body(erase.seq, &mut body),
         };
         if let Some(first) = self.first_result(turn, id, &entry) {
             return first;
@@ -91,7 +60,7 @@ impl Chat {
         // A message removed by retention is no longer served but stays in blocks until compaction, so it can
         // still be erased. Epoch 0 means that the caller did not read the message and so has not checked its
         // author.
-        let base = rows::base(&self.forest, id);
+        let base = self.base(id);
         let (first, head) = (self.first(id) - base, room.head - base);
         if erase.seq == 0 || erase.seq < first && erase.epoch == 0 {
             return Err(Outcome { seq: first, ..refused(ErrorCode::PositionGone) });
@@ -107,7 +76,7 @@ impl Chat {
         }
         let position = base + erase.seq;
         let (key, edits) =
-            (HistoryKey { room: number(&self.forest, id), seq: position }, self.edit_count(id, position));
+            (HistoryKey { room: number(&self.forest, id), seq: position }, self.edits(id, position).count());
         if (edits > 0 && !self.forest.can_erase(1 + edits)) || !self.forest.erase(key) {
             return Err(refused(ErrorCode::TooManyErasures));
         }
@@ -116,10 +85,40 @@ impl Chat {
         self.dedup.erase(&mut self.forest, (id, position), author, erase.of);
         if erase.now {
             let until = self.forest.hurry();
-            tables::put_hurry(&mut self.forest, until);
+            Counters::at_mut(&mut self.forest, 0).hurry.set(until);
         }
         Ok(self.append(turn, &entry, id, feed))
     }
+
+    /// Erases a message's edits and drops its reactions. The caller has checked that the forest can erase them.
+    fn erase_annotations(&mut self, id: RoomId, message: u64) {
+        let (tenant, room) = (self.room_row(id).tenant, number(&self.forest, id));
+        for slot in self.annotations.slots_of(id, message, (0, u32::MAX)).collect::<Vec<u32>>() {
+            let row = *AnnotationRow::at(&self.forest, slot);
+            if let (seq @ 1.., Ok(key)) = (row.edit.get(), row.detail.bytes().try_into()) {
+                assert!(self.forest.erase(HistoryKey { room, seq }), "the caller checked the limit");
+                self.dedup.erase(&mut self.forest, (id, seq), (tenant, row.user.get()), Key(key));
+            }
+            self.annotations.remove(&mut self.forest, &mut self.quotas, slot);
+        }
+    }
+}
+
+/// The body of an erasure entry, which names the erased message: `{"erased":"7"}`.
+fn encode_body(seq: u64, buffer: &mut [u8; BODY_MAX]) -> &[u8] {
+    let powers = (0..=seq.checked_ilog10().unwrap_or(0)).rev();
+    let digits = powers.map(|power| b'0' + (seq / 10_u64.pow(power) % 10) as u8);
+    let len = BEGINS.len() + digits.clone().count() + ENDS.len();
+    let bytes = BEGINS.iter().copied().chain(digits).chain(ENDS.iter().copied());
+    buffer.iter_mut().zip(bytes).for_each(|(slot, byte)| *slot = byte);
+    &buffer[..len]
+}
+
+/// Parses the sequence of the erased message from an erasure entry's body. Returns `None` for any other body.
+#[must_use]
+pub fn erased_seq(body: &[u8]) -> Option<u64> {
+    let digits = body.strip_prefix(BEGINS)?.strip_suffix(ENDS)?;
+    core::str::from_utf8(digits).ok()?.parse().ok()
 }
 
 #[cfg(test)]
@@ -128,10 +127,10 @@ mod tests {
 
     #[test]
     fn the_body_of_an_erasure_names_its_message_and_nothing_else_does() {
-        for seq in [1, 7, 10, 431, u64::MAX] {
-            assert_eq!(erased_seq(Body::new(seq).bytes()), Some(seq));
+        for seq in [0, 1, 7, 10, 431, u64::MAX] {
+            assert_eq!(erased_seq(encode_body(seq, &mut [0; _])), Some(seq));
         }
-        assert_eq!(Body::new(7).bytes(), br#"{"erased":"7"}"#);
+        assert_eq!(encode_body(7, &mut [0; _]), br#"{"erased":"7"}"#);
         for other in [&b""[..], b"{}", br#"{"erased":7}"#, br#"{"erased":"x"}"#, br#"{"erased":"7"} "#] {
             assert_eq!(erased_seq(other), None);
         }

@@ -3,15 +3,14 @@
 //! Invariant: with a limit in bytes, the bodies published since it was set and still kept exceed it only if the
 //! newest chunk alone does.
 
-use super::rows::{self, CHUNKS, Chunk, Details, Member, Row as _, Settings};
 use crate::chat::Chat;
-use crate::chat::rooms::RoomId;
+use crate::chat::tables::{self, CHUNKS, Chunk, Details, MemberRow, RoomId, Row as _, SettingsRow};
 
 impl Chat {
     /// Counts an entry's bytes in the newest chunk, and cuts the chunks that exceed the limit.
-    pub(super) fn trim_bytes(&mut self, id: RoomId, position: u64, bytes: u64) {
+    pub(in crate::chat) fn trim_bytes(&mut self, id: RoomId, position: u64, bytes: u64) {
         let slot = Details::at(&self.forest, id).settings.get() - 1;
-        let Settings { retain_bytes, chunks, .. } = Settings::at_mut(&mut self.forest, slot);
+        let SettingsRow { retain_bytes, chunks, .. } = SettingsRow::at_mut(&mut self.forest, slot);
         let (limit, mut has_dropped) = (retain_bytes.get(), false);
         if chunks[0].from.get() == 0 || chunks[0].bytes.get() >= limit.div_ceil(CHUNKS as u64 - 1) {
             has_dropped = chunks[CHUNKS - 1].from.get() > 0;
@@ -34,12 +33,12 @@ impl Chat {
     }
 
     /// Cuts what every member has read, if the room asks for that. A room without members keeps everything.
-    pub(super) fn trim_read(&mut self, id: RoomId) {
-        if !rows::details(&self.forest, id).has(rows::UNTIL_READ) {
+    pub(in crate::chat) fn trim_read(&mut self, id: RoomId) {
+        if !self.details(id).has(tables::UNTIL_READ) {
             return;
         }
         let (first, mut lowest) = (self.first(id), None::<u64>);
-        for row in self.managed.members.in_room(id, 0).map(|slot| Member::at(&self.forest, slot)) {
+        for row in self.members.in_room(id, 0).map(|slot| MemberRow::at(&self.forest, slot)) {
             match row.read.get() {
                 _ if !row.role().is_member() => {}
                 read if read < first => return,

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use crate::prefetch::prefetch;
 
 /// A hash table of slots with a fixed capacity. The keys live in the table that owns it.
-pub(super) struct Index {
+pub(crate) struct Index {
     /// `hash << 32 | slot + 1`; zero: empty. Linear probing.
     cells: Vec<u64>,
     mask: usize,
@@ -18,13 +18,13 @@ pub(super) struct Index {
 
 impl Index {
     /// An index for up to `capacity` slots, each below `u32::MAX`.
-    pub(super) fn new(capacity: u32) -> Self {
+    pub(crate) fn new(capacity: u32) -> Self {
         let cells = (capacity as usize * 2).next_power_of_two().max(8);
         Self { cells: vec![0; cells], mask: cells - 1 }
     }
 
     /// The slot with this hash for which `is` holds.
-    pub(super) fn find(&self, hash: u32, is: impl Fn(u32) -> bool) -> Option<u32> {
+    pub(crate) fn find(&self, hash: u32, is: impl Fn(u32) -> bool) -> Option<u32> {
         let mut at = hash as usize & self.mask;
         while self.cells[at] != 0 {
             let (found, slot) = split(self.cells[at]);
@@ -37,18 +37,18 @@ impl Index {
     }
 
     /// Prefetches this hash's home cell and the next one, which shows whether probing continues.
-    pub(super) fn prefetch(&self, hash: u32) {
+    pub(crate) fn prefetch(&self, hash: u32) {
         let home = hash as usize & self.mask;
         prefetch(&self.cells[home..=(home + 1).min(self.mask)]);
     }
 
     /// The slot that most likely has this hash. Does not compare keys.
-    pub(super) fn guess(&self, hash: u32) -> Option<u32> {
+    pub(crate) fn guess(&self, hash: u32) -> Option<u32> {
         self.find(hash, |_| true)
     }
 
     /// Adds a slot. The caller guarantees that the key is absent and the index is not full.
-    pub(super) fn insert(&mut self, hash: u32, slot: u32) {
+    pub(crate) fn insert(&mut self, hash: u32, slot: u32) {
         let mut at = hash as usize & self.mask;
         while self.cells[at] != 0 {
             at = (at + 1) & self.mask;
@@ -60,7 +60,7 @@ impl Index {
     ///
     /// # Panics
     /// If the slot is not in the index, which is a bug in the caller.
-    pub(super) fn remove(&mut self, hash: u32, slot: u32) {
+    pub(crate) fn remove(&mut self, hash: u32, slot: u32) {
         let mut hole = hash as usize & self.mask;
         while split(self.cells[hole]) != (hash, slot) {
             assert!(self.cells[hole] != 0, "a slot is removed from the index that holds it");
@@ -86,20 +86,20 @@ fn split(cell: u64) -> (u32, u32) {
 
 /// A fast seeded hash for [`Index`]. Its values never leave the process.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Hash(u64);
+pub(crate) struct Hash(u64);
 
 const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
 
 impl Hash {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         Self(fold(seed ^ 0x2545_f491_4f6c_dd1d))
     }
 
-    pub(super) fn number(self, number: u64) -> Self {
+    pub(crate) fn number(self, number: u64) -> Self {
         Self(fold(self.0.rotate_left(23) ^ number))
     }
 
-    pub(super) fn bytes(self, bytes: &[u8]) -> Self {
+    pub(crate) fn bytes(self, bytes: &[u8]) -> Self {
         let (words, rest) = bytes.as_chunks::<8>();
         let hash = words.iter().fold(self, |hash, word| hash.number(u64::from_le_bytes(*word)));
         // Assembled in a register: loading a word that was just stored bytewise stalls the CPU.
@@ -107,7 +107,7 @@ impl Hash {
         hash.number(last).number(bytes.len() as u64)
     }
 
-    pub(super) fn finish(self) -> u32 {
+    pub(crate) fn finish(self) -> u32 {
         (fold(self.0) >> 32) as u32
     }
 }
@@ -119,7 +119,7 @@ fn fold(word: u64) -> u64 {
 
 /// The occupied slots of a table. Allocation always takes the lowest free slot, so slot numbers depend only on
 /// the log and can be stored in checkpoints.
-pub(super) struct Slots {
+pub(crate) struct Slots {
     words: Vec<u64>,
     capacity: u32,
     taken: u32,
@@ -128,19 +128,19 @@ pub(super) struct Slots {
 }
 
 impl Slots {
-    pub(super) fn new(capacity: u32) -> Self {
+    pub(crate) fn new(capacity: u32) -> Self {
         Self { words: vec![0; (capacity as usize).div_ceil(64)], capacity, taken: 0, hint: 0 }
     }
 
-    pub(super) fn taken(&self) -> u32 {
+    pub(crate) fn taken(&self) -> u32 {
         self.taken
     }
 
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.taken == self.capacity
     }
 
-    pub(super) fn is_taken(&self, slot: u32) -> bool {
+    pub(crate) fn is_taken(&self, slot: u32) -> bool {
         self.words.get(slot as usize / 64).is_some_and(|word| word >> (slot % 64) & 1 == 1)
     }
 
@@ -148,8 +148,8 @@ impl Slots {
     ///
     /// # Panics
     /// If no slot is free, which is a bug in the caller.
-    pub(super) fn take(&mut self) -> u32 {
-        assert!(!self.is_full(), "a slot is taken from a table with room");
+    pub(crate) fn take(&mut self) -> u32 {
+        assert!(!self.is_full(), "a slot is taken from a table that is not full");
         while self.words[self.hint] == u64::MAX {
             self.hint += 1;
         }
@@ -159,7 +159,7 @@ impl Slots {
     }
 
     /// Takes the given slot. Returns false if it is out of range or occupied.
-    pub(super) fn take_at(&mut self, slot: u32) -> bool {
+    pub(crate) fn take_at(&mut self, slot: u32) -> bool {
         let free = slot < self.capacity && !self.is_taken(slot);
         if free {
             self.mark(slot);
@@ -167,7 +167,7 @@ impl Slots {
         free
     }
 
-    pub(super) fn release(&mut self, slot: u32) {
+    pub(crate) fn release(&mut self, slot: u32) {
         let word = slot as usize / 64;
         self.words[word] &= !(1 << (slot % 64));
         self.taken -= 1;
@@ -175,7 +175,7 @@ impl Slots {
     }
 
     /// Taken slots in ascending order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = u32> + '_ {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = u32> + '_ {
         self.words.iter().enumerate().flat_map(|(at, word)| {
             let mut left = *word;
             core::iter::from_fn(move || {
@@ -192,6 +192,14 @@ impl Slots {
         self.words[slot as usize / 64] |= 1 << (slot % 64);
         self.taken += 1;
     }
+}
+
+/// Writes an entry into its slot. A checkpoint may leave out free slots below it.
+pub(super) fn put_at<T: Copy>(table: &mut Vec<T>, slot: u32, entry: T) {
+    while table.len() <= slot as usize {
+        table.push(entry);
+    }
+    table[slot as usize] = entry;
 }
 
 #[cfg(test)]

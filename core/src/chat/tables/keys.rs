@@ -10,21 +10,18 @@
 //! ordered by their oldest key, finds the oldest key overall. Both heaps are O(log n) in the worst case,
 //! whatever keys clients choose. Their shapes differ between replicas, but the eviction order does not.
 //!
-//! Keys with [frozen timestamps](super::time_reset) are evicted in order of use. One that is dated by the wrong time
+//! Keys with frozen timestamps are evicted in order of use. One that is dated by the wrong time
 //! moves no horizon, which would refuse all correct keys, so like a key without a time it counts only while remembered.
 //!
-//! Keys, authors and the horizon are written through to the forest ([`super::tables`]). Heaps and indexes are
-//! rebuilt on restore.
+//! Keys, authors and the horizon are written through to the forest. Heaps and indexes are rebuilt on restore.
 
 use alloc::vec::Vec;
 
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::index::{Hash, Index, Slots};
-use super::names::UserName;
-use super::rooms::RoomId;
-use super::tables;
+use super::{Counters, Hash, Index, RoomId, Row as _, Slots, put_at};
+use crate::chat::names::UserName;
 use crate::errors::ErrorCode;
 use crate::prefetch::prefetch;
 use crate::shard::limits::Limits;
@@ -36,30 +33,26 @@ use crate::wire::entry::Digest;
 /// A key and its first result. The layout is the same in memory and in the table row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
-pub(super) struct Used {
-    pub(super) key: [u8; 16],
+pub(crate) struct KeyRow {
+    pub(crate) key: [u8; 16],
     /// The original message's salt. A retry through another edge has a different salt, so it is hashed with
     /// this one for comparison.
-    pub(super) salt: [u8; 16],
+    pub(crate) salt: [u8; 16],
     /// Salted digest of everything that must be equal in a retry.
-    pub(super) content: Digest,
-    pub(super) chain: Digest,
-    pub(super) op: U64,
-    pub(super) time: U64,
-    pub(super) seq: U64,
-    pub(super) index: U32,
-    pub(super) room: U32,
+    pub(crate) content: Digest,
+    pub(crate) chain: Digest,
+    pub(crate) op: U64,
+    pub(crate) time: U64,
+    pub(crate) seq: U64,
+    pub(crate) index: U32,
+    pub(crate) room: U32,
     /// Slot of the author, set by the table.
-    pub(super) author: U32,
+    pub(crate) author: U32,
 }
 
-/// Bytes of an encoded [`Used`].
-pub(super) const USED: usize = 132;
-const _: () = assert!(size_of::<Used>() == USED);
-
-impl Used {
+impl KeyRow {
     /// Whether the message was erased, which clears its salt and content digest.
-    pub(super) fn is_erased(&self) -> bool {
+    pub(crate) fn is_erased(&self) -> bool {
         self.content == Digest::ZERO
     }
 
@@ -75,9 +68,17 @@ impl Used {
     }
 }
 
+/// The stored part of an [`Author`].
+#[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct AuthorRow {
+    tenant: U32,
+    horizon: U64,
+    name: UserName,
+}
+
 /// Maximum lead of an accurate client clock over the shard's, in milliseconds.
 const AHEAD: u64 = 2_000;
-
 /// No slot.
 const NONE: u32 = u32::MAX;
 
@@ -95,7 +96,7 @@ struct Links {
 }
 
 impl Links {
-    fn alone(unix_ms: u64) -> Self {
+    fn unlinked(unix_ms: u64) -> Self {
         Self { unix_ms, left: NONE, right: NONE, left_rank: 0, right_rank: 0 }
     }
 
@@ -122,8 +123,8 @@ struct Author {
     place: u32,
 }
 
-pub(super) struct Dedup {
-    used: Vec<Used>,
+pub(crate) struct Dedup {
+    used: Vec<KeyRow>,
     links: Vec<Links>,
     index: Index,
     authors: Vec<Author>,
@@ -142,7 +143,7 @@ pub(super) struct Dedup {
 }
 
 impl Dedup {
-    pub(super) fn new(limits: &Limits, seed: u64) -> Self {
+    pub(crate) fn new(limits: &Limits, seed: u64) -> Self {
         let entries = limits.keys as usize;
         Self {
             used: Vec::with_capacity(entries),
@@ -161,16 +162,16 @@ impl Dedup {
         }
     }
 
-    pub(super) fn len(&self) -> u32 {
+    pub(crate) fn len(&self) -> u32 {
         self.used.len() as u32
     }
 
     /// Keys of any author older than this are rejected. Unix milliseconds.
-    pub(super) fn horizon(&self) -> u64 {
+    pub(crate) fn horizon(&self) -> u64 {
         self.horizon
     }
 
-    pub(super) fn set_frozen(&mut self, until: u64, latest: u64) {
+    pub(crate) fn set_frozen(&mut self, until: u64, latest: u64) {
         (self.frozen_until, self.latest) = (until, latest);
     }
 
@@ -180,17 +181,17 @@ impl Dedup {
     }
 
     /// What keys are evicted by, before their order of use.
-    fn eviction_time(&self, used: &Used) -> u64 {
+    fn eviction_time(&self, used: &KeyRow) -> u64 {
         if used.time.get() < self.frozen_until { 0 } else { used.unix_ms() }
     }
 
     /// Admits keys from `now` on again. Earlier ones that were refused stay refused, because their clients may have
     /// sent them again under a new key. Times are Unix milliseconds.
-    pub(super) fn set_horizons_back(&mut self, forest: &mut Forest, refused_before: u64, now: u64) {
+    pub(crate) fn set_horizons_back(&mut self, forest: &mut Forest, refused_before: u64, now: u64) {
         let latest = self.latest;
         let horizon = self.horizon.max(refused_before);
         self.horizon = if horizon > latest { now } else { horizon };
-        tables::put_horizon(forest, self.horizon);
+        Counters::at_mut(forest, 0).horizon.set(self.horizon);
         for slot in self.author_slots.iter() {
             if self.authors[slot as usize].horizon > latest {
                 self.authors[slot as usize].horizon = now;
@@ -206,7 +207,7 @@ impl Dedup {
     /// `Overloaded` instead. An author who has used up their share advances only their own horizon and is
     /// admitted, unless the key is more than [`AHEAD`] in the future: a few such authors could otherwise keep
     /// the table full of future keys and block all others.
-    pub(super) fn admit(&self, tenant: TenantId, name: &str, made: u64, now: u64) -> Result<(), ErrorCode> {
+    pub(crate) fn admit(&self, tenant: TenantId, name: &str, made: u64, now: u64) -> Result<(), ErrorCode> {
         let author = self.author(tenant, name);
         let own = author.map_or(0, |author| self.authors[author as usize].horizon);
         if made < own.max(self.horizon) {
@@ -216,7 +217,7 @@ impl Dedup {
     }
 
     /// Like [`Self::admit`] for a key without a time, to which no horizon applies.
-    pub(super) fn admit_opaque(&self, tenant: TenantId, name: &str, now: u64) -> Result<(), ErrorCode> {
+    pub(crate) fn admit_opaque(&self, tenant: TenantId, name: &str, now: u64) -> Result<(), ErrorCode> {
         self.has_space(self.author(tenant, name), now, now)
     }
 
@@ -230,43 +231,43 @@ impl Dedup {
     }
 
     /// The first result of this author's key in a room. Keys up to position `base` are of a deleted room.
-    pub(super) fn find(
+    pub(crate) fn find(
         &self,
         (room, base): (RoomId, u64),
         tenant: TenantId,
         name: &str,
         key: Key,
-    ) -> Option<&Used> {
+    ) -> Option<&KeyRow> {
         let author = self.author(tenant, name)?;
         self.find_slot((room, base), author, key).map(|slot| &self.used[slot as usize])
     }
 
-    /// Prefetches the author's index cell ([`super::ahead`]) and returns the author's hash.
-    pub(super) fn prefetch_author(&self, tenant: TenantId, name: &str) -> u32 {
+    /// Prefetches the author's index cell and returns the author's hash.
+    pub(crate) fn prefetch_author(&self, tenant: TenantId, name: &str) -> u32 {
         let hash = self.author_hash(tenant, name.as_bytes());
         self.author_index.prefetch(hash);
         hash
     }
 
     /// Prefetches the author that most likely has this hash, and the index cell of their key.
-    pub(super) fn prefetch_key(&self, room: RoomId, author_hash: u32, key: &Key) {
+    pub(crate) fn prefetch_key(&self, room: RoomId, author_hash: u32, key: &Key) {
         let Some(author) = self.author_index.guess(author_hash) else { return };
         prefetch(&self.authors[author as usize]);
         self.index.prefetch(self.hash(room, author, &key.0));
     }
 
     /// Prefetches the index cell of the key that this author's next publish would evict.
-    fn prefetch_leaving(&self, author: u32) {
+    fn prefetch_eviction(&self, author: u32) {
         let has_share = self.authors[author as usize].keys >= self.share;
         if has_share || self.len() == self.limit {
-            let loser = if has_share { author } else { self.by_age[0] };
-            let used = &self.used[self.oldest(loser) as usize];
-            self.index.prefetch(self.hash(used.room.get(), loser, &used.key));
+            let victim = if has_share { author } else { self.by_age[0] };
+            let used = &self.used[self.oldest(victim) as usize];
+            self.index.prefetch(self.hash(used.room.get(), victim, &used.key));
         }
     }
 
     /// Inserts a key that is not in the table, evicting the oldest one if necessary.
-    pub(super) fn insert(&mut self, forest: &mut Forest, tenant: TenantId, name: &str, mut used: Used) {
+    pub(crate) fn insert(&mut self, forest: &mut Forest, tenant: TenantId, name: &str, mut used: KeyRow) {
         let author = self.author(tenant, name);
         let over_share = author.filter(|author| self.authors[*author as usize].keys >= self.share);
         let slot = if let Some(author) = over_share {
@@ -280,13 +281,13 @@ impl Dedup {
             self.horizon = self.horizon.max(unix_ms + 1);
             if self.authors[author as usize].keys == 0 {
                 self.forget(author);
-                tables::clear(forest, tables::AUTHORS, author);
+                AuthorRow::clear(forest, author);
             }
-            tables::put_horizon(forest, self.horizon);
+            Counters::at_mut(forest, 0).horizon.set(self.horizon);
             slot
         } else {
             self.used.push(used);
-            self.links.push(Links::alone(self.eviction_time(&used)));
+            self.links.push(Links::unlinked(self.eviction_time(&used)));
             self.len() - 1
         };
         // The eviction may have removed the author.
@@ -299,33 +300,33 @@ impl Dedup {
         });
         used.author = author.into();
         self.used[slot as usize] = used;
-        tables::put_used(forest, slot, &used);
-        self.links[slot as usize] = Links::alone(self.eviction_time(&used));
+        used.put(forest, slot);
+        self.links[slot as usize] = Links::unlinked(self.eviction_time(&used));
         self.attach(slot);
-        self.prefetch_leaving(author);
+        self.prefetch_eviction(author);
     }
 
     /// Clears the salt and digest of an erased message, because together they could confirm a guess of its
     /// content. `name` is empty if the message was no longer readable; then all keys are scanned, which takes a
     /// few milliseconds.
-    pub(super) fn erase(
+    pub(crate) fn erase(
         &mut self,
         forest: &mut Forest,
         (room, seq): (RoomId, u64),
         (tenant, name): (TenantId, &str),
         key: Key,
     ) {
-        let is_its = |used: &Used| (used.room.get(), used.seq.get()) == (room, seq);
+        let is_target = |used: &KeyRow| (used.room.get(), used.seq.get()) == (room, seq);
         let slot = if name.is_empty() {
-            (0..).zip(&self.used).find(|(_, used)| is_its(used)).map(|(slot, _)| slot)
+            (0..).zip(&self.used).find(|(_, used)| is_target(used)).map(|(slot, _)| slot)
         } else {
             self.author(tenant, name).and_then(|author| self.find_slot((room, seq - 1), author, key))
         };
         let Some(slot) = slot else { return };
         let used = &mut self.used[slot as usize];
-        if is_its(used) {
+        if is_target(used) {
             (used.salt, used.content) = ([0; 16], Digest::ZERO);
-            tables::put_used(forest, slot, used);
+            used.put(forest, slot);
         }
     }
 
@@ -335,23 +336,23 @@ impl Dedup {
     }
 
     /// Restores the horizon from a checkpoint. Call before restoring authors and keys.
-    pub(super) fn restore_horizon(&mut self, horizon: u64) {
+    pub(crate) fn restore_horizon(&mut self, horizon: u64) {
         self.horizon = horizon;
     }
 
     /// Restores an author from a checkpoint, before their keys. Returns false if the row is invalid.
-    pub(super) fn restore_author(&mut self, slot: u32, tenant: TenantId, name: &str, horizon: u64) -> bool {
-        let Some(user) = UserName::new(name) else { return false };
+    pub(crate) fn restore_author(&mut self, slot: u32, row: &AuthorRow) -> bool {
+        let (tenant, Some(name)) = (TenantId(row.tenant.get()), row.name.checked()) else { return false };
         if self.author(tenant, name).is_some() || !self.author_slots.take_at(slot) {
             return false;
         }
-        self.put_author(slot, tenant, user, horizon);
+        self.put_author(slot, tenant, row.name, row.horizon.get());
         true
     }
 
     /// Restores a key from a checkpoint. Call in slot order, then call [`Self::finish_restore`]. Returns false
     /// if the row is invalid.
-    pub(super) fn restore_used(&mut self, used: Used, base: u64) -> bool {
+    pub(crate) fn restore_used(&mut self, used: KeyRow, base: u64) -> bool {
         let (room, author) = (used.room.get(), used.author.get());
         let possible = self.len() < self.limit
             && self.author_slots.is_taken(author)
@@ -359,7 +360,7 @@ impl Dedup {
             && (used.seq.get() <= base || self.find_slot((room, base), author, Key(used.key)).is_none());
         if possible {
             self.used.push(used);
-            self.links.push(Links::alone(self.eviction_time(&used)));
+            self.links.push(Links::unlinked(self.eviction_time(&used)));
             self.index.insert(self.hash(room, author, &used.key), self.len() - 1);
             self.authors[author as usize].keys += 1;
         }
@@ -368,7 +369,7 @@ impl Dedup {
 
     /// Builds every author's list in one pass. Returns false if an author has no keys and so could never be
     /// evicted.
-    pub(super) fn finish_restore(&mut self) -> bool {
+    pub(crate) fn finish_restore(&mut self) -> bool {
         let slots = (0..).zip(&self.used);
         let mut ages: Vec<(u32, u64, (u64, u32), u32)> = slots
             .map(|(slot, used)| (used.author.get(), self.eviction_time(used), used.order(), slot))
@@ -407,16 +408,12 @@ impl Dedup {
         self.author_index.insert(self.author_hash(tenant, name.as_bytes()), slot);
         let (first, last, root) = (NONE, NONE, NONE);
         let author = Author { tenant, name, horizon, keys: 0, first, last, root, place: NONE };
-        // A checkpoint may leave out free slots below this one.
-        while self.authors.len() <= slot as usize {
-            self.authors.push(author);
-        }
-        self.authors[slot as usize] = author;
+        put_at(&mut self.authors, slot, author);
     }
 
     fn write_author(&self, forest: &mut Forest, slot: u32) {
-        let Author { tenant, horizon, ref name, .. } = self.authors[slot as usize];
-        tables::put_author(forest, slot, tenant, horizon, name);
+        let Author { tenant, horizon, name, .. } = self.authors[slot as usize];
+        AuthorRow { tenant: tenant.0.into(), horizon: horizon.into(), name }.put(forest, slot);
     }
 
     /// Adds a stored key to the index and to its author's list, or to their heap if it is out of order.
@@ -443,7 +440,7 @@ impl Dedup {
             self.authors[author as usize].place = self.by_age.len() as u32;
             self.by_age.push(author);
         }
-        self.settle(author);
+        self.sift(author);
     }
 
     /// Removes the oldest key of an author. Returns its slot and time.
@@ -461,7 +458,7 @@ impl Dedup {
         let entry = &mut self.authors[author as usize];
         entry.keys -= 1;
         if entry.keys > 0 {
-            self.settle(author);
+            self.sift(author);
         } else {
             self.remove_from_author_heap(author);
         }
@@ -503,7 +500,7 @@ impl Dedup {
     }
 
     /// Sifts an author up or down the heap of authors after their oldest key changed.
-    fn settle(&mut self, author: u32) {
+    fn sift(&mut self, author: u32) {
         let mut at = self.authors[author as usize].place as usize;
         while at > 0 && self.is_older_author(author, self.by_age[(at - 1) / 2]) {
             self.set_place(at, self.by_age[(at - 1) / 2]);
@@ -529,7 +526,7 @@ impl Dedup {
         self.by_age.swap_remove(at);
         if let Some(moved) = self.by_age.get(at).copied() {
             self.authors[moved as usize].place = at as u32;
-            self.settle(moved);
+            self.sift(moved);
         }
     }
 
@@ -560,10 +557,10 @@ impl Dedup {
 #[cfg(test)]
 impl Dedup {
     /// Rewrites all rows, so that tests can compare them with the incrementally written ones.
-    pub(super) fn write_all(&self, forest: &mut Forest) {
-        tables::put_horizon(forest, self.horizon);
+    pub(crate) fn write_all(&self, forest: &mut Forest) {
+        Counters::at_mut(forest, 0).horizon.set(self.horizon);
         self.authors().for_each(|(slot, _)| self.write_author(forest, slot));
-        (0..).zip(&self.used).for_each(|(slot, used)| tables::put_used(forest, slot, used));
+        (0..).zip(&self.used).for_each(|(slot, used)| used.put(forest, slot));
     }
 }
 
@@ -578,24 +575,24 @@ mod tests {
 
     const NAMES: [&str; 12] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"];
 
-    fn used(unix_ms: u64, number: u64) -> Used {
+    fn used(unix_ms: u64, number: u64) -> KeyRow {
         let mut random = [0; 10];
         random[..8].copy_from_slice(&number.to_le_bytes());
         // No message has op 0, because an all-zero row is free. Three keys per op.
         let (op, index) = (U64::new(1 + number / 3), U32::new(number as u32 % 3));
-        Used { key: Key::new(unix_ms, random).0, op, index, seq: 1.into(), ..Used::new_zeroed() }
+        KeyRow { key: Key::new(unix_ms, random).0, op, index, seq: 1.into(), ..KeyRow::new_zeroed() }
     }
 
     proptest! {
         /// Compares the heaps, with a full table and many authors, against a linear-search model.
         #[test]
-        fn the_oldest_key_leaves_first(draws in prop::collection::vec((0usize..144, 0u64..300), 1..900)) {
+        fn the_oldest_key_leaves_first(inserts in prop::collection::vec((0usize..144, 0u64..300), 1..900)) {
             let limits = Limits { keys: 128, ..Limits::tiny() };
             let mut dedup = Dedup::new(&limits, 0);
             let mut forest = Forest::new(forest_shape(&limits, &LAYOUT));
             // Author, time and number of each key, by slot.
             let mut model: Vec<(usize, u64, u64)> = Vec::new();
-            for (number, (author, unix_ms)) in draws.into_iter().enumerate() {
+            for (number, (author, unix_ms)) in inserts.into_iter().enumerate() {
                 // Some authors write far more than others.
                 let (author, number) = (author.isqrt(), number as u64);
                 dedup.insert(&mut forest, TenantId(1), NAMES[author], used(unix_ms, number));
@@ -614,7 +611,7 @@ mod tests {
             for (slot, (author, unix_ms, number)) in model.into_iter().enumerate() {
                 let key = used(unix_ms, number);
                 prop_assert_eq!(dedup.used[slot].key, key.key);
-                let row = tables::used(&forest, slot as u32).unwrap();
+                let row = KeyRow::get(&forest, slot as u32).copied();
                 prop_assert_eq!(row, Some(dedup.used[slot]));
                 let found = dedup.find((0, 0), TenantId(1), NAMES[author], Key(key.key));
                 prop_assert_eq!(found.map(|found| found.key), Some(key.key));
@@ -624,10 +621,7 @@ mod tests {
             // After a restore the heaps have a different shape but evict the same keys.
             let mut other = Dedup::new(&limits, 7);
             other.restore_horizon(dedup.horizon);
-            for (slot, author) in dedup.authors() {
-                let name = core::str::from_utf8(author.name.as_bytes()).unwrap();
-                prop_assert!(other.restore_author(slot, author.tenant, name, author.horizon));
-            }
+            prop_assert!(AuthorRow::all(&forest).all(|(slot, row)| other.restore_author(slot, row)));
             prop_assert!(dedup.used.iter().all(|used| other.restore_used(*used, 0)));
             prop_assert!(other.finish_restore());
             for (number, author) in (1_000..1_200).zip((0..NAMES.len()).cycle()) {

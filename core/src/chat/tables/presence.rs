@@ -2,18 +2,32 @@
 //!
 //! Invariant: a user is present in a room while at least one edge session holds a *stay* for them. Subscribers
 //! see only the first session's enter and the last session's leave.
-//!
-//! People and stays are written through to the forest ([`super::tables`]).
 
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::index::{Hash, Index, Slots};
-use super::names::UserName;
-use super::rooms::RoomId;
-use super::tables;
+use zerocopy::little_endian::{U32, U64};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use super::{Hash, Index, RoomId, Row as _, Slots, put_at};
+use crate::chat::names::UserName;
 use crate::shard::limits::Limits;
 use crate::store::forest::Forest;
+
+#[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct PersonRow {
+    pub(crate) room: U32,
+    name: UserName,
+}
+
+#[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct StayRow {
+    /// The person's slot plus one, so that no stay is all zeros.
+    person: U32,
+    session: U64,
+}
 
 /// No slot.
 const NONE: u32 = u32::MAX;
@@ -40,7 +54,7 @@ struct Stay {
 
 /// The effect of an enter or a leave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Change {
+pub(crate) enum PresenceChange {
     /// The user became present or absent.
     User,
     /// The user's presence did not change, although a stay may have been added or removed.
@@ -49,7 +63,7 @@ pub(super) enum Change {
     Refused,
 }
 
-pub(super) struct Presence {
+pub(crate) struct Presence {
     people: Vec<Person>,
     people_slots: Slots,
     people_index: Index,
@@ -62,7 +76,7 @@ pub(super) struct Presence {
 }
 
 impl Presence {
-    pub(super) fn new(limits: &Limits, seed: u64) -> Self {
+    pub(crate) fn new(limits: &Limits, seed: u64) -> Self {
         Self {
             people: Vec::with_capacity(limits.present as usize),
             people_slots: Slots::new(limits.present),
@@ -75,33 +89,45 @@ impl Presence {
         }
     }
 
-    pub(super) fn enter(&mut self, forest: &mut Forest, room: RoomId, user: &str, session: u64) -> Change {
+    pub(crate) fn enter(
+        &mut self,
+        forest: &mut Forest,
+        room: RoomId,
+        user: &str,
+        session: u64,
+    ) -> PresenceChange {
         let known = self.person(room, user);
         if known.is_some_and(|person| self.stay(person, session).is_some()) {
-            return Change::Nothing;
+            return PresenceChange::Nothing;
         }
         let Some(name) = UserName::new(user).filter(|_| !self.stay_slots.is_full()) else {
-            return Change::Refused;
+            return PresenceChange::Refused;
         };
         let person = known.unwrap_or_else(|| {
             let slot = self.people_slots.take();
             self.put_person(slot, room, name);
-            tables::put_person(forest, slot, room, &name);
+            PersonRow { room: room.into(), name }.put(forest, slot);
             slot
         });
         let slot = self.stay_slots.take();
         self.put_stay(slot, person, session);
-        tables::put_stay(forest, slot, person, session);
-        if known.is_none() { Change::User } else { Change::Nothing }
+        StayRow { person: (person + 1).into(), session: session.into() }.put(forest, slot);
+        if known.is_none() { PresenceChange::User } else { PresenceChange::Nothing }
     }
 
-    pub(super) fn leave(&mut self, forest: &mut Forest, room: RoomId, user: &str, session: u64) -> Change {
+    pub(crate) fn leave(
+        &mut self,
+        forest: &mut Forest,
+        room: RoomId,
+        user: &str,
+        session: u64,
+    ) -> PresenceChange {
         let stay = self.person(room, user).and_then(|person| self.stay(person, session));
-        stay.map_or(Change::Nothing, |stay| self.end(forest, stay))
+        stay.map_or(PresenceChange::Nothing, |stay| self.end(forest, stay))
     }
 
     /// Ends all stays of a session in slot order, and calls `gone` for each user who becomes absent.
-    pub(super) fn close(
+    pub(crate) fn close(
         &mut self,
         forest: &mut Forest,
         session: u64,
@@ -111,7 +137,7 @@ impl Presence {
             let stay = self.stays[slot as usize];
             if stay.session == session && self.stay_slots.is_taken(slot) {
                 let Person { room, user, .. } = self.people[stay.person as usize];
-                if self.end(forest, slot) == Change::User {
+                if self.end(forest, slot) == PresenceChange::User {
                     gone(forest, room, user.as_str());
                 }
             }
@@ -119,25 +145,27 @@ impl Presence {
     }
 
     /// Ends all stays in a room in slot order, and calls `gone` for each user.
-    pub(super) fn clear(&mut self, forest: &mut Forest, room: RoomId, mut gone: impl FnMut(&str)) {
+    pub(crate) fn clear(&mut self, forest: &mut Forest, room: RoomId, mut gone: impl FnMut(&str)) {
         for slot in 0..self.stays.len() as u32 {
             if self.heads[room as usize] == NONE {
                 return;
             }
             let person = self.people[self.stays[slot as usize].person as usize];
-            if self.stay_slots.is_taken(slot) && person.room == room && self.end(forest, slot) == Change::User
+            if self.stay_slots.is_taken(slot)
+                && person.room == room
+                && self.end(forest, slot) == PresenceChange::User
             {
                 gone(person.user.as_str());
             }
         }
     }
 
-    pub(super) fn has(&self, room: RoomId, user: &str) -> bool {
+    pub(crate) fn has(&self, room: RoomId, user: &str) -> bool {
         self.person(room, user).is_some()
     }
 
     /// Users present in a room, in no particular order.
-    pub(super) fn in_room(&self, room: RoomId) -> impl Iterator<Item = &str> {
+    pub(crate) fn in_room(&self, room: RoomId) -> impl Iterator<Item = &str> {
         let person = |slot: u32| self.people.get(slot as usize);
         core::iter::successors(person(self.heads[room as usize]), move |now| person(now.next))
             .map(|person| person.user.as_str())
@@ -148,23 +176,24 @@ impl Presence {
         self.people_slots.iter().map(|slot| (slot, &self.people[slot as usize]))
     }
 
-    pub(super) fn stay_count(&self) -> u32 {
+    pub(crate) fn stay_count(&self) -> u32 {
         self.stay_slots.taken()
     }
 
     /// Restores a person from a checkpoint, before any stay. The room must exist. Returns false if the row is
     /// invalid.
-    pub(super) fn restore_person(&mut self, slot: u32, room: RoomId, user: &str) -> bool {
-        let Some(name) = UserName::new(user) else { return false };
+    pub(crate) fn restore_person(&mut self, slot: u32, row: &PersonRow) -> bool {
+        let (room, Some(user)) = (row.room.get(), row.name.checked()) else { return false };
         if self.person(room, user).is_some() || !self.people_slots.take_at(slot) {
             return false;
         }
-        self.put_person(slot, room, name);
+        self.put_person(slot, room, row.name);
         true
     }
 
     /// Restores a stay from a checkpoint. Returns false if the row is invalid.
-    pub(super) fn restore_stay(&mut self, slot: u32, person: u32, session: u64) -> bool {
+    pub(crate) fn restore_stay(&mut self, slot: u32, row: &StayRow) -> bool {
+        let (person, session) = (row.person.get().wrapping_sub(1), row.session.get());
         let possible = self.people_slots.is_taken(person)
             && self.stay(person, session).is_none()
             && self.stay_slots.take_at(slot);
@@ -175,7 +204,7 @@ impl Presence {
     }
 
     /// Whether every restored person has a stay. A person without one would never leave.
-    pub(super) fn is_restored(&self) -> bool {
+    pub(crate) fn is_restored(&self) -> bool {
         self.people().all(|(_, person)| person.sessions > 0)
     }
 
@@ -196,7 +225,7 @@ impl Presence {
     fn put_person(&mut self, slot: u32, room: RoomId, user: UserName) {
         let next = self.heads[room as usize];
         let person = Person { room, user, sessions: 0, next, previous: NONE };
-        put(&mut self.people, slot, person);
+        put_at(&mut self.people, slot, person);
         if let Some(next) = self.people.get_mut(next as usize) {
             next.previous = slot;
         }
@@ -205,23 +234,23 @@ impl Presence {
     }
 
     fn put_stay(&mut self, slot: u32, person: u32, session: u64) {
-        put(&mut self.stays, slot, Stay { person, session });
+        put_at(&mut self.stays, slot, Stay { person, session });
         self.stay_index.insert(self.stay_hash(person, session), slot);
         self.people[person as usize].sessions += 1;
     }
 
-    fn end(&mut self, forest: &mut Forest, slot: u32) -> Change {
+    fn end(&mut self, forest: &mut Forest, slot: u32) -> PresenceChange {
         let Stay { person, session } = self.stays[slot as usize];
         self.stay_index.remove(self.stay_hash(person, session), slot);
         self.stay_slots.release(slot);
-        tables::clear(forest, tables::STAYS, slot);
+        StayRow::clear(forest, slot);
         self.people[person as usize].sessions -= 1;
         if self.people[person as usize].sessions > 0 {
-            return Change::Nothing;
+            return PresenceChange::Nothing;
         }
         self.remove_person(person);
-        tables::clear(forest, tables::PEOPLE, person);
-        Change::User
+        PersonRow::clear(forest, person);
+        PresenceChange::User
     }
 
     fn remove_person(&mut self, slot: u32) {
@@ -249,21 +278,13 @@ impl Presence {
 #[cfg(test)]
 impl Presence {
     /// Rewrites all rows, so that tests can compare them with the incrementally written ones.
-    pub(super) fn write_all(&self, forest: &mut Forest) {
+    pub(crate) fn write_all(&self, forest: &mut Forest) {
         for (slot, person) in self.people() {
-            tables::put_person(forest, slot, person.room, &person.user);
+            PersonRow { room: person.room.into(), name: person.user }.put(forest, slot);
         }
         for slot in self.stay_slots.iter() {
             let Stay { person, session } = self.stays[slot as usize];
-            tables::put_stay(forest, slot, person, session);
+            StayRow { person: (person + 1).into(), session: session.into() }.put(forest, slot);
         }
     }
-}
-
-/// Writes an entry into its slot. A checkpoint may leave out free slots below it.
-fn put<T: Copy>(table: &mut Vec<T>, slot: u32, entry: T) {
-    while table.len() <= slot as usize {
-        table.push(entry);
-    }
-    table[slot as usize] = entry;
 }

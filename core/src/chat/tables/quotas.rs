@@ -7,14 +7,12 @@ use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::rows::Name;
-use crate::chat::rooms::RoomId;
-use crate::chat::{Chat, Turn};
-use crate::errors::ErrorCode;
+use super::{Name, RoomId};
+use crate::store::forest::Forest;
 use crate::types::TenantId;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::chat) enum Table {
+pub(crate) enum Table {
     Rooms,
     /// Counted against the creator of the room, who decides on its members.
     Members,
@@ -24,13 +22,27 @@ pub(in crate::chat) enum Table {
     Revocations,
 }
 
+impl Table {
+    pub(crate) fn size(self, forest: &Forest) -> u32 {
+        let sizes = super::capacity(forest);
+        match self {
+            Self::Rooms => sizes.rooms,
+            Self::Members => sizes.members,
+            Self::Annotations => sizes.annotations,
+            Self::Threads => sizes.threads,
+            Self::Present => sizes.present,
+            Self::Revocations => sizes.revocations,
+        }
+    }
+}
+
 type Counts = [u32; 6];
 
 /// The tenants that are counted without allocation.
 const TENANTS: usize = 64;
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(in crate::chat) struct Usage {
+pub(crate) struct QuotaUsage {
     /// Sorted by tenant.
     tenants: Vec<(TenantId, Counts)>,
     users: BTreeMap<(TenantId, Name), Counts>,
@@ -38,8 +50,8 @@ pub(in crate::chat) struct Usage {
     threads: Vec<u32>,
 }
 
-impl Usage {
-    pub(super) fn new(rooms: u32) -> Self {
+impl QuotaUsage {
+    pub(crate) fn new(rooms: u32) -> Self {
         Self {
             tenants: Vec::with_capacity(TENANTS),
             users: BTreeMap::new(),
@@ -52,7 +64,7 @@ impl Usage {
     }
 
     /// Counts rows in or out. An empty `user` counts for the tenant only.
-    pub(in crate::chat) fn add(&mut self, table: Table, tenant: TenantId, user: &str, rows: i32) {
+    pub(crate) fn add(&mut self, table: Table, tenant: TenantId, user: &str, rows: i32) {
         let change = |counts: &mut Counts| {
             let count = &mut counts[table as usize];
             *count = count.checked_add_signed(rows).expect("only rows that were counted are removed");
@@ -72,45 +84,32 @@ impl Usage {
         }
     }
 
-    pub(in crate::chat) fn tenants_with_rooms(&self) -> impl Iterator<Item = TenantId> {
+    pub(crate) fn tenants_with_rooms(&self) -> impl Iterator<Item = TenantId> {
         self.tenants.iter().filter(|(_, counts)| counts[Table::Rooms as usize] > 0).map(|(tenant, _)| *tenant)
     }
 
-    pub(in crate::chat) fn add_threads(&mut self, tenant: TenantId, room: RoomId, threads: i32) {
+    pub(crate) fn add_threads(&mut self, tenant: TenantId, room: RoomId, threads: i32) {
         self.threads[room as usize] = self.threads[room as usize].saturating_add_signed(threads);
         self.add(Table::Threads, tenant, "", threads);
     }
 
-    pub(super) fn forget_threads(&mut self, tenant: TenantId, room: RoomId) {
+    pub(crate) fn forget_threads(&mut self, tenant: TenantId, room: RoomId) {
         self.add_threads(tenant, room, -self.threads[room as usize].cast_signed());
     }
 
     /// The same usage without the tenants that have no rows, for comparison.
     #[cfg(test)]
-    pub(in crate::chat) fn trimmed(&self) -> Self {
+    pub(crate) fn trimmed(&self) -> Self {
         let tenants = self.tenants.clone().into_iter().filter(|(_, counts)| *counts != Counts::default());
         Self { tenants: tenants.collect(), users: self.users.clone(), threads: self.threads.clone() }
     }
-}
 
-impl Chat {
-    /// Checks that the tenant, and the user unless empty, may have `rows` more rows in a table.
-    pub(in crate::chat) fn check_quota(
-        &self,
-        turn: Turn,
-        (table, rows): (Table, u32),
-        tenant: TenantId,
-        user: &str,
-    ) -> Result<(), ErrorCode> {
-        let (usage, quotas) = (&self.managed.usage, turn.context.quotas);
-        let exceeds = |counts: Option<&Counts>, percent: u8| {
-            let used = u64::from(counts.map_or(0, |counts| counts[table as usize]));
-            used + u64::from(rows) > (u64::from(self.size_of(table)) * u64::from(percent)).div_ceil(100)
+    /// The rows of a table that count against a tenant, or against one of its users.
+    pub(crate) fn used(&self, table: Table, tenant: TenantId, user: Option<&str>) -> u32 {
+        let counts = match user {
+            Some(user) => self.users.get(&(tenant, Name::new(user))),
+            None => self.find(tenant).ok().map(|at| &self.tenants[at].1),
         };
-        let has_user_quota = quotas.user_percent > 0 && !user.is_empty() && !turn.context.is_admin;
-        let is_exceeded = (quotas.tenant_percent > 0
-            && exceeds(usage.find(tenant).ok().map(|at| &usage.tenants[at].1), quotas.tenant_percent))
-            || (has_user_quota && exceeds(usage.users.get(&(tenant, Name::new(user))), quotas.user_percent));
-        if is_exceeded { Err(ErrorCode::QuotaExceeded) } else { Ok(()) }
+        counts.map_or(0, |counts| counts[table as usize])
     }
 }

@@ -6,8 +6,7 @@
 
 use alloc::vec::Vec;
 
-use super::managed::{room_of, rows};
-use super::tables;
+use super::room_of;
 use crate::shard::limits::Limits;
 use crate::store::forest::Forest;
 use crate::store::history::record::{RECORD_HEAD, Record, State};
@@ -16,33 +15,33 @@ use crate::wire::codec::{Malformed, Reader};
 use crate::wire::entry::Digest;
 
 /// Maximum bytes of record metadata: op, index, key, kind, author, content type, and a reply's thread number.
-const META_MAX: usize = 8 + 4 + 16 + 1 + 1 + USER_NAME_MAX + 1 + CONTENT_TYPE_MAX + 8;
+const METADATA_MAX: usize = 8 + 4 + 16 + 1 + 1 + USER_NAME_MAX + 1 + CONTENT_TYPE_MAX + 8;
 const SALT: usize = 16;
-/// Maximum length of a content type in a record that counts other entries, so that it stays within [`META_MAX`].
-pub(super) const COUNTED_CONTENT_TYPE_MAX: usize = CONTENT_TYPE_MAX - 8;
+/// Maximum length of a content type in a record that counts other entries, so that it stays within [`METADATA_MAX`].
+pub(crate) const COUNTED_CONTENT_TYPE_MAX: usize = CONTENT_TYPE_MAX - 8;
 
 /// Maximum bytes of a record whose body has at most `body_max` bytes.
-pub(super) fn record_max(body_max: u32) -> u32 {
-    ((RECORD_HEAD + META_MAX + SALT) as u32).saturating_add(body_max)
+pub(crate) fn record_max(body_max: u32) -> u32 {
+    ((RECORD_HEAD + METADATA_MAX + SALT) as u32).saturating_add(body_max)
 }
 
 /// Preallocated buffers for encoding records.
-pub(super) struct Scratch {
+pub(crate) struct Scratch {
     meta: Vec<u8>,
     content: Vec<u8>,
 }
 
 impl Scratch {
-    pub(super) fn new(limits: &Limits) -> Self {
+    pub(crate) fn new(limits: &Limits) -> Self {
         Self {
-            meta: Vec::with_capacity(META_MAX),
+            meta: Vec::with_capacity(METADATA_MAX),
             content: Vec::with_capacity(SALT + limits.body_max as usize),
         }
     }
 
     /// Encodes an entry as the history record at this room number and position. `others` counts the room's entries
     /// so far that are not messages.
-    pub(super) fn record(
+    pub(crate) fn record(
         &mut self,
         (room, seq): (u32, u64),
         message: &MessageEvent<'_>,
@@ -81,7 +80,7 @@ impl Scratch {
 }
 
 /// The number of entries up to this one that are not messages. Zero if the record is invalid.
-pub(super) fn others(record: &Record<'_>) -> u64 {
+pub(crate) fn others(record: &Record<'_>) -> u64 {
     let mut meta = Reader::new(record.meta);
     let mut read = || {
         meta.take(8 + 4 + 16 + 1)?;
@@ -93,7 +92,7 @@ pub(super) fn others(record: &Record<'_>) -> u64 {
 }
 
 /// Decodes a history record into a message.
-pub(super) fn event<'a>(forest: &'a Forest, record: &Record<'a>) -> Result<MessageEvent<'a>, Malformed> {
+pub(crate) fn event<'a>(forest: &'a Forest, record: &Record<'a>) -> Result<MessageEvent<'a>, Malformed> {
     let mut meta = Reader::new(record.meta);
     let (op, index, key, kind) = (meta.u64()?, meta.u32()?, Key(meta.array()?), meta.u8()?);
     let (author, content_type) = (meta.short_str()?, meta.short_str()?);
@@ -115,12 +114,12 @@ pub(super) fn event<'a>(forest: &'a Forest, record: &Record<'a>) -> Result<Messa
         State::Anchor => return Err(Malformed),
     };
     let id = room_of(forest, record.room).ok_or(Malformed)?;
-    let room = tables::room(forest, id);
+    let room = super::room(forest, id);
     Ok(MessageEvent {
         tenant: room.tenant,
-        room: tables::room_name(forest, id),
+        room: super::room_name(forest, id),
         epoch: room.epoch,
-        seq: record.seq.checked_sub(rows::base(forest, id)).ok_or(Malformed)?,
+        seq: record.seq.checked_sub(super::base(forest, id)).ok_or(Malformed)?,
         op,
         index,
         time: record.time,

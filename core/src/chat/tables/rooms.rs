@@ -1,34 +1,48 @@
-//! The index of rooms by tenant and name.
+//! The rows of rooms, and their index by tenant and name.
 //!
-//! Invariant: a room's sequences run from 1 without gaps. Tables hold them as [positions](super::managed).
+//! Invariant: a room's sequences run from 1 without gaps. Tables hold them as [positions](super).
 //!
-//! A shard has many rooms and most are idle, so a room's state is kept only in forest rows ([`super::tables`]).
-//! The forest also tracks which of its messages are retained.
+//! A shard has many rooms and most are idle, so a room's state has no copy in memory.
 
 use alloc::collections::BTreeSet;
 
-use super::index::{Hash, Index};
-use super::tables;
+use zerocopy::little_endian::{U32, U64};
+use zerocopy::{FromBytes, FromZeros as _, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use super::{Hash, Index, Mark, NAMES, Name, RETENTION, ROOMS, RULES, Row as _, Text, require};
+use crate::prefetch::prefetch;
+use crate::shard::limits::Limits;
 use crate::store::forest::Forest;
+use crate::store::sector::is_zero;
 use crate::types::TenantId;
+use crate::wire::chat::ROOM_NAME_MAX;
+use crate::wire::codec::{Malformed, Reader};
 use crate::wire::entry::Digest;
+use crate::wire::rooms::{META_MAX, RoomKind, TITLE_MAX};
+
+/// Tenant, epoch, head and chain of a room.
+const ROOM_HEAD: usize = 4 + 8 + 8 + 32;
+/// `ROOM_HEAD` plus the end offset of the room's name in `NAMES`. A name starts where the previous one ends.
+pub(super) const ROOM: usize = ROOM_HEAD + 4;
+/// `ROOM_HEAD` plus the name itself, for shards whose limits have no name table.
+pub(super) const ROOM_WITH_NAME: usize = ROOM_HEAD + 1 + ROOM_NAME_MAX;
 
 /// A room's slot. A new room takes the lowest one that a deleted room has left, or else the next.
-pub(super) type RoomId = u32;
+pub(crate) type RoomId = u32;
 
 /// A room's state, without its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Room {
-    pub(super) tenant: TenantId,
+pub(crate) struct Room {
+    pub(crate) tenant: TenantId,
     /// The op that created it.
-    pub(super) epoch: u64,
+    pub(crate) epoch: u64,
     /// Position of the newest entry, or the base if there is none.
-    pub(super) head: u64,
+    pub(crate) head: u64,
     /// Chain value at `head`.
-    pub(super) chain: Digest,
+    pub(crate) chain: Digest,
 }
 
-pub(super) struct Rooms {
+pub(crate) struct Rooms {
     /// The number of slots that have ever been used, and those among them whose room was deleted.
     len: u32,
     free: BTreeSet<RoomId>,
@@ -38,62 +52,61 @@ pub(super) struct Rooms {
 }
 
 impl Rooms {
-    pub(super) fn new(limit: u32, seed: u64) -> Self {
+    pub(crate) fn new(limit: u32, seed: u64) -> Self {
         Self { len: 0, free: BTreeSet::new(), index: Index::new(limit), seed, limit }
     }
 
-    pub(super) fn len(&self) -> u32 {
+    pub(crate) fn len(&self) -> u32 {
         self.len
     }
 
     /// The rooms that exist.
-    pub(super) fn iter(&self) -> impl Iterator<Item = RoomId> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = RoomId> {
         (0..self.len).filter(|id| !self.free.contains(id))
     }
 
-    pub(super) fn count(&self) -> u32 {
+    pub(crate) fn count(&self) -> u32 {
         self.len - self.free.len() as u32
     }
 
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.count() == self.limit
     }
 
-    pub(super) fn find(&self, forest: &Forest, tenant: TenantId, name: &str) -> Option<RoomId> {
+    pub(crate) fn find(&self, forest: &Forest, tenant: TenantId, name: &str) -> Option<RoomId> {
         self.index.find(self.hash(tenant, name.as_bytes()), |id| {
-            tables::room(forest, id).tenant == tenant
-                && tables::room_name_bytes(forest, id) == Some(name.as_bytes())
+            room(forest, id).tenant == tenant && room_name_bytes(forest, id) == Some(name.as_bytes())
         })
     }
 
-    /// Prefetches the room's index cell ([`super::ahead`]) and returns its hash.
-    pub(super) fn prefetch(&self, tenant: TenantId, name: &str) -> u32 {
+    /// Prefetches the room's index cell and returns its hash.
+    pub(crate) fn prefetch(&self, tenant: TenantId, name: &str) -> u32 {
         let hash = self.hash(tenant, name.as_bytes());
         self.index.prefetch(hash);
         hash
     }
 
     /// The room that most likely has this hash.
-    pub(super) fn guess(&self, hash: u32) -> Option<RoomId> {
+    pub(crate) fn guess(&self, hash: u32) -> Option<RoomId> {
         self.index.guess(hash)
     }
 
     /// Indexes a new room. The caller writes its rows, and guarantees that the name is valid and new and that the
     /// table is not full.
-    pub(super) fn add(&mut self, tenant: TenantId, name: &str) -> RoomId {
+    pub(crate) fn add(&mut self, tenant: TenantId, name: &str) -> RoomId {
         let id = self.free.pop_first().unwrap_or(self.len);
         self.index.insert(self.hash(tenant, name.as_bytes()), id);
         self.len = self.len.max(id + 1);
         id
     }
 
-    pub(super) fn remove(&mut self, tenant: TenantId, name: &str, id: RoomId) {
+    pub(crate) fn remove(&mut self, tenant: TenantId, name: &str, id: RoomId) {
         self.index.remove(self.hash(tenant, name.as_bytes()), id);
         self.free.insert(id);
     }
 
     /// Restores the next slot from a checkpoint, with its room unless that was deleted.
-    pub(super) fn restore(&mut self, room: Option<(TenantId, &str)>) {
+    pub(crate) fn restore(&mut self, room: Option<(TenantId, &str)>) {
         match room {
             Some((tenant, name)) => self.index.insert(self.hash(tenant, name.as_bytes()), self.len),
             None => drop(self.free.insert(self.len)),
@@ -104,4 +117,229 @@ impl Rooms {
     fn hash(&self, tenant: TenantId, name: &[u8]) -> u32 {
         Hash::new(self.seed).number(u64::from(tenant.0)).bytes(name).finish()
     }
+}
+
+/// Reads an existing room.
+pub(crate) fn room(forest: &Forest, id: u32) -> Room {
+    let mut row = Reader::new(forest.slot(ROOMS, id));
+    let mut read = || {
+        let (tenant, epoch, head) = (TenantId(row.u32()?), row.u64()?, row.u64()?);
+        Ok::<_, Malformed>(Room { tenant, epoch, head, chain: Digest(row.array()?) })
+    };
+    read().expect("rows have the size of their table")
+}
+
+/// Writes a new room to row `id`. All earlier rooms must have been written.
+pub(crate) fn put_room(forest: &mut Forest, id: u32, room: &Room, name: &[u8]) {
+    let begins = name_ends_before(forest, id);
+    put_nameless_room(forest, id, room);
+    let rest = &mut forest.slot_mut(ROOMS, id)[ROOM_HEAD..];
+    if rest.len() > ROOM - ROOM_HEAD {
+        rest.fill(0);
+        rest[0] = u8::try_from(name.len()).expect("names are short");
+        rest[1..=name.len()].copy_from_slice(name);
+    } else {
+        rest.copy_from_slice(&((begins + name.len()) as u32).to_le_bytes());
+        put_names(forest, begins, name);
+    }
+}
+
+fn put_names(forest: &mut Forest, mut at: usize, mut left: &[u8]) {
+    let page = forest.slot(NAMES, 0).len();
+    while !left.is_empty() {
+        let (now, later) = left.split_at(left.len().min(page - at % page));
+        forest.slot_mut(NAMES, (at / page) as u32)[at % page..][..now.len()].copy_from_slice(now);
+        (at, left) = (at + now.len(), later);
+    }
+}
+
+/// Writes a room's row but for the name, or the end of its name, which the next room's name needs.
+pub(crate) fn put_nameless_room(forest: &mut Forest, id: u32, room: &Room) {
+    let row = forest.slot_mut(ROOMS, id);
+    row[..4].copy_from_slice(&room.tenant.0.to_le_bytes());
+    row[4..12].copy_from_slice(&room.epoch.to_le_bytes());
+    put_head(forest, id, room.head, &room.chain);
+}
+
+/// Overwrites the name that `put_room` wrote with zeros.
+pub(crate) fn blank_name(forest: &mut Forest, id: u32) {
+    let len = room_name(forest, id).len();
+    if forest.slot(ROOMS, id).len() == ROOM {
+        put_names(forest, name_ends_before(forest, id), &[0; ROOM_NAME_MAX][..len]);
+    } else {
+        forest.slot_mut(ROOMS, id)[ROOM_HEAD..].fill(0);
+    }
+}
+
+/// Updates a room's head and chain value after a message is appended.
+pub(crate) fn put_head(forest: &mut Forest, id: u32, head: u64, chain: &Digest) {
+    let row = &mut forest.slot_mut(ROOMS, id)[4 + 8..ROOM_HEAD];
+    row[..8].copy_from_slice(&head.to_le_bytes());
+    row[8..].copy_from_slice(&chain.0);
+}
+
+/// The offset in `NAMES` where the names of the rooms before `id` end.
+fn name_ends_before(forest: &Forest, id: u32) -> usize {
+    let Some(before) = id.checked_sub(1) else { return 0 };
+    let end = forest.slot(ROOMS, before)[ROOM_HEAD..].first_chunk();
+    end.map_or(0, |end| u32::from_le_bytes(*end) as usize)
+}
+
+/// A room's name, or `None` if the row is invalid.
+pub(crate) fn room_name_bytes(forest: &Forest, id: u32) -> Option<&[u8]> {
+    if details(forest, id).has(RENAMED) {
+        return Some(Origin::at(forest, id).name.bytes());
+    }
+    let (_, name) = forest.slot(ROOMS, id).split_at(ROOM_HEAD);
+    match name.first_chunk() {
+        Some(end) if name.len() == ROOM - ROOM_HEAD => {
+            let names = name_ends_before(forest, id)..u32::from_le_bytes(*end) as usize;
+            forest.table(NAMES).get(names)
+        }
+        _ => name[1..].get(..name[0].into()),
+    }
+}
+
+/// The name of an existing room.
+pub(crate) fn room_name(forest: &Forest, id: u32) -> &str {
+    let name = room_name_bytes(forest, id).and_then(|name| core::str::from_utf8(name).ok());
+    name.expect("names are checked where they come from")
+}
+
+/// Whether the name table is all zeros after the names of the first `rooms` rooms.
+pub(crate) fn is_blank_behind_names(forest: &Forest, rooms: u32) -> bool {
+    let end = name_ends_before(forest, rooms);
+    let mut rest = forest.used_slots(NAMES).map(|slot| {
+        let page = forest.slot(NAMES, slot);
+        &page[end.saturating_sub(slot as usize * page.len()).min(page.len())..]
+    });
+    rest.all(is_zero)
+}
+
+/// Validates and reads a room and its name from a checkpoint. Returns `None` if the slot is free. All earlier
+/// rooms must have been validated.
+pub(crate) fn checked_room(forest: &Forest, id: u32) -> Result<Option<(Room, &str)>, Malformed> {
+    let Some(row) = Some(forest.slot(ROOMS, id)).filter(|row| !is_zero(row)) else { return Ok(None) };
+    let name = room_name_bytes(forest, id).ok_or(Malformed)?;
+    if row.len() == ROOM_WITH_NAME && !details(forest, id).has(RENAMED) {
+        require(is_zero(&row[ROOM_HEAD + 1 + name.len()..]))?;
+    }
+    Ok(Some((room(forest, id), core::str::from_utf8(name).map_err(|_| Malformed)?)))
+}
+
+/// Prefetches what a publish reads: the room's row, the start of its name, its rules and its
+/// newest mark.
+pub(crate) fn prefetch_room(forest: &Forest, id: u32, limits: &Limits) {
+    prefetch(forest.slot(ROOMS, id));
+    prefetch(&forest.slot(ROOMS, id.saturating_sub(1))[ROOM_HEAD..ROOM]);
+    if limits.marks > 0 {
+        prefetch(&forest.slot(RETENTION, id)[..RULES + size_of::<Mark>()]);
+    }
+    if forest.slots(Details::TABLE) > 0 {
+        prefetch(forest.slot(Details::TABLE, id));
+    }
+}
+
+/// The room allows no edit, erasure, retention or deletion.
+pub(crate) const IMMUTABLE: u8 = 1;
+/// The slot has no room.
+pub(crate) const DELETED: u8 = 2;
+/// The room's name is in its [`Origin`].
+pub(crate) const RENAMED: u8 = 4;
+/// Entries are removed once every member has read them.
+pub(crate) const UNTIL_READ: u8 = 8;
+/// The room's [`SettingsRow`] have a limit in bytes.
+pub(crate) const BY_BYTES: u8 = 16;
+pub(crate) const ALL_FLAGS: u8 = 31;
+
+/// A room's second row. All zeros is an open room that has only messages.
+#[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct Details {
+    pub(crate) kind: u8,
+    pub(crate) flags: u8,
+    /// The slot of its [`SettingsRow`] plus one, or zero.
+    pub(crate) settings: U32,
+    /// The number of its [`MemberRow`] rows.
+    pub(crate) members: U32,
+    pub(crate) slow_s: U32,
+    /// The last position of the slot's previous room.
+    pub(crate) base: U64,
+    /// The number of its entries that are not messages.
+    pub(crate) others: U64,
+    /// The position and time of its last message. They are kept only while it has members.
+    pub(crate) last_message: U64,
+    pub(crate) last_time: U64,
+    /// The position of its last erasure entry.
+    pub(crate) last_erasure: U64,
+}
+
+impl Details {
+    /// The row of a slot whose room ended at position `head`.
+    pub(crate) fn deleted(head: u64) -> Self {
+        Self { flags: DELETED | RENAMED, base: head.into(), ..Self::new_zeroed() }
+    }
+
+    pub(crate) fn has(&self, flag: u8) -> bool {
+        self.flags & flag != 0
+    }
+
+    pub(crate) fn set(&mut self, flag: u8, is_on: bool) {
+        self.flags = if is_on { self.flags | flag } else { self.flags & !flag };
+    }
+
+    pub(crate) fn kind(&self) -> RoomKind {
+        RoomKind::from_code(self.kind).unwrap_or(RoomKind::Private)
+    }
+}
+
+#[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct Origin {
+    /// The name of a room that the packed table of names cannot hold: its slot is reused or was added.
+    pub(crate) name: Text<ROOM_NAME_MAX>,
+    /// The user whose quota the room and its members count against, if any.
+    pub(crate) creator: Name,
+}
+
+/// The number of chunks into which retention by bytes divides a room.
+pub(crate) const CHUNKS: usize = 8;
+
+#[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct Chunk {
+    /// Its first position. Zero if it is unused.
+    pub(crate) from: U64,
+    pub(crate) bytes: U64,
+}
+
+#[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct SettingsRow {
+    /// The room plus one.
+    pub(crate) room: U32,
+    pub(crate) retain_bytes: U64,
+    /// Newest first.
+    pub(crate) chunks: [Chunk; CHUNKS],
+    pub(crate) title: Text<TITLE_MAX>,
+    pub(crate) meta: Text<META_MAX>,
+}
+
+/// A room's details, also in a shard without that table.
+pub(crate) fn details(forest: &Forest, id: u32) -> Details {
+    if forest.slots(Details::TABLE) > 0 { *Details::at(forest, id) } else { Details::new_zeroed() }
+}
+
+/// What is subtracted from a room's positions to get its sequences.
+pub(crate) fn base(forest: &Forest, id: u32) -> u64 {
+    details(forest, id).base.get()
+}
+
+pub(crate) fn settings(forest: &Forest, id: u32) -> Option<&SettingsRow> {
+    details(forest, id).settings.get().checked_sub(1).map(|slot| SettingsRow::at(forest, slot))
+}
+
+/// The user whose quota a room counts against, or the empty name.
+pub(crate) fn creator(forest: &Forest, id: u32) -> Name {
+    if forest.slots(Origin::TABLE) > 0 { Origin::at(forest, id).creator } else { Name::new_zeroed() }
 }

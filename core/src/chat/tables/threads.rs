@@ -16,21 +16,14 @@
 //! A thread is deleted once retention has removed its last reply. Each publish sweeps two thread slots, round
 //! robin, so that lanes are freed promptly.
 
-use alloc::vec::Vec;
-
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::index::{Hash, Index, Slots};
-use super::managed::{Table, Usage, lane, number, rows};
-use super::rooms::RoomId;
-use super::{Chat, Turn, tables};
-use crate::errors::ErrorCode;
+use super::{Hash, Index, QuotaUsage, RoomId, Row as _, Slots, lane, number, require};
 use crate::shard::limits::Limits;
 use crate::store::forest::Forest;
 use crate::store::history::record::{Record, State};
-use crate::wire::chat::{KIND_MESSAGE, MessageEvent};
-use crate::wire::codec::Malformed;
+use crate::wire::codec::{Malformed, Reader};
 use crate::wire::entry::Digest;
 
 /// Thread slots swept per publish.
@@ -39,27 +32,31 @@ const SWEEP_STEPS: u32 = 2;
 /// The row of a thread that has replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
-pub(super) struct ThreadRow {
-    pub(super) room: U32,
-    pub(super) parent: U64,
+pub(crate) struct ThreadRow {
+    pub(crate) room: U32,
+    pub(crate) parent: U64,
     /// Offset in the lane: the n-th reply is record `base + n`.
-    pub(super) base: U64,
+    pub(crate) base: U64,
     /// Total number of replies, including those that retention removed.
-    pub(super) count: U64,
+    pub(crate) count: U64,
     /// Room sequence of the last reply.
-    pub(super) last: U64,
+    pub(crate) last: U64,
     /// A reply's number and room sequence. Once retention removes that reply, the lane is cut just after it.
-    pub(super) mark: U64,
-    pub(super) mark_seq: U64,
+    pub(crate) mark: U64,
+    pub(crate) mark_seq: U64,
 }
 
-/// Bytes of a row.
-pub(super) const THREAD: usize = 52;
-const _: () = assert!(size_of::<ThreadRow>() == THREAD);
-
 impl ThreadRow {
+    /// Counts the thread in or out of its tenant's usage, unless its room was deleted.
+    pub(crate) fn count_usage(&self, forest: &Forest, usage: &mut QuotaUsage, change: i32) {
+        let room = self.room.get();
+        if self.last.get() > super::base(forest, room) {
+            usage.add_threads(super::room(forest, room).tenant, room, change);
+        }
+    }
+
     /// Whether this row is valid for a room with this head.
-    pub(super) fn is_possible(&self, head: u64) -> bool {
+    pub(crate) fn is_possible(&self, head: u64) -> bool {
         let (parent, last, count) = (self.parent.get(), self.last.get(), self.count.get());
         let ends = self.base.get().checked_add(count).is_some_and(|end| end < u64::MAX / 2);
         ends && (1..last).contains(&parent)
@@ -71,34 +68,35 @@ impl ThreadRow {
 }
 
 /// The in-memory index of threads by room and parent.
-pub(super) struct Threads {
-    slots: Slots,
+pub(crate) struct Threads {
+    pub(crate) slots: Slots,
     index: Index,
     limit: u32,
     seed: u64,
 }
 
 impl Threads {
-    pub(super) fn new(limits: &Limits, seed: u64) -> Self {
+    pub(crate) fn new(limits: &Limits, seed: u64) -> Self {
         let limit = limits.threads;
         Self { slots: Slots::new(limit), index: Index::new(limit), limit, seed }
     }
 
-    pub(super) fn len(&self) -> u32 {
+    pub(crate) fn len(&self) -> u32 {
         self.slots.taken()
     }
 
     /// The thread under this parent, if it has replies.
-    pub(super) fn find(&self, forest: &Forest, room: RoomId, parent: u64) -> Option<(u32, ThreadRow)> {
+    pub(crate) fn find(&self, forest: &Forest, room: RoomId, parent: u64) -> Option<(u32, ThreadRow)> {
         let is = |slot| {
-            row(forest, slot).is_some_and(|thread| (thread.room.get(), thread.parent.get()) == (room, parent))
+            ThreadRow::get(forest, slot)
+                .is_some_and(|thread| (thread.room.get(), thread.parent.get()) == (room, parent))
         };
         let slot = self.index.find(self.hash(room, parent), is)?;
-        Some((slot, row(forest, slot)?))
+        Some((slot, ThreadRow::get(forest, slot).copied()?))
     }
 
     /// Restores a thread from a checkpoint. Returns false if the row is invalid.
-    pub(super) fn restore(&mut self, slot: u32, room: RoomId, parent: u64, forest: &Forest) -> bool {
+    pub(crate) fn restore(&mut self, slot: u32, room: RoomId, parent: u64, forest: &Forest) -> bool {
         if self.find(forest, room, parent).is_some() || !self.slots.take_at(slot) {
             return false;
         }
@@ -107,7 +105,7 @@ impl Threads {
     }
 
     /// Numbers the next reply to a message. The caller has checked that a new thread has a slot.
-    fn reply(
+    pub(crate) fn reply(
         &mut self,
         forest: &mut Forest,
         room: RoomId,
@@ -125,60 +123,56 @@ impl Threads {
         });
         thread.count += 1;
         thread.last = seq.into();
-        tables::put_thread(forest, slot, &thread);
-        forest.append(&entry(
-            lane(forest, slot),
-            thread.base.get() + thread.count.get(),
-            time,
-            &seq.to_le_bytes(),
-        ));
+        thread.put(forest, slot);
+        let number = thread.base.get() + thread.count.get();
+        forest.append(&lane_record(lane(forest, slot), number, time, &seq.to_le_bytes()));
         thread
     }
 
     /// Sweeps the next thread slots: cuts expired replies from their lanes, and deletes threads with none left.
-    fn tidy(&mut self, forest: &mut Forest, usage: &mut Usage) {
+    pub(crate) fn sweep(&mut self, forest: &mut Forest, usage: &mut QuotaUsage) {
         if self.slots.taken() == 0 {
             return;
         }
-        let mut hand = tables::hand(forest, self.limit).unwrap_or(0);
+        let mut hand = hand(forest, self.limit).unwrap_or(0);
         for _ in 0..SWEEP_STEPS {
-            self.tidy_one(forest, usage, hand);
+            self.sweep_slot(forest, usage, hand);
             hand = if hand + 1 < self.limit { hand + 1 } else { 0 };
         }
-        tables::put_hand(forest, self.limit, hand);
+        put_hand(forest, self.limit, hand);
     }
 
-    fn tidy_one(&mut self, forest: &mut Forest, usage: &mut Usage, slot: u32) {
-        let Some(mut thread) = row(forest, slot) else { return };
+    fn sweep_slot(&mut self, forest: &mut Forest, usage: &mut QuotaUsage, slot: u32) {
+        let Some(mut thread) = ThreadRow::get(forest, slot).copied() else { return };
         let (room, parent, base) = (thread.room.get(), thread.parent.get(), thread.base.get());
         let first = forest.first(number(forest, room));
         if thread.last.get() < first {
-            count(forest, usage, &thread, -1);
+            thread.count_usage(forest, usage, -1);
             forest.cut(lane(forest, slot), base + thread.count.get() + 1);
             self.index.remove(self.hash(room, parent), slot);
             self.slots.release(slot);
-            tables::clear(forest, tables::THREADS, slot);
+            ThreadRow::clear(forest, slot);
         } else if thread.mark_seq.get() < first {
             forest.cut(lane(forest, slot), base + thread.mark.get() + 1);
             (thread.mark, thread.mark_seq) = (thread.count, thread.last);
-            tables::put_thread(forest, slot, &thread);
+            thread.put(forest, slot);
         }
     }
 
     /// Rewrites all thread rows and lane cuts for comparison in tests, asserting that each thread is indexed.
     #[cfg(test)]
-    pub(super) fn write_all(&self, forest: &Forest, into: &mut Forest) {
+    pub(crate) fn write_all(&self, forest: &Forest, into: &mut Forest) {
         for slot in 0..self.limit {
             into.cut(lane(forest, slot), forest.first(lane(forest, slot)));
         }
         for slot in self.slots.iter() {
-            let thread = row(forest, slot).expect("a thread has a row");
+            let thread = ThreadRow::get(forest, slot).copied().expect("a thread has a row");
             let found = self.find(forest, thread.room.get(), thread.parent.get());
             assert_eq!(found, Some((slot, thread)));
-            tables::put_thread(into, slot, &thread);
+            thread.put(into, slot);
         }
         if self.limit > 0 {
-            tables::put_hand(into, self.limit, tables::hand(forest, self.limit).expect("a number"));
+            put_hand(into, self.limit, hand(forest, self.limit).expect("a number"));
         }
     }
 
@@ -187,20 +181,8 @@ impl Threads {
     }
 }
 
-fn row(forest: &Forest, slot: u32) -> Option<ThreadRow> {
-    tables::thread(forest, slot).expect("rows have the size of their table")
-}
-
-/// Counts a thread in or out of its tenant's usage, unless its room was deleted.
-pub(super) fn count(forest: &Forest, usage: &mut Usage, thread: &ThreadRow, change: i32) {
-    let room = thread.room.get();
-    if thread.last.get() > rows::base(forest, room) {
-        usage.add_threads(tables::room(forest, room).tenant, room, change);
-    }
-}
-
 /// The lane record of a reply.
-fn entry(lane: u32, number: u64, time: u64, seq: &[u8]) -> Record<'_> {
+fn lane_record(lane: u32, number: u64, time: u64, seq: &[u8]) -> Record<'_> {
     Record {
         room: lane,
         seq: number,
@@ -214,60 +196,18 @@ fn entry(lane: u32, number: u64, time: u64, seq: &[u8]) -> Record<'_> {
 }
 
 /// The room sequence that a lane record points to.
-pub(super) fn named(record: &Record<'_>) -> Result<u64, Malformed> {
+pub(crate) fn reply_position(record: &Record<'_>) -> Result<u64, Malformed> {
     let seq = record.content.try_into().map(u64::from_le_bytes).map_err(|_| Malformed)?;
     if record.state == State::Whole && record.meta.is_empty() { Ok(seq) } else { Err(Malformed) }
 }
 
-impl Chat {
-    /// Checks whether a new message may reply to `parent`.
-    pub(super) fn check_parent(&self, turn: Turn, id: RoomId, parent: u64) -> Result<(), ErrorCode> {
-        if parent == 0 {
-            return Ok(());
-        }
-        let (room, parent) =
-            (tables::room(&self.forest, id), parent.saturating_add(rows::base(&self.forest, id)));
-        if !(self.first(id)..=room.head).contains(&parent) {
-            return Err(ErrorCode::ParentUnknown);
-        }
-        if self.threads.find(&self.forest, id, parent).is_some() {
-            return Ok(());
-        }
-        if self.threads.slots.is_full() {
-            return Err(ErrorCode::TooManyThreads);
-        }
-        self.check_quota(turn, (Table::Threads, 1), room.tenant, "")
-    }
+/// The next thread slot to sweep. It is stored in the row after the last thread's.
+pub(crate) fn hand(forest: &Forest, limit: u32) -> Result<u32, Malformed> {
+    let mut row = Reader::new(forest.slot(ThreadRow::TABLE, limit));
+    let hand = row.u32()?;
+    require(row.rest().iter().all(|byte| *byte == 0)).map(|()| hand)
+}
 
-    /// Adds a message to its parent's thread and returns its reply number, or zero if it is not a reply.
-    pub(super) fn reply(&mut self, turn: Turn, id: RoomId, message: &MessageEvent<'_>) -> u64 {
-        if message.parent == 0 || message.kind != KIND_MESSAGE {
-            return 0;
-        }
-        let base = rows::base(&self.forest, id);
-        let place = (base + message.seq, turn.time);
-        let thread = self.threads.reply(&mut self.forest, id, base + message.parent, place);
-        if thread.count.get() == 1 {
-            count(&self.forest, &mut self.managed.usage, &thread, 1);
-        }
-        thread.count.get()
-    }
-
-    /// Runs after each publish.
-    pub(super) fn tidy_threads(&mut self) {
-        self.threads.tidy(&mut self.forest, &mut self.managed.usage);
-    }
-
-    /// All threads that have replies, as (room, parent, reply count, sequence of the last reply).
-    #[must_use]
-    pub fn threads(&self) -> Vec<(&str, u64, u64, u64)> {
-        let threads = self.threads.slots.iter().filter_map(|slot| row(&self.forest, slot));
-        let of_existing_rooms = threads.filter_map(|row| {
-            let (room, base) =
-                (tables::room_name(&self.forest, row.room.get()), rows::base(&self.forest, row.room.get()));
-            (row.parent.get() > base)
-                .then(|| (room, row.parent.get() - base, row.count.get(), row.last.get() - base))
-        });
-        of_existing_rooms.collect()
-    }
+pub(crate) fn put_hand(forest: &mut Forest, limit: u32, hand: u32) {
+    forest.slot_mut(ThreadRow::TABLE, limit)[..4].copy_from_slice(&hand.to_le_bytes());
 }

@@ -4,8 +4,8 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::LAYOUT;
-use crate::chat::managed::rows;
-use crate::chat::{Chat, tables};
+use crate::chat::Chat;
+use crate::chat::tables::{self, Counters, Details, Row as _};
 use crate::machine::Machine;
 use crate::store::forest::{Checkpoint, Forest, ForestShape, Opening};
 use crate::store::grid::block::BlockRef;
@@ -76,17 +76,16 @@ impl Blocks for Disk {
 /// Asserts that the forest's pages match the in-memory tables in every row and free slot.
 pub(super) fn assert_written(chat: &Chat) {
     let mut fresh = Forest::new(chat.forest.shape().clone());
-    assert!(chat.forest.steps().all(|(table, _)| table >= rows::DETAILS), "only new tables were added");
+    assert!(chat.forest.steps().all(|(table, _)| table >= Details::TABLE), "only new tables were added");
     assert!(fresh.grow(chat.forest.rooms(), &chat.forest.tables().collect::<Vec<_>>(), 1));
-    for table in rows::DETAILS..chat.forest.tables().count() {
+    for table in Details::TABLE..chat.forest.tables().count() {
         // These rows have no copy in memory.
         chat.forest
             .used_slots(table)
             .for_each(|slot| fresh.slot_mut(table, slot).copy_from_slice(chat.forest.slot(table, slot)));
     }
-    tables::put_release(&mut fresh, chat.release);
-    let counters = tables::counters(&chat.forest).expect("a row of ours");
-    tables::put_hurry(&mut fresh, counters.hurry);
+    Counters::at_mut(&mut fresh, 0).set_release(chat.release);
+    Counters::at_mut(&mut fresh, 0).hurry = Counters::at(&chat.forest, 0).hurry;
     for id in 0..chat.rooms.len() {
         let name = tables::room_name_bytes(&chat.forest, id).expect("a room has a name");
         tables::put_room(&mut fresh, id, &tables::room(&chat.forest, id), name);

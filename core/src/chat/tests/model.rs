@@ -13,7 +13,7 @@ use proptest::prelude::*;
 
 use super::disk::{Disk, assert_written};
 use super::{LAYOUT, NOW_MS, chain_by_hand};
-use crate::chat::tables;
+use crate::chat::tables::{self, Counters, Row as _, StayRow};
 use crate::chat::{Chat, Limits};
 use crate::errors::ErrorCode::{self, *};
 use crate::machine::{At, Machine};
@@ -742,8 +742,8 @@ proptest! {
     fn a_damaged_checkpoint_is_refused_or_is_a_state(
         steps in steps(60),
         more in steps(30),
-        noise in prop::collection::vec((prop_oneof![7 => 0..=tables::COUNTERS, 1 => Just(tables::NAMES)], 0u32..8, any::<prop::sample::Index>(), any::<u8>()), 0..3),
-        row in prop::option::weighted(0.3, (0..=tables::STAYS, 0u32..8, 0u32..8)),
+        noise in prop::collection::vec((prop_oneof![7 => 0..=Counters::TABLE, 1 => Just(tables::NAMES)], 0u32..8, any::<prop::sample::Index>(), any::<u8>()), 0..3),
+        row in prop::option::weighted(0.3, (0..=StayRow::TABLE, 0u32..8, 0u32..8)),
         cut in prop::option::weighted(0.2, (0u32..3, 1u64..10)),
     ) {
         let (mut chat, mut script) = reached(&steps);

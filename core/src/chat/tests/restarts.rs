@@ -1,4 +1,4 @@
-//! Arbitrary commands of release 2 against two machines, of which one keeps restarting from checkpoints.
+//! Arbitrary commands against two machines, of which one keeps restarting from checkpoints.
 
 use proptest::prelude::*;
 
@@ -8,7 +8,7 @@ use crate::wire::chat::{Erase, JSON, KIND_MESSAGE};
 use crate::wire::page::{PageQuery, Span};
 use crate::wire::retention::Retain;
 use crate::wire::rooms::{
-    Asker, Capacity, Change, Marker, MemberList, Quotas, RoomKind, RoomQuery, Settings,
+    Asker, Capacity, Change, Marker, MemberList, Quotas, Role, RoomKind, RoomQuery, Settings,
 };
 
 const ROOMS: [&str; 4] = ["a", "bb", "ccc", "@00000000000000000000000000000000"];
@@ -170,7 +170,7 @@ proptest! {
                 prop_assert!(chat.forest.pages().bytes() == before && output.1.is_empty(), "{error:?}");
             }
             prop_assert!(chat.forest.pages().bytes() == twin.forest.pages().bytes());
-            prop_assert_eq!(chat.managed.usage.trimmed(), twin.managed.usage.trimmed());
+            prop_assert_eq!(chat.quotas.trimmed(), twin.quotas.trimmed());
             if op % 16 == 15 {
                 disk.complete(chat.forest_mut());
                 prop_assert_eq!(chat.forest.newest(), twin.forest.newest());

@@ -1,4 +1,4 @@
-//! The commands of release 2.
+//! The commands for rooms, members, edits and reactions, and the context that any command can carry.
 //!
 //! Invariant: a command of release 1 without a context is encoded as in release 1.
 

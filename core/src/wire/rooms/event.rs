@@ -1,5 +1,5 @@
-//! The feed events of release 2. They occur only once its features are used, because an edge of release 0.1.0
-//! stops reading an op at the first one.
+//! The feed events about members, deletions and revocations. They occur only once these features are used, because
+//! an edge of release 0.1.0 stops reading an op at the first one.
 
 use super::{Length, Role, flag};
 use crate::pool::Full;

@@ -1,4 +1,4 @@
-//! What release 2 adds to [`super::chat`]: members and roles, edits, reactions, the inbox, revocation and
+//! The extension of [`super::chat`] for members and roles, edits, reactions, the inbox, revocation and
 //! capacity. Layouts are in `docs/reference/rooms-format.md`.
 
 mod command;

@@ -1,4 +1,4 @@
-//! The queries of release 2, the prefix that names a query's user, and the items of their answers.
+//! The queries about rooms and members, the prefix that names a query's user, and the items of their answers.
 
 use alloc::vec::Vec;
 

@@ -1,0 +1,66 @@
+//! Adding the extended tables, and growing tables beyond the sizes of `format`.
+
+use super::tables::{self, Row as _, SettingsRow, TABLE_MAX, ThreadRow};
+use super::{Chat, Done, Turn, checkpoint};
+use crate::errors::ErrorCode;
+use crate::wire::rooms::Capacity;
+
+/// The first sizes take at most one in this many of the spare blocks.
+const FIRST_SHARE: u64 = 2;
+/// The first sizes are halved up to this many times until they fit.
+const HALVINGS: u32 = 16;
+
+impl Chat {
+    /// Adds the extended tables, as large as the free space allows, up to sizes in proportion to the rooms.
+    pub(super) fn add_tables(&mut self) {
+        // The spare space is the same until the next checkpoint.
+        if self.refused_at.replace(self.forest.number()) == Some(self.forest.number()) {
+            return;
+        }
+        let rooms = self.limits.rooms;
+        for halvings in 0..=HALVINGS {
+            let size =
+                |per_room: u32, most: u32| (rooms.saturating_mul(per_room).min(most) >> halvings).max(1);
+            let (members, annotations, revocations) = (size(16, 1 << 20), size(8, 1 << 20), size(1, 1 << 16));
+            let sizes = Capacity { members, annotations, revocations, ..self.capacity() };
+            let shapes = tables::extended_shapes(self.formatted, &self.forest, sizes, size(1, TABLE_MAX));
+            if self.forest.grow(self.forest.rooms(), &shapes, FIRST_SHARE) {
+                return self.clear_extended_indexes();
+            }
+        }
+    }
+
+    /// Raises the sizes of tables. It copies them and rebuilds their indexes, which pauses the shard about as long
+    /// as restoring them from a checkpoint does.
+    pub(super) fn grow(&mut self, turn: Turn, wanted: Capacity) -> Done {
+        let (before, wanted) = (self.capacity(), wanted.to_array());
+        let mut sizes = before.to_array();
+        for (size, wanted) in sizes.iter_mut().zip(wanted).filter(|(_, wanted)| *wanted > 0) {
+            if !(*size..=TABLE_MAX).contains(&wanted) {
+                return Err(turn.refused(ErrorCode::CapacityInvalid));
+            }
+            *size = wanted;
+        }
+        let sizes = Capacity::from_array(sizes);
+        if sizes.rooms + sizes.threads > TABLE_MAX {
+            return Err(turn.refused(ErrorCode::CapacityInvalid));
+        }
+        // Asking for rooms also makes up for a table of settings that began smaller.
+        let settings = if wanted[0] > 0 { sizes.rooms } else { self.forest.slots(SettingsRow::TABLE) };
+        if sizes == before && settings == self.forest.slots(SettingsRow::TABLE) {
+            return Ok(turn.outcome());
+        }
+        let shapes = tables::extended_shapes(self.formatted, &self.forest, sizes, settings);
+        if !self.forest.grow(sizes.rooms + sizes.threads, &shapes, 1) {
+            return Err(turn.refused(ErrorCode::CapacityUnfit));
+        }
+        if before.threads > 0 && sizes.threads > before.threads {
+            let hand = tables::hand(&self.forest, before.threads).unwrap_or(0);
+            ThreadRow::clear(&mut self.forest, before.threads);
+            tables::put_hand(&mut self.forest, sizes.threads, hand);
+        }
+        self.clear_indexes();
+        checkpoint::reindex(self).expect("the rows were valid before they were copied");
+        Ok(turn.outcome())
+    }
+}

@@ -1,0 +1,78 @@
+//! The dispatch of each command to its rule.
+
+use alloc::vec::Vec;
+
+use super::{Chat, Done, Turn};
+use crate::errors::ErrorCode;
+use crate::wire::chat::{CONTENT_TYPE_MAX, Command, JSON, Outcome, Publish, ROOM_NAME_MAX, USER_NAME_MAX};
+use crate::wire::rooms::{Action, Change, Role, Subject};
+
+impl Chat {
+    pub(super) fn execute(&mut self, turn: Turn, action: &Action<'_>, feed: &mut Vec<u8>) -> Outcome {
+        let done = match *action {
+            Action::Plain(Command::RoomOpen { .. }) => self.open(turn, action.subject(), feed),
+            Action::Plain(Command::Publish(ref publish)) => self.publish(turn, publish, feed),
+            Action::Plain(Command::Erase(ref erase)) => self.erase(turn, erase, Role::None, feed),
+            Action::Plain(Command::Retain(ref retain)) => self.set_retention(turn, retain),
+            Action::Plain(Command::Enter { .. }) => self.enter_room(turn, action.subject(), feed),
+            Action::Plain(Command::Leave { .. }) => self.leave_room(turn, action.subject(), feed),
+            Action::Moderate(ref erase) => self.erase(turn, erase, Role::Moderator, feed),
+            _ if !self.is_extended() => Err(turn.refused(ErrorCode::UpgradePending)),
+            Action::Entry(ref entry, ref change) => self.change(turn, entry, change, feed),
+            Action::Delete(subject, epoch) => self.delete(turn, subject, epoch, feed),
+            Action::Read(subject, marker) => self.mark_read(turn, subject, marker, feed),
+            Action::Revoke(subject, keep_s) => self.revoke(turn, subject, keep_s, feed),
+            Action::Grow(sizes) => self.grow(turn, sizes),
+        };
+        if done.is_ok_and(|outcome| !outcome.duplicate) {
+            self.advance_retention(turn.now);
+        }
+        done.unwrap_or_else(|refused| refused)
+    }
+
+    /// Executes a change that has an entry in its room. As for a publish, a retry gets the first result.
+    fn change(&mut self, turn: Turn, entry: &Publish<'_>, change: &Change<'_>, feed: &mut Vec<u8>) -> Done {
+        turn.check_names(entry.room, entry.user)?;
+        let (kind, has_parent) =
+            (change.kind(), matches!(change, Change::Edit { .. } | Change::React { .. }));
+        if entry.kind != kind || (entry.parent > 0) != has_parent || entry.content_type != JSON {
+            return Err(turn.refused(ErrorCode::Malformed));
+        }
+        if entry.body.len() > self.limits.body_max as usize {
+            return Err(turn.refused(ErrorCode::BodyTooLarge));
+        }
+        let id = self.rooms.find(&self.forest, entry.tenant, entry.room);
+        if let Some(first) = id.and_then(|id| self.first_result(turn, id, entry)) {
+            return first;
+        }
+        let done = match (*change, id) {
+            (Change::Create { kind, settings, members }, _) => {
+                self.create(turn, entry, id, (kind, &settings, members), feed)
+            }
+            (_, None) => Err(self.missing_room(entry.tenant, entry.room).into()),
+            (Change::Update(settings), Some(id)) => self.update(turn, entry, id, &settings, feed),
+            (Change::Member { user, role, mute_s }, Some(id)) => {
+                self.set_member(turn, entry, id, (user, role, mute_s), feed)
+            }
+            (Change::Edit { epoch, head }, Some(id)) => self.edit(turn, entry, id, (epoch, head), feed),
+            (Change::React { epoch, head, emoji, is_on }, Some(id)) => {
+                self.react(turn, entry, id, (epoch, head), (emoji, is_on), feed)
+            }
+        };
+        done.map_err(|refusal| refusal.outcome(turn))
+    }
+
+    /// Checks sizes only. An invalid name of legal size gets its own error when the command is executed.
+    pub(super) fn is_within_limits(&self, action: &Action<'_>) -> bool {
+        let Subject { room, user, .. } = action.subject();
+        let content = match action.carrier() {
+            Command::Publish(publish) => {
+                publish.content_type.len() <= CONTENT_TYPE_MAX
+                    && publish.body.len() <= self.limits.body_max as usize
+            }
+            Command::Erase(erase) => erase.author.len() <= USER_NAME_MAX,
+            _ => true,
+        };
+        content && room.len() <= ROOM_NAME_MAX && user.len() <= USER_NAME_MAX
+    }
+}

@@ -1,0 +1,87 @@
+//! Read markers: the query that prepares one, and the command that sets it.
+
+use alloc::vec::Vec;
+
+use crate::chat::answer::{begin, refuse};
+use crate::chat::tables::{MemberRow, RoomId, Row as _, records};
+use crate::chat::{Chat, Done, Turn, history};
+use crate::errors::ErrorCode;
+use crate::machine::{PutAnswer, Unanswered};
+use crate::store::history::reader::Blocks;
+use crate::wire::chat::{KIND_MESSAGE, Outcome};
+use crate::wire::rooms::{Marker, Subject};
+
+/// Resolves a sequence to the counts that a read marker needs. The entry after it gives the number of messages,
+/// and the user's own later messages are counted one by one. Those beyond the scan's limit count as unread.
+pub(crate) fn marker(
+    chat: &Chat,
+    (id, user): (RoomId, &str),
+    seq: u64,
+    blocks: &mut dyn Blocks,
+    answer: &mut dyn PutAnswer,
+) -> Result<(), Unanswered> {
+    let slot = chat.members.find(&chat.forest, id, user);
+    let (state, base) = (chat.membership(id, slot), chat.base(id));
+    let seq = if seq == u64::MAX { state.head } else { seq.max(state.first - 1) };
+    let Some(row) = slot.filter(|_| state.role.is_member()).map(|slot| MemberRow::at(&chat.forest, slot))
+    else {
+        refuse(chat, ErrorCode::NotMember, None, answer);
+        return Ok(());
+    };
+    if seq > state.head {
+        refuse(chat, ErrorCode::PositionAhead, Some(id), answer);
+        return Ok(());
+    }
+    let epoch = chat.room_row(id).epoch;
+    let mut marker = Marker { epoch, seq, ordinal: state.ordinal, own: row.own.get() };
+    if seq > state.read && seq < state.head {
+        let next = base + seq + 1;
+        history::scan(chat, id, (next, next.max(row.last_own.get())), blocks, |record, entry| {
+            let is_message = entry.kind == KIND_MESSAGE;
+            if record.seq == next {
+                marker.ordinal = entry.seq.saturating_sub(records::others(record) + u64::from(is_message));
+            }
+            marker.own = marker.own.saturating_sub(u64::from(is_message && entry.author == user));
+            true
+        })?;
+    }
+    if let Some(mut page) = begin(chat, None, Some(id), answer) {
+        page.put_with(|out| marker.encode(out));
+        page.finish(false);
+    }
+    Ok(())
+}
+
+impl Chat {
+    /// Moves a member's read marker, never back. The outcome's `seq` is the marker, and its `time` the number of
+    /// unread messages.
+    pub(in crate::chat) fn mark_read(
+        &mut self,
+        turn: Turn,
+        subject: Subject<'_>,
+        marker: Marker,
+        feed: &mut Vec<u8>,
+    ) -> Done {
+        let (id, user) = (self.checked_room(turn, subject)?, subject.user);
+        let actor = self.reader(id, user, false).map_err(|error| turn.refused(error))?;
+        let slot = actor.slot.filter(|_| actor.role.is_member()).ok_or(turn.refused(ErrorCode::NotMember))?;
+        let (epoch, before) = (self.room_row(id).epoch, self.membership(id, Some(slot)));
+        if marker.epoch != epoch {
+            return Err(turn.refused(ErrorCode::EpochMismatch));
+        }
+        if marker.seq > before.head {
+            return Err(Outcome { seq: before.head, ..turn.refused(ErrorCode::PositionAhead) });
+        }
+        if marker.seq > before.read {
+            let base = self.base(id);
+            let row = MemberRow::at_mut(&mut self.forest, slot);
+            let seen = marker.ordinal.saturating_add(row.own.get().saturating_sub(marker.own));
+            (row.read, row.seen) =
+                ((base + marker.seq).into(), seen.clamp(before.seen, before.ordinal).into());
+            self.trim_read(id);
+            self.announce_member(id, user, feed);
+        }
+        let state = self.membership(id, Some(slot));
+        Ok(Outcome { seq: state.read, time: state.unread(), epoch, ..turn.outcome() })
+    }
+}

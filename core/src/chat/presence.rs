@@ -1,0 +1,69 @@
+//! Entering and leaving rooms, and the list of those present.
+
+use alloc::vec::Vec;
+
+use super::answer::begin;
+use super::tables::{PresenceChange, QuotaUsage, RoomId, Table};
+use super::{Chat, Done, NEVER_FULL, Turn};
+use crate::errors::ErrorCode;
+use crate::machine::PutAnswer;
+use crate::wire::chat::{Outcome, RoomEvent};
+use crate::wire::presence::PresenceQuery;
+use crate::wire::rooms::Subject;
+
+impl Chat {
+    pub(super) fn enter_room(&mut self, turn: Turn, subject: Subject<'_>, feed: &mut Vec<u8>) -> Done {
+        let (id, Subject { tenant, user, .. }) = (self.checked_room(turn, subject)?, subject);
+        self.reader(id, user, false).map_err(|error| turn.refused(error))?;
+        let outcome = Outcome { epoch: self.room_row(id).epoch, ..turn.outcome() };
+        let refused = Outcome { error: Some(ErrorCode::TooManyPresent), ..outcome };
+        if self.check_quota(turn, (Table::Present, 1), tenant, "").is_err() && !self.presence.has(id, user) {
+            return Err(refused);
+        }
+        match self.presence.enter(&mut self.forest, id, user, turn.session) {
+            PresenceChange::Nothing => {}
+            PresenceChange::Refused => return Err(refused),
+            PresenceChange::User => announce(&mut self.quotas, subject, true, feed),
+        }
+        Ok(outcome)
+    }
+
+    pub(super) fn leave_room(&mut self, turn: Turn, subject: Subject<'_>, feed: &mut Vec<u8>) -> Done {
+        let id = self.checked_room(turn, subject)?;
+        if self.presence.leave(&mut self.forest, id, subject.user, turn.session) == PresenceChange::User {
+            announce(&mut self.quotas, subject, false, feed);
+        }
+        Ok(Outcome { epoch: self.room_row(id).epoch, ..turn.outcome() })
+    }
+}
+
+/// Counts a user who became present or absent, and notifies the edges.
+pub(super) fn announce(usage: &mut QuotaUsage, subject: Subject<'_>, present: bool, feed: &mut Vec<u8>) {
+    let Subject { tenant, room, user } = subject;
+    usage.add(Table::Present, tenant, "", if present { 1 } else { -1 });
+    RoomEvent::Presence { tenant, room, user, present }.encode(feed).expect(NEVER_FULL);
+}
+
+/// Allocates in order to sort, which is acceptable because reads are not on the commit path.
+pub(super) fn list(chat: &Chat, id: RoomId, query: Option<&PresenceQuery<'_>>, answer: &mut dyn PutAnswer) {
+    let Some(mut page) = begin(chat, None, Some(id), answer) else { return };
+    let all = sorted(chat, id);
+    let (mut names, mut limit) = (&all[..], usize::MAX);
+    if let Some(query) = query {
+        page.set_numbers([all.len() as u64, 0]);
+        (names, limit) = (&all[all.partition_point(|name| *name <= query.after)..], query.limit as usize);
+    }
+    let written = names.iter().take(limit).take_while(|name| {
+        let len = u8::try_from(name.len()).expect("names are short");
+        page.put([&[len], name.as_bytes()])
+    });
+    let more = written.count() < names.len();
+    page.finish(more);
+}
+
+/// The users present in a room, sorted by name.
+pub(super) fn sorted(chat: &Chat, id: RoomId) -> Vec<&str> {
+    let mut names: Vec<_> = chat.presence.in_room(id).collect();
+    names.sort_unstable();
+    names
+}

@@ -1,0 +1,51 @@
+//! The deletion of rooms.
+//!
+//! Invariant: a deleted room keeps no row in any table but that of idempotency keys and, until they are swept,
+//! its threads. Its messages are cut as by retention.
+
+use alloc::vec::Vec;
+
+use crate::chat::tables::{self, Details, Origin, Row as _, SettingsRow, Table};
+use crate::chat::{Chat, Done, NEVER_FULL, Turn, presence};
+use crate::errors::ErrorCode;
+use crate::wire::rooms::{Role, ShardEvent, Subject};
+
+impl Chat {
+    pub(in crate::chat) fn delete(
+        &mut self,
+        turn: Turn,
+        subject: Subject<'_>,
+        epoch: u64,
+        feed: &mut Vec<u8>,
+    ) -> Done {
+        let (id, Subject { tenant, room: name, user }) = (self.checked_room(turn, subject)?, subject);
+        let refused = |error| turn.refused(error);
+        self.require_role(turn, id, user, Role::Owner).and(self.require_mutable(id)).map_err(refused)?;
+        let (room, outcome) = (self.room_row(id), self.at_head(turn, id));
+        if room.epoch != epoch {
+            return Err(refused(ErrorCode::EpochMismatch));
+        }
+        ShardEvent::Deleted { tenant, room: name, epoch }.encode(feed).expect(NEVER_FULL);
+        self.presence.clear(&mut self.forest, id, |user| {
+            presence::announce(&mut self.quotas, Subject { user, ..subject }, false, feed);
+        });
+        for slot in self.members.in_room(id, 0).collect::<Vec<u32>>() {
+            self.remove_member(id, slot);
+        }
+        self.cut(id, room.head + 1);
+        self.forget_retention(id);
+        if let Some(slot) = self.details(id).settings.get().checked_sub(1) {
+            self.settings.release(slot);
+            SettingsRow::clear(&mut self.forest, slot);
+        }
+        self.quotas.forget_threads(tenant, id);
+        self.quotas.add(Table::Rooms, tenant, tables::creator(&self.forest, id).get(), -1);
+        self.rooms.remove(tenant, name, id);
+        if !self.details(id).has(tables::RENAMED) {
+            tables::blank_name(&mut self.forest, id);
+        }
+        Origin::clear(&mut self.forest, id);
+        *Details::at_mut(&mut self.forest, id) = Details::deleted(room.head);
+        Ok(outcome)
+    }
+}

@@ -1,0 +1,47 @@
+//! Rooms, and the queries that describe them.
+
+mod create;
+mod delete;
+mod settings;
+
+use super::Chat;
+use super::answer::Page;
+use super::tables::{self, RoomId};
+use crate::types::TenantId;
+use crate::wire::codec::Put as _;
+use crate::wire::rooms::{RoomInfo, Settings};
+
+/// The room slots that one answer examines, so that it does not delay commits.
+const SLOTS_MAX: u32 = 4096;
+
+pub(super) fn info(chat: &Chat, id: RoomId, user: &str, mut page: Page<'_>) {
+    let (details, row) = (chat.details(id), tables::settings(&chat.forest, id));
+    let settings = Settings {
+        title: row.map(|row| row.title.get()),
+        meta: row.map(|row| row.meta.get()),
+        slow_s: Some(details.slow_s.get()),
+        retain_bytes: row.map(|row| row.retain_bytes.get()),
+        retain_until_read: Some(details.has(tables::UNTIL_READ)),
+        is_immutable: details.has(tables::IMMUTABLE),
+    };
+    let state = chat.membership(id, chat.members.find(&chat.forest, id, user));
+    page.put_with(|out| RoomInfo { kind: details.kind(), settings, state }.encode(out));
+    page.finish(false);
+}
+
+pub(super) fn changed(chat: &Chat, tenant: TenantId, (since, from): (u64, u32), mut page: Page<'_>) {
+    let end = chat.rooms.len().min(from.saturating_add(SLOTS_MAX));
+    let has_changed = |id: &RoomId| {
+        let (room, details) = (chat.room_row(*id), chat.details(*id));
+        let is_empty = room.head == details.base.get();
+        // The time of the last message is kept while a room has members. Retention has a bound for all rooms.
+        let is_exact = details.last_message.get() == room.head && details.members.get() > 0;
+        let latest = || if is_exact { details.last_time.get() } else { chat.latest_time(*id) };
+        room.tenant == tenant && !is_empty && latest() >= since
+    };
+    let name = |id: RoomId| tables::room_name(&chat.forest, id).as_bytes();
+    let next = (from..end).filter(has_changed).find(|id| !page.put_with(|out| out.put_short(name(*id))));
+    let next = next.unwrap_or(end);
+    page.set_numbers([next.into(), 0]);
+    page.finish(next < chat.rooms.len());
+}

@@ -1,0 +1,87 @@
+//! Changes of a room's title, metadata and other settings.
+
+use alloc::vec::Vec;
+
+use zerocopy::FromZeros as _;
+
+use crate::chat::tables::{self, Details, RoomId, Row as _, SettingsRow, Text};
+use crate::chat::{Chat, Refusal, Turn};
+use crate::errors::ErrorCode;
+use crate::wire::chat::{Outcome, Publish};
+use crate::wire::rooms::{META_MAX, Role, Settings, TITLE_MAX};
+
+impl Chat {
+    pub(in crate::chat) fn update(
+        &mut self,
+        turn: Turn,
+        entry: &Publish<'_>,
+        id: RoomId,
+        settings: &Settings<'_>,
+        feed: &mut Vec<u8>,
+    ) -> Result<Outcome, Refusal> {
+        let is_only_slow_mode = *settings == Settings { slow_s: settings.slow_s, ..Settings::default() };
+        let role = if is_only_slow_mode { Role::Moderator } else { Role::Owner };
+        self.require_role(turn, id, entry.user, role)?;
+        self.check_settings(Some(id), settings)?;
+        self.check_entry(turn, entry)?;
+        self.put_settings(turn, id, settings);
+        let outcome = self.append(turn, entry, id, feed);
+        self.trim_read(id);
+        Ok(outcome)
+    }
+
+    pub(super) fn check_settings(
+        &self,
+        id: Option<RoomId>,
+        settings: &Settings<'_>,
+    ) -> Result<(), ErrorCode> {
+        let is_within = |text: Option<&str>, most| text.is_none_or(|text| text.len() <= most);
+        if !is_within(settings.title, TITLE_MAX) || !is_within(settings.meta, META_MAX) {
+            return Err(ErrorCode::BodyTooLarge);
+        }
+        let details = id.map_or_else(Details::new_zeroed, |id| self.details(id));
+        let removes =
+            settings.retain_bytes.is_some_and(|bytes| bytes > 0) || settings.retain_until_read == Some(true);
+        if removes && (settings.is_immutable || details.has(tables::IMMUTABLE)) {
+            return Err(ErrorCode::RoomImmutable);
+        }
+        let lacks_row = needs_row(settings) && details.settings.get() == 0;
+        if lacks_row && self.settings.is_full() { Err(ErrorCode::TooManyRooms) } else { Ok(()) }
+    }
+
+    pub(super) fn put_settings(&mut self, turn: Turn, id: RoomId, settings: &Settings<'_>) {
+        if needs_row(settings) && tables::settings(&self.forest, id).is_none() {
+            let slot = self.settings.take();
+            SettingsRow::at_mut(&mut self.forest, slot).room = (id + 1).into();
+            Details::at_mut(&mut self.forest, id).settings = (slot + 1).into();
+        }
+        if settings.is_immutable {
+            // What has expired must not reappear.
+            self.cut_off(id);
+        }
+        let retain_bytes = if settings.is_immutable { Some(0) } else { settings.retain_bytes };
+        let until_read = if settings.is_immutable { Some(false) } else { settings.retain_until_read };
+        let details = Details::at_mut(&mut self.forest, id);
+        details.flags |= if settings.is_immutable { tables::IMMUTABLE } else { 0 };
+        details.slow_s = settings.slow_s.map_or(details.slow_s, Into::into);
+        details.set(tables::UNTIL_READ, until_read.unwrap_or(details.has(tables::UNTIL_READ)));
+        details.set(tables::BY_BYTES, retain_bytes.map_or(details.has(tables::BY_BYTES), |bytes| bytes > 0));
+        if let Some(slot) = details.settings.get().checked_sub(1) {
+            let row = SettingsRow::at_mut(&mut self.forest, slot);
+            row.title = settings.title.map_or(row.title, Text::new);
+            row.meta = settings.meta.map_or(row.meta, Text::new);
+            row.retain_bytes = retain_bytes.map_or(row.retain_bytes, Into::into);
+            if retain_bytes == Some(0) {
+                row.chunks.zero();
+            }
+        }
+        if settings.slow_s.is_some() {
+            self.sweep_all_guests(turn, id);
+        }
+    }
+}
+
+fn needs_row(settings: &Settings<'_>) -> bool {
+    let has_text = [settings.title, settings.meta].into_iter().flatten().any(|text| !text.is_empty());
+    has_text || settings.retain_bytes.is_some_and(|bytes| bytes > 0)
+}

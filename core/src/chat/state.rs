@@ -1,0 +1,201 @@
+//! The state of a shard, and the context in which a command changes it.
+
+use super::tables::records::Scratch;
+use super::tables::{
+    self, Annotations, Dedup, Details, Members, Presence, QuotaUsage, Retention, Revocations, Room, RoomId,
+    Rooms, Row as _, SettingsRow, Slots, Threads,
+};
+use super::{is_room_id, is_room_name, is_user_name};
+use crate::errors::ErrorCode;
+use crate::shard::limits::Limits;
+use crate::store::forest::Forest;
+use crate::types::FIRST_RELEASE;
+use crate::wire::chat::Outcome;
+use crate::wire::entry::Digest;
+use crate::wire::rooms::{Context, ROOMS_RELEASE};
+
+pub(super) const NEVER_FULL: &str = "a Vec is never full";
+pub(super) const SECOND: u64 = 1_000_000_000;
+
+/// The state of one shard.
+pub struct Chat {
+    /// The limits of `format`, and the same with the current sizes of the tables.
+    pub(super) formatted: Limits,
+    pub(super) limits: Limits,
+    pub(super) seed: u64,
+    /// The release of the last executed op.
+    pub(super) release: u32,
+    /// The shard's time during the current op, if a reset has left it behind the op's timestamp.
+    pub(super) reset_time: Option<u64>,
+    pub(super) rooms: Rooms,
+    pub(super) dedup: Dedup,
+    pub(super) presence: Presence,
+    pub(super) threads: Threads,
+    pub(super) retention: Retention,
+    pub(super) members: Members,
+    pub(super) annotations: Annotations,
+    pub(super) revocations: Revocations,
+    pub(super) settings: Slots,
+    pub(super) quotas: QuotaUsage,
+    /// The checkpoint after which the forest last had no space for the extended tables.
+    pub(super) refused_at: Option<u64>,
+    pub(super) forest: Forest,
+    pub(super) scratch: Scratch,
+    /// Commands executed by this process. Not part of the state.
+    pub(super) commands: u64,
+}
+
+impl Chat {
+    /// Creates empty in-memory tables on top of `forest`.
+    pub(super) fn over(formatted: Limits, seed: u64, forest: Forest) -> Self {
+        let limits = tables::current_limits(formatted, &forest);
+        Self {
+            formatted,
+            limits,
+            seed,
+            release: FIRST_RELEASE,
+            reset_time: None,
+            rooms: Rooms::new(limits.rooms, seed),
+            dedup: Dedup::new(&limits, seed),
+            presence: Presence::new(&limits, seed),
+            threads: Threads::new(&limits, seed),
+            retention: Retention::new(&limits),
+            members: Members::new(&forest, seed),
+            annotations: Annotations::new(&forest, seed),
+            revocations: Revocations::new(&forest),
+            settings: Slots::new(forest.slots(SettingsRow::TABLE)),
+            quotas: QuotaUsage::new(limits.rooms),
+            refused_at: None,
+            forest,
+            scratch: Scratch::new(&limits),
+            commands: 0,
+        }
+    }
+
+    /// Replaces the in-memory tables with empty ones of the forest's current sizes.
+    pub(super) fn clear_indexes(&mut self) {
+        let (limits, seed) = (tables::current_limits(self.formatted, &self.forest), self.seed);
+        (self.limits, self.rooms) = (limits, Rooms::new(limits.rooms, seed));
+        (self.dedup, self.presence) = (Dedup::new(&limits, seed), Presence::new(&limits, seed));
+        (self.threads, self.retention) = (Threads::new(&limits, seed), Retention::new(&limits));
+        self.quotas = QuotaUsage::new(limits.rooms);
+        self.clear_extended_indexes();
+    }
+
+    pub(super) fn clear_extended_indexes(&mut self) {
+        let (forest, seed) = (&self.forest, self.seed);
+        (self.members, self.annotations) = (Members::new(forest, seed), Annotations::new(forest, seed));
+        (self.revocations, self.refused_at) = (Revocations::new(forest), None);
+        self.settings = Slots::new(forest.slots(SettingsRow::TABLE));
+    }
+
+    /// The release under which the last op was executed.
+    #[must_use]
+    pub fn release(&self) -> u32 {
+        self.release
+    }
+
+    /// The number of commands that were executed since the state was last loaded, as a measure of load.
+    #[must_use]
+    pub fn commands(&self) -> u64 {
+        self.commands
+    }
+
+    /// The limits of `format`, with the sizes that the tables have grown to.
+    #[must_use]
+    pub fn limits(&self) -> Limits {
+        self.limits
+    }
+
+    /// Whether the shard has the extended tables. Without them, every room is open and has no members.
+    pub(super) fn is_extended(&self) -> bool {
+        self.forest.slots(Details::TABLE) > 0
+    }
+
+    pub(super) fn room_row(&self, id: RoomId) -> Room {
+        tables::room(&self.forest, id)
+    }
+
+    pub(super) fn details(&self, id: RoomId) -> Details {
+        tables::details(&self.forest, id)
+    }
+
+    pub(super) fn base(&self, id: RoomId) -> u64 {
+        tables::base(&self.forest, id)
+    }
+
+    /// An outcome with a room's epoch and head.
+    pub(super) fn at_head(&self, turn: Turn, id: RoomId) -> Outcome {
+        let room = self.room_row(id);
+        let seq = room.head - self.base(id);
+        Outcome { seq, epoch: room.epoch, chain: room.chain, ..turn.outcome() }
+    }
+
+    /// The outcome of a command that asks for what is already so. It has the room's head.
+    pub(super) fn unchanged(&self, turn: Turn, id: RoomId) -> Outcome {
+        Outcome { duplicate: true, ..self.at_head(turn, id) }
+    }
+}
+
+/// A command's outcome: `Ok` if executed, `Err` if rejected without effect.
+pub(super) type Done = Result<Outcome, Outcome>;
+
+/// The context of one command: its log position, time, session and release.
+#[derive(Clone, Copy)]
+pub(super) struct Turn {
+    pub(super) op: u64,
+    pub(super) index: u32,
+    /// The timestamp to store, and the time by which rules apply, in Unix nanoseconds. They differ after a reset.
+    pub(super) time: u64,
+    pub(super) now: u64,
+    pub(super) session: u64,
+    pub(super) release: u32,
+    pub(super) context: Context,
+}
+
+impl Turn {
+    /// Whether a room can have this name or id in the op's release.
+    pub(super) fn is_room(&self, room: &str) -> bool {
+        if self.release >= ROOMS_RELEASE { is_room_id(room) } else { is_room_name(room) }
+    }
+
+    pub(super) fn outcome(&self) -> Outcome {
+        Outcome {
+            error: None,
+            duplicate: false,
+            index: self.index,
+            op: self.op,
+            seq: 0,
+            time: self.time,
+            epoch: 0,
+            chain: Digest::ZERO,
+        }
+    }
+
+    pub(super) fn refused(&self, error: ErrorCode) -> Outcome {
+        Outcome { error: Some(error), time: self.now, ..self.outcome() }
+    }
+
+    pub(super) fn check_names(&self, room: &str, user: &str) -> Result<(), Outcome> {
+        if !self.is_room(room) {
+            return Err(self.refused(ErrorCode::RoomNameInvalid));
+        }
+        if is_user_name(user) { Ok(()) } else { Err(self.refused(ErrorCode::UserNameInvalid)) }
+    }
+}
+
+/// An error, with the number that goes into its outcome's `seq`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Refusal(pub(super) ErrorCode, pub(super) u64);
+
+impl From<ErrorCode> for Refusal {
+    fn from(error: ErrorCode) -> Self {
+        Self(error, 0)
+    }
+}
+
+impl Refusal {
+    pub(super) fn outcome(self, turn: Turn) -> Outcome {
+        Outcome { seq: self.1, ..turn.refused(self.0) }
+    }
+}
