@@ -24,6 +24,7 @@ use crate::store::history::record::SEQ_MAX;
 use crate::types::{ClusterId, ShardId, TenantId};
 use crate::wire::chat::{Key, MessageEvent, Thread};
 use crate::wire::entry::Digest;
+use crate::wire::hex;
 
 /// The prefix that identifies a file as an export.
 pub const EXPORT_BEGINS: &[u8] = b"{\"tigerchat_export\":";
@@ -111,14 +112,14 @@ struct Hex<const N: usize>([u8; N]);
 
 impl<const N: usize> Serialize for Hex<N> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_str(&hexadecimal(&self.0))
+        to.serialize_str(&hex::Hex(&self.0).to_string())
     }
 }
 
 impl<'de, const N: usize> Deserialize<'de> for Hex<N> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let text = Cow::<str>::deserialize(from)?;
-        let bytes = bytes_of(&text).and_then(|bytes| bytes.try_into().ok());
+        let bytes = hex::decode(&text).and_then(|bytes| bytes.try_into().ok());
         let expected =
             || D::Error::custom(format_args!("expected {} hexadecimal digits, found {text:?}", 2 * N));
         bytes.map(Self).ok_or_else(expected)
@@ -130,30 +131,15 @@ struct Bytes(Vec<u8>);
 
 impl Serialize for Bytes {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_str(&hexadecimal(&self.0))
+        to.serialize_str(&hex::Hex(&self.0).to_string())
     }
 }
 
 impl<'de> Deserialize<'de> for Bytes {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let text = Cow::<str>::deserialize(from)?;
-        bytes_of(&text).map(Self).ok_or_else(|| D::Error::custom("expected pairs of hexadecimal digits"))
+        hex::decode(&text).map(Self).ok_or_else(|| D::Error::custom("expected pairs of hexadecimal digits"))
     }
-}
-
-fn hexadecimal(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let digit = |bits: u8| char::from(DIGITS[usize::from(bits & 15)]);
-    bytes.iter().flat_map(|byte| [digit(byte >> 4), digit(*byte)]).collect()
-}
-
-fn bytes_of(text: &str) -> Option<Vec<u8>> {
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    let pairs = text.as_bytes().chunks(2).map(|pair| match *pair {
-        [high, low] => u8::try_from(digit(high)? << 4 | digit(low)?).ok(),
-        _ => None,
-    });
-    pairs.collect()
 }
 
 #[derive(Serialize, Deserialize)]

@@ -4,11 +4,11 @@ use alloc::string::String;
 use alloc::vec;
 
 use super::entry::Entry;
-use super::json::decode_hex;
 use crate::chat::chain;
 use crate::types::TenantId;
 use crate::wire::chat::{Key, MessageEvent, Thread};
 use crate::wire::entry::Digest;
+use crate::wire::hex;
 
 /// Whether an entry's chain value follows from its content and from `previous`, the chain value of the entry
 /// before it (zeros before the first).
@@ -45,7 +45,8 @@ pub fn verify_chain(tenant: TenantId, room: &str, previous: &[u8; 32], entry: &E
     // Other text arrives as a string, and bytes that are not text as a string of hexadecimal digits.
     body.parse::<String>().is_ok_and(|text| {
         let mut bytes = vec![0; text.len() / 2];
-        let is_binary = decode_hex(&text, &mut bytes).is_some() && core::str::from_utf8(&bytes).is_err();
+        let is_binary =
+            hex::decode_into(&text, &mut bytes).is_some() && core::str::from_utf8(&bytes).is_err();
         matches(text.as_bytes(), None) || (is_binary && matches(&bytes, None))
     })
 }

@@ -3,11 +3,14 @@
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
-use core::fmt::{self, Write as _};
+use core::fmt;
 
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
+
+pub use crate::wire::hex::Hex;
+use crate::wire::hex::decode_into;
 
 /// A valid JSON value, kept as its exact text. Equality compares the text.
 #[derive(Clone, Serialize, Deserialize)]
@@ -96,7 +99,7 @@ pub fn optional_number<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>
 pub fn hex<'de, D: Deserializer<'de>, const N: usize>(from: D) -> Result<[u8; N], D::Error> {
     let Text(digits) = Text::deserialize(from)?;
     let mut bytes = [0; N];
-    decode_hex(&digits, &mut bytes).ok_or_else(|| D::Error::custom("expected hexadecimal digits"))?;
+    decode_into(&digits, &mut bytes).ok_or_else(|| D::Error::custom("expected hexadecimal digits"))?;
     Ok(bytes)
 }
 
@@ -118,29 +121,6 @@ pub(super) fn write_optional_hex<S: Serializer, const N: usize>(
 /// A member whose value may be null, which `Option` would take for absent.
 pub(super) fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Json>, D::Error> {
     Json::deserialize(from).map(Some)
-}
-
-/// Fills `bytes`, if `digits` are exactly enough for that.
-pub(super) fn decode_hex(digits: &str, bytes: &mut [u8]) -> Option<()> {
-    if digits.len() != 2 * bytes.len() {
-        return None;
-    }
-    let value = |digit: u8| u8::try_from(char::from(digit).to_digit(16)?).ok();
-    for (byte, [high, low]) in bytes.iter_mut().zip(digits.as_bytes().as_chunks().0) {
-        *byte = value(*high)? << 4 | value(*low)?;
-    }
-    Some(())
-}
-
-/// Displays bytes in hexadecimal, as the protocol writes keys and chain values.
-#[derive(Clone, Copy, Debug)]
-pub struct Hex<'a>(pub &'a [u8]);
-
-impl fmt::Display for Hex<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut nibbles = self.0.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-        nibbles.try_for_each(|nibble| f.write_char(b"0123456789abcdef"[usize::from(nibble)].into()))
-    }
 }
 
 /// A JSON string, borrowed unless it has escapes.

@@ -10,6 +10,7 @@ pub mod fields;
 pub(crate) mod filter;
 pub mod flags;
 pub mod frame;
+pub(crate) mod hex;
 pub mod page;
 pub mod presence;
 pub mod proto;
