@@ -33,7 +33,7 @@ const VERSION: u32 = 1;
 /// The prefix of the last line.
 const END_BEGINS: &[u8] = b"{\"count\":";
 /// The field name in the last line after which comes the digest of all preceding bytes.
-const SEAL: &[u8] = b"\"sha256\":\"";
+const DIGEST_FIELD: &[u8] = b"\"sha256\":\"";
 
 /// The export's header: the room and the range of its history.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -195,7 +195,7 @@ struct EndLine {
 
 /// The content of a message line.
 enum Content<'a> {
-    Whole([u8; 16], Cow<'a, [u8]>),
+    Intact([u8; 16], Cow<'a, [u8]>),
     Erased(Digest),
 }
 
@@ -258,10 +258,10 @@ impl<'a> MessageLine<'a> {
     fn content(&self) -> Option<Content<'_>> {
         match (&self.salt, &self.body, &self.body_hex, &self.content) {
             (Some(salt), Some(text), None, None) => {
-                Some(Content::Whole(salt.0, Cow::Borrowed(text.as_bytes())))
+                Some(Content::Intact(salt.0, Cow::Borrowed(text.as_bytes())))
             }
             (Some(salt), None, Some(bytes), None) if core::str::from_utf8(&bytes.0).is_err() => {
-                Some(Content::Whole(salt.0, Cow::Borrowed(&bytes.0)))
+                Some(Content::Intact(salt.0, Cow::Borrowed(&bytes.0)))
             }
             (None, None, None, Some(digest)) => Some(Content::Erased(Digest(digest.0))),
             _ => None,
@@ -399,8 +399,11 @@ fn end_line(links: &Links, unproven: u64, mut hash: Sha256) -> (Vec<u8>, Digest)
         sha256: Hex([0; 32]),
     };
     let mut line = line_of(&end);
-    let seal = line.windows(SEAL.len()).position(|bytes| bytes == SEAL).expect("it was just written");
-    line.truncate(seal + SEAL.len());
+    let at = line
+        .windows(DIGEST_FIELD.len())
+        .position(|bytes| bytes == DIGEST_FIELD)
+        .expect("it was just written");
+    line.truncate(at + DIGEST_FIELD.len());
     hash.update(&line);
     let sha256 = hash.finalize();
     end.sha256 = Hex(sha256);
@@ -469,7 +472,7 @@ impl Verifier {
         if parsed.tigerchat_export != VERSION {
             return Err(self.wrong("tigerchat_export", VERSION, parsed.tigerchat_export));
         }
-        self.must_be(line, &line_of(&parsed))?;
+        self.require_canonical(line, &line_of(&parsed))?;
         self.links = Some(Links::new(parsed.head())?);
         Ok(())
     }
@@ -481,10 +484,10 @@ impl Verifier {
             return Err(self.wrong("content", expected, "something else"));
         };
         let (salt, body, erased) = match content {
-            Content::Whole(salt, body) => (salt, body, None),
+            Content::Intact(salt, body) => (salt, body, None),
             Content::Erased(digest) => ([0; 16], Cow::Borrowed(&[][..]), Some(digest)),
         };
-        let again = line_of(&parsed);
+        let canonical = line_of(&parsed);
         let Some(links) = &mut self.links else { return Ok(()) };
         let head = links.head.clone();
         let message = MessageEvent {
@@ -508,7 +511,7 @@ impl Verifier {
         };
         let number = links.line();
         links.follow(&message, erased)?;
-        must_be(number, line, &again)
+        require_canonical(number, line, &canonical)
     }
 
     fn end(&mut self, line: &[u8]) -> Result<(), Wrong> {
@@ -527,33 +530,33 @@ impl Verifier {
         if parsed.unproven.0 > links.count() {
             return Err(self.wrong("unproven", format_args!("at most {}", links.count()), parsed.unproven.0));
         }
-        let (whole, sha256) = end_line(links, parsed.unproven.0, self.hash.clone());
+        let (canonical, sha256) = end_line(links, parsed.unproven.0, self.hash.clone());
         if parsed.sha256.0 != sha256.0 {
             let expected = format!("{sha256} (the digest of all preceding bytes)");
             return Err(self.wrong("sha256", expected, Digest(parsed.sha256.0)));
         }
-        self.must_be(line, &whole)?;
+        self.require_canonical(line, &canonical)?;
         self.ended = Some((parsed.unproven.0, sha256));
         Ok(())
     }
 
-    fn must_be(&self, line: &[u8], again: &[u8]) -> Result<(), Wrong> {
-        must_be(self.line_number(), line, again)
+    fn require_canonical(&self, line: &[u8], canonical: &[u8]) -> Result<(), Wrong> {
+        require_canonical(self.line_number(), line, canonical)
     }
 }
 
 /// Bytes quoted in the error for a line that is not canonical.
 const SHOWN: usize = 40;
 
-fn must_be(number: u64, line: &[u8], again: &[u8]) -> Result<(), Wrong> {
-    if line == again {
+fn require_canonical(number: u64, line: &[u8], canonical: &[u8]) -> Result<(), Wrong> {
+    if line == canonical {
         return Ok(());
     }
-    let at = line.iter().zip(again).take_while(|(one, other)| one == other).count();
+    let at = line.iter().zip(canonical).take_while(|(one, other)| one == other).count();
     let shown = |bytes: &[u8]| {
         let rest = &bytes[at..bytes.len().min(at + SHOWN)];
         format!("{:?}", String::from_utf8_lossy(rest).into_owned())
     };
-    let expected = format!("{} at column {}", shown(again), at + 1);
+    let expected = format!("{} at column {}", shown(canonical), at + 1);
     Err(Wrong { line: number, what: "the line", expected, found: shown(line) })
 }

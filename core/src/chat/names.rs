@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_what_the_registry_says() {
+    fn room_and_user_names_are_validated() {
         let longest = "r".repeat(ROOM_NAME_MAX);
         for good in ["a", "Room_1:x.y-z", &longest] {
             assert!(is_room_name(good), "{good}");

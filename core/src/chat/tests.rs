@@ -37,14 +37,14 @@ const TENANT: TenantId = TenantId(7);
 const NOW_MS: u64 = 1_800_000_000_000;
 
 /// A state machine and a log whose ops are one second apart.
-struct World {
+struct Harness {
     chat: Chat,
     disk: Disk,
     op: u64,
     feed: Vec<u8>,
 }
 
-impl World {
+impl Harness {
     fn new(limits: Limits) -> Self {
         Self { chat: Chat::new(limits, &LAYOUT), disk: Disk::default(), op: 0, feed: Vec::new() }
     }
@@ -135,12 +135,12 @@ fn error(outcome: Outcome) -> ErrorCode {
 
 /// Commands are decoded [several at a time](prefetch::AHEAD), before the first of them is executed.
 #[test]
-fn commands_are_executed_up_to_one_that_can_not_be_read_and_no_more_than_a_request_may_have() {
+fn execution_stops_at_a_malformed_command_or_at_the_request_limit() {
     let executed = |before: usize, between: &[u8]| {
-        let (mut world, mut one) = (World::new(Limits::tiny()), Vec::new());
+        let (mut shard, mut one) = (Harness::new(Limits::tiny()), Vec::new());
         Command::RoomOpen { tenant: TENANT, room: "a", user: "ann" }.encode(&mut one).unwrap();
         let (bytes, mut reply) = ([&one.repeat(before), between, &one].concat(), Vec::new());
-        let count = world.chat.apply(world.at(), 1, &bytes, &mut reply, &mut world.feed) as usize;
+        let count = shard.chat.apply(shard.at(), 1, &bytes, &mut reply, &mut shard.feed) as usize;
         assert_eq!(reply.len(), count * OUTCOME);
         count
     };
@@ -154,53 +154,53 @@ fn commands_are_executed_up_to_one_that_can_not_be_read_and_no_more_than_a_reque
 
 #[test]
 fn opening_a_room_twice_yields_the_same_room() {
-    let mut world = World::new(Limits::tiny());
-    let first = world.open("r");
+    let mut shard = Harness::new(Limits::tiny());
+    let first = shard.open("r");
     assert_eq!((first.error, first.epoch, first.seq, first.chain), (None, 1, 0, Digest::ZERO));
-    assert_eq!(world.events(), [RoomEvent::Opened { tenant: TENANT, room: "r", epoch: 1 }]);
-    let said = world.one(publish(message(key(0, 1), b"hi")));
-    let again = world.open("r");
-    assert_eq!((again.epoch, again.seq, again.chain), (1, 1, said.chain));
-    assert!(world.events().is_empty());
-    let elsewhere = world.one(Command::RoomOpen { tenant: TenantId(8), room: "r", user: "ann" });
+    assert_eq!(shard.events(), [RoomEvent::Opened { tenant: TENANT, room: "r", epoch: 1 }]);
+    let sent = shard.one(publish(message(key(0, 1), b"hi")));
+    let again = shard.open("r");
+    assert_eq!((again.epoch, again.seq, again.chain), (1, 1, sent.chain));
+    assert!(shard.events().is_empty());
+    let elsewhere = shard.one(Command::RoomOpen { tenant: TenantId(8), room: "r", user: "ann" });
     assert_eq!((elsewhere.epoch, elsewhere.seq), (4, 0), "another tenant's room is another room");
 }
 
 #[test]
-fn messages_are_numbered_without_gaps_and_stamped_by_their_place() {
-    let mut world = World::new(Limits::tiny());
-    world.open("r");
+fn messages_get_consecutive_sequences_and_timestamps() {
+    let mut shard = Harness::new(Limits::tiny());
+    shard.open("r");
     let commands = [1, 2, 3].map(|number| publish(message(key(0, number), b"hi")));
-    let outcomes = world.run(1, &commands);
+    let outcomes = shard.run(1, &commands);
     for (at, outcome) in outcomes.iter().enumerate() {
         assert_eq!((outcome.seq, outcome.index, outcome.op), (at as u64 + 1, at as u32, 2));
-        assert_eq!(outcome.time, world.at().time + at as u64);
+        assert_eq!(outcome.time, shard.at().time + at as u64);
     }
-    assert_eq!(world.events().len(), 3);
-    let chains = world.messages().into_iter().map(|message| message.1);
+    assert_eq!(shard.events().len(), 3);
+    let chains = shard.messages().into_iter().map(|message| message.1);
     assert!(outcomes.iter().map(|outcome| outcome.chain).eq(chains));
 }
 
 #[test]
 fn h43_a_retry_through_another_edge_yields_the_first_result() {
-    let mut world = World::new(Limits::tiny());
-    world.open("r");
-    let first = world.one(publish(message(key(0, 1), b"hi")));
-    let before = world.encoded();
+    let mut shard = Harness::new(Limits::tiny());
+    shard.open("r");
+    let first = shard.one(publish(message(key(0, 1), b"hi")));
+    let before = shard.encoded();
     let retry = Publish { salt: [9; 16], expect_seq: Some(99), ..message(key(0, 1), b"hi") };
-    assert_eq!(world.one(publish(retry)), Outcome { duplicate: true, ..first });
-    assert!(world.events().is_empty());
+    assert_eq!(shard.one(publish(retry)), Outcome { duplicate: true, ..first });
+    assert!(shard.events().is_empty());
     let conflicts = [
         message(key(0, 1), b"ho"),
         Publish { content_type: "text/html", ..message(key(0, 1), b"hi") },
         Publish { parent: 1, ..message(key(0, 1), b"hi") },
     ];
     for conflict in conflicts {
-        let outcome = world.one(publish(conflict));
+        let outcome = shard.one(publish(conflict));
         assert_eq!((error(outcome), outcome.seq), (ErrorCode::KeyConflict, 1));
     }
-    assert_eq!(world.encoded(), before);
-    let other = world.one(publish(Publish { user: "bob", ..message(key(0, 1), b"hi") }));
+    assert_eq!(shard.encoded(), before);
+    let other = shard.one(publish(Publish { user: "bob", ..message(key(0, 1), b"hi") }));
     assert_eq!(
         (other.error, other.duplicate, other.seq),
         (None, false, 2),
@@ -210,23 +210,23 @@ fn h43_a_retry_through_another_edge_yields_the_first_result() {
 
 #[test]
 fn a_duplicate_is_answered_when_its_message_has_left_history() {
-    let mut world = World::new(Limits { room_messages: 2, ..Limits::tiny() });
-    world.open("r");
-    let first = world.one(publish(message(key(0, 1), b"hi")));
+    let mut shard = Harness::new(Limits { room_messages: 2, ..Limits::tiny() });
+    shard.open("r");
+    let first = shard.one(publish(message(key(0, 1), b"hi")));
     for number in 2..6 {
-        world.one(publish(message(key(0, number), b"hi")));
+        shard.one(publish(message(key(0, number), b"hi")));
     }
-    assert_eq!(world.chat.room(TENANT, "r").unwrap().first, 4);
-    let retry = world.one(publish(message(key(0, 1), b"hi")));
+    assert_eq!(shard.chat.room(TENANT, "r").unwrap().first, 4);
+    let retry = shard.one(publish(message(key(0, 1), b"hi")));
     assert_eq!(retry, Outcome { duplicate: true, ..first });
 }
 
 #[test]
-fn refused_commands_say_why_and_change_nothing() {
-    let mut world = World::new(Limits::tiny());
-    world.open("r");
-    world.one(publish(message(key(0, 1), b"hi")));
-    let before = world.encoded();
+fn refused_commands_report_their_error_and_change_nothing() {
+    let mut shard = Harness::new(Limits::tiny());
+    shard.open("r");
+    shard.one(publish(message(key(0, 1), b"hi")));
+    let before = shard.encoded();
     let ok = message(key(0, 2), b"hi");
     let large = vec![0; Limits::tiny().body_max as usize + 1];
     let day = i64::try_from(Limits::tiny().key_horizon_ms).unwrap();
@@ -241,42 +241,42 @@ fn refused_commands_say_why_and_change_nothing() {
         (Publish { key: key(100_000, 2), ..ok }, ErrorCode::KeyFromFuture),
     ];
     for (command, expected) in cases {
-        let outcome = world.one(publish(command));
+        let outcome = shard.one(publish(command));
         assert_eq!(error(outcome), expected);
         let seq = if expected == ErrorCode::ExpectationFailed { 1 } else { 0 };
         assert_eq!(outcome.seq, seq);
     }
     let unknown = Command::Leave { tenant: TENANT, room: "other", user: "ann" };
-    assert_eq!(error(world.one(unknown)), ErrorCode::RoomUnknown);
+    assert_eq!(error(shard.one(unknown)), ErrorCode::RoomUnknown);
     let mut bytes = Vec::new();
     publish(Publish { body: &large, ..ok }).encode(&mut bytes).unwrap();
-    assert!(!world.chat.check(&bytes), "a primary refuses it");
+    assert!(!shard.chat.check(&bytes), "a primary refuses it");
     let mut reply = Vec::new();
-    world.chat.apply(world.at(), 1, &bytes, &mut reply, &mut Vec::new());
+    shard.chat.apply(shard.at(), 1, &bytes, &mut reply, &mut Vec::new());
     let outcome = Outcome::decode(&mut Reader::new(&reply)).unwrap();
-    assert_eq!(error(outcome), ErrorCode::BodyTooLarge, "and it would do no harm");
-    assert_eq!(world.encoded(), before);
+    assert_eq!(error(outcome), ErrorCode::BodyTooLarge, "and execution refuses it too");
+    assert_eq!(shard.encoded(), before);
 }
 
 #[test]
 fn users_are_present_from_their_first_enter_to_their_last_leave() {
-    let mut world = World::new(Limits::tiny());
-    world.open("r");
+    let mut shard = Harness::new(Limits::tiny());
+    shard.open("r");
     let enter = Command::Enter { tenant: TENANT, room: "r", user: "ann" };
     let leave = Command::Leave { tenant: TENANT, room: "r", user: "ann" };
     let presence = |present| RoomEvent::Presence { tenant: TENANT, room: "r", user: "ann", present };
-    world.run(1, &[enter, enter]);
-    assert_eq!(world.events(), [presence(true)]);
-    world.run(2, &[enter, Command::Enter { tenant: TENANT, room: "r", user: "Bob" }]);
-    assert_eq!(world.chat.present(TENANT, "r"), ["Bob", "ann"]);
-    world.run(1, &[leave, leave]);
-    assert!(world.events().is_empty(), "another session still holds her");
+    shard.run(1, &[enter, enter]);
+    assert_eq!(shard.events(), [presence(true)]);
+    shard.run(2, &[enter, Command::Enter { tenant: TENANT, room: "r", user: "Bob" }]);
+    assert_eq!(shard.chat.present(TENANT, "r"), ["Bob", "ann"]);
+    shard.run(1, &[leave, leave]);
+    assert!(shard.events().is_empty(), "another session still holds her");
     let mut feed = Vec::new();
-    world.chat.session_closed(world.at(), 2, &mut feed);
-    world.feed = feed;
+    shard.chat.session_closed(shard.at(), 2, &mut feed);
+    shard.feed = feed;
     let bob = RoomEvent::Presence { tenant: TENANT, room: "r", user: "Bob", present: false };
-    assert_eq!(world.events(), [presence(false), bob]);
-    assert!(world.chat.present(TENANT, "r").is_empty());
+    assert_eq!(shard.events(), [presence(false), bob]);
+    assert!(shard.chat.present(TENANT, "r").is_empty());
 }
 
 fn ask(chat: &Chat, query: Query<'_>, room: usize, blocks: &mut dyn Blocks) -> (AnswerHead, Vec<u8>) {
@@ -290,15 +290,15 @@ fn ask(chat: &Chat, query: Query<'_>, room: usize, blocks: &mut dyn Blocks) -> (
 }
 
 #[test]
-fn pages_of_history_join_without_gap_and_say_what_is_gone() {
-    let mut world = World::new(Limits { room_messages: 8, ..Limits::tiny() });
-    world.open("r");
+fn history_pages_are_contiguous_and_report_removed_messages() {
+    let mut shard = Harness::new(Limits { room_messages: 8, ..Limits::tiny() });
+    shard.open("r");
     for number in 1..=12 {
-        world.one(publish(message(key(0, number), &[number])));
+        shard.one(publish(message(key(0, number), &[number])));
     }
     let page = |from, limit, room| {
         let query = Query::History { tenant: TENANT, room: "r", from, limit };
-        let (head, items) = ask(&world.chat, query, room, &mut NoBlocks);
+        let (head, items) = ask(&shard.chat, query, room, &mut NoBlocks);
         let mut reader = Reader::new(&items);
         let seqs: Vec<_> = core::iter::from_fn(|| match RoomEvent::decode(&mut reader) {
             Ok(RoomEvent::Message(message)) => Some(message.seq),
@@ -321,42 +321,42 @@ fn pages_of_history_join_without_gap_and_say_what_is_gone() {
 }
 
 #[test]
-fn presence_is_answered_in_order_and_what_is_unknown_by_its_number() {
-    let mut world = World::new(Limits::tiny());
-    world.open("r");
+fn presence_is_sorted_and_invalid_queries_get_error_codes() {
+    let mut shard = Harness::new(Limits::tiny());
+    shard.open("r");
     for user in ["cy", "ann", "bob"] {
-        world.one(Command::Enter { tenant: TENANT, room: "r", user });
+        shard.one(Command::Enter { tenant: TENANT, room: "r", user });
     }
     let query = Query::Presence { tenant: TENANT, room: "r" };
-    let (head, items) = ask(&world.chat, query, 1000, &mut NoBlocks);
+    let (head, items) = ask(&shard.chat, query, 1000, &mut NoBlocks);
     assert_eq!((head.count, head.more, &items[..]), (3, false, &b"\x03ann\x03bob\x02cy"[..]));
-    let (head, items) = ask(&world.chat, query, crate::wire::chat::ANSWER_HEAD + 9, &mut NoBlocks);
+    let (head, items) = ask(&shard.chat, query, crate::wire::chat::ANSWER_HEAD + 9, &mut NoBlocks);
     assert_eq!((head.count, head.more, &items[..]), (2, true, &b"\x03ann\x03bob"[..]));
     let unknown = Query::Presence { tenant: TENANT, room: "x" };
-    let (head, _) = ask(&world.chat, unknown, 1000, &mut NoBlocks);
+    let (head, _) = ask(&shard.chat, unknown, 1000, &mut NoBlocks);
     assert_eq!(head.error, Some(ErrorCode::RoomUnknown));
     let mut answer = Vec::new();
-    world.chat.query(b"\xffnonsense", &mut NoBlocks, &mut answer).unwrap();
+    shard.chat.query(b"\xffnonsense", &mut NoBlocks, &mut answer).unwrap();
     let head = AnswerHead::decode(&mut Reader::new(&answer)).unwrap();
     assert_eq!(head.error, Some(ErrorCode::Malformed));
 }
 
 #[test]
-fn full_tables_refuse_and_go_on() {
-    let mut world = World::new(Limits { rooms: 2, present: 2, ..Limits::tiny() });
+fn full_tables_refuse_new_rows_and_keep_working() {
+    let mut shard = Harness::new(Limits { rooms: 2, present: 2, ..Limits::tiny() });
     for name in ["r", "s"] {
-        assert_eq!(world.open(name).error, None);
+        assert_eq!(shard.open(name).error, None);
     }
-    assert_eq!(error(world.open("t")), ErrorCode::TooManyRooms);
-    assert_eq!(world.open("r").error, None);
+    assert_eq!(error(shard.open("t")), ErrorCode::TooManyRooms);
+    assert_eq!(shard.open("r").error, None);
     let users: Vec<String> = (0..3).map(|number| format!("u{number}")).collect();
     let outcomes: Vec<_> = users
         .iter()
-        .map(|user| world.one(Command::Enter { tenant: TENANT, room: "r", user }).error)
+        .map(|user| shard.one(Command::Enter { tenant: TENANT, room: "r", user }).error)
         .collect();
     assert_eq!(outcomes, [None, None, Some(ErrorCode::TooManyPresent)]);
-    world.one(Command::Leave { tenant: TENANT, room: "r", user: "u0" });
-    assert_eq!(world.one(Command::Enter { tenant: TENANT, room: "s", user: "u2" }).error, None);
+    shard.one(Command::Leave { tenant: TENANT, room: "r", user: "u0" });
+    assert_eq!(shard.one(Command::Enter { tenant: TENANT, room: "s", user: "u2" }).error, None);
 }
 
 /// An independent implementation, written only from `docs/reference/chat-format.md`.
@@ -384,126 +384,126 @@ fn chain_by_hand(previous: [u8; 32], seen: &MessageEvent<'_>) -> [u8; 32] {
 }
 
 #[test]
-fn every_message_chains_to_the_one_before_also_behind_a_cut() {
-    let mut world = World::new(Limits { room_messages: 5, ..Limits::tiny() });
-    world.open("r");
+fn the_hash_chain_continues_across_a_retention_cut() {
+    let mut shard = Harness::new(Limits { room_messages: 5, ..Limits::tiny() });
+    shard.open("r");
     let mut previous = [0; 32];
     for number in 1..=9u8 {
         let parent = u64::from(number / 2);
-        world.one(publish(Publish { parent, ..message(key(0, number), &[number; 40]) }));
-        let RoomEvent::Message(seen) = world.events()[0] else { panic!("a message was published") };
+        shard.one(publish(Publish { parent, ..message(key(0, number), &[number; 40]) }));
+        let RoomEvent::Message(seen) = shard.events()[0] else { panic!("a message was published") };
         assert_eq!(seen.chain.0, chain_by_hand(previous, &seen));
         previous = seen.chain.0;
     }
-    let room = world.chat.room(TENANT, "r").unwrap();
+    let room = shard.chat.room(TENANT, "r").unwrap();
     assert_eq!((room.first, room.head, room.chain.0), (5, 9, previous));
     let chain = room.chain;
     // First from memory, then from blocks, where only the anchor remains of the records before the cut.
     for _ in 0..2 {
-        let mut previous = world.chat.anchor(TENANT, "r", &mut world.disk).unwrap();
+        let mut previous = shard.chat.anchor(TENANT, "r", &mut shard.disk).unwrap();
         assert_ne!(previous, Digest::ZERO);
         let mut sink = |message: MessageEvent<'_>| {
             assert_eq!(message.chain, chain::next(previous, &message));
             previous = message.chain;
         };
-        world.chat.messages(TENANT, "r", &mut world.disk, &mut sink).unwrap();
+        shard.chat.messages(TENANT, "r", &mut shard.disk, &mut sink).unwrap();
         assert_eq!(previous, chain);
-        world.restart();
+        shard.restart();
     }
-    assert_eq!(world.chat.anchor(TENANT, "unknown", &mut NoBlocks), Ok(Digest::ZERO));
+    assert_eq!(shard.chat.anchor(TENANT, "unknown", &mut NoBlocks), Ok(Digest::ZERO));
 }
 
 #[test]
 fn h44_a_retry_after_a_checkpoint_yields_the_first_result() {
-    let mut world = World::new(Limits::tiny());
-    world.open("r");
-    let first = world.one(publish(message(key(0, 1), b"hi")));
-    world.restart();
+    let mut shard = Harness::new(Limits::tiny());
+    shard.open("r");
+    let first = shard.one(publish(message(key(0, 1), b"hi")));
+    shard.restart();
     let retry = Publish { salt: [9; 16], ..message(key(0, 1), b"hi") };
-    assert_eq!(world.one(publish(retry)), Outcome { duplicate: true, ..first });
+    assert_eq!(shard.one(publish(retry)), Outcome { duplicate: true, ..first });
 }
 
 #[test]
-fn h45_a_key_that_left_the_table_is_refused_and_not_executed_again() {
-    let mut world = World::new(Limits { keys: 8, ..Limits::tiny() });
-    world.open("r");
+fn h45_an_evicted_key_is_refused_and_not_executed_again() {
+    let mut shard = Harness::new(Limits { keys: 8, ..Limits::tiny() });
+    shard.open("r");
     let users: Vec<String> = (0..10).map(|number| format!("u{number}")).collect();
     let of = |number: i64| Publish { user: &users[number as usize], ..message(key(number, 1), b"hi") };
     for number in [3, 1, 0, 2, 4, 5, 6, 7] {
-        assert_eq!(world.one(publish(of(number))).error, None);
+        assert_eq!(shard.one(publish(of(number))).error, None);
     }
-    assert_eq!(world.chat.usage().key_horizon_ms, 0);
-    assert_eq!(world.one(publish(of(8))).error, None);
-    assert_eq!(world.chat.usage().key_horizon_ms, NOW_MS + 1, "the oldest key by its own time has left");
-    let before = world.encoded();
-    assert_eq!(error(world.one(publish(of(0)))), ErrorCode::KeyTooOld);
-    assert!((1..9).all(|number| world.one(publish(of(number))).duplicate));
-    assert_eq!(world.encoded(), before);
+    assert_eq!(shard.chat.usage().key_horizon_ms, 0);
+    assert_eq!(shard.one(publish(of(8))).error, None);
+    assert_eq!(shard.chat.usage().key_horizon_ms, NOW_MS + 1, "the oldest key by its own time has left");
+    let before = shard.encoded();
+    assert_eq!(error(shard.one(publish(of(0)))), ErrorCode::KeyTooOld);
+    assert!((1..9).all(|number| shard.one(publish(of(number))).duplicate));
+    assert_eq!(shard.encoded(), before);
 }
 
 #[test]
-fn h45_who_floods_the_table_moves_their_own_horizon_alone() {
-    let mut world = World::new(Limits { keys: 32, ..Limits::tiny() });
-    world.open("r");
+fn h45_an_author_who_floods_the_table_moves_only_their_own_horizon() {
+    let mut shard = Harness::new(Limits { keys: 32, ..Limits::tiny() });
+    shard.open("r");
     let bob = |number| Publish { user: "bob", ..message(key(-20_000, number), b"hi") };
-    assert_eq!(world.one(publish(bob(1))).error, None);
+    assert_eq!(shard.one(publish(bob(1))).error, None);
     let outcomes: Vec<_> =
-        (0..100).map(|number| world.one(publish(message(key(number, 1), b"spam")))).collect();
+        (0..100).map(|number| shard.one(publish(message(key(number, 1), b"spam")))).collect();
     assert!(outcomes.iter().all(|outcome| outcome.error.is_none()));
-    assert_eq!((world.chat.usage().keys, world.chat.usage().key_horizon_ms), (5, 0));
-    assert_eq!(error(world.one(publish(message(key(95, 1), b"spam")))), ErrorCode::KeyTooOld);
-    assert_eq!(error(world.one(publish(message(key(-1, 9), b"new")))), ErrorCode::KeyTooOld);
-    assert!(world.one(publish(message(key(96, 1), b"spam"))).duplicate);
-    assert!(world.one(publish(bob(1))).duplicate);
-    assert_eq!(world.one(publish(bob(2))).error, None, "and bob may use keys from before the flood");
+    assert_eq!((shard.chat.usage().keys, shard.chat.usage().key_horizon_ms), (5, 0));
+    assert_eq!(error(shard.one(publish(message(key(95, 1), b"spam")))), ErrorCode::KeyTooOld);
+    assert_eq!(error(shard.one(publish(message(key(-1, 9), b"new")))), ErrorCode::KeyTooOld);
+    assert!(shard.one(publish(message(key(96, 1), b"spam"))).duplicate);
+    assert!(shard.one(publish(bob(1))).duplicate);
+    assert_eq!(shard.one(publish(bob(2))).error, None, "and bob may use keys from before the flood");
 }
 
 /// Eight users fill the key table with keys dated almost a minute ahead.
 #[test]
-fn h45_keys_from_the_future_make_nobody_elses_too_old() {
-    let mut world = World::new(Limits { keys: 32, ..Limits::tiny() });
-    world.open("r");
+fn h45_future_keys_do_not_expire_the_keys_of_other_authors() {
+    let mut shard = Harness::new(Limits { keys: 32, ..Limits::tiny() });
+    shard.open("r");
     let users: Vec<String> = (0..8).map(|number| format!("u{number}")).collect();
     for number in 0..32_u8 {
         // An op is a second.
         let ahead = i64::from(number) * 1_000 + 59_000;
         let early =
             Publish { user: &users[usize::from(number / 4)], ..message(key(ahead, number), b"early") };
-        assert_eq!(world.one(publish(early)).error, None, "{number}");
+        assert_eq!(shard.one(publish(early)).error, None, "{number}");
     }
-    let now = |world: &World| i64::try_from(world.op).unwrap() * 1_000;
-    let say = |world: &mut World, user, number| {
-        let made = key(now(world) + 900, number);
-        world.one(publish(Publish { user, ..message(made, b"hi") })).error
+    let now = |shard: &Harness| i64::try_from(shard.op).unwrap() * 1_000;
+    let send = |shard: &mut Harness, user, number| {
+        let made = key(now(shard) + 900, number);
+        shard.one(publish(Publish { user, ..message(made, b"hi") })).error
     };
-    assert_eq!(say(&mut world, "bob", 100), Some(ErrorCode::Overloaded));
-    assert_eq!(say(&mut world, "carol", 101), Some(ErrorCode::Overloaded));
-    assert_eq!(world.chat.usage().key_horizon_ms, 0);
+    assert_eq!(send(&mut shard, "bob", 100), Some(ErrorCode::Overloaded));
+    assert_eq!(send(&mut shard, "carol", 101), Some(ErrorCode::Overloaded));
+    assert_eq!(shard.chat.usage().key_horizon_ms, 0);
     // They cannot continue with such keys, even though each holds a full share.
     for (number, user) in (200..).zip(&users) {
-        let late = Publish { user, ..message(key(now(&world) + 59_000, number), b"late") };
-        assert_eq!(world.one(publish(late)).error, Some(ErrorCode::Overloaded), "{user}");
+        let late = Publish { user, ..message(key(now(&shard) + 59_000, number), b"late") };
+        assert_eq!(shard.one(publish(late)).error, Some(ErrorCode::Overloaded), "{user}");
     }
     // The first of these keys is now in the past.
-    world.op += 30;
+    shard.op += 30;
     for number in 102..110 {
-        assert_eq!(say(&mut world, "bob", number), None);
-        assert_eq!(say(&mut world, "carol", number), None);
+        assert_eq!(send(&mut shard, "bob", number), None);
+        assert_eq!(send(&mut shard, "carol", number), None);
     }
 }
 
 /// Rows and records fit the largest legal value in every table.
 #[test]
-fn the_largest_state_has_room() {
+fn the_largest_state_fits_its_tables() {
     let limits = Limits { rooms: 3, keys: 16, present: 5, ..Limits::tiny() };
-    let mut world = World::new(limits);
+    let mut shard = Harness::new(limits);
     let room = |number: u8| format!("{number}{}", "r".repeat(ROOM_NAME_MAX - 1));
     let user = |number: u8| format!("{:0>width$}", number, width = USER_NAME_MAX);
     let (body, content_type) = (vec![7; limits.body_max as usize], "t".repeat(CONTENT_TYPE_MAX));
     for number in 0..5 {
         let (room, user) = (room(number % 3), user(number));
-        world.one(Command::RoomOpen { tenant: TENANT, room: &room, user: &user });
-        let entered = world.one(Command::Enter { tenant: TENANT, room: &room, user: &user });
+        shard.one(Command::RoomOpen { tenant: TENANT, room: &room, user: &user });
+        let entered = shard.one(Command::Enter { tenant: TENANT, room: &room, user: &user });
         assert_eq!(entered.error, None);
     }
     for number in 0..100 {
@@ -511,16 +511,16 @@ fn the_largest_state_has_room() {
         let (content_type, body) = (&*content_type, &*body);
         let key = key(i64::from(number), 1);
         let parent = u64::from(number >= 3);
-        let said = Publish { room: &room, user: &user, content_type, body, parent, ..message(key, b"") };
-        assert_eq!(world.one(publish(said)).error, None);
+        let sent = Publish { room: &room, user: &user, content_type, body, parent, ..message(key, b"") };
+        assert_eq!(shard.one(publish(sent)).error, None);
     }
-    let usage = world.chat.usage();
+    let usage = shard.chat.usage();
     assert_eq!((usage.rooms, usage.keys, usage.present), (3, 16, 5));
-    let view = world.chat.forest().view();
+    let view = shard.chat.forest().view();
     let largest = view.memory[1].get(history::Key { room: 0, seq: 2 }).unwrap().size();
-    assert_eq!(largest as u32, world.chat.forest().shape().record_max);
-    world.restart();
-    assert!(world.chat.usage().blocks > 100 / 3);
+    assert_eq!(largest as u32, shard.chat.forest().shape().record_max);
+    shard.restart();
+    assert!(shard.chat.usage().blocks > 100 / 3);
 }
 
 #[test]
@@ -540,33 +540,33 @@ fn shapes_follow_from_limits_and_layout() {
 }
 
 #[test]
-fn retention_leaves_exactly_what_was_said_also_after_a_restart() {
-    let mut world = World::new(Limits { room_messages: 3, ..Limits::tiny() });
-    world.open("r");
+fn retention_keeps_the_configured_count_across_a_restart() {
+    let mut shard = Harness::new(Limits { room_messages: 3, ..Limits::tiny() });
+    shard.open("r");
     for number in 1..=20u64 {
-        world.one(publish(message(key(0, number as u8), &[number as u8])));
-        let left: Vec<_> = world.messages().into_iter().map(|message| message.0).collect();
+        shard.one(publish(message(key(0, number as u8), &[number as u8])));
+        let left: Vec<_> = shard.messages().into_iter().map(|message| message.0).collect();
         assert!(left.into_iter().eq(number.saturating_sub(2).max(1)..=number));
         if number % 4 == 0 {
-            world.restart();
+            shard.restart();
         }
     }
-    let room = world.chat.room(TENANT, "r").unwrap();
+    let room = shard.chat.room(TENANT, "r").unwrap();
     assert_eq!((room.first, room.head), (18, 20));
 }
 
 #[test]
 fn releases_and_horizons_are_part_of_the_state() {
-    let mut world = World::new(Limits { keys: 8, ..Limits::tiny() });
-    world.open("r");
+    let mut shard = Harness::new(Limits { keys: 8, ..Limits::tiny() });
+    shard.open("r");
     let users: Vec<String> = (0..10).map(|number| format!("u{number}")).collect();
     for user in &users {
-        world.one(publish(Publish { user, ..message(key(0, 1), b"hi") }));
+        shard.one(publish(Publish { user, ..message(key(0, 1), b"hi") }));
     }
-    world.chat.set_release(FIRST_RELEASE + 1);
-    world.restart();
-    assert_eq!(world.chat.release(), FIRST_RELEASE + 1);
-    assert_eq!(world.chat.usage().key_horizon_ms, NOW_MS + 1);
+    shard.chat.set_release(FIRST_RELEASE + 1);
+    shard.restart();
+    assert_eq!(shard.chat.release(), FIRST_RELEASE + 1);
+    assert_eq!(shard.chat.usage().key_horizon_ms, NOW_MS + 1);
     let mut empty = Chat::new(Limits::tiny(), &LAYOUT);
     let nothing = Forest::new(empty.forest().shape().clone());
     assert_eq!(empty.restore(nothing), Ok(()), "an empty forest is the empty state");
@@ -581,16 +581,16 @@ fn releases_and_horizons_are_part_of_the_state() {
 fn a_checkpoint_whose_room_goes_beyond_its_history_is_refused() {
     for room_messages in [0, 3] {
         for (head, expected) in [(6, Ok(())), (7, Err(Malformed)), (1 << 61, Err(Malformed))] {
-            let mut world = World::new(Limits { room_messages, ..Limits::tiny() });
-            world.open("r");
+            let mut shard = Harness::new(Limits { room_messages, ..Limits::tiny() });
+            shard.open("r");
             for number in 0..6 {
-                world.one(publish(message(key(0, number), b"hi")));
-                world.restart();
+                shard.one(publish(message(key(0, number), b"hi")));
+                shard.restart();
             }
-            let mut forest = world.disk.pass_through(&mut world.chat, world.op + 1);
+            let mut forest = shard.disk.pass_through(&mut shard.chat, shard.op + 1);
             let chain = tables::room(&forest, 0).chain;
             tables::put_head(&mut forest, 0, head, &chain);
-            assert_eq!(world.chat.restore(forest), expected, "head {head}, {room_messages} kept");
+            assert_eq!(shard.chat.restore(forest), expected, "head {head}, {room_messages} kept");
         }
     }
 }
@@ -610,26 +610,26 @@ impl Blocks for Counted<'_> {
 }
 
 /// A fixture with 200 messages in blocks, four per block.
-fn long_history() -> World {
-    let mut world = World::new(Limits::tiny());
-    world.open("r");
+fn long_history() -> Harness {
+    let mut shard = Harness::new(Limits::tiny());
+    shard.open("r");
     for number in 1..=200u8 {
-        world.one(publish(message(key(0, number), &[number; 900])));
+        shard.one(publish(message(key(0, number), &[number; 900])));
         if number % 10 == 0 {
-            world.restart();
+            shard.restart();
         }
     }
-    world
+    shard
 }
 
 #[test]
-fn an_answer_is_made_of_so_many_blocks_and_pages_join() {
-    let mut world = long_history();
+fn answers_stay_within_the_block_budget_and_are_contiguous() {
+    let mut shard = long_history();
     let (mut from, mut answers, mut seen) = (1, 0, Vec::new());
     loop {
-        let mut blocks = Counted { disk: &mut world.disk, here: usize::MAX, asked: 0 };
+        let mut blocks = Counted { disk: &mut shard.disk, here: usize::MAX, asked: 0 };
         let query = Query::History { tenant: TENANT, room: "r", from, limit: 1000 };
-        let (head, items) = ask(&world.chat, query, 1 << 20, &mut blocks);
+        let (head, items) = ask(&shard.chat, query, 1 << 20, &mut blocks);
         assert!(blocks.asked <= 24 && head.count > 0);
         assert!(blocks.asked == 24 || !head.more);
         let mut reader = Reader::new(&items);
@@ -650,42 +650,42 @@ fn an_answer_is_made_of_so_many_blocks_and_pages_join() {
 }
 
 #[test]
-fn what_is_missing_is_named_and_a_full_answer_needs_no_more() {
-    let mut world = long_history();
+fn a_missing_block_is_reported_unless_the_answer_is_full() {
+    let mut shard = long_history();
     let query = |limit| {
         let mut bytes = Vec::new();
         Query::History { tenant: TENANT, room: "r", from: 1, limit }.encode(&mut bytes).unwrap();
         bytes
     };
     for here in 0..5 {
-        let mut blocks = Counted { disk: &mut world.disk, here, asked: 0 };
-        let missing = world.chat.query(&query(20), &mut blocks, &mut Vec::new());
+        let mut blocks = Counted { disk: &mut shard.disk, here, asked: 0 };
+        let missing = shard.chat.query(&query(20), &mut blocks, &mut Vec::new());
         let Err(Unanswered::Needs(reference)) = missing else {
             panic!("block {here} is missing: {missing:?}")
         };
-        assert!(world.disk.get(&reference).is_some(), "it is one of ours");
+        assert!(shard.disk.get(&reference).is_some(), "it is one of ours");
     }
-    let mut blocks = Counted { disk: &mut world.disk, here: 1, asked: 0 };
-    assert_eq!(world.chat.query(&query(3), &mut blocks, &mut Vec::new()), Ok(()));
+    let mut blocks = Counted { disk: &mut shard.disk, here: 1, asked: 0 };
+    assert_eq!(shard.chat.query(&query(3), &mut blocks, &mut Vec::new()), Ok(()));
     let mut sink = |_: MessageEvent<'_>| panic!("nothing is here");
-    let missing = world.chat.messages(TENANT, "r", &mut NoBlocks, &mut sink);
+    let missing = shard.chat.messages(TENANT, "r", &mut NoBlocks, &mut sink);
     assert!(matches!(missing, Err(Unanswered::Needs(_))));
-    assert_eq!(world.messages().len(), 200);
+    assert_eq!(shard.messages().len(), 200);
 }
 
 #[test]
-fn of_an_erased_message_all_but_its_content_is_left() {
-    let mut world = World::new(Limits::tiny());
-    world.open("r");
+fn erasure_removes_only_the_content() {
+    let mut shard = Harness::new(Limits::tiny());
+    shard.open("r");
     for number in 1..=3 {
-        world.one(publish(message(key(0, number), b"secret")));
+        shard.one(publish(message(key(0, number), b"secret")));
     }
-    let whole = world.messages();
-    assert!(world.chat.forest_mut().erase(history::Key { room: 0, seq: 2 }));
+    let before = shard.messages();
+    assert!(shard.chat.forest_mut().erase(history::Key { room: 0, seq: 2 }));
     for _ in 0..3 {
-        let left = world.messages();
-        assert_eq!((&left[0], &left[2]), (&whole[0], &whole[2]));
-        assert_eq!(left[1], (2, whole[1].1, Vec::new()));
-        world.restart();
+        let left = shard.messages();
+        assert_eq!((&left[0], &left[2]), (&before[0], &before[2]));
+        assert_eq!(left[1], (2, before[1].1, Vec::new()));
+        shard.restart();
     }
 }

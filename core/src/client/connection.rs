@@ -90,7 +90,7 @@ pub(super) struct Connection {
     user: Option<String>,
     ping: Duration,
     /// When the last frame arrived, or the ping that followed it was sent.
-    heard: Instant,
+    last_received: Instant,
     has_pinged: bool,
 }
 
@@ -110,7 +110,7 @@ impl Connection {
             expires: NEVER,
             user: None,
             ping: Duration::MAX,
-            heard: cx.now,
+            last_received: cx.now,
             has_pinged: false,
         }
     }
@@ -157,7 +157,7 @@ impl Connection {
                     if core::mem::replace(&mut self.has_pinged, true) {
                         return Err(Cause::TimedOut.into());
                     }
-                    self.heard = now;
+                    self.last_received = now;
                     cx.send(Purpose::Ping, "ping", "{}");
                 }
             }
@@ -178,7 +178,7 @@ impl Connection {
 
     /// When to ping, or to give up after a ping. The edge itself allows twice the interval.
     fn silence_deadline(&self) -> Instant {
-        self.heard.after(self.ping.saturating_mul(if self.has_pinged { 2 } else { 1 }))
+        self.last_received.after(self.ping.saturating_mul(if self.has_pinged { 2 } else { 1 }))
     }
 
     fn refresh_deadline(&self) -> Instant {
@@ -303,7 +303,7 @@ impl Connection {
     }
 
     pub(super) fn on_frame(&mut self, now: Instant) {
-        (self.heard, self.has_pinged) = (now, false);
+        (self.last_received, self.has_pinged) = (now, false);
     }
 
     /// Judges the edge by its reply to a command that needs the shard.

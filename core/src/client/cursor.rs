@@ -56,7 +56,7 @@ pub(super) struct Cursor {
     accepted_in: Option<String>,
     /// The oldest retained entry, if that is known to be beyond the position.
     skip_to: u64,
-    /// The position is void, and the application has yet to be told.
+    /// The position is void, and the application has yet to be notified.
     is_restored: bool,
     /// The epoch of a position that was beyond the head. The room is shorter if it still has this epoch, and was
     /// deleted otherwise.

@@ -334,9 +334,9 @@ impl Thread {
     }
 
     fn encode(self, out: &mut impl Put) -> Result<(), Full> {
-        let says_something = self != Self::default();
-        out.put_u8(u8::from(says_something))?;
-        if says_something {
+        let is_present = self != Self::default();
+        out.put_u8(u8::from(is_present))?;
+        if is_present {
             for field in [self.seq, self.replies, self.last_reply] {
                 out.put_u64(field)?;
             }

@@ -151,13 +151,13 @@ impl EntryHeader {
     #[must_use]
     pub fn split(entry: &[u8]) -> Option<(Self, &[u8])> {
         let (header, body) = Self::read_from_prefix(entry).ok()?;
-        let whole = header.version == ENTRY_VERSION
+        let is_valid = header.version == ENTRY_VERSION
             && header
                 .reset_time()
                 .is_none_or(|time| header.release.get() >= RESET_RELEASE && time < header.timestamp.get())
             && header.size.get() as usize == entry.len()
             && Digest::of(body) == header.body;
-        whole.then_some((header, body))
+        is_valid.then_some((header, body))
     }
 }
 

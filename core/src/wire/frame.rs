@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sealed_header_comes_back() {
+    fn a_checksummed_header_round_trips() {
         let frame = sealed();
         let bytes = frame.header.as_bytes().try_into().unwrap();
         let header = FrameHeader::decode(bytes, 0).unwrap();
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_no_replica_has_counted_to_is_refused() {
+    fn an_implausibly_large_number_is_refused() {
         let setters: [fn(&mut FrameHeader, U64); 3] =
             [|header, n| header.view = n, |header, n| header.op = n, |header, n| header.commit = n];
         for set in setters {
@@ -421,8 +421,8 @@ mod tests {
         for (bit, refused) in refused(Command::Request, &payload).into_iter().enumerate() {
             let mut bytes = payload.clone();
             bytes[bit / 8] ^= 1 << (bit % 8);
-            let told = RequestHeader::digest_of(&bytes[REQUEST_HEADER..]) != request.digest.get();
-            assert!(refused || told, "bit {bit}");
+            let is_detected = RequestHeader::digest_of(&bytes[REQUEST_HEADER..]) != request.digest.get();
+            assert!(refused || is_detected, "bit {bit}");
         }
     }
 }

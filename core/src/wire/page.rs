@@ -85,7 +85,7 @@ mod tests {
     use alloc::vec::Vec;
 
     #[test]
-    fn what_is_asked_for_survives_encoding_and_nothing_else_is_a_page() {
+    fn page_queries_round_trip_and_invalid_ones_are_refused() {
         let spans = [
             Span::Newest,
             Span::From(7),

@@ -157,7 +157,7 @@ mod tests {
     use alloc::vec::Vec;
 
     #[test]
-    fn a_change_of_retention_is_read_as_it_was_written_and_cut_short_it_is_none() {
+    fn a_retention_command_round_trips_and_is_refused_if_truncated() {
         for room in ["general", ""] {
             for messages in [None, Some(0), Some(7), Some(FOREVER)] {
                 for age_s in [None, Some(0), Some(86_400)] {

@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_body_of_an_erasure_names_its_message_and_nothing_else_does() {
+    fn only_an_erasure_body_parses_to_a_sequence() {
         for seq in [0, 1, 7, 10, 431, u64::MAX] {
             assert_eq!(erased_seq(encode_body(seq, &mut [0; _])), Some(seq));
         }

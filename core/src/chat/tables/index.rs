@@ -212,7 +212,7 @@ mod tests {
         /// Uses few hash values, so that every removal is inside a probe cluster, including one that wraps
         /// around.
         #[test]
-        fn an_index_finds_exactly_what_is_in_it(steps in prop::collection::vec((0u32..16, any::<bool>()), 1..200)) {
+        fn an_index_finds_exactly_its_entries(steps in prop::collection::vec((0u32..16, any::<bool>()), 1..200)) {
             let mut index = Index::new(16);
             let mut model = BTreeMap::new();
             for (key, put) in steps {

@@ -586,7 +586,7 @@ mod tests {
     proptest! {
         /// Compares the heaps, with a full table and many authors, against a linear-search model.
         #[test]
-        fn the_oldest_key_leaves_first(inserts in prop::collection::vec((0usize..144, 0u64..300), 1..900)) {
+        fn the_oldest_key_is_evicted_first(inserts in prop::collection::vec((0usize..144, 0u64..300), 1..900)) {
             let limits = Limits { keys: 128, ..Limits::tiny() };
             let mut dedup = Dedup::new(&limits, 0);
             let mut forest = Forest::new(forest_shape(&limits, &LAYOUT));

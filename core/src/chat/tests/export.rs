@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use proptest::prelude::*;
 
-use super::{TENANT, World, chain_by_hand, key, message, publish};
+use super::{Harness, TENANT, chain_by_hand, key, message, publish};
 use crate::chat::Limits;
 use crate::chat::chain;
 use crate::chat::export::{EXPORT_BEGINS, Head, Verified, Verifier, Writer, Wrong};
@@ -27,35 +27,35 @@ const BODIES: [&[u8]; 7] = [
     b"secret",
 ];
 
-fn head_of(world: &mut World) -> Head {
-    let room = world.chat.room(TENANT, "r").expect("it was opened");
+fn head_of(shard: &mut Harness) -> Head {
+    let room = shard.chat.room(TENANT, "r").expect("it was opened");
     let (epoch, first, head) = (room.epoch, room.first, room.head);
-    let anchor = world.chat.anchor(TENANT, "r", &mut world.disk).expect("all blocks are here");
-    let (cluster, shard) = (ClusterId(0xC1), ShardId(1));
-    Head { cluster, shard, tenant: TENANT, room: "r".into(), epoch, first, head, anchor, op: world.op }
+    let anchor = shard.chat.anchor(TENANT, "r", &mut shard.disk).expect("all blocks are here");
+    let (cluster, op) = (ClusterId(0xC1), shard.op);
+    Head { cluster, shard: ShardId(1), tenant: TENANT, room: "r".into(), epoch, first, head, anchor, op }
 }
 
-fn text_of(world: &mut World, unproven: u64) -> (Vec<u8>, Verified) {
-    let (mut writer, mut text) = Writer::begin(head_of(world)).expect("a sound head");
+fn text_of(shard: &mut Harness, unproven: u64) -> (Vec<u8>, Verified) {
+    let (mut writer, mut text) = Writer::begin(head_of(shard)).expect("a sound head");
     let mut add = |message: MessageEvent<'_>, erased: Option<Digest>| {
         text.extend(writer.message(&message, erased).expect("it chains"));
     };
-    world.chat.linked_messages(TENANT, "r", &mut world.disk, &mut add).expect("all blocks are here");
+    shard.chat.linked_messages(TENANT, "r", &mut shard.disk, &mut add).expect("all blocks are here");
     let (line, written) = writer.end(unproven).expect("all were there");
     text.extend(line);
     (text, written)
 }
 
 /// A room with a retention cut and an erased message.
-fn world() -> World {
-    let mut world = World::new(Limits { room_messages: 8, ..Limits::tiny() });
-    world.open("r");
+fn shard() -> Harness {
+    let mut shard = Harness::new(Limits { room_messages: 8, ..Limits::tiny() });
+    shard.open("r");
     for number in 1..=10_u8 {
         let body = BODIES[usize::from(number) % BODIES.len()];
-        world.one(publish(Publish { parent: u64::from(number / 3), ..message(key(0, number), body) }));
+        shard.one(publish(Publish { parent: u64::from(number / 3), ..message(key(0, number), body) }));
     }
-    assert!(world.chat.forest_mut().erase(history::Key { room: 0, seq: 6 }));
-    world
+    assert!(shard.chat.forest_mut().erase(history::Key { room: 0, seq: 6 }));
+    shard
 }
 
 fn check(text: &[u8]) -> Result<Verified, Wrong> {
@@ -71,19 +71,19 @@ fn lines(text: &[u8]) -> Vec<&[u8]> {
 }
 
 #[test]
-fn what_is_written_is_whole_from_memory_and_from_blocks() {
-    let mut world = world();
+fn exports_from_memory_and_from_blocks_verify() {
+    let mut shard = shard();
     for _ in 0..2 {
-        let (text, written) = text_of(&mut world, 2);
+        let (text, written) = text_of(&mut shard, 2);
         assert!(text.starts_with(EXPORT_BEGINS));
         assert_eq!(check(&text), Ok(written.clone()));
         assert_eq!((written.head.first, written.head.head, written.count), (3, 10, 8));
         assert_eq!((written.erased, written.unproven), (1, 2));
         assert_ne!(written.head.anchor, Digest::ZERO);
         assert!(!String::from_utf8_lossy(&text).contains("secret"), "it was erased");
-        world.restart();
+        shard.restart();
     }
-    let mut empty = World::new(Limits::tiny());
+    let mut empty = Harness::new(Limits::tiny());
     empty.open("r");
     let (text, written) = text_of(&mut empty, 0);
     assert_eq!(lines(&text).len(), 2);
@@ -92,11 +92,11 @@ fn what_is_written_is_whole_from_memory_and_from_blocks() {
 
 /// The expected text is written only from `docs/reference/export-format.md`.
 #[test]
-fn the_layout_is_that_of_the_documents() {
-    let mut world = World::new(Limits::tiny());
-    world.open("r");
-    world.one(publish(message(key(0, 1), b"say \"hi\"")));
-    let event = world.events();
+fn the_layout_matches_the_documentation() {
+    let mut shard = Harness::new(Limits::tiny());
+    shard.open("r");
+    shard.one(publish(message(key(0, 1), b"say \"hi\"")));
+    let event = shard.events();
     let RoomEvent::Message(seen) = event[0] else { panic!("a message was published") };
     let (time, key) = (seen.time, hex(&seen.key.0));
     let (salt, chain) = (hex(&seen.salt), hex(&chain_by_hand([0; 32], &seen)));
@@ -111,7 +111,7 @@ fn the_layout_is_that_of_the_documents() {
     );
     let expected = format!("{above}{}\"}}\n", Digest::of(above.as_bytes()));
     drop(event);
-    assert_eq!(String::from_utf8(text_of(&mut world, 0).0).unwrap(), expected);
+    assert_eq!(String::from_utf8(text_of(&mut shard, 0).0).unwrap(), expected);
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -119,8 +119,8 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn h28_no_byte_changes_unseen_and_the_line_is_named() {
-    let (text, _) = text_of(&mut world(), 2);
+fn h28_every_changed_byte_is_detected_with_its_line() {
+    let (text, _) = text_of(&mut shard(), 2);
     let last = lines(&text).len() as u64;
     let mut line = 1;
     for at in 0..text.len() {
@@ -138,8 +138,8 @@ fn h28_no_byte_changes_unseen_and_the_line_is_named() {
 }
 
 #[test]
-fn no_line_is_removed_moved_doubled_or_added_unseen() {
-    let (text, _) = text_of(&mut world(), 0);
+fn removed_moved_repeated_and_added_lines_are_detected() {
+    let (text, _) = text_of(&mut shard(), 0);
     let lines = lines(&text);
     for at in 0..lines.len() {
         let mut removed = lines.clone();
@@ -165,8 +165,8 @@ fn no_line_is_removed_moved_doubled_or_added_unseen() {
 }
 
 #[test]
-fn a_text_that_was_cut_anywhere_is_not_whole() {
-    let (text, _) = text_of(&mut world(), 0);
+fn a_truncated_export_fails_verification() {
+    let (text, _) = text_of(&mut shard(), 0);
     for cut in 0..text.len() {
         let wrong = check(&text[..cut]).expect_err("it was cut");
         assert_eq!(wrong.found, "the end of the file", "cut to {cut}");
@@ -176,9 +176,9 @@ fn a_text_that_was_cut_anywhere_is_not_whole() {
 }
 
 #[test]
-fn what_is_no_chain_is_not_written() {
-    let mut world = world();
-    let head = head_of(&mut world);
+fn the_writer_refuses_a_broken_chain() {
+    let mut shard = shard();
+    let head = head_of(&mut shard);
     let begin = |change: fn(&mut Head)| {
         let mut head = head.clone();
         change(&mut head);
@@ -200,7 +200,7 @@ fn what_is_no_chain_is_not_written() {
     let mut add = |message: MessageEvent<'_>, erased| {
         first.get_or_insert_with(|| writer.message(&message, erased).expect_err("another anchor"));
     };
-    world.chat.linked_messages(TENANT, "r", &mut world.disk, &mut add).unwrap();
+    shard.chat.linked_messages(TENANT, "r", &mut shard.disk, &mut add).unwrap();
     assert_eq!(first.map(|wrong| wrong.what), Some("chain"));
 }
 
@@ -208,7 +208,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_message_is_written_and_read_again(
+    fn any_message_round_trips(
         body in prop::collection::vec(any::<u8>(), 0..60), text in ".{0,20}", author in "\\PC{1,8}", salt: [u8; 16],
         time: u64, kind: u8, epoch: u64, is_text: bool, is_erased: bool,
     ) {
@@ -234,10 +234,10 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_refused_without_harm(
+    fn arbitrary_bytes_are_refused_without_a_panic(
         bytes in prop::collection::vec(any::<u8>(), 0..100), at in 0_usize..4000, keep: bool,
     ) {
-        let (text, _) = text_of(&mut world(), 0);
+        let (text, _) = text_of(&mut shard(), 0);
         let at = at % text.len();
         let end = (at + if keep { 0 } else { bytes.len() }).min(text.len());
         let changed = [&text[..at], &bytes, &text[end..]].concat();

@@ -50,7 +50,7 @@ pub(super) enum Step {
         room: usize,
         user: usize,
     },
-    Publish(Draw),
+    Publish(Input),
     /// The same key as the publish this many steps ago, with or without a change.
     Retry {
         back: usize,
@@ -74,7 +74,7 @@ pub(super) enum Step {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Draw {
+pub(super) struct Input {
     room: usize,
     user: usize,
     /// Age of the key, milliseconds; negative: from the future.
@@ -96,8 +96,8 @@ pub(super) fn steps(count: usize) -> impl Strategy<Value = Vec<(u64, Step)>> {
     let kind = prop_oneof![30 => Just(1u8), 1 => Just(2u8)];
     let expect = prop_oneof![9 => Just(None), 1 => (0u64..6).prop_map(Some)];
     let parent = prop_oneof![3 => Just(0u64), 2 => 1u64..4, 1 => 4u64..12];
-    let draw = (room.clone(), user.clone(), age, any::<u8>(), parent, expect, kind, body).prop_map(
-        |(room, user, age_ms, number, parent, expect, kind, body)| Draw {
+    let input = (room.clone(), user.clone(), age, any::<u8>(), parent, expect, kind, body).prop_map(
+        |(room, user, age_ms, number, parent, expect, kind, body)| Input {
             room,
             user,
             age_ms,
@@ -111,7 +111,7 @@ pub(super) fn steps(count: usize) -> impl Strategy<Value = Vec<(u64, Step)>> {
     let at = (room, user, session.clone());
     let step = prop_oneof![
         2 => at.clone().prop_map(|(room, user, _)| Step::Open { room, user }),
-        10 => draw.prop_map(Step::Publish),
+        10 => input.prop_map(Step::Publish),
         4 => (1usize..20, any::<u8>(), prop::bool::weighted(0.2))
             .prop_map(|(back, salt, change)| Step::Retry { back, salt, change }),
         3 => at.clone().prop_map(|(room, user, session)| Step::Enter { room, user, session }),
@@ -124,7 +124,7 @@ pub(super) fn steps(count: usize) -> impl Strategy<Value = Vec<(u64, Step)>> {
 
 /// What the model keeps of a message.
 #[derive(Clone, Debug, PartialEq)]
-struct Said {
+struct ModelMessage {
     outcome: Outcome,
     size: usize,
     parent: u64,
@@ -141,7 +141,7 @@ struct ModelThread {
 #[derive(Debug, Default)]
 struct Model {
     /// Each room's epoch and every message ever published.
-    rooms: BTreeMap<RoomName, (u64, Vec<Said>)>,
+    rooms: BTreeMap<RoomName, (u64, Vec<ModelMessage>)>,
     /// Messages that retention keeps per room. Zero keeps all.
     room_messages: usize,
     keys: Vec<ModelKey>,
@@ -170,14 +170,14 @@ impl ModelKey {
 
 /// An event, reduced to the fields that are compared.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Told {
+enum Event {
     Opened(RoomName),
     Message(RoomName, u64, [u8; 32]),
     Presence(RoomName, String, bool),
 }
 
 impl Model {
-    fn execute(&mut self, at: At, session: u64, command: &Command<'_>) -> (Outcome, Vec<Told>) {
+    fn execute(&mut self, at: At, session: u64, command: &Command<'_>) -> (Outcome, Vec<Event>) {
         let base = Outcome {
             error: None,
             duplicate: false,
@@ -226,26 +226,26 @@ impl Model {
                     return (Outcome { error: Some(TooManyPresent), ..base }, vec![]);
                 }
                 self.present.insert(stay);
-                (base, if already { vec![] } else { vec![Told::Presence(name, user.to_owned(), true)] })
+                (base, if already { vec![] } else { vec![Event::Presence(name, user.to_owned(), true)] })
             }
             _ => {
                 let removed = self.present.remove(&(name.clone(), user.to_owned(), session));
                 let gone = removed && !self.is_present(&name, user);
-                (base, if gone { vec![Told::Presence(name, user.to_owned(), false)] } else { vec![] })
+                (base, if gone { vec![Event::Presence(name, user.to_owned(), false)] } else { vec![] })
             }
         }
     }
 
-    fn open(&mut self, base: Outcome, name: RoomName) -> (Outcome, Vec<Told>) {
-        if let Some((epoch, said)) = self.rooms.get(&name) {
-            let chain = said.last().map_or(Digest::ZERO, |said| said.outcome.chain);
-            return (Outcome { epoch: *epoch, seq: said.len() as u64, chain, ..base }, vec![]);
+    fn open(&mut self, base: Outcome, name: RoomName) -> (Outcome, Vec<Event>) {
+        if let Some((epoch, sent)) = self.rooms.get(&name) {
+            let chain = sent.last().map_or(Digest::ZERO, |sent| sent.outcome.chain);
+            return (Outcome { epoch: *epoch, seq: sent.len() as u64, chain, ..base }, vec![]);
         }
         if self.rooms.len() == LIMITS.rooms as usize {
             return (Outcome { error: Some(TooManyRooms), ..base }, vec![]);
         }
         self.rooms.insert(name.clone(), (base.op, vec![]));
-        (Outcome { epoch: base.op, ..base }, vec![Told::Opened(name)])
+        (Outcome { epoch: base.op, ..base }, vec![Event::Opened(name)])
     }
 
     fn publish(
@@ -253,7 +253,7 @@ impl Model {
         base: Outcome,
         name: &RoomName,
         publish: &Publish<'_>,
-    ) -> Result<(Outcome, Vec<Told>), (ErrorCode, u64)> {
+    ) -> Result<(Outcome, Vec<Event>), (ErrorCode, u64)> {
         let content = (publish.kind, publish.parent, publish.content_type.to_owned(), publish.body.to_vec());
         let is = |key: &&ModelKey| key.room == *name && key.user == publish.user && key.key == publish.key;
         if let Some(first) = self.keys.iter().find(is) {
@@ -291,13 +291,13 @@ impl Model {
         let outcome = self.append(base, name, publish);
         let (room, user, key) = (name.clone(), publish.user.to_owned(), publish.key);
         self.remember(&author, ModelKey { room, user, key, content, outcome });
-        Ok((outcome, vec![Told::Message(name.clone(), outcome.seq, outcome.chain.0)]))
+        Ok((outcome, vec![Event::Message(name.clone(), outcome.seq, outcome.chain.0)]))
     }
 
     fn append(&mut self, base: Outcome, name: &RoomName, publish: &Publish<'_>) -> Outcome {
         let seq = self.rooms[name].1.len() as u64 + 1;
         let thread = Thread { seq: self.reply(name, publish.parent, seq), ..Thread::default() };
-        let (_, said) = self.rooms.get_mut(name).unwrap();
+        let (_, sent) = self.rooms.get_mut(name).unwrap();
         let mut event = MessageEvent {
             tenant: publish.tenant,
             room: publish.room,
@@ -317,19 +317,19 @@ impl Model {
             thread,
             erased: None,
         };
-        let previous = said.last().map_or([0; 32], |said| said.outcome.chain.0);
+        let previous = sent.last().map_or([0; 32], |sent| sent.outcome.chain.0);
         event.chain = Digest(chain_by_hand(previous, &event));
         let outcome = Outcome { seq, chain: event.chain, ..base };
-        said.push(Said { outcome, size: event.size(), parent: publish.parent });
+        sent.push(ModelMessage { outcome, size: event.size(), parent: publish.parent });
         self.tidy();
         outcome
     }
 
     /// The oldest retained message.
     fn first(&self, name: &RoomName) -> u64 {
-        let said = self.rooms[name].1.len();
-        let kept = if self.room_messages == 0 { said } else { said.min(self.room_messages) };
-        (said - kept) as u64 + 1
+        let sent = self.rooms[name].1.len();
+        let kept = if self.room_messages == 0 { sent } else { sent.min(self.room_messages) };
+        (sent - kept) as u64 + 1
     }
 
     fn thread(&self, name: &RoomName, parent: u64) -> Option<usize> {
@@ -386,8 +386,8 @@ impl Model {
                 assert_eq!(page, Err(PositionGone));
             } else {
                 assert_eq!(page, Ok(left[gone..].to_vec()));
-                let said = &self.rooms[room].1;
-                assert!(left.iter().all(|(_, seq)| said[*seq as usize - 1].parent == *parent));
+                let sent = &self.rooms[room].1;
+                assert!(left.iter().all(|(_, seq)| sent[*seq as usize - 1].parent == *parent));
             }
         }
     }
@@ -421,29 +421,29 @@ impl Model {
         self.present.iter().any(|stay| stay.0 == *room && stay.1 == user)
     }
 
-    fn close(&mut self, session: u64) -> Vec<Told> {
+    fn close(&mut self, session: u64) -> Vec<Event> {
         let ended: Vec<_> = self.present.iter().filter(|stay| stay.2 == session).cloned().collect();
         self.present.retain(|stay| stay.2 != session);
         let gone = ended.into_iter().filter(|stay| !self.is_present(&stay.0, &stay.1));
-        gone.map(|stay| Told::Presence(stay.0, stay.1, false)).collect()
+        gone.map(|stay| Event::Presence(stay.0, stay.1, false)).collect()
     }
 
     fn compare(&self, chat: &Chat, disk: &mut Disk) {
         let mut seen: Vec<_> = chat.rooms().collect();
         seen.sort_by_key(|room| (room.tenant, room.name));
         assert_eq!(seen.len(), self.rooms.len());
-        for (room, (name, (epoch, said))) in seen.iter().zip(&self.rooms) {
+        for (room, (name, (epoch, sent))) in seen.iter().zip(&self.rooms) {
             assert_eq!((room.tenant.0, room.name, room.epoch), (name.0, &*name.1, *epoch));
-            let kept = if self.room_messages == 0 { said.len() } else { said.len().min(self.room_messages) };
-            let (gone, left) = said.split_at(said.len() - kept);
-            assert_eq!((room.first, room.head), (gone.len() as u64 + 1, said.len() as u64));
-            let anchor = gone.last().map_or(Digest::ZERO, |said| said.outcome.chain);
+            let kept = if self.room_messages == 0 { sent.len() } else { sent.len().min(self.room_messages) };
+            let (gone, left) = sent.split_at(sent.len() - kept);
+            assert_eq!((room.first, room.head), (gone.len() as u64 + 1, sent.len() as u64));
+            let anchor = gone.last().map_or(Digest::ZERO, |sent| sent.outcome.chain);
             assert_eq!(chat.anchor(room.tenant, room.name, disk), Ok(anchor));
-            let (mut left, mut sizes) = (left.iter(), left.iter().map(|said| said.size));
+            let (mut left, mut sizes) = (left.iter(), left.iter().map(|sent| sent.size));
             let mut sink = |message: MessageEvent<'_>| {
-                let (said, size) = (left.next().unwrap().outcome, message.size());
+                let (sent, size) = (left.next().unwrap().outcome, message.size());
                 let place = (message.op, message.index, message.time, message.seq, message.chain);
-                assert_eq!(place, (said.op, said.index, said.time, said.seq, said.chain));
+                assert_eq!(place, (sent.op, sent.index, sent.time, sent.seq, sent.chain));
                 assert_eq!(size, sizes.next().unwrap());
             };
             chat.messages(room.tenant, room.name, disk, &mut sink).unwrap();
@@ -459,17 +459,17 @@ impl Model {
     }
 }
 
-fn told(feed: &[u8]) -> Vec<Told> {
+fn feed_events(feed: &[u8]) -> Vec<Event> {
     let mut reader = Reader::new(feed);
     let mut events = vec![];
     while !reader.is_empty() {
         events.push(match RoomEvent::decode(&mut reader).unwrap() {
-            RoomEvent::Opened { tenant, room, .. } => Told::Opened((tenant.0, room.to_owned())),
+            RoomEvent::Opened { tenant, room, .. } => Event::Opened((tenant.0, room.to_owned())),
             RoomEvent::Presence { tenant, room, user, present } => {
-                Told::Presence((tenant.0, room.to_owned()), user.to_owned(), present)
+                Event::Presence((tenant.0, room.to_owned()), user.to_owned(), present)
             }
             RoomEvent::Message(message) => {
-                Told::Message((message.tenant.0, message.room.to_owned()), message.seq, message.chain.0)
+                Event::Message((message.tenant.0, message.room.to_owned()), message.seq, message.chain.0)
             }
         });
     }
@@ -481,7 +481,7 @@ fn told(feed: &[u8]) -> Vec<Told> {
 pub(super) struct Script {
     op: u64,
     time_ms: u64,
-    published: Vec<(Draw, Key)>,
+    published: Vec<(Input, Key)>,
 }
 
 impl Script {
@@ -504,18 +504,18 @@ impl Script {
             Step::Leave { room, user, session } => {
                 (session, Command::Leave { tenant: tenant(room), room: ROOMS[room], user: USERS[user] })
             }
-            Step::Publish(ref draw) => {
+            Step::Publish(ref input) => {
                 // Coarse, so that many keys are of the same age.
-                let unix_ms = (NOW_MS + self.time_ms).saturating_add_signed(-draw.age_ms) / 512 * 512;
-                let key = Key::new(unix_ms, [draw.number; 10]);
-                self.published.push((draw.clone(), key));
-                return Some((1, encode_publish(draw, key, 0)));
+                let unix_ms = (NOW_MS + self.time_ms).saturating_add_signed(-input.age_ms) / 512 * 512;
+                let key = Key::new(unix_ms, [input.number; 10]);
+                self.published.push((input.clone(), key));
+                return Some((1, encode_publish(input, key, 0)));
             }
             Step::Retry { back, salt, change } => {
                 let at = self.published.len().checked_sub(back)?;
-                let (mut draw, key) = self.published[at].clone();
-                draw.body += usize::from(change);
-                return Some((2, encode_publish(&draw, key, salt)));
+                let (mut input, key) = self.published[at].clone();
+                input.body += usize::from(change);
+                return Some((2, encode_publish(&input, key, salt)));
             }
             Step::Close { .. } | Step::Restart => return None,
         };
@@ -525,18 +525,18 @@ impl Script {
     }
 }
 
-fn encode_publish(draw: &Draw, key: Key, salt: u8) -> Vec<u8> {
+fn encode_publish(input: &Input, key: Key, salt: u8) -> Vec<u8> {
     let publish = Publish {
-        tenant: TenantId(draw.room as u32 % 2),
-        room: ROOMS[draw.room],
-        user: USERS[draw.user],
+        tenant: TenantId(input.room as u32 % 2),
+        room: ROOMS[input.room],
+        user: USERS[input.user],
         key,
-        kind: draw.kind,
-        parent: draw.parent,
-        expect_seq: draw.expect,
+        kind: input.kind,
+        parent: input.parent,
+        expect_seq: input.expect,
         salt: [salt; 16],
         content_type: "text/plain",
-        body: &vec![draw.number; draw.body],
+        body: &vec![input.number; input.body],
     };
     let mut bytes = vec![];
     Command::Publish(publish).encode(&mut bytes).unwrap();
@@ -656,7 +656,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn h39_the_machine_does_what_the_model_does_and_a_checkpoint_is_not_noticed(
+    fn h39_the_machine_matches_the_model_across_checkpoints(
         steps in steps(150),
         room_messages in prop_oneof![Just(0u32), 1u32..6],
         names: bool,
@@ -670,7 +670,7 @@ proptest! {
                 pair.restart(at.op, seed as u64);
             } else if let Step::Close { session } = *step {
                 let (_, feed) = pair.execute(Done { at, session, commands: None });
-                let mut gone = told(&feed);
+                let mut gone = feed_events(&feed);
                 gone.sort();
                 let mut expected = model.close(session);
                 expected.sort();
@@ -684,7 +684,7 @@ proptest! {
                 prop_assert_eq!(reply.len(), OUTCOME);
                 let outcome = Outcome::decode(&mut Reader::new(&reply)).unwrap();
                 prop_assert_eq!(outcome, expected);
-                prop_assert_eq!(told(&feed), events);
+                prop_assert_eq!(feed_events(&feed), events);
                 if outcome.error.is_some() || outcome.duplicate {
                     prop_assert_eq!(&before, &encoded(&pair.chat), "what is refused has no effect");
                 }
@@ -697,7 +697,7 @@ proptest! {
     }
 
     #[test]
-    fn h49_commands_that_were_damaged_stop_nothing(
+    fn h49_corrupt_commands_do_not_crash_the_machine(
         steps in steps(30),
         more in steps(20),
         noise in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..6),
@@ -722,7 +722,7 @@ proptest! {
     }
 
     #[test]
-    fn h49_any_bytes_are_nothing_or_a_command(
+    fn h49_arbitrary_bytes_are_rejected_or_executed(
         bytes in prop::collection::vec(any::<u8>(), 0..300),
         op in any::<u64>(),
         time in any::<u64>(),
@@ -739,7 +739,7 @@ proptest! {
     /// A damaged checkpoint that is accepted must be a valid state: its rows match the tables, and it can
     /// execute ops.
     #[test]
-    fn a_damaged_checkpoint_is_refused_or_is_a_state(
+    fn a_corrupt_checkpoint_is_refused_or_yields_a_valid_state(
         steps in steps(60),
         more in steps(30),
         noise in prop::collection::vec((prop_oneof![7 => 0..=Counters::TABLE, 1 => Just(tables::NAMES)], 0u32..8, any::<prop::sample::Index>(), any::<u8>()), 0..3),

@@ -133,20 +133,20 @@ type Placed = (u64, u64, u64, u64);
 
 /// The model of a room: each message's parent, reply number and time.
 #[derive(Debug, Default)]
-struct Told {
-    said: Vec<(u64, u64, u64)>,
+struct Model {
+    sent: Vec<(u64, u64, u64)>,
     kept: u64,
 }
 
-impl Told {
+impl Model {
     fn first(&self) -> u64 {
-        let head = self.said.len() as u64;
+        let head = self.sent.len() as u64;
         if self.kept == 0 { 1 } else { head.saturating_sub(self.kept) + 1 }
     }
 
     /// The retained messages of the room or a thread: position, number, sequence, time.
     fn line(&self, thread: u64) -> Vec<Placed> {
-        let all = (1..).zip(&self.said).filter(|(seq, _)| *seq >= self.first());
+        let all = (1..).zip(&self.sent).filter(|(seq, _)| *seq >= self.first());
         let of = all.filter(|(_, (parent, ..))| thread == 0 || *parent == thread);
         of.map(|(seq, (_, number, time))| (if thread == 0 { seq } else { *number }, *number, seq, *time))
             .collect()
@@ -154,13 +154,13 @@ impl Told {
 
     /// A message's reply count and last reply, including replies that retention removed.
     fn replies(&self, parent: u64) -> (u64, u64) {
-        let of = (1..).zip(&self.said).filter(|(_, (of, ..))| *of == parent);
+        let of = (1..).zip(&self.sent).filter(|(_, (of, ..))| *of == parent);
         of.fold((0, 0), |(count, _), (seq, _)| (count + 1, seq))
     }
 
     /// The expected page if only `limit` bounds it, or the expected error.
     fn page(&self, thread: u64, span: Span, limit: usize) -> Result<Page, ErrorCode> {
-        let (line, head) = (self.line(thread), self.said.len() as u64);
+        let (line, head) = (self.line(thread), self.sent.len() as u64);
         if thread > head {
             return Err(ErrorCode::ParentUnknown);
         }
@@ -223,51 +223,51 @@ impl Page {
 }
 
 /// Publishes to two rooms that share blocks. Each script entry is `(back, other, restart)`.
-fn told(kept: u64, script: &[(u64, bool, u8)]) -> (World, Told) {
-    let mut world = World::new(Limits { room_messages: kept as u32, ..Limits::tiny() });
-    world.open("r");
-    world.open("other");
-    let mut told = Told { kept, ..Told::default() };
+fn populate(kept: u64, script: &[(u64, bool, u8)]) -> (Harness, Model) {
+    let mut shard = Harness::new(Limits { room_messages: kept as u32, ..Limits::tiny() });
+    shard.open("r");
+    shard.open("other");
+    let mut model = Model { kept, ..Model::default() };
     for (number, (back, other, restart)) in script.iter().enumerate() {
-        let head = told.said.len() as u64;
+        let head = model.sent.len() as u64;
         let room = if *other { "other" } else { "r" };
         // Pick one of a few existing parents.
         let parent = if *back == 0 || head == 0 || *other {
             0
         } else {
-            (head / 8 * 8 + 1).saturating_sub((back - 1) * 8).max(told.first()).min(head)
+            (head / 8 * 8 + 1).saturating_sub((back - 1) * 8).max(model.first()).min(head)
         };
         let key = Key::new(NOW_MS, [number as u8, (number >> 8) as u8, 0, 0, 0, 0, 0, 0, 0, 0]);
-        let outcome = world.one(publish(Publish { room, parent, ..message(key, &[7; 300]) }));
+        let outcome = shard.one(publish(Publish { room, parent, ..message(key, &[7; 300]) }));
         assert_eq!(outcome.error, None);
         if !*other {
-            let of = if parent == 0 { 0 } else { told.replies(parent).0 + 1 };
-            told.said.push((parent, of, outcome.time));
+            let of = if parent == 0 { 0 } else { model.replies(parent).0 + 1 };
+            model.sent.push((parent, of, outcome.time));
         }
         if *restart == 0 {
-            world.restart();
+            shard.restart();
         }
     }
-    (world, told)
+    (shard, model)
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 60, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_page_is_what_was_asked_for_and_is_made_of_few_blocks(
+    fn a_page_matches_the_model_and_its_block_budget(
         kept in prop_oneof![Just(0u64), Just(30), 3u64..60],
         script in prop::collection::vec((0u64..4, prop::bool::weighted(0.3), 0u8..12), 1..260),
         asked in prop::collection::vec((0u64..7, any::<prop::sample::Index>(), any::<prop::sample::Index>(), 1usize..30), 40),
         small in 700usize..3000,
     ) {
-        let (mut world, told) = told(kept, &script);
-        let head = told.said.len() as u64;
+        let (mut shard, model) = populate(kept, &script);
+        let head = model.sent.len() as u64;
         for (kind, one, other, limit) in asked {
             let thread = if limit % 2 == 0 { 0 } else { other.index(head as usize + 2) as u64 };
             let at = one.index(if thread == 0 { head as usize + 3 } else { 12 }) as u64;
             let time = |index: &prop::sample::Index| {
-                NOW_MS * 1_000_000 + index.index(world.op as usize + 3) as u64 * SECOND + u64::from(limit % 3 == 0)
+                NOW_MS * 1_000_000 + index.index(shard.op as usize + 3) as u64 * SECOND + u64::from(limit % 3 == 0)
             };
             let (since, until) = (time(&one), time(&other));
             let span = match kind {
@@ -280,26 +280,26 @@ proptest! {
                 _ => Span::Until(until),
             };
             let query = PageQuery { tenant: TENANT, room: "r", thread, span, limit: limit as u32 };
-            let expected = told.page(thread, span, limit);
+            let expected = model.page(thread, span, limit);
             for bytes in [1 << 20, small] {
-                let asked = ask_page(&world.chat, query, bytes, &mut world.disk);
+                let asked = ask_page(&shard.chat, query, bytes, &mut shard.disk);
                 match &expected {
                     Err(error) => prop_assert_eq!(asked.head.error, Some(*error), "{:?}", query),
                     Ok(page) => {
                         prop_assert_eq!(asked.head.error, None, "{:?}", query);
                         prop_assert!(page.agrees(&asked), "{:?}: {:?} {:?}", query, asked.head, asked.messages);
                         // The page is complete unless bytes or blocks ran out.
-                        let is_whole = asked.messages.len() == page.high - page.low;
-                        prop_assert!(is_whole || bytes == small || asked.blocks >= 20, "{:?}", query);
+                        let is_complete = asked.messages.len() == page.high - page.low;
+                        prop_assert!(is_complete || bytes == small || asked.blocks >= 20, "{:?}", query);
                         for (seq, replies, last) in asked.replied {
-                            prop_assert_eq!((replies, last), told.replies(seq));
+                            prop_assert_eq!((replies, last), model.replies(seq));
                         }
                     }
                 }
                 prop_assert!(asked.blocks <= 24, "{} blocks for {:?}", asked.blocks, query);
                 // Blocks are fetched in batches: one wait for messages and one for lane entries, per direction.
                 // Only a time lookup proceeds block by block.
-                let (waits, fetched, used) = fetch_page(&world.chat, query, bytes, &mut world.disk);
+                let (waits, fetched, used) = fetch_page(&shard.chat, query, bytes, &mut shard.disk);
                 let times = match span {
                     Span::Since { until: Some(_), .. } => 2,
                     Span::Since { .. } | Span::Until(_) => 1,
@@ -317,8 +317,8 @@ proptest! {
 #[test]
 fn a_page_of_a_room_takes_one_block_more_than_it_fills_for_each_part_and_three_for_each_time() {
     let script: Vec<(u64, bool, u8)> = (0..400).map(|at| (0, false, u8::from(at % 40 != 39))).collect();
-    let (mut world, _) = told(0, &script);
-    let parts = world.chat.forest().tree().runs().count() + 1;
+    let (mut shard, _) = populate(0, &script);
+    let parts = shard.chat.forest().tree().runs().count() + 1;
     let mut read = 0;
     for at in (1..=400).step_by(7) {
         let time = NOW_MS * 1_000_000 + at * SECOND;
@@ -336,89 +336,89 @@ fn a_page_of_a_room_takes_one_block_more_than_it_fills_for_each_part_and_three_f
             Span::Until(time),
         ] {
             let query = PageQuery { tenant: TENANT, room: "r", thread: 0, span, limit: 10 };
-            let asked = ask_page(&world.chat, query, 1 << 20, &mut world.disk);
+            let asked = ask_page(&shard.chat, query, 1 << 20, &mut shard.disk);
             // A one-sector block holds eight of these messages.
             let fills = asked.messages.len().div_ceil(8);
             assert!(asked.blocks <= fills + parts.min(2) * 2 + seeks(span), "{} for {span:?}", asked.blocks);
             read += asked.blocks;
         }
     }
-    assert!(read > 100, "most of it lies in blocks");
+    assert!(read > 100, "most of it is stored in blocks");
 }
 
 #[test]
-fn h48_replies_are_numbered_and_threads_that_are_gone_make_room() {
-    let mut world = World::new(Limits { room_messages: 6, threads: 2, ..Limits::tiny() });
-    world.open("r");
+fn h48_replies_are_numbered_and_expired_threads_free_their_slots() {
+    let mut shard = Harness::new(Limits { room_messages: 6, threads: 2, ..Limits::tiny() });
+    shard.open("r");
     let mut number = 0;
-    let mut say = |world: &mut World, parent| {
+    let mut send = |shard: &mut Harness, parent| {
         number += 1;
-        let outcome = world.one(publish(Publish { parent, ..message(key(0, number), b"hi") }));
-        let said = match world.events()[..] {
+        let outcome = shard.one(publish(Publish { parent, ..message(key(0, number), b"hi") }));
+        let sent = match shard.events()[..] {
             [RoomEvent::Message(message)] => (message.parent, message.thread),
             _ => (parent, Thread::default()),
         };
-        assert_eq!(said.0, parent);
-        (outcome.error, said.1.seq)
+        assert_eq!(sent.0, parent);
+        (outcome.error, sent.1.seq)
     };
-    assert_eq!(say(&mut world, 1), (Some(ErrorCode::ParentUnknown), 0), "there is none");
+    assert_eq!(send(&mut shard, 1), (Some(ErrorCode::ParentUnknown), 0), "there is none");
     for parent in [0, 0, 0] {
-        assert_eq!(say(&mut world, parent), (None, 0));
+        assert_eq!(send(&mut shard, parent), (None, 0));
     }
-    assert_eq!(say(&mut world, 1), (None, 1));
-    assert_eq!(say(&mut world, 2), (None, 1));
-    assert_eq!(say(&mut world, 1), (None, 2));
-    world.restart();
-    assert_eq!(say(&mut world, 3), (Some(ErrorCode::TooManyThreads), 0));
-    assert_eq!(say(&mut world, 4), (Some(ErrorCode::TooManyThreads), 0), "a reply may be answered too");
-    assert_eq!(say(&mut world, 2), (None, 2));
+    assert_eq!(send(&mut shard, 1), (None, 1));
+    assert_eq!(send(&mut shard, 2), (None, 1));
+    assert_eq!(send(&mut shard, 1), (None, 2));
+    shard.restart();
+    assert_eq!(send(&mut shard, 3), (Some(ErrorCode::TooManyThreads), 0));
+    assert_eq!(send(&mut shard, 4), (Some(ErrorCode::TooManyThreads), 0), "a reply may be answered too");
+    assert_eq!(send(&mut shard, 2), (None, 2));
     // Retention has removed message 1, but its replies remain.
-    assert_eq!(say(&mut world, 1), (Some(ErrorCode::ParentUnknown), 0));
-    let thread = |world: &mut World| ask_thread(&world.chat, TENANT, "r", 1, &mut world.disk);
-    assert_eq!(thread(&mut world), Ok(vec![(1, 4), (2, 6)]));
+    assert_eq!(send(&mut shard, 1), (Some(ErrorCode::ParentUnknown), 0));
+    let thread = |shard: &mut Harness| ask_thread(&shard.chat, TENANT, "r", 1, &mut shard.disk);
+    assert_eq!(thread(&mut shard), Ok(vec![(1, 4), (2, 6)]));
     for _ in 0..4 {
-        say(&mut world, 0);
-        world.restart();
+        send(&mut shard, 0);
+        shard.restart();
     }
-    assert_eq!(thread(&mut world), Ok(vec![(2, 6)]), "the first is gone");
+    assert_eq!(thread(&mut shard), Ok(vec![(2, 6)]), "the first is gone");
     for _ in 0..3 {
-        say(&mut world, 0);
+        send(&mut shard, 0);
     }
-    assert_eq!(thread(&mut world), Err(ErrorCode::PositionGone));
-    assert_eq!(world.chat.usage().threads, 0);
+    assert_eq!(thread(&mut shard), Err(ErrorCode::PositionGone));
+    assert_eq!(shard.chat.usage().threads, 0);
     // The lane is reused, and none of its old records is visible.
     let head = 14;
-    assert_eq!(say(&mut world, head), (None, 1));
-    world.restart();
-    assert_eq!(say(&mut world, head), (None, 2));
-    assert_eq!(ask_thread(&world.chat, TENANT, "r", head, &mut world.disk), Ok(vec![(1, 15), (2, 16)]));
+    assert_eq!(send(&mut shard, head), (None, 1));
+    shard.restart();
+    assert_eq!(send(&mut shard, head), (None, 2));
+    assert_eq!(ask_thread(&shard.chat, TENANT, "r", head, &mut shard.disk), Ok(vec![(1, 15), (2, 16)]));
     let before_threads = Limits { threads: 0, ..Limits::tiny() };
-    let mut world = World::new(before_threads);
-    world.open("r");
-    assert_eq!(say(&mut world, 0), (None, 0));
-    assert_eq!(say(&mut world, 1), (Some(ErrorCode::TooManyThreads), 0));
-    world.restart();
+    let mut shard = Harness::new(before_threads);
+    shard.open("r");
+    assert_eq!(send(&mut shard, 0), (None, 0));
+    assert_eq!(send(&mut shard, 1), (Some(ErrorCode::TooManyThreads), 0));
+    shard.restart();
 }
 
 /// One reply per checkpoint interval, so the lane entries alone span more blocks than a page may read.
 #[test]
-fn a_page_of_a_thread_has_a_message_in_however_many_parts_its_replies_lie() {
+fn a_thread_page_is_never_empty_however_many_parts_its_replies_span() {
     // As in production, sixteen runs are merged into one.
     let layout = Layout { wal_slots: 128, blocks_max: 4000, ..LAYOUT };
     let limits = Limits::tiny();
-    let mut world = World { chat: Chat::new(limits, &layout), ..World::new(limits) };
-    world.open("r");
+    let mut shard = Harness { chat: Chat::new(limits, &layout), ..Harness::new(limits) };
+    shard.open("r");
     let (mut least, mut longest) = (usize::MAX, 0);
     for number in 0..150_u8 {
-        let said = Publish { parent: u64::from(number > 0), ..message(key(0, number), &[7; 300]) };
-        assert_eq!(world.one(publish(said)).error, None);
-        world.op += 1;
-        world.disk.pass_through(&mut world.chat, world.op);
+        let sent = Publish { parent: u64::from(number > 0), ..message(key(0, number), &[7; 300]) };
+        assert_eq!(shard.one(publish(sent)).error, None);
+        shard.op += 1;
+        shard.disk.pass_through(&mut shard.chat, shard.op);
         let replies = u64::from(number);
         for at in (2..=replies).rev().step_by(9) {
             for (span, limit) in [(Span::Before(at), 100), (Span::Around(at), 3), (Span::Around(at), 100)] {
                 let query = PageQuery { tenant: TENANT, room: "r", thread: 1, span, limit };
-                let asked = ask_page(&world.chat, query, 1 << 20, &mut world.disk);
+                let asked = ask_page(&shard.chat, query, 1 << 20, &mut shard.disk);
                 assert!(asked.blocks <= 24);
                 let has_it = asked.messages.iter().any(|(nth, _)| *nth == at);
                 assert!(has_it || span == Span::Before(at), "{replies} replies, {query:?}");

@@ -16,7 +16,7 @@ const USERS: [&str; 4] = ["ann", "bob", "cy", "dee"];
 
 /// The choices of one step. Small numbers make commands meet in the same rooms and messages.
 #[derive(Clone, Copy, Debug)]
-struct Draw {
+struct Input {
     what: u8,
     tenant: TenantId,
     room: &'static str,
@@ -26,12 +26,12 @@ struct Draw {
     is_admin: bool,
 }
 
-fn draw() -> impl Strategy<Value = Draw> {
+fn input() -> impl Strategy<Value = Input> {
     let pick = |names: &'static [&'static str]| prop::sample::select(names);
     let choices =
         (0..24_u8, prop::bool::weighted(0.1), pick(&ROOMS), pick(&USERS), pick(&USERS), any::<u8>());
     (choices, prop::bool::weighted(0.3)).prop_map(
-        |((what, is_second, room, user, other, number), is_admin)| Draw {
+        |((what, is_second, room, user, other, number), is_admin)| Input {
             what,
             tenant: TenantId(1 + u32::from(is_second)),
             room,
@@ -43,8 +43,8 @@ fn draw() -> impl Strategy<Value = Draw> {
     )
 }
 
-fn encode(chat: &Chat, draw: Draw, op: u64) -> Vec<u8> {
-    let Draw { tenant, room, user, other, number, .. } = draw;
+fn encode(chat: &Chat, input: Input, op: u64) -> Vec<u8> {
+    let Input { tenant, room, user, other, number, .. } = input;
     let (epoch, head) = chat.room(tenant, room).map_or((0, 0), |room| (room.epoch, room.head));
     let (subject, seq) = (Subject { tenant, room, user }, head.saturating_sub(u64::from(number % 4)).max(1));
     let key = if number % 16 == 0 { Key::opaque(other) } else { key(op.cast_signed() * 1_000, number) };
@@ -67,7 +67,7 @@ fn encode(chat: &Chat, draw: Draw, op: u64) -> Vec<u8> {
     let erase =
         Erase { tenant, room, user, key, epoch, seq, author: other, of: key, salt: [1; 16], now: false };
     let grown = chat.capacity().to_array().map(|size| size + u32::from(number % 3));
-    let action = match draw.what {
+    let action = match input.what {
         0 => Action::Plain(Command::RoomOpen { tenant, room, user }),
         1 | 2 => Action::Entry(Publish { kind: create.kind(), ..message }, create),
         3 => entry(Change::Update(settings), 0),
@@ -89,7 +89,7 @@ fn encode(chat: &Chat, draw: Draw, op: u64) -> Vec<u8> {
     let quotas =
         if number % 3 == 0 { Quotas { tenant_percent: 80, user_percent: 50 } } else { Quotas::default() };
     let mut bytes = Vec::new();
-    RoomCommand { context: Context { is_admin: draw.is_admin, quotas }, action }.encode(&mut bytes).unwrap();
+    RoomCommand { context: Context { is_admin: input.is_admin, quotas }, action }.encode(&mut bytes).unwrap();
     bytes
 }
 
@@ -103,7 +103,7 @@ fn apply(chat: &mut Chat, op: u64, command: &[u8]) -> (Vec<u8>, Vec<u8>) {
     output
 }
 
-fn answers(chat: &Chat, disk: &mut Disk, Draw { tenant, room, user, number, .. }: Draw) -> Vec<u8> {
+fn answers(chat: &Chat, disk: &mut Disk, Input { tenant, room, user, number, .. }: Input) -> Vec<u8> {
     let mut queries: Vec<Vec<u8>> = vec![Vec::new(); 6];
     queries
         .iter_mut()
@@ -141,14 +141,14 @@ fn assert_chains(chat: &Chat, disk: &mut Disk) {
 
 proptest! {
     #[test]
-    fn h39_h49_a_restart_is_not_noticed_and_a_refusal_has_no_effect(
-        draws in prop::collection::vec(draw(), 1..250),
+    fn h39_h49_restarts_and_refusals_have_no_effect(
+        inputs in prop::collection::vec(input(), 1..250),
         names: bool,
     ) {
         let limits = Limits { rooms: 2, threads: 2, keys: 32, present: 3, names, ..Limits::tiny() };
         let (mut chat, mut disk) = (Chat::new(limits, &LAYOUT), Disk::default());
         let (mut twin, mut twin_disk) = (Chat::with_seed(limits, &LAYOUT, 1), Disk::default());
-        for (op, draw) in (1..).zip(draws) {
+        for (op, input) in (1..).zip(inputs) {
             if op % 16 == 0 {
                 disk.complete(chat.forest_mut());
                 // The checkpoint is written while the next ops execute, and may grow the tables.
@@ -159,7 +159,7 @@ proptest! {
                 twin.restore(forest).expect("its own checkpoint");
             }
             chat.set_release(ROOMS_RELEASE);
-            let (command, before) = (encode(&chat, draw, op), chat.forest.pages().bytes().to_vec());
+            let (command, before) = (encode(&chat, input, op), chat.forest.pages().bytes().to_vec());
             let output = apply(&mut chat, op, &command);
             prop_assert_eq!(&output, &apply(&mut twin, op, &command));
             disk.work(chat.forest_mut(), 1);
@@ -174,7 +174,7 @@ proptest! {
             if op % 16 == 15 {
                 disk.complete(chat.forest_mut());
                 prop_assert_eq!(chat.forest.newest(), twin.forest.newest());
-                prop_assert_eq!(answers(&chat, &mut disk, draw), answers(&twin, &mut twin_disk, draw));
+                prop_assert_eq!(answers(&chat, &mut disk, input), answers(&twin, &mut twin_disk, input));
                 assert_chains(&twin, &mut twin_disk);
             }
         }
