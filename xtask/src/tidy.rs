@@ -1,8 +1,7 @@
-//! What a reader stumbles over, found by counting: files and functions that grew too long, work left undone, lints
-//! silenced without a reason, and traces of one machine.
+//! Checks for long files and functions, unfinished work, lints silenced without a reason, machine-specific paths and
+//! the order of modules.
 //!
-//! The counts are simple on purpose: they read formatted code line by line. A file or function that is too long is
-//! telling about a concept without a name.
+//! Lengths are counted in lines of formatted code.
 
 use std::fs;
 
@@ -13,14 +12,14 @@ const MAX_FILE_LINES: usize = 800;
 const MAX_FUNCTION_LINES: usize = 70;
 const MAX_FILE_BYTES: u64 = 1_000_000;
 
-/// Words that say that something is not done. Written apart, so that this file does not find itself.
-const UNDONE: &[&str] =
+/// Markers of unfinished work. They are split so that this file does not find itself.
+const UNFINISHED: &[&str] =
     &[concat!("TO", "DO"), concat!("FIX", "ME"), concat!("todo", "!("), concat!("dbg", "!(")];
 
-/// Top folders that exist on somebody's machine and in no repository.
+/// Top-level folders that make a path specific to one machine.
 const MACHINE_FOLDERS: &[&str] = &["root", "home", "work", "Users", "mnt"];
 
-/// Words in the name of a host from which packages come: which one, is a setting of a machine.
+/// Words that identify a package host, which is a setting of the machine.
 const PACKAGE_HOSTS: &[&str] = &["registry", "mirror", "proxy", "artifact", "nexus"];
 
 pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
@@ -38,7 +37,7 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
             problems.push(format!("{name}: {size} bytes; the limit is {MAX_FILE_BYTES}"));
             continue;
         }
-        // What is no text has no lines to judge.
+        // Binary files are checked only for their size.
         if let Ok(text) = String::from_utf8(fs::read(&path)?) {
             problems.extend(problems_of(&name, &text));
             problems.extend(sizes::check_page(&name, &text));
@@ -130,10 +129,10 @@ fn silenced_lints(name: &str, text: &str, problems: &mut Vec<String>) {
     }
 }
 
-/// What in this line belongs in no repository.
+/// The unfinished work, machine paths and package hosts in this line.
 fn traces(line: &str) -> Vec<String> {
     let mut found = Vec::new();
-    for word in UNDONE {
+    for word in UNFINISHED {
         if line.match_indices(word).any(|(at, _)| is_separate_word(line, at, word)) {
             found.push(format!("left undone: {word}"));
         }
@@ -204,7 +203,7 @@ mod tests {
 
     #[test]
     fn work_left_undone_is_found_as_a_word() {
-        let word = UNDONE[0];
+        let word = UNFINISHED[0];
         assert_eq!(
             problems_of("a.md", &format!("text\n{word}: more\n")),
             [format!("a.md:2: left undone: {word}")]
