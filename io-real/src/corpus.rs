@@ -1,9 +1,9 @@
 //! Replays the corpora of the fuzz targets for what comes from outside by way of this program.
 
 use crate::cli::{parse, tokens_file};
-use crate::commands::backup::manifest;
 use crate::gateway::decode;
 use crate::net::frame_decoder;
+use crate::server::backup::manifest;
 
 #[path = "../../fuzz/src/corpus.rs"]
 mod corpora;

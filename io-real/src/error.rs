@@ -5,6 +5,9 @@ use std::{fmt, io};
 
 use tigerchat_core::errors::ErrorCode;
 
+/// An error that its receiver only reports, such as why a command failed.
+pub type Failure = Box<dyn std::error::Error>;
+
 /// Prefixes a message with the number and name of its entry in the error registry.
 pub fn numbered(code: ErrorCode, what: impl fmt::Display) -> String {
     let entry = code.entry();

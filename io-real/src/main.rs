@@ -19,6 +19,7 @@ mod net;
 #[cfg(test)]
 mod own_process;
 mod server;
+mod shard;
 
 use std::io::Write as _;
 use std::path::Path;
@@ -31,13 +32,13 @@ use tigerchat_core::types::{RELEASE, ReplicaId};
 
 use crate::cli::ctl::{Ctl, TIGERCTL};
 use crate::cli::{Cli, Command, RetentionCommand};
-use crate::commands::backup::{
-    self, SEALED_VERSION as SEALED_BACKUP_VERSION, VERSION as BACKUP_VERSION, restore,
-};
+use crate::commands::backup::{self, restore};
 use crate::commands::{
-    Failure, admin, audit, bench, chat, ctl, dev, export, format, init, inspect, key, moved, serve, sign,
-    start, token, verify,
+    admin, audit, bench, chat, ctl, dev, export, format, init, inspect, key, moved, serve, sign, start,
+    token, verify,
 };
+use crate::error::Failure;
+use crate::server::backup::{SEALED_VERSION as SEALED_BACKUP_VERSION, VERSION as BACKUP_VERSION};
 use crate::server::{logging, restart};
 
 fn main() -> ExitCode {

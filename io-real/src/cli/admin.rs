@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use super::parse::At;
-use crate::commands::admin::retention::{Age, Count};
 use crate::net::endpoint::Endpoint;
+use crate::server::retention::{Age, Count};
 
 /// A running shard.
 #[derive(Debug, Args)]

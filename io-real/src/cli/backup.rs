@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::crypto::signing::PublicKey;
+use crate::server::backup::trust::BackupKeys;
 
 #[derive(Debug, Args)]
 pub struct Backup {
@@ -62,19 +62,4 @@ pub struct Restore {
     pub partial: bool,
     #[command(flatten)]
     pub keys: BackupKeys,
-}
-
-// The flags of every command that reads a backup.
-#[derive(Clone, Debug, Default, Args)]
-pub struct BackupKeys {
-    /// The file of the key that the backup is encrypted with: the operator's `backup.key`, or the master key of each node that
-    /// wrote a shard into its own folder. Repeatable.
-    #[arg(long, value_name = "KEY FILE")]
-    pub backup_key: Vec<PathBuf>,
-    /// The public key that must have signed the backup, as `tigerchat key public` prints it.
-    #[arg(long, value_name = "PUBLIC KEY")]
-    pub signed_by: Option<PublicKey>,
-    /// Accept a backup that is unsigned, or signed by any key.
-    #[arg(long, conflicts_with = "signed_by")]
-    pub unverified: bool,
 }

@@ -11,6 +11,7 @@ use crate::config::nodes::is_reachable;
 use crate::config::settings::{Kind, SHARDS_MAX, is_node_name};
 use crate::config::{ADMIN_PORT, PEERS_PORT};
 use crate::net::endpoint::Endpoint;
+use crate::server::backup::trust::BackupKeys;
 use crate::server::data_file::Size;
 use crate::server::logging::{Format, Level};
 
@@ -61,7 +62,7 @@ pub struct Init {
     #[arg(long, requires = "restore")]
     pub partial: bool,
     #[command(flatten)]
-    pub keys: super::BackupKeys,
+    pub keys: BackupKeys,
 }
 
 impl Init {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use humantime::Duration;
 
-use super::BackupKeys;
+use crate::server::backup::trust::BackupKeys;
 
 #[derive(Debug, Args)]
 pub struct Recover {

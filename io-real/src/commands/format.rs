@@ -5,9 +5,9 @@ use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::sealing::KeyId;
 use tigerchat_core::types::{ClusterId, ReplicaId};
 
-use super::Failure;
 use crate::cli::{self, parse};
 use crate::crypto::entropy;
+use crate::error::Failure;
 use crate::server::{capacity, data_file};
 
 #[derive(Debug, thiserror::Error)]

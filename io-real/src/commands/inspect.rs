@@ -17,15 +17,15 @@ use tigerchat_core::store::sector::{self, Found, Zone};
 use tigerchat_core::store::superblock::{Birth, ShardConfig, Superblock};
 use tigerchat_core::wire::chat::MessageEvent;
 
-use super::Failure;
 use crate::cli::Inspect;
-use crate::commands::export::{RoomError, verify_rooms};
 use crate::commands::misplaced::{self, Misplaced};
 use crate::crypto::keys::{self, KeyError, MasterKey};
 use crate::disk;
+use crate::error::Failure;
 use crate::error::{InFileExt as _, joined};
 use crate::server::capacity;
 use crate::server::data_file::{self, DataFileError};
+use crate::server::export::{RoomError, verify_rooms};
 
 /// Why `inspect` failed. The caller adds the path.
 #[derive(Debug, thiserror::Error)]

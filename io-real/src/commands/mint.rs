@@ -9,13 +9,13 @@ use tigerchat_core::chat::check_new_user_name;
 use tigerchat_core::edge::{Cap, TokenRules};
 use tigerchat_core::errors::ErrorCode;
 
-use super::Failure;
 use crate::cli::{self, Signed};
 use crate::config::settings::show_duration;
 use crate::config::tenants::{self, KeySource, TenantKey};
 use crate::config::{Config, ConfigError, Origin, Overrides};
 use crate::crypto::jwt;
 use crate::crypto::jwt::key_file::{self, KeyFile};
+use crate::error::Failure;
 
 const LIFETIME: Duration = Duration::from_secs(3_600);
 

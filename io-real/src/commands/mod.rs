@@ -21,6 +21,3 @@ pub mod sign;
 pub mod start;
 pub mod token;
 pub mod verify;
-
-/// Why a command failed. `main` prints it.
-pub type Failure = Box<dyn std::error::Error>;

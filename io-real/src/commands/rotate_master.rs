@@ -13,12 +13,12 @@ use tigerchat_core::store::rotation;
 use tigerchat_core::store::sealing::KeyId;
 use tigerchat_core::store::superblock::Superblock;
 
-use super::Failure;
-use super::key::OnDisk;
 use crate::cli::RotateMaster;
 use crate::config::{Config, Overrides};
 use crate::crypto::keys::{self, MasterKey};
+use crate::disk::OnDisk;
 use crate::disk::{self, Mode};
+use crate::error::Failure;
 use crate::error::{FileError, InFileExt as _, cannot, numbered};
 
 #[derive(Debug, thiserror::Error)]

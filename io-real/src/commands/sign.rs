@@ -12,14 +12,14 @@ use tigerchat_core::types::ClusterId;
 use tigerchat_core::wire::chat::MessageEvent;
 use tigerchat_core::wire::entry::Digest;
 
-use super::Failure;
 use crate::cli::Sign;
-use crate::commands::export::HistoryError;
 use crate::commands::verify;
 use crate::crypto::keys;
 use crate::crypto::signing::{Signer, add};
 use crate::disk;
+use crate::error::Failure;
 use crate::error::{InFileExt as _, cannot};
+use crate::server::export::HistoryError;
 
 /// Why the data file does not confirm the export.
 #[derive(Debug, thiserror::Error)]

@@ -6,10 +6,9 @@ use tigerchat_core::edge::EdgeTimeouts;
 use tigerchat_core::types::ReplicaId;
 use tigerchat_core::vsr::replica::{ProtocolTimeouts, Timeouts};
 
-use super::Failure;
-use super::token::read_tokens;
 use crate::cli::{self, parse};
 use crate::crypto::keys::MasterKey;
+use crate::error::Failure;
 use crate::error::InFileExt as _;
 use crate::gateway::Listeners;
 use crate::gateway::http::origin::Origins;
@@ -19,6 +18,7 @@ use crate::server::edge_options::EdgeOptions;
 use crate::server::reactor::{LoopError, Reactor, Reload};
 use crate::server::signals::Signals;
 use crate::server::startup::{self, EdgePlan, ReplicaPlan, StartError};
+use crate::server::static_tokens::read_tokens;
 use crate::server::status_log::StatusLog;
 use crate::server::{checkpoint_flag, data_file};
 

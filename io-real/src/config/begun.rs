@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use tigerchat_core::directory::DirectoryLog;
 use tigerchat_core::types::ReplicaId;
 
 use super::Config;
@@ -40,8 +41,14 @@ impl Config {
         }
     }
 
-    /// Records that the node has data, with this position of the directory.
-    pub fn record_begun(&self, directory: (u64, u64)) -> io::Result<()> {
+    /// Records that the node has data. With a read-only configuration, `status` recommends the setting instead.
+    pub fn record_begun(&self, log: &DirectoryLog) {
+        if let Err(error) = self.write_begun(log.directory().position()) {
+            tracing::debug!(file = %self.begun_file().display(), "cannot record that the node has begun: {error}");
+        }
+    }
+
+    fn write_begun(&self, directory: (u64, u64)) -> io::Result<()> {
         let Some(ReplicaId(replica)) = self.node.replica else { return Ok(()) };
         let old = self.begun();
         let directory = old.as_ref().map_or(directory, |old| old.directory.max(directory));

@@ -13,6 +13,7 @@ mod edge;
 mod error;
 mod file;
 pub mod known_keys;
+pub mod limits;
 pub mod nodes;
 mod redis;
 #[cfg(test)]
@@ -45,13 +46,13 @@ use tigerchat_core::wire::entry::Digest;
 
 pub use self::error::{ConfigError, Origin};
 pub use self::file::ConfigFile;
+use self::limits::FormatLimits;
 use self::nodes::Node;
 use self::replica_ids::ReplicaIds;
 use self::settings::SETTINGS;
 use self::tenants::Tenant;
 pub use self::timeouts::AllTimeouts;
 pub use self::values::{Overrides, Values};
-use crate::cli::FormatLimits;
 use crate::cli::parse::parse_cluster;
 use crate::net::dialer::Target;
 use crate::net::endpoint::Endpoint;

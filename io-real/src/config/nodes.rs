@@ -17,7 +17,7 @@ use crate::crypto::signing::PublicKey;
 use crate::net::dialer::Target;
 use crate::net::endpoint::Endpoint;
 use crate::net::tls::TrustedNode;
-use crate::server::{SHARD, replica_address};
+use crate::shard::{SHARD, replica_address};
 
 /// The keys of a node's table, with their values and help.
 pub const FIELDS: [(&str, &str, &str); 6] = [

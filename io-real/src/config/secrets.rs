@@ -10,6 +10,7 @@ use super::values::NODE_KEY;
 use super::{Config, ConfigError, Origin, Overrides};
 use crate::crypto::keys::{KeyError, MasterKey};
 use crate::crypto::signing::Signer;
+use crate::error::Failure;
 use crate::net::tls::Credentials;
 
 #[derive(Debug, thiserror::Error)]
@@ -21,6 +22,12 @@ pub enum SecretError {
 }
 
 impl Config {
+    /// The master key, if a file needs it. `None` stands for a new file, which follows `storage.encrypt`.
+    pub fn master_key_for(&self, is_encrypted: Option<bool>) -> Result<Option<MasterKey>, Failure> {
+        let is_needed = is_encrypted.unwrap_or_else(|| self.values.parsed("storage.encrypt"));
+        Ok(is_needed.then(|| self.master_key()).transpose()?)
+    }
+
     /// The node's key and the nodes that it trusts, or `None` if links are plain.
     pub fn credentials(&self, overrides: &Overrides) -> Result<Option<Arc<Credentials>>, SecretError> {
         let Some(credentials) = self.unlisted_credentials(overrides)? else { return Ok(None) };

@@ -10,9 +10,9 @@ use ipnet::IpNet;
 use self::Unset::{Derived, Required, Value};
 use super::timeouts::TIMEOUTS;
 use crate::cli::parse::parse_cluster;
-use crate::commands::admin::retention::{Age, Count};
 use crate::gateway::http::origin::Pattern;
 use crate::net::endpoint::Endpoint;
+use crate::server::retention::{Age, Count};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {

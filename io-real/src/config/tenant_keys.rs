@@ -11,8 +11,8 @@ use toml::{Table, Value};
 
 use super::tenants::{self, KeySource, Tenant, TenantKey};
 use super::{Config, ConfigError, ConfigFile, Origin};
-use crate::commands::Failure;
 use crate::crypto::jwt::key_file;
+use crate::error::Failure;
 
 /// The fields of a tenant that the directory has elsewhere, or not at all.
 const LEFT_OUT: [&str; 5] = ["id", "renamed_from", "tokens_file", "webhooks", "keys"];

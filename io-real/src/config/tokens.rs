@@ -9,10 +9,10 @@ use tigerchat_core::wire::entry::Digest;
 
 use super::tenants::{KeySource, Tenant, TenantKey};
 use super::{Config, ConfigError, Origin};
-use crate::commands::Failure;
-use crate::commands::token::read_tokens;
 use crate::crypto::jwt::jwks::{self, JwksUrl, Source};
 use crate::crypto::jwt::{Key, Keyring, key_file};
+use crate::error::Failure;
+use crate::server::static_tokens::read_tokens;
 
 /// What tells two keys apart.
 #[derive(PartialEq)]

@@ -12,10 +12,10 @@ use toml::de::DeValue;
 use super::file::scalar;
 use super::table::{Field, Table};
 use super::{Config, ConfigError, Origin};
-use crate::commands::Failure;
 use crate::crypto::jwt::jwks;
 use crate::crypto::jwt::key_file::{self, KeyFileError};
 use crate::crypto::keys;
+use crate::error::Failure;
 use crate::net::outbound::Url;
 use crate::net::webhooks::Target;
 

@@ -13,10 +13,12 @@
 //!
 //! The grid grows by whole steps, before the write that needs them. A full disk refuses that write or a later one.
 
+mod blocking;
 mod completions;
 mod data_file;
 mod fault_log;
 mod files;
+mod identity;
 pub mod platform;
 mod reader;
 #[cfg_attr(not(target_os = "linux"), path = "no_ring.rs")]
@@ -37,6 +39,7 @@ use tigerchat_core::io::{DiskError, DiskOp, Token};
 use tigerchat_core::pool::SharedBuffer;
 use tigerchat_core::store::grid::GridShape;
 
+pub use self::blocking::OnDisk;
 pub use self::completions::Completion;
 use self::completions::Completions;
 pub use self::data_file::{
@@ -46,6 +49,7 @@ use self::fault_log::FaultLog;
 pub use self::files::{
     NewFile, create_private_folder, flush_folder_of, private_file, private_folder, replace_file,
 };
+pub use self::identity::identity;
 pub use self::reader::{DirectReader, open_read_only};
 use self::ring::Ring;
 use self::threads::Task;

@@ -11,6 +11,7 @@ pub mod certificate;
 pub mod decode;
 mod exchanges;
 pub mod http;
+pub mod monitoring;
 mod schema;
 pub mod settings;
 mod slots;
@@ -39,7 +40,7 @@ use self::slots::Slots;
 use self::sockets::worker::Worker;
 use self::sockets::{Command, Handoff, INPUT_MAX, Sockets};
 use self::turn::{ClientEvent, Turn};
-use crate::server::admin::SharedReport;
+use crate::gateway::monitoring::Probes;
 
 /// The first poll token that clients use.
 pub const FIRST_TOKEN: usize = 1 << 20;
@@ -99,7 +100,7 @@ impl Gateway {
         listeners: Listeners,
         settings: Settings,
         loops: usize,
-        report: SharedReport,
+        probes: Box<dyn Probes>,
         registry: &Registry,
         waker: &Arc<Waker>,
     ) -> io::Result<Self> {
@@ -124,7 +125,7 @@ impl Gateway {
             settings: settings.subscribe(),
             is_stopping: is_stopping.subscribe(),
             slots: Arc::clone(&slots),
-            report,
+            probes,
         };
         Ok(Self {
             sockets: Sockets::new(registry.try_clone()?),

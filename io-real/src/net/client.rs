@@ -19,7 +19,7 @@ use super::frame_decoder::{Hosts, Receiver};
 use super::link::{self, Arrived, Identity, Link};
 use super::tls::Credentials;
 use crate::crypto::entropy;
-use crate::server::PAYLOAD_MAX;
+use crate::shard::PAYLOAD_MAX;
 
 /// Buffers for frames that were received and not yet taken, and for those that the caller holds.
 const BUFFERS: usize = 16;

@@ -25,7 +25,7 @@ use crate::crypto::signing::PublicKey;
 const HEARTBEAT_MAX: Duration = Duration::from_millis(750);
 /// The least size of an open link's input buffer.
 const INPUT_MIN: usize = 256 * 1024;
-const _: () = assert!(INPUT_MIN >= BATCH_HEADER_MAX && SKIPPED_MAX >= crate::server::PAYLOAD_MAX);
+const _: () = assert!(INPUT_MIN >= BATCH_HEADER_MAX && SKIPPED_MAX >= crate::shard::PAYLOAD_MAX);
 /// Bytes that one link may deliver in one turn, so that it cannot starve the others.
 const TURN_BYTES: usize = 2 << 20;
 

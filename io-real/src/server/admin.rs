@@ -22,6 +22,7 @@ use tokio::task::JoinHandle;
 use super::console;
 use super::health::{self, Own, Survey};
 use super::metrics::{self, Host, Placement, Snapshot};
+use crate::gateway::monitoring::{PendingResponse, Probes};
 
 /// The loop reports twice a second. After this long without a report it counts as stuck.
 const STUCK: Duration = Duration::from_secs(10);
@@ -84,6 +85,25 @@ impl Default for Report {
 }
 
 pub type SharedReport = Arc<Mutex<Report>>;
+
+/// The report as the client port sees it.
+#[derive(Debug)]
+pub struct EdgeProbes(pub SharedReport);
+
+impl Probes for EdgeProbes {
+    fn stuck(&self) -> Option<&'static str> {
+        self.0.lock().expect("nothing panics with the lock").stuck()
+    }
+
+    fn not_ready(&self) -> Option<&'static str> {
+        let report = self.0.lock().expect("nothing panics with the lock");
+        report.stuck().or(report.edge_not_ready)
+    }
+
+    fn metrics(&self) -> PendingResponse<'_> {
+        Box::pin(metrics(&self.0))
+    }
+}
 
 /// Serves until the process exits.
 pub fn spawn(listener: TcpListener, report: SharedReport) -> io::Result<()> {

@@ -11,13 +11,10 @@ use tigerchat_core::store::layout::{Layout, SUPERBLOCK_ZONE};
 use tigerchat_core::store::superblock::{OpenError, ShardConfig, Superblock};
 use tigerchat_core::types::{ClusterId, ReplicaId};
 
-use super::SHARD;
 use crate::crypto::keys::{KeyError, MasterKey};
 use crate::disk;
 use crate::error::{InFile, InFileExt as _, numbered};
-
-/// The allowed sizes of entries and blocks. The smallest holds three of the largest messages.
-pub const UNITS_KIB: [usize; 4] = [64, 128, 256, 512];
+use crate::shard::SHARD;
 
 /// Why a data file cannot be used. The caller adds its path.
 #[derive(Debug, thiserror::Error)]

@@ -17,7 +17,7 @@ use tigerchat_core::io::{EdgeEffect, Fatal, Io as _};
 use tigerchat_core::node::{Node, NodeEvent};
 use tigerchat_core::types::{Now, TenantId};
 
-use super::admin::SharedReport;
+use super::admin::{EdgeProbes, SharedReport};
 use super::clock::Timekeeper;
 use super::control::Control;
 use super::control::on_loop::{Job, OnLoop};
@@ -25,7 +25,7 @@ use super::edge_options::EdgeOptions;
 use super::health::Observer;
 use super::hosting::seats::{self, Seats};
 use super::hosting::{AgentPlan, Hosting};
-use super::metrics;
+use super::monitor::Monitor;
 use super::outside::{Outside, REPORT_AFTER, REPORT_EVERY, monotonic, read_time};
 use super::startup::Opened;
 use crate::gateway::turn::{ClientEvent, Turn};
@@ -140,7 +140,7 @@ pub struct Reactor {
     is_retired: bool,
     /// The time over which a stopping edge disconnects its clients.
     drain: Duration,
-    monitor: metrics::Monitor,
+    monitor: Monitor,
     report: SharedReport,
     observer: Observer,
     /// When the metrics were written, unless the node's readiness has changed since.
@@ -170,7 +170,7 @@ impl Reactor {
             turn: Turn::default(),
             is_retired: false,
             drain: Duration::ZERO,
-            monitor: metrics::Monitor::default(),
+            monitor: Monitor::default(),
             report,
             observer: Observer::default(),
             reported: None,
@@ -214,9 +214,10 @@ impl Reactor {
             edge.prefer_replica(local.replica);
         }
         self.webhooks.configure(&options.webhooks, &mut edge);
-        let (report, registry, waker) = (Arc::clone(&self.report), self.poll.registry(), &self.handle.waker);
+        let probes = Box::new(EdgeProbes(Arc::clone(&self.report)));
+        let (registry, waker) = (self.poll.registry(), &self.handle.waker);
         self.outside.gateway =
-            Some(Gateway::start(listeners, options.gateway, options.loops, report, registry, waker)?);
+            Some(Gateway::start(listeners, options.gateway, options.loops, probes, registry, waker)?);
         self.drain = options.drain;
         self.outside.peers.add_receiver(receiver);
         self.node.set_edge(edge);

@@ -21,9 +21,7 @@ use tigerchat_core::vsr::replica::{ProtocolTimeouts, Replica, StartOptions, Time
 use super::data_file::{DataFileError, check_length, check_sizes};
 use super::edge_options::EdgeOptions;
 use super::reactor::Reactor;
-use super::{PAYLOAD_MAX, SHARD, replica_address};
 use crate::cli::parse::{At, numbered as with_ids};
-use crate::commands::moved;
 use crate::crypto::entropy;
 use crate::crypto::keys::{self, MasterKey};
 use crate::disk::{self, Mode};
@@ -33,6 +31,7 @@ use crate::net::dialer::Target;
 use crate::net::endpoint::{Endpoint, is_loopback};
 use crate::net::frame_decoder::Receiver;
 use crate::net::peers::WAITING_MAX;
+use crate::shard::{PAYLOAD_MAX, SHARD, replica_address};
 
 /// Buffers of each size for frames on their way in and out.
 const FRAMES: usize = 64 + WAITING_MAX;
@@ -162,7 +161,7 @@ fn read_replica(
     // Allocating all buffers now would take longer than reading all tables, and few are ever in use together.
     let pool = Pool::lazy(&pool_classes(config, FRAMES));
     let machine = Chat::with_seed(config.limits, &config.layout, u64::from_le_bytes(entropy()));
-    let home = Some(moved::home(&file)?);
+    let home = Some(disk::identity(&file)?);
     let (timeouts, binary) = (plan.timeouts.clone(), Releases { hold: plan.hold_release, ..Releases::OURS });
     let start =
         StartOptions { timeouts, binary, sealing, home, file_size, ..StartOptions::with_seed(entropy()) };

@@ -14,7 +14,7 @@ use tigerchat_core::wire::rooms::{Action, Capacity, Context, RoomCommand, RoomQu
 
 use super::{AdminError, Operator};
 use crate::cli;
-use crate::commands::Failure;
+use crate::error::Failure;
 
 pub fn run(args: &cli::Capacity) -> Result<(), Failure> {
     let mut operator = Operator::on(&args.shard, ShardId(args.which.number))?;

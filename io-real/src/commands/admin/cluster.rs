@@ -14,9 +14,9 @@ use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 
 use super::{AdminError, IO};
 use crate::cli::{self, parse};
-use crate::commands::Failure;
 use crate::config::nodes::Node;
 use crate::config::{Config, Origin, Overrides, tenants};
+use crate::error::Failure;
 use crate::net::client::Client;
 use crate::net::dialer::Target;
 use crate::net::error::LinkError;

@@ -22,8 +22,8 @@ use zerocopy::IntoBytes;
 
 use super::{AdminError, IO, Operator, PAUSE, TIMEOUT, ask};
 use crate::cli;
-use crate::commands::Failure;
 use crate::crypto::entropy;
+use crate::error::Failure;
 use crate::error::numbered;
 use crate::net::client::Client;
 use crate::server::audit::statement::Action;

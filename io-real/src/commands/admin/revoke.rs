@@ -9,7 +9,7 @@ use tigerchat_core::wire::rooms::{Action, Context, RoomCommand, Subject};
 
 use super::{AdminError, Cluster, Operator, tenant_id};
 use crate::cli::{self, ctl};
-use crate::commands::Failure;
+use crate::error::Failure;
 
 /// How long a revocation outlives the tokens that it covers, for clocks that differ. Edges use the same margin.
 const MARGIN_S: u32 = 60;

@@ -15,7 +15,7 @@ use super::erase::Session;
 use super::{AdminError, Operator, PAUSE, TIMEOUT, tenant_id};
 use crate::cli::stdout::printable;
 use crate::cli::{self, ctl};
-use crate::commands::Failure;
+use crate::error::Failure;
 
 /// Entries in one answer.
 const PAGE: u32 = 100;

@@ -14,7 +14,7 @@ use tigerchat_core::wire::frame::Command;
 
 use super::{Answer, Operator, PAUSE, ask};
 use crate::cli;
-use crate::commands::Failure;
+use crate::error::Failure;
 use crate::net::error::LinkError;
 
 /// A transfer takes milliseconds, but may have to wait for a view change, a reconfiguration or a lagging replica.
@@ -187,7 +187,7 @@ mod tests {
     use super::*;
     use crate::commands::admin::cluster::Cluster;
     use crate::net::dialer::Target;
-    use crate::server::{SHARD, replica_address};
+    use crate::shard::{SHARD, replica_address};
 
     const CLUSTER: ClusterId = ClusterId(7);
     const PAYLOAD_MAX: usize = 4096;

@@ -11,9 +11,9 @@ use std::process::ExitCode;
 use self::check::check;
 use self::fetch::fetch;
 pub use self::fetch::save_log;
-use super::Failure;
 use super::ctl::fleet::{Fleet, FleetError};
 use crate::cli::audit::AuditCommand;
+use crate::error::Failure;
 
 pub fn run(config: &Path, command: &AuditCommand) -> Result<ExitCode, Failure> {
     match command {

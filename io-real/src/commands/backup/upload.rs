@@ -6,13 +6,13 @@ use std::io::Read as _;
 use data_encoding::BASE64;
 use serde_json::Value;
 
-use super::restore::Backup;
-use super::stream::{PIECE, Piece};
-use super::{PARTS, SUMS};
-use crate::commands::Failure;
 use crate::commands::ctl::fleet::FleetError;
+use crate::error::Failure;
 use crate::error::cannot;
 use crate::server::audit::statement::Action;
+use crate::server::backup::restore::Backup;
+use crate::server::backup::stream::{PIECE, Piece};
+use crate::server::backup::{PARTS, SUMS};
 use crate::server::control::client::Remote;
 use crate::server::control::protocol::UploadStep;
 

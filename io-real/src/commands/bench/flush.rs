@@ -4,7 +4,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Instant;
 
-use crate::commands::Failure;
+use crate::error::Failure;
 use crate::error::cannot;
 
 const FLUSHES: usize = 200;

@@ -16,8 +16,8 @@ use super::client::{Client, ClientError, SILENCE_MAX};
 use super::encoding::{BODY, KEY, PUBLISH, ROOM, Reply, SUBSCRIBE};
 use super::{MESSAGES_MAX, Spread};
 use crate::cli::Bench;
-use crate::commands::Failure;
 use crate::crypto::entropy;
+use crate::error::Failure;
 use crate::server::checkpoint_flag::FlagReader;
 
 /// The window of an open loop, which is an edge's limit per connection. Waiting for it counts as latency.

@@ -21,11 +21,11 @@ use tigerchat_core::shard::map::shard_among;
 use tigerchat_core::types::ShardId;
 use tigerchat_core::vsr::replica::Stages;
 
-use super::Failure;
 use crate::cli::{Bench, Encoding};
 use crate::commands::dev::{Dev, temporary_folder};
 use crate::crypto::entropy;
 use crate::disk::Mode;
+use crate::error::Failure;
 use crate::error::cannot;
 use crate::net::endpoint::Endpoint;
 use crate::net::sockets::client_capacity;

@@ -9,8 +9,8 @@ use serde_json::json;
 use super::Spread;
 use super::client::Client;
 use crate::cli::{Bench, Encoding};
-use crate::commands::Failure;
 use crate::crypto::entropy;
+use crate::error::Failure;
 
 /// Messages per page.
 const LIMIT: u32 = 50;

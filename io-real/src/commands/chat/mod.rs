@@ -21,7 +21,7 @@ use self::conversation::Conversation;
 use self::editor::{Editor, RawMode};
 use self::screen::Screen;
 use crate::cli::{self, Chat};
-use crate::commands::Failure;
+use crate::error::Failure;
 use crate::error::{FileError, cannot};
 use crate::net::endpoint;
 

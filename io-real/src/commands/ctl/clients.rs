@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use super::fleet::{Fleet, FleetError};
 use crate::cli::stdout::printable;
 use crate::cli::{self, ctl};
-use crate::commands::Failure;
 use crate::commands::admin::tenant_id;
+use crate::error::Failure;
 use crate::server::audit::statement::Action;
 use crate::server::control::protocol::Connection;
 

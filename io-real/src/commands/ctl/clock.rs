@@ -11,7 +11,7 @@ use tigerchat_core::types::ShardId;
 use super::fleet::{Fleet, FleetError, Seen};
 use super::health::of_cluster;
 use super::terminal;
-use crate::commands::Failure;
+use crate::error::Failure;
 use crate::server::audit::statement::Action;
 use crate::server::clock::ClockStatus;
 use crate::server::control::client::each;

@@ -27,10 +27,11 @@ use tigerchat_core::shard::membership::Change;
 use tigerchat_core::types::ReplicaId;
 
 use self::fleet::Fleet;
-use super::{Failure, admin, audit};
+use super::{admin, audit};
 use crate::cli::ctl::{ClockCommand, Ctl, CtlCommand as Command};
 use crate::cli::placement::{ConfigCommand, NodeCommand, ShardCommand, TenantCommand};
 use crate::cli::{self, RetentionCommand};
+use crate::error::Failure;
 
 pub fn run(Ctl { yes, config, command }: Ctl) -> Result<ExitCode, Failure> {
     if let Some(question) = question(&command).filter(|_| !yes) {

@@ -11,7 +11,8 @@ use super::shards::{NO_COORDINATOR, reported};
 use super::{roster, terminal};
 use crate::cli;
 use crate::cli::placement::{NodeChange, ShardAdd};
-use crate::commands::{Failure, admin, audit};
+use crate::commands::{admin, audit};
+use crate::error::Failure;
 use crate::error::joined;
 use crate::server::audit::statement::Action;
 

@@ -13,9 +13,9 @@ use super::fleet::{Fleet, FleetError};
 use super::tenants;
 use crate::cli::placement::RotateKey;
 use crate::cli::stdout::printable;
-use crate::commands::Failure;
 use crate::config::nodes::Node;
 use crate::config::tenant_keys::tables;
+use crate::error::Failure;
 use crate::server::audit::statement::Action;
 use crate::server::control::configuration::{check_tenants, ensure_key, in_force, prepare_key, switch_key};
 

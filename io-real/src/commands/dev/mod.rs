@@ -26,10 +26,10 @@ use tigerchat_core::types::{Address, ClusterId, ReplicaId};
 use tigerchat_core::vsr::replica::Stages;
 
 use self::replicas::Replicas;
-use super::Failure;
 use crate::cli;
 use crate::crypto::entropy;
 use crate::disk::Mode;
+use crate::error::Failure;
 use crate::error::{InFile, InFileExt as _, cannot};
 use crate::gateway::Listeners;
 use crate::gateway::http::origin::{Origins, Pattern};

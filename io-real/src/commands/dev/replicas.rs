@@ -24,7 +24,7 @@ use crate::server::hosting::{AgentPlan, Store as _};
 use crate::server::metrics::Placement;
 use crate::server::reactor::{Handle, Reactor};
 use crate::server::startup::{self, StartError};
-use crate::server::{SHARD, replica_address};
+use crate::shard::{SHARD, replica_address};
 
 /// A replica's loop and its thread.
 type Running = (Handle, JoinHandle<()>);

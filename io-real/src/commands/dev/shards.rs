@@ -11,15 +11,16 @@ use tigerchat_core::types::{Address, ClusterId, ReplicaId, ShardId, TenantId};
 use tigerchat_core::vsr::replica::{ProtocolTimeouts, Timeouts};
 
 use super::REPLICAS;
-use crate::commands::Failure;
 use crate::config::directory::{directory_sizes, read_cache, replica_file_name, write_cache};
 use crate::config::tenants::DEFAULT;
 use crate::crypto::keys::MasterKey;
 use crate::disk::Mode;
+use crate::error::Failure;
+use crate::server::capacity;
 use crate::server::data_file::{Size, shard_config};
 use crate::server::hosting::{AgentPlan, Past, Store};
 use crate::server::startup::ReplicaPlan;
-use crate::server::{SHARD, capacity};
+use crate::shard::SHARD;
 
 /// One node's files.
 #[derive(Clone, Debug)]

@@ -21,8 +21,6 @@ use tigerchat_core::types::{ClusterId, ReplicaId};
 use self::certificates::Authority;
 use self::template::Shared;
 use crate::cli;
-use crate::commands::Failure;
-use crate::commands::backup;
 use crate::commands::ctl::fleet::Fleet;
 use crate::commands::ctl::roster;
 use crate::config::nodes::Node;
@@ -32,7 +30,9 @@ use crate::crypto::jwt::key_file::KeyFileError;
 use crate::crypto::keys;
 use crate::crypto::signing::Signer;
 use crate::disk;
+use crate::error::Failure;
 use crate::error::{FileError, numbered};
+use crate::server::backup;
 use crate::server::control::client::learn_directory;
 
 const OPERATOR: &str = "operator";

@@ -8,12 +8,12 @@ use super::template::Shared;
 use super::tenants::Tenants;
 use super::{InitError, OPERATOR};
 use crate::cli;
-use crate::commands::Failure;
-use crate::commands::backup::archive::Archive;
-use crate::commands::backup::cluster;
-use crate::commands::backup::trust::Trust;
 use crate::config::nodes::Node;
 use crate::config::{Config, FILE_NAME, Overrides};
+use crate::error::Failure;
+use crate::server::backup::archive::Archive;
+use crate::server::backup::cluster;
+use crate::server::backup::trust::Trust;
 use crate::server::data_file::{Size, is_dev};
 
 pub struct Source {

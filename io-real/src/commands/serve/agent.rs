@@ -1,58 +1,17 @@
 //! The agent of a configured node, and the directory that it starts with.
 
-use std::io;
-use std::path::{Path, PathBuf};
-
-use tigerchat_core::directory::agent::{AgentConfig, Profile};
+use tigerchat_core::directory::agent::AgentConfig;
 use tigerchat_core::directory::{Directory, DirectoryLog, NodeId};
-use tigerchat_core::shard::lineage::ForkPlan;
 use tigerchat_core::store::superblock::{ShardConfig, Superblock};
-use tigerchat_core::types::{Address, EdgeId, ReplicaId, ShardId};
+use tigerchat_core::types::{Address, EdgeId, ReplicaId};
 
-use crate::commands::Failure;
 use crate::config::{Config, Overrides};
-use crate::crypto::keys::MasterKey;
+use crate::error::Failure;
 use crate::server::control::client::{fetch_directory, learn_replica_ids};
 use crate::server::hosting::{AgentPlan, OnChange, Past, Store};
-use crate::server::recovery::{files, single_shard};
-use crate::server::startup::ReplicaPlan;
-use crate::server::{SHARD, capacity, data_file};
-
-impl Store for Config {
-    fn path(&self, shard: ShardId, replica: ReplicaId) -> PathBuf {
-        self.replica_file(shard, replica)
-    }
-
-    fn store_directory(&self, log: &[u8]) -> io::Result<()> {
-        self.write_spare_directory(log);
-        self.write_directory(log)?;
-        DirectoryLog::decode(log).iter().for_each(|log| super::volume::record(self, log));
-        Ok(())
-    }
-
-    fn fork(&self, plan: &ForkPlan, target: &Path) -> Result<(), Failure> {
-        files::fork(self, plan, target)
-    }
-
-    fn key(&self, is_encrypted: Option<bool>) -> Result<Option<MasterKey>, Failure> {
-        let is_needed = is_encrypted.unwrap_or_else(|| self.values.parsed("storage.encrypt"));
-        Ok(is_needed.then(|| self.master_key()).transpose()?)
-    }
-
-    fn profile(&self) -> Profile {
-        self.agent_profile()
-    }
-
-    fn plan(&self) -> ReplicaPlan<'static> {
-        ReplicaPlan {
-            mode: self.values.choice("storage.io"),
-            hold_release: self.values.parsed("storage.hold_release"),
-            key: None,
-            timeouts: self.timeouts.replica.clone(),
-            protocol: self.timeouts.protocol,
-        }
-    }
-}
+use crate::server::recovery::single_shard;
+use crate::server::{capacity, data_file};
+use crate::shard::SHARD;
 
 /// The cached directory, or that of the other nodes if it is newer: a recovery may have given up this node's replicas.
 /// `config` gets its nodes.

@@ -6,15 +6,14 @@ use tigerchat_core::store::sealing::KeyId;
 
 use super::{Loaded, agent, data_file};
 use crate::cli;
-use crate::commands::Failure;
 use crate::config::{Config, Listen, Overrides};
 use crate::crypto::jwt::Keyring;
+use crate::error::Failure;
 use crate::error::numbered;
 use crate::server::capacity;
 use crate::server::control::client::fetch_directory;
 use crate::server::control::configuration::check_tenants;
 use crate::server::data_file::{is_absent, superblock_of};
-use crate::server::hosting::Store as _;
 
 pub fn run(args: &cli::Serve) -> Result<(), Failure> {
     let overrides = Overrides::from_process(args.flags());
@@ -28,7 +27,7 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
         .map(|replica| data_file::inspect(&config, replica))
         .transpose()?;
     if file.is_none() && config.node.replica.is_some() {
-        config.key(None)?;
+        config.master_key_for(None)?;
     }
     check_master_key(&config, log.directory())?;
     println!("{} is valid", args.config.display());

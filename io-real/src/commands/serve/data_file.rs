@@ -15,13 +15,12 @@ use tigerchat_core::types::ReplicaId;
 use tracing::{error, info, warn};
 
 use super::volume;
-use crate::commands::Failure;
 use crate::config::Config;
 use crate::crypto::keys::{self, MasterKey};
 use crate::disk;
+use crate::error::Failure;
 use crate::error::{InFileExt as _, cannot, numbered};
 use crate::net::tls::Credentials;
-use crate::server::hosting::Store as _;
 use crate::server::reactor::LoopError;
 use crate::server::recovery::single_shard;
 use crate::server::{capacity, data_file};
@@ -95,7 +94,7 @@ pub fn prepare_first(
 ) -> Result<Option<(PathBuf, Option<MasterKey>)>, Failure> {
     let first = super::agent::first_replica(config, log);
     if first.is_none() && config.node.replica.is_some() {
-        config.key(None)?;
+        config.master_key_for(None)?;
     }
     if let Some(replica) = first {
         single_shard::fork_own_file(config)?;
@@ -106,7 +105,7 @@ pub fn prepare_first(
     }
     let prepared = first.map(|replica| prepare(config, replica)).transpose()?;
     if prepared.is_some() || log.directory().exists() {
-        volume::record(config, log);
+        config.record_begun(log);
     }
     Ok(prepared)
 }

@@ -15,11 +15,11 @@ use tigerchat_core::link::EdgeNonce;
 use tracing::{info, warn};
 
 use self::reload::{Live, Loaded, Versions};
-use super::Failure;
 use crate::cli;
 use crate::config::{Config, Overrides};
 use crate::crypto::entropy;
 use crate::crypto::jwt::Keyring;
+use crate::error::Failure;
 use crate::gateway::Listeners;
 use crate::net::endpoint::{Endpoint, is_loopback};
 use crate::net::peers::{Identity, PeerOptions};

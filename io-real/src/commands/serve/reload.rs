@@ -10,12 +10,12 @@ use tigerchat_core::directory::Directory;
 use tigerchat_core::edge::TokenEntry;
 use tracing::{error, info, warn};
 
-use crate::commands::Failure;
 use crate::config::nodes::Node;
 use crate::config::tenant_names::TenantNames;
 use crate::config::tenants::Tenant;
 use crate::config::{Config, Overrides};
 use crate::crypto::jwt::Keyring;
+use crate::error::Failure;
 use crate::gateway::certificate;
 use crate::net::tls::Credentials;
 use crate::server::admin::SharedReport;

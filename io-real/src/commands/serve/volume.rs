@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tigerchat_core::directory::DirectoryLog;
 use tigerchat_core::directory::health::Fact;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::Fatal;
@@ -16,8 +15,8 @@ use tigerchat_core::node::Node;
 use tigerchat_core::types::ReplicaId;
 
 use super::data_file::explain;
-use crate::commands::Failure;
 use crate::config::Config;
+use crate::error::Failure;
 use crate::error::numbered;
 use crate::net::tls::Credentials;
 use crate::server::admin::SharedReport;
@@ -32,13 +31,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 pub(super) fn is_missing(config: &Config, replica: ReplicaId) -> bool {
     is_absent(&config.data_file(replica)) && config.expects_file(replica)
-}
-
-/// Records that the node has data. With a read-only configuration, `status` recommends the setting instead.
-pub(super) fn record(config: &Config, log: &DirectoryLog) {
-    if let Err(error) = config.record_begun(log.directory().position()) {
-        tracing::debug!(file = %config.begun_file().display(), "cannot record that the node has begun: {error}");
-    }
 }
 
 pub(super) fn describe(config: &Config) -> String {

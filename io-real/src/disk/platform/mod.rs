@@ -60,7 +60,7 @@ mod tests {
                     let [from, taken, free] = ["from", "taken", "free"].map(|name| folder.path().join(name));
                     fs::write(&from, "new").unwrap();
                     fs::write(&taken, "old").unwrap();
-                    let identity = |path| crate::commands::moved::home(&File::open(path).unwrap()).unwrap();
+                    let identity = |path| crate::disk::identity(&File::open(path).unwrap()).unwrap();
                     let before = identity(&from);
                     let refused = platform::rename_no_replace(&from, &taken).unwrap_err();
                     assert_eq!(refused.kind(), ErrorKind::AlreadyExists);

@@ -43,7 +43,7 @@ use super::exchanges::Progress;
 use super::settings::Settings;
 use super::slots::Slots;
 use super::{Arrival, Listeners};
-use crate::server::admin::SharedReport;
+use crate::gateway::monitoring::Probes;
 
 /// What this thread shares with the edge's loop.
 #[derive(Debug)]
@@ -58,7 +58,7 @@ pub(super) struct Shared {
     pub(super) settings: watch::Receiver<Arc<Settings>>,
     pub(super) is_stopping: watch::Receiver<bool>,
     pub(super) slots: Arc<Slots>,
-    pub(super) report: SharedReport,
+    pub(super) probes: Box<dyn Probes>,
 }
 
 impl Shared {
@@ -84,12 +84,6 @@ impl Shared {
         if !self.is_woken.swap(true, Ordering::SeqCst) {
             let _ = self.waker.wake();
         }
-    }
-
-    /// Why the edge should get no traffic now, if there is a reason.
-    fn not_ready(&self) -> Option<&'static str> {
-        let report = self.report.lock().expect("nothing panics with the lock");
-        report.stuck().or(report.edge_not_ready)
     }
 
     async fn stopping(&self) {

@@ -81,7 +81,7 @@ impl Refusal {
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
         let (status, code) = self.status();
-        crate::server::metrics::count_http_refusal(code);
+        crate::gateway::monitoring::count_http_refusal(code);
         let text = numbered(code, &self) + "\n";
         match self {
             Self::Method(allowed) => (status, [(ALLOW, allowed)], text).into_response(),

@@ -27,7 +27,6 @@ use super::refusal::Refusal;
 use super::{Server, Shared, forwarded, grpc, rest, upgrade};
 use crate::gateway::decode::history;
 use crate::gateway::settings::Settings;
-use crate::server::admin;
 
 /// The request line and headers, in bytes. Browsers send the cookies of all ports of a host.
 pub(super) const HEAD_MAX: usize = 32 * 1024;
@@ -200,18 +199,18 @@ fn probe(problem: Option<&str>) -> Response {
 }
 
 async fn livez(Extension(caller): Extension<Caller>) -> Response {
-    probe(caller.shared.report.lock().expect("nothing panics with the lock").stuck())
+    probe(caller.shared.probes.stuck())
 }
 
 async fn readyz(Extension(caller): Extension<Caller>) -> Response {
-    probe(caller.shared.not_ready())
+    probe(caller.shared.probes.not_ready())
 }
 
 async fn metrics(Extension(caller): Extension<Caller>) -> Result<Response, Refusal> {
     if !caller.settings.serves_metrics {
         return Err(Refusal::Route);
     }
-    Ok(admin::metrics(&caller.shared.report).await.into_response())
+    Ok(caller.shared.probes.metrics().await.into_response())
 }
 
 async fn extra(Extension(caller): Extension<Caller>, request: Request) -> Result<Response, Refusal> {

@@ -15,16 +15,33 @@ use tigerchat_core::io::Clients as _;
 use tigerchat_core::pool::{Class, Pool};
 use tigerchat_core::types::ConnectionId;
 
+use super::monitoring::{PendingResponse, Probes};
 use super::settings::Settings;
 use super::turn::{ClientEvent, Turn};
 use super::{Gateway, Listeners};
-use crate::server::admin::SharedReport;
 
 const FRAME_MAX: usize = 4096;
 /// Generous: a loaded machine is slow, not wrong.
 const PATIENCE: Duration = Duration::from_secs(30);
 const HANDSHAKE: &str = "GET /v1/ws HTTP/1.1\r\nHost: a\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
                          Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\r\n";
+
+#[derive(Debug)]
+struct Starting;
+
+impl Probes for Starting {
+    fn stuck(&self) -> Option<&'static str> {
+        None
+    }
+
+    fn not_ready(&self) -> Option<&'static str> {
+        Some("starting")
+    }
+
+    fn metrics(&self) -> PendingResponse<'_> {
+        Box::pin(async { hyper::Response::default() })
+    }
+}
 
 struct Harness {
     poll: Poll,
@@ -47,9 +64,7 @@ impl Harness {
         let poll = Poll::new().unwrap();
         let waker = Arc::new(Waker::new(poll.registry(), Token(0)).unwrap());
         let listeners = Listeners { line: Some(line), ..Listeners::new(http) };
-        let report = SharedReport::default();
-        report.lock().unwrap().metrics = Some(Default::default());
-        let gateway = Gateway::start(listeners, settings, loops, report, poll.registry(), &waker);
+        let gateway = Gateway::start(listeners, settings, loops, Box::new(Starting), poll.registry(), &waker);
         let (gateway, [http, line]) = (gateway.unwrap(), addresses);
         Self { poll, gateway, turn: Turn::default(), seen: Vec::new(), accepts_input: true, http, line }
     }

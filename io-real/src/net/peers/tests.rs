@@ -12,7 +12,7 @@ use tigerchat_core::types::ClusterId;
 use tigerchat_core::wire::frame::{Command, FrameHeader};
 
 use super::*;
-use crate::server::{SHARD, replica_address as replica};
+use crate::shard::{SHARD, replica_address as replica};
 
 const CLUSTER: ClusterId = ClusterId(7);
 const LISTENER: Token = Token(1);

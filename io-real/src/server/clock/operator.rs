@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 use tigerchat_core::clock::{STEP_MAX, Standing};
 
 use super::{locked, system_clocks, system_time};
-use crate::server::control::protocol::Refusal;
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct ClockStatus {
@@ -26,14 +25,19 @@ pub fn status() -> ClockStatus {
     ClockStatus { system_ms, offset_ms: clock.offset_ms(), step_ms: state.step_ms, agreed }
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("expected a step of {expected} ms, found {found} ms: repeat the command")]
+pub struct OtherStep {
+    expected: i64,
+    found: i64,
+}
+
 /// Follows the step that the operator has seen. The node may have taken it from the others already.
-pub fn confirm(step_ms: i64) -> Result<(), Refusal> {
+pub fn confirm(step_ms: i64) -> Result<(), OtherStep> {
     let mut clock = locked();
     let found = clock.state().step_ms;
     if found != 0 && u128::from(found.abs_diff(step_ms)) > STEP_MAX.as_millis() {
-        return Err(Refusal::failed(format!(
-            "expected a step of {step_ms} ms, found {found} ms: repeat the command"
-        )));
+        return Err(OtherStep { expected: step_ms, found });
     }
     clock.confirm();
     Ok(())

@@ -45,7 +45,7 @@ impl Control {
             }
             Action::ClockConfirm { step_ms } => {
                 self.record(&signed)?;
-                clock::confirm(step_ms).map(|()| Value::Null)
+                clock::confirm(step_ms).map(|()| Value::Null).map_err(Refusal::failed)
             }
             Action::ClockReset => {
                 self.record(&signed)?;

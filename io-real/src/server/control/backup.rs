@@ -19,13 +19,13 @@ use super::Control;
 use super::client::{Remote, each};
 use super::protocol::{BackedUp, Refusal, Request};
 use crate::cli::parse::parse_hex;
-use crate::commands::backup::archive::has_many_shards;
-use crate::commands::backup::{SUMS, cluster};
 use crate::config::nodes::Node;
 use crate::config::settings::{Kind, is_node_name};
 use crate::config::{Config, Overrides};
 use crate::disk;
 use crate::server::audit::statement::SignedStatement;
+use crate::server::backup::archive::has_many_shards;
+use crate::server::backup::{SUMS, cluster};
 use crate::server::data_file::superblock_of;
 
 pub(super) const PROGRESS_EVERY: Duration = Duration::from_secs(1);

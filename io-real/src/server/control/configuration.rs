@@ -13,11 +13,11 @@ use tigerchat_core::errors::ErrorCode;
 use super::client::{Remote, each};
 use super::protocol::{Refusal, Request};
 use super::{Control, locked};
-use crate::commands::Failure;
 use crate::config::tenant_names::TenantNames;
 use crate::config::{Config, ConfigError, Overrides};
 use crate::crypto::signing::{PublicKey, Signer};
 use crate::disk;
+use crate::error::Failure;
 use crate::net::tls::Credentials;
 use crate::server::audit::statement::SignedStatement;
 

@@ -88,7 +88,7 @@ mod tests {
     use tigerchat_core::wire::retention::Retain;
 
     use super::*;
-    use crate::server::SHARD;
+    use crate::shard::SHARD;
 
     fn request(commands: &[ChatCommand<'_>]) -> Needs {
         let mut body = vec![0; REQUEST_HEADER];

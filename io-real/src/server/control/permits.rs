@@ -64,7 +64,7 @@ mod tests {
 
     use super::*;
     use crate::server::audit::statement::Statement;
-    use crate::server::{SHARD, replica_address};
+    use crate::shard::{SHARD, replica_address};
 
     #[test]
     fn a_frame_passes_only_with_a_current_permit_for_its_operator_shard_and_arguments() {

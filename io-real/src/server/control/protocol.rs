@@ -9,12 +9,12 @@ use tigerchat_core::directory::NodeReport;
 use tigerchat_core::errors::ErrorCode;
 
 use super::copies::CopyRequest;
-use crate::commands::backup::stream::Piece;
 use crate::config::replica_ids::ReplicaIds;
 use crate::crypto::keys::BackupKey;
 use crate::error::numbered;
 use crate::server::audit::line::Head;
 use crate::server::audit::statement::SignedStatement;
+use crate::server::backup::stream::Piece;
 use crate::server::clock::ClockStatus;
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -113,7 +113,7 @@ fn tenant_keys(
     id: TenantId,
     name: String,
     settings: &str,
-) -> Result<Request, crate::commands::Failure> {
+) -> Result<Request, crate::error::Failure> {
     let (tenant, mut config) = (Tenant::from_public(id, &name, settings)?, config.clone());
     let keys = tenant.public_part()?;
     config.tenants.retain(|other| other.id != id);

@@ -17,18 +17,17 @@ use super::Control;
 use super::backup::PROGRESS_EVERY;
 use super::protocol::{Refusal, Request, UploadStep};
 use crate::cli::parse::parse_hex;
-use crate::commands::Failure;
-use crate::commands::backup::restore::Backup;
-use crate::commands::backup::stream::Receiver;
-use crate::commands::backup::trust::Trust;
 use crate::config::Config;
 use crate::config::nodes::Node;
 use crate::crypto::keys::BackupKey;
 use crate::crypto::signing::PublicKey;
 use crate::disk;
+use crate::error::Failure;
 use crate::error::cannot;
 use crate::server::audit::statement::{Action, Statement};
-use crate::server::hosting::Store as _;
+use crate::server::backup::restore::Backup;
+use crate::server::backup::stream::Receiver;
+use crate::server::backup::trust::Trust;
 
 impl Config {
     /// The data file that an uploaded backup of this shard becomes.
@@ -129,7 +128,7 @@ impl Upload {
         let out = config.recovered_file(self.shard);
         match fs::remove_file(&out) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(cannot("remove", &out)(error).into()),
-            _ => backup.unpack(config.key(None)?.as_ref(), out),
+            _ => backup.unpack(config.master_key_for(None)?.as_ref(), out),
         }
     }
 }

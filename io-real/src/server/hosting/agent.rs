@@ -15,15 +15,16 @@ use tigerchat_core::shard::lineage::Fork;
 use tigerchat_core::types::{Instant, Now};
 use tracing::{error, info, warn};
 
-use super::files::{Files, Store, Task, Worker};
+use super::Store;
+use super::files::{Files, Task, Worker};
 use super::loops::Input;
 use super::{Hosting, seats};
 use crate::net::frame_decoder::Receiver;
 use crate::net::peers::WAITING_MAX;
-use crate::server::PAYLOAD_MAX;
 use crate::server::metrics::Placement;
 use crate::server::outside::Outside;
 use crate::server::reactor::LoopError;
+use crate::shard::PAYLOAD_MAX;
 
 /// Buffers of each size for the agent's frames.
 const FRAMES: usize = 2 * WAITING_MAX;

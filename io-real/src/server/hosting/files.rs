@@ -6,26 +6,24 @@ use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io::{self, ErrorKind};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use tigerchat_core::directory::agent::IfMissing;
-use tigerchat_core::directory::agent::Profile;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::FileId;
-use tigerchat_core::shard::lineage::ForkPlan;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::superblock::ShardConfig;
 use tigerchat_core::types::{ClusterId, ReplicaId, ShardId};
 use tracing::{error, info, warn};
 
 use super::Message;
+use super::Store;
 use super::mailbox::Mailbox;
-use crate::commands::Failure;
-use crate::crypto::keys::MasterKey;
 use crate::disk;
+use crate::error::Failure;
 use crate::error::numbered;
 use crate::server::outside::read_clocks;
 use crate::server::startup::{self, Opened, ReplicaPlan};
@@ -33,23 +31,6 @@ use crate::server::{capacity, data_file, recovery};
 
 /// The pause before the cache is written again after a failure.
 const STORE_RETRY: Duration = Duration::from_secs(1);
-
-/// Where a node keeps its files, and how it opens them.
-pub trait Store: Debug + Send {
-    fn path(&self, shard: ShardId, replica: ReplicaId) -> PathBuf;
-    fn store_directory(&self, log: &[u8]) -> io::Result<()>;
-    /// The key for a file that is encrypted or not, or with `None`, for a new file.
-    fn key(&self, is_encrypted: Option<bool>) -> Result<Option<MasterKey>, Failure>;
-    /// The plan without its key.
-    fn plan(&self) -> ReplicaPlan<'static>;
-    /// Makes the plan's source the file at `target`, if the node has it.
-    fn fork(&self, _plan: &ForkPlan, _target: &Path) -> Result<(), Failure> {
-        Ok(())
-    }
-    fn profile(&self) -> Profile {
-        Profile::default()
-    }
-}
 
 #[derive(Debug)]
 pub(super) enum Task {

@@ -19,7 +19,7 @@ use super::Message;
 use super::mailbox::{Item, Mailbox};
 use super::seats::{self, LoopIo, Seats};
 use crate::server::control::recorder::Recorder;
-use crate::server::metrics::Monitor;
+use crate::server::monitor::Monitor;
 use crate::server::outside::{REPORT_AFTER, REPORT_EVERY, monotonic, read_clocks, read_time};
 use crate::server::startup::Opened;
 use crate::server::status_log::StatusLog;

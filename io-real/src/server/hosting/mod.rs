@@ -15,6 +15,7 @@ mod files;
 mod loops;
 mod mailbox;
 pub mod seats;
+mod store;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -32,9 +33,9 @@ use tigerchat_core::wire::receipt::ReceiptKey;
 
 use self::agent::Driver;
 pub use self::agent::{AgentPlan, OnChange, Past};
-pub use self::files::Store;
 use self::loops::{Input, Loop};
 use self::mailbox::{Item, Mailbox};
+pub use self::store::Store;
 use super::control::recorder::Recorder;
 use super::metrics::Snapshot;
 use super::outside::Outside;

@@ -1,24 +1,17 @@
 //! The metrics of an edge.
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tigerchat_core::edge::Edge;
-use tigerchat_core::errors::{ErrorCode, REGISTRY};
+use tigerchat_core::errors::REGISTRY;
 
 use super::snapshot::{Label, Snapshot};
+use crate::gateway::monitoring::http_refusals;
 
 /// Errors from this number on are for operators. They get a series only if a client has been sent one.
 const OPERATOR_ERRORS: u32 = 16_000;
 
-/// Requests that the gateway's threads refused before they reached the edge. A process has at most one edge.
-static HTTP_REFUSALS: [AtomicU64; REGISTRY.len()] = [const { AtomicU64::new(0) }; REGISTRY.len()];
-
-pub fn count_http_refusal(error: ErrorCode) {
-    HTTP_REFUSALS[error.index()].fetch_add(1, Ordering::Relaxed);
-}
-
-pub(super) fn collect(out: &mut Snapshot, edge: &Edge) {
+pub fn collect_edge(out: &mut Snapshot, edge: &Edge) {
     let stats = edge.stats();
     let mut add = |name, help, value: u64| out.add(name, help, &[], value);
     add("edge_connections", "Open client connections.", stats.connections);
@@ -43,8 +36,8 @@ pub(super) fn collect(out: &mut Snapshot, edge: &Edge) {
     out.add("edge_request_duration_seconds", help, &[shard], edge.request_latency());
     out.add("edge_view", "The shard's view, as the edge knows it.", &[shard], view);
     out.add("edge_primary", "The id of that view's primary.", &[shard], u64::from(primary.0));
-    for ((error, sent), http) in REGISTRY.iter().zip(edge.refusals()).zip(&HTTP_REFUSALS) {
-        let count = sent + http.load(Ordering::Relaxed);
+    for ((error, sent), http) in REGISTRY.iter().zip(edge.refusals()).zip(http_refusals()) {
+        let count = sent + http;
         if count > 0 || error.code < OPERATOR_ERRORS {
             out.add("edge_refusals_total", "Errors sent to clients.", &[("error", &error.name)], count);
         }

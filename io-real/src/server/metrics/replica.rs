@@ -34,7 +34,7 @@ const QUEUES: [&str; LOADS] = [
     "relayed_edges",
 ];
 
-pub(super) fn collect(out: &mut Snapshot, replica: &Replica<Chat>, ping: Duration) {
+pub fn collect_replica(out: &mut Snapshot, replica: &Replica<Chat>, ping: Duration) {
     let shard: Label<'_> = ("shard", &replica.config().shard.0);
     position(out, shard, replica);
     members(out, shard, replica, ping);

@@ -13,7 +13,7 @@ use prometheus_client::registry::Registry;
 use tigerchat_core::metrics::{BOUNDS_MICROS, Histogram};
 use tigerchat_core::types::ShardId;
 
-pub(super) type Label<'a> = (&'static str, &'a dyn Display);
+pub type Label<'a> = (&'static str, &'a dyn Display);
 
 #[derive(Clone, Debug, Default)]
 pub struct Snapshot {
@@ -21,9 +21,9 @@ pub struct Snapshot {
     /// The names of the nodes that this one has a link with.
     pub linked: Vec<String>,
     /// The data file of each replica.
-    pub(super) files: Vec<(ShardId, PathBuf)>,
+    pub files: Vec<(ShardId, PathBuf)>,
     /// The snapshots of other loops, until [`Self::merge_loops`].
-    pub(super) loops: Vec<Arc<Snapshot>>,
+    pub loops: Vec<Arc<Snapshot>>,
 }
 
 #[derive(Clone, Debug)]
@@ -34,7 +34,7 @@ struct Family {
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Value {
+pub enum Value {
     Integer(u64),
     Seconds(f64),
     Histogram(Box<Histogram>),
@@ -66,7 +66,7 @@ impl From<&Histogram> for Value {
 
 impl Snapshot {
     /// Adds a sample. `name` lacks the prefix `tigerchat_`, and ends in `_total` for a counter.
-    pub(super) fn add(
+    pub fn add(
         &mut self,
         name: &'static str,
         help: &'static str,

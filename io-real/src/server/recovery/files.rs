@@ -13,21 +13,20 @@ use tigerchat_core::types::ShardId;
 use tracing::{info, warn};
 
 use super::order::Assessed;
-use crate::commands::Failure;
-use crate::commands::key::OnDisk;
 use crate::config::Config;
 use crate::crypto::keys;
+use crate::disk::OnDisk;
 use crate::disk::{self, DirectReader, Mode};
+use crate::error::Failure;
 use crate::error::{InFileExt as _, cannot};
 use crate::server::data_file::{is_absent, superblock_of};
-use crate::server::hosting::Store;
 
 /// How long a replica that has just been stopped may take to release its file.
 const RELEASED_WITHIN: Duration = Duration::from_secs(5);
 
-fn sealer(store: &dyn Store, path: &Path) -> Result<Sealer, Failure> {
+fn sealer(config: &Config, path: &Path) -> Result<Sealer, Failure> {
     let superblock = superblock_of(path)?;
-    let key = store.key(Some(superblock.envelope.is_some()))?;
+    let key = config.master_key_for(Some(superblock.envelope.is_some()))?;
     Ok(keys::sealer(&superblock, key.as_ref()).in_file(path)?)
 }
 
@@ -95,7 +94,7 @@ pub fn fork(config: &Config, plan: &ForkPlan, target: &Path) -> Result<(), Failu
         }
     };
     let old = superblock_of(&source)?;
-    let keys = old.envelope.zip(config.key(Some(old.envelope.is_some()))?);
+    let keys = old.envelope.zip(config.master_key_for(Some(old.envelope.is_some()))?);
     let envelope = keys.map(|(envelope, key)| key.rewrap_for(&key, plan.first, &old.config, &envelope));
     fork::apply(&mut OnDisk { file }, sealing, envelope.transpose()?, plan).in_file(&source)?;
     if source.file_name() != target.file_name() {

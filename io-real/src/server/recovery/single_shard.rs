@@ -11,9 +11,9 @@ use tigerchat_core::shard::lineage::{ForkPlan, ID_STRIDE};
 
 use super::files;
 use super::order::Order;
-use crate::commands::Failure;
 use crate::config::Config;
 use crate::disk;
+use crate::error::Failure;
 use crate::net::tls::Credentials;
 use crate::server::control::client::Remote;
 use crate::server::control::protocol::Request;

@@ -22,18 +22,18 @@ use super::sources::{Outcome, copy_all};
 use super::{print_json, text};
 use crate::cli::ctl;
 use crate::cli::parse::parse_hex;
-use crate::commands::Failure;
-use crate::commands::backup::restore::Backup;
-use crate::commands::backup::stream::{Receiver, Trailer};
-use crate::commands::backup::trust::{KEY_FILE, Trust};
-use crate::commands::backup::{PARTS, SIGNATURE, SUMS, Snapshot, cluster, digest_of};
 use crate::commands::ctl::fleet::{Fleet, FleetError};
 use crate::config::Overrides;
 use crate::crypto::keys::{self, MasterKey};
 use crate::disk;
+use crate::error::Failure;
 use crate::error::cannot;
 use crate::net::tls::Credentials;
 use crate::server::audit::statement::Action;
+use crate::server::backup::restore::Backup;
+use crate::server::backup::stream::{Receiver, Trailer};
+use crate::server::backup::trust::{KEY_FILE, Trust};
+use crate::server::backup::{PARTS, SIGNATURE, SUMS, Snapshot, cluster, digest_of};
 use crate::server::control::client::Remote;
 
 struct Fetch<'a> {

@@ -13,7 +13,7 @@ use self::sources::Outcome;
 use super::fleet::{Fleet, FleetError};
 use crate::cli::ctl;
 use crate::cli::stdout::printable;
-use crate::commands::Failure;
+use crate::error::Failure;
 
 pub fn run(fleet: &mut Fleet, args: &ctl::Backup) -> Result<(), Failure> {
     args.node.iter().try_for_each(|node| fleet.node(node).map(drop))?;

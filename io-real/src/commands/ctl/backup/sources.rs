@@ -11,10 +11,10 @@ use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::shard::map::FIRST_SHARD;
 use tigerchat_core::types::ShardId;
 
-use crate::commands::Failure;
 use crate::commands::ctl::fleet::{Fleet, FleetError, Seen, primary};
 use crate::commands::ctl::shards::reported;
 use crate::commands::ctl::terminal::Progress;
+use crate::error::Failure;
 use crate::server::control::client::{Remote, each};
 
 /// How long to wait for the leader of a shard that has enough nodes to choose one.

@@ -19,11 +19,11 @@ use super::fleet::{Fleet, FleetError, Seen};
 use super::terminal::{self, Progress};
 use crate::cli::recover::Recover;
 use crate::cli::stdout::printable;
-use crate::commands::Failure;
-use crate::commands::backup::archive::Archive;
-use crate::commands::backup::restore::Backup;
 use crate::commands::backup::upload;
+use crate::error::Failure;
 use crate::error::joined;
+use crate::server::backup::archive::Archive;
+use crate::server::backup::restore::Backup;
 
 /// Where a shard's state comes from.
 enum Origin {

@@ -34,7 +34,7 @@ pub(super) fn route(shared: &Arc<Shared>) -> MethodRouter {
 }
 
 fn status(shared: &Shared) -> ServingStatus {
-    if shared.not_ready().is_none() { ServingStatus::Serving } else { ServingStatus::NotServing }
+    if shared.probes.not_ready().is_none() { ServingStatus::Serving } else { ServingStatus::NotServing }
 }
 
 async fn report(reporter: &HealthReporter, status: ServingStatus) {

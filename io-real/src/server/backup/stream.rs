@@ -47,22 +47,22 @@ pub struct Trailer {
 
 /// Sends pieces to standard output.
 #[derive(Clone)]
-pub(super) struct Sender(Rc<RefCell<BufWriter<Stdout>>>);
+pub struct Sender(Rc<RefCell<BufWriter<Stdout>>>);
 
 impl Sender {
-    pub(super) fn new() -> Self {
+    pub fn new() -> Self {
         Self(Rc::new(RefCell::new(BufWriter::with_capacity(BUFFER, io::stdout()))))
     }
 
-    pub(super) fn send(&self, piece: &Piece) -> io::Result<()> {
+    pub fn send(&self, piece: &Piece) -> io::Result<()> {
         writeln!(self.0.borrow_mut(), "{}", serde_json::to_string(piece)?)
     }
 
-    pub(super) fn flush(&self) -> io::Result<()> {
+    pub fn flush(&self) -> io::Result<()> {
         self.0.borrow_mut().flush()
     }
 
-    pub(super) fn begin(&self, name: &'static str) -> io::Result<Box<dyn Sink>> {
+    pub fn begin(&self, name: &'static str) -> io::Result<Box<dyn Sink>> {
         self.send(&Piece::Begin(name.into()))?;
         Ok(Box::new(SentFile { sender: self.clone(), name }))
     }

@@ -17,11 +17,11 @@ use super::SUMS;
 use super::cluster::{DIRECTORY, shard_folder};
 use super::restore::Backup;
 use super::trust::Trust;
-use crate::cli::BackupKeys;
 use crate::cli::parse::parse_hex;
-use crate::commands::Failure;
 use crate::config::Config;
+use crate::error::Failure;
 use crate::error::{InFileExt as _, cannot, numbered};
+use crate::server::backup::trust::BackupKeys;
 
 /// The largest directory or list that is read.
 const FILE_MAX: u64 = 256 << 20;

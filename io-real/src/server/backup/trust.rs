@@ -7,7 +7,6 @@ use tigerchat_core::store::superblock::ShardConfig;
 use super::SIGNATURE;
 use super::manifest::SealedWith;
 use super::restore::{Invalid, RestoreError, invalid, read_small};
-use crate::cli::BackupKeys;
 use crate::config::Config;
 use crate::config::nodes::Node;
 use crate::crypto::keys::{BackupKey, KeyError, MasterKey};
@@ -16,6 +15,21 @@ use crate::error::cannot;
 
 /// The master key of fetched backups, in the operator's folder.
 pub const KEY_FILE: &str = "backup.key";
+
+// The flags of every command that reads a backup.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct BackupKeys {
+    /// The file of the key that the backup is encrypted with: the operator's `backup.key`, or the master key of each node that
+    /// wrote a shard into its own folder. Repeatable.
+    #[arg(long, value_name = "KEY FILE")]
+    pub backup_key: Vec<PathBuf>,
+    /// The public key that must have signed the backup, as `tigerchat key public` prints it.
+    #[arg(long, value_name = "PUBLIC KEY")]
+    pub signed_by: Option<PublicKey>,
+    /// Accept a backup that is unsigned, or signed by any key.
+    #[arg(long, conflicts_with = "signed_by")]
+    pub unverified: bool,
+}
 
 #[derive(Debug, Default)]
 pub struct Trust {

@@ -15,14 +15,13 @@ use tigerchat_core::wire::entry::Digest;
 use super::archive::Archive;
 use super::restore::{Backup, Draft};
 use super::{SIGNATURE, SUMS};
-use crate::commands::Failure;
 use crate::config::Config;
 use crate::config::nodes::Node;
 use crate::crypto::signing::{Signed, Signer};
 use crate::disk;
+use crate::error::Failure;
 use crate::error::{cannot, joined, numbered};
 use crate::server::data_file;
-use crate::server::hosting::Store as _;
 
 /// The file with the directory's log.
 pub const DIRECTORY: &str = "directory";
@@ -93,7 +92,7 @@ pub fn restore(archive: &Archive, nodes: &[Config], partial: bool) -> Result<(),
 
 /// Writes a node's replica of every shard if it is one of the new cluster's first voters, and the directory.
 fn restore_node(config: &Config, old: &Directory, backups: &[(ShardId, Backup)]) -> Result<(), Failure> {
-    let (log, folder, key) = (found(config, old)?, config.state_folder(), config.key(None)?);
+    let (log, folder, key) = (found(config, old)?, config.state_folder(), config.master_key_for(None)?);
     let me = config.node.id().expect("the caller has checked it");
     let ours: Vec<_> = log.directory().replicas_on(me).map(|(shard, placed)| (shard.id, placed.id)).collect();
     let is_used = |&(shard, replica): &_| config.replica_file(shard, replica).symlink_metadata().is_ok();
