@@ -26,12 +26,11 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Parser;
-use tigerchat_core::shard::membership::Change;
 use tigerchat_core::store::superblock::{FORMAT_VERSION, ROTATING_FORMAT_VERSION, SEALED_FORMAT_VERSION};
-use tigerchat_core::types::{RELEASE, ReplicaId};
+use tigerchat_core::types::RELEASE;
 
 use crate::cli::ctl::{Ctl, TIGERCTL};
-use crate::cli::{Cli, Command, RetentionCommand};
+use crate::cli::{Cli, Command};
 use crate::commands::backup::{self, restore};
 use crate::commands::{
     admin, audit, bench, chat, ctl, dev, export, format, init, inspect, key, moved, serve, sign, start,
@@ -98,24 +97,13 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Start(args) => start::replica(&args)?,
         Command::Edge(args) => start::edge(args)?,
         Command::Members(args) => admin::members(&args)?,
-        Command::Standby(args) => admin::join(&args, |id, address| Change::Standby { id, address })?,
-        Command::Promote(args) => {
-            admin::change(&args.shard, &Change::Promote { id: ReplicaId(args.replica) })?;
-        }
-        Command::Remove(args) => admin::change(&args.shard, &Change::Remove { id: ReplicaId(args.replica) })?,
-        Command::ReplaceReplica(args) => {
-            admin::join(&args.join, |id, address| Change::Replace {
-                lost: ReplicaId(args.lost),
-                id,
-                address,
-            })?;
-        }
+        Command::Standby(args) => admin::standby(&args)?,
+        Command::Promote(args) => admin::promote(&args.shard, args.replica)?,
+        Command::Remove(args) => admin::remove(&args.shard, args.replica)?,
+        Command::ReplaceReplica(args) => admin::replace_replica(&args)?,
         Command::TransferLeader(args) => admin::transfer_leader::run(&args)?,
         Command::Erase(args) => admin::erase::run(&args)?,
-        Command::Retention(args) => match args.what {
-            RetentionCommand::Set(args) => admin::retention::set(&args)?,
-            RetentionCommand::Show(args) => admin::retention::show(&args)?,
-        },
+        Command::Retention(args) => admin::retention::run(&args.what)?,
         Command::Capacity(args) => admin::capacity::run(&args)?,
         Command::Inspect(args) => inspect::run(&args)?,
         Command::Key(args) => key::key(&args)?,

@@ -181,9 +181,7 @@ fn into_file<T>(
     out: &Path,
     write: impl FnOnce(&mut dyn Write) -> Result<T, HistoryError>,
 ) -> Result<T, HistoryError> {
-    let mut draft = out.as_os_str().to_owned();
-    draft.push(".part");
-    let draft = PathBuf::from(draft);
+    let draft = disk::with_suffix(out, ".part");
     let fail = cannot("write", &draft);
     let file = disk::private_file().create_new(true).open(&draft).map_err(|error| match error.kind() {
         ErrorKind::AlreadyExists => HistoryError::DraftExists(draft.clone()),

@@ -327,9 +327,9 @@ fn show(stopped: &Stopped, missing: &[Missing], json: bool, damage: &mut Vec<Dam
             view.release
         );
         if !damaged.is_empty() {
-            let who = if members.list().len() == 1 { "only a backup" } else { "other replicas" };
+            let holders = if members.list().len() == 1 { "only a backup" } else { "other replicas" };
             println!(
-                "log: the disk has damaged or lost entries: op {}; {who} may have them",
+                "log: the disk has damaged or lost entries: op {}; {holders} may have them",
                 ranges(&damaged)
             );
         }
@@ -423,13 +423,13 @@ fn show_log<'a>(
 
 /// Verifies each room's hash chain: a block with a valid digest may still have been written with wrong content.
 fn show_chains(stopped: &Stopped, blocks: &mut dyn Blocks, json: bool, damage: &mut Vec<Damage>) {
-    let (whole, broken) = verify_rooms(stopped, blocks);
+    let (intact, broken) = verify_rooms(stopped, blocks);
     if json {
         let broken: Vec<String> = broken.iter().map(RoomError::to_string).collect();
-        println!("{}", json!({"chains": whole, "broken": broken}));
+        println!("{}", json!({"chains": intact, "broken": broken}));
     } else {
         let others = if broken.is_empty() { "" } else { ", those of others are not" };
-        println!("verified: the chains of {whole} rooms are intact{others}");
+        println!("verified: the chains of {intact} rooms are intact{others}");
     }
     damage.extend(broken.into_iter().map(Damage::Chain));
 }

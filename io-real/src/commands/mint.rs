@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use tigerchat_core::chat::check_new_user_name;
@@ -16,6 +16,7 @@ use crate::config::{Config, ConfigError, Origin, Overrides};
 use crate::crypto::jwt;
 use crate::crypto::jwt::key_file::{self, KeyFile};
 use crate::error::Failure;
+use crate::server::clock::system_time;
 
 const LIFETIME: Duration = Duration::from_secs(3_600);
 
@@ -64,7 +65,7 @@ fn claims(user: &str, signed: &Signed, rules: &TokenRules) -> Result<Value, Conf
         );
         return Err(Origin::Flag.error(ErrorCode::ConfigValueInvalid, cause));
     }
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now = system_time();
     let mut claims = json!({
         "sub": user,
         "tenant": rules.tenant_name,

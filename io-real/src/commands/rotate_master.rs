@@ -44,7 +44,7 @@ pub fn run(args: &RotateMaster) -> Result<(), Failure> {
         None => {
             let path = config.master_key_file(&overrides).ok_or(RotateError::FromEnvironment)?;
             let path = path.canonicalize().map_err(cannot("read", &path))?;
-            (with_suffix(&path, "next"), Some(path))
+            (disk::with_suffix(&path, ".next"), Some(path))
         }
     };
     let must_generate = replaced.is_some() && !next.exists();
@@ -69,7 +69,7 @@ pub fn run(args: &RotateMaster) -> Result<(), Failure> {
         println!("{}: encrypted with master key {}", path.display(), KeyId(&new.id()));
     }
     if let Some(path) = replaced {
-        let former = with_suffix(&path, &KeyId(&old.id()).to_string());
+        let former = disk::with_suffix(&path, &format!(".{}", KeyId(&old.id())));
         install(&next, &path, &former).map_err(cannot("replace", &path))?;
         println!("{} now holds that key: keep a copy elsewhere, and start the node", path.display());
         println!(
@@ -108,12 +108,6 @@ fn lock_files(config: &Config) -> Result<Vec<(PathBuf, OnDisk, Superblock)>, Fai
         }
     }
     if files.is_empty() { Err(RotateError::NoFiles(folder).into()) } else { Ok(files) }
-}
-
-fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(format!(".{suffix}"));
-    name.into()
 }
 
 /// The new key gets the old one's owner and mode, so that the node can read it after root has run the command.

@@ -508,7 +508,7 @@ mod tests {
     use tigerchat_core::store::sector::{Found, Stamp, Zone, open, seal};
     use tigerchat_core::types::ReplicaId;
 
-    use crate::server::data_file::{Size, shard_config};
+    use crate::shard::fixture::test_config;
 
     const STAMP: Stamp = Stamp { op: 5, view: 3, witness: 4, index: 0 };
 
@@ -517,7 +517,7 @@ mod tests {
     }
 
     fn config(replica: u16) -> ShardConfig {
-        shard_config(ClusterId(7), ReplicaId(replica), Size::Dev)
+        test_config(ClusterId(7), ReplicaId(replica))
     }
 
     fn superblock(master: &MasterKey, replica: u16) -> Superblock {
@@ -593,7 +593,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_file_is_made_for_its_owner_alone_and_one_that_others_may_read_is_refused() {
+    fn a_new_key_file_is_private_and_a_world_readable_one_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("key");
         let made = make_file(&path).unwrap();

@@ -150,9 +150,7 @@ impl link::Signer for Signer {
 
 /// The signature file of an export: its path with `.sig` appended.
 pub fn signature_path(export: &Path) -> PathBuf {
-    let mut name = export.as_os_str().to_owned();
-    name.push(".sig");
-    name.into()
+    disk::with_suffix(export, ".sig")
 }
 
 /// Appends a signature to an export's signature file, unless it is there already.
@@ -263,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_signature_is_of_one_key_and_of_one_text() {
+    fn a_signature_verifies_only_with_its_key_and_text() {
         let (mine, yours) = (signer(1), signer(2));
         let sums = Signed::Sums("sums");
         let line = mine.sign(sums);

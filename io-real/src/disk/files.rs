@@ -46,7 +46,14 @@ pub fn flush_folder_of(path: &Path) -> io::Result<()> {
     File::open(folder_of(path))?.sync_all()
 }
 
-fn folder_of(path: &Path) -> &Path {
+/// The path with `suffix` appended to its last component.
+pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(suffix);
+    name.into()
+}
+
+pub fn folder_of(path: &Path) -> &Path {
     path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
@@ -69,9 +76,7 @@ impl NewFile {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => return Err(error),
         }
-        let mut temporary = path.as_os_str().to_owned();
-        temporary.push(PARTIAL);
-        let temporary = PathBuf::from(temporary);
+        let temporary = with_suffix(path, PARTIAL);
         // A leftover is never reused: it may be a second link to a complete file.
         if let Ok(leftover) = private_file().open(&temporary) {
             claim(&leftover, &temporary)?;
@@ -131,8 +136,7 @@ fn busy(temporary: &Path) -> io::Error {
 
 /// Replaces a small file atomically and durably.
 pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-    let mut file = tempfile::NamedTempFile::new_in(folder.unwrap_or(Path::new(".")))?;
+    let mut file = tempfile::NamedTempFile::new_in(folder_of(path))?;
     io::Write::write_all(&mut file, bytes)?;
     file.as_file().sync_all()?;
     file.persist(path)?;

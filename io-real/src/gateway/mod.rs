@@ -228,11 +228,11 @@ impl Gateway {
         self.http_thread.is_finished() || self.workers.iter().any(Worker::has_failed)
     }
 
-    /// Stops accepting, and gives clients up to `patience` to read their last output and close.
-    pub fn stop(mut self, poll: &mut Poll, patience: Duration) {
+    /// Stops accepting, and gives clients up to `timeout` to read their last output and close.
+    pub fn stop(mut self, poll: &mut Poll, timeout: Duration) {
         self.is_stopping.send_replace(true);
         let (end, mut events, mut turn) =
-            (Instant::now() + patience, Events::with_capacity(1024), Turn::default());
+            (Instant::now() + timeout, Events::with_capacity(1024), Turn::default());
         loop {
             self.begin_turn(&mut turn);
             // The edge is gone, and will not answer those that have just arrived.

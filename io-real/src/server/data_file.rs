@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_size_that_is_offered_can_be_made_and_has_the_sizes_that_its_help_says() {
+    fn every_size_preset_is_valid_and_matches_its_help() {
         for (size, fixed, step, most) in [(Size::Dev, 16, 4, 4 << 10), (Size::Standard, 1024, 64, 1 << 20)] {
             let config = shard_config(ClusterId(1), ReplicaId(0), size);
             check_sizes(&config).unwrap();
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_that_do_not_fit_each_other_are_refused_before_a_file_is_made() {
+    fn inconsistent_sizes_are_refused_before_formatting() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("file");
         let sound = shard_config(ClusterId(1), ReplicaId(0), Size::Dev);

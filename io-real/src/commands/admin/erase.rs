@@ -4,7 +4,7 @@
 //! is an ordinary command, which keeps its idempotency key across retries.
 
 use std::thread::sleep;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::{ReplicaId, TenantId};
@@ -27,6 +27,7 @@ use crate::error::Failure;
 use crate::error::numbered;
 use crate::net::client::Client;
 use crate::server::audit::statement::Action;
+use crate::server::clock::system_time;
 use crate::server::control::frames::{Needs, needs};
 use crate::server::control::permits::RENEW_AFTER;
 
@@ -162,7 +163,7 @@ impl Operator {
         seq: u64,
         session: &mut Option<Session>,
     ) -> Result<Result<Outcome, Refused>, AdminError> {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
+        let now = system_time().as_millis();
         let key = Key::new(u64::try_from(now).unwrap_or(u64::MAX), entropy());
         let salt = entropy();
         let (end, mut last) = (Instant::now() + TIMEOUT, AdminError::NoPrimary);

@@ -99,12 +99,24 @@ pub fn members(args: &cli::Members) -> Result<(), Failure> {
     Ok(())
 }
 
-pub fn change(args: &cli::Shard, change: &Change) -> Result<(), Failure> {
-    apply(Operator::for_members(args)?, change)
+pub fn standby(args: &cli::Join) -> Result<(), Failure> {
+    join(args, |id, address| Change::Standby { id, address })
+}
+
+pub fn promote(shard: &cli::Shard, replica: u16) -> Result<(), Failure> {
+    apply(Operator::for_members(shard)?, &Change::Promote { id: ReplicaId(replica) })
+}
+
+pub fn remove(shard: &cli::Shard, replica: u16) -> Result<(), Failure> {
+    apply(Operator::for_members(shard)?, &Change::Remove { id: ReplicaId(replica) })
+}
+
+pub fn replace_replica(args: &cli::Replace) -> Result<(), Failure> {
+    join(&args.join, |id, address| Change::Replace { lost: ReplicaId(args.lost), id, address })
 }
 
 /// A change that adds a replica with its address.
-pub fn join(args: &cli::Join, change: impl Fn(ReplicaId, Vec<u8>) -> Change) -> Result<(), Failure> {
+fn join(args: &cli::Join, change: impl Fn(ReplicaId, Vec<u8>) -> Change) -> Result<(), Failure> {
     let (operator, id) = (Operator::for_members(&args.shard)?, ReplicaId(args.replica));
     let configured = operator.cluster.replicas.get(&id).map(|target| &target.endpoint);
     let address = match (&args.shard.config, &args.address, configured) {

@@ -25,7 +25,16 @@ use crate::server::retention::{InvalidRule, age_text};
 /// The author of the change.
 const OPERATOR: &str = "operator";
 
-pub fn set(args: &cli::RetentionSet) -> Result<(), Failure> {
+pub fn run(command: &cli::RetentionCommand) -> Result<(), Failure> {
+    match command {
+        cli::RetentionCommand::Set(args) => set(args),
+        cli::RetentionCommand::Show(args) => {
+            apply_and_show(tenant_id(&args.shard, &args.tenant)?, args, None)
+        }
+    }
+}
+
+fn set(args: &cli::RetentionSet) -> Result<(), Failure> {
     if args.messages.is_none() && args.age.is_none() {
         return Err(InvalidRule::Neither.into());
     }
@@ -39,15 +48,11 @@ pub fn set(args: &cli::RetentionSet) -> Result<(), Failure> {
     };
     let mut commands = Vec::new();
     ChatCommand::Retain(retain).encode(&mut commands).expect("a Vec is never full");
-    run(tenant, &args.of, Some(&commands))
-}
-
-pub fn show(args: &cli::RetentionOf) -> Result<(), Failure> {
-    run(tenant_id(&args.shard, &args.tenant)?, args, None)
+    apply_and_show(tenant, &args.of, Some(&commands))
 }
 
 /// Applies the change, if there is one, and shows the result. Each of a tenant's shards has a copy of its default.
-fn run(tenant: TenantId, args: &cli::RetentionOf, change: Option<&[u8]>) -> Result<(), Failure> {
+fn apply_and_show(tenant: TenantId, args: &cli::RetentionOf, change: Option<&[u8]>) -> Result<(), Failure> {
     let mut found = Vec::new();
     let mut work = |mut operator: Operator| {
         change.map_or(Ok(()), |commands| operator.retain(tenant, args, commands))?;

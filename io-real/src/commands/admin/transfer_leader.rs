@@ -195,13 +195,13 @@ mod tests {
 
     /// The state of three mock replicas: the primary's id, and the number of transfers.
     #[derive(Default)]
-    struct Lead {
+    struct Leadership {
         with: AtomicU16,
         given: AtomicU16,
     }
 
     /// Reports the primary. Asked to transfer, the primary passes leadership to the next replica and drops the reply.
-    fn answer(mut stream: TcpStream, me: u16, lead: &Lead) -> Option<()> {
+    fn answer(mut stream: TcpStream, me: u16, lead: &Leadership) -> Option<()> {
         let mut header = [0; FRAME_HEADER];
         stream.read_exact(&mut header).ok()?;
         let asked = FrameHeader::decode(&header, PAYLOAD_MAX).ok()?;
@@ -231,7 +231,7 @@ mod tests {
     }
 
     /// An operator of three such replicas. Their threads end with the process.
-    fn operator(lead: &Arc<Lead>) -> Operator {
+    fn operator(lead: &Arc<Leadership>) -> Operator {
         let replicas = (0..3).map(|me| {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
             let socket = listener.local_addr().expect("bound");
@@ -249,7 +249,7 @@ mod tests {
 
     #[test]
     fn h58_a_transfer_is_not_repeated_when_its_reply_is_lost() {
-        let lead = Arc::new(Lead::default());
+        let lead = Arc::new(Leadership::default());
         let done = operator(&lead).transfer(None, TIMEOUT).expect("another one leads");
         assert_eq!((done.from, done.to, done.view), (ReplicaId(0), ReplicaId(1), 1));
         assert_eq!(lead.given.load(SeqCst), 1, "once");
@@ -260,7 +260,7 @@ mod tests {
 
     #[test]
     fn a_silent_replica_does_not_delay_the_answer_of_the_primary() {
-        let mut operator = operator(&Arc::new(Lead::default()));
+        let mut operator = operator(&Arc::new(Leadership::default()));
         // It accepts connections and never answers, like a replica that is still reading its disk.
         let mute = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
         let target = Target::unnamed(replica_address(3), mute.local_addr().expect("bound"));
@@ -272,7 +272,7 @@ mod tests {
 
     #[test]
     fn a_timeout_names_the_primary_only_if_it_is_known() {
-        let lead = Arc::new(Lead { with: NOBODY.into(), given: 0.into() });
+        let lead = Arc::new(Leadership { with: NOBODY.into(), given: 0.into() });
         let why = operator(&lead).transfer(None, Duration::ZERO).expect_err("nobody leads");
         assert_eq!(why.to_string(), "not done after 0 s: no primary was found");
         lead.with.store(2, SeqCst);

@@ -126,9 +126,7 @@ pub fn run(args: &Backup) -> Result<(), Failure> {
     if out.exists() {
         return Err(BackupError::Exists(out.clone()).into());
     }
-    let mut part = out.as_os_str().to_owned();
-    part.push(".part");
-    let part = PathBuf::from(part);
+    let part = disk::with_suffix(out, ".part");
     let fail = cannot("create", &part);
     disk::private_folder().create(&part).map_err(|error| match error.kind() {
         ErrorKind::AlreadyExists => BackupError::DraftExists(part.clone()),
@@ -444,7 +442,7 @@ mod tests {
                 partial: false,
                 keys: BackupKeys { unverified: true, ..BackupKeys::default() },
             };
-            restore::run(&args).expect("it is whole");
+            restore::run(&args).expect("it is intact");
             std::fs::remove_dir_all(part).unwrap();
             std::fs::remove_file(out).unwrap();
             (about.checkpoint, about.head, reads)

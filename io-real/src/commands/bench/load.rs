@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 use mio::{Events, Poll, Token, Waker};
@@ -19,6 +19,7 @@ use crate::cli::Bench;
 use crate::crypto::entropy;
 use crate::error::Failure;
 use crate::server::checkpoint_flag::FlagReader;
+use crate::server::clock::system_time;
 
 /// The window of an open loop, which is an edge's limit per connection. Waiting for it counts as latency.
 pub const OPEN_WINDOW: u32 = 1024;
@@ -226,7 +227,7 @@ impl Load<'_> {
     /// Sends the messages that are due, as far as the windows allow.
     fn publish(&mut self) -> Result<(), ClientError> {
         let (now, subscribers) = (Instant::now(), self.args.subscribers as usize);
-        let millis = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+        let millis = system_time().as_millis();
         for number in self.ledger.published()..self.most {
             let sent = self.args.rate.map_or(now, |rate| due(self.began, rate, number));
             let Some(publisher) = (sent <= now).then(|| self.ledger.free.pop_front()).flatten() else {

@@ -23,9 +23,6 @@ pub mod trust;
 use std::path::Path;
 use std::process::ExitCode;
 
-use tigerchat_core::shard::membership::Change;
-use tigerchat_core::types::ReplicaId;
-
 use self::fleet::Fleet;
 use super::{admin, audit};
 use crate::cli::ctl::{ClockCommand, Ctl, CtlCommand as Command};
@@ -67,21 +64,12 @@ pub fn run(Ctl { yes, config, command }: Ctl) -> Result<ExitCode, Failure> {
         Command::Revoke(args) => admin::revoke::run(&shard, &args)?,
         Command::Capacity(args) => admin::capacity::run(&args)?,
         Command::Members(args) => admin::members(&args)?,
-        Command::Standby(args) => admin::join(&args, |id, address| Change::Standby { id, address })?,
-        Command::Promote(args) => admin::change(&shard, &Change::Promote { id: ReplicaId(args.replica) })?,
-        Command::Remove(args) => admin::change(&shard, &Change::Remove { id: ReplicaId(args.replica) })?,
-        Command::ReplaceReplica(args) => {
-            admin::join(&args.join, |id, address| Change::Replace {
-                lost: ReplicaId(args.lost),
-                id,
-                address,
-            })?;
-        }
+        Command::Standby(args) => admin::standby(&args)?,
+        Command::Promote(args) => admin::promote(&shard, args.replica)?,
+        Command::Remove(args) => admin::remove(&shard, args.replica)?,
+        Command::ReplaceReplica(args) => admin::replace_replica(&args)?,
         Command::TransferLeader(args) => admin::transfer_leader::run(&args)?,
-        Command::Retention(args) => match args.what {
-            RetentionCommand::Set(args) => admin::retention::set(&args)?,
-            RetentionCommand::Show(args) => admin::retention::show(&args)?,
-        },
+        Command::Retention(args) => admin::retention::run(&args.what)?,
         Command::Erase(args) => admin::erase::run(&args)?,
         Command::Audit(what) => return audit::run(&config, &what),
         Command::Completions(args) => manual::completions(&args),

@@ -124,9 +124,8 @@ fn prepare(config: &Config, replica: ReplicaId) -> Result<(PathBuf, Option<Maste
         return Ok((path, key));
     }
     if let Some(ReplicaId(old)) = replaced {
-        let mut aside = path.clone().into_os_string();
-        aside.push(format!(".replaced-{old}"));
-        disk::platform::rename_no_replace(&path, aside.as_ref()).map_err(cannot("rename it", &path))?;
+        let aside = disk::with_suffix(&path, &format!(".replaced-{old}"));
+        disk::platform::rename_no_replace(&path, &aside).map_err(cannot("rename it", &path))?;
         warn!(file = %aside.display(), "moved the data file of the replaced replica {old} aside: it can be deleted");
     }
     capacity::check(&path, &shard)?;

@@ -47,7 +47,7 @@ fn limit(current: Option<u64>) {
 }
 
 #[test]
-fn a_full_disk_refuses_what_needs_more_of_it_and_nothing_else() {
+fn a_full_disk_refuses_only_writes_that_need_space() {
     if !is_own_process() {
         return;
     }
@@ -67,7 +67,7 @@ fn a_full_disk_refuses_what_needs_more_of_it_and_nothing_else() {
 }
 
 #[test]
-fn a_file_for_which_there_is_no_room_is_made_when_there_is() {
+fn formatting_succeeds_once_there_is_space() {
     if !is_own_process() {
         return;
     }

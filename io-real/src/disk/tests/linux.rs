@@ -8,7 +8,7 @@ use super::*;
 use crate::disk::platform::is_in_memory;
 
 #[test]
-fn what_is_discarded_takes_no_room_and_reads_as_zeros_until_it_is_written_again() {
+fn a_discarded_range_frees_its_space_and_reads_as_zeros() {
     for mode in [Mode::Buffered, Mode::Auto] {
         let mut bench = Bench::new("discard", mode);
         let at = |block: u64| FIXED + block * BLOCK as u64;
@@ -38,7 +38,7 @@ fn is_read_from_disk(file: &File) -> Option<bool> {
 
 /// What a flush failed to write looks like what is written, as long as it is read from memory.
 #[test]
-fn h31_who_opens_a_file_reads_it_from_the_disk() {
+fn h31_a_reopened_file_is_read_from_the_disk() {
     for mode in [Mode::Buffered, Mode::Auto] {
         let mut bench = Bench::new("cached", mode);
         drop(bench.disk.take());
@@ -55,7 +55,7 @@ fn h31_who_opens_a_file_reads_it_from_the_disk() {
 }
 
 #[test]
-fn a_file_in_memory_takes_room_only_for_what_is_written() {
+fn a_file_in_memory_is_sparse() {
     let file = File::from(memfd_create("grid", MemfdFlags::CLOEXEC).unwrap());
     let grid = GridShape { blocks_max: 8192, step: 4096, ..GRID };
     let mut growing = Growing { file: file.into(), grid, len: 0, log: Arc::default() };

@@ -138,7 +138,7 @@ fn a_flush_comes_after_every_write_that_was_submitted_before_it() {
     ops.push(DiskOp::Sync { token: Token(7) });
     let done = bench.turn(ops);
     let mut order: Vec<u64> = done.iter().map(|(token, _)| token.0).collect();
-    assert_eq!(order.last(), Some(&7), "the flush is told last");
+    assert_eq!(order.last(), Some(&7), "the flush completes last");
     order.sort_unstable();
     assert_eq!(order, [1, 2, 3, 4, 5, 6, 7]);
     assert!(done.iter().all(|(_, result)| matches!(result, Ok(None))));
@@ -146,7 +146,7 @@ fn a_flush_comes_after_every_write_that_was_submitted_before_it() {
 
 /// Writes and reads of the same bytes, durable ones among them, all at once and again and again.
 #[test]
-fn what_touches_the_same_bytes_is_done_in_order_whoever_does_it() {
+fn overlapping_operations_keep_their_order_across_threads() {
     let mut bench = Bench::new("order", Mode::Auto);
     for round in 1..=60_u8 {
         let mut ops = Vec::new();

@@ -75,7 +75,7 @@ async fn run(
     let replies = source.replies().await;
     let _ = open.send(replies.as_ref().map(drop).map_err(Clone::clone));
     let Ok(replies) = replies else { return };
-    let (told, why) = oneshot::channel();
+    let (closed, why) = oneshot::channel();
     let forwarding = async {
         let mut next = Some(replies);
         while let Some(chunk) = next {
@@ -93,7 +93,7 @@ async fn run(
     };
     let closing = async {
         let why = ended.await.map_or(CloseCode::GOING_AWAY, |(_, why)| why);
-        let _ = told.send(why);
+        let _ = closed.send(why);
         tokio::time::sleep(if why == CloseCode::SLOW_CONSUMER { Duration::ZERO } else { FLUSH }).await;
     };
     let is_cut = tokio::select! {

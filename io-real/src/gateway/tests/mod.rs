@@ -22,7 +22,7 @@ use super::{Gateway, Listeners};
 
 const FRAME_MAX: usize = 4096;
 /// Generous: a loaded machine is slow, not wrong.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const HANDSHAKE: &str = "GET /v1/ws HTTP/1.1\r\nHost: a\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
                          Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\r\n";
 
@@ -95,7 +95,7 @@ impl Harness {
     fn until(&mut self, what: &str, mut done: impl FnMut(&mut Self) -> bool) {
         let began = Instant::now();
         while !done(self) {
-            assert!(began.elapsed() < PATIENCE, "not yet: {what}");
+            assert!(began.elapsed() < TIMEOUT, "not yet: {what}");
             self.turn();
         }
     }
@@ -151,7 +151,7 @@ impl Harness {
 
 fn send(at: SocketAddr, bytes: &[u8]) -> TcpStream {
     let mut client = TcpStream::connect(at).unwrap();
-    client.set_read_timeout(Some(PATIENCE)).unwrap();
+    client.set_read_timeout(Some(TIMEOUT)).unwrap();
     client.set_nodelay(true).unwrap();
     client.write_all(bytes).unwrap();
     client

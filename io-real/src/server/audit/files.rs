@@ -16,6 +16,7 @@ use crate::crypto::entropy;
 use crate::crypto::signing::Signer;
 use crate::disk;
 use crate::error::{FileError, cannot};
+use crate::server::clock::system_time;
 
 /// Disk space that is reserved ahead, so that an operator can still act when the disk is full.
 const RESERVE: u64 = 1 << 20;
@@ -195,7 +196,7 @@ impl Writer {
             break;
         }
         // Ids grow, also if the clock steps back, so that the newest log sorts last.
-        let millis = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        let millis = system_time().as_millis() as u64;
         let by_clock = millis << 16 | u64::from(u16::from_le_bytes(entropy()));
         let log = by_clock.max(names.last().map_or(0, |name| name.log.saturating_add(1)));
         Ok(Open { _lock: lock, log, file: None, last: None })

@@ -27,7 +27,7 @@ use crate::server::backup::trust::BackupKeys;
 const FILE_MAX: u64 = 256 << 20;
 
 #[derive(Debug, thiserror::Error)]
-enum ArchiveError {
+pub(super) enum ArchiveError {
     #[error("{}", numbered(ErrorCode::BackupIncomplete, format_args!(
         "expected the file `{}`, which is written last: the backup was interrupted, or another node has that file", .0)))]
     Unfinished(&'static str),

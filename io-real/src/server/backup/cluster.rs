@@ -12,7 +12,7 @@ use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::ShardId;
 use tigerchat_core::wire::entry::Digest;
 
-use super::archive::Archive;
+use super::archive::{Archive, ArchiveError};
 use super::restore::{Backup, Draft};
 use super::{SIGNATURE, SUMS};
 use crate::config::Config;
@@ -29,11 +29,6 @@ const SHARD_PREFIX: &str = "shard-";
 
 #[derive(Debug, thiserror::Error)]
 enum ClusterError {
-    #[error(
-        "{}",
-        numbered(ErrorCode::FormatUnfit, "the directory has a change that this release cannot apply")
-    )]
-    Newer,
     #[error("{}", numbered(ErrorCode::BackupIncomplete, format_args!(
         "the backup lacks {}: copy each from the node that wrote it, if one did. With --partial, they begin empty", joined(.0, ", "))))]
     Missing(Vec<String>),
@@ -110,7 +105,7 @@ fn restore_node(config: &Config, old: &Directory, backups: &[(ShardId, Backup)])
             }
             None => empty.push((
                 path,
-                shard.sizes.config(config.cluster, shard.id, replica).map_err(|_| ClusterError::Newer)?,
+                shard.sizes.config(config.cluster, shard.id, replica).map_err(|_| ArchiveError::Newer)?,
             )),
         }
     }
@@ -146,5 +141,5 @@ fn found(config: &Config, old: &Directory) -> Result<DirectoryLog, Failure> {
     };
     let mut log = DirectoryLog::default();
     log.append(1, &founding.restoring(old)?.encode());
-    if log.directory().exists() { Ok(log) } else { Err(ClusterError::Newer.into()) }
+    if log.directory().exists() { Ok(log) } else { Err(ArchiveError::Newer.into()) }
 }

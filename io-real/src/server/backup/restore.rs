@@ -264,18 +264,18 @@ impl Backup {
     /// Restores the replica of a node of a cluster without a directory.
     pub fn restore_sole_shard(&self, config: &Config, partial: bool) -> Result<(), Failure> {
         let (shard, folder) = (self.superblock.config.shard, config.state_folder());
-        let require_whole = |has_ranges| match self.other_shards(has_ranges) {
+        let require_complete = |has_ranges| match self.other_shards(has_ranges) {
             Some(others) if !partial || shard != FIRST_SHARD => {
                 Err(invalid(&self.folder, Invalid::OneOfMany { shard, others }))
             }
             _ => Ok(()),
         };
-        require_whole(false)?;
+        require_complete(false)?;
         let (replica, key) =
             (config.node.replica.expect("the caller has checked it"), config.master_key_for(None)?);
         disk::create_private_folder(&folder).map_err(cannot("create", &folder))?;
         let draft = self.draft(Some((config.cluster, replica)), key.as_ref(), config.data_file(replica))?;
-        require_whole(draft.has_ranges)?;
+        require_complete(draft.has_ranges)?;
         draft.finish()
     }
 
@@ -482,7 +482,7 @@ pub fn read_small(path: &Path) -> Result<Vec<u8>, RestoreError> {
 
 /// Copies `path`, which must have this digest, to an anonymous file in the folder of `out`.
 fn copy_of(path: &Path, digest: &Digest, out: &Path) -> Result<File, RestoreError> {
-    let folder = out.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let folder = disk::folder_of(out);
     let (cannot_read, cannot_write) = (cannot("read", path), cannot("write a temporary file", folder));
     let mut from = File::open(path).map_err(cannot_read)?;
     let copy = tempfile::tempfile_in(folder).map_err(cannot_write)?;

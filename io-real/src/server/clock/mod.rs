@@ -35,7 +35,7 @@ pub fn unix_time() -> Duration {
 }
 
 /// The system's time since 1970.
-fn system_time() -> Duration {
+pub fn system_time() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 

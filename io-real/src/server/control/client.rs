@@ -157,17 +157,24 @@ pub fn each<T: Send>(remotes: &mut [Remote], call: impl Fn(&mut Remote) -> T + S
     })
 }
 
-/// The longest directory log among the other nodes that answer quickly. It is empty if none has one.
-pub fn fetch_directory(config: &Config, credentials: &Arc<Credentials>) -> DirectoryLog {
+/// Calls the other nodes that have replicas, without waiting for them.
+fn ask_others<T: Send + 'static>(
+    config: &Config,
+    credentials: &Arc<Credentials>,
+    call: fn(&mut Remote) -> Option<T>,
+) -> mpsc::Receiver<T> {
     let (sender, answers) = mpsc::channel();
     let is_other = |node: &Node| node.replica.is_some() && (node.name != config.node.name || node.operator);
     for mut remote in Remote::all(config, credentials, is_other) {
         let sender = sender.clone();
-        std::thread::spawn(move || {
-            remote.directory(&DirectoryLog::default()).map(|log| sender.send(log).is_ok())
-        });
+        std::thread::spawn(move || drop(call(&mut remote).map(|answer| sender.send(answer))));
     }
-    drop(sender);
+    answers
+}
+
+/// The longest directory log among the other nodes that answer quickly. It is empty if none has one.
+pub fn fetch_directory(config: &Config, credentials: &Arc<Credentials>) -> DirectoryLog {
+    let answers = ask_others(config, credentials, |remote| remote.directory(&DirectoryLog::default()).ok());
     let (mut end, mut longest) = (Instant::now() + CONNECT, DirectoryLog::default());
     while let Ok(log) = answers.recv_timeout(end.saturating_duration_since(Instant::now())) {
         end = end.min(Instant::now() + if log.directory().exists() { OTHER_IDS } else { AFTER_NO_LOG });
@@ -208,15 +215,8 @@ pub fn adopt_directory(config: &mut Config, credentials: &mut Arc<Credentials>, 
 
 /// Applies the replica ids that the running replicas know, and stores them if the folder allows it.
 pub fn learn_replica_ids(config: &mut Config, credentials: &Arc<Credentials>) {
-    let (sender, answers) = mpsc::channel();
-    let is_other = |node: &Node| node.replica.is_some() && (node.name != config.node.name || node.operator);
-    for mut remote in Remote::all(config, credentials, is_other) {
-        let sender = sender.clone();
-        std::thread::spawn(move || {
-            remote.ask::<ReplicaIds>(&Request::ReplicaIds).map(|ids| sender.send(ids)).is_ok()
-        });
-    }
-    drop(sender);
+    let answers =
+        ask_others(config, credentials, |remote| remote.ask::<ReplicaIds>(&Request::ReplicaIds).ok());
     let (mut end, mut has_changed) = (Instant::now() + FIRST_IDS, false);
     while let Ok(ids) = answers.recv_timeout(end.saturating_duration_since(Instant::now())) {
         end = end.min(Instant::now() + OTHER_IDS);

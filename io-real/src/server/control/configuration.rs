@@ -75,9 +75,8 @@ pub fn ensure_key(path: &Path) -> Result<PublicKey, Failure> {
 fn key_files(config: &Config) -> Result<(PathBuf, PathBuf), Failure> {
     let path =
         config.key_file(&Overrides::from_process(Vec::new())).ok_or("it comes from the environment")?;
-    let mut next = path.clone().into_os_string();
-    next.push(".next");
-    Ok((path, next.into()))
+    let next = disk::with_suffix(&path, ".next");
+    Ok((path, next))
 }
 
 /// Makes the successor of this process's key, unless an earlier attempt has left one.

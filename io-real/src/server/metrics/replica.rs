@@ -90,9 +90,9 @@ fn members(out: &mut Snapshot, shard: Label<'_>, replica: &Replica<Chat>, ping: 
     );
     for member in replica.members().list() {
         let labels = [shard, ("replica", &member.id.0)];
-        let (is_heard, lag) = replica.member_progress(member.id, silence_max(ping));
+        let (is_in_contact, lag) = replica.member_progress(member.id, silence_max(ping));
         out.add("member_is_voter", "1 for a voter, 0 for a standby.", &labels, member.role == Role::Voter);
-        out.add("member_up", "1 if this replica is in contact with the member.", &labels, is_heard);
+        out.add("member_up", "1 if this replica is in contact with the member.", &labels, is_in_contact);
         out.add("member_lag_ops", "Committed ops that the member's log lacks.", &labels, lag);
     }
 }

@@ -108,9 +108,8 @@ pub fn fork(config: &Config, plan: &ForkPlan, target: &Path) -> Result<(), Failu
 
 pub fn set_aside(path: &Path) {
     let named = |number: u32| {
-        let mut name = path.as_os_str().to_owned();
-        name.push(if number == 1 { ".abandoned".into() } else { format!(".{number}.abandoned") });
-        PathBuf::from(name)
+        let suffix = if number == 1 { ".abandoned".into() } else { format!(".{number}.abandoned") };
+        disk::with_suffix(path, &suffix)
     };
     let Some(aside) = (1..1000).map(named).find(|aside| is_absent(aside)) else { return };
     match disk::platform::rename_no_replace(path, &aside).and_then(|()| disk::flush_folder_of(path)) {

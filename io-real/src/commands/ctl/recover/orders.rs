@@ -1,6 +1,6 @@
 //! The orders that recover the directory or a shard, and the wait for their new groups.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use data_encoding::BASE64;
 use serde_json::Value;
@@ -16,6 +16,7 @@ use crate::commands::ctl::fleet::{Fleet, FleetError, Seen};
 use crate::commands::ctl::shards::reported;
 use crate::crypto::entropy;
 use crate::server::audit::statement::Action;
+use crate::server::clock::system_time;
 use crate::server::control::protocol::{NodeStatus, Request};
 use crate::server::recovery::order::Order;
 
@@ -27,7 +28,7 @@ fn new_id() -> ClusterId {
 }
 
 fn unix_seconds() -> u64 {
-    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs())
+    system_time().as_secs()
 }
 
 fn impossible(cause: String) -> FleetError {

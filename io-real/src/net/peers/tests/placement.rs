@@ -1,25 +1,14 @@
 //! Links in a cluster with a directory.
 
-use tigerchat_core::chat::Limits;
 use tigerchat_core::directory::{Change, Directory, NewShard, NodeEntry, NodeId, Sizes};
-use tigerchat_core::store::layout::Layout;
-use tigerchat_core::store::superblock::ShardConfig;
 use tigerchat_core::types::EdgeId;
 
 use super::secure::linked;
 use super::*;
+use crate::shard::fixture::test_config;
 
 fn of(shard: u32, replica: u16) -> Address {
     Address::Replica { shard: ShardId(shard), replica: ReplicaId(replica) }
-}
-
-fn sizes() -> Sizes {
-    let layout =
-        Layout { wal_slots: 256, slot_sectors: 16, block_sectors: 16, blocks_max: 1 << 16, grid_step: 64 };
-    let (cluster, replica, limits) = (CLUSTER, ReplicaId(0), Limits::dev());
-    let config =
-        ShardConfig { cluster, shard: SHARD, replica, pipeline: 8, sessions: 16, window: 8, layout, limits };
-    Sizes::of(&config, 1)
 }
 
 /// Nodes 0 to 2. Replica `r` of shard `s` is on node `(r + s) % 3`.
@@ -27,7 +16,7 @@ fn directory(shards: u16) -> Arc<Directory> {
     let node = |id: u16| NodeEntry { id: NodeId(id), name: id.to_string(), ..NodeEntry::default() };
     let shard = |id: u16| NewShard {
         id: ShardId(id.into()),
-        sizes: Some(sizes()),
+        sizes: Some(Sizes::of(&test_config(CLUSTER, ReplicaId(0)), 1)),
         existing: None,
         replicas: (0..3).map(|replica| (ReplicaId(replica), NodeId((replica + id) % 3))).collect(),
     };

@@ -189,7 +189,7 @@ fn an_idle_link_sends_heartbeats_and_a_silent_one_is_closed_without_a_reset() {
 }
 
 #[test]
-fn a_connection_that_gets_no_answer_is_given_up_and_tried_again() {
+fn an_unanswered_connection_times_out_and_is_retried() {
     let (mute, socket) = listener();
     mute.set_nonblocking(true).unwrap();
     let target = Target { node: "b".into(), endpoint: Endpoint::Socket(socket), replicas: vec![replica(1)] };
