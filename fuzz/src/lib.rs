@@ -3,22 +3,22 @@
 
 mod clients;
 #[allow(dead_code, reason = "io-real uses the rest")]
-#[path = "../../io-real/src/gateway/decode/mod.rs"]
+#[path = "../../io-real/crates/gateway/src/decode/mod.rs"]
 mod decode;
 mod disks;
-#[path = "../../io-real/src/net/frame_decoder.rs"]
+#[path = "../../io-real/crates/runtime/src/net/frame_decoder.rs"]
 mod frame_decoder;
 mod input;
 #[allow(dead_code, reason = "io-real uses the rest")]
-#[path = "../../io-real/src/commands/backup/manifest.rs"]
+#[path = "../../io-real/crates/node/src/backup/manifest.rs"]
 mod manifest;
 mod outside;
 #[allow(dead_code, reason = "io-real uses the rest")]
-#[path = "../../io-real/src/cli/parse.rs"]
+#[path = "../../io-real/crates/runtime/src/input/parse.rs"]
 mod parse;
 mod replica;
 mod targets;
-#[path = "../../io-real/src/cli/tokens_file.rs"]
+#[path = "../../io-real/crates/runtime/src/input/tokens_file.rs"]
 mod tokens_file;
 mod simulator;
 

@@ -1,9 +1,11 @@
 //! Replays the corpora of the fuzz targets for what comes from outside by way of this program.
 
-use crate::cli::{parse, tokens_file};
-use crate::gateway::decode;
-use crate::net::frame_decoder;
-use crate::server::backup::manifest;
+#![allow(unreachable_pub, reason = "the fuzz crate exports these items")]
+
+use tigerchat_gateway::decode;
+use tigerchat_node::backup::manifest;
+use tigerchat_runtime::input::{parse, tokens_file};
+use tigerchat_runtime::net::frame_decoder;
 
 #[path = "../../fuzz/src/corpus.rs"]
 mod corpora;

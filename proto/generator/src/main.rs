@@ -24,7 +24,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     let mut config = prost_build::Config::new();
     add_serde(&mut config, file);
-    fs::write(root.join("io-real/src/gateway/schema/descriptor.bin"), set.encode_to_vec())?;
+    fs::write(root.join("io-real/crates/gateway/src/schema/descriptor.bin"), set.encode_to_vec())?;
 
     let folder = root.join("core/src/wire/proto");
     config.out_dir(&folder).btree_map(["."]).disable_comments(["."]).compile_fds(set)?;

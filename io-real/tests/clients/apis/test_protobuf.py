@@ -15,7 +15,7 @@ from transports import Binary, Grpc, Json, Refused, Rest
 
 
 def test_the_generated_files_are_current():
-    [ours] = FileDescriptorSet.FromString((ROOT / "io-real/src/gateway/schema/descriptor.bin").read_bytes()).file
+    [ours] = FileDescriptorSet.FromString((ROOT / "io-real/crates/gateway/src/schema/descriptor.bin").read_bytes()).file
     theirs = FileDescriptorProto.FromString(pb.DESCRIPTOR.serialized_pb)
     comments = " ".join(location.leading_comments for location in ours.source_code_info.location)
     source = (ROOT / "proto/tigerchat.proto").read_text().replace("//", " ").split()

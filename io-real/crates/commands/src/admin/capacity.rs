@@ -1,0 +1,81 @@
+//! `tigerchat capacity`: shows the sizes of a running shard's tables, and raises them.
+//!
+//! Invariant: the output is read from the primary after any change. A change sets absolute sizes, so it is safe to
+//! retry.
+
+use serde_json::{Map, json};
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::types::ShardId;
+use tigerchat_core::wire::chat::{AnswerHead, Outcome};
+use tigerchat_core::wire::codec::{Malformed, Reader};
+use tigerchat_core::wire::entry::RequestKind;
+use tigerchat_core::wire::frame::Command;
+use tigerchat_core::wire::rooms::{Action, Capacity, Context, RoomCommand, RoomQuery};
+use tigerchat_runtime::error::Failure;
+
+use super::{AdminError, Operator};
+use crate::cli;
+
+pub(crate) fn run(args: &cli::Capacity) -> Result<(), Failure> {
+    let mut operator = Operator::on(&args.shard, ShardId(args.which.number))?;
+    if let Some(sizes) = wanted(args) {
+        operator.require_rooms_release()?;
+        operator.grow(sizes)?;
+    }
+    let [sizes, used] = operator.capacity()?.map(Capacity::to_array);
+    let rows = Capacity::NAMES.into_iter().zip(used.into_iter().zip(sizes));
+    if args.json {
+        let tables = rows.map(|(name, (used, size))| (name.to_owned(), json!({"used": used, "size": size})));
+        println!("{}", json!(tables.collect::<Map<_, _>>()));
+    } else {
+        println!("{:<12} {:>10} {:>10}", "table", "used", "size");
+        rows.for_each(|(name, (used, size))| println!("{name:<12} {used:>10} {size:>10}"));
+    }
+    Ok(())
+}
+
+/// The sizes to raise, if there are any. The others are zero.
+pub(crate) fn wanted(args: &cli::Capacity) -> Option<Capacity> {
+    let wanted =
+        [args.rooms, args.members, args.keys, args.threads, args.present, args.annotations, args.revocations];
+    wanted.iter().any(Option::is_some).then(|| Capacity::from_array(wanted.map(Option::unwrap_or_default)))
+}
+
+impl Operator {
+    /// A replica that does not run release 2 would not answer its commands at all.
+    pub(super) fn require_rooms_release(&mut self) -> Result<(), AdminError> {
+        if self.capacity()?[0].members == 0 {
+            Err(AdminError::Refused(ErrorCode::UpgradePending))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The sizes of the tables, and their use.
+    fn capacity(&mut self) -> Result<[Capacity; 2], AdminError> {
+        let mut query = Vec::new();
+        RoomQuery::Capacity.encode(&mut query).expect("a Vec is never full");
+        self.until_answered(AdminError::Refused, |operator, session| {
+            let answer = operator.exchange(session, Command::Query, &query, Command::Answer)?;
+            let mut reader = Reader::new(answer.body());
+            let mut decode = || match AnswerHead::decode(&mut reader)?.error {
+                Some(ErrorCode::Malformed) => Ok(Err(ErrorCode::Unsupported)),
+                Some(error) => Ok(Err(error)),
+                None => Ok(Ok([Capacity::decode(&mut reader)?, Capacity::decode(&mut reader)?])),
+            };
+            decode().map_err(|Malformed| AdminError::Malformed)
+        })
+    }
+
+    fn grow(&mut self, sizes: Capacity) -> Result<(), AdminError> {
+        let mut commands = Vec::new();
+        let command = RoomCommand { context: Context::default(), action: Action::Grow(sizes) };
+        command.encode(&mut commands).expect("a Vec is never full");
+        self.until_answered(AdminError::Refused, |operator, session| {
+            let reply = operator.request(session, RequestKind::Commands, &commands)?;
+            let outcome =
+                Outcome::decode(&mut Reader::new(reply.body())).map_err(|_| AdminError::Malformed)?;
+            Ok(outcome.error.map_or(Ok(()), Err))
+        })
+    }
+}

@@ -1,0 +1,48 @@
+//! `tigerchat restore`: creates a data file of a new cluster from a backup.
+
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::types::{ClusterId, ReplicaId};
+use tigerchat_node::backup::archive::{Archive, has_many_shards};
+use tigerchat_node::backup::cluster;
+use tigerchat_node::backup::restore::{Backup, Invalid, invalid};
+use tigerchat_node::backup::trust::Trust;
+use tigerchat_node::config::{Config, Overrides};
+use tigerchat_node::data_file;
+use tigerchat_runtime::crypto::entropy;
+use tigerchat_runtime::error::Failure;
+use tigerchat_runtime::input::parse;
+
+use crate::cli::Restore;
+
+pub(crate) fn run(args: &Restore) -> Result<(), Failure> {
+    let (is_of_cluster, trust) = (has_many_shards(&args.from), Trust::new(&args.keys, args.key.clone()));
+    let Some(path) = &args.config else {
+        if is_of_cluster {
+            return Err(invalid(&args.from, Invalid::NeedsConfig).into());
+        }
+        let given = args.cluster.as_deref().zip(args.replica).zip(args.out.clone());
+        let ((cluster, replica), out) = given.expect("required without --config");
+        let cluster = match cluster {
+            "new" => ClusterId(u128::from_le_bytes(entropy())),
+            text => parse::parse_cluster(text)?,
+        };
+        let backup = Backup::open(&args.from, &trust, None)?;
+        let key = data_file::key_for(&backup.superblock().config, args.key.as_deref(), args.unsealed)?;
+        let draft = backup.draft(Some((cluster, ReplicaId(replica))), key.as_ref(), out)?;
+        if let Some(others) = backup.other_shards(draft.has_ranges) {
+            eprintln!(
+                "warning: this is one shard of a cluster, without {others}: the file can be read, but is no whole cluster"
+            );
+        }
+        return draft.finish();
+    };
+    let config = Config::load(path, &Overrides::from_process(Vec::new()))?;
+    if config.node.replica.is_none() {
+        let cause = "expected the configuration of a node with the role \"replica\"";
+        return Err(config.node.origin.error(ErrorCode::ConfigConflict, cause).into());
+    }
+    if is_of_cluster {
+        return cluster::restore(&Archive::open(&args.from, trust)?, &[config], args.partial);
+    }
+    Backup::open(&args.from, &trust, None)?.restore_sole_shard(&config, args.partial)
+}

@@ -1,0 +1,71 @@
+//! The arguments of `tigerchat bench`.
+
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum};
+use tigerchat_runtime::net::endpoint::Endpoint;
+
+/// The limit for publishers, and for subscribers.
+const CONNECTIONS_MAX: i64 = 10_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Encoding {
+    Json,
+    Protobuf,
+}
+
+#[derive(Debug, Args)]
+pub struct Bench {
+    /// Start a development cluster in a temporary folder, and measure that.
+    #[arg(long)]
+    pub dev: bool,
+    /// The number of shards of that cluster, up to 16. Give --rooms too, because a room is on one shard.
+    #[arg(long, value_name = "NUMBER", conflicts_with = "edge", value_parser = clap::value_parser!(u32).range(1..=16))]
+    pub shards: Option<u32>,
+    /// Address of a running edge.
+    #[arg(long, conflicts_with = "dev", required_unless_present = "dev")]
+    pub edge: Option<Endpoint>,
+    /// A file with the token to use (not needed with --dev).
+    #[arg(long)]
+    pub token_file: Option<PathBuf>,
+    /// The numbers of messages in flight to measure, on each connection.
+    #[arg(long, value_delimiter = ',', default_value = "1,64,1024", value_parser = clap::value_parser!(u32).range(1..))]
+    pub windows: Vec<u32>,
+    /// Send this many messages per second without waiting for replies (open loop). Latency counts from the due time.
+    #[arg(long, conflicts_with = "windows", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub rate: Option<u32>,
+    /// Publish on this many connections. They share --rate.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=CONNECTIONS_MAX))]
+    pub connections: u32,
+    /// Spread this many subscribers over the rooms, and measure deliveries too. A message is then in flight until all
+    /// subscribers of its room have it.
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=CONNECTIONS_MAX))]
+    pub subscribers: u32,
+    /// The encoding of commands and events.
+    #[arg(long, value_enum, default_value_t = Encoding::Json)]
+    pub encoding: Encoding,
+    /// The duration of each run, in seconds.
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
+    pub seconds: u64,
+    /// Runs per window; the median is shown.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    pub runs: u32,
+    /// The size of a message's body, in bytes.
+    #[arg(long, default_value_t = 100)]
+    pub size: usize,
+    /// Spread messages evenly over this many rooms, named bench-0 and so on. With 1, each run uses a new room.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    pub rooms: u32,
+    /// End each run after this many messages instead of after --seconds.
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
+    pub messages: Option<u64>,
+    /// Instead of publishing, read this many pages of 50 messages, one at a time, at random positions of the rooms.
+    #[arg(long, default_value_t = 0, requires = "edge", conflicts_with_all = ["connections", "subscribers", "encoding"])]
+    pub pages: u32,
+    /// The replicas' `start --tell-checkpoints` files, to report latencies during and between checkpoints separately.
+    #[arg(long, value_delimiter = ',', requires = "edge")]
+    pub checkpoints: Vec<PathBuf>,
+    /// Print JSON.
+    #[arg(long)]
+    pub json: bool,
+}

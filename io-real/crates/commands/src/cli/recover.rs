@@ -1,0 +1,25 @@
+//! The arguments of `tigerctl recover`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use humantime::Duration;
+use tigerchat_node::backup::trust::BackupKeys;
+
+#[derive(Debug, Args)]
+pub(crate) struct Recover {
+    /// Recover only this shard. 0 is the directory [default: every shard without a quorum].
+    #[arg(long, value_name = "N")]
+    pub shard: Vec<u32>,
+    /// A backup of this cluster, for the shards of which it has more than any survivor.
+    #[arg(long, value_name = "DIR")]
+    pub from: Option<PathBuf>,
+    #[command(flatten)]
+    pub keys: BackupKeys,
+    /// Print what would be recovered and what may be lost, and change nothing.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Stop waiting for the new replicas after this time. The recovery itself continues.
+    #[arg(long, value_name = "TIME", default_value = "1h")]
+    pub timeout: Duration,
+}

@@ -1,0 +1,40 @@
+//! The verdict on what a survey has found.
+
+use tigerchat_core::directory::health::{self, Finding, Presence, Surveyed, Verdict};
+use tigerchat_core::directory::{Directory, NodeId};
+
+use super::fleet::{Fleet, Seen};
+
+fn surveyed(nodes: &[Seen]) -> Vec<Surveyed> {
+    let presence = |node: &Seen| node.presence.clone().unwrap_or(Presence::Down);
+    nodes.iter().map(|node| Surveyed::new(&node.name, node.replica_id.map(NodeId), presence(node))).collect()
+}
+
+pub(crate) fn of_cluster(directory: &Directory, nodes: &[Seen]) -> Verdict {
+    health::assess(directory, &surveyed(nodes))
+}
+
+/// The cause, if no node answers.
+pub(crate) fn all_silent(nodes: &[Seen]) -> Option<String> {
+    health::all_silent(&surveyed(nodes)).map(|finding| finding.to_string())
+}
+
+/// Why a node is not ready. A drain is no reason, because waiting does not end it.
+pub(crate) fn not_caught_up(directory: &Directory, name: &str, nodes: &[Seen]) -> Option<String> {
+    let Some(node) = nodes.iter().find(|node| node.name == name) else {
+        return Some(format!("node {name} was removed"));
+    };
+    if let Some(error) = &node.error {
+        return Some(format!("waiting for node {name} to start ({error})"));
+    }
+    let finding =
+        of_cluster(directory, nodes).unready.remove(name).filter(|it| it.cause != Finding::DRAINED)?;
+    Some(if finding.remedy.contains("tigerctl wait") { finding.text } else { finding.to_string() })
+}
+
+/// The failed replicas and full disks, which hold the balancer up.
+pub(crate) fn failures(fleet: &mut Fleet) -> Vec<String> {
+    let nodes = fleet.survey();
+    let unready = of_cluster(fleet.directory(), &nodes).unready.into_values();
+    unready.filter(|it| matches!(it.cause, "replica_failed" | "disk_full")).map(|it| it.text).collect()
+}

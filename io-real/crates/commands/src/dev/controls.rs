@@ -1,0 +1,53 @@
+//! The routes with which the demo page kills and starts replicas. The gateway's checks of `Host` and `Origin` apply to them.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::{get, post};
+use serde_json::{Value, json};
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_runtime::error::numbered;
+
+use super::REPLICAS;
+use super::replicas::Replicas;
+
+pub(super) fn routes(replicas: Arc<Replicas>) -> Router {
+    Router::new()
+        .route("/dev/replicas", get(list))
+        .route("/dev/replicas/{id}/{action}", post(change))
+        .with_state(replicas)
+}
+
+async fn list(State(replicas): State<Arc<Replicas>>) -> Response {
+    let all = (0..).zip(replicas.seen());
+    let all: Vec<Value> = all
+        .map(|(id, seen)| json!({ "id": id, "running": seen.is_running, "primary": seen.is_primary }))
+        .collect();
+    ([(CONTENT_TYPE, "application/json")], json!({ "replicas": all }).to_string()).into_response()
+}
+
+async fn change(
+    State(replicas): State<Arc<Replicas>>,
+    Path((id, action)): Path<(String, String)>,
+) -> Response {
+    let Some(id) = id.parse().ok().filter(|id| *id < REPLICAS && matches!(&*action, "kill" | "start")) else {
+        let cause = "expected a replica from 0 to 2, and kill or start\n";
+        return (StatusCode::NOT_FOUND, numbered(ErrorCode::RouteUnknown, cause)).into_response();
+    };
+    let theirs = Arc::clone(&replicas);
+    let done = tokio::task::spawn_blocking(move || {
+        if action == "start" {
+            return theirs.start(id);
+        }
+        theirs.kill(id);
+        Ok(())
+    });
+    match done.await.expect("it does not panic") {
+        Ok(()) => list(State(replicas)).await,
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response(),
+    }
+}

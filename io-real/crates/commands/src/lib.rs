@@ -1,0 +1,30 @@
+//! The command line and its subcommands.
+//!
+//! Internal to the `tigerchat` binary: any release may change this API.
+
+// Replaces `println!`.
+#[macro_use]
+extern crate tigerchat_runtime;
+
+mod admin;
+mod audit;
+mod backup;
+mod chat;
+pub mod cli;
+mod ctl;
+pub mod dev;
+mod export;
+mod format;
+mod init;
+mod inspect;
+mod key;
+mod mint;
+mod misplaced;
+mod moved;
+pub mod program;
+mod rotate_master;
+mod serve;
+mod sign;
+mod start;
+mod token;
+mod verify;

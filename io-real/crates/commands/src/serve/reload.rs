@@ -1,0 +1,308 @@
+//! The configuration of a running node, as SIGHUP and the directory change it.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use tigerchat_core::directory::Directory;
+use tigerchat_core::edge::TokenEntry;
+use tigerchat_gateway::certificate;
+use tigerchat_node::admin::SharedReport;
+use tigerchat_node::config::nodes::Node;
+use tigerchat_node::config::tenant_names::TenantNames;
+use tigerchat_node::config::tenants::Tenant;
+use tigerchat_node::config::{Config, Overrides};
+use tigerchat_node::control::Control;
+use tigerchat_node::control::configuration::{InForce, check_tenants, tenant_records};
+use tigerchat_node::control::on_loop::Filter;
+use tigerchat_node::edge_options::EdgeOptions;
+use tigerchat_node::logging;
+use tigerchat_runtime::crypto::jwt::Keyring;
+use tigerchat_runtime::error::Failure;
+use tigerchat_runtime::net::tls::Credentials;
+use tigerchat_server::hosting::OnChange;
+use tigerchat_server::reactor::{Handle, Nodes, Reload};
+use tracing::{error, info, warn};
+
+/// The pause before nodes that have not answered are asked for their tenants again. It doubles between these.
+const ASK_AGAIN: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(8));
+
+/// A configuration with the files that SIGHUP reads again.
+#[derive(Debug)]
+pub(super) struct Loaded {
+    pub(super) config: Config,
+    pub(super) credentials: Option<Arc<Credentials>>,
+    pub(super) tokens: Vec<TokenEntry>,
+    pub(super) edge: Option<EdgeOptions>,
+}
+
+impl Loaded {
+    /// `keyring` is the one in use, whose fetched keys are kept.
+    pub(super) fn new(config: Config, overrides: &Overrides, keyring: &Keyring) -> Result<Self, Failure> {
+        let credentials = config.credentials(overrides)?;
+        Self::with_credentials(config, credentials, keyring)
+    }
+
+    fn with_credentials(
+        config: Config,
+        credentials: Option<Arc<Credentials>>,
+        keyring: &Keyring,
+    ) -> Result<Self, Failure> {
+        let tokens = config.node.edge.then(|| config.static_tokens()).transpose()?.unwrap_or_default();
+        let mut edge = config.node.edge.then(|| config.edge_options()).transpose()?;
+        if let Some((edge, (chain, key))) = edge.as_mut().zip(config.certificate_files()) {
+            edge.gateway.tls = Some(certificate::load(&chain, &key)?);
+        }
+        if let Some(edge) = &mut edge {
+            edge.keyring = Arc::new(config.keyring(keyring)?);
+            edge.webhooks = config.webhooks()?;
+        }
+        Ok(Self { config, credentials, tokens, edge })
+    }
+
+    pub(super) fn keyring(&self) -> Arc<Keyring> {
+        self.edge.as_ref().map(|edge| Arc::clone(&edge.keyring)).unwrap_or_default()
+    }
+}
+
+/// What is in force.
+pub(super) struct Live {
+    pub(super) path: PathBuf,
+    pub(super) overrides: Overrides,
+    /// As the node was started, which a reload is checked against.
+    pub(super) started: Config,
+    pub(super) config: Config,
+    pub(super) credentials: Option<Arc<Credentials>>,
+    pub(super) keyring: Arc<Keyring>,
+    pub(super) versions: Versions,
+    pub(super) handle: Handle,
+    pub(super) report: SharedReport,
+    pub(super) control: Option<Arc<Control>>,
+    /// The tenants that the other nodes have served. Those that start together cannot ask each other beforehand.
+    pub(super) records: Vec<TenantNames>,
+    pub(super) has_all_records: bool,
+}
+
+/// The newest version of the directory that the event loop has.
+pub(super) type Versions = Arc<Mutex<Arc<Directory>>>;
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("nothing panics with the lock")
+}
+
+/// The callback for the event loop, and what it signals after each new version.
+pub(super) fn watch(versions: &Versions) -> (OnChange, Receiver<()>) {
+    let (versions, (signal, signals)) = (Arc::clone(versions), sync_channel(1));
+    let first = locked(&versions).version;
+    let on_change = move |directory: &Arc<Directory>| {
+        // A node that started from its spare copy gets the log from the beginning, with nodes that have left since.
+        if directory.version < first {
+            return;
+        }
+        *locked(&versions) = Arc::clone(directory);
+        let _ = signal.try_send(());
+    };
+    (Box::new(on_change), signals)
+}
+
+impl Live {
+    /// Follows the directory on a thread of its own, because the audit log is flushed for each change of the nodes.
+    /// Returns the handler of SIGHUP.
+    pub(super) fn start(self, changes: Receiver<()>) -> io::Result<Box<dyn FnMut() + Send>> {
+        self.publish(&self.directory(), None);
+        let live = Arc::new(Mutex::new(self));
+        let follower = Arc::clone(&live);
+        let follow = move || {
+            let mut pause = ASK_AGAIN.0;
+            loop {
+                match changes.recv_timeout(pause) {
+                    Ok(()) => locked(&follower).adopt(),
+                    Err(RecvTimeoutError::Timeout) => {
+                        pause = ASK_AGAIN.1.min(pause * 2);
+                        locked(&follower).ask_for_records();
+                    }
+                    Err(RecvTimeoutError::Disconnected) => return,
+                }
+            }
+        };
+        std::thread::Builder::new().name("nodes".into()).spawn(follow)?;
+        Ok(Box::new(move || {
+            if let Err(error) = locked(&live).reload() {
+                error!("reload failed, the previous configuration stays in use: {error}");
+            }
+        }))
+    }
+
+    fn directory(&self) -> Arc<Directory> {
+        Arc::clone(&locked(&self.versions))
+    }
+
+    /// Applies all of the new configuration that can change, or none of it.
+    fn reload(&mut self) -> Result<(), Failure> {
+        let control = self.control.clone();
+        let (_changing, ids) = control.as_deref().map(Control::begin_reload).unzip();
+        let mut config = Config::load(&self.path, &self.overrides)?;
+        config.assign(&ids.unwrap_or_default())?;
+        let directory = self.directory();
+        config.adopt(&directory);
+        let loaded = Loaded::new(config, &self.overrides, &self.keyring)?;
+        let pending = self.started.check_reload(&loaded.config)?;
+        check_tenants(&loaded.config, loaded.credentials.as_ref(), &directory)?;
+        loaded.keyring().start()?;
+        self.warn_of_kept(&loaded.config, &directory);
+        (self.records, self.has_all_records) = (Vec::new(), false);
+        self.keyring = loaded.keyring();
+        let Loaded { config, credentials, tokens, edge } = loaded;
+        self.started.tenants.clone_from(&config.tenants);
+        logging::set_level(config.values.choice("log.level"));
+        if !pending.is_empty() {
+            warn!("these changes take effect at the next start: {}", pending.join(", "));
+        }
+        let nodes = Some(self.apply(config, credentials));
+        self.handle.reload(Reload { nodes, tokens, edge });
+        self.publish(&directory, None);
+        Ok(())
+    }
+
+    /// Deleting a table does not revoke what an operator has put into the directory.
+    fn warn_of_kept(&self, new: &Config, directory: &Directory) {
+        let (roster, listed) = (&directory.roster, new.listed_nodes());
+        for Node { name, .. } in self.config.listed_nodes() {
+            if roster.peers.contains_key(&name) && listed.iter().all(|node| node.name != name) {
+                warn!(
+                    "{name} stays trusted, because the directory lists it: `tigerctl node remove` revokes it"
+                );
+            }
+        }
+        for old in self.config.listed_tenants() {
+            let is_held = roster.tenants.get(&old.id).is_some_and(|keys| !keys.is_copy);
+            if is_held && new.listed_tenants().iter().all(|tenant| tenant.gist() != old.gist()) {
+                warn!(
+                    "the directory's keys of tenant {} still apply: `tigerctl tenant update` changes them",
+                    old.name
+                );
+            }
+        }
+    }
+
+    fn ask_for_records(&mut self) {
+        if !self.has_all_records {
+            (self.records, self.has_all_records) =
+                tenant_records(&self.config, self.credentials.as_ref(), &self.directory());
+            self.adopt();
+        }
+    }
+
+    /// Applies the nodes and tenants of the directory, and stops serving the tables that the cluster contradicts.
+    fn adopt(&mut self) {
+        let control = self.control.clone();
+        let (_changing, ids) = control.as_deref().map(Control::begin_reload).unzip();
+        let (mut config, directory) = (self.config.clone(), self.directory());
+        if let Err(error) = config.assign(&ids.unwrap_or_default()) {
+            warn!("{error}");
+        }
+        let mut disputes = config.disputes(&directory, &self.records);
+        disputes.retain(|(id, _)| !config.disputed.contains(id));
+        config.disputed.extend(disputes.iter().map(|(id, _)| *id));
+        config.adopt(&directory);
+        let problem = self.apply_adopted(config).err().map(|error| {
+            format!("it cannot apply the cluster's tenants ({error}): correct that, and send SIGHUP")
+        });
+        problem.iter().for_each(|problem| error!("{problem}"));
+        for (id, error) in disputes {
+            error!("a table under [tenants] no longer applies: {error}");
+            match &control {
+                Some(control)
+                    if problem.is_none()
+                        && control.disconnect(&Filter { tenant: Some(id.0), user: None }).is_ok() => {}
+                // Its users could go on reading the rooms of another tenant.
+                _ => self.handle.stop(),
+            }
+        }
+        self.publish(&directory, problem);
+    }
+
+    /// The nodes apply even if the tenants cannot, because the change may revoke a key.
+    fn apply_adopted(&mut self, mut config: Config) -> Result<(), Failure> {
+        let gist = |node: &Node| (node.to_toml(), node.role.clone());
+        let has_other_nodes = config.nodes.iter().map(gist).ne(self.config.nodes.iter().map(gist));
+        let [old, new] =
+            [&self.config, &config].map(|it| it.tenants.iter().filter(|it| it.is_served()).map(Tenant::gist));
+        let has_other_tenants = old.ne(new);
+        if has_other_nodes {
+            let names: Vec<&str> = config.nodes.iter().map(|node| node.name.as_str()).collect();
+            info!(nodes = ?names, "the directory has changed the trusted nodes");
+        } else if !has_other_tenants && config.withdrawn == self.config.withdrawn {
+            return Ok(());
+        }
+        let load = || -> Result<Loaded, Failure> {
+            let loaded = Loaded::with_credentials(config.clone(), None, &self.keyring)?;
+            loaded.keyring().start()?;
+            Ok(loaded)
+        };
+        let loaded = has_other_tenants.then(load).transpose();
+        if loaded.is_err() {
+            config.tenants.clone_from(&self.config.tenants);
+        }
+        self.started.tenants.clone_from(&config.tenants);
+        let credentials = self.credentials.as_ref().map(|old| config.renew(old));
+        let nodes = self.apply(config, credentials);
+        if let Ok(Some(loaded)) = loaded {
+            self.keyring = loaded.keyring();
+            self.handle.set_tenants(Reload { nodes: Some(nodes), tokens: loaded.tokens, edge: loaded.edge });
+            return Ok(());
+        }
+        self.handle.set_nodes(nodes);
+        loaded.map(drop)
+    }
+
+    /// Records the tenants, and lets the control service show what is in force. `failure` is why `directory` is not.
+    fn publish(&self, directory: &Directory, failure: Option<String>) {
+        let (config, recorded) = (&self.config, self.config.record_tenants(directory));
+        let Some((control, credentials)) = self.control.as_ref().zip(self.credentials.as_ref()) else {
+            return;
+        };
+        let (version, mut problems) =
+            (if failure.is_none() { directory.version } else { 0 }, Vec::from_iter(failure));
+        for tenant in config.listed_tenants().iter().filter(|tenant| config.disputed.contains(&tenant.id)) {
+            problems.push(format!(
+                "its table [tenants.{}] contradicts the cluster: correct it, and send SIGHUP",
+                tenant.name
+            ));
+        }
+        if !config.lists_current_peer() && !config.can_write_spare_directory() {
+            problems.push(
+                "its read-only configuration lists no current node, so it could not return without its data: copy \
+                 [nodes] from `tigerctl config show`".into(),
+            );
+        }
+        let problems = problems.iter().map(|it| format!("node {}: {it}", config.node.name)).collect();
+        let listed =
+            config.listed_tenants().iter().map(|tenant| (tenant.id.0, tenant.name.clone())).collect();
+        control.set_in_force(InForce {
+            version,
+            key: credentials.signer.public().to_string(),
+            listed,
+            recorded,
+            problems,
+        });
+    }
+
+    /// Applies a configuration outside the event loop. Returns the nodes for that.
+    fn apply(&mut self, config: Config, credentials: Option<Arc<Credentials>>) -> Nodes {
+        locked(&self.report).host.set_nodes(&config.nodes);
+        if let Some((control, credentials)) = self.control.as_ref().zip(credentials.clone()) {
+            control.reconfigure(config.clone(), credentials);
+        }
+        let nodes = Nodes {
+            credentials: credentials.clone(),
+            targets: config.targets(),
+            founding: config.founding(),
+            profile: config.agent_profile(),
+        };
+        (self.config, self.credentials) = (config, credentials);
+        nodes
+    }
+}

@@ -1,0 +1,31 @@
+//! What the gateway asks its node for the monitoring routes, and what it counts for the node's metrics.
+
+use std::fmt::Debug;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use hyper::Response;
+use tigerchat_core::errors::{ErrorCode, REGISTRY};
+
+/// The source of `/livez`, `/readyz` and `/metrics` on the client port.
+pub trait Probes: Debug + Send + Sync {
+    /// Why the process should be restarted, if there is a reason.
+    fn stuck(&self) -> Option<&'static str>;
+    /// Why the edge should get no traffic now, if there is a reason.
+    fn not_ready(&self) -> Option<&'static str>;
+    fn metrics(&self) -> PendingResponse<'_>;
+}
+
+pub type PendingResponse<'a> = Pin<Box<dyn Future<Output = Response<String>> + Send + 'a>>;
+
+/// Requests that the gateway's threads refused before they reached the edge. A process has at most one edge.
+static HTTP_REFUSALS: [AtomicU64; REGISTRY.len()] = [const { AtomicU64::new(0) }; REGISTRY.len()];
+
+pub(crate) fn count_http_refusal(error: ErrorCode) {
+    HTTP_REFUSALS[error.index()].fetch_add(1, Ordering::Relaxed);
+}
+
+/// The count of each error, in the order of the registry.
+pub fn http_refusals() -> impl Iterator<Item = u64> {
+    HTTP_REFUSALS.iter().map(|count| count.load(Ordering::Relaxed))
+}

@@ -1,0 +1,124 @@
+//! The sections `[edge]`, `[tls]`, `[http]` and `[limits]`, as the options of an edge.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use tigerchat_core::edge::{EdgeLimits, Rate, RateLimits};
+use tigerchat_core::types::ReplicaId;
+use tigerchat_gateway::http::origin::Origins;
+use tigerchat_gateway::settings::Settings;
+use tigerchat_runtime::net::sockets::{RESERVED_FOR_NODE, RESERVED_PER_LOOP, TooFewFiles};
+use tigerchat_runtime::net::webhooks;
+
+use super::settings::{items, parse_network};
+use super::{Config, ConfigError, tenants};
+use crate::edge_options::EdgeOptions;
+
+impl Config {
+    /// Everything but what comes from files: [`Self::certificate_files`], [`Self::keyring`] and [`Self::webhooks`].
+    pub fn edge_options(&self) -> Result<EdgeOptions, TooFewFiles> {
+        let values = &self.values;
+        let loops: usize = values.parsed("edge.loops");
+        let outbound =
+            webhooks::CONNECTIONS_MAX * self.tenants.iter().map(|it| it.webhooks.len()).sum::<usize>();
+        let reserved = RESERVED_FOR_NODE
+            + RESERVED_PER_LOOP * (loops as u64 - 1)
+            + outbound as u64
+            + self.hosting_descriptors();
+        let base = EdgeOptions::new(self.edge_limits(), values.optional("edge.max_connections"), reserved)?;
+        let checked = "checked against its kind";
+        let gateway = Settings {
+            idle_max: values.parsed("limits.idle_http_connections"),
+            handshake: self.duration("limits.handshake_timeout"),
+            keep_alive: self.duration("http.keep_alive"),
+            origins: Origins(
+                items(values.text("http.origins")).map(|item| item.parse().expect(checked)).collect(),
+            ),
+            trusted_proxies: items(values.get("http.trusted_proxies").unwrap_or_default())
+                .map(|item| parse_network(item).expect(checked))
+                .collect(),
+            path_prefix: values.text("http.path_prefix").trim_end_matches('/').into(),
+            plaintext: values.choice("tls.plaintext"),
+            serves_metrics: false,
+            http3_port: values.optional("http.http3_public_port"),
+            ..base.gateway
+        };
+        let signals: u32 = values.parsed("limits.user_signals_per_second");
+        Ok(EdgeOptions {
+            limits: base.limits,
+            rates: self.rate_limits(),
+            signal_rate: Rate::new(
+                signals,
+                values.optional("limits.user_signals_burst").unwrap_or(2 * signals),
+            ),
+            presence_counts_above: values.parsed("edge.presence_counts_above"),
+            drain: self.duration("edge.shutdown_over"),
+            loops,
+            keyring: base.keyring,
+            quotas: tenants::quotas(&self.tenants),
+            webhooks: base.webhooks,
+            gateway,
+        })
+    }
+
+    /// The certificate chain and the key of the client ports, if they have TLS.
+    pub fn certificate_files(&self) -> Option<(PathBuf, PathBuf)> {
+        let chain = self.values.path("tls.certificate_file")?;
+        Some((chain.clone(), self.values.path("tls.key_file").unwrap_or(chain)))
+    }
+
+    /// Without the connection limit, which depends on the process.
+    pub(super) fn edge_limits(&self) -> EdgeLimits {
+        let (values, shard) = (&self.values, self.shard(ReplicaId(0)));
+        EdgeLimits {
+            frame: values.parsed("edge.max_frame_bytes"),
+            body: values.parsed("edge.max_body_bytes"),
+            inflight: values.parsed("edge.max_in_flight"),
+            questions: values.parsed("edge.max_queries"),
+            subscriptions: values.parsed("edge.max_subscriptions"),
+            send_queue: values.parsed("edge.send_queue_bytes"),
+            ping: self.duration("edge.ping_interval"),
+            ..EdgeLimits::for_shard(shard.layout.entry_max(), shard.window)
+        }
+    }
+
+    fn rate_limits(&self) -> RateLimits {
+        let rate = |name: &str| {
+            let per_second: u32 = self.values.parsed(&format!("limits.{name}_per_second"));
+            Rate::new(
+                per_second,
+                self.values.optional(&format!("limits.{name}_burst")).unwrap_or(10 * per_second),
+            )
+        };
+        let cap = |key| Some(self.values.parsed(key)).filter(|cap| *cap > 0);
+        let mut limits = RateLimits::default();
+        limits.user_commands = rate("user_commands");
+        limits.tenant_commands = rate("tenant_commands");
+        limits.address_commands = rate("address_commands");
+        limits.address_connections = rate("address_connections");
+        limits.unauthenticated = cap("limits.unauthenticated");
+        limits.address_unauthenticated = cap("limits.address_unauthenticated");
+        limits
+    }
+
+    fn duration(&self, key: &str) -> Duration {
+        self.values.parsed::<humantime::Duration>(key).into()
+    }
+
+    pub(super) fn check_edge(&self) -> Result<(), ConfigError> {
+        let EdgeLimits { body, frame, .. } = self.edge_limits();
+        if body >= frame {
+            let cause =
+                format!("edge.max_frame_bytes must exceed edge.max_body_bytes ({body}), found {frame}");
+            return Err(self.values.conflict(&["edge.max_frame_bytes"], cause));
+        }
+        let never_plain = (self.values.text("tls.plaintext") == "never").then_some("tls.plaintext");
+        let needs_certificate =
+            ["tls.key_file", "listen.line_tls"].into_iter().find(|key| self.values.is_given(key));
+        let http3 = self.values.parsed::<bool>("http.http3").then_some("http.http3");
+        match needs_certificate.or(never_plain).or(http3).filter(|_| self.certificate_files().is_none()) {
+            Some(key) => Err(self.values.conflict(&[key], format!("{key} needs tls.certificate_file"))),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! The table of settings. Parsing, environment variables, reloads and the reference page all derive from it.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use ipnet::IpNet;
+use tigerchat_gateway::http::origin::Pattern;
+use tigerchat_runtime::input::parse::parse_cluster;
+use tigerchat_runtime::net::endpoint::Endpoint;
+
+use self::Unset::{Derived, Required, Value};
+use super::timeouts::TIMEOUTS;
+use crate::retention::{Age, Count};
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Setting {
+    /// `section.name`.
+    pub key: &'static str,
+    pub kind: Kind,
+    pub default: Unset,
+    #[cfg_attr(not(test), expect(dead_code, reason = "for the reference page, which a test generates"))]
+    pub help: &'static str,
+}
+
+/// What applies when a setting is not given.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Unset {
+    Required,
+    Value(&'static str),
+    /// It follows from other settings, as described.
+    #[cfg_attr(not(test), expect(dead_code, reason = "for the reference page, which a test generates"))]
+    Derived(&'static str),
+}
+
+/// The values that a setting takes.
+#[derive(Clone, Copy, Debug)]
+pub enum Kind {
+    Choice(&'static [&'static str]),
+    Integer(u32, u32),
+    Duration(Duration, Duration),
+    Path,
+    Endpoint,
+    ClusterId,
+    NodeName,
+    Count,
+    Age,
+    Origins,
+    Networks,
+    PathPrefix,
+}
+
+/// The most shards that a cluster starts with.
+pub const SHARDS_MAX: u32 = 256;
+/// The most edges of one shard.
+pub(crate) const EDGES_MAX: u16 = 1024;
+
+const BOOLEAN: Kind = Kind::Choice(&["true", "false"]);
+const UNITS_KIB: Kind = Kind::Choice(&["64", "128", "256", "512"]);
+const TABLE_MAX: u32 = 1 << 24;
+const BY_SIZE: Unset = Derived("by `shard.size`");
+const RATE: Kind = Kind::Integer(0, 100_000_000);
+const BURST: Kind = Kind::Integer(1, 1_000_000_000);
+const TEN_SECONDS: Unset = Derived("10 seconds of the rate");
+const LOG_LEVELS: &[&str] = &["error", "warn", "info", "debug", "trace"];
+
+const fn setting(key: &'static str, kind: Kind, default: Unset, help: &'static str) -> Setting {
+    Setting { key, kind, default, help }
+}
+
+#[rustfmt::skip]
+const GENERAL: &[Setting] = &[
+    setting("cluster.id", Kind::ClusterId, Required, "The same on every node."),
+    setting("cluster.shards", Kind::Integer(1, SHARDS_MAX), Derived("one shard and no directory"), "The number of [shards](../operating/shards.md) that a new cluster creates at its first start. Later, use `tigerctl shard add`."),
+    setting("cluster.bootstrap", BOOLEAN, Value("true"), "Whether a node without data may begin the cluster. If its configuration is read-only, [set it to false](../operating/recovery.md#prevent-a-second-beginning) after the first start."),
+    setting("node.name", Kind::NodeName, Required, "Which entry of `[nodes]` this node is."),
+    setting("node.key_file", Kind::Path, Value("node.key"), "The node's private key, as `tigerchat key make-signing` writes it."),
+    setting("node.loops", Kind::Integer(1, 256), Derived("the number of cores"), "Event loops that share the node's replicas. The first also runs the links and the edge."),
+    setting("listen.peers", Kind::Endpoint, Derived("the node's `address`"), "Where the node accepts peer links and operator commands. Set it if peers reach the node through NAT or a proxy."),
+    setting("listen.clients", Kind::Endpoint, Derived("the node's host, port 7878"), "Where the edge accepts WebSocket and HTTP clients."),
+    setting("listen.admin", Kind::Endpoint, Derived("the node's host, port 7880"), "Where `/livez`, `/readyz` and `/metrics` are served."),
+    setting("listen.line", Kind::Endpoint, Derived("off"), "Where the edge accepts line-protocol clients, without TLS."),
+    setting("listen.line_tls", Kind::Endpoint, Derived("off"), "The same with TLS."),
+    setting("peers.security", Kind::Choice(&["signed", "tls", "plain"]), Value("signed"), "`signed` is mutual TLS with signed frames. `tls` omits the signatures if the peer does too. `plain` has neither and is limited to loopback."),
+    setting("storage.data_file", Kind::Path, Derived("`data/replica-ID.tigerchat`"), "The replica's data file. It is formatted on the first start."),
+    setting("storage.master_key_file", Kind::Path, Value("master.key"), "The key that encrypts the data file, as `tigerchat key make` writes it."),
+    setting("storage.encrypt", BOOLEAN, Value("true"), "Whether a new data file is encrypted."),
+    setting("storage.io", Kind::Choice(&["auto", "direct", "buffered"]), Value("auto"), "Whether the data file bypasses the page cache. `auto` does where the file system allows it."),
+    setting("storage.hold_release", BOOLEAN, Value("false"), "Keep the shard at its current release during a rolling upgrade."),
+    setting("storage.memory_mib", Kind::Integer(1, 1 << 30), Derived("80 % of the machine's or container's memory"), "The memory that the node's replicas may need together. The directory places no more on it."),
+    setting("storage.backup_folder", Kind::Path, Derived("`backups` in the data file's folder"), "Where `tigerctl backup` writes."),
+    setting("audit.folder", Kind::Path, Derived("`audit` in the data file's folder"), "The folder of the [audit log](../operating/audit.md). On an edge-only node the default is `data/audit`."),
+    setting("audit.file_kib", Kind::Integer(1, 1 << 22), Value("65536"), "The size at which the log continues in a new file."),
+    setting("audit.commit_head_every", Kind::Duration(Duration::from_secs(1), Duration::from_secs(86_400)), Value("1m"), "How often a replica records its newest committed op and that op's digest."),
+    setting("shard.replicas", Kind::Integer(1, 7), Value("3"), "How many replicas the shard began with. A replica with this id or a higher one is formatted to join later."),
+    setting("shard.replication_quorum", Kind::Integer(1, 7), Derived("a majority"), "Replicas that must store a message before it is acknowledged. The quorum for view changes follows from it."),
+    setting("shard.size", Kind::Choice(&["standard", "dev"]), Value("standard"), "The preset for the sizes below. A `standard` data file starts at 1 GiB, a `dev` one at 16 MiB."),
+    setting("shard.rooms", Kind::Integer(1, TABLE_MAX), BY_SIZE, "Maximum number of rooms."),
+    setting("shard.threads", Kind::Integer(0, TABLE_MAX), BY_SIZE, "Maximum number of threads with replies."),
+    setting("shard.keys", Kind::Integer(1, TABLE_MAX), BY_SIZE, "How many idempotency keys are remembered."),
+    setting("shard.present", Kind::Integer(1, TABLE_MAX), BY_SIZE, "Maximum number of present users, counted per room and edge."),
+    setting("shard.edges", Kind::Integer(1, EDGES_MAX as u32), Value("64"), "Maximum number of edges and operator commands that use the shard at once. More than 256 need `block_kib` of 128 or more."),
+    setting("shard.log_entries", Kind::Integer(16, 1 << 20), BY_SIZE, "Slots of the write-ahead log, an even number."),
+    setting("shard.entry_kib", UNITS_KIB, BY_SIZE, "The largest log entry."),
+    setting("shard.block_kib", UNITS_KIB, BY_SIZE, "The size of a storage block, at most `entry_kib`."),
+    setting("shard.file_max_gib", Kind::Integer(1, 1 << 17), BY_SIZE, "How far history and tables may grow."),
+    setting("shard.retain_messages", Kind::Count, Value("forever"), "Messages kept per room, unless `tigerchat retention set` overrides it."),
+    setting("shard.retain_age", Kind::Age, Value("forever"), "How long messages are kept, unless `tigerchat retention set` overrides it."),
+    setting("edge.tokens_file", Kind::Path, Value("tokens"), "Lines of `USER SHA256`, as `tigerchat token` prints them."),
+    setting("edge.max_connections", Kind::Integer(1, 1_000_000), Derived("by the limit on open files, at most 100000"), "Client connections. The limit on open files may lower it. Buffer pools are sized for its value at startup."),
+    setting("edge.max_frame_bytes", Kind::Integer(1024, 1 << 20), Value("65536"), "The largest client frame or line."),
+    setting("edge.max_body_bytes", Kind::Integer(1, 16_384), Value("16384"), "The largest message body."),
+    setting("edge.max_in_flight", Kind::Integer(1, 65_536), Value("1024"), "Unanswered commands per connection."),
+    setting("edge.max_queries", Kind::Integer(1, 256), Value("16"), "Unanswered history and presence queries per connection."),
+    setting("edge.max_subscriptions", Kind::Integer(1, 10_000), Value("200"), "Subscriptions per connection."),
+    setting("edge.send_queue_bytes", Kind::Integer(65_536, 16 << 20), Value("262144"), "Unsent bytes after which a subscriber is served from history. At 16 times as many it is disconnected."),
+    setting("edge.ping_interval", Kind::Duration(Duration::from_secs(1), Duration::from_secs(3_600)), Value("25s"), "A WebSocket client that is silent for this long is pinged. It is closed after twice as long plus 5 s."),
+    setting("edge.presence_counts_above", Kind::Integer(0, TABLE_MAX), Value("1000"), "The number of present users above which subscribers that ask for it get counts in place of names."),
+    setting("edge.shutdown_over", Kind::Duration(Duration::ZERO, Duration::from_secs(3_600)), Value("10s"), "The time over which a stopping edge disconnects its clients, at 1,000 a second or faster."),
+    setting("edge.loops", Kind::Integer(1, 64), Value("1"), "Event loops. The first runs the edge. Any others share the client sockets, with their TLS and framing."),
+    setting("tls.certificate_file", Kind::Path, Derived("no TLS"), "The certificate chain for clients, in PEM, leaf first."),
+    setting("tls.key_file", Kind::Path, Derived("the certificate file"), "Its private key, in PEM, unencrypted."),
+    setting("tls.plaintext", Kind::Choice(&["local", "always", "never"]), Value("local"), "Who may use `listen.clients` without TLS when there is a certificate. `local` is loopback and trusted proxies."),
+    setting("http.origins", Kind::Origins, Value("*"), "The origins whose pages may connect, by WebSocket or CORS. `*` may also stand for subdomains or the port."),
+    setting("http.trusted_proxies", Kind::Networks, Derived("none"), "Proxies whose `X-Forwarded-For` header is believed."),
+    setting("http.path_prefix", Kind::PathPrefix, Value("/"), "Serve all routes under this path too, for a proxy that does not strip it."),
+    setting("http.http3", BOOLEAN, Value("false"), "Also serve HTTP/3, on the UDP port of `listen.clients`. It needs a certificate."),
+    setting("http.http3_public_port", Kind::Integer(1, 65_535), Derived("that of `listen.clients`"), "The UDP port that `Alt-Svc` announces, if clients reach the edge through another one."),
+    setting("http.keep_alive", Kind::Duration(Duration::from_secs(1), Duration::from_secs(3_600)), Value("75s"), "How long a connection may wait for its next request. Keep it above the idle timeout of a proxy."),
+    setting("limits.user_commands_per_second", RATE, Value("200"), "Commands of one user. In this section, 0 turns a limit off, and each edge counts alone."),
+    setting("limits.user_commands_burst", BURST, TEN_SECONDS, "How many of them may come at once."),
+    setting("limits.user_signals_per_second", RATE, Value("10"), "Signals of one user. They also count as commands."),
+    setting("limits.user_signals_burst", BURST, Derived("2 seconds of the rate"), "How many of them may come at once."),
+    setting("limits.tenant_commands_per_second", RATE, Value("0"), "Commands of one tenant."),
+    setting("limits.tenant_commands_burst", BURST, TEN_SECONDS, "How many of them may come at once."),
+    setting("limits.address_commands_per_second", RATE, Value("5000"), "Commands and failed logins from one IPv4 address or IPv6 /64."),
+    setting("limits.address_commands_burst", BURST, TEN_SECONDS, "How many of them may come at once."),
+    setting("limits.address_connections_per_second", RATE, Value("500"), "New WebSocket and line connections from one address."),
+    setting("limits.address_connections_burst", BURST, TEN_SECONDS, "How many of them may come at once."),
+    setting("limits.unauthenticated", Kind::Integer(0, 1_000_000), Value("10000"), "WebSocket and line connections that have not logged in yet."),
+    setting("limits.address_unauthenticated", Kind::Integer(0, 1_000_000), Value("1000"), "The same from one address."),
+    setting("limits.idle_http_connections", Kind::Integer(1, 1_000_000), Value("4096"), "Connections in a handshake or between two requests. A further one displaces the oldest of the address that has most."),
+    setting("limits.handshake_timeout", Kind::Duration(Duration::from_millis(100), Duration::from_secs(600)), Value("10s"), "The time for the TLS handshake and the first request head together, and for each request body."),
+    setting("redis.address", Kind::Endpoint, Derived("off"), "A [Redis server](../operating/redis.md) that carries signals between edges."),
+    setting("redis.tls", BOOLEAN, Value("false"), "Whether it is reached with TLS."),
+    setting("redis.ca_file", Kind::Path, Derived("the public authorities"), "PEM certificates to trust for it."),
+    setting("redis.user", Kind::NodeName, Value("default"), "The ACL user."),
+    setting("redis.password_file", Kind::Path, Derived("no password"), "A file with the password, readable by its owner only."),
+    setting("redis.prefix", Kind::NodeName, Value("tigerchat"), "The start of all channel and key names."),
+    setting("redis.events", BOOLEAN, Value("false"), "Also publish the committed events of all rooms, private ones included."),
+    setting("log.level", Kind::Choice(LOG_LEVELS), Value("info"), "The least severe level that is logged."),
+    setting("log.format", Kind::Choice(&["text", "json"]), Value("text"), "Lines of text, or one JSON object per line."),
+    setting("timeouts.preset", Kind::Choice(&["lan", "wan"]), Value("lan"), "The defaults of all [timeouts](timeouts.md). `wan` is for round trips of up to 150 ms."),
+];
+
+/// Every setting outside `[nodes]`.
+pub(crate) static SETTINGS: LazyLock<Vec<Setting>> = LazyLock::new(|| {
+    let timeouts = TIMEOUTS.iter().map(|timeout| {
+        setting(
+            timeout.key,
+            Kind::Duration(timeout.least, timeout.most),
+            Derived("by the preset"),
+            timeout.help,
+        )
+    });
+    GENERAL.iter().copied().chain(timeouts).collect()
+});
+
+pub(crate) fn find(key: &str) -> Option<&'static Setting> {
+    SETTINGS.iter().find(|setting| setting.key == key)
+}
+
+impl Setting {
+    /// The environment variable that overrides it.
+    pub(crate) fn variable(&self) -> String {
+        format!("TIGERCHAT_{}", self.key.replace('.', "_").to_uppercase())
+    }
+
+    /// Whether SIGHUP applies a change.
+    pub(crate) fn reloads(&self) -> bool {
+        let is_of_edge =
+            ["edge.", "tls.", "http.", "limits."].iter().any(|section| self.key.starts_with(section));
+        (is_of_edge && !matches!(self.key, "edge.loops" | "http.http3"))
+            || matches!(self.key, "node.key_file" | "log.level")
+    }
+}
+
+impl Kind {
+    pub(crate) fn accepts(self, text: &str) -> bool {
+        match self {
+            Self::Choice(choices) => choices.contains(&text),
+            Self::Integer(least, most) => text.parse().is_ok_and(|number| (least..=most).contains(&number)),
+            Self::Duration(least, most) => {
+                humantime::parse_duration(text).is_ok_and(|duration| (least..=most).contains(&duration))
+            }
+            Self::Path => !text.is_empty() && !text.chars().any(char::is_control),
+            Self::Endpoint => text.parse::<Endpoint>().is_ok(),
+            Self::ClusterId => parse_cluster(text).is_ok(),
+            Self::NodeName => is_node_name(text),
+            Self::Count => text != "default" && text.parse::<Count>().is_ok(),
+            Self::Age => text != "default" && text.parse::<Age>().is_ok(),
+            Self::Origins => items(text).all(|item| item.parse::<Pattern>().is_ok()),
+            Self::Networks => items(text).all(|item| parse_network(item).is_some()),
+            Self::PathPrefix => {
+                text.starts_with('/')
+                    && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "/-._~".contains(letter))
+            }
+        }
+    }
+
+    /// Whether the file may give it as an array.
+    pub(crate) fn is_list(self) -> bool {
+        matches!(self, Self::Origins | Self::Networks)
+    }
+}
+
+/// The items of a list, which a variable or a flag separates by commas or spaces.
+pub(crate) fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split([',', ' ', '\t']).filter(|item| !item.is_empty())
+}
+
+/// A network in CIDR notation, or one address.
+pub(crate) fn parse_network(text: &str) -> Option<IpNet> {
+    text.parse().or_else(|_| text.parse::<IpAddr>().map(|address| address.to_canonical().into())).ok()
+}
+
+/// Node names are folder names and bare TOML keys, also on file systems that ignore case.
+pub fn is_node_name(text: &str) -> bool {
+    let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_');
+    (1..=63).contains(&text.len()) && text.bytes().all(is_allowed) && !text.starts_with('-')
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Choice(choices) => {
+                let (last, others) = choices.split_last().expect("there are choices");
+                write!(f, "{} or {last}", others.join(", "))
+            }
+            Self::Integer(least, most) => write!(f, "{least} to {most}"),
+            Self::Duration(least, most) => write!(f, "{} to {}", show_duration(*least), show_duration(*most)),
+            Self::Path => f.write_str("a path"),
+            Self::Endpoint => f.write_str("HOST:PORT"),
+            Self::ClusterId => f.write_str("32 hexadecimal digits"),
+            Self::NodeName => f.write_str("1 to 63 of a-z, 0-9, - and _"),
+            Self::Count => f.write_str("a number above 0, or forever"),
+            Self::Age => f.write_str("an age such as 90d, or forever"),
+            Self::Origins => f.write_str("a list of origins such as `https://app.example.com`, or `*`"),
+            Self::Networks => f.write_str("a list of addresses or networks such as `10.0.0.0/8`"),
+            Self::PathPrefix => f.write_str("a path such as `/chat`"),
+        }
+    }
+}
+
+/// A duration in the largest unit that divides it, as a setting would give it.
+pub fn show_duration(duration: Duration) -> String {
+    let units = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)];
+    let millis = duration.as_millis();
+    let (unit, size) =
+        units.into_iter().find(|(_, size)| millis > 0 && millis.is_multiple_of(*size)).unwrap_or(("ms", 1));
+    format!("{}{unit}", millis / size)
+}

@@ -1,0 +1,279 @@
+//! The `[tenants]` section: each tenant's id, and the keys and files that authenticate its users.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jsonwebtoken::{Algorithm, DecodingKey};
+use tigerchat_core::edge::{Cap, TOKEN_LIFETIME_MAX, TokenRules};
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::types::TenantId;
+use tigerchat_core::wire::rooms::Quotas;
+use tigerchat_runtime::crypto::jwt::jwks::JwksUrl;
+use tigerchat_runtime::crypto::jwt::{ALGORITHMS, key_file};
+use toml::de::{DeTable, DeValue};
+
+use super::error::{ConfigError, Origin};
+use super::file::{ConfigFile, Entry, scalar};
+use super::table::{Field, Table};
+use super::webhooks::{WEBHOOK_FIELDS, WebhookSettings};
+
+/// The tenant that exists without being configured. Its id is 1.
+pub const DEFAULT: &str = "default";
+/// The default quotas of one of several tenants and of a user, in percent.
+const SHARED_QUOTA: u8 = 50;
+const USER_QUOTA: u8 = 10;
+const REFRESH: Duration = Duration::from_secs(300);
+
+#[rustfmt::skip]
+pub(crate) const TENANT_FIELDS: &[Field] = &[
+    ("id", "1 to 4294967295", "The number that the tenant's data is stored under. Required, except that `default` is always 1. Never change or reuse it."),
+    ("renamed_from", "a tenant's name", "The name that the cluster records for this id, when you [rename the tenant](../operating/tenants.md#names-and-ids)."),
+    ("tokens_file", "a path", "The tenant's static tokens, in the format of `edge.tokens_file`."),
+    ("quota_percent", "1 to 100", "Its share of each of the shard's tables. The default is 100 for a sole tenant, and otherwise 50."),
+    ("user_quota_percent", "1 to 100", "The share of one of its users in the tables of rooms, members, edits and reactions. The default is 10."),
+    ("keys", "tables such as `[tenants.NAME.keys.main]`", "The keys that sign its tokens."),
+    ("webhooks", "tables such as `[tenants.NAME.webhooks.push]`", "The receivers of its events."),
+];
+
+#[rustfmt::skip]
+pub(crate) const KEY_FIELDS: &[Field] = &[
+    ("algorithm", "EdDSA, ES256, RS256 or HS256", "The only algorithm of the key. Required with `key_file`. With `jwks_url` it excludes keys of other types."),
+    ("key_file", "a path", "A public key, a private key or an HS256 secret. A key has one of this, `public_key` and `jwks_url`."),
+    ("public_key", "a public key of the algorithm, as PEM or 64 hexadecimal digits", "The key itself, in place of `key_file`."),
+    ("kid", "a string", "With `key_file`: tokens that name another key id are not tried against this key."),
+    ("jwks_url", "an https URL, or an http URL on loopback, without a password", "Where the issuer publishes its keys."),
+    ("jwks_refresh", "3s to 1d", "How often they are fetched. The default is `5m`."),
+    ("ca_file", "a path", "PEM certificates that replace the public authorities for `jwks_url`."),
+];
+
+/// The settings that a tenant gives to all its keys, and that a key may override.
+#[rustfmt::skip]
+pub(crate) const RULE_FIELDS: &[Field] = &[
+    ("issuer", "a string", "The `iss` that tokens must have. By default any."),
+    ("audience", "a string", "The `aud` that tokens must have. By default they may have none, or `tigerchat`."),
+    ("max_lifetime", "1s to 30d", "The longest time from `iat` to `exp`. The default is `1d`."),
+    ("default_cap", "a table such as `{ \"team.*\" = [\"read\", \"write\"] }`", "The rights of a user's token without `cap`. By default all."),
+    ("server_tokens", "true or false", "Whether the key may sign server tokens. The default is `false`."),
+];
+
+#[derive(Clone, Debug)]
+pub struct Tenant {
+    pub name: String,
+    pub id: TenantId,
+    pub tokens_file: Option<PathBuf>,
+    pub keys: Vec<TenantKey>,
+    pub webhooks: Vec<WebhookSettings>,
+    pub(super) quota_percent: Option<u8>,
+    pub(super) user_quota_percent: Option<u8>,
+    pub(super) renamed_from: Option<String>,
+    /// Its table as it was written, and the settings that the directory has added to that.
+    pub(super) table: toml::Table,
+    pub(super) held: String,
+    /// Its keys are the directory's copy of another node's file.
+    pub is_copy: bool,
+    /// The digests of keys that do not apply from the file, because the directory has them or has withdrawn them.
+    pub(super) superseded: Vec<[u8; 32]>,
+    pub origin: Origin,
+}
+
+#[derive(Clone, Debug)]
+pub struct TenantKey {
+    pub name: String,
+    pub source: KeySource,
+    pub rules: TokenRules,
+    pub origin: Origin,
+}
+
+#[derive(Clone, Debug)]
+pub enum KeySource {
+    File {
+        path: PathBuf,
+        algorithm: Algorithm,
+        kid: Option<String>,
+    },
+    Public {
+        key: DecodingKey,
+        algorithm: Algorithm,
+        kid: Option<String>,
+    },
+    Jwks {
+        url: JwksUrl,
+        text: String,
+        algorithm: Option<Algorithm>,
+        refresh: Duration,
+        ca_file: Option<PathBuf>,
+    },
+}
+
+/// All tenants, `default` included.
+pub(crate) fn read(file: &ConfigFile, root: &DeTable<'_>) -> Result<Vec<Tenant>, ConfigError> {
+    let section = file.entries(root).into_iter().find(|section| section.name == "tenants");
+    let mut tenants: Vec<Tenant> = Vec::new();
+    let written: toml::Table = file.text().parse().unwrap_or_default();
+    for (name, table) in Table::all(file, "tenants", section.as_ref(), &[TENANT_FIELDS, RULE_FIELDS])? {
+        let own = written.get("tenants").and_then(|tenants| tenants.get(name)?.as_table().cloned());
+        let tenant = Tenant { table: own.unwrap_or_default(), ..Tenant::read(name, &table)? };
+        if let Some(other) = tenants.iter().find(|other| other.id == tenant.id) {
+            let cause = format!("tenants {} and {name} have the same id: each needs its own", other.name);
+            return Err(tenant.origin.error(ErrorCode::ConfigConflict, cause));
+        }
+        tenants.push(tenant);
+    }
+    if tenants.iter().all(|tenant| tenant.name != DEFAULT) {
+        tenants.insert(0, Tenant::bare(DEFAULT, TenantId(1), Origin::file(&file.path)));
+    }
+    Ok(tenants)
+}
+
+/// The quotas of all tenants.
+pub(crate) fn quotas(tenants: &[Tenant]) -> Vec<(TenantId, Quotas)> {
+    let limit = |percent: u8| if percent == 100 { 0 } else { percent };
+    let served = tenants.iter().filter(|tenant| tenant.is_served());
+    let usual = if served.count() > 1 { SHARED_QUOTA } else { 100 };
+    let of = |tenant: &Tenant| Quotas {
+        tenant_percent: limit(tenant.quota_percent.unwrap_or(usual)),
+        user_percent: limit(tenant.user_quota_percent.unwrap_or(USER_QUOTA)),
+    };
+    tenants.iter().map(|tenant| (tenant.id, of(tenant))).collect()
+}
+
+impl Tenant {
+    fn bare(name: &str, id: TenantId, origin: Origin) -> Self {
+        Self {
+            name: name.into(),
+            id,
+            tokens_file: None,
+            keys: Vec::new(),
+            webhooks: Vec::new(),
+            quota_percent: None,
+            user_quota_percent: None,
+            renamed_from: None,
+            table: toml::Table::new(),
+            held: String::new(),
+            is_copy: false,
+            superseded: Vec::new(),
+            origin,
+        }
+    }
+
+    /// False for a tenant of which only the directory knows, and only its name.
+    pub fn is_served(&self) -> bool {
+        self.origin != Origin::Directory || !self.keys.is_empty()
+    }
+
+    /// All that [`Config::adopt`](super::Config::adopt) can change about it.
+    pub fn gist(&self) -> impl PartialEq {
+        (self.id, &self.name, &self.table, &self.held, &self.superseded)
+    }
+
+    fn read(name: &str, table: &Table<'_>) -> Result<Self, ConfigError> {
+        if name.bytes().all(|byte| byte.is_ascii_digit()) {
+            return Err(table.conflict("needs a letter in its name, so that --tenant can tell it from an id"));
+        }
+        let id = table.get("id", |text| text.parse().ok().filter(|id| *id > 0))?;
+        let id = TenantId(id.or((name == DEFAULT).then_some(1)).ok_or_else(|| table.missing("id"))?);
+        if (name == DEFAULT) != (id == TenantId(1)) {
+            return Err(table.conflict("has the wrong id: the tenant `default`, and no other, has id 1"));
+        }
+        let rules = table.rules(TokenRules::new(id, name))?;
+        let keys = Table::all(
+            table.file,
+            &format!("{}.keys", table.path),
+            table.fields.get("keys"),
+            &[KEY_FIELDS, RULE_FIELDS],
+        )?;
+        let keys = keys.into_iter().map(|(name, key)| {
+            let (source, rules) = (key.source()?, key.rules(rules.clone())?);
+            Ok(TenantKey { name: name.into(), source, rules, origin: key.origin })
+        });
+        let (keys, tokens_file) =
+            (keys.collect::<Result<_, ConfigError>>()?, table.file_path("tokens_file")?);
+        let path = format!("{}.webhooks", table.path);
+        let webhooks = Table::all(table.file, &path, table.fields.get("webhooks"), &[WEBHOOK_FIELDS])?;
+        let percent =
+            |field| table.get(field, |text| text.parse().ok().filter(|percent| (1..=100).contains(percent)));
+        let (quota_percent, user_quota_percent) = (percent("quota_percent")?, percent("user_quota_percent")?);
+        Ok(Self {
+            renamed_from: table.parsed("renamed_from")?,
+            tokens_file,
+            keys,
+            webhooks: webhooks
+                .iter()
+                .map(|(name, table)| WebhookSettings::read(name, table))
+                .collect::<Result<_, _>>()?,
+            quota_percent,
+            user_quota_percent,
+            ..Self::bare(name, id, table.origin.clone())
+        })
+    }
+}
+
+impl Table<'_> {
+    fn rules(&self, mut rules: TokenRules) -> Result<TokenRules, ConfigError> {
+        rules.issuer = self.parsed("issuer")?.or(rules.issuer);
+        rules.audience = self.parsed("audience")?.or(rules.audience);
+        rules.max_lifetime =
+            self.duration("max_lifetime", 1, TOKEN_LIFETIME_MAX)?.unwrap_or(rules.max_lifetime);
+        rules.server_tokens = self.parsed("server_tokens")?.unwrap_or(rules.server_tokens);
+        if let Some(entry) = self.fields.get("default_cap") {
+            rules.default_cap = Some(Arc::new(self.cap(entry)?));
+        }
+        Ok(rules)
+    }
+
+    fn cap(&self, entry: &Entry<'_>) -> Result<Cap, ConfigError> {
+        let DeValue::Table(patterns) = entry.value else { return Err(self.invalid(entry, "")) };
+        let mut cap = Cap::default();
+        for pattern in self.file.entries(patterns) {
+            let DeValue::Array(rights) = pattern.value else { return Err(self.invalid(entry, "")) };
+            let rights = rights.iter().map(|right| scalar(right.get_ref()).unwrap_or_default());
+            cap.grant(pattern.name, rights).map_err(|cause| self.invalid(entry, &format!(": {cause}")))?;
+        }
+        Ok(cap)
+    }
+
+    fn source(&self) -> Result<KeySource, ConfigError> {
+        let by_name =
+            |text: &str| ALGORITHMS.iter().find(|(name, _)| name.eq_ignore_ascii_case(text)).map(|it| it.1);
+        let (algorithm, kid) = (self.get("algorithm", by_name)?, self.parsed("kid")?);
+        let refresh = self.duration("jwks_refresh", 3, Duration::from_secs(86_400))?;
+        let ca_file = self.file_path("ca_file")?;
+        if let Some(entry) = self.fields.get("public_key") {
+            if ["key_file", "jwks_url", "jwks_refresh", "ca_file"]
+                .iter()
+                .any(|it| self.fields.contains_key(it))
+            {
+                return Err(self.conflict("has public_key and another source: give each its own table"));
+            }
+            let algorithm = algorithm.ok_or_else(|| self.missing("algorithm"))?;
+            let key = scalar(entry.value).and_then(|text| key_file::parse_public(&text, algorithm));
+            return Ok(KeySource::Public {
+                key: key.ok_or_else(|| self.invalid(entry, ""))?,
+                algorithm,
+                kid,
+            });
+        }
+        match (self.file_path("key_file")?, self.parsed("jwks_url")?) {
+            (Some(_), Some(_)) => {
+                Err(self.conflict("has both key_file and jwks_url: give each its own table"))
+            }
+            (None, None) => Err(self.missing("key_file or jwks_url")),
+            (Some(_), None) if refresh.is_some() || ca_file.is_some() => {
+                Err(self.conflict("has jwks_refresh or ca_file, which need jwks_url"))
+            }
+            (Some(path), None) => Ok(KeySource::File {
+                path,
+                algorithm: algorithm.ok_or_else(|| self.missing("algorithm"))?,
+                kid,
+            }),
+            (None, Some(_)) if kid.is_some() || algorithm == Some(Algorithm::HS256) => {
+                Err(self.conflict("has kid or HS256, which need key_file"))
+            }
+            (None, Some(url)) => {
+                let text = self.parsed("jwks_url")?.unwrap_or_default();
+                Ok(KeySource::Jwks { url, text, algorithm, refresh: refresh.unwrap_or(REFRESH), ca_file })
+            }
+        }
+    }
+}

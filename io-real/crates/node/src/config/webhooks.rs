@@ -1,0 +1,112 @@
+//! The tables `[tenants.NAME.webhooks.NAME]`, with the files that they name.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use data_encoding::BASE64;
+use ring::hmac;
+use tigerchat_core::edge::{WEBHOOK_EVENTS, Webhook};
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_runtime::crypto::jwt::jwks;
+use tigerchat_runtime::crypto::jwt::key_file::{self, KeyFileError};
+use tigerchat_runtime::crypto::keys;
+use tigerchat_runtime::error::Failure;
+use tigerchat_runtime::net::outbound::Url;
+use tigerchat_runtime::net::webhooks::Target;
+use toml::de::DeValue;
+
+use super::file::scalar;
+use super::table::{Field, Table};
+use super::{Config, ConfigError, Origin};
+
+const TIMEOUT: Duration = Duration::from_secs(15);
+/// The lengths of a secret that Standard Webhooks allows, in bytes.
+const SECRET: std::ops::RangeInclusive<usize> = 24..=64;
+const SECRETS_MAX: usize = 4;
+
+#[rustfmt::skip]
+pub(crate) const WEBHOOK_FIELDS: &[Field] = &[
+    ("url", "an https URL, or an http URL, without a password", "Required. Where events are posted."),
+    ("secret_file", "a path", "Required. One secret per line, each `whsec_` and 24 to 64 bytes in base64. Every secret signs every request."),
+    ("events", "a list of `message.created`, `message.erased`, `message.edited`, `reaction.changed`, `member.changed` and `room.changed`", "The events to send. By default all."),
+    ("timeout", "1s to 1m", "The time for one request. The default is `15s`."),
+    ("ca_file", "a path", "PEM certificates that replace the public authorities."),
+    ("allow_http", "true or false", "Allows an http URL that is not on loopback, so that the network can read messages. The default is `false`."),
+];
+
+#[derive(Clone, Debug)]
+pub struct WebhookSettings {
+    name: String,
+    url: Url,
+    secret_file: PathBuf,
+    events: [bool; WEBHOOK_EVENTS.len()],
+    timeout: Duration,
+    ca_file: Option<PathBuf>,
+}
+
+impl WebhookSettings {
+    pub(super) fn read(name: &str, table: &Table<'_>) -> Result<Self, ConfigError> {
+        let url: Url = table.parsed("url")?.ok_or_else(|| table.missing("url"))?;
+        if !url.is_private() && table.parsed("allow_http")? != Some(true) {
+            return Err(
+                table.conflict("would send messages unencrypted: use https, or set allow_http = true")
+            );
+        }
+        let mut events = [!table.fields.contains_key("events"); WEBHOOK_EVENTS.len()];
+        if let Some(entry) = table.fields.get("events") {
+            let DeValue::Array(names) = entry.value else { return Err(table.invalid(entry, "")) };
+            for name in names.iter().map(|name| scalar(name.get_ref()).unwrap_or_default()) {
+                events[WEBHOOK_EVENTS
+                    .iter()
+                    .position(|known| *known == name)
+                    .ok_or_else(|| table.invalid(entry, ""))?] = true;
+            }
+        }
+        Ok(Self {
+            name: name.into(),
+            url,
+            secret_file: table.file_path("secret_file")?.ok_or_else(|| table.missing("secret_file"))?,
+            events,
+            timeout: table.duration("timeout", 1, Duration::from_secs(60))?.unwrap_or(TIMEOUT),
+            ca_file: table.file_path("ca_file")?,
+        })
+    }
+}
+
+impl Config {
+    /// The webhooks of all tenants, with their secrets and certificates.
+    pub fn webhooks(&self) -> Result<Vec<Target>, Failure> {
+        let all = self
+            .tenants
+            .iter()
+            .flat_map(|tenant| tenant.webhooks.iter().map(move |settings| (tenant, settings)));
+        all.map(|(tenant, settings)| {
+            let mut webhook = Webhook::new(tenant.id, &tenant.name, &settings.name);
+            webhook.events = settings.events;
+            let authorities =
+                settings.ca_file.as_deref().map(jwks::read_authorities).transpose()?.unwrap_or_default();
+            let (url, secrets, timeout) =
+                (settings.url.clone(), secrets(&settings.secret_file)?, settings.timeout);
+            Ok(Target { webhook, url, secrets, authorities, timeout })
+        })
+        .collect()
+    }
+}
+
+fn secrets(path: &Path) -> Result<Vec<hmac::Key>, Failure> {
+    let invalid = |cause: &str| Origin::file(path).error(ErrorCode::WebhookSecretInvalid, cause);
+    let (text, mode) = key_file::read_text(path).map_err(|error| match error {
+        KeyFileError::Invalid(_, cause) => invalid(&cause.to_string()),
+        KeyFileError::Exposed(error) => invalid(&error.to_string()),
+    })?;
+    if keys::is_exposed(mode) {
+        return Err(invalid("expected a file that only its owner can read: chmod 600 it").into());
+    }
+    let secret = |line: &str| {
+        let bytes = BASE64.decode(line.strip_prefix("whsec_")?.as_bytes()).ok()?;
+        SECRET.contains(&bytes.len()).then(|| hmac::Key::new(hmac::HMAC_SHA256, &bytes))
+    };
+    let all = text.lines().filter(|line| !line.starts_with('#')).map(secret).collect::<Option<Vec<_>>>();
+    let cause = "expected 1 to 4 lines of `whsec_` and 24 to 64 bytes in base64: make one with `echo whsec_$(openssl rand -base64 32)`";
+    Ok(all.filter(|all| (1..=SECRETS_MAX).contains(&all.len())).ok_or_else(|| invalid(cause))?)
+}

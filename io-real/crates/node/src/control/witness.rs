@@ -1,0 +1,52 @@
+//! Sends the head of the audit log to the other replicas, which record it in theirs. Cutting off the tail of one log then
+//! takes changing all of them.
+
+use std::collections::BTreeMap;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::time::Duration;
+
+use super::Control;
+use super::client::{Remote, each};
+use super::protocol::Request;
+use crate::audit::line::Head;
+use crate::config::replica_ids::ReplicaIds;
+
+/// The least time between two rounds, so that a burst of lines costs the other nodes few handshakes.
+const PAUSE: Duration = Duration::from_millis(200);
+/// When a node that did not take the head is tried again.
+const RETRY: Duration = Duration::from_secs(2);
+/// How long a stopping node waits for the others to take its last head.
+const LAST: Duration = Duration::from_millis(300);
+
+impl Control {
+    pub(super) fn witnesses(&self) -> Vec<Remote> {
+        let current = self.current();
+        let own = &current.config.node.name;
+        Remote::all(&current.config, &current.credentials, |node| node.replica.is_some() && node.name != *own)
+    }
+
+    pub(super) fn send_heads(&self, new_heads: &Receiver<()>) {
+        let mut held: BTreeMap<String, Head> = BTreeMap::new();
+        while new_heads.recv_timeout(RETRY) != Err(RecvTimeoutError::Disconnected) {
+            let Some(head) = self.audit.state().head else { continue };
+            let mut behind = self.witnesses();
+            behind.retain(|witness| held.get(&witness.name) != Some(&head));
+            let request = Request::Witness(head.clone());
+            let answers = each(&mut behind, |witness| witness.ask::<ReplicaIds>(&request).is_ok());
+            for (witness, _) in behind.into_iter().zip(answers).filter(|(_, holds)| *holds) {
+                held.insert(witness.name, head.clone());
+            }
+            std::thread::sleep(PAUSE);
+        }
+    }
+
+    pub(super) fn send_last_head(&self) {
+        let Some(head) = self.audit.state().head else { return };
+        let (mut witnesses, request, (done, finished)) =
+            (self.witnesses(), Request::Witness(head), channel());
+        std::thread::spawn(move || {
+            done.send(each(&mut witnesses, |witness| witness.ask::<ReplicaIds>(&request).is_ok()))
+        });
+        let _ = finished.recv_timeout(LAST);
+    }
+}

@@ -1,0 +1,81 @@
+//! The settings of an edge and its gateway that come from flags or the configuration.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tigerchat_core::edge::{Edge, EdgeLimits, PRESENCE_COUNTS_ABOVE, Rate, RateLimits, SIGNALS_PER_SECOND};
+use tigerchat_core::store::superblock::ShardConfig;
+use tigerchat_core::types::TenantId;
+use tigerchat_core::wire::rooms::Quotas;
+use tigerchat_gateway::settings::Settings;
+use tigerchat_runtime::crypto::jwt::Keyring;
+use tigerchat_runtime::net::sockets::{self, TooFewFiles};
+use tigerchat_runtime::net::webhooks;
+
+/// The connection limit when none is given and the limit on open files is higher.
+const CONNECTIONS_DEFAULT: u32 = 100_000;
+
+#[derive(Clone, Debug)]
+pub struct EdgeOptions {
+    pub limits: EdgeLimits,
+    pub(crate) rates: RateLimits,
+    pub(crate) signal_rate: Option<Rate>,
+    pub(crate) presence_counts_above: u32,
+    /// The time over which a stopping edge disconnects its clients.
+    pub drain: Duration,
+    /// Event loops, the edge's own included. A reload does not change it.
+    pub loops: usize,
+    pub gateway: Settings,
+    /// The keys of signed tokens.
+    pub keyring: Arc<Keyring>,
+    pub(crate) quotas: Vec<(TenantId, Quotas)>,
+    pub webhooks: Vec<webhooks::Target>,
+}
+
+impl EdgeOptions {
+    /// Options without rate limits, except that of signals. `reserved` is the number of file descriptors that clients must leave free.
+    pub fn new(mut limits: EdgeLimits, connections: Option<u32>, reserved: u64) -> Result<Self, TooFewFiles> {
+        let capacity = sockets::client_capacity(reserved)?;
+        if connections.is_some_and(|connections| connections > capacity) {
+            tracing::warn!(
+                capacity,
+                "the limit on open files allows fewer clients than configured: raise `ulimit -Hn`"
+            );
+        }
+        limits.connections = connections.unwrap_or(CONNECTIONS_DEFAULT).min(capacity);
+        Ok(Self {
+            limits,
+            rates: RateLimits::default(),
+            signal_rate: Rate::new(SIGNALS_PER_SECOND, 2 * SIGNALS_PER_SECOND),
+            presence_counts_above: PRESENCE_COUNTS_ABOVE,
+            drain: Duration::ZERO,
+            loops: 1,
+            keyring: Arc::default(),
+            quotas: Vec::new(),
+            webhooks: Vec::new(),
+            gateway: Settings::new(&limits, capacity),
+        })
+    }
+
+    /// The options of `tigerchat edge` and `tigerchat dev`. `files` is the number of further data files in the process.
+    pub fn from_flags(
+        shard: &ShardConfig,
+        connections: Option<u32>,
+        files: u64,
+    ) -> Result<Self, TooFewFiles> {
+        Self::new(
+            EdgeLimits::for_shard(shard.layout.entry_max(), shard.window),
+            connections,
+            sockets::RESERVED_FOR_EDGE + files,
+        )
+    }
+
+    pub fn apply(&self, edge: &mut Edge) {
+        edge.set_limits(self.limits);
+        edge.set_rate_limits(self.rates);
+        edge.set_signal_rate(self.signal_rate);
+        edge.set_token_verifier((self.keyring.count() > 0).then(|| Arc::clone(&self.keyring) as _));
+        edge.set_quotas(self.quotas.iter().copied());
+        edge.set_presence_counts_above(self.presence_counts_above);
+    }
+}

@@ -1,0 +1,110 @@
+//! This node's view of itself, as the main loop publishes it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tigerchat_core::directory::agent::Agent;
+use tigerchat_core::directory::health::{
+    self, EdgeState, Fact, NodeView, Presence, ReplicaState, Surveyed, Watch,
+};
+use tigerchat_core::directory::{Directory, NodeId};
+use tigerchat_core::node::Node;
+use tigerchat_core::types::Instant;
+use tigerchat_runtime::clock;
+use tigerchat_runtime::stdout::printable;
+
+use crate::admin::Report;
+
+/// How long a starting edge waits for release 2. A new shard gets there within a round of pings, and a held one never.
+const UPGRADE_MAX: Duration = Duration::from_secs(2);
+/// The interval of the views of a busy loop. An idle one takes a view whenever it wakes up.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+#[derive(Debug)]
+pub struct Own {
+    pub directory: Arc<Directory>,
+    pub node: Surveyed,
+}
+
+#[derive(Debug, Default)]
+pub struct Observer {
+    /// When the edge first had a session.
+    session_since: Option<Instant>,
+    /// For the only replica of a node without a directory.
+    watch: Watch,
+    /// Whether the last view has [`Fact::KeyWithdrawn`].
+    pub is_withdrawn: bool,
+    /// The last view's time, and its part that is checked after every turn.
+    last: Option<(Instant, NodeView)>,
+}
+
+impl Observer {
+    /// Call it after each turn.
+    pub fn edge(&mut self, node: &Node, now: Instant) -> EdgeState {
+        node.edge().map_or(EdgeState::Absent, |edge| self.judge(edge.is_ready(), edge.has_rooms(), now))
+    }
+
+    fn judge(&mut self, has_session: bool, is_upgraded: bool, now: Instant) -> EdgeState {
+        if !has_session {
+            return EdgeState::NoSession;
+        }
+        let waited = now.since(*self.session_since.get_or_insert(now));
+        if !is_upgraded && waited < UPGRADE_MAX { EdgeState::AwaitsUpgrade } else { EdgeState::Ready }
+    }
+
+    /// `outline` is the view without replicas and facts.
+    pub fn is_due(&self, outline: &NodeView, now: Instant) -> bool {
+        self.last.as_ref().is_none_or(|(at, last)| last != outline || now.since(*at) >= LOOK_EVERY)
+    }
+
+    /// Completes an outline, and puts it into the report together with the answers of the probes.
+    pub fn publish(
+        &mut self,
+        mut view: NodeView,
+        node: &Node,
+        agent: Option<&Agent>,
+        now: Instant,
+        report: &mut Report,
+    ) {
+        self.last = Some((now, view.clone()));
+        let (mut directory, mut id) = (Arc::default(), None);
+        if let Some(agent) = agent {
+            agent.describe(&mut view);
+            (directory, id) = (Arc::clone(agent.directory()), NodeId::of(agent.config().address));
+        }
+        // The agent's view is that of its last report, and could contradict the replica's row in `status`.
+        let runs =
+            view.replicas.iter().all(|it| !matches!(it.state, ReplicaState::Failed | ReplicaState::Lost));
+        if let Some((_, replica)) = node.replicas().next().filter(|_| runs && !directory.exists()) {
+            let (replica, facts) = self.watch.look(now, replica);
+            (id, view.replicas) = (id.or(Some(NodeId(replica.id.0))), vec![replica]);
+            view.facts.extend(facts);
+        }
+        view.facts.extend(Fact::of_clock(clock::locked().state()));
+        view.facts.extend(report.facts.values().flatten().cloned());
+        self.is_withdrawn = view.facts.contains(&Fact::KeyWithdrawn);
+        report.edge_not_ready = view.refuses_clients();
+        let node = Surveyed::new(&report.host.name, id, Presence::Up(view));
+        report.not_ready = health::unready(&directory, &node).map(|finding| printable(&finding.text));
+        report.own = Some(Arc::new(Own { directory, node }));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_edge_waits_for_the_upgrade_once_and_not_for_long() {
+        let is_ready = |steps: [(u64, bool, bool); 5]| {
+            let mut edge = Observer::default();
+            steps.map(|(second, session, upgraded)| {
+                edge.judge(session, upgraded, Instant(second * 1_000_000_000)) == EdgeState::Ready
+            })
+        };
+        let new = [(0, false, false), (9, true, false), (9, true, true), (9, false, true), (9, true, true)];
+        let held =
+            [(0, true, false), (1, true, false), (2, true, false), (3, false, false), (3, true, false)];
+        assert_eq!([new, held].map(is_ready), [[false, false, true, false, true]; 2]);
+    }
+}

@@ -1,0 +1,123 @@
+//! The data files of a recovery: assessed, forked, and set aside.
+//!
+//! Invariant: a recovery deletes no data file. One that it leaves behind may hold the only copy of lost entries.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use tigerchat_core::fork;
+use tigerchat_core::shard::lineage::{ForkPlan, Survivor};
+use tigerchat_core::store::sealing::Sealer;
+use tigerchat_core::types::ShardId;
+use tigerchat_runtime::crypto::keys;
+use tigerchat_runtime::disk::{self, DirectReader, Mode, OnDisk};
+use tigerchat_runtime::error::{Failure, InFileExt as _, cannot};
+use tracing::{info, warn};
+
+use super::order::Assessed;
+use crate::config::Config;
+use crate::data_file::{is_absent, superblock_of};
+
+/// How long a replica that has just been stopped may take to release its file.
+const RELEASED_WITHIN: Duration = Duration::from_secs(5);
+
+fn sealer(config: &Config, path: &Path) -> Result<Sealer, Failure> {
+    let superblock = superblock_of(path)?;
+    let key = config.master_key_for(Some(superblock.envelope.is_some()))?;
+    Ok(keys::sealer(&superblock, key.as_ref()).in_file(path)?)
+}
+
+/// The data files of this cluster that a node has, with their shards and replica ids.
+pub fn list(config: &Config) -> Vec<(PathBuf, ShardId, u16)> {
+    Vec::from_iter(list_with_abandoned(config).into_iter().filter(|(path, ..)| !is_abandoned(path)))
+}
+
+fn is_abandoned(path: &Path) -> bool {
+    path.extension().is_some_and(|it| it == "abandoned")
+}
+
+/// A file that one recovery has left behind may be all that remains for the next.
+fn list_with_abandoned(config: &Config) -> Vec<(PathBuf, ShardId, u16)> {
+    let all =
+        std::fs::read_dir(config.state_folder()).into_iter().flatten().flatten().map(|entry| entry.path());
+    let configured = config.values.path("storage.data_file");
+    let is_data = |path: &PathBuf| {
+        is_abandoned(path)
+            || path.extension().is_some_and(|it| it == "tigerchat")
+            || configured.as_ref().is_some_and(|it| it.file_name() == path.file_name())
+    };
+    let described = all.filter(is_data).filter_map(|path| {
+        let found = superblock_of(&path).ok()?.config;
+        // Several nodes may share a folder.
+        let own = [
+            config.replica_file(found.shard, found.replica),
+            config.data_file(found.replica),
+            config.recovered_file(found.shard),
+        ];
+        let is_own = is_abandoned(&path) || own.iter().any(|own| own.file_name() == path.file_name());
+        (is_own && found.cluster == config.cluster).then_some((path, found.shard, found.replica.0))
+    });
+    described.collect()
+}
+
+pub(crate) fn assess(config: &Config, shard: ShardId) -> Vec<Assessed> {
+    let read = |path: &Path| -> Result<Survivor, Failure> {
+        let mut file = DirectReader::open(path).in_file(path)?;
+        Ok(fork::assess(sealer(config, path)?, &mut |offset, into| file.read_exact_at(into, offset).is_ok())?)
+    };
+    let files = list_with_abandoned(config).into_iter().filter(|(_, of, _)| *of == shard);
+    files
+        .map(|(path, ..)| {
+            let result = read(&path).map_err(|error| error.to_string());
+            Assessed::new(path.display().to_string(), path == config.recovered_file(shard), result)
+        })
+        .collect()
+}
+
+/// Forks the plan's source, if it is here, and renames it to `target`. It can be repeated after a crash.
+pub fn fork(config: &Config, plan: &ForkPlan, target: &Path) -> Result<(), Failure> {
+    let (shard, upload) = (plan.fork.shard, config.recovered_file(plan.fork.shard));
+    let is_source = |(path, of, id): &(PathBuf, ShardId, u16)| match plan.source {
+        Some(source) => *of == shard && [source.0, plan.first.0].contains(id) && *path != upload,
+        None => *path == upload,
+    };
+    let sources = list_with_abandoned(config).into_iter().filter(is_source);
+    let Some((source, ..)) = sources.min_by_key(|(path, ..)| is_abandoned(path)) else { return Ok(()) };
+    let (began, sealing) = (Instant::now(), sealer(config, &source)?);
+    let (file, _) = loop {
+        match disk::open(&source, Mode::Buffered) {
+            Err(_) if began.elapsed() < RELEASED_WITHIN => std::thread::sleep(Duration::from_millis(20)),
+            opened => break opened?,
+        }
+    };
+    let old = superblock_of(&source)?;
+    let keys = old.envelope.zip(config.master_key_for(Some(old.envelope.is_some()))?);
+    let envelope = keys.map(|(envelope, key)| key.rewrap_for(&key, plan.first, &old.config, &envelope));
+    fork::apply(&mut OnDisk { file }, sealing, envelope.transpose()?, plan).in_file(&source)?;
+    if source.file_name() != target.file_name() {
+        set_aside(target);
+        let renamed = disk::platform::rename_no_replace(&source, target);
+        renamed.and_then(|()| disk::flush_folder_of(target)).map_err(cannot("rename it", &source))?;
+    }
+    info!(shard = shard.0, replica = plan.first.0, file = %source.display(), "recovered a shard from this data file");
+    Ok(())
+}
+
+pub fn set_aside(path: &Path) {
+    let named = |number: u32| {
+        let suffix = if number == 1 { ".abandoned".into() } else { format!(".{number}.abandoned") };
+        disk::with_suffix(path, &suffix)
+    };
+    let Some(aside) = (1..1000).map(named).find(|aside| is_absent(aside)) else { return };
+    match disk::platform::rename_no_replace(path, &aside).and_then(|()| disk::flush_folder_of(path)) {
+        Ok(()) => warn!(
+            file = %aside.display(),
+            "refused a data file from before a recovery: export what it has beyond the recovered shard, and delete it"
+        ),
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        Err(error) => {
+            warn!(file = %path.display(), "cannot rename a data file from before a recovery: {error}");
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! The source of the paths, keys and options of a node's data files.
+
+use std::fmt::Debug;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use tigerchat_core::directory::DirectoryLog;
+use tigerchat_core::directory::agent::Profile;
+use tigerchat_core::shard::lineage::ForkPlan;
+use tigerchat_core::types::{ReplicaId, ShardId};
+use tigerchat_node::config::Config;
+use tigerchat_node::recovery::files;
+use tigerchat_runtime::crypto::keys::MasterKey;
+use tigerchat_runtime::error::Failure;
+
+use crate::startup::ReplicaPlan;
+
+/// Where a node keeps its files, and how it opens them.
+pub trait Store: Debug + Send {
+    fn path(&self, shard: ShardId, replica: ReplicaId) -> PathBuf;
+    fn store_directory(&self, log: &[u8]) -> io::Result<()>;
+    /// The key for a file that is encrypted or not, or with `None`, for a new file.
+    fn key(&self, is_encrypted: Option<bool>) -> Result<Option<MasterKey>, Failure>;
+    /// The plan without its key.
+    fn plan(&self) -> ReplicaPlan<'static>;
+    /// Makes the plan's source the file at `target`, if the node has it.
+    fn fork(&self, _plan: &ForkPlan, _target: &Path) -> Result<(), Failure> {
+        Ok(())
+    }
+    fn profile(&self) -> Profile {
+        Profile::default()
+    }
+}
+
+impl Store for Config {
+    fn path(&self, shard: ShardId, replica: ReplicaId) -> PathBuf {
+        self.replica_file(shard, replica)
+    }
+
+    fn store_directory(&self, log: &[u8]) -> io::Result<()> {
+        self.write_spare_directory(log);
+        self.write_directory(log)?;
+        DirectoryLog::decode(log).iter().for_each(|log| self.record_begun(log));
+        Ok(())
+    }
+
+    fn fork(&self, plan: &ForkPlan, target: &Path) -> Result<(), Failure> {
+        files::fork(self, plan, target)
+    }
+
+    fn key(&self, is_encrypted: Option<bool>) -> Result<Option<MasterKey>, Failure> {
+        self.master_key_for(is_encrypted)
+    }
+
+    fn profile(&self) -> Profile {
+        self.agent_profile()
+    }
+
+    fn plan(&self) -> ReplicaPlan<'static> {
+        ReplicaPlan {
+            mode: self.values.choice("storage.io"),
+            hold_release: self.values.parsed("storage.hold_release"),
+            key: None,
+            timeouts: self.timeouts.replica.clone(),
+            protocol: self.timeouts.protocol,
+        }
+    }
+}

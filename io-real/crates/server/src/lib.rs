@@ -1,0 +1,14 @@
+//! The event loops that run replicas and edges.
+//!
+//! Internal to the `tigerchat` binary: any release may change this API.
+
+#![allow(missing_debug_implementations, reason = "an internal API, and some types hold secrets")]
+
+pub mod checkpoint_flag;
+pub mod hosting;
+mod monitor;
+mod outside;
+pub mod reactor;
+pub mod signals;
+pub mod startup;
+pub mod status_log;
