@@ -77,7 +77,7 @@ impl Window {
         }
     }
 
-    fn hear(&mut self, incarnation: u64, counter: u64, now: Instant) -> bool {
+    fn admit(&mut self, incarnation: u64, counter: u64, now: Instant) -> bool {
         if incarnation > self.latest {
             *self = Self::of(incarnation);
         }
@@ -121,14 +121,14 @@ impl Windows {
         }
         let (incarnation, counter) = (header.incarnation.get(), header.counter.get());
         if let Some(window) = self.of.get_mut(&from) {
-            return window.hear(incarnation, counter, now);
+            return window.admit(incarnation, counter, now);
         }
         if self.of.len() == self.most {
             let silent = self.of.iter().min_by_key(|(other, window)| (keeps(**other), window.last_seen));
             let silent = silent.map(|(other, _)| *other).expect("the limit is at least one");
             self.of.remove(&silent);
         }
-        self.of.entry(from).or_insert_with(|| Window::of(incarnation)).hear(incarnation, counter, now)
+        self.of.entry(from).or_insert_with(|| Window::of(incarnation)).admit(incarnation, counter, now)
     }
 
     /// Reconsiders a rejected frame that answers a question sent at `asked`. If nothing was
@@ -146,7 +146,7 @@ impl Windows {
         };
         let incarnation = header.incarnation.get();
         *window = Window { latest: window.latest, ..Window::of(incarnation) };
-        window.hear(incarnation, header.counter.get(), now)
+        window.admit(incarnation, header.counter.get(), now)
     }
 }
 
@@ -170,7 +170,7 @@ mod tests {
         header
     }
 
-    fn hear(windows: &mut Windows, (incarnation, counter): (u64, u64), now: u64) -> bool {
+    fn admit(windows: &mut Windows, (incarnation, counter): (u64, u64), now: u64) -> bool {
         windows.hear(FROM, &header(incarnation, counter), Instant(now), |_| false)
     }
 
@@ -185,7 +185,7 @@ mod tests {
                 // Mostly small steps forward, and sometimes a large jump.
                 let ahead = if ahead < 2_900 { ahead % 40 } else { ahead };
                 let counter = (newest + ahead).saturating_sub(back);
-                let first = hear(&mut windows, (1, counter), 1);
+                let first = admit(&mut windows, (1, counter), 1);
                 prop_assert!(!(first && received.contains(&counter)), "{counter} counted twice");
                 let is_due = counter + WIDTH > newest && !received.contains(&counter);
                 prop_assert!(first || !is_due, "{counter} was lost, the newest is {newest}");
@@ -198,22 +198,22 @@ mod tests {
     #[test]
     fn an_incarnation_is_current_until_a_later_one_sends_or_another_answers() {
         let mut windows = Windows::new(1);
-        assert!(hear(&mut windows, (3, 5), 10));
-        assert!(!hear(&mut windows, (2, 900), 20));
-        assert!(hear(&mut windows, (4, 7), 30), "a later incarnation starts a new window");
+        assert!(admit(&mut windows, (3, 5), 10));
+        assert!(!admit(&mut windows, (2, 900), 20));
+        assert!(admit(&mut windows, (4, 7), 30), "a later incarnation starts a new window");
         let mut answers = |frame: (u64, u64), asked| {
             windows.answers(FROM, &header(frame.0, frame.1), Instant(asked), Instant(50))
         };
         assert!(!answers((2, 901), 30), "the later incarnation was alive then");
         assert!(answers((2, 901), 31));
-        assert_eq!([901, 902].map(|counter| hear(&mut windows, (2, counter), 60)), [false, true]);
+        assert_eq!([901, 902].map(|counter| admit(&mut windows, (2, counter), 60)), [false, true]);
         // Replayed frames of other incarnations do not make them current again.
-        assert_eq!([(4, 8), (3, 6)].map(|frame| hear(&mut windows, frame, 70)), [false; 2]);
-        assert!(hear(&mut windows, (5, 1_000_000), 70));
+        assert_eq!([(4, 8), (3, 6)].map(|frame| admit(&mut windows, frame, 70)), [false; 2]);
+        assert!(admit(&mut windows, (5, 1_000_000), 70));
         // A new disk under the old id reaches the same incarnation, with lower counters.
-        assert!(!hear(&mut windows, (5, 1), 80));
+        assert!(!admit(&mut windows, (5, 1), 80));
         assert!(windows.answers(FROM, &header(5, 2), Instant(71), Instant(80)));
-        assert!(hear(&mut windows, (5, 3), 80));
+        assert!(admit(&mut windows, (5, 3), 80));
     }
 
     #[test]
@@ -234,6 +234,6 @@ mod tests {
     #[test]
     fn a_limit_of_zero_disables_replay_detection() {
         let mut windows = Windows::new(0);
-        assert_eq!([1, 1].map(|counter| hear(&mut windows, (1, counter), 1)), [true; 2]);
+        assert_eq!([1, 1].map(|counter| admit(&mut windows, (1, counter), 1)), [true; 2]);
     }
 }

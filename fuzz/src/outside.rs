@@ -112,7 +112,7 @@ pub fn peer_stream(bytes: &[u8]) {
     else {
         return;
     };
-    let stream = if damaged { sent.to_vec() } else { mended(sent) };
+    let stream = if damaged { sent.to_vec() } else { with_valid_digests(sent) };
     let whole = decode_all(&stream, stream.len().max(1), Guard::Plain(Vec::new()));
     let in_pieces = decode_all(&stream, usize::from(piece) + 1, Guard::Plain(Vec::new()));
     assert!(whole == in_pieces, "the result depends on how the stream is split");
@@ -191,12 +191,12 @@ fn decode_all(stream: &[u8], piece: usize, mut guard: Guard<Verdict>) -> (Vec<Ve
 }
 
 /// Recomputes the digests of consecutive frames.
-fn mended(said: &[u8]) -> Vec<u8> {
-    let (mut stream, mut at) = (said.to_vec(), 0);
+fn with_valid_digests(sent: &[u8]) -> Vec<u8> {
+    let (mut stream, mut at) = (sent.to_vec(), 0);
     while let Some(header) = stream.get(at..).and_then(|rest| rest.first_chunk::<FRAME_HEADER>()) {
         let mut header = *header;
-        let said = FrameHeader::read_from_bytes(&header).expect("any bytes are a header");
-        let end = (at + FRAME_HEADER + said.payload_len()).min(stream.len());
+        let parsed = FrameHeader::read_from_bytes(&header).expect("any bytes are a header");
+        let end = (at + FRAME_HEADER + parsed.payload_len()).min(stream.len());
         let payload = &stream[at + FRAME_HEADER..end];
         let inner = if payload.is_empty() { [0; 32] } else { Digest::of(payload).0 };
         header[32..64].copy_from_slice(&inner);

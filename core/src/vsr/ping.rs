@@ -60,7 +60,7 @@ impl<M: Machine> Replica<M> {
         frame.header.op = self.writes.durable_op().into();
         frame.header.set_checkpoint_op(self.superblock.durable().checkpoint.op());
         frame.header.set_lowest_linked_op(self.journal.low);
-        let no_room = if self.is_own_disk_full() { DISK_FULL } else { 0 };
+        let disk_full = if self.is_own_disk_full() { DISK_FULL } else { 0 };
         // A replica confirms nothing until its rollback check is complete.
         let position = if self.awaits_rollback_check() {
             ROLLBACK_CHECK_PENDING
@@ -69,7 +69,7 @@ impl<M: Machine> Replica<M> {
         } else {
             0
         };
-        frame.header.flags = (position | no_room | if self.may_idle() { MAY_IDLE } else { 0 }).into();
+        frame.header.flags = (position | disk_full | if self.may_idle() { MAY_IDLE } else { 0 }).into();
         frame
     }
 

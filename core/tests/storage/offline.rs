@@ -152,17 +152,17 @@ fn known_blocks_are_checked_even_if_the_start_of_a_checkpoint_is_damaged() {
     let mut disk = intact.clone();
     stopped.references().for_each(|block| disk[at(block)] ^= 1);
     // At first only the root is known, then the blocks that it references, and so on.
-    let mut beside = 0;
+    let mut most_damaged = 0;
     for known in 0.. {
         let verified = verify(&mut read_from(&disk)).expect("its superblock is whole");
         if verified.is_complete {
             break;
         }
         assert_eq!(verified.whole, known);
-        beside = beside.max(verified.damaged.len());
+        most_damaged = most_damaged.max(verified.damaged.len());
         disk[at(&verified.damaged[0])] ^= 1;
     }
-    assert!(beside > 2, "{beside} beside each other");
+    assert!(most_damaged > 2, "{most_damaged} most_damaged each other");
 }
 
 /// The log extends nearly two intervals past its checkpoint, and the superblock marks all of it committed, as

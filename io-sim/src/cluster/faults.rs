@@ -145,10 +145,10 @@ impl Cluster<'_> {
     fn take_down(&mut self, shard: ShardId, until: Instant) -> String {
         let (way, mut running) = (self.faults.random.below(3), Vec::new());
         for (place, machine) in self.machines.iter_mut().enumerate() {
-            let is_managed = machine.process.as_ref().is_some_and(|process| process.routes.exists());
+            let has_directory = machine.process.as_ref().is_some_and(|process| process.routes.exists());
             for (key, disk) in machine.files.iter_mut().filter(|(key, _)| key.0 == shard) {
                 disk.stalled_until = if way == 1 { until } else { disk.stalled_until };
-                running.extend(is_managed.then_some((place, *key)));
+                running.extend(has_directory.then_some((place, *key)));
             }
         }
         if way == 0 {

@@ -116,8 +116,8 @@ impl StandIn {
             self.ledger.changes.lock().expect("one thread").get(&place).copied().unwrap_or_default();
         let nth = move |nth| Self::new(place + nth * NEXT, &self.ledger);
         (0..=changes).rev().flat_map(move |at| {
-            let beside = at.checked_sub(1).map(|before| nth(before).next());
-            [nth(at)].into_iter().chain(beside)
+            let rotating = at.checked_sub(1).map(|before| nth(before).next());
+            [nth(at)].into_iter().chain(rotating)
         })
     }
 

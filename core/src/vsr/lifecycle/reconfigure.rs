@@ -128,12 +128,12 @@ impl<M: Machine> Replica<M> {
     /// Whether this is an idle primary, and a member that is alive and reports a recent log is still not caught up.
     pub(crate) fn lacks_acknowledgement(&self) -> bool {
         let is_idle = self.journal.head == self.commit_min() && !self.is_changing() && !self.is_upgrading();
-        let is_heard =
+        let is_alive =
             |id| self.peer_seen_at.get(id).is_some_and(|at| self.now.mono.since(*at) < self.peer_timeout());
         let is_recent = |id| self.progress.of(id).is_some_and(|it| it.lag <= u64::from(self.config.pipeline));
         self.is_primary()
             && is_idle
-            && self.members.ids().any(|id| is_heard(id) && is_recent(id) && !self.follows(id))
+            && self.members.ids().any(|id| is_alive(id) && is_recent(id) && !self.follows(id))
     }
 
     /// Validates a change and queues it. `base` is the config number that the operator saw.

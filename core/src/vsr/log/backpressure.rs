@@ -1,6 +1,6 @@
 //! Backpressure: how far the log may run ahead of checkpoint work.
 //!
-//! The hard op limit is [`Journal::has_room`](super::journal::Journal::has_room): no entry is overwritten
+//! The hard op limit is [`Journal::has_space`](super::journal::Journal::has_space): no entry is overwritten
 //! before a checkpoint covers it. A shard that reaches the limit stalls until a quorum finishes its
 //! checkpoint, which takes seconds if the disks are slow at the same time. To avoid that, entries are
 //! delayed slightly and earlier, by a soft limit that advances with the progress of the checkpoint:
@@ -62,10 +62,12 @@ impl<M: Machine> Replica<M> {
     /// writable.
     pub(in crate::vsr) fn is_alone_at_op_limit(&self) -> bool {
         let next = self.journal.head + 1;
-        let has_room = |acked: &Acked| {
+        let has_space = |acked: &Acked| {
             acked.checkpoint.is_some_and(|checkpoint| next <= self.journal.op_limit_after(checkpoint))
         };
-        self.pipeline.has_queued() && !self.journal.has_slot_for(next) && self.holds_for_peer_quorum(has_room)
+        self.pipeline.has_queued()
+            && !self.journal.has_slot_for(next)
+            && self.holds_for_peer_quorum(has_space)
     }
 
     /// How many entries may be in flight. This is the full pipeline unless a live backup is about to fall

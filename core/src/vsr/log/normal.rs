@@ -326,8 +326,8 @@ impl<M: Machine> Replica<M> {
     /// unwritten entries could otherwise hold every buffer and deadlock.
     fn can_write(&self, op: u64, bytes: usize) -> bool {
         let mut traces = self.journal.at(self.journal.slot_of(op)).traces;
-        let hurry = self.machine.forest().hurries();
-        self.pool.free(traces.begin(op, sectors_for(bytes), hurry) * SECTOR) > 0
+        let is_expedited = self.machine.forest().hurries();
+        self.pool.free(traces.begin(op, sectors_for(bytes), is_expedited) * SECTOR) > 0
     }
 
     /// Writes a cached entry to its slot, unless it is durable or the slot is being written. Without a
@@ -336,7 +336,7 @@ impl<M: Machine> Replica<M> {
         let slot_number = self.journal.slot_of(op);
         let place = self.config.place(Zone::Wal).under(self.sealing.as_deref());
         let offset = self.config.layout.slot_offset(slot_number);
-        let (witness, hurry) = (self.writes.durable_op(), self.machine.forest().hurries());
+        let (witness, is_expedited) = (self.writes.durable_op(), self.machine.forest().hurries());
         let Some(slot) = self.journal.get_mut(op) else { return };
         let (Some(entry), Some(digest), Some(header)) = (&slot.entry, slot.digest, slot.header) else {
             return;
@@ -344,7 +344,7 @@ impl<M: Machine> Replica<M> {
         if slot.writing.is_some() || slot.durable == Some(digest) {
             return;
         }
-        let size = slot.traces.begin(op, sectors_for(entry.len()), hurry) * SECTOR;
+        let size = slot.traces.begin(op, sectors_for(entry.len()), is_expedited) * SECTOR;
         let is_free = |_: &_| may_write(&mut self.rotation, Part::Slot(slot_number));
         let Some(mut image) = self.pool.draft(size).filter(is_free) else {
             self.writes.defer();

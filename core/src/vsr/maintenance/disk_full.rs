@@ -83,24 +83,24 @@ impl<M: Machine> Replica<M> {
         }
         let is_reachable =
             |id: &ReplicaId| *id == self.me || self.is_reachable(*id, self.timeouts.ping * COUNTS_FOR);
-        let has_room = |id: &ReplicaId| {
+        let has_space = |id: &ReplicaId| {
             !(if *id == self.me { self.is_own_disk_full() } else { self.peer_disk_is_full(*id) })
         };
-        let (mut there, mut with_room) = (0, 0);
+        let (mut there, mut with_space) = (0, 0);
         for id in self.members.voters().filter(is_reachable) {
             there += 1;
-            with_room += usize::from(has_room(&id));
+            with_space += usize::from(has_space(&id));
         }
         let quorum = usize::from(self.members.quorums().replication);
-        there >= quorum && with_room < quorum
+        there >= quorum && with_space < quorum
     }
 
     /// Primary: whether another primary might find a quorum with disk space: one without us, or one with us
     /// and a reachable peer.
     pub(in crate::vsr) fn others_have_disk_space(&self) -> bool {
-        let with_room = || self.members.voters().filter(|id| *id != self.me && !self.peer_disk_is_full(*id));
-        let is_heard = with_room().any(|id| self.is_reachable(id, self.timeouts.ping * COUNTS_FOR));
-        with_room().count() + usize::from(is_heard) >= usize::from(self.members.quorums().replication)
+        let with_space = || self.members.voters().filter(|id| *id != self.me && !self.peer_disk_is_full(*id));
+        let is_alive = with_space().any(|id| self.is_reachable(id, self.timeouts.ping * COUNTS_FOR));
+        with_space().count() + usize::from(is_alive) >= usize::from(self.members.quorums().replication)
     }
 
     /// Since when an entry has waited for its commit, or a request for its entry.
