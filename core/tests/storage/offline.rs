@@ -162,7 +162,7 @@ fn known_blocks_are_checked_even_if_the_start_of_a_checkpoint_is_damaged() {
         most_damaged = most_damaged.max(verified.damaged.len());
         disk[at(&verified.damaged[0])] ^= 1;
     }
-    assert!(most_damaged > 2, "{most_damaged} most_damaged each other");
+    assert!(most_damaged > 2, "{most_damaged} damaged blocks at once");
 }
 
 /// The log extends nearly two intervals past its checkpoint, and the superblock marks all of it committed, as

@@ -161,7 +161,7 @@ pub struct Forest {
     admits: Admits,
     /// See [`Self::erasures_seen`].
     erasures_seen: u64,
-    /// Checkpoints up to this number wipe in large steps. `hurries` is set if the current one does.
+    /// Checkpoints up to this number wipe in large steps. `is_expedited` is set if the current one does.
     expedited_until: u64,
     is_expedited: bool,
     /// See [`Self::erased_through`].

@@ -1,4 +1,4 @@
-//! The rollback check (`Recall` in the code): a restarted replica asks its peers what they remember of it.
+//! The rollback check: a restarted replica asks its peers what they remember of it.
 //!
 //! A data file cannot show that a newer version of it existed. A restored volume snapshot looks like a
 //! normal restart, but lacks what the replica acknowledged since. Only its peers know.

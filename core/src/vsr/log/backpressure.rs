@@ -1,6 +1,6 @@
 //! Backpressure: how far the log may run ahead of checkpoint work.
 //!
-//! The hard op limit is [`Journal::has_space`](super::journal::Journal::has_space): no entry is overwritten
+//! The hard op limit is [`Journal::has_slot_for`](super::journal::Journal::has_slot_for): no entry is overwritten
 //! before a checkpoint covers it. A shard that reaches the limit stalls until a quorum finishes its
 //! checkpoint, which takes seconds if the disks are slow at the same time. To avoid that, entries are
 //! delayed slightly and earlier, by a soft limit that advances with the progress of the checkpoint:

@@ -88,11 +88,11 @@ impl Traces {
     /// old data remains. The padding is zeros, encoded like the entry and ignored by readers.
     ///
     /// For an unread slot that would mean writing the full slot, so a restarted replica would slow every
-    /// commit until the log wraps. Unread slots are therefore padded only if `hurry` is set; otherwise the
+    /// commit until the log wraps. Unread slots are therefore padded only if `is_expedited` is set; otherwise the
     /// scrubber reads them first.
-    pub(in crate::vsr) fn begin(&mut self, op: u64, sectors: usize, hurry: bool) -> usize {
+    pub(in crate::vsr) fn begin(&mut self, op: u64, sectors: usize, is_expedited: bool) -> usize {
         (self.writing, self.writing_op) = (sectors as u32, op);
-        self.leaves_rest = self.unread && !hurry;
+        self.leaves_rest = self.unread && !is_expedited;
         self.starts_blank = false;
         if self.leaves_rest { sectors } else { sectors.max(self.sectors as usize) }
     }
@@ -245,7 +245,7 @@ impl Journal {
         self.get(op)?.digest
     }
 
-    /// Appends a header that links to the head. The caller checked that it has [room](Self::has_room).
+    /// Appends a header that links to the head. The caller checked that it has [a slot](Self::has_slot_for).
     pub(in crate::vsr) fn append(&mut self, header: EntryHeader, digest: Digest) {
         let op = header.op.get();
         assert!(
@@ -421,11 +421,14 @@ mod tests {
     /// A one-sector entry is written to an unread slot of eight sectors.
     #[test]
     fn an_unread_slot_is_padded_only_during_expedited_work() {
-        for hurry in [false, true] {
+        for is_expedited in [false, true] {
             let mut traces = Traces::unknown(8);
-            assert_eq!(traces.begin(5, 1, hurry), if hurry { 8 } else { 1 });
+            assert_eq!(traces.begin(5, 1, is_expedited), if is_expedited { 8 } else { 1 });
             traces.written(true);
-            assert_eq!((traces.is_unknown(), traces.sectors), if hurry { (false, 1) } else { (true, 8) });
+            assert_eq!(
+                (traces.is_unknown(), traces.sectors),
+                if is_expedited { (false, 1) } else { (true, 8) }
+            );
         }
         let mut known = Traces { sectors: 8, ..Traces::default() };
         assert_eq!(known.begin(5, 1, false), 8);
