@@ -113,6 +113,9 @@ pub(crate) fn lane(forest: &Forest, slot: u32) -> u32 {
 
 /// The room with this number in history, or `None` for a lane.
 pub(crate) fn room_of(forest: &Forest, number: u32) -> Option<u32> {
+    if number < forest.shape().tables[ROOMS].slots {
+        return Some(number);
+    }
     let mut rooms = extents(forest).filter(|extent| extent.0 == ROOMS);
     rooms.find_map(|(_, slots, first)| slots.into_iter().nth(number.checked_sub(first)? as usize))
 }
