@@ -98,11 +98,11 @@ fn room_query(
             return inbox::answer(chat, (tenant, user), (before, limit), blocks, page);
         }
         (RoomQuery::Members { after, limit, .. }, Some(id)) => {
-            listing::members(chat, id, (after, limit), page)
+            listing::members(chat, id, (after, limit), page);
         }
         (RoomQuery::Info { .. }, Some(id)) => rooms::info(chat, id, user, page),
         (RoomQuery::Memberships { tenant, from }, _) => {
-            listing::memberships(chat, (tenant, user), from, page)
+            listing::memberships(chat, (tenant, user), from, page);
         }
         (RoomQuery::Revocations { from }, _) => revocations(chat, from, page),
         (RoomQuery::Changed { tenant, since, from }, _) => rooms::changed(chat, tenant, (since, from), page),

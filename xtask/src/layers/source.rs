@@ -94,7 +94,7 @@ impl Source {
         match tree {
             UseTree::Path(path) => self.note_tree(&with(&path.ident), &path.tree),
             UseTree::Name(name) if name.ident == "self" => {
-                self.note(prefix, prefix.last().map(Ident::to_string))
+                self.note(prefix, prefix.last().map(Ident::to_string));
             }
             UseTree::Name(name) => self.note(&with(&name.ident), Some(name.ident.to_string())),
             UseTree::Rename(rename) => self.note(&with(&rename.ident), Some(rename.rename.to_string())),
