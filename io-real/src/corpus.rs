@@ -14,7 +14,7 @@ mod outside;
 
 /// Each input as it is, cut short, and with a flipped bit.
 #[test]
-fn every_input_of_every_corpus_keeps_the_promise_of_its_target() {
+fn every_corpus_input_passes_its_target() {
     for (name, target) in outside::OUTSIDE_TARGETS {
         for input in corpora::inputs(name) {
             target(&input);

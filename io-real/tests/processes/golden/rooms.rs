@@ -1,4 +1,4 @@
-//! Golden files of releases 2 and 3: grown tables, managed rooms and their entries, and a time that was reset.
+//! Golden files of releases 2 and 3: grown tables, rooms with members and their entries, and a time that was reset.
 
 use std::path::Path;
 
