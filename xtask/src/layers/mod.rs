@@ -38,7 +38,7 @@ const FORBIDDEN: &[(&str, &str)] = &[
 ];
 
 /// The folders of `core/src` whose modules have an order too. `mod` stands for the code in the folder's `mod.rs`.
-const FOLDERS: &[(&str, Order)] = &[("chat", CHAT), ("client", CLIENT)];
+const FOLDERS: &[(&str, Order)] = &[("chat", CHAT), ("client", CLIENT), ("edge", EDGE)];
 
 const CHAT: Order = &[
     &["mod"],
@@ -67,6 +67,22 @@ const CLIENT: Order = &[
     &["frames"],
     &["entry", "failure"],
     &["json"],
+];
+
+const EDGE: Order = &[
+    &["mod"],
+    &["compat"],
+    &["router"],
+    &["methods"],
+    &["shards"],
+    &["fanout", "webhooks"],
+    &["upstream"],
+    &["connections"],
+    &["auth", "cursors"],
+    &["env"],
+    &["codec"],
+    &["api"],
+    &["config"],
 ];
 
 /// Returns the violations in these files, given as a name relative to the repository root and a text.

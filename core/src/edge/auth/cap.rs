@@ -7,18 +7,10 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use crate::chat::is_room_name;
+use crate::edge::api::Right;
 
 /// Maximum number of patterns in one `cap`.
 const PATTERNS_MAX: usize = 256;
-
-/// What a token may do in a room. No right implies another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::edge) enum Right {
-    Read = 1,
-    Write = 2,
-    /// Creating and administering rooms.
-    Manage = 4,
-}
 
 /// Rights per room pattern. The default grants nothing.
 ///

@@ -14,9 +14,9 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 use super::cap::Cap;
-use super::{Grant, Validity};
+use super::user::{Grant, Validity};
 use crate::chat::check_new_user_name;
-use crate::edge::refusal::Refusal;
+use crate::edge::api::Refusal;
 use crate::errors::ErrorCode;
 use crate::types::TenantId;
 
@@ -89,12 +89,9 @@ impl TokenRules {
 
     /// Checks that a token is meant for this tenant, issuer and audience. A verifier uses it to choose among keys.
     pub fn check_recipient(&self, claims: &Claims) -> Result<(), TokenError> {
-        let has_audience = match &claims.audiences {
-            Some(audiences) => {
-                audiences.iter().any(|one| one == self.audience.as_deref().unwrap_or(AUDIENCE))
-            }
-            None => self.audience.is_none(),
-        };
+        let is_ours = |one: &String| one == self.audience.as_deref().unwrap_or(AUDIENCE);
+        let has_audience =
+            claims.audiences.as_ref().map_or(self.audience.is_none(), |all| all.iter().any(is_ours));
         if claims.tenant.as_ref().is_some_and(|name| *name != self.tenant_name) {
             Err(TokenError::Invalid("the token's `tenant` is not the tenant of its signing key"))
         } else if self.issuer.is_some() && self.issuer != claims.issuer {
@@ -194,7 +191,7 @@ impl Claims {
     }
 
     /// Checks verified claims at the time `now`, in Unix milliseconds.
-    pub(super) fn check(self, rules: &TokenRules, now: u64) -> Result<Grant, Refusal> {
+    pub(crate) fn check(self, rules: &TokenRules, now: u64) -> Result<Grant, Refusal> {
         rules.check_recipient(&self)?;
         let earliest = self.check_times(rules, now)?;
         if self.is_server && !rules.server_tokens {
@@ -202,17 +199,10 @@ impl Claims {
         }
         check_new_user_name(&self.subject).map_err(invalid)?;
         let default_cap = rules.default_cap.clone().filter(|_| !self.is_server);
-        let validity = Validity {
-            issued: self.issued.unwrap_or(earliest),
-            states_issue: self.issued.is_some(),
-            expires: self.expires,
-        };
-        Ok(Grant {
-            subject: self.subject.into(),
-            is_server: self.is_server,
-            cap: self.cap.map(Arc::new).or(default_cap),
-            validity: Some(validity),
-        })
+        let (issued, states_issue) = (self.issued.unwrap_or(earliest), self.issued.is_some());
+        let validity = Some(Validity { issued, states_issue, expires: self.expires });
+        let cap = self.cap.map(Arc::new).or(default_cap);
+        Ok(Grant { subject: self.subject.into(), is_server: self.is_server, cap, validity })
     }
 }
 

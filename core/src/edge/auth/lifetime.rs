@@ -9,12 +9,12 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::claims::TOKEN_LIFETIME_MAX;
-use super::{User, Validity, bucket};
+use super::user::{User, Validity, bucket};
 use crate::clock::AHEAD_MAX;
-use crate::edge::Edge;
-use crate::edge::refusal::Refusal;
+use crate::edge::api::Refusal;
+use crate::edge::env::Env;
 use crate::errors::ErrorCode;
-use crate::io::{CloseCode, EdgeEffects, Transport};
+use crate::io::Transport;
 use crate::types::{ConnectionId, Instant, Now, TenantId};
 
 const FIRST: ConnectionId = ConnectionId(0);
@@ -24,7 +24,7 @@ const PRUNE_ABOVE: usize = 1024;
 
 /// The open connections that have a signed token. Times are Unix milliseconds.
 #[derive(Debug, Default)]
-pub(in crate::edge) struct Holders {
+pub(crate) struct Holders {
     by_expiry: BTreeSet<(u64, ConnectionId)>,
     by_issue: BTreeSet<(TenantId, u64, ConnectionId)>,
     /// By a hash of the tenant and the token's subject.
@@ -33,12 +33,7 @@ pub(in crate::edge) struct Holders {
 
 impl Holders {
     /// An HTTP request is authorized once, when it arrives, so it is not tracked.
-    pub(in crate::edge) fn add(
-        &mut self,
-        connection: ConnectionId,
-        transport: Transport,
-        user: Option<&User>,
-    ) {
+    pub(crate) fn add(&mut self, connection: ConnectionId, transport: Transport, user: Option<&User>) {
         let user = user.filter(|_| transport != Transport::Http);
         let Some((user, validity)) = user.zip(user.and_then(User::validity)) else { return };
         self.by_expiry.insert((validity.expires, connection));
@@ -46,7 +41,7 @@ impl Holders {
         self.by_subject.insert((bucket(user.tenant, user.subject()), connection));
     }
 
-    pub(in crate::edge) fn remove(&mut self, connection: ConnectionId, user: Option<&User>) {
+    pub(crate) fn remove(&mut self, connection: ConnectionId, user: Option<&User>) {
         let Some((user, validity)) = user.zip(user.and_then(User::validity)) else { return };
         if self.by_expiry.remove(&(validity.expires, connection)) {
             self.by_issue.remove(&(user.tenant, validity.issued, connection));
@@ -55,37 +50,57 @@ impl Holders {
     }
 
     /// When the next token expires. It follows the wall clock, also if that is stepped.
-    pub(in crate::edge) fn deadline(&self, now: Now) -> Option<Instant> {
+    pub(crate) fn deadline(&self, now: Now) -> Option<Instant> {
         let (expires, _) = self.by_expiry.first()?;
         Some(now.mono.after(Duration::from_millis(*expires).saturating_sub(Duration::from_nanos(now.wall.0))))
+    }
+
+    /// A connection whose token has expired.
+    pub(crate) fn expired(&self, env: &Env) -> Option<ConnectionId> {
+        self.by_expiry.first().filter(|(expires, _)| *expires <= env.unix_ms()).map(|(_, id)| *id)
+    }
+
+    /// The connections with a token of a user, or of a whole tenant, that was issued before a time.
+    pub(crate) fn issued_before<'a>(
+        &self,
+        (tenant, user, before): (TenantId, Option<&str>, u64),
+        user_of: impl Fn(&ConnectionId) -> Option<&'a User>,
+    ) -> Vec<ConnectionId> {
+        let Some(name) = user else {
+            let earlier = self.by_issue.range((tenant, 0, FIRST)..(tenant, before, FIRST));
+            return earlier.map(|(.., id)| *id).collect();
+        };
+        let is_revoked = |user: &User| {
+            (user.tenant, user.subject()) == (tenant, name)
+                && user.validity().is_some_and(|validity| validity.issued < before)
+        };
+        let key = bucket(tenant, name);
+        let held = self.by_subject.range((key, FIRST)..=(key, LAST)).map(|(_, id)| *id);
+        held.filter(|id| user_of(id).is_some_and(is_revoked)).collect()
     }
 }
 
 /// For tenants and users, the time before which their tokens are void, in Unix milliseconds.
 #[derive(Debug, Default)]
-pub(in crate::edge) struct Revocations {
+pub(crate) struct Revocations {
     tenants: BTreeMap<TenantId, u64>,
     users: BTreeMap<(TenantId, Box<str>), u64>,
     prune_at: usize,
 }
 
 impl Revocations {
-    pub(super) fn check(&self, tenant: TenantId, subject: &str, validity: Validity) -> Result<(), Refusal> {
+    pub(crate) fn check(&self, tenant: TenantId, subject: &str, validity: Validity) -> Result<(), Refusal> {
         let before = self.tenants.get(&tenant).max(self.users.get(&(tenant, subject.into())));
-        match before {
-            Some(before) if validity.issued < *before && validity.states_issue => {
-                Err(ErrorCode::TokenRevoked.into())
-            }
-            Some(before) if validity.issued < *before => Err(Refusal::because(
-                ErrorCode::TokenRevoked,
-                "the token has no `iat`, so it may have been issued before a revocation",
-            )),
-            _ => Ok(()),
+        let cause = "the token has no `iat`, so it may have been issued before a revocation";
+        match before.filter(|before| validity.issued < **before) {
+            Some(_) if validity.states_issue => Err(ErrorCode::TokenRevoked.into()),
+            Some(_) => Err(Refusal::because(ErrorCode::TokenRevoked, cause)),
+            None => Ok(()),
         }
     }
 
     /// Returns whether the time is later than the known one.
-    fn note(&mut self, tenant: TenantId, user: Option<&str>, before: u64, now: u64) -> bool {
+    pub(super) fn note(&mut self, tenant: TenantId, user: Option<&str>, before: u64, now: u64) -> bool {
         if self.users.len() >= self.prune_at {
             // Every token from before such a revocation has expired.
             let horizon = TOKEN_LIFETIME_MAX + Duration::from_secs(60);
@@ -101,54 +116,5 @@ impl Revocations {
         let is_ahead = Duration::from_millis(known.saturating_sub(now)) > AHEAD_MAX;
         *known = before.max(if is_ahead { now } else { *known });
         is_later
-    }
-}
-
-impl Edge {
-    /// Closes the connections whose token has expired.
-    pub(in crate::edge) fn expire_tokens(&mut self, effects: &mut EdgeEffects) {
-        while let Some(&(expires, connection)) = self.auth.holders.by_expiry.first()
-            && expires <= self.unix_ms()
-        {
-            self.send_error(connection, 0, ErrorCode::TokenExpired, effects);
-            self.close(connection, CloseCode::TOKEN_EXPIRED, effects);
-        }
-    }
-
-    /// Voids the signed tokens of a user, or of a whole tenant, that were issued before a time. Their connections
-    /// are closed at once. It is idempotent, and visits only the user's connections or those that it closes.
-    ///
-    /// An `iat` in whole seconds counts as the start of its second. A token without `iat` counts as issued at the
-    /// earliest time that its `exp` and the maximum lifetime allow.
-    pub(in crate::edge) fn note_revocation(
-        &mut self,
-        tenant: TenantId,
-        user: Option<&str>,
-        before_unix_ms: u64,
-        effects: &mut EdgeEffects,
-    ) {
-        if !self.auth.revocations.note(tenant, user, before_unix_ms, self.unix_ms()) {
-            return;
-        }
-        let holders = &self.auth.holders;
-        let revoked: Vec<ConnectionId> = match user {
-            Some(name) => {
-                let is_revoked = |user: &User| {
-                    (user.tenant, user.subject()) == (tenant, name)
-                        && user.validity().is_some_and(|validity| validity.issued < before_unix_ms)
-                };
-                let key = bucket(tenant, name);
-                let held = holders.by_subject.range((key, FIRST)..=(key, LAST)).map(|(_, id)| *id);
-                held.filter(|id| self.connections[id].user.as_ref().is_some_and(is_revoked)).collect()
-            }
-            None => {
-                let earlier = holders.by_issue.range((tenant, 0, FIRST)..(tenant, before_unix_ms, FIRST));
-                earlier.map(|(.., id)| *id).collect()
-            }
-        };
-        for connection in revoked {
-            self.send_error(connection, 0, ErrorCode::TokenRevoked, effects);
-            self.close(connection, CloseCode::TOKEN_REVOKED, effects);
-        }
     }
 }

@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::Webhook;
-use crate::edge::text;
+use crate::edge::codec::documents;
 use crate::types::{Instant, ShardId};
 use crate::wire::chat::{KIND_MESSAGE, MessageEvent};
 
@@ -24,8 +24,8 @@ const QUEUED_MAX: usize = 4 << 20;
 /// How long a list of offline members is used for the messages that were queued before it was read.
 const OFFLINE_LIFETIME: Duration = Duration::from_secs(1);
 
-#[derive(Debug)]
-pub(super) struct Backlog {
+#[derive(Debug, Default)]
+pub(crate) struct Backlog {
     rooms: BTreeMap<Arc<str>, Room>,
     /// Rooms that wait for their turn, and rooms that wait for a time.
     ready: VecDeque<Arc<str>>,
@@ -48,7 +48,7 @@ pub(super) struct Backlog {
 
 /// The search for rooms with entries that the feed has not shown.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Scan {
+pub(crate) struct Scan {
     pub(super) since: u64,
     pub(super) next_slot: u32,
     pub(super) floor: u64,
@@ -56,7 +56,7 @@ pub(super) struct Scan {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Room {
+pub(crate) struct Room {
     pub(super) queue: VecDeque<Entry>,
     /// Entries from this time on are not queued yet.
     pub(super) next_time: u64,
@@ -69,7 +69,7 @@ pub(super) struct Room {
 }
 
 #[derive(Debug)]
-pub(super) struct Entry {
+pub(crate) struct Entry {
     pub(super) time: u64,
     pub(super) seq: u64,
     pub(super) place: (u64, u32),
@@ -80,7 +80,7 @@ pub(super) struct Entry {
 
 /// The members who are not in a room, each with their read marker.
 #[derive(Debug, Default)]
-pub(super) struct Offline {
+pub(crate) struct Offline {
     pub(super) members: Vec<(Arc<str>, u64)>,
     pub(super) is_truncated: bool,
     /// It was read after the entries before this time were committed.
@@ -92,7 +92,7 @@ pub(super) struct Offline {
 
 /// What an active room does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(crate) enum Task {
     ReadPage { since: u64, floor: u64 },
     ReadOffline,
     Deliver,
@@ -109,39 +109,20 @@ impl Room {
         if config.events.get(usize::from(entry.kind).wrapping_sub(1)) != Some(&true) {
             return 0;
         }
-        let mut json = Vec::new();
         // A page also has the number of replies so far, which is not part of the event.
         let thread = crate::wire::chat::Thread { seq: entry.thread.seq, ..Default::default() };
-        text::event(&mut json, shard, &MessageEvent { thread, ..*entry });
+        let json = documents::event(shard, &MessageEvent { thread, ..*entry });
         let (MessageEvent { time, seq, kind, .. }, bytes) = (*entry, json.len());
-        self.queue.push_back(Entry {
-            time,
-            seq,
-            place: (entry.op, entry.index),
-            kind,
-            author: entry.author.into(),
-            json,
-        });
+        let (place, author) = ((entry.op, entry.index), entry.author.into());
+        self.queue.push_back(Entry { time, seq, place, kind, author, json });
         bytes
     }
 }
 
 impl Backlog {
     pub(super) fn new(cursor: u64, op: u64) -> Self {
-        Self {
-            rooms: BTreeMap::new(),
-            ready: VecDeque::new(),
-            sleeping: BTreeSet::new(),
-            active: 0,
-            queued_bytes: 0,
-            scan: Some(Scan { since: cursor, next_slot: 0, floor: op, is_reading: false }),
-            start: (cursor, op),
-            seen: None,
-            delivered: cursor.saturating_add(1),
-            oldest: None,
-            failures: 0,
-            paused_until: None,
-        }
+        let scan = Some(Scan { since: cursor, next_slot: 0, floor: op, is_reading: false });
+        Self { scan, start: (cursor, op), delivered: cursor.saturating_add(1), ..Self::default() }
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
@@ -226,7 +207,7 @@ impl Backlog {
     }
 
     /// The next room to become active, and its step. `has_members` is false while no room has any.
-    pub(super) fn next(&mut self, now: Instant, has_members: bool) -> Option<(Arc<str>, Step)> {
+    pub(super) fn next(&mut self, now: Instant, has_members: bool) -> Option<(Arc<str>, Task)> {
         while self.sleeping.first().is_some_and(|(at, _)| *at <= now) {
             self.ready.extend(self.sleeping.pop_first().map(|(_, name)| name));
         }
@@ -238,21 +219,21 @@ impl Backlog {
                     room.is_scheduled = false;
                     continue;
                 }
-                (None, Some(floor), _) => Step::ReadPage { since: room.next_time, floor },
-                (Some(entry), ..) if entry.kind != KIND_MESSAGE || !has_members => Step::Deliver,
+                (None, Some(floor), _) => Task::ReadPage { since: room.next_time, floor },
+                (Some(entry), ..) if entry.kind != KIND_MESSAGE || !has_members => Task::Deliver,
                 (Some(entry), _, Some(list)) => {
                     let is_covered = entry.time < list.covers;
                     if is_covered && now < list.next_read.max(list.read_at.after(OFFLINE_LIFETIME)) {
-                        Step::Deliver
+                        Task::Deliver
                     } else if now < list.next_read {
                         let at = list.next_read;
                         self.sleeping.insert((at, name));
                         continue;
                     } else {
-                        Step::ReadOffline
+                        Task::ReadOffline
                     }
                 }
-                (Some(_), _, None) => Step::ReadOffline,
+                (Some(_), _, None) => Task::ReadOffline,
             };
             self.active += 1;
             return Some((name, step));

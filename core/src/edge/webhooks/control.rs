@@ -11,19 +11,16 @@ use core::time::Duration;
 use rand_chacha::rand_core::Rng as _;
 
 use super::backlog::Backlog;
-use super::{Answer, Hook, Reading, Webhook};
-use crate::edge::reads::{Asking, Purpose, Question};
-use crate::edge::session::NOBODY;
-use crate::edge::{Edge, JSON, managed};
+use super::{Hook, Sender, Webhook};
+use crate::edge::codec::documents;
+use crate::edge::upstream::{Answer, NOBODY, NewRead, Purpose, Question, WebhookRead};
 use crate::errors::ErrorCode;
-use crate::io::EdgeEffects;
 use crate::shard::map::SYSTEM;
 use crate::types::{EdgeId, Instant, Now};
-use crate::wire::chat::{Command, Key, MessageEvent, Publish, Query};
+use crate::wire::chat::{Command, JSON, Key, MessageEvent, Publish, Query};
 use crate::wire::filter::FilterKey;
 use crate::wire::rooms::{
-    Action, Asker, Change, Context, KIND_ROOM, MemberList, RoomCommand, RoomInfo, RoomKind, RoomQuery,
-    Settings,
+    Action, Change, Context, KIND_ROOM, MemberList, RoomCommand, RoomInfo, RoomKind, RoomQuery, Settings,
 };
 
 /// The interval of the election, and the shortest between two writes of the cursor.
@@ -37,7 +34,7 @@ const RETAINED_BYTES: u64 = 4096;
 const CANDIDATE: &str = "edge-";
 
 #[derive(Debug)]
-pub(super) struct Control {
+pub(crate) struct Control {
     room: String,
     /// This edge's name in the room. Names sort by the time of their start.
     candidate: String,
@@ -85,11 +82,11 @@ fn cursor_in(json: &[u8]) -> Option<u64> {
     core::str::from_utf8(json).ok()?.split_once("\"cursor\":\"")?.1.split('"').next()?.parse().ok()
 }
 
-impl Edge {
+impl Sender<'_> {
     /// Stores the cursor if it has moved, and asks who the candidates are.
-    pub(super) fn tick_control(&mut self, hook: u32, effects: &mut EdgeEffects) {
-        let (now, has_rooms) = (self.now.mono, self.has_rooms());
-        let Some(Hook { control, backlog, .. }) = self.shard.webhooks.hooks.get_mut(&hook) else { return };
+    pub(super) fn tick_control(&mut self, hook: u32) {
+        let (now, has_rooms) = (self.env.now.mono, self.upstream.support.has_rooms());
+        let Some(Hook { control, backlog, .. }) = self.webhooks.hooks.get_mut(&hook) else { return };
         if control.tick_at > now {
             return;
         }
@@ -102,42 +99,34 @@ impl Edge {
             self.store_cursor(hook, cursor, false);
         }
         if !is_reading {
-            self.read_control(hook, Reading::Candidates, effects);
+            self.read_control(hook, WebhookRead::Candidates);
         }
     }
 
-    fn read_control(&mut self, hook: u32, reading: Reading, effects: &mut EdgeEffects) {
-        let (tenant, room) = (SYSTEM, &self.shard.webhooks.hooks[&hook].control.room.clone());
-        let question = match reading {
-            Reading::Cursor => Question::Rooms(RoomQuery::Info { tenant, room }),
+    fn read_control(&mut self, hook: u32, read: WebhookRead) {
+        let (tenant, room) = (SYSTEM, &self.webhooks.hooks[&hook].control.room.clone());
+        let question = match read {
+            WebhookRead::Cursor => Question::Rooms(RoomQuery::Info { tenant, room }),
             _ => Question::Chat(Query::Presence { tenant, room }),
         };
-        let is_reading = self.read_for_webhook((hook, reading), question, 0, effects);
-        self.shard.webhooks.hooks.get_mut(&hook).expect("indexed").control.is_reading = is_reading;
+        let is_reading = self.read(hook, read, question, 0);
+        self.webhooks.hooks.get_mut(&hook).expect("indexed").control.is_reading = is_reading;
     }
 
     /// Starts a read that includes `floor` and all that the feed has delivered. Returns false if it cannot.
-    pub(super) fn read_for_webhook(
-        &mut self,
-        (hook, reading): (u32, Reading),
-        question: Question<'_>,
-        floor: u64,
-        effects: &mut EdgeEffects,
-    ) -> bool {
-        let (asking, floor) = (
-            Asking { asker: Some(Asker::TRUSTED), ..question.into() },
-            floor.max(self.shard.feed.last_seen()),
-        );
-        self.ask(None, Purpose::Webhook { hook, reading }, asking, (floor, false), effects).is_ok()
+    pub(super) fn read(&mut self, hook: u32, read: WebhookRead, question: Question<'_>, floor: u64) -> bool {
+        let floor = floor.max(self.upstream.feed.last_seen());
+        let read = NewRead::new(Purpose::Webhook(hook, read), question, floor);
+        self.upstream.ask(self.env, read.trusted()).is_ok()
     }
 
-    pub(super) fn on_candidates(&mut self, hook: u32, answer: Answer<'_>, effects: &mut EdgeEffects) {
-        let now = self.now.mono;
-        let Some(Hook { control, backlog, .. }) = self.shard.webhooks.hooks.get_mut(&hook) else { return };
+    pub(super) fn on_candidates(&mut self, hook: u32, answer: Option<Answer<'_>>) {
+        let now = self.env.now.mono;
+        let Some(Hook { control, backlog, .. }) = self.webhooks.hooks.get_mut(&hook) else { return };
         control.is_reading = false;
         // Without an answer, another edge has probably taken over.
-        let Some((head, _, mut reader)) = answer else { return self.stop_sending(hook) };
-        let names = core::iter::from_fn(|| reader.short_str().ok());
+        let Some(Answer { head, mut items, .. }) = answer else { return self.stop_sending(hook) };
+        let names = core::iter::from_fn(|| items.short_str().ok());
         let mut names = names.filter(|name| name.starts_with(CANDIDATE)).peekable();
         let (is_vacant, rank) = (names.peek().is_none(), names.position(|name| name == control.candidate));
         control.vacant_since = is_vacant.then(|| control.vacant_since.unwrap_or(now));
@@ -161,52 +150,48 @@ impl Edge {
         if rank != Some(0) && !is_needed {
             self.stop_sending(hook);
         } else if !is_sender {
-            self.read_control(hook, Reading::Cursor, effects);
+            self.read_control(hook, WebhookRead::Cursor);
         }
     }
 
-    pub(super) fn on_cursor(&mut self, hook: u32, answer: Answer<'_>) {
-        let Some(Hook { config, control, backlog, .. }) = self.shard.webhooks.hooks.get_mut(&hook) else {
-            return;
-        };
+    pub(super) fn on_cursor(&mut self, hook: u32, answer: Option<Answer<'_>>) {
+        let Some(Hook { config, control, backlog, .. }) = self.webhooks.hooks.get_mut(&hook) else { return };
         control.is_reading = false;
-        let Some((_, commit, mut reader)) = answer.filter(|_| !control.is_retired) else { return };
+        let Some(Answer { commit, mut items, .. }) = answer.filter(|_| !control.is_retired) else { return };
         // The first scan covers what the feed has passed, and the feed must have all that follows.
-        if [config.tenant, SYSTEM]
-            .map(|tenant| self.shard.interest.want(FilterKey::tenant(tenant)))
-            .contains(&None)
-        {
-            return control.tick_soon(self.now.mono);
+        let keys = [config.tenant, SYSTEM].map(FilterKey::tenant);
+        if keys.map(|key| self.upstream.interest.want(key)).contains(&None) {
+            return control.tick_soon(self.env.now.mono);
         }
-        let Ok(info) = RoomInfo::decode(&mut reader) else { return };
+        let Ok(info) = RoomInfo::decode(&mut items) else { return };
         let cursor = cursor_in(info.settings.meta.unwrap_or_default().as_bytes()).unwrap_or(control.began);
         (*backlog, control.stored) = (Some(Backlog::new(cursor, commit)), None);
     }
 
     fn forget_webhook(&mut self, hook: u32) {
-        let Control { room, candidate, .. } = &self.shard.webhooks.hooks[&hook].control;
+        let Control { room, candidate, .. } = &self.webhooks.hooks[&hook].control;
         let leave = Command::Leave { tenant: SYSTEM, room, user: candidate }.into();
-        if self.shard.session.push(&leave, NOBODY, self.now.mono, &self.shard.pool) {
-            self.shard.webhooks.hooks.remove(&hook);
+        if self.upstream.submit(self.env, &leave, NOBODY) {
+            self.webhooks.hooks.remove(&hook);
         }
     }
 
     /// Like all writes here, it is repeated until a read or the feed shows its effect.
     fn report_candidate(&mut self, hook: u32, enters: bool) {
-        let Control { room, candidate: user, .. } = &self.shard.webhooks.hooks[&hook].control;
+        let Control { room, candidate: user, .. } = &self.webhooks.hooks[&hook].control;
         let tenant = SYSTEM;
         let command = if enters {
             Command::Enter { tenant, room, user }
         } else {
             Command::Leave { tenant, room, user }
         };
-        if !self.shard.session.is_backlogged() {
-            self.shard.session.push(&command.into(), NOBODY, self.now.mono, &self.shard.pool);
+        if !self.upstream.session.is_backlogged() {
+            self.upstream.submit(self.env, &command.into(), NOBODY);
         }
     }
 
     fn store_cursor(&mut self, hook: u32, cursor: u64, creates: bool) {
-        let Control { room, candidate: user, .. } = &self.shard.webhooks.hooks[&hook].control;
+        let Control { room, candidate: user, .. } = &self.webhooks.hooks[&hook].control;
         let meta = format!("{{\"cursor\":\"{cursor}\"}}");
         let settings = Settings { meta: Some(&meta), ..Settings::default() };
         let change = if creates {
@@ -216,24 +201,15 @@ impl Edge {
             Change::Update(settings)
         };
         // An opaque key does not depend on this edge's clock.
-        let (key, body) = (Key::opaque(&format!("{}", self.random.next_u64())), &managed::body_of(&change));
+        let (key, body) =
+            (Key::opaque(&format!("{}", self.env.random.next_u64())), &documents::change_body(&change));
         let (tenant, kind, content_type) = (SYSTEM, KIND_ROOM, JSON);
-        let entry = Publish {
-            tenant,
-            room,
-            user,
-            key,
-            kind,
-            parent: 0,
-            expect_seq: None,
-            salt: [0; 16],
-            content_type,
-            body,
-        };
+        let (parent, expect_seq, salt) = (0, None, [0; 16]);
+        let entry = Publish { tenant, room, user, key, kind, parent, expect_seq, salt, content_type, body };
         let context = Context { is_admin: true, ..Context::default() };
         let command = RoomCommand { context, action: Action::Entry(entry, change) };
-        if !self.shard.session.is_backlogged() && self.shard.session.can_hold(&command) {
-            self.shard.session.push(&command, NOBODY, self.now.mono, &self.shard.pool);
+        if !self.upstream.session.is_backlogged() && self.upstream.session.can_hold(&command) {
+            self.upstream.submit(self.env, &command, NOBODY);
         }
     }
 }

@@ -22,11 +22,10 @@ use core::time::Duration;
 
 use self::backlog::Backlog;
 use self::control::Control;
-use super::Edge;
-use crate::io::EdgeEffects;
-use crate::types::{Instant, TenantId};
-use crate::wire::chat::{AnswerHead, MessageEvent};
-use crate::wire::codec::Reader;
+use super::env::Env;
+use super::upstream::{Answer, Upstream, WebhookRead};
+use crate::types::{Instant, Now, ShardId, TenantId};
+use crate::wire::chat::MessageEvent;
 
 /// The type of the event for each kind of entry, from kind 1 on.
 pub const WEBHOOK_EVENTS: [&str; 6] = [
@@ -58,7 +57,8 @@ impl Webhook {
     }
 }
 
-/// One attempt to deliver an event. The IO layer must report its end with [`Edge::delivery_ended`].
+/// One attempt to deliver an event. The IO layer must report its end with
+/// [`Edge::delivery_ended`](super::Edge::delivery_ended).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Delivery {
@@ -77,11 +77,10 @@ pub struct Delivery {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeliveryOutcome {
+    /// The receiver has taken the event.
     Accepted,
     /// It is tried again after a backoff, and not before the time that the receiver has asked for.
-    Failed {
-        retry_after: Option<Duration>,
-    },
+    Failed { retry_after: Option<Duration> },
 }
 
 /// A webhook's state on one edge, for metrics.
@@ -97,7 +96,7 @@ pub struct WebhookStatus<'a> {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Webhooks {
+pub(crate) struct Webhooks {
     configured: Vec<Webhook>,
     offered: VecDeque<Delivery>,
     tickets: u64,
@@ -105,7 +104,7 @@ pub(super) struct Webhooks {
 
 /// The webhooks of the tenants on one shard. Each shard elects its own sender, and has its own cursor.
 #[derive(Debug, Default)]
-pub(super) struct ShardWebhooks {
+pub(crate) struct ShardWebhooks {
     /// By a number that is never reused.
     hooks: BTreeMap<u32, Hook>,
     added: u32,
@@ -124,30 +123,28 @@ struct Hook {
     failed: u64,
 }
 
-/// The answer to a read with its replica's commit number, or `None` if no replica has answered.
-pub(super) type Answer<'a> = Option<(&'a AnswerHead, u64, Reader<'a>)>;
-
-/// What a webhook reads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Reading {
-    Candidates,
-    Cursor,
-    ChangedRooms,
-    Page,
-    Offline,
-}
-
 impl ShardWebhooks {
-    pub(super) fn has_hooks(&self) -> bool {
+    fn backlog(&mut self, hook: u32) -> Option<&mut Backlog> {
+        self.hooks.get_mut(&hook)?.backlog.as_mut()
+    }
+
+    pub(crate) fn has_hooks(&self) -> bool {
         !self.hooks.is_empty()
     }
 
+    /// Notes the end of an attempt, if it is this shard's. Returns whether it is.
+    pub(crate) fn end_delivery(&mut self, ticket: u64, outcome: DeliveryOutcome) -> bool {
+        let is_known = self.in_flight.contains_key(&ticket);
+        self.ended.extend(is_known.then_some((ticket, outcome)));
+        is_known
+    }
+
     /// The tenants whose entries this edge sends.
-    pub(super) fn sending_tenants(&self) -> impl Iterator<Item = TenantId> {
+    pub(crate) fn sending_tenants(&self) -> impl Iterator<Item = TenantId> {
         self.hooks.values().filter(|hook| hook.backlog.is_some()).map(|hook| hook.config.tenant)
     }
 
-    pub(super) fn deadline(&self) -> Option<Instant> {
+    pub(crate) fn deadline(&self) -> Option<Instant> {
         let of = |hook: &Hook| {
             hook.backlog.iter().filter_map(Backlog::deadline).fold(hook.control.tick_at, Ord::min)
         };
@@ -155,7 +152,7 @@ impl ShardWebhooks {
     }
 
     /// Takes an entry from the feed.
-    pub(super) fn note(&mut self, entry: &MessageEvent<'_>, shard: crate::types::ShardId) {
+    pub(crate) fn note(&mut self, entry: &MessageEvent<'_>, shard: ShardId) {
         for Hook { config, control, backlog, .. } in self.hooks.values_mut() {
             let Some(backlog) = backlog else { continue };
             control.note(entry);
@@ -164,109 +161,87 @@ impl ShardWebhooks {
     }
 }
 
-impl Edge {
-    /// Replaces the webhooks. One that keeps its tenant and name keeps its state. A new one starts at its stored
-    /// cursor, or now if it has none.
-    pub fn set_webhooks(&mut self, webhooks: &[Webhook]) {
-        self.webhooks.configured = webhooks.into();
-        self.place_webhooks();
+impl Webhooks {
+    pub(crate) fn configure(&mut self, webhooks: &[Webhook]) {
+        self.configured = webhooks.into();
     }
 
-    /// Gives each shard the webhooks of its tenants.
-    pub(super) fn place_webhooks(&mut self) {
-        for at in 0..self.webhooks.configured.len() {
-            self.each_shard_of(self.webhooks.configured[at].tenant, |_| {});
+    pub(crate) fn configured(&self) -> &[Webhook] {
+        &self.configured
+    }
+
+    pub(crate) fn next_delivery(&mut self) -> Option<Delivery> {
+        self.offered.pop_front()
+    }
+}
+
+impl<'a> WebhookStatus<'a> {
+    pub(super) fn of(webhook: &'a Webhook, all: impl Iterator<Item = &'a ShardWebhooks>, now: Now) -> Self {
+        let mut status = Self { webhook, is_sender: false, lag: Duration::ZERO, accepted: 0, failed: 0 };
+        for hook in all.flat_map(|shard| shard.hooks.values()).filter(|hook| hook.config == *webhook) {
+            let oldest = hook.backlog.as_ref().and_then(|backlog| backlog.oldest).unwrap_or(u64::MAX);
+            status.lag = status.lag.max(Duration::from_nanos(now.wall.0.saturating_sub(oldest)));
+            status.is_sender |= hook.backlog.is_some();
+            (status.accepted, status.failed) = (status.accepted + hook.accepted, status.failed + hook.failed);
         }
-        self.each_shard(|edge| {
-            let here = edge
-                .webhooks
-                .configured
-                .iter()
-                .filter(|it| edge.shards_of(it.tenant).contains(&edge.shard.id));
-            edge.set_shard_webhooks(&here.cloned().collect::<Vec<_>>());
-        });
+        status
     }
+}
 
-    fn set_shard_webhooks(&mut self, webhooks: &[Webhook]) {
-        let state = &mut self.shard.webhooks;
+/// The work on one shard's webhooks, with what it borrows for one event.
+pub(crate) struct Sender<'a> {
+    pub(crate) env: &'a mut Env,
+    pub(crate) upstream: &'a mut Upstream,
+    pub(crate) webhooks: &'a mut ShardWebhooks,
+    pub(crate) all: &'a mut Webhooks,
+}
+
+impl Sender<'_> {
+    /// Gives the shard the webhooks of its tenants.
+    pub(crate) fn place(&mut self) {
+        let is_here = |it: &&Webhook| self.env.routing.shards_of(it.tenant).contains(&self.upstream.id);
+        let state = &mut self.webhooks;
         state.hooks.values_mut().for_each(|hook| hook.control.is_retired = true);
-        for config in webhooks {
+        for config in self.all.configured.iter().filter(is_here) {
             let is_same =
                 |hook: &&mut Hook| (hook.config.tenant, &hook.config.name) == (config.tenant, &config.name);
             if let Some(hook) = state.hooks.values_mut().find(is_same) {
                 (hook.config, hook.control.is_retired) = (config.clone(), false);
                 continue;
             }
-            let control = Control::new(config, self.config.edge, self.now);
+            let control = Control::new(config, self.env.config.edge, self.env.now);
             state.added += 1;
-            state.hooks.insert(
-                state.added,
-                Hook { config: config.clone(), control, backlog: None, accepted: 0, failed: 0 },
-            );
+            let hook = Hook { config: config.clone(), control, backlog: None, accepted: 0, failed: 0 };
+            state.hooks.insert(state.added, hook);
         }
         let retired =
             state.hooks.iter().filter(|(_, hook)| hook.control.is_retired).map(|(number, _)| *number);
         retired.collect::<Vec<u32>>().into_iter().for_each(|hook| self.stop_sending(hook));
     }
 
-    /// The next delivery to attempt. Call it after each turn, until it returns `None`.
-    pub fn next_delivery(&mut self) -> Option<Delivery> {
-        self.webhooks.offered.pop_front()
-    }
-
-    /// Reports the end of an attempt. It takes effect in the next turn.
-    pub fn delivery_ended(&mut self, ticket: u64, outcome: DeliveryOutcome) {
-        let shard = self
-            .upstreams()
-            .find(|shard| shard.webhooks.in_flight.contains_key(&ticket))
-            .map(|shard| shard.id);
-        shard
-            .into_iter()
-            .for_each(|id| self.on_shard(id, |edge| edge.shard.webhooks.ended.push((ticket, outcome))));
-    }
-
-    /// The state of each webhook, over all shards of its tenant.
-    pub fn webhook_status(&self) -> impl Iterator<Item = WebhookStatus<'_>> {
-        self.webhooks.configured.iter().map(|webhook| {
-            let hooks = self.upstreams().flat_map(|shard| shard.webhooks.hooks.values());
-            let mut status =
-                WebhookStatus { webhook, is_sender: false, lag: Duration::ZERO, accepted: 0, failed: 0 };
-            for hook in hooks.filter(|hook| hook.config == *webhook) {
-                let oldest = hook.backlog.as_ref().and_then(|backlog| backlog.oldest);
-                status.lag = status
-                    .lag
-                    .max(Duration::from_nanos(oldest.map_or(0, |time| self.now.wall.0.saturating_sub(time))));
-                status.is_sender |= hook.backlog.is_some();
-                (status.accepted, status.failed) =
-                    (status.accepted + hook.accepted, status.failed + hook.failed);
-            }
-            status
-        })
-    }
-
     /// Does all that is due.
-    pub(super) fn run_webhooks(&mut self, effects: &mut EdgeEffects) {
+    pub(crate) fn run(&mut self) {
         self.end_deliveries();
         let mut next = 0;
-        while let Some((&hook, _)) = self.shard.webhooks.hooks.range(next..).next() {
-            self.tick_control(hook, effects);
-            self.work_backlog(hook, effects);
+        while let Some((&hook, _)) = self.webhooks.hooks.range(next..).next() {
+            self.tick_control(hook);
+            self.work_backlog(hook);
             next = hook + 1;
         }
     }
 
-    pub(super) fn on_webhook_answer(
+    pub(crate) fn on_answer(
         &mut self,
-        (hook, reading): (u32, Reading),
+        hook: u32,
+        read: WebhookRead,
         query: &[u8],
-        answer: Answer<'_>,
-        effects: &mut EdgeEffects,
+        answer: Option<Answer<'_>>,
     ) {
-        match reading {
-            Reading::Candidates => self.on_candidates(hook, answer, effects),
-            Reading::Cursor => self.on_cursor(hook, answer),
-            Reading::ChangedRooms => self.on_changed_rooms(hook, answer),
-            Reading::Page | Reading::Offline => self.on_room_answer(hook, query, answer),
+        match read {
+            WebhookRead::Candidates => self.on_candidates(hook, answer),
+            WebhookRead::Cursor => self.on_cursor(hook, answer),
+            WebhookRead::ChangedRooms => self.on_changed_rooms(hook, answer),
+            WebhookRead::Page | WebhookRead::Offline => self.on_room_answer(hook, query, answer),
         }
     }
 }

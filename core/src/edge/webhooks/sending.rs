@@ -2,20 +2,18 @@
 
 use alloc::format;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::time::Duration;
 
 use rand_chacha::rand_core::Rng as _;
 
-use super::backlog::{CONCURRENCY, Offline, Step};
-use super::{Answer, Delivery, DeliveryOutcome, Hook, Reading, WEBHOOK_EVENTS};
-use crate::edge::Edge;
-use crate::edge::reads::{Purpose, Question};
-use crate::edge::recovery::cluster_at;
-use crate::edge::text::{self, member};
+use super::backlog::{CONCURRENCY, Offline, Task};
+use super::{Delivery, DeliveryOutcome, Hook, Sender, WEBHOOK_EVENTS};
+use crate::edge::codec::documents;
+use crate::edge::upstream::{Answer, Purpose, Question, WebhookRead};
 use crate::errors::ErrorCode;
-use crate::io::EdgeEffects;
-use crate::wire::chat::{KIND_MESSAGE, Query, RoomEvent};
+use crate::shard::lineage::Lineage;
+use crate::types::{ClusterId, ShardId};
+use crate::wire::chat::{KIND_MESSAGE, Query};
 use crate::wire::page::{PageQuery, Span};
 use crate::wire::rooms::{Asker, MemberItem, RoomQuery};
 
@@ -30,35 +28,29 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
 /// The pause after a read has failed, and that of the whole webhook while all its attempts fail.
 const PAUSE: Duration = Duration::from_millis(100);
 
-impl Edge {
+impl Sender<'_> {
     /// Drops the backlog, if there is one. Attempts in flight end without effect.
     pub(super) fn stop_sending(&mut self, hook: u32) {
-        if self.shard.webhooks.hooks.get_mut(&hook).and_then(|hook| hook.backlog.take()).is_some() {
-            self.forget_webhook_reads(hook, &[Reading::ChangedRooms, Reading::Page, Reading::Offline]);
-            self.shard.webhooks.in_flight.retain(|_, (of, _)| *of != hook);
+        if self.webhooks.hooks.get_mut(&hook).and_then(|hook| hook.backlog.take()).is_some() {
+            let reads = [WebhookRead::ChangedRooms, WebhookRead::Page, WebhookRead::Offline];
+            self.upstream.reads.forget(|_, it| reads.iter().any(|&read| it == Purpose::Webhook(hook, read)));
+            self.webhooks.in_flight.retain(|_, (of, _)| *of != hook);
         }
     }
 
-    fn forget_webhook_reads(&mut self, hook: u32, readings: &[Reading]) {
-        self.shard.reads.forget(|_, purpose| {
-            readings.iter().any(|&reading| purpose == Purpose::Webhook { hook, reading })
-        });
-    }
-
     /// Makes the senders search for the entries that the feed has skipped.
-    pub(in crate::edge) fn rescan_webhooks(&mut self) {
-        let backlogs = self.shard.webhooks.hooks.values_mut().filter_map(|hook| hook.backlog.as_mut());
-        backlogs.for_each(|backlog| backlog.skipped(self.shard.feed.cursor));
-        self.shard
+    pub(crate) fn rescan(&mut self) {
+        let backlogs = self.webhooks.hooks.values_mut().filter_map(|hook| hook.backlog.as_mut());
+        backlogs.for_each(|backlog| backlog.skipped(self.upstream.feed.cursor()));
+        self.upstream
             .reads
-            .forget(|_, purpose| matches!(purpose, Purpose::Webhook { reading: Reading::ChangedRooms, .. }));
+            .forget(|_, purpose| matches!(purpose, Purpose::Webhook(_, WebhookRead::ChangedRooms)));
     }
 
     /// Starts the next read of the scan, and the steps of as many rooms as may be active.
-    pub(super) fn work_backlog(&mut self, hook: u32, effects: &mut EdgeEffects) {
-        let (now, has_members) = (self.now.mono, self.has_members());
-        while let Some(Hook { config, backlog: Some(backlog), .. }) = self.shard.webhooks.hooks.get_mut(&hook)
-        {
+    pub(super) fn work_backlog(&mut self, hook: u32) {
+        let (now, has_members) = (self.env.now.mono, self.upstream.support.has_members());
+        while let Some(Hook { config, backlog: Some(backlog), .. }) = self.webhooks.hooks.get_mut(&hook) {
             backlog.paused_until.take_if(|until| *until <= now);
             if backlog.paused_until.is_some() {
                 return;
@@ -68,40 +60,32 @@ impl Edge {
                 scan.is_reading = true;
                 let (query, floor) =
                     (RoomQuery::Changed { tenant, since: scan.since, from: scan.next_slot }, scan.floor);
-                if !self.read_for_webhook(
-                    (hook, Reading::ChangedRooms),
-                    Question::Rooms(query),
-                    floor,
-                    effects,
-                ) {
+                if !self.read(hook, WebhookRead::ChangedRooms, Question::Rooms(query), floor) {
                     self.on_changed_rooms(hook, None);
                 }
                 continue;
             }
             let Some((name, step)) = backlog.next(now, has_members) else { return };
             let room = &*name;
-            let (reading, question, floor) = match step {
-                Step::Deliver => {
+            let (read, question, floor) = match step {
+                Task::Deliver => {
                     self.offer(hook, name);
                     continue;
                 }
-                Step::ReadPage { since, floor } => {
+                Task::ReadPage { since, floor } => {
                     let span = Span::Since { since, until: None };
                     let query = Query::Page(PageQuery { tenant, room, thread: 0, span, limit: PAGE });
-                    (Reading::Page, Question::Chat(query), floor)
+                    (WebhookRead::Page, Question::Chat(query), floor)
                 }
-                Step::ReadOffline => {
+                Task::ReadOffline => {
                     let state = backlog.room(room);
                     let floor = state.queue.back().map_or(0, |entry| entry.place.0);
-                    (
-                        Reading::Offline,
-                        Question::Rooms(RoomQuery::Offline { tenant, room, limit: OFFLINE_MAX }),
-                        floor,
-                    )
+                    let query = RoomQuery::Offline { tenant, room, limit: OFFLINE_MAX };
+                    (WebhookRead::Offline, Question::Rooms(query), floor)
                 }
             };
-            if !self.read_for_webhook((hook, reading), question, floor, effects) {
-                let backlog = self.shard.webhooks.hooks.get_mut(&hook).and_then(|hook| hook.backlog.as_mut());
+            if !self.read(hook, read, question, floor) {
+                let backlog = self.webhooks.backlog(hook);
                 let backlog = backlog.expect("a failed read changes nothing");
                 backlog.retry_at(name, now);
                 backlog.paused_until = Some(now.after(PAUSE));
@@ -109,29 +93,25 @@ impl Edge {
         }
     }
 
-    pub(super) fn on_changed_rooms(&mut self, hook: u32, answer: Answer<'_>) {
-        let Some(backlog) = self.shard.webhooks.hooks.get_mut(&hook).and_then(|hook| hook.backlog.as_mut())
-        else {
-            return;
-        };
+    pub(super) fn on_changed_rooms(&mut self, hook: u32, answer: Option<Answer<'_>>) {
+        let Some(backlog) = self.webhooks.backlog(hook) else { return };
         let Some(scan) = &mut backlog.scan else { return };
         scan.is_reading = false;
-        let Some((head, commit, mut reader)) = answer.filter(|(head, ..)| head.error.is_none()) else {
-            backlog.paused_until = Some(self.now.mono.after(PAUSE));
+        let Some(Answer { head, commit, mut items }) = answer.filter(|it| it.head.error.is_none()) else {
+            backlog.paused_until = Some(self.env.now.mono.after(PAUSE));
             return;
         };
         scan.next_slot = head.thread[0] as u32;
-        while let Ok(name) = reader.short_str() {
+        while let Ok(name) = items.short_str() {
             backlog.found(name, commit);
         }
         backlog.scan.take_if(|_| !head.more);
     }
 
     /// Handles a room's page, or its offline members.
-    pub(super) fn on_room_answer(&mut self, hook: u32, query: &[u8], answer: Answer<'_>) {
-        let (now, query) = (self.now.mono, Asker::split(query).1);
-        let Some(Hook { config, backlog: Some(backlog), .. }) = self.shard.webhooks.hooks.get_mut(&hook)
-        else {
+    pub(super) fn on_room_answer(&mut self, hook: u32, query: &[u8], answer: Option<Answer<'_>>) {
+        let (now, query) = (self.env.now.mono, Asker::split(query).1);
+        let Some(Hook { config, backlog: Some(backlog), .. }) = self.webhooks.hooks.get_mut(&hook) else {
             return;
         };
         let (name, is_page) = match (Query::decode(query), RoomQuery::decode(query)) {
@@ -140,19 +120,15 @@ impl Edge {
             _ => unreachable!("this edge encoded it"),
         };
         // A deleted room has neither entries nor members.
-        let answer = answer.filter(|(head, ..)| matches!(head.error, None | Some(ErrorCode::RoomUnknown)));
-        let Some((head, commit, mut reader)) = answer else {
-            return backlog.retry_at(name.into(), now.after(PAUSE));
-        };
+        let answer = answer.filter(|it| matches!(it.head.error, None | Some(ErrorCode::RoomUnknown)));
+        let Some(mut answer) = answer else { return backlog.retry_at(name.into(), now.after(PAUSE)) };
+        let Answer { head, commit, .. } = answer;
         if is_page {
-            let entries = core::iter::from_fn(|| match RoomEvent::decode(&mut reader) {
-                Ok(RoomEvent::Message(entry)) => Some(entry),
-                _ => None,
-            });
-            backlog.add_page(name, entries, (!head.more).then_some(commit), (config, self.shard.id));
+            let entries = answer.entries();
+            backlog.add_page(name, entries, (!head.more).then_some(commit), (config, self.upstream.id));
         } else {
             let (room, members) =
-                (backlog.room(name), core::iter::from_fn(|| MemberItem::decode(&mut reader).ok()));
+                (backlog.room(name), core::iter::from_fn(|| MemberItem::decode(&mut answer.items).ok()));
             let included = room.queue.iter().take_while(|entry| entry.place.0 <= commit).last();
             room.offline = Some(Offline {
                 members: members.map(|member| (member.user.into(), member.read)).collect(),
@@ -167,31 +143,23 @@ impl Edge {
 
     /// Offers the first entry of a room's queue.
     fn offer(&mut self, hook: u32, name: Arc<str>) {
-        let state = &mut self.shard.webhooks;
+        let state = &mut self.webhooks;
         let Some(Hook { config, backlog: Some(backlog), .. }) = state.hooks.get_mut(&hook) else { return };
         let room = backlog.room(&name);
-        let (entry, mut data) = (room.queue.front().expect("the step needs one"), Vec::from(*b"{"));
-        text::string(member(&mut data, "tenant"), &config.tenant_name);
-        text::string(member(&mut data, "room"), &name);
-        member(&mut data, "event").extend_from_slice(&entry.json);
-        if entry.kind == KIND_MESSAGE {
-            member(&mut data, "offline").push(b'[');
+        let entry = room.queue.front().expect("the step needs one");
+        let offline = (entry.kind == KIND_MESSAGE).then(|| {
             let members = room.offline.iter().flat_map(|list| &list.members);
-            for (user, _) in members.filter(|(user, read)| *read < entry.seq && *user != entry.author) {
-                text::string(text::item(&mut data), user);
-            }
-            data.push(b']');
-            text::flag(
-                member(&mut data, "offline_truncated"),
-                room.offline.as_ref().is_some_and(|it| it.is_truncated),
-            );
-        }
-        data.push(b'}');
-        self.webhooks.tickets += 1;
-        let (shard, (op, index)) = (self.shard.id.0, entry.place);
-        let cluster = cluster_at(&self.lineage, self.shard.id, op).unwrap_or(self.config.cluster).0;
-        self.webhooks.offered.push_back(Delivery {
-            ticket: self.webhooks.tickets,
+            let unread = members.filter(|(user, read)| *read < entry.seq && *user != entry.author);
+            let is_truncated = room.offline.as_ref().is_some_and(|it| it.is_truncated);
+            (unread.map(|(user, _)| &**user).collect(), is_truncated)
+        });
+        let data = documents::webhook(&config.tenant_name, &name, &entry.json, offline);
+        self.all.tickets += 1;
+        let (shard, (op, index)) = (self.upstream.id.0, entry.place);
+        let cluster =
+            cluster_at(self.env.lineage(), self.upstream.id, op).unwrap_or(self.env.config.cluster).0;
+        self.all.offered.push_back(Delivery {
+            ticket: self.all.tickets,
             tenant: config.tenant,
             webhook: config.name.clone(),
             id: format!("evt_{cluster:032x}_{shard}_{op}_{index}"),
@@ -199,18 +167,15 @@ impl Edge {
             time: entry.time,
             data,
         });
-        state.in_flight.insert(self.webhooks.tickets, (hook, name));
+        state.in_flight.insert(self.all.tickets, (hook, name));
     }
 
     pub(super) fn end_deliveries(&mut self) {
-        let now = self.now.mono;
-        for (ticket, outcome) in core::mem::take(&mut self.shard.webhooks.ended) {
-            let Some((hook, name)) = self.shard.webhooks.in_flight.remove(&ticket) else { continue };
-            let Some(Hook { backlog: Some(backlog), accepted, failed, .. }) =
-                self.shard.webhooks.hooks.get_mut(&hook)
-            else {
-                continue;
-            };
+        let now = self.env.now.mono;
+        for (ticket, outcome) in core::mem::take(&mut self.webhooks.ended) {
+            let Some((hook, name)) = self.webhooks.in_flight.remove(&ticket) else { continue };
+            let hook = self.webhooks.hooks.get_mut(&hook);
+            let Some(Hook { backlog: Some(backlog), accepted, failed, .. }) = hook else { continue };
             let DeliveryOutcome::Failed { retry_after } = outcome else {
                 *accepted += 1;
                 backlog.accepted(name);
@@ -219,7 +184,7 @@ impl Edge {
             let attempts = &mut backlog.room(&name).attempts;
             let longest = BACKOFF.0.saturating_mul(1 << (*attempts).min(16)).min(BACKOFF.1);
             (*attempts, *failed) = (attempts.saturating_add(1), *failed + 1);
-            let pause = longest - longest * (self.random.next_u32() % 512) / 1024;
+            let pause = longest - longest * (self.env.random.next_u32() % 512) / 1024;
             backlog
                 .retry_at(name, now.after(pause.max(retry_after.unwrap_or_default().min(RETRY_AFTER_MAX))));
             backlog.failures = backlog.failures.saturating_add(1);
@@ -228,4 +193,10 @@ impl Edge {
             }
         }
     }
+}
+
+/// The id of the fork that an op belongs to, which tells it from a lost op with the same number. Later forks that keep the
+/// op do not change it.
+fn cluster_at(lineage: &Lineage, shard: ShardId, op: u64) -> Option<ClusterId> {
+    lineage.forks().iter().rfind(|fork| fork.shard == shard && fork.op < op).map(|fork| fork.id)
 }

@@ -13,8 +13,6 @@ pub struct Command {
 }
 /// Nested message and enum types in `Command`.
 pub mod command {
-    #[derive(serde::Serialize)]
-    #[serde(rename_all = "snake_case")]
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Method {
         #[prost(message, tag = "5")]
@@ -85,8 +83,6 @@ pub struct Frame {
 }
 /// Nested message and enum types in `Frame`.
 pub mod frame {
-    #[derive(serde::Deserialize)]
-    #[serde(rename_all = "snake_case")]
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Content {
         #[prost(message, tag = "3")]
@@ -149,7 +145,6 @@ pub mod frame {
         Receipt(super::SignedReceipt),
     }
 }
-#[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConnectRequest {
     #[prost(string, tag = "1")]
@@ -157,109 +152,79 @@ pub struct ConnectRequest {
     #[prost(btree_map = "uint32, uint64", tag = "2")]
     pub floors: ::prost::alloc::collections::BTreeMap<u32, u64>,
     #[prost(string, optional, tag = "3")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster: ::core::option::Option<::prost::alloc::string::String>,
 }
-#[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RefreshRequest {
     #[prost(string, tag = "1")]
     pub token: ::prost::alloc::string::String,
 }
-#[derive(serde::Serialize)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PingRequest {}
-#[derive(serde::Serialize)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WhoamiRequest {}
-#[derive(serde::Serialize)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StatusRequest {}
-#[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RevokeRequest {
     #[prost(string, optional, tag = "1")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub user: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(bool, optional, tag = "2")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub all: ::core::option::Option<bool>,
 }
-#[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RoomsRequest {
     #[prost(uint64, optional, tag = "1")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub before: ::core::option::Option<u64>,
     #[prost(uint32, optional, tag = "2")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: ::core::option::Option<u32>,
     #[prost(btree_map = "uint32, uint64", tag = "3")]
     pub floors: ::prost::alloc::collections::BTreeMap<u32, u64>,
     #[prost(string, optional, tag = "4")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub consistency: ::core::option::Option<::prost::alloc::string::String>,
 }
-#[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RoomOpenRequest {
     #[prost(string, tag = "1")]
     pub room: ::prost::alloc::string::String,
 }
-#[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RoomCreateRequest {
     #[prost(string, tag = "1")]
     pub room: ::prost::alloc::string::String,
     #[prost(string, optional, tag = "2")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub key: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "3")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub idempotency_key: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "4")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(message, repeated, tag = "5")]
     pub members: ::prost::alloc::vec::Vec<NewMember>,
     #[prost(string, optional, tag = "6")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub title: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "7")]
-    #[serde(
-        skip_serializing_if = "Option::is_none",
-        serialize_with = "json::write_some_raw"
-    )]
     pub meta: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint32, optional, tag = "8")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub slow_mode: ::core::option::Option<u32>,
     #[prost(uint64, optional, tag = "9")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub retain_bytes: ::core::option::Option<u64>,
     #[prost(bool, optional, tag = "10")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub retain_until_read: ::core::option::Option<bool>,
     #[prost(bool, optional, tag = "11")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub immutable: ::core::option::Option<bool>,
 }
-#[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NewMember {
     #[prost(string, tag = "1")]
     pub user: ::prost::alloc::string::String,
     #[prost(string, optional, tag = "2")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub role: ::core::option::Option<::prost::alloc::string::String>,
 }
-#[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DirectOpenRequest {
     #[prost(string, repeated, tag = "1")]
     pub users: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-#[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RoomInfoRequest {
     #[prost(string, tag = "1")]
@@ -267,246 +232,183 @@ pub struct RoomInfoRequest {
     #[prost(btree_map = "uint32, uint64", tag = "2")]
     pub floors: ::prost::alloc::collections::BTreeMap<u32, u64>,
     #[prost(string, optional, tag = "3")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub consistency: ::core::option::Option<::prost::alloc::string::String>,
 }
-#[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RoomUpdateRequest {
     #[prost(string, tag = "1")]
     pub room: ::prost::alloc::string::String,
     #[prost(string, optional, tag = "2")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub key: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "3")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub idempotency_key: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "6")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub title: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "7")]
-    #[serde(
-        skip_serializing_if = "Option::is_none",
-        serialize_with = "json::write_some_raw"
-    )]
     pub meta: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint32, optional, tag = "8")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub slow_mode: ::core::option::Option<u32>,
     #[prost(uint64, optional, tag = "9")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub retain_bytes: ::core::option::Option<u64>,
     #[prost(bool, optional, tag = "10")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub retain_until_read: ::core::option::Option<bool>,
     #[prost(bool, optional, tag = "11")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub immutable: ::core::option::Option<bool>,
 }
-#[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RoomDeleteRequest {
     #[prost(string, tag = "1")]
     pub room: ::prost::alloc::string::String,
 }
-#[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MembersRequest {
     #[prost(string, tag = "1")]
     pub room: ::prost::alloc::string::String,
     #[prost(string, optional, tag = "2")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub after: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint32, optional, tag = "3")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: ::core::option::Option<u32>,
     #[prost(btree_map = "uint32, uint64", tag = "4")]
     pub floors: ::prost::alloc::collections::BTreeMap<u32, u64>,
     #[prost(string, optional, tag = "5")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub consistency: ::core::option::Option<::prost::alloc::string::String>,
 }
-#[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MemberSetRequest {
     #[prost(string, tag = "1")]
     pub room: ::prost::alloc::string::String,
     #[prost(string, optional, tag = "2")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub key: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "3")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub idempotency_key: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, tag = "4")]
     pub user: ::prost::alloc::string::String,
     #[prost(string, optional, tag = "5")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub role: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint32, optional, tag = "6")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub muted: ::core::option::Option<u32>,
 }
-#[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MemberRemoveRequest {
     #[prost(string, tag = "1")]
     pub room: ::prost::alloc::string::String,
     #[prost(string, optional, tag = "2")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub key: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "3")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub idempotency_key: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, tag = "4")]
     pub user: ::prost::alloc::string::String,
 }
-#[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PublishRequest {
     #[prost(string, tag = "1")]
     pub room: ::prost::alloc::string::String,
     #[prost(string, optional, tag = "2")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub key: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "3")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub idempotency_key: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, tag = "4")]
-    #[serde(skip_serializing_if = "str::is_empty", serialize_with = "json::write_raw")]
     pub body: ::prost::alloc::string::String,
     #[prost(uint64, optional, tag = "5")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub parent: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "6")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub expect_seq: ::core::option::Option<u64>,
 }
-#[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EditRequest {
     #[prost(string, tag = "1")]
     pub room: ::prost::alloc::string::String,
     #[prost(string, optional, tag = "2")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub key: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "3")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub idempotency_key: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint64, tag = "4")]
     pub seq: u64,
     #[prost(string, tag = "5")]
-    #[serde(skip_serializing_if = "str::is_empty", serialize_with = "json::write_raw")]
     pub body: ::prost::alloc::string::String,
 }
-#[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EraseRequest {
     #[prost(string, tag = "1")]
     pub room: ::prost::alloc::string::String,
     #[prost(string, optional, tag = "2")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub key: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "3")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub idempotency_key: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint64, tag = "4")]
     pub seq: u64,
 }
-#[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReactRequest {
     #[prost(string, tag = "1")]
     pub room: ::prost::alloc::string::String,
     #[prost(string, optional, tag = "2")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub key: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "3")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub idempotency_key: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint64, tag = "4")]
     pub seq: u64,
     #[prost(string, tag = "5")]
     pub emoji: ::prost::alloc::string::String,
     #[prost(bool, optional, tag = "6")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub remove: ::core::option::Option<bool>,
 }
-#[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HistoryRequest {
     #[prost(string, tag = "1")]
     pub room: ::prost::alloc::string::String,
     #[prost(uint64, optional, tag = "2")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub thread: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "3")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub from: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "4")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub before: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "5")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub around: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "6")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub since_time: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "7")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub until_time: ::core::option::Option<u64>,
     #[prost(uint32, optional, tag = "8")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: ::core::option::Option<u32>,
     #[prost(bool, optional, tag = "9")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub current: ::core::option::Option<bool>,
     #[prost(btree_map = "uint32, uint64", tag = "10")]
     pub floors: ::prost::alloc::collections::BTreeMap<u32, u64>,
     #[prost(string, optional, tag = "11")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub consistency: ::core::option::Option<::prost::alloc::string::String>,
 }
-#[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadRequest {
     #[prost(string, tag = "1")]
     pub room: ::prost::alloc::string::String,
     #[prost(uint64, optional, tag = "2")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub seq: ::core::option::Option<u64>,
 }
-#[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PresenceRequest {
     #[prost(string, tag = "1")]
     pub room: ::prost::alloc::string::String,
     #[prost(string, optional, tag = "2")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub after: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint32, optional, tag = "3")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: ::core::option::Option<u32>,
     #[prost(btree_map = "uint32, uint64", tag = "4")]
     pub floors: ::prost::alloc::collections::BTreeMap<u32, u64>,
     #[prost(string, optional, tag = "5")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub consistency: ::core::option::Option<::prost::alloc::string::String>,
 }
-#[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReceiptRequest {
     #[prost(string, tag = "1")]
     pub room: ::prost::alloc::string::String,
     #[prost(uint64, optional, tag = "2")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub seq: ::core::option::Option<u64>,
     #[prost(btree_map = "uint32, uint64", tag = "3")]
     pub floors: ::prost::alloc::collections::BTreeMap<u32, u64>,
     #[prost(string, optional, tag = "4")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub consistency: ::core::option::Option<::prost::alloc::string::String>,
 }
-#[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SubscribeRequest {
     #[prost(string, tag = "1")]
@@ -514,60 +416,40 @@ pub struct SubscribeRequest {
     #[prost(message, optional, tag = "2")]
     pub since: ::core::option::Option<Position>,
     #[prost(uint32, optional, tag = "3")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub last: ::core::option::Option<u32>,
     #[prost(string, optional, tag = "4")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub presence: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint64, optional, tag = "5")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub thread: ::core::option::Option<u64>,
 }
-#[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Position {
     #[prost(uint64, optional, tag = "1")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub epoch: ::core::option::Option<u64>,
     #[prost(uint64, tag = "2")]
     pub seq: u64,
     #[prost(bytes = "vec", optional, tag = "3")]
-    #[serde(
-        skip_serializing_if = "Option::is_none",
-        serialize_with = "json::write_some_hex"
-    )]
     pub chain: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
     #[prost(string, optional, tag = "4")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster: ::core::option::Option<::prost::alloc::string::String>,
 }
-#[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UnsubscribeRequest {
     #[prost(string, tag = "1")]
     pub room: ::prost::alloc::string::String,
 }
-#[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SignalRequest {
     #[prost(string, tag = "1")]
     pub room: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
-    #[serde(skip_serializing_if = "str::is_empty", serialize_with = "json::write_raw")]
     pub body: ::prost::alloc::string::String,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Empty {}
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Error {
     #[prost(uint32, tag = "1")]
-    #[serde(deserialize_with = "json::small")]
     pub code: u32,
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
@@ -578,10 +460,8 @@ pub struct Error {
     #[prost(string, tag = "5")]
     pub action: ::prost::alloc::string::String,
     #[prost(uint32, optional, tag = "6")]
-    #[serde(deserialize_with = "json::small")]
     pub retry_after_ms: ::core::option::Option<u32>,
     #[prost(uint64, optional, tag = "7")]
-    #[serde(deserialize_with = "json::big")]
     pub seq: ::core::option::Option<u64>,
     #[prost(string, optional, tag = "8")]
     pub member: ::core::option::Option<::prost::alloc::string::String>,
@@ -592,190 +472,123 @@ pub struct Error {
     #[prost(message, repeated, tag = "11")]
     pub forks: ::prost::alloc::vec::Vec<ShardOp>,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Session {
     #[prost(uint64, tag = "1")]
-    #[serde(deserialize_with = "json::big")]
     pub session: u64,
     #[prost(string, tag = "2")]
     pub user: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub cluster: ::prost::alloc::string::String,
     #[prost(uint32, tag = "4")]
-    #[serde(deserialize_with = "json::small")]
     pub ping_ms: u32,
     #[prost(uint64, tag = "5")]
-    #[serde(deserialize_with = "json::big")]
     pub server_time: u64,
     #[prost(uint64, optional, tag = "6")]
-    #[serde(deserialize_with = "json::big")]
     pub expires_at: ::core::option::Option<u64>,
     #[prost(message, optional, tag = "7")]
     pub limits: ::core::option::Option<Limits>,
     #[prost(uint32, optional, tag = "8")]
-    #[serde(deserialize_with = "json::small")]
     pub recoveries: ::core::option::Option<u32>,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Limits {
     #[prost(uint32, tag = "1")]
-    #[serde(deserialize_with = "json::small")]
     pub frame: u32,
     #[prost(uint32, tag = "2")]
-    #[serde(deserialize_with = "json::small")]
     pub body: u32,
     #[prost(uint32, tag = "3")]
-    #[serde(deserialize_with = "json::small")]
     pub inflight: u32,
     #[prost(uint32, tag = "4")]
-    #[serde(deserialize_with = "json::small")]
     pub questions: u32,
     #[prost(uint32, tag = "5")]
-    #[serde(deserialize_with = "json::small")]
     pub rooms: u32,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Identity {
     #[prost(string, tag = "1")]
     pub user: ::prost::alloc::string::String,
     #[prost(uint64, optional, tag = "2")]
-    #[serde(deserialize_with = "json::big")]
     pub expires_at: ::core::option::Option<u64>,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ShardStatus {
     #[prost(uint64, tag = "1")]
-    #[serde(deserialize_with = "json::big")]
     pub view: u64,
     #[prost(uint32, tag = "2")]
-    #[serde(deserialize_with = "json::small")]
     pub primary: u32,
     #[prost(uint32, tag = "3")]
-    #[serde(deserialize_with = "json::small")]
     pub replicas: u32,
     #[prost(uint64, tag = "4")]
-    #[serde(deserialize_with = "json::big")]
     pub commit: u64,
     #[prost(string, tag = "5")]
     pub cluster: ::prost::alloc::string::String,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Revocation {
     #[prost(uint64, tag = "1")]
-    #[serde(deserialize_with = "json::big")]
     pub before: u64,
     #[prost(uint64, tag = "2")]
-    #[serde(deserialize_with = "json::big")]
     pub op: u64,
     #[prost(uint32, tag = "3")]
-    #[serde(deserialize_with = "json::small")]
     pub shard: u32,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Commit {
     #[prost(uint64, tag = "1")]
-    #[serde(deserialize_with = "json::big")]
     pub seq: u64,
     #[prost(uint64, tag = "2")]
-    #[serde(deserialize_with = "json::big")]
     pub epoch: u64,
     #[prost(uint64, tag = "3")]
-    #[serde(deserialize_with = "json::big")]
     pub op: u64,
     #[prost(uint32, tag = "4")]
-    #[serde(deserialize_with = "json::small")]
     pub shard: u32,
     #[prost(uint32, tag = "5")]
-    #[serde(deserialize_with = "json::small")]
     pub index: u32,
     #[prost(uint64, tag = "6")]
-    #[serde(deserialize_with = "json::big")]
     pub time: u64,
     #[prost(bytes = "vec", tag = "7")]
-    #[serde(deserialize_with = "json::hex")]
     pub chain: ::prost::alloc::vec::Vec<u8>,
     #[prost(bool, tag = "8")]
     pub duplicate: bool,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RoomHead {
     #[prost(uint64, tag = "1")]
-    #[serde(deserialize_with = "json::big")]
     pub epoch: u64,
     #[prost(uint64, tag = "2")]
-    #[serde(deserialize_with = "json::big")]
     pub head: u64,
     #[prost(bytes = "vec", tag = "3")]
-    #[serde(deserialize_with = "json::hex")]
     pub chain: ::prost::alloc::vec::Vec<u8>,
     #[prost(uint64, tag = "4")]
-    #[serde(deserialize_with = "json::big")]
     pub op: u64,
     #[prost(uint32, tag = "5")]
-    #[serde(deserialize_with = "json::small")]
     pub shard: u32,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreatedRoom {
     #[prost(string, tag = "1")]
     pub room: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
-    #[serde(deserialize_with = "json::big")]
     pub epoch: u64,
     #[prost(uint64, tag = "3")]
-    #[serde(deserialize_with = "json::big")]
     pub head: u64,
     #[prost(uint64, tag = "4")]
-    #[serde(deserialize_with = "json::big")]
     pub op: u64,
     #[prost(uint32, tag = "5")]
-    #[serde(deserialize_with = "json::small")]
     pub shard: u32,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeletedRoom {
     #[prost(string, tag = "1")]
     pub room: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
-    #[serde(deserialize_with = "json::big")]
     pub epoch: u64,
     #[prost(uint64, tag = "4")]
-    #[serde(deserialize_with = "json::big")]
     pub op: u64,
     #[prost(uint32, tag = "5")]
-    #[serde(deserialize_with = "json::small")]
     pub shard: u32,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RoomDetails {
     #[prost(string, tag = "1")]
@@ -783,50 +596,36 @@ pub struct RoomDetails {
     #[prost(string, tag = "2")]
     pub title: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
-    #[serde(deserialize_with = "json::raw")]
     pub meta: ::prost::alloc::string::String,
     #[prost(uint32, tag = "4")]
-    #[serde(deserialize_with = "json::small")]
     pub slow_mode: u32,
     #[prost(uint64, tag = "5")]
-    #[serde(deserialize_with = "json::big")]
     pub retain_bytes: u64,
     #[prost(bool, tag = "6")]
     pub retain_until_read: bool,
     #[prost(bool, tag = "7")]
     pub immutable: bool,
     #[prost(uint64, tag = "8")]
-    #[serde(deserialize_with = "json::big")]
     pub epoch: u64,
     #[prost(uint64, tag = "9")]
-    #[serde(deserialize_with = "json::big")]
     pub first: u64,
     #[prost(uint64, tag = "10")]
-    #[serde(deserialize_with = "json::big")]
     pub head: u64,
     #[prost(string, tag = "11")]
     pub role: ::prost::alloc::string::String,
     #[prost(bool, optional, tag = "12")]
     pub muted: ::core::option::Option<bool>,
     #[prost(uint64, optional, tag = "13")]
-    #[serde(deserialize_with = "json::big")]
     pub muted_until: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "14")]
-    #[serde(deserialize_with = "json::big")]
     pub read: ::core::option::Option<u64>,
     #[prost(uint32, optional, tag = "15")]
-    #[serde(deserialize_with = "json::small")]
     pub unread: ::core::option::Option<u32>,
     #[prost(uint64, tag = "16")]
-    #[serde(deserialize_with = "json::big")]
     pub op: u64,
     #[prost(uint32, tag = "17")]
-    #[serde(deserialize_with = "json::small")]
     pub shard: u32,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MemberPage {
     #[prost(message, repeated, tag = "1")]
@@ -834,18 +633,12 @@ pub struct MemberPage {
     #[prost(bool, tag = "2")]
     pub more: bool,
     #[prost(uint32, tag = "3")]
-    #[serde(deserialize_with = "json::small")]
     pub count: u32,
     #[prost(uint64, tag = "4")]
-    #[serde(deserialize_with = "json::big")]
     pub op: u64,
     #[prost(uint32, tag = "5")]
-    #[serde(deserialize_with = "json::small")]
     pub shard: u32,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Member {
     #[prost(string, tag = "1")]
@@ -855,53 +648,36 @@ pub struct Member {
     #[prost(bool, optional, tag = "3")]
     pub muted: ::core::option::Option<bool>,
     #[prost(uint64, optional, tag = "4")]
-    #[serde(deserialize_with = "json::big")]
     pub muted_until: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "5")]
-    #[serde(deserialize_with = "json::big")]
     pub read: ::core::option::Option<u64>,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Inbox {
     #[prost(message, repeated, tag = "1")]
     pub rooms: ::prost::alloc::vec::Vec<InboxRoom>,
     #[prost(uint32, tag = "2")]
-    #[serde(deserialize_with = "json::small")]
     pub unread: u32,
     #[prost(bool, tag = "3")]
     pub more: bool,
     #[prost(uint64, optional, tag = "4")]
-    #[serde(deserialize_with = "json::big")]
     pub before: ::core::option::Option<u64>,
     #[prost(uint64, tag = "5")]
-    #[serde(deserialize_with = "json::big")]
     pub op: u64,
     #[prost(uint32, tag = "6")]
-    #[serde(deserialize_with = "json::small")]
     pub shard: u32,
     #[prost(bool, optional, tag = "7")]
     pub partial: ::core::option::Option<bool>,
     #[prost(message, repeated, tag = "8")]
     pub ops: ::prost::alloc::vec::Vec<ShardOp>,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ShardOp {
     #[prost(uint64, tag = "1")]
-    #[serde(deserialize_with = "json::big")]
     pub op: u64,
     #[prost(uint32, tag = "2")]
-    #[serde(deserialize_with = "json::small")]
     pub shard: u32,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct InboxRoom {
     #[prost(string, tag = "1")]
@@ -911,50 +687,35 @@ pub struct InboxRoom {
     #[prost(string, tag = "3")]
     pub title: ::prost::alloc::string::String,
     #[prost(uint64, tag = "4")]
-    #[serde(deserialize_with = "json::big")]
     pub time: u64,
     #[prost(uint64, tag = "5")]
-    #[serde(deserialize_with = "json::big")]
     pub head: u64,
     #[prost(string, tag = "6")]
     pub role: ::prost::alloc::string::String,
     #[prost(bool, optional, tag = "7")]
     pub muted: ::core::option::Option<bool>,
     #[prost(uint64, optional, tag = "8")]
-    #[serde(deserialize_with = "json::big")]
     pub muted_until: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "9")]
-    #[serde(deserialize_with = "json::big")]
     pub read: ::core::option::Option<u64>,
     #[prost(uint32, optional, tag = "10")]
-    #[serde(deserialize_with = "json::small")]
     pub unread: ::core::option::Option<u32>,
     #[prost(message, optional, tag = "11")]
     pub last: ::core::option::Option<Event>,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadMarker {
     #[prost(string, tag = "1")]
     pub room: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
-    #[serde(deserialize_with = "json::big")]
     pub seq: u64,
     #[prost(uint32, tag = "3")]
-    #[serde(deserialize_with = "json::small")]
     pub unread: u32,
     #[prost(uint64, tag = "4")]
-    #[serde(deserialize_with = "json::big")]
     pub op: u64,
     #[prost(uint32, tag = "5")]
-    #[serde(deserialize_with = "json::small")]
     pub shard: u32,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PresencePage {
     #[prost(string, repeated, tag = "1")]
@@ -962,27 +723,19 @@ pub struct PresencePage {
     #[prost(bool, tag = "2")]
     pub more: bool,
     #[prost(uint32, optional, tag = "3")]
-    #[serde(deserialize_with = "json::small")]
     pub count: ::core::option::Option<u32>,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Page {
     #[prost(message, repeated, tag = "1")]
     pub messages: ::prost::alloc::vec::Vec<Event>,
     #[prost(uint64, tag = "2")]
-    #[serde(deserialize_with = "json::big")]
     pub epoch: u64,
     #[prost(uint64, tag = "3")]
-    #[serde(deserialize_with = "json::big")]
     pub first: u64,
     #[prost(uint64, tag = "4")]
-    #[serde(deserialize_with = "json::big")]
     pub head: u64,
     #[prost(bytes = "vec", tag = "5")]
-    #[serde(deserialize_with = "json::hex")]
     pub chain: ::prost::alloc::vec::Vec<u8>,
     #[prost(bool, tag = "6")]
     pub older: bool,
@@ -991,97 +744,64 @@ pub struct Page {
     #[prost(message, optional, tag = "8")]
     pub thread: ::core::option::Option<Thread>,
     #[prost(uint64, optional, tag = "9")]
-    #[serde(deserialize_with = "json::big")]
     pub from: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "10")]
-    #[serde(deserialize_with = "json::big")]
     pub to: ::core::option::Option<u64>,
     #[prost(uint64, tag = "11")]
-    #[serde(deserialize_with = "json::big")]
     pub op: u64,
     #[prost(uint32, tag = "12")]
-    #[serde(deserialize_with = "json::small")]
     pub shard: u32,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Thread {
     #[prost(uint64, tag = "1")]
-    #[serde(deserialize_with = "json::big")]
     pub parent: u64,
     #[prost(uint64, tag = "2")]
-    #[serde(deserialize_with = "json::big")]
     pub first: u64,
     #[prost(uint64, tag = "3")]
-    #[serde(deserialize_with = "json::big")]
     pub head: u64,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SignedReceipt {
     #[prost(string, tag = "1")]
     pub cluster: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
-    #[serde(deserialize_with = "json::small")]
     pub shard: u32,
     #[prost(uint32, tag = "3")]
-    #[serde(deserialize_with = "json::small")]
     pub tenant: u32,
     #[prost(string, tag = "4")]
     pub room: ::prost::alloc::string::String,
     #[prost(uint64, tag = "5")]
-    #[serde(deserialize_with = "json::big")]
     pub epoch: u64,
     #[prost(uint64, tag = "6")]
-    #[serde(deserialize_with = "json::big")]
     pub seq: u64,
     #[prost(bytes = "vec", tag = "7")]
-    #[serde(deserialize_with = "json::hex")]
     pub chain: ::prost::alloc::vec::Vec<u8>,
     #[prost(message, repeated, tag = "8")]
     pub signatures: ::prost::alloc::vec::Vec<ReplicaSignature>,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReplicaSignature {
     #[prost(uint32, tag = "1")]
-    #[serde(deserialize_with = "json::small")]
     pub replica: u32,
     #[prost(bytes = "vec", tag = "2")]
-    #[serde(deserialize_with = "json::hex")]
     pub key: ::prost::alloc::vec::Vec<u8>,
     #[prost(bytes = "vec", tag = "3")]
-    #[serde(deserialize_with = "json::hex")]
     pub signature: ::prost::alloc::vec::Vec<u8>,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Subscription {
     #[prost(uint64, tag = "1")]
-    #[serde(deserialize_with = "json::big")]
     pub epoch: u64,
     #[prost(uint64, tag = "2")]
-    #[serde(deserialize_with = "json::big")]
     pub first: u64,
     #[prost(uint64, tag = "3")]
-    #[serde(deserialize_with = "json::big")]
     pub head: u64,
     #[prost(uint64, tag = "4")]
-    #[serde(deserialize_with = "json::big")]
     pub next: u64,
     #[prost(uint64, tag = "5")]
-    #[serde(deserialize_with = "json::big")]
     pub op: u64,
     #[prost(uint32, tag = "6")]
-    #[serde(deserialize_with = "json::small")]
     pub shard: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1093,8 +813,6 @@ pub struct Push {
 }
 /// Nested message and enum types in `Push`.
 pub mod push {
-    #[derive(serde::Deserialize)]
-    #[serde(rename_all = "snake_case")]
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Kind {
         #[prost(message, tag = "2")]
@@ -1115,120 +833,81 @@ pub mod push {
         GoingAway(super::GoingAway),
     }
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Event {
     #[prost(uint64, tag = "1")]
-    #[serde(deserialize_with = "json::big")]
     pub seq: u64,
     #[prost(uint64, tag = "2")]
-    #[serde(deserialize_with = "json::big")]
     pub epoch: u64,
     #[prost(uint64, tag = "3")]
-    #[serde(deserialize_with = "json::big")]
     pub op: u64,
     #[prost(uint32, tag = "4")]
-    #[serde(deserialize_with = "json::small")]
     pub shard: u32,
     #[prost(uint32, tag = "5")]
-    #[serde(deserialize_with = "json::small")]
     pub index: u32,
     #[prost(uint64, tag = "6")]
-    #[serde(deserialize_with = "json::big")]
     pub time: u64,
     #[prost(string, tag = "7")]
     pub author: ::prost::alloc::string::String,
     #[prost(string, tag = "8")]
     pub key: ::prost::alloc::string::String,
     #[prost(uint32, tag = "9")]
-    #[serde(deserialize_with = "json::small")]
     pub kind: u32,
     #[prost(bytes = "vec", tag = "10")]
-    #[serde(deserialize_with = "json::hex")]
     pub chain: ::prost::alloc::vec::Vec<u8>,
     #[prost(bytes = "vec", optional, tag = "11")]
-    #[serde(deserialize_with = "json::hex")]
     pub salt: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
     #[prost(string, tag = "12")]
     pub content_type: ::prost::alloc::string::String,
     #[prost(string, optional, tag = "13")]
-    #[serde(deserialize_with = "json::raw")]
     pub body: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint64, optional, tag = "14")]
-    #[serde(deserialize_with = "json::big")]
     pub parent: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "15")]
-    #[serde(deserialize_with = "json::big")]
     pub thread_seq: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "16")]
-    #[serde(deserialize_with = "json::big")]
     pub replies: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "17")]
-    #[serde(deserialize_with = "json::big")]
     pub last_reply: ::core::option::Option<u64>,
     #[prost(bool, optional, tag = "18")]
     pub erased: ::core::option::Option<bool>,
     #[prost(bytes = "vec", optional, tag = "19")]
-    #[serde(deserialize_with = "json::hex")]
     pub content: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
     #[prost(message, optional, tag = "20")]
     pub edited: ::core::option::Option<Edited>,
     #[prost(message, repeated, tag = "21")]
     pub reactions: ::prost::alloc::vec::Vec<Reaction>,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Edited {
     #[prost(uint64, tag = "1")]
-    #[serde(deserialize_with = "json::big")]
     pub seq: u64,
     #[prost(uint64, tag = "2")]
-    #[serde(deserialize_with = "json::big")]
     pub time: u64,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Reaction {
     #[prost(string, tag = "1")]
     pub emoji: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
-    #[serde(deserialize_with = "json::small")]
     pub count: u32,
     #[prost(bool, tag = "3")]
     pub own: bool,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Live {
     #[prost(uint64, tag = "1")]
-    #[serde(deserialize_with = "json::big")]
     pub seq: u64,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Resync {
     #[prost(uint32, tag = "1")]
-    #[serde(deserialize_with = "json::small")]
     pub code: u32,
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
-    #[serde(deserialize_with = "json::big")]
     pub first: u64,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PresenceChange {
     #[prost(string, tag = "1")]
@@ -1236,64 +915,173 @@ pub struct PresenceChange {
     #[prost(bool, tag = "2")]
     pub present: bool,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PresenceCount {
     #[prost(uint32, tag = "1")]
-    #[serde(deserialize_with = "json::small")]
     pub users: u32,
     #[prost(bool, tag = "2")]
     pub counts_only: bool,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Signal {
     #[prost(string, tag = "1")]
     pub user: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
-    #[serde(deserialize_with = "json::raw")]
     pub body: ::prost::alloc::string::String,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RoomChange {
     #[prost(bool, optional, tag = "1")]
     pub removed: ::core::option::Option<bool>,
     #[prost(uint64, optional, tag = "2")]
-    #[serde(deserialize_with = "json::big")]
     pub head: ::core::option::Option<u64>,
     #[prost(string, optional, tag = "3")]
     pub role: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(bool, optional, tag = "4")]
     pub muted: ::core::option::Option<bool>,
     #[prost(uint64, optional, tag = "5")]
-    #[serde(deserialize_with = "json::big")]
     pub muted_until: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "6")]
-    #[serde(deserialize_with = "json::big")]
     pub read: ::core::option::Option<u64>,
     #[prost(uint32, optional, tag = "7")]
-    #[serde(deserialize_with = "json::small")]
     pub unread: ::core::option::Option<u32>,
 }
-#[derive(serde::Deserialize)]
-#[serde(default)]
-#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GoingAway {
     #[prost(uint32, tag = "1")]
-    #[serde(deserialize_with = "json::small")]
     pub code: u32,
     #[prost(uint32, tag = "2")]
-    #[serde(deserialize_with = "json::small")]
     pub delay_ms: u32,
     #[prost(uint32, tag = "3")]
-    #[serde(deserialize_with = "json::small")]
     pub jitter_ms: u32,
 }
+source!(Command: id acting_as; method command::Method,
+    publish Publish
+    connect Connect
+    refresh Refresh
+    ping Ping
+    subscribe Subscribe
+    unsubscribe Unsubscribe
+    history History
+    presence Presence
+    signal Signal
+    read Read
+    react React
+    edit Edit
+    erase Erase
+    whoami Whoami
+    status Status
+    revoke Revoke
+    rooms Rooms
+    room_open RoomOpen
+    room_create RoomCreate
+    direct_open DirectOpen
+    room_info RoomInfo
+    room_update RoomUpdate
+    room_delete RoomDelete
+    members Members
+    member_set MemberSet
+    member_remove MemberRemove
+    receipt Receipt);
+target!(Frame: id; content frame::Content,
+    error Error
+    push Push
+    publish Publish
+    connect Connect
+    refresh Refresh
+    ping Ping
+    subscribe Subscribe
+    unsubscribe Unsubscribe
+    history History
+    presence Presence
+    signal Signal
+    read Read
+    react React
+    edit Edit
+    erase Erase
+    whoami Whoami
+    status Status
+    revoke Revoke
+    rooms Rooms
+    room_open RoomOpen
+    room_create RoomCreate
+    direct_open DirectOpen
+    room_info RoomInfo
+    room_update RoomUpdate
+    room_delete RoomDelete
+    members Members
+    member_set MemberSet
+    member_remove MemberRemove
+    receipt Receipt);
+source!(ConnectRequest: token floors cluster);
+source!(RefreshRequest: token);
+source!(PingRequest:);
+source!(WhoamiRequest:);
+source!(StatusRequest:);
+source!(RevokeRequest: user all);
+source!(RoomsRequest: before limit floors consistency);
+source!(RoomOpenRequest: room);
+source!(RoomCreateRequest: room key idempotency_key kind members title meta slow_mode retain_bytes retain_until_read immutable);
+source!(NewMember: user role);
+source!(DirectOpenRequest: users);
+source!(RoomInfoRequest: room floors consistency);
+source!(RoomUpdateRequest: room key idempotency_key title meta slow_mode retain_bytes retain_until_read immutable);
+source!(RoomDeleteRequest: room);
+source!(MembersRequest: room after limit floors consistency);
+source!(MemberSetRequest: room key idempotency_key user role muted);
+source!(MemberRemoveRequest: room key idempotency_key user);
+source!(PublishRequest: room key idempotency_key body parent expect_seq);
+source!(EditRequest: room key idempotency_key seq body);
+source!(EraseRequest: room key idempotency_key seq);
+source!(ReactRequest: room key idempotency_key seq emoji remove);
+source!(HistoryRequest: room thread from before around since_time until_time limit current floors consistency);
+source!(ReadRequest: room seq);
+source!(PresenceRequest: room after limit floors consistency);
+source!(ReceiptRequest: room seq floors consistency);
+source!(SubscribeRequest: room since last presence thread);
+source!(Position: epoch seq chain cluster);
+source!(UnsubscribeRequest: room);
+source!(SignalRequest: room body);
+target!(Empty:);
+target!(Error: code name temporary message action retry_after_ms seq member committed cluster forks);
+target!(Session: session user cluster ping_ms server_time expires_at limits recoveries);
+target!(Limits: frame body inflight questions rooms);
+target!(Identity: user expires_at);
+target!(ShardStatus: view primary replicas commit cluster);
+target!(Revocation: before op shard);
+target!(Commit: seq epoch op shard index time chain duplicate);
+target!(RoomHead: epoch head chain op shard);
+target!(CreatedRoom: room epoch head op shard);
+target!(DeletedRoom: room epoch op shard);
+target!(RoomDetails: kind title meta slow_mode retain_bytes retain_until_read immutable epoch first head role muted muted_until read unread op shard);
+target!(MemberPage: members more count op shard);
+target!(Member: user role muted muted_until read);
+target!(Inbox: rooms unread more before op shard partial ops);
+target!(ShardOp: op shard);
+target!(InboxRoom: room kind title time head role muted muted_until read unread last);
+target!(ReadMarker: room seq unread op shard);
+target!(PresencePage: users more count);
+target!(Page: messages epoch first head chain older newer thread from to op shard);
+target!(Thread: parent first head);
+target!(SignedReceipt: cluster shard tenant room epoch seq chain signatures);
+target!(ReplicaSignature: replica key signature);
+target!(Subscription: epoch first head next op shard);
+target!(Push: room; kind push::Kind,
+    event Event
+    live Live
+    resync Resync
+    presence Presence
+    presence_count PresenceCount
+    signal Signal
+    room_changed RoomChanged
+    going_away GoingAway);
+target!(Event: seq epoch op shard index time author key kind chain salt content_type body parent thread_seq replies last_reply erased content edited reactions);
+target!(Edited: seq time);
+target!(Reaction: emoji count own);
+target!(Live: seq);
+target!(Resync: code name first);
+target!(PresenceChange: user present);
+target!(PresenceCount: users counts_only);
+target!(Signal: user body);
+target!(RoomChange: removed head role muted muted_until read unread);
+target!(GoingAway: code delay_ms jitter_ms);

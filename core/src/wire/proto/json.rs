@@ -1,100 +1,144 @@
-//! The JSON form of Protobuf fields, for the serde attributes of the generated types.
+//! Translation between Protobuf and JSON, for a gateway that makes its calls in JSON.
 //!
-//! A `uint64` is a string of digits, `bytes` are hexadecimal, and JSON text is embedded verbatim. A `oneof` is one
-//! member of its parent.
+//! In a frame, a `uint64` is a string of digits. `bytes` are hexadecimal, and JSON text is embedded verbatim. A `oneof`
+//! is one member of its parent.
 
-use alloc::string::String;
+use alloc::format;
+use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use core::fmt;
-use core::marker::PhantomData;
 
-use serde::de::value::{BorrowedStrDeserializer, MapAccessDeserializer};
-use serde::de::{DeserializeSeed, Error as _, MapAccess, Visitor};
-use serde::ser::Error as _;
-use serde::{Deserialize, Deserializer, Serialize as _, Serializer};
+use prost::Message as _;
+use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize as _, Deserializer};
 use serde_json::value::RawValue;
 
-use super::generated::{Frame, Push};
+use super::{Frame, InvalidCommand, JSON_FIELDS, Source, Target, Value, decode_command, json_field};
+use crate::wire::codec::Malformed;
+use crate::wire::hex::Hex;
 
-pub(super) fn write_raw<S: Serializer>(text: &str, out: S) -> Result<S::Ok, S::Error> {
-    serde_json::from_str::<&RawValue>(text).map_err(S::Error::custom)?.serialize(out)
+/// The JSON form of a binary `Command`.
+pub fn command_to_json(bytes: &[u8]) -> Result<Vec<u8>, InvalidCommand> {
+    let command = decode_command(bytes)?;
+    let members = [
+        (command.id > 0).then_some(("id", Value::Number(command.id))),
+        command.acting_as.as_deref().map(|user| ("as", Value::Text(user))),
+        command.chosen().map(|(name, request)| (name, Value::Message(request))),
+    ];
+    let members = members.into_iter().flatten().map(|(name, value)| member(name, &print(value)));
+    Ok(enclose("{", members.collect(), "}").into())
 }
 
-pub(super) fn write_some_raw<S: Serializer>(text: &Option<String>, out: S) -> Result<S::Ok, S::Error> {
-    write_raw(text.as_deref().unwrap_or("null"), out)
-}
-
-pub(super) fn write_some_hex<S: Serializer>(bytes: &Option<Vec<u8>>, out: S) -> Result<S::Ok, S::Error> {
-    let digits = bytes.iter().flatten().flat_map(|byte| [byte >> 4, byte & 0xf]);
-    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect::<String>().serialize(out)
-}
-
-pub(super) fn raw<'a, D: Deserializer<'a>, T: From<String>>(json: D) -> Result<T, D::Error> {
-    Ok(String::from(<&RawValue>::deserialize(json)?.get()).into())
-}
-
-pub(super) fn big<'a, D: Deserializer<'a>, T: From<u64>>(json: D) -> Result<T, D::Error> {
-    <&str>::deserialize(json)?.parse::<u64>().map(T::from).map_err(D::Error::custom)
-}
-
-/// Saturates: JSON has no limit for counts and delays.
-pub(super) fn small<'a, D: Deserializer<'a>, T: From<u32>>(json: D) -> Result<T, D::Error> {
-    Ok(u32::try_from(u64::deserialize(json)?).unwrap_or(u32::MAX).into())
-}
-
-pub(super) fn hex<'a, D: Deserializer<'a>, T: From<Vec<u8>>>(json: D) -> Result<T, D::Error> {
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    let pairs = <&str>::deserialize(json)?.as_bytes().as_chunks().0.iter();
-    let bytes = pairs.map(|[high, low]| u8::try_from(digit(*high)? << 4 | digit(*low)?).ok());
-    bytes.collect::<Option<Vec<u8>>>().map(T::from).ok_or_else(|| D::Error::custom("not hexadecimal"))
-}
-
-impl<'a> Deserialize<'a> for Frame {
-    fn deserialize<D: Deserializer<'a>>(json: D) -> Result<Self, D::Error> {
-        json.deserialize_map(WithOneof("id", PhantomData)).map(|(id, content)| Self { id, content })
+fn print(value: Value<'_>) -> String {
+    match value {
+        Value::Number(number) => number.to_string(),
+        Value::Flag(flag) => flag.to_string(),
+        Value::Text(text) => serde_json::to_string(text).expect("a string has a JSON form"),
+        Value::Bytes(bytes) => {
+            format!("\"{}\"", Hex(bytes))
+        }
+        Value::Map(map) => enclose("{", map.iter().map(|(key, op)| format!("\"{key}\":{op}")).collect(), "}"),
+        Value::Names(names) => enclose("[", names.iter().map(|it| print(Value::Text(it))).collect(), "]"),
+        Value::Members(list) => enclose("[", list.iter().map(|it| print(Value::Message(it))).collect(), "]"),
+        Value::Message(message) => {
+            enclose("{", message.names().iter().filter_map(|name| print_field(message, name)).collect(), "}")
+        }
     }
 }
 
-impl<'a> Deserialize<'a> for Push {
-    fn deserialize<D: Deserializer<'a>>(json: D) -> Result<Self, D::Error> {
-        json.deserialize_map(WithOneof("room", PhantomData)).map(|(room, kind)| Self { room, kind })
+fn print_field(message: &dyn Source, name: &str) -> Option<String> {
+    if JSON_FIELDS.contains(&name) {
+        return Some(member(name, json_field(message, name)?));
+    }
+    // An absent message is null, and an absent scalar is left out.
+    let absent = (name == "since").then(|| "null".into());
+    Some(member(name, &message.field(name).map(print).or(absent)?))
+}
+
+fn member(name: &str, json: &str) -> String {
+    ["\"", name, "\":", json].concat()
+}
+
+fn enclose(open: &str, items: Vec<String>, close: &str) -> String {
+    [open, &items.join(","), close].concat()
+}
+
+/// Replaces the JSON frame that `buffer` holds from `start` on with the binary `Frame`.
+pub fn frame_from_json(buffer: &mut Vec<u8>, start: usize) -> Result<(), Malformed> {
+    let (mut frames, mut json) =
+        (Vec::<Frame>::new(), serde_json::Deserializer::from_slice(&buffer[start..]));
+    json.deserialize_map(Member { parent: &mut frames, name: "" })
+        .and_then(|()| json.end())
+        .map_err(|_| Malformed)?;
+    buffer.truncate(start);
+    frames[0].encode(buffer).map_err(|_| Malformed)
+}
+
+/// Reads a JSON value into a message's field, or into a list's next item.
+struct Member<'a> {
+    parent: &'a mut dyn Target,
+    name: &'a str,
+}
+
+/// Tests notice a member that the schema lacks. Other builds skip it.
+fn unknown<E: Error>(_: IgnoredAny) -> Result<(), E> {
+    if cfg!(debug_assertions) { Err(E::custom("unknown member")) } else { Ok(()) }
+}
+
+impl Member<'_> {
+    fn set<E: Error>(self, value: Value<'_>) -> Result<(), E> {
+        let Some(field) = self.parent.field(self.name) else { return unknown(IgnoredAny) };
+        field.set(value).ok_or_else(|| E::custom("wrong type"))
     }
 }
 
-/// Reads an object that has the named member and a `oneof`. serde's `flatten` would not keep JSON text verbatim.
-struct WithOneof<M, O>(&'static str, PhantomData<(M, O)>);
+impl<'a> DeserializeSeed<'a> for Member<'_> {
+    type Value = ();
 
-impl<'a, M: Deserialize<'a> + Default, O: Deserialize<'a>> Visitor<'a> for WithOneof<M, O> {
-    type Value = (M, Option<O>);
+    fn deserialize<D: Deserializer<'a>>(self, json: D) -> Result<(), D::Error> {
+        // `Limits` has a number of the name `body`.
+        let is_text = |field: &mut (dyn Target + 'static)| field.set(Value::Text("")).is_some();
+        if JSON_FIELDS.contains(&self.name) && self.parent.field(self.name).is_some_and(is_text) {
+            return self.set(Value::Text(<&RawValue>::deserialize(json)?.get()));
+        }
+        json.deserialize_any(self)
+    }
+}
+
+impl<'a> Visitor<'a> for Member<'_> {
+    type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
+        f.write_str("a value of the schema")
     }
 
-    fn visit_map<A: MapAccess<'a>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let (mut member, mut oneof) = (M::default(), None);
-        while let Some(name) = map.next_key::<&str>()? {
-            if name == self.0 {
-                member = map.next_value()?;
-            } else {
-                oneof = Some(O::deserialize(MapAccessDeserializer::new(Current(name, &mut map)))?);
-            }
+    fn visit_map<A: MapAccess<'a>>(self, mut map: A) -> Result<(), A::Error> {
+        let Some(parent) = self.parent.field(self.name) else { return unknown(IgnoredAny.visit_map(map)?) };
+        while let Some(name) = map.next_key()? {
+            map.next_value_seed(Member { parent, name })?;
         }
-        Ok((member, oneof))
-    }
-}
-
-/// The member whose name has just been read from a map.
-struct Current<'a, A>(&'a str, A);
-
-impl<'a, A: MapAccess<'a>> MapAccess<'a> for Current<'a, A> {
-    type Error = A::Error;
-
-    fn next_key_seed<K: DeserializeSeed<'a>>(&mut self, seed: K) -> Result<Option<K::Value>, A::Error> {
-        seed.deserialize(BorrowedStrDeserializer::new(self.0)).map(Some)
+        Ok(())
     }
 
-    fn next_value_seed<V: DeserializeSeed<'a>>(&mut self, seed: V) -> Result<V::Value, A::Error> {
-        self.1.next_value_seed(seed)
+    fn visit_seq<A: SeqAccess<'a>>(self, mut items: A) -> Result<(), A::Error> {
+        let Some(parent) = self.parent.field(self.name) else { return unknown(IgnoredAny.visit_seq(items)?) };
+        while items.next_element_seed(Member { parent, name: "" })?.is_some() {}
+        Ok(())
+    }
+
+    fn visit_unit<E: Error>(self) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_bool<E: Error>(self, flag: bool) -> Result<(), E> {
+        self.set(Value::Flag(flag))
+    }
+
+    fn visit_u64<E: Error>(self, number: u64) -> Result<(), E> {
+        self.set(Value::Number(number))
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
+        self.set(Value::Text(text))
     }
 }

@@ -1,26 +1,29 @@
-//! The Protobuf encoding of the client protocol, as a translation to and from its JSON form.
+//! The Protobuf messages of the client protocol.
 //!
-//! Invariant: no rule is checked here. A command is validated as JSON, so both encodings have the same limits and
-//! errors. `proto/tigerchat.proto` is the schema, from which `proto/generator` writes `generated.rs`.
+//! Invariant: no rule of a method is checked here, so all encodings have the same limits and errors.
+//! `proto/tigerchat.proto` is the schema, from which `proto/generator` writes `generated.rs`.
 
 mod json;
+#[macro_use]
+mod reflect;
 
 #[allow(unreachable_pub, unused_qualifications, clippy::all, reason = "generated code")]
 mod generated {
-    use super::json;
+    use super::reflect::{Get, Set, Source, Target, Value};
     include!("generated.rs");
 }
 
-use alloc::vec::Vec;
-
 use prost::Message as _;
-use serde::Serialize;
+use serde::de::IgnoredAny;
 
-use self::generated::command::Method;
-use self::generated::{Command, Frame};
-use super::codec::Malformed;
+pub(crate) use self::generated::{Command, Frame};
+pub use self::json::{command_to_json, frame_from_json};
+pub(crate) use self::reflect::{Source, Target, Value};
 
-/// Why a binary command has no JSON form.
+/// The string fields that hold JSON text.
+const JSON_FIELDS: [&str; 2] = ["body", "meta"];
+
+/// Why a binary command cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum InvalidCommand {
@@ -43,35 +46,29 @@ impl InvalidCommand {
     }
 }
 
-/// The JSON form of a binary `Command`.
-pub fn command_to_json(bytes: &[u8]) -> Result<Vec<u8>, InvalidCommand> {
-    #[derive(Serialize)]
-    struct Envelope {
-        #[serde(skip_serializing_if = "Option::is_none")]
-        id: Option<u64>,
-        #[serde(rename = "as", skip_serializing_if = "Option::is_none")]
-        acting_as: Option<alloc::string::String>,
-        #[serde(flatten)]
-        method: Option<Method>,
+/// Decodes a command, and checks that each field with JSON text holds one value.
+pub(crate) fn decode_command(bytes: &[u8]) -> Result<Command, InvalidCommand> {
+    let command = Command::decode(bytes).map_err(|_| InvalidCommand::Undecodable)?;
+    for field in JSON_FIELDS {
+        let text = command.chosen().and_then(|(_, request)| json_field(request, field));
+        if text.is_some_and(|text| serde_json::from_str::<IgnoredAny>(text).is_err()) {
+            return Err(InvalidCommand::NotJson { id: command.id, field });
+        }
     }
-    let Command { id, acting_as, method } =
-        Command::decode(bytes).map_err(|_| InvalidCommand::Undecodable)?;
-    let has_meta = matches!(method, Some(Method::RoomCreate(_) | Method::RoomUpdate(_)));
-    serde_json::to_vec(&Envelope { id: Some(id).filter(|id| *id > 0), acting_as, method })
-        .map_err(|_| InvalidCommand::NotJson { id, field: if has_meta { "meta" } else { "body" } })
+    Ok(command)
 }
 
-/// Replaces the JSON frame that `buffer` holds from `start` on with the binary `Frame`.
-pub fn frame_from_json(buffer: &mut Vec<u8>, start: usize) -> Result<(), Malformed> {
-    let frame: Frame = serde_json::from_slice(&buffer[start..]).map_err(|_| Malformed)?;
-    buffer.truncate(start);
-    frame.encode(buffer).map_err(|_| Malformed)
+/// A field with JSON text, without surrounding white space. An empty `body` is an absent one.
+pub(crate) fn json_field<'a>(request: &'a dyn Source, name: &str) -> Option<&'a str> {
+    let Value::Text(text) = request.field(name)? else { return None };
+    (name != "body" || !text.is_empty()).then(|| text.trim_matches([' ', '\t', '\r', '\n']))
 }
 
 #[cfg(test)]
 mod tests {
     use alloc::string::String;
 
+    use super::generated::command::Method;
     use super::generated::{EditRequest, PublishRequest, RoomUpdateRequest, frame, push};
     use super::*;
 

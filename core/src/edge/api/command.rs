@@ -1,0 +1,193 @@
+//! A valid command of any transport. It borrows from the input where it can.
+
+use alloc::borrow::Cow;
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use super::arguments::{Arguments, Given};
+use super::floors::Floors;
+use super::refusal::Refusal;
+use super::table::{Method, Scope};
+use crate::types::ClusterId;
+use crate::wire::chat::Key;
+use crate::wire::entry::Digest;
+use crate::wire::page::Span;
+use crate::wire::rooms::{Role, RoomKind, Settings};
+
+/// Maximum number of messages in a history page, and maximum `last`.
+pub(crate) const PAGE_MAX: u32 = 200;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Command<'a> {
+    pub(crate) method: Method,
+    /// The user that a server token sends it as.
+    pub(crate) acting: Option<Cow<'a, str>>,
+    /// Empty unless the method applies to a room.
+    pub(crate) room: Cow<'a, str>,
+    pub(crate) request: Request<'a>,
+}
+
+impl<'a> Command<'a> {
+    pub(crate) fn new(method: Method, room: &'a str, request: Request<'a>) -> Self {
+        Self { method, acting: None, room: room.into(), request }
+    }
+
+    pub(crate) fn ping() -> Self {
+        Self::new(Method::Ping, "", Request::Ping)
+    }
+
+    /// Validates a frame's members. A mistake in `id` or `as` is reported only if the others have none.
+    pub(crate) fn validate(
+        method: Method,
+        id: u64,
+        acting: Given<Cow<'a, str>>,
+        members: &dyn Arguments<'a>,
+    ) -> Result<Self, Refusal> {
+        let row = method.row();
+        let room = if row.scope == Scope::Room { members.required_text("room")? } else { "".into() };
+        let request = (row.validate)(members)?;
+        if id == 0 && method != Method::Ping {
+            return Err(Refusal::bad_id());
+        }
+        let acting = match (acting?, method) {
+            (_, Method::Ping | Method::Status) => None,
+            // Tokens, subscriptions and presence belong to the connection.
+            (Some(_), Method::Refresh | Method::Subscribe | Method::Unsubscribe) => {
+                return Err(Refusal::of_member("as", "does not apply to this method; give it in `connect`"));
+            }
+            (acting, _) => acting,
+        };
+        Ok(Self { method, acting, room, request })
+    }
+}
+
+/// A command's other members. A `thread` is its parent's sequence, or zero for the whole room.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Request<'a> {
+    Connect(Login<'a>),
+    Refresh { token: Cow<'a, str> },
+    Ping,
+    Whoami,
+    Status,
+    Revoke { user: Option<Cow<'a, str>> },
+    Subscribe { since: Since, thread: u64, wants_counts: bool },
+    Unsubscribe,
+    Signal { body: &'a str },
+    Presence { page: Option<NamePage<'a>>, read: Consistency },
+    History(HistoryRange, Consistency),
+    Receipt { seq: Option<u64>, read: Consistency },
+    Publish(NewMessage<'a>),
+    Edit { key: Option<Key>, seq: u64, body: &'a str },
+    Erase { key: Option<Key>, seq: u64 },
+    React(Reaction, Option<Key>),
+    RoomOpen,
+    RoomCreate(Box<NewRoom<'a>>, Option<Key>),
+    RoomUpdate(NewSettings<'a>, Option<Key>),
+    RoomDelete,
+    RoomInfo(Consistency),
+    DirectOpen { users: Vec<Cow<'a, str>> },
+    Member(MemberChange<'a>, Option<Key>),
+    Members(NamePage<'a>, Consistency),
+    Rooms(InboxRange, Consistency),
+    Read { seq: Option<u64> },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Login<'a> {
+    pub(crate) token: Cow<'a, str>,
+    /// The highest ops whose effects the user has seen on any connection. No read returns older state.
+    pub(crate) floors: Floors,
+    /// The cluster that the client's floor and positions belong to, if given.
+    pub(crate) cluster: Option<ClusterId>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct NewMessage<'a> {
+    pub(crate) key: Option<Key>,
+    pub(crate) parent: u64,
+    pub(crate) expect_seq: Option<u64>,
+    pub(crate) body: &'a [u8],
+    pub(crate) content_type: &'static str,
+}
+
+/// Where a subscription starts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Since {
+    /// With the next entry.
+    Now,
+    /// After `seq`. If `epoch` is given, the room must still have that epoch.
+    Position { epoch: Option<u64>, seq: u64, origin: Option<Box<Origin>> },
+    /// With this many of the newest entries.
+    Last(u32),
+}
+
+/// What a client knows of its position: the cluster id under which it got there, and the entry's chain value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Origin {
+    pub(crate) cluster: Option<ClusterId>,
+    pub(crate) chain: Option<Digest>,
+}
+
+/// The consistency requirements of a read.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Consistency {
+    /// Like those of `connect`, for clients that read without connecting first.
+    pub(crate) floors: Floors,
+    pub(crate) linearizable: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct HistoryRange {
+    pub(crate) thread: u64,
+    pub(crate) span: Span,
+    pub(crate) limit: u32,
+    /// Only messages, with their latest edits and their reactions.
+    pub(crate) is_current: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct NamePage<'a> {
+    pub(crate) after: Cow<'a, str>,
+    pub(crate) limit: u32,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Reaction {
+    pub(crate) seq: u64,
+    pub(crate) emoji: Box<str>,
+    pub(crate) is_on: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct MemberChange<'a> {
+    pub(crate) user: Cow<'a, str>,
+    pub(crate) role: Option<Role>,
+    pub(crate) mute_s: Option<u32>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct InboxRange {
+    pub(crate) before: u64,
+    pub(crate) limit: u32,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct NewRoom<'a> {
+    pub(crate) kind: RoomKind,
+    pub(crate) settings: NewSettings<'a>,
+    pub(crate) members: BTreeMap<Cow<'a, str>, Role>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct NewSettings<'a> {
+    pub(super) title: Option<Cow<'a, str>>,
+    /// All but the title.
+    pub(super) others: Settings<'a>,
+}
+
+impl NewSettings<'_> {
+    pub(crate) fn get(&self) -> Settings<'_> {
+        Settings { title: self.title.as_deref(), ..self.others }
+    }
+}

@@ -1,0 +1,27 @@
+//! The client protocol as types, without an encoding.
+//!
+//! Invariant: every rule about a command's members is in `validate`, so all encodings have the same limits and errors.
+
+mod arguments;
+mod body;
+mod command;
+mod floors;
+mod output;
+mod refusal;
+mod table;
+mod validate;
+
+pub(crate) use self::arguments::{Arguments, Given, ListedMember, NOT_A_CHAIN, ReadPosition};
+pub(crate) use self::body::{Text, check_portable, unquote};
+pub(crate) use self::command::{
+    Command, Consistency, HistoryRange, InboxRange, Login, MemberChange, NamePage, NewMessage, NewRoom,
+    NewSettings, PAGE_MAX, Reaction, Request, Since,
+};
+pub(crate) use self::floors::Floors;
+pub(crate) use self::output::{
+    Forks, HistoryPage, InboxPage, InboxRoom, Notice, Output, Push, Receipt, Replacement, Reply, ReplyTo,
+    SessionInfo, ShardOp,
+};
+pub(crate) use self::refusal::{Refusal, Served};
+pub(crate) use self::table::{Access, Method, Right, Scope};
+pub(crate) use self::validate::{message_seq, parse_key, span_from, thread_of};

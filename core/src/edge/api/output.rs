@@ -1,0 +1,149 @@
+//! All that an edge sends to a client: replies, errors, pushes and notices.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use super::floors::Floors;
+use super::refusal::Refusal;
+use super::table::Method;
+use crate::edge::config::EdgeLimits;
+use crate::errors::ErrorCode;
+use crate::types::{ClusterId, ConnectionId, ReplicaId, ShardId, TenantId};
+use crate::wire::chat::{AnswerHead, MessageEvent, Outcome};
+use crate::wire::receipt::Attestation;
+use crate::wire::rooms::{Annotation, InboxItem, MemberItem, Membership, RoomInfo};
+
+#[derive(Clone, Copy)]
+pub(crate) enum Output<'a> {
+    /// The result of the command with this id.
+    Reply(u64, Method, &'a Reply<'a>),
+    /// The id is zero if it concerns no command.
+    Error(u64, &'a Refusal, Option<&'a Replacement>),
+    /// News about a room, or about the connection if the name is empty.
+    Push(&'a str, Push<'a>),
+    Notice(Notice<'a>),
+}
+
+/// The recipient of a reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ReplyTo {
+    pub(crate) connection: ConnectionId,
+    /// The command's id, or zero if it has none.
+    pub(crate) id: u64,
+    pub(crate) method: Method,
+}
+
+/// An op with its shard, without which it means nothing.
+#[derive(Clone, Copy)]
+pub(crate) struct ShardOp(pub(crate) ShardId, pub(crate) u64);
+
+/// `now` is in Unix nanoseconds, and decides whether a mute still lasts.
+pub(crate) enum Reply<'a> {
+    Empty,
+    Session(SessionInfo<'a>),
+    Identity { user: &'a str, expires: Option<u64> },
+    Status { view: u64, primary: ReplicaId, replicas: u64, commit: u64, cluster: ClusterId },
+    Subscribed { room: &'a str, head: &'a AnswerHead, next: u64, at: ShardOp },
+    Unsubscribed { room: &'a str },
+    Commit(ShardId, &'a Outcome),
+    RoomHead(ShardId, &'a Outcome),
+    Created { room: &'a str, epoch: u64, head: u64, at: ShardOp },
+    Deleted { room: &'a str, epoch: u64, at: ShardOp },
+    Marker { room: &'a str, seq: u64, unread: u64, at: ShardOp },
+    Revoked { before_ms: u64, at: ShardOp },
+    History(HistoryPage<'a>),
+    Presence { users: &'a [&'a str], more: bool, count: Option<u64> },
+    Members { members: &'a [MemberItem<'a>], more: bool, count: u64, now: u64, at: ShardOp },
+    RoomInfo { info: RoomInfo<'a>, head: &'a AnswerHead, now: u64, at: ShardOp },
+    Inbox(&'a InboxPage<'a>, ShardOp),
+    Receipt(Receipt<'a>),
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Push<'a> {
+    Event(ShardId, &'a MessageEvent<'a>),
+    Live { seq: u64 },
+    Resync { error: ErrorCode, first: u64 },
+    Presence { user: &'a str, present: bool },
+    PresenceCount { users: u32, counts_only: bool },
+    Signal { user: &'a str, body: &'a [u8] },
+    RoomChanged { state: Option<&'a Membership>, now: u64 },
+    GoingAway,
+}
+
+/// Output that only the line protocol has.
+#[derive(Clone, Copy)]
+pub(crate) enum Notice<'a> {
+    Welcome { must_log_in: bool },
+    Help { is_demo: bool },
+    Joined(&'a str),
+    Timestamps(bool),
+    Floors { floors: &'a Floors, first: ShardId },
+    Bye,
+}
+
+/// The lowest op at which each shard has forked.
+pub(crate) type Forks = BTreeMap<ShardId, u64>;
+
+/// The cluster's current id, and the forks since the client's id unless that is another cluster's.
+pub(crate) struct Replacement {
+    pub(crate) cluster: ClusterId,
+    pub(crate) forks: Option<Forks>,
+}
+
+pub(crate) struct SessionInfo<'a> {
+    pub(crate) connection: ConnectionId,
+    pub(crate) user: &'a str,
+    pub(crate) expires: Option<u64>,
+    pub(crate) cluster: ClusterId,
+    pub(crate) recoveries: u64,
+    pub(crate) time_ms: u64,
+    pub(crate) limits: EdgeLimits,
+}
+
+pub(crate) struct HistoryPage<'a> {
+    pub(crate) head: &'a AnswerHead,
+    /// The thread's parent, or zero for the whole room.
+    pub(crate) thread: u64,
+    /// In ascending order.
+    pub(crate) messages: &'a [MessageEvent<'a>],
+    /// With these, the page shows only messages, in their current state.
+    pub(crate) annotations: Option<&'a [Annotation<'a>]>,
+    pub(crate) at: ShardOp,
+}
+
+impl HistoryPage<'_> {
+    pub(crate) fn position(&self, message: &MessageEvent<'_>) -> u64 {
+        if self.thread > 0 { message.thread.seq } else { message.seq }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct InboxPage<'a> {
+    pub(crate) rooms: Vec<InboxRoom<'a>>,
+    pub(crate) unread: u64,
+    pub(crate) more: bool,
+    /// The time of the last room that the page covers, even if the token hides that room.
+    pub(crate) oldest: Option<u64>,
+    /// A shard has not answered.
+    pub(crate) is_partial: bool,
+    /// Empty unless the tenant has several shards.
+    pub(crate) ops: Vec<ShardOp>,
+    pub(crate) now: u64,
+}
+
+pub(crate) struct InboxRoom<'a> {
+    pub(crate) shard: ShardId,
+    pub(crate) item: InboxItem<'a>,
+    pub(crate) last: Option<(MessageEvent<'a>, Annotation<'a>)>,
+}
+
+pub(crate) struct Receipt<'a> {
+    pub(crate) cluster: ClusterId,
+    pub(crate) shard: ShardId,
+    pub(crate) tenant: TenantId,
+    pub(crate) room: &'a str,
+    pub(crate) epoch: u64,
+    /// At least one, all for the same entry.
+    pub(crate) signatures: &'a [Attestation],
+}

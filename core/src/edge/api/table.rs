@@ -1,0 +1,138 @@
+//! The method table. Codecs, validation and the authorization gate all read it.
+
+use super::arguments::Arguments;
+use super::command::Request;
+use super::refusal::Refusal;
+use super::validate;
+
+/// What a token may do in a room. No right implies another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Right {
+    Read = 1,
+    Write = 2,
+    /// Creating and administering rooms.
+    Manage = 4,
+}
+
+/// What a method applies to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scope {
+    Connection,
+    /// The user's tenant. The command goes to its first shard.
+    Tenant,
+    /// The room in the member `room`.
+    Room,
+    /// The direct room of the users that the command lists.
+    Direct,
+}
+
+/// What a token needs for a method. The shard applies the room's own rules in addition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    Any,
+    Read,
+    Write,
+    Manage,
+    WriteOrManage,
+    /// `manage`, but `read` is enough for users who join or leave themselves.
+    ManageOthers,
+    /// A server token that acts as itself, with `manage` in every room.
+    Server,
+}
+
+pub(crate) struct Row {
+    pub(crate) name: &'static str,
+    pub(crate) scope: Scope,
+    pub(crate) access: Access,
+    /// A method that takes an idempotency key has `key` and `idempotency_key`.
+    pub(crate) members: &'static [&'static str],
+    pub(super) validate: for<'a> fn(&dyn Arguments<'a>) -> Result<Request<'a>, Refusal>,
+}
+
+macro_rules! methods {
+    ($($method:ident $name:ident $scope:ident $access:ident [$($member:ident)*])*) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub(crate) enum Method {
+            $($method),*
+        }
+
+        static TABLE: &[(Method, Row)] = &[$((Method::$method, Row {
+            name: stringify!($name),
+            scope: Scope::$scope,
+            access: Access::$access,
+            members: &[$(stringify!($member)),*],
+            validate: validate::$name,
+        })),*];
+    };
+}
+
+methods! {
+    // method    name          scope      access        members
+    Publish      publish       Room       Write         [room key body parent expect_seq idempotency_key]
+    Connect      connect       Connection Any           [token floor floors cluster]
+    Refresh      refresh       Connection Any           [token]
+    Ping         ping          Connection Any           []
+    Whoami       whoami        Connection Any           []
+    Status       status        Tenant     Any           []
+    Revoke       revoke        Tenant     Server        [user all]
+    Subscribe    subscribe     Room       Read          [room since last presence thread]
+    Unsubscribe  unsubscribe   Room       Any           [room]
+    Signal       signal        Room       Write         [room body]
+    Presence     presence      Room       Read          [room floor floors consistency after limit]
+    History      history       Room       Read          [room thread from before around since_time until_time
+                                                         limit current floor floors consistency]
+    Receipt      receipt       Room       Read          [room seq floor floors consistency]
+    Edit         edit          Room       Write         [room key idempotency_key seq body]
+    Erase        erase         Room       Write         [room key idempotency_key seq]
+    React        react         Room       Write         [room key idempotency_key seq emoji remove]
+    RoomOpen     room_open     Room       WriteOrManage [room]
+    RoomCreate   room_create   Room       Manage        [room key idempotency_key kind members title meta
+                                                         slow_mode retain_bytes retain_until_read immutable]
+    RoomUpdate   room_update   Room       Manage        [room key idempotency_key title meta slow_mode
+                                                         retain_bytes retain_until_read immutable]
+    RoomDelete   room_delete   Room       Manage        [room]
+    RoomInfo     room_info     Room       Read          [room floor floors consistency]
+    DirectOpen   direct_open   Direct     Write         [users]
+    MemberSet    member_set    Room       ManageOthers  [room key idempotency_key user role muted]
+    MemberRemove member_remove Room       ManageOthers  [room key idempotency_key user]
+    Members      members       Room       Read          [room after limit floor floors consistency]
+    Rooms        rooms         Tenant     Any           [before limit floor floors consistency]
+    Read         read          Room       Read          [room seq]
+}
+
+impl Method {
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        TABLE.iter().find(|(_, row)| row.name == name).map(|(method, _)| *method)
+    }
+
+    pub(crate) fn row(self) -> &'static Row {
+        &TABLE[self as usize].1
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::collections::BTreeSet;
+    use alloc::vec::Vec;
+
+    use prost::Message as _;
+
+    use super::*;
+    use crate::wire::proto;
+
+    #[test]
+    fn the_table_has_the_methods_and_members_of_the_schema() {
+        let mut methods = 0;
+        for tag in 1..256 {
+            let mut bytes = Vec::new();
+            prost::encoding::message::encode(tag, &(), &mut bytes);
+            let command = proto::Command::decode(&*bytes).unwrap_or_default();
+            let Some((name, request)) = command.chosen() else { continue };
+            // Only JSON has the short form of `floors`.
+            let members = Method::named(name).unwrap().row().members.iter().filter(|it| **it != "floor");
+            assert_eq!(BTreeSet::from_iter(members), BTreeSet::from_iter(request.names()), "{name}");
+            methods += 1;
+        }
+        assert_eq!(methods, TABLE.len());
+    }
+}

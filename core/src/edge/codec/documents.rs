@@ -1,0 +1,84 @@
+//! JSON that is the same for every client: the bodies of entries, and events for the bus and for webhooks.
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use super::fields::{Fields as _, ITEM};
+use super::{fields, json};
+use crate::edge::api::{InboxPage, InboxRoom};
+use crate::types::ShardId;
+use crate::wire::chat::MessageEvent;
+use crate::wire::rooms::Change;
+
+/// The body of a change's entry. It depends only on the request, so a retry has the same content. An edit has the
+/// client's own.
+pub(crate) fn change_body(change: &Change<'_>) -> Vec<u8> {
+    document(|out| match *change {
+        Change::Create { kind, settings, members } => {
+            out.text("kind", kind.name());
+            let Ok(()) = fields::settings(out, &settings);
+            out.object("members", |out| {
+                members.iter().for_each(|(user, role)| json::entry(out, user, role.name()));
+            });
+        }
+        Change::Update(settings) => {
+            let Ok(()) = fields::settings(out, &settings);
+        }
+        Change::Member { user, role, mute_s } => {
+            out.text("user", user);
+            role.into_iter().for_each(|role| out.text("role", role.name()));
+            match mute_s {
+                Some(seconds @ (0 | u32::MAX)) => out.flag("muted", seconds > 0),
+                Some(seconds) => out.number("muted", seconds.into()),
+                None => {}
+            }
+        }
+        Change::React { emoji, is_on, .. } => {
+            out.text("emoji", emoji);
+            if !is_on {
+                out.flag("remove", true);
+            }
+        }
+        Change::Edit { .. } => {}
+    })
+}
+
+pub(crate) fn event(shard: ShardId, message: &MessageEvent<'_>) -> Vec<u8> {
+    document(|out| fields::event(out, shard, message))
+}
+
+pub(crate) fn bus_event(out: &mut Vec<u8>, shard: ShardId, message: &MessageEvent<'_>) {
+    let Ok(()) = json::object(out, |out| {
+        out.number("tenant", message.tenant.0.into());
+        out.text("room", message.room);
+        out.object("event", |out| fields::event(out, shard, message))
+    });
+}
+
+/// The data of a delivery. A message has the offline members, and whether their list is truncated.
+pub(crate) fn webhook(tenant: &str, room: &str, event: &[u8], offline: Option<(Vec<&str>, bool)>) -> Vec<u8> {
+    document(|out| {
+        out.text("tenant", tenant);
+        out.text("room", room);
+        let Ok(()) = out.json("event", |out| out.extend_from_slice(event));
+        if let Some((users, is_truncated)) = offline {
+            out.list("offline", |out| users.iter().for_each(|user| out.text(ITEM, user)));
+            out.flag("offline_truncated", is_truncated);
+        }
+    })
+}
+
+/// The bytes of a reply to `rooms` before its first room. Pages end at the same room in every encoding.
+pub(crate) fn inbox_start_size(id: u64) -> usize {
+    format!(r#"{{"id":{id},"rooms":{{"rooms":["#).len()
+}
+
+pub(crate) fn inbox_room_size(room: &InboxRoom<'_>, page: &InboxPage<'_>) -> usize {
+    usize::from(!page.rooms.is_empty()) + document(|out| fields::inbox_room(out, room, page.now)).len()
+}
+
+fn document<T>(write: impl FnOnce(&mut Vec<u8>) -> T) -> Vec<u8> {
+    let mut out = Vec::new();
+    json::object(&mut out, write);
+    out
+}

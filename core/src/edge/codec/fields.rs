@@ -1,0 +1,460 @@
+//! The fields of every reply, error and push, for JSON and Protobuf.
+//!
+//! Invariant: the order here is that of the JSON members, and each name is a field of the schema.
+
+use alloc::format;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::text;
+use crate::edge::api::{
+    HistoryPage, InboxPage, InboxRoom, Output, Push, Receipt, Refusal, Replacement, Reply, SessionInfo,
+    ShardOp,
+};
+use crate::io::CloseCode;
+use crate::types::ShardId;
+use crate::wire::chat::{AnswerHead, JSON, KIND_MESSAGE, MessageEvent, Outcome};
+use crate::wire::rooms::{Annotation, MemberItem, Membership, RoomInfo, Settings};
+
+/// The pause before a retry, unless the refusal has its own.
+const RETRY_AFTER: Duration = Duration::from_millis(200);
+
+/// The name of a list's items.
+pub(super) const ITEM: &str = "";
+
+/// An object or a list that is being written.
+pub(super) trait Fields {
+    /// The failure to embed stored text that is not the JSON that it claims to be.
+    type NotJson;
+
+    fn number(&mut self, name: &str, value: u64);
+    /// A number that can exceed 2^53, which JSON has as a string.
+    fn big(&mut self, name: &str, value: u64);
+    fn flag(&mut self, name: &str, value: bool);
+    fn text(&mut self, name: &str, value: &str);
+    fn bytes(&mut self, name: &str, value: &[u8]);
+    /// An id that is hexadecimal text in every encoding.
+    fn id(&mut self, name: &str, value: &[u8]);
+    /// An object that is absent.
+    fn null(&mut self, name: &str);
+    /// A client's own JSON value, which `write` appends.
+    fn json(&mut self, name: &str, write: impl FnOnce(&mut Vec<u8>)) -> Written<Self>;
+    fn object<T>(&mut self, name: &str, write: impl FnOnce(&mut Self) -> T) -> T;
+    fn list<T>(&mut self, name: &str, write: impl FnOnce(&mut Self) -> T) -> T;
+
+    /// A list with one object for each item.
+    fn objects<I: IntoIterator>(&mut self, name: &str, items: I, write: impl Fn(&mut Self, I::Item)) {
+        self.list(name, |out| items.into_iter().for_each(|item| out.object(ITEM, |out| write(out, item))));
+    }
+}
+
+pub(super) type Written<F> = Result<(), <F as Fields>::NotJson>;
+
+pub(super) fn frame<F: Fields + ?Sized>(out: &mut F, output: &Output<'_>) -> Written<F> {
+    let write = |out: &mut F| out.object(name(output), |out| content(out, output));
+    if let Output::Reply(id @ 1.., ..) | Output::Error(id @ 1.., ..) = output {
+        out.number("id", *id);
+    }
+    let Output::Push(room, _) = output else { return write(out) };
+    out.object("push", |out| {
+        if !room.is_empty() {
+            out.text("room", room);
+        }
+        write(out)
+    })
+}
+
+/// The name of the field that has the [`content`].
+pub(super) fn name(output: &Output<'_>) -> &'static str {
+    match output {
+        Output::Reply(_, method, _) => method.row().name,
+        Output::Error(..) => "error",
+        Output::Push(_, Push::Event(..)) => "event",
+        Output::Push(_, Push::Live { .. }) => "live",
+        Output::Push(_, Push::Resync { .. }) => "resync",
+        Output::Push(_, Push::Presence { .. }) => "presence",
+        Output::Push(_, Push::PresenceCount { .. }) => "presence_count",
+        Output::Push(_, Push::Signal { .. }) => "signal",
+        Output::Push(_, Push::RoomChanged { .. }) => "room_changed",
+        Output::Push(_, Push::GoingAway) => "going_away",
+        Output::Notice(_) => unreachable!("only line clients get notices"),
+    }
+}
+
+pub(super) fn content<F: Fields + ?Sized>(out: &mut F, output: &Output<'_>) -> Written<F> {
+    match *output {
+        Output::Reply(_, _, it) => reply(out, it)?,
+        Output::Error(_, refusal, replacement) => error(out, refusal, replacement),
+        Output::Push(_, it) => push(out, it)?,
+        Output::Notice(_) => {}
+    }
+    Ok(())
+}
+
+fn error<F: Fields + ?Sized>(out: &mut F, refusal: &Refusal, replacement: Option<&Replacement>) {
+    let entry = refusal.error.entry();
+    out.number("code", entry.code.into());
+    out.text("name", entry.name);
+    out.flag("temporary", entry.temporary);
+    if entry.temporary {
+        out.number("retry_after_ms", text::millis(refusal.retry_after.unwrap_or(RETRY_AFTER)));
+    }
+    if refusal.seq > 0 {
+        out.big("seq", refusal.seq);
+    }
+    let message = refusal.cause.unwrap_or(entry.message);
+    out.text("message", refusal.member.map(|it| format!("`{it}` {message}")).as_deref().unwrap_or(message));
+    out.text("action", refusal.action(entry.action));
+    if refusal.is_not_committed {
+        out.flag("committed", false);
+    }
+    refusal.member.into_iter().for_each(|member| out.text("member", member));
+    let Some(Replacement { cluster, forks }) = replacement else { return };
+    out.id("cluster", &cluster.0.to_be_bytes());
+    if let Some(forks) = forks {
+        out.objects("forks", forks, |out, (shard, op)| {
+            out.number("shard", shard.0.into());
+            out.big("op", *op);
+        });
+    }
+}
+
+fn push<F: Fields + ?Sized>(out: &mut F, push: Push<'_>) -> Written<F> {
+    match push {
+        Push::Event(shard, message) => event(out, shard, message)?,
+        Push::Live { seq } => out.big("seq", seq),
+        Push::Resync { error, first } => {
+            out.number("code", error.code().into());
+            out.text("name", error.entry().name);
+            out.big("first", first);
+        }
+        Push::Presence { user, present } => {
+            out.text("user", user);
+            out.flag("present", present);
+        }
+        Push::PresenceCount { users, counts_only } => {
+            out.number("users", users.into());
+            out.flag("counts_only", counts_only);
+        }
+        Push::Signal { user, body } => {
+            out.text("user", user);
+            out.json("body", |out| out.extend_from_slice(body.trim_ascii()))?;
+        }
+        Push::RoomChanged { state: Some(state), now } => membership(out, state, now),
+        Push::RoomChanged { state: None, .. } => out.flag("removed", true),
+        Push::GoingAway => {
+            out.number("code", CloseCode::GOING_AWAY.0.into());
+            out.number("delay_ms", 100);
+            out.number("jitter_ms", 1_000);
+        }
+    }
+    Ok(())
+}
+
+fn reply<F: Fields + ?Sized>(out: &mut F, reply: &Reply<'_>) -> Written<F> {
+    match *reply {
+        Reply::Empty | Reply::Unsubscribed { .. } => {}
+        Reply::Session(ref info) => session(out, info),
+        Reply::Identity { user, expires } => {
+            out.text("user", user);
+            expires.into_iter().for_each(|time| out.big("expires_at", time));
+        }
+        Reply::Status { view, primary, replicas, commit, cluster } => {
+            out.big("view", view);
+            out.number("primary", primary.0.into());
+            out.number("replicas", replicas);
+            out.big("commit", commit);
+            out.id("cluster", &cluster.0.to_be_bytes());
+        }
+        Reply::Subscribed { head, next, at, .. } => {
+            out.big("epoch", head.epoch);
+            op(out, at);
+            out.big("head", head.head);
+            out.big("first", head.first);
+            out.big("next", next);
+        }
+        Reply::Commit(shard, outcome) => commit(out, shard, outcome),
+        Reply::RoomHead(shard, outcome) => {
+            out.big("epoch", outcome.epoch);
+            op(out, ShardOp(shard, outcome.op));
+            out.big("head", outcome.seq);
+            out.bytes("chain", &outcome.chain.0);
+        }
+        Reply::Created { room, epoch, head, at } => {
+            out.text("room", room);
+            out.big("epoch", epoch);
+            out.big("head", head);
+            op(out, at);
+        }
+        Reply::Deleted { room, epoch, at } => {
+            out.text("room", room);
+            out.big("epoch", epoch);
+            op(out, at);
+        }
+        Reply::Marker { room, seq, unread, at } => {
+            out.text("room", room);
+            out.big("seq", seq);
+            out.number("unread", unread);
+            op(out, at);
+        }
+        Reply::Revoked { before_ms, at } => {
+            out.big("before", before_ms);
+            op(out, at);
+        }
+        Reply::History(ref page) => history(out, page)?,
+        Reply::Presence { users, more, count } => {
+            out.list("users", |out| users.iter().for_each(|user| out.text(ITEM, user)));
+            out.flag("more", more);
+            count.into_iter().for_each(|count| out.number("count", count));
+        }
+        Reply::Members { members, more, count, now, at } => {
+            out.objects("members", members, |out, item| member(out, item, now));
+            out.flag("more", more);
+            out.number("count", count);
+            op(out, at);
+        }
+        Reply::RoomInfo { info, head, now, at } => room_info(out, info, head, now).map(|()| op(out, at))?,
+        Reply::Inbox(page, at) => inbox(out, page, at)?,
+        Reply::Receipt(ref it) => receipt(out, it),
+    }
+    Ok(())
+}
+
+fn op<F: Fields + ?Sized>(out: &mut F, ShardOp(shard, op): ShardOp) {
+    out.big("op", op);
+    out.number("shard", shard.0.into());
+}
+
+fn session<F: Fields + ?Sized>(out: &mut F, info: &SessionInfo<'_>) {
+    out.big("session", info.connection.0);
+    out.text("user", info.user);
+    out.id("cluster", &info.cluster.0.to_be_bytes());
+    if info.recoveries > 0 {
+        out.number("recoveries", info.recoveries);
+    }
+    out.number("ping_ms", u64::try_from(info.limits.ping.as_millis()).unwrap_or(u64::MAX));
+    out.big("server_time", info.time_ms);
+    info.expires.into_iter().for_each(|time| out.big("expires_at", time));
+    out.object("limits", |out| {
+        out.number("frame", info.limits.frame.into());
+        out.number("body", info.limits.body.into());
+        out.number("inflight", info.limits.inflight.into());
+        out.number("questions", info.limits.questions.into());
+        out.number("rooms", info.limits.subscriptions.into());
+    });
+}
+
+fn commit<F: Fields + ?Sized>(out: &mut F, shard: ShardId, outcome: &Outcome) {
+    out.big("seq", outcome.seq);
+    op(out, ShardOp(shard, outcome.op));
+    out.number("index", outcome.index.into());
+    out.big("time", outcome.time);
+    out.big("epoch", outcome.epoch);
+    out.bytes("chain", &outcome.chain.0);
+    out.flag("duplicate", outcome.duplicate);
+}
+
+pub(super) fn event<F: Fields + ?Sized>(
+    out: &mut F,
+    shard: ShardId,
+    message: &MessageEvent<'_>,
+) -> Written<F> {
+    out.big("seq", message.seq);
+    out.big("epoch", message.epoch);
+    op(out, ShardOp(shard, message.op));
+    out.number("index", message.index.into());
+    out.big("time", message.time);
+    out.text("author", message.author);
+    out.id("key", &message.key.0);
+    out.number("kind", message.kind.into());
+    if message.parent > 0 {
+        out.big("parent", message.parent);
+        if message.thread.seq > 0 {
+            out.big("thread_seq", message.thread.seq);
+        }
+    }
+    if message.thread.replies > 0 {
+        out.big("replies", message.thread.replies);
+        out.big("last_reply", message.thread.last_reply);
+    }
+    out.bytes("chain", &message.chain.0);
+    if let Some(digest) = &message.erased {
+        out.flag("erased", true);
+        out.bytes("content", &digest.0);
+        out.text("content_type", message.content_type);
+        return Ok(());
+    }
+    out.bytes("salt", &message.salt);
+    out.text("content_type", message.content_type);
+    out.json("body", |out| body(out, message))
+}
+
+/// Writes a JSON body verbatim, other text as a string, and binary data in hexadecimal.
+fn body(out: &mut Vec<u8>, message: &MessageEvent<'_>) {
+    match core::str::from_utf8(message.body) {
+        Ok(json) if message.content_type == JSON => text::text(out, json),
+        Ok(plain) => text::string(out, plain),
+        Err(_) => {
+            out.push(b'"');
+            text::hex(out, message.body);
+            out.push(b'"');
+        }
+    }
+}
+
+/// A message with the body of its latest edit, and with its reactions.
+fn current<F: Fields + ?Sized>(
+    out: &mut F,
+    shard: ShardId,
+    message: &MessageEvent<'_>,
+    annotation: Option<&Annotation<'_>>,
+) -> Written<F> {
+    let Some(Annotation { edit, reactions, .. }) = annotation else { return event(out, shard, message) };
+    let MessageEvent { content_type, body, .. } = edit.unwrap_or(*message);
+    event(out, shard, &MessageEvent { content_type, body, ..*message })?;
+    if let Some(edit) = edit {
+        out.object("edited", |out| {
+            out.big("seq", edit.seq);
+            out.big("time", edit.time);
+        });
+    }
+    if !reactions.is_empty() {
+        out.objects("reactions", reactions, |out, &(emoji, count, is_own)| {
+            out.text("emoji", emoji);
+            out.number("count", count.into());
+            out.flag("own", is_own);
+        });
+    }
+    Ok(())
+}
+
+fn history<F: Fields + ?Sized>(out: &mut F, page: &HistoryPage<'_>) -> Written<F> {
+    let HistoryPage { head, thread, messages, annotations, at } = *page;
+    out.big("epoch", head.epoch);
+    op(out, at);
+    out.big("first", head.first);
+    out.big("head", head.head);
+    out.bytes("chain", &head.chain.0);
+    if thread > 0 {
+        out.object("thread", |out| {
+            out.big("parent", thread);
+            out.big("first", head.thread[0]);
+            out.big("head", head.thread[1]);
+        });
+    }
+    out.flag("older", head.older);
+    out.flag("newer", head.more);
+    if let (Some(_), Some(first), Some(last)) = (annotations, messages.first(), messages.last()) {
+        out.big("from", page.position(first));
+        out.big("to", page.position(last));
+    }
+    out.list("messages", |out| {
+        let mut shown = messages.iter().filter(|it| annotations.is_none() || it.kind == KIND_MESSAGE);
+        shown.try_for_each(|message| {
+            let annotation = annotations.and_then(|all| all.iter().find(|one| one.seq == message.seq));
+            out.object(ITEM, |out| current(out, at.0, message, annotation))
+        })
+    })
+}
+
+/// `muted` while a mute lasts, and `muted_until` in Unix milliseconds if it has an end.
+fn mute<F: Fields + ?Sized>(out: &mut F, until: u64, now: u64) {
+    if until > now {
+        out.flag("muted", true);
+        if until < u64::MAX {
+            out.big("muted_until", until.div_ceil(1_000_000));
+        }
+    }
+}
+
+/// A user's own state in a room.
+fn membership<F: Fields + ?Sized>(out: &mut F, state: &Membership, now: u64) {
+    out.big("head", state.head);
+    out.text("role", state.role.name());
+    mute(out, state.muted_until, now);
+    if state.role.is_member() {
+        out.big("read", state.read);
+        out.number("unread", state.unread());
+    }
+}
+
+fn member<F: Fields + ?Sized>(out: &mut F, item: &MemberItem<'_>, now: u64) {
+    out.text("user", item.user);
+    out.text("role", item.role.name());
+    mute(out, item.muted_until, now);
+    if item.role.is_member() {
+        out.big("read", item.read);
+    }
+}
+
+/// The settings that are given.
+pub(super) fn settings<F: Fields + ?Sized>(out: &mut F, settings: &Settings<'_>) -> Written<F> {
+    settings.title.into_iter().for_each(|title| out.text("title", title));
+    if let Some(meta) = settings.meta {
+        out.json("meta", |out| text::text(out, if meta.is_empty() { "null" } else { meta }))?;
+    }
+    settings.slow_s.into_iter().for_each(|seconds| out.number("slow_mode", seconds.into()));
+    settings.retain_bytes.into_iter().for_each(|bytes| out.big("retain_bytes", bytes));
+    settings.retain_until_read.into_iter().for_each(|is_on| out.flag("retain_until_read", is_on));
+    if settings.is_immutable {
+        out.flag("immutable", true);
+    }
+    Ok(())
+}
+
+fn room_info<F: Fields + ?Sized>(out: &mut F, info: RoomInfo<'_>, head: &AnswerHead, now: u64) -> Written<F> {
+    out.text("kind", info.kind.name());
+    let (title, meta) = (info.settings.title.or(Some("")), info.settings.meta.or(Some("")));
+    let retain_bytes = info.settings.retain_bytes.or(Some(0));
+    settings(out, &Settings { title, meta, retain_bytes, is_immutable: false, ..info.settings })?;
+    out.flag("immutable", info.settings.is_immutable);
+    out.big("epoch", head.epoch);
+    out.big("first", head.first);
+    membership(out, &info.state, now);
+    Ok(())
+}
+
+fn inbox<F: Fields + ?Sized>(out: &mut F, page: &InboxPage<'_>, at: ShardOp) -> Written<F> {
+    out.list("rooms", |out| {
+        page.rooms.iter().try_for_each(|room| out.object(ITEM, |out| inbox_room(out, room, page.now)))
+    })?;
+    out.number("unread", page.unread);
+    out.flag("more", page.more);
+    page.oldest.filter(|_| page.more).into_iter().for_each(|time| out.big("before", time));
+    if page.is_partial {
+        out.flag("partial", true);
+    }
+    op(out, at);
+    if !page.ops.is_empty() {
+        out.objects("ops", &page.ops, |out, at| op(out, *at));
+    }
+    Ok(())
+}
+
+pub(super) fn inbox_room<F: Fields + ?Sized>(out: &mut F, room: &InboxRoom<'_>, now: u64) -> Written<F> {
+    out.text("room", room.item.room);
+    out.text("kind", room.item.kind.name());
+    out.text("title", room.item.title);
+    out.big("time", room.item.time);
+    membership(out, &room.item.state, now);
+    match &room.last {
+        Some((message, notes)) => out.object("last", |out| current(out, room.shard, message, Some(notes)))?,
+        None => out.null("last"),
+    }
+    Ok(())
+}
+
+fn receipt<F: Fields + ?Sized>(out: &mut F, receipt: &Receipt<'_>) {
+    out.id("cluster", &receipt.cluster.0.to_be_bytes());
+    out.number("shard", receipt.shard.0.into());
+    out.number("tenant", receipt.tenant.0.into());
+    out.text("room", receipt.room);
+    out.big("epoch", receipt.epoch);
+    out.big("seq", receipt.signatures[0].seq);
+    out.bytes("chain", &receipt.signatures[0].chain.0);
+    out.objects("signatures", receipt.signatures, |out, it| {
+        out.number("replica", it.replica.0.into());
+        out.bytes("key", &it.key);
+        out.bytes("signature", &it.signature);
+    });
+}

@@ -1,0 +1,140 @@
+//! What every component of an edge is given. It holds no state of a connection, a room or a shard.
+
+mod clock;
+mod routing;
+
+use core::time::Duration;
+
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::SeedableRng as _;
+
+pub(crate) use self::clock::TrueTime;
+use self::routing::Routing;
+use super::codec::Encoder;
+use super::config::{EdgeConfig, EdgeTimeouts, GATHER};
+use crate::errors::REGISTRY;
+use crate::io::EdgeEffects;
+use crate::metrics::Histogram;
+use crate::pool::Pool;
+use crate::shard::lineage::Lineage;
+use crate::types::{ClusterId, Instant, Now};
+
+/// The reason for an edge's next deadline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum EdgeTimer {
+    /// Resend unanswered requests, registrations and reads.
+    Resend,
+    /// Renew the feed subscription and the session's lease.
+    Follow,
+    /// Ping silent clients, resume delayed lines, and close clients that timed out or are being drained.
+    Ping,
+}
+
+/// An edge's gauges and counters, for metrics and benchmarks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct EdgeStats {
+    pub connections: u64,
+    pub subscriptions: u64,
+    pub requests_in_flight: u64,
+    /// Commands answered. `request_nanos` sums, over all `requests`, the nanoseconds from arrival to reply.
+    pub commands: u64,
+    pub requests: u64,
+    pub request_nanos: u64,
+    /// Messages delivered to subscribers.
+    pub deliveries: u64,
+    /// Frames from replicas or clients that were dropped without effect.
+    pub ignored: u64,
+    /// Subscriptions that fell back to reading from history.
+    pub lagged: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Env {
+    pub(crate) now: Now,
+    pub(crate) config: EdgeConfig,
+    pub(crate) timeouts: EdgeTimeouts,
+    pub(crate) routing: Routing,
+    pub(crate) pool: Pool,
+    /// Something could not get a buffer during this turn.
+    pub(crate) is_short: bool,
+    pub(crate) encoder: Encoder,
+    pub(crate) random: ChaCha8Rng,
+    /// Those of the current call. Between turns, it keeps the effects of calls that have nowhere to put them.
+    pub(crate) effects: EdgeEffects,
+    /// Measurements, which the edge's logic never reads.
+    pub(crate) stats: EdgeStats,
+    pub(crate) request_latency: Histogram,
+    pub(crate) refusals: [u64; REGISTRY.len()],
+    lineage: Lineage,
+    aligns_ticks: bool,
+}
+
+impl Env {
+    pub(crate) fn new(
+        config: EdgeConfig,
+        timeouts: EdgeTimeouts,
+        pool: Pool,
+        seed: [u8; 32],
+        now: Now,
+    ) -> Self {
+        Self {
+            now,
+            routing: Routing::new(config.shard),
+            encoder: Encoder::new(config.cluster),
+            config,
+            timeouts,
+            pool,
+            is_short: false,
+            random: ChaCha8Rng::from_seed(seed),
+            effects: EdgeEffects::new(),
+            stats: EdgeStats::default(),
+            request_latency: Histogram::default(),
+            refusals: [0; REGISTRY.len()],
+            lineage: Lineage::default(),
+            aligns_ticks: false,
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn for_tests(limits: super::config::EdgeLimits) -> Self {
+        let (cluster, edge, tokens) = Default::default();
+        let (shard, replicas) = (crate::shard::map::FIRST_SHARD, alloc::vec![Default::default()]);
+        let config =
+            EdgeConfig { cluster, edge, shard, replicas, tokens, demo: true, limits, hears_once: false };
+        let pool = Pool::lazy(&limits.pool_classes(4));
+        Self::new(config, EdgeTimeouts::default(), pool, [0; 32], Now::default())
+    }
+
+    /// The id that clients see. Frames between nodes keep that of the configuration.
+    pub(crate) fn cluster(&self) -> ClusterId {
+        self.lineage.cluster(self.config.cluster)
+    }
+
+    pub(crate) fn lineage(&self) -> &Lineage {
+        &self.lineage
+    }
+
+    pub(crate) fn set_lineage(&mut self, lineage: Lineage) {
+        self.lineage = lineage;
+        self.encoder = Encoder::new(self.cluster());
+    }
+
+    pub(crate) fn align_ticks(&mut self) {
+        self.aligns_ticks = true;
+    }
+
+    pub(crate) fn next_tick(&self, period: Duration) -> Instant {
+        if self.aligns_ticks { self.now.mono.next_multiple(period) } else { self.now.mono.after(period) }
+    }
+
+    pub(crate) fn unix_ms(&self) -> u64 {
+        self.now.wall.0 / 1_000_000
+    }
+
+    /// Whether the pool is too low to encode a page for a client, which takes up to four times the page's size.
+    pub(crate) fn is_short_for(&mut self, page: usize) -> bool {
+        let is_short = !self.pool.has_plenty(GATHER, 4 * page / GATHER + 1);
+        self.is_short |= is_short;
+        is_short
+    }
+}

@@ -1,0 +1,362 @@
+//! The memberships of this edge's users, from which it pushes `room_changed`.
+//!
+//! Invariant: a push has the user's whole state in the room, so any number of changes coalesce into one, and a
+//! slow client costs one mark per room. Each state records its op, and the later op wins.
+//!
+//! A user's memberships are read when their first connection logs in, and again after the feed has skipped ops.
+//! In between, the feed keeps them current. A message costs the same however many members are connected.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::edge::api::{Push, Right};
+use crate::edge::auth::User;
+use crate::edge::config::GATHER;
+use crate::edge::connections::Connections;
+use crate::edge::env::Env;
+use crate::edge::upstream::{Answer, Interest, NewRead, Purpose, Question, Upstream};
+use crate::io::Transport;
+use crate::types::{ConnectionId, Instant, TenantId};
+use crate::wire::codec::Reader;
+use crate::wire::filter::FilterKey;
+use crate::wire::rooms::{Asker, Membership, Role, RoomQuery, ShardEvent};
+
+/// The least time between two rounds of pushes, and the pause that each push adds.
+const PAUSE: Duration = Duration::from_millis(100);
+const PAUSE_PER_PUSH: Duration = Duration::from_micros(50);
+/// Maximum pushes to one connection in a round.
+const PUSHES_MAX: usize = 128;
+
+type Name = Arc<str>;
+
+#[derive(Debug, Default)]
+pub(crate) struct Inboxes {
+    tenants: BTreeMap<TenantId, Tenant>,
+    /// Users whose next page of memberships waits for a read slot, with its cursor.
+    to_load: BTreeMap<(TenantId, Name), u32>,
+    /// The rooms about which each connection is owed a push.
+    owed: BTreeMap<ConnectionId, BTreeSet<Name>>,
+    has_changed_rooms: bool,
+    paused_until: Instant,
+    /// The last op that had an event about members. A page must include it, because that event may have been
+    /// ignored for a room that was not known yet.
+    floor: u64,
+}
+
+#[derive(Debug, Default)]
+struct Tenant {
+    users: BTreeMap<Name, Inbox>,
+    rooms: BTreeMap<Name, Watched>,
+    /// Rooms with new entries since the last round.
+    changed: BTreeSet<Name>,
+}
+
+#[derive(Debug, Default)]
+struct Inbox {
+    connections: Vec<ConnectionId>,
+    rooms: BTreeMap<Name, (Membership, u64)>,
+    /// The client may have listed its rooms, so loading also pushes those without unread messages.
+    is_known: bool,
+}
+
+/// A room in which a connected user has a row. Only `first`, `head` and `ordinal` of its state count.
+#[derive(Debug, Default)]
+struct Watched {
+    state: (Membership, u64),
+    users: BTreeSet<Name>,
+}
+
+impl Tenant {
+    /// A user's state in a room, with the room's latest counts.
+    fn state(&self, user: &str, room: &str) -> Option<Membership> {
+        let (own, Membership { first, head, ordinal, .. }) =
+            (self.users.get(user)?.rooms.get(room)?.0, self.rooms.get(room)?.state.0);
+        Some(Membership { first, head, ordinal, ..own })
+    }
+
+    fn counts(&self, room: &str) -> Option<[u64; 3]> {
+        let Membership { first, head, ordinal, .. } = self.rooms.get(room)?.state.0;
+        Some([first, head, ordinal])
+    }
+
+    /// Records a user's state as of `op`, or that they have no row. Returns whether it is news to a member.
+    fn put(&mut self, user: &str, room: &str, state: Option<Membership>, op: u64) -> bool {
+        let before = self.state(user, room);
+        let Some((user, inbox)) = self.users.get_key_value(user) else { return false };
+        if inbox.rooms.get(room).is_some_and(|(_, known)| *known > op) {
+            return false;
+        }
+        let user = user.clone();
+        let name = self.rooms.get_key_value(room).map_or_else(|| room.into(), |(name, _)| name.clone());
+        let (inbox, watched) =
+            (self.users.get_mut(&user).expect("found"), self.rooms.entry(name.clone()).or_default());
+        match state {
+            Some(state) => {
+                if watched.state.1 <= op {
+                    watched.state = (state, op);
+                }
+                watched.users.insert(user.clone());
+                inbox.rooms.insert(name, (state, op));
+            }
+            None => {
+                inbox.rooms.remove(room);
+                watched.users.remove(&user);
+                if watched.users.is_empty() {
+                    self.rooms.remove(room);
+                }
+            }
+        }
+        let of_member = |state: Option<Membership>| state.filter(|state| state.role.is_member());
+        of_member(before) != of_member(self.state(&user, room))
+    }
+
+    fn owe(&self, user: &str, room: &Name, owed: &mut BTreeMap<ConnectionId, BTreeSet<Name>>) {
+        for connection in self.users.get(user).into_iter().flat_map(|inbox| &inbox.connections) {
+            owed.entry(*connection).or_default().insert(room.clone());
+        }
+    }
+}
+
+impl Inboxes {
+    pub(crate) fn has_users(&self) -> bool {
+        self.tenants.values().any(|tenant| !tenant.users.is_empty())
+    }
+
+    /// What the feed must pass for them.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = FilterKey> {
+        self.tenants.iter().flat_map(|(id, tenant)| {
+            let users = tenant.users.keys().map(|user| FilterKey::user(*id, user));
+            users.chain(tenant.rooms.keys().map(|room| FilterKey::room(*id, room)))
+        })
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        (self.has_changed_rooms || !self.owed.is_empty()).then_some(self.paused_until)
+    }
+
+    pub(crate) fn listed(&mut self, user: &User) {
+        let inbox = self.tenants.get_mut(&user.tenant).and_then(|tenant| tenant.users.get_mut(&user.name));
+        inbox.into_iter().for_each(|inbox| inbox.is_known = true);
+    }
+
+    pub(crate) fn reload(&mut self) {
+        for (id, tenant) in &self.tenants {
+            self.to_load.extend(tenant.users.keys().map(|user| ((*id, user.clone()), 0)));
+        }
+    }
+
+    /// A connected user's state in a room, as far as this edge knows it.
+    pub(crate) fn state(&self, user: &User, room: &str) -> Option<Membership> {
+        self.tenants.get(&user.tenant)?.state(&user.name, room)
+    }
+
+    pub(crate) fn apply(&mut self, interest: &mut Interest, event: &ShardEvent<'_>, op: u64) {
+        let (ShardEvent::Activity { tenant, room, .. }
+        | ShardEvent::Member { tenant, room, .. }
+        | ShardEvent::Deleted { tenant, room, .. }) = *event
+        else {
+            return;
+        };
+        self.floor = op;
+        let Some(tenant) = self.tenants.get_mut(&tenant) else { return };
+        let has_row = |state: &Membership| state.role != Role::None || state.muted_until > 0;
+        match *event {
+            ShardEvent::Activity { author, state, .. } => {
+                let Some(watched) = tenant.rooms.get_mut(room) else { return };
+                if watched.state.1 <= op {
+                    watched.state = (state, op);
+                }
+                let own = tenant.users.get_mut(author).and_then(|inbox| inbox.rooms.get_mut(room));
+                let before = own.filter(|own| own.1 <= op).map(|own| core::mem::replace(own, (state, op)).0);
+                // The feed may have skipped the author's removal from an open room.
+                if before.is_some_and(|before| before.role != state.role) {
+                    tenant.owe(author, &room.into(), &mut self.owed);
+                }
+                if !tenant.changed.contains(room) {
+                    tenant.changed.insert(room.into());
+                }
+                self.has_changed_rooms = true;
+            }
+            ShardEvent::Member { tenant: id, user, state, .. } => {
+                let before = tenant.counts(room);
+                if tenant.put(user, room, Some(state).filter(has_row), op) {
+                    tenant.owe(user, &room.into(), &mut self.owed);
+                }
+                // After a feed jump, the counts may be news to the room's other members.
+                if before.is_some() && before != tenant.counts(room) {
+                    tenant.changed.insert(room.into());
+                    self.has_changed_rooms = true;
+                }
+                // The feed may have left out the room's events after the user joined it.
+                let is_watched = tenant.state(user, room).is_some();
+                if is_watched && interest.want(FilterKey::room(id, room)).is_none_or(|since| since >= op) {
+                    self.to_load.insert((id, user.into()), 0);
+                }
+            }
+            _ => {
+                for user in tenant.rooms.get(room).map(|watched| watched.users.clone()).unwrap_or_default() {
+                    if tenant.put(&user, room, None, op) {
+                        tenant.owe(&user, &room.into(), &mut self.owed);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Starts following the memberships of a connection's user.
+    pub(crate) fn watch(&mut self, upstream: &mut Upstream, connection: ConnectionId, user: &User) {
+        upstream.interest.want(FilterKey::user(user.tenant, &user.name));
+        let inbox = self.tenants.entry(user.tenant).or_default().users.entry(user.name.clone()).or_default();
+        if inbox.connections.is_empty() {
+            inbox.connections.reserve_exact(1);
+            if upstream.support.has_members() {
+                self.to_load.insert((user.tenant, user.name.clone()), 0);
+            }
+        }
+        inbox.connections.push(connection);
+        // The rooms that are loaded already have been pushed only to the user's other connections.
+        let tenant = &self.tenants[&user.tenant];
+        for room in tenant.users[&user.name].rooms.keys() {
+            if tenant.state(&user.name, room).is_some_and(|it| it.unread() > 0 && it.role.is_member()) {
+                self.owed.entry(connection).or_default().insert(room.clone());
+            }
+        }
+    }
+
+    /// Call before a connection ends or changes its user.
+    pub(crate) fn unwatch(&mut self, connection: ConnectionId, user: &User) {
+        self.owed.remove(&connection);
+        let Some(tenant) = self.tenants.get_mut(&user.tenant) else { return };
+        let Some(inbox) = tenant.users.get_mut(&user.name) else { return };
+        inbox.connections.retain(|other| *other != connection);
+        if inbox.connections.is_empty() {
+            for room in inbox.rooms.keys().cloned().collect::<Vec<Name>>() {
+                tenant.put(&user.name, &room, None, u64::MAX);
+            }
+            tenant.users.remove(&user.name);
+            self.to_load.remove(&(user.tenant, user.name.clone()));
+        }
+    }
+
+    /// Requests one waiting page of memberships. Returns false if it requested none.
+    pub(crate) fn load_next(&mut self, env: &mut Env, upstream: &mut Upstream) -> bool {
+        let Some(((tenant, user), from)) = self.to_load.pop_first() else { return false };
+        let asker = Some(Asker { user: &user, ..Asker::default() });
+        let question = Question::Rooms(RoomQuery::Memberships { tenant, from });
+        let read = NewRead { asker, ..NewRead::new(Purpose::Memberships, question, upstream.feed.cursor()) };
+        let is_asked = upstream.ask(env, read).is_ok();
+        if !is_asked {
+            self.to_load.insert((tenant, user), from);
+        }
+        is_asked
+    }
+
+    /// The op that a page must include for the feed to continue it, and whether the filter still lacks one of its keys.
+    pub(crate) fn answer_floor(
+        &self,
+        interest: &mut Interest,
+        query: &[u8],
+        mut items: Reader<'_>,
+    ) -> (u64, bool) {
+        let (tenant, user, _) = subject(query);
+        let room = || items.short_str().ok().filter(|_| Membership::decode(&mut items).is_ok());
+        let rooms = core::iter::from_fn(room).map(|room| FilterKey::room(tenant, room));
+        interest.floor(self.floor, [FilterKey::user(tenant, user)].into_iter().chain(rooms))
+    }
+
+    /// Merges a page of memberships, or asks for it again.
+    pub(crate) fn on_page(&mut self, upstream: &Upstream, query: &[u8], answer: Option<Answer<'_>>) {
+        let (id, user, from) = subject(query);
+        let Inboxes { tenants, to_load, owed, has_changed_rooms, .. } = self;
+        let Some(tenant) = tenants.get_mut(&id) else { return };
+        let Some(is_known) = tenant.users.get(user).map(|inbox| inbox.is_known) else { return };
+        let Some(Answer { head, commit: op, items: mut reader }) = answer else {
+            to_load.entry((id, user.into())).or_insert(from);
+            return;
+        };
+        while let (Ok(room), Ok(state)) = (reader.short_str(), Membership::decode(&mut reader)) {
+            let (before, was_pushed) = (tenant.counts(room), tenant.state(user, room).is_some());
+            if tenant.put(user, room, Some(state), op) && (is_known || was_pushed || state.unread() > 0) {
+                tenant.owe(user, &room.into(), owed);
+            }
+            // The counts are news to the room's other members too, and their own pages will show no change.
+            if before.is_some() && before != tenant.counts(room) {
+                tenant.changed.insert(room.into());
+                *has_changed_rooms = true;
+            }
+        }
+        if head.more {
+            to_load.entry((id, user.into())).or_insert(head.thread[0] as u32);
+            return;
+        }
+        let inbox = tenant.users.get_mut(user).expect("found");
+        inbox.is_known = true;
+        // What no page has confirmed ended in ops that the feed skipped.
+        let ended = inbox.rooms.iter().filter(|(_, (_, known))| *known < upstream.feed.jumped_to());
+        for room in ended.map(|(room, _)| room.clone()).collect::<Vec<Name>>() {
+            if tenant.put(user, &room, None, op) {
+                tenant.owe(user, &room, owed);
+            }
+        }
+    }
+
+    /// Sends a round of pushes, if one is due. A client that is behind stays owed.
+    pub(crate) fn push(&mut self, env: &mut Env, connections: &mut Connections) {
+        let now = env.now.mono;
+        if self.deadline().is_none_or(|at| at > now) {
+            return;
+        }
+        self.has_changed_rooms = false;
+        for tenant in self.tenants.values_mut() {
+            for room in core::mem::take(&mut tenant.changed) {
+                let users = tenant.rooms.get(&room).into_iter().flat_map(|watched| &watched.users);
+                let members =
+                    users.filter(|user| tenant.state(user, &room).is_some_and(|it| it.role.is_member()));
+                members.for_each(|user| tenant.owe(user, &room, &mut self.owed));
+            }
+        }
+        let (mut owed, mut pushes) = (core::mem::take(&mut self.owed), 0);
+        owed.retain(|connection, rooms| {
+            pushes += self.push_to(env, connections, *connection, rooms);
+            !rooms.is_empty()
+        });
+        (self.owed, self.paused_until) = (owed, now.after(PAUSE.max(PAUSE_PER_PUSH * pushes)));
+    }
+
+    fn push_to(
+        &self,
+        env: &mut Env,
+        connections: &mut Connections,
+        connection: ConnectionId,
+        rooms: &mut BTreeSet<Name>,
+    ) -> u32 {
+        let client = connections.get(&connection).filter(|client| client.transport() == Transport::WebSocket);
+        let Some((client, user)) = client.zip(client.and_then(|client| client.user().cloned())) else {
+            rooms.clear();
+            return 0;
+        };
+        // A push takes at most 400 bytes.
+        let buffers = rooms.len().min(PUSHES_MAX) / (GATHER / 400) + 1;
+        let has_buffers = env.pool.has_plenty(if rooms.len() == 1 { 400 } else { GATHER }, buffers);
+        let (space, now) =
+            ((env.config.limits.send_queue as usize / 2).saturating_sub(client.queued()), env.now.wall.0);
+        let count = if has_buffers { rooms.len().min(PUSHES_MAX).min(space.div_ceil(400)) } else { 0 };
+        let next = core::iter::from_fn(|| rooms.pop_first()).take(count);
+        for room in next.filter(|room| user.may(room, Right::Read)) {
+            let state = self.state(&user, &room).filter(|state| state.role.is_member());
+            connections.push(env, connection, &room, Push::RoomChanged { state: state.as_ref(), now });
+        }
+        count as u32
+    }
+}
+
+/// The tenant, user and cursor of a query for memberships.
+fn subject(query: &[u8]) -> (TenantId, &str, u32) {
+    let (asker, query) = Asker::split(query);
+    match (asker, RoomQuery::decode(query)) {
+        (Some(asker), Ok(RoomQuery::Memberships { tenant, from })) => (tenant, asker.user, from),
+        _ => unreachable!("this edge encoded it"),
+    }
+}

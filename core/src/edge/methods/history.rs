@@ -1,0 +1,44 @@
+//! The method `history`.
+//!
+//! Invariant: a page is sent in ascending order and reports whether more messages exist at each end, regardless
+//! of how it was requested and of the order in which the replica assembled it.
+
+use alloc::vec::Vec;
+
+use super::Call;
+use crate::edge::api::{Consistency, HistoryPage, HistoryRange, PAGE_MAX, Refusal, Reply, Served};
+use crate::edge::upstream::{Answer, Purpose, Question};
+use crate::errors::ErrorCode;
+use crate::wire::chat::{Query, RoomEvent};
+use crate::wire::page::PageQuery;
+use crate::wire::rooms::Annotation;
+
+impl Call<'_> {
+    pub(crate) fn history(&mut self, range: HistoryRange, read: &Consistency) -> Served {
+        let (HistoryRange { thread, span, limit, is_current }, to) = (range, self.to);
+        let query =
+            PageQuery { tenant: self.user.tenant, room: self.room, thread, span, limit: limit.max(1) };
+        let mut read =
+            self.read(Purpose::History { to, thread, is_current }, Question::Chat(Query::Page(query)), read);
+        read.asker.iter_mut().for_each(|asker| asker.wants_annotations = is_current);
+        self.ask(read)
+    }
+
+    pub(crate) fn send_history(&mut self, thread: u64, is_current: bool, answer: Answer<'_>) -> Served {
+        let Answer { ref head, mut items, .. } = answer;
+        if let Some(error) = head.error {
+            let [first, last] = if thread > 0 { head.thread } else { [head.first, head.head] };
+            return Err(Refusal::at(error, if error == ErrorCode::PositionAhead { last } else { first }));
+        }
+        let mut messages = Vec::with_capacity(head.count.min(PAGE_MAX) as usize);
+        while messages.len() < head.count as usize
+            && let Ok(RoomEvent::Message(message)) = RoomEvent::decode(&mut items)
+        {
+            messages.push(message);
+        }
+        messages.sort_unstable_by_key(|message| message.seq);
+        let annotations: Vec<_> = core::iter::from_fn(|| Annotation::decode(&mut items).ok()).collect();
+        let (annotations, at) = (is_current.then_some(&*annotations), self.floor());
+        self.reply(&Reply::History(HistoryPage { head, thread, messages: &messages, annotations, at }))
+    }
+}

@@ -1,0 +1,191 @@
+//! The methods `read` and `rooms`. With several shards, `rooms` gathers one page from each, and merges them by time.
+//!
+//! Invariant: a reply without `partial` skips no room. It ends before the oldest room of any shard that has more.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+use core::time::Duration;
+
+use super::Call;
+use crate::edge::api::{Consistency, InboxPage, InboxRange, InboxRoom, Reply, ReplyTo, Right, Served};
+use crate::edge::auth::User;
+use crate::edge::codec::documents;
+use crate::edge::connections::Connections;
+use crate::edge::env::Env;
+use crate::edge::shards::Shards;
+use crate::edge::upstream::{Answer, Purpose, Question, Step};
+use crate::errors::ErrorCode;
+use crate::types::{ConnectionId, Instant, ShardId};
+use crate::wire::chat::{AnswerHead, RoomEvent};
+use crate::wire::codec::{Malformed, Reader};
+use crate::wire::rooms::{Action, Annotation, InboxItem, Marker, RoomQuery};
+
+/// How long a reply waits for a shard. That is several failovers.
+const PARTIAL_AFTER: Duration = Duration::from_secs(2);
+
+impl Call<'_> {
+    /// Moves the user's read marker, by default to the room's head.
+    pub(crate) fn mark_read(&mut self, seq: Option<u64>) -> Served {
+        let read = Consistency { linearizable: seq.is_none(), ..Consistency::default() };
+        let seq = seq.map_or(u64::MAX, |seq| seq.min(u64::MAX - 1));
+        let query = RoomQuery::Marker { tenant: self.user.tenant, room: self.room, seq };
+        self.ask(self.read_before(Step::Read, Question::Rooms(query), &read))
+    }
+
+    pub(super) fn submit_marker(&mut self, mut answer: Answer<'_>) -> Served {
+        let marker = Marker::decode(&mut answer.items).map_err(|_| ErrorCode::Internal)?;
+        self.submit(Action::Read(self.subject(), marker))
+    }
+
+    /// Asks for this shard's page of `rooms`, as the whole reply or as part of a gather.
+    pub(crate) fn rooms(&mut self, range: InboxRange, read: &Consistency, gather: Option<u64>) -> Served {
+        let InboxRange { before, limit } = range;
+        let question = Question::Rooms(RoomQuery::Inbox { tenant: self.user.tenant, before, limit });
+        let mut read = match gather {
+            Some(gather) => self.read(Purpose::Rooms { gather }, question, read),
+            None => self.read_before(Step::Inbox, question, read),
+        };
+        // Later changes are pushed, so the list must include all that the feed has passed.
+        read.floor = read.floor.max(self.upstream.feed.last_seen());
+        if gather.is_some() { Ok(self.upstream.ask(self.env, read)?) } else { self.ask(read) }
+    }
+
+    pub(crate) fn list_rooms(&mut self, Answer { head, mut items, .. }: Answer<'_>) -> Served {
+        let now = self.env.now.wall.0;
+        let mut page = InboxPage { unread: head.thread[0], more: head.more, now, ..InboxPage::default() };
+        for _ in 0..head.count {
+            let room = decode_room(self.upstream.id, &mut items).map_err(|_| ErrorCode::Internal)?;
+            page.oldest = Some(room.item.time);
+            page.rooms.extend(self.user.may(room.item.room, Right::Read).then_some(room));
+        }
+        self.reply(&Reply::Inbox(&page, self.floor()))
+    }
+}
+
+fn decode_room<'a>(shard: ShardId, reader: &mut Reader<'a>) -> Result<InboxRoom<'a>, Malformed> {
+    let item = InboxItem::decode(reader)?;
+    let last = match item.has_last.then(|| RoomEvent::decode(reader)).transpose()? {
+        Some(RoomEvent::Message(message)) => Some((message, Annotation::decode(reader)?)),
+        _ => None,
+    };
+    Ok(InboxRoom { shard, item, last })
+}
+
+/// The commands that wait for pages, oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct Gathers {
+    waiting: BTreeMap<u64, Gather>,
+    started: u64,
+}
+
+#[derive(Debug)]
+struct Gather {
+    to: ReplyTo,
+    user: User,
+    limit: usize,
+    until: Instant,
+    /// The number of shards, and of reads that have not ended.
+    shards: usize,
+    pending: usize,
+    pages: Vec<(ShardId, AnswerHead, Vec<u8>)>,
+}
+
+impl Gathers {
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.waiting.first_key_value().map(|(_, gather)| gather.until)
+    }
+
+    pub(crate) fn next_number(&self) -> u64 {
+        self.started + 1
+    }
+
+    /// Waits for the reads that have been started under [`Self::next_number`].
+    pub(crate) fn start(&mut self, env: &Env, to: ReplyTo, user: User, limit: u32, pending: usize) {
+        let (shards, until) = (env.routing.shards_of(user.tenant).len(), env.now.mono.after(PARTIAL_AFTER));
+        let gather = Gather { to, user, limit: limit as usize, until, shards, pending, pages: Vec::new() };
+        self.started += 1;
+        self.waiting.insert(self.started, gather);
+    }
+
+    /// Takes a shard's page, or `None` if it has given none. Returns whether it was the last.
+    pub(crate) fn on_page(
+        &mut self,
+        connections: &mut Connections,
+        (number, shard): (u64, ShardId),
+        page: Option<Answer<'_>>,
+    ) -> bool {
+        let Some(gather) = self.waiting.get_mut(&number) else { return false };
+        if let Some(Answer { head, commit, items }) = page.filter(|page| page.head.error.is_none()) {
+            gather.pages.push((shard, head, items.rest().into()));
+            if let Some(mut client) = connections.get_mut(&gather.to.connection) {
+                client.floors.raise(shard, commit);
+            }
+        }
+        gather.pending -= 1;
+        gather.pending == 0
+    }
+
+    /// A command that has waited long enough.
+    pub(crate) fn overdue(&self, now: Instant) -> Option<u64> {
+        self.waiting.first_key_value().filter(|(_, gather)| gather.until <= now).map(|(number, _)| *number)
+    }
+
+    /// Drops a connection's commands and their reads.
+    pub(crate) fn forget(&mut self, shards: &mut Shards, connection: ConnectionId) {
+        for (&gather, _) in self.waiting.iter().filter(|(_, gather)| gather.to.connection == connection) {
+            shards.forget_reads(&|_, purpose| purpose == Purpose::Rooms { gather });
+        }
+        self.waiting.retain(|_, gather| gather.to.connection != connection);
+    }
+
+    /// Answers a command with the pages that it has.
+    pub(crate) fn end(
+        &mut self,
+        env: &mut Env,
+        connections: &mut Connections,
+        number: u64,
+    ) -> (ReplyTo, Served) {
+        let gather = self.waiting.remove(&number).expect("it is waiting");
+        let mut client =
+            connections.get_mut(&gather.to.connection).expect("a closed connection has no command");
+        client.end_read();
+        if gather.pages.is_empty() {
+            return (gather.to, Err(ErrorCode::Behind.into()));
+        }
+        let at = client.floors.at(env.routing.home(gather.user.tenant).unwrap_or(env.config.shard));
+        let ops = gather.pages.iter().map(|(shard, ..)| client.floors.at(*shard)).collect();
+        let page = InboxPage { ops, ..merge(&gather, env.config.limits.request as usize, env.now.wall.0) };
+        connections.reply(env, gather.to, &Reply::Inbox(&page, at));
+        (gather.to, Ok(()))
+    }
+}
+
+/// The newest rooms of all pages, until the limit or `bytes_max` is reached.
+fn merge(gather: &Gather, bytes_max: usize, now: u64) -> InboxPage<'_> {
+    let is_partial = gather.pages.len() < gather.shards;
+    let mut page = InboxPage { is_partial, now, ..InboxPage::default() };
+    let (mut rooms, mut horizon) = (Vec::new(), None);
+    for (shard, head, items) in &gather.pages {
+        let mut reader = Reader::new(items);
+        rooms.extend(core::iter::from_fn(|| decode_room(*shard, &mut reader).ok()));
+        let oldest = rooms.last().filter(|room| head.more && room.shard == *shard);
+        horizon = horizon.max(oldest.map(|room| room.item.time));
+        (page.unread, page.more) = (page.unread.saturating_add(head.thread[0]), page.more || head.more);
+    }
+    rooms.sort_by_key(|room| (Reverse(room.item.time), room.shard));
+    let mut bytes = documents::inbox_start_size(gather.to.id);
+    for (taken, room) in rooms.into_iter().enumerate() {
+        // The next page begins before `oldest`, so rooms with the same time stay together.
+        let (time, is_full) = (Some(room.item.time), taken >= gather.limit || bytes >= bytes_max);
+        if time < horizon || (is_full && time != page.oldest) {
+            return InboxPage { more: true, ..page };
+        }
+        page.oldest = time;
+        if gather.user.may(room.item.room, Right::Read) {
+            bytes += documents::inbox_room_size(&room, &page);
+            page.rooms.push(room);
+        }
+    }
+    page
+}

@@ -1,0 +1,205 @@
+//! The commands that read or change a shard. Each has passed the authorization gate.
+//!
+//! Invariant: the shard decides a room's own rights (I28). The state machine reads no disk while it executes, so some
+//! commands read first. What was read either cannot change, like an author, or goes into the command with the epoch and
+//! head of the read, so that the shard can tell whether it still holds.
+
+mod history;
+mod inbox;
+mod key_search;
+mod members;
+mod messages;
+mod reactions;
+mod receipts;
+mod rooms;
+mod tenant;
+
+use alloc::boxed::Box;
+
+use rand_chacha::rand_core::Rng as _;
+
+pub(crate) use self::inbox::Gathers;
+use super::api::{Consistency, Method, Refusal, Reply, ReplyTo, Scope, ShardOp};
+use super::auth::User;
+use super::connections::Connections;
+use super::env::Env;
+use super::upstream::{Answer, Held, NewRead, Purpose, Question, Step, Upstream, Waiter, Waiting};
+use crate::edge::api::Served;
+use crate::edge::codec::documents;
+use crate::errors::ErrorCode;
+use crate::types::ShardId;
+use crate::wire::chat::{JSON, Key, Outcome, Publish, Query};
+use crate::wire::rooms::{Action, Change, Subject};
+
+/// One command, with what it borrows for one step.
+pub(crate) struct Call<'a> {
+    pub(crate) env: &'a mut Env,
+    pub(crate) connections: &'a mut Connections,
+    pub(crate) upstream: &'a mut Upstream,
+    pub(crate) to: ReplyTo,
+    pub(crate) user: &'a User,
+    /// Empty for a command of the whole tenant.
+    pub(crate) room: &'a str,
+}
+
+impl<'a> Call<'a> {
+    /// Continues a command with the answer to its read.
+    pub(crate) fn resume(&mut self, step: Step, answer: Answer<'_>) -> Served {
+        match (step, answer.head.error) {
+            (Step::KeySearch(search), _) => self.continue_key_search(search, answer),
+            (Step::Erase { key, seq }, _) => self.submit_erasure(key, seq, answer),
+            // The replica is too old to know the query.
+            (_, Some(ErrorCode::Malformed)) => Err(ErrorCode::UpgradePending.into()),
+            (_, Some(error @ ErrorCode::PositionGone)) => Err(Refusal::at(error, answer.head.first)),
+            (_, Some(error @ ErrorCode::PositionAhead)) => Err(Refusal::at(error, answer.head.head)),
+            (Step::Receipt(_), Some(error @ ErrorCode::Unsupported)) => Err(Refusal::because(
+                error,
+                "the replicas have no keys: receipts need a cluster that `tigerchat init` has made",
+            )),
+            (_, Some(error)) => Err(error.into()),
+            (Step::Edit { key, seq, body }, None) => self.submit_edit(key, seq, &body, answer),
+            (Step::React(reaction, key), None) => self.submit_reaction(reaction, key, answer),
+            (Step::Delete, None) => self.submit(Action::Delete(self.subject(), answer.head.epoch)),
+            (Step::Read, None) => self.submit_marker(answer),
+            (Step::Receipt(signatures), None) => self.add_signature(signatures, answer),
+            (Step::Members, None) => self.list_members(answer),
+            (Step::Info, None) => self.describe_room(answer),
+            (Step::Inbox, None) => self.list_rooms(answer),
+        }
+    }
+
+    fn subject(&self) -> Subject<'a> {
+        Subject { tenant: self.user.tenant, room: self.room, user: &self.user.name }
+    }
+
+    fn floor(&self) -> ShardOp {
+        self.connections[&self.to.connection].floors.at(self.upstream.id)
+    }
+
+    fn reply(&mut self, reply: &Reply<'_>) -> Served {
+        self.connections.reply(self.env, self.to, reply);
+        Ok(())
+    }
+
+    fn sample<const N: usize>(&mut self) -> [u8; N] {
+        let mut bytes = [0; N];
+        self.env.random.fill_bytes(&mut bytes);
+        bytes
+    }
+
+    /// Generates an idempotency key for a client that gave none. Such a command is not safe to retry.
+    fn key(&mut self, given: Option<Key>) -> Key {
+        given.unwrap_or_else(|| Key::new(self.env.unix_ms(), self.sample()))
+    }
+
+    fn check_size(&self, body: &[u8]) -> Result<(), ErrorCode> {
+        if body.len() > self.env.config.limits.body as usize { Err(ErrorCode::BodyTooLarge) } else { Ok(()) }
+    }
+
+    /// A new entry of the user in the room, without its body.
+    fn entry(&mut self, key: Key, kind: u8, parent: u64) -> Publish<'a> {
+        let (Subject { tenant, room, user }, salt) = (self.subject(), self.sample());
+        Publish {
+            tenant,
+            room,
+            user,
+            key,
+            kind,
+            parent,
+            expect_seq: None,
+            salt,
+            content_type: JSON,
+            body: &[],
+        }
+    }
+
+    /// Submits a change, with an entry that describes it.
+    fn submit_change(&mut self, key: Key, parent: u64, change: Change<'_>) -> Served {
+        self.submit_entry(key, parent, &documents::change_body(&change), change)
+    }
+
+    fn submit_entry(&mut self, key: Key, parent: u64, body: &[u8], change: Change<'_>) -> Served {
+        self.check_size(body)?;
+        let entry = Publish { body, ..self.entry(key, change.kind(), parent) };
+        self.submit(Action::Entry(entry, change))
+    }
+
+    /// Queues an action for the shard. [`reply_to_write`] makes the reply from its outcome.
+    fn submit(&mut self, action: Action<'_>) -> Served {
+        Ok(self.submit_for(Waiting::Reply(self.to.method), action)?)
+    }
+
+    fn submit_for(&mut self, what: Waiting, action: Action<'_>) -> Result<(), ErrorCode> {
+        let ReplyTo { connection, id, method } = self.to;
+        let command = &self.upstream.command_of(self.env, self.user, action)?;
+        let mut client = self.connections.get_mut(&connection).ok_or(ErrorCode::NotConnected)?;
+        if client.in_flight() >= self.env.config.limits.inflight {
+            return Err(ErrorCode::TooManyInFlight);
+        }
+        if method.row().scope != Scope::Tenant && !crate::chat::is_room_id(self.room) {
+            return Err(ErrorCode::RoomNameInvalid);
+        }
+        if self.upstream.session.is_refused() {
+            return Err(ErrorCode::TooManyEdges);
+        }
+        if self.upstream.session.is_full(self.env.now.mono) {
+            return Err(ErrorCode::StorageFull);
+        }
+        if !self.upstream.session.can_hold(command) {
+            return Err(ErrorCode::BodyTooLarge);
+        }
+        let waiter = Waiter { connection, id, what };
+        if !self.upstream.submit(self.env, command, waiter) {
+            return Err(ErrorCode::Overloaded);
+        }
+        client.begin_write(what.opens_room(), self.env.now.mono);
+        Ok(())
+    }
+
+    /// A read for the user. Its floor applies only to it, so an unreachable one does not block later reads.
+    fn read(&self, purpose: Purpose, question: Question<'a>, read: &Consistency) -> NewRead<'a> {
+        let floor = read.floors.of(self.env.routing.floor_name(self.upstream.id)).max(self.floor().1);
+        NewRead { linearizable: read.linearizable, ..NewRead::new(purpose, question, floor).by(self.user) }
+    }
+
+    /// A read after which the command continues with `step`.
+    fn read_before(&self, step: Step, question: Question<'a>, read: &Consistency) -> NewRead<'a> {
+        let held = Some(Box::new(Held { user: self.user.clone(), room: self.room.into(), step }));
+        NewRead { held, ..self.read(Purpose::Command(self.to), question, read) }
+    }
+
+    /// Reads entries before a write. It is linearizable, because each HTTP command has its own connection, which does
+    /// not know the client's floor.
+    fn look_up(&mut self, step: Step, from: u64, limit: u32) -> Served {
+        let query = Query::History { tenant: self.user.tenant, room: self.room, from, limit };
+        let read = self.read_before(step, Question::Chat(query), &Consistency::default());
+        self.ask(NewRead { linearizable: true, ..read })
+    }
+
+    fn ask(&mut self, read: NewRead<'_>) -> Served {
+        let mut client = self.connections.get_mut(&self.to.connection).ok_or(ErrorCode::NotConnected)?;
+        client.check_read(&self.env.config.limits)?;
+        let (connection, awaits_room) = (Some(self.to.connection), client.is_opening_room());
+        self.upstream.ask(self.env, NewRead { connection, awaits_room, ..read })?;
+        client.begin_read();
+        Ok(())
+    }
+}
+
+/// The reply to a write that has succeeded. Few need the command's `room`, which must be decoded.
+pub(crate) fn reply_to_write<'a>(
+    method: Method,
+    shard: ShardId,
+    outcome: &'a Outcome,
+    room: impl FnOnce() -> &'a str,
+) -> Reply<'a> {
+    let (Outcome { epoch, seq, time, .. }, at) = (*outcome, ShardOp(shard, outcome.op));
+    match method {
+        Method::RoomOpen => Reply::RoomHead(shard, outcome),
+        Method::RoomCreate | Method::DirectOpen => Reply::Created { room: room(), epoch, head: seq, at },
+        Method::RoomDelete => Reply::Deleted { room: room(), epoch, at },
+        Method::Read => Reply::Marker { room: room(), seq, unread: time, at },
+        Method::Revoke => Reply::Revoked { before_ms: time / 1_000_000, at },
+        _ => Reply::Commit(shard, outcome),
+    }
+}

@@ -1,0 +1,61 @@
+//! The methods that create, describe, change and delete a room.
+
+use alloc::borrow::Cow;
+use alloc::vec::Vec;
+
+use super::Call;
+use crate::chat::is_room_name;
+use crate::edge::api::{Consistency, NewRoom, NewSettings, Reply, Served};
+use crate::edge::upstream::{Answer, Question, Step, Waiting};
+use crate::errors::ErrorCode;
+use crate::wire::chat::{Command as ChatCommand, Key};
+use crate::wire::rooms::{
+    Action, Change, MemberList, Role, RoomInfo, RoomKind, RoomQuery, Settings, Subject,
+};
+
+impl Call<'_> {
+    pub(crate) fn open_room(&mut self, then: Waiting) -> Served {
+        let Subject { tenant, room, user } = self.subject();
+        Ok(self.submit_for(then, Action::Plain(ChatCommand::RoomOpen { tenant, room, user }))?)
+    }
+
+    pub(crate) fn create_room(&mut self, room: &NewRoom<'_>, key: Option<Key>) -> Served {
+        let (key, user, mut list) = (self.key(key), self.user, Vec::new());
+        if !is_room_name(self.room) {
+            return Err(ErrorCode::RoomNameInvalid.into());
+        }
+        let others = room.members.iter().filter(|(name, _)| user.is_admin || ***name != *user.name);
+        let owner = (!user.is_admin).then_some((&*user.name, Role::Owner));
+        let all = owner.into_iter().chain(others.map(|(name, role)| (&**name, *role)));
+        let members = MemberList::encode(all, &mut list).map_err(|_| ErrorCode::UserNameInvalid)?;
+        self.submit_change(key, 0, Change::Create { kind: room.kind, settings: room.settings.get(), members })
+    }
+
+    pub(crate) fn open_direct(&mut self, users: &[Cow<'_, str>]) -> Served {
+        let (users, mut list) = (self.user.together_with(users), Vec::new());
+        let members = MemberList::encode(users.iter().map(|name| (*name, Role::Member)), &mut list);
+        let members = members.map_err(|_| ErrorCode::UserNameInvalid)?;
+        let (key, settings) = (self.key(None), Settings::default());
+        self.submit_change(key, 0, Change::Create { kind: RoomKind::Direct, settings, members })
+    }
+
+    pub(crate) fn update_room(&mut self, settings: &NewSettings<'_>, key: Option<Key>) -> Served {
+        let key = self.key(key);
+        self.submit_change(key, 0, Change::Update(settings.get()))
+    }
+
+    /// Reads the epoch first, which keeps a command that is resent from deleting a later room of the same name.
+    pub(crate) fn delete_room(&mut self) -> Served {
+        self.look_up(Step::Delete, 0, 0)
+    }
+
+    pub(crate) fn room_info(&mut self, read: &Consistency) -> Served {
+        let query = RoomQuery::Info { tenant: self.user.tenant, room: self.room };
+        self.ask(self.read_before(Step::Info, Question::Rooms(query), read))
+    }
+
+    pub(super) fn describe_room(&mut self, Answer { head, mut items, .. }: Answer<'_>) -> Served {
+        let info = RoomInfo::decode(&mut items).map_err(|_| ErrorCode::Internal)?;
+        self.reply(&Reply::RoomInfo { info, head: &head, now: self.env.now.wall.0, at: self.floor() })
+    }
+}

@@ -1,0 +1,168 @@
+//! The way of a command: from its codec through the rate limits and the authorization gate to its method.
+//!
+//! Invariant: every command is answered exactly once, with its result or a numbered error, and a rejected
+//! command has no effect. No input from one client can harm another.
+
+use super::Edge;
+use crate::edge::api::{
+    Command, Consistency, InboxRange, Method, Refusal, Reply, ReplyTo, Request, Scope, Served,
+};
+use crate::edge::auth::{User, gate};
+use crate::edge::codec::Format;
+use crate::edge::connections::Connections;
+use crate::edge::fanout::{NewSubscription, may_signal};
+use crate::edge::shards::Shard;
+use crate::edge::upstream::Waiting;
+use crate::errors::ErrorCode;
+use crate::io::{CloseCode, Transport};
+use crate::types::{ConnectionId, ShardId};
+
+impl Edge {
+    /// Handles one frame or line, or `None` for one that was too long to read.
+    pub(super) fn on_input(&mut self, connection: ConnectionId, bytes: Option<&[u8]>) {
+        let now = self.env.now.mono;
+        let Some(client) = self.connections.received(connection, now) else { return };
+        let (Format { transport, encoding, .. }, payer) = (client.format(), client.payer());
+        if transport == Transport::Line {
+            return self.on_line(connection, bytes);
+        }
+        let Some(bytes) = bytes else {
+            // The rest of a WebSocket stream cannot be parsed.
+            let why = if transport == Transport::Http { CloseCode::DONE } else { CloseCode::PROTOCOL };
+            return self.close_with(connection, ErrorCode::FrameTooLarge, why);
+        };
+        encoding.decode(bytes, &mut |id, mut command| {
+            // An oversized frame is parsed too, so that the client learns which command failed.
+            if bytes.len() > self.env.config.limits.frame as usize {
+                command = Err(ErrorCode::FrameTooLarge.into());
+            }
+            // A ping over HTTP is no heartbeat, and its answer would tell whether a token is valid.
+            if transport == Transport::Http || !matches!(command, Ok(Command { method: Method::Ping, .. })) {
+                match self.rates.command_wait(payer, now) {
+                    Some(wait) => command = Err(Refusal::rate_limited(wait)),
+                    None => self.rates.charge_command(payer, now),
+                }
+            }
+            let served = command.and_then(|command| self.serve(connection, id, command));
+            if let Err(refusal) = served {
+                self.connections.refuse(&mut self.env, connection, id, refusal);
+            }
+            if transport == Transport::Http {
+                let why = served.err().map_or(CloseCode::DONE, |refusal| refusal.close_code());
+                self.close_if_finished(connection, why);
+            }
+        });
+    }
+
+    /// Serves a command of any transport.
+    pub(super) fn serve(&mut self, connection: ConnectionId, id: u64, mut command: Command<'_>) -> Served {
+        let to = ReplyTo { connection, id, method: command.method };
+        let is_http = |connections: &Connections| connections[&connection].transport() == Transport::Http;
+        match &command.request {
+            Request::Connect(login) => return self.connect(to, login, command.acting.as_deref()),
+            // A bare heartbeat needs no reply.
+            Request::Ping if id == 0 && !is_http(&self.connections) => return Ok(()),
+            Request::Ping => return self.reply(to, &Reply::Empty),
+            _ => {}
+        }
+        let (user, shard) = self.admit(connection, &mut command)?;
+        let (user, room) = (&user, &*command.room);
+        let mut call = self.call(shard, to, user, room);
+        match command.request {
+            Request::Publish(message) => call.publish(message),
+            Request::Edit { key, seq, body } => call.edit(key, seq, body),
+            Request::Erase { key, seq } => call.erase(key, seq),
+            Request::React(reaction, key) => call.react(reaction, key),
+            Request::History(range, read) => call.history(range, &read),
+            Request::Receipt { seq, read } => call.receipt(seq, &read),
+            Request::RoomOpen => call.open_room(Waiting::Reply(to.method)),
+            Request::RoomCreate(room, key) => call.create_room(&room, key),
+            Request::RoomUpdate(settings, key) => call.update_room(&settings, key),
+            Request::RoomDelete => call.delete_room(),
+            Request::RoomInfo(read) => call.room_info(&read),
+            Request::DirectOpen { users } => call.open_direct(&users),
+            Request::Member(change, key) => call.set_member(change, key),
+            Request::Members(page, read) => call.member_page(page, &read),
+            Request::Presence { page, read } => call.presence(page, &read),
+            Request::Read { seq } => call.mark_read(seq),
+            Request::Revoke { user } => call.revoke(user.as_deref()),
+            Request::Status => call.status(),
+            Request::Rooms(range, read) => self.list_rooms(to, user, range, &read),
+            Request::Subscribe { .. } | Request::Unsubscribe if is_http(call.connections) => {
+                Err(ErrorCode::Unsupported.into())
+            }
+            Request::Subscribe { since, thread, wants_counts } => {
+                let check = self.shards.position_check(&self.env, (user.tenant, shard), &since);
+                self.fanout(shard).subscribe(to, room, NewSubscription { since, thread, wants_counts, check })
+            }
+            Request::Unsubscribe => self.fanout(shard).leave(to, room),
+            Request::Signal { body } => self.signal(shard, to, user, room, body),
+            Request::Refresh { token } => self.refresh(to, user, &token),
+            Request::Whoami => self.reply(to, &Reply::Identity { user: &user.name, expires: user.expires() }),
+            Request::Connect(_) | Request::Ping => unreachable!("they need no user"),
+        }
+    }
+
+    /// Passes a command through the gate. Returns the user that it runs as, and its shard, which is opened if the
+    /// command needs one.
+    pub(super) fn admit(
+        &mut self,
+        connection: ConnectionId,
+        command: &mut Command<'_>,
+    ) -> Result<(User, ShardId), Refusal> {
+        let user = gate::authorize(self.connections.user(connection)?, command)?;
+        let shard = match command.method.row().scope {
+            Scope::Connection => return Ok((user, self.env.config.shard)),
+            Scope::Tenant => self.env.routing.home(user.tenant)?,
+            Scope::Room | Scope::Direct => self.env.routing.route(user.tenant, &command.room)?,
+        };
+        self.open(shard);
+        Ok((user, shard))
+    }
+
+    /// The reply says only that the signal was accepted.
+    fn signal(&mut self, shard: ShardId, to: ReplyTo, user: &User, room: &str, body: &str) -> Served {
+        let Shard { inboxes, signals, .. } = self.shards.get_mut(shard);
+        let subscription = self.rooms.subscription(&self.connections[&to.connection], room);
+        may_signal(subscription, inboxes.state(user, room).filter(|_| !user.is_admin), self.env.now)?;
+        self.signals.accept(&mut self.env, signals, user, (room, body))?;
+        self.reply(to, &Reply::Empty)
+    }
+
+    fn list_rooms(&mut self, to: ReplyTo, user: &User, range: InboxRange, read: &Consistency) -> Served {
+        let ask = |edge: &mut Self, shard, gather| {
+            edge.open(shard).inboxes.listed(user);
+            edge.call(shard, to, user, "").rooms(range, read, gather)
+        };
+        let shards = match self.env.routing.shards_of(user.tenant) {
+            &[only] => return ask(self, only, None),
+            shards => shards.to_vec(),
+        };
+        self.connections[&to.connection].check_read(&self.env.config.limits)?;
+        let gather = Some(self.gathers.next_number());
+        let pending = shards.into_iter().filter(|shard| ask(self, *shard, gather).is_ok()).count();
+        let client = self.connections.get_mut(&to.connection).filter(|_| pending > 0);
+        client.ok_or(ErrorCode::Overloaded)?.begin_read();
+        self.gathers.start(&self.env, to, user.clone(), range.limit, pending);
+        Ok(())
+    }
+
+    pub(super) fn reply(&mut self, to: ReplyTo, reply: &Reply<'_>) -> Served {
+        self.connections.reply(&mut self.env, to, reply);
+        Ok(())
+    }
+
+    /// Ends a later step of a command: sends its refusal, and closes an HTTP request that has all its replies.
+    pub(super) fn conclude(&mut self, connection: ConnectionId, id: u64, served: Served) {
+        if let Err(refusal) = served {
+            self.connections.refuse(&mut self.env, connection, id, refusal);
+        }
+        self.close_if_finished(connection, CloseCode::DONE);
+    }
+
+    fn close_if_finished(&mut self, connection: ConnectionId, why: CloseCode) {
+        if self.connections.get(&connection).is_some_and(|client| client.is_finished(why)) {
+            self.close(connection, why);
+        }
+    }
+}

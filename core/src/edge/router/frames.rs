@@ -1,0 +1,194 @@
+//! A shard's frames: the outcomes of writes go to their clients, and the feed's events to the components.
+
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::Edge;
+use crate::edge::api::{Method, Refusal, ReplyTo, Served};
+use crate::edge::connections::Client;
+use crate::edge::methods::reply_to_write;
+use crate::edge::shards::Shard;
+use crate::edge::upstream::{Answered, Received, Waiter, Waiting};
+use crate::errors::ErrorCode;
+use crate::io::{CloseCode, Transport};
+use crate::types::{Address, ReplicaId, ShardId};
+use crate::wire::chat::{Command as ChatCommand, Outcome, Publish, RoomEvent};
+use crate::wire::codec::Reader;
+use crate::wire::entry::REQUEST_HEADER;
+use crate::wire::frame::Frame;
+use crate::wire::rooms::{Action, RoomCommand, ShardEvent};
+
+impl Edge {
+    pub(super) fn on_frame(&mut self, from: Address, frame: &Frame) {
+        let Some((shard, _)) = self.open_replica(from) else { return self.env.stats.ignored += 1 };
+        match self.shards.get_mut(shard).upstream.on_frame(&mut self.env, from, frame) {
+            Received::Nothing => {}
+            Received::Reply(Answered::Nothing) => self.env.stats.ignored += 1,
+            Received::Reply(Answered::Registered { refused }) => {
+                self.give_up(refused, ErrorCode::Overloaded);
+                self.fanout(shard).report_presence();
+            }
+            Received::Reply(Answered::Reply { waiters, since, request }) => {
+                let elapsed = self.env.now.mono.since(since);
+                self.env.request_latency.record(elapsed);
+                self.env.stats.requests += 1;
+                self.env.stats.commands += waiters.len() as u64;
+                self.env.stats.request_nanos += u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX);
+                self.on_outcomes(shard, waiters, &request[REQUEST_HEADER..], frame.body());
+            }
+            Received::Refused => self.on_refused(shard),
+            Received::Events => {
+                self.on_events(shard, frame.body(), frame.header.op.get());
+                self.signals.copy_events(shard, frame.body());
+            }
+            Received::Jump(from) => {
+                self.sender(shard).rescan();
+                self.fanout(shard).reload_rosters(from);
+                self.shards.get_mut(shard).upstream.reload_revocations(&self.env);
+                self.fanout(shard).catch_up_all();
+            }
+            Received::Answer => self.on_answer(shard, frame),
+            Received::Signals => self.shards.get_mut(shard).signals.accept_batch(&mut self.env, frame.body()),
+        }
+    }
+
+    pub(super) fn on_peer_reset(&mut self, address: Address) {
+        if let Some((shard, replica)) = self.open_replica(address) {
+            self.shards.get_mut(shard).upstream.on_peer_reset(&mut self.env, replica);
+        }
+    }
+
+    fn open_replica(&self, address: Address) -> Option<(ShardId, ReplicaId)> {
+        let Address::Replica { shard, replica } = address else { return None };
+        self.shards.upstream(shard).map(|_| (shard, replica))
+    }
+
+    fn on_outcomes(&mut self, shard: ShardId, waiters: Vec<Waiter>, commands: &[u8], outcomes: &[u8]) {
+        let (mut commands, mut outcomes) = (Reader::new(commands), Reader::new(outcomes));
+        for waiter in &waiters {
+            let Ok(outcome) = Outcome::decode(&mut outcomes) else {
+                self.env.stats.ignored += 1;
+                break;
+            };
+            let Shard { upstream, presence, .. } = self.shards.get_mut(shard);
+            upstream.acknowledge(outcome.op);
+            if outcome.error == Some(ErrorCode::TooManyPresent) {
+                presence.note_refusal(self.env.now.mono);
+            }
+            self.on_outcome(shard, *waiter, &outcome, commands.clone());
+            commands.long().expect("this edge encoded one for each waiter");
+        }
+        self.shards.get_mut(shard).upstream.session.recycle(waiters);
+    }
+
+    /// Forwards the outcome of the command that `command` is at. Few outcomes need that to be decoded.
+    fn on_outcome(&mut self, shard: ShardId, waiter: Waiter, outcome: &Outcome, mut command: Reader<'_>) {
+        let Waiter { connection, id, what } = waiter;
+        let mut action = || RoomCommand::decode(&mut command).expect("this edge encoded it").action;
+        let Some(mut client) = self.end_write(waiter) else { return };
+        client.floors.raise(shard, outcome.op);
+        // Lines are answered in order, so only the last one in flight can wait for a search.
+        let may_search = client.transport() != Transport::Line || client.in_flight() == 0;
+        let served = match (what, outcome.error) {
+            (Waiting::Enter | Waiting::Nobody, _) => return client.touch(),
+            (Waiting::Join, None) => return self.finish_join(shard, connection, action().subject().room),
+            (Waiting::Reply(method), None) => {
+                let reply = reply_to_write(method, shard, outcome, || action().subject().room);
+                self.reply(ReplyTo { connection, id, method }, &reply)
+            }
+            (_, Some(error)) => match (error, action()) {
+                (_, action) if self.true_time().doubts_refusal(outcome, &action) => {
+                    Err(Refusal::clock_uncertain())
+                }
+                (ErrorCode::KeyTooOld, Action::Plain(ChatCommand::Publish(publish))) if may_search => {
+                    self.search_key(shard, ReplyTo { connection, id, method: Method::Publish }, &publish)
+                }
+                (ErrorCode::SlowMode, _) => Err(Refusal::after(error, Duration::from_millis(outcome.seq))),
+                _ => Err(Refusal::at(error, outcome.seq)),
+            },
+        };
+        self.conclude(connection, id, served);
+    }
+
+    fn search_key(&mut self, shard: ShardId, to: ReplyTo, publish: &Publish<'_>) -> Served {
+        let user = self.connections.user(to.connection)?;
+        // A server token may have sent it as another user.
+        let user = if *user.name == *publish.user { user } else { user.acting_as(Some(publish.user))? };
+        self.call(shard, to, &user, publish.room).begin_key_search(publish)
+    }
+
+    /// Returns the client that has waited, if there still is one.
+    fn end_write(&mut self, Waiter { connection, what, .. }: Waiter) -> Option<Client<'_>> {
+        let mut client = self.connections.get_mut(&connection).filter(|_| what != Waiting::Nobody)?;
+        client.end_write(what.opens_room());
+        Some(client)
+    }
+
+    /// Answers waiters with an error, because no outcome will be delivered.
+    pub(super) fn give_up(&mut self, waiters: Vec<Waiter>, error: ErrorCode) {
+        for waiter in waiters {
+            match self.end_write(waiter) {
+                Some(mut client) if waiter.what == Waiting::Enter => client.touch(),
+                Some(_) => self.conclude(waiter.connection, waiter.id, Err(error.into())),
+                None => {}
+            }
+        }
+    }
+
+    /// The shard has no session for this edge. If it is the only shard, all clients are sent to other edges, where they
+    /// retry their unanswered commands with the same keys.
+    fn on_refused(&mut self, shard: ShardId) {
+        if self.env.routing.map().is_none() {
+            while let Some(connection) = self.connections.first() {
+                self.close_with(connection, ErrorCode::TooManyEdges, CloseCode::GOING_AWAY);
+            }
+            self.shards.get_mut(shard).presence.forget_reports();
+        }
+        let waiters = self.shards.get_mut(shard).upstream.session.forget_requests();
+        self.give_up(waiters, ErrorCode::TooManyEdges);
+    }
+
+    /// Delivers the events of an op, in order.
+    fn on_events(&mut self, shard: ShardId, events: &[u8], op: u64) {
+        let mut reader = Reader::new(events);
+        while !reader.is_empty() {
+            if ShardEvent::is_next(&reader)
+                && let Ok(event) = ShardEvent::decode(&mut reader.clone())
+            {
+                reader.long().expect("it was decoded");
+                self.on_shard_event(shard, event, op);
+                continue;
+            }
+            match RoomEvent::decode(&mut reader) {
+                Ok(RoomEvent::Message(message)) => {
+                    let burst = self.fanout(shard).deliver_from(message, &mut reader, op);
+                    let webhooks = &mut self.shards.get_mut(shard).webhooks;
+                    webhooks.note(&message, shard);
+                    burst.iter().skip(1).for_each(|message| webhooks.note(message, shard));
+                }
+                Ok(RoomEvent::Presence { tenant, room, user, present }) => {
+                    if let Some(at) = self.rooms.find_on(shard, tenant, room) {
+                        self.fanout(shard).presence_changed(at, user, present, op);
+                    }
+                }
+                Ok(RoomEvent::Opened { .. }) => {}
+                Err(_) => {
+                    self.env.stats.ignored += 1;
+                    return;
+                }
+            }
+        }
+    }
+
+    pub(super) fn on_shard_event(&mut self, shard: ShardId, event: ShardEvent<'_>, op: u64) {
+        if let ShardEvent::Revoked { tenant, user, before_ms } = event {
+            return self.on_revocation(tenant, Some(user).filter(|user| !user.is_empty()), before_ms);
+        }
+        let Shard { upstream, inboxes, .. } = self.shards.get_mut(shard);
+        inboxes.apply(&mut upstream.interest, &event, op);
+        if let ShardEvent::Member { .. } = event {
+            upstream.support.note_member();
+        }
+        self.fanout(shard).enforce(&event, op);
+    }
+}

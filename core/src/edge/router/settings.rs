@@ -1,0 +1,176 @@
+//! What the IO layer and an operator can change on a running edge.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::net::IpAddr;
+use core::time::Duration;
+
+use rand_chacha::rand_core::Rng as _;
+
+use super::Edge;
+use crate::clock::ClockState;
+use crate::edge::auth::TokenVerifier;
+use crate::edge::codec::Encoding;
+use crate::edge::config::{EdgeLimits, TokenEntry};
+use crate::edge::connections::{Rate, RateLimits};
+use crate::edge::fanout::Bus;
+use crate::edge::webhooks::{Delivery, DeliveryOutcome, Webhook};
+use crate::errors::ErrorCode;
+use crate::io::{CloseCode, EdgeEffects, Transport};
+use crate::types::{ConnectionId, Now, TenantId};
+use crate::wire::rooms::Quotas;
+
+impl Edge {
+    /// Replaces the static tokens. Clients that have already authenticated stay connected, even if their
+    /// token is no longer listed.
+    pub fn set_tokens(&mut self, tokens: Vec<TokenEntry>) {
+        self.auth.index_tokens(&tokens);
+        self.env.config.tokens = tokens;
+    }
+
+    /// Replaces the limits without closing any connection.
+    ///
+    /// - `request` and `window` are ignored: they belong to the session with the shard and size the pool.
+    /// - The pool does not grow with a higher `connections`.
+    /// - `ping` applies to new connections. An open one keeps the interval that its client was given.
+    /// - A lower `send_queue` throttles open connections at once, but does not lower the backlog at which
+    ///   they are closed ([`EdgeLimits::unread`]).
+    /// - The other limits apply to the next connection or command. Use that already exceeds one is left
+    ///   alone, so [`Self::loads`] can report more than the limit for a while.
+    pub fn set_limits(&mut self, limits: EdgeLimits) {
+        let EdgeLimits { request, window, .. } = self.env.config.limits;
+        self.env.config.limits = EdgeLimits { request, window, ..limits };
+        self.connections.raise_unread_max(limits.unread());
+    }
+
+    /// Moves periodic work to multiples of its period on the clock. The pings of all shards, and of the node's idle
+    /// replicas, then leave in one turn, with one wake-up and one signature.
+    pub fn align_ticks(&mut self) {
+        self.env.align_ticks();
+    }
+
+    /// Sets or replaces the check of signed tokens. Without one they are refused. Clients that have already
+    /// authenticated stay connected until their token expires.
+    pub fn set_token_verifier(&mut self, verifier: Option<Arc<dyn TokenVerifier>>) {
+        self.auth.set_verifier(verifier);
+    }
+
+    /// Gives the address of a connection whose `Opened` event comes in the next turn. Without an address, the
+    /// limits per address do not apply to it.
+    pub fn set_client_address(&mut self, connection: ConnectionId, address: IpAddr) {
+        self.connections.arriving(connection).source = Some(address.into());
+    }
+
+    /// Gives the encoding of a [`Transport::WebSocket`] connection whose `Opened` event comes in the next turn.
+    pub fn set_client_encoding(&mut self, connection: ConnectionId, encoding: Encoding) {
+        self.connections.arriving(connection).encoding = encoding;
+    }
+
+    /// Gives the number of commands of a [`Transport::Http`] connection whose `Opened` event comes in the next turn.
+    /// It is closed when all are answered, or when its token is refused. The default is one.
+    pub fn set_client_commands(&mut self, connection: ConnectionId, commands: u16) {
+        self.connections.arriving(connection).commands = commands;
+    }
+
+    /// Replaces the rate limits. The buckets of a rate that has changed start full.
+    pub fn set_rate_limits(&mut self, limits: RateLimits) {
+        self.rates.configure(limits, self.env.random.next_u64());
+    }
+
+    /// Sets or removes the external bus. Signals that come through the replicas are accepted either way.
+    pub fn set_bus(&mut self, bus: Option<Arc<dyn Bus>>) {
+        self.signals.set_bus(bus);
+    }
+
+    /// Replaces the limit on each user's signals. `None` means no limit.
+    pub fn set_signal_rate(&mut self, rate: Option<Rate>) {
+        self.signals.set_rate(rate);
+    }
+
+    /// Sets the number of users above which a room's presence is sent as counts to the clients that ask for it.
+    /// It applies to each room from its next change.
+    pub fn set_presence_counts_above(&mut self, users: u32) {
+        self.rooms.set_counts_above(users);
+    }
+
+    /// Makes the edge ask each shard of release 2 for only the events that its clients and webhooks need.
+    pub fn filter_feeds(&mut self) {
+        self.shards.filter_feeds();
+    }
+
+    /// Replaces the tenants' quotas. A tenant that is not listed has none. With a directory, the edge also loads the
+    /// revocations of these tenants ahead of their first login.
+    pub fn set_quotas(&mut self, quotas: impl IntoIterator<Item = (TenantId, Quotas)>) {
+        let quotas = quotas.into_iter().inspect(|(tenant, _)| self.shards.serve(*tenant));
+        self.env.routing.set_quotas(quotas.collect());
+        self.shards.open_needed(&self.env, &self.rooms, self.signals.copies_events());
+    }
+
+    /// Replaces the webhooks. One that keeps its tenant and name keeps its state. A new one starts at its stored
+    /// cursor, or now if it has none.
+    pub fn set_webhooks(&mut self, webhooks: &[Webhook]) {
+        self.webhooks.configure(webhooks);
+        self.place_webhooks();
+    }
+
+    /// The next delivery to attempt. Call it after each turn, until it returns `None`.
+    pub fn next_delivery(&mut self) -> Option<Delivery> {
+        self.webhooks.next_delivery()
+    }
+
+    /// Reports the end of an attempt. It takes effect in the next turn.
+    pub fn delivery_ended(&mut self, ticket: u64, outcome: DeliveryOutcome) {
+        for shard in self.shards.iter_mut() {
+            if shard.webhooks.end_delivery(ticket, outcome) {
+                return shard.upstream.mark_used(self.env.now.mono);
+            }
+        }
+    }
+
+    /// Closes a connection with an error that lets its client reconnect. Returns whether it did. An HTTP request is
+    /// left to finish, because its client would not learn the outcome.
+    pub fn disconnect(&mut self, now: Now, connection: ConnectionId, effects: &mut EdgeEffects) -> bool {
+        let stays_open =
+            self.connections.get(&connection).is_some_and(|it| it.transport() != Transport::Http);
+        self.with_effects(now, effects, |edge| {
+            if stays_open {
+                edge.close_with(connection, ErrorCode::Disconnected, CloseCode::GOING_AWAY);
+            }
+        });
+        stays_open
+    }
+
+    /// Reverses [`Self::begin_drain`]: the remaining connections stay, and new ones are accepted.
+    pub fn end_drain(&mut self) {
+        self.connections.end_drain();
+    }
+
+    /// Starts a paced shutdown. From the next turn on, the edge refuses new connections and closes the open
+    /// ones at an even pace over `over`, but at least 1,000 a second. HTTP and line clients get their pending
+    /// answers first, within that time. A second call has no effect.
+    pub fn begin_drain(&mut self, now: Now, over: Duration) {
+        self.connections.begin_drain(now, over);
+    }
+
+    /// Notifies every client that the edge is shutting down, and closes its connection.
+    pub fn shutdown(&mut self, now: Now, effects: &mut EdgeEffects) {
+        self.with_effects(now, effects, |edge| {
+            while let Some(connection) = edge.connections.first() {
+                edge.send_away(connection);
+            }
+        });
+    }
+
+    /// Takes what the node knows about the time of this turn. Clients date their keys by the time that they were
+    /// sent when they connected, so after a jump they have to reconnect.
+    pub(crate) fn set_clock(&mut self, now: Now, state: ClockState, effects: &mut EdgeEffects) {
+        if self.clock.replace(state).is_none_or(|before| before.jumps == state.jumps) {
+            return;
+        }
+        self.with_effects(now, effects, |edge| {
+            for connection in edge.connections.select(&|it| it.transport() == Transport::WebSocket) {
+                edge.close_with(connection, ErrorCode::ClockUncertain, CloseCode::GOING_AWAY);
+            }
+        });
+    }
+}

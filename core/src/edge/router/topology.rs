@@ -1,0 +1,89 @@
+//! Changes to the cluster: the directory's map of shards, and the forks of recovered shards.
+//!
+//! Invariant: nothing that the edge or a connection has learned from a shard outlives that shard's fork.
+
+use alloc::collections::BTreeSet;
+
+use super::Edge;
+use crate::edge::api::{Forks, Output, Refusal, Replacement};
+use crate::edge::auth::User;
+use crate::edge::codec::{Encoding, Format};
+use crate::errors::ErrorCode;
+use crate::io::{CloseCode, Transport};
+use crate::shard::lineage::Lineage;
+use crate::shard::map::ShardMap;
+use crate::types::{ClusterId, ConnectionId, Now, ShardId};
+
+impl Edge {
+    /// Makes the edge serve the shards of a directory, or updates what it knows of them. Clients of a tenant that had
+    /// other shards before are asked to reconnect in the next turn.
+    pub fn set_shard_map(&mut self, now: Now, map: ShardMap) {
+        self.env.now = now;
+        let differs = |old: &ShardMap| (&old.tenants, old.is_migrating) != (&map.tenants, map.is_migrating);
+        let is_rerouted = self.env.routing.map().is_none_or(differs);
+        if is_rerouted {
+            let moves = |user: &User| self.env.routing.shards_of(user.tenant) != map.shards_of(user.tenant);
+            for connection in self.connections.select(&|client| client.user().is_some_and(moves)) {
+                self.close_with(connection, ErrorCode::GoingAway, CloseCode::GOING_AWAY);
+            }
+        }
+        let old = self.env.routing.replace_map(map);
+        self.shards.iter_mut().for_each(|shard| shard.upstream.on_map(&self.env, old.as_ref()));
+        if is_rerouted {
+            self.place_webhooks();
+            self.shards.open_needed(&self.env, &self.rooms, self.signals.copies_events());
+        }
+    }
+
+    /// Gives each shard the webhooks of its tenants.
+    pub(super) fn place_webhooks(&mut self) {
+        for &shard in self.webhooks.configured().iter().flat_map(|it| self.env.routing.shards_of(it.tenant)) {
+            self.shards.open(&self.env, &self.rooms, shard);
+        }
+        self.each_shard(|edge, shard| edge.sender(shard).place());
+    }
+
+    /// Gives the edge the cluster's forks. For each new one, it forgets what it knew of that shard, and closes the
+    /// connections of the shard's tenants in the next turn. [`Self::set_shard_map`] must name the new replicas before
+    /// that turn.
+    pub fn set_lineage(&mut self, now: Now, lineage: Lineage) {
+        if lineage == *self.env.lineage() {
+            return;
+        }
+        let (old, new, seen) = (self.env.lineage().forks(), lineage.forks(), self.env.cluster());
+        // A directory that was itself recovered may have forgotten forks.
+        let differing = old.iter().chain(new).filter(|fork| old.contains(fork) != new.contains(fork));
+        let forked: BTreeSet<ShardId> = differing.map(|fork| fork.shard).collect();
+        self.env.now = now;
+        self.env.set_lineage(lineage);
+        let is_concerned =
+            |user: &User| self.env.routing.shards_of(user.tenant).iter().any(|id| forked.contains(id));
+        for connection in self.connections.select(&|client| client.user().is_some_and(is_concerned)) {
+            self.end_at_fork(connection, seen);
+        }
+        forked.into_iter().for_each(|shard| self.shards.forget(&self.env, &self.rooms, shard));
+        self.place_webhooks();
+    }
+
+    /// A client that presents its `cluster` when it reconnects gets error 14008 then. The others get it now.
+    fn end_at_fork(&mut self, connection: ConnectionId, seen: ClusterId) {
+        let Format { transport, encoding, .. } = self.connections[&connection].format();
+        let why = CloseCode::GOING_AWAY;
+        match (transport, encoding) {
+            (Transport::Http, _) => self.close_with(connection, ErrorCode::OutcomeUnknown, why),
+            (Transport::Line, _) | (_, Encoding::ProtobufStream) => {
+                self.send_replaced(connection, 0, self.env.lineage().since(self.env.config.cluster, seen));
+                self.close(connection, why);
+            }
+            _ => self.close_with(connection, Refusal::recovered(ErrorCode::GoingAway), why),
+        }
+    }
+
+    /// Sends error 14008 with the current id, and with the forks that led to it if there are any.
+    pub(super) fn send_replaced(&mut self, to: ConnectionId, id: u64, forks: Option<Forks>) {
+        let error = ErrorCode::ClusterReplaced;
+        let refusal = if forks.is_some() { Refusal::recovered(error) } else { error.into() };
+        let replacement = Replacement { cluster: self.env.cluster(), forks };
+        self.connections.send(&mut self.env, to, &Output::Error(id, &refusal, Some(&replacement)));
+    }
+}

@@ -1,0 +1,136 @@
+//! What waits for a shard: the recipient of each write's outcome, and the purpose of each read.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use crate::edge::api::{Method, Reaction, ReplyTo};
+use crate::edge::auth::User;
+use crate::types::{ConnectionId, Instant};
+use crate::wire::chat::Key;
+use crate::wire::receipt::Attestation;
+
+/// The recipient of a command's outcome.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Waiter {
+    pub(crate) connection: ConnectionId,
+    /// The client's command id, or zero if it has none.
+    pub(crate) id: u64,
+    pub(crate) what: Waiting,
+}
+
+/// The waiter for commands whose outcome no client awaits.
+pub(crate) const NOBODY: Waiter = Waiter { connection: ConnectionId(0), id: 0, what: Waiting::Nobody };
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Waiting {
+    /// The reply to a command.
+    Reply(Method),
+    /// The line protocol's `join`: subscribe once the room is open.
+    Join,
+    /// A line client's presence, which its next `users` must include. It has no answer.
+    Enter,
+    /// No client is notified, as for presence commands.
+    Nobody,
+}
+
+impl Waiting {
+    pub(crate) fn opens_room(self) -> bool {
+        matches!(self, Self::Join | Self::Reply(Method::RoomOpen | Method::RoomCreate | Method::DirectOpen))
+    }
+}
+
+/// What an answer is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// A subscription's next page, or its first.
+    Subscription { room: usize },
+    /// A page of a room, or of the thread with this parent.
+    History { to: ReplyTo, thread: u64, is_current: bool },
+    /// A command that is [`Held`], or else `presence`.
+    Command(ReplyTo),
+    /// One shard's page for a `rooms` command.
+    Rooms { gather: u64 },
+    /// A page of a connected user's memberships.
+    Memberships,
+    /// A page of the shard's revocations, from this cursor.
+    Revocations { from: u32 },
+    /// The next page of a room's roster.
+    Roster { room: usize },
+    /// A read for the webhook with this number.
+    Webhook(u32, WebhookRead),
+    /// Learns the shard's commit number for the suspended reads.
+    Barrier,
+}
+
+impl Purpose {
+    /// Whether the read waits at the edge for a place in the window.
+    pub(super) fn is_windowed(self) -> bool {
+        use Purpose::{Memberships, Revocations, Roster, Subscription};
+        matches!(self, Subscription { .. } | Roster { .. } | Memberships | Revocations { .. })
+    }
+}
+
+/// What a webhook reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WebhookRead {
+    Candidates,
+    Cursor,
+    ChangedRooms,
+    Page,
+    Offline,
+}
+
+/// A command that waits for the answer to a read.
+#[derive(Debug)]
+pub(crate) struct Held {
+    pub(crate) user: User,
+    pub(crate) room: Arc<str>,
+    pub(crate) step: Step,
+}
+
+/// What follows the answer.
+#[derive(Debug)]
+pub(crate) enum Step {
+    Erase { key: Key, seq: u64 },
+    Edit { key: Key, seq: u64, body: Vec<u8> },
+    React(Reaction, Key),
+    Delete,
+    Read,
+    KeySearch(KeySearch),
+    Receipt(Signatures),
+    Members,
+    Info,
+    Inbox,
+}
+
+impl Held {
+    /// The message that an edit or a reaction is for. Such commands of one connection keep their order.
+    pub(super) fn target(&self) -> Option<(&str, u64)> {
+        match self.step {
+            Step::Edit { seq, .. } | Step::React(Reaction { seq, .. }, _) => Some((&self.room, seq)),
+            _ => None,
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct KeySearch {
+    pub(crate) key: Key,
+    /// The publish, to tell a retry from a reused key.
+    pub(crate) content: (u8, u64, Vec<u8>),
+    /// The range from the key's time on is searched first, and then the time by which a key may be early.
+    pub(crate) is_before_key: bool,
+    pub(crate) reads: u32,
+    /// Retention may have removed the message.
+    pub(crate) has_gap: bool,
+}
+
+/// The signatures that have been collected for a receipt.
+#[derive(Debug, Default)]
+pub(crate) struct Signatures {
+    pub(crate) epoch: u64,
+    pub(crate) signatures: Vec<Attestation>,
+    pub(crate) answers: usize,
+    /// When the first answer arrived.
+    pub(crate) since: Option<Instant>,
+}

@@ -1,0 +1,428 @@
+//! Read queries to the shard: history pages and presence. Any replica may answer, but never from state older
+//! than the client's floor.
+//!
+//! Invariant: a read is retried until it is answered or fails with an error, and only one answer is used.
+//!
+//! Invariant: a client is told that something does not exist only from state that includes all that was
+//! committed before its command. A read with a negative answer is suspended, one linearizable read gives all
+//! suspended reads a new floor, and they are repeated.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeSet, VecDeque};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use rand_chacha::rand_core::Rng as _;
+
+use super::Upstream;
+use super::pending::{Held, Purpose};
+use crate::edge::auth::User;
+use crate::edge::config::{QUERY, READS_MAX};
+use crate::edge::connections::{Connection, Connections};
+use crate::edge::env::Env;
+use crate::errors::ErrorCode;
+use crate::io::EdgeEffect;
+use crate::pool::SharedBuffer;
+use crate::types::{ConnectionId, Instant, ReplicaId, TenantId};
+use crate::wire::chat::{AnswerHead, MessageEvent, Query, RoomEvent};
+use crate::wire::codec::Reader;
+use crate::wire::flags::query::LINEARIZABLE;
+use crate::wire::frame::{Command, Frame};
+use crate::wire::presence::PresenceQuery;
+use crate::wire::rooms::{Asker, RoomQuery};
+
+/// Read slots reserved for subscriptions, so that history requests cannot starve subscribers that are catching
+/// up.
+const FOR_SUBSCRIPTIONS: usize = 256;
+/// Maximum reads of subscriptions and rosters that await their first answer. Thousands at once would overflow
+/// the link's queue and the replica's, so the others wait at the edge, where they cannot time out.
+const WINDOW: usize = 64;
+/// Time after which an unanswered read no longer counts against the window.
+const WINDOW_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Question<'a> {
+    Chat(Query<'a>),
+    Presence(PresenceQuery<'a>),
+    Rooms(RoomQuery<'a>),
+}
+
+#[derive(Debug)]
+pub(crate) struct NewRead<'a> {
+    pub(crate) purpose: Purpose,
+    pub(crate) question: Question<'a>,
+    /// The op that the answer must include.
+    pub(crate) floor: u64,
+    pub(crate) linearizable: bool,
+    /// The user whose rights the shard checks.
+    pub(crate) asker: Option<Asker<'a>>,
+    pub(crate) connection: Option<ConnectionId>,
+    /// The client has a command in flight that may create the room.
+    pub(crate) awaits_room: bool,
+    pub(crate) held: Option<Box<Held>>,
+    /// The replica to ask first, in place of the one that the edge follows.
+    pub(crate) replica: Option<ReplicaId>,
+}
+
+impl<'a> NewRead<'a> {
+    pub(crate) fn new(purpose: Purpose, question: Question<'a>, floor: u64) -> Self {
+        let (asker, connection, held, replica, linearizable, awaits_room) = Default::default();
+        Self { purpose, question, floor, linearizable, asker, connection, awaits_room, held, replica }
+    }
+
+    pub(crate) fn by(self, user: &'a User) -> Self {
+        let asker = Asker { user: &user.name, is_admin: user.is_admin, wants_annotations: false };
+        Self { asker: Some(asker), ..self }
+    }
+
+    /// For the edge itself, which may read every room.
+    pub(crate) fn trusted(self) -> Self {
+        Self { asker: Some(Asker::TRUSTED), ..self }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Answer<'a> {
+    pub(crate) head: AnswerHead,
+    /// The commit number of the replica that answered.
+    pub(crate) commit: u64,
+    pub(crate) items: Reader<'a>,
+}
+
+impl<'a> Answer<'a> {
+    /// The items, if they are a room's entries.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = MessageEvent<'a>> {
+        let mut items = self.items.clone();
+        core::iter::from_fn(move || match RoomEvent::decode(&mut items) {
+            Ok(RoomEvent::Message(entry)) => Some(entry),
+            _ => None,
+        })
+    }
+}
+
+/// Whether a negative answer to a read can be passed on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Confirmation {
+    Missing,
+    /// Suspended after a negative answer, until a barrier starts.
+    Wanted,
+    /// Suspended until the barrier in flight is answered.
+    Pending,
+    Given,
+}
+
+#[derive(Debug)]
+pub(crate) struct Read {
+    nonce: u128,
+    pub(crate) connection: Option<ConnectionId>,
+    pub(crate) purpose: Purpose,
+    pub(crate) held: Option<Box<Held>>,
+    /// Counts the reads that were started.
+    number: u64,
+    floor: u64,
+    /// The answer must include everything committed when the read started, not only the replica's local state.
+    linearizable: bool,
+    confirmation: Confirmation,
+    is_in_window: bool,
+    pub(crate) query: SharedBuffer,
+    replica: ReplicaId,
+    asked: Instant,
+    /// When to retry.
+    again: Instant,
+    /// The next backoff if the replica turns out to be behind.
+    backoff: Duration,
+    since: Instant,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Reads {
+    list: Vec<Read>,
+    /// No read needs a retry before this time.
+    due: Instant,
+    in_window: usize,
+    started: u64,
+    /// Some read may be waiting for a barrier to start.
+    wants_barrier: bool,
+    /// Connections whose subscriptions are waiting for a read slot, served in FIFO order.
+    waiting: VecDeque<ConnectionId>,
+    is_waiting: BTreeSet<ConnectionId>,
+}
+
+impl Reads {
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        (!self.list.is_empty()).then_some(self.due)
+    }
+
+    fn push(&mut self, read: Read) {
+        self.due = if self.list.is_empty() { read.again } else { self.due.min(read.again) };
+        self.in_window += usize::from(read.is_in_window);
+        self.list.push(read);
+    }
+
+    fn leave_window(&mut self, at: usize) {
+        self.in_window -= usize::from(core::mem::take(&mut self.list[at].is_in_window));
+    }
+
+    pub(crate) fn holds(&self) -> usize {
+        self.list.len()
+    }
+
+    pub(crate) fn held(&self) -> impl Iterator<Item = &Held> {
+        self.list.iter().filter_map(|read| read.held.as_deref())
+    }
+
+    /// Whether an earlier command of the same connection for the same message is still reading.
+    fn is_overtaking(&self, read: &Read) -> bool {
+        let Some(target) = read.held.as_ref().and_then(|held| held.target()) else { return false };
+        let is_earlier = |other: &&Read| other.connection == read.connection && other.number < read.number;
+        let earlier = self.list.iter().filter(is_earlier);
+        earlier.filter_map(|other| other.held.as_ref()?.target()).any(|other| other == target)
+    }
+
+    fn has_slot(&self, purpose: Purpose) -> bool {
+        match purpose {
+            Purpose::Barrier => self.list.len() < READS_MAX,
+            _ if purpose.is_windowed() => self.has_window(),
+            _ => self.list.len() < READS_MAX - FOR_SUBSCRIPTIONS,
+        }
+    }
+
+    pub(crate) fn has_window(&self) -> bool {
+        self.list.len() < READS_MAX - 1 && self.in_window < WINDOW
+    }
+
+    /// Drops a subscription's read, if it has one.
+    pub(crate) fn forget_page(&mut self, connection: ConnectionId, room: usize) {
+        self.forget(|reader, it| (reader, it) == (Some(connection), Purpose::Subscription { room }));
+    }
+
+    /// Drops the reads that match.
+    pub(crate) fn forget(&mut self, matches: impl Fn(Option<ConnectionId>, Purpose) -> bool) {
+        for read in self.list.extract_if(.., |read| matches(read.connection, read.purpose)) {
+            self.in_window -= usize::from(read.is_in_window);
+        }
+    }
+
+    pub(crate) fn get(&self, at: usize) -> &Read {
+        &self.list[at]
+    }
+
+    pub(crate) fn remove(&mut self, at: usize) -> Read {
+        self.leave_window(at);
+        self.list.swap_remove(at)
+    }
+
+    /// Queues a connection whose subscription could not get a read slot.
+    pub(crate) fn wait(&mut self, connection: ConnectionId, open: &Connections) {
+        let Reads { waiting, is_waiting, .. } = self;
+        if is_waiting.insert(connection) {
+            waiting.push_back(connection);
+        }
+        // Closed connections are removed lazily, in amortized constant time.
+        if waiting.len() > 2 * open.len() {
+            waiting.retain(|connection| open.contains_key(connection));
+            is_waiting.retain(|connection| open.contains_key(connection));
+        }
+    }
+
+    /// The connection that gets the next free read slot.
+    pub(crate) fn next_waiting(&mut self) -> Option<ConnectionId> {
+        let connection = self.has_window().then(|| self.waiting.pop_front())??;
+        self.is_waiting.take(&connection)
+    }
+
+    /// Ends a read if its answer can be used, and otherwise schedules its repetition. The answer must include `floor`,
+    /// which is raised even if it `must_wait`. A room epoch below `epoch` counts as a negative answer.
+    pub(crate) fn settle(
+        &mut self,
+        env: &Env,
+        at: usize,
+        Answer { head, commit, .. }: &Answer<'_>,
+        (floor, must_wait): (u64, bool),
+        epoch: u64,
+    ) -> Option<Read> {
+        let must_wait = must_wait || self.is_overtaking(&self.list[at]);
+        let read = &mut self.list[at];
+        read.floor = read.floor.max(floor);
+        let is_behind = head.error == Some(ErrorCode::Behind) || *commit < read.floor;
+        if is_behind || must_wait {
+            let soon = env.now.mono.after(read.backoff);
+            (read.again, read.backoff) = (soon, (read.backoff * 2).min(env.timeouts.read_retry));
+            self.due = self.due.min(soon);
+            return None;
+        }
+        let is_denial = head.error.is_some_and(is_negative) || head.epoch < epoch;
+        if read.confirmation == Confirmation::Missing && is_denial {
+            (read.confirmation, read.again) = (Confirmation::Wanted, read.since.after(env.timeouts.read));
+            self.wants_barrier = true;
+            return None;
+        }
+        Some(self.remove(at))
+    }
+
+    /// Makes the reads that waited for a barrier that has timed out wait for another.
+    pub(crate) fn repeat_barrier(&mut self) {
+        for read in self.list.iter_mut().filter(|read| read.confirmation == Confirmation::Pending) {
+            (read.confirmation, self.wants_barrier) = (Confirmation::Wanted, true);
+        }
+    }
+}
+
+/// Whether a replica that is behind can give this error where the primary would not.
+fn is_negative(error: ErrorCode) -> bool {
+    use ErrorCode::{Banned, NotMember, ParentUnknown, PositionAhead, RoomUnknown, WrongShard};
+    matches!(error, RoomUnknown | PositionAhead | ParentUnknown | NotMember | Banned | WrongShard)
+}
+
+impl Upstream {
+    /// Starts a read. Fails with `Overloaded` if there is no free slot or buffer.
+    pub(crate) fn ask(&mut self, env: &mut Env, read: NewRead<'_>) -> Result<(), ErrorCode> {
+        let NewRead { purpose, question, floor, linearizable, asker, connection, held, replica, .. } = read;
+        if !self.reads.has_slot(purpose) {
+            return Err(ErrorCode::Overloaded);
+        }
+        let mut draft = self.pool.draft(QUERY).ok_or(ErrorCode::Overloaded)?;
+        let encoded = asker.map_or(Ok(()), |asker| asker.encode(&mut draft)).and_then(|()| match question {
+            Question::Chat(query) => query.encode(&mut draft),
+            Question::Presence(query) => query.encode(&mut draft),
+            Question::Rooms(query) => query.encode(&mut draft),
+        });
+        // Only the room name can make a query too long.
+        encoded.map_err(|_| ErrorCode::RoomNameInvalid)?;
+        let (now, is_confirmed) = (env.now.mono, linearizable && !read.awaits_room);
+        self.reads.started += 1;
+        let read = Read {
+            nonce: u128::from(env.random.next_u64()) << 64 | u128::from(env.random.next_u64()),
+            connection,
+            purpose,
+            held,
+            number: self.reads.started,
+            floor,
+            linearizable,
+            confirmation: if is_confirmed { Confirmation::Given } else { Confirmation::Missing },
+            is_in_window: purpose.is_windowed(),
+            query: draft.seal(),
+            replica: if linearizable { self.session.primary } else { replica.unwrap_or(self.feed.replica) },
+            asked: now,
+            again: now.after(env.timeouts.read_retry),
+            backoff: env.timeouts.read_behind,
+            since: now,
+        };
+        env.effects.push(self.question(&read));
+        self.reads.push(read);
+        Ok(())
+    }
+
+    /// Starts a barrier for the suspended reads, unless one is in flight. A read stays out of it until its
+    /// client's `room_open` commands are answered, so that it sees those rooms.
+    pub(crate) fn start_barrier(&mut self, env: &mut Env, connections: &Connections) {
+        if !self.reads.wants_barrier || self.reads.list.iter().any(|read| read.purpose == Purpose::Barrier) {
+            return;
+        }
+        let is_ready = |at: &usize| {
+            let read = &self.reads.list[*at];
+            let client = read.connection.and_then(|connection| connections.get(&connection));
+            read.confirmation == Confirmation::Wanted && !client.is_some_and(Connection::is_opening_room)
+        };
+        let ready: Vec<usize> = (0..self.reads.list.len()).filter(is_ready).collect();
+        // No room has this name. Only the answer's commit number matters.
+        let question = Question::Chat(Query::History { tenant: TenantId(0), room: "", from: 0, limit: 0 });
+        let barrier = NewRead { linearizable: true, ..NewRead::new(Purpose::Barrier, question, 0) };
+        if !ready.is_empty() && self.ask(env, barrier).is_ok() {
+            ready.into_iter().for_each(|at| self.reads.list[at].confirmation = Confirmation::Pending);
+        }
+        self.reads.wants_barrier =
+            self.reads.list.iter().any(|read| read.confirmation == Confirmation::Wanted);
+    }
+
+    /// Repeats the reads that waited for the barrier, with its commit number as their floor.
+    pub(crate) fn pass_barrier(&mut self, env: &mut Env, commit: u64) {
+        let (now, again) = (env.now.mono, env.now.mono.after(env.timeouts.read_retry));
+        for at in 0..self.reads.list.len() {
+            let read = &mut self.reads.list[at];
+            if read.confirmation == Confirmation::Pending {
+                (read.confirmation, read.floor) = (Confirmation::Given, read.floor.max(commit));
+                (read.asked, read.again, read.backoff) = (now, again, env.timeouts.read_behind);
+                env.effects.push(self.question(&self.reads.list[at]));
+            }
+        }
+        self.reads.due = self.reads.due.min(again);
+    }
+
+    fn question(&self, read: &Read) -> EdgeEffect {
+        let mut frame = self.session.frame(Command::Query);
+        frame.header.set_question_id(read.nonce);
+        frame.header.op = read.floor.into();
+        frame.header.flags = if read.linearizable { LINEARIZABLE } else { 0 }.into();
+        frame.payload = Some(read.query.clone());
+        if read.linearizable {
+            return self.session.to_primary(frame);
+        }
+        EdgeEffect::Send { to: self.session.address(read.replica), frame }
+    }
+
+    /// Retries unanswered reads, at another replica where possible, until it finds one that has timed out.
+    pub(crate) fn retry_reads(&mut self, env: &mut Env) -> Option<Read> {
+        let now = env.now.mono;
+        for at in 0..self.reads.list.len() {
+            let age = now.since(self.reads.list[at].since);
+            if age >= env.timeouts.read {
+                return Some(self.reads.remove(at));
+            }
+            if age >= WINDOW_TIMEOUT {
+                self.reads.leave_window(at);
+            }
+            let read = &mut self.reads.list[at];
+            if read.again <= now {
+                if read.linearizable {
+                    read.replica = self.session.primary;
+                    if now.since(read.asked) >= env.timeouts.read_retry {
+                        self.session.begin_search(now);
+                    }
+                } else if now.since(read.asked) >= env.timeouts.read_retry {
+                    read.replica = self.session.next_replica(read.replica);
+                }
+                (read.asked, read.again) = (now, now.after(env.timeouts.read_retry));
+                let question = self.question(&self.reads.list[at]);
+                env.effects.push(question);
+            }
+        }
+        self.reads.due = self.reads.list.iter().map(|read| read.again).min().unwrap_or_default();
+        None
+    }
+
+    /// Repeats a query without its user, for a replica of release 0.1.0, which has no private rooms. Returns false
+    /// if it has none, or if such a replica does not know the query either.
+    fn ask_without_asker(&mut self, env: &mut Env, at: usize) -> bool {
+        let (asker, plain) = Asker::split(&self.reads.list[at].query);
+        if asker.is_none() || Query::decode(plain).is_err() {
+            return false;
+        }
+        if let Some(mut draft) = self.pool.draft(QUERY) {
+            draft.extend(plain).expect("it is shorter");
+            let read = &mut self.reads.list[at];
+            // Late answers to the other form must not count.
+            (read.query, read.nonce) = (draft.seal(), read.nonce.wrapping_add(1));
+            env.effects.push(self.question(&self.reads.list[at]));
+        }
+        true
+    }
+
+    /// Decodes an answer, and finds the index of the read that awaits it.
+    pub(crate) fn find_read<'a>(&mut self, env: &mut Env, frame: &'a Frame) -> Option<(usize, Answer<'a>)> {
+        let (nonce, mut items) = (frame.header.question_id(), Reader::new(frame.body()));
+        let is_awaited = |read: &Read| {
+            read.nonce == nonce && matches!(read.confirmation, Confirmation::Missing | Confirmation::Given)
+        };
+        let at = self.reads.list.iter().position(is_awaited);
+        let (Some(at), Ok(head)) = (at, AnswerHead::decode(&mut items)) else {
+            env.stats.ignored += 1;
+            return None;
+        };
+        if head.error == Some(ErrorCode::Malformed) && self.ask_without_asker(env, at) {
+            return None;
+        }
+        self.reads.leave_window(at);
+        Some((at, Answer { head, commit: frame.header.commit.get(), items }))
+    }
+}

@@ -1,0 +1,143 @@
+//! Whether the shard has the features of release 2, and the revocations that it holds.
+//!
+//! Invariant: no command of release 2 is sent before a replica has answered from a state of that release. The
+//! upgrade is then committed, so every later entry has that release.
+
+use core::time::Duration;
+
+use super::Upstream;
+use super::pending::Purpose;
+use super::reads::{NewRead, Question};
+use crate::edge::auth::User;
+use crate::edge::env::Env;
+use crate::errors::ErrorCode;
+use crate::types::{Instant, TenantId};
+use crate::wire::chat::{AnswerHead, Command as ChatCommand, Publish};
+use crate::wire::rooms::{Action, Context, Quotas, RoomCommand, RoomQuery};
+
+/// While the shard lacks the features, it is asked again after new ops, with a pause that doubles.
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(crate) struct Support {
+    /// `None` until the first answer.
+    has_rooms: Option<bool>,
+    /// Some room has, or has had, a member.
+    pub(super) has_members: bool,
+    /// The cursor of the next page to read, and from when.
+    wanted: Option<(u32, Instant)>,
+    /// The op of the last negative answer, until the feed passes it.
+    denied_at: Option<u64>,
+    pause: Duration,
+    /// The edge uses only release 1, and never asks.
+    is_disabled: bool,
+    /// The directory vouches for release 2.
+    is_assumed: bool,
+}
+
+impl Support {
+    pub(crate) fn has_rooms(&self) -> bool {
+        self.is_assumed || self.has_rooms == Some(true)
+    }
+
+    pub(super) fn assume_rooms(&mut self) {
+        self.is_assumed = true;
+    }
+
+    /// Whether the shard's features are known, and its revocations have been loaded once.
+    pub(crate) fn is_loaded(&self) -> bool {
+        self.has_rooms.is_some()
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.wanted.map(|(_, at)| at)
+    }
+
+    pub(crate) fn has_members(&self) -> bool {
+        self.has_members
+    }
+
+    pub(crate) fn note_member(&mut self) {
+        self.has_members = true;
+    }
+
+    pub(crate) fn disable(&mut self) {
+        *self = Self { has_rooms: Some(false), is_disabled: true, ..Self::default() };
+    }
+
+    pub(crate) fn retry(&mut self, from: u32, now: Instant) {
+        self.wanted = Some((from, now.after(PAUSE_MIN)));
+    }
+
+    /// Notes a page of revocations. Returns whether they are now complete.
+    pub(crate) fn on_page(&mut self, head: &AnswerHead, op: u64, now: Instant) -> bool {
+        if head.error.is_some() {
+            (self.has_rooms, self.denied_at) = (self.has_rooms.or(Some(false)), Some(op));
+        } else if head.more {
+            self.wanted = Some((head.thread[0] as u32, now));
+        } else {
+            (self.has_rooms, self.has_members) = (Some(true), self.has_members || head.thread[1] > 0);
+        }
+        head.error.is_none() && !head.more
+    }
+}
+
+impl Upstream {
+    /// Reads revocations and memberships again, because the feed has started or skipped ops.
+    pub(crate) fn reload_revocations(&mut self, env: &Env) {
+        if self.support.is_disabled {
+            return;
+        }
+        self.reads.forget(|_, purpose| matches!(purpose, Purpose::Revocations { .. } | Purpose::Memberships));
+        (self.support.wanted, self.support.denied_at) = (Some((0, env.now.mono)), None);
+    }
+
+    /// Starts the next read of revocations, if it is due.
+    pub(crate) fn ask_for_revocations(&mut self, env: &mut Env, takes_signed_tokens: bool) {
+        let (now, cursor, support) = (env.now.mono, self.feed.cursor, &mut self.support);
+        if support.denied_at.take_if(|op| *op < cursor).is_some() {
+            support.wanted = Some((0, now.after(support.pause)));
+            support.pause = (support.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
+        }
+        let Some((from, _)) = support.wanted.take_if(|(_, at)| *at <= now) else { return };
+        let question = Question::Rooms(RoomQuery::Revocations { from });
+        // The followed replica may have been down with this edge, and lack the revocations of that time.
+        let linearizable = !support.is_loaded() && takes_signed_tokens;
+        let read = NewRead { linearizable, ..NewRead::new(Purpose::Revocations { from }, question, cursor) };
+        if self.ask(env, read).is_err() {
+            self.support.retry(from, now);
+        }
+    }
+
+    /// The context of a user's commands. It is empty unless the shard can read one.
+    pub(crate) fn context(&self, env: &Env, tenant: TenantId, is_admin: bool) -> Context {
+        let quotas = env.routing.quotas(tenant);
+        if self.support.has_rooms() { Context { is_admin, quotas } } else { Context::default() }
+    }
+
+    /// Adds a user's context to an action. Fails if the shard might not understand the result.
+    pub(crate) fn command_of<'a>(
+        &self,
+        env: &Env,
+        user: &User,
+        action: Action<'a>,
+    ) -> Result<RoomCommand<'a>, ErrorCode> {
+        let mut context = self.context(env, user.tenant, user.is_admin);
+        let needs_rooms = match action {
+            Action::Plain(ChatCommand::Publish(Publish { key, parent, .. })) => {
+                if parent == 0 {
+                    // It fills no table that has a quota, so the common command stays short.
+                    context.quotas = Quotas::default();
+                }
+                key.is_opaque()
+            }
+            Action::Plain(ChatCommand::Erase(erase)) => erase.key.is_opaque(),
+            Action::Plain(_) => false,
+            _ => true,
+        };
+        let is_ready =
+            self.support.has_rooms() || (!needs_rooms && (self.support.is_loaded() || !user.is_admin));
+        if is_ready { Ok(RoomCommand { context, action }) } else { Err(ErrorCode::UpgradePending) }
+    }
+}
