@@ -2,6 +2,8 @@
 //!
 //! Internal to the `tigerchat` binary: any release may change this API.
 
+#![allow(rustdoc::private_intra_doc_links, reason = "documented only with its private items")]
+
 // Replaces `println!`.
 #[macro_use]
 extern crate tigerchat_runtime;

@@ -9,6 +9,8 @@
 //!
 //! Internal to the `tigerchat` binary: any release may change this API.
 
+#![allow(rustdoc::private_intra_doc_links, reason = "documented only with its private items")]
+
 pub mod certificate;
 pub mod decode;
 mod exchanges;

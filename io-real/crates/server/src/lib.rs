@@ -3,6 +3,7 @@
 //! Internal to the `tigerchat` binary: any release may change this API.
 
 #![allow(missing_debug_implementations, reason = "an internal API, and some types hold secrets")]
+#![allow(rustdoc::private_intra_doc_links, reason = "documented only with its private items")]
 
 pub mod checkpoint_flag;
 pub mod hosting;
