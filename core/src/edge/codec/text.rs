@@ -9,32 +9,43 @@ pub(super) fn text(out: &mut Vec<u8>, text: &str) {
 }
 
 pub(super) fn number(out: &mut Vec<u8>, mut value: u64) {
+    if value < 10 {
+        return out.push(b'0' + value as u8);
+    }
     let mut digits = [0; 20];
     let mut at = digits.len();
-    loop {
+    while value > 0 {
         at -= 1;
         digits[at] = b'0' + u8::try_from(value % 10).expect("a digit");
         value /= 10;
-        if value == 0 {
-            break;
-        }
     }
     out.extend_from_slice(&digits[at..]);
 }
 
 pub(super) fn hex(out: &mut Vec<u8>, bytes: &[u8]) {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
+    static PAIRS: [[u8; 2]; 256] = {
+        let (mut pairs, mut byte) = ([[0; 2]; 256], 0);
+        while byte < 256 {
+            pairs[byte] = [DIGITS[byte >> 4], DIGITS[byte & 15]];
+            byte += 1;
+        }
+        pairs
+    };
     let start = out.len();
     out.resize(start + 2 * bytes.len(), 0);
     for (digits, byte) in out[start..].as_chunks_mut().0.iter_mut().zip(bytes) {
-        *digits = [DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]];
+        *digits = PAIRS[usize::from(*byte)];
     }
 }
 
 /// A JSON string.
 pub(super) fn string(out: &mut Vec<u8>, value: &str) {
     out.push(b'"');
-    for byte in value.bytes() {
+    let plain = value.bytes().position(|byte| byte < 0x20 || byte == b'"' || byte == b'\\');
+    let (plain, rest) = value.as_bytes().split_at(plain.unwrap_or(value.len()));
+    out.extend_from_slice(plain);
+    for &byte in rest {
         match byte {
             b'"' | b'\\' => out.extend_from_slice(&[b'\\', byte]),
             b'\n' => out.extend_from_slice(b"\\n"),

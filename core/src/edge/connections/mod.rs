@@ -27,7 +27,7 @@ pub use self::rate::{Rate, RateLimits};
 use self::timers::Timers;
 use super::api::{Output, Push, Refusal, Reply, ReplyTo};
 use super::auth::{Holders, User};
-use super::cursors::Subscription;
+use super::cursors::{Cursors, Subscription};
 use super::env::Env;
 use crate::errors::ErrorCode;
 use crate::io::{CloseCode, EdgeEffect, Transport};
@@ -145,10 +145,10 @@ impl Connections {
     }
 
     /// Starts the attention to one of [`Self::touched`]. Touching it again lists it for the next turn.
-    pub(crate) fn attend(&mut self, index: usize) -> Option<ConnectionId> {
+    pub(crate) fn attend(&mut self, index: usize) -> Option<(ConnectionId, &Cursors)> {
         let client = self.map.get_mut(&self.active.touched[index])?;
         client.touched = false;
-        Some(client.id)
+        Some((client.id, &client.cursors))
     }
 
     pub(crate) fn forget_touched(&mut self, attended: usize) {

@@ -91,50 +91,58 @@ impl Edge {
 
     /// Handles one event and appends its effects.
     pub fn on_event(&mut self, now: Now, event: EdgeEvent<'_>, effects: &mut EdgeEffects) {
-        self.in_turn(now, effects, |edge| match event {
+        self.begin(now, effects);
+        match event {
             EdgeEvent::Opened { connection, transport, token } => {
-                edge.on_opened(connection, transport, token);
+                self.on_opened(connection, transport, token);
             }
-            EdgeEvent::Frame { connection, bytes } => edge.on_input(connection, Some(bytes)),
-            EdgeEvent::TooLarge { connection } => edge.on_input(connection, None),
+            EdgeEvent::Frame { connection, bytes } => self.on_input(connection, Some(bytes)),
+            EdgeEvent::TooLarge { connection } => self.on_input(connection, None),
             EdgeEvent::Drained { connection, bytes } => {
-                if let Some(mut client) = edge.connections.get_mut(&connection) {
+                if let Some(mut client) = self.connections.get_mut(&connection) {
                     client.drained(bytes, now.mono);
                     client.touch();
                 }
             }
-            EdgeEvent::Closed { connection } => edge.on_closed(connection),
-            EdgeEvent::Received { from, frame } => edge.on_frame(from, &frame),
-            EdgeEvent::PeerReset(address) => edge.on_peer_reset(address),
-            EdgeEvent::Elapsed => edge.on_timers(),
-        });
+            EdgeEvent::Closed { connection } => self.on_closed(connection),
+            EdgeEvent::Received { from, ref frame } => self.on_frame(from, frame),
+            EdgeEvent::PeerReset(address) => self.on_peer_reset(address),
+            EdgeEvent::Elapsed => self.on_timers(),
+        }
+        self.swap_effects(effects);
     }
 
     /// Ends a turn: sends the requests and replies that were batched during it. Call after the turn's last
     /// event.
     pub fn turn_ended(&mut self, now: Now, effects: &mut EdgeEffects) {
-        self.in_turn(now, effects, Self::end_turn);
+        self.begin(now, effects);
+        self.end_turn();
+        self.swap_effects(effects);
     }
 
-    /// Runs `work` after the effects of calls between turns have left, and after tokens have expired.
-    fn in_turn(&mut self, now: Now, effects: &mut EdgeEffects, work: impl FnOnce(&mut Self)) {
+    /// Sends the effects of calls between turns, borrows the caller's list, and closes connections with expired tokens.
+    fn begin(&mut self, now: Now, effects: &mut EdgeEffects) {
         if !self.env.effects.is_empty() {
             effects.append(&mut self.env.effects);
         }
-        self.with_effects(now, effects, |edge| {
-            while let Some(connection) = edge.connections.holders().expired(&edge.env) {
-                edge.close_with(connection, ErrorCode::TokenExpired, CloseCode::TOKEN_EXPIRED);
-            }
-            work(edge);
-        });
+        self.env.now = now;
+        self.swap_effects(effects);
+        while let Some(connection) = self.connections.holders().expired(&self.env) {
+            self.close_with(connection, ErrorCode::TokenExpired, CloseCode::TOKEN_EXPIRED);
+        }
     }
 
-    /// Lends the caller's list of effects to the components.
+    /// Lends the caller's list of effects to the components, or returns it.
+    fn swap_effects(&mut self, effects: &mut EdgeEffects) {
+        core::mem::swap(&mut self.env.effects, effects);
+    }
+
+    /// Runs a call between turns that has its own list of effects.
     fn with_effects(&mut self, now: Now, effects: &mut EdgeEffects, work: impl FnOnce(&mut Self)) {
         self.env.now = now;
-        core::mem::swap(&mut self.env.effects, effects);
+        self.swap_effects(effects);
         work(self);
-        core::mem::swap(&mut self.env.effects, effects);
+        self.swap_effects(effects);
     }
 
     /// Opens a shard if it is closed, and counts that as a use.

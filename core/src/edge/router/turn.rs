@@ -35,8 +35,10 @@ impl Edge {
         self.each_shard(Self::end_shard_turn);
         let (touched, mut batches) = (self.connections.touched().len(), Batches::default());
         for at in 0..touched {
-            let Some(connection) = self.connections.attend(at) else { continue };
-            self.advance_cursors(connection, &mut batches);
+            let Some((connection, cursors)) = self.connections.attend(at) else { continue };
+            if cursors.lags_presence || cursors.subscriptions.iter().any(Subscription::wants_page) {
+                self.advance_cursors(connection, &mut batches);
+            }
             if let Some(why) = self.connections.flush(&mut self.env, connection) {
                 self.close(connection, why);
             }
