@@ -109,7 +109,7 @@ impl Windows {
 
     /// Records a frame and returns whether to accept it. If a new sender exceeds the limit, the one
     /// silent for longest is evicted, preferring those for which `keeps` is false.
-    pub(crate) fn hear(
+    pub(crate) fn admit(
         &mut self,
         from: Address,
         header: &FrameHeader,
@@ -171,7 +171,7 @@ mod tests {
     }
 
     fn admit(windows: &mut Windows, (incarnation, counter): (u64, u64), now: u64) -> bool {
-        windows.hear(FROM, &header(incarnation, counter), Instant(now), |_| false)
+        windows.admit(FROM, &header(incarnation, counter), Instant(now), |_| false)
     }
 
     proptest! {
@@ -221,7 +221,7 @@ mod tests {
         let mut windows = Windows::new(3);
         let mut from = |id: u64, counter, now| {
             let keeps = |other| other == Address::Edge(EdgeId(1));
-            windows.hear(Address::Edge(EdgeId(id)), &header(id, counter), Instant(now), keeps)
+            windows.admit(Address::Edge(EdgeId(id)), &header(id, counter), Instant(now), keeps)
         };
         for id in 1..=4 {
             assert!(from(id, 1, id));

@@ -107,7 +107,7 @@ impl<M: Machine> Replica<M> {
             Address::Edge(edge) => sessions.of_client(edge.0).is_some(),
         };
         let (header, now) = (&frame.header, self.now.mono);
-        self.windows.hear(from, header, now, keeps)
+        self.windows.admit(from, header, now, keeps)
             || (header.command() == Command::Pong
                 && self.asked_at(frame).is_some_and(|asked| self.windows.answers(from, header, asked, now)))
     }

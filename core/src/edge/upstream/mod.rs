@@ -261,7 +261,7 @@ impl Upstream {
         let (header, now, session) = (&frame.header, env.now.mono, &self.session);
         let keeps = |other| session.replicas.iter().any(|replica| session.address(*replica) == other);
         let asked = || header.ping_time().unwrap_or_default();
-        self.windows.hear(from, header, now, keeps)
+        self.windows.admit(from, header, now, keeps)
             || (header.command() == Command::PongClient && self.windows.answers(from, header, asked(), now))
     }
 
