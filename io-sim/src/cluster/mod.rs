@@ -235,13 +235,21 @@ impl<'a> Cluster<'a> {
         let Some(agent) = self.coordinator().and_then(|place| self.machines[place].agent()) else {
             return vec!["no node coordinates".into()];
         };
-        let plan = balancer::plan(agent.directory(), &agent.observed());
+        let (directory, observed) = (agent.directory(), agent.observed());
+        let plan = balancer::plan(directory, &observed);
+        // The plan is empty until the coordinator misses the node's heartbeats.
+        let unnoticed = directory.nodes.values().filter(|node| {
+            self.machines[usize::from(node.id.0)].is_dead
+                && observed.live(node.id).is_some()
+                && directory.replicas_on(node.id).next().is_some()
+        });
         let requests = self.open_requests(agent).into_iter().map(|request| format!("{request:?}"));
         plan.waits
             .into_iter()
             .chain(plan.next.map(|step| step.reason))
             .chain(requests)
-            .chain(self.extension_wait(agent.directory()))
+            .chain(unnoticed.map(|node| format!("the dead node {} counts as live", node.name)))
+            .chain(self.extension_wait(directory))
             .collect()
     }
 
