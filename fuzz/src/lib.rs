@@ -17,14 +17,14 @@ mod outside;
 #[path = "../../io-real/crates/runtime/src/input/parse.rs"]
 mod parse;
 mod replica;
+mod simulator;
 mod targets;
 #[path = "../../io-real/crates/runtime/src/input/tokens_file.rs"]
 mod tokens_file;
-mod simulator;
 
 pub use clients::*;
 pub use disks::*;
 pub use outside::*;
 pub use replica::*;
-pub use targets::*;
 pub use simulator::*;
+pub use targets::*;
