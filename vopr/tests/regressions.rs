@@ -16,3 +16,14 @@ fn runs_that_once_failed_pass() {
         assert_eq!(judge(&Recipe::of(&shrunk.plan, shrunk.seed)), None, "seed {}", shrunk.seed);
     }
 }
+
+/// Cluster runs have no recipes.
+#[test]
+fn cluster_seeds_that_once_failed_pass() {
+    for (seed, cause) in [
+        (655_224_809_985, "the target of a move dies just before its promotion"),
+        (183_001_396_300, "a node dies just before the faults end"),
+    ] {
+        assert_eq!(vopr::cluster::run_seed(seed, false).failure, None, "{cause}");
+    }
+}
