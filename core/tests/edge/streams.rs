@@ -68,3 +68,18 @@ fn a_request_with_several_commands_ends_with_its_last_reply() {
     assert_eq!(starts, [r#"{"id":2,"error"#, r#"{"id":1,"publi"#, r#"{"id":3,"publi"#]);
     assert_eq!(harness.closed(0), [(connection, CloseCode::DONE)]);
 }
+
+#[test]
+fn a_binary_request_gets_a_binary_reply_and_an_error_as_json() {
+    let mut harness = Harness::new();
+    let (connection, token) = (ConnectionId(1), Some(&b"demo:ada"[..]));
+    harness.edge(0).set_client_encoding(connection, Encoding::Protobuf);
+    harness.edge(0).set_client_commands(connection, 2);
+    harness.turn(0, [EdgeEvent::Opened { connection, transport: Transport::Http, token }]);
+    let (whoami, no_method): (&[u8], &[u8]) = (b"\x08\x01\x92\x01\x00", b"\x08\x02");
+    harness.pipe(0, connection, &[whoami, no_method]);
+    let (reply, rest) = Record::split(&harness.read[&connection]).unwrap();
+    assert_eq!(reply, Record { is_error: false, payload: b"\x08\x01\x92\x01\x05\x0a\x03ada" });
+    let (error, _) = Record::split(rest).unwrap();
+    assert!(error.is_error && error.payload.starts_with(br#"{"id":2,"error":{"code":10002"#));
+}

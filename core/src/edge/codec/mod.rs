@@ -22,8 +22,10 @@ use crate::types::ClusterId;
 const HEADER_MAX: usize = 10;
 const WS_TEXT: u8 = 0x81;
 const WS_BINARY: u8 = 0x82;
+/// The first byte of a binary command with an id. No JSON text has it.
+const ID_KEY: u8 = 0x08;
 
-/// The encoding of a connection that is opened as [`Transport::WebSocket`].
+/// The encoding of a connection that is opened as [`Transport::WebSocket`] or [`Transport::Http`].
 ///
 /// A *stream* follows one room for a client that cannot send. The IO layer sends its `connect` and `subscribe` as
 /// JSON, and receives [`Record`]s. The edge closes it when the subscription ends.
@@ -32,18 +34,21 @@ const WS_BINARY: u8 = 0x82;
 pub enum Encoding {
     #[default]
     Json,
-    /// Binary WebSocket messages, in both directions.
+    /// Binary WebSocket messages, in both directions. Over HTTP, each reply is a [`Record`].
     Protobuf,
     /// A stream of server-sent events.
     EventStream,
-    /// A stream of Protobuf frames.
+    /// A stream of Protobuf frames. Its commands may also be binary, with the id first.
     ProtobufStream,
 }
 
 impl Encoding {
     /// Passes a frame's command to `serve`, with its id, which is zero if it has no valid one.
     pub(crate) fn decode(self, bytes: &[u8], serve: &mut dyn FnMut(u64, Result<Command<'_>, Refusal>)) {
-        if self == Self::Protobuf { protobuf::decode(bytes, serve) } else { json::decode(bytes, serve) }
+        match (self, bytes) {
+            (Self::Protobuf, _) | (Self::ProtobufStream, [ID_KEY, ..]) => protobuf::decode(bytes, serve),
+            _ => json::decode(bytes, serve),
+        }
     }
 
     pub(crate) fn is_stream(self) -> bool {
@@ -136,7 +141,11 @@ impl Encoder {
         match (format.transport, format.encoding) {
             (Transport::Line, _) => line::encode(out, output, format.is_timed, &mut |_| {}),
             (Transport::WebSocket, Encoding::Protobuf) => protobuf::encode(out, output),
-            (Transport::WebSocket, Encoding::ProtobufStream) if !is_error => protobuf::encode(out, output),
+            (Transport::WebSocket, Encoding::ProtobufStream) | (Transport::Http, Encoding::Protobuf)
+                if !is_error =>
+            {
+                protobuf::encode(out, output)
+            }
             (Transport::WebSocket, Encoding::EventStream) if !is_error => {
                 server_sent_event(out, output, self.cluster);
             }
@@ -144,12 +153,12 @@ impl Encoder {
         }
         match (format.transport, format.encoding) {
             (Transport::Line, _) => out,
-            (Transport::Http, _) => {
+            (Transport::Http, encoding) if encoding != Encoding::Protobuf => {
                 out.push(b'\n');
                 &out[HEADER_MAX..]
             }
             (_, Encoding::Json) => websocket(out, WS_TEXT),
-            (_, Encoding::Protobuf) => websocket(out, WS_BINARY),
+            (Transport::WebSocket, Encoding::Protobuf) => websocket(out, WS_BINARY),
             _ => {
                 let len = u32::try_from(out.len() - HEADER_MAX).expect("a bounded page");
                 let [a, b, c, d] = len.to_be_bytes();

@@ -61,7 +61,7 @@ impl Edge {
         self.connections.arriving(connection).source = Some(address.into());
     }
 
-    /// Gives the encoding of a [`Transport::WebSocket`] connection whose `Opened` event comes in the next turn.
+    /// Gives the encoding of a connection whose `Opened` event comes in the next turn.
     pub fn set_client_encoding(&mut self, connection: ConnectionId, encoding: Encoding) {
         self.connections.arriving(connection).encoding = encoding;
     }

@@ -3,7 +3,7 @@
 //! Invariant: no rule of a method is checked here, so all encodings have the same limits and errors.
 //! `proto/tigerchat.proto` is the schema, from which `proto/generator` writes `generated.rs`.
 
-mod json;
+mod compat;
 #[macro_use]
 mod reflect;
 
@@ -16,8 +16,8 @@ mod generated {
 use prost::Message as _;
 use serde::de::IgnoredAny;
 
+pub use self::compat::{command_to_json, frame_from_json};
 pub(crate) use self::generated::{Command, Frame};
-pub use self::json::{command_to_json, frame_from_json};
 pub(crate) use self::reflect::{Source, Target, Value};
 
 /// The string fields that hold JSON text.
@@ -44,6 +44,11 @@ impl InvalidCommand {
             Self::NotJson { id, field } => (id, Some(field), "must be JSON text, such as {\"text\":\"hi\"}"),
         }
     }
+}
+
+/// Checks that the bytes are a binary `Command` that an edge can read.
+pub fn check_command(bytes: &[u8]) -> Result<(), InvalidCommand> {
+    decode_command(bytes).map(drop)
 }
 
 /// Decodes a command, and checks that each field with JSON text holds one value.

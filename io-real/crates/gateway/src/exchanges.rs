@@ -13,10 +13,11 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::turn::{ClientEvent, Turn};
 
-/// JSON commands, which are to the edge a connection of their own.
+/// Commands, which are to the edge a connection of their own.
 #[derive(Debug)]
 pub(super) struct Exchange {
     pub(super) commands: Vec<Vec<u8>>,
+    pub(super) encoding: Encoding,
     pub(super) kind: Kind,
     /// Gets a request's replies, and the reason for which the edge closed the connection.
     pub(super) end: oneshot::Sender<(Vec<u8>, CloseCode)>,
@@ -27,7 +28,6 @@ pub(super) enum Kind {
     /// The edge closes it after the last reply.
     Request,
     Stream {
-        encoding: Encoding,
         output: mpsc::UnboundedSender<(ConnectionId, SharedBuffer)>,
     },
 }
@@ -69,7 +69,7 @@ impl Exchanges {
             None => return Some(bytes),
             Some((Exchange { kind: Kind::Request, .. }, replies)) => replies.extend_from_slice(&bytes),
             // Its task reports when the client has left.
-            Some((Exchange { kind: Kind::Stream { output, .. }, .. }, _)) => drop(output.send((to, bytes))),
+            Some((Exchange { kind: Kind::Stream { output }, .. }, _)) => drop(output.send((to, bytes))),
         }
         None
     }

@@ -32,7 +32,6 @@ use std::time::{Duration, Instant};
 
 use mio::event::Event;
 use mio::{Events, Poll, Registry, Waker};
-use tigerchat_core::edge::Encoding;
 use tigerchat_core::io::{Clients, CloseCode, Transport};
 use tigerchat_core::pool::SharedBuffer;
 use tigerchat_core::types::ConnectionId;
@@ -178,11 +177,11 @@ impl Gateway {
         self.next_id += 1;
         let (transport, encoding, commands) = match &kind {
             ArrivalKind::Socket(handoff) => (handoff.transport, handoff.encoding, 0),
-            ArrivalKind::Exchange(Exchange { kind: Kind::Stream { encoding, .. }, .. }) => {
+            ArrivalKind::Exchange(Exchange { kind: Kind::Stream { .. }, encoding, .. }) => {
                 (Transport::WebSocket, *encoding, 0)
             }
-            ArrivalKind::Exchange(Exchange { commands, .. }) => {
-                (Transport::Http, Encoding::Json, u16::try_from(commands.len()).expect("a batch is limited"))
+            ArrivalKind::Exchange(Exchange { commands, encoding, .. }) => {
+                (Transport::Http, *encoding, u16::try_from(commands.len()).expect("a batch is limited"))
             }
         };
         turn.events.push((id, ClientEvent::Opened { transport, token, address, encoding, commands }));

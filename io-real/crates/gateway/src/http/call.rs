@@ -1,6 +1,7 @@
 //! Commands that the HTTP thread sends to the edge for a request, and their replies.
 
 use axum::http::{HeaderMap, HeaderName, Uri};
+use tigerchat_core::edge::{Encoding, Record};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::CloseCode;
 use tokio::sync::oneshot;
@@ -17,8 +18,16 @@ pub(super) const ACTING: HeaderName = HeaderName::from_static("tigerchat-as");
 impl Caller {
     /// The replies to JSON commands, each ending with a newline, and why the edge stopped answering.
     pub(super) async fn exchange(&self, commands: Vec<Vec<u8>>) -> Result<(Vec<u8>, CloseCode), Refusal> {
+        self.exchange_in(Encoding::Json, commands).await
+    }
+
+    async fn exchange_in(
+        &self,
+        encoding: Encoding,
+        commands: Vec<Vec<u8>>,
+    ) -> Result<(Vec<u8>, CloseCode), Refusal> {
         let (_busy, (end, ended)) = (self.client.activity.busy(), oneshot::channel());
-        let kind = ArrivalKind::Exchange(Exchange { commands, kind: Kind::Request, end });
+        let kind = ArrivalKind::Exchange(Exchange { commands, encoding, kind: Kind::Request, end });
         self.shared.deliver(Arrival { address: self.address, token: self.token.clone(), kind }).await;
         ended.await.map_err(|_| Refusal::Stopping)
     }
@@ -38,6 +47,17 @@ impl Caller {
             Ok(frame)
         } else {
             Err(ApiError::of_frame(&frame))
+        }
+    }
+
+    /// Like [`Self::call`], for a binary `Command` and `Frame`.
+    pub(super) async fn call_binary(&self, command: Vec<u8>) -> Result<Vec<u8>, ApiError> {
+        self.require_token()?;
+        let (output, why) = self.exchange_in(Encoding::Protobuf, vec![command]).await?;
+        match Record::split(&output) {
+            Some((Record { is_error: true, payload }, [])) => Err(ApiError::of_frame(payload)),
+            Some((Record { payload, .. }, _)) if why == CloseCode::DONE => Ok(payload.into()),
+            _ => Err(ErrorCode::OutcomeUnknown.into()),
         }
     }
 }

@@ -51,7 +51,7 @@ pub(super) async fn open(
     connect["token"] = String::from_utf8_lossy(caller.token.as_deref().unwrap_or_default()).into();
     let commands = vec![format!(r#"{{"id":1,"connect":{connect}}}"#).into_bytes(), subscribe];
     let ((output, buffers), (end, ended)) = (mpsc::unbounded_channel(), oneshot::channel());
-    let kind = ArrivalKind::Exchange(Exchange { commands, kind: Kind::Stream { encoding, output }, end });
+    let kind = ArrivalKind::Exchange(Exchange { commands, encoding, kind: Kind::Stream { output }, end });
     let arrival = Arrival { address: caller.address, token: None, kind };
     let source = Source { shared: Arc::clone(&caller.shared), id: None, buffers, partial: Vec::new() };
     let ((body, chunks), (open, opened)) = (mpsc::channel(1), oneshot::channel());

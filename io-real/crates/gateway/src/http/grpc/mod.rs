@@ -105,8 +105,7 @@ impl ServerStreamingService<Bytes> for Call {
 }
 
 async fn unary(Call { caller, method, acting }: Call, request: Bytes) -> Result<Bytes, ApiError> {
-    let mut frame = caller.call(command(method, (1, acting?), &request)?).await?;
-    proto::frame_from_json(&mut frame, 0).map_err(|_| ErrorCode::Internal)?;
+    let frame = caller.call_binary(command(method, (1, acting?), &request)?).await?;
     // Past the id, and the key and length of the reply. Each is a varint.
     let mut reply = &frame[..];
     (0..4)
@@ -120,7 +119,7 @@ async fn subscribe(Call { caller, method, acting }: Call, request: Bytes) -> Res
     Ok(Frames::new(subscription::open(&caller, Encoding::ProtobufStream, connect, command).await?))
 }
 
-/// The JSON command for a call's request.
+/// The `Command` for a call's request. One that cannot be read is refused before the token is checked.
 fn command(
     method: &Method,
     (id, acting): (u64, Option<String>),
@@ -132,7 +131,7 @@ fn command(
     encoding::encode_key(method.number, WireType::LengthDelimited, &mut bytes);
     encoding::encode_varint(request.len() as u64, &mut bytes);
     bytes.extend_from_slice(request);
-    proto::command_to_json(&bytes).map_err(|invalid| match invalid.explain() {
+    proto::check_command(&bytes).map(|()| bytes).map_err(|invalid| match invalid.explain() {
         (_, Some(field), cause) => ApiError::new(ErrorCode::Malformed, format_args!("`{field}` {cause}")),
         (_, None, cause) => ApiError::new(ErrorCode::Malformed, cause),
     })

@@ -1,4 +1,4 @@
-//! Translation between Protobuf and JSON, for a gateway that makes its calls in JSON.
+//! The released translation between Protobuf and JSON. The server does not use it.
 //!
 //! In a frame, a `uint64` is a string of digits. `bytes` are hexadecimal, and JSON text is embedded verbatim. A `oneof`
 //! is one member of its parent.
