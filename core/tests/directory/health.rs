@@ -3,7 +3,7 @@
 use tigerchat_core::directory::health::{
     EdgeState, Fact, NodeView, Presence, ReplicaState, ReplicaView, State, Surveyed, assess, unready,
 };
-use tigerchat_core::directory::{Change, Directory, DirectoryLog, NodeId};
+use tigerchat_core::directory::{Change, Directory, DirectoryLog, NodeId, NodeState};
 use tigerchat_core::types::{ReplicaId, ShardId};
 
 const FIRST: ShardId = ShardId(1);
@@ -104,6 +104,7 @@ fn a_move_to_a_node_that_the_survey_lacks_is_not_healthy() {
     let mut directory = Directory::clone(DirectoryLog::decode(super::GOLDEN).unwrap().directory());
     directory.shards.retain(|id, _| *id == FIRST);
     directory.tenants.clear();
+    directory.apply(&Change::SetNodeState { node: NodeId(0), state: NodeState::Active }).unwrap();
     let nodes = [1, 2, 3].map(|id| node(id, vec![replica(id, &[1, 2, 3])]));
     assert_eq!(assess(&directory, &nodes).state, State::Healthy);
     directory.apply(&Change::Move { shard: FIRST, replica: ReplicaId(2), to: NodeId(0) }).unwrap();
