@@ -144,7 +144,7 @@ impl Encoder {
             (Transport::WebSocket, Encoding::ProtobufStream) | (Transport::Http, Encoding::Protobuf)
                 if !is_error =>
             {
-                protobuf::encode(out, output)
+                protobuf::encode(out, output);
             }
             (Transport::WebSocket, Encoding::EventStream) if !is_error => {
                 server_sent_event(out, output, self.cluster);
