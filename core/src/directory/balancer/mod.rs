@@ -19,6 +19,7 @@ pub(super) use self::replicas::place;
 use super::observed::{Observed, Sighting};
 use super::state::{Change, Directory, NodeId, NodeState, ShardEntry};
 use crate::shard::map::DIRECTORY;
+use crate::shard::membership::MEMBERS_MAX;
 use crate::types::{ReplicaId, ShardId};
 
 /// A node gets replicas or leaders only after it has been up for this many pauses, so one that flaps gets none.
@@ -89,6 +90,14 @@ pub fn finish(directory: &Directory, observed: &Observed) -> Option<Step> {
         let mut others = shard.staying().filter_map(|placed| observed.replica(shard.id, placed));
         let is_adopted =
             others.all(|other| other.config >= leader.config || !leader.caught_up.contains(&other.id));
+        // Overlapping moves can put two members on one node, whose loss may then end the quorum. Until one of them has left,
+        // the old replica keeps its own node from being ready. A full list must make space for repairs, though.
+        let members = || shard.replicas.iter().filter(|it| !leader.excludes(it.id));
+        let shares_node =
+            members().any(|one| members().any(|other| one.id < other.id && one.node == other.node));
+        if shares_node && shard.replicas.len() < MEMBERS_MAX {
+            continue;
+        }
         if let Some(left) =
             shard.replicas.iter().find(|it| it.is_leaving && is_adopted && leader.excludes(it.id))
         {
