@@ -1,7 +1,7 @@
 //! Paged history queries: over a room or a thread, from any position or time, in either direction.
 //!
 //! Invariant: a page is contiguous and reports whether more messages exist at each end. It reads at most
-//! [`BLOCKS_MAX`] blocks, and ends early if it needs another or the answer buffer is full. It always holds at
+//! `BLOCKS_MAX` blocks, and ends early if it needs another or the answer buffer is full. It always holds at
 //! least one message, if any matches.
 //!
 //! | purpose | maximum blocks |

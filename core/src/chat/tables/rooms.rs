@@ -260,7 +260,7 @@ pub(crate) struct Details {
     pub(crate) flags: u8,
     /// The slot of its [`SettingsRow`] plus one, or zero.
     pub(crate) settings: U32,
-    /// The number of its [`MemberRow`] rows.
+    /// The number of its `MemberRow` rows.
     pub(crate) members: U32,
     pub(crate) slow_s: U32,
     /// The last position of the slot's previous room.

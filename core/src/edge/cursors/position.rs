@@ -1,6 +1,6 @@
 //! The check that a subscriber's position still names the entry that it has received.
 //!
-//! Invariant: a subscription with an [`Origin`] opens only if its chain value matches or, without one, its entry is not
+//! Invariant: a subscription with an `Origin` opens only if its chain value matches or, without one, its entry is not
 //! past a fork. Ops rise with sequence numbers, so a binary search finds the room's first entry past the fork.
 
 use alloc::boxed::Box;
