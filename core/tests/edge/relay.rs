@@ -78,7 +78,7 @@ fn h18_relayed_pings_keep_a_session_alive() {
         let before = session(&harness, 501);
         cut(&mut harness, 0, directions);
         harness.pass(12_000);
-        assert_eq!(session(&harness, 501), before, "the lease is renewed while nothing else is said");
+        assert_eq!(session(&harness, 501), before, "the lease is renewed while the edge is idle");
         acknowledged_within(&mut harness, ada, 10, 25);
     }
 }
