@@ -1,6 +1,7 @@
 import { ClientError } from "./errors.js";
 import type {
-  Committed, HistoryOptions, HistoryPage, MemberChange, Method, NewRoom, PageOptions, Params, ReadOptions, Result, RoomSettings, U64Like,
+  Committed, Conditions, HistoryOptions, HistoryPage, MemberChange, Method, NewRoom, PageOptions, Params, ReadOptions, Result, RoomSettings,
+  U64Like,
 } from "./protocol.js";
 
 export interface CallOptions {
@@ -16,6 +17,11 @@ export function actingUser({ as }: { as?: unknown }): string | undefined {
   throw new ClientError("invalid_argument", "as must be a user's name");
 }
 
+/** Only the conditions, so that a reply or an event can be passed for its epoch. */
+function only({ epoch, expect_seq }: Conditions = {}): Conditions {
+  return { epoch, expect_seq };
+}
+
 /** The methods that a WebSocket client and a backend have in common. */
 export abstract class Api {
   /**
@@ -28,21 +34,21 @@ export abstract class Api {
   protected abstract write<M extends "edit" | "react" | "erase">(method: M, params: Params<M>): Promise<Committed>;
 
   /** Replaces the body of one's own message. */
-  edit(room: string, seq: U64Like, body: unknown): Promise<Committed> {
-    return this.write("edit", { room, seq, body });
+  edit(room: string, seq: U64Like, body: unknown, conditions?: Conditions): Promise<Committed> {
+    return this.write("edit", { room, seq, body, ...only(conditions) });
   }
 
-  react(room: string, seq: U64Like, emoji: string): Promise<Committed> {
-    return this.write("react", { room, seq, emoji });
+  react(room: string, seq: U64Like, emoji: string, conditions?: Conditions): Promise<Committed> {
+    return this.write("react", { room, seq, emoji, ...only(conditions) });
   }
 
-  unreact(room: string, seq: U64Like, emoji: string): Promise<Committed> {
-    return this.write("react", { room, seq, emoji, remove: true });
+  unreact(room: string, seq: U64Like, emoji: string, conditions?: Conditions): Promise<Committed> {
+    return this.write("react", { room, seq, emoji, remove: true, ...only(conditions) });
   }
 
-  /** Erases one's own message, or as a moderator anyone's. */
-  erase(room: string, seq: U64Like): Promise<Committed> {
-    return this.write("erase", { room, seq });
+  /** Erases one's own message, or as a moderator anyone's. With "erase_entries", also an edit, a reaction or another change. */
+  erase(room: string, seq: U64Like, conditions?: Conditions): Promise<Committed> {
+    return this.write("erase", { room, seq, ...only(conditions) });
   }
 
   /** One page of a room or thread: the newest entries, unless `options` has a position. */
@@ -64,13 +70,13 @@ export abstract class Api {
     return this.call("room_create", { ...settings, room });
   }
 
-  roomUpdate(room: string, settings: RoomSettings): Promise<Committed> {
+  roomUpdate(room: string, settings: RoomSettings & Conditions): Promise<Committed> {
     return this.call("room_update", { ...settings, room });
   }
 
-  /** Not retried if its outcome is unknown, because a retry could delete a new room of the same name. */
-  roomDelete(room: string): Promise<Result<"room_delete">> {
-    return this.call("room_delete", { room });
+  /** If its outcome is unknown, it is retried only on a server that is known to list "conditions". Another could delete the next room. */
+  roomDelete(room: string, conditions?: Conditions): Promise<Result<"room_delete">> {
+    return this.call("room_delete", { room, ...only(conditions) });
   }
 
   /** A statement of an entry's chain value, by default the newest, that a majority of the replicas has signed. */
@@ -88,12 +94,12 @@ export abstract class Api {
   }
 
   /** Adds a member, or changes their role or mute. */
-  memberSet(room: string, user: string, change?: MemberChange): Promise<Committed> {
+  memberSet(room: string, user: string, change?: MemberChange & Conditions): Promise<Committed> {
     return this.call("member_set", { ...change, room, user });
   }
 
-  memberRemove(room: string, user: string): Promise<Committed> {
-    return this.call("member_remove", { room, user });
+  memberRemove(room: string, user: string, conditions?: Conditions): Promise<Committed> {
+    return this.call("member_remove", { room, user, ...only(conditions) });
   }
 
   members(room: string, options?: PageOptions): Promise<Result<"members">> {
@@ -106,8 +112,8 @@ export abstract class Api {
   }
 
   /** Moves the user's read marker to `seq`, or to the head. */
-  read(room: string, seq?: U64Like): Promise<Result<"read">> {
-    return this.call("read", { room, seq });
+  read(room: string, seq?: U64Like, conditions?: Pick<Conditions, "epoch">): Promise<Result<"read">> {
+    return this.call("read", { room, seq, ...only(conditions) });
   }
 
   /** With a server token: voids the signed tokens of one user, or of the tenant. */

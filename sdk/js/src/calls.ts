@@ -1,9 +1,11 @@
 // Calls that are not in the outbox: each waits for a connection, and is retried until its deadline.
 import { actingUser, type CallOptions } from "./api.js";
+import { checkConditions, withEpoch } from "./conditions.js";
 import type { Connection } from "./connection.js";
 import { ClientError, TigerChatError } from "./errors.js";
 import { withKey } from "./keys.js";
-import { mayRetry, retryDelay } from "./retry.js";
+import type { U64 } from "./protocol.js";
+import { isDeletionInDoubt, mayRetry, retryDelay } from "./retry.js";
 
 const CALLS_MAX = 4096;
 
@@ -11,6 +13,10 @@ interface Call {
   method: string;
   params: object;
   as: string | undefined;
+  /** The room's epoch, if it was known at the time of the call. */
+  epoch: U64 | undefined;
+  /** The failure of an attempt that may have deleted the room. */
+  doubt?: TigerChatError;
   /** It is to be sent as soon as there is a connection. */
   due: boolean;
   failures: number;
@@ -54,11 +60,13 @@ export class Calls {
       signal?.throwIfAborted();
       if (state.status === "closed") throw closedError(state.error);
       if (this.#calls.size >= CALLS_MAX) throw new ClientError("queue_full", `${CALLS_MAX} calls are unanswered`);
+      checkConditions(method, params);
       const copy = snapshot(params);
+      const epoch = this.#connection.epochs.get((copy as { room?: string }).room);
       const abort = (): void => call.settle(signal?.reason, true);
       const deadline = setTimeout(() => call.settle(timeoutError(method, this.#connection, call.lastError), true), this.#deadline);
       const call: Call = {
-        method, params: copy, as, due: true, failures: 0,
+        method, params: copy, as, epoch, due: true, failures: 0,
         settle: (outcome, failed) => {
           this.#calls.delete(call);
           clearTimeout(deadline);
@@ -76,12 +84,14 @@ export class Calls {
   #send(call: Call): void {
     const { link } = this.#connection;
     if (!link || !call.due) return;
+    if (call.doubt && !link.checksConditions) return call.settle(call.doubt, true);
     call.due = false;
     call.params = withKey(call.method, call.params, this.#connection.now());
     const onReply = (outcome: unknown): void => {
       if (!this.#calls.has(call)) return;
       if (!(outcome instanceof TigerChatError)) return call.settle(outcome, false);
-      if (!mayRetry(call.method, outcome)) return call.settle(outcome, true);
+      if (!mayRetry(call.method, outcome, link.checksConditions)) return call.settle(outcome, true);
+      if (isDeletionInDoubt(call.method, outcome)) call.doubt = outcome;
       call.lastError = outcome;
       const retry = (): void => {
         call.due = true;
@@ -90,7 +100,7 @@ export class Calls {
       if (link === this.#connection.link) call.retryTimer = setTimeout(retry, retryDelay(outcome, call.failures++));
       else retry();
     };
-    link.send(call.method, call.params, onReply, call.as);
+    link.send(call.method, withEpoch(call.method, call.params, link.checksConditions ? call.epoch : undefined), onReply, call.as);
   }
 }
 

@@ -6,7 +6,7 @@ import { Emitter } from "./emitter.js";
 import { ClientError, refusal } from "./errors.js";
 import { Outbox, type OutboxChange } from "./outbox/outbox.js";
 import { memoryStore, type OutboxEntry, type OutboxStore } from "./outbox/store.js";
-import type { Committed, HistoryOptions, HistoryPage, Method, Params, PublishOptions, Result, RoomChange } from "./protocol.js";
+import type { Committed, Feature, HistoryOptions, HistoryPage, Method, Params, PublishOptions, Result, RoomChange } from "./protocol.js";
 import { DEADLINE_MS } from "./retry.js";
 import { RoomSubscription, type Subscription } from "./subscription.js";
 import type { SubscribeOptions } from "./updates.js";
@@ -75,6 +75,11 @@ export class Client extends Api {
     return this.#connection.state;
   }
 
+  /** What the server of the current or last connection can do. It is empty before the first, and for an older server. */
+  get features(): readonly Feature[] {
+    return this.#connection.features;
+  }
+
   /** The outbox's entries, oldest first. */
   get pending(): OutboxEntry[] {
     return this.#outbox.entries;
@@ -90,8 +95,8 @@ export class Client extends Api {
    * called when it is in the store.
    */
   publish(room: string, body: unknown, options: PublishOptions & { onQueued?: (entry: OutboxEntry) => void } = {}): Promise<Committed> {
-    const { parent, expect_seq, onQueued } = options;
-    return this.#outbox.add("publish", { room, body, parent, expect_seq }, onQueued);
+    const { parent, expect_seq, epoch, onQueued } = options;
+    return this.#outbox.add("publish", { room, body, parent, expect_seq, epoch }, onQueued);
   }
 
   /** Resolves when the outbox is empty, including what an earlier run has left in the store. */

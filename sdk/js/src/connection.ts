@@ -1,9 +1,11 @@
 // The series of links of one client: login, token renewal, floors, the server's clock, and reconnects.
+import { hasConditions } from "./conditions.js";
 import { Emitter } from "./emitter.js";
 import { endpoints, onWake } from "./environment.js";
+import { Epochs } from "./epochs.js";
 import { ClientError, isError, isTemporary, ServerError, TigerChatError, type WireError } from "./errors.js";
 import { Link, type OpenSocket, openStandardSocket, TICK_MS } from "./link.js";
-import type { Identity, Op, Push, Session } from "./protocol.js";
+import type { Feature, Identity, Op, Push, Session } from "./protocol.js";
 import { backoff, retryDelay } from "./retry.js";
 
 export type ConnectionState =
@@ -36,11 +38,16 @@ const EXPIRED_TOKENS_MAX = 3;
 const RENEW_AFTER = 0.75;
 const RENEW_LEAD_MS = 90_000;
 const RENEW_PAUSE_MS = 250;
+/** A link that is dropped for its features sooner than this counts as a failed attempt. */
+const STABLE_MS = 1000;
 
 export class Connection extends Emitter<{ state: ConnectionState; push: Push }> {
   state: ConnectionState = { status: "connecting" };
   /** The link, while it is logged in. */
   link?: Link;
+  /** Those of the current or last link. */
+  features: readonly Feature[] = [];
+  readonly epochs = new Epochs();
   readonly #options: ConnectionOptions;
   readonly #urls: string[];
   readonly #stopTicks: () => void;
@@ -49,6 +56,7 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
   /** The link, also during its handshake. */
   #current?: Link;
   #failures = 0;
+  #failuresBeforeLogin = 0;
   #renewFailures = 0;
   #expiredTokens = 0;
   #user?: string;
@@ -123,6 +131,7 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
       const link: Link = (this.#current = new Link(edge, this.#options.socket ?? openStandardSocket, Boolean(this.#options.verify), {
         open: () => this.#login(link, edge, token),
         frame: (position) => this.#onFrame(position),
+        reply: (method, params, outcome) => this.#onReply(link, method, params, outcome),
         push: (push) => this.#onPush(link, push),
         close: (code, error) => this.#onClose(code, error),
       }));
@@ -141,8 +150,10 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
       }
       link.session = session;
       this.link = link;
+      this.features = session.features ?? [];
       this.#cluster = session.cluster;
       this.#clockOffset = Number(session.server_time) - performance.now();
+      this.#failuresBeforeLogin = this.#failures;
       this.#failures = this.#expiredTokens = 0;
       this.#planRenewal(session);
       this.#setState({ status: "connected", user: session.user, edge });
@@ -161,6 +172,7 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
 
   #onReplaced({ cluster, forks }: WireError): void {
     if (forks) {
+      this.epochs.clear();
       this.#formerClusters.add(this.#cluster);
       this.#cluster = cluster;
       for (const { shard, op } of forks) if (BigInt(this.#floors[shard] ?? 0) > BigInt(op)) this.#floors[shard] = op;
@@ -168,6 +180,7 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
     }
     // This edge has yet to learn of the recovery.
     if (this.#formerClusters.has(cluster)) return;
+    this.epochs.clear();
     this.#formerClusters.clear();
     this.#cluster = undefined;
     this.#floors = {};
@@ -199,7 +212,17 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
     if (this.now() >= this.#renewAt) this.#renew();
   }
 
+  #onReply(link: Link, method: string, params: object, outcome: object): void {
+    this.epochs.onReply(method, params, outcome);
+    if (!isError(outcome, "upgrade_pending") || !link.checksConditions) return;
+    if (!hasConditions(method, params) && method !== "room_delete" && method !== "revoke") return;
+    // The edge listed the feature before it knew its shard's release. Only a new login corrects the list.
+    if (this.now() - Number(link.session!.server_time) < STABLE_MS) this.#failures = this.#failuresBeforeLogin;
+    link.drop("must list its features again", 0, outcome);
+  }
+
   #onPush(link: Link, push: Push): void {
+    this.epochs.learn(push.room, push.event?.epoch);
     if (!push.going_away) return this.emit("push", push);
     this.#nextDelay = push.going_away.delay_ms + Math.random() * push.going_away.jitter_ms;
     link.drop("is going away");

@@ -199,6 +199,7 @@ export class Feed {
     const isGone = isError(error, "room_deleted") || isError(error, "epoch_mismatch") || isError(error, "room_unknown");
     // A new room of the same name may have a lower head, and the edge checks that before the epoch.
     const isReplaced = isError(error, "position_ahead") && this.#epoch !== undefined;
+    if (isGone || isReplaced) this.#connection.epochs.forget(this.#room, this.#epoch);
     if ((isGone && this.#seq !== undefined) || isReplaced) this.#events.update({ type: "discontinuity", reason: "deleted" });
     this.#events.failed(error);
   }

@@ -1,6 +1,7 @@
 export type { CallOptions } from "./api.js";
 export { Client, type ClientEvents, type ClientOptions } from "./client.js";
 export type { ConnectionState } from "./connection.js";
+export { emojiKey } from "./emoji.js";
 export { ErrorCode, type ErrorName } from "./error-codes.js";
 export { ClientError, type ClientErrorReason, isError, ServerError, TigerChatError, type WireError } from "./errors.js";
 export type { OpenSocket, Socket, SocketEvents } from "./link.js";

@@ -1,5 +1,6 @@
 // One WebSocket: commands with their replies, the edge's limits, and the detection of a dead peer.
 import { keepOriginalBodies } from "./chain.js";
+import { conditionsUnsupported, hasConditions } from "./conditions.js";
 import { ClientError, refusal, ServerError, type TigerChatError, type WireError } from "./errors.js";
 import type { Op, Push, RoomEvent, Session } from "./protocol.js";
 
@@ -34,6 +35,8 @@ export interface LinkEvents {
   push(push: Push): void;
   /** A frame arrived, with this position if it has one. */
   frame(position?: Partial<Op>): void;
+  /** A command was answered. Its `onReply` is called next. */
+  reply(method: string, params: object, outcome: object): void;
   /** `error` is the last one that the edge sent outside a reply, if there is one. */
   close(code: number, error: TigerChatError): void;
 }
@@ -52,6 +55,7 @@ const NOT_READS = new Set(["connect", "refresh", "ping", "publish", "signal", "u
 interface Command {
   id: number;
   method: string;
+  params: object;
   frame: string;
   onReply: OnReply<never>;
   sentAt: number;
@@ -93,8 +97,13 @@ export class Link {
     });
   }
 
+  get checksConditions(): boolean {
+    return this.session?.features?.includes("conditions") ?? false;
+  }
+
   /** Sends a command. `onReply` is never called before this returns. */
   send<T>(method: string, params: object, onReply: OnReply<T>, as?: string): void {
+    if (!this.checksConditions && hasConditions(method, params)) return queueMicrotask(() => onReply(conditionsUnsupported(method)));
     const id = ++this.#lastId;
     const frame = JSON.stringify({ id, as, [method]: params });
     const limit = this.session?.limits.frame ?? Infinity;
@@ -103,7 +112,7 @@ export class Link {
       queueMicrotask(() => onReply(refusal("frame_too_large", `the command is larger than the limit of ${limit} bytes`)));
       return;
     }
-    const command = { id, method, frame, onReply: onReply as OnReply<never>, sentAt: 0 };
+    const command = { id, method, params, frame, onReply: onReply as OnReply<never>, sentAt: 0 };
     if (method === "ping" || method === "refresh") return this.#write(command);
     this.#held.push(command);
     this.#release();
@@ -173,11 +182,16 @@ export class Link {
       this.#release();
     }
     this.#events.frame(push?.event ?? result);
-    if (command) command.onReply((error ? new ServerError(error) : (result ?? {})) as never);
+    if (command) this.#answer(command, error ? new ServerError(error) : (result ?? {}));
     else if (push) this.#events.push(push);
     else if (error) this.#lastError = new ServerError(error);
     // Answering the keep-alive needs no timer, so it works in a hidden tab.
     else if (text === "{}") this.#socket.send(text);
+  }
+
+  #answer({ method, params, onReply }: Command, outcome: object): void {
+    this.#events.reply(method, params, outcome);
+    onReply(outcome as never);
   }
 }
 

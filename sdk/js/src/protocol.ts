@@ -12,6 +12,9 @@ export type Role = "banned" | "reader" | "member" | "moderator" | "owner";
 /** The kinds of a room's entries. Skip those that you do not know. */
 export const Kind = { message: 1, erasure: 2, edit: 3, reaction: 4, member: 5, room: 6 } as const;
 
+/** What a server can do beyond the first release. A newer server may list others. */
+export type Feature = "conditions" | "erase_entries" | "direct_users" | (string & {});
+
 /** A position in a shard's log. */
 export interface Op {
   op: U64;
@@ -31,7 +34,7 @@ export interface RoomEvent extends Op {
   kind: number;
   chain: string;
   content_type: string;
-  /** Absent if the entry is erased. Any user can publish any JSON, so check its shape. */
+  /** Absent if the entry is erased, whatever its kind. Any user can publish any JSON, so check its shape. */
   body?: Json;
   salt?: string;
   erased?: true;
@@ -57,7 +60,7 @@ export interface Committed extends Op {
   index: number;
   time: U64;
   chain: string;
-  /** It had been committed before, by an earlier attempt. */
+  /** An earlier attempt had committed it, or the request changed nothing. */
   duplicate: boolean;
 }
 
@@ -72,6 +75,7 @@ export interface Session extends Identity {
   cluster: string;
   /** How often a shard of the cluster has been recovered. */
   recoveries?: number;
+  features?: Feature[];
   ping_ms: number;
   server_time: U64;
   limits: { frame: number; body: number; inflight: number; questions: number; rooms: number };
@@ -152,6 +156,7 @@ export interface RoomInfo extends Op {
   unread?: number;
 }
 
+/** With neither member, the user is added, and keeps an existing role or ban. */
 export interface MemberChange {
   role?: Role;
   /** Seconds, `true` for no end, or `false`. */
@@ -180,6 +185,8 @@ export interface InboxRoom extends InboxState {
   title: string;
   time: U64;
   last: RoomEvent | null;
+  /** All users of a direct room, sorted, if the server lists "direct_users". */
+  users?: string[];
 }
 
 export type RoomChange = { room: string } & ((InboxState & { removed?: undefined }) | { removed: true });
@@ -189,11 +196,17 @@ export interface PageOptions extends ReadOptions {
   limit?: number;
 }
 
-export interface PublishOptions {
-  /** The message that this one replies to. */
-  parent?: U64Like;
+/** What a write requires of its room. If the server cannot check that, the write fails with `unsupported`. */
+export interface Conditions {
+  /** The epoch that the room must have. By default, a `Client` uses the one that it knows. */
+  epoch?: U64Like;
   /** The head that the room must have. */
   expect_seq?: U64Like;
+}
+
+export interface PublishOptions extends Conditions {
+  /** The message that this one replies to. */
+  parent?: U64Like;
 }
 
 interface InRoom {
@@ -201,6 +214,11 @@ interface InRoom {
 }
 interface Keyed extends InRoom {
   key?: string;
+}
+interface Write extends Keyed, Conditions {}
+interface Repeatable {
+  /** An earlier attempt had this result. Absent if the server lacks "conditions". */
+  duplicate?: boolean;
 }
 interface Opened extends Op {
   epoch: U64;
@@ -212,31 +230,31 @@ type Empty = Record<string, never>;
 export interface Methods {
   ping: [Empty, Empty];
   whoami: [Empty, Identity];
-  status: [Empty, { view?: U64; primary?: number; replicas: number; commit?: U64; cluster?: string }];
-  revoke: [{ user: string } | { all: true }, Op & { before: U64 }];
+  status: [Empty, { view?: U64; primary?: number; replicas: number; commit?: U64; cluster?: string; features?: Feature[] }];
+  revoke: [({ user: string } | { all: true }) & { key?: string; idempotency_key?: string }, Op & Repeatable & { before: U64 }];
   publish: [Keyed & PublishOptions & { body: unknown; idempotency_key?: string }, Committed];
-  edit: [Keyed & { seq: U64Like; body: unknown }, Committed];
-  react: [Keyed & { seq: U64Like; emoji: string; remove?: boolean }, Committed];
-  erase: [Keyed & { seq: U64Like }, Committed];
+  edit: [Write & { seq: U64Like; body: unknown }, Committed];
+  react: [Write & { seq: U64Like; emoji: string; remove?: boolean }, Committed];
+  erase: [Write & { seq: U64Like }, Committed];
   history: [InRoom & HistoryOptions, HistoryPage];
   presence: [InRoom & PageOptions, { users: string[]; more: boolean; count?: number }];
   signal: [InRoom & { body: unknown }, Empty];
   room_open: [InRoom, Opened & { chain: string }];
   room_create: [Keyed & NewRoom, Opened & InRoom];
-  room_update: [Keyed & RoomSettings, Committed];
-  room_delete: [InRoom, Op & InRoom & { epoch: U64 }];
+  room_update: [Write & RoomSettings, Committed];
+  room_delete: [Write & { idempotency_key?: string }, Op & InRoom & Repeatable & { epoch: U64 }];
   receipt: [InRoom & ReadOptions & { seq?: U64Like }, SignedReceipt];
   room_info: [InRoom & ReadOptions, RoomInfo];
   direct_open: [{ users: string[] }, Opened & InRoom];
-  member_set: [Keyed & MemberChange & { user: string }, Committed];
-  member_remove: [Keyed & { user: string }, Committed];
+  member_set: [Write & MemberChange & { user: string }, Committed];
+  member_remove: [Write & { user: string }, Committed];
   members: [InRoom & PageOptions, Op & { members: Member[]; more: boolean; count: number }];
   /** With `partial`, a shard of the tenant did not answer, and its rooms are missing. `ops` has the position of each that did. */
   rooms: [
     ReadOptions & { before?: U64Like; limit?: number },
     Op & { rooms: InboxRoom[]; unread: number; more: boolean; before?: U64; partial?: boolean; ops?: Op[] },
   ];
-  read: [InRoom & { seq?: U64Like }, Op & InRoom & { seq: U64; unread: number }];
+  read: [InRoom & { seq?: U64Like; epoch?: U64Like }, Op & InRoom & { seq: U64; unread: number }];
 }
 
 export type Method = keyof Methods;

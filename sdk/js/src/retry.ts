@@ -17,9 +17,12 @@ export function retryDelay(error: unknown, failures: number): number {
   return asked === undefined ? backoff(failures) : asked + backoff(0) / 5;
 }
 
-/** Whether a call may be sent again after this error. */
-export function mayRetry(method: string, error: TigerChatError): boolean {
-  if (!isTemporary(error) || method === "signal") return false;
-  // A deletion has no key, so it is repeated only if the first attempt certainly did nothing.
-  return method !== "room_delete" || isError(error, "rate_limited") || isError(error, "too_many_in_flight");
+/** Whether a call may be sent again after this error. `hasFeature` is whether its edge is known to list "conditions". */
+export function mayRetry(method: string, error: TigerChatError, hasFeature: boolean): boolean {
+  return isTemporary(error) && method !== "signal" && (hasFeature || !isDeletionInDoubt(method, error));
+}
+
+/** Such a deletion must not be repeated on an edge without "conditions", which ignores its key and could delete the next room. */
+export function isDeletionInDoubt(method: string, error: TigerChatError): boolean {
+  return method === "room_delete" && !(["rate_limited", "too_many_in_flight", "upgrade_pending"] as const).some((name) => isError(error, name));
 }

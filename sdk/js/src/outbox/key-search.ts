@@ -1,5 +1,5 @@
 import { keyTime } from "../keys.js";
-import type { Committed, HistoryOptions, HistoryPage } from "../protocol.js";
+import type { Committed, HistoryOptions, HistoryPage, U64Like } from "../protocol.js";
 
 /** A key may be dated this far ahead of its commit. */
 const KEY_AHEAD_MS = 60_000;
@@ -14,6 +14,7 @@ export async function searchKey(
   history: (options: HistoryOptions) => Promise<HistoryPage>,
   key: string,
   author: string,
+  epoch: U64Like | undefined,
 ): Promise<Committed | "absent" | "unknown"> {
   const since_time = `${Math.max(1, keyTime(key) - KEY_AHEAD_MS)}000000`;
   let page = await history({ since_time, limit: PAGE, consistency: "linearizable" });
@@ -22,6 +23,8 @@ export async function searchKey(
   const isComplete = page.first === "1" || start !== page.first;
 
   for (let pages = 0; pages < PAGES_MAX; pages++) {
+    // Another room of the same name tells nothing about the entry, and must not get it under a new key.
+    if (epoch !== undefined && page.epoch !== String(epoch)) break;
     const found = page.messages.find((event) => event.key === key && event.author === author);
     if (found) {
       const { seq, epoch, op, shard, index, time, chain } = found;

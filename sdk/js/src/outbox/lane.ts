@@ -1,5 +1,6 @@
 // The outbox's entries for one room, sent in order.
 import type { Calls } from "../calls.js";
+import { withEpoch } from "../conditions.js";
 import type { Connection } from "../connection.js";
 import { ClientError, isError, isTemporary, type ServerError, TigerChatError } from "../errors.js";
 import type { Link } from "../link.js";
@@ -68,10 +69,11 @@ export class Lane {
   }
 
   #send(item: Item, link: Link): void {
-    const { method, params, key } = item.entry;
+    const { method, params, key, epoch } = item.entry;
     this.#inFlight++;
     this.#last = item;
-    link.send<Committed>(method, { ...params, key }, (outcome) => {
+    const keyed = { ...params, key };
+    link.send<Committed>(method, withEpoch(method, keyed, link.checksConditions ? epoch : undefined), (outcome) => {
       this.#inFlight--;
       if (!(outcome instanceof TigerChatError)) {
         this.#failures = 0;
@@ -117,7 +119,7 @@ export class Lane {
     if (refusal.details.committed === false) return "absent";
     const { room } = entry.params;
     const history = (options: object): Promise<HistoryPage> => this.#context.calls.call("history", { ...options, room });
-    return searchKey(history, entry.key!, link.session!.user);
+    return searchKey(history, entry.key!, link.session!.user, entry.params.epoch ?? entry.epoch);
   }
 
   async #swapKey(item: Item, link: Link): Promise<void> {

@@ -1,5 +1,6 @@
 // Messages, edits, reactions and erasures from their creation until their outcome is known.
 import { type Calls, snapshot } from "../calls.js";
+import { checkConditions } from "../conditions.js";
 import type { Connection } from "../connection.js";
 import { guarded } from "../emitter.js";
 import { ClientError, type TigerChatError } from "../errors.js";
@@ -62,7 +63,9 @@ export class Outbox {
     if (typeof params.room !== "string") throw new ClientError("invalid_argument", "room must be a string");
     const { limit } = this.#options;
     if (this.#items.size + this.#early >= limit) throw new ClientError("queue_full", `the outbox is full with ${limit} entries`);
+    checkConditions(method, params);
     const copy = snapshot(params);
+    const epoch = this.#connection.epochs.get(params.room);
     this.#early++;
     try {
       // What an earlier run has left goes first.
@@ -72,7 +75,7 @@ export class Outbox {
     }
     if (this.#connection.state.status === "closed") throw this.#closedError();
     const key = this.#connection.link && makeKey(this.#connection.now());
-    const entry = { id: key ?? makeKey(Date.now()), key, user: this.#user, method, params: copy } as OutboxEntry;
+    const entry = { id: key ?? makeKey(Date.now()), key, user: this.#user, epoch, method, params: copy } as OutboxEntry;
     return new Promise((resolve, reject) => {
       const item = this.#enqueue(entry);
       item.settle = (outcome) => (outcome instanceof Error ? reject(outcome) : resolve(outcome));

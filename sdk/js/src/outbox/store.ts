@@ -1,4 +1,4 @@
-import type { Params } from "../protocol.js";
+import type { Params, U64 } from "../protocol.js";
 
 export type WriteMethod = "publish" | "edit" | "react" | "erase";
 
@@ -10,6 +10,8 @@ export type OutboxEntry = {
   key?: string;
   /** The author, if the client had connected by then. No client of another user sends the entry. */
   user?: string;
+  /** The room's epoch, if it was known at the time of the call. Unlike `params.epoch`, it is left out for a server that cannot check it. */
+  epoch?: U64;
 } & { [M in WriteMethod]: { method: M; params: Params<M> } }[WriteMethod];
 
 /** Keeps the outbox across restarts. Operations must take effect in the order of their calls. */

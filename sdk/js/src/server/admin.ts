@@ -1,16 +1,20 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { actingUser, Api, type CallOptions } from "../api.js";
 import { snapshot } from "../calls.js";
+import { checkConditions, conditionsUnsupported, hasConditions } from "../conditions.js";
 import { endpoints } from "../environment.js";
 import { ErrorCode } from "../error-codes.js";
 import { ClientError, isError, ServerError, TigerChatError, type WireError } from "../errors.js";
 import { withKey } from "../keys.js";
 import type { Committed, Method, Op, Params, PublishOptions, Result } from "../protocol.js";
-import { DEADLINE_MS, mayRetry, retryDelay } from "../retry.js";
+import { DEADLINE_MS, isDeletionInDoubt, mayRetry, retryDelay } from "../retry.js";
 
 /** The time for one request, so that a silent edge leaves time to try another. */
 const ATTEMPT_MS = 12_000;
 const READS = new Set(["history", "presence", "room_info", "members", "rooms", "receipt"]);
+const STATUS = JSON.stringify({ id: 1, status: {} });
+
+type Outcome = Partial<Op> | TigerChatError;
 
 export interface AdminOptions {
   /** The address of an edge, such as `https://chat.example.com`, or those of several. */
@@ -23,7 +27,8 @@ export interface AdminOptions {
 
 /**
  * A backend's access to a cluster, over HTTP. Reads see the writes that were made through the same object. Keys take
- * their time from this machine's clock, which must be as accurate as minting tokens needs it.
+ * their time from this machine's clock, which must be as accurate as minting tokens needs it. It remembers no
+ * epochs: a write has only the conditions that the caller gives.
  */
 export class Admin extends Api {
   readonly #options: AdminOptions;
@@ -54,11 +59,18 @@ export class Admin extends Api {
     const { signal } = options;
     const as = actingUser(options) ?? this.#user;
     const { floors } = this.#shared;
+    checkConditions(method, params);
+    const isConditional = hasConditions(method, params);
     const full = { ...(READS.has(method) && !("floor" in params) && { floors }), ...withKey(method, params, Date.now()) };
     const envelope = JSON.stringify(snapshot({ id: 1, as, [method]: full }));
     const deadline = performance.now() + (this.#options.deadlineMs ?? DEADLINE_MS);
+    let doubt: TigerChatError | undefined;
     for (let failures = 0; ; failures++) {
-      const outcome = await this.#post(method, envelope, Math.min(ATTEMPT_MS, deadline - performance.now()), signal);
+      const { edge } = this.#shared;
+      const post = (name: string, body: string): Promise<Outcome> =>
+        this.#post(edge, name, body, Math.min(ATTEMPT_MS, deadline - performance.now()), signal);
+      const obstacle = isConditional ? obstacleIn(await post("status", STATUS), method, doubt) : undefined;
+      const outcome = obstacle ?? (await post(method, envelope));
       if (!(outcome instanceof TigerChatError)) {
         for (const { op, shard = 1 } of [outcome, ...((outcome as { ops?: Op[] }).ops ?? [])]) {
           if (op !== undefined && BigInt(op) > BigInt(floors[shard] ?? 0)) floors[shard] = op;
@@ -66,7 +78,8 @@ export class Admin extends Api {
         return outcome as Result<M>;
       }
       signal?.throwIfAborted();
-      if (!mayRetry(method, outcome)) throw outcome;
+      if (outcome === doubt || !mayRetry(method, outcome, isConditional)) throw outcome;
+      if (!obstacle && isDeletionInDoubt(method, outcome)) doubt = outcome;
       const delay = retryDelay(outcome, failures);
       if (performance.now() + delay >= deadline) {
         // A cluster that was restored from a backup may never reach these floors.
@@ -81,8 +94,7 @@ export class Admin extends Api {
     return this.call(method, params);
   }
 
-  async #post(method: string, body: string, timeout: number, signal?: AbortSignal): Promise<Partial<Op> | TigerChatError> {
-    const { edge } = this.#shared;
+  async #post(edge: number, method: string, body: string, timeout: number, signal?: AbortSignal): Promise<Outcome> {
     const url = this.#urls[edge % this.#urls.length]!;
     const { token } = this.#options;
     const bearer = typeof token === "function" ? await token() : token;
@@ -102,7 +114,13 @@ export class Admin extends Api {
   }
 }
 
-function interpret(method: string, url: string, status: number, text: string): Partial<Op> | TigerChatError {
+/** Why a write with conditions cannot go to the edge with this status. HTTP has no `connect` that would list the features. */
+function obstacleIn(status: Outcome, method: string, doubt?: TigerChatError): TigerChatError | undefined {
+  if (status instanceof TigerChatError) return status;
+  return (status as Partial<Result<"status">>).features?.includes("conditions") ? undefined : (doubt ?? conditionsUnsupported(method));
+}
+
+function interpret(method: string, url: string, status: number, text: string): Outcome {
   let reply: Record<string, unknown> | null = null;
   try {
     reply = JSON.parse(text) as typeof reply;
