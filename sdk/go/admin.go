@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"sync/atomic"
 	"time"
 )
@@ -32,7 +33,8 @@ type AdminConfig struct {
 }
 
 // Admin calls methods over HTTP, for a backend that administers rooms. It is safe for concurrent use, and needs no
-// closing. A method makes up to 8 attempts. Its keys come from the local clock, as the times in tokens do.
+// closing. A method makes up to 8 attempts. Its keys come from the local clock, as the times in tokens do. It
+// remembers no epochs: a write has only the conditions that the caller gives.
 type Admin struct {
 	API
 	http httpTransport
@@ -76,11 +78,38 @@ type httpTransport struct {
 	as *string
 }
 
-func (t httpTransport) admin() *Admin { return &Admin{API{t, adminAttemptsMax}, t} }
+func (t httpTransport) admin() *Admin {
+	return &Admin{API{transport: t, attemptsMax: adminAttemptsMax}, t}
+}
 
 func (t httpTransport) now(context.Context) (time.Time, error) { return time.Now(), nil }
 
-func (t httpTransport) attempt(ctx context.Context, method string, members params) (json.RawMessage, error) {
+func (t httpTransport) knownEpoch(string) uint64 { return 0 }
+
+func (t httpTransport) attempt(ctx context.Context, call *call) (json.RawMessage, error) {
+	edge := t.edge.Load()
+	var status struct {
+		Features []string `json:"features"`
+	}
+	if call.members.hasConditions(call.method) {
+		// HTTP has no connect that would list the features. If this fails, nothing was sent, so a deletion may be retried.
+		call.hasFeature = true
+		raw, err := t.send(ctx, edge, "status", params{})
+		if err != nil {
+			return nil, err
+		}
+		if err := json.Unmarshal(raw, &status); err != nil {
+			return nil, fmt.Errorf("tigerchat: decoding the result of status: %w", err)
+		}
+	}
+	members, err := call.prepare(slices.Contains(status.Features, FeatureConditions))
+	if err != nil {
+		return nil, err
+	}
+	return t.send(ctx, edge, call.method, members)
+}
+
+func (t httpTransport) send(ctx context.Context, edge uint32, method string, members params) (json.RawMessage, error) {
 	// Requests are independent of each other, so a local read could miss the caller's own write.
 	if readMethods[method] && members["consistency"] == nil {
 		members["consistency"] = json.RawMessage(`"linearizable"`)
@@ -93,7 +122,6 @@ func (t httpTransport) attempt(ctx context.Context, method string, members param
 	if err != nil {
 		return nil, fmt.Errorf("tigerchat: getting a token: %w", err)
 	}
-	edge := t.edge.Load()
 	result, err := t.post(ctx, t.edges[edge%uint32(len(t.edges))], token, method, body)
 	if err != nil && ctx.Err() != nil {
 		return nil, context.Cause(ctx)

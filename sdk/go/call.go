@@ -23,7 +23,8 @@ const (
 
 var keyedMethods = map[string]bool{
 	"publish": true, "erase": true, "edit": true, "react": true,
-	"room_create": true, "room_update": true, "member_set": true, "member_remove": true,
+	"room_create": true, "room_update": true, "room_delete": true, "member_set": true, "member_remove": true,
+	"revoke": true,
 }
 
 // params are the members of a command.
@@ -34,7 +35,9 @@ type transport interface {
 	// now returns the time for a new key. It may wait for a connection.
 	now(ctx context.Context) (time.Time, error)
 	// attempt sends a command once. A failure that a retry may overcome is a temporary [*Error].
-	attempt(ctx context.Context, method string, members params) (json.RawMessage, error)
+	attempt(ctx context.Context, call *call) (json.RawMessage, error)
+	// knownEpoch returns the room's epoch, or zero.
+	knownEpoch(room string) uint64
 }
 
 // API has the request methods of the protocol, which [Client] and [Admin] share.
@@ -45,6 +48,7 @@ type API struct {
 	transport transport
 	// attemptsMax is zero if only the context limits the retries.
 	attemptsMax int
+	conditions  Conditions
 }
 
 // Call sends any method with parameters as on the wire, and decodes its result into result unless that is nil.
@@ -55,6 +59,9 @@ func (a API) Call(ctx context.Context, method string, parameters, result any) er
 		return ErrUnsupported.because("the SDK sends %s itself", method)
 	}
 	members, err := merge(parameters)
+	if err == nil {
+		members, err = a.conditions.addTo(method, members)
+	}
 	if err != nil {
 		return err
 	}
@@ -70,6 +77,7 @@ func (a API) Call(ctx context.Context, method string, parameters, result any) er
 
 func (a API) retry(ctx context.Context, method string, members params) (json.RawMessage, error) {
 	ownsKey := keyedMethods[method] && members["key"] == nil && members["idempotency_key"] == nil
+	call := &call{method: method, members: members, knownEpoch: a.transport.knownEpoch(members.target(method).room)}
 	var pauses backoff
 	uncertain, newKeys := false, 0
 	for attempts := 1; ; attempts++ {
@@ -80,7 +88,7 @@ func (a API) retry(ctx context.Context, method string, members params) (json.Raw
 			}
 			members["key"] = json.RawMessage(`"` + newKey(now) + `"`)
 		}
-		raw, err := a.transport.attempt(ctx, method, members)
+		raw, err := a.transport.attempt(ctx, call)
 		var refusal *Error
 		if !errors.As(err, &refusal) || errors.Is(err, ErrClosed) || ctx.Err() != nil {
 			return raw, err
@@ -93,9 +101,12 @@ func (a API) retry(ctx context.Context, method string, members params) (json.Raw
 			uncertain, newKeys = false, newKeys+1
 		case !refusal.Temporary:
 			return nil, err
-		case method == "room_delete" && refusal.mayHaveCommitted():
-			// It has no key, so a retry could delete a new room of the same name.
-			return nil, err
+		case method == "room_delete" && refusal.mayHaveCommitted() && refusal.Code != ErrUpgradePending:
+			// An edge without the feature ignores the key, so a retry could delete a new room of the same name.
+			if !call.hasFeature {
+				return nil, err
+			}
+			call.doubt = refusal
 		}
 		uncertain = uncertain || refusal.mayHaveCommitted()
 		if ended := sleep(ctx, pauses.after(refusal)); ended != nil {

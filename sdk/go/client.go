@@ -86,6 +86,8 @@ type Client struct {
 	state        State
 	stateChanged notifier
 	conn         *conn
+	features     []string
+	epochs       epochs
 	// formerClusters are the ids that the cluster had before its recoveries.
 	formerClusters []string
 	// cluster and floors keep reads from going back in time after a reconnect.
@@ -248,12 +250,16 @@ func (c *Client) now(ctx context.Context) (time.Time, error) {
 	return conn.now(), nil
 }
 
-func (c *Client) attempt(ctx context.Context, method string, members params) (json.RawMessage, error) {
+func (c *Client) attempt(ctx context.Context, call *call) (json.RawMessage, error) {
 	conn, err := c.connection(ctx)
 	if err := cmp.Or(err, context.Cause(ctx)); err != nil {
 		return nil, err
 	}
-	return conn.roundTrip(ctx, conn.callSlots, method, members)
+	members, err := call.prepare(conn.checksConditions())
+	if err != nil {
+		return nil, err
+	}
+	return conn.roundTrip(ctx, conn.callSlots, call.method, members.target(call.method), members)
 }
 
 // edgeURLs gives each edge the scheme, with or without TLS, and the route.

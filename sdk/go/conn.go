@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -50,6 +51,7 @@ type conn struct {
 
 	// begin sets these, before the connection is shared. The slots keep the client within the edge's limits.
 	session      Session
+	features     []string
 	since        time.Time
 	callSlots    chan struct{}
 	publishSlots chan struct{}
@@ -87,12 +89,14 @@ func dial(ctx context.Context, client *Client, edge string) (*conn, error) {
 	return c, nil
 }
 
-func (c *conn) begin(session Session) {
-	c.session, c.since = session, time.Now()
+func (c *conn) begin(session Session, features []string) {
+	c.session, c.features, c.since = session, features, time.Now()
 	calls := max(min(session.Limits.Questions, session.Limits.InFlight/2), 1)
 	c.callSlots = make(chan struct{}, calls)
 	c.publishSlots = make(chan struct{}, max(session.Limits.InFlight-calls, 1))
 }
+
+func (c *conn) checksConditions() bool { return slices.Contains(c.features, FeatureConditions) }
 
 // now estimates the server's time, whatever the local clock says.
 func (c *conn) now() time.Time { return c.session.ServerTime.Time().Add(time.Since(c.since)) }
@@ -130,7 +134,7 @@ func (c *conn) send(method string, encoded json.RawMessage, done func(reply)) {
 }
 
 // start sends a command once one of the slots is free. Exactly one reply arrives on the channel.
-func (c *conn) start(ctx context.Context, slots chan struct{}, method string, members any) (<-chan reply, error) {
+func (c *conn) start(ctx context.Context, slots chan struct{}, method string, to target, members any) (<-chan reply, error) {
 	encoded, err := encode(members)
 	if err != nil {
 		return nil, err
@@ -150,13 +154,20 @@ func (c *conn) start(ctx context.Context, slots chan struct{}, method string, me
 		if slots != nil {
 			<-slots
 		}
+		c.client.epochs.onReply(method, to, answer)
+		if to.needsFeature && answer.err != nil && answer.err.Code == ErrUpgradePending && c.checksConditions() {
+			// The edge listed the feature before it knew its shard's release. Only a new login corrects the list.
+			c.cancel(answer.err)
+		}
 		replied <- answer
 	})
 	return replied, nil
 }
 
-func (c *conn) roundTrip(ctx context.Context, slots chan struct{}, method string, members any) (json.RawMessage, error) {
-	replied, err := c.start(ctx, slots, method, members)
+func (c *conn) roundTrip(
+	ctx context.Context, slots chan struct{}, method string, to target, members any,
+) (json.RawMessage, error) {
+	replied, err := c.start(ctx, slots, method, to, members)
 	if err != nil {
 		return nil, err
 	}
@@ -318,6 +329,7 @@ func (c *conn) onPush(push *push) error {
 	default:
 		if push.Event != nil {
 			c.client.raiseFloor(push.Event.Commit)
+			c.client.epochs.learn(push.Room, push.Event.Epoch)
 		}
 		c.onRoomPush(push)
 	}

@@ -21,6 +21,8 @@ type fakeEdge struct {
 	url      string
 	accepted chan *websocket.Conn
 	socket   *websocket.Conn
+	// features are listed by the next login.
+	features []string
 }
 
 type command struct {
@@ -76,7 +78,8 @@ func (e *fakeEdge) accept() command {
 func (e *fakeEdge) login(user, cluster string) command {
 	login := e.accept()
 	e.reply(login, fmt.Sprintf(`{"user":%q,"cluster":%q,"ping_ms":600000,"server_time":"%d",
-		"limits":{"frame":65536,"body":16384,"inflight":8,"questions":2,"rooms":200}}`, user, cluster, time.Now().UnixMilli()))
+		"limits":{"frame":65536,"body":16384,"inflight":8,"questions":2,"rooms":200},"features":%s}`,
+		user, cluster, time.Now().UnixMilli(), must(json.Marshal(e.features))))
 	return login
 }
 

@@ -85,7 +85,7 @@ func (l *lane) send(conn *conn) (failed []attempt, err error) {
 					return nil, err
 				}
 			}
-			replied, err := conn.start(context.Background(), conn.publishSlots, "publish", pending.message.wire())
+			replied, err := publishOn(conn, pending.message)
 			if err != nil {
 				l.outbox.finish(pending, Receipt{}, err)
 				continue
@@ -104,6 +104,17 @@ func (l *lane) send(conn *conn) (failed []attempt, err error) {
 			flight = flight[1:]
 		}
 	}
+}
+
+// publishOn sends a message, with its epoch if the edge checks that.
+func publishOn(conn *conn, message Message) (<-chan reply, error) {
+	to := target{room: message.Room}
+	if epoch := message.epoch(); epoch != nil && conn.checksConditions() {
+		message.Epoch, to.epoch, to.needsFeature = epoch, *epoch, true
+	} else if message.Epoch != nil {
+		return nil, conditionsUnsupported("publish")
+	}
+	return conn.start(context.Background(), conn.publishSlots, "publish", to, message.wire())
 }
 
 // settle finishes a message if the answer is its outcome.
@@ -159,7 +170,7 @@ func (l *lane) resolveKey(pending *Pending, refusal *Error) (isFinished bool, er
 	isAbsent := refusal.allowsNewKey(pending.uncertain)
 	if !isAbsent && refusal.Code == ErrKeyTooOld {
 		var found *Event
-		found, isAbsent, err = l.search(pending.message.Key)
+		found, isAbsent, err = l.search(pending.message)
 		if errors.Is(err, ErrClosed) {
 			return false, err
 		}
@@ -199,8 +210,8 @@ func (l *lane) setKey(pending *Pending, key string) error {
 
 // search looks for a key in the history, up to the head of its first page: the key was refused before that, so it
 // cannot commit later. isAbsent means that every entry that could have the key was seen.
-func (l *lane) search(key string) (found *Event, isAbsent bool, err error) {
-	client := l.outbox.client
+func (l *lane) search(message Message) (found *Event, isAbsent bool, err error) {
+	client, key := l.outbox.client, message.Key
 	made, err := keyTime(key)
 	if err != nil {
 		return nil, false, err
@@ -208,6 +219,10 @@ func (l *lane) search(key string) (found *Event, isAbsent bool, err error) {
 	since := UnixNano(max(made.Add(-keyAheadMax).UnixNano(), 1))
 	page, err := client.History(client.ctx, l.room, HistoryQuery{SinceTime: since, Limit: 200, Consistency: Linearizable})
 	user, epoch, head := client.State().Session.User, page.Epoch, page.Head
+	// Another room of the same name tells nothing about the message, and must not get it under a new key.
+	if wanted := message.epoch(); wanted != nil {
+		epoch = *wanted
+	}
 	// Retention cannot have removed it if it has removed nothing, or has left an entry that is older than the key.
 	isComplete := page.First <= 1 || page.Older
 	for err == nil && page.Epoch == epoch {

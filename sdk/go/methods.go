@@ -29,8 +29,9 @@ func (a API) UpdateRoom(ctx context.Context, room string, settings RoomSettings)
 	return invoke[Receipt](ctx, a, "room_update", object{"room": room}, settings)
 }
 
-// DeleteRoom deletes a room. It does not retry when the outcome is unknown, because that could delete a new room of
-// the same name: after a temporary error such as [ErrOutcomeUnknown], check with [API.RoomInfo].
+// DeleteRoom deletes a room. When the outcome is unknown, it retries only on a server that is known to list
+// [FeatureConditions], because another could delete a new room of the same name. An [Admin] knows that only with
+// [API.If]. After a temporary error such as [ErrOutcomeUnknown], check with [API.RoomInfo].
 func (a API) DeleteRoom(ctx context.Context, room string) (Room, error) {
 	return invoke[Room](ctx, a, "room_delete", object{"room": room})
 }
@@ -50,7 +51,8 @@ func (a API) RoomInfo(ctx context.Context, room string) (RoomInfo, error) {
 	return invoke[RoomInfo](ctx, a, "room_info", object{"room": room})
 }
 
-// SetMember adds a user to a room, or changes their role. [RoleBanned] bans them.
+// SetMember adds a user to a room, or changes their role. [RoleBanned] bans them. The empty role adds a member,
+// and keeps an existing role or ban.
 func (a API) SetMember(ctx context.Context, room, user string, role Role) (Receipt, error) {
 	return invoke[Receipt](ctx, a, "member_set", object{"room": room}, NewMember{user, role})
 }
@@ -92,7 +94,7 @@ func (a API) Edit(ctx context.Context, room string, seq uint64, body any) (Recei
 	return invoke[Receipt](ctx, a, "edit", object{"room": room, "seq": seq, "body": body})
 }
 
-// Erase removes a message's body for everyone.
+// Erase removes a message's body for everyone. With [FeatureEraseEntries], seq may also be another kind of entry.
 func (a API) Erase(ctx context.Context, room string, seq uint64) (Receipt, error) {
 	return invoke[Receipt](ctx, a, "erase", object{"room": room, "seq": seq})
 }

@@ -21,6 +21,11 @@ type Message struct {
 	Key       string  `json:"key,omitzero"`
 	Parent    uint64  `json:"parent,string,omitzero"`
 	ExpectSeq *uint64 `json:"expect_seq,string,omitzero"`
+	// Epoch is the condition of [ExpectEpoch].
+	Epoch *uint64 `json:"epoch,string,omitzero"`
+	// KnownEpoch is the room's epoch if the client knew it when the message was enqueued. Unlike Epoch, it is left out
+	// for a server that cannot check it.
+	KnownEpoch uint64 `json:"known_epoch,string,omitzero"`
 }
 
 // Store keeps one user's unacknowledged messages, for one client at a time. It must be safe for concurrent use.
@@ -74,6 +79,18 @@ func ReplyTo(seq uint64) PublishOption { return func(m *Message) { m.Parent = se
 // ExpectSeq stores the message only if the room's head is seq. Otherwise it fails with [ErrExpectationFailed].
 func ExpectSeq(seq uint64) PublishOption { return func(m *Message) { m.ExpectSeq = &seq } }
 
+// ExpectEpoch stores the message only if the room has this epoch. Otherwise it fails with [ErrEpochMismatch], or with
+// [ErrUnsupported] if the server lacks [FeatureConditions].
+func ExpectEpoch(epoch uint64) PublishOption { return func(m *Message) { m.Epoch = &epoch } }
+
+// epoch returns the epoch of the room that the message is for, or nil.
+func (m Message) epoch() *uint64 {
+	if m.Epoch == nil && m.KnownEpoch != 0 {
+		return &m.KnownEpoch
+	}
+	return m.Epoch
+}
+
 func newMessage(room string, body any, options []PublishOption) (Message, error) {
 	encoded, err := encode(body)
 	message := Message{Room: room, Body: string(encoded)}
@@ -90,8 +107,9 @@ func (m Message) wire() any {
 		Key       string          `json:"key,omitzero"`
 		Parent    uint64          `json:"parent,string,omitzero"`
 		ExpectSeq *uint64         `json:"expect_seq,string,omitzero"`
+		Epoch     *uint64         `json:"epoch,string,omitzero"`
 		Body      json.RawMessage `json:"body"`
-	}{m.Room, m.Key, m.Parent, m.ExpectSeq, json.RawMessage(m.Body)}
+	}{m.Room, m.Key, m.Parent, m.ExpectSeq, m.Epoch, json.RawMessage(m.Body)}
 }
 
 // Pending is a message in the outbox.
@@ -117,9 +135,9 @@ func (p *Pending) Message() Message {
 
 // Wait returns the message's outcome. If ctx ends or the client closes first, the message stays in the outbox.
 //
-// A permanent [*Error] means that the server refused the message. Two cases leave open whether an earlier attempt,
-// whose reply was lost, had been stored: [ErrKeyTooOld], when retention has removed the evidence, and the loss of
-// access to the room.
+// A permanent [*Error] means that the server refused the message. Some cases leave open whether an earlier attempt,
+// whose reply was lost, had been stored: [ErrKeyTooOld], when retention has removed the evidence, the loss of the room
+// or of access to it, and [ErrUnsupported] after a reconnect to an older edge.
 func (p *Pending) Wait(ctx context.Context) (Receipt, error) {
 	err := p.outbox.client.wait(ctx, p.done)
 	select {
@@ -147,6 +165,7 @@ func (c *Client) Enqueue(ctx context.Context, room string, body any, options ...
 	if err != nil {
 		return nil, err
 	}
+	message.KnownEpoch = c.knownEpoch(room)
 	o := c.outbox
 	select {
 	case o.turn <- struct{}{}:

@@ -110,6 +110,8 @@ func (c *Client) onReplaced(by *Replacement) {
 	defer c.mu.Unlock()
 	switch {
 	case len(by.Forks) > 0:
+		// After a recovery or a restore, epochs are used again.
+		c.epochs = epochs{}
 		c.formerClusters, c.cluster = append(c.formerClusters, c.cluster), by.Cluster
 		for _, fork := range by.Forks {
 			if c.floors[fork.Shard] > fork.Op {
@@ -119,7 +121,7 @@ func (c *Client) onReplaced(by *Replacement) {
 	case slices.Contains(c.formerClusters, by.Cluster):
 		// This edge has yet to learn of the recovery.
 	default:
-		c.formerClusters, c.cluster = nil, ""
+		c.formerClusters, c.cluster, c.epochs = nil, "", epochs{}
 		clear(c.floors)
 	}
 }
@@ -163,14 +165,18 @@ func (c *Client) connect(edge string, keys *credentials) (*conn, error) {
 	if c.config.As != "" {
 		login["as"] = c.config.As
 	}
-	raw, err := conn.roundTrip(ctx, nil, "connect", login)
+	raw, err := conn.roundTrip(ctx, nil, "connect", target{}, login)
 	if conn.ctx.Err() != nil && errors.Is(err, ErrOutcomeUnknown) {
 		err = context.Cause(conn.ctx)
 	}
 	if err != nil {
 		return conn, err
 	}
-	var session Session
+	var session struct {
+		Session
+		// A slice in Session would keep programs from comparing it.
+		Features []string `json:"features"`
+	}
 	if err := json.Unmarshal(raw, &session); err != nil {
 		return conn, fmt.Errorf("decoding the reply to connect: %w", err)
 	}
@@ -178,7 +184,7 @@ func (c *Client) connect(edge string, keys *credentials) (*conn, error) {
 	if user != "" && user != session.User {
 		return conn, fmt.Errorf("%w: %q instead of %q", ErrUserChanged, session.User, user)
 	}
-	conn.begin(session)
+	conn.begin(session.Session, session.Features)
 	keys.accept(keys.token, session.ExpiresAt.Time().Sub(conn.now()), session.ExpiresAt != 0)
 	return conn, nil
 }
@@ -186,7 +192,7 @@ func (c *Client) connect(edge string, keys *credentials) (*conn, error) {
 // serve uses a connection until it ends, and returns why it did.
 func (c *Client) serve(conn *conn, edge string, keys *credentials) error {
 	c.mu.Lock()
-	c.conn, c.cluster = conn, conn.session.Cluster
+	c.conn, c.cluster, c.features = conn, conn.session.Cluster, conn.features
 	c.state = State{Status: Connected, Edge: edge, Session: conn.session}
 	for room := range c.subscriptions {
 		conn.reconcile(room)
@@ -211,7 +217,7 @@ func (c *Client) refresh(conn *conn, keys *credentials) {
 			continue
 		}
 		var identity Identity
-		raw, err := conn.roundTrip(conn.ctx, nil, "refresh", object{"token": token})
+		raw, err := conn.roundTrip(conn.ctx, nil, "refresh", target{}, object{"token": token})
 		if err == nil && json.Unmarshal(raw, &identity) == nil {
 			keys.accept(token, identity.ExpiresAt.Time().Sub(conn.now()), identity.ExpiresAt != 0)
 			pause, pauses = time.Until(keys.renewAt), backoff{}

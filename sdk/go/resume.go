@@ -181,6 +181,7 @@ func (s *Subscription) onSubscribed(answer reply, cluster string) bool {
 		s.cursor = &Position{Seq: result.Next - 1}
 	}
 	s.cursor.Cluster, s.cursor.Epoch = cluster, result.Epoch
+	s.client.epochs.learn(s.room, result.Epoch)
 	if len(s.queue) == 0 {
 		s.delivered = *s.cursor
 	}
@@ -204,9 +205,13 @@ func (s *Subscription) onRefused(refusal *Error) {
 		s.startOver()
 	case code == ErrRoomDeleted, code == ErrEpochMismatch,
 		isConfirmed && (code == ErrRoomUnknown || code == ErrPositionAhead):
+		if s.cursor != nil {
+			s.client.epochs.forget(s.room, s.cursor.Epoch)
+		}
 		s.enqueue(Discontinuity{Reason: Deleted})
 		s.end(ErrRoomDeleted.asError())
 	default:
+		s.client.epochs.onReply("subscribe", target{room: s.room}, reply{err: refusal})
 		s.end(refusal)
 	}
 }

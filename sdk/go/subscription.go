@@ -216,7 +216,7 @@ func (s *Subscription) Signal(ctx context.Context, body any) error {
 	if conn == nil {
 		return ErrNotSubscribed.because("the client is not connected")
 	}
-	_, err := conn.roundTrip(ctx, conn.callSlots, "signal", object{"room": s.room, "body": body})
+	_, err := conn.roundTrip(ctx, conn.callSlots, "signal", target{}, object{"room": s.room, "body": body})
 	return err
 }
 

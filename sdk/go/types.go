@@ -2,6 +2,7 @@ package tigerchat
 
 import (
 	"encoding/json"
+	"strings"
 	"time"
 )
 
@@ -85,7 +86,7 @@ type Event struct {
 	Chain       string `json:"chain"`
 	Salt        string `json:"salt,omitzero"`
 	ContentType string `json:"content_type"`
-	// Body has the bytes that were sent. An erased message has none, and has the digest Content instead.
+	// Body has the bytes that were sent. An erased entry of any kind has none, and has the digest Content instead.
 	Body    json.RawMessage `json:"body,omitzero"`
 	Erased  bool            `json:"erased,omitzero"`
 	Content string          `json:"content,omitzero"`
@@ -111,6 +112,11 @@ type Reaction struct {
 	Own   bool   `json:"own"`
 }
 
+var variationSelectors = strings.NewReplacer("\uFE0E", "", "\uFE0F", "")
+
+// EmojiKey returns the form in which reactions are compared: emoji that differ only by U+FE0E or U+FE0F are one.
+func EmojiKey(emoji string) string { return variationSelectors.Replace(emoji) }
+
 // Receipt says where an entry was stored.
 type Receipt struct {
 	Commit
@@ -131,6 +137,8 @@ type Room struct {
 	Head  uint64 `json:"head,string"`
 	// Chain is the chain value at the head. Only OpenRoom sets it.
 	Chain string `json:"chain"`
+	// Duplicate means that an earlier attempt of DeleteRoom had this result.
+	Duplicate bool `json:"duplicate,omitzero"`
 }
 
 // RoomSettings are the settings to give a room. A nil field changes nothing: write Title: new("Team").
@@ -299,6 +307,9 @@ type InboxRoom struct {
 	Head   uint64   `json:"head,string"`
 	Unread int      `json:"unread"`
 	Last   *Event   `json:"last"`
+	// Users are all users of a direct room, sorted. It is nil for other rooms, and without [FeatureDirectUsers]. The
+	// pointer keeps the type comparable.
+	Users *[]string `json:"users,omitzero"`
 }
 
 // InboxChange is the user's new state in a room of their inbox.
@@ -321,6 +332,8 @@ type ReadMarker struct {
 type Revocation struct {
 	Commit
 	Before UnixMilli `json:"before,string"`
+	// Duplicate means that an earlier attempt had this result.
+	Duplicate bool `json:"duplicate,omitzero"`
 }
 
 // Identity is the user that a token names.

@@ -37,6 +37,29 @@ func TestMessagesSurviveReopening(t *testing.T) {
 	}
 }
 
+// The files in testdata are golden: a new format gets a new one.
+func TestGoldenFilesLoad(t *testing.T) {
+	plain := tigerchat.Message{
+		ID: 1, Room: "r", Body: `{"text":"hi"}`, Key: "01ba60d3380070008000000000000001", Parent: 3, ExpectSeq: new(uint64(4)),
+	}
+	withEpochs := plain
+	withEpochs.Epoch, withEpochs.KnownEpoch = new(uint64(15)), 12
+	folder := t.TempDir()
+	if err := os.CopyFS(folder, os.DirFS("testdata")); err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range map[string]tigerchat.Message{"plain.db": plain, "epochs.db": withEpochs} {
+		store, err := Open(filepath.Join(folder, name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer store.Close()
+		if loaded, err := store.Load(t.Context()); err != nil || !reflect.DeepEqual(loaded, []tigerchat.Message{want}) {
+			t.Errorf("%s: loaded %+v, %v", name, loaded, err)
+		}
+	}
+}
+
 func TestAnotherFileIsLeftAlone(t *testing.T) {
 	path, text := filepath.Join(t.TempDir(), "notes"), strings.Repeat("notes ", 5000)
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
