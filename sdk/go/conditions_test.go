@@ -11,7 +11,7 @@ import (
 )
 
 // Programs compare these types.
-var _ = []bool{State{} == State{}, InboxRoom{} == InboxRoom{}, Message{} == Message{}, API{} == API{}}
+var _ = []any{map[State]bool{}, map[InboxRoom]bool{}, map[Message]bool{}, map[API]bool{}}
 
 var withConditions = []string{FeatureConditions}
 

@@ -116,3 +116,16 @@ test("a server token acts as nothing but a name", async (t) => {
     for (const api of [admin, admin.as("ada"), client]) await assert.rejects(api.call("whoami", {}, { as }), refusal);
   }
 });
+
+test("a write does not land in the next room of its name, if the server checks conditions", async (t) => {
+  const [ada, bob] = [user(t, "ada"), user(t, "bob")];
+  const old = await ada.roomCreate("again", { kind: "open" });
+  await bob.publish("again", "first");
+  await ada.roomDelete("again");
+  const created = await ada.roomCreate("again", { kind: "open" });
+  const isChecked = bob.features.includes("conditions");
+  await assert.rejects(ada.roomDelete("again", { epoch: old.epoch }), { reason: isChecked ? "epoch_mismatch" : "unsupported" });
+  const stale = bob.publish("again", "for the old room");
+  await (isChecked ? assert.rejects(stale, { reason: "epoch_mismatch" }) : stale);
+  assert.equal((await bob.publish("again", "for the new room")).epoch, created.epoch);
+});

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -246,5 +247,24 @@ func TestConcurrentUse(t *testing.T) {
 			counts[writer]++
 		}
 		equal(t, client.Flush(ctx))(nil)
+	})
+}
+
+func TestAWriteDoesNotLandInTheNextRoomOfItsName(t *testing.T) {
+	scenario(t, func(ctx context.Context, room string) {
+		ada, bob := dial(ctx, t, as("ada")), dial(ctx, t, as("bob"))
+		description := tigerchat.NewRoom{Kind: tigerchat.RoomOpen}
+		old := must(ada.CreateRoom(ctx, room, description))
+		must(bob.Publish(ctx, room, "first"))
+		must(ada.DeleteRoom(ctx, room))
+		created := must(ada.CreateRoom(ctx, room, description))
+		_, explicit := ada.If(tigerchat.Conditions{Epoch: &old.Epoch}).DeleteRoom(ctx, room)
+		_, implicit := bob.Publish(ctx, room, "for the old room")
+		if slices.Contains(bob.Features(), tigerchat.FeatureConditions) {
+			equal(t, errors.Is(explicit, tigerchat.ErrEpochMismatch), errors.Is(implicit, tigerchat.ErrEpochMismatch))(true, true)
+		} else {
+			equal(t, errors.Is(explicit, tigerchat.ErrUnsupported), implicit)(true, nil)
+		}
+		equal(t, must(bob.Publish(ctx, room, "for the new room")).Epoch)(created.Epoch)
 	})
 }
