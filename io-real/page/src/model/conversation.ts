@@ -1,6 +1,6 @@
 // The room that is open: its entries, its people, and the user's read marker.
 import { type Client, isError, Kind, type Member, type RoomEvent, type RoomInfo, type Subscription, type Update } from "tigerchat";
-import { member, textOf } from "./entries.js";
+import { erasedSeq, member, textOf } from "./entries.js";
 import type { Host } from "./host.js";
 import { RoomLog } from "./room-log.js";
 import { Typing } from "./typing.js";
@@ -174,7 +174,10 @@ export class Conversation {
 
   #onEvent(event: RoomEvent): void {
     this.log.append(event);
-    if (event.kind === Kind.member || event.kind === Kind.room) void this.#loadDetails();
+    // Erasing a settings entry may clear the title.
+    const erased = erasedSeq(event);
+    const mayEraseSettings = erased !== undefined && !this.log.folded.messages.has(erased);
+    if (event.kind === Kind.member || event.kind === Kind.room || mayEraseSettings) void this.#loadDetails();
     if (event.kind === Kind.erasure) this.#host.announce();
     if (event.kind !== Kind.message || event.author === this.#user || event.erased) return;
     this.typing.set(event.author, false);

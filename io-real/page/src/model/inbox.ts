@@ -44,8 +44,8 @@ export class Inbox {
         this.#isStale = false;
         const meanwhile = (this.#meanwhile = new Map<string, RoomChange>());
         const { rooms } = await this.#client.rooms({ limit: ROOMS_SHOWN });
-        const listings = rooms.map(async ({ room, kind, title, unread }) => {
-          return { room, kind, unread, label: kind === "direct" ? await this.#directLabel(room) : title || room };
+        const listings = rooms.map(async ({ room, kind, title, unread, users }) => {
+          return { room, kind, unread, label: kind === "direct" ? await this.#directLabel(room, users) : title || room };
         });
         this.rooms = new Map((await Promise.all(listings)).map((listing) => [listing.room, listing]));
         for (const change of meanwhile.values()) this.#apply(change);
@@ -58,6 +58,12 @@ export class Inbox {
     this.#meanwhile = undefined;
   }
 
+  /** No push reports a title that was changed or erased. */
+  setTitle(room: string, title: string): void {
+    const listing = this.rooms.get(room);
+    if (listing && listing.kind !== "direct") listing.label = title || room;
+  }
+
   /** Returns false for a room that is not listed yet. */
   #apply(change: RoomChange): boolean {
     const listing = this.rooms.get(change.room);
@@ -66,11 +72,11 @@ export class Inbox {
     return change.removed ?? listing !== undefined;
   }
 
-  async #directLabel(room: string): Promise<string> {
+  async #directLabel(room: string, listed?: string[]): Promise<string> {
     let label = this.#directLabels.get(room);
     if (label === undefined) {
-      const { members } = await this.#client.members(room);
-      label = members.map(({ user }) => user).filter((user) => user !== this.#user).join(", ") || this.#user;
+      const users = listed ?? (await this.#client.members(room)).members.map(({ user }) => user);
+      label = users.filter((user) => user !== this.#user).join(", ") || this.#user;
       this.#directLabels.set(room, label);
     }
     return label;

@@ -30,6 +30,8 @@ export class Session {
       ...host,
       changed: () => {
         this.#recover();
+        const { room, info, error } = this.conversation;
+        if (info && !error) this.inbox.setTitle(room, info.title);
         host.changed();
       },
     };

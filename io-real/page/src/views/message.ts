@@ -1,7 +1,7 @@
 import type { App } from "../app.js";
 import { button, type Child, h, type Row } from "../dom.js";
 import { icon, type IconName } from "../icons.js";
-import type { Message } from "../model/entries.js";
+import { type Message, shownForm } from "../model/entries.js";
 import type { Outgoing } from "../model/sending.js";
 import type { Composer } from "./composer.js";
 import { confirm, pickEmoji, showProof } from "./dialogs.js";
@@ -59,7 +59,9 @@ function build(context: MessageContext, message: Message, continues: boolean, is
   );
 }
 
-function toggleReaction({ app }: MessageContext, { event, reactions }: Message, emoji: string): void {
+function toggleReaction({ app }: MessageContext, message: Message, picked: string): void {
+  const { event, reactions } = message;
+  const emoji = shownForm(message, picked);
   const { client, user, conversation } = app.session;
   app.attempt(client[reactions.get(emoji)?.includes(user) ? "unreact" : "react"](conversation.room, event.seq, emoji));
 }
