@@ -86,7 +86,7 @@ registry! {
     Behind = 12003, "behind", true, "no reachable replica has caught up with your position", "retry after a pause";
     GoingAway = 12004, "going_away", true, "the edge is shutting down", "reconnect to another edge";
     TooManyEdges = 12005, "too_many_edges", true, "the shard has reached its edge limit and does not serve this edge", "connect to another edge; operators: stop an edge that is not needed";
-    UpgradePending = 12006, "upgrade_pending", true, "the shard does not run release 2 yet, or has no space for its tables", "retry after a pause; operators: upgrade all replicas, and check `tigerchat members`";
+    UpgradePending = 12006, "upgrade_pending", true, "the shard has not finished the upgrade that this command needs", "retry after a pause; operators: upgrade all replicas, check `tigerchat members`, and free space if the data file is full";
     WrongShard = 12007, "wrong_shard", true, "the room belongs to another shard than the one that the edge chose; nothing was done", "retry after a pause; if it persists, the operator should check that the edge reaches the other nodes";
     TenantUnplaced = 12008, "tenant_unplaced", true, "the tenant has no shards yet", "retry after a pause; if it persists, the operator should run `tigerctl tenant create`";
     ClockUncertain = 12009, "clock_uncertain", true, "the server's time is in doubt, or has just been corrected", "retry with the same key after a pause; operators: see `tigerctl status`";
@@ -97,7 +97,7 @@ registry! {
     ExpectationFailed = 13005, "expectation_failed", false, "expect_seq is not the room's head; seq is the current head", "catch up from your position, then decide again";
     RoomNameInvalid = 13006, "room_name_invalid", false, "a room name must be 1 to 128 characters from A-Z a-z 0-9 . _ : -", "choose another name";
     UserNameInvalid = 13007, "user_name_invalid", false, "a user name must be 1 to 64 bytes of UTF-8, without spaces or invisible characters", "choose another name";
-    NotErasable = 13008, "not_erasable", false, "this room entry is not a message", "check the entry's kind";
+    NotErasable = 13008, "not_erasable", false, "the method does not apply to this kind of entry", "check the entry's kind";
     NotMember = 13009, "not_member", false, "the user is not a member of the room", "ask an owner or a moderator, or join the room if it is open";
     RoomExists = 13010, "room_exists", false, "a room of that name exists", "choose another name, or use the room";
     Banned = 13011, "banned", false, "the user is banned from the room", "ask an owner or a moderator";
@@ -122,7 +122,7 @@ registry! {
     ParentUnknown = 15003, "parent_unknown", false, "the parent message does not exist, or retention removed it", "check the thread's parent";
     KindUnknown = 15004, "kind_unknown", false, "this release does not support that message kind", "use a newer server";
     ContentTypeInvalid = 15005, "content_type_invalid", false, "a content type must be at most 64 bytes", "use a shorter one";
-    BodyUnfit = 15006, "body_unfit", false, "the body is not portable JSON: it is nested deeper than 32 levels, has an unpaired surrogate or a duplicate member name, or has a number beyond the range of a double (1.8e308)", "simplify the body, or send such a value as a string";
+    BodyUnfit = 15006, "body_unfit", false, "the body is JSON that some common parsers cannot read", "simplify the body, or send such a value as a string";
     HostRefused = 16001, "host_refused", false, "the Host or Origin header names another site", "open the address that the server printed";
     ConfigChanged = 16002, "config_changed", false, "the membership has changed since this request was made", "check the members, then decide again";
     ChangeInFlight = 16003, "change_in_flight", true, "another membership change or leader transfer is in progress", "retry when it has finished";

@@ -86,7 +86,7 @@ const (
 	ErrGoingAway Code = 12004
 	// ErrTooManyEdges: the shard has reached its edge limit and does not serve this edge.
 	ErrTooManyEdges Code = 12005
-	// ErrUpgradePending: the shard does not run release 2 yet, or has no space for its tables.
+	// ErrUpgradePending: the shard has not finished the upgrade that this command needs.
 	ErrUpgradePending Code = 12006
 	// ErrWrongShard: the room belongs to another shard than the one that the edge chose; nothing was done.
 	ErrWrongShard Code = 12007
@@ -108,7 +108,7 @@ const (
 	ErrRoomNameInvalid Code = 13006
 	// ErrUserNameInvalid: a user name must be 1 to 64 bytes of UTF-8, without spaces or invisible characters.
 	ErrUserNameInvalid Code = 13007
-	// ErrNotErasable: this room entry is not a message.
+	// ErrNotErasable: the method does not apply to this kind of entry.
 	ErrNotErasable Code = 13008
 	// ErrNotMember: the user is not a member of the room.
 	ErrNotMember Code = 13009
@@ -158,7 +158,7 @@ const (
 	ErrKindUnknown Code = 15004
 	// ErrContentTypeInvalid: a content type must be at most 64 bytes.
 	ErrContentTypeInvalid Code = 15005
-	// ErrBodyUnfit: the body is not portable JSON: it is nested deeper than 32 levels, has an unpaired surrogate or a duplicate member name, or has a number beyond the range of a double (1.8e308).
+	// ErrBodyUnfit: the body is JSON that some common parsers cannot read.
 	ErrBodyUnfit Code = 15006
 )
 
@@ -204,7 +204,7 @@ var registry = map[Code]registryEntry{
 	ErrBehind:               {"behind", true, "no reachable replica has caught up with your position"},
 	ErrGoingAway:            {"going_away", true, "the edge is shutting down"},
 	ErrTooManyEdges:         {"too_many_edges", true, "the shard has reached its edge limit and does not serve this edge"},
-	ErrUpgradePending:       {"upgrade_pending", true, "the shard does not run release 2 yet, or has no space for its tables"},
+	ErrUpgradePending:       {"upgrade_pending", true, "the shard has not finished the upgrade that this command needs"},
 	ErrWrongShard:           {"wrong_shard", true, "the room belongs to another shard than the one that the edge chose; nothing was done"},
 	ErrTenantUnplaced:       {"tenant_unplaced", true, "the tenant has no shards yet"},
 	ErrClockUncertain:       {"clock_uncertain", true, "the server's time is in doubt, or has just been corrected"},
@@ -215,7 +215,7 @@ var registry = map[Code]registryEntry{
 	ErrExpectationFailed:    {"expectation_failed", false, "expect_seq is not the room's head; seq is the current head"},
 	ErrRoomNameInvalid:      {"room_name_invalid", false, "a room name must be 1 to 128 characters from A-Z a-z 0-9 . _ : -"},
 	ErrUserNameInvalid:      {"user_name_invalid", false, "a user name must be 1 to 64 bytes of UTF-8, without spaces or invisible characters"},
-	ErrNotErasable:          {"not_erasable", false, "this room entry is not a message"},
+	ErrNotErasable:          {"not_erasable", false, "the method does not apply to this kind of entry"},
 	ErrNotMember:            {"not_member", false, "the user is not a member of the room"},
 	ErrRoomExists:           {"room_exists", false, "a room of that name exists"},
 	ErrBanned:               {"banned", false, "the user is banned from the room"},
@@ -240,5 +240,5 @@ var registry = map[Code]registryEntry{
 	ErrParentUnknown:        {"parent_unknown", false, "the parent message does not exist, or retention removed it"},
 	ErrKindUnknown:          {"kind_unknown", false, "this release does not support that message kind"},
 	ErrContentTypeInvalid:   {"content_type_invalid", false, "a content type must be at most 64 bytes"},
-	ErrBodyUnfit:            {"body_unfit", false, "the body is not portable JSON: it is nested deeper than 32 levels, has an unpaired surrogate or a duplicate member name, or has a number beyond the range of a double (1.8e308)"},
+	ErrBodyUnfit:            {"body_unfit", false, "the body is JSON that some common parsers cannot read"},
 }

@@ -60,6 +60,11 @@ impl Page<'_> {
         self.answer.patch(at + 8, &numbers[1].to_le_bytes());
     }
 
+    /// Overwrites the epoch of an answer that is about no room.
+    pub(super) fn set_epoch(&mut self, number: u64) {
+        self.answer.patch(self.start + 4, &number.to_le_bytes());
+    }
+
     /// Like [`Self::finish`], for a page that may continue in both directions.
     pub(super) fn finish_both(self, newer: bool, older: bool) {
         let end = self.start + ANSWER_HEAD;

@@ -17,7 +17,7 @@ use crate::store::sector::is_zero;
 use crate::types::TenantId;
 use crate::wire::codec::Malformed;
 use crate::wire::entry::{Digest, RESET_RELEASE};
-use crate::wire::rooms::{ROOMS_RELEASE, Role, RoomKind};
+use crate::wire::rooms::{ROOMS_RELEASE, Role, RoomKind, STRICT_RELEASE};
 
 /// Rebuilds the in-memory tables of an otherwise empty `Chat` from its forest.
 pub(super) fn restore(chat: &mut Chat) -> Result<(), Malformed> {
@@ -116,9 +116,17 @@ fn restore_retention(chat: &mut Chat) -> Result<(), Malformed> {
 fn restore_keys(chat: &mut Chat) -> Result<(), Malformed> {
     require(AuthorRow::all(&chat.forest).all(|(slot, row)| chat.dedup.restore_author(slot, row)))?;
     for (slot, &used) in KeyRow::all(&chat.forest) {
-        require(slot == chat.dedup.len() && used.room.get() < chat.rooms.len())?;
-        require((1..=chat.room_row(used.room.get()).head).contains(&used.seq.get()))?;
-        require(chat.dedup.restore_used(used, chat.base(used.room.get())))?;
+        let flags = if chat.release >= STRICT_RELEASE { tables::KEY_FLAGS } else { 0 };
+        require(slot == chat.dedup.len() && used.flags & !flags == 0)?;
+        require(used.flags == 0 || used.has(tables::NAMED))?;
+        let id = Some(used.room.get()).filter(|_| !used.has(tables::FINAL));
+        if let Some(id) = id {
+            let least = u64::from(!used.has(tables::NO_ENTRY));
+            require(id < chat.rooms.len() && (least..=chat.room_row(id).head).contains(&used.seq.get()))?;
+        }
+        let name = id.map_or("", |id| tables::room_name(&chat.forest, id));
+        let tag = if used.has(tables::NAMED) { used.tag.get() } else { tables::name_tag(name) };
+        require(chat.dedup.restore_used(used, tag, id.map(|id| chat.key_scope(id))))?;
     }
     require(chat.dedup.finish_restore())
 }
@@ -206,13 +214,15 @@ fn restore_settings(chat: &mut Chat) -> Result<(), Malformed> {
 }
 
 fn restore_members(chat: &mut Chat) -> Result<(), Malformed> {
+    let flags = if chat.release >= STRICT_RELEASE { tables::MEMBER_FLAGS } else { 0 };
     for (slot, row) in MemberRow::all(&chat.forest) {
-        let (id, role) = (room_of_row(chat, row.room.get())?, Role::from_code(row.role)?);
+        let (id, role) = (room_of_row(chat, row.room.get())?, Role::from_code(row.role & !flags)?);
         let (room, base) = (chat.room_row(id), chat.base(id));
         require(!role.is_member() || (base..=room.head).contains(&row.read.get()))?;
         require(row.seen.get().max(row.own.get()) <= chat.ordinal(id) && row.last_own.get() <= room.head)?;
         require(row.user.is_valid() && is_user_name(row.user.get()))?;
         require(chat.members.restore(&chat.forest, slot, id, row.user.get()))?;
+        chat.members.track_mute(slot, 0, row.muted_until.get());
         chat.quotas.add(Table::Members, room.tenant, tables::creator(&chat.forest, id).get(), 1);
     }
     let count = |id| chat.members.in_room(id, 0).count();

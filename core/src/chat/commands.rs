@@ -2,26 +2,44 @@
 
 use alloc::vec::Vec;
 
+use super::keys::entryless;
 use super::{Chat, Done, Turn};
 use crate::errors::ErrorCode;
 use crate::wire::chat::{CONTENT_TYPE_MAX, Command, JSON, Outcome, Publish, ROOM_NAME_MAX, USER_NAME_MAX};
-use crate::wire::rooms::{Action, Change, Role, Subject};
+use crate::wire::rooms::{Action, Change, Finding, Guard, Role, Subject};
 
 impl Chat {
-    pub(super) fn execute(&mut self, turn: Turn, action: &Action<'_>, feed: &mut Vec<u8>) -> Outcome {
+    pub(super) fn execute(
+        &mut self,
+        turn: Turn,
+        action: &Action<'_>,
+        guard: Option<&Guard>,
+        feed: &mut Vec<u8>,
+    ) -> Outcome {
+        if let Some(done) = guard.and_then(|guard| self.check_guard(turn, action, guard)) {
+            return done.unwrap_or_else(|refused| refused);
+        }
+        let finding = || guard.map_or(Finding::Nothing, |guard| guard.finding);
+        let key = || guard?.key.map(|key| entryless(action, key));
         let done = match *action {
             Action::Plain(Command::RoomOpen { .. }) => self.open(turn, action.subject(), feed),
             Action::Plain(Command::Publish(ref publish)) => self.publish(turn, publish, feed),
-            Action::Plain(Command::Erase(ref erase)) => self.erase(turn, erase, Role::None, feed),
+            Action::Plain(Command::Erase(ref erase)) => {
+                self.erase(turn, erase, (Role::None, finding()), feed)
+            }
             Action::Plain(Command::Retain(ref retain)) => self.set_retention(turn, retain),
             Action::Plain(Command::Enter { .. }) => self.enter_room(turn, action.subject(), feed),
             Action::Plain(Command::Leave { .. }) => self.leave_room(turn, action.subject(), feed),
-            Action::Moderate(ref erase) => self.erase(turn, erase, Role::Moderator, feed),
+            Action::Moderate(ref erase) => self.erase(turn, erase, (Role::Moderator, finding()), feed),
             _ if !self.is_extended() => Err(turn.refused(ErrorCode::UpgradePending)),
             Action::Entry(ref entry, ref change) => self.change(turn, entry, change, feed),
-            Action::Delete(subject, epoch) => self.delete(turn, subject, epoch, feed),
+            Action::Delete(subject, epoch) => self
+                .delete(turn, subject, epoch, feed)
+                .inspect(|it| self.remember_final(turn, key(), it.epoch)),
             Action::Read(subject, marker) => self.mark_read(turn, subject, marker, feed),
-            Action::Revoke(subject, keep_s) => self.revoke(turn, subject, keep_s, feed),
+            Action::Revoke(subject, keep_s) => self
+                .revoke(turn, subject, keep_s, feed)
+                .inspect(|it| self.remember_final(turn, key(), it.time)),
             Action::Grow(sizes) => self.grow(turn, sizes),
         };
         if done.is_ok_and(|outcome| !outcome.duplicate) {
@@ -42,14 +60,14 @@ impl Chat {
             return Err(turn.refused(ErrorCode::BodyTooLarge));
         }
         let id = self.rooms.find(&self.forest, entry.tenant, entry.room);
-        if let Some(first) = id.and_then(|id| self.first_result(turn, id, entry)) {
+        if let Some(first) = self.first_result(turn, id, entry) {
             return first;
         }
         let done = match (*change, id) {
             (Change::Create { kind, settings, members }, _) => {
                 self.create(turn, entry, id, (kind, &settings, members), feed)
             }
-            (_, None) => Err(self.missing_room(entry.tenant, entry.room).into()),
+            (_, None) => Err(self.absent_room(turn, entry.tenant, entry.room).into()),
             (Change::Update(settings), Some(id)) => self.update(turn, entry, id, &settings, feed),
             (Change::Member { user, role, mute_s }, Some(id)) => {
                 self.set_member(turn, entry, id, (user, role, mute_s), feed)

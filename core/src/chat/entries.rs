@@ -5,8 +5,8 @@
 
 use alloc::vec::Vec;
 
-use super::keys::content_digest;
-use super::tables::{self, Details, KeyRow, MemberRow, RoomId, Row as _, number};
+use super::keys::FirstResult;
+use super::tables::{self, Details, HAS_NOT_READ, MemberRow, RoomId, Row as _, number};
 use super::{Chat, NEVER_FULL, Turn, chain};
 use crate::errors::ErrorCode;
 use crate::wire::chat::{KIND_ERASURE, KIND_MESSAGE, MessageEvent, Outcome, Publish, RoomEvent, Thread};
@@ -28,6 +28,18 @@ impl Chat {
         id: RoomId,
         feed: &mut Vec<u8>,
     ) -> Outcome {
+        self.append_as(turn, publish, None, id, feed)
+    }
+
+    /// Like [`Self::append`], for an entry that may get another body than its command has.
+    pub(super) fn append_as(
+        &mut self,
+        turn: Turn,
+        publish: &Publish<'_>,
+        stored: Option<&[u8]>,
+        id: RoomId,
+        feed: &mut Vec<u8>,
+    ) -> Outcome {
         self.cut_off(id);
         let (room, base) = (self.room_row(id), self.base(id));
         let position = room.head + 1;
@@ -46,11 +58,11 @@ impl Chat {
             chain: Digest::ZERO,
             salt: publish.salt,
             content_type: publish.content_type,
-            body: publish.body,
+            body: stored.unwrap_or(publish.body),
             thread: Thread::default(),
             erased: None,
         };
-        let body = chain::salted(&publish.salt, publish.body);
+        let body = chain::salted(&publish.salt, message.body);
         message.chain = chain::link(room.chain, &message, &body);
         message.thread.seq = self.add_reply(turn, id, &message);
 
@@ -63,19 +75,13 @@ impl Chat {
         self.cut_off(id);
         self.threads.sweep(&mut self.forest, &mut self.quotas);
 
-        let used = KeyRow {
-            key: publish.key.0,
-            salt: publish.salt,
-            content: content_digest(publish, &body),
-            chain: message.chain,
-            op: turn.op.into(),
-            time: turn.time.into(),
-            seq: position.into(),
-            index: turn.index.into(),
-            room: id.into(),
-            author: 0.into(),
-        };
-        self.dedup.insert(&mut self.forest, publish.tenant, publish.user, used);
+        let asked = stored.map_or(body, |_| chain::salted(&publish.salt, publish.body));
+        self.remember(
+            turn,
+            publish,
+            &asked,
+            FirstResult { room: id, position, chain: message.chain, flags: 0 },
+        );
         Outcome { seq: message.seq, epoch: message.epoch, chain: message.chain, ..turn.outcome() }
     }
 
@@ -142,6 +148,7 @@ impl Chat {
             row.seen += 1;
             if row.seen.get() == ordinal {
                 row.read = position.into();
+                row.set(HAS_NOT_READ, false);
             }
         }
     }
@@ -158,7 +165,7 @@ impl Chat {
         let (first, head) = (self.first(id) - base, self.room_row(id).head - base);
         let guest = Membership { first, head, ordinal, read: head, seen: ordinal, ..Membership::default() };
         let Some(row) = slot.map(|slot| MemberRow::at(&self.forest, slot)) else { return guest };
-        let guest = Membership { role: row.role(), muted_until: row.muted_until.get(), ..guest };
+        let guest = Membership { role: row.role(), muted_until: row.shown_mute(), ..guest };
         if row.role().is_member() {
             Membership { read: row.read.get() - base, seen: row.seen.get(), ..guest }
         } else {

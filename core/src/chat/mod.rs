@@ -12,6 +12,7 @@ mod checkpoint;
 mod commands;
 mod entries;
 pub mod export;
+mod guards;
 mod history;
 mod inbox;
 mod inspect;
@@ -42,7 +43,7 @@ use crate::store::history::reader::Blocks;
 use crate::store::layout::Layout;
 use crate::wire::chat::COMMANDS_MAX;
 use crate::wire::codec::{Malformed, Reader};
-use crate::wire::rooms::{ROOMS_RELEASE, RoomCommand, Subject};
+use crate::wire::rooms::{Guarded, ROOMS_RELEASE, Subject};
 
 pub use self::inspect::{RoomView, Usage};
 pub use self::keys::KEY_AHEAD_MS;
@@ -50,6 +51,7 @@ pub use self::messages::erase::erased_seq;
 pub use self::names::{
     check_new_user_name, direct_room_id, is_new_user_name, is_room_id, is_room_name, is_user_name,
 };
+pub(crate) use self::names::{explain_user_name, matches_pattern};
 pub use self::shape::{forest_shape, shape_is_sane};
 pub use self::state::Chat;
 pub use crate::shard::limits::{LIMITS, Limits};
@@ -90,6 +92,7 @@ impl Machine for Chat {
 
     fn set_time(&mut self, timestamp: u64, reset_time: Option<u64>) {
         self.begin_entry(timestamp, reset_time);
+        self.end_mutes(reset_time.unwrap_or(timestamp));
     }
 
     fn time_went_back(&mut self, from: u64, to: u64, feed: &mut Vec<u8>) {
@@ -110,19 +113,19 @@ impl Machine for Chat {
         }
         let mut reader = Reader::new(commands);
         let release = self.release;
-        let is_known = |command: &RoomCommand<'_>| release >= ROOMS_RELEASE || command.plain().is_some();
-        let decode = || RoomCommand::decode(&mut reader).ok().filter(is_known);
+        let is_known = |it: &Guarded<'_>| release >= ROOMS_RELEASE || it.command.plain().is_some();
+        let decode = || Guarded::decode(&mut reader).ok().filter(is_known);
         let mut decoded = core::iter::from_fn(decode).fuse().take(COMMANDS_MAX).peekable();
         let mut count = 0;
         while decoded.peek().is_some() {
             let next = core::array::from_fn(|_| decoded.next());
             self.look_ahead(&next);
-            for command in next.iter().flatten() {
+            for Guarded { guard, command } in next.iter().flatten() {
                 let index = at.index.saturating_add(count);
                 let time = at.time.saturating_add(u64::from(index));
                 let now = self.reset_time.unwrap_or(time);
                 let turn = Turn { op: at.op, index, time, now, session, release, context: command.context };
-                self.execute(turn, &command.action, feed).encode(reply).expect(NEVER_FULL);
+                self.execute(turn, &command.action, guard.as_ref(), feed).encode(reply).expect(NEVER_FULL);
                 count += 1;
             }
         }
@@ -173,7 +176,7 @@ impl Machine for Chat {
         let mut reader = Reader::new(commands);
         let mut count = 0;
         while !reader.is_empty() {
-            let Ok(command) = RoomCommand::decode(&mut reader) else { return false };
+            let Ok(Guarded { command, .. }) = Guarded::decode(&mut reader) else { return false };
             count += 1;
             if count > COMMANDS_MAX || !self.is_within_limits(&command.action) {
                 return false;

@@ -50,15 +50,23 @@ pub fn is_user_name(name: &str) -> bool {
 /// The rule for names that are being chosen: [`is_user_name`], and no character that is blank or that Unicode
 /// calls default ignorable. The error names the cause.
 pub fn check_new_user_name(name: &str) -> Result<(), &'static str> {
-    if name.is_empty() {
-        Err("the user name is empty")
-    } else if name.len() > USER_NAME_MAX {
-        Err("the user name is longer than 64 bytes of UTF-8")
-    } else if !is_user_name(name) || name.chars().any(is_blank) {
-        Err("the user name has a space, a control character or an invisible character")
-    } else {
-        Ok(())
+    if is_user_name(name) && !name.chars().any(is_blank) { Ok(()) } else { Err(explain_user_name(name)) }
+}
+
+/// Why a user name is refused.
+pub(crate) fn explain_user_name(name: &str) -> &'static str {
+    match name.chars().find(|char| !is_visible(*char)) {
+        _ if name.is_empty() => "the user name is empty",
+        _ if name.len() > USER_NAME_MAX => "the user name is longer than 64 bytes of UTF-8",
+        Some(' ') => "the user name has a space",
+        Some('\0'..='\u{1f}' | '\u{7f}'..='\u{9f}') => "the user name has a control character",
+        _ => "the user name has an invisible character",
     }
+}
+
+/// Whether a pattern of a token matches a room. It is a room's name, or the start of one followed by `*`.
+pub(crate) fn matches_pattern(pattern: &str, room: &str) -> bool {
+    pattern.strip_suffix('*').map_or(pattern == room, |stem| room.starts_with(stem))
 }
 
 /// Whether [`check_new_user_name`] accepts `name`.

@@ -15,25 +15,27 @@ use super::Chat;
 use super::tables::{self, number};
 use crate::prefetch::prefetch;
 use crate::wire::chat::Command;
-use crate::wire::rooms::{Action, RoomCommand};
+use crate::wire::rooms::{Action, Guarded};
 
 /// Commands prefetched as one group: about as many loads as a CPU core can have in flight.
 pub(super) const AHEAD: usize = 16;
 
 impl Chat {
     /// Prefetches what these commands will touch when they are executed.
-    pub(super) fn look_ahead(&self, commands: &[Option<RoomCommand<'_>>; AHEAD]) {
+    pub(super) fn look_ahead(&self, commands: &[Option<Guarded<'_>>; AHEAD]) {
         let publishes = commands.each_ref().map(|command| {
-            let Action::Plain(Command::Publish(publish)) = &command.as_ref()?.action else { return None };
+            let Action::Plain(Command::Publish(publish)) = &command.as_ref()?.command.action else {
+                return None;
+            };
             let room = self.rooms.prefetch(publish.tenant, publish.room);
-            Some((room, self.dedup.prefetch_author(publish.tenant, publish.user), &publish.key))
+            Some((room, self.dedup.prefetch_author(publish.tenant, publish.user), publish))
         });
         let rooms = publishes.map(|publish| {
-            let (room, author, key) = publish?;
+            let (room, author, publish) = publish?;
             let id = self.rooms.guess(room)?;
             tables::prefetch_room(&self.forest, id, &self.limits);
             self.forest.prefetch_room(number(&self.forest, id));
-            self.dedup.prefetch_key(id, author, key);
+            self.dedup.prefetch_key(tables::name_tag(publish.room), author, &publish.key);
             Some(id)
         });
         for id in rooms.into_iter().flatten() {

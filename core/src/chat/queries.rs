@@ -2,7 +2,7 @@
 
 use super::answer::{Page, begin, refuse};
 use super::history::budget::BLOCKS_MAX;
-use super::history::pages;
+use super::history::pages::{self, Counted};
 use super::inbox::read_markers;
 use super::keys::search;
 use super::members::listing;
@@ -56,7 +56,9 @@ pub(super) fn query(
         (Some(Query::Page(page)), Some(Asker { user, wants_annotations: true, .. })) => {
             return chat.annotated_page((id, user), &page, blocks, answer);
         }
-        (Some(Query::Page(page)), _) => return pages::answer(chat, (id, BLOCKS_MAX), &page, blocks, answer),
+        (Some(Query::Page(page)), _) => {
+            return pages::answer(chat, (id, BLOCKS_MAX, Counted::Entries), &page, blocks, answer);
+        }
         (Some(Query::Retention { tenant, .. }), _) => retention(chat, tenant, Some(id), answer),
         (Some(Query::Presence { .. }) | None, _) => presence::list(chat, id, presence_page.as_ref(), answer),
     }
@@ -95,7 +97,10 @@ fn room_query(
             return search::find_key(chat, (id, user, key), (since, until), blocks, page);
         }
         (RoomQuery::Inbox { tenant, before, limit }, _) => {
-            return inbox::answer(chat, (tenant, user), (before, limit), blocks, page);
+            return inbox::answer(chat, (tenant, user), (before, limit, None), blocks, page);
+        }
+        (RoomQuery::InboxOf { tenant, before, limit, patterns }, _) => {
+            return inbox::answer(chat, (tenant, user), (before, limit, Some(patterns)), blocks, page);
         }
         (RoomQuery::Members { after, limit, .. }, Some(id)) => {
             listing::members(chat, id, (after, limit), page);
@@ -122,7 +127,8 @@ fn readable(
     let Asker { user, is_admin, .. } = asker.unwrap_or_default();
     // A query without an asker is from a binary that knows no newer error.
     let known = |error| if asker.is_some() { error } else { ErrorCode::Forbidden };
-    let id = chat.rooms.find(&chat.forest, tenant, room).ok_or_else(|| chat.missing_room(tenant, room));
+    let missing = || chat.hidden_room(tenant, room, asker.is_some() && !is_admin);
+    let id = chat.rooms.find(&chat.forest, tenant, room).ok_or_else(missing);
     let id = id.and_then(|id| chat.reader(id, user, is_admin).map(|_| id).map_err(known));
     id.inspect_err(|error| refuse(chat, *error, None, answer)).ok()
 }
@@ -139,6 +145,7 @@ fn revocations(chat: &Chat, from: u32, mut page: Page<'_>) {
         let (tenant, user, before_ms) = (TenantId(row.tenant.get()), row.user.get(), row.before.get());
         !page.put_with(|out| ShardEvent::Revoked { tenant, user, before_ms }.encode(out))
     });
+    page.set_epoch(chat.release.into());
     page.set_numbers([next.unwrap_or(0).into(), chat.members.len().into()]);
     page.finish(next.is_some());
 }

@@ -12,7 +12,7 @@ use crate::store::forest::Forest;
 use crate::types::FIRST_RELEASE;
 use crate::wire::chat::Outcome;
 use crate::wire::entry::Digest;
-use crate::wire::rooms::{Context, ROOMS_RELEASE};
+use crate::wire::rooms::{Context, ROOMS_RELEASE, STRICT_RELEASE};
 
 pub(super) const NEVER_FULL: &str = "a Vec is never full";
 pub(super) const SECOND: u64 = 1_000_000_000;
@@ -157,6 +157,10 @@ impl Turn {
     /// Whether a room can have this name or id in the op's release.
     pub(super) fn is_room(&self, room: &str) -> bool {
         if self.release >= ROOMS_RELEASE { is_room_id(room) } else { is_room_name(room) }
+    }
+
+    pub(super) fn is_strict(&self) -> bool {
+        self.release >= STRICT_RELEASE
     }
 
     pub(super) fn outcome(&self) -> Outcome {

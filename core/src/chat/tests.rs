@@ -26,7 +26,7 @@ use crate::wire::chat::{
     ROOM_NAME_MAX, RoomEvent, Thread, USER_NAME_MAX,
 };
 use crate::wire::entry::Digest;
-use crate::wire::rooms::{Action, Context};
+use crate::wire::rooms::{Action, Context, RoomCommand};
 
 /// One-sector blocks and two runs per level, so that a few hundred messages exercise every path.
 pub(super) const LAYOUT: Layout =

@@ -425,6 +425,7 @@ impl Directory {
             replicas: self.data_shards().map(ids).collect(),
             is_migrating: self.exists() && !self.spreads && !self.is_complete,
             is_complete: self.is_complete,
+            is_extended: self.is_extended,
         }
     }
 

@@ -160,6 +160,15 @@ impl Shards {
         self.served.insert(tenant);
     }
 
+    /// Whether one of a tenant's shards is known, or else likely, to execute no guards.
+    pub(crate) fn has_lenient_shard(&self, env: &Env, tenant: TenantId) -> bool {
+        let is_lenient = |id: &ShardId| match self.upstream(*id).map(|shard| &shard.support) {
+            Some(support) if support.is_loaded() => !support.is_strict(),
+            _ => env.routing.map().is_some_and(|map| !map.is_extended),
+        };
+        env.routing.shards_of(tenant).iter().any(is_lenient)
+    }
+
     /// Drops the reads that match, on every shard.
     pub(crate) fn forget_reads(&mut self, matches: &dyn Fn(Option<ConnectionId>, Purpose) -> bool) {
         self.iter_mut().for_each(|shard| shard.upstream.reads.forget(matches));

@@ -65,6 +65,8 @@ pub struct ShardMap {
     pub is_migrating: bool,
     /// The directory has been set up. Until then, an edge of a new cluster is not ready.
     pub is_complete: bool,
+    /// Every node has run a binary of release 3 without holding it, so no replica of an earlier one is left.
+    pub is_extended: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -128,7 +128,8 @@ fn each_method_needs_its_right_in_its_room() {
         ("presence", &["r"]),
     ] {
         for room in ["r", "w", "m", "general"] {
-            let reply = call(&mut harness, ada, json!({method: {"room": room, "body": 1, "seq": 1}}));
+            let seq = (method == "erase").then_some(1);
+            let reply = call(&mut harness, ada, json!({method: {"room": room, "body": 1, "seq": seq}}));
             assert!(
                 if rooms.contains(&room) {
                     reply[method].is_object()

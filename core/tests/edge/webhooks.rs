@@ -130,12 +130,34 @@ fn h55_a_backlog_beyond_the_memory_limit_is_read_from_history() {
 }
 
 #[test]
-fn h53_a_recreated_room_follows_the_queued_entries_of_the_deleted_one() {
+fn h53_a_recreated_room_is_sent_whole_and_nothing_more_of_the_deleted_one() {
     let (mut harness, mut ada) = start();
-    for _ in 0..2 {
-        ada.ok(&mut harness, "room_create", json!({"room": "c"}));
-        ada.send(&mut harness, "c", "text");
-        ada.ok(&mut harness, "room_delete", json!({"room": "c"}));
+    ada.ok(&mut harness, "room_create", json!({"room": "c"}));
+    ada.send_many(&mut harness, "c", "deleted", 2);
+    ada.ok(&mut harness, "room_delete", json!({"room": "c"}));
+    ada.ok(&mut harness, "room_create", json!({"room": "c"}));
+    ada.send(&mut harness, "c", "text");
+    // The first attempt began before the deletion.
+    assert_eq!(accept(&mut harness, 200), ["c 1", "c 1", "c 2"]);
+}
+
+#[test]
+fn text_that_is_erased_while_it_waits_is_not_sent() {
+    let (mut harness, mut ada) = start();
+    let seqs = ["secret", "secret", "kept"].map(|text| ada.send(&mut harness, "a", text));
+    assert_eq!(receive(&mut harness, 50, |_| FAILED), ["a 1"]);
+    for seq in &seqs[..2] {
+        ada.ok(&mut harness, "erase", json!({"room": "a", "seq": seq}));
     }
-    assert_eq!(accept(&mut harness, 200), ["c 1", "c 2", "c 1", "c 2"]);
+    let mut events = Vec::new();
+    for _ in 0..600 {
+        harness.pass_in_steps(1, Duration::from_millis(5));
+        while let Some(delivery) = harness.edge(0).next_delivery() {
+            let mut data: Value = serde_json::from_slice(&delivery.data).unwrap();
+            events.push(json!([data["event"]["erased"].take(), data["event"]["body"].take()]));
+            harness.edge(0).delivery_ended(delivery.ticket, DeliveryOutcome::Accepted);
+        }
+    }
+    assert_eq!(events[..3], [json!([true, null]), json!([true, null]), json!([null, "kept"])]);
+    assert_eq!(events.len(), 5);
 }

@@ -33,7 +33,11 @@ fn a_non_member_learns_nothing_of_a_private_room() {
         "room_update",
         "room_delete",
     ] {
-        let error = eve.call(harness, method, room.clone()).unwrap_err();
+        let members = match method {
+            "subscribe" | "history" | "room_open" | "room_delete" => json!({"room": "team"}),
+            _ => room.clone(),
+        };
+        let error = eve.call(harness, method, members).unwrap_err();
         assert_eq!((&error["name"], error.get("seq")), (&json!("not_member"), None), "{method}");
     }
     assert_eq!(eve.error(harness, "history", json!({"room": "team", "from": 99})), "not_member");
@@ -202,7 +206,7 @@ fn a_direct_room_is_the_same_for_the_same_users_and_keeps_them() {
     assert_eq!(ada.error(harness, "member_set", json!({"room": room, "user": "eve"})), "forbidden");
     let unused = format!("@{}", "0".repeat(32));
     assert_eq!(eve.error(harness, "room_create", json!({"room": unused})), "room_name_invalid");
-    assert_eq!(eve.error(harness, "room_open", json!({"room": unused})), "room_unknown");
+    assert_eq!(eve.error(harness, "room_open", json!({"room": unused})), "not_member");
 }
 
 #[test]

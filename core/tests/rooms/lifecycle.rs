@@ -34,7 +34,7 @@ fn h53_a_deleted_room_frees_its_slot_and_leaves_nothing_to_the_next() {
     let harness = &mut harness_with(Limits { rooms: 1, ..Limits::tiny() });
     let (mut ada, mut bob) = team(harness);
     let old_epoch = bob.ok(harness, "subscribe", json!({"room": "team"}))["epoch"].clone();
-    let keyed = |room: &str, body: &str| json!({"room": room, "idempotency_key": "k", "body": body});
+    let keyed = |room: &str, body: &str| json!({"room": room, "idempotency_key": body, "body": body});
     for (round, room) in ["team", "team", "a-longer-name", "x"].into_iter().enumerate() {
         if round > 0 {
             ada.ok(harness, "room_create", json!({"room": room}));
@@ -86,9 +86,10 @@ fn an_immutable_room_keeps_everything() {
     ada.ok(harness, "room_create", json!({"room": "audit", "immutable": true}));
     ada.send_many(harness, "audit", "record", 6);
     let members = json!({"room": "audit", "seq": 2, "body": 1, "retain_bytes": 1});
-    for method in ["edit", "erase", "room_update", "room_delete"] {
+    for method in ["edit", "erase", "room_update"] {
         assert_eq!(ada.error(harness, method, members.clone()), "room_immutable", "{method}");
     }
+    assert_eq!(ada.error(harness, "room_delete", json!({"room": "audit"})), "room_immutable");
     assert_eq!(server.error(harness, "erase", members), "room_immutable");
     assert_eq!(ada.ok(harness, "history", json!({"room": "audit"}))["messages"].as_array().unwrap().len(), 7);
 }
@@ -112,6 +113,7 @@ fn retention_by_interest_waits_for_every_member() {
     let (mut ada, mut bob) = team(harness);
     ada.ok(harness, "room_update", json!({"room": "team", "retain_until_read": true}));
     ada.ok(harness, "member_set", json!({"room": "team", "user": "cy"}));
+    harness.user(0, "cy").ok(harness, "read", json!({"room": "team"}));
     let seqs = [(); 3].map(|()| ada.send(harness, "team", "hi"));
     ada.ok(harness, "react", json!({"room": "team", "seq": seqs[0], "emoji": "x"}));
     bob.ok(harness, "read", json!({"room": "team", "seq": seqs[1]}));

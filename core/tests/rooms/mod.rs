@@ -3,11 +3,14 @@
 mod access;
 mod annotations;
 mod capacity;
+mod erased_entries;
 mod exactly_once;
 mod inbox;
+mod late_writes;
 mod lifecycle;
 mod receipts;
 mod recovery;
+mod restrictions;
 
 use serde_json::json;
 

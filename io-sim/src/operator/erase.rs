@@ -91,6 +91,9 @@ impl World<'_> {
             return;
         }
         let Known { user, room, epoch, seq, key, .. } = erasers.random.pick(&erasers.known).clone();
+        if !erasers.reserve(&room, seq) {
+            return;
+        }
         let is_gone = self.is_gone(&room, seq);
         let erasers = &mut self.users.erasers;
         let of = if is_gone { Key([0; 16]) } else { key };

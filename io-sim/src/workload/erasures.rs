@@ -5,7 +5,8 @@
 //! verifies that erased messages are gone. For the operator's erasures, see `operator/erase.rs`.
 //!
 //! Invariant: an erasure is a call like a publish. It keeps one idempotency key, and observers see it as the
-//! publish of its erasure entry.
+//! publish of its erasure entry. A user's second erasure of a message would add no entry, so that is left to the
+//! workload of the reference model.
 
 mod probes;
 
@@ -93,7 +94,7 @@ pub(crate) struct Erasers {
     done: Vec<(usize, Erasure)>,
     /// The parent of each known reply, by room and sequence number.
     parents: BTreeMap<(String, u64), u64>,
-    /// The messages that any user's call has tried to erase, by sequence number and room.
+    /// The messages that any call has tried to erase, by sequence number and room.
     targets: BTreeSet<(u64, String)>,
     /// The question id and commit number of each answer that a primary has sent through a backup.
     relayed: BTreeSet<(u128, u64)>,
@@ -133,6 +134,12 @@ impl Erasers {
         if self.done.len() < REMEMBERED && !self.done.iter().any(|(_, done)| done.call == erasure.call) {
             self.done.push((user, erasure));
         }
+    }
+
+    /// Takes a message for the operator to erase, unless a user's erasure of it may still be in flight.
+    pub(crate) fn reserve(&mut self, room: &str, seq: u64) -> bool {
+        let is_done = |(_, done): &(usize, Erasure)| (&*done.room, done.seq) == (room, seq);
+        self.targets.insert((seq, room.to_owned())) || self.done.iter().any(is_done)
     }
 
     /// A random known message in one of `rooms`, by this user or by another.
@@ -177,7 +184,9 @@ impl Users {
             return None;
         }
         let (room, seq) = erasers.target(user, &rooms[own], heads)?;
-        erasers.targets.insert((seq, room.clone()));
+        if !erasers.targets.insert((seq, room.clone())) {
+            return None;
+        }
         let key = Key::new(wall(now).0 / 1_000_000, erasers.random.bytes());
         Some(Request::Erase(Erasure { call: CallId(*next_call), room, key, seq }))
     }

@@ -84,7 +84,7 @@ export const ErrorCode = {
   going_away: 12004,
   /** Temporary: the shard has reached its edge limit and does not serve this edge. */
   too_many_edges: 12005,
-  /** Temporary: the shard does not run release 2 yet, or has no space for its tables. */
+  /** Temporary: the shard has not finished the upgrade that this command needs. */
   upgrade_pending: 12006,
   /** Temporary: the room belongs to another shard than the one that the edge chose; nothing was done. */
   wrong_shard: 12007,
@@ -106,7 +106,7 @@ export const ErrorCode = {
   room_name_invalid: 13006,
   /** Permanent: a user name must be 1 to 64 bytes of UTF-8, without spaces or invisible characters. */
   user_name_invalid: 13007,
-  /** Permanent: this room entry is not a message. */
+  /** Permanent: the method does not apply to this kind of entry. */
   not_erasable: 13008,
   /** Permanent: the user is not a member of the room. */
   not_member: 13009,
@@ -156,7 +156,7 @@ export const ErrorCode = {
   kind_unknown: 15004,
   /** Permanent: a content type must be at most 64 bytes. */
   content_type_invalid: 15005,
-  /** Permanent: the body is not portable JSON: it is nested deeper than 32 levels, has an unpaired surrogate or a duplicate member name, or has a number beyond the range of a double (1.8e308). */
+  /** Permanent: the body is JSON that some common parsers cannot read. */
   body_unfit: 15006,
 } as const;
 

@@ -9,13 +9,28 @@ use super::{Chat, Turn};
 use crate::errors::ErrorCode;
 use crate::types::TenantId;
 use crate::wire::chat::Outcome;
-use crate::wire::rooms::{Context, Subject};
+use crate::wire::rooms::{Context, DIRECT, Subject};
 
 impl Chat {
     pub(super) fn require_room(&self, turn: Turn, tenant: TenantId, room: &str) -> Result<RoomId, Outcome> {
-        self.rooms
-            .find(&self.forest, tenant, room)
-            .ok_or_else(|| turn.refused(self.missing_room(tenant, room)))
+        self.find_room(turn, tenant, room).map_err(|error| turn.refused(error))
+    }
+
+    pub(super) fn find_room(&self, turn: Turn, tenant: TenantId, room: &str) -> Result<RoomId, ErrorCode> {
+        self.rooms.find(&self.forest, tenant, room).ok_or_else(|| self.absent_room(turn, tenant, room))
+    }
+
+    pub(super) fn absent_room(&self, turn: Turn, tenant: TenantId, room: &str) -> ErrorCode {
+        self.hidden_room(tenant, room, turn.is_strict() && !turn.context.is_admin)
+    }
+
+    /// The error for a room that is not here. Anyone can compute a direct room's id, so a user gets the same error
+    /// as if it existed.
+    pub(super) fn hidden_room(&self, tenant: TenantId, room: &str, is_user: bool) -> ErrorCode {
+        match self.missing_room(tenant, room) {
+            ErrorCode::RoomUnknown if is_user && room.starts_with(DIRECT) => ErrorCode::NotMember,
+            error => error,
+        }
     }
 
     /// Validates the names in a command, and finds its room.

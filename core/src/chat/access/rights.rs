@@ -3,7 +3,7 @@
 //! Invariant: rights are checked against the state at the command's own position in the log, and for a query
 //! against the state that answers it. No edge's view of a membership decides them.
 
-use crate::chat::tables::{self, MemberRow, RoomId, Row as _};
+use crate::chat::tables::{self, MemberRow, RoomId, Row as _, STAYS_READER};
 use crate::chat::{Chat, Turn};
 use crate::errors::ErrorCode;
 use crate::wire::rooms::{Role, RoomKind};
@@ -34,17 +34,24 @@ impl Chat {
     /// Checks that a user may add messages, edits and reactions to a room.
     pub(in crate::chat) fn writer(&self, turn: Turn, id: RoomId, user: &str) -> Result<Actor, ErrorCode> {
         let actor = self.reader(id, user, turn.context.is_admin)?;
+        let stays_reader = |slot| MemberRow::at(&self.forest, slot).has(STAYS_READER);
+        if actor.role == Role::Reader || (actor.role == Role::None && actor.slot.is_some_and(stays_reader)) {
+            return Err(ErrorCode::Forbidden);
+        }
+        self.require_voice(turn, actor).map(|()| actor)
+    }
+
+    /// Checks that a user is not muted.
+    pub(in crate::chat) fn require_voice(&self, turn: Turn, actor: Actor) -> Result<(), ErrorCode> {
         let is_muted = |slot| MemberRow::at(&self.forest, slot).muted_until.get() > turn.now;
-        if actor.role == Role::Reader {
-            Err(ErrorCode::Forbidden)
-        } else if !turn.context.is_admin && actor.slot.is_some_and(is_muted) {
+        if !turn.context.is_admin && actor.slot.is_some_and(is_muted) {
             Err(ErrorCode::Muted)
         } else {
-            Ok(actor)
+            Ok(())
         }
     }
 
-    /// Checks that a user has at least this role.
+    /// Checks that a user has at least this role. A mute suspends what a role allows.
     pub(in crate::chat) fn require_role(
         &self,
         turn: Turn,
@@ -53,7 +60,10 @@ impl Chat {
         role: Role,
     ) -> Result<(), ErrorCode> {
         let actor = self.reader(id, user, turn.context.is_admin)?;
-        if actor.role >= role { Ok(()) } else { Err(ErrorCode::Forbidden) }
+        if actor.role < role {
+            return Err(ErrorCode::Forbidden);
+        }
+        if turn.is_strict() && role != Role::None { self.require_voice(turn, actor) } else { Ok(()) }
     }
 
     pub(in crate::chat) fn require_mutable(&self, id: RoomId) -> Result<(), ErrorCode> {

@@ -30,12 +30,23 @@ use crate::wire::page::{PageQuery, Span};
 /// Maximum number of replies looked up for one page of a thread.
 const REPLIES_MAX: u32 = 256;
 
+/// Maximum number of entries that a page covers in one direction, if only its messages count.
+const COVERED_MAX: u32 = 1024;
+
+/// What a page's limit counts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Counted {
+    Entries,
+    Messages,
+}
+
 /// The sequence being paged, numbered `first` to `last`: a room's messages or a thread's replies.
 struct Timeline {
     room: RoomId,
     /// The thread's lane, and the lane number just before its first reply.
     lane: Option<(u32, u64)>,
     is_thread: bool,
+    counted: Counted,
     first: u64,
     last: u64,
 }
@@ -54,7 +65,7 @@ type Refused<T> = Result<Result<T, ErrorCode>, Unanswered>;
 /// Answers from at most `most` blocks.
 pub(crate) fn answer(
     chat: &Chat,
-    (id, most): (RoomId, u32),
+    (id, most, counted): (RoomId, u32, Counted),
     query: &PageQuery<'_>,
     blocks: &mut dyn Blocks,
     answer: &mut dyn PutAnswer,
@@ -62,7 +73,7 @@ pub(crate) fn answer(
     let query = &in_positions(query, chat.base(id));
     let mut budget = BlockBudget::new(blocks, most);
     let timeline = match Timeline::of(chat, id, query.thread, &mut budget)? {
-        Ok(timeline) => timeline,
+        Ok(timeline) => Timeline { counted, ..timeline },
         Err(error) => {
             refuse(chat, error, Some(id), answer);
             return Ok(());
@@ -103,9 +114,9 @@ impl Timeline {
     }
 
     fn of(chat: &Chat, id: RoomId, parent: u64, budget: &mut BlockBudget<'_>) -> Refused<Self> {
-        let (first, head) = (chat.first(id), chat.room_row(id).head);
+        let (first, head, counted) = (chat.first(id), chat.room_row(id).head, Counted::Entries);
         if parent == 0 {
-            return Ok(Ok(Self { room: id, lane: None, is_thread: false, first, last: head }));
+            return Ok(Ok(Self { room: id, lane: None, is_thread: false, counted, first, last: head }));
         }
         if parent > head {
             return Ok(Err(ErrorCode::ParentUnknown));
@@ -113,13 +124,14 @@ impl Timeline {
         let found = chat.threads.find(&chat.forest, id, parent);
         // A thread may still have a row after retention has removed all its replies.
         let Some((slot, row)) = found.filter(|(_, row)| row.last.get() >= first) else {
-            let nothing = Self { room: id, lane: None, is_thread: true, first: 1, last: 0 };
+            let nothing = Self { room: id, lane: None, is_thread: true, counted, first: 1, last: 0 };
             return Ok(if parent < first { Err(ErrorCode::PositionGone) } else { Ok(nothing) });
         };
         let (lane, base) = (lane(&chat.forest, slot), row.base.get());
         let begins = chat.forest.first(lane) - base;
         let lane = Some((lane, base));
-        let mut timeline = Self { room: id, lane, is_thread: true, first: begins, last: row.count.get() };
+        let mut timeline =
+            Self { room: id, lane, is_thread: true, counted, first: begins, last: row.count.get() };
         if parent < first {
             // Retention may have removed some replies: start at the time of the room's oldest message.
             let since = super::read_one(chat, (id, first), budget, |record| Ok(record.time))?;
@@ -197,17 +209,10 @@ impl Timeline {
         budget: &mut BlockBudget<'_>,
         (page, reserved): (&mut Page<'_>, usize),
     ) -> Result<u64, Unanswered> {
-        let mut count = 0;
         if !self.is_thread {
-            let mut put = |record: &Record<'_>| {
-                let is_put = put(chat, record, page, reserved)?;
-                count += u64::from(is_put);
-                Ok(is_put)
-            };
-            let pages = reader::Page::new(self.number(chat), from, direction, limit, self.first, until - 1);
-            self.read(chat, pages, budget, &mut put)?;
-            return Ok(count);
+            return self.write_entries(chat, (from, direction), (limit, until), budget, (page, reserved));
         }
+        let mut count = 0;
         let (first, head) = (chat.first(self.room), chat.room_row(self.room).head);
         // Reserve half of the budget for the messages, however many parts of history the lane spans.
         let kept = budget.left().div_ceil(2);
@@ -234,6 +239,33 @@ impl Timeline {
             count += 1;
         }
         Ok(count)
+    }
+
+    /// Like [`Self::write_from`], for a room. Entries that do not count are made up for by reading on.
+    fn write_entries(
+        &self,
+        chat: &Chat,
+        (from, direction): (u64, Direction),
+        (limit, until): (u32, u64),
+        budget: &mut BlockBudget<'_>,
+        (page, reserved): (&mut Page<'_>, usize),
+    ) -> Result<u64, Unanswered> {
+        let (mut count, mut left) = (0_u32, limit);
+        loop {
+            let (before, step) = (count, left.max(count.min(COVERED_MAX.saturating_sub(count))));
+            let from =
+                if direction == Direction::Up { from + u64::from(count) } else { from - u64::from(count) };
+            let entries = reader::Page::new(self.number(chat), from, direction, step, self.first, until - 1);
+            self.read(chat, entries, budget, &mut |record| {
+                let is_put = left > 0 && put(chat, record, page, reserved)?;
+                let is_counted = self.counted == Counted::Entries || records::is_message(record);
+                (count, left) = (count + u32::from(is_put), left - u32::from(is_put && is_counted));
+                Ok(is_put)
+            })?;
+            if left == 0 || count - before < step || count >= COVERED_MAX {
+                return Ok(count.into());
+            }
+        }
     }
 
     /// The room sequences of the replies on a page of a thread.

@@ -2,28 +2,39 @@
 
 pub(super) mod read_markers;
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::answer::Page;
 use super::history::budget::{BLOCKS_MAX, Needed};
 use super::messages::annotated::annotate;
-use super::tables::{self, RoomId, records};
-use super::{Chat, NEVER_FULL, history};
+use super::tables::{self, MemberRow, RoomId, Row as _, records};
+use super::{Chat, NEVER_FULL, history, matches_pattern};
 use crate::machine::Unanswered;
+use crate::pool::Full;
 use crate::store::history::reader::Blocks;
 use crate::types::TenantId;
 use crate::wire::chat::{KIND_MESSAGE, RoomEvent};
-use crate::wire::rooms::InboxItem;
+use crate::wire::codec::Put as _;
+use crate::wire::rooms::{InboxItem, RoomKind};
 
+/// Sixteen users, and the one who opened their room.
+const DIRECT_USERS_MAX: usize = 17;
+
+/// With a token's patterns, it leaves out the other rooms, and names the users of direct rooms.
 pub(super) fn answer(
     chat: &Chat,
     (tenant, user): (TenantId, &str),
-    (before, limit): (u64, u32),
+    (before, limit, patterns): (u64, u32, Option<&str>),
     blocks: &mut dyn Blocks,
     mut page: Page<'_>,
 ) -> Result<(), Unanswered> {
     let (mut rooms, mut unread) = (Vec::new(), 0_u64);
     for (slot, id, row) in chat.members.of_user(&chat.forest, (tenant, user), 0) {
+        let name = tables::room_name(&chat.forest, id);
+        if patterns.is_some_and(|all| !all.split(' ').any(|pattern| matches_pattern(pattern, name))) {
+            continue;
+        }
         let time = chat.details(id).last_time.get().max(row.joined.get());
         unread = unread.saturating_add(chat.membership(id, Some(slot)).unread());
         if row.role().is_member() && time < before {
@@ -50,14 +61,26 @@ pub(super) fn answer(
         let title = tables::settings(&chat.forest, id).map_or("", |settings| settings.title.get());
         let (state, has_last) = (chat.membership(id, Some(slot)), !last.is_empty());
         let item = InboxItem { room, kind, title, time, state, has_last };
+        if patterns.is_some() && kind == RoomKind::Direct {
+            put_users(chat, id, &mut last).expect(NEVER_FULL);
+        }
         if !page.put_with(|out| item.encode(out).map(|()| out.append(&mut last))) {
             break;
         }
     }
     page.set_numbers([unread, 0]);
     let more = (page.count as usize) < rooms.len();
-    page.finish(more);
+    page.finish_both(more, patterns.is_some());
     Ok(())
+}
+
+/// Encodes the number of a direct room's users, and their names in order.
+fn put_users(chat: &Chat, id: RoomId, out: &mut Vec<u8>) -> Result<(), Full> {
+    let rows = chat.members.in_room(id, 0).map(|slot| MemberRow::at(&chat.forest, slot));
+    let members = rows.filter(|row| row.role().is_member()).take(DIRECT_USERS_MAX);
+    let names: BTreeSet<&[u8]> = members.map(|row| row.user.bytes()).collect();
+    out.put_u8(names.len() as u8)?;
+    names.into_iter().try_for_each(|name| out.put_short(name))
 }
 
 /// Encodes the entry at a position and its latest edit, if it is a message.

@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use crate::chat::answer::{begin, refuse};
-use crate::chat::tables::{MemberRow, RoomId, Row as _, records};
+use crate::chat::tables::{HAS_NOT_READ, MemberRow, RoomId, Row as _, records};
 use crate::chat::{Chat, Done, Turn, history};
 use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};
@@ -72,13 +72,21 @@ impl Chat {
         if marker.seq > before.head {
             return Err(Outcome { seq: before.head, ..turn.refused(ErrorCode::PositionAhead) });
         }
-        if marker.seq > before.read {
+        let moves = marker.seq > before.read;
+        if moves {
             let base = self.base(id);
             let row = MemberRow::at_mut(&mut self.forest, slot);
             let seen = marker.ordinal.saturating_add(row.own.get().saturating_sub(marker.own));
             (row.read, row.seen) =
                 ((base + marker.seq).into(), seen.clamp(before.seen, before.ordinal).into());
+        }
+        if MemberRow::at(&self.forest, slot).has(HAS_NOT_READ) {
+            MemberRow::at_mut(&mut self.forest, slot).set(HAS_NOT_READ, false);
+        }
+        if moves || turn.is_strict() {
             self.trim_read(id);
+        }
+        if moves {
             self.announce_member(id, user, feed);
         }
         let state = self.membership(id, Some(slot));

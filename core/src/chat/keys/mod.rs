@@ -5,23 +5,114 @@
 
 pub(super) mod search;
 
-use super::tables::{Counters, KeyRow, RoomId, Row as _};
+use super::tables::{Counters, FINAL, KeyRow, KeyScope, NAMED, NO_ENTRY, Room, RoomId, Row as _, name_tag};
 use super::{Chat, Done, Turn, chain};
 use crate::errors::ErrorCode;
 use crate::sha256::Pieces;
-use crate::wire::chat::{Outcome, Publish};
+use crate::wire::chat::{Key, Outcome, Publish};
 use crate::wire::entry::Digest;
-use crate::wire::rooms::ROOMS_RELEASE;
+use crate::wire::rooms::{Action, ROOMS_RELEASE, Subject};
 
 /// Maximum lead of an idempotency key's timestamp over the op's, in milliseconds.
 pub const KEY_AHEAD_MS: u64 = 60_000;
 
+/// The kind of what stands for the entry of a command that adds none.
+const NO_KIND: u8 = 0;
+/// The author of all of a tenant's keys for revocations, whose commands name only the user to revoke.
+const REVOKER: &str = "revocations";
+
+/// What a key's row has of its command's outcome.
+#[derive(Clone, Copy)]
+pub(super) struct FirstResult {
+    pub(super) room: RoomId,
+    pub(super) position: u64,
+    pub(super) chain: Digest,
+    pub(super) flags: u8,
+}
+
+/// What the key of a deletion or a revocation is compared by.
+pub(super) fn entryless<'a>(action: &Action<'a>, key: Key) -> Publish<'a> {
+    let Subject { tenant, room, user } = action.subject();
+    let (user, body) =
+        if matches!(action, Action::Revoke(..)) { (REVOKER, user.as_bytes()) } else { (user, &[][..]) };
+    let (kind, parent, expect_seq, salt, content_type) = (NO_KIND, 0, None, [0; 16], "");
+    Publish { tenant, room, user, key, kind, parent, expect_seq, salt, content_type, body }
+}
+
 impl Chat {
-    /// The result for an entry whose key is remembered. It needs no rights: it is about the user's own entry.
-    pub(super) fn first_result(&self, turn: Turn, id: RoomId, publish: &Publish<'_>) -> Option<Done> {
-        let (epoch, base) = (self.room_row(id).epoch, self.base(id));
-        let used = self.dedup.find((id, base), publish.tenant, publish.user, publish.key)?;
-        Some(repeated(used, publish, base, Outcome { epoch, ..turn.refused(ErrorCode::KeyConflict) }))
+    /// The result for an entry whose key is remembered. It needs no rights: it is about the user's own entry. A key of
+    /// a deleted room is refused where it would otherwise be executed.
+    pub(super) fn first_result(&self, turn: Turn, id: Option<RoomId>, publish: &Publish<'_>) -> Option<Done> {
+        let room = id.map(|id| self.key_scope(id));
+        let found =
+            self.dedup.find((name_tag(publish.room), room), publish.tenant, publish.user, publish.key)?;
+        let conflict = |epoch| Outcome { epoch, ..turn.refused(ErrorCode::KeyConflict) };
+        Some(match (found, room) {
+            (Ok(used), Some(room)) => repeated(used, publish, room.base, conflict(room.epoch)),
+            (Err(used), _) if used.has(FINAL) && publish.kind == NO_KIND => {
+                repeated(used, publish, 0, conflict(used.number())).map(|it| Outcome { time: it.epoch, ..it })
+            }
+            _ => Err(turn.refused(ErrorCode::RoomDeleted)),
+        })
+    }
+
+    pub(super) fn key_scope(&self, id: RoomId) -> KeyScope {
+        KeyScope { id, base: self.base(id), epoch: self.room_row(id).epoch }
+    }
+
+    /// Remembers a key. `body` is the salted digest, and `first` has the position of its entry.
+    pub(super) fn remember(&mut self, turn: Turn, publish: &Publish<'_>, body: &Digest, first: FirstResult) {
+        let (digest, tag) = (content_digest(publish, body).0, name_tag(publish.room));
+        let rest = u32::from_le_bytes(*digest.last_chunk().expect("32 bytes"));
+        let used = KeyRow {
+            key: publish.key.0,
+            salt: publish.salt,
+            content: *digest.first_chunk().expect("32 bytes"),
+            tag: if turn.is_strict() { tag } else { rest }.into(),
+            chain: first.chain,
+            op: turn.op.into(),
+            time: turn.time.into(),
+            seq: first.position.into(),
+            index: turn.index.into(),
+            room: first.room.into(),
+            author: [0; 3],
+            flags: if turn.is_strict() { NAMED | first.flags } else { 0 },
+        };
+        self.dedup.insert(&mut self.forest, (publish.tenant, publish.user), tag, used);
+    }
+
+    /// The outcome of a command that asks for what is already so. Its key is used up, so that a retry cannot undo a
+    /// later change.
+    pub(super) fn keep_unchanged(
+        &mut self,
+        turn: Turn,
+        id: RoomId,
+        entry: &Publish<'_>,
+    ) -> Result<Outcome, ErrorCode> {
+        if turn.is_strict() {
+            self.check_key(turn, entry)?;
+            let Room { epoch, head, chain, .. } = self.room_row(id);
+            self.remember_without_entry(
+                turn,
+                entry,
+                epoch,
+                FirstResult { room: id, position: head, chain, flags: 0 },
+            );
+        }
+        Ok(self.unchanged(turn, id))
+    }
+
+    /// Remembers the key of a deletion with its room's epoch, or that of a revocation with its time.
+    pub(super) fn remember_final(&mut self, turn: Turn, keyed: Option<Publish<'_>>, number: u64) {
+        let first = FirstResult { room: 0, position: 0, chain: Digest::ZERO, flags: FINAL };
+        keyed.inspect(|keyed| self.remember_without_entry(turn, keyed, number, first));
+    }
+
+    fn remember_without_entry(&mut self, turn: Turn, keyed: &Publish<'_>, number: u64, first: FirstResult) {
+        let mut salt = keyed.salt;
+        salt[..8].copy_from_slice(&number.to_le_bytes());
+        let first = FirstResult { flags: first.flags | NO_ENTRY, ..first };
+        self.remember(turn, &Publish { salt, ..*keyed }, &chain::salted(&salt, keyed.body), first);
     }
 
     /// Checks whether a key that is not in the deduplication table may be used.
@@ -52,8 +143,8 @@ impl Chat {
 /// message has no digest to compare, so a matching key is enough.
 fn repeated(used: &KeyRow, publish: &Publish<'_>, base: u64, conflict: Outcome) -> Done {
     let (seq, epoch) = (used.seq.get() - base, conflict.epoch);
-    if !used.is_erased() && content_digest(publish, &chain::salted(&used.salt, publish.body)) != used.content
-    {
+    let content = content_digest(publish, &chain::salted(&used.salt, publish.body));
+    if !used.is_erased() && !content.0.starts_with(&used.content) {
         return Err(Outcome { seq, ..conflict });
     }
     Ok(Outcome {
@@ -70,7 +161,7 @@ fn repeated(used: &KeyRow, publish: &Publish<'_>, base: u64, conflict: Outcome) 
 
 /// Digest of the fields that must match in a retry; `body` is the salted digest. `expect_seq` is excluded
 /// because it is a precondition, not content.
-pub(super) fn content_digest(publish: &Publish<'_>, body: &Digest) -> Digest {
+fn content_digest(publish: &Publish<'_>, body: &Digest) -> Digest {
     let mut pieces = Pieces::new();
     pieces.put(&body.0);
     pieces.put(&[publish.kind]);

@@ -13,7 +13,7 @@ use crate::wire::rooms::{MemberItem, Role};
 pub(crate) fn members(chat: &Chat, id: RoomId, (after, limit): (&str, u32), mut page: Page<'_>) {
     let all = chat.members.in_room(id, 0).map(|slot| MemberRow::at(&chat.forest, slot));
     let mut listed: Vec<&MemberRow> =
-        all.filter(|row| row.role() != Role::None || row.muted_until.get() > 0).collect();
+        all.filter(|row| row.role() != Role::None || row.shown_mute() > 0).collect();
     page.set_numbers([listed.iter().filter(|row| row.role().is_member()).count() as u64, 0]);
     listed.retain(|row| row.user.bytes() > after.as_bytes());
     let left = listed.len();
@@ -50,7 +50,7 @@ pub(crate) fn memberships(chat: &Chat, user: (TenantId, &str), from: u32, mut pa
 }
 
 fn put_member(page: &mut Page<'_>, row: &MemberRow, base: u64) -> bool {
-    let (user, role, muted_until) = (row.user.get(), row.role(), row.muted_until.get());
+    let (user, role, muted_until) = (row.user.get(), row.role(), row.shown_mute());
     let read = if role.is_member() { row.read.get() - base } else { 0 };
     page.put_with(|out| MemberItem { user, role, muted_until, read }.encode(out))
 }

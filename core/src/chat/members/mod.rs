@@ -10,7 +10,10 @@ use super::tables::{self, Details, MemberRow, Name, RoomId, Row as _, Table};
 use super::{Chat, NEVER_FULL, SECOND, Turn};
 use crate::errors::ErrorCode;
 use crate::types::TenantId;
-use crate::wire::rooms::{Role, ShardEvent};
+use crate::wire::rooms::{Role, STRICT_RELEASE, ShardEvent};
+
+/// The most mutes that one op clears.
+const MUTES_ENDED_MAX: usize = 64;
 
 impl Chat {
     /// Checks that `creator`'s rooms can have `count` more rows.
@@ -44,10 +47,30 @@ impl Chat {
 
     pub(super) fn remove_member(&mut self, id: RoomId, slot: u32) {
         let (tenant, user) = (self.room_row(id).tenant, MemberRow::at(&self.forest, slot).user);
+        self.put_mute(slot, 0);
         self.members.remove(slot, (tenant, id), user.get());
         self.quotas.add(Table::Members, tenant, tables::creator(&self.forest, id).get(), -1);
         MemberRow::clear(&mut self.forest, slot);
         Details::at_mut(&mut self.forest, id).members -= 1;
+    }
+
+    fn put_mute(&mut self, slot: u32, until: u64) {
+        let row = MemberRow::at_mut(&mut self.forest, slot);
+        self.members.track_mute(slot, core::mem::replace(&mut row.muted_until, until.into()).get(), until);
+    }
+
+    /// Clears some of the mutes that have ended, and frees the rows that had nothing else. Edges know their ends.
+    pub(super) fn end_mutes(&mut self, now: u64) {
+        for _ in 0..if self.release >= STRICT_RELEASE { MUTES_ENDED_MAX } else { 0 } {
+            let Some(&(_, slot)) = self.members.mutes.first().filter(|(until, _)| *until <= now) else {
+                return;
+            };
+            let id = MemberRow::at(&self.forest, slot).room.get() - 1;
+            self.put_mute(slot, 0);
+            if self.is_expired(now, id, slot) {
+                self.remove_member(id, slot);
+            }
+        }
     }
 
     /// Notifies the edges of a user's state.
@@ -59,11 +82,10 @@ impl Chat {
     }
 
     /// Whether a row is obsolete: its user has no role, and is neither muted nor slowed down.
-    fn is_expired(&self, turn: Turn, id: RoomId, slot: u32) -> bool {
+    fn is_expired(&self, now: u64, id: RoomId, slot: u32) -> bool {
         let row = MemberRow::at(&self.forest, slot);
         let pause = u64::from(self.details(id).slow_s.get()) * SECOND;
-        row.role() == Role::None
-            && row.muted_until.get().max(row.last_time.get().saturating_add(pause)) <= turn.now
+        row.role() == Role::None && row.shown_mute().max(row.last_time.get().saturating_add(pause)) <= now
     }
 
     /// Moves mutes and the pauses of slow mode back with the shard's time, so that each keeps what was left of it.

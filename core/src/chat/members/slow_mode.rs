@@ -49,13 +49,13 @@ impl Chat {
             members.in_room(id, from).chain(members.in_room(id, 0)).take(SWEEP_STEPS).collect();
         slots.sort_unstable();
         slots.dedup();
-        slots.retain(|slot| self.is_expired(turn, id, *slot));
+        slots.retain(|slot| self.is_expired(turn.now, id, *slot));
         slots.into_iter().for_each(|slot| self.remove_member(id, slot));
     }
 
     /// Removes all expired rows of a room.
     pub(in crate::chat) fn sweep_all_guests(&mut self, turn: Turn, id: RoomId) {
-        let slots = self.members.in_room(id, 0).filter(|slot| self.is_expired(turn, id, *slot));
+        let slots = self.members.in_room(id, 0).filter(|slot| self.is_expired(turn.now, id, *slot));
         slots.collect::<Vec<u32>>().into_iter().for_each(|slot| self.remove_member(id, slot));
     }
 }

@@ -3,14 +3,14 @@
 use alloc::vec::Vec;
 
 use crate::chat::history::budget::{BLOCKS_MAX, Needed};
-use crate::chat::history::pages;
+use crate::chat::history::pages::{self, Counted};
 use crate::chat::tables::{RoomId, records};
 use crate::chat::{Chat, NEVER_FULL, history};
 use crate::machine::{PutAnswer, Unanswered};
 use crate::pool::Full;
 use crate::store::history::reader::Blocks;
 use crate::store::history::record::Record;
-use crate::wire::chat::{AnswerHead, MessageEvent, RoomEvent};
+use crate::wire::chat::{AnswerHead, KIND_MESSAGE, MessageEvent, RoomEvent};
 use crate::wire::codec::Reader;
 use crate::wire::page::PageQuery;
 use crate::wire::rooms::Annotation;
@@ -21,8 +21,8 @@ const FOR_EDITS: usize = 8;
 const REACTIONS_SHOWN: usize = 32;
 
 impl Chat {
-    /// Answers with a page, followed by the annotations of its messages that have any. The page is halved until
-    /// they fit.
+    /// Answers with a page, followed by the annotations of its messages that have any. Its limit counts messages,
+    /// and is halved until they fit.
     pub(in crate::chat) fn annotated_page(
         &self,
         (id, user): (RoomId, &str),
@@ -34,12 +34,19 @@ impl Chat {
         loop {
             let mut page = Bounded(Vec::new(), answer.remaining() / 2);
             let most = BLOCKS_MAX - FOR_EDITS as u32;
-            pages::answer(self, (id, most), &PageQuery { limit, ..*query }, blocks, &mut page)?;
+            pages::answer(
+                self,
+                (id, most, Counted::Messages),
+                &PageQuery { limit, ..*query },
+                blocks,
+                &mut page,
+            )?;
             let mut reader = Reader::new(&page.0);
-            let count = AnswerHead::decode(&mut reader)?.count;
-            let (mut positions, mut needed) = (Vec::new(), Needed::default());
+            AnswerHead::decode(&mut reader)?;
+            let (mut count, mut positions, mut needed) = (0, Vec::new(), Needed::default());
             while let Ok(RoomEvent::Message(message)) = RoomEvent::decode(&mut reader) {
                 let position = base + message.seq;
+                count += u32::from(message.kind == KIND_MESSAGE);
                 if self.annotations.slots_of(id, position, (0, u32::MAX)).next().is_some() {
                     positions.push(position);
                     self.edits(id, position).max().inspect(|edit| needed.add(self, id, *edit));

@@ -8,13 +8,15 @@
 
 use alloc::vec::Vec;
 
-use crate::chat::tables::{AnnotationRow, Counters, RoomId, Row as _, number};
+use crate::chat::tables::{
+    self, AnnotationRow, Counters, EDITS, RoomId, Row as _, SettingsRow, Text, number,
+};
 use crate::chat::{Chat, Done, Turn};
 use crate::errors::ErrorCode;
 use crate::store::forest::Admits;
 use crate::store::history::Key as HistoryKey;
 use crate::wire::chat::{Erase, JSON, KIND_ERASURE, Key, Outcome, Publish};
-use crate::wire::rooms::Role;
+use crate::wire::rooms::{Finding, KIND_REACTION, KIND_ROOM, Role, fingerprint};
 
 const BEGINS: &[u8] = b"{\"erased\":\"";
 const ENDS: &[u8] = b"\"}";
@@ -23,13 +25,13 @@ const DIGITS: usize = 20;
 pub(crate) const BODY_MAX: usize = BEGINS.len() + DIGITS + ENDS.len();
 
 impl Chat {
-    /// Erases a message for a user with at least this role. Without a role, only an operator may name another
+    /// Erases an entry for a user with at least this role. Without a role, only an operator may name another
     /// author, which the link has checked.
     pub(in crate::chat) fn erase(
         &mut self,
         turn: Turn,
         erase: &Erase<'_>,
-        role: Role,
+        (role, finding): (Role, Finding),
         feed: &mut Vec<u8>,
     ) -> Done {
         turn.check_names(erase.room, erase.user)?;
@@ -37,22 +39,12 @@ impl Chat {
         let room = self.room_row(id);
         let refused = |error| Outcome { epoch: room.epoch, ..turn.refused(error) };
         let mut body = [0; BODY_MAX];
-        let entry = Publish {
-            tenant: erase.tenant,
-            room: erase.room,
-            user: erase.user,
-            key: erase.key,
-            kind: KIND_ERASURE,
-            parent: 0,
-            expect_seq: None,
-            salt: erase.salt,
-            content_type: JSON,
-            body: encode_body(erase.seq, &mut body),
-        };
-        if let Some(first) = self.first_result(turn, id, &entry) {
+        let entry = entry_of(erase, &mut body);
+        if let Some(first) = self.first_result(turn, Some(id), &entry) {
             return first;
         }
-        if role != Role::None || erase.user == erase.author {
+        let is_of_client = role != Role::None || erase.user == erase.author;
+        if is_of_client {
             self.require_role(turn, id, erase.user, role).map_err(|error| turn.refused(error))?;
         }
         self.require_mutable(id).map_err(refused)?;
@@ -71,18 +63,23 @@ impl Chat {
         if erase.epoch != room.epoch {
             return Err(refused(ErrorCode::EpochMismatch));
         }
+        let position = base + erase.seq;
+        let key = HistoryKey { room: number(&self.forest, id), seq: position };
+        // An operator may repeat an erasure to have its bytes wiped.
+        if turn.is_strict() && is_of_client && (finding == Finding::Erased || self.forest.is_erasing(key)) {
+            return self.keep_unchanged(turn, id, &entry).map_err(refused);
+        }
         if self.forest.admits() == Admits::Nothing {
             return Err(refused(ErrorCode::StorageFull));
         }
-        let position = base + erase.seq;
-        let (key, edits) =
-            (HistoryKey { room: number(&self.forest, id), seq: position }, self.edits(id, position).count());
+        let edits = self.edits(id, position).count();
         if (edits > 0 && !self.forest.can_erase(1 + edits)) || !self.forest.erase(key) {
             return Err(refused(ErrorCode::TooManyErasures));
         }
-        self.erase_annotations(id, position);
-        let author = (erase.tenant, erase.author);
-        self.dedup.erase(&mut self.forest, (id, position), author, erase.of);
+        let (tag, author) = (tables::name_tag(erase.room), (erase.tenant, erase.author));
+        self.erase_annotations((id, tag), position);
+        self.erase_copies(id, position, erase.author, finding);
+        self.dedup.erase(&mut self.forest, (id, tag, position), author, erase.of);
         if erase.now {
             let until = self.forest.hurry();
             Counters::at_mut(&mut self.forest, 0).hurry.set(until);
@@ -91,17 +88,47 @@ impl Chat {
     }
 
     /// Erases a message's edits and drops its reactions. The caller has checked that the forest can erase them.
-    fn erase_annotations(&mut self, id: RoomId, message: u64) {
+    fn erase_annotations(&mut self, (id, tag): (RoomId, u32), message: u64) {
         let (tenant, room) = (self.room_row(id).tenant, number(&self.forest, id));
         for slot in self.annotations.slots_of(id, message, (0, u32::MAX)).collect::<Vec<u32>>() {
             let row = *AnnotationRow::at(&self.forest, slot);
             if let (seq @ 1.., Ok(key)) = (row.edit.get(), row.detail.bytes().try_into()) {
                 assert!(self.forest.erase(HistoryKey { room, seq }), "the caller checked the limit");
-                self.dedup.erase(&mut self.forest, (id, seq), (tenant, row.user.get()), Key(key));
+                self.dedup.erase(&mut self.forest, (id, tag, seq), (tenant, row.user.get()), Key(key));
             }
             self.annotations.remove(&mut self.forest, &mut self.quotas, slot);
         }
     }
+
+    /// Removes what the tables hold of an entry that is no message: its edit, its reaction, or its title and `meta`.
+    fn erase_copies(&mut self, id: RoomId, position: u64, author: &str, finding: Finding) {
+        let Finding::Entry { kind, parent, texts } = finding else { return };
+        let message = self.base(id).saturating_add(parent);
+        let slots: Vec<u32> = if kind == KIND_REACTION {
+            let own = self.own_reactions(id, message, author).into_iter();
+            own.filter(|(_, emoji)| fingerprint(emoji) == texts[0]).map(|(slot, _)| slot).collect()
+        } else {
+            let edits = self.annotations.slots_of(id, message, (EDITS, EDITS));
+            edits.filter(|slot| AnnotationRow::at(&self.forest, *slot).edit.get() == position).collect()
+        };
+        slots.into_iter().for_each(|slot| self.annotations.remove(&mut self.forest, &mut self.quotas, slot));
+        if let Some(slot) = self.details(id).settings.get().checked_sub(1).filter(|_| kind == KIND_ROOM) {
+            let row = SettingsRow::at_mut(&mut self.forest, slot);
+            if fingerprint(row.title.get()) == texts[0] {
+                row.title = Text::new("");
+            }
+            if fingerprint(row.meta.get()) == texts[1] {
+                row.meta = Text::new("");
+            }
+        }
+    }
+}
+
+/// The entry that announces an erasure.
+pub(in crate::chat) fn entry_of<'a>(erase: &Erase<'a>, buffer: &'a mut [u8; BODY_MAX]) -> Publish<'a> {
+    let (Erase { tenant, room, user, key, salt, .. }, body) = (*erase, encode_body(erase.seq, buffer));
+    let (kind, parent, expect_seq, content_type) = (KIND_ERASURE, 0, None, JSON);
+    Publish { tenant, room, user, key, kind, parent, expect_seq, salt, content_type, body }
 }
 
 /// The body of an erasure entry, which names the erased message: `{"erased":"7"}`.

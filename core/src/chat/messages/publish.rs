@@ -14,7 +14,7 @@ impl Chat {
         turn.check_names(publish.room, publish.user)?;
         check_content(turn, publish, &self.limits)?;
         let id = self.require_room(turn, publish.tenant, publish.room)?;
-        if let Some(first) = self.first_result(turn, id, publish) {
+        if let Some(first) = self.first_result(turn, Some(id), publish) {
             return first;
         }
         let actor = self.writer(turn, id, publish.user).map_err(|error| {

@@ -97,7 +97,8 @@ impl Chat {
         if retain.room.is_empty() {
             return self.retain_tenant(turn, retain);
         }
-        let id = self.require_room(turn, retain.tenant, retain.room)?;
+        let id = self.rooms.find(&self.forest, retain.tenant, retain.room);
+        let id = id.ok_or_else(|| turn.refused(self.missing_room(retain.tenant, retain.room)))?;
         self.require_mutable(id).map_err(|error| turn.refused(error))?;
         // Cut under the old rules first, so that expired messages do not reappear.
         self.cut_off(id);

@@ -4,7 +4,9 @@
 //! newest chunk alone does.
 
 use crate::chat::Chat;
-use crate::chat::tables::{self, CHUNKS, Chunk, Details, MemberRow, RoomId, Row as _, SettingsRow};
+use crate::chat::tables::{
+    self, CHUNKS, Chunk, Details, HAS_NOT_READ, MemberRow, RoomId, Row as _, SettingsRow,
+};
 
 impl Chat {
     /// Counts an entry's bytes in the newest chunk, and cuts the chunks that exceed the limit.
@@ -32,7 +34,8 @@ impl Chat {
         }
     }
 
-    /// Cuts what every member has read, if the room asks for that. A room without members keeps everything.
+    /// Cuts what every member has read, if the room asks for that. A room without members keeps everything, and
+    /// joining is not reading.
     pub(in crate::chat) fn trim_read(&mut self, id: RoomId) {
         if !self.details(id).has(tables::UNTIL_READ) {
             return;
@@ -41,7 +44,7 @@ impl Chat {
         for row in self.members.in_room(id, 0).map(|slot| MemberRow::at(&self.forest, slot)) {
             match row.read.get() {
                 _ if !row.role().is_member() => {}
-                read if read < first => return,
+                read if read < first || row.has(HAS_NOT_READ) => return,
                 read => lowest = Some(lowest.map_or(read, |lowest| lowest.min(read))),
             }
         }

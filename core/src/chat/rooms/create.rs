@@ -17,6 +17,7 @@ impl Chat {
         turn.check_names(name, user)?;
         let id = match self.rooms.find(&self.forest, tenant, name) {
             Some(id) => self.reader(id, user, turn.context.is_admin).map(|_| id),
+            None if !is_room_name(name) && turn.is_strict() => Err(self.absent_room(turn, tenant, name)),
             None if !is_room_name(name) => Err(ErrorCode::RoomUnknown),
             None => {
                 let is_possible = self.check_new_room(turn, (tenant, name), self.creator(turn, user));

@@ -23,11 +23,24 @@ impl Chat {
         let role = if is_only_slow_mode { Role::Moderator } else { Role::Owner };
         self.require_role(turn, id, entry.user, role)?;
         self.check_settings(Some(id), settings)?;
+        if turn.is_strict() && self.has_settings(id, settings) {
+            return Ok(self.keep_unchanged(turn, id, entry)?);
+        }
         self.check_entry(turn, entry)?;
         self.put_settings(turn, id, settings);
         let outcome = self.append(turn, entry, id, feed);
         self.trim_read(id);
         Ok(outcome)
+    }
+
+    fn has_settings(&self, id: RoomId, wanted: &Settings<'_>) -> bool {
+        let (details, row) = (self.details(id), tables::settings(&self.forest, id));
+        wanted.title.is_none_or(|title| title == row.map_or("", |row| row.title.get()))
+            && wanted.meta.is_none_or(|meta| meta == row.map_or("", |row| row.meta.get()))
+            && wanted.slow_s.is_none_or(|seconds| seconds == details.slow_s.get())
+            && wanted.retain_bytes.is_none_or(|bytes| bytes == row.map_or(0, |row| row.retain_bytes.get()))
+            && wanted.retain_until_read.is_none_or(|is_on| is_on == details.has(tables::UNTIL_READ))
+            && (!wanted.is_immutable || details.has(tables::IMMUTABLE))
     }
 
     pub(super) fn check_settings(

@@ -84,7 +84,7 @@ fn split(cell: u64) -> (u32, u32) {
     ((cell >> 32) as u32, (cell as u32).wrapping_sub(1))
 }
 
-/// A fast seeded hash for [`Index`]. Its values never leave the process.
+/// A fast seeded hash for [`Index`]. With seed 0 it is part of the replicated rules, so it must not change.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Hash(u64);
 

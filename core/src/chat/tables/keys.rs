@@ -16,11 +16,14 @@
 //! Keys, authors and the horizon are written through to the forest. Heaps and indexes are rebuilt on restore.
 
 use alloc::vec::Vec;
+use core::cell::Cell;
 
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::{Counters, Hash, Index, RoomId, Row as _, Slots, put_at};
+use super::{
+    CONTENT, Counters, Hash, Index, KeyRow, KeyScope, NAMED, NO_ENTRY, RoomId, Row as _, Slots, put_at,
+};
 use crate::chat::names::UserName;
 use crate::errors::ErrorCode;
 use crate::prefetch::prefetch;
@@ -28,45 +31,6 @@ use crate::shard::limits::Limits;
 use crate::store::forest::Forest;
 use crate::types::TenantId;
 use crate::wire::chat::Key;
-use crate::wire::entry::Digest;
-
-/// A key and its first result. The layout is the same in memory and in the table row.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
-#[repr(C)]
-pub(crate) struct KeyRow {
-    pub(crate) key: [u8; 16],
-    /// The original message's salt. A retry through another edge has a different salt, so it is hashed with
-    /// this one for comparison.
-    pub(crate) salt: [u8; 16],
-    /// Salted digest of everything that must be equal in a retry.
-    pub(crate) content: Digest,
-    pub(crate) chain: Digest,
-    pub(crate) op: U64,
-    pub(crate) time: U64,
-    pub(crate) seq: U64,
-    pub(crate) index: U32,
-    pub(crate) room: U32,
-    /// Slot of the author, set by the table.
-    pub(crate) author: U32,
-}
-
-impl KeyRow {
-    /// Whether the message was erased, which clears its salt and content digest.
-    pub(crate) fn is_erased(&self) -> bool {
-        self.content == Digest::ZERO
-    }
-
-    /// The time by which the key is aged: its own, or that of its commit if it has none.
-    fn unix_ms(&self) -> u64 {
-        let key = Key(self.key);
-        if key.is_opaque() { self.time.get() / 1_000_000 } else { key.unix_ms() }
-    }
-
-    /// Position of the key's first use in the log: the op and the index within it.
-    fn order(&self) -> (u64, u32) {
-        (self.op.get(), self.index.get())
-    }
-}
 
 /// The stored part of an [`Author`].
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
@@ -88,6 +52,8 @@ const NONE: u32 = u32::MAX;
 struct Links {
     /// See [`Dedup::eviction_time`].
     unix_ms: u64,
+    /// The tag of its room's name, by which it is indexed.
+    tag: u32,
     left: u32,
     right: u32,
     /// Right-spine lengths of both children, cached so that descending into one does not load the other.
@@ -96,8 +62,8 @@ struct Links {
 }
 
 impl Links {
-    fn unlinked(unix_ms: u64) -> Self {
-        Self { unix_ms, left: NONE, right: NONE, left_rank: 0, right_rank: 0 }
+    fn unlinked(unix_ms: u64, tag: u32) -> Self {
+        Self { unix_ms, tag, left: NONE, right: NONE, left_rank: 0, right_rank: 0 }
     }
 
     /// Length of this node's right spine.
@@ -230,16 +196,25 @@ impl Dedup {
         if must_wait { Err(ErrorCode::Overloaded) } else { Ok(()) }
     }
 
-    /// The first result of this author's key in a room. Keys up to position `base` are of a deleted room.
+    /// The row of this author's key for a room's name. It is `Err` if it belongs to no existing room.
     pub(crate) fn find(
         &self,
-        (room, base): (RoomId, u64),
+        (tag, room): (u32, Option<KeyScope>),
         tenant: TenantId,
         name: &str,
         key: Key,
-    ) -> Option<&KeyRow> {
-        let author = self.author(tenant, name)?;
-        self.find_slot((room, base), author, key).map(|slot| &self.used[slot as usize])
+    ) -> Option<Result<&KeyRow, &KeyRow>> {
+        let (author, former) = (self.author(tenant, name)?, Cell::new(NONE));
+        let current = self.find_slot(tag, author, key, |slot, used| {
+            // The index has no fixed order, so the lowest slot counts if names collide.
+            former.set(if used.has(NAMED) && used.tag.get() == tag {
+                slot.min(former.get())
+            } else {
+                former.get()
+            });
+            room.is_some_and(|room| used.is_of(room))
+        });
+        current.map(|slot| Ok(&self.used[slot as usize])).or(self.used.get(former.get() as usize).map(Err))
     }
 
     /// Prefetches the author's index cell and returns the author's hash.
@@ -250,10 +225,10 @@ impl Dedup {
     }
 
     /// Prefetches the author that most likely has this hash, and the index cell of their key.
-    pub(crate) fn prefetch_key(&self, room: RoomId, author_hash: u32, key: &Key) {
+    pub(crate) fn prefetch_key(&self, tag: u32, author_hash: u32, key: &Key) {
         let Some(author) = self.author_index.guess(author_hash) else { return };
         prefetch(&self.authors[author as usize]);
-        self.index.prefetch(self.hash(room, author, &key.0));
+        self.index.prefetch(self.hash(tag, author, &key.0));
     }
 
     /// Prefetches the index cell of the key that this author's next publish would evict.
@@ -261,13 +236,19 @@ impl Dedup {
         let has_share = self.authors[author as usize].keys >= self.share;
         if has_share || self.len() == self.limit {
             let victim = if has_share { author } else { self.by_age[0] };
-            let used = &self.used[self.oldest(victim) as usize];
-            self.index.prefetch(self.hash(used.room.get(), victim, &used.key));
+            let slot = self.oldest(victim) as usize;
+            self.index.prefetch(self.hash(self.links[slot].tag, victim, &self.used[slot].key));
         }
     }
 
     /// Inserts a key that is not in the table, evicting the oldest one if necessary.
-    pub(crate) fn insert(&mut self, forest: &mut Forest, tenant: TenantId, name: &str, mut used: KeyRow) {
+    pub(crate) fn insert(
+        &mut self,
+        forest: &mut Forest,
+        (tenant, name): (TenantId, &str),
+        tag: u32,
+        mut used: KeyRow,
+    ) {
         let author = self.author(tenant, name);
         let over_share = author.filter(|author| self.authors[*author as usize].keys >= self.share);
         let slot = if let Some(author) = over_share {
@@ -287,7 +268,7 @@ impl Dedup {
             slot
         } else {
             self.used.push(used);
-            self.links.push(Links::unlinked(self.eviction_time(&used)));
+            self.links.push(Links::unlinked(self.eviction_time(&used), tag));
             self.len() - 1
         };
         // The eviction may have removed the author.
@@ -298,10 +279,10 @@ impl Dedup {
             self.write_author(forest, author);
             author
         });
-        used.author = author.into();
+        used.author.copy_from_slice(&author.to_le_bytes()[..3]);
         self.used[slot as usize] = used;
         used.put(forest, slot);
-        self.links[slot as usize] = Links::unlinked(self.eviction_time(&used));
+        self.links[slot as usize] = Links::unlinked(self.eviction_time(&used), tag);
         self.attach(slot);
         self.prefetch_eviction(author);
     }
@@ -312,22 +293,23 @@ impl Dedup {
     pub(crate) fn erase(
         &mut self,
         forest: &mut Forest,
-        (room, seq): (RoomId, u64),
+        (room, tag, seq): (RoomId, u32, u64),
         (tenant, name): (TenantId, &str),
         key: Key,
     ) {
-        let is_target = |used: &KeyRow| (used.room.get(), used.seq.get()) == (room, seq);
+        let is_target =
+            |used: &KeyRow| (used.room.get(), used.seq.get()) == (room, seq) && !used.has(NO_ENTRY);
         let slot = if name.is_empty() {
             (0..).zip(&self.used).find(|(_, used)| is_target(used)).map(|(slot, _)| slot)
         } else {
-            self.author(tenant, name).and_then(|author| self.find_slot((room, seq - 1), author, key))
+            self.author(tenant, name)
+                .and_then(|author| self.find_slot(tag, author, key, |_, used| is_target(used)))
         };
         let Some(slot) = slot else { return };
         let used = &mut self.used[slot as usize];
-        if is_target(used) {
-            (used.salt, used.content) = ([0; 16], Digest::ZERO);
-            used.put(forest, slot);
-        }
+        (used.salt, used.content) = ([0; 16], [0; CONTENT]);
+        used.tag = if used.has(NAMED) { used.tag } else { 0.into() };
+        used.put(forest, slot);
     }
 
     /// All authors with their slots, in slot order.
@@ -351,17 +333,19 @@ impl Dedup {
     }
 
     /// Restores a key from a checkpoint. Call in slot order, then call [`Self::finish_restore`]. Returns false
-    /// if the row is invalid.
-    pub(crate) fn restore_used(&mut self, used: KeyRow, base: u64) -> bool {
-        let (room, author) = (used.room.get(), used.author.get());
+    /// if the row is invalid. `room` is the one that is in its slot now.
+    pub(crate) fn restore_used(&mut self, used: KeyRow, tag: u32, room: Option<KeyScope>) -> bool {
+        let (author, room) = (used.author(), room.filter(|room| used.is_of(*room)));
         let possible = self.len() < self.limit
             && self.author_slots.is_taken(author)
             && self.authors[author as usize].keys < self.share
-            && (used.seq.get() <= base || self.find_slot((room, base), author, Key(used.key)).is_none());
+            && room.is_none_or(|room| {
+                self.find_slot(tag, author, Key(used.key), |_, it| it.is_of(room)).is_none()
+            });
         if possible {
             self.used.push(used);
-            self.links.push(Links::unlinked(self.eviction_time(&used)));
-            self.index.insert(self.hash(room, author, &used.key), self.len() - 1);
+            self.links.push(Links::unlinked(self.eviction_time(&used), tag));
+            self.index.insert(self.hash(tag, author, &used.key), self.len() - 1);
             self.authors[author as usize].keys += 1;
         }
         possible
@@ -371,9 +355,8 @@ impl Dedup {
     /// evicted.
     pub(crate) fn finish_restore(&mut self) -> bool {
         let slots = (0..).zip(&self.used);
-        let mut ages: Vec<(u32, u64, (u64, u32), u32)> = slots
-            .map(|(slot, used)| (used.author.get(), self.eviction_time(used), used.order(), slot))
-            .collect();
+        let mut ages: Vec<(u32, u64, (u64, u32), u32)> =
+            slots.map(|(slot, used)| (used.author(), self.eviction_time(used), used.order(), slot)).collect();
         ages.sort_unstable();
         for of_author in ages.chunk_by(|a, b| a.0 == b.0) {
             let (author, .., first) = of_author[0];
@@ -394,13 +377,10 @@ impl Dedup {
         })
     }
 
-    fn find_slot(&self, (room, base): (RoomId, u64), author: u32, key: Key) -> Option<u32> {
-        self.index.find(self.hash(room, author, &key.0), |slot| {
+    fn find_slot(&self, tag: u32, author: u32, key: Key, is: impl Fn(u32, &KeyRow) -> bool) -> Option<u32> {
+        self.index.find(self.hash(tag, author, &key.0), |slot| {
             let used = &self.used[slot as usize];
-            used.room.get() == room
-                && used.author.get() == author
-                && used.key == key.0
-                && used.seq.get() > base
+            used.author() == author && used.key == key.0 && is(slot, used)
         })
     }
 
@@ -419,8 +399,8 @@ impl Dedup {
     /// Adds a stored key to the index and to its author's list, or to their heap if it is out of order.
     fn attach(&mut self, slot: u32) {
         let used = self.used[slot as usize];
-        let author = used.author.get();
-        self.index.insert(self.hash(used.room.get(), author, &used.key), slot);
+        let author = used.author();
+        self.index.insert(self.hash(self.links[slot as usize].tag, author, &used.key), slot);
         self.authors[author as usize].keys += 1;
         let Author { last, root, .. } = self.authors[author as usize];
         if last == NONE {
@@ -447,7 +427,7 @@ impl Dedup {
     fn remove_oldest(&mut self, author: u32) -> (u32, u64) {
         let slot = self.oldest(author);
         let (used, links) = (self.used[slot as usize], self.links[slot as usize]);
-        self.index.remove(self.hash(used.room.get(), author, &used.key), slot);
+        self.index.remove(self.hash(links.tag, author, &used.key), slot);
         if slot == self.authors[author as usize].first {
             let entry = &mut self.authors[author as usize];
             entry.first = links.left;
@@ -488,12 +468,12 @@ impl Dedup {
             return (root, self.links.get(root as usize).map_or(0, Links::rank));
         }
         let (older, newer) = if self.is_older(a, b) { (a, b) } else { (b, a) };
-        let Links { unix_ms, left, right, left_rank, .. } = self.links[older as usize];
+        let Links { unix_ms, tag, left, right, left_rank, .. } = self.links[older as usize];
         let (right, right_rank) = self.merge(right, newer);
         let links = if left_rank < right_rank {
-            Links { unix_ms, left: right, right: left, left_rank: right_rank, right_rank: left_rank }
+            Links { unix_ms, tag, left: right, right: left, left_rank: right_rank, right_rank: left_rank }
         } else {
-            Links { unix_ms, left, right, left_rank, right_rank }
+            Links { unix_ms, tag, left, right, left_rank, right_rank }
         };
         self.links[older as usize] = links;
         (older, links.rank())
@@ -545,8 +525,8 @@ impl Dedup {
         self.is_older(self.oldest(a), self.oldest(b))
     }
 
-    fn hash(&self, room: RoomId, author: u32, key: &[u8; 16]) -> u32 {
-        Hash::new(self.seed).number(u64::from(room) << 32 | u64::from(author)).bytes(key).finish()
+    fn hash(&self, tag: u32, author: u32, key: &[u8; 16]) -> u32 {
+        Hash::new(self.seed).number(u64::from(tag) << 32 | u64::from(author)).bytes(key).finish()
     }
 
     fn author_hash(&self, tenant: TenantId, name: &[u8]) -> u32 {
@@ -573,6 +553,7 @@ mod tests {
 
     use zerocopy::FromZeros;
 
+    const ROOM: Option<KeyScope> = Some(KeyScope { id: 0, base: 0, epoch: 1 });
     const NAMES: [&str; 12] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"];
 
     fn used(unix_ms: u64, number: u64) -> KeyRow {
@@ -595,7 +576,7 @@ mod tests {
             for (number, (author, unix_ms)) in inserts.into_iter().enumerate() {
                 // Some authors write far more than others.
                 let (author, number) = (author.isqrt(), number as u64);
-                dedup.insert(&mut forest, TenantId(1), NAMES[author], used(unix_ms, number));
+                dedup.insert(&mut forest, (TenantId(1), NAMES[author]), 0, used(unix_ms, number));
                 let key = (author, unix_ms, number);
                 let keys = model.iter().filter(|key| key.0 == author).count();
                 let over_share = keys == limits.keys_per_author() as usize;
@@ -613,8 +594,8 @@ mod tests {
                 prop_assert_eq!(dedup.used[slot].key, key.key);
                 let row = KeyRow::get(&forest, slot as u32).copied();
                 prop_assert_eq!(row, Some(dedup.used[slot]));
-                let found = dedup.find((0, 0), TenantId(1), NAMES[author], Key(key.key));
-                prop_assert_eq!(found.map(|found| found.key), Some(key.key));
+                let found = dedup.find((0, ROOM), TenantId(1), NAMES[author], Key(key.key));
+                prop_assert_eq!(found.and_then(Result::ok).map(|found| found.key), Some(key.key));
             }
             let ranks = dedup.links.iter().map(Links::rank).max();
             prop_assert!(ranks < Some(6), "right spines are logarithmic");
@@ -622,11 +603,11 @@ mod tests {
             let mut other = Dedup::new(&limits, 7);
             other.restore_horizon(dedup.horizon);
             prop_assert!(AuthorRow::all(&forest).all(|(slot, row)| other.restore_author(slot, row)));
-            prop_assert!(dedup.used.iter().all(|used| other.restore_used(*used, 0)));
+            prop_assert!(dedup.used.iter().all(|used| other.restore_used(*used, 0, ROOM)));
             prop_assert!(other.finish_restore());
             for (number, author) in (1_000..1_200).zip((0..NAMES.len()).cycle()) {
                 for dedup in [&mut dedup, &mut other] {
-                    dedup.insert(&mut forest, TenantId(1), NAMES[author], used(number / 3 % 400, number));
+                    dedup.insert(&mut forest, (TenantId(1), NAMES[author]), 0, used(number / 3 % 400, number));
                 }
                 prop_assert_eq!(&dedup.used, &other.used);
                 prop_assert_eq!(dedup.horizon, other.horizon);

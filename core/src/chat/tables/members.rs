@@ -10,12 +10,19 @@ use crate::store::forest::Forest;
 use crate::types::TenantId;
 use crate::wire::rooms::Role;
 
+/// The user was a reader of this open room and has left it. That does not end the restriction.
+pub(crate) const STAYS_READER: u8 = 0x80;
+/// The member's marker is only the position at which they joined.
+pub(crate) const HAS_NOT_READ: u8 = 0x40;
+pub(crate) const MEMBER_FLAGS: u8 = STAYS_READER | HAS_NOT_READ;
+
 /// A user who is a member of a room, or is banned, muted or slowed down there.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct MemberRow {
     /// The room plus one.
     pub(crate) room: U32,
+    /// The role, and the flags.
     pub(crate) role: u8,
     pub(crate) muted_until: U64,
     pub(crate) joined: U64,
@@ -32,7 +39,20 @@ pub(crate) struct MemberRow {
 
 impl MemberRow {
     pub(crate) fn role(&self) -> Role {
-        Role::from_code(self.role).unwrap_or_default()
+        Role::from_code(self.role & !MEMBER_FLAGS).unwrap_or_default()
+    }
+
+    pub(crate) fn has(&self, flag: u8) -> bool {
+        self.role & flag != 0
+    }
+
+    pub(crate) fn set(&mut self, flag: u8, is_on: bool) {
+        self.role = if is_on { self.role | flag } else { self.role & !flag };
+    }
+
+    /// The end of the mute that edges and clients see. A reader who has left counts as muted.
+    pub(crate) fn shown_mute(&self) -> u64 {
+        if self.has(STAYS_READER) { u64::MAX } else { self.muted_until.get() }
     }
 }
 
@@ -43,13 +63,22 @@ pub(crate) struct Members {
     pub(crate) by_room: BTreeSet<(RoomId, u32)>,
     /// By a hash of tenant and user.
     by_user: BTreeSet<(u32, u32)>,
+    /// The mutes that have an end, by that time.
+    pub(crate) mutes: BTreeSet<(u64, u32)>,
     seed: u64,
 }
 
 impl Members {
     pub(crate) fn new(forest: &Forest, seed: u64) -> Self {
         let (limit, by_room, by_user) = (forest.slots(MemberRow::TABLE), BTreeSet::new(), BTreeSet::new());
-        Self { slots: Slots::new(limit), index: Index::new(limit), by_room, by_user, seed }
+        Self {
+            slots: Slots::new(limit),
+            index: Index::new(limit),
+            by_room,
+            by_user,
+            mutes: BTreeSet::new(),
+            seed,
+        }
     }
 
     pub(crate) fn len(&self) -> u32 {
@@ -97,6 +126,12 @@ impl Members {
         self.index.insert(self.hash(room, user), slot);
         self.by_room.insert((room, slot));
         self.by_user.insert((self.hash(tenant.0, user), slot));
+    }
+
+    /// Follows a change of a row's `muted_until`.
+    pub(crate) fn track_mute(&mut self, slot: u32, before: u64, until: u64) {
+        self.mutes.remove(&(before, slot));
+        self.mutes.extend((1..u64::MAX).contains(&until).then_some((until, slot)));
     }
 
     pub(crate) fn remove(&mut self, slot: u32, (tenant, room): (TenantId, RoomId), user: &str) {

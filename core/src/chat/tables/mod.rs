@@ -10,6 +10,7 @@
 mod annotations;
 mod counters;
 mod index;
+mod key_row;
 mod keys;
 mod members;
 mod presence;
@@ -25,8 +26,8 @@ use zerocopy::little_endian::U16;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 pub(super) use self::{
-    annotations::*, counters::*, index::*, keys::*, members::*, presence::*, quotas::*, retention::*,
-    revocations::*, rooms::*, sizes::*, threads::*,
+    annotations::*, counters::*, index::*, key_row::*, keys::*, members::*, presence::*, quotas::*,
+    retention::*, revocations::*, rooms::*, sizes::*, threads::*,
 };
 use crate::store::forest::Forest;
 use crate::store::pages::TableShape;

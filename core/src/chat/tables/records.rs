@@ -10,7 +10,7 @@ use super::room_of;
 use crate::shard::limits::Limits;
 use crate::store::forest::Forest;
 use crate::store::history::record::{RECORD_HEAD, Record, State};
-use crate::wire::chat::{CONTENT_TYPE_MAX, Key, MessageEvent, Thread, USER_NAME_MAX};
+use crate::wire::chat::{CONTENT_TYPE_MAX, KIND_MESSAGE, Key, MessageEvent, Thread, USER_NAME_MAX};
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::entry::Digest;
 
@@ -77,6 +77,10 @@ impl Scratch {
             content,
         }
     }
+}
+
+pub(crate) fn is_message(record: &Record<'_>) -> bool {
+    record.meta.get(8 + 4 + 16) == Some(&KIND_MESSAGE)
 }
 
 /// The number of entries up to this one that are not messages. Zero if the record is invalid.

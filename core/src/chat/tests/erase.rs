@@ -48,6 +48,12 @@ fn served(shard: &mut Harness) -> Vec<(u64, u8, Vec<u8>, bool)> {
     seen
 }
 
+/// The row of one of ann's keys in the room `r`.
+fn key_row(shard: &Harness, number: u8) -> tables::KeyRow {
+    let room = (tables::name_tag("r"), Some(shard.chat.key_scope(0)));
+    *shard.chat.dedup.find(room, TENANT, "ann", key(0, number)).unwrap().unwrap()
+}
+
 #[test]
 fn h48_erased_content_is_not_served_and_the_room_records_the_erasure() {
     let mut shard = three();
@@ -104,8 +110,8 @@ fn retrying_an_erased_publish_does_not_publish_it_again() {
     let rows = shard.encoded();
     let content = chain::salted(&[3; 16], SECRET);
     assert!(!contains(&rows, &content.0));
-    let used = shard.chat.dedup.find((0, 0), TENANT, "ann", key(0, 2)).expect("remembered");
-    assert_eq!((used.salt, used.content), ([0; 16], Digest::ZERO));
+    let used = key_row(&shard, 2);
+    assert_eq!((used.salt, used.content), ([0; 16], [0; _]));
     shard.restart();
     assert_eq!(shard.one(publish(message(key(0, 2), SECRET))).seq, 2);
 }
@@ -121,12 +127,12 @@ fn an_expired_message_can_be_erased() {
     }
     let unread = Erase { epoch: 0, ..erase(key(0, 50), 2) };
     assert_eq!(error(shard.one(Command::Erase(unread))), ErrorCode::PositionGone);
-    assert!(!shard.chat.dedup.find((0, 0), TENANT, "ann", key(0, 2)).expect("remembered").is_erased());
+    assert!(!key_row(&shard, 2).is_erased());
     let without_author = Erase { user: "operator", author: "", of: Key([0; 16]), ..erase(key(0, 51), 2) };
     let done = shard.one(Command::Erase(without_author));
     assert_eq!((done.error, done.seq), (None, 5));
-    assert!(shard.chat.dedup.find((0, 0), TENANT, "ann", key(0, 2)).expect("remembered").is_erased());
-    assert!(!shard.chat.dedup.find((0, 0), TENANT, "ann", key(0, 3)).expect("remembered").is_erased());
+    assert!(key_row(&shard, 2).is_erased());
+    assert!(!key_row(&shard, 3).is_erased());
     let entries =
         [(4, KIND_MESSAGE, b"four".to_vec(), false), (5, KIND_ERASURE, br#"{"erased":"2"}"#.to_vec(), false)];
     assert_eq!(shard.chat.room(TENANT, "r").unwrap().head, 5);

@@ -30,6 +30,10 @@ pub(crate) trait Arguments<'a> {
     /// What `read` makes of a position's members.
     fn position(&self, member: &'static str, read: ReadPosition) -> Given<Result<Since, Refusal>>;
     fn floors(&self) -> Result<Floors, Refusal>;
+    /// Whether a member was given that the method does not have.
+    fn has_unknown(&self) -> bool {
+        false
+    }
 }
 
 impl<'a> dyn Arguments<'a> + '_ {

@@ -10,6 +10,7 @@ use alloc::collections::BTreeSet;
 
 use serde::Deserialize;
 
+use super::refusal::Refusal;
 use crate::errors::ErrorCode;
 
 /// Maximum nesting of objects and arrays. The strictest common default is 64, and the frame adds its own
@@ -44,19 +45,22 @@ impl<'a> Names<'a> {
     }
 }
 
-pub(crate) fn check_portable(json: &str) -> Result<(), ErrorCode> {
-    if is_portable(json) { Ok(()) } else { Err(ErrorCode::BodyUnfit) }
+/// Checks that common parsers accept `json`, which must already be valid, and agree on its value.
+pub(crate) fn check_portable(json: &str) -> Result<(), Refusal> {
+    let Some((at, cause)) = first_flaw(json) else { return Ok(()) };
+    let offset = u32::try_from(at).ok();
+    Err(Refusal { member: Some("body"), offset, ..Refusal::because(ErrorCode::BodyUnfit, cause) })
 }
 
-/// Whether common parsers accept `text`, which must already be valid JSON, and agree on its value.
-fn is_portable(text: &str) -> bool {
+/// The offset of the first value that is not portable, and what is wrong with it.
+fn first_flaw(text: &str) -> Option<(usize, &'static str)> {
     let (json, mut at, mut depth) = (text.as_bytes(), 0, 0);
     let (mut starts, mut names) = ([0; DEPTH_MAX + 1], Names::default());
     // Without escapes a string ends at its next quote, which is found a word at a time.
     let has_escapes = json.contains(&b'\\');
     while let Some(byte) = json.get(at) {
         match byte {
-            b'{' | b'[' if depth == DEPTH_MAX => return false,
+            b'{' | b'[' if depth == DEPTH_MAX => return Some((at, "is nested deeper than 32 levels")),
             b'{' | b'[' => {
                 depth += 1;
                 starts[depth] = at;
@@ -68,12 +72,12 @@ fn is_portable(text: &str) -> bool {
                 } else {
                     text[at + 1..].find('"').map(|end| end + 1)
                 };
-                let Some(len) = len else { return false };
+                let Some(len) = len else { return Some((at, "has a string with an unpaired surrogate")) };
                 let is_name = json[at + len + 1..].trim_ascii_start().starts_with(b":");
                 if is_name
                     && !unquote(&text[at..=at + len]).is_some_and(|name| names.insert(starts[depth], name))
                 {
-                    return false;
+                    return Some((at, "has a duplicate member name"));
                 }
                 at += len;
             }
@@ -81,7 +85,7 @@ fn is_portable(text: &str) -> bool {
                 let is_part = |byte: &&u8| matches!(byte, b'-' | b'+' | b'.' | b'e' | b'E' | b'0'..=b'9');
                 let len = json[at..].iter().take_while(is_part).count();
                 if !is_finite(&json[at..at + len]) {
-                    return false;
+                    return Some((at, "has a number beyond the range of a double (1.8e308)"));
                 }
                 at += len - 1;
             }
@@ -89,7 +93,7 @@ fn is_portable(text: &str) -> bool {
         }
         at += 1;
     }
-    true
+    None
 }
 
 /// The length of a string, including its closing quote. `None` if a `\u` escape is an unpaired surrogate.
@@ -165,7 +169,7 @@ mod tests {
             r#"{"brackets":"[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[["}"#,
             &nested(32),
         ] {
-            assert!(is_portable(json), "{json}");
+            assert_eq!(first_flaw(json), None, "{json}");
             assert!(serde_json::from_str::<serde_json::Value>(json).is_ok(), "{json}");
         }
     }
@@ -188,7 +192,15 @@ mod tests {
             "1e99999999999999999999",
             &long,
         ] {
-            assert!(!is_portable(json), "{json}");
+            assert!(first_flaw(json).is_some(), "{json}");
         }
+    }
+
+    #[test]
+    fn a_refusal_names_the_one_cause_and_its_position() {
+        assert_eq!(first_flaw(r#"{"a":1,"a":2}"#), Some((7, "has a duplicate member name")));
+        assert_eq!(first_flaw(r#"[1,"\ud800"]"#), Some((3, "has a string with an unpaired surrogate")));
+        assert_eq!(first_flaw(&nested(33)), Some((32, "is nested deeper than 32 levels")));
+        assert_eq!(first_flaw("[0,1e999]"), Some((3, "has a number beyond the range of a double (1.8e308)")));
     }
 }

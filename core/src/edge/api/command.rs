@@ -25,12 +25,20 @@ pub(crate) struct Command<'a> {
     pub(crate) acting: Option<Cow<'a, str>>,
     /// Empty unless the method applies to a room.
     pub(crate) room: Cow<'a, str>,
+    pub(crate) conditions: Conditions,
     pub(crate) request: Request<'a>,
+}
+
+/// What a room must be like for a command. The head of a publish is part of its message.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Conditions {
+    pub(crate) epoch: Option<u64>,
+    pub(crate) head: Option<u64>,
 }
 
 impl<'a> Command<'a> {
     pub(crate) fn new(method: Method, room: &'a str, request: Request<'a>) -> Self {
-        Self { method, acting: None, room: room.into(), request }
+        Self { method, acting: None, room: room.into(), conditions: Conditions::default(), request }
     }
 
     pub(crate) fn ping() -> Self {
@@ -47,6 +55,13 @@ impl<'a> Command<'a> {
         let row = method.row();
         let room = if row.scope == Scope::Room { members.required_text("room")? } else { "".into() };
         let request = (row.validate)(members)?;
+        let mut conditions = Conditions::default();
+        if row.takes_epoch {
+            conditions.epoch = members.number("epoch")?;
+            if method != Method::Publish && row.members.contains(&"expect_seq") {
+                conditions.head = members.number("expect_seq")?;
+            }
+        }
         if id == 0 && method != Method::Ping {
             return Err(Refusal::bad_id());
         }
@@ -58,7 +73,7 @@ impl<'a> Command<'a> {
             }
             (acting, _) => acting,
         };
-        Ok(Self { method, acting, room, request })
+        Ok(Self { method, acting, room, conditions, request })
     }
 }
 
@@ -70,7 +85,7 @@ pub(crate) enum Request<'a> {
     Ping,
     Whoami,
     Status,
-    Revoke { user: Option<Cow<'a, str>> },
+    Revoke { user: Option<Cow<'a, str>>, key: Option<Key> },
     Subscribe { since: Since, thread: u64, wants_counts: bool },
     Unsubscribe,
     Signal { body: &'a str },
@@ -83,8 +98,8 @@ pub(crate) enum Request<'a> {
     React(Reaction, Option<Key>),
     RoomOpen,
     RoomCreate(Box<NewRoom<'a>>, Option<Key>),
-    RoomUpdate(NewSettings<'a>, Option<Key>),
-    RoomDelete,
+    RoomUpdate { settings: NewSettings<'a>, kind: Option<RoomKind>, key: Option<Key> },
+    RoomDelete(Option<Key>),
     RoomInfo(Consistency),
     DirectOpen { users: Vec<Cow<'a, str>> },
     Member(MemberChange<'a>, Option<Key>),
@@ -162,6 +177,7 @@ pub(crate) struct Reaction {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MemberChange<'a> {
     pub(crate) user: Cow<'a, str>,
+    /// Without it and without a mute, the user is only added.
     pub(crate) role: Option<Role>,
     pub(crate) mute_s: Option<u32>,
 }

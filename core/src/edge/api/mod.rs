@@ -14,13 +14,13 @@ mod validate;
 pub(crate) use self::arguments::{Arguments, Given, ListedMember, NOT_A_CHAIN, ReadPosition};
 pub(crate) use self::body::{Text, check_portable, unquote};
 pub(crate) use self::command::{
-    Command, Consistency, HistoryRange, InboxRange, Login, MemberChange, NamePage, NewMessage, NewRoom,
-    NewSettings, PAGE_MAX, Reaction, Request, Since,
+    Command, Conditions, Consistency, HistoryRange, InboxRange, Login, MemberChange, NamePage, NewMessage,
+    NewRoom, NewSettings, PAGE_MAX, Reaction, Request, Since,
 };
 pub(crate) use self::floors::Floors;
 pub(crate) use self::output::{
-    Forks, HistoryPage, InboxPage, InboxRoom, Notice, Output, Push, Receipt, Replacement, Reply, ReplyTo,
-    SessionInfo, ShardOp,
+    FEATURES, Forks, HistoryPage, InboxPage, InboxRoom, Notice, Output, Push, Receipt, Replacement, Reply,
+    ReplyTo, SessionInfo, ShardOp,
 };
 pub(crate) use self::refusal::{Refusal, Served};
 pub(crate) use self::table::{Access, Method, Right, Scope};

@@ -13,6 +13,9 @@ use crate::wire::chat::{AnswerHead, MessageEvent, Outcome};
 use crate::wire::receipt::Attestation;
 use crate::wire::rooms::{Annotation, InboxItem, MemberItem, Membership, RoomInfo};
 
+/// What `connect` announces unless a shard of the tenant is known to run an earlier release.
+pub(crate) const FEATURES: &[&str] = &["conditions", "erase_entries", "direct_users"];
+
 #[derive(Clone, Copy)]
 pub(crate) enum Output<'a> {
     /// The result of the command with this id.
@@ -41,20 +44,71 @@ pub(crate) struct ShardOp(pub(crate) ShardId, pub(crate) u64);
 pub(crate) enum Reply<'a> {
     Empty,
     Session(SessionInfo<'a>),
-    Identity { user: &'a str, expires: Option<u64> },
-    Status { view: u64, primary: ReplicaId, replicas: u64, commit: u64, cluster: ClusterId },
-    Subscribed { room: &'a str, head: &'a AnswerHead, next: u64, at: ShardOp },
-    Unsubscribed { room: &'a str },
+    Identity {
+        user: &'a str,
+        expires: Option<u64>,
+    },
+    Status {
+        view: u64,
+        primary: ReplicaId,
+        replicas: u64,
+        commit: u64,
+        cluster: ClusterId,
+        features: &'static [&'static str],
+    },
+    Subscribed {
+        room: &'a str,
+        head: &'a AnswerHead,
+        next: u64,
+        at: ShardOp,
+    },
+    Unsubscribed {
+        room: &'a str,
+    },
     Commit(ShardId, &'a Outcome),
     RoomHead(ShardId, &'a Outcome),
-    Created { room: &'a str, epoch: u64, head: u64, at: ShardOp },
-    Deleted { room: &'a str, epoch: u64, at: ShardOp },
-    Marker { room: &'a str, seq: u64, unread: u64, at: ShardOp },
-    Revoked { before_ms: u64, at: ShardOp },
+    Created {
+        room: &'a str,
+        epoch: u64,
+        head: u64,
+        at: ShardOp,
+    },
+    Deleted {
+        room: &'a str,
+        epoch: u64,
+        at: ShardOp,
+        duplicate: bool,
+    },
+    Marker {
+        room: &'a str,
+        seq: u64,
+        unread: u64,
+        at: ShardOp,
+    },
+    Revoked {
+        before_ms: u64,
+        at: ShardOp,
+        duplicate: bool,
+    },
     History(HistoryPage<'a>),
-    Presence { users: &'a [&'a str], more: bool, count: Option<u64> },
-    Members { members: &'a [MemberItem<'a>], more: bool, count: u64, now: u64, at: ShardOp },
-    RoomInfo { info: RoomInfo<'a>, head: &'a AnswerHead, now: u64, at: ShardOp },
+    Presence {
+        users: &'a [&'a str],
+        more: bool,
+        count: Option<u64>,
+    },
+    Members {
+        members: &'a [MemberItem<'a>],
+        more: bool,
+        count: u64,
+        now: u64,
+        at: ShardOp,
+    },
+    RoomInfo {
+        info: RoomInfo<'a>,
+        head: &'a AnswerHead,
+        now: u64,
+        at: ShardOp,
+    },
     Inbox(&'a InboxPage<'a>, ShardOp),
     Receipt(Receipt<'a>),
 }
@@ -99,6 +153,7 @@ pub(crate) struct SessionInfo<'a> {
     pub(crate) recoveries: u64,
     pub(crate) time_ms: u64,
     pub(crate) limits: EdgeLimits,
+    pub(crate) features: &'static [&'static str],
 }
 
 pub(crate) struct HistoryPage<'a> {
@@ -136,6 +191,8 @@ pub(crate) struct InboxRoom<'a> {
     pub(crate) shard: ShardId,
     pub(crate) item: InboxItem<'a>,
     pub(crate) last: Option<(MessageEvent<'a>, Annotation<'a>)>,
+    /// Those of a direct room, if the shard has named them.
+    pub(crate) users: Vec<&'a str>,
 }
 
 pub(crate) struct Receipt<'a> {

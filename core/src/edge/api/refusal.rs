@@ -18,13 +18,23 @@ pub(crate) struct Refusal {
     pub(crate) member: Option<&'static str>,
     /// Replaces the registry's message.
     pub(crate) cause: Option<&'static str>,
+    /// The offset in the member's JSON at which the cause lies.
+    pub(crate) offset: Option<u32>,
     /// The key was never committed, and never will be.
     pub(crate) is_not_committed: bool,
 }
 
 impl From<ErrorCode> for Refusal {
     fn from(error: ErrorCode) -> Self {
-        Self { error, seq: 0, retry_after: None, member: None, cause: None, is_not_committed: false }
+        Self {
+            error,
+            seq: 0,
+            retry_after: None,
+            member: None,
+            cause: None,
+            offset: None,
+            is_not_committed: false,
+        }
     }
 }
 
@@ -43,6 +53,10 @@ impl Refusal {
 
     pub(crate) fn of_member(member: &'static str, cause: &'static str) -> Self {
         Self { member: Some(member), ..Self::malformed(cause) }
+    }
+
+    pub(crate) fn kind_is_fixed() -> Self {
+        Self::of_member("kind", "is not the room's, and cannot be changed")
     }
 
     pub(crate) fn not_committed() -> Self {

@@ -46,6 +46,7 @@ pub(crate) struct Row {
     pub(crate) access: Access,
     /// A method that takes an idempotency key has `key` and `idempotency_key`.
     pub(crate) members: &'static [&'static str],
+    pub(super) takes_epoch: bool,
     pub(super) validate: for<'a> fn(&dyn Arguments<'a>) -> Result<Request<'a>, Refusal>,
 }
 
@@ -61,6 +62,7 @@ macro_rules! methods {
             scope: Scope::$scope,
             access: Access::$access,
             members: &[$(stringify!($member)),*],
+            takes_epoch: false $(|| matches!(stringify!($member).as_bytes(), b"epoch"))*,
             validate: validate::$name,
         })),*];
     };
@@ -68,41 +70,74 @@ macro_rules! methods {
 
 methods! {
     // method    name          scope      access        members
-    Publish      publish       Room       Write         [room key body parent expect_seq idempotency_key]
+    Publish      publish       Room       Write         [room key body parent expect_seq epoch idempotency_key]
     Connect      connect       Connection Any           [token floor floors cluster]
     Refresh      refresh       Connection Any           [token]
     Ping         ping          Connection Any           []
     Whoami       whoami        Connection Any           []
     Status       status        Tenant     Any           []
-    Revoke       revoke        Tenant     Server        [user all]
+    Revoke       revoke        Tenant     Server        [user all key idempotency_key]
     Subscribe    subscribe     Room       Read          [room since last presence thread]
     Unsubscribe  unsubscribe   Room       Any           [room]
     Signal       signal        Room       Write         [room body]
     Presence     presence      Room       Read          [room floor floors consistency after limit]
     History      history       Room       Read          [room thread from before around since_time until_time
-                                                         limit current floor floors consistency]
+                                                         limit current floor floors consistency epoch]
     Receipt      receipt       Room       Read          [room seq floor floors consistency]
-    Edit         edit          Room       Write         [room key idempotency_key seq body]
-    Erase        erase         Room       Write         [room key idempotency_key seq]
-    React        react         Room       Write         [room key idempotency_key seq emoji remove]
+    Edit         edit          Room       Write         [room key idempotency_key seq body epoch expect_seq]
+    Erase        erase         Room       Write         [room key idempotency_key seq epoch expect_seq]
+    React        react         Room       Write         [room key idempotency_key seq emoji remove epoch expect_seq]
     RoomOpen     room_open     Room       WriteOrManage [room]
     RoomCreate   room_create   Room       Manage        [room key idempotency_key kind members title meta
                                                          slow_mode retain_bytes retain_until_read immutable]
     RoomUpdate   room_update   Room       Manage        [room key idempotency_key title meta slow_mode
-                                                         retain_bytes retain_until_read immutable]
-    RoomDelete   room_delete   Room       Manage        [room]
+                                                         retain_bytes retain_until_read immutable kind epoch expect_seq]
+    RoomDelete   room_delete   Room       Manage        [room key idempotency_key epoch expect_seq]
     RoomInfo     room_info     Room       Read          [room floor floors consistency]
     DirectOpen   direct_open   Direct     Write         [users]
-    MemberSet    member_set    Room       ManageOthers  [room key idempotency_key user role muted]
-    MemberRemove member_remove Room       ManageOthers  [room key idempotency_key user]
+    MemberSet    member_set    Room       ManageOthers  [room key idempotency_key user role muted epoch expect_seq]
+    MemberRemove member_remove Room       ManageOthers  [room key idempotency_key user epoch expect_seq]
     Members      members       Room       Read          [room after limit floor floors consistency]
     Rooms        rooms         Tenant     Any           [before limit floor floors consistency]
-    Read         read          Room       Read          [room seq]
+    Read         read          Room       Read          [room seq epoch]
 }
 
 impl Method {
     pub(crate) fn named(name: &str) -> Option<Self> {
         TABLE.iter().find(|(_, row)| row.name == name).map(|(method, _)| *method)
+    }
+
+    /// The members of other methods that are refused, because ignoring them would do something else than was asked.
+    pub(crate) fn foreign_members(self) -> &'static [&'static str] {
+        const OF_NEW_ROOM: &[&str] = &[
+            "users",
+            "kind",
+            "members",
+            "title",
+            "meta",
+            "slow_mode",
+            "retain_bytes",
+            "retain_until_read",
+            "immutable",
+            "epoch",
+            "expect_seq",
+        ];
+        match self {
+            Self::RoomOpen => OF_NEW_ROOM,
+            Self::DirectOpen => &OF_NEW_ROOM[2..],
+            Self::RoomCreate => &["users"],
+            Self::RoomUpdate | Self::MemberSet => &["members", "users"],
+            Self::RoomDelete => &["seq", "user"],
+            Self::Publish => &["thread"],
+            Self::Revoke => &["room"],
+            Self::Subscribe => &["epoch", "seq", "from", "before", "around", "since_time", "until_time"],
+            Self::History => &["since", "last", "after", "parent"],
+            _ => &[],
+        }
+    }
+
+    pub(crate) fn rows() -> impl Iterator<Item = &'static Row> {
+        TABLE.iter().map(|(_, row)| row)
     }
 
     pub(crate) fn row(self) -> &'static Row {

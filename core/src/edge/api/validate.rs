@@ -12,7 +12,7 @@ use super::command::{
     Origin, PAGE_MAX, Reaction, Request, Since,
 };
 use super::refusal::Refusal;
-use crate::chat::{check_new_user_name, is_user_name};
+use crate::chat::{check_new_user_name, explain_user_name, is_user_name};
 use crate::errors::ErrorCode;
 use crate::types::ClusterId;
 use crate::wire::chat::{JSON, Key, USER_NAME_MAX};
@@ -53,11 +53,12 @@ pub(super) fn status<'a>(_: &dyn Arguments<'a>) -> Valid<'a> {
 }
 
 pub(super) fn revoke<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
-    match (members.text("user")?, members.flag("all")?) {
-        (Some(user), None | Some(false)) => Ok(Request::Revoke { user: Some(known_user(user)?) }),
-        (None, Some(true)) => Ok(Request::Revoke { user: None }),
-        _ => Err(Refusal::malformed("give either `user`, or `all` as true for the whole tenant")),
-    }
+    let user = match (members.text("user")?, members.flag("all")?) {
+        (Some(user), None | Some(false)) => Some(known_user(user)?),
+        (None, Some(true)) => None,
+        _ => return Err(Refusal::malformed("give either `user`, or `all` as true for the whole tenant")),
+    };
+    Ok(Request::Revoke { user, key: key(members)? })
 }
 
 pub(super) fn subscribe<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
@@ -196,7 +197,10 @@ pub(super) fn room_update<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     if settings == NewSettings::default() {
         return Err(Refusal::malformed("give a setting to change"));
     }
-    Ok(Request::RoomUpdate(settings, key(members)?))
+    let kinds = [RoomKind::Open, RoomKind::Private, RoomKind::Direct];
+    let named = |name: Cow<'_, str>| kinds.into_iter().find(|kind| kind.name() == name);
+    let kind = members.text("kind")?.map(|name| named(name).ok_or(Refusal::kind_is_fixed())).transpose()?;
+    Ok(Request::RoomUpdate { settings, kind, key: key(members)? })
 }
 
 fn settings<'a>(members: &dyn Arguments<'a>, is_new: bool) -> Result<NewSettings<'a>, Refusal> {
@@ -204,9 +208,11 @@ fn settings<'a>(members: &dyn Arguments<'a>, is_new: bool) -> Result<NewSettings
     if title.as_ref().is_some_and(|title| title.len() > TITLE_MAX) {
         return Err(Refusal::of_member("title", "must be at most 256 bytes of UTF-8"));
     }
-    if meta.is_some_and(|meta| meta.len() > META_MAX || check_portable(meta).is_err()) {
-        return Err(Refusal::of_member("meta", "must be at most 1,024 bytes of portable JSON"));
+    if meta.is_some_and(|meta| meta.len() > META_MAX) {
+        return Err(Refusal::of_member("meta", "must be at most 1,024 bytes of JSON"));
     }
+    let of_meta = |unfit| Refusal { error: ErrorCode::Malformed, member: Some("meta"), ..unfit };
+    meta.map_or(Ok(()), check_portable).map_err(of_meta)?;
     let is_immutable = members.flag("immutable")?;
     if is_immutable == Some(false) && !is_new {
         return Err(Refusal::of_member("immutable", "cannot be turned off"));
@@ -222,8 +228,8 @@ fn settings<'a>(members: &dyn Arguments<'a>, is_new: bool) -> Result<NewSettings
     Ok(NewSettings { title, others })
 }
 
-pub(super) fn room_delete<'a>(_: &dyn Arguments<'a>) -> Valid<'a> {
-    Ok(Request::RoomDelete)
+pub(super) fn room_delete<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
+    Ok(Request::RoomDelete(key(members)?))
 }
 
 pub(super) fn room_info<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
@@ -248,7 +254,11 @@ pub(super) fn member_set<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
         Ok(Some(is_muted)) => Some(if is_muted { u32::MAX } else { 0 }),
         _ => members.count("muted", u32::MAX).map_err(|_| wrong)?,
     };
-    let role = role.or(mute_s.is_none().then_some(Role::Member));
+    if role.is_none() && mute_s.is_none() && members.has_unknown() {
+        let cause =
+            "is missing, and the setting that was given instead is unknown; a ban is the role `banned`";
+        return Err(Refusal::of_member("role", cause));
+    }
     Ok(Request::Member(MemberChange { user, role, mute_s }, key(members)?))
 }
 
@@ -273,13 +283,13 @@ pub(super) fn read<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     Ok(Request::Read { seq: members.number("seq")? })
 }
 
-fn body<'a>(members: &dyn Arguments<'a>) -> Result<&'a str, ErrorCode> {
+fn body<'a>(members: &dyn Arguments<'a>) -> Result<&'a str, Refusal> {
     let body = members.json("body").ok_or(ErrorCode::BodyMissing)?;
     check_portable(body).map(|()| body)
 }
 
 pub(crate) fn message_seq(seq: u64) -> Result<u64, Refusal> {
-    if seq == 0 { Err(Refusal::malformed("the first message has seq 1")) } else { Ok(seq) }
+    if seq == 0 { Err(Refusal::of_member("seq", "must be at least 1")) } else { Ok(seq) }
 }
 
 fn page_start(after: Option<Cow<'_, str>>) -> Result<Cow<'_, str>, Refusal> {
@@ -289,7 +299,8 @@ fn page_start(after: Option<Cow<'_, str>>) -> Result<Cow<'_, str>, Refusal> {
 
 /// A name that may predate the rule for new ones.
 fn known_user(user: Cow<'_, str>) -> Result<Cow<'_, str>, Refusal> {
-    if is_user_name(&user) { Ok(user) } else { Err(ErrorCode::UserNameInvalid.into()) }
+    let invalid = |user| Refusal::because(ErrorCode::UserNameInvalid, explain_user_name(user));
+    if is_user_name(&user) { Ok(user) } else { Err(invalid(&user)) }
 }
 
 fn role(member: &'static str, name: &str) -> Result<Role, Refusal> {

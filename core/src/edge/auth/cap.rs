@@ -6,7 +6,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::fmt;
 
-use crate::chat::is_room_name;
+use crate::chat::{is_room_name, matches_pattern};
 use crate::edge::api::Right;
 
 /// Maximum number of patterns in one `cap`.
@@ -73,9 +73,11 @@ impl Cap {
     }
 
     pub(super) fn allows(&self, room: &str, right: Right) -> bool {
-        let matches =
-            |pattern: &str| pattern.strip_suffix('*').map_or(pattern == room, |stem| room.starts_with(stem));
-        self.0.iter().any(|(pattern, bits)| bits & right as u8 != 0 && matches(pattern))
+        self.patterns(right).any(|pattern| matches_pattern(pattern, room))
+    }
+
+    pub(super) fn patterns(&self, right: Right) -> impl Iterator<Item = &str> {
+        self.0.iter().filter(move |(_, bits)| bits & right as u8 != 0).map(|(pattern, _)| &**pattern)
     }
 }
 

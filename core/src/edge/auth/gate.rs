@@ -2,6 +2,7 @@
 //!
 //! Invariant: every command that needs a user passes it, on every transport, before it has any effect.
 
+use super::Auth;
 use super::user::User;
 use crate::chat::direct_room_id;
 use crate::edge::api::{Access, Command, Refusal, Request, Right};
@@ -9,8 +10,11 @@ use crate::errors::ErrorCode;
 use crate::wire::rooms::Role;
 
 /// Returns the user that a command runs as. For a direct room, it also sets the command's `room`.
-pub(crate) fn authorize(user: User, command: &mut Command<'_>) -> Result<User, Refusal> {
+pub(crate) fn authorize(auth: &Auth, user: User, command: &mut Command<'_>) -> Result<User, Refusal> {
     let user = user.acting_as(command.acting.as_deref())?;
+    if auth.restricts_immutable && !user.is_admin && makes_immutable(&command.request) {
+        return forbid("only a server token that acts as itself may make a room immutable");
+    }
     if let Request::DirectOpen { users } = &command.request {
         command.room = direct_room_id(&user.together_with(users)).into();
     }
@@ -31,9 +35,19 @@ pub(crate) fn authorize(user: User, command: &mut Command<'_>) -> Result<User, R
     }
 }
 
-fn joins_or_leaves(sender: &User, request: &Request<'_>) -> bool {
+fn makes_immutable(request: &Request<'_>) -> bool {
+    match request {
+        Request::RoomCreate(room, _) => room.settings.get().is_immutable,
+        Request::RoomUpdate { settings, .. } => settings.get().is_immutable,
+        _ => false,
+    }
+}
+
+pub(crate) fn joins_or_leaves(sender: &User, request: &Request<'_>) -> bool {
     let Request::Member(it, _) = request else { return false };
-    *it.user == *sender.name && it.mute_s.is_none() && matches!(it.role, Some(Role::None | Role::Member))
+    *it.user == *sender.name
+        && it.mute_s.is_none()
+        && matches!(it.role, None | Some(Role::None | Role::Member))
 }
 
 fn require_server(user: User) -> Result<User, Refusal> {

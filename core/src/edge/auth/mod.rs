@@ -36,6 +36,7 @@ pub(crate) struct Auth {
     index: HashTable<usize>,
     verifier: Option<Arc<dyn TokenVerifier>>,
     revocations: Revocations,
+    restricts_immutable: bool,
 }
 
 impl Auth {
@@ -50,6 +51,10 @@ impl Auth {
 
     pub(crate) fn set_verifier(&mut self, verifier: Option<Arc<dyn TokenVerifier>>) {
         self.verifier = verifier;
+    }
+
+    pub(crate) fn restrict_immutable(&mut self, is_on: bool) {
+        self.restricts_immutable = is_on;
     }
 
     /// Voids the signed tokens of a user, or of a whole tenant, that were issued before a time in Unix milliseconds.

@@ -76,6 +76,17 @@ impl User {
         cap.is_none_or(|cap| cap.allows(room, right))
     }
 
+    /// The patterns of the rooms that the token may read, separated by spaces.
+    pub(crate) fn readable_patterns(&self) -> Cow<'static, str> {
+        let cap = self.grant.as_ref().and_then(|grant| grant.cap.as_ref());
+        cap.map_or("*".into(), |cap| cap.patterns(Right::Read).collect::<Vec<_>>().join(" ").into())
+    }
+
+    /// The key of the bucket for the user's joins and leaves in a room.
+    pub(crate) fn bucket_in(&self, room: &str) -> u64 {
+        self.bucket ^ bucket(self.tenant, room).rotate_left(1)
+    }
+
     /// Whether the token has a right in every room, which a command for the whole tenant needs.
     pub(super) fn may_everywhere(&self, right: Right) -> bool {
         // Only the pattern `*` matches the empty name.

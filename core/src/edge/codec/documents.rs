@@ -8,24 +8,40 @@ use super::{fields, json};
 use crate::edge::api::{InboxPage, InboxRoom};
 use crate::types::ShardId;
 use crate::wire::chat::MessageEvent;
-use crate::wire::rooms::Change;
+use crate::wire::rooms::{Change, MemberList, Role, RoomKind, Settings};
+
+/// The body of a room's first entry, in `most` bytes if that is possible. It then lists only the first members.
+fn creation_body(kind: RoomKind, settings: &Settings<'_>, members: MemberList<'_>, most: usize) -> Vec<u8> {
+    let all = members.iter().count();
+    let listing = |count: usize| {
+        document(|out| {
+            out.text("kind", kind.name());
+            let Ok(()) = fields::settings(out, settings);
+            out.object("members", |out| {
+                members.iter().take(count).for_each(|(user, role)| json::entry(out, user, role.name()));
+            });
+            if count < all {
+                out.number("members_omitted", (all - count) as u64);
+            }
+        })
+    };
+    let counts = core::iter::successors(Some(all), |count| count.checked_sub(1 + count / 8));
+    counts.map(listing).find(|body| body.len() <= most).unwrap_or_else(|| listing(0))
+}
 
 /// The body of a change's entry. It depends only on the request, so a retry has the same content. An edit has the
 /// client's own.
-pub(crate) fn change_body(change: &Change<'_>) -> Vec<u8> {
+pub(crate) fn change_body(change: &Change<'_>, most: usize) -> Vec<u8> {
+    if let Change::Create { kind, settings, members } = *change {
+        return creation_body(kind, &settings, members, most);
+    }
     document(|out| match *change {
-        Change::Create { kind, settings, members } => {
-            out.text("kind", kind.name());
-            let Ok(()) = fields::settings(out, &settings);
-            out.object("members", |out| {
-                members.iter().for_each(|(user, role)| json::entry(out, user, role.name()));
-            });
-        }
         Change::Update(settings) => {
             let Ok(()) = fields::settings(out, &settings);
         }
         Change::Member { user, role, mute_s } => {
             out.text("user", user);
+            let role = role.or(mute_s.is_none().then_some(Role::Member));
             role.into_iter().for_each(|role| out.text("role", role.name()));
             match mute_s {
                 Some(seconds @ (0 | u32::MAX)) => out.flag("muted", seconds > 0),
@@ -39,7 +55,7 @@ pub(crate) fn change_body(change: &Change<'_>) -> Vec<u8> {
                 out.flag("remove", true);
             }
         }
-        Change::Edit { .. } => {}
+        Change::Create { .. } | Change::Edit { .. } => {}
     })
 }
 

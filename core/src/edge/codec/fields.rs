@@ -103,7 +103,11 @@ fn error<F: Fields + ?Sized>(out: &mut F, refusal: &Refusal, replacement: Option
         out.big("seq", refusal.seq);
     }
     let message = refusal.cause.unwrap_or(entry.message);
-    out.text("message", refusal.member.map(|it| format!("`{it}` {message}")).as_deref().unwrap_or(message));
+    let of_member = refusal.member.map(|member| match refusal.offset {
+        Some(offset) => format!("`{member}` {message}, at its byte {offset}"),
+        None => format!("`{member}` {message}"),
+    });
+    out.text("message", of_member.as_deref().unwrap_or(message));
     out.text("action", refusal.action(entry.action));
     if refusal.is_not_committed {
         out.flag("committed", false);
@@ -159,12 +163,13 @@ fn reply<F: Fields + ?Sized>(out: &mut F, reply: &Reply<'_>) -> Written<F> {
             out.text("user", user);
             expires.into_iter().for_each(|time| out.big("expires_at", time));
         }
-        Reply::Status { view, primary, replicas, commit, cluster } => {
+        Reply::Status { view, primary, replicas, commit, cluster, features } => {
             out.big("view", view);
             out.number("primary", primary.0.into());
             out.number("replicas", replicas);
             out.big("commit", commit);
             out.id("cluster", &cluster.0.to_be_bytes());
+            texts(out, "features", features);
         }
         Reply::Subscribed { head, next, at, .. } => {
             out.big("epoch", head.epoch);
@@ -174,22 +179,18 @@ fn reply<F: Fields + ?Sized>(out: &mut F, reply: &Reply<'_>) -> Written<F> {
             out.big("next", next);
         }
         Reply::Commit(shard, outcome) => commit(out, shard, outcome),
-        Reply::RoomHead(shard, outcome) => {
-            out.big("epoch", outcome.epoch);
-            op(out, ShardOp(shard, outcome.op));
-            out.big("head", outcome.seq);
-            out.bytes("chain", &outcome.chain.0);
-        }
+        Reply::RoomHead(shard, outcome) => room_head(out, shard, outcome),
         Reply::Created { room, epoch, head, at } => {
             out.text("room", room);
             out.big("epoch", epoch);
             out.big("head", head);
             op(out, at);
         }
-        Reply::Deleted { room, epoch, at } => {
+        Reply::Deleted { room, epoch, at, duplicate } => {
             out.text("room", room);
             out.big("epoch", epoch);
             op(out, at);
+            out.flag("duplicate", duplicate);
         }
         Reply::Marker { room, seq, unread, at } => {
             out.text("room", room);
@@ -197,9 +198,10 @@ fn reply<F: Fields + ?Sized>(out: &mut F, reply: &Reply<'_>) -> Written<F> {
             out.number("unread", unread);
             op(out, at);
         }
-        Reply::Revoked { before_ms, at } => {
+        Reply::Revoked { before_ms, at, duplicate } => {
             out.big("before", before_ms);
             op(out, at);
+            out.flag("duplicate", duplicate);
         }
         Reply::History(ref page) => history(out, page)?,
         Reply::Presence { users, more, count } => {
@@ -225,6 +227,13 @@ fn op<F: Fields + ?Sized>(out: &mut F, ShardOp(shard, op): ShardOp) {
     out.number("shard", shard.0.into());
 }
 
+/// A list of strings, unless it is empty.
+fn texts<F: Fields + ?Sized>(out: &mut F, name: &str, items: &[&str]) {
+    if !items.is_empty() {
+        out.list(name, |out| items.iter().for_each(|item| out.text(ITEM, item)));
+    }
+}
+
 fn session<F: Fields + ?Sized>(out: &mut F, info: &SessionInfo<'_>) {
     out.big("session", info.connection.0);
     out.text("user", info.user);
@@ -242,6 +251,14 @@ fn session<F: Fields + ?Sized>(out: &mut F, info: &SessionInfo<'_>) {
         out.number("questions", info.limits.questions.into());
         out.number("rooms", info.limits.subscriptions.into());
     });
+    texts(out, "features", info.features);
+}
+
+fn room_head<F: Fields + ?Sized>(out: &mut F, shard: ShardId, outcome: &Outcome) {
+    out.big("epoch", outcome.epoch);
+    op(out, ShardOp(shard, outcome.op));
+    out.big("head", outcome.seq);
+    out.bytes("chain", &outcome.chain.0);
 }
 
 fn commit<F: Fields + ?Sized>(out: &mut F, shard: ShardId, outcome: &Outcome) {
@@ -347,6 +364,7 @@ fn history<F: Fields + ?Sized>(out: &mut F, page: &HistoryPage<'_>) -> Written<F
     if let (Some(_), Some(first), Some(last)) = (annotations, messages.first(), messages.last()) {
         out.big("from", page.position(first));
         out.big("to", page.position(last));
+        out.big("to_time", last.time);
     }
     out.list("messages", |out| {
         let mut shown = messages.iter().filter(|it| annotations.is_none() || it.kind == KIND_MESSAGE);
@@ -441,6 +459,7 @@ pub(super) fn inbox_room<F: Fields + ?Sized>(out: &mut F, room: &InboxRoom<'_>, 
         Some((message, notes)) => out.object("last", |out| current(out, room.shard, message, Some(notes)))?,
         None => out.null("last"),
     }
+    texts(out, "users", &room.users);
     Ok(())
 }
 

@@ -127,7 +127,13 @@ impl Connections {
     }
 
     /// Ends a login, and answers it.
-    pub(crate) fn confirm_login(&mut self, env: &mut Env, to: ReplyTo, user: &User) {
+    pub(crate) fn confirm_login(
+        &mut self,
+        env: &mut Env,
+        to: ReplyTo,
+        user: &User,
+        features: &'static [&'static str],
+    ) {
         let Some(client) = self.map.get_mut(&to.connection) else { return };
         self.admission.release(client);
         client.is_guest = false;
@@ -139,6 +145,7 @@ impl Connections {
             recoveries: env.lineage().forks().len() as u64,
             time_ms: env.unix_ms(),
             limits: EdgeLimits { ping: client.ping, ..env.config.limits },
+            features,
         };
         self.reply(env, to, &Reply::Session(session));
     }

@@ -31,6 +31,12 @@ impl Rate {
         (per_second > 0)
             .then(|| Self { interval: Duration::from_nanos(nanos(per_second)), burst: burst.max(1) })
     }
+
+    /// A bucket that holds `count` tokens, and refills in a minute. Returns `None` if `count` is zero.
+    #[must_use]
+    pub fn per_minute(count: u32) -> Option<Self> {
+        (count > 0).then(|| Self { interval: Duration::from_secs(60) / count, burst: count })
+    }
 }
 
 /// An edge's rate limits. `None`, the default, means no limit.
@@ -42,6 +48,8 @@ impl Rate {
 pub struct RateLimits {
     /// Commands of one user, over all connections to this edge. Heartbeats and pings are free.
     pub user_commands: Option<Rate>,
+    /// One user's own joins and leaves in one room. They add entries, although they need only the right to read.
+    pub user_joins: Option<Rate>,
     /// Commands of all users of one tenant.
     pub tenant_commands: Option<Rate>,
     /// Commands from one address, including failed logins and malformed commands.
@@ -129,6 +137,7 @@ impl Buckets {
 pub(crate) struct RateLimiter {
     pub(super) limits: RateLimits,
     users: Buckets,
+    joins: Buckets,
     tenants: Buckets,
     sources: Buckets,
     connections: Buckets,
@@ -138,6 +147,7 @@ impl RateLimiter {
     pub(crate) fn configure(&mut self, limits: RateLimits, seed: u64) {
         self.limits = limits;
         self.users.configure(limits.user_commands, seed);
+        self.joins.configure(limits.user_joins, seed);
         self.tenants.configure(limits.tenant_commands, seed);
         self.sources.configure(limits.address_commands, seed);
         self.connections.configure(limits.address_connections, seed);
@@ -154,6 +164,16 @@ impl RateLimiter {
         self.users.take(payer.user, now);
         self.tenants.take(payer.tenant, now);
         self.sources.take(payer.source.map(|source| source.0), now);
+    }
+
+    /// Charges a join or a leave. The error is how long it must wait.
+    pub(crate) fn take_join(&mut self, bucket: u64, now: Instant) -> Result<(), Duration> {
+        let wait = self.joins.wait(Some(bucket), now);
+        if !wait.is_zero() {
+            return Err(wait);
+        }
+        self.joins.take(Some(bucket), now);
+        Ok(())
     }
 
     /// How long a new connection must wait, if it is over the limit.

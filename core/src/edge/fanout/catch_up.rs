@@ -70,9 +70,12 @@ impl Fanout<'_> {
         self.upstream.interest.floor(listed.map_or(0, |room| room.presence.floor()), key.into_iter())
     }
 
-    /// The epoch that a resuming subscriber has named, or zero. A replica that is behind may still have an earlier room
-    /// of the same name.
+    /// The epoch that a reader has named, or zero. A replica that is behind may still have an earlier room of the same
+    /// name.
     pub(crate) fn expected_epoch(&mut self, connection: Option<ConnectionId>, purpose: Purpose) -> u64 {
+        if let Purpose::History { epoch, .. } = purpose {
+            return epoch.unwrap_or(0);
+        }
         let (Some(connection), Purpose::Subscription { room }) = (connection, purpose) else { return 0 };
         match self.connections.subscription(connection, room).map(|one| one.state) {
             Some(SubscriptionState::Opening { epoch, .. }) => epoch,
@@ -114,8 +117,9 @@ impl Fanout<'_> {
         let was_unconfirmed = subscription.confirmed < self.upstream.feed.jumped_to();
         (subscription.epoch, subscription.confirmed) = (head.epoch, commit);
         if let SubscriptionState::Opening { id, epoch, .. } = state {
-            let error =
-                head.error.or((epoch != 0 && epoch != head.epoch).then_some(ErrorCode::EpochMismatch));
+            // A position in another room of the same name means nothing. A refusal of access has no epoch.
+            let is_other = epoch != 0 && head.epoch != 0 && epoch != head.epoch;
+            let error = is_other.then_some(ErrorCode::EpochMismatch).or(head.error);
             if let Some(error) = error {
                 self.drop_subscription(connection, at);
                 let named = if error == ErrorCode::PositionGone { head.first } else { head.head };

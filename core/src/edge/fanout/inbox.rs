@@ -59,6 +59,8 @@ struct Inbox {
     rooms: BTreeMap<Name, (Membership, u64)>,
     /// The client may have listed its rooms, so loading also pushes those without unread messages.
     is_known: bool,
+    /// The op from which `rooms` is complete.
+    complete_from: Option<u64>,
 }
 
 /// A room in which a connected user has a row. Only `first`, `head` and `ordinal` of its state count.
@@ -147,6 +149,13 @@ impl Inboxes {
         }
     }
 
+    /// Whether [`Self::state`] has every row of a connected user, as of the feed's position.
+    pub(crate) fn knows(&self, upstream: &Upstream, user: &User) -> bool {
+        let inbox = self.tenants.get(&user.tenant).and_then(|tenant| tenant.users.get(&user.name));
+        upstream.support.is_vacant()
+            || inbox.is_some_and(|it| it.complete_from >= Some(upstream.feed.jumped_to()))
+    }
+
     /// A connected user's state in a room, as far as this edge knows it.
     pub(crate) fn state(&self, user: &User, room: &str) -> Option<Membership> {
         self.tenants.get(&user.tenant)?.state(&user.name, room)
@@ -211,6 +220,7 @@ impl Inboxes {
         let inbox = self.tenants.entry(user.tenant).or_default().users.entry(user.name.clone()).or_default();
         if inbox.connections.is_empty() {
             inbox.connections.reserve_exact(1);
+            inbox.complete_from = upstream.support.is_vacant().then(|| upstream.feed.cursor());
             if upstream.support.has_members() {
                 self.to_load.insert((user.tenant, user.name.clone()), 0);
             }
@@ -292,7 +302,7 @@ impl Inboxes {
             return;
         }
         let inbox = tenant.users.get_mut(user).expect("found");
-        inbox.is_known = true;
+        (inbox.is_known, inbox.complete_from) = (true, Some(op));
         // What no page has confirmed ended in ops that the feed skipped.
         let ended = inbox.rooms.iter().filter(|(_, (_, known))| *known < upstream.feed.jumped_to());
         for room in ended.map(|(room, _)| room.clone()).collect::<Vec<Name>>() {

@@ -19,7 +19,7 @@ use crate::edge::auth::User;
 use crate::edge::codec::documents;
 use crate::edge::config::GATHER;
 use crate::edge::connections::{Buckets, Rate, share};
-use crate::edge::cursors::{Subscription, SubscriptionState};
+use crate::edge::cursors::SubscriptionState;
 use crate::edge::env::Env;
 use crate::edge::upstream::Upstream;
 use crate::errors::ErrorCode;
@@ -229,16 +229,12 @@ impl ShardSignals {
     }
 }
 
-/// A room's own rules for a signal, which the shard never sees. It has confirmed the access of an open subscription.
-pub(crate) fn may_signal(
-    subscription: Option<&Subscription>,
-    state: Option<Membership>,
-    now: Now,
-) -> Result<(), ErrorCode> {
-    match state {
-        _ if !subscription.is_some_and(Subscription::is_open) => Err(ErrorCode::NotSubscribed),
-        Some(state) if state.role == Role::Reader => Err(ErrorCode::Forbidden),
-        Some(state) if state.muted_until > now.wall.0 => Err(ErrorCode::Muted),
+/// A room's own rules for a signal of a user who may read it.
+pub(crate) fn may_signal(state: &Membership, now: Now) -> Result<(), ErrorCode> {
+    match state.role {
+        Role::Banned => Err(ErrorCode::Banned),
+        Role::Reader => Err(ErrorCode::Forbidden),
+        _ if state.muted_until > now.wall.0 => Err(ErrorCode::Muted),
         _ => Ok(()),
     }
 }

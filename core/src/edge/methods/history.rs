@@ -18,13 +18,16 @@ impl Call<'_> {
         let (HistoryRange { thread, span, limit, is_current }, to) = (range, self.to);
         let query =
             PageQuery { tenant: self.user.tenant, room: self.room, thread, span, limit: limit.max(1) };
-        let mut read =
-            self.read(Purpose::History { to, thread, is_current }, Question::Chat(Query::Page(query)), read);
+        let purpose = Purpose::History { to, thread, is_current, epoch: self.conditions.epoch };
+        let mut read = self.read(purpose, Question::Chat(Query::Page(query)), read);
         read.asker.iter_mut().for_each(|asker| asker.wants_annotations = is_current);
         self.ask(read)
     }
 
     pub(crate) fn send_history(&mut self, thread: u64, is_current: bool, answer: Answer<'_>) -> Served {
+        if let Err(refusal @ Refusal { error: ErrorCode::EpochMismatch, .. }) = self.check_answer(&answer) {
+            return Err(refusal);
+        }
         let Answer { ref head, mut items, .. } = answer;
         if let Some(error) = head.error {
             let [first, last] = if thread > 0 { head.thread } else { [head.first, head.head] };

@@ -19,29 +19,41 @@ use crate::errors::ErrorCode;
 use crate::types::{ConnectionId, Instant, ShardId};
 use crate::wire::chat::{AnswerHead, RoomEvent};
 use crate::wire::codec::{Malformed, Reader};
-use crate::wire::rooms::{Action, Annotation, InboxItem, Marker, RoomQuery};
+use crate::wire::rooms::{Action, Annotation, Guard, InboxItem, Marker, RoomKind, RoomQuery};
 
 /// How long a reply waits for a shard. That is several failovers.
 const PARTIAL_AFTER: Duration = Duration::from_secs(2);
+/// The bytes of patterns in one query. No token has more.
+const PATTERNS_MAX: usize = 16 * 1024;
 
 impl Call<'_> {
     /// Moves the user's read marker, by default to the room's head.
     pub(crate) fn mark_read(&mut self, seq: Option<u64>) -> Served {
-        let read = Consistency { linearizable: seq.is_none(), ..Consistency::default() };
+        // A replica that is behind may have an earlier head, or an earlier room of the same name.
+        let linearizable = seq.is_none() || self.conditions.epoch.is_some();
+        let read = Consistency { linearizable, ..Consistency::default() };
         let seq = seq.map_or(u64::MAX, |seq| seq.min(u64::MAX - 1));
         let query = RoomQuery::Marker { tenant: self.user.tenant, room: self.room, seq };
         self.ask(self.read_before(Step::Read, Question::Rooms(query), &read))
     }
 
     pub(super) fn submit_marker(&mut self, mut answer: Answer<'_>) -> Served {
+        self.check_answer(&answer)?;
         let marker = Marker::decode(&mut answer.items).map_err(|_| ErrorCode::Internal)?;
-        self.submit(Action::Read(self.subject(), marker))
+        // The marker has the epoch that was checked.
+        self.submit(Action::Read(self.subject(), marker), Guard::default())
     }
 
     /// Asks for this shard's page of `rooms`, as the whole reply or as part of a gather.
     pub(crate) fn rooms(&mut self, range: InboxRange, read: &Consistency, gather: Option<u64>) -> Served {
         let InboxRange { before, limit } = range;
-        let question = Question::Rooms(RoomQuery::Inbox { tenant: self.user.tenant, before, limit });
+        let (tenant, patterns) = (self.user.tenant, &*self.user.readable_patterns());
+        let fits = patterns.len() < (self.env.config.limits.request as usize / 2).min(PATTERNS_MAX);
+        let question = Question::Rooms(if self.upstream.support.is_strict() && fits {
+            RoomQuery::InboxOf { tenant, before, limit, patterns }
+        } else {
+            RoomQuery::Inbox { tenant, before, limit }
+        });
         let mut read = match gather {
             Some(gather) => self.read(Purpose::Rooms { gather }, question, read),
             None => self.read_before(Step::Inbox, question, read),
@@ -55,7 +67,7 @@ impl Call<'_> {
         let now = self.env.now.wall.0;
         let mut page = InboxPage { unread: head.thread[0], more: head.more, now, ..InboxPage::default() };
         for _ in 0..head.count {
-            let room = decode_room(self.upstream.id, &mut items).map_err(|_| ErrorCode::Internal)?;
+            let room = decode_room(self.upstream.id, &head, &mut items).map_err(|_| ErrorCode::Internal)?;
             page.oldest = Some(room.item.time);
             page.rooms.extend(self.user.may(room.item.room, Right::Read).then_some(room));
         }
@@ -63,13 +75,19 @@ impl Call<'_> {
     }
 }
 
-fn decode_room<'a>(shard: ShardId, reader: &mut Reader<'a>) -> Result<InboxRoom<'a>, Malformed> {
+fn decode_room<'a>(
+    shard: ShardId,
+    head: &AnswerHead,
+    reader: &mut Reader<'a>,
+) -> Result<InboxRoom<'a>, Malformed> {
     let item = InboxItem::decode(reader)?;
     let last = match item.has_last.then(|| RoomEvent::decode(reader)).transpose()? {
         Some(RoomEvent::Message(message)) => Some((message, Annotation::decode(reader)?)),
         _ => None,
     };
-    Ok(InboxRoom { shard, item, last })
+    let count = if head.older && item.kind == RoomKind::Direct { reader.u8()? } else { 0 };
+    let users = (0..count).map(|_| reader.short_str()).collect::<Result<_, _>>()?;
+    Ok(InboxRoom { shard, item, last, users })
 }
 
 /// The commands that wait for pages, oldest first.
@@ -168,7 +186,7 @@ fn merge(gather: &Gather, bytes_max: usize, now: u64) -> InboxPage<'_> {
     let (mut rooms, mut horizon) = (Vec::new(), None);
     for (shard, head, items) in &gather.pages {
         let mut reader = Reader::new(items);
-        rooms.extend(core::iter::from_fn(|| decode_room(*shard, &mut reader).ok()));
+        rooms.extend(core::iter::from_fn(|| decode_room(*shard, head, &mut reader).ok()));
         let oldest = rooms.last().filter(|room| head.more && room.shard == *shard);
         horizon = horizon.max(oldest.map(|room| room.item.time));
         (page.unread, page.more) = (page.unread.saturating_add(head.thread[0]), page.more || head.more);

@@ -4,8 +4,14 @@ use super::Call;
 use crate::edge::api::{NewMessage, Refusal, Right, Served, message_seq};
 use crate::edge::upstream::{Answer, Step};
 use crate::errors::ErrorCode;
-use crate::wire::chat::{Command as ChatCommand, Erase, KIND_MESSAGE, Key, MessageEvent, Publish};
-use crate::wire::rooms::{Action, Change, Subject};
+use crate::wire::chat::{
+    Command as ChatCommand, Erase, KIND_ERASURE, KIND_MESSAGE, Key, MessageEvent, Publish,
+};
+use crate::wire::rooms::{Action, Change, Finding, KIND_EDIT, KIND_REACTION, Subject};
+
+pub(super) const AUTHOR_ONLY: &str = "only its author may edit a message";
+pub(super) const MODERATORS_ONLY: &str =
+    "erasing this entry needs a moderator whose token has the right `manage`";
 
 impl Call<'_> {
     pub(crate) fn publish(&mut self, message: NewMessage<'_>) -> Served {
@@ -13,63 +19,88 @@ impl Call<'_> {
         self.check_size(body)?;
         let key = self.key(key);
         let publish = Publish { expect_seq, content_type, body, ..self.entry(key, KIND_MESSAGE, parent) };
-        self.submit(Action::Plain(ChatCommand::Publish(publish)))
+        self.submit(Action::Plain(ChatCommand::Publish(publish)), self.guard())
     }
 
     pub(crate) fn edit(&mut self, key: Option<Key>, seq: u64, body: &str) -> Served {
         self.check_size(body.as_bytes())?;
-        let key = self.key(key);
         self.look_up(Step::Edit { key, seq, body: body.into() }, seq, 1)
     }
 
-    pub(super) fn submit_edit(&mut self, key: Key, seq: u64, body: &[u8], answer: Answer<'_>) -> Served {
-        if *intact_message(&answer)?.author != *self.user.name {
-            return Err(Refusal::because(ErrorCode::Forbidden, "only its author may edit a message"));
-        }
-        self.submit_entry(key, seq, body, Change::Edit { epoch: answer.head.epoch, head: answer.head.head })
+    pub(super) fn submit_edit(
+        &mut self,
+        key: Option<Key>,
+        seq: u64,
+        body: &[u8],
+        answer: Answer<'_>,
+    ) -> Served {
+        let found =
+            self.intact_message(&answer).and_then(|message| match *message.author == *self.user.name {
+                true => Ok(Finding::Nothing),
+                false => Err(Refusal::because(ErrorCode::Forbidden, AUTHOR_ONLY)),
+            });
+        let (epoch, head) = if found.is_ok() { (answer.head.epoch, answer.head.head) } else { (0, 0) };
+        self.submit_entry(key, (seq, body), Change::Edit { epoch, head }, self.guard_after_read(found, key)?)
     }
 
-    /// Erases a message for its author or for a moderator.
+    /// Erases an entry for its author or for a moderator.
     pub(crate) fn erase(&mut self, key: Option<Key>, seq: u64) -> Served {
-        let (seq, key) = (message_seq(seq)?, self.key(key));
+        let seq = message_seq(seq)?;
         self.look_up(Step::Erase { key, seq }, seq, 1)
     }
 
-    pub(super) fn submit_erasure(&mut self, key: Key, seq: u64, answer: Answer<'_>) -> Served {
-        let (head, user, room) = (answer.head, self.user, self.room);
-        let message = answer.entries().next().filter(|message| message.seq == seq);
-        let may_moderate = self.upstream.support.has_rooms() && user.may(room, Right::Manage);
-        let (epoch, author, of) = match (head.error, message) {
+    pub(super) fn submit_erasure(&mut self, given: Option<Key>, seq: u64, answer: Answer<'_>) -> Served {
+        let (key, salt, Subject { tenant, room, user }) = (self.key(given), self.sample(), self.subject());
+        let mut erase =
+            Erase { tenant, room, user, key, epoch: 0, seq, author: user, of: key, salt, now: false };
+        let mut is_own = true;
+        let found = match self.entry_read(&answer) {
             // Submit it anyway: the shard knows whether this retries an erasure that committed before retention
             // removed the message.
-            (Some(ErrorCode::PositionGone), _) => (0, &*user.name, key),
-            (Some(ErrorCode::PositionAhead), _) | (None, None) => {
-                return Err(Refusal::at(ErrorCode::PositionAhead, head.head));
+            Err(Refusal { error: ErrorCode::PositionGone, .. }) => Ok(Finding::Nothing),
+            Err(refusal) => Err(refusal),
+            Ok(entry) => {
+                (erase.epoch, erase.author, erase.of) = (answer.head.epoch, entry.author, entry.key);
+                is_own = entry.author == user
+                    && (is_authors_text(entry.kind) || !self.upstream.support.is_strict());
+                self.check_erasable(&entry, is_own)
             }
-            (Some(error), _) => return Err(error.into()),
-            (None, Some(it)) if it.author != &*user.name && (!may_moderate || it.kind != KIND_MESSAGE) => {
-                return Err(ErrorCode::Forbidden.into());
+        };
+        let action = if is_own { Action::Plain(ChatCommand::Erase(erase)) } else { Action::Moderate(erase) };
+        self.submit(action, self.guard_after_read(found, given)?)
+    }
+
+    /// The shard checks the user's role.
+    fn check_erasable(&self, entry: &MessageEvent<'_>, is_own: bool) -> Result<Finding, Refusal> {
+        let (support, may_manage) = (&self.upstream.support, self.user.may(self.room, Right::Manage));
+        let is_erasable = entry.kind == KIND_MESSAGE || (support.is_strict() && entry.kind != KIND_ERASURE);
+        match (is_own, is_erasable) {
+            (true, false) => Err(ErrorCode::NotErasable.into()),
+            (false, false) if support.is_strict() && may_manage => Err(ErrorCode::NotErasable.into()),
+            (false, false) => Err(ErrorCode::Forbidden.into()),
+            (false, true) if !support.has_rooms() || !may_manage => {
+                Err(Refusal::because(ErrorCode::Forbidden, MODERATORS_ONLY))
             }
-            (None, Some(it)) if it.kind != KIND_MESSAGE => return Err(ErrorCode::NotErasable.into()),
-            (None, Some(message)) => (head.epoch, message.author, message.key),
-        };
-        let (Subject { tenant, user, .. }, salt) = (self.subject(), self.sample());
-        let erase = Erase { tenant, room, user, key, epoch, seq, author, of, salt, now: false };
-        let action = if author == erase.user {
-            Action::Plain(ChatCommand::Erase(erase))
-        } else {
-            Action::Moderate(erase)
-        };
-        self.submit(action)
+            _ => Ok(if support.is_strict() { Finding::of(entry) } else { Finding::Nothing }),
+        }
+    }
+
+    fn entry_read<'a>(&self, answer: &Answer<'a>) -> Result<MessageEvent<'a>, Refusal> {
+        self.check_answer(answer)?;
+        answer.entries().next().ok_or(Refusal::at(ErrorCode::PositionAhead, answer.head.head))
+    }
+
+    /// The entry that was read, if it is a message that has not been erased.
+    pub(super) fn intact_message<'a>(&self, answer: &Answer<'a>) -> Result<MessageEvent<'a>, Refusal> {
+        match self.entry_read(answer)? {
+            message if message.kind != KIND_MESSAGE => Err(ErrorCode::NotErasable.into()),
+            message if message.erased.is_some() => Err(ErrorCode::MessageErased.into()),
+            message => Ok(message),
+        }
     }
 }
 
-/// The entry that was read, if it is a message that has not been erased.
-pub(super) fn intact_message<'a>(answer: &Answer<'a>) -> Result<MessageEvent<'a>, Refusal> {
-    match answer.entries().next() {
-        Some(message) if message.kind != KIND_MESSAGE => Err(ErrorCode::NotErasable.into()),
-        Some(message) if message.erased.is_some() => Err(ErrorCode::MessageErased.into()),
-        Some(message) => Ok(message),
-        None => Err(Refusal::at(ErrorCode::PositionAhead, answer.head.head)),
-    }
+/// Whether the author of this kind of entry needs no role to erase it.
+fn is_authors_text(kind: u8) -> bool {
+    matches!(kind, KIND_MESSAGE | KIND_ERASURE | KIND_EDIT | KIND_REACTION)
 }

@@ -12,6 +12,7 @@ mod messages;
 mod reactions;
 mod receipts;
 mod rooms;
+mod signals;
 mod tenant;
 
 use alloc::boxed::Box;
@@ -19,7 +20,7 @@ use alloc::boxed::Box;
 use rand_chacha::rand_core::Rng as _;
 
 pub(crate) use self::inbox::Gathers;
-use super::api::{Consistency, Method, Refusal, Reply, ReplyTo, Scope, ShardOp};
+use super::api::{Conditions, Consistency, Method, Refusal, Reply, ReplyTo, Scope, ShardOp};
 use super::auth::User;
 use super::connections::Connections;
 use super::env::Env;
@@ -29,7 +30,7 @@ use crate::edge::codec::documents;
 use crate::errors::ErrorCode;
 use crate::types::ShardId;
 use crate::wire::chat::{JSON, Key, Outcome, Publish, Query};
-use crate::wire::rooms::{Action, Change, Subject};
+use crate::wire::rooms::{Action, Change, Finding, Guard, Subject};
 
 /// One command, with what it borrows for one step.
 pub(crate) struct Call<'a> {
@@ -40,6 +41,7 @@ pub(crate) struct Call<'a> {
     pub(crate) user: &'a User,
     /// Empty for a command of the whole tenant.
     pub(crate) room: &'a str,
+    pub(crate) conditions: Conditions,
 }
 
 impl<'a> Call<'a> {
@@ -50,22 +52,55 @@ impl<'a> Call<'a> {
             (Step::Erase { key, seq }, _) => self.submit_erasure(key, seq, answer),
             // The replica is too old to know the query.
             (_, Some(ErrorCode::Malformed)) => Err(ErrorCode::UpgradePending.into()),
-            (_, Some(error @ ErrorCode::PositionGone)) => Err(Refusal::at(error, answer.head.first)),
-            (_, Some(error @ ErrorCode::PositionAhead)) => Err(Refusal::at(error, answer.head.head)),
+            (Step::Edit { key, seq, body }, _) => self.submit_edit(key, seq, &body, answer),
+            (Step::React(reaction, key), _) => self.submit_reaction(reaction, key, answer),
+            (Step::Delete(key), _) => self.submit_deletion(key, answer),
+            (Step::Read, _) => self.submit_marker(answer),
             (Step::Receipt(_), Some(error @ ErrorCode::Unsupported)) => Err(Refusal::because(
                 error,
                 "the replicas have no keys: receipts need a cluster that `tigerchat init` has made",
             )),
-            (_, Some(error)) => Err(error.into()),
-            (Step::Edit { key, seq, body }, None) => self.submit_edit(key, seq, &body, answer),
-            (Step::React(reaction, key), None) => self.submit_reaction(reaction, key, answer),
-            (Step::Delete, None) => self.submit(Action::Delete(self.subject(), answer.head.epoch)),
-            (Step::Read, None) => self.submit_marker(answer),
+            (_, Some(_)) => self.check_answer(&answer),
             (Step::Receipt(signatures), None) => self.add_signature(signatures, answer),
-            (Step::Members, None) => self.list_members(answer),
+            (Step::Members { limit }, None) => self.list_members(limit, answer),
             (Step::Info, None) => self.describe_room(answer),
             (Step::Inbox, None) => self.list_rooms(answer),
+            (Step::Signal(_), None) => unreachable!("the router continues a signal"),
         }
+    }
+
+    /// The refusal that an answer has, or is because it comes from a room of another epoch.
+    fn check_answer(&self, Answer { head, .. }: &Answer<'_>) -> Served {
+        match head.error {
+            _ if head.epoch != 0 && self.conditions.epoch.is_some_and(|epoch| epoch != head.epoch) => {
+                Err(ErrorCode::EpochMismatch.into())
+            }
+            Some(error @ ErrorCode::PositionGone) => Err(Refusal::at(error, head.first)),
+            Some(error @ ErrorCode::PositionAhead) => Err(Refusal::at(error, head.head)),
+            error => error.map_or(Ok(()), |error| Err(error.into())),
+        }
+    }
+
+    /// The guard of a write that has read first. A refusal goes to the shard if the client has given a key, because
+    /// only the shard knows whether that has a first result.
+    fn guard_after_read(&self, found: Result<Finding, Refusal>, key: Option<Key>) -> Result<Guard, Refusal> {
+        let finding = match found {
+            Err(it) if key.is_some() && self.upstream.support.is_strict() && !it.error.entry().temporary => {
+                Finding::Refusal(it.error, it.seq)
+            }
+            found => found?,
+        };
+        Ok(Guard { finding, ..self.guard() })
+    }
+
+    /// Adds the key of a command without an entry. An earlier release ignores it, as it always has.
+    fn with_key(&self, guard: Guard, key: Option<Key>) -> Guard {
+        Guard { key: key.filter(|_| self.upstream.support.is_strict()), ..guard }
+    }
+
+    /// The client's conditions.
+    fn guard(&self) -> Guard {
+        Guard { epoch: self.conditions.epoch, head: self.conditions.head, ..Guard::default() }
     }
 
     fn subject(&self) -> Subject<'a> {
@@ -114,24 +149,35 @@ impl<'a> Call<'a> {
     }
 
     /// Submits a change, with an entry that describes it.
-    fn submit_change(&mut self, key: Key, parent: u64, change: Change<'_>) -> Served {
-        self.submit_entry(key, parent, &documents::change_body(&change), change)
+    fn submit_change(&mut self, key: Option<Key>, parent: u64, change: Change<'_>, guard: Guard) -> Served {
+        let body = documents::change_body(&change, self.env.config.limits.body as usize);
+        self.submit_entry(key, (parent, &body), change, guard)
     }
 
-    fn submit_entry(&mut self, key: Key, parent: u64, body: &[u8], change: Change<'_>) -> Served {
+    fn submit_entry(
+        &mut self,
+        key: Option<Key>,
+        (parent, body): (u64, &[u8]),
+        change: Change<'_>,
+        guard: Guard,
+    ) -> Served {
         self.check_size(body)?;
+        let key = self.key(key);
         let entry = Publish { body, ..self.entry(key, change.kind(), parent) };
-        self.submit(Action::Entry(entry, change))
+        self.submit(Action::Entry(entry, change), guard)
     }
 
     /// Queues an action for the shard. [`reply_to_write`] makes the reply from its outcome.
-    fn submit(&mut self, action: Action<'_>) -> Served {
-        Ok(self.submit_for(Waiting::Reply(self.to.method), action)?)
+    fn submit(&mut self, action: Action<'_>, guard: Guard) -> Served {
+        // An earlier release would take a change that only adds a user for one that changes nothing.
+        let only_adds = matches!(action, Action::Entry(_, Change::Member { role: None, mute_s: None, .. }));
+        let guard = (only_adds || guard != Guard::default()).then_some(guard);
+        Ok(self.submit_for(Waiting::Reply(self.to.method), (action, guard))?)
     }
 
-    fn submit_for(&mut self, what: Waiting, action: Action<'_>) -> Result<(), ErrorCode> {
+    fn submit_for(&mut self, what: Waiting, guarded: (Action<'_>, Option<Guard>)) -> Result<(), ErrorCode> {
         let ReplyTo { connection, id, method } = self.to;
-        let command = &self.upstream.command_of(self.env, self.user, action)?;
+        let command = &self.upstream.command_of(self.env, self.user, guarded)?;
         let mut client = self.connections.get_mut(&connection).ok_or(ErrorCode::NotConnected)?;
         if client.in_flight() >= self.env.config.limits.inflight {
             return Err(ErrorCode::TooManyInFlight);
@@ -164,7 +210,8 @@ impl<'a> Call<'a> {
 
     /// A read after which the command continues with `step`.
     fn read_before(&self, step: Step, question: Question<'a>, read: &Consistency) -> NewRead<'a> {
-        let held = Some(Box::new(Held { user: self.user.clone(), room: self.room.into(), step }));
+        let (user, room, conditions) = (self.user.clone(), self.room.into(), self.conditions);
+        let held = Some(Box::new(Held { user, room, conditions, step }));
         NewRead { held, ..self.read(Purpose::Command(self.to), question, read) }
     }
 
@@ -193,13 +240,33 @@ pub(crate) fn reply_to_write<'a>(
     outcome: &'a Outcome,
     room: impl FnOnce() -> &'a str,
 ) -> Reply<'a> {
-    let (Outcome { epoch, seq, time, .. }, at) = (*outcome, ShardOp(shard, outcome.op));
+    let (Outcome { epoch, seq, time, duplicate, .. }, at) = (*outcome, ShardOp(shard, outcome.op));
     match method {
         Method::RoomOpen => Reply::RoomHead(shard, outcome),
         Method::RoomCreate | Method::DirectOpen => Reply::Created { room: room(), epoch, head: seq, at },
-        Method::RoomDelete => Reply::Deleted { room: room(), epoch, at },
+        Method::RoomDelete => Reply::Deleted { room: room(), epoch, at, duplicate },
         Method::Read => Reply::Marker { room: room(), seq, unread: time, at },
-        Method::Revoke => Reply::Revoked { before_ms: time / 1_000_000, at },
+        Method::Revoke => Reply::Revoked { before_ms: time / 1_000_000, at, duplicate },
         _ => Reply::Commit(shard, outcome),
     }
+}
+
+/// The refusal of a write, with the cause that its error has for this kind of action.
+pub(crate) fn refusal_of_write(error: ErrorCode, seq: u64, action: &Action<'_>) -> Refusal {
+    let cause = match (error, action) {
+        (ErrorCode::Malformed, Action::Entry(_, Change::Update(_))) => return Refusal::kind_is_fixed(),
+        (ErrorCode::Forbidden, Action::Moderate(_)) => Some(messages::MODERATORS_ONLY),
+        (ErrorCode::Forbidden, Action::Entry(_, Change::Edit { epoch: 0, .. })) => {
+            Some(messages::AUTHOR_ONLY)
+        }
+        (ErrorCode::MessageLimit, Action::Entry(_, Change::Edit { .. })) => {
+            Some("the message has reached its limit of edits")
+        }
+        (ErrorCode::MessageLimit, _) => Some("the user has reached their limit of reactions to this message"),
+        (ErrorCode::RoomDeleted, _) => {
+            Some("the key was used in a room of this name that has been deleted since")
+        }
+        _ => None,
+    };
+    Refusal { cause, ..Refusal::at(error, seq) }
 }

@@ -10,17 +10,17 @@ use crate::edge::upstream::{Answer, Question, Step, Waiting};
 use crate::errors::ErrorCode;
 use crate::wire::chat::{Command as ChatCommand, Key};
 use crate::wire::rooms::{
-    Action, Change, MemberList, Role, RoomInfo, RoomKind, RoomQuery, Settings, Subject,
+    Action, Change, Finding, Guard, MemberList, Role, RoomInfo, RoomKind, RoomQuery, Settings, Subject,
 };
 
 impl Call<'_> {
     pub(crate) fn open_room(&mut self, then: Waiting) -> Served {
         let Subject { tenant, room, user } = self.subject();
-        Ok(self.submit_for(then, Action::Plain(ChatCommand::RoomOpen { tenant, room, user }))?)
+        Ok(self.submit_for(then, (Action::Plain(ChatCommand::RoomOpen { tenant, room, user }), None))?)
     }
 
     pub(crate) fn create_room(&mut self, room: &NewRoom<'_>, key: Option<Key>) -> Served {
-        let (key, user, mut list) = (self.key(key), self.user, Vec::new());
+        let (user, mut list) = (self.user, Vec::new());
         if !is_room_name(self.room) {
             return Err(ErrorCode::RoomNameInvalid.into());
         }
@@ -28,25 +28,35 @@ impl Call<'_> {
         let owner = (!user.is_admin).then_some((&*user.name, Role::Owner));
         let all = owner.into_iter().chain(others.map(|(name, role)| (&**name, *role)));
         let members = MemberList::encode(all, &mut list).map_err(|_| ErrorCode::UserNameInvalid)?;
-        self.submit_change(key, 0, Change::Create { kind: room.kind, settings: room.settings.get(), members })
+        let change = Change::Create { kind: room.kind, settings: room.settings.get(), members };
+        self.submit_change(key, 0, change, self.guard())
     }
 
     pub(crate) fn open_direct(&mut self, users: &[Cow<'_, str>]) -> Served {
         let (users, mut list) = (self.user.together_with(users), Vec::new());
         let members = MemberList::encode(users.iter().map(|name| (*name, Role::Member)), &mut list);
         let members = members.map_err(|_| ErrorCode::UserNameInvalid)?;
-        let (key, settings) = (self.key(None), Settings::default());
-        self.submit_change(key, 0, Change::Create { kind: RoomKind::Direct, settings, members })
+        let change = Change::Create { kind: RoomKind::Direct, settings: Settings::default(), members };
+        self.submit_change(None, 0, change, self.guard())
     }
 
-    pub(crate) fn update_room(&mut self, settings: &NewSettings<'_>, key: Option<Key>) -> Served {
-        let key = self.key(key);
-        self.submit_change(key, 0, Change::Update(settings.get()))
+    pub(crate) fn update_room(
+        &mut self,
+        settings: &NewSettings<'_>,
+        kind: Option<RoomKind>,
+        key: Option<Key>,
+    ) -> Served {
+        self.submit_change(key, 0, Change::Update(settings.get()), Guard { kind, ..self.guard() })
     }
 
     /// Reads the epoch first, which keeps a command that is resent from deleting a later room of the same name.
-    pub(crate) fn delete_room(&mut self) -> Served {
-        self.look_up(Step::Delete, 0, 0)
+    pub(crate) fn delete_room(&mut self, key: Option<Key>) -> Served {
+        self.look_up(Step::Delete(key), 0, 0)
+    }
+
+    pub(super) fn submit_deletion(&mut self, key: Option<Key>, answer: Answer<'_>) -> Served {
+        let guard = self.guard_after_read(self.check_answer(&answer).map(|()| Finding::Nothing), key)?;
+        self.submit(Action::Delete(self.subject(), answer.head.epoch), self.with_key(guard, key))
     }
 
     pub(crate) fn room_info(&mut self, read: &Consistency) -> Served {

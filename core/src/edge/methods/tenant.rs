@@ -4,6 +4,7 @@ use super::Call;
 use crate::edge::api::{Reply, Served};
 use crate::edge::auth::TOKEN_LIFETIME_MAX;
 use crate::edge::upstream::Upstream;
+use crate::wire::chat::Key;
 use crate::wire::rooms::{Action, Subject};
 
 /// Seconds for which a revocation outlasts the longest token, to allow for the leeway and for clocks.
@@ -11,16 +12,17 @@ const REVOCATION_MARGIN_S: u32 = 60;
 
 impl Call<'_> {
     /// Revokes the tokens of a user, or of the whole tenant.
-    pub(crate) fn revoke(&mut self, user: Option<&str>) -> Served {
+    pub(crate) fn revoke(&mut self, user: Option<&str>, key: Option<Key>) -> Served {
         let keep_s = TOKEN_LIFETIME_MAX.as_secs() as u32 + REVOCATION_MARGIN_S;
-        self.submit(Action::Revoke(Subject { user: user.unwrap_or_default(), ..self.subject() }, keep_s))
+        let action = Action::Revoke(Subject { user: user.unwrap_or_default(), ..self.subject() }, keep_s);
+        self.submit(action, self.with_key(self.guard(), key))
     }
 
-    pub(crate) fn status(&mut self) -> Served {
+    pub(crate) fn status(&mut self, features: &'static [&'static str]) -> Served {
         let Upstream { session, feed, interest, .. } = &*self.upstream;
         let ((view, primary), replicas) = (session.leader(), session.replicas().len() as u64);
         // A filtered feed reports the ops that it leaves out only now and then.
         let commit = feed.cursor().max(if interest.is_filtered() { self.upstream.acknowledged() } else { 0 });
-        self.reply(&Reply::Status { view, primary, replicas, commit, cluster: self.env.cluster() })
+        self.reply(&Reply::Status { view, primary, replicas, commit, cluster: self.env.cluster(), features })
     }
 }

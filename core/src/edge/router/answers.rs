@@ -1,9 +1,10 @@
 //! A shard's reads: which component gets a free slot, and which gets each answer.
 
 use super::Edge;
-use crate::edge::api::Refusal;
+use crate::edge::api::{Conditions, Refusal};
+use crate::edge::methods::Call;
 use crate::edge::shards::Shard;
-use crate::edge::upstream::{Answer, Purpose, Read};
+use crate::edge::upstream::{Answer, Held, Purpose, Read, Step};
 use crate::errors::ErrorCode;
 use crate::types::ShardId;
 use crate::wire::frame::Frame;
@@ -67,10 +68,19 @@ impl Edge {
         };
         client.end_read();
         let served = answer.map_err(Refusal::from).and_then(|answer| match (read.held, read.purpose) {
-            (Some(held), _) => self.call(shard, to, &held.user, &held.room).resume(held.step, answer),
-            (_, Purpose::History { thread, is_current, .. }) => {
-                let user = self.connections.user(connection)?;
-                self.call(shard, to, &user, "").send_history(thread, is_current, answer)
+            (Some(held), _) => match *held {
+                Held { user, room, step: Step::Signal(body), .. } => {
+                    self.resume_signal(shard, to, (&user, &room, &body), answer)
+                }
+                Held { user, room, conditions, step } => {
+                    Call { conditions, ..self.call(shard, to, &user, &room) }.resume(step, answer)
+                }
+            },
+            (_, Purpose::History { thread, is_current, epoch, .. }) => {
+                let (user, conditions) =
+                    (self.connections.user(connection)?, Conditions { epoch, head: None });
+                Call { conditions, ..self.call(shard, to, &user, "") }
+                    .send_history(thread, is_current, answer)
             }
             _ => self.fanout(shard).list_presence(to, &read.query, answer),
         });
@@ -82,7 +92,7 @@ impl Edge {
         match (read.purpose, answer) {
             (Purpose::Barrier, Some(answer)) => upstream.pass_barrier(&mut self.env, answer.commit),
             (Purpose::Barrier, None) => upstream.reads.repeat_barrier(),
-            (Purpose::Revocations { .. }, Some(answer)) => self.on_revocations(shard, answer),
+            (Purpose::Revocations { from }, Some(answer)) => self.on_revocations(shard, from, answer),
             (Purpose::Revocations { from }, None) => upstream.support.retry(from, self.env.now.mono),
             (Purpose::Memberships, answer) => inboxes.on_page(upstream, &read.query, answer),
             (Purpose::Roster { room }, answer) => self.fanout(shard).on_roster_page(room, answer),
@@ -103,14 +113,14 @@ impl Edge {
         self.conclude(to.connection, to.id, served);
     }
 
-    fn on_revocations(&mut self, shard: ShardId, Answer { head, commit, mut items }: Answer<'_>) {
+    fn on_revocations(&mut self, shard: ShardId, from: u32, Answer { head, commit, mut items }: Answer<'_>) {
         while let (None, Ok(event @ ShardEvent::Revoked { .. })) =
             (head.error, ShardEvent::decode(&mut items))
         {
             self.on_shard_event(shard, event, commit);
         }
         let Shard { upstream, inboxes, .. } = self.shards.get_mut(shard);
-        if upstream.support.on_page(&head, commit, self.env.now.mono) {
+        if upstream.support.on_page(from, &head, commit, self.env.now.mono) {
             if upstream.support.has_members() {
                 inboxes.reload();
             }

@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::Edge;
-use crate::edge::api::{Login, Push, Refusal, Reply, ReplyTo, Right, Served};
+use crate::edge::api::{FEATURES, Login, Push, Refusal, Reply, ReplyTo, Right, Served};
 use crate::edge::auth::User;
 use crate::edge::codec::Format;
 use crate::edge::connections::{Connection, Rejection};
@@ -110,8 +110,14 @@ impl Edge {
             }
         }
         self.watch_inbox(connection);
-        self.connections.confirm_login(&mut self.env, to, user);
+        let features = self.features(user);
+        self.connections.confirm_login(&mut self.env, to, user, features);
         Ok(())
+    }
+
+    /// The features that all shards of a user's tenant have.
+    pub(super) fn features(&self, user: &User) -> &'static [&'static str] {
+        if self.shards.has_lenient_shard(&self.env, user.tenant) { &[] } else { FEATURES }
     }
 
     /// Replaces a connection's token. After a refusal the previous token stays in force.

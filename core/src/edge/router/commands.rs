@@ -10,8 +10,8 @@ use crate::edge::api::{
 use crate::edge::auth::{User, gate};
 use crate::edge::codec::Format;
 use crate::edge::connections::Connections;
-use crate::edge::fanout::{NewSubscription, may_signal};
-use crate::edge::shards::Shard;
+use crate::edge::fanout::NewSubscription;
+use crate::edge::methods::Call;
 use crate::edge::upstream::Waiting;
 use crate::errors::ErrorCode;
 use crate::io::{CloseCode, Transport};
@@ -67,7 +67,10 @@ impl Edge {
         }
         let (user, shard) = self.admit(connection, &mut command)?;
         let (user, room) = (&user, &*command.room);
-        let mut call = self.call(shard, to, user, room);
+        if !user.is_admin && gate::joins_or_leaves(user, &command.request) {
+            self.rates.take_join(user.bucket_in(room), self.env.now.mono).map_err(Refusal::rate_limited)?;
+        }
+        let mut call = Call { conditions: command.conditions, ..self.call(shard, to, user, room) };
         match command.request {
             Request::Publish(message) => call.publish(message),
             Request::Edit { key, seq, body } => call.edit(key, seq, body),
@@ -77,19 +80,25 @@ impl Edge {
             Request::Receipt { seq, read } => call.receipt(seq, &read),
             Request::RoomOpen => call.open_room(Waiting::Reply(to.method)),
             Request::RoomCreate(room, key) => call.create_room(&room, key),
-            Request::RoomUpdate(settings, key) => call.update_room(&settings, key),
-            Request::RoomDelete => call.delete_room(),
+            Request::RoomUpdate { settings, kind, key } => call.update_room(&settings, kind, key),
+            Request::RoomDelete(key) => call.delete_room(key),
             Request::RoomInfo(read) => call.room_info(&read),
             Request::DirectOpen { users } => call.open_direct(&users),
             Request::Member(change, key) => call.set_member(change, key),
             Request::Members(page, read) => call.member_page(page, &read),
             Request::Presence { page, read } => call.presence(page, &read),
             Request::Read { seq } => call.mark_read(seq),
-            Request::Revoke { user } => call.revoke(user.as_deref()),
-            Request::Status => call.status(),
+            Request::Revoke { user, key } => call.revoke(user.as_deref(), key),
+            Request::Status => {
+                let features = self.features(user);
+                self.call(shard, to, user, room).status(features)
+            }
             Request::Rooms(range, read) => self.list_rooms(to, user, range, &read),
             Request::Subscribe { .. } | Request::Unsubscribe if is_http(call.connections) => {
-                Err(ErrorCode::Unsupported.into())
+                Err(Refusal::because(
+                    ErrorCode::Unsupported,
+                    "a subscription needs a WebSocket or an event stream",
+                ))
             }
             Request::Subscribe { since, thread, wants_counts } => {
                 let check = self.shards.position_check(&self.env, (user.tenant, shard), &since);
@@ -110,7 +119,7 @@ impl Edge {
         connection: ConnectionId,
         command: &mut Command<'_>,
     ) -> Result<(User, ShardId), Refusal> {
-        let user = gate::authorize(self.connections.user(connection)?, command)?;
+        let user = gate::authorize(&self.auth, self.connections.user(connection)?, command)?;
         let shard = match command.method.row().scope {
             Scope::Connection => return Ok((user, self.env.config.shard)),
             Scope::Tenant => self.env.routing.home(user.tenant)?,
@@ -118,15 +127,6 @@ impl Edge {
         };
         self.open(shard);
         Ok((user, shard))
-    }
-
-    /// The reply says only that the signal was accepted.
-    fn signal(&mut self, shard: ShardId, to: ReplyTo, user: &User, room: &str, body: &str) -> Served {
-        let Shard { inboxes, signals, .. } = self.shards.get_mut(shard);
-        let subscription = self.rooms.subscription(&self.connections[&to.connection], room);
-        may_signal(subscription, inboxes.state(user, room).filter(|_| !user.is_admin), self.env.now)?;
-        self.signals.accept(&mut self.env, signals, user, (room, body))?;
-        self.reply(to, &Reply::Empty)
     }
 
     fn list_rooms(&mut self, to: ReplyTo, user: &User, range: InboxRange, read: &Consistency) -> Served {

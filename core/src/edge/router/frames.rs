@@ -6,7 +6,7 @@ use core::time::Duration;
 use super::Edge;
 use crate::edge::api::{Method, Refusal, ReplyTo, Served};
 use crate::edge::connections::Client;
-use crate::edge::methods::reply_to_write;
+use crate::edge::methods::{refusal_of_write, reply_to_write};
 use crate::edge::shards::Shard;
 use crate::edge::upstream::{Answered, Received, Waiter, Waiting};
 use crate::errors::ErrorCode;
@@ -104,7 +104,7 @@ impl Edge {
                     self.search_key(shard, ReplyTo { connection, id, method: Method::Publish }, &publish)
                 }
                 (ErrorCode::SlowMode, _) => Err(Refusal::after(error, Duration::from_millis(outcome.seq))),
-                _ => Err(Refusal::at(error, outcome.seq)),
+                (_, action) => Err(refusal_of_write(error, outcome.seq, &action)),
             },
         };
         self.conclude(connection, id, served);
@@ -163,8 +163,9 @@ impl Edge {
                 Ok(RoomEvent::Message(message)) => {
                     let burst = self.fanout(shard).deliver_from(message, &mut reader, op);
                     let webhooks = &mut self.shards.get_mut(shard).webhooks;
-                    webhooks.note(&message, shard);
-                    burst.iter().skip(1).for_each(|message| webhooks.note(message, shard));
+                    let now = self.env.now.mono;
+                    webhooks.note(&message, shard, now);
+                    burst.iter().skip(1).for_each(|message| webhooks.note(message, shard, now));
                 }
                 Ok(RoomEvent::Presence { tenant, room, user, present }) => {
                     if let Some(at) = self.rooms.find_on(shard, tenant, room) {
@@ -184,7 +185,10 @@ impl Edge {
         if let ShardEvent::Revoked { tenant, user, before_ms } = event {
             return self.on_revocation(tenant, Some(user).filter(|user| !user.is_empty()), before_ms);
         }
-        let Shard { upstream, inboxes, .. } = self.shards.get_mut(shard);
+        let Shard { upstream, inboxes, webhooks, .. } = self.shards.get_mut(shard);
+        if let ShardEvent::Deleted { tenant, room, .. } = event {
+            webhooks.note_deletion(tenant, room, op);
+        }
         inboxes.apply(&mut upstream.interest, &event, op);
         if let ShardEvent::Member { .. } = event {
             upstream.support.note_member();

@@ -14,6 +14,7 @@ mod commands;
 mod frames;
 mod lines;
 mod settings;
+mod signals;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -170,7 +171,8 @@ impl Edge {
 
     fn call<'a>(&'a mut self, shard: ShardId, to: ReplyTo, user: &'a User, room: &'a str) -> Call<'a> {
         let upstream = &mut self.shards.get_mut(shard).upstream;
-        Call { env: &mut self.env, connections: &mut self.connections, upstream, to, user, room }
+        let (env, connections, conditions) = (&mut self.env, &mut self.connections, Default::default());
+        Call { env, connections, upstream, to, user, room, conditions }
     }
 
     fn fanout(&mut self, shard: ShardId) -> Fanout<'_> {

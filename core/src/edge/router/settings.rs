@@ -77,6 +77,11 @@ impl Edge {
         self.rates.configure(limits, self.env.random.next_u64());
     }
 
+    /// Sets whether only a server token may make a room immutable. By default any owner may.
+    pub fn restrict_immutable(&mut self, is_on: bool) {
+        self.auth.restrict_immutable(is_on);
+    }
+
     /// Sets or removes the external bus. Signals that come through the replicas are accepted either way.
     pub fn set_bus(&mut self, bus: Option<Arc<dyn Bus>>) {
         self.signals.set_bus(bus);

@@ -2,6 +2,7 @@
 
 use super::Edge;
 use crate::clock::Standing;
+use crate::edge::api::Method;
 use crate::edge::config::{EdgeConfig, READS_MAX};
 use crate::edge::connections::ConnectionInfo;
 use crate::edge::env::{EdgeStats, TrueTime};
@@ -15,6 +16,11 @@ use crate::types::{Address, ConnectionId, ShardId};
 pub const LOADS: usize = 8;
 
 impl Edge {
+    /// The name of each method of the client protocol, with those of its members.
+    pub fn methods() -> impl Iterator<Item = (&'static str, &'static [&'static str])> {
+        Method::rows().map(|row| (row.name, row.members))
+    }
+
     #[must_use]
     pub fn address(&self) -> Address {
         Address::Edge(self.env.config.edge)
@@ -42,6 +48,12 @@ impl Edge {
     pub fn is_ready(&self) -> bool {
         let serves = self.shards.can_serve(&self.env, self.has_been_ready);
         serves && !self.connections.is_draining() && !self.awaits_clock_check()
+    }
+
+    /// Whether the edge knows that its open shards run the newest release. A new shard takes a moment to reach it.
+    #[must_use]
+    pub fn has_all_features(&self) -> bool {
+        self.shards.upstreams().all(|shard| shard.support.is_strict())
     }
 
     /// Whether a shard refused this edge because it has reached its edge limit.

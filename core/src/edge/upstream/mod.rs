@@ -33,7 +33,7 @@ use crate::wire::codec::Reader;
 use crate::wire::flags::pong_client::NORMAL;
 use crate::wire::flags::relay::PASSED_ON;
 use crate::wire::frame::{Command, Frame};
-use crate::wire::rooms::RoomCommand;
+use crate::wire::rooms::Guarded;
 
 #[derive(Debug)]
 pub(crate) struct Upstream {
@@ -94,9 +94,8 @@ impl Upstream {
         let mut upstream = Self::new(env, id, replicas, Pool::lazy(&env.config.limits.shard_classes()));
         upstream.session.resume_after(last_session);
         upstream.feed.follow_first_to_answer(replicas[0]);
-        // A shard gets tenants only once it runs release 2.
-        if env.routing.map().is_some() {
-            upstream.support.assume_rooms();
+        if let Some(map) = env.routing.map() {
+            upstream.support.assume(map);
         }
         upstream
     }
@@ -138,7 +137,7 @@ impl Upstream {
     }
 
     /// Queues a command. Returns false if the queue or the pool is full.
-    pub(crate) fn submit(&mut self, env: &Env, command: &RoomCommand<'_>, waiter: Waiter) -> bool {
+    pub(crate) fn submit(&mut self, env: &Env, command: &Guarded<'_>, waiter: Waiter) -> bool {
         self.session.push(command, waiter, env.now.mono, &self.pool)
     }
 
@@ -181,7 +180,7 @@ impl Upstream {
     pub(crate) fn on_map(&mut self, env: &Env, old: Option<&ShardMap>) {
         let Some(map) = env.routing.map() else { return };
         if map.is_complete {
-            self.support.assume_rooms();
+            self.support.assume(map);
         }
         let known = old.and_then(|old| old.replicas.get(&self.id));
         if let Some(replicas) = map.replicas.get(&self.id).filter(|replicas| Some(*replicas) != known) {

@@ -1,9 +1,10 @@
 //! What waits for a shard: the recipient of each write's outcome, and the purpose of each read.
 
+use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use crate::edge::api::{Method, Reaction, ReplyTo};
+use crate::edge::api::{Conditions, Method, Reaction, ReplyTo};
 use crate::edge::auth::User;
 use crate::types::{ConnectionId, Instant};
 use crate::wire::chat::Key;
@@ -45,7 +46,7 @@ pub(crate) enum Purpose {
     /// A subscription's next page, or its first.
     Subscription { room: usize },
     /// A page of a room, or of the thread with this parent.
-    History { to: ReplyTo, thread: u64, is_current: bool },
+    History { to: ReplyTo, thread: u64, is_current: bool, epoch: Option<u64> },
     /// A command that is [`Held`], or else `presence`.
     Command(ReplyTo),
     /// One shard's page for a `rooms` command.
@@ -85,20 +86,22 @@ pub(crate) enum WebhookRead {
 pub(crate) struct Held {
     pub(crate) user: User,
     pub(crate) room: Arc<str>,
+    pub(crate) conditions: Conditions,
     pub(crate) step: Step,
 }
 
 /// What follows the answer.
 #[derive(Debug)]
 pub(crate) enum Step {
-    Erase { key: Key, seq: u64 },
-    Edit { key: Key, seq: u64, body: Vec<u8> },
-    React(Reaction, Key),
-    Delete,
+    Erase { key: Option<Key>, seq: u64 },
+    Edit { key: Option<Key>, seq: u64, body: Vec<u8> },
+    React(Reaction, Option<Key>),
+    Delete(Option<Key>),
+    Signal(Box<str>),
     Read,
     KeySearch(KeySearch),
     Receipt(Signatures),
-    Members,
+    Members { limit: u32 },
     Info,
     Inbox,
 }

@@ -281,7 +281,14 @@ impl Upstream {
         if !self.reads.has_slot(purpose) {
             return Err(ErrorCode::Overloaded);
         }
-        let mut draft = self.pool.draft(QUERY).ok_or(ErrorCode::Overloaded)?;
+        // A long query must not take a buffer that a request needs.
+        let draft = match question {
+            Question::Rooms(RoomQuery::InboxOf { patterns, .. }) if patterns.len() > QUERY / 2 => {
+                env.pool.draft_of_plenty(patterns.len() + QUERY / 2)
+            }
+            _ => self.pool.draft(QUERY),
+        };
+        let mut draft = draft.ok_or(ErrorCode::Overloaded)?;
         let encoded = asker.map_or(Ok(()), |asker| asker.encode(&mut draft)).and_then(|()| match question {
             Question::Chat(query) => query.encode(&mut draft),
             Question::Presence(query) => query.encode(&mut draft),

@@ -25,7 +25,7 @@ use crate::wire::flags::ping_client::SEARCHING;
 use crate::wire::flags::pong_client::{NO_QUORUM, NORMAL, SHARD_FULL};
 use crate::wire::flags::relay::PASSED_ON;
 use crate::wire::frame::{Command, Frame, FrameHeader};
-use crate::wire::rooms::RoomCommand;
+use crate::wire::rooms::Guarded;
 
 /// A request counts as lost after this multiple of the average reply time.
 const LATE: u32 = 4;
@@ -222,13 +222,7 @@ impl Session {
     }
 
     /// Appends a command to the request being filled. Returns false if the queue or the pool is full.
-    pub(crate) fn push(
-        &mut self,
-        command: &RoomCommand<'_>,
-        waiter: Waiter,
-        now: Instant,
-        pool: &Pool,
-    ) -> bool {
+    pub(crate) fn push(&mut self, command: &Guarded<'_>, waiter: Waiter, now: Instant, pool: &Pool) -> bool {
         let size = command.size();
         let fits = |filling: &Filling| {
             filling.draft.len() + size <= self.request_max && filling.waiters.len() < self.commands_max
@@ -506,7 +500,7 @@ impl Session {
     }
 
     /// Whether this command fits in a request at all.
-    pub(crate) fn can_hold(&self, command: &RoomCommand<'_>) -> bool {
+    pub(crate) fn can_hold(&self, command: &Guarded<'_>) -> bool {
         command.size() <= self.request_max.saturating_sub(REQUEST_HEADER)
     }
 

@@ -1,7 +1,7 @@
-//! Whether the shard has the features of release 2, and the revocations that it holds.
+//! The features of the shard's release, and the revocations that it holds.
 //!
-//! Invariant: no command of release 2 is sent before a replica has answered from a state of that release. The
-//! upgrade is then committed, so every later entry has that release.
+//! Invariant: no command of a later release is sent while a replica might not decode it. That is ruled out by an
+//! answer from a state of that release, because its upgrade is then committed, or else by the directory.
 
 use core::time::Duration;
 
@@ -11,23 +11,30 @@ use super::reads::{NewRead, Question};
 use crate::edge::auth::User;
 use crate::edge::env::Env;
 use crate::errors::ErrorCode;
+use crate::shard::map::ShardMap;
 use crate::types::{Instant, TenantId};
 use crate::wire::chat::{AnswerHead, Command as ChatCommand, Publish};
-use crate::wire::rooms::{Action, Context, Quotas, RoomCommand, RoomQuery};
+use crate::wire::rooms::{Action, Context, Guard, Guarded, Quotas, RoomCommand, RoomQuery, STRICT_RELEASE};
 
 /// While the shard lacks the features, it is asked again after new ops, with a pause that doubles.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// A cursor behind all revocations, whose page only tells the release.
+const ONLY_RELEASE: u32 = u32::MAX;
 
 #[derive(Debug, Default)]
 pub(crate) struct Support {
     /// `None` until the first answer.
     has_rooms: Option<bool>,
+    /// The shard executes guards.
+    is_strict: bool,
     /// Some room has, or has had, a member.
-    pub(super) has_members: bool,
+    has_members: bool,
     /// The cursor of the next page to read, and from when.
     wanted: Option<(u32, Instant)>,
-    /// The op of the last negative answer, until the feed passes it.
+    /// The last read of all revocations began after the feed last skipped ops.
+    is_current: bool,
+    /// The op of the last answer from an earlier release, until the feed passes it.
     denied_at: Option<u64>,
     pause: Duration,
     /// The edge uses only release 1, and never asks.
@@ -41,8 +48,18 @@ impl Support {
         self.is_assumed || self.has_rooms == Some(true)
     }
 
-    pub(super) fn assume_rooms(&mut self) {
+    pub(crate) fn lacks_rooms(&self) -> bool {
+        self.is_loaded() && !self.has_rooms()
+    }
+
+    pub(crate) fn is_strict(&self) -> bool {
+        self.is_strict
+    }
+
+    /// A shard gets tenants only once it runs release 2.
+    pub(super) fn assume(&mut self, map: &ShardMap) {
         self.is_assumed = true;
+        self.is_strict |= map.is_extended && !self.is_disabled;
     }
 
     /// Whether the shard's features are known, and its revocations have been loaded once.
@@ -58,6 +75,11 @@ impl Support {
         self.has_members
     }
 
+    /// Whether the shard is known to have no member at all.
+    pub(crate) fn is_vacant(&self) -> bool {
+        self.is_current && !self.has_members
+    }
+
     pub(crate) fn note_member(&mut self) {
         self.has_members = true;
     }
@@ -71,15 +93,20 @@ impl Support {
     }
 
     /// Notes a page of revocations. Returns whether they are now complete.
-    pub(crate) fn on_page(&mut self, head: &AnswerHead, op: u64, now: Instant) -> bool {
+    pub(crate) fn on_page(&mut self, from: u32, head: &AnswerHead, op: u64, now: Instant) -> bool {
+        self.is_strict |= head.epoch >= STRICT_RELEASE.into();
         if head.error.is_some() {
             (self.has_rooms, self.denied_at) = (self.has_rooms.or(Some(false)), Some(op));
         } else if head.more {
             self.wanted = Some((head.thread[0] as u32, now));
         } else {
-            (self.has_rooms, self.has_members) = (Some(true), self.has_members || head.thread[1] > 0);
+            self.denied_at = (!self.is_strict).then_some(op);
+            if from != ONLY_RELEASE {
+                (self.has_rooms, self.has_members) = (Some(true), self.has_members || head.thread[1] > 0);
+                (self.is_current, self.pause) = (true, Duration::ZERO);
+            }
         }
-        head.error.is_none() && !head.more
+        head.error.is_none() && !head.more && from != ONLY_RELEASE
     }
 }
 
@@ -91,13 +118,15 @@ impl Upstream {
         }
         self.reads.forget(|_, purpose| matches!(purpose, Purpose::Revocations { .. } | Purpose::Memberships));
         (self.support.wanted, self.support.denied_at) = (Some((0, env.now.mono)), None);
+        self.support.is_current = false;
     }
 
     /// Starts the next read of revocations, if it is due.
     pub(crate) fn ask_for_revocations(&mut self, env: &mut Env, takes_signed_tokens: bool) {
         let (now, cursor, support) = (env.now.mono, self.feed.cursor, &mut self.support);
         if support.denied_at.take_if(|op| *op < cursor).is_some() {
-            support.wanted = Some((0, now.after(support.pause)));
+            support.wanted =
+                Some((if support.is_current { ONLY_RELEASE } else { 0 }, now.after(support.pause)));
             support.pause = (support.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
         }
         let Some((from, _)) = support.wanted.take_if(|(_, at)| *at <= now) else { return };
@@ -121,8 +150,8 @@ impl Upstream {
         &self,
         env: &Env,
         user: &User,
-        action: Action<'a>,
-    ) -> Result<RoomCommand<'a>, ErrorCode> {
+        (action, guard): (Action<'a>, Option<Guard>),
+    ) -> Result<Guarded<'a>, ErrorCode> {
         let mut context = self.context(env, user.tenant, user.is_admin);
         let needs_rooms = match action {
             Action::Plain(ChatCommand::Publish(Publish { key, parent, .. })) => {
@@ -138,6 +167,9 @@ impl Upstream {
         };
         let is_ready =
             self.support.has_rooms() || (!needs_rooms && (self.support.is_loaded() || !user.is_admin));
-        if is_ready { Ok(RoomCommand { context, action }) } else { Err(ErrorCode::UpgradePending) }
+        if !is_ready || (guard.is_some() && !self.support.is_strict) {
+            return Err(ErrorCode::UpgradePending);
+        }
+        Ok(Guarded { guard, command: RoomCommand { context, action } })
     }
 }

@@ -4,6 +4,9 @@
 //! or a scan from an earlier time is running, or the feed has not reached it. Positions are entry times, which
 //! increase through the whole shard, and so also across the deletion of a room.
 //!
+//! Invariant: no attempt has text that history has stopped serving, as far as the feed has told. A room's queue is
+//! dropped and read again after an erasure, a deletion, a gap in the feed or a failed attempt, and when it gets old.
+//!
 //! Entries come from the feed while memory allows, and otherwise from history. The table has at most one row for
 //! each of the tenant's rooms.
 
@@ -15,12 +18,14 @@ use core::time::Duration;
 use super::Webhook;
 use crate::edge::codec::documents;
 use crate::types::{Instant, ShardId};
-use crate::wire::chat::{KIND_MESSAGE, MessageEvent};
+use crate::wire::chat::{KIND_ERASURE, KIND_MESSAGE, MessageEvent};
 
 /// Rooms of one webhook that may have a read or a delivery in flight.
 pub(super) const CONCURRENCY: usize = 16;
 /// Bytes of queued entries, above which rooms read them from history when it is their turn.
 const QUEUED_MAX: usize = 4 << 20;
+/// How long a queued entry is used. Retention removes entries without notice.
+const QUEUE_LIFETIME: Duration = Duration::from_secs(1);
 /// How long a list of offline members is used for the messages that were queued before it was read.
 const OFFLINE_LIFETIME: Duration = Duration::from_secs(1);
 
@@ -62,6 +67,10 @@ pub(crate) struct Room {
     pub(super) next_time: u64,
     /// Set while history may have such entries: the op that a page must include to end that.
     pub(super) behind: Option<u64>,
+    /// The op that the queued entries are from, and the last op that may have removed text from the room.
+    queued_op: u64,
+    removed_at: u64,
+    queued_at: Instant,
     /// It is ready, sleeping or active.
     is_scheduled: bool,
     pub(super) attempts: u32,
@@ -103,8 +112,28 @@ impl Room {
         self.queue.front().map(|entry| entry.time).or(self.behind.map(|_| self.next_time))
     }
 
-    /// Returns the bytes that it has queued.
-    fn push(&mut self, entry: &MessageEvent<'_>, config: &Webhook, shard: ShardId) -> usize {
+    /// Drops the queue, whose entries will be read again. Returns their bytes.
+    fn unqueue(&mut self) -> usize {
+        let Some((first, last)) = self.queue.front().zip(self.queue.back()) else { return 0 };
+        (self.next_time, self.behind) =
+            (first.time, self.behind.max(Some(last.place.0.max(self.removed_at))));
+        core::mem::take(&mut self.queue).iter().map(|entry| entry.json.len()).sum()
+    }
+
+    fn is_stale(&self, now: Instant) -> bool {
+        self.queued_op < self.removed_at || now.since(self.queued_at) > QUEUE_LIFETIME
+    }
+
+    /// Queues an entry as it was after an op. Returns the bytes that it has queued.
+    fn push(
+        &mut self,
+        entry: &MessageEvent<'_>,
+        (config, shard): (&Webhook, ShardId),
+        at: (u64, Instant),
+    ) -> usize {
+        if self.queue.is_empty() {
+            (self.queued_op, self.queued_at) = at;
+        }
         self.next_time = entry.time + 1;
         if config.events.get(usize::from(entry.kind).wrapping_sub(1)) != Some(&true) {
             return 0;
@@ -139,7 +168,7 @@ impl Backlog {
     }
 
     /// Takes an entry of any tenant from the feed.
-    pub(super) fn note(&mut self, entry: &MessageEvent<'_>, config: &Webhook, shard: ShardId) {
+    pub(super) fn note(&mut self, entry: &MessageEvent<'_>, config: &Webhook, shard: ShardId, now: Instant) {
         // The first scan covers the former. The feed repeats the latter if it restarts within an op.
         if entry.op <= self.start.1 || self.seen >= Some(entry.time) {
             return;
@@ -147,6 +176,9 @@ impl Backlog {
         self.seen = Some(entry.time);
         if entry.tenant != config.tenant {
             return;
+        }
+        if entry.kind == KIND_ERASURE {
+            self.note_removal(entry.room, entry.op);
         }
         let is_known = self.rooms.contains_key(entry.room);
         if !is_known {
@@ -160,7 +192,7 @@ impl Backlog {
             return;
         }
         if room.behind.is_none() && !is_full {
-            self.queued_bytes += room.push(entry, config, shard);
+            self.queued_bytes += room.push(entry, (config, shard), (entry.op - 1, now));
         } else {
             room.next_time = if room.behind.is_none() { entry.time } else { room.next_time };
             room.behind = room.behind.max(Some(entry.op));
@@ -168,11 +200,17 @@ impl Backlog {
         self.schedule(entry.room);
     }
 
+    /// Notes that an op may have removed text from a room.
+    pub(super) fn note_removal(&mut self, name: &str, op: u64) {
+        self.rooms.get_mut(name).into_iter().for_each(|room| room.removed_at = room.removed_at.max(op));
+    }
+
     /// Starts a scan for the entries that the feed has skipped, up to `op`.
     pub(super) fn skipped(&mut self, op: u64) {
         let since = self.scan.map_or(self.unseen(), |scan| scan.since.min(self.unseen()));
         self.scan = Some(Scan { since, next_slot: 0, floor: op.max(self.start.1), is_reading: false });
         for name in self.rooms.keys().cloned().collect::<Vec<_>>() {
+            self.note_removal(&name, op);
             self.found(&name, op);
         }
     }
@@ -186,17 +224,17 @@ impl Backlog {
         self.schedule(name);
     }
 
-    /// Queues a page. `end` is its op if the room has nothing more.
+    /// Queues a page, which was read at an op and a time.
     pub(super) fn add_page<'a>(
         &mut self,
         name: &str,
         entries: impl Iterator<Item = MessageEvent<'a>>,
-        end: Option<u64>,
-        (config, shard): (&Webhook, ShardId),
+        (is_last, at): (bool, (u64, Instant)),
+        config: (&Webhook, ShardId),
     ) {
         let room = self.room(name);
-        let bytes: usize = entries.map(|entry| room.push(&entry, config, shard)).sum();
-        room.behind = room.behind.filter(|needed| end < Some(*needed));
+        let bytes: usize = entries.map(|entry| room.push(&entry, config, at)).sum();
+        room.behind = room.behind.filter(|needed| !is_last || at.0 < *needed);
         self.queued_bytes += bytes;
     }
 
@@ -213,6 +251,9 @@ impl Backlog {
         }
         while self.active < CONCURRENCY {
             let name = self.ready.pop_front()?;
+            let room = self.room(&name);
+            let dropped = if room.is_stale(now) { room.unqueue() } else { 0 };
+            self.queued_bytes -= dropped;
             let room = self.room(&name);
             let step = match (room.queue.front(), room.behind, &room.offline) {
                 (None, None, _) => {
@@ -262,15 +303,9 @@ impl Backlog {
         self.ready.push_back(name);
     }
 
-    /// Ends a room's step without progress. If memory is short, it will read its entries again.
+    /// Ends a room's step without progress. It will read its entries again.
     pub(super) fn retry_at(&mut self, name: Arc<str>, at: Instant) {
-        let is_full = self.queued_bytes >= QUEUED_MAX;
-        let room = self.room(&name);
-        if let Some((first, last)) = room.queue.front().zip(room.queue.back()).filter(|_| is_full) {
-            (room.next_time, room.behind) = (first.time, room.behind.max(Some(last.place.0)));
-            self.queued_bytes -=
-                core::mem::take(&mut room.queue).iter().map(|it| it.json.len()).sum::<usize>();
-        }
+        self.queued_bytes -= self.room(&name).unqueue();
         self.active -= 1;
         self.sleeping.insert((at, name));
     }

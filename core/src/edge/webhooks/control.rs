@@ -116,7 +116,9 @@ impl Sender<'_> {
     /// Starts a read that includes `floor` and all that the feed has delivered. Returns false if it cannot.
     pub(super) fn read(&mut self, hook: u32, read: WebhookRead, question: Question<'_>, floor: u64) -> bool {
         let floor = floor.max(self.upstream.feed.last_seen());
-        let read = NewRead::new(Purpose::Webhook(hook, read), question, floor);
+        // A replica that is cut off would still have text that has been erased.
+        let linearizable = read == WebhookRead::Page;
+        let read = NewRead { linearizable, ..NewRead::new(Purpose::Webhook(hook, read), question, floor) };
         self.upstream.ask(self.env, read.trusted()).is_ok()
     }
 
@@ -201,13 +203,15 @@ impl Sender<'_> {
             Change::Update(settings)
         };
         // An opaque key does not depend on this edge's clock.
-        let (key, body) =
-            (Key::opaque(&format!("{}", self.env.random.next_u64())), &documents::change_body(&change));
+        let (key, body) = (
+            Key::opaque(&format!("{}", self.env.random.next_u64())),
+            &documents::change_body(&change, usize::MAX),
+        );
         let (tenant, kind, content_type) = (SYSTEM, KIND_ROOM, JSON);
         let (parent, expect_seq, salt) = (0, None, [0; 16]);
         let entry = Publish { tenant, room, user, key, kind, parent, expect_seq, salt, content_type, body };
         let context = Context { is_admin: true, ..Context::default() };
-        let command = RoomCommand { context, action: Action::Entry(entry, change) };
+        let command = RoomCommand { context, action: Action::Entry(entry, change) }.into();
         if !self.upstream.session.is_backlogged() && self.upstream.session.can_hold(&command) {
             self.upstream.submit(self.env, &command, NOBODY);
         }

@@ -152,12 +152,17 @@ impl ShardWebhooks {
     }
 
     /// Takes an entry from the feed.
-    pub(crate) fn note(&mut self, entry: &MessageEvent<'_>, shard: ShardId) {
+    pub(crate) fn note(&mut self, entry: &MessageEvent<'_>, shard: ShardId, now: Instant) {
         for Hook { config, control, backlog, .. } in self.hooks.values_mut() {
             let Some(backlog) = backlog else { continue };
             control.note(entry);
-            backlog.note(entry, config, shard);
+            backlog.note(entry, config, shard, now);
         }
+    }
+
+    pub(crate) fn note_deletion(&mut self, tenant: TenantId, room: &str, op: u64) {
+        let hooks = self.hooks.values_mut().filter(|hook| hook.config.tenant == tenant);
+        hooks.filter_map(|hook| hook.backlog.as_mut()).for_each(|backlog| backlog.note_removal(room, op));
     }
 }
 

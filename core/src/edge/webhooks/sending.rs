@@ -125,7 +125,7 @@ impl Sender<'_> {
         let Answer { head, commit, .. } = answer;
         if is_page {
             let entries = answer.entries();
-            backlog.add_page(name, entries, (!head.more).then_some(commit), (config, self.upstream.id));
+            backlog.add_page(name, entries, (!head.more, (commit, now)), (config, self.upstream.id));
         } else {
             let (room, members) =
                 (backlog.room(name), core::iter::from_fn(|| MemberItem::decode(&mut answer.items).ok()));

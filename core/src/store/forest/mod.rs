@@ -350,6 +350,11 @@ impl Forest {
         }
     }
 
+    /// Whether a record's erasure has not been completed by a checkpoint yet.
+    pub(crate) fn is_erasing(&self, key: Key) -> bool {
+        [&self.erasures.pending, &self.erasures.fresh].iter().any(|keys| keys.binary_search(&key).is_ok())
+    }
+
     /// Whether this many calls of [`Self::erase`] would succeed.
     #[must_use]
     pub fn can_erase(&self, count: usize) -> bool {

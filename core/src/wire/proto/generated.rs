@@ -171,6 +171,10 @@ pub struct RevokeRequest {
     pub user: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(bool, optional, tag = "2")]
     pub all: ::core::option::Option<bool>,
+    #[prost(string, optional, tag = "3")]
+    pub key: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "4")]
+    pub idempotency_key: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RoomsRequest {
@@ -254,11 +258,25 @@ pub struct RoomUpdateRequest {
     pub retain_until_read: ::core::option::Option<bool>,
     #[prost(bool, optional, tag = "11")]
     pub immutable: ::core::option::Option<bool>,
+    #[prost(string, optional, tag = "12")]
+    pub kind: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, optional, tag = "14")]
+    pub epoch: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "15")]
+    pub expect_seq: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RoomDeleteRequest {
     #[prost(string, tag = "1")]
     pub room: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "2")]
+    pub key: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "3")]
+    pub idempotency_key: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, optional, tag = "14")]
+    pub epoch: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "15")]
+    pub expect_seq: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MembersRequest {
@@ -287,6 +305,10 @@ pub struct MemberSetRequest {
     pub role: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint32, optional, tag = "6")]
     pub muted: ::core::option::Option<u32>,
+    #[prost(uint64, optional, tag = "14")]
+    pub epoch: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "15")]
+    pub expect_seq: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MemberRemoveRequest {
@@ -298,6 +320,10 @@ pub struct MemberRemoveRequest {
     pub idempotency_key: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, tag = "4")]
     pub user: ::prost::alloc::string::String,
+    #[prost(uint64, optional, tag = "14")]
+    pub epoch: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "15")]
+    pub expect_seq: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PublishRequest {
@@ -313,6 +339,8 @@ pub struct PublishRequest {
     pub parent: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "6")]
     pub expect_seq: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "14")]
+    pub epoch: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EditRequest {
@@ -326,6 +354,10 @@ pub struct EditRequest {
     pub seq: u64,
     #[prost(string, tag = "5")]
     pub body: ::prost::alloc::string::String,
+    #[prost(uint64, optional, tag = "14")]
+    pub epoch: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "15")]
+    pub expect_seq: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EraseRequest {
@@ -337,6 +369,10 @@ pub struct EraseRequest {
     pub idempotency_key: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint64, tag = "4")]
     pub seq: u64,
+    #[prost(uint64, optional, tag = "14")]
+    pub epoch: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "15")]
+    pub expect_seq: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReactRequest {
@@ -352,6 +388,10 @@ pub struct ReactRequest {
     pub emoji: ::prost::alloc::string::String,
     #[prost(bool, optional, tag = "6")]
     pub remove: ::core::option::Option<bool>,
+    #[prost(uint64, optional, tag = "14")]
+    pub epoch: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "15")]
+    pub expect_seq: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HistoryRequest {
@@ -377,6 +417,8 @@ pub struct HistoryRequest {
     pub floors: ::prost::alloc::collections::BTreeMap<u32, u64>,
     #[prost(string, optional, tag = "11")]
     pub consistency: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, optional, tag = "14")]
+    pub epoch: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadRequest {
@@ -384,6 +426,8 @@ pub struct ReadRequest {
     pub room: ::prost::alloc::string::String,
     #[prost(uint64, optional, tag = "2")]
     pub seq: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "14")]
+    pub epoch: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PresenceRequest {
@@ -490,6 +534,8 @@ pub struct Session {
     pub limits: ::core::option::Option<Limits>,
     #[prost(uint32, optional, tag = "8")]
     pub recoveries: ::core::option::Option<u32>,
+    #[prost(string, repeated, tag = "9")]
+    pub features: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Limits {
@@ -523,6 +569,8 @@ pub struct ShardStatus {
     pub commit: u64,
     #[prost(string, tag = "5")]
     pub cluster: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "6")]
+    pub features: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Revocation {
@@ -532,6 +580,8 @@ pub struct Revocation {
     pub op: u64,
     #[prost(uint32, tag = "3")]
     pub shard: u32,
+    #[prost(bool, tag = "4")]
+    pub duplicate: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Commit {
@@ -588,6 +638,8 @@ pub struct DeletedRoom {
     pub op: u64,
     #[prost(uint32, tag = "5")]
     pub shard: u32,
+    #[prost(bool, tag = "6")]
+    pub duplicate: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RoomDetails {
@@ -702,6 +754,8 @@ pub struct InboxRoom {
     pub unread: ::core::option::Option<u32>,
     #[prost(message, optional, tag = "11")]
     pub last: ::core::option::Option<Event>,
+    #[prost(string, repeated, tag = "12")]
+    pub users: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadMarker {
@@ -751,6 +805,8 @@ pub struct Page {
     pub op: u64,
     #[prost(uint32, tag = "12")]
     pub shard: u32,
+    #[prost(uint64, optional, tag = "13")]
+    pub to_time: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Thread {
@@ -1018,24 +1074,24 @@ source!(RefreshRequest: token);
 source!(PingRequest:);
 source!(WhoamiRequest:);
 source!(StatusRequest:);
-source!(RevokeRequest: user all);
+source!(RevokeRequest: user all key idempotency_key);
 source!(RoomsRequest: before limit floors consistency);
 source!(RoomOpenRequest: room);
 source!(RoomCreateRequest: room key idempotency_key kind members title meta slow_mode retain_bytes retain_until_read immutable);
 source!(NewMember: user role);
 source!(DirectOpenRequest: users);
 source!(RoomInfoRequest: room floors consistency);
-source!(RoomUpdateRequest: room key idempotency_key title meta slow_mode retain_bytes retain_until_read immutable);
-source!(RoomDeleteRequest: room);
+source!(RoomUpdateRequest: room key idempotency_key title meta slow_mode retain_bytes retain_until_read immutable kind epoch expect_seq);
+source!(RoomDeleteRequest: room key idempotency_key epoch expect_seq);
 source!(MembersRequest: room after limit floors consistency);
-source!(MemberSetRequest: room key idempotency_key user role muted);
-source!(MemberRemoveRequest: room key idempotency_key user);
-source!(PublishRequest: room key idempotency_key body parent expect_seq);
-source!(EditRequest: room key idempotency_key seq body);
-source!(EraseRequest: room key idempotency_key seq);
-source!(ReactRequest: room key idempotency_key seq emoji remove);
-source!(HistoryRequest: room thread from before around since_time until_time limit current floors consistency);
-source!(ReadRequest: room seq);
+source!(MemberSetRequest: room key idempotency_key user role muted epoch expect_seq);
+source!(MemberRemoveRequest: room key idempotency_key user epoch expect_seq);
+source!(PublishRequest: room key idempotency_key body parent expect_seq epoch);
+source!(EditRequest: room key idempotency_key seq body epoch expect_seq);
+source!(EraseRequest: room key idempotency_key seq epoch expect_seq);
+source!(ReactRequest: room key idempotency_key seq emoji remove epoch expect_seq);
+source!(HistoryRequest: room thread from before around since_time until_time limit current floors consistency epoch);
+source!(ReadRequest: room seq epoch);
 source!(PresenceRequest: room after limit floors consistency);
 source!(ReceiptRequest: room seq floors consistency);
 source!(SubscribeRequest: room since last presence thread);
@@ -1044,24 +1100,24 @@ source!(UnsubscribeRequest: room);
 source!(SignalRequest: room body);
 target!(Empty:);
 target!(Error: code name temporary message action retry_after_ms seq member committed cluster forks);
-target!(Session: session user cluster ping_ms server_time expires_at limits recoveries);
+target!(Session: session user cluster ping_ms server_time expires_at limits recoveries features);
 target!(Limits: frame body inflight questions rooms);
 target!(Identity: user expires_at);
-target!(ShardStatus: view primary replicas commit cluster);
-target!(Revocation: before op shard);
+target!(ShardStatus: view primary replicas commit cluster features);
+target!(Revocation: before op shard duplicate);
 target!(Commit: seq epoch op shard index time chain duplicate);
 target!(RoomHead: epoch head chain op shard);
 target!(CreatedRoom: room epoch head op shard);
-target!(DeletedRoom: room epoch op shard);
+target!(DeletedRoom: room epoch op shard duplicate);
 target!(RoomDetails: kind title meta slow_mode retain_bytes retain_until_read immutable epoch first head role muted muted_until read unread op shard);
 target!(MemberPage: members more count op shard);
 target!(Member: user role muted muted_until read);
 target!(Inbox: rooms unread more before op shard partial ops);
 target!(ShardOp: op shard);
-target!(InboxRoom: room kind title time head role muted muted_until read unread last);
+target!(InboxRoom: room kind title time head role muted muted_until read unread last users);
 target!(ReadMarker: room seq unread op shard);
 target!(PresencePage: users more count);
-target!(Page: messages epoch first head chain older newer thread from to op shard);
+target!(Page: messages epoch first head chain older newer thread from to op shard to_time);
 target!(Thread: parent first head);
 target!(SignedReceipt: cluster shard tenant room epoch seq chain signatures);
 target!(ReplicaSignature: replica key signature);

@@ -5,8 +5,8 @@
 use alloc::vec::Vec;
 
 use super::{
-    Capacity, KIND_EDIT, KIND_MEMBER, KIND_REACTION, KIND_ROOM, Length, Role, RoomKind, flag, long_str,
-    optional, put_optional,
+    Capacity, Guarded, KIND_EDIT, KIND_MEMBER, KIND_REACTION, KIND_ROOM, Length, Role, RoomKind, flag,
+    long_str, optional, put_optional,
 };
 use crate::pool::Full;
 use crate::types::TenantId;
@@ -73,7 +73,8 @@ pub enum Change<'a> {
         members: MemberList<'a>,
     },
     Update(Settings<'a>),
-    /// Sets a user's role, or mutes them for some seconds: zero ends that, and `u32::MAX` is for ever.
+    /// Sets a user's role, or mutes them for some seconds: zero ends that, and `u32::MAX` is for ever. From
+    /// [`STRICT_RELEASE`](super::STRICT_RELEASE) on, a change with neither adds a user who has no role.
     Member {
         user: &'a str,
         role: Option<Role>,
@@ -245,8 +246,12 @@ impl<'a> RoomCommand<'a> {
         self.action.encode(out)
     }
 
-    /// Decodes the next command.
+    /// Decodes the next command, without its guard if it has one.
     pub fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        Guarded::decode(reader).map(|guarded| guarded.command)
+    }
+
+    pub(super) fn decode_unguarded(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
         if reader.rest().get(4) != Some(&EXTENDED) {
             return Command::decode(reader).map(Self::from);
         }

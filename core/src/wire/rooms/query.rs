@@ -54,11 +54,14 @@ pub enum RoomQuery<'a> {
     /// An [`InboxItem`] for each of the user's rooms whose last activity is before `before`, newest first. The
     /// head's first thread field is the number of unread messages in all of the user's rooms.
     Inbox { tenant: TenantId, before: u64, limit: u32 },
+    /// Like `Inbox`, for the rooms that match one of a token's patterns, which spaces separate. The item of a direct
+    /// room ends with the number and the names of its users, and the head has `older` to say so.
+    InboxOf { tenant: TenantId, before: u64, limit: u32, patterns: &'a str },
     /// The name and [`Membership`] of each room in which the user has a role or is muted, from cursor `from`.
     /// The head's first thread field is the next cursor.
     Memberships { tenant: TenantId, from: u32 },
     /// A `Revoked` event for each revocation, from cursor `from`. The head's thread fields are the next cursor and
-    /// the shard's number of members.
+    /// the shard's number of members. Its epoch is the release in force, or zero from a binary of release 2.
     Revocations { from: u32 },
     /// The user's [`Marker`](super::Marker) for a sequence, or for the head if `seq` is `u64::MAX`.
     Marker { tenant: TenantId, room: &'a str, seq: u64 },
@@ -94,6 +97,7 @@ impl<'a> RoomQuery<'a> {
             Self::Changed { tenant, .. } => (15, tenant, ""),
             Self::Offline { tenant, room, .. } => (16, tenant, room),
             Self::Receipt { tenant, room, .. } => (17, tenant, room),
+            Self::InboxOf { tenant, .. } => (18, tenant, ""),
         };
         out.put_u8(kind)?;
         out.put_u32(tenant.0)?;
@@ -103,6 +107,11 @@ impl<'a> RoomQuery<'a> {
                 out.put_short(after.as_bytes()).and_then(|()| out.put_u32(limit))
             }
             Self::Inbox { before, limit, .. } => out.put_u64(before).and_then(|()| out.put_u32(limit)),
+            Self::InboxOf { before, limit, patterns, .. } => {
+                out.put_u64(before)?;
+                out.put_u32(limit)?;
+                out.put_long(patterns.as_bytes())
+            }
             Self::Memberships { from, .. } | Self::Revocations { from } => out.put_u32(from),
             Self::Marker { seq, .. } | Self::Receipt { seq, .. } => out.put_u64(seq),
             Self::FindKey { key, since, until, .. } => {
@@ -137,6 +146,10 @@ impl<'a> RoomQuery<'a> {
             (15, _, "") => Self::Changed { tenant, since: fields.u64()?, from: fields.u32()? },
             (16, ..) => Self::Offline { tenant, room, limit: fields.u32()? },
             (17, ..) => Self::Receipt { tenant, room, seq: fields.u64()? },
+            (18, _, "") => {
+                let (before, limit) = (fields.u64()?, fields.u32()?);
+                Self::InboxOf { tenant, before, limit, patterns: long_str(&mut fields)? }
+            }
             _ => return Err(Malformed),
         };
         fields.finish()?;

@@ -21,6 +21,7 @@ pub struct EdgeOptions {
     pub(crate) rates: RateLimits,
     pub(crate) signal_rate: Option<Rate>,
     pub(crate) presence_counts_above: u32,
+    pub(crate) restricts_immutable: bool,
     /// The time over which a stopping edge disconnects its clients.
     pub drain: Duration,
     /// Event loops, the edge's own included. A reload does not change it.
@@ -48,6 +49,7 @@ impl EdgeOptions {
             rates: RateLimits::default(),
             signal_rate: Rate::new(SIGNALS_PER_SECOND, 2 * SIGNALS_PER_SECOND),
             presence_counts_above: PRESENCE_COUNTS_ABOVE,
+            restricts_immutable: false,
             drain: Duration::ZERO,
             loops: 1,
             keyring: Arc::default(),
@@ -77,5 +79,6 @@ impl EdgeOptions {
         edge.set_token_verifier((self.keyring.count() > 0).then(|| Arc::clone(&self.keyring) as _));
         edge.set_quotas(self.quotas.iter().copied());
         edge.set_presence_counts_above(self.presence_counts_above);
+        edge.restrict_immutable(self.restricts_immutable);
     }
 }

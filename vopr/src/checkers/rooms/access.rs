@@ -97,8 +97,9 @@ fn may_append(room: &Room, entry: &Entry, body: &Value) -> bool {
                 let user = body["user"].as_str().unwrap_or_default();
                 let old = room.role(user, head);
                 let new = body["role"].as_str().map_or(old, Role::named);
-                let steps_down_or_joins =
-                    (new < old && new != Role::Banned) || (old, new) == (Role::None, Role::Member);
+                // A reader who has left returns as a reader.
+                let joins = old == Role::None && [Role::Member, Role::Reader].contains(&new);
+                let steps_down_or_joins = (new < old && new != Role::Banned) || joins;
                 room.kind != "direct"
                     && (role == Role::Owner
                         || (role == Role::Moderator && old.max(new) < Role::Moderator)

@@ -23,7 +23,7 @@ use crate::wire::entry::Digest;
 use crate::wire::hex;
 
 /// Maximum number of members of one method.
-const MEMBERS_MAX: usize = 12;
+const MEMBERS_MAX: usize = 13;
 const NOT_AN_OBJECT: &str = "must be an object";
 
 pub(crate) fn decode(bytes: &[u8], serve: &mut dyn FnMut(u64, Result<Command<'_>, Refusal>)) {
@@ -108,6 +108,7 @@ impl<'a> Visitor<'a> for &mut Envelope<'a> {
                 }
             } else if let Some(method) = Method::named(&name) {
                 let mut members = Members::of(method.row().name, method.row().members);
+                members.method = Some(method);
                 if !map.next_value_seed(&mut members)? {
                     continue;
                 }
@@ -129,6 +130,9 @@ impl<'a> Visitor<'a> for &mut Envelope<'a> {
 #[derive(Debug)]
 struct Members<'a> {
     name: &'static str,
+    /// Absent for the members of a member.
+    method: Option<Method>,
+    has_unknown: bool,
     names: &'static [&'static str],
     values: [Option<&'a RawValue>; MEMBERS_MAX],
     /// The member `as`, which every method has. Ignoring it would run a command with a server's authority.
@@ -138,12 +142,31 @@ struct Members<'a> {
 
 impl<'a> Members<'a> {
     fn of(name: &'static str, names: &'static [&'static str]) -> Self {
-        Self { name, names, values: [None; MEMBERS_MAX], acting: None, mistake: None }
+        Self {
+            name,
+            method: None,
+            has_unknown: false,
+            names,
+            values: [None; MEMBERS_MAX],
+            acting: None,
+            mistake: None,
+        }
     }
 
     /// A member's JSON text, unless it is null.
     fn given(&self, member: &'static str) -> Option<&'a str> {
         self.json(member).filter(|json| *json != "null")
+    }
+
+    /// Notes a member that the object does not have. One of another method may be refused, unless it asks for nothing.
+    fn note_other(&mut self, name: &str, json: &str) {
+        const NEUTRAL: [&str; 8] = ["null", "false", "0", "\"0\"", "\"\"", "[]", "{}", "\"open\""];
+        let is_neutral = NEUTRAL[..if name == "kind" { 8 } else { 7 }].contains(&json);
+        let foreign = self.method.and_then(|it| it.foreign_members().iter().find(|known| **known == name));
+        if let Some(member) = foreign.filter(|_| !is_neutral) {
+            self.mistake.get_or_insert(Refusal::of_member(member, "does not apply to this method"));
+        }
+        self.has_unknown |= json != "null" && !Method::rows().any(|row| row.members.contains(&name));
     }
 
     fn not_an_object<E>(&mut self) -> Result<bool, E> {
@@ -186,6 +209,10 @@ impl<'a> Arguments<'a> for Members<'a> {
         }
         floors.raise(FIRST_SHARD, self.number("floor")?.unwrap_or(0));
         Ok(floors)
+    }
+
+    fn has_unknown(&self) -> bool {
+        self.has_unknown
     }
 
     fn chain(&self, member: &'static str) -> Given<Digest> {
@@ -269,7 +296,7 @@ impl<'a> Visitor<'a> for &mut Members<'a> {
                 }
                 continue;
             }
-            map.next_value::<IgnoredAny>()?;
+            self.note_other(&name, map.next_value::<&RawValue>()?.get());
             // Other names are ignored, but ignoring `expectSeq` would silently drop a condition.
             let is_compound = |known: &&str| known.contains('_') && is_respelling(&name, known);
             if let Some(at) = self.names.iter().position(is_compound) {

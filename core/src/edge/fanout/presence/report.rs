@@ -10,7 +10,7 @@ use crate::edge::fanout::Fanout;
 use crate::edge::upstream::{NOBODY, Waiter, Waiting};
 use crate::types::{ConnectionId, Instant, TenantId};
 use crate::wire::chat::Command as ChatCommand;
-use crate::wire::rooms::{Action, RoomCommand};
+use crate::wire::rooms::{Action, Guarded, RoomCommand};
 
 impl ShardPresence {
     pub(crate) fn has_reports(&self) -> bool {
@@ -36,10 +36,10 @@ impl Fanout<'_> {
         }
     }
 
-    fn report<'a>(&self, tenant: TenantId, room: &'a str, user: &'a str, enters: bool) -> RoomCommand<'a> {
+    fn report<'a>(&self, tenant: TenantId, room: &'a str, user: &'a str, enters: bool) -> Guarded<'a> {
         if enters {
             let context = self.upstream.context(self.env, tenant, false);
-            RoomCommand { context, action: Action::Plain(ChatCommand::Enter { tenant, room, user }) }
+            RoomCommand { context, action: Action::Plain(ChatCommand::Enter { tenant, room, user }) }.into()
         } else {
             ChatCommand::Leave { tenant, room, user }.into()
         }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::{ReplicaId, TenantId};
 use tigerchat_core::wire::chat::{
-    AnswerHead, Command as ChatCommand, Erase, KIND_MESSAGE, Key, Outcome, Query, RoomEvent,
+    AnswerHead, Command as ChatCommand, Erase, KIND_ERASURE, KIND_MESSAGE, Key, Outcome, Query, RoomEvent,
 };
 use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::entry::{REQUEST_HEADER, RequestHeader, RequestKind};
@@ -17,7 +17,7 @@ use tigerchat_core::wire::flags::eviction::SESSIONS_FULL;
 use tigerchat_core::wire::flags::pong_client::SHARD_FULL;
 use tigerchat_core::wire::flags::query::LINEARIZABLE;
 use tigerchat_core::wire::frame::{Command, Frame};
-use tigerchat_core::wire::rooms::Asker;
+use tigerchat_core::wire::rooms::{Asker, STRICT_RELEASE, encode_erasure};
 use tigerchat_node::audit::statement::Action;
 use tigerchat_node::control::frames::{Needs, needs};
 use tigerchat_node::control::permits::RENEW_AFTER;
@@ -43,6 +43,8 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 const RANGE_MAX: u64 = 256;
 /// The author of the erasure record.
 const OPERATOR: &str = "operator";
+/// The same for an entry of a user who has that name.
+const OTHER_OPERATOR: &str = "cluster-operator";
 
 /// A session with the shard, like an edge's. It has its own client id for two reasons: a replica replies on the
 /// connection where it last saw an id, and the operator's other requests use other connections; and registering
@@ -203,26 +205,39 @@ impl Operator {
         let mut reader = Reader::new(answer.body());
         let head = AnswerHead::decode(&mut reader).map_err(|_| AdminError::Malformed)?;
         let refused = |error| Refused { error, head: head.head };
-        let (author, of) = match (head.error, RoomEvent::decode(&mut reader)) {
+        let entry = match (head.error, RoomEvent::decode(&mut reader)) {
             // Retention removed it, but its bytes may stay on disk for a long time.
-            (Some(ErrorCode::PositionGone), _) => ("", Key([0; 16])),
+            (Some(ErrorCode::PositionGone), _) => None,
             (Some(error), _) => {
                 *kept = Some(session);
                 return Ok(Err(refused(error)));
             }
             (None, Ok(RoomEvent::Message(message))) if message.seq == seq => {
-                if message.kind != KIND_MESSAGE {
+                // A range takes only messages.
+                let error = match message.kind {
+                    KIND_MESSAGE => None,
+                    kind if kind == KIND_ERASURE || args.from.is_some() => Some(ErrorCode::NotErasable),
+                    _ => (self.current()?.release < STRICT_RELEASE).then_some(ErrorCode::Unsupported),
+                };
+                if let Some(error) = error {
                     *kept = Some(session);
-                    return Ok(Err(refused(ErrorCode::NotErasable)));
+                    return Ok(Err(refused(error)));
                 }
-                (message.author, message.key)
+                Some(message)
             }
             _ => return Ok(Err(refused(ErrorCode::PositionAhead))),
         };
         let (epoch, user) = (head.epoch, OPERATOR);
+        let (author, of) = entry.map_or(("", Key([0; 16])), |entry| (entry.author, entry.key));
+        // The shard takes an erasure under its author's name for that user's own, and would check their rights.
+        let user = if author == user { OTHER_OPERATOR } else { user };
         let erase = Erase { tenant, room, user, key, epoch, seq, author, of, salt, now: args.now };
         let mut commands = Vec::new();
-        ChatCommand::Erase(erase).encode(&mut commands).expect("a Vec is never full");
+        let encoded = match &entry {
+            Some(entry) => encode_erasure(erase, entry, &mut commands),
+            None => ChatCommand::Erase(erase).encode(&mut commands),
+        };
+        encoded.expect("a Vec is never full");
         let reply = self.request(&mut session, RequestKind::Commands, &commands)?;
         let outcome = Outcome::decode(&mut Reader::new(reply.body())).map_err(|_| AdminError::Malformed)?;
         *kept = Some(session);

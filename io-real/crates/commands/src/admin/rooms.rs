@@ -15,6 +15,7 @@ use tigerchat_runtime::stdout::printable;
 
 use super::erase::Session;
 use super::{AdminError, Operator, PAUSE, TIMEOUT, tenant_id};
+use crate::chat::json;
 use crate::cli::{self, ctl};
 
 /// Entries in one answer.
@@ -130,7 +131,7 @@ fn print_room(source: &mut Source, tenant: TenantId, room: &str, as_json: bool) 
         let [epoch, first, head] = [epoch, first, head].map(|number| number.to_string());
         let shard = source.operator.cluster.shard.0;
         let row = json!({"room": room, "shard": shard, "kind": kind, "title": title, "epoch": epoch, "first": first, "head": head});
-        println!("{row}");
+        println!("{}", json::line(&row, None));
     } else {
         println!("{}", printable(format!("{room:<32} {kind:<8} {first:>10} {head:>10}  {title}").trim_end()));
     }
@@ -180,7 +181,7 @@ fn describe(entry: &MessageEvent<'_>, as_json: bool) -> String {
             Some(text) => value["body"] = json!(text),
             None => value["body_base64"] = json!(BASE64.encode(entry.body)),
         }
-        return value.to_string();
+        return json::line(&value, None);
     }
     let body = match text {
         _ if is_erased => "(erased)".into(),

@@ -9,7 +9,7 @@ use super::text::is_unsafe;
 
 /// One line of JSON. Bodies keep their text, so white space in them may be a line break, and strings may hold
 /// characters that JSON allows but that control a terminal.
-pub(super) fn line(object: &Value, verbatim: Option<(&str, &Json)>) -> String {
+pub(crate) fn line(object: &Value, verbatim: Option<(&str, &Json)>) -> String {
     let mut text = object.to_string();
     if let Some((name, value)) = verbatim {
         text.insert_str(text.len() - 1, &format!(r#","{name}":{value}"#));

@@ -3,7 +3,7 @@
 mod conversation;
 mod editor;
 mod input;
-mod json;
+pub(crate) mod json;
 mod request;
 mod screen;
 mod text;

@@ -179,7 +179,8 @@ impl Dev {
         }
         let (handle, mut ready, began) = (reactor.handle(), Some(ready), Instant::now());
         let note = move |node: &Node| {
-            let is_ready = |edge: &Edge| edge.is_ready() && (edge.has_rooms() || began.elapsed() > UPGRADE);
+            let is_ready =
+                |edge: &Edge| edge.is_ready() && (edge.has_all_features() || began.elapsed() > UPGRADE);
             if let Some(ready) = ready.take_if(|_| node.edge().is_some_and(is_ready)) {
                 let _ = ready.send(());
             }

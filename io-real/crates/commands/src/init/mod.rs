@@ -6,7 +6,7 @@
 mod certificates;
 mod instructions;
 mod restore;
-mod template;
+pub(crate) mod template;
 mod tenants;
 
 use std::fs::{self, OpenOptions};

@@ -86,6 +86,7 @@ impl Shared {
         }
         if node.edge {
             text += "\n[edge]\ntokens_file = \"tokens\"\n";
+            SAFE_EDGE.iter().for_each(|(name, value, _)| text += &format!("{name} = {value}\n"));
             let _ = writeln!(text, "\n[tls]\ncertificate_file = \"{CERTIFICATE}\"\nkey_file = \"{KEY}\"");
             text += "\n[log]\nlevel = \"info\"\nformat = \"text\"\n";
         }
@@ -111,6 +112,12 @@ impl Shared {
         all.iter().fold(text, |text, node| format!("{text}\n{}", node.to_toml()))
     }
 }
+
+/// The settings under `[edge]` whose default is that of an earlier release: name, safe value, and what is allowed without.
+pub(crate) const SAFE_EDGE: [(&str, &str, &str); 2] = [
+    ("immutable_rooms", "\"server\"", "any user can make messages permanent"),
+    ("joins_per_minute", "6", "a user who may only read can add any number of entries"),
+];
 
 /// A node's addresses for peers, clients and admin requests. The ports keep their distance, so nodes can share a host.
 pub(crate) fn ports(node: &Node) -> Option<[Endpoint; 3]> {

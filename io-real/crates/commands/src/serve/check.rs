@@ -13,6 +13,7 @@ use tigerchat_runtime::error::{Failure, numbered};
 
 use super::{Loaded, agent, data_file};
 use crate::cli;
+use crate::init::template::SAFE_EDGE;
 
 pub(crate) fn run(args: &cli::Serve) -> Result<(), Failure> {
     let overrides = Overrides::from_process(args.flags());
@@ -70,7 +71,15 @@ pub(crate) fn run(args: &cli::Serve) -> Result<(), Failure> {
         println!("  memory     up to {} for the replica", capacity::memory_shown(&shard));
     }
     print_shards(&config, log.directory());
+    print_advice(&config);
     Ok(())
+}
+
+fn print_advice(config: &Config) {
+    let is_missing = |name: &str| config.node.edge && !config.values.is_given(&format!("edge.{name}"));
+    for (name, value, risk) in SAFE_EDGE.into_iter().filter(|(name, ..)| is_missing(name)) {
+        println!("  advice     set {name} = {value} under [edge]: without it, {risk}");
+    }
 }
 
 /// Compares the master key with that of each data file.

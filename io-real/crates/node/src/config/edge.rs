@@ -52,6 +52,7 @@ impl Config {
                 values.optional("limits.user_signals_burst").unwrap_or(2 * signals),
             ),
             presence_counts_above: values.parsed("edge.presence_counts_above"),
+            restricts_immutable: values.text("edge.immutable_rooms") == "server",
             drain: self.duration("edge.shutdown_over"),
             loops,
             keyring: base.keyring,
@@ -93,6 +94,7 @@ impl Config {
         let cap = |key| Some(self.values.parsed(key)).filter(|cap| *cap > 0);
         let mut limits = RateLimits::default();
         limits.user_commands = rate("user_commands");
+        limits.user_joins = Rate::per_minute(self.values.parsed("edge.joins_per_minute"));
         limits.tenant_commands = rate("tenant_commands");
         limits.address_commands = rate("address_commands");
         limits.address_connections = rate("address_connections");

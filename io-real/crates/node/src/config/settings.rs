@@ -117,6 +117,8 @@ const GENERAL: &[Setting] = &[
     setting("edge.send_queue_bytes", Kind::Integer(65_536, 16 << 20), Value("262144"), "Unsent bytes after which a subscriber is served from history. At 16 times as many it is disconnected."),
     setting("edge.ping_interval", Kind::Duration(Duration::from_secs(1), Duration::from_secs(3_600)), Value("25s"), "A WebSocket client that is silent for this long is pinged. It is closed after twice as long plus 5 s."),
     setting("edge.presence_counts_above", Kind::Integer(0, TABLE_MAX), Value("1000"), "The number of present users above which subscribers that ask for it get counts in place of names."),
+    setting("edge.immutable_rooms", Kind::Choice(&["server", "owner"]), Value("owner"), "Who may make a room immutable, after which nobody can erase its messages. `init` writes `server`: only a server token."),
+    setting("edge.joins_per_minute", Kind::Integer(0, 1_000_000), Value("0"), "How often a user may join or leave one room, or 0 for no limit. Each adds an entry. `init` writes 6."),
     setting("edge.shutdown_over", Kind::Duration(Duration::ZERO, Duration::from_secs(3_600)), Value("10s"), "The time over which a stopping edge disconnects its clients, at 1,000 a second or faster."),
     setting("edge.loops", Kind::Integer(1, 64), Value("1"), "Event loops. The first runs the edge. Any others share the client sockets, with their TLS and framing."),
     setting("tls.certificate_file", Kind::Path, Derived("no TLS"), "The certificate chain for clients, in PEM, leaf first."),

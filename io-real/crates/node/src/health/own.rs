@@ -41,7 +41,8 @@ pub struct Observer {
 impl Observer {
     /// Call it after each turn.
     pub fn edge(&mut self, node: &Node, now: Instant) -> EdgeState {
-        node.edge().map_or(EdgeState::Absent, |edge| self.judge(edge.is_ready(), edge.has_rooms(), now))
+        node.edge()
+            .map_or(EdgeState::Absent, |edge| self.judge(edge.is_ready(), edge.has_all_features(), now))
     }
 
     fn judge(&mut self, has_session: bool, is_upgraded: bool, now: Instant) -> EdgeState {

@@ -11,6 +11,7 @@ use axum::http::request::Parts;
 use prost_types::field_descriptor_proto::{Label, Type};
 use serde_json::Value;
 use serde_json::value::RawValue;
+use tigerchat_core::edge::Edge;
 use tigerchat_core::errors::ErrorCode;
 
 use crate::http::api_error::ApiError;
@@ -72,6 +73,10 @@ impl Members {
             }
             (_, Some(Type::Bool)) => (text.parse::<bool>().ok().map(Value::from), "true or false"),
             ("as", _) | (_, Some(Type::String)) => (Some(text.into()), ""),
+            // The edge decides whether a member of another method may be ignored.
+            (_, None) if self.method.request.field(name).is_none() && is_member(name) => {
+                (Some(text.parse::<bool>().map_or_else(|_| text.into(), Value::from)), "")
+            }
             _ => return Ok(()),
         };
         self.push(name, value.ok_or_else(|| invalid(format_args!("parameter {name}: expected {expected}")))?);
@@ -84,6 +89,10 @@ impl Members {
         let own = if inner.is_empty() { self.json.trim_end_matches(',') } else { &self.json };
         Ok(format!(r#"{{"id":{id},"{}":{{{own}{inner}}}}}"#, self.method.name).into_bytes())
     }
+}
+
+fn is_member(name: &str) -> bool {
+    Edge::methods().any(|(_, members)| members.contains(&name))
 }
 
 /// The text of the JSON object in a body, or `None` for an empty one. Nesting costs no stack here, and the edge limits it.

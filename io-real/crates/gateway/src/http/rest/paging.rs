@@ -46,7 +46,10 @@ fn history<'a>(
     let next = match until {
         // A position cannot be combined with a time.
         Some(until) => vec![
-            ("since_time", (number(&messages.last()?["time"])? + 1).to_string()),
+            (
+                "since_time",
+                (number(&page["to_time"]).or_else(|| number(&messages.last()?["time"]))? + 1).to_string(),
+            ),
             ("until_time", until.into()),
         ],
         None => vec![("from", (end("to", messages.last())? + 1).to_string())],
@@ -71,7 +74,10 @@ mod tests {
         ] {
             assert_eq!(next("history", query, page), Some(format!("<?{expected}>; rel=\"next\"")));
         }
-        let reactions_only = r#"{"older":false,"newer":true,"from":"3","to":"8","messages":[]}"#;
+        let reactions_only =
+            r#"{"older":false,"newer":true,"from":"3","to":"8","to_time":"80","messages":[]}"#;
+        let link = next("history", "since_time=5&until_time=99", reactions_only);
+        assert_eq!(link.as_deref(), Some("<?since_time=81&until_time=99>; rel=\"next\""));
         assert_eq!(next("history", "from=3", reactions_only).as_deref(), Some("<?from=9>; rel=\"next\""));
         assert_eq!(next("history", "", reactions_only), None);
     }

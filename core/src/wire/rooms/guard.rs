@@ -1,0 +1,209 @@
+//! The *guard* of a command: its client's conditions, and what the edge found when it read for it.
+//!
+//! Invariant: a command without a guard is encoded as it is. A guard is never ignored: before [`STRICT_RELEASE`], its
+//! command is refused.
+
+use alloc::borrow::Cow;
+use alloc::vec::Vec;
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::{KIND_REACTION, KIND_ROOM, Length, RoomCommand, RoomKind, optional, put_optional};
+use crate::errors::ErrorCode;
+use crate::pool::Full;
+use crate::wire::chat::{Command, Erase, KIND_MESSAGE, Key, MessageEvent};
+use crate::wire::codec::{Malformed, Put, Reader};
+use crate::wire::entry::Digest;
+
+/// The first release that executes guards, and whose rules of chat leave no way around a restriction.
+pub const STRICT_RELEASE: u32 = 3;
+/// The command kind of a guard, which the guarded command follows.
+pub(super) const GUARD: u8 = 8;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Guard {
+    /// The epoch, head and kind that the room must have.
+    pub(crate) epoch: Option<u64>,
+    pub(crate) head: Option<u64>,
+    pub(crate) kind: Option<RoomKind>,
+    /// The idempotency key of a command that adds no entry.
+    pub(crate) key: Option<Key>,
+    pub(crate) finding: Finding,
+}
+
+/// What the edge has read of the entry that a command names.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Finding {
+    #[default]
+    Nothing,
+    /// The command gets this error and sequence, unless its key has a first result.
+    Refusal(ErrorCode, u64),
+    /// The entry to erase is erased already.
+    Erased,
+    /// The entry to erase is no message. `texts` has the [`fingerprint`]s of its emoji, or of its title and `meta`.
+    Entry { kind: u8, parent: u64, texts: [u64; 2] },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Guarded<'a> {
+    pub(crate) guard: Option<Guard>,
+    pub(crate) command: RoomCommand<'a>,
+}
+
+/// Stands for a text that must not be written to the log again. Zero stands for none.
+pub(crate) fn fingerprint(text: &str) -> u64 {
+    u64::from_le_bytes(*Digest::of(text.as_bytes()).0.first_chunk().expect("32 bytes")) | 1
+}
+
+/// An emoji without the selectors for text and emoji presentation, by which reactions are compared.
+pub(crate) fn plain_emoji(emoji: &str) -> Cow<'_, str> {
+    const SELECTORS: [char; 2] = ['\u{fe0e}', '\u{fe0f}'];
+    if emoji.contains(SELECTORS) { emoji.replace(SELECTORS, "").into() } else { emoji.into() }
+}
+
+/// Encodes an operator's erasure of `entry`. Unless that is a message, it needs [`STRICT_RELEASE`].
+pub fn encode_erasure(erase: Erase<'_>, entry: &MessageEvent<'_>, out: &mut Vec<u8>) -> Result<(), Full> {
+    let guard =
+        (entry.kind != KIND_MESSAGE).then(|| Guard { finding: Finding::of(entry), ..Guard::default() });
+    Guarded { guard, command: Command::Erase(erase).into() }.encode(out)
+}
+
+impl Finding {
+    /// What the shard must know to erase an entry.
+    pub(crate) fn of(entry: &MessageEvent<'_>) -> Self {
+        #[derive(Default, Deserialize)]
+        #[serde(default)]
+        struct Texts<'a> {
+            emoji: Option<Cow<'a, str>>,
+            remove: bool,
+            title: Option<Cow<'a, str>>,
+            #[serde(borrow)]
+            meta: Option<&'a RawValue>,
+        }
+        let body = || serde_json::from_slice::<Texts<'_>>(entry.body).unwrap_or_default();
+        let texts = match entry.kind {
+            _ if entry.erased.is_some() => return Self::Erased,
+            KIND_MESSAGE => return Self::Nothing,
+            KIND_REACTION => {
+                let Texts { emoji, remove, .. } = body();
+                [emoji.filter(|_| !remove).map_or(0, |emoji| fingerprint(&plain_emoji(&emoji))), 0]
+            }
+            KIND_ROOM => {
+                let Texts { title, meta, .. } = body();
+                [title.as_deref(), meta.map(RawValue::get)].map(|text| text.map_or(0, fingerprint))
+            }
+            _ => [0; 2],
+        };
+        Self::Entry { kind: entry.kind, parent: entry.parent, texts }
+    }
+}
+
+impl Guard {
+    fn encode_fields<P: Put>(&self, out: &mut P) -> Result<(), Full> {
+        out.put_u8(GUARD)?;
+        put_optional(out, self.epoch, P::put_u64)?;
+        put_optional(out, self.head, P::put_u64)?;
+        put_optional(out, self.kind.map(|kind| kind as u8), P::put_u8)?;
+        put_optional(out, self.key, |out, key| out.put(&key.0))?;
+        match self.finding {
+            Finding::Nothing => out.put_u8(0),
+            Finding::Refusal(error, seq) => {
+                out.put_u8(1)?;
+                out.put_u32(error.code())?;
+                out.put_u64(seq)
+            }
+            Finding::Erased => out.put_u8(2),
+            Finding::Entry { kind, parent, texts } => {
+                out.put(&[3, kind])?;
+                [parent, texts[0], texts[1]].into_iter().try_for_each(|number| out.put_u64(number))
+            }
+        }
+    }
+
+    fn decode_fields(fields: &mut Reader<'_>) -> Result<Self, Malformed> {
+        fields.u8()?;
+        let (epoch, head) = (optional(fields, Reader::u64)?, optional(fields, Reader::u64)?);
+        let kind = optional(fields, |fields| RoomKind::from_code(fields.u8()?))?;
+        let key = optional(fields, |fields| fields.array().map(Key))?;
+        let finding = match fields.u8()? {
+            0 => Finding::Nothing,
+            1 => Finding::Refusal(ErrorCode::from_code(fields.u32()?).ok_or(Malformed)?, fields.u64()?),
+            2 => Finding::Erased,
+            3 => Finding::Entry {
+                kind: fields.u8()?,
+                parent: fields.u64()?,
+                texts: [fields.u64()?, fields.u64()?],
+            },
+            _ => return Err(Malformed),
+        };
+        Ok(Self { epoch, head, kind, key, finding })
+    }
+}
+
+impl<'a> From<RoomCommand<'a>> for Guarded<'a> {
+    fn from(command: RoomCommand<'a>) -> Self {
+        Self { guard: None, command }
+    }
+}
+
+impl<'a> From<Command<'a>> for Guarded<'a> {
+    fn from(command: Command<'a>) -> Self {
+        RoomCommand::from(command).into()
+    }
+}
+
+impl<'a> Guarded<'a> {
+    /// Bytes that [`Self::encode`] writes, or `usize::MAX` if it fails for a name that is too long.
+    pub(crate) fn size(&self) -> usize {
+        let Some(guard) = &self.guard else { return self.command.size() };
+        let mut length = Length(4);
+        guard.encode_fields(&mut length).map_or(usize::MAX, |()| length.0.saturating_add(self.command.size()))
+    }
+
+    pub(crate) fn encode(&self, out: &mut impl Put) -> Result<(), Full> {
+        if let Some(guard) = &self.guard {
+            out.put_u32(u32::try_from(self.size() - 4).map_err(|_| Full)?)?;
+            guard.encode_fields(out)?;
+        }
+        self.command.encode(out)
+    }
+
+    /// Decodes the next command.
+    pub(crate) fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        if reader.rest().get(4) != Some(&GUARD) {
+            return RoomCommand::decode_unguarded(reader).map(Self::from);
+        }
+        let mut fields = Reader::new(reader.long()?);
+        let guard = Some(Guard::decode_fields(&mut fields)?);
+        let command = RoomCommand::decode_unguarded(&mut fields)?;
+        fields.finish().map(|()| Self { guard, command })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::TenantId;
+
+    #[test]
+    fn every_guard_survives_encoding_and_hides_no_command() {
+        let command = RoomCommand::from(Command::RoomOpen { tenant: TenantId(1), room: "r", user: "ada" });
+        let all = Guard {
+            epoch: Some(1),
+            head: Some(0),
+            kind: Some(RoomKind::Direct),
+            key: Some(Key([7; 16])),
+            finding: Finding::Entry { kind: 4, parent: 2, texts: [3, 0] },
+        };
+        let findings = [Finding::Nothing, Finding::Erased, Finding::Refusal(ErrorCode::PositionGone, 9)];
+        for guard in findings.map(|finding| Guard { finding, ..Guard::default() }).into_iter().chain([all]) {
+            let (guarded, mut bytes) = (Guarded { guard: Some(guard), command }, Vec::new());
+            guarded.encode(&mut bytes).unwrap();
+            assert_eq!(bytes.len(), guarded.size());
+            assert_eq!(Guarded::decode(&mut Reader::new(&bytes)), Ok(guarded));
+            assert_eq!(RoomCommand::decode(&mut Reader::new(&bytes)), Ok(command));
+            assert!((0..bytes.len()).all(|end| Guarded::decode(&mut Reader::new(&bytes[..end])).is_err()));
+        }
+    }
+}
