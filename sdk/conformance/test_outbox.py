@@ -196,3 +196,46 @@ def test_key_of_the_caller_is_kept(client, room):
     key = new_key()
     first, second = (client.call("publish", room=room, key=key, body="once") for _ in range(2))
     assert (int(second["seq"]), second["duplicate"]) == (int(first["seq"]), True)
+
+
+def replace(cluster, room):
+    cluster.call("room_delete", room=room)
+    cluster.call("room_open", room=room)
+
+
+@pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
+def test_queued_message_stays_out_of_a_later_room(cluster, proxy, launch, room, user, tmp_path, restarts):
+    def start():
+        driver = launch()
+        driver.send("connect", edges=proxy.urls, outbox=str(tmp_path / "outbox"))
+        return driver
+
+    driver = start()
+    driver.result(*driver.publish(room, ["first"]))
+    proxy.disconnect()
+    driver.publish(room, ["private"])
+    driver.expect("queued", 2)
+    if restarts:
+        driver.kill()
+        driver = start()
+    replace(cluster, room)
+    refusals = []
+    proxy.heal(on_frame=lambda link, message: refusals.extend([message["error"]["code"]] if "error" in message else []))
+    wait_until("the message is refused", lambda: 14002 in refusals)
+    # Its reply shows that the client has handled the refusal.
+    driver.call("whoami")
+    driver.result(*driver.publish(room, ["later"]))
+    assert [body for _, body in messages(cluster, room, user)] == ["later"]
+
+
+def test_lost_reply_to_a_deletion(cluster, proxy, client, room):
+    def replace_and_lose(link, message):
+        if "room_delete" in message and link is proxy.links[0]:
+            cluster.call("room_open", room=room)
+            link.cut()
+            return True
+
+    cluster.call("member_set", room=room, user=client.call("whoami")["user"], role="owner")
+    proxy.on_frame = replace_and_lose
+    deleted = client.call("room_delete", room=room)
+    assert int(cluster.call("room_info", room=room, consistency="linearizable")["epoch"]) > int(deleted["epoch"])

@@ -1,11 +1,12 @@
-//! Commands without an idempotency key: reads, and the few writes that need none.
+//! Commands that are not stored in the outbox: reads, and the writes that add no entry.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 
+use super::conditions::{self, Target};
 use super::context::{Context, Purpose};
 use super::failure::Failure;
-use super::frames::Reply;
+use super::frames::{Common, Reply};
 use super::json::Json;
 use super::output::{Output, Ticket};
 use crate::errors::ErrorCode;
@@ -27,6 +28,11 @@ pub fn is_repeatable(method: &str) -> bool {
 struct Call {
     method: String,
     params: Json,
+    target: Target,
+    /// The key of a deletion or a revocation, once a server that honors it has been sent it.
+    key: Option<[u8; 16]>,
+    /// An earlier attempt may have been executed.
+    is_in_doubt: bool,
     deadline: Instant,
     /// When it may be sent. `None` while it is in flight.
     send_at: Option<Instant>,
@@ -37,6 +43,47 @@ impl Call {
     /// A late signal would be wrong, so it never waits.
     fn is_signal(&self) -> bool {
         self.method == "signal"
+    }
+
+    fn may_repeat(&self) -> bool {
+        self.key.is_some() || is_repeatable(&self.method)
+    }
+
+    /// Why this connection cannot take the call.
+    fn obstacle(&self, cx: &Context) -> Option<Failure> {
+        if self.is_in_doubt && !cx.has_conditions && !is_repeatable(&self.method) {
+            Some(Failure::Disconnected)
+        } else if !cx.has_conditions && self.target.needs_feature(&self.method) {
+            Some(ErrorCode::Unsupported.into())
+        } else {
+            (!cx.fits(&self.method, self.params.as_str())).then(|| ErrorCode::FrameTooLarge.into())
+        }
+    }
+
+    fn send(&mut self, cx: &mut Context, ticket: Ticket) {
+        self.send_at = None;
+        if !self.params.as_str().starts_with('{') {
+            return cx.send(Purpose::Call(ticket), &self.method, &self.params);
+        }
+        if self.key.is_none() && cx.has_conditions && ["room_delete", "revoke"].contains(&&*self.method) {
+            self.key = Some(cx.new_key(false).0);
+        }
+        let key = self.key.filter(|_| !self.target.has_own_key());
+        cx.send(
+            Purpose::Call(ticket),
+            &self.method,
+            conditions::on_wire(&self.params, key, cx.has_conditions),
+        );
+    }
+
+    fn note_epoch(&self, cx: &mut Context, reply: &Reply<'_>, result: &Common) {
+        let Some(room) = self.target.room.as_ref().or(result.room.as_ref()) else { return };
+        match (reply, result.epoch) {
+            (Err(error), _) => cx.epochs.on_error(room, &self.target, error),
+            (_, Some(_)) if self.method == "room_delete" => cx.epochs.forget(room, result.epoch),
+            (_, Some(epoch)) => cx.epochs.learn(room, epoch),
+            (_, None) => {}
+        }
     }
 }
 
@@ -55,10 +102,12 @@ impl Calls {
             return Err(Failure::QueueFull);
         }
         let deadline = cx.now.after(cx.config.call_timeout);
-        self.0.insert(
-            ticket,
-            Call { method: method.into(), params, deadline, send_at: Some(cx.now), failures: 0 },
-        );
+        let (mut target, is_write) = (Target::of(&params), ["read", "room_delete"].contains(&method));
+        let params = if is_write { cx.epochs.bind(params, &mut target) } else { params };
+        let (method, send_at) = (method.into(), Some(cx.now));
+        let call =
+            Call { method, params, target, key: None, is_in_doubt: false, deadline, send_at, failures: 0 };
+        self.0.insert(ticket, call);
         Ok(())
     }
 
@@ -70,14 +119,13 @@ impl Calls {
                 Failure::TimedOut
             } else if call.is_signal() && !is_connected {
                 Failure::Disconnected
-            } else if is_due && !cx.fits(&call.method, call.params.as_str()) {
-                ErrorCode::FrameTooLarge.into()
+            } else if let Some(obstacle) = call.obstacle(cx).filter(|_| is_due) {
+                obstacle
             } else {
                 if is_due
                     && (call.is_signal() || (in_flight < cx.limits.questions.max(1) && cx.has_capacity()))
                 {
-                    cx.send(Purpose::Call(*ticket), &call.method, &call.params);
-                    call.send_at = None;
+                    call.send(cx, *ticket);
                     in_flight += 1;
                 }
                 return true;
@@ -95,15 +143,17 @@ impl Calls {
             .min()
     }
 
-    pub(super) fn on_reply(&mut self, cx: &mut Context, ticket: Ticket, reply: Reply<'_>) {
+    pub(super) fn on_reply(&mut self, cx: &mut Context, ticket: Ticket, reply: Reply<'_>, common: &Common) {
         let Some(call) = self.0.get_mut(&ticket) else { return };
+        call.note_epoch(cx, &reply, common);
         let result = match reply {
             Ok(result) => Ok(result.into()),
-            Err(error) if !error.temporary || call.is_signal() => Err(Failure::of(error, false)),
-            Err(error) if error.leaves_doubt() && !is_repeatable(&call.method) => {
-                Err(Failure::of(error, true))
+            Err(error) if !error.temporary || call.is_signal() => {
+                Err(Failure::of(error, call.is_in_doubt && call.key.is_some()))
             }
+            Err(error) if error.leaves_doubt() && !call.may_repeat() => Err(Failure::of(error, true)),
             Err(error) => {
+                call.is_in_doubt |= error.leaves_doubt();
                 call.send_at = Some(cx.retry_at(&error, call.failures));
                 call.failures += 1;
                 return;
@@ -115,7 +165,8 @@ impl Calls {
 
     pub(super) fn on_disconnect(&mut self, cx: &mut Context) {
         self.0.retain(|ticket, call| {
-            let may_resend = call.send_at.replace(cx.now).is_some() || is_repeatable(&call.method);
+            call.is_in_doubt |= call.send_at.replace(cx.now).is_none();
+            let may_resend = !call.is_in_doubt || call.may_repeat();
             if !may_resend {
                 cx.emit(Output::Answered(*ticket, Err(Failure::Disconnected)));
             }

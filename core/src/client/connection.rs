@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
 
+use super::conditions;
 use super::context::{Context, Purpose};
 use super::failure::{Failure, ServerError};
 use super::frames::{GoingAway, Welcome};
@@ -248,7 +249,8 @@ impl Connection {
     }
 
     pub(super) fn on_welcome(&mut self, cx: &mut Context, welcome: Welcome) -> Result<(), End> {
-        let Welcome { user, cluster, recoveries, ping_ms, server_time, expires_at, limits } = welcome;
+        let Welcome { user, cluster, recoveries, ping_ms, server_time, expires_at, limits, features } =
+            welcome;
         if *self.user.get_or_insert_with(|| user.clone()) != user {
             return Err(End::Stop(Failure::UserChanged));
         }
@@ -258,7 +260,14 @@ impl Connection {
         (self.phase, self.expired_tokens, self.shard_errors) = (Phase::Ready(cx.now), 0, 0);
         (self.ping, cx.cluster.is_recovered) = (Duration::from_millis(ping_ms).max(PING_MIN), recoveries > 0);
         cx.cluster.adopt(&cluster);
-        cx.emit(Output::State(State::Connected(Connected { edge: self.edge, user, cluster, limits })));
+        cx.has_conditions = features.iter().any(|name| name == conditions::FEATURE);
+        cx.emit(Output::State(State::Connected(Connected {
+            edge: self.edge,
+            user,
+            cluster,
+            limits,
+            features,
+        })));
         Ok(())
     }
 
@@ -317,9 +326,14 @@ impl Connection {
             Some(ErrorCode::NoLeader | ErrorCode::Behind | ErrorCode::OutcomeUnknown) => {
                 self.shard_errors = self.shard_errors.saturating_add(1);
             }
+            // The edge listed its features before it knew the shard's release. It knows better now.
+            Some(ErrorCode::UpgradePending) if cx.has_conditions => {
+                self.shard_errors = self.shard_errors.saturating_add(SHARD_ERRORS_MAX / 4);
+            }
             _ => {}
         }
-        let should_move = self.shard_errors >= SHARD_ERRORS_MAX && cx.config.edges > 1;
+        let may_improve = cx.config.edges > 1 || error.kind() == Some(ErrorCode::UpgradePending);
+        let should_move = self.shard_errors >= SHARD_ERRORS_MAX && may_improve;
         if should_move { Err(error.clone().into()) } else { Ok(()) }
     }
 

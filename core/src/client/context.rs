@@ -8,6 +8,7 @@ use core::time::Duration;
 use rand_chacha::ChaCha20Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
+use super::conditions::Epochs;
 use super::config::{Backoff, Config};
 use super::failure::ServerError;
 use super::frames::Limits;
@@ -43,6 +44,9 @@ pub(super) struct Context {
     /// The unanswered commands of the current connection by id, so the oldest first.
     pub(super) in_flight: BTreeMap<u64, (Purpose, Instant)>,
     pub(super) limits: Limits,
+    /// The edge has listed the feature `conditions`.
+    pub(super) has_conditions: bool,
+    pub(super) epochs: Epochs,
     pub(super) cluster: ClusterIds,
     /// The highest op seen from each shard.
     pub(super) floors: BTreeMap<u32, u64>,
@@ -65,6 +69,8 @@ impl Context {
             outputs: VecDeque::new(),
             in_flight: BTreeMap::new(),
             limits: Limits::default(),
+            has_conditions: false,
+            epochs: Epochs::default(),
             floors: BTreeMap::new(),
             edge_clock: (now, 0),
             edge_lead_ms: 0,

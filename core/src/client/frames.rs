@@ -137,6 +137,9 @@ pub(super) struct Common {
     #[serde(deserialize_with = "json::optional_number")]
     pub(super) expires_at: Option<u64>,
     pub(super) removed: bool,
+    pub(super) room: Option<String>,
+    #[serde(deserialize_with = "json::optional_number")]
+    pub(super) epoch: Option<u64>,
     /// The position of each shard that a merged result comes from.
     pub(super) ops: Vec<Self>,
 }
@@ -154,6 +157,8 @@ pub(super) struct Welcome {
     #[serde(default, deserialize_with = "json::optional_number")]
     pub(super) expires_at: Option<u64>,
     pub(super) limits: Limits,
+    #[serde(default)]
+    pub(super) features: Vec<String>,
 }
 
 /// The limits that an edge announces for a connection.

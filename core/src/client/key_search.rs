@@ -42,6 +42,8 @@ pub(super) enum Finding {
 #[derive(Debug)]
 pub(super) struct KeySearch {
     key: Key,
+    /// The epoch that the write is bound to. Another room's history says nothing about it.
+    epoch: Option<u64>,
     /// The room's epoch and the position of the next page, after the first page.
     next: Option<(u64, u64)>,
     pages: u32,
@@ -50,8 +52,8 @@ pub(super) struct KeySearch {
 }
 
 impl KeySearch {
-    pub(super) fn new(key: Key) -> Self {
-        Self { key, next: None, pages: 0, has_gap: false }
+    pub(super) fn new(key: Key, epoch: Option<u64>) -> Self {
+        Self { key, epoch, next: None, pages: 0, has_gap: false }
     }
 
     /// The parameters of the next `history`.
@@ -73,6 +75,7 @@ impl KeySearch {
             None => page.first > 1 && start <= page.first,
             Some(expected) => expected != (page.epoch, start),
         };
+        self.has_gap |= self.epoch.is_some_and(|epoch| epoch != page.epoch);
         self.pages += 1;
         Ok(match page.messages.last() {
             Some(last) if page.newer && self.pages < PAGES_MAX => {

@@ -5,6 +5,7 @@
 
 mod calls;
 mod chain;
+mod conditions;
 mod config;
 mod connection;
 mod context;
@@ -25,6 +26,7 @@ mod tests;
 
 pub use self::calls::is_repeatable;
 pub use self::chain::verify_chain;
+pub use self::conditions::needs_conditions;
 pub use self::config::{Backoff, Config};
 pub use self::cursor::{Start, SubscribeOptions};
 pub use self::entry::{Edited, Entry, EntryKind, Position, Reaction};

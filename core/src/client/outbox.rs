@@ -7,14 +7,12 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
 
-use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
+use super::conditions::{self, Target};
 use super::context::{Context, Purpose};
 use super::failure::{Failure, ServerError};
 use super::frames::{self, Garbled, Receipt, Reply};
-use super::json::Hex;
 use super::key_search::{Finding, KeySearch};
 use super::output::{Output, QueuedWrite, Ticket};
 use crate::errors::ErrorCode;
@@ -34,8 +32,8 @@ pub fn is_keyed(method: &str) -> bool {
 #[derive(Debug)]
 struct Item {
     write: QueuedWrite,
-    /// The parameters have a key of the application's choice. `write.key` then only records the first send.
-    has_own_key: bool,
+    /// If it has a key of the application's choice, `write.key` only records the first send.
+    target: Target,
     /// When it may be sent. `None` while it is in flight.
     send_at: Option<Instant>,
     /// An attempt with the current key may have been committed.
@@ -58,11 +56,16 @@ impl Item {
             cx.emit(Output::Save(self.write.clone()));
         }
         let QueuedWrite { method, params, .. } = &self.write;
-        if self.has_own_key {
-            cx.send(purpose, method, params);
-        } else {
-            cx.send(purpose, method, format_args!(r#"{{"key":"{}",{}"#, Hex(&key), &params.as_str()[1..]));
-        }
+        let key = Some(key).filter(|_| !self.target.has_own_key());
+        cx.send(purpose, method, conditions::on_wire(params, key, cx.has_conditions));
+    }
+
+    /// Why this connection cannot take the write.
+    fn obstacle(&self, cx: &Context) -> Option<ErrorCode> {
+        let QueuedWrite { method, params, .. } = &self.write;
+        let lacks_feature = self.target.needs_feature(method) && !cx.has_conditions;
+        let is_too_large = !cx.fits(method, params.as_str());
+        is_too_large.then_some(ErrorCode::FrameTooLarge).or(lacks_feature.then_some(ErrorCode::Unsupported))
     }
 
     /// Whether later writes must wait for its outcome. Other methods than `publish` can be overtaken at the edge.
@@ -94,12 +97,13 @@ impl Item {
         }
         let is_forgotten = error.kind() == Some(ErrorCode::KeyTooOld);
         let is_absent = error.committed == Some(false);
-        match self.write.key.filter(|_| is_forgotten && !self.has_own_key && self.search.is_none()) {
+        match self.write.key.filter(|_| is_forgotten && !self.target.has_own_key() && self.search.is_none()) {
             Some(_) if is_absent => self.rekey(cx, error),
             // The room does not exist, so it has no history to search.
             Some(_) if self.write.method == "room_create" && !self.is_in_doubt => self.rekey(cx, error),
             Some(key) => {
-                (self.search, self.is_in_doubt) = (Some(KeySearch::new(Key(key))), true);
+                (self.search, self.is_in_doubt) =
+                    (Some(KeySearch::new(Key(key), self.target.bound_epoch())), true);
                 self.retry(cx, &error)
             }
             None => Some(Err(Failure::of(error, !is_absent && (self.is_in_doubt || is_forgotten)))),
@@ -136,21 +140,19 @@ impl Outbox {
     }
 
     /// Appends a write that is new, or from the store.
-    pub(super) fn add(&mut self, now: Instant, write: QueuedWrite) -> Result<(), Failure> {
-        #[derive(Deserialize)]
-        struct Params {
-            room: String,
-            key: Option<IgnoredAny>,
-            idempotency_key: Option<IgnoredAny>,
-        }
-        let is_valid = is_keyed(&write.method) && write.params.as_str().starts_with('{');
-        let Some(params) = write.params.parse::<Params>().ok().filter(|_| is_valid) else {
+    pub(super) fn add(
+        &mut self,
+        now: Instant,
+        write: QueuedWrite,
+        mut target: Target,
+    ) -> Result<(), Failure> {
+        let Some(room) = target.room.take().filter(|_| is_keyed(&write.method)) else {
             return Err(Failure::Invalid(
                 "a write needs a method that takes a key, and an object with a room",
             ));
         };
-        self.rooms.entry(params.room).or_default().push_back(Item {
-            has_own_key: params.key.or(params.idempotency_key).is_some(),
+        self.rooms.entry(room).or_default().push_back(Item {
+            target,
             send_at: Some(now),
             is_in_doubt: write.key.is_some(),
             failures: 0,
@@ -168,8 +170,8 @@ impl Outbox {
             let mut at = 0;
             while let Some(item) = queue.get_mut(at).filter(|_| at < cx.config.pipeline.max(1)) {
                 let is_due = item.send_at.is_some_and(|at| at <= cx.now) && cx.has_capacity();
-                if is_due && !cx.fits(&item.write.method, item.write.params.as_str()) {
-                    let failure = Failure::of(ErrorCode::FrameTooLarge.into(), item.is_in_doubt);
+                if let Some(obstacle) = item.obstacle(cx).filter(|_| is_due) {
+                    let failure = Failure::of(obstacle.into(), item.is_in_doubt);
                     finish(cx, item.write.ticket, Err(failure));
                     queue.remove(at);
                     self.len -= 1;
@@ -202,7 +204,10 @@ impl Outbox {
         let Some(at) = queue.iter().position(|item| item.write.ticket == ticket) else { return Ok(()) };
         let outcome = match reply {
             Ok(result) => queue[at].on_result(cx, result)?,
-            Err(error) => queue[at].on_error(cx, error),
+            Err(error) => {
+                cx.epochs.on_error(room, &queue[at].target, &error);
+                queue[at].on_error(cx, error)
+            }
         };
         if let Some(outcome) = outcome {
             queue.remove(at);

@@ -94,6 +94,8 @@ pub struct Connected {
     /// The cluster's id. Store it with any position that outlives the session.
     pub cluster: String,
     pub limits: Limits,
+    /// What the server can do beyond the first protocol, such as `conditions`.
+    pub features: Vec<String>,
 }
 
 /// Why a connection or an attempt ended.

@@ -4,6 +4,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::calls::Calls;
+use super::conditions::{Epochs, Target};
 use super::config::Config;
 use super::connection::{Connection, End};
 use super::context::{Context, Purpose};
@@ -52,7 +53,10 @@ impl Session {
         saved.sort_unstable_by_key(|write| write.ticket);
         let last_ticket = saved.last().map_or(0, |write| write.ticket.0);
         let mut outbox = Outbox::default();
-        saved.into_iter().try_for_each(|write| outbox.add(now, write))?;
+        for write in saved {
+            let target = Target::of(&write.params);
+            outbox.add(now, write, target)?;
+        }
         let mut cx = Context::new(config, seed, now);
         let connection = Connection::new(&mut cx);
         Ok(Self {
@@ -79,8 +83,16 @@ impl Session {
         if self.outbox.len() >= self.cx.config.outbox_max {
             return Err(Failure::QueueFull);
         }
+        let mut target = Target::of(&params);
+        // The writes that follow a creation are meant for the new room.
+        target
+            .room
+            .iter()
+            .filter(|_| method == "room_create")
+            .for_each(|room| self.cx.epochs.forget(room, None));
+        let params = self.cx.epochs.bind(params, &mut target);
         let write = QueuedWrite { ticket, method: method.into(), params, key: None };
-        self.outbox.add(self.cx.now, write.clone())?;
+        self.outbox.add(self.cx.now, write.clone(), target)?;
         self.cx.emit(Output::Save(write));
         Ok(ticket)
     }
@@ -217,6 +229,9 @@ impl Session {
         let Some((purpose, _)) = cx.in_flight.remove(&id) else { return Ok(()) };
         let common: Common = reply.as_ref().map_or(Ok(Common::default()), |result| frames::parse(result))?;
         common.ops.iter().chain([&common]).for_each(|at| cx.raise_floor(at.shard, at.op));
+        if let (Purpose::Write(room, _) | Purpose::Room(room), Some(epoch)) = (&purpose, common.epoch) {
+            cx.epochs.learn(room, epoch);
+        }
         let is_for_shard = !matches!(purpose, Purpose::Connect | Purpose::Refresh | Purpose::Ping);
         let verdict = if is_for_shard { self.connection.on_reply(cx, reply.as_ref().err()) } else { Ok(()) };
         match (purpose, reply) {
@@ -228,14 +243,14 @@ impl Session {
                 if !cx.cluster.on_replaced(&error, &mut cx.floors) {
                     self.subscriptions.on_restored();
                 }
-                cx.commit_ms = 0;
+                (cx.commit_ms, cx.epochs) = (0, Epochs::default());
                 self.outbox.end_searches();
                 return Err(error.into());
             }
             (Purpose::Refresh, reply) => self.connection.on_refreshed(cx, reply.map(|_| common.expires_at)),
             (Purpose::Ping, _) => {}
             (Purpose::Write(room, ticket), reply) => self.outbox.on_reply(cx, (&room, ticket), reply)?,
-            (Purpose::Call(ticket), reply) => self.calls.on_reply(cx, ticket, reply),
+            (Purpose::Call(ticket), reply) => self.calls.on_reply(cx, ticket, reply, &common),
             (Purpose::Room(room), reply) => self.subscriptions.on_reply(cx, &room, reply)?,
         }
         verdict

@@ -7,6 +7,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 
+use super::conditions::Target;
 use super::context::{Context, Purpose};
 use super::cursor::{Cursor, SubscribeOptions};
 use super::failure::{Failure, ServerError};
@@ -146,7 +147,9 @@ impl Room {
             should_list = is_continuous;
         } else if let Some(error) = push.resync {
             self.remote = Remote::Absent;
-            return self.on_error(cx, error.into());
+            let error = error.into();
+            cx.epochs.on_error(name, &Target::default(), &error);
+            return self.on_error(cx, error);
         } else if let Some(frames::PresenceChange { user, present }) = push.presence {
             cursor.roster.iter_mut().for_each(|roster| roster.on_change(&user, present));
             cursor.report(cx, Update::Presence { user, present });
@@ -224,6 +227,7 @@ impl Subscriptions {
     }
 
     pub(super) fn on_reply(&mut self, cx: &mut Context, room: &str, reply: Reply<'_>) -> Result<(), Garbled> {
+        reply.as_ref().err().inspect(|error| cx.epochs.on_error(room, &Target::default(), error));
         self.0.get_mut(room).map_or(Ok(()), |room| room.on_reply(cx, reply))
     }
 

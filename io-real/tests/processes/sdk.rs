@@ -58,6 +58,7 @@ fn messages_threads_edits_and_the_inbox_have_typed_results() {
 
         let inbox = bob.rooms(InboxQuery::default()).await?;
         assert_eq!((inbox.unread, inbox.rooms[0].kind), (2, RoomKind::Direct));
+        assert_eq!(inbox.rooms[0].users, ["ada", "bob"]);
         assert_eq!(inbox.rooms[0].last.as_ref().unwrap().seq, reply.seq);
         assert_eq!(bob.read(room, Some(seq)).await?.unread, 1);
         bob.inbox().wait_for(|rooms| rooms.get(room).is_some_and(|it| it.read == seq)).await.unwrap();
@@ -121,7 +122,11 @@ fn a_backend_mints_tokens_with_the_key_of_init_and_administers_rooms_over_tls() 
         admin.member_mute("team", "bob", Mute::For(lifetime)).await?;
         let bob = admin.members("team", ListQuery::default().after("ada")).await?.members.remove(0);
         assert_eq!((bob.role, bob.muted_until.is_some()), (Role::Reader, true));
-        admin.member_remove("team", "bob").await?;
+        assert!(admin.member_add("team", "bob").await?.duplicate);
+        let epoch = admin.room_info("team").await?.epoch;
+        let late = admin.only_if().epoch(epoch + 1).room_delete("team").await;
+        assert_eq!(late.unwrap_err().code(), Some(ErrorCode::EpochMismatch));
+        admin.only_if().epoch(epoch).member_remove("team", "bob").await?;
         assert_eq!(
             admin.acting_as("bob").publish("team", "hi").await.unwrap_err().code(),
             Some(ErrorCode::NotMember)

@@ -7,9 +7,9 @@ use serde_json::json;
 use crate::params::Params;
 use crate::replies::Empty;
 use crate::{
-    DeletedRoom, DirectRoom, HistoryQuery, Identity, Inbox, InboxQuery, ListQuery, Marker, Members, Mute,
-    OpenedRoom, Page, Pending, Presence, PublishOptions, Receipt, Revocation, Role, RoomInfo, RoomKind,
-    RoomSettings, Status,
+    Conditional, DeletedRoom, DirectRoom, HistoryQuery, Identity, Inbox, InboxQuery, ListQuery, Marker,
+    Members, Mute, OpenedRoom, Page, Pending, Presence, PublishOptions, Receipt, Revocation, Role, RoomInfo,
+    RoomKind, RoomSettings, Status,
 };
 
 /// The methods of a [`Client`](crate::Client), and of a backend's `Admin`.
@@ -26,6 +26,11 @@ pub trait Commands {
         method: &str,
         params: &(impl Serialize + ?Sized),
     ) -> Pending<T>;
+
+    /// The same commands, on conditions: `client.only_if().epoch(7).room_delete("team")`.
+    fn only_if(&self) -> Conditional<'_, Self> {
+        Conditional::new(self)
+    }
 
     /// Publishes any JSON as a message.
     fn publish(&self, room: &str, body: &(impl Serialize + ?Sized)) -> Pending<Receipt> {
@@ -47,7 +52,7 @@ pub trait Commands {
         self.write("edit", &Params::room(room).with("seq", &seq).with("body", body))
     }
 
-    /// Erases the body of one's own message or, as a moderator, of any.
+    /// Erases the body of one's own message, edit or reaction or, as a moderator, of any entry.
     fn erase(&self, room: &str, seq: u64) -> Pending<Receipt> {
         self.write("erase", &Params::room(room).with("seq", &seq))
     }
@@ -95,8 +100,8 @@ pub trait Commands {
         self.write("room_update", &settings.0.in_room(room))
     }
 
-    /// Deletes a room. It is not resent once its outcome is unknown, because that could delete a new room of the
-    /// same name.
+    /// Deletes a room. Once its outcome is unknown, it is resent only to a server that is known to have the feature
+    /// `conditions`, because it could otherwise delete a new room of the same name.
     fn room_delete(&self, room: &str) -> Pending<DeletedRoom> {
         self.call("room_delete", &Params::room(room))
     }
@@ -115,6 +120,11 @@ pub trait Commands {
     /// Opens the direct room of these users and the caller. The same set always gets the same room.
     fn direct_open(&self, users: &[&str]) -> Pending<DirectRoom> {
         self.call("direct_open", &Params::default().with("users", users))
+    }
+
+    /// Adds a user to a room, or joins an open one. With the feature `conditions`, a role or a ban is kept.
+    fn member_add(&self, room: &str, user: &str) -> Pending<Receipt> {
+        self.write("member_set", &Params::room(room).with("user", user))
     }
 
     /// Adds a user to a room, changes their role, or bans them.

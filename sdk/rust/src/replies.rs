@@ -67,6 +67,9 @@ pub struct DeletedRoom {
     /// The incarnation that was deleted.
     #[serde(deserialize_with = "json::number")]
     pub epoch: u64,
+    /// An earlier attempt had done it.
+    #[serde(default)]
+    pub duplicate: bool,
 }
 
 /// A page of history.
@@ -227,6 +230,9 @@ pub struct InboxRoom {
     pub time: u64,
     /// The last message, with its current body.
     pub last: Option<Entry>,
+    /// The users of a direct room.
+    #[serde(default)]
+    pub users: Vec<String>,
     /// The room's head, and the user's state in it.
     #[serde(flatten)]
     pub membership: Membership,
@@ -251,6 +257,9 @@ pub struct Revocation {
     /// Tokens that were issued before this time are void. In Unix milliseconds.
     #[serde(deserialize_with = "json::number")]
     pub before: u64,
+    /// An earlier attempt had done it.
+    #[serde(default)]
+    pub duplicate: bool,
 }
 
 /// The result of `whoami`.
@@ -278,4 +287,7 @@ pub struct Status {
     /// The last op that the edge has seen.
     #[serde(deserialize_with = "json::number")]
     pub commit: u64,
+    /// As in [`Connected::features`](crate::Connected::features).
+    #[serde(default)]
+    pub features: Vec<String>,
 }

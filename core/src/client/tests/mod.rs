@@ -1,5 +1,6 @@
 //! Tests of a session against a scripted edge.
 
+mod conditions;
 mod connection;
 mod outbox;
 mod subscription;

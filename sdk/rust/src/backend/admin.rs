@@ -7,14 +7,14 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tigerchat_core::client::{is_keyed, is_repeatable};
+use tigerchat_core::client::{is_keyed, is_repeatable, needs_conditions};
 use tigerchat_core::wire::chat::Key;
 use tokio::task::spawn_blocking;
 use ureq::Agent;
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
 use crate::edge::{self, Edge};
-use crate::{Commands, Error, Failure, Hex, Json, Pending, Receipt, Result, ServerError};
+use crate::{Commands, Error, Failure, Hex, Json, Pending, Receipt, Result, ServerError, Status};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// No attempt begins later than this after the first.
@@ -64,7 +64,8 @@ impl Admin {
 
     fn envelope(&self, method: &str, params: &Json) -> Result<String> {
         let mut params: BTreeMap<String, Json> = params.parse()?;
-        if is_keyed(method) && !params.contains_key("key") && !params.contains_key("idempotency_key") {
+        let takes_key = is_keyed(method) || ["room_delete", "revoke"].contains(&method);
+        if takes_key && !params.contains_key("key") && !params.contains_key("idempotency_key") {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             let key = Key::new(now.as_millis().try_into().unwrap_or(u64::MAX), random()?);
             params.insert("key".into(), Json::of(&Hex(&key.0).to_string())?);
@@ -97,9 +98,22 @@ impl Admin {
         Ok(Err(code.into()))
     }
 
-    async fn run(self, method: String, envelope: String) -> Result<Json> {
-        let (deadline, may_repeat) =
-            (Instant::now() + RETRY_PERIOD, is_keyed(&method) || is_repeatable(&method));
+    async fn run(self, method: String, params: Json) -> Result<Json> {
+        let (envelope, has_conditions) =
+            (self.envelope(&method, &params)?, needs_conditions(&method, &params));
+        if has_conditions {
+            let status = self.envelope("status", &Json::from_text("{}")?)?;
+            let Status { features, .. } = self.clone().send("status".into(), status, true).await?.parse()?;
+            if !features.iter().any(|name| name == "conditions") {
+                return Err(Failure::from(crate::ErrorCode::Unsupported).into());
+            }
+        }
+        let may_repeat = is_keyed(&method) || is_repeatable(&method) || has_conditions;
+        self.send(method, envelope, may_repeat).await
+    }
+
+    async fn send(self, method: String, envelope: String, may_repeat: bool) -> Result<Json> {
+        let deadline = Instant::now() + RETRY_PERIOD;
         let (request, mut is_in_doubt) = (Arc::new((self, method, envelope)), false);
         loop {
             let request = request.clone();
@@ -135,8 +149,7 @@ impl Commands for Admin {
         method: &str,
         params: &(impl Serialize + ?Sized),
     ) -> Pending<T> {
-        let envelope = Json::of(params).map_err(Into::into).and_then(|params| self.envelope(method, &params));
-        let task = envelope.map(|envelope| tokio::spawn(self.clone().run(method.into(), envelope)));
+        let task = Json::of(params).map(|params| tokio::spawn(self.clone().run(method.into(), params)));
         Pending::new(async { Ok(task?.await.map_err(|_| Failure::Closed)??.parse()?) }).unstored()
     }
 }

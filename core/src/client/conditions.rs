@@ -1,0 +1,125 @@
+//! The epochs that a session knows, and the conditions that it puts on writes.
+//!
+//! Invariant: a write is bound to the epoch that was known when the application made it. A condition of the
+//! application is never sent to a server that would ignore it.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use super::failure::ServerError;
+use super::json::{self, Json};
+use crate::errors::ErrorCode;
+
+/// The feature of a server that honors conditions, and keys on `room_delete` and `revoke`.
+pub(super) const FEATURE: &str = "conditions";
+/// At least this many of the most recently seen rooms are remembered, and at most twice as many.
+const ROOMS_KEPT: usize = 10_000;
+/// How bound parameters begin. The epoch is among them so that every store keeps it. Servers ignore this name, so an
+/// earlier client can still send the write.
+const BOUND: &str = r#"{"known_epoch""#;
+
+/// What the session needs to know of a command's parameters.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Target {
+    pub(super) room: Option<String>,
+    key: Option<IgnoredAny>,
+    idempotency_key: Option<IgnoredAny>,
+    expect_seq: Option<IgnoredAny>,
+    #[serde(deserialize_with = "json::optional_number")]
+    epoch: Option<u64>,
+    #[serde(deserialize_with = "json::optional_number")]
+    known_epoch: Option<u64>,
+}
+
+impl Target {
+    pub(super) fn of(params: &Json) -> Self {
+        params.parse().ok().filter(|_| params.as_str().starts_with('{')).unwrap_or_default()
+    }
+
+    pub(super) fn bound_epoch(&self) -> Option<u64> {
+        self.epoch.or(self.known_epoch)
+    }
+
+    pub(super) fn has_own_key(&self) -> bool {
+        self.key.or(self.idempotency_key).is_some()
+    }
+
+    /// Whether the application has given a condition that an earlier server ignores.
+    pub(super) fn needs_feature(&self, method: &str) -> bool {
+        self.epoch.is_some() || (self.expect_seq.is_some() && method != "publish")
+    }
+}
+
+/// Whether a command has a condition that a server without the feature `conditions` would ignore.
+#[must_use]
+pub fn needs_conditions(method: &str, params: &Json) -> bool {
+    Target::of(params).needs_feature(method)
+}
+
+/// An object of parameters as it is sent, with the session's key if there is one.
+pub(super) fn on_wire(params: &Json, key: Option<[u8; 16]>, has_feature: bool) -> String {
+    let text = params.as_str();
+    let (name, rest) = match text.strip_prefix(BOUND) {
+        Some(rest) if has_feature => (r#""epoch""#, rest),
+        Some(rest) => ("", rest.split_once(',').map_or("}", |(_, others)| others)),
+        None => ("", &text[1..]),
+    };
+    let comma = if rest.trim_start() == "}" { "" } else { "," };
+    match key {
+        Some(key) => format!(r#"{{"key":"{}"{comma}{name}{rest}"#, json::Hex(&key)),
+        None => format!("{{{name}{rest}"),
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Epochs {
+    recent: BTreeMap<String, u64>,
+    older: BTreeMap<String, u64>,
+}
+
+impl Epochs {
+    fn get(&self, room: &str) -> Option<u64> {
+        self.recent.get(room).or_else(|| self.older.get(room)).copied()
+    }
+
+    /// Adds the room's known epoch to a write that names none.
+    pub(super) fn bind(&self, params: Json, target: &mut Target) -> Json {
+        let is_free = target.bound_epoch().is_none();
+        let Some(epoch) = target.room.as_ref().filter(|_| is_free).and_then(|room| self.get(room)) else {
+            return params;
+        };
+        target.known_epoch = Some(epoch);
+        Json::from_text(format!(r#"{BOUND}:"{epoch}",{}"#, &params.as_str()[1..])).expect("it has a room")
+    }
+
+    /// A later room of a name has a higher epoch, so a late reply about an earlier one changes nothing.
+    pub(super) fn learn(&mut self, room: &str, epoch: u64) {
+        if self.recent.get(room).is_none_or(|known| *known < epoch) {
+            self.recent.insert(room.into(), self.get(room).unwrap_or(0).max(epoch));
+        }
+        if self.recent.len() >= ROOMS_KEPT {
+            self.older = core::mem::take(&mut self.recent);
+        }
+    }
+
+    /// Forgets a room's epoch, unless it is not this one.
+    pub(super) fn forget(&mut self, room: &str, epoch: Option<u64>) {
+        if epoch.is_none() || self.get(room) == epoch {
+            self.recent.remove(room);
+            self.older.remove(room);
+        }
+    }
+
+    /// Forgets the epoch of a room that an error reports as gone, so that later writes can reach its successor.
+    pub(super) fn on_error(&mut self, room: &str, target: &Target, error: &ServerError) {
+        use ErrorCode::{EpochMismatch, RoomDeleted, RoomUnknown};
+        if matches!(error.kind(), Some(EpochMismatch | RoomDeleted | RoomUnknown)) {
+            self.forget(room, target.bound_epoch());
+        }
+    }
+}
