@@ -90,6 +90,7 @@ pub fn examine<'a>(
         world.audit_disks();
         world.audit_keys();
         world.audit_inboxes();
+        world.settle_model();
         if !world.has_settled() {
             // The checks take time, and the view may have changed meanwhile.
             let begun = world.now;

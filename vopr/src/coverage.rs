@@ -8,6 +8,7 @@ use tigerchat_core::wire::frame::Command;
 
 use crate::attacks::Attacks;
 use crate::cluster::activity::Clusters;
+use crate::model_coverage::ModelCoverage;
 use crate::situations::Situations;
 
 /// The possible outcomes for a message, in column order.
@@ -16,10 +17,8 @@ pub const FATES: [&str; 8] =
 
 /// Commands that no run sends, with the reason. Sending one fails the swarm, because the reason is then
 /// wrong.
-pub const NEVER_SENT: &[(Command, &str)] = &[
-    (Command::RequestReply, "a lost reply is resent when the request is retried"),
-    (Command::Signal, "simulated clients send no signals"),
-];
+pub const NEVER_SENT: &[(Command, &str)] =
+    &[(Command::RequestReply, "a lost reply is resent when the request is retried")];
 
 /// Commands that few runs send, with the swarm size from which their faults are required.
 pub const SELDOM_SENT: &[(Command, usize)] = &[
@@ -27,6 +26,7 @@ pub const SELDOM_SENT: &[(Command, usize)] = &[
     (Command::Headers, 10_000),
     (Command::Eviction, 10_000),
     (Command::Members, 10_000),
+    (Command::Signal, 30_000),
 ];
 
 /// The swarm size from which an empty cell is a failure.
@@ -45,6 +45,8 @@ pub struct Coverage {
     pub(crate) situations: Situations,
     #[serde(skip)]
     pub(crate) clusters: Clusters,
+    #[serde(skip)]
+    pub(crate) model: ModelCoverage,
 }
 
 impl Coverage {
@@ -61,6 +63,7 @@ impl Coverage {
         other.counts.iter().for_each(|(message, fates)| self.add(message, *fates));
         self.attacks.merge(&other.attacks);
         self.situations.merge(&other.situations);
+        self.model.merge(&other.model);
         self.clusters.merge(&other.clusters);
     }
 

@@ -17,6 +17,7 @@ pub mod distribution;
 pub mod junit;
 mod loss;
 pub mod marks;
+mod model_coverage;
 pub mod progress;
 pub mod report;
 pub mod run;

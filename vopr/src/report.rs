@@ -136,6 +136,7 @@ fn missed(harvest: &Harvest) -> Vec<String> {
     let mut missed = harvest.coverage.missing(seeds);
     missed.extend(harvest.coverage.attacks.missing().filter(|_| seeds >= coverage::JUDGED_FROM));
     missed.extend(harvest.coverage.situations.rare(seeds));
+    missed.extend(harvest.coverage.model.missing(seeds));
     missed.extend(harvest.boundaries.missing(seeds));
     missed.extend(harvest.marks.missing(seeds));
     missed.extend(harvest.marks.rare(seeds));
@@ -444,6 +445,7 @@ mod tests {
             harvest.coverage.add(&coverage::name_of(command), [1; coverage::FATES.len()]);
         }
         harvest.coverage.attacks = Attacks::each_once();
+        harvest.coverage.model = crate::model_coverage::ModelCoverage::complete();
         let all = Situations::of_run(Situation::ALL.iter().copied());
         (0..1_000).for_each(|_| harvest.coverage.situations.merge(&all));
         harvest.boundaries = Boundaries::new(

@@ -17,7 +17,7 @@ use std::panic::{self, AssertUnwindSafe};
 use std::time::Duration;
 
 use io_sim::faults::Drawn;
-use io_sim::observe::history::clients::ClientEvent;
+use io_sim::observe::history::clients::{ClientEvent, ModelEvent};
 use io_sim::observe::history::{Observation, Violation};
 use io_sim::observe::trace::Tell;
 use io_sim::{Findings, Plan, Recipe, RunReport, TENANT};
@@ -33,6 +33,7 @@ use crate::checkers::{Judge, Setup};
 use crate::coverage::{Coverage, name_of};
 use crate::loss::Losses;
 use crate::marks::Reached;
+use crate::model_coverage::ModelCoverage;
 use crate::situations::Situations;
 use crate::stats::Stats;
 use crate::stories::Stories;
@@ -63,6 +64,7 @@ struct Attempt {
     view_changes: Vec<Duration>,
     back: Option<Duration>,
     effort: Effort,
+    model: ModelCoverage,
     /// The number of log slots.
     slots: u64,
     verdict: Result<(), Violation>,
@@ -156,7 +158,7 @@ fn attempt(recipe: &Recipe, follower: &mut Follower<'_>, watch: Option<Tell<'_>>
     catch(AssertUnwindSafe(|| {
         let (judge, follower) = (Judge::new(setup), RefCell::new(follower));
         let (mut changes, mut back, mut effort) = (Changes::default(), Back::default(), Effort::default());
-        let mut losses = Losses::default();
+        let (mut losses, mut model) = (Losses::default(), ModelCoverage::default());
         let mut observer = |seen: &Observation| {
             follower.borrow_mut()(Event::Observation(seen));
             losses.observe(seen);
@@ -167,12 +169,24 @@ fn attempt(recipe: &Recipe, follower: &mut Follower<'_>, watch: Option<Tell<'_>>
         };
         let mut clients = |at, event: &ClientEvent| {
             follower.borrow_mut()(Event::Client(at, event));
+            if let ClientEvent::Model(ModelEvent::Covered(covered)) = event {
+                model.add(covered);
+            }
             judge.observe_client(event)
         };
         let (report, findings) = io_sim::examine(recipe, &mut observer, Some(&mut clients), watch);
         let verdict = judge.finish(report.end.as_ref()).and_then(|()| simulator_checks(&report));
         let verdict = verdict.map_err(|violation| losses.explain(violation, &findings.lost_ops));
-        Attempt { report, findings, view_changes: changes.took, back: back.took, effort, slots, verdict }
+        Attempt {
+            report,
+            findings,
+            view_changes: changes.took,
+            back: back.took,
+            effort,
+            model,
+            slots,
+            verdict,
+        }
     }))
 }
 
@@ -269,6 +283,7 @@ fn fill(result: &mut SeedResult, attempt: &Attempt) {
     result.coverage = coverage(&attempt.report);
     result.coverage.attacks = Attacks::of_run(&attempt.report.frames);
     result.coverage.situations = Situations::of_run(attempt.findings.situations.iter().copied());
+    result.coverage.model.clone_from(&attempt.model);
     result.boundaries = Boundaries::new(attempt.report.struck.clone());
     result.marks = Reached::by_one(attempt.report.marks);
     result.stories = Stories::of_one(attempt.report.story);

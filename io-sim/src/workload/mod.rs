@@ -1,5 +1,6 @@
 //! Simulated clients and the calls that they make.
 
+pub(crate) mod api;
 pub mod calls;
 pub(crate) mod client_codec;
 pub(crate) mod crowd;

@@ -21,6 +21,7 @@ use crate::observe::history::clients::ClientEvent;
 use crate::observe::history::{Asked, CallId, UserId, Way, What};
 use crate::observe::interner::Interner;
 use crate::observe::situations::Situation;
+use crate::workload::api::ApiClients;
 use crate::workload::calls::ByCall;
 use crate::workload::client_codec::{self, key_text};
 use crate::workload::crowd::{Crowd, LOBBY};
@@ -75,6 +76,7 @@ pub struct Users {
     pub(crate) crowd: Option<Crowd>,
     pub(crate) teams: Option<Teams>,
     pub(crate) sessions: Option<Sessions>,
+    pub(crate) api: Option<ApiClients>,
     pub(crate) webhooks: Option<Webhooks>,
     pub(crate) edge_options: EdgeOptions,
     pub(crate) random: Random,
@@ -96,6 +98,8 @@ pub(crate) enum Kind {
     Teammate,
     /// Is an application on top of the client session.
     Session,
+    /// Is a client of the reference model's workload.
+    Model,
 }
 
 #[derive(Debug)]
@@ -264,7 +268,10 @@ impl Users {
         let teams = if crowd.is_none() { Teams::sample(drawn, seed, &mut users) } else { None };
         let is_plain = crowd.is_none() && teams.is_none();
         let sessions = if is_plain { Sessions::sample(drawn, seed, &mut users) } else { None };
+        let api =
+            if is_plain && sessions.is_none() { ApiClients::sample(drawn, seed, &mut users) } else { None };
         Self {
+            api,
             teams,
             sessions,
             webhooks: Webhooks::sample(drawn, seed).filter(|_| crowd.is_none()),
@@ -306,6 +313,7 @@ impl Users {
             && self.crowd.as_ref().is_none_or(|crowd| crowd.is_done(&self.users))
             && self.teams.as_ref().is_none_or(Teams::are_done)
             && self.sessions.as_ref().is_none_or(Sessions::are_done)
+            && self.api.as_ref().is_none_or(ApiClients::are_done)
     }
 
     fn is_served(&self, user: &User) -> bool {
@@ -316,7 +324,7 @@ impl Users {
                 user.is_connected() && user.in_flight.is_empty() && user.subscriptions.iter().all(through)
             }
             Kind::Line => user.attachment.as_ref().is_some_and(|attachment| attachment.joined),
-            Kind::Hostile | Kind::Visitor | Kind::Teammate | Kind::Session => true,
+            Kind::Hostile | Kind::Visitor | Kind::Teammate | Kind::Session | Kind::Model => true,
         }
     }
 
@@ -333,7 +341,7 @@ impl Users {
             Kind::Line => {
                 self.rooms.first() == Some(room) && user.attachment.as_ref().is_some_and(|it| it.joined)
             }
-            Kind::Hostile | Kind::Teammate | Kind::Session => false,
+            Kind::Hostile | Kind::Teammate | Kind::Session | Kind::Model => false,
         };
         let present = |room: &String| {
             self.users.iter().filter(|user| is_here(user, room)).map(|user| user.name.clone()).collect()
@@ -479,6 +487,7 @@ impl World<'_> {
             Kind::Visitor => return self.wake_crowd(),
             Kind::Teammate => return self.wake_teammate(user),
             Kind::Session => return self.wake_session(user),
+            Kind::Model => return self.wake_model(user),
             _ => {}
         }
         let busy = self.users.left > 0;
@@ -493,7 +502,7 @@ impl World<'_> {
         match (&self.users.users[user].attachment, self.users.users[user].kind) {
             (None, _) => self.connect_to_any_edge(user),
             (Some(Attachment { open: false, .. }), _)
-            | (_, Kind::Visitor | Kind::Teammate | Kind::Session) => {}
+            | (_, Kind::Visitor | Kind::Teammate | Kind::Session | Kind::Model) => {}
             (Some(_), Kind::App) => self.act(user),
             (Some(_), Kind::Line) => self.type_line(user),
             (Some(_), Kind::Hostile) => self.send_garbage(user),
@@ -611,8 +620,10 @@ impl World<'_> {
                 self.probe_erased(user);
             }
         }
-        if self.users.users[user].kind == Kind::Session {
-            self.after_session_input(user, is_closed);
+        match self.users.users[user].kind {
+            Kind::Session => self.after_session_input(user, is_closed),
+            Kind::Model if is_closed => self.on_model_close(user),
+            _ => {}
         }
     }
 
@@ -644,6 +655,7 @@ impl World<'_> {
             Kind::Hostile => self.send_garbage(user),
             Kind::Teammate => self.greet_as_teammate(user, connection),
             Kind::Session => self.on_session_open(user),
+            Kind::Model => self.on_model_open(user),
         }
     }
 

@@ -12,6 +12,7 @@ use tigerchat_core::types::{Address, EdgeId};
 
 use crate::disk::Disk;
 use crate::observe::history::What;
+use crate::workload::api::ApiClients;
 use crate::workload::teams::receipts::HashKey;
 use crate::world::network::Place;
 use crate::world::process::{self, Role, Trap, TrapAt};
@@ -54,6 +55,7 @@ impl World<'_> {
                 }
                 self.pacing.apply(&mut started, number);
                 self.users.webhooks.iter().for_each(|webhooks| webhooks.apply(&mut started));
+                self.users.api.iter().for_each(|_| ApiClients::apply(&mut started));
                 node.set_edge(started);
                 process.address = Some(Address::Edge(edge));
                 self.users.edge_options.apply(node.edge_mut().expect("just set"));

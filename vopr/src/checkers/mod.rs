@@ -6,6 +6,7 @@
 pub mod client;
 pub(crate) mod cluster;
 pub mod ledger;
+mod model;
 pub mod replication;
 pub mod rooms;
 pub mod session;
@@ -115,6 +116,7 @@ impl Suite {
                 Box::new(rooms::unread::Unread::default()),
                 Box::new(rooms::key_search::KeySearch::default()),
                 Box::new(rooms::receipts::Receipts::default()),
+                Box::new(model::Model),
                 Box::new(session::outbox::Outbox::default()),
                 Box::new(session::resume::Resume::default()),
                 Box::new(client::webhooks::Webhooks::default()),

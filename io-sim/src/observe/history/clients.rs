@@ -6,6 +6,7 @@ use std::fmt;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use serde_json::Value;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::CloseCode;
 use tigerchat_core::types::{ConnectionId, Instant, ReplicaId, TenantId};
@@ -66,6 +67,8 @@ pub enum ClientEvent {
     Team(TeamEvent),
     /// Something happened to an application on top of the client session, or in one of its rooms.
     Session(SessionEvent),
+    /// Something happened in the workload of the reference model.
+    Model(ModelEvent),
     /// Something happened at the receiver of the webhooks.
     Webhook(WebhookEvent),
     /// A shard without faults has been left in idle mode for a while.
@@ -74,10 +77,35 @@ pub enum ClientEvent {
     IdleFailover { detection: Duration },
 }
 
+/// A frame of one of the reference model's clients, or a result of the model.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ModelEvent {
+    Sent {
+        client: usize,
+        frame: Value,
+    },
+    Received {
+        client: usize,
+        frame: Value,
+    },
+    /// The model does not allow an answer or a push.
+    Violated(String),
+    /// At quiescence, the methods, members, pushes and errors that the model has judged.
+    Covered(Vec<String>),
+}
+
 impl fmt::Display for ClientEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Team(event) => write!(f, "teams: {event:?}"),
+            Self::Model(ModelEvent::Sent { client, frame }) => {
+                write!(f, "model: client {client} sends {frame}")
+            }
+            Self::Model(ModelEvent::Received { client, frame }) => {
+                write!(f, "model: client {client} gets {frame}")
+            }
+            Self::Model(event) => write!(f, "model: {event:?}"),
             Self::Webhook(event) => write!(f, "webhooks: {event:?}"),
             Self::Session(event) => write!(f, "sessions: {event:?}"),
             Self::Idled { changed_view: false } => f.write_str("the idle shard keeps its view"),

@@ -1,0 +1,162 @@
+//! A command with its sender, and its answer.
+
+use std::fmt;
+
+use serde_json::{Map, Value};
+
+use crate::json::{self, Members as _};
+
+/// What a token says about its holder.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Token {
+    pub(crate) subject: String,
+    pub(crate) is_server: bool,
+    /// Rights by room pattern, or `None` for all.
+    pub(crate) cap: Option<Map<String, Value>>,
+    /// Unix milliseconds.
+    pub(crate) issued: u64,
+    pub(crate) expires: u64,
+}
+
+/// A connection's token, and the user that it has connected as.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Login {
+    pub(crate) token: Token,
+    pub(crate) acting: Option<String>,
+}
+
+impl Login {
+    pub(crate) fn user(&self) -> &str {
+        self.acting.as_ref().unwrap_or(&self.token.subject)
+    }
+
+    pub(crate) fn is_admin(&self) -> bool {
+        self.token.is_server && self.acting.is_none()
+    }
+
+    pub(crate) fn may(&self, right: &str, room: &str) -> bool {
+        let matches = |pattern: &str| match pattern.strip_suffix('*') {
+            Some(start) => room.starts_with(start),
+            None => pattern == room,
+        };
+        let grants = |(pattern, rights): (&String, &Value)| {
+            matches(pattern) && json::items(rights).iter().any(|it| it == right)
+        };
+        self.token.cap.as_ref().is_none_or(|cap| cap.iter().any(grants))
+    }
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Call {
+    pub(crate) client: usize,
+    pub(crate) login: Login,
+    /// The command's own `as`.
+    pub(crate) acting: Option<String>,
+    pub(crate) method: &'static str,
+    pub(crate) members: Value,
+    /// The token in a `refresh`.
+    pub(crate) new_token: Option<Token>,
+    /// The op that its answer must include.
+    pub(crate) floor: u64,
+}
+
+const WRITES: [&str; 13] = [
+    "publish",
+    "edit",
+    "erase",
+    "react",
+    "read",
+    "revoke",
+    "room_open",
+    "room_create",
+    "room_update",
+    "room_delete",
+    "direct_open",
+    "member_set",
+    "member_remove",
+];
+
+impl Call {
+    pub(crate) fn is_write(&self) -> bool {
+        WRITES.contains(&self.method)
+    }
+
+    /// The user that it runs as.
+    pub(crate) fn user(&self) -> &str {
+        self.acting.as_deref().unwrap_or(self.login.user())
+    }
+
+    pub(crate) fn is_admin(&self) -> bool {
+        self.login.is_admin() && self.acting.is_none()
+    }
+
+    pub(crate) fn room(&self) -> &str {
+        self.text("room")
+    }
+
+    pub(crate) fn gives(&self, name: &str) -> bool {
+        self.members.get(name).is_some()
+    }
+
+    pub(crate) fn text(&self, name: &str) -> &str {
+        self.members.text(name)
+    }
+
+    pub(crate) fn number(&self, name: &str) -> Option<u64> {
+        json::number(&self.members[name])
+    }
+
+    pub(crate) fn is_set(&self, name: &str) -> bool {
+        self.members[name] == true
+    }
+
+    pub(crate) fn key(&self) -> Option<&str> {
+        self.members["key"].as_str().or(self.members["idempotency_key"].as_str())
+    }
+}
+
+impl fmt::Display for Call {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = if self.is_admin() { " (server)" } else { "" };
+        write!(f, "{}{kind} sent {} {}", self.user(), self.method, self.members)
+    }
+}
+
+/// The final answer to a call.
+#[derive(Clone, Debug)]
+pub(crate) struct Answer {
+    /// The method's result, or the error.
+    pub(crate) outcome: Result<Value, Value>,
+    /// An earlier attempt may have been executed.
+    pub(crate) follows_unknown: bool,
+}
+
+impl fmt::Display for Answer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.outcome {
+            Ok(result) => write!(f, "{result}"),
+            Err(error) => write!(f, "error {} ({})", error.text("name"), error.text("message")),
+        }
+    }
+}
+
+/// The bounds of the time at which a server has decided something, in Unix nanoseconds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct When {
+    pub(crate) earliest: u64,
+    pub(crate) latest: u64,
+}
+
+impl When {
+    pub(crate) fn at(time: u64) -> Self {
+        Self { earliest: time, latest: time }
+    }
+
+    pub(crate) fn is_surely_before(self, time: u64) -> bool {
+        self.latest < time || time == u64::MAX
+    }
+
+    pub(crate) fn may_be_before(self, time: u64) -> bool {
+        self.earliest < time
+    }
+}

@@ -1,0 +1,378 @@
+//! The choice of calls. Anyone tries anything, whatever their role, and old calls are repeated late.
+//!
+//! Invariant: methods and members come from the method table. One that has no values here stops the run, so a new
+//! one cannot go untested.
+
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
+use serde_json::{Map, Value, json};
+
+use crate::auditor::Auditor;
+use crate::call::{Call, Login, Token};
+use crate::state::{MESSAGE, Role, Room, State};
+use crate::{Method, Setup};
+
+const USERS: [&str; 5] = ["ada", "bob", "cy", "dee", "eve"];
+const ROOMS: [&str; 4] = ["api.a", "api.a", "api.b", "api.c"];
+const ROLES: [&str; 8] =
+    ["member", "member", "reader", "reader", "moderator", "moderator", "owner", "banned"];
+const EMOJIS: [&str; 4] = ["\u{2764}", "\u{2764}\u{fe0f}", "👍", "👍🏽"];
+/// The id of a direct room that does not exist.
+const UNKNOWN_DIRECT: &str = "@00000000000000000000000000000000";
+const DAY_MS: u64 = 86_400_000;
+/// The methods that a request of its own cannot have.
+const OF_CONNECTIONS: [&str; 6] = ["refresh", "ping", "status", "subscribe", "unsubscribe", "signal"];
+
+fn weight(method: &str) -> u64 {
+    match method {
+        "connect" => 0,
+        "ping" | "status" | "whoami" | "revoke" | "refresh" | "receipt" | "unsubscribe" | "presence" => 1,
+        "room_open" | "room_create" | "direct_open" | "room_delete" => 2,
+        "room_info" | "members" | "signal" | "room_update" | "rooms" | "edit" => 5,
+        "subscribe" | "read" | "member_remove" | "erase" => 7,
+        "react" | "history" => 10,
+        "member_set" | "publish" => 18,
+        other => panic!("the generator does not know the method {other}"),
+    }
+}
+
+/// A member of another method that would change this one's result if it were honored.
+fn foreign_member(method: &str) -> Option<(&'static str, Value)> {
+    Some(match method {
+        "room_open" | "room_update" => ("members", json!(["ada"])),
+        "direct_open" => ("title", json!("ours")),
+        "room_delete" => ("user", json!("bob")),
+        "publish" => ("thread", json!(1)),
+        "history" => ("last", json!(1)),
+        _ => return None,
+    })
+}
+
+#[derive(Debug)]
+pub(crate) struct Generator {
+    random: ChaCha8Rng,
+    /// It is part of all names, so that one scene cannot affect another.
+    scene: u32,
+    /// Makes bodies and keys unique.
+    serial: u64,
+    /// The scene's writes that have a key.
+    keyed: Vec<Call>,
+}
+
+/// What a call is chosen for.
+#[derive(Clone, Copy)]
+pub(crate) struct Context<'a> {
+    pub(crate) setup: &'a Setup,
+    pub(crate) auditor: &'a Auditor,
+    pub(crate) client: usize,
+    pub(crate) login: &'a Login,
+    /// Unix milliseconds, by the client's clock.
+    pub(crate) now: u64,
+    pub(crate) floor: u64,
+}
+
+impl Context<'_> {
+    fn state(&self) -> &State {
+        self.auditor.versions.latest()
+    }
+
+    fn is_stateless(&self) -> bool {
+        self.setup.stateless.contains(&self.client)
+    }
+
+    fn subscriptions(&self) -> Vec<&String> {
+        self.auditor.streams.get(&self.client).into_iter().flat_map(|it| it.subscriptions.keys()).collect()
+    }
+}
+
+impl Generator {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self { random: ChaCha8Rng::seed_from_u64(seed), scene: 0, serial: 0, keyed: Vec::new() }
+    }
+
+    pub(crate) fn begin_scene(&mut self, scene: u32) {
+        (self.scene, self.keyed) = (scene, Vec::new());
+    }
+
+    pub(crate) fn below(&mut self, bound: u64) -> u64 {
+        self.random.next_u64() % bound.max(1)
+    }
+
+    pub(crate) fn percent(&mut self, chance: u64) -> bool {
+        self.below(100) < chance
+    }
+
+    fn pick<T: Clone>(&mut self, items: &[T]) -> T {
+        items[self.below(items.len() as u64) as usize].clone()
+    }
+
+    fn pick_any<T: Clone>(&mut self, items: impl IntoIterator<Item = T>) -> Option<T> {
+        let items: Vec<T> = items.into_iter().collect();
+        (!items.is_empty()).then(|| self.pick(&items))
+    }
+
+    fn name(&self, name: &str) -> String {
+        format!("{name}{}", self.scene)
+    }
+
+    fn user(&mut self) -> String {
+        let user = self.pick(&USERS);
+        self.name(user)
+    }
+
+    fn unique(&mut self, kind: &str) -> String {
+        self.serial += 1;
+        format!("{kind} {}", self.serial)
+    }
+
+    /// Clients 0 to 2 are users, 3 is a backend, and 4 is a backend that has connected as a user.
+    pub(crate) fn login(&mut self, client: usize, setup: &Setup, issued: u64) -> Login {
+        let subject = self.name(if client < 3 { USERS[client] } else { "backend" });
+        let cap = (client == 2 || self.percent(10)).then(|| self.cap());
+        let margin = if setup.skew.is_some() { 0 } else { 10 * DAY_MS };
+        let (issued, expires) = (issued - margin, issued + margin + DAY_MS / 2);
+        let token = Token { subject, is_server: client >= 3, cap, issued, expires };
+        Login { token, acting: (client == 4).then(|| self.name(USERS[3])) }
+    }
+
+    fn cap(&mut self) -> Map<String, Value> {
+        let patterns = ["*".into(), "api.*".into(), "@*".into(), self.name("api.a"), self.name("api.b")];
+        let grant = |pattern| {
+            let rights: Vec<_> =
+                ["read", "write", "manage"].into_iter().filter(|_| self.percent(40)).collect();
+            (pattern, rights.into())
+        };
+        patterns.into_iter().map(grant).collect()
+    }
+
+    pub(crate) fn choose(&mut self, context: Context<'_>) -> Call {
+        let Context { client, login, floor, .. } = context;
+        let own = self.keyed.iter().filter(|call| call.client == client).cloned().collect::<Vec<_>>();
+        if let Some(old) = self.pick_any(own).filter(|_| self.percent(12)) {
+            return self.repeat(Call { login: login.clone(), floor, ..old });
+        }
+        let room = self.room(context);
+        let (method, names) = self.method(context, &room);
+        let acts = if login.is_admin() { self.percent(40) } else { self.percent(1) };
+        let acts = acts
+            && !["ping", "status"].contains(&method)
+            && (!["subscribe", "revoke"].contains(&method) || self.percent(10));
+        let floor = if context.is_stateless() { 0 } else { floor };
+        let (login, acting, members) = (login.clone(), acts.then(|| self.user()), json!({}));
+        let mut call = Call { client, login, acting, method, members, new_token: None, floor };
+        for name in names {
+            let value =
+                if *name == "room" { Some(json!(room)) } else { self.member(context, &mut call, name) };
+            value.into_iter().for_each(|value| call.members[name] = value);
+        }
+        let is_typed = context.is_stateless() || context.setup.typed.contains(&client);
+        if let Some((name, value)) = foreign_member(method).filter(|_| !is_typed && self.percent(3)) {
+            call.members[name] = value;
+        }
+        if call.key().is_some() {
+            self.keyed.push(call.clone());
+        }
+        call
+    }
+
+    /// The same call again, or now and then a new message under its key.
+    fn repeat(&mut self, mut call: Call) -> Call {
+        if call.method != "revoke" && self.percent(10) {
+            let key = if call.gives("key") { "key" } else { "idempotency_key" };
+            call.members = json!({"room": call.room(), key: call.members[key], "body": self.unique("other")});
+            call.method = "publish";
+        }
+        call
+    }
+
+    fn room(&mut self, context: Context<'_>) -> String {
+        let direct = self.pick_any(context.state().direct_ids.values());
+        match self.below(100) {
+            0..2 => UNKNOWN_DIRECT.into(),
+            2..16 if direct.is_some() => direct.cloned().unwrap_or_default(),
+            _ => {
+                let name = self.pick(&ROOMS);
+                self.name(name)
+            }
+        }
+    }
+
+    fn method(&mut self, context: Context<'_>, room: &str) -> Method {
+        let (state, is_subscribed) = (context.state(), context.subscriptions().iter().any(|it| *it == room));
+        let is_missing = !state.rooms.contains_key(room) && !room.starts_with('@');
+        let rows = context.setup.methods.iter().map(|row| {
+            let factor = match row.0 {
+                name if context.is_stateless() && OF_CONNECTIONS.contains(&name) => 0,
+                // A new token must be dated after the revocation, which needs a clock.
+                "revoke" if context.setup.skew.is_none() => 0,
+                "revoke" if context.login.is_admin() => 60,
+                "room_delete" if context.login.is_admin() => 20,
+                "room_create" | "room_open" if is_missing => 500,
+                "subscribe" if is_subscribed => 1,
+                "signal" if !is_subscribed => 1,
+                _ => 10,
+            };
+            (*row, weight(row.0) * factor)
+        });
+        let rows: Vec<(Method, u64)> = rows.collect();
+        let mut left = self.below(rows.iter().map(|(_, weight)| weight).sum());
+        let chosen =
+            rows.into_iter().find(|(_, weight)| left.checked_sub(*weight).map(|it| left = it).is_none());
+        chosen.expect("the table has methods").0
+    }
+
+    /// The value of a member, or `None` to leave it out.
+    fn member(&mut self, context: Context<'_>, call: &mut Call, name: &str) -> Option<Value> {
+        let empty = Room::default();
+        let room = context.state().rooms.get(call.room()).map_or(&empty, |room| room);
+        match name {
+            "key" => self.percent(70).then(|| {
+                let random = u128::from(self.random.next_u64());
+                json!(format!("{:032x}", u128::from(context.now) << 80 | random))
+            }),
+            "idempotency_key" => {
+                self.percent(if call.gives("key") { 1 } else { 70 }).then(|| self.unique("key").into())
+            }
+            "epoch" => self.percent(25).then(|| {
+                let former = context.state().deleted.iter().filter(|(name, _)| name == call.room());
+                let former = self.pick_any(former.map(|(_, epoch)| *epoch)).filter(|_| self.percent(40));
+                json!(former.unwrap_or(room.epoch.max(1)))
+            }),
+            "expect_seq" => self.percent(8).then(|| json!(room.head() + self.below(3) / 2)),
+            "floor" | "floors" if self.percent(if context.is_stateless() { 50 } else { 10 }) => {
+                call.floor = context.floor;
+                Some(if name == "floor" { json!(call.floor) } else { json!({"1": call.floor.to_string()}) })
+            }
+            "floor" | "floors" => None,
+            "consistency" => {
+                self.percent(40).then(|| self.pick(&["linearizable", "linearizable", "local"]).into())
+            }
+            "token" => {
+                call.new_token = Some(self.new_token(context));
+                None
+            }
+            "body" => Some(json!({"text": self.unique("text")})),
+            "limit" => self.percent(75).then(|| json!(1 + self.below(5))),
+            "before" if call.method == "rooms" => {
+                self.pick_any(context.state().rooms.values()).and_then(|room| self.time(room, 25))
+            }
+            _ => self.of_entries(context, room, call, name),
+        }
+    }
+
+    fn new_token(&mut self, context: Context<'_>) -> Token {
+        let client = if self.percent(10) { (context.client + 2) % USERS.len() } else { context.client };
+        let token = self.login(client, context.setup, context.now).token;
+        let issued = token.issued.max(context.state().revoked.values().max().map_or(0, |before| before + 1));
+        let expired = context.login.token.issued - DAY_MS;
+        if self.percent(20) {
+            Token { issued: expired - 1_000, expires: expired, ..token }
+        } else {
+            Token { issued, ..token }
+        }
+    }
+
+    /// A recent entry of any kind, a recent message, or a position beyond the head.
+    fn seq(&mut self, room: &Room) -> u64 {
+        match self.below(20) {
+            0 => room.head() + 1 + self.below(2),
+            1..9 => self.message(room),
+            _ => room.head().saturating_sub(self.below(10)).max(1),
+        }
+    }
+
+    fn message(&mut self, room: &Room) -> u64 {
+        let messages = room.entries.iter().rev().filter(|entry| entry.kind == MESSAGE).take(4);
+        self.pick_any(messages.map(|entry| entry.seq)).unwrap_or(room.head() + 1_000)
+    }
+
+    fn time(&mut self, room: &Room, chance: u64) -> Option<Value> {
+        let time = self
+            .pick_any(room.entries.iter().filter_map(|entry| entry.time))
+            .filter(|_| self.percent(chance));
+        time.map(|time| (time + self.below(2)).to_string().into())
+    }
+
+    /// The members that name entries, or choose among them.
+    fn of_entries(&mut self, context: Context<'_>, room: &Room, call: &Call, name: &str) -> Option<Value> {
+        match name {
+            "seq" if ["read", "receipt"].contains(&call.method) && self.percent(40) => None,
+            "seq" => {
+                let own = room.entries.iter().rev().filter(|entry| entry.author == call.user()).take(4);
+                let own = self
+                    .pick_any(own.map(|it| it.seq))
+                    .filter(|_| call.method != "react" && self.percent(50));
+                let message = (call.method == "react" && self.percent(70)).then(|| self.message(room));
+                Some(own.or(message).unwrap_or_else(|| self.seq(room)).into())
+            }
+            "parent" => self.percent(30).then(|| self.message(room).into()),
+            "thread" => self.percent(12).then(|| {
+                let parents = room.entries.iter().filter(|it| it.kind == MESSAGE && it.parent > 0);
+                self.pick_any(parents.map(|reply| reply.parent)).unwrap_or_else(|| self.message(room)).into()
+            }),
+            "from" | "before" | "around" => self
+                .percent(14)
+                .then(|| if call.gives("thread") { 1 + self.below(3) } else { self.seq(room) }.into()),
+            "since_time" | "until_time" => self.time(room, 14),
+            "current" => self.percent(60).then(|| self.percent(90).into()),
+            "emoji" => Some(self.pick(&EMOJIS).into()),
+            "remove" => self.percent(35).then(|| self.percent(90).into()),
+            "since" => self.percent(50).then(|| {
+                match context.auditor.positions.get(&(call.client, call.room().into())) {
+                    Some((epoch, seq)) => json!({"epoch": epoch, "seq": seq}),
+                    None => json!({"seq": self.seq(room) - 1}),
+                }
+            }),
+            "last" => self.percent(if call.gives("since") { 3 } else { 60 }).then(|| self.below(4).into()),
+            "presence" => self.percent(20).then(|| self.pick(&["users", "counts"]).into()),
+            _ => self.of_rooms(room, call, name),
+        }
+    }
+
+    /// The members that name users, roles and settings.
+    fn of_rooms(&mut self, room: &Room, call: &Call, name: &str) -> Option<Value> {
+        let chance = if call.method == "room_create" { 20 } else { 30 };
+        match name {
+            "user" if call.method == "revoke" => self.percent(55).then(|| self.user().into()),
+            "user" => {
+                let is_reader = room.standing(call.user()).role == Role::Reader;
+                Some(if self.percent(if is_reader { 70 } else { 30 }) {
+                    call.user().into()
+                } else {
+                    self.user().into()
+                })
+            }
+            "all" => self.percent(if call.gives("user") { 5 } else { 90 }).then_some(true.into()),
+            "after" => self.percent(25).then(|| self.user().into()),
+            "role" => self.percent(55).then(|| self.pick(&ROLES).into()),
+            "muted" => self
+                .percent(30)
+                .then(|| self.pick(&[json!(true), json!(false), json!(false), json!(1), json!(600)])),
+            "users" => Some(json!([self.name(USERS[0]), self.name(USERS[1])]))
+                .filter(|_| self.percent(80))
+                .or_else(|| Some(json!([self.name(USERS[0])]))),
+            "kind" => self
+                .percent(if call.method == "room_create" { 85 } else { 15 })
+                .then(|| self.pick(&["open", "private"]).into()),
+            "members" => self.percent(90).then(|| self.first_members()),
+            "title" => self.percent(2 * chance).then(|| self.pick(&["", "Team", "Launch 🐯"]).into()),
+            "meta" => {
+                self.percent(chance).then(|| self.pick(&[json!(null), json!({"topic": "x"}), json!([1])]))
+            }
+            "slow_mode" => self.percent(chance).then(|| self.pick(&[0, 0, 1, 600]).into()),
+            "retain_bytes" => self.percent(chance / 3).then(|| self.pick(&[0, 300, 1_000_000]).into()),
+            "retain_until_read" => self.percent(chance / 2).then(|| self.percent(70).into()),
+            "immutable" => self.percent(4).then(|| self.percent(50).into()),
+            other => panic!("the generator does not know the member {other} of {}", call.method),
+        }
+    }
+
+    fn first_members(&mut self) -> Value {
+        let item = |user: &&str| match (self.name(user), self.below(10)) {
+            (_, 0..2) => None,
+            (user, 2..6) => Some(json!(user)),
+            (user, _) => Some(json!({"user": user, "role": self.pick(&ROLES)})),
+        };
+        USERS[..4].iter().filter_map(item).collect()
+    }
+}

@@ -1,0 +1,89 @@
+//! The reference model of the client API, and the workload that it judges. `docs/internals/testing/model.md` describes
+//! both.
+//!
+//! Invariant: the rules follow `docs/clients`. This crate depends on no other of the workspace, and does no IO.
+//!
+//! | module | job |
+//! |---|---|
+//! | `workload` | connections, rounds of concurrent calls, and retries |
+//! | `generator` | the choice of calls, from the method table |
+//! | `auditor` | the order of a round's writes, and the states that a read may have seen |
+//! | `streams` | subscriptions, signals and the other pushes of a connection |
+//! | `writes`, `reads` | each method's refusals, effect and reply |
+//! | `request` | refusals that depend only on the command and its token |
+//! | `state` | rooms, entries, members and keys |
+#![forbid(unsafe_code)]
+
+mod auditor;
+mod call;
+mod generator;
+mod json;
+mod reads;
+mod refusals;
+mod request;
+mod state;
+mod streams;
+#[cfg(test)]
+mod tests;
+mod workload;
+mod writes;
+
+use std::fmt;
+use std::time::Duration;
+
+pub use self::workload::{CLIENTS, Step, Workload};
+
+/// A method's name, and those of its members.
+pub type Method = (&'static str, &'static [&'static str]);
+
+/// What the model must know about the system under test. The default is a calm cluster with large tables.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Setup {
+    pub methods: Vec<Method>,
+    /// The number of calls to make.
+    pub calls: u32,
+    /// The largest difference between the driver's clock and a server's. `None` if there is no bound.
+    pub skew: Option<Duration>,
+    /// The number of a room's newest entries that the operator's retention surely keeps. `None` if it keeps all.
+    pub kept: Option<u64>,
+    /// A table may be full, and an idempotency key may be forgotten.
+    pub has_small_tables: bool,
+    /// Only a server token may make a room immutable.
+    pub restricts_immutable: bool,
+    /// The clients that send each command as a request of its own, as over REST.
+    pub stateless: Vec<usize>,
+    /// The clients that can send only a method's own members, as with Protobuf. Stateless ones count as such.
+    pub typed: Vec<usize>,
+}
+
+/// A reply, refusal or push that the model does not allow.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Violation(String);
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for Violation {}
+
+impl Violation {
+    fn within(self, context: impl fmt::Display) -> Self {
+        Self(format!("{context}: {self}"))
+    }
+}
+
+type Verdict<T = ()> = Result<T, Violation>;
+
+/// Returns a [`Violation`] with this text unless the condition holds.
+macro_rules! require {
+    ($holds:expr, $($text:tt)+) => {{
+        let holds: bool = $holds;
+        if !holds {
+            return Err($crate::Violation(format!($($text)+)));
+        }
+    }};
+}
+use require;

@@ -1,0 +1,160 @@
+//! Pages of rooms and threads, and entries as clients see them.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use super::check_extent;
+use crate::call::Call;
+use crate::json::{self, Members as _};
+use crate::refusals::Refusals;
+use crate::state::{EDIT, Entry, MESSAGE, Room, plain_emoji};
+use crate::{Verdict, require};
+
+/// A page may end early for its size, but not before it covers this many entries.
+const ENTRIES_LEAST: u64 = 4;
+
+/// The entries that a request pages through, of which `first` to `last` are left. Positions count from 1.
+struct Timeline<'a> {
+    entries: Vec<&'a Entry>,
+    first: u64,
+    last: u64,
+}
+
+pub(super) fn judge(room: &Room, call: &Call, outcome: &Result<Value, Value>) -> Verdict {
+    let thread = call.number("thread");
+    let entries: Vec<&Entry> = match thread {
+        Some(parent) => room.children(parent, MESSAGE).collect(),
+        None => room.entries.iter().map(|entry| &**entry).collect(),
+    };
+    let (last, mut refusals) = (entries.len() as u64, Refusals::default());
+    let removed = |up_to: u64| entries.iter().filter(|entry| entry.seq <= up_to).count() as u64;
+    if let Some(at) = ["from", "before", "around"].into_iter().find_map(|name| call.number(name)) {
+        refusals.when(at > last + u64::from(!call.gives("around")), "position_ahead");
+        refusals.when(at <= removed(room.removed.0), "position_gone");
+        refusals.perhaps(at <= removed(room.removed.1), "position_gone");
+    }
+    if let Some(parent) = thread {
+        refusals.when(parent > room.head(), "parent_unknown");
+        room.check_retained(entries.last().map_or(parent, |reply| reply.seq), "position_gone", &mut refusals);
+    }
+    let Some(result) = refusals.judge(outcome)? else { return Ok(()) };
+    let first = removed(check_extent(room, result)? - 1) + 1;
+    result.has_known("chain", room.entries.last().and_then(|entry| entry.chain.clone()))?;
+    if let Some(parent) = thread {
+        let shown = &result["thread"];
+        shown.has("parent", parent).and(shown.has("first", first)).and(shown.has("head", last))?;
+    }
+    check_page(room, &Timeline { entries, first, last }, call, result)
+}
+
+impl Timeline<'_> {
+    /// The position of the first entry at or after a time. One without a known time began its room.
+    fn seek(&self, time: u64) -> u64 {
+        (self.entries.iter().filter(|entry| entry.time.unwrap_or(0) < time).count() as u64 + 1)
+            .max(self.first)
+    }
+
+    /// The position that a page grows from, and the items that it takes before it and from it on.
+    fn anchor(&self, call: &Call) -> (u64, u64, u64) {
+        let (limit, at) = (call.number("limit").unwrap_or(50), |name| call.number(name));
+        match (at("from"), at("before"), at("around"), at("since_time"), at("until_time")) {
+            (Some(from), ..) => (from, 0, limit),
+            (_, Some(before), ..) => (before, limit, 0),
+            (_, _, Some(around), ..) => (around, limit / 2, limit - limit / 2),
+            (.., Some(since), _) => (self.seek(since), 0, limit),
+            (.., Some(until)) => (self.seek(until), limit, 0),
+            _ => (self.last + 1, limit, 0),
+        }
+    }
+}
+
+fn check_page(room: &Room, timeline: &Timeline<'_>, call: &Call, result: &Value) -> Verdict {
+    let (items, is_current) = (json::items(&result["messages"]), call.is_set("current"));
+    let (at, older, newer) = timeline.anchor(call);
+    let until = call.number("until_time").filter(|_| newer > 0);
+    let end = until.map_or(timeline.last + 1, |time| timeline.seek(time).max(at));
+    let position = |item: &Value| item.number(if call.gives("thread") { "thread_seq" } else { "seq" });
+    let covered = match items {
+        _ if is_current && result.get("from").is_some() => result.number("from")..result.number("to") + 1,
+        [first, ..] if !is_current => position(first)..position(first) + items.len() as u64,
+        _ => at..at,
+    };
+    let is_placed = (timeline.first..=at).contains(&covered.start) && (at..=end).contains(&covered.end);
+    require!(is_placed, "the page covers {covered:?}, but is to grow from {at}");
+    let shown = |from: u64, to: u64| {
+        let entries = &timeline.entries[from as usize - 1..to as usize - 1];
+        entries.iter().filter(|entry| !is_current || entry.kind == MESSAGE)
+    };
+    let sides = [
+        (covered.start, at, older, covered.start > timeline.first),
+        (at, covered.end, newer, covered.end < end),
+    ];
+    for ((from, to, limit, has_more), name) in sides.into_iter().zip(["older", "newer"]) {
+        let count = shown(from, to).count() as u64;
+        require!(count <= limit, "the page has {count} {name} items, for a limit of {limit}");
+        require!(count == limit || !has_more || to - from >= ENTRIES_LEAST, "the page lacks {name} items");
+        result.has(name, has_more)?;
+    }
+    require!(
+        shown(covered.start, covered.end).count() == items.len(),
+        "the page lacks a message of {covered:?}"
+    );
+    for (entry, item) in shown(covered.start, covered.end).zip(items) {
+        let replies: Vec<&Entry> = room.children(entry.seq, MESSAGE).collect();
+        item.has("replies", replies.last().map(|_| replies.len()))?;
+        item.has("last_reply", replies.last().map(|reply| reply.seq))?;
+        if is_current {
+            check_current(room, entry, item)?;
+            check_reactions(room, entry, call.user(), item)?;
+        } else {
+            check_entry(room, entry, item, room.erased.contains(&entry.seq))?;
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn check_entry(room: &Room, entry: &Entry, item: &Value, is_erased: bool) -> Verdict {
+    let replies = || room.children(entry.parent, MESSAGE).filter(|reply| reply.seq <= entry.seq).count();
+    let check = || {
+        item.has("seq", entry.seq)?;
+        item.has("epoch", room.epoch)?;
+        item.has("op", entry.op)?;
+        item.has("author", &*entry.author)?;
+        item.has("kind", entry.kind)?;
+        item.has_known("time", entry.time)?;
+        item.has_known("key", entry.key.as_deref())?;
+        item.has_known("chain", entry.chain.as_deref())?;
+        item.has("parent", Some(entry.parent).filter(|parent| *parent > 0))?;
+        item.has("thread_seq", (entry.kind == MESSAGE && entry.parent > 0).then(replies))?;
+        item.has("erased", is_erased.then_some(true))?;
+        require!(item.get("salt").is_none() == is_erased, "only an intact entry has its salt");
+        item.has("body", (!is_erased).then(|| entry.body.clone()))
+    };
+    check().map_err(|violation| violation.within(format_args!("entry {}", entry.seq)))
+}
+
+/// A message with the body of its latest edit that is not erased.
+pub(super) fn check_current(room: &Room, entry: &Entry, item: &Value) -> Verdict {
+    let edit = room.children(entry.seq, EDIT).filter(|edit| !room.erased.contains(&edit.seq)).last();
+    item["edited"].has("seq", edit.map(|edit| edit.seq))?;
+    item["edited"].has("time", edit.and_then(|edit| edit.time))?;
+    let current = Entry { body: edit.unwrap_or(entry).body.clone(), ..entry.clone() };
+    check_entry(room, &current, item, room.erased.contains(&entry.seq))
+}
+
+fn check_reactions(room: &Room, entry: &Entry, user: &str, item: &Value) -> Verdict {
+    let mut expected: BTreeMap<String, (u64, bool)> = BTreeMap::new();
+    for (_, emoji, by) in room.reactions.iter().filter(|(message, ..)| *message == entry.seq) {
+        let (count, is_own) = expected.entry(emoji.clone()).or_default();
+        (*count, *is_own) = (*count + 1, *is_own || by == user);
+    }
+    let listed = json::items(&item["reactions"]);
+    let read = |it: &Value| (plain_emoji(it.text("emoji")), (it.number("count"), it["own"] == true));
+    let is_right = listed.len() == expected.len()
+        && listed.iter().map(read).collect::<BTreeMap<_, _>>() == expected
+        && listed.is_sorted_by_key(|it| Reverse(it.number("count")));
+    require!(is_right, "message {} has the reactions {expected:?}", entry.seq);
+    Ok(())
+}

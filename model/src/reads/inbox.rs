@@ -1,0 +1,74 @@
+//! The list of a user's rooms.
+
+use serde_json::Value;
+
+use super::check_standing;
+use super::history::check_current;
+use crate::call::{Call, When};
+use crate::json::{self, Members as _};
+use crate::state::{MESSAGE, Room, State};
+use crate::{Verdict, require};
+
+/// Checks a room's head with one user's role, mute, marker and unread count.
+pub(crate) fn check_own_state(room: &Room, user: &str, item: &Value, when: When) -> Verdict {
+    let (standing, (least, most)) = (room.standing(user), room.unread(user));
+    item.has("head", room.head())?;
+    check_standing(&standing, item, when)?;
+    if standing.role.is_member() {
+        item.has_between("unread", least, most).map(drop)
+    } else {
+        item.has("unread", Value::Null)
+    }
+}
+
+/// The time by which a room is listed. That of a room's creation is not known.
+fn time(room: &Room, user: &str) -> Option<u64> {
+    let last = room.entries.iter().rfind(|entry| entry.kind == MESSAGE).and_then(|entry| entry.time);
+    last.max(room.standing(user).joined)
+}
+
+pub(super) fn check(state: &State, call: &Call, result: &Value, when: When) -> Verdict {
+    let (user, items) = (call.user(), json::items(&result["rooms"]));
+    let (before, limit) = (call.number("before").unwrap_or(u64::MAX), call.number("limit").unwrap_or(20));
+    let times: Vec<u64> = items.iter().map(|item| item.number("time")).collect();
+    require!(times.is_sorted_by(|a, b| a >= b) && times.iter().all(|it| *it < before), "the order is wrong");
+    require!(items.len() as u64 <= limit, "the page exceeds its limit");
+    let has_more = result["more"] == true;
+    result.has("before", times.last().copied().filter(|_| has_more))?;
+    let (mut unread, mut listed, mut may_have_more) = ((0, 0), 0, false);
+    for (name, room) in &state.rooms {
+        if !room.standing(user).role.is_member() || !call.login.may("read", name) {
+            continue;
+        }
+        unread = (unread.0 + room.unread(user).0, unread.1 + room.unread(user).1);
+        match (items.iter().find(|item| item["room"] == **name), time(room, user)) {
+            (Some(item), _) => {
+                check_room(room, user, item, when).map_err(|violation| violation.within(name))?;
+                listed += 1;
+            }
+            (None, None) if call.gives("before") => may_have_more = true,
+            (None, Some(time)) if time >= before => {}
+            (None, time) => {
+                require!(has_more && time < times.last().copied(), "{name} is missing");
+                may_have_more = true;
+            }
+        }
+    }
+    require!(listed == items.len(), "a listed room is not one of the user's");
+    require!(!has_more || may_have_more, "there are no more");
+    result.has_between("unread", unread.0, unread.1).map(drop)
+}
+
+fn check_room(room: &Room, user: &str, item: &Value, when: When) -> Verdict {
+    item.has("kind", &*room.kind)?;
+    item.has("title", &*room.settings.title)?;
+    item.has_known("time", time(room, user))?;
+    let users: Vec<&str> = room.members().map(|(name, _)| name.as_str()).collect();
+    item.has("users", (room.kind == "direct").then_some(users))?;
+    check_own_state(room, user, item, when)?;
+    match room.entries.iter().rfind(|entry| entry.kind == MESSAGE && entry.seq > room.removed.0) {
+        Some(last) if item["last"].is_null() && (last.seq <= room.removed.1 || room.was_vacant) => Ok(()),
+        Some(last) => check_current(room, last, &item["last"]),
+        None => item.has("last", Value::Null),
+    }
+}

@@ -1,0 +1,67 @@
+//! The refusals that depend only on a command and its token, and so come before those of any room.
+
+use crate::Setup;
+use crate::call::Call;
+use crate::refusals::Refusals;
+
+pub(crate) const POSITIONS: [&str; 4] = ["from", "before", "around", "since_time"];
+pub(crate) const SETTINGS: [&str; 6] =
+    ["title", "meta", "slow_mode", "retain_bytes", "retain_until_read", "immutable"];
+
+pub(crate) fn refusals(call: &Call, setup: &Setup) -> Refusals {
+    let mut refusals = Refusals::default();
+    check_members(call, setup, &mut refusals);
+    let is_of_connection = ["refresh", "subscribe", "unsubscribe"].contains(&call.method);
+    refusals.when(call.acting.is_some() && is_of_connection, "malformed");
+    refusals.when(call.acting.is_some() && !call.login.is_admin() && call.method != "ping", "forbidden");
+    refusals.when(!has_right(call), "forbidden");
+    refusals.when(setup.restricts_immutable && call.is_set("immutable") && !call.is_admin(), "forbidden");
+    refusals
+}
+
+fn check_members(call: &Call, setup: &Setup, refusals: &mut Refusals) {
+    let known = setup.methods.iter().find(|(name, _)| *name == call.method).map_or(&[][..], |row| row.1);
+    let mut given = call.members.as_object().into_iter().flat_map(|members| members.keys());
+    // The generator adds only such foreign members as would change the result.
+    refusals.when(given.any(|name| !known.contains(&name.as_str())), "malformed");
+    refusals.when(call.gives("key") && call.gives("idempotency_key"), "malformed");
+    match call.method {
+        "room_create" => refusals.when(call.room().starts_with('@'), "room_name_invalid"),
+        "room_update" => {
+            refusals.when(!SETTINGS.iter().any(|name| call.gives(name)), "malformed");
+            refusals.when(call.members["immutable"] == false, "malformed");
+        }
+        "revoke" => refusals.when(call.gives("user") == call.is_set("all"), "malformed"),
+        "subscribe" => {
+            refusals.when(call.gives("last") && (call.gives("since") || call.gives("thread")), "malformed");
+        }
+        "history" => {
+            let ends_alone = call.gives("until_time") && !call.gives("since_time");
+            let ways = POSITIONS.iter().filter(|name| call.gives(name)).count() + usize::from(ends_alone);
+            refusals.when(ways > 1, "position_conflict");
+            let times = call.number("since_time").zip(call.number("until_time"));
+            refusals.when(times.is_some_and(|(since, until)| until <= since), "range_empty");
+        }
+        _ => {}
+    }
+}
+
+fn has_right(call: &Call) -> bool {
+    let may = |right| call.login.may(right, call.room());
+    match call.method {
+        "subscribe" | "history" | "presence" | "receipt" | "room_info" | "members" | "read" => may("read"),
+        "publish" | "edit" | "erase" | "react" | "signal" => may("write"),
+        "room_open" => may("write") || may("manage"),
+        // No pattern of the generator tells direct rooms apart.
+        "direct_open" => call.login.may("write", "@"),
+        "member_set" | "member_remove" => {
+            let joins_or_leaves = call.text("user") == call.user()
+                && !call.gives("muted")
+                && matches!(call.text("role"), "" | "member");
+            may(if joins_or_leaves { "read" } else { "manage" })
+        }
+        "room_create" | "room_update" | "room_delete" => may("manage"),
+        "revoke" => call.is_admin() && may("manage"),
+        _ => true,
+    }
+}

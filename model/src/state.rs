@@ -1,0 +1,226 @@
+//! One tenant's rooms and keys after some op. A copy shares what has not changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use serde_json::Value;
+
+use crate::call::{Call, When};
+use crate::refusals::Refusals;
+
+pub(crate) const MESSAGE: u64 = 1;
+pub(crate) const ERASURE: u64 = 2;
+pub(crate) const EDIT: u64 = 3;
+pub(crate) const REACTION: u64 = 4;
+pub(crate) const MEMBER: u64 = 5;
+pub(crate) const SETTINGS: u64 = 6;
+pub(crate) const SECOND: u64 = 1_000_000_000;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct State {
+    /// The op and the time of the last write. The time is a lower bound.
+    pub(crate) op: u64,
+    pub(crate) time: u64,
+    pub(crate) rooms: BTreeMap<String, Rc<Room>>,
+    /// The names and epochs of deleted rooms.
+    pub(crate) deleted: BTreeSet<(String, u64)>,
+    pub(crate) direct_ids: BTreeMap<BTreeSet<String>, String>,
+    /// Each key's first use, the latest last.
+    pub(crate) keys: Vec<Rc<UsedKey>>,
+    /// The time of each user's last revocation in Unix milliseconds. The empty name stands for all.
+    pub(crate) revoked: BTreeMap<String, u64>,
+}
+
+#[derive(Debug)]
+pub(crate) struct UsedKey {
+    pub(crate) call: Call,
+    pub(crate) result: Value,
+    /// It added the entry that its result names.
+    pub(crate) has_entry: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Role {
+    #[default]
+    None,
+    Banned,
+    Reader,
+    Member,
+    Moderator,
+    Owner,
+}
+
+impl Role {
+    const NAMES: [(Self, &str); 6] = [
+        (Self::None, "none"),
+        (Self::Banned, "banned"),
+        (Self::Reader, "reader"),
+        (Self::Member, "member"),
+        (Self::Moderator, "moderator"),
+        (Self::Owner, "owner"),
+    ];
+
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        Self::NAMES.iter().find(|(_, known)| *known == name).map(|(role, _)| *role)
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        Self::NAMES[self as usize].1
+    }
+
+    pub(crate) fn is_member(self) -> bool {
+        self >= Self::Reader
+    }
+}
+
+/// A user's place in a room.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Standing {
+    pub(crate) role: Role,
+    /// Unix nanoseconds.
+    pub(crate) muted_until: u64,
+    /// The user was a reader of this open room, and left it.
+    pub(crate) stays_reader: bool,
+    /// The time of joining, unless that was at the room's creation.
+    pub(crate) joined: Option<u64>,
+    pub(crate) marker: u64,
+    /// The marker is no longer only the position of joining.
+    pub(crate) has_read: bool,
+    /// The time of the user's last message, and whether the present slow mode applied to it.
+    pub(crate) last_message: Option<(u64, bool)>,
+}
+
+/// An entry. The reply to a room's creation tells neither time nor chain value.
+#[derive(Clone, Debug)]
+pub(crate) struct Entry {
+    pub(crate) seq: u64,
+    pub(crate) op: u64,
+    pub(crate) time: Option<u64>,
+    pub(crate) chain: Option<String>,
+    pub(crate) author: String,
+    pub(crate) key: Option<String>,
+    pub(crate) kind: u64,
+    pub(crate) parent: u64,
+    pub(crate) body: Value,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Settings {
+    pub(crate) title: String,
+    pub(crate) meta: Value,
+    pub(crate) slow_mode: u64,
+    pub(crate) retain_bytes: u64,
+    pub(crate) retain_until_read: bool,
+    pub(crate) is_immutable: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Room {
+    pub(crate) epoch: u64,
+    pub(crate) kind: String,
+    pub(crate) settings: Settings,
+    pub(crate) users: BTreeMap<String, Standing>,
+    pub(crate) entries: Vec<Rc<Entry>>,
+    pub(crate) erased: BTreeSet<u64>,
+    /// Message, emoji without variation selectors, and user.
+    pub(crate) reactions: BTreeSet<(u64, String, String)>,
+    /// The least and the most entries that retention has removed.
+    pub(crate) removed: (u64, u64),
+    /// The room has been without members since its last message, which an inbox then need not show.
+    pub(crate) was_vacant: bool,
+}
+
+impl State {
+    pub(crate) fn room_mut(&mut self, name: &str) -> &mut Room {
+        Rc::make_mut(self.rooms.get_mut(name).expect("the command was not refused"))
+    }
+
+    /// The room, or the one error that a user without access to it gets.
+    pub(crate) fn enter(&self, name: &str, user: &str, is_admin: bool) -> Result<&Room, &'static str> {
+        match self.rooms.get(name) {
+            None if name.starts_with('@') && !is_admin => Err("not_member"),
+            None => Err("room_unknown"),
+            Some(room) if is_admin => Ok(room),
+            Some(room) => match room.standing(user).role {
+                Role::Banned => Err("banned"),
+                Role::None if room.kind != "open" => Err("not_member"),
+                _ => Ok(room),
+            },
+        }
+    }
+
+    pub(crate) fn enter_for(&self, call: &Call) -> Result<&Room, Refusals> {
+        self.enter(call.room(), call.user(), call.is_admin()).map_err(Refusals::only)
+    }
+
+    pub(crate) fn is_revoked(&self, subject: &str, issued: u64) -> bool {
+        ["", subject].into_iter().any(|name| self.revoked.get(name).is_some_and(|before| issued < *before))
+    }
+}
+
+impl Room {
+    pub(crate) fn head(&self) -> u64 {
+        self.entries.len() as u64
+    }
+
+    pub(crate) fn entry(&self, seq: u64) -> Option<&Entry> {
+        self.entries.get(usize::try_from(seq.checked_sub(1)?).ok()?).map(|entry| &**entry)
+    }
+
+    pub(crate) fn standing(&self, user: &str) -> Standing {
+        self.users.get(user).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn standing_mut(&mut self, user: &str) -> &mut Standing {
+        self.users.entry(user.to_owned()).or_default()
+    }
+
+    pub(crate) fn members(&self) -> impl Iterator<Item = (&String, &Standing)> {
+        self.users.iter().filter(|(_, standing)| standing.role.is_member())
+    }
+
+    /// The entries of one kind that name a message as their parent.
+    pub(crate) fn children(&self, parent: u64, kind: u64) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().map(|entry| &**entry).filter(move |it| (it.parent, it.kind) == (parent, kind))
+    }
+
+    /// The least and the most that may be shown as a member's unread count.
+    pub(crate) fn unread(&self, user: &str) -> (u64, u64) {
+        let marker = self.standing(user).marker;
+        let unread =
+            self.entries.iter().filter(|it| it.seq > marker && it.kind == MESSAGE && it.author != user);
+        let count = unread.count() as u64;
+        (count.min(self.head() - self.removed.1), count.min(self.head() - self.removed.0))
+    }
+
+    /// Adds the error for a position that retention has, or may have, removed.
+    pub(crate) fn check_retained(&self, seq: u64, name: &'static str, refusals: &mut Refusals) {
+        refusals.when(seq <= self.removed.0, name);
+        refusals.perhaps(seq <= self.removed.1, name);
+    }
+
+    pub(crate) fn check_not_muted(&self, call: &Call, when: When, refusals: &mut Refusals) {
+        let until = if call.is_admin() { 0 } else { self.standing(call.user()).muted_until };
+        refusals.when(when.is_surely_before(until), "muted");
+        refusals.perhaps(when.may_be_before(until), "muted");
+    }
+
+    /// The rules for messages, edits, reactions and signals.
+    pub(crate) fn check_writer(&self, call: &Call, when: When, refusals: &mut Refusals) {
+        let standing = self.standing(call.user());
+        refusals
+            .when(!call.is_admin() && (standing.role == Role::Reader || standing.stays_reader), "forbidden");
+        self.check_not_muted(call, when, refusals);
+    }
+
+    /// The rules for what takes a moderator or an owner.
+    pub(crate) fn check_rank(&self, call: &Call, least: Role, when: When, refusals: &mut Refusals) {
+        refusals.when(!call.is_admin() && self.standing(call.user()).role < least, "forbidden");
+        self.check_not_muted(call, when, refusals);
+    }
+}
+
+/// An emoji without the selectors that choose only how it is drawn.
+pub(crate) fn plain_emoji(emoji: &str) -> String {
+    emoji.replace(['\u{fe0e}', '\u{fe0f}'], "")
+}

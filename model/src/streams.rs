@@ -1,0 +1,207 @@
+//! What one connection is pushed: its subscriptions, signals and changes of its inbox.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+use crate::auditor::Versions;
+use crate::call::{Call, Login, When};
+use crate::json::{self, Members as _};
+use crate::reads::{check_entry, check_extent, check_own_state};
+use crate::refusals::Refusals;
+use crate::state::{ERASURE, Entry, MESSAGE, Room, State};
+use crate::{Verdict, Violation, require};
+
+const ANY_TIME: When = When { earliest: 0, latest: u64::MAX };
+
+#[derive(Debug, Default)]
+pub(crate) struct Stream {
+    pub(crate) login: Login,
+    /// The login of an unanswered `refresh`, whose effects are pushed before its reply.
+    pub(crate) offered: Option<Login>,
+    pub(crate) subscriptions: BTreeMap<String, Subscription>,
+    /// The last `room_changed` of each room that the user is in.
+    inbox: BTreeMap<String, Value>,
+    /// The token has changed, and with it the rooms that are pushed.
+    pub(crate) was_refreshed: bool,
+    signals: BTreeSet<String>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Subscription {
+    pub(crate) epoch: u64,
+    pub(crate) next: u64,
+    thread: Option<u64>,
+    /// The client's floor when it subscribed.
+    pub(crate) since: u64,
+}
+
+impl Subscription {
+    /// The entry that must be delivered next.
+    fn due<'a>(&self, room: &'a Room) -> Option<&'a Entry> {
+        let concerns = |entry: &&Entry| match (self.thread, entry.kind) {
+            (None, _) => true,
+            (Some(thread), MESSAGE) => entry.parent == thread,
+            (Some(thread), ERASURE) => entry.body.number("erased") >= thread,
+            (Some(thread), _) => entry.parent >= thread,
+        };
+        room.entries.iter().map(|entry| &**entry).filter(concerns).find(|entry| entry.seq >= self.next)
+    }
+}
+
+/// Judges the answer to `subscribe` against one state.
+pub(crate) fn judge_subscription(state: &State, call: &Call, outcome: &Result<Value, Value>) -> Verdict {
+    let (since, mut refusals) = (&call.members["since"], Refusals::default());
+    let room = match state.enter_for(call) {
+        Ok(room) if json::number(&since["epoch"]).is_some_and(|epoch| epoch != room.epoch) => {
+            return Refusals::only("epoch_mismatch").judge(outcome).map(drop);
+        }
+        Ok(room) => room,
+        Err(refusals) => return refusals.judge(outcome).map(drop),
+    };
+    let after = json::number(&since["seq"]);
+    if let Some(seq) = after {
+        refusals.when(seq > room.head(), "position_ahead");
+        room.check_retained(seq + 1, "position_gone", &mut refusals);
+    }
+    let Some(result) = refusals.judge(outcome)? else { return Ok(()) };
+    let first = check_extent(room, result)?;
+    let newest = (room.head() + 1).saturating_sub(call.members.number("last")).max(first);
+    result.has("next", after.map_or(newest, |seq| seq + 1))
+}
+
+impl Stream {
+    pub(crate) fn new(login: Login) -> Self {
+        Self { login, ..Self::default() }
+    }
+
+    pub(crate) fn subscribed(&mut self, call: &Call, result: &Value) {
+        let (epoch, next, thread) = (result.number("epoch"), result.number("next"), call.number("thread"));
+        self.subscriptions
+            .insert(call.room().into(), Subscription { epoch, next, thread, since: call.floor });
+    }
+
+    /// `signals` has the room and the sender of each signal that may have been accepted, by its body.
+    pub(crate) fn judge_push(
+        &mut self,
+        versions: &Versions,
+        signals: &BTreeMap<String, (String, String)>,
+        push: &Value,
+    ) -> Verdict {
+        let name = push.text("room");
+        if let Some(change) = push.get("room_changed") {
+            return self.judge_change(versions, name, change);
+        }
+        let Some(mut subscription) = self.subscriptions.get(name).copied() else {
+            require!(push.get("going_away").is_some(), "there is no subscription");
+            return Ok(());
+        };
+        let room = versions.last_of(name, subscription.epoch).expect("its subscription was judged");
+        if let Some(event) = push.get("event") {
+            subscription.next = self.judge_event(versions, (name, room), subscription, event)? + 1;
+        } else if let Some(live) = push.get("live") {
+            let seq = live.has_between("seq", subscription.next - 1, room.head())?;
+            require!(subscription.due(room).is_none_or(|entry| entry.seq > seq), "an entry was skipped");
+            subscription.next = seq + 1;
+        } else if let Some(signal) = push.get("signal") {
+            let (body, sent) = (signal["body"].to_string(), (name.into(), signal.text("user").into()));
+            require!(signals.get(&body) == Some(&sent), "no such signal was accepted");
+            require!(self.signals.insert(body), "the signal has arrived before");
+        } else if let Some(resync) = push.get("resync") {
+            self.subscriptions.remove(name);
+            return self.judge_end(versions, name, subscription, resync.text("name"));
+        }
+        self.subscriptions.insert(name.into(), subscription);
+        Ok(())
+    }
+
+    /// Returns the sequence of the entry.
+    fn judge_event(
+        &self,
+        versions: &Versions,
+        (name, room): (&str, &Room),
+        subscription: Subscription,
+        event: &Value,
+    ) -> Verdict<u64> {
+        let entry = subscription.due(room).ok_or(Violation("no entry is due".into()))?;
+        let same_room = |state: &State| state.rooms.get(name).filter(|it| it.epoch == room.epoch).cloned();
+        let at_start = versions.between(subscription.since, subscription.since).last().and_then(same_room);
+        let was_erased = at_start.is_some_and(|room| room.erased.contains(&entry.seq));
+        let is_erased = was_erased || (event["erased"] == true && room.erased.contains(&entry.seq));
+        check_entry(room, entry, event, is_erased)?;
+        // The entry that ends a user's access is the last that they get.
+        let allows = |state: &State| {
+            same_room(state).is_some_and(|room| room.head() + 1 >= entry.seq)
+                && state.enter(name, self.login.user(), self.login.is_admin()).is_ok()
+        };
+        require!(
+            versions.since(subscription.since).any(allows),
+            "the user has had no access since before it"
+        );
+        require!(self.login.may("read", name), "the token lacks the right");
+        Ok(entry.seq)
+    }
+
+    fn judge_end(&self, versions: &Versions, name: &str, subscription: Subscription, cause: &str) -> Verdict {
+        let explains = |state: &State| {
+            let entered = state.enter(name, self.login.user(), self.login.is_admin());
+            match cause {
+                "forbidden" => self.offered.iter().chain([&self.login]).any(|it| !it.may("read", name)),
+                "room_deleted" => state.deleted.contains(&(name.into(), subscription.epoch)),
+                "position_gone" => entered.is_ok_and(|room| room.removed.1 >= subscription.next),
+                _ => entered.err() == Some(cause),
+            }
+        };
+        require!(versions.since(subscription.since).any(explains), "nothing has ended the subscription");
+        Ok(())
+    }
+
+    /// A push may join the user's state of one op with the head of another. The last one is checked exactly.
+    fn judge_change(&mut self, versions: &Versions, name: &str, change: &Value) -> Verdict {
+        let may_read = self.offered.iter().chain([&self.login]).any(|it| it.may("read", name));
+        require!(may_read, "the token lacks the right");
+        if change["removed"] == true {
+            self.inbox.remove(name);
+            return Ok(());
+        }
+        let fits = |state: &State| {
+            let standing = state.rooms.get(name).map(|room| room.standing(self.login.user()));
+            standing.is_some_and(|it| change["role"] == it.role.name() && change.number("read") == it.marker)
+        };
+        require!(versions.since(0).any(fits), "the user has never had this role and marker");
+        self.inbox.insert(name.into(), change.clone());
+        Ok(())
+    }
+
+    /// Checks that nothing more is to be pushed.
+    pub(crate) fn check_settled(&self, state: &State) -> Verdict {
+        let (Login { token, .. }, user) = (&self.login, self.login.user());
+        require!(!state.is_revoked(&token.subject, token.issued), "its token is revoked");
+        for (name, subscription) in &self.subscriptions {
+            let room = state.enter(name, user, self.login.is_admin()).ok();
+            let room = room.filter(|room| room.epoch == subscription.epoch && self.login.may("read", name));
+            require!(room.is_some(), "its subscription to {name} has not ended");
+            require!(
+                room.and_then(|room| subscription.due(room)).is_none(),
+                "an entry of {name} has not come"
+            );
+        }
+        if self.was_refreshed || self.login.is_admin() {
+            return Ok(());
+        }
+        let is_member =
+            |name: &str| state.rooms.get(name).is_some_and(|it| it.standing(user).role.is_member());
+        require!(self.inbox.keys().all(|name| is_member(name)), "a room has not left its inbox");
+        for (name, room) in state.rooms.iter().filter(|(it, _)| is_member(it) && self.login.may("read", it)) {
+            // Retention causes no push.
+            let room = Room { removed: (0, room.removed.1), ..Room::clone(room) };
+            match self.inbox.get(name) {
+                Some(change) => {
+                    check_own_state(&room, user, change, ANY_TIME).map_err(|it| it.within(name))?;
+                }
+                None => require!(room.unread(user).0 == 0, "the unread messages of {name} were not pushed"),
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,89 @@
+//! The auditor on short histories, each with one right and one wrong answer.
+
+use serde_json::{Value, json};
+
+use crate::auditor::{Auditor, Seen};
+use crate::call::{Answer, Call, Login, Token, When};
+use crate::{Method, Setup, Verdict};
+
+const METHODS: [Method; 4] = [
+    ("room_create", &["room", "members"]),
+    ("publish", &["room", "body", "idempotency_key"]),
+    ("member_set", &["room", "user", "role"]),
+    ("history", &["room", "consistency"]),
+];
+const USERS: [&str; 2] = ["ada", "bob"];
+
+fn login(client: usize) -> Login {
+    Login { token: Token { subject: USERS[client].into(), ..Token::default() }, acting: None }
+}
+
+fn answered(client: usize, method: &'static str, mut members: Value, outcome: Result<Value, &str>) -> Seen {
+    members["room"] = "team".into();
+    let call =
+        Call { client, login: login(client), acting: None, method, members, new_token: None, floor: 0 };
+    let outcome = outcome.map_err(|name| json!({"name": name}));
+    Seen::Answered(call, Answer { outcome, follows_unknown: false })
+}
+
+fn commit(op: u64, seq: u64) -> Value {
+    json!({"op": op, "index": 0, "seq": seq, "epoch": 1, "time": op, "duplicate": false})
+}
+
+fn ban(op: u64, seq: u64) -> Seen {
+    answered(0, "member_set", json!({"user": "bob", "role": "banned"}), Ok(commit(op, seq)))
+}
+
+fn publish(outcome: Result<Value, &str>) -> Seen {
+    answered(1, "publish", json!({"body": 1, "idempotency_key": "k"}), outcome)
+}
+
+/// Judges rounds that follow the creation of ada's private room with bob.
+fn judge<const N: usize>(rounds: [Vec<Seen>; N]) -> Verdict {
+    let created = json!({"room": "team", "epoch": 1, "head": 1, "op": 1});
+    let mut first: Vec<Seen> = (0..2).map(|client| Seen::Connected(client, login(client))).collect();
+    first.push(answered(0, "room_create", json!({"members": ["bob"]}), Ok(created)));
+    let (mut auditor, setup) = (Auditor::new(), Setup { methods: METHODS.into(), ..Setup::default() });
+    let when = When { earliest: 0, latest: 100 };
+    [first].into_iter().chain(rounds).try_for_each(|round| auditor.judge_round(&setup, &round, when))
+}
+
+#[track_caller]
+fn assert_violates(verdict: Verdict, cause: &str) {
+    let text = verdict.unwrap_err().to_string();
+    assert!(text.contains(cause), "{text}");
+}
+
+#[test]
+fn a_publish_that_races_a_ban_is_judged_by_the_order_of_ops() {
+    assert_eq!(judge([vec![ban(3, 3), publish(Ok(commit(2, 2)))]]), Ok(()));
+    assert_eq!(judge([vec![publish(Err("banned")), ban(2, 2)]]), Ok(()));
+    assert_violates(judge([vec![publish(Ok(commit(3, 3))), ban(2, 2)]]), "expected banned");
+}
+
+#[test]
+fn a_refusal_needs_a_cause_in_its_own_round() {
+    assert_violates(judge([vec![publish(Err("banned"))], vec![ban(2, 2)]]), "expected success");
+}
+
+#[test]
+fn a_repeated_key_must_get_its_first_result() {
+    let mut repeated = commit(2, 2);
+    repeated["duplicate"] = true.into();
+    let first = || vec![publish(Ok(commit(2, 2)))];
+    assert_eq!(judge([first(), vec![ban(3, 3)], vec![publish(Ok(repeated))]]), Ok(()));
+    assert_violates(judge([first(), vec![publish(Ok(commit(3, 3)))]]), "`op` is 3, expected 2");
+}
+
+#[test]
+fn only_a_local_read_may_be_stale() {
+    let read = |consistency| {
+        let body = json!({"kind": "private", "members": {"ada": "owner", "bob": "member"}});
+        let entry =
+            json!({"seq": 1, "epoch": 1, "op": 1, "author": "ada", "kind": 6, "salt": "", "body": body});
+        let page = json!({"op": 1, "epoch": 1, "first": 1, "head": 1, "older": false, "newer": false, "messages": [entry]});
+        judge([vec![ban(2, 2)], vec![answered(1, "history", json!({"consistency": consistency}), Ok(page))]])
+    };
+    assert_eq!(read("local"), Ok(()));
+    assert_violates(read("linearizable"), "older than op 2");
+}

@@ -1,0 +1,377 @@
+//! Clients that make rounds of concurrent calls, for a driver that moves their frames.
+//!
+//! Invariant: a round is judged only if the effect of each of its writes is known. A write whose outcome stays
+//! unknown may still be executed later, so it ends the *scene*, and the next one has new users and rooms.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use serde_json::{Value, json};
+
+use crate::auditor::{Auditor, Seen};
+use crate::call::{Answer, Call, Login, Token, When};
+use crate::generator::{Context, Generator};
+use crate::json::{self, Members as _};
+use crate::{Setup, Verdict, Violation};
+
+/// The number of clients. A driver knows each by its index.
+pub const CLIENTS: usize = 5;
+/// Each scene leaves rooms behind. The last one waits until the faults have ended.
+const SCENES: u32 = 4;
+const CONNECT_ID: u64 = 1;
+const MILLISECOND: u64 = 1_000_000;
+/// The pause before a write is sent again, or a client connects again.
+const BACKOFF: u64 = 100 * MILLISECOND;
+/// The logins without faults after which a cluster counts as lacking the features of the model.
+const OLD_SERVERS_MAX: u32 = 40;
+/// The temporary errors that say that nothing was done.
+const WITHOUT_EFFECT: [&str; 7] = [
+    "too_many_in_flight",
+    "rate_limited",
+    "behind",
+    "upgrade_pending",
+    "wrong_shard",
+    "tenant_unplaced",
+    "room_changed",
+];
+
+/// What the driver must do for a client.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Open a connection to any edge, and report it with [`Workload::opened`].
+    Open,
+    Send(Value),
+    /// Close the connection, and report nothing more of it.
+    Close,
+}
+
+#[derive(Debug)]
+enum Link {
+    Closed { until: u64 },
+    Opening,
+    Ready,
+}
+
+#[derive(Debug)]
+struct Client {
+    link: Link,
+    login: Login,
+    floor: u64,
+    cluster: Option<String>,
+    /// The servers' time minus the driver's, in milliseconds.
+    offset: i64,
+    /// Its call of this round, until that is answered.
+    attempt: Option<Attempt>,
+}
+
+#[derive(Debug)]
+struct Attempt {
+    call: Call,
+    /// The id under which it is in flight, or else the time from which it may be sent.
+    sent: Result<u64, u64>,
+    follows_unknown: bool,
+}
+
+/// The workload and its judge. Times are the driver's, in Unix nanoseconds.
+pub struct Workload {
+    setup: Setup,
+    sign: Box<dyn Fn(&Value) -> String>,
+    generator: Generator,
+    auditor: Auditor,
+    clients: Vec<Client>,
+    steps: VecDeque<(usize, Step)>,
+    /// What has happened since the round began, and when that was.
+    seen: Vec<Seen>,
+    began: u64,
+    last_id: u64,
+    scene: u32,
+    is_calm: bool,
+    old_servers: u32,
+    covered: BTreeSet<String>,
+}
+
+impl std::fmt::Debug for Workload {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Workload").field("scene", &self.scene).finish_non_exhaustive()
+    }
+}
+
+impl Workload {
+    /// `sign` makes a token from its claims. The tenant must have no other users.
+    pub fn new(setup: Setup, seed: u64, sign: impl Fn(&Value) -> String + 'static) -> Self {
+        let client = |_| {
+            let (link, login) = (Link::Closed { until: 0 }, Login::default());
+            Client { link, login, floor: 0, cluster: None, offset: 0, attempt: None }
+        };
+        let (steps, seen, covered) = Default::default();
+        let (generator, auditor, clients) =
+            (Generator::new(seed), Auditor::new(), (0..CLIENTS).map(client).collect());
+        let (sign, began, last_id, scene, is_calm, old_servers) =
+            (Box::new(sign), 0, CONNECT_ID, 1, false, 0);
+        let mut workload = Self {
+            setup,
+            sign,
+            generator,
+            auditor,
+            clients,
+            steps,
+            seen,
+            began,
+            last_id,
+            scene,
+            is_calm,
+            old_servers,
+            covered,
+        };
+        workload.generator.begin_scene(scene);
+        workload
+    }
+
+    /// The next thing to do, and the client to do it for. Call it after every other method, until it returns `None`.
+    pub fn next_step(&mut self) -> Option<(usize, Step)> {
+        self.steps.pop_front()
+    }
+
+    /// Reports that no more faults are injected.
+    pub fn calm_down(&mut self) {
+        self.is_calm = true;
+    }
+
+    /// Whether all calls have been made and judged, or no more can be.
+    #[must_use]
+    pub fn has_made_calls(&self) -> bool {
+        self.has_given_up() || (self.setup.calls == 0 && self.clients.iter().all(|it| it.attempt.is_none()))
+    }
+
+    fn has_given_up(&self) -> bool {
+        self.scene > SCENES || self.old_servers >= OLD_SERVERS_MAX
+    }
+
+    /// Checks that all pushes have come. That may take a while after the last call.
+    pub fn check_settled(&self) -> Result<(), Violation> {
+        if self.has_given_up() { Ok(()) } else { self.auditor.check_settled(&self.setup) }
+    }
+
+    /// The methods, members, pushes and errors that have been judged, as in `publish`, `publish.key`, `push.live` and
+    /// `error.banned`.
+    pub fn covered(&self) -> impl Iterator<Item = &str> {
+        self.covered.iter().map(String::as_str)
+    }
+
+    /// Does what is due. Call it every few milliseconds.
+    pub fn tick(&mut self, now: u64) -> Result<(), Violation> {
+        if self.has_given_up() || (self.scene == SCENES && !self.is_calm) {
+            return Ok(());
+        }
+        if self.clients.iter().all(|client| client.attempt.is_none()) {
+            self.end_round(now)?;
+            self.begin_round(now);
+        }
+        for client in 0..CLIENTS {
+            match (&self.clients[client].link, &self.clients[client].attempt) {
+                (Link::Closed { until }, _) if *until <= now => {
+                    self.clients[client].link = Link::Opening;
+                    self.steps.push_back((client, Step::Open));
+                }
+                (Link::Ready, Some(Attempt { sent: Err(due), .. })) if *due <= now => self.send(client),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn end_round(&mut self, now: u64) -> Verdict {
+        let skew = self.setup.skew.map_or(u64::MAX, |skew| skew.as_nanos() as u64);
+        let when = When { earliest: self.began.saturating_sub(skew), latest: now.saturating_add(skew) };
+        let seen = std::mem::take(&mut self.seen);
+        self.auditor.judge_round(&self.setup, &seen, when)?;
+        seen.iter().for_each(|it| self.cover(it));
+        self.began = now;
+        Ok(())
+    }
+
+    fn cover(&mut self, seen: &Seen) {
+        let names = |value: &Value| {
+            value.as_object().into_iter().flat_map(|it| it.keys().cloned()).collect::<Vec<_>>()
+        };
+        match seen {
+            Seen::Answered(call, Answer { outcome: Ok(_), .. }) => {
+                let members =
+                    names(&call.members).into_iter().chain(call.new_token.as_ref().map(|_| "token".into()));
+                self.covered.extend(members.map(|name| format!("{}.{name}", call.method)));
+                self.covered.insert(call.method.into());
+            }
+            Seen::Answered(_, Answer { outcome: Err(error), .. }) => {
+                self.covered.insert(format!("error.{}", error.text("name")));
+            }
+            Seen::Closed(_, _, Some(error)) => drop(self.covered.insert(format!("error.{error}"))),
+            Seen::Pushed(_, push) => {
+                self.covered.extend(names(push).into_iter().map(|it| format!("push.{it}")));
+            }
+            _ => {}
+        }
+    }
+
+    fn begin_round(&mut self, now: u64) {
+        let (first, count) =
+            (self.generator.below(CLIENTS as u64) as usize, 1 + self.generator.below(3) as usize);
+        for index in (first..first + count).map(|index| index % CLIENTS) {
+            let (client, state) = (&self.clients[index], self.auditor.versions.latest());
+            let is_revoked = state.is_revoked(&client.login.token.subject, client.login.token.issued);
+            if !matches!(client.link, Link::Ready) || self.setup.calls == 0 {
+                continue;
+            }
+            if is_revoked || self.generator.percent(2) {
+                // The edge closes a connection whose token is revoked, but cannot close a request.
+                if !is_revoked || self.setup.stateless.contains(&index) {
+                    self.hang_up(index, now, None);
+                }
+                continue;
+            }
+            let (setup, auditor, login, floor) = (&self.setup, &self.auditor, &client.login, client.floor);
+            let ms = (now / MILLISECOND).saturating_add_signed(client.offset);
+            let call =
+                self.generator.choose(Context { setup, auditor, client: index, login, now: ms, floor });
+            // A revocation would close the connections of other calls.
+            let is_alone = call.method == "revoke";
+            if !is_alone || self.clients.iter().all(|client| client.attempt.is_none()) {
+                self.clients[index].attempt = Some(Attempt { call, sent: Err(0), follows_unknown: false });
+                self.setup.calls -= 1;
+            }
+            if is_alone {
+                break;
+            }
+        }
+    }
+
+    fn token(&self, token: &Token) -> String {
+        let (issued, expires) = (token.issued as f64 / 1e3 + 1e-4, token.expires as f64 / 1e3 + 1e-4);
+        let claims = json!({"sub": token.subject, "iat": issued, "exp": expires, "server": token.is_server, "cap": token.cap});
+        (self.sign)(&claims)
+    }
+
+    fn send(&mut self, client: usize) {
+        self.last_id += 1;
+        let Client { attempt: Some(attempt), login, .. } = &mut self.clients[client] else { return };
+        (attempt.sent, attempt.call.login) = (Ok(self.last_id), login.clone());
+        let call = attempt.call.clone();
+        let mut frame = json!({"id": self.last_id, call.method: call.members});
+        call.acting.iter().for_each(|user| frame["as"] = json!(user));
+        call.new_token.iter().for_each(|token| frame[call.method]["token"] = self.token(token).into());
+        self.steps.push_back((client, Step::Send(frame)));
+        self.seen.push(Seen::Sent(call));
+    }
+
+    pub fn opened(&mut self, index: usize, now: u64) {
+        let revoked = self.auditor.versions.latest().revoked.values().max().map_or(0, |before| before + 1);
+        // A write is repeated with the rights of its first attempt.
+        if self.clients[index].attempt.is_none() {
+            self.clients[index].login =
+                self.generator.login(index, &self.setup, revoked.max(now / MILLISECOND));
+        }
+        let Client { login, floor, cluster, .. } = &self.clients[index];
+        let mut connect = json!({"token": self.token(&login.token), "as": login.acting, "cluster": cluster});
+        if self.generator.percent(50) {
+            connect["floor"] = json!(floor);
+        } else {
+            connect["floors"] = json!({"1": floor.to_string()});
+        }
+        self.steps.push_back((index, Step::Send(json!({"id": CONNECT_ID, "connect": connect}))));
+    }
+
+    /// Reports that a connection has ended, or could not be opened.
+    pub fn closed(&mut self, client: usize, now: u64) {
+        self.on_closed(client, now, None);
+    }
+
+    fn hang_up(&mut self, client: usize, now: u64, error: Option<String>) {
+        self.steps.push_back((client, Step::Close));
+        self.on_closed(client, now, error);
+    }
+
+    fn on_closed(&mut self, index: usize, now: u64, error: Option<String>) {
+        let client = &mut self.clients[index];
+        client.link = Link::Closed { until: now + BACKOFF / 4 };
+        self.seen.push(Seen::Closed(index, client.login.clone(), error));
+        match &client.attempt {
+            Some(Attempt { sent: Ok(_), .. }) => self.retry(index, now, true),
+            Some(attempt) if !attempt.call.is_write() => client.attempt = None,
+            _ => {}
+        }
+    }
+
+    /// Handles an attempt that has no final answer. A read is given up.
+    fn retry(&mut self, client: usize, now: u64, may_have_effect: bool) {
+        let Some(attempt) = self.clients[client].attempt.take().filter(|it| it.call.is_write()) else {
+            return;
+        };
+        let is_safe =
+            attempt.call.gives("key") || (attempt.call.key().is_some() && !self.setup.has_small_tables);
+        if may_have_effect && (!is_safe || attempt.call.method == "revoke") {
+            return self.next_scene(now);
+        }
+        let follows_unknown = attempt.follows_unknown || may_have_effect;
+        self.clients[client].attempt = Some(Attempt { sent: Err(now + BACKOFF), follows_unknown, ..attempt });
+    }
+
+    fn next_scene(&mut self, now: u64) {
+        let revokes_all = |it: &Seen| matches!(it, Seen::Sent(call) if call.is_set("all"));
+        // That revocation could void the tokens of any later scene.
+        self.scene = if self.seen.iter().any(revokes_all) { SCENES + 1 } else { self.scene + 1 };
+        self.generator.begin_scene(self.scene);
+        (self.auditor, self.seen, self.steps) = (Auditor::new(), Vec::new(), VecDeque::new());
+        for (index, client) in self.clients.iter_mut().enumerate() {
+            (client.link, client.attempt) = (Link::Closed { until: now + BACKOFF }, None);
+            self.steps.push_back((index, Step::Close));
+        }
+    }
+
+    /// Reports a frame from the server, in the form of JSON.
+    pub fn received(&mut self, index: usize, frame: &Value, now: u64) {
+        let (client, error) = (&mut self.clients[index], frame.get("error"));
+        match (json::number(&frame["id"]), error) {
+            (None | Some(CONNECT_ID), Some(error)) => {
+                self.hang_up(index, now, Some(error.text("name").into()));
+            }
+            (Some(CONNECT_ID), None) => self.on_login(index, &frame["connect"], now),
+            (None, None) => {
+                client.floor = client.floor.max(frame["push"]["event"].number("op"));
+                self.seen.extend(frame.get("push").map(|push| Seen::Pushed(index, push.clone())));
+            }
+            (Some(id), _) if client.attempt.as_ref().is_some_and(|it| it.sent == Ok(id)) => {
+                self.on_answer(index, frame, now);
+            }
+            (Some(id), _) => panic!("client {index} has no command {id} in flight: {frame}"),
+        }
+    }
+
+    fn on_login(&mut self, index: usize, session: &Value, now: u64) {
+        if !json::items(&session["features"]).contains(&json!("conditions")) {
+            self.old_servers += u32::from(self.is_calm);
+            self.hang_up(index, now + BACKOFF, None);
+            return;
+        }
+        let client = &mut self.clients[index];
+        client.offset = session.number("server_time") as i64 - (now / MILLISECOND) as i64;
+        (client.link, client.cluster) = (Link::Ready, session["cluster"].as_str().map(str::to_owned));
+        self.seen.push(Seen::Connected(index, client.login.clone()));
+    }
+
+    fn on_answer(&mut self, index: usize, frame: &Value, now: u64) {
+        let (error, name) = (frame.get("error"), frame["error"].text("name"));
+        // The model judges slow mode, and erasures may wait for a checkpoint that only other traffic brings.
+        if frame["error"]["temporary"] == true && !["slow_mode", "too_many_erasures"].contains(&name) {
+            return self.retry(index, now, !WITHOUT_EFFECT.contains(&name));
+        }
+        let client = &mut self.clients[index];
+        let Attempt { call, follows_unknown, .. } = client.attempt.take().expect("it was matched");
+        if error.is_some() && follows_unknown {
+            return self.next_scene(now);
+        }
+        let outcome = error.map_or_else(|| Ok(frame[call.method].clone()), |error| Err(error.clone()));
+        client.floor = client.floor.max(frame[call.method].number("op"));
+        if let Some(token) = call.new_token.as_ref().filter(|_| outcome.is_ok()) {
+            client.login.token = token.clone();
+        }
+        self.seen.push(Seen::Answered(call, Answer { outcome, follows_unknown }));
+    }
+}

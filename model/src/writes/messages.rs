@@ -1,0 +1,105 @@
+//! Messages, edits, reactions and erasures.
+
+use serde_json::json;
+
+use super::Content;
+use crate::call::{Call, When};
+use crate::json::Members as _;
+use crate::refusals::Refusals;
+use crate::state::{EDIT, ERASURE, Entry, MESSAGE, REACTION, Role, Room, SECOND, SETTINGS, plain_emoji};
+
+pub(super) fn check_publish(room: &Room, call: &Call, when: When, refusals: &mut Refusals) {
+    room.check_writer(call, when, refusals);
+    if let Some(parent) = call.number("parent") {
+        refusals.when(parent > room.head(), "parent_unknown");
+        room.check_retained(parent, "parent_unknown", refusals);
+    }
+    let standing = room.standing(call.user());
+    let is_slowed = room.settings.slow_mode > 0 && !call.is_admin() && standing.role < Role::Moderator;
+    if let Some((time, was_slowed)) = standing.last_message.filter(|_| is_slowed) {
+        let next = time + room.settings.slow_mode * SECOND;
+        refusals.when(was_slowed && when.is_surely_before(next), "slow_mode");
+        refusals.perhaps(when.may_be_before(next), "slow_mode");
+    }
+}
+
+pub(super) fn publish(room: &mut Room, call: &Call, seq: u64, time: u64) -> Option<Content> {
+    let standing = room.standing(call.user());
+    let is_unread = |it: &Entry| it.seq > standing.marker && it.kind == MESSAGE && it.author != call.user();
+    let follows = standing.role.is_member() && !room.entries.iter().any(|entry| is_unread(entry));
+    let is_slowed = room.settings.slow_mode > 0 && !call.is_admin();
+    let standing = room.standing_mut(call.user());
+    standing.last_message = Some((time, is_slowed));
+    if follows {
+        (standing.marker, standing.has_read) = (seq, true);
+    }
+    Some((MESSAGE, call.number("parent").unwrap_or(0), call.members["body"].clone()))
+}
+
+/// The entry that a command names, if the room has had it.
+fn target<'a>(room: &'a Room, call: &Call, refusals: &mut Refusals) -> Option<&'a Entry> {
+    let seq = call.members.number("seq");
+    refusals.when(seq > room.head(), "position_ahead");
+    room.check_retained(seq, "position_gone", refusals);
+    room.entry(seq)
+}
+
+pub(super) fn check_annotation(room: &Room, call: &Call, when: When, refusals: &mut Refusals) {
+    room.check_writer(call, when, refusals);
+    refusals.when(call.method == "edit" && room.settings.is_immutable, "room_immutable");
+    let Some(entry) = target(room, call, refusals) else { return };
+    refusals.when(entry.kind != MESSAGE, "not_erasable");
+    refusals.when(room.erased.contains(&entry.seq), "message_erased");
+    refusals.when(call.method == "edit" && entry.author != call.user(), "forbidden");
+}
+
+pub(super) fn edit(call: &Call) -> Option<Content> {
+    Some((EDIT, call.members.number("seq"), call.members["body"].clone()))
+}
+
+pub(super) fn react(room: &mut Room, call: &Call) -> Option<Content> {
+    let (seq, emoji) = (call.members.number("seq"), call.text("emoji"));
+    let reaction = (seq, plain_emoji(emoji), call.user().to_owned());
+    if call.is_set("remove") {
+        room.reactions.remove(&reaction).then(|| (REACTION, seq, json!({"emoji": emoji, "remove": true})))
+    } else {
+        room.reactions.insert(reaction).then(|| (REACTION, seq, json!({"emoji": emoji})))
+    }
+}
+
+pub(super) fn check_erasure(room: &Room, call: &Call, when: When, refusals: &mut Refusals) {
+    refusals.when(room.settings.is_immutable, "room_immutable");
+    let Some(entry) = target(room, call, refusals) else { return };
+    refusals.when(entry.kind == ERASURE, "not_erasable");
+    if entry.author != call.user() || ![MESSAGE, EDIT, REACTION].contains(&entry.kind) {
+        refusals.when(!call.login.may("manage", call.room()), "forbidden");
+        room.check_rank(call, Role::Moderator, when, refusals);
+    }
+}
+
+pub(super) fn erase(room: &mut Room, call: &Call) -> Option<Content> {
+    let entry = room.entry(call.members.number("seq")).expect("it was checked").clone();
+    if !room.erased.insert(entry.seq) {
+        return None;
+    }
+    match entry.kind {
+        MESSAGE => {
+            let edits: Vec<u64> = room.children(entry.seq, EDIT).map(|edit| edit.seq).collect();
+            room.erased.extend(edits);
+            room.reactions.retain(|(message, ..)| *message != entry.seq);
+        }
+        REACTION if entry.body["remove"] != true => {
+            room.reactions.remove(&(entry.parent, plain_emoji(entry.body.text("emoji")), entry.author));
+        }
+        SETTINGS => {
+            if entry.body["title"] == *room.settings.title {
+                room.settings.title.clear();
+            }
+            if entry.body["meta"] == room.settings.meta {
+                room.settings.meta.take();
+            }
+        }
+        _ => {}
+    }
+    Some((ERASURE, 0, json!({"erased": entry.seq.to_string()})))
+}

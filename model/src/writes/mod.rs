@@ -1,0 +1,212 @@
+//! The judgement of a write at one position in the commit order: its key, its conditions, and its method's rules.
+
+mod members;
+mod messages;
+mod rooms;
+
+use std::rc::Rc;
+
+use serde_json::Value;
+
+use crate::call::{Answer, Call, When};
+use crate::json::Members as _;
+use crate::refusals::Refusals;
+use crate::state::{Entry, MESSAGE, Room, State, UsedKey};
+use crate::{Setup, Verdict, request, require};
+
+/// The errors of a shard with small tables. They have no effect, and any write may get them.
+const SHORTAGES: [&str; 9] = [
+    "too_many_rooms",
+    "too_many_threads",
+    "too_many_erasures",
+    "too_many_members",
+    "too_many_annotations",
+    "too_many_revocations",
+    "message_limit",
+    "key_too_old",
+    "key_from_future",
+];
+
+/// A write with its answer.
+#[derive(Clone, Copy)]
+pub(crate) struct Write<'a> {
+    pub(crate) setup: &'a Setup,
+    pub(crate) call: &'a Call,
+    pub(crate) answer: &'a Answer,
+    pub(crate) when: When,
+    /// The state before all writes that were concurrent with it.
+    pub(crate) start: &'a State,
+}
+
+/// Returns the state after the write, or `None` if it was refused or repeated.
+pub(crate) fn judge(state: &State, mut write: Write<'_>) -> Verdict<Option<State>> {
+    let (Write { setup, call, .. }, outcome) = (write, &write.answer.outcome);
+    let early = request::refusals(call, setup);
+    if early.is_certain() {
+        return early.judge(outcome).map(|_| None);
+    }
+    let is_same_key = |used: &&Rc<UsedKey>| {
+        (used.call.key(), used.call.user(), used.call.room()) == (call.key(), call.user(), call.room())
+    };
+    if let Some(used) = state.keys.iter().rfind(is_same_key) {
+        let repeat = judge_repeat(state, used, write);
+        // A forgotten key with a time is refused, and one without is executed again.
+        if repeat.is_ok() || !setup.has_small_tables || (outcome.is_ok() && call.gives("key")) {
+            return repeat.map(|()| None);
+        }
+        let is_stored = used.has_entry && room_of(state, used).is_some();
+        require!(
+            !is_stored || outcome.as_ref().err().is_none_or(|it| it["committed"] != false),
+            "it is stored"
+        );
+    }
+    match outcome {
+        Err(error) if setup.has_small_tables && SHORTAGES.contains(&error.text("name")) => return Ok(None),
+        Ok(result) if result.get("time").is_some() => write.when = When::at(result.number("time")),
+        _ => write.when.earliest = write.when.earliest.max(state.time),
+    }
+    let Some(result) = refusals(state, write).judge(outcome)? else { return Ok(None) };
+    let op = result.has_between("op", state.op.max(write.start.op + 1), u64::MAX)?;
+    let mut next = State { op, time: state.time.max(result.number("time")), ..state.clone() };
+    let head = |state: &State| state.rooms.get(call.room()).map_or(0, |room| room.head());
+    apply(&mut next, write, result)?;
+    if call.key().is_some() {
+        let has_entry = head(&next) > head(state);
+        next.keys.push(Rc::new(UsedKey { call: call.clone(), result: result.clone(), has_entry }));
+    }
+    if let Some(room) = next.rooms.get_mut(result["room"].as_str().unwrap_or(call.room())) {
+        rooms::retain(Rc::make_mut(room), setup, call.method == "read");
+    }
+    Ok(Some(next))
+}
+
+/// The room in which a key was used, unless it has been deleted.
+fn room_of<'a>(state: &'a State, used: &UsedKey) -> Option<&'a Room> {
+    state.rooms.get(used.call.room()).map(|room| &**room).filter(|it| it.epoch == used.result.number("epoch"))
+}
+
+/// A key gets its first result, whatever has happened since, but is never executed in another room of the same name.
+fn judge_repeat(state: &State, used: &UsedKey, write: Write<'_>) -> Verdict {
+    let (call, room) = (write.call, room_of(state, used));
+    let is_same = (call.method, &call.members) == (used.call.method, &used.call.members);
+    let outlives_room = call.method == "revoke" || (call.method == "room_delete" && is_same);
+    let mut refusals = Refusals::default();
+    if room.is_none() && !outlives_room {
+        refusals.when(true, "room_deleted");
+        if !state.rooms.contains_key(call.room()) && call.method != "room_create" {
+            refusals
+                .perhaps(true, state.enter(call.room(), call.user(), call.is_admin()).err().unwrap_or(""));
+        }
+    } else {
+        // Nothing is left of an erased entry to compare with.
+        let seq = used.result.number("seq").max(used.result.number("head"));
+        let is_erased = used.has_entry && room.is_some_and(|room| room.erased.contains(&seq));
+        refusals.when(!is_same && !is_erased, "key_conflict");
+    }
+    let Some(result) = refusals.judge(&write.answer.outcome)? else { return Ok(()) };
+    for name in ["op", "index", "time", "seq", "head", "epoch", "chain", "before"] {
+        result.has_known(name, used.result.get(name).filter(|_| result.get(name).is_some()).cloned())?;
+    }
+    result.has_known("duplicate", (call.method != "room_create").then_some(true))
+}
+
+fn refusals(state: &State, write: Write<'_>) -> Refusals {
+    let call = write.call;
+    let room = match call.method {
+        "revoke" | "direct_open" => return Refusals::default(),
+        "room_create" => return rooms::refusals_of_creation(state, call),
+        "room_open" if !state.rooms.contains_key(call.room()) && !call.room().starts_with('@') => {
+            return Refusals::default();
+        }
+        _ => state.enter_for(call),
+    };
+    let is_stranger = |room: &Rc<Room>| !room.standing(call.user()).role.is_member();
+    let mut refusals = match room {
+        Err(refusals) => refusals,
+        Ok(room) if call.number("epoch").is_some_and(|epoch| epoch != room.epoch) => {
+            Refusals::only("epoch_mismatch")
+        }
+        Ok(room) => refusals_in(room, write),
+    };
+    refusals.perhaps(
+        call.method == "read" && state.rooms.get(call.room()).is_some_and(is_stranger),
+        "not_member",
+    );
+    // These read first, and fail if the room is replaced meanwhile. A marker is read from any replica.
+    let was_replaced = |room: &Rc<Room>| {
+        let since = if call.method == "read" { call.floor } else { write.start.op };
+        room.epoch > since && state.deleted.iter().any(|(name, _)| name == call.room())
+    };
+    let reads_first = ["edit", "erase", "react", "read", "room_delete"].contains(&call.method);
+    refusals.perhaps(reads_first && state.rooms.get(call.room()).is_some_and(was_replaced), "epoch_mismatch");
+    refusals
+}
+
+fn refusals_in(room: &Room, write: Write<'_>) -> Refusals {
+    let (Write { call, when, .. }, mut refusals) = (write, Refusals::default());
+    refusals.when(call.number("expect_seq").is_some_and(|seq| seq != room.head()), "expectation_failed");
+    match call.method {
+        "publish" => messages::check_publish(room, call, when, &mut refusals),
+        "edit" | "react" => messages::check_annotation(room, call, when, &mut refusals),
+        "erase" => messages::check_erasure(room, call, when, &mut refusals),
+        "read" => members::check_marker(room, call, &mut refusals),
+        "member_set" | "member_remove" => members::check_change(room, call, when, &mut refusals),
+        "room_update" => rooms::check_update(room, call, when, &mut refusals),
+        "room_delete" => rooms::check_deletion(room, call, when, &mut refusals),
+        _ => {}
+    }
+    refusals
+}
+
+fn apply(state: &mut State, write: Write<'_>, result: &Value) -> Verdict {
+    let call = write.call;
+    match call.method {
+        "revoke" => {
+            let (earliest, latest) = (write.when.earliest / 1_000_000, write.when.latest / 1_000_000);
+            state.revoked.insert(call.text("user").into(), result.has_between("before", earliest, latest)?);
+            return Ok(());
+        }
+        "room_open" => return rooms::open(state, call, result),
+        "room_create" => return rooms::create(state, call, result),
+        "direct_open" => return rooms::open_direct(state, call, result),
+        "room_delete" => return rooms::delete(state, call, result),
+        "read" => return members::mark(state.room_mut(call.room()), write, result),
+        _ => {}
+    }
+    let room = state.room_mut(call.room());
+    let (seq, time) = (room.head() + 1, result.number("time"));
+    let content = match call.method {
+        "publish" => messages::publish(room, call, seq, time),
+        "edit" => messages::edit(call),
+        "react" => messages::react(room, call),
+        "erase" => messages::erase(room, call),
+        "room_update" => rooms::update(room, call),
+        _ => members::change(room, call, seq, time),
+    };
+    let is_unchanged = content.is_none();
+    content.into_iter().for_each(|content| append(room, call, content, result));
+    result.has("epoch", room.epoch)?;
+    result.has("seq", room.head())?;
+    result.has_known("chain", room.entries.last().and_then(|entry| entry.chain.clone()))?;
+    // The reply to an attempt that was lost is repeated as a duplicate.
+    result.has_known("duplicate", (is_unchanged || !write.answer.follows_unknown).then_some(is_unchanged))
+}
+
+/// The kind, parent and body of a new entry.
+type Content = (u64, u64, Value);
+
+fn append(room: &mut Room, call: &Call, (kind, parent, body): Content, result: &Value) {
+    room.was_vacant = room.members().all(|(user, _)| kind != MESSAGE && *user == call.text("user"))
+        || (kind != MESSAGE && room.was_vacant);
+    room.entries.push(Rc::new(Entry {
+        seq: room.head() + 1,
+        op: result.number("op"),
+        time: result.get("time").map(|_| result.number("time")),
+        chain: result["chain"].as_str().map(str::to_owned),
+        author: call.user().to_owned(),
+        key: call.members["key"].as_str().map(str::to_owned),
+        kind,
+        parent,
+        body,
+    }));
+}
