@@ -1,0 +1,12 @@
+"""The reference model with longer runs and new seeds. A seed fixes the choices of the workload, but not the timing."""
+
+import random
+
+import pytest
+
+from model import judge
+
+
+@pytest.mark.parametrize("seed", random.sample(range(10**9), 24))
+def test_every_answer_and_push_fits_the_model(cluster, seed):
+    assert judge(cluster, seed, calls=3000) >= {"publish", "erase", "room_delete", "push.event", "push.room_changed"}
