@@ -73,6 +73,18 @@ fn a_repeated_revocation_keeps_its_time() {
     assert_eq!(server.error(harness, "revoke", other), "key_conflict");
 }
 
+#[test]
+fn no_user_shares_the_key_horizon_of_revocations() {
+    let harness = &mut harness();
+    let (mut user, mut server, key) =
+        (harness.user(0, "revocations"), harness.user(0, "server"), harness.key(1));
+    user.ok(harness, "room_open", json!({"room": "flood"}));
+    user.send_many(harness, "flood", "text", Limits::tiny().keys_per_author() + 2);
+    let message = json!({"room": "flood", "body": 1, "key": key});
+    assert_eq!(user.error(harness, "publish", message), "key_too_old");
+    server.ok(harness, "revoke", json!({"user": "revocations", "key": key}));
+}
+
 /// Each write with members that would succeed on the message at seq 2.
 fn writes() -> [(&'static str, Value); 8] {
     [
@@ -134,6 +146,7 @@ fn a_member_of_another_method_is_refused_by_name() {
         ("room_update", json!({"room": "team", "title": "t", "members": ["eve"]}), "members"),
         ("room_update", json!({"room": "team", "title": "t", "kind": "open"}), "kind"),
         ("publish", json!({"room": "team", "body": 1, "thread": 1}), "thread"),
+        ("read", json!({"room": "team", "expect_seq": 5}), "expect_seq"),
     ] {
         let error = ada.call(harness, method, members).unwrap_err();
         assert_eq!((&error["name"], &error["member"]), (&json!("malformed"), &json!(name)), "{method}");

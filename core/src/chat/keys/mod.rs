@@ -9,6 +9,7 @@ use super::tables::{Counters, FINAL, KeyRow, KeyScope, NAMED, NO_ENTRY, Room, Ro
 use super::{Chat, Done, Turn, chain};
 use crate::errors::ErrorCode;
 use crate::sha256::Pieces;
+use crate::types::TenantId;
 use crate::wire::chat::{Key, Outcome, Publish};
 use crate::wire::entry::Digest;
 use crate::wire::rooms::{Action, ROOMS_RELEASE, Subject};
@@ -18,7 +19,8 @@ pub const KEY_AHEAD_MS: u64 = 60_000;
 
 /// The kind of what stands for the entry of a command that adds none.
 const NO_KIND: u8 = 0;
-/// The author of all of a tenant's keys for revocations, whose commands name only the user to revoke.
+/// The author of all of a tenant's keys for revocations, whose commands name only the user to revoke. Its tenant is
+/// the complement of theirs, so that no user of that name can move its horizon.
 const REVOKER: &str = "revocations";
 
 /// What a key's row has of its command's outcome.
@@ -33,8 +35,10 @@ pub(super) struct FirstResult {
 /// What the key of a deletion or a revocation is compared by.
 pub(super) fn entryless<'a>(action: &Action<'a>, key: Key) -> Publish<'a> {
     let Subject { tenant, room, user } = action.subject();
-    let (user, body) =
-        if matches!(action, Action::Revoke(..)) { (REVOKER, user.as_bytes()) } else { (user, &[][..]) };
+    let (tenant, user, body) = match action {
+        Action::Revoke(..) => (TenantId(!tenant.0), REVOKER, user.as_bytes()),
+        _ => (tenant, user, &[][..]),
+    };
     let (kind, parent, expect_seq, salt, content_type) = (NO_KIND, 0, None, [0; 16], "");
     Publish { tenant, room, user, key, kind, parent, expect_seq, salt, content_type, body }
 }

@@ -108,7 +108,7 @@ impl Admin {
                 return Err(Failure::from(crate::ErrorCode::Unsupported).into());
             }
         }
-        let may_repeat = is_keyed(&method) || is_repeatable(&method) || has_conditions;
+        let may_repeat = is_keyed(&method) || is_repeatable(&method);
         self.send(method, envelope, may_repeat).await
     }
 
