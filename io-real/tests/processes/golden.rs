@@ -3,6 +3,7 @@
 #[path = "../golden/sparse.rs"]
 mod sparse;
 
+mod keys;
 mod rooms;
 
 use std::io::Write;
