@@ -228,6 +228,16 @@ fn a_tenant_without_shards_is_refused_until_it_has_some() {
 }
 
 #[test]
+fn h48_an_edge_without_a_map_refuses_a_client_that_has_seen_another_shard() {
+    let mut harness = Harness::on(Cluster::with_limits(Limits::tiny()).upgraded());
+    let cluster = harness.user(0, "ada").ok(&mut harness, "status", json!({}))["cluster"].take();
+    let connect =
+        json!({"id": 1, "connect": {"token": "demo:ada", "cluster": cluster, "floors": {"2": "7"}}});
+    let connection = harness.open(0, 1, Transport::WebSocket);
+    assert!(harness.ask(0, connection, &connect.to_string()).contains(r#""name":"behind""#));
+}
+
+#[test]
 fn the_line_protocol_prints_and_takes_a_floor_for_each_shard() {
     let mut harness = harness(&[1, 2, 3]);
     let first = harness.open(0, 1, Transport::Line);

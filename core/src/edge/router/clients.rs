@@ -85,6 +85,12 @@ impl Edge {
             return Err(ErrorCode::AlreadyConnected.into());
         }
         let user = self.authenticate(login.token.as_bytes())?.acting_as(acting)?;
+        // An edge that has yet to learn of the other shards would answer for the first alone.
+        let knows_shards = self.env.routing.map().is_some_and(|map| !map.is_migrating);
+        let is_other = |(shard, _): &(ShardId, u64)| *shard != self.env.config.shard;
+        if !knows_shards && login.cluster.is_some() && login.floors.others().iter().any(is_other) {
+            return Err(Refusal::because(ErrorCode::Behind, "this edge does not know all shards yet"));
+        }
         self.log_in(to, &user)?;
         // A guest of the demo may have subscribed before.
         self.end_forbidden_subscriptions(to.connection, &user);
