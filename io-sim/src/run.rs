@@ -82,6 +82,7 @@ pub fn examine<'a>(
         world.observe(What::Quiet);
         world.await_webhooks();
         world.await_feeds();
+        world.race_presence();
         let grace = echo + 2 * lease + Duration::from_millis(300);
         settle(&mut world, healed, grace);
         world.count_buffers();
@@ -89,7 +90,6 @@ pub fn examine<'a>(
         world.verify_erasures();
         world.audit_disks();
         world.audit_keys();
-        world.audit_inboxes();
         world.settle_model();
         if !world.has_settled() {
             // The checks take time, and the view may have changed meanwhile.

@@ -3,7 +3,7 @@
 //! Invariant: every write of earlier rounds has been judged, so the state at a round's start is exact. Its own writes
 //! must fit one order. A read must fit one of the states from its floor on.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
@@ -68,12 +68,14 @@ pub(crate) struct Auditor {
     /// Where each client's subscriptions were when their connection ended, as epoch and sequence.
     pub(crate) positions: BTreeMap<(usize, String), (u64, u64)>,
     signals: BTreeMap<String, (String, String)>,
+    /// The keys that were reported as not committed.
+    denied_keys: BTreeSet<String>,
 }
 
 impl Auditor {
     pub(crate) fn new() -> Self {
-        let (streams, positions, signals) = Default::default();
-        Self { versions: Versions(vec![State::default()]), streams, positions, signals }
+        let (streams, positions, signals, denied_keys) = Default::default();
+        Self { versions: Versions(vec![State::default()]), streams, positions, signals, denied_keys }
     }
 
     pub(crate) fn judge_round(&mut self, setup: &Setup, seen: &[Seen], when: When) -> Verdict {
@@ -128,7 +130,17 @@ impl Auditor {
                 let stream = self.streams.get_mut(&call.client).expect("it has logged in");
                 stream.offered = call.new_token.clone().map(|token| Login { token, ..call.login.clone() });
             }
-            Seen::Answered(..) => {}
+            Seen::Answered(call, Answer { outcome: Ok(_), .. }) => {
+                require!(
+                    !self.denied_keys.contains(call.text("key")),
+                    "{call}, which was reported as not committed"
+                );
+            }
+            Seen::Answered(call, Answer { outcome: Err(error), .. }) => {
+                if error["committed"] == false && call.gives("key") {
+                    self.denied_keys.insert(call.text("key").into());
+                }
+            }
         }
         Ok(())
     }

@@ -26,8 +26,8 @@ const OF_CONNECTIONS: [&str; 6] = ["refresh", "ping", "status", "subscribe", "un
 fn weight(method: &str) -> u64 {
     match method {
         "connect" => 0,
-        "ping" | "status" | "whoami" | "revoke" | "refresh" | "receipt" | "unsubscribe" | "presence" => 1,
-        "room_open" | "room_create" | "direct_open" | "room_delete" => 2,
+        "ping" | "status" | "whoami" | "revoke" | "refresh" | "unsubscribe" | "presence" => 1,
+        "room_open" | "room_create" | "direct_open" | "room_delete" | "receipt" => 2,
         "room_info" | "members" | "signal" | "room_update" | "rooms" | "edit" => 5,
         "subscribe" | "read" | "member_remove" | "erase" => 7,
         "react" | "history" => 10,
@@ -147,8 +147,9 @@ impl Generator {
 
     pub(crate) fn choose(&mut self, context: Context<'_>) -> Call {
         let Context { client, login, floor, .. } = context;
-        let own = self.keyed.iter().filter(|call| call.client == client).cloned().collect::<Vec<_>>();
-        if let Some(old) = self.pick_any(own).filter(|_| self.percent(12)) {
+        if self.percent(14)
+            && let Some(old) = self.earlier_call(context)
+        {
             return self.repeat(Call { login: login.clone(), floor, ..old });
         }
         let room = self.room(context);
@@ -173,6 +174,19 @@ impl Generator {
             self.keyed.push(call.clone());
         }
         call
+    }
+
+    /// One of the client's calls with a key. Stored messages are preferred, because their keys are searched for.
+    fn earlier_call(&mut self, context: Context<'_>) -> Option<Call> {
+        if self.percent(25) {
+            let calls = context.state().keys.iter().map(|used| &used.call);
+            return self
+                .pick_any(calls.filter(|it| it.client == context.client && it.method == "publish"))
+                .cloned();
+        }
+        let own: Vec<_> =
+            (0..self.keyed.len()).filter(|at| self.keyed[*at].client == context.client).collect();
+        self.pick_any(own).map(|at| self.keyed[at].clone())
     }
 
     /// The same call again, or now and then a new message under its key.
@@ -228,7 +242,11 @@ impl Generator {
         match name {
             "key" => self.percent(70).then(|| {
                 let random = u128::from(self.random.next_u64());
-                json!(format!("{:032x}", u128::from(context.now) << 80 | random))
+                // Some keys are behind the horizon at their first use, and some are ahead of their entry.
+                let old = if context.setup.has_small_tables { -2_000 } else { 0 };
+                let ahead =
+                    if call.method == "publish" { self.pick(&[old, 40, 40, 40, 0, 0, 0, 0]) } else { 0 };
+                json!(format!("{:032x}", u128::from(context.now.saturating_add_signed(ahead)) << 80 | random))
             }),
             "idempotency_key" => {
                 self.percent(if call.gives("key") { 1 } else { 70 }).then(|| self.unique("key").into())

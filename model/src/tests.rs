@@ -8,7 +8,7 @@ use crate::{Method, Setup, Verdict};
 
 const METHODS: [Method; 4] = [
     ("room_create", &["room", "members"]),
-    ("publish", &["room", "body", "idempotency_key"]),
+    ("publish", &["room", "body", "key", "idempotency_key"]),
     ("member_set", &["room", "user", "role"]),
     ("history", &["room", "consistency"]),
 ];
@@ -40,10 +40,15 @@ fn publish(outcome: Result<Value, &str>) -> Seen {
 
 /// Judges rounds that follow the creation of ada's private room with bob.
 fn judge<const N: usize>(rounds: [Vec<Seen>; N]) -> Verdict {
+    judge_with(false, rounds)
+}
+
+fn judge_with<const N: usize>(has_small_tables: bool, rounds: [Vec<Seen>; N]) -> Verdict {
     let created = json!({"room": "team", "epoch": 1, "head": 1, "op": 1});
     let mut first: Vec<Seen> = (0..2).map(|client| Seen::Connected(client, login(client))).collect();
     first.push(answered(0, "room_create", json!({"members": ["bob"]}), Ok(created)));
-    let (mut auditor, setup) = (Auditor::new(), Setup { methods: METHODS.into(), ..Setup::default() });
+    let (mut auditor, setup) =
+        (Auditor::new(), Setup { methods: METHODS.into(), has_small_tables, ..Setup::default() });
     let when = When { earliest: 0, latest: 100 };
     [first].into_iter().chain(rounds).try_for_each(|round| auditor.judge_round(&setup, &round, when))
 }
@@ -86,4 +91,20 @@ fn only_a_local_read_may_be_stale() {
     };
     assert_eq!(read("local"), Ok(()));
     assert_violates(read("linearizable"), "older than op 2");
+}
+
+#[test]
+fn a_forgotten_key_is_answered_from_the_history() {
+    let stored = || vec![answered(1, "publish", json!({"body": 1, "key": "k"}), Ok(commit(2, 2)))];
+    let too_old = |committed: Option<bool>| {
+        let Some(Seen::Answered(call, answer)) = stored().pop() else { unreachable!() };
+        let outcome = Err(json!({"name": "key_too_old", "committed": committed}));
+        vec![Seen::Answered(call, Answer { outcome, ..answer })]
+    };
+    assert_eq!(judge_with(true, [too_old(Some(false))]), Ok(()));
+    assert_eq!(judge_with(true, [stored(), vec![ban(3, 3)], too_old(None)]), Ok(()));
+    assert_violates(judge_with(true, [too_old(None)]), "the history has the answer");
+    assert_violates(judge_with(true, [stored(), too_old(None)]), "expected success");
+    assert_violates(judge_with(true, [stored(), too_old(Some(false))]), "it is stored");
+    assert_violates(judge_with(true, [too_old(Some(false)), stored()]), "reported as not committed");
 }

@@ -41,7 +41,7 @@ const SMALL: Ppm = 300_000;
 const SPARE: [u32; 3] = [60, 70, 85];
 /// The chance that an idle step changes a rule.
 const STEPS: Ppm = 400_000;
-/// In a run with teams, the chance that an idle step raises the capacity, and how often it may.
+/// In a run with the reference model, the chance that an idle step raises the capacity, and how often it may.
 const GROWS: Ppm = 200_000;
 const GROWTHS_MAX: u32 = 3;
 /// The values of rules: messages to keep, and their maximum age in seconds.
@@ -137,12 +137,12 @@ impl World<'_> {
         }
     }
 
-    /// Sometimes raises the sizes of some tables, while the teams are at work.
+    /// Sometimes raises the sizes of some tables, while the model's clients are at work.
     fn consider_growth(&mut self) {
         let primary = self.primary().and_then(|place| self.replica(place));
         let sizes = primary.map(|replica| replica.machine().capacity()).filter(|sizes| sizes.members > 0);
         let operator = &mut self.retention_operator;
-        let is_due = self.users.teams.as_ref().is_some_and(|teams| !teams.are_done())
+        let is_due = self.users.api.as_ref().is_some_and(|api| !api.are_done())
             && operator.wanted.is_none()
             && operator.growths < GROWTHS_MAX;
         let Some(sizes) = sizes.filter(|_| is_due && operator.random.chance(GROWS)) else { return };

@@ -1,6 +1,8 @@
-//! The workload of the [reference model](tigerchat_model), in a tenant of its own.
+//! The workload of the [reference model](tigerchat_model), in one or two tenants of its own.
 //!
 //! Invariant: it has its own users, rooms and random stream, and is reported only as [`ModelEvent`]s.
+
+pub(crate) mod receipts;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,32 +20,38 @@ use crate::world::clock::wall;
 use crate::world::random::{Ppm, Random};
 use crate::world::{Event, World};
 
-const TENANT: TenantId = TenantId(4);
+/// Each has a workload, and both have the same names of rooms and users.
+const TENANTS: [TenantId; 2] = [TenantId(4), TenantId(5)];
+const WITH_BOTH: Ppm = 200_000;
 /// The share of the runs that could have it.
-const WITH_MODEL: Ppm = 600_000;
-const CALLS: u32 = 250;
+const WITH_MODEL: Ppm = 790_000;
+/// The calls of all tenants.
+const CALLS: u32 = 220;
 /// The timer's period once all calls are made.
 const IDLE: Duration = Duration::from_millis(100);
 /// How long the last pushes may take at quiescence.
 const CONVERGENCE: Duration = Duration::from_secs(10);
-/// A token is this text and its claims. Signatures belong to the IO layer.
-const UNSIGNED: &str = "unsigned.";
 
 #[derive(Debug)]
 pub(crate) struct ApiClients {
-    workload: Workload,
+    workloads: Vec<Workload>,
     /// The index of its first client among the users.
     first: usize,
     period: Duration,
+    fewest_voters: usize,
 }
 
+/// A token is its tenant's index, a dot and its claims. Signatures belong to the IO layer.
 #[derive(Debug)]
-struct Verifier(Arc<TokenRules>);
+struct Verifier([Arc<TokenRules>; 2]);
 
 impl TokenVerifier for Verifier {
     fn verify(&self, token: &str) -> Result<(Claims, Arc<TokenRules>), TokenError> {
-        let claims = token.strip_prefix(UNSIGNED).ok_or(TokenError::Invalid("the token has no known key"))?;
-        Ok((Claims::parse(claims.as_bytes())?, self.0.clone()))
+        let parts = token
+            .split_once('.')
+            .and_then(|(index, claims)| Some((self.0.get(index.parse::<usize>().ok()?)?, claims)));
+        let (rules, claims) = parts.ok_or(TokenError::Invalid("the token has no known key"))?;
+        Ok((Claims::parse(claims.as_bytes())?, rules.clone()))
     }
 }
 
@@ -55,39 +63,55 @@ impl ApiClients {
         if !fits || !random.chance(WITH_MODEL) {
             return None;
         }
-        let first = users.len();
-        for id in first..first + CLIENTS {
+        let (first, count) = (users.len(), 1 + usize::from(random.chance(WITH_BOTH)));
+        for id in first..first + count * CLIENTS {
             let mut user =
                 User::new(u32::try_from(id).expect("few users"), format!("client{id}"), Kind::Model);
-            user.tenant = TENANT;
+            user.tenant = TENANTS[(id - first) / CLIENTS];
             user.breaks_at = drawn.breaks.map(|mean| Instant(0).after(random.waiting(mean)));
             users.push(user);
         }
         let (mut setup, shape) = (Setup::default(), &drawn.shape);
-        (setup.methods, setup.calls, setup.has_small_tables) = (Edge::methods().collect(), CALLS, true);
+        (setup.methods, setup.calls, setup.has_small_tables) =
+            (Edge::methods().collect(), CALLS / count as u32, true);
         setup.skew = drawn.clocks.is_none().then_some(Duration::from_millis(1));
         setup.kept = match shape.room_messages {
             _ if shape.room_age_s > 0 || drawn.keeping.is_some() => Some(0),
             kept => (kept > 0).then_some(kept.into()),
         };
-        let workload = Workload::new(setup, random.u64(), |claims| format!("{UNSIGNED}{claims}"));
-        Some(Self { workload, first, period: Duration::from_millis(*random.pick(&[2, 5, 15])) })
+        let workload =
+            |index| Workload::new(setup.clone(), random.u64(), move |claims| format!("{index}.{claims}"));
+        let workloads = (0..count).map(workload).collect();
+        let period = Duration::from_millis(*random.pick(&[2, 5, 15]));
+        Some(Self { workloads, first, period, fewest_voters: usize::MAX })
     }
 
     pub(crate) fn apply(edge: &mut Edge) {
-        let mut rules = TokenRules::new(TENANT, "model");
-        (rules.max_lifetime, rules.server_tokens) = (TOKEN_LIFETIME_MAX, true);
-        edge.set_token_verifier(Some(Arc::new(Verifier(Arc::new(rules)))));
+        let rules = TENANTS.map(|tenant| {
+            let mut rules = TokenRules::new(tenant, "model");
+            (rules.max_lifetime, rules.server_tokens) = (TOKEN_LIFETIME_MAX, true);
+            Arc::new(rules)
+        });
+        edge.set_token_verifier(Some(Arc::new(Verifier(rules))));
     }
 
     pub(crate) fn are_done(&self) -> bool {
-        self.workload.has_made_calls()
+        self.workloads.iter().all(Workload::has_made_calls)
+    }
+
+    /// A user's workload, and its index there.
+    fn client(&mut self, user: usize) -> (&mut Workload, usize) {
+        (&mut self.workloads[(user - self.first) / CLIENTS], (user - self.first) % CLIENTS)
+    }
+
+    fn check_settled(&self) -> Result<(), Violation> {
+        self.workloads.iter().try_for_each(Workload::check_settled)
     }
 }
 
 /// Whether a room belongs to the model, by its qualified name.
 pub(crate) fn is_model_room(room: &str) -> bool {
-    tenants::split(room).0 == TENANT
+    TENANTS.contains(&tenants::split(room).0)
 }
 
 impl World<'_> {
@@ -97,21 +121,21 @@ impl World<'_> {
 
     /// Passes something to the workload, with the time, and does what that asks for.
     fn drive_model(&mut self, user: usize, report: impl FnOnce(&mut Workload, usize, u64)) {
-        let (now, api) = (wall(self.now).0, self.api());
-        report(&mut api.workload, user - api.first, now);
-        while let Some((client, step)) = self.api().workload.next_step() {
-            let user = self.api().first + client;
+        let (now, (workload, own)) = (wall(self.now).0, self.api().client(user));
+        report(workload, own, now);
+        while let Some((client, step)) = self.api().client(user).0.next_step() {
+            let user = user - own + client;
             match step {
                 Step::Open => {
                     self.connect_to_any_edge(user);
                     if self.users.users[user].attachment.is_none() {
-                        self.api().workload.closed(client, now);
+                        self.api().client(user).0.closed(client, now);
                     }
                 }
                 Step::Close => self.disconnect(user),
                 Step::Send(frame) => {
                     let connection = self.users.users[user].attachment.as_ref().map(|it| it.connection);
-                    let bytes = frame.to_string().into_bytes();
+                    let (client, bytes) = (user - self.api().first, frame.to_string().into_bytes());
                     self.observe_client(ClientEvent::Model(ModelEvent::Sent { client, frame }));
                     self.send_input(connection.expect("the workload knows of each close"), bytes);
                 }
@@ -119,16 +143,14 @@ impl World<'_> {
         }
     }
 
-    /// The first client's timer serves all of them.
+    /// The timer of a workload's first client serves all of them.
     pub(crate) fn wake_model(&mut self, user: usize) {
         let (now, healed, api) = (self.now, self.healed, self.api());
-        if user != api.first {
-            return;
-        }
+        let (period, (workload, 0)) = (api.period, api.client(user)) else { return };
         if healed {
-            api.workload.calm_down();
+            workload.calm_down();
         }
-        let pause = if api.are_done() { IDLE } else { api.period };
+        let pause = if workload.has_made_calls() { IDLE } else { period };
         self.schedule(now.after(pause), Event::User(user));
         for client in user..user + CLIENTS {
             if self.users.users[client].breaks_at.is_some_and(|at| at <= now) {
@@ -162,6 +184,9 @@ impl World<'_> {
         let frame: Value = serde_json::from_slice(payload).expect("edges send JSON");
         let client = user - self.api().first;
         self.drive_model(user, |workload, client, now| workload.received(client, &frame, now));
+        if let Some(receipt) = frame.get("receipt") {
+            self.observe_receipt(self.users.users[user].tenant, receipt);
+        }
         self.observe_client(ClientEvent::Model(ModelEvent::Received { client, frame }));
     }
 
@@ -171,11 +196,11 @@ impl World<'_> {
             return;
         }
         let deadline = self.now.after(CONVERGENCE);
-        while !self.stopped && self.now < deadline && self.api().workload.check_settled().is_err() {
+        while !self.stopped && self.now < deadline && self.api().check_settled().is_err() {
             self.run_until(self.now.after(IDLE));
         }
-        let workload = &self.api().workload;
-        let (verdict, covered) = (workload.check_settled(), workload.covered().map(str::to_owned).collect());
+        let covered = self.api().workloads.iter().flat_map(Workload::covered).map(str::to_owned).collect();
+        let verdict = self.api().check_settled();
         self.report_verdict(verdict);
         self.observe_client(ClientEvent::Model(ModelEvent::Covered(covered)));
     }

@@ -6,12 +6,16 @@ pub(crate) mod client_codec;
 pub(crate) mod crowd;
 pub(crate) mod edge_options;
 pub mod erasures;
+pub(crate) mod inspection;
 pub(crate) mod keys;
 pub(crate) mod presence;
 pub(crate) mod reads;
 pub(crate) mod scripted;
 pub(crate) mod sessions;
-pub mod teams;
 pub mod tenants;
 pub mod users;
 pub mod webhooks;
+
+// A released path, which had no public items.
+#[doc(hidden)]
+pub mod teams {}

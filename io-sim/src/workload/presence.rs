@@ -6,6 +6,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tigerchat_core::wire::frame::Command;
+
 use crate::observe::history::CallId;
 use crate::observe::history::clients::ClientEvent;
 use crate::observe::situations::Situation;
@@ -23,6 +25,9 @@ const CONVERGENCE: Duration = Duration::from_secs(10);
 const LAST_CALLS: u32 = 20;
 const CHURN: Ppm = 700_000;
 const POLL: Duration = Duration::from_millis(50);
+
+/// The share of runs that end with a staged race. Its read would repair what other races have left.
+const STAGED_RACE: Ppm = 150_000;
 
 /// The share of users that list presence in small pages.
 const SMALL_PAGES: Ppm = 200_000;
@@ -83,6 +88,17 @@ impl Roster {
 }
 
 impl Users {
+    /// Two users without calls in flight, and a room to which both are subscribed.
+    fn two_in_a_room(&self) -> Option<(usize, usize, String)> {
+        self.rooms.iter().find_map(|room| {
+            let fits = |user: &User| {
+                user.kind == Kind::App && user.in_flight.is_empty() && user.rosters.contains_key(room)
+            };
+            let mut users = (0..self.users.len()).filter(|user| fits(&self.users[*user]));
+            Some((users.next()?, users.next()?, room.clone()))
+        })
+    }
+
     /// Near the end of a run, mostly chooses to enter or leave a room as a user's next call.
     pub(crate) fn some_churn(&mut self, user: usize) -> Option<Request> {
         if self.left >= LAST_CALLS || !self.random.chance(CHURN) {
@@ -196,6 +212,24 @@ impl World<'_> {
         }
         let user = one.id;
         self.observe_client(ClientEvent::PresencePushed { user, room, name, present });
+    }
+
+    /// At quiescence, sometimes holds back the answer to a subscriber's read while another user leaves the room.
+    /// The reply is then older than a push, and no later read repairs the list.
+    pub(crate) fn race_presence(&mut self) {
+        let is_due = !self.stopped && self.users.random.chance(STAGED_RACE);
+        let Some((reader, leaver, room)) = self.users.two_in_a_room().filter(|_| is_due) else { return };
+        let attachment = self.users.users[reader].attachment.as_ref();
+        let edge = attachment.and_then(|it| self.connections.edge_of(it.connection));
+        self.held_frames.hold(Command::Answer, edge.into_iter().collect());
+        self.list_presence(reader, room.clone());
+        self.make_call(leaver, Request::Unsubscribe(room));
+        self.run_until(self.now.after(POLL));
+        self.release_frames();
+        let deadline = self.now.after(CONVERGENCE);
+        while !self.stopped && self.now < deadline && !self.users.are_done() {
+            self.run_until(self.now.after(POLL));
+        }
     }
 
     /// At the end of a run, waits until every list is correct or has had the time to become so.

@@ -13,14 +13,14 @@ use self::app::App;
 use crate::faults::Drawn;
 use crate::observe::history::clients::ClientEvent;
 use crate::observe::history::sessions::SessionEvent;
-use crate::workload::teams::history::Inspected;
+use crate::workload::inspection::Inspected;
 use crate::workload::users::{Kind, User};
 use crate::world::network::Place;
 use crate::world::random::{Ppm, Random};
 use crate::world::{Event, World};
 
 /// The share of runs with sessions, among those that can have them.
-const WITH_SESSIONS: Ppm = 400_000;
+const WITH_SESSIONS: Ppm = 260_000;
 const APPS: usize = 3;
 /// The steps of each application.
 const STEPS: u32 = 20;

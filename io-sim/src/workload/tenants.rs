@@ -9,7 +9,6 @@ use tigerchat_core::wire::entry::Digest;
 
 use crate::TENANT;
 use crate::faults::Drawn;
-use crate::workload::teams::SECOND_TEAM;
 use crate::world::random::{Ppm, Random};
 
 /// The share of runs with several tenants.
@@ -71,8 +70,7 @@ pub(crate) fn token_entries() -> Vec<TokenEntry> {
         user,
     };
     let of_tenant = |index| (0..USERS_MAX).map(move |user| entry(nth(index), format!("user{user}")));
-    let team = SECOND_TEAM.map(|user| entry(nth(1), user.to_owned()));
-    (1..TENANTS_MAX).flat_map(of_tenant).chain(team).collect()
+    (1..TENANTS_MAX).flat_map(of_tenant).collect()
 }
 
 #[cfg(test)]

@@ -31,7 +31,6 @@ use crate::workload::keys::Keys;
 use crate::workload::presence::{Roster, Style};
 use crate::workload::reads::Readers;
 use crate::workload::sessions::Sessions;
-use crate::workload::teams::Teams;
 use crate::workload::tenants;
 use crate::workload::webhooks::Webhooks;
 use crate::world::clock::wall;
@@ -74,7 +73,6 @@ pub struct Users {
     pub(crate) erasers: Erasers,
     pub(crate) keys: Keys,
     pub(crate) crowd: Option<Crowd>,
-    pub(crate) teams: Option<Teams>,
     pub(crate) sessions: Option<Sessions>,
     pub(crate) api: Option<ApiClients>,
     pub(crate) webhooks: Option<Webhooks>,
@@ -94,8 +92,6 @@ pub(crate) enum Kind {
     Hostile,
     /// Belongs to a crowd, and only subscribes.
     Visitor,
-    /// Belongs to the teams, which make their own calls.
-    Teammate,
     /// Is an application on top of the client session.
     Session,
     /// Is a client of the reference model's workload.
@@ -265,14 +261,12 @@ impl Users {
         let crowd = Crowd::sample(drawn, seed, &mut users);
         let edge_options = EdgeOptions::sample(drawn, seed, crowd.is_some());
         Style::sample_all(seed, edge_options, &mut users);
-        let teams = if crowd.is_none() { Teams::sample(drawn, seed, &mut users) } else { None };
-        let is_plain = crowd.is_none() && teams.is_none();
+        let is_plain = crowd.is_none();
         let sessions = if is_plain { Sessions::sample(drawn, seed, &mut users) } else { None };
         let api =
             if is_plain && sessions.is_none() { ApiClients::sample(drawn, seed, &mut users) } else { None };
         Self {
             api,
-            teams,
             sessions,
             webhooks: Webhooks::sample(drawn, seed).filter(|_| crowd.is_none()),
             keys,
@@ -311,7 +305,6 @@ impl Users {
         self.left == 0
             && self.users.iter().all(|user| self.is_served(user))
             && self.crowd.as_ref().is_none_or(|crowd| crowd.is_done(&self.users))
-            && self.teams.as_ref().is_none_or(Teams::are_done)
             && self.sessions.as_ref().is_none_or(Sessions::are_done)
             && self.api.as_ref().is_none_or(ApiClients::are_done)
     }
@@ -324,7 +317,7 @@ impl Users {
                 user.is_connected() && user.in_flight.is_empty() && user.subscriptions.iter().all(through)
             }
             Kind::Line => user.attachment.as_ref().is_some_and(|attachment| attachment.joined),
-            Kind::Hostile | Kind::Visitor | Kind::Teammate | Kind::Session | Kind::Model => true,
+            Kind::Hostile | Kind::Visitor | Kind::Session | Kind::Model => true,
         }
     }
 
@@ -341,7 +334,7 @@ impl Users {
             Kind::Line => {
                 self.rooms.first() == Some(room) && user.attachment.as_ref().is_some_and(|it| it.joined)
             }
-            Kind::Hostile | Kind::Teammate | Kind::Session | Kind::Model => false,
+            Kind::Hostile | Kind::Session | Kind::Model => false,
         };
         let present = |room: &String| {
             self.users.iter().filter(|user| is_here(user, room)).map(|user| user.name.clone()).collect()
@@ -485,7 +478,6 @@ impl World<'_> {
     pub(crate) fn wake_user(&mut self, user: usize) {
         match self.users.users[user].kind {
             Kind::Visitor => return self.wake_crowd(),
-            Kind::Teammate => return self.wake_teammate(user),
             Kind::Session => return self.wake_session(user),
             Kind::Model => return self.wake_model(user),
             _ => {}
@@ -501,8 +493,7 @@ impl World<'_> {
         }
         match (&self.users.users[user].attachment, self.users.users[user].kind) {
             (None, _) => self.connect_to_any_edge(user),
-            (Some(Attachment { open: false, .. }), _)
-            | (_, Kind::Visitor | Kind::Teammate | Kind::Session | Kind::Model) => {}
+            (Some(Attachment { open: false, .. }), _) | (_, Kind::Visitor | Kind::Session | Kind::Model) => {}
             (Some(_), Kind::App) => self.act(user),
             (Some(_), Kind::Line) => self.type_line(user),
             (Some(_), Kind::Hostile) => self.send_garbage(user),
@@ -653,7 +644,6 @@ impl World<'_> {
                 self.type_line(user);
             }
             Kind::Hostile => self.send_garbage(user),
-            Kind::Teammate => self.greet_as_teammate(user, connection),
             Kind::Session => self.on_session_open(user),
             Kind::Model => self.on_model_open(user),
         }

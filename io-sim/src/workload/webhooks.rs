@@ -15,7 +15,7 @@ use crate::observe::history::clients::ClientEvent;
 use crate::observe::history::teams::TeamEvent;
 use crate::observe::history::webhooks::{EntryId, WebhookEvent};
 use crate::observe::observer::read_room;
-use crate::workload::teams::history::Inspected;
+use crate::workload::inspection::Inspected;
 use crate::workload::tenants;
 use crate::world::network::Place;
 use crate::world::random::{Ppm, Random};

@@ -13,7 +13,7 @@ use tigerchat_core::types::{Address, EdgeId};
 use crate::disk::Disk;
 use crate::observe::history::What;
 use crate::workload::api::ApiClients;
-use crate::workload::teams::receipts::HashKey;
+use crate::workload::api::receipts::HashKey;
 use crate::world::network::Place;
 use crate::world::process::{self, Role, Trap, TrapAt};
 use crate::world::setup::{edge_config, edge_timeouts};

@@ -59,7 +59,7 @@ use crate::operator::upgrade::UpgradeWatch;
 use crate::report::Fate;
 use crate::workload::users::Users;
 use crate::workload::webhooks::{self, Attempt};
-use crate::workload::{api, sessions, teams, tenants};
+use crate::workload::{api, sessions, tenants};
 use crate::world::cipher::Ledger;
 use crate::world::clock::{Skew, wall};
 use crate::world::connections::{Connections, Crossing};
@@ -402,9 +402,6 @@ impl<'a> World<'a> {
             Role::Edge(_) => None,
         });
         let mut replicas: Vec<_> = replicas.collect();
-        for replica in replicas.iter_mut().filter(|_| self.users.teams.is_some()) {
-            replica.rooms.retain(|room| !teams::is_team_room(tenants::split(&room.room).1));
-        }
         for replica in replicas.iter_mut().filter(|_| self.users.api.is_some()) {
             replica.rooms.retain(|room| !api::is_model_room(&room.room));
         }

@@ -87,9 +87,7 @@ impl World<'_> {
             }
         }
         seen.into_iter().for_each(|what| self.observe(what));
-        self.inspect_team_rooms(place);
-        self.inspect_session_rooms(place);
-        self.inspect_control_rooms(place);
+        self.inspect_for_workloads(place);
         self.watch_role(place);
         self.record_head(place);
         self.report_executed(place);

@@ -59,7 +59,16 @@ pub(crate) fn judge(state: &State, mut write: Write<'_>) -> Verdict<Option<State
             !is_stored || outcome.as_ref().err().is_none_or(|it| it["committed"] != false),
             "it is stored"
         );
+        let is_searched = is_stored && used.call.method == "publish" && can_search(state, call);
+        if is_searched {
+            return repeat.map(|()| None);
+        }
     }
+    let is_open = |error: &Value| error["name"] == "key_too_old" && error["committed"] != false;
+    require!(
+        !(outcome.as_ref().is_err_and(is_open) && can_search(state, call)),
+        "the history has the answer"
+    );
     match outcome {
         Err(error) if setup.has_small_tables && SHORTAGES.contains(&error.text("name")) => return Ok(None),
         Ok(result) if result.get("time").is_some() => write.when = When::at(result.number("time")),
@@ -78,6 +87,13 @@ pub(crate) fn judge(state: &State, mut write: Write<'_>) -> Verdict<Option<State
         rooms::retain(Rc::make_mut(room), setup, call.method == "read");
     }
     Ok(Some(next))
+}
+
+/// Whether the room's history surely tells what became of a publish whose key is forgotten.
+fn can_search(state: &State, call: &Call) -> bool {
+    let is_complete =
+        |room: &Room| room.removed.1 == 0 && call.number("epoch").is_none_or(|it| it == room.epoch);
+    call.method == "publish" && call.gives("key") && state.enter_for(call).is_ok_and(is_complete)
 }
 
 /// The room in which a key was used, unless it has been deleted.

@@ -63,7 +63,7 @@ pub enum ClientEvent {
     /// A replica sent an edge the body of a message that some call tries to erase, in its feed or else in a
     /// page. It precedes the other observations of the replica's turn.
     BodyServed { replica: ReplicaId, room: String, seq: u64, in_feed: bool },
-    /// Something happened in a room of the teams.
+    /// Something happened in a room with members.
     Team(TeamEvent),
     /// Something happened to an application on top of the client session, or in one of its rooms.
     Session(SessionEvent),

@@ -1,4 +1,5 @@
-//! Observations of the [teams](crate::workload::teams): the history of their rooms, and what their users receive.
+//! Observations of rooms with members: their history, and what their users receive. The simulator reports only history
+//! and receipts in this form, because the reference model judges the rest.
 //!
 //! Rooms are qualified by tenant. An entry is reported when it is first executed, so before any user can receive
 //! it. Only entries that are executed in the same turn as their room's deletion are not reported.

@@ -13,7 +13,7 @@ use tigerchat_core::types::Instant;
 use crate::TENANT;
 use crate::observe::history::UserId;
 use crate::observe::history::sessions::{Feed, Outcome, SessionEvent};
-use crate::workload::teams::history::Inspected;
+use crate::workload::inspection::Inspected;
 use crate::workload::users::User;
 use crate::world::random::Random;
 

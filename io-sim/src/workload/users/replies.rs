@@ -14,7 +14,7 @@ impl World<'_> {
     /// Handles all complete frames or lines, and returns the remaining bytes.
     pub(super) fn listen(&mut self, user: usize, mut input: &[u8]) -> Vec<u8> {
         match self.users.users[user].kind {
-            Kind::App | Kind::Visitor | Kind::Teammate | Kind::Session | Kind::Model => {
+            Kind::App | Kind::Visitor | Kind::Session | Kind::Model => {
                 while let Some((text, end)) = client_codec::first_frame(input) {
                     // `io-real` consumes the pong that answers a WebSocket ping, so none is sent.
                     if let Some(payload) = text {
@@ -49,10 +49,8 @@ impl World<'_> {
             }
             return;
         }
-        match self.users.users[user].kind {
-            Kind::Teammate => return self.on_teammate_frame(user, payload),
-            Kind::Model => return self.on_model_frame(user, payload),
-            _ => {}
+        if self.users.users[user].kind == Kind::Model {
+            return self.on_model_frame(user, payload);
         }
         if !self.users.users[user].tracks_presence && client_codec::is_lobby_presence(payload) {
             return;

@@ -1,4 +1,4 @@
-//! The `access` checker (I28). Nothing of a room reaches a user who may not read it, and every entry's author
+//! The `access` checker. Nothing of a room reaches a user who may not read it, and every entry's author
 //! had the right to add it. Both are judged by the entries of that incarnation of the room, in that tenant.
 
 use io_sim::observe::history::Violation;

@@ -1,4 +1,4 @@
-//! The `key-search` checker (I54). A retry gets its first result even if the shard has forgotten its key, and
+//! The `key-search` checker. A retry gets its first result even if the shard has forgotten its key, and
 //! `committed: false` is never said of a message that is, or later gets, in the room's history.
 
 use io_sim::observe::history::Violation;

@@ -1,4 +1,6 @@
-//! Checkers of rooms with members, which read the events of the [teams](io_sim::workload::teams).
+//! Checkers of rooms with members, which read [`TeamEvent`](io_sim::observe::history::teams::TeamEvent)s.
+//!
+//! Simulation runs feed only `receipts`. The others are released, and stay for programs that supply their own events.
 
 pub mod access;
 pub mod key_search;

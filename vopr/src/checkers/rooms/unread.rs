@@ -1,4 +1,4 @@
-//! The `unread` checker (I53). At quiescence, `rooms` and each connection's last `room_changed` list the user's
+//! The `unread` checker. At quiescence, `rooms` and each connection's last `room_changed` list the user's
 //! rooms, with the number of other users' messages after the read marker. No acknowledged marker is lost.
 
 use std::collections::BTreeMap;

@@ -1,12 +1,11 @@
-//! The history of the teams' rooms, read from the first replica that executes each op.
+//! The history of some rooms, read from the first replica that executes each op.
 //!
-//! The final state is not enough, because retention and deletion remove the entries that granted access.
+//! The final state is not enough, because retention and deletion remove entries.
 
 use std::collections::BTreeMap;
 
 use tigerchat_core::wire::chat::MessageEvent;
 
-use super::is_team_room;
 use crate::observe::history::teams::{Entry, TeamEvent};
 use crate::observe::observer::read_room;
 use crate::workload::tenants;
@@ -19,7 +18,6 @@ pub(crate) struct Known {
     pub(crate) epoch: u64,
     first: u64,
     pub(crate) head: u64,
-    pub(super) creator: String,
 }
 
 /// The highest op after which some rooms were inspected, and what they held, by qualified name.
@@ -30,13 +28,11 @@ pub(crate) struct Inspected {
 }
 
 impl World<'_> {
-    /// Reports how the rooms have changed, if this replica has executed more than any before.
-    pub(crate) fn inspect_team_rooms(&mut self, place: Place) {
-        let Some(teams) = &self.users.teams else { return };
-        let Some((seen, events)) = self.inspect_rooms(place, &teams.seen, is_team_room) else { return };
-        let voters = self.replica(place).map_or(usize::MAX, |replica| replica.members().voters().count());
-        (self.teams().seen, self.teams().fewest_voters) = (seen, self.teams().fewest_voters.min(voters));
-        events.into_iter().for_each(|event| self.observe_team(event));
+    /// Lets each workload look at a replica after its turn.
+    pub(crate) fn inspect_for_workloads(&mut self, place: Place) {
+        self.count_voters(place);
+        self.inspect_session_rooms(place);
+        self.inspect_control_rooms(place);
     }
 
     /// The state of the selected rooms and their changes since `seen`, if this replica has executed more.
@@ -52,12 +48,9 @@ impl World<'_> {
         for room in replica.machine().rooms().filter(|room| is_selected(room.name)) {
             let (name, epoch) = (tenants::qualified(room.tenant, room.name), room.epoch);
             let before = seen.rooms.get(&name).filter(|known| known.epoch == epoch);
-            let mut known = before.cloned().unwrap_or(Known { epoch, first: 1, ..Known::default() });
+            let known = before.cloned().unwrap_or(Known { epoch, first: 1, head: 0 });
             if room.head > known.head {
                 let mut report = |message: MessageEvent<'_>| {
-                    if message.seq == 1 {
-                        message.author.clone_into(&mut known.creator);
-                    }
                     if message.seq > known.head {
                         events.push(appended(&name, &message));
                         events.push(TeamEvent::Chained {
