@@ -96,7 +96,7 @@ registry! {
     KeyFromFuture = 13004, "key_from_future", false, "the idempotency key's timestamp is more than 60 s ahead of the cluster; a key must begin with the time (UUIDv7), so a random UUIDv4 does not work", "make a UUIDv7 from server_time, or correct the client's clock; if the key was sent before, check the history first";
     ExpectationFailed = 13005, "expectation_failed", false, "expect_seq is not the room's head; seq is the current head", "catch up from your position, then decide again";
     RoomNameInvalid = 13006, "room_name_invalid", false, "a room name must be 1 to 128 characters from A-Z a-z 0-9 . _ : -", "choose another name";
-    UserNameInvalid = 13007, "user_name_invalid", false, "a user name must be 1 to 64 bytes of UTF-8, without spaces or invisible characters", "choose another name";
+    UserNameInvalid = 13007, "user_name_invalid", false, "a user name must be 1 to 255 bytes of UTF-8, without spaces or invisible characters", "choose another name";
     NotErasable = 13008, "not_erasable", false, "the method does not apply to this kind of entry", "check the entry's kind";
     NotMember = 13009, "not_member", false, "the user is not a member of the room", "ask an owner or a moderator, or join the room if it is open";
     RoomExists = 13010, "room_exists", false, "a room of that name exists", "choose another name, or use the room";

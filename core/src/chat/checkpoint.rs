@@ -7,11 +7,12 @@
 
 use zerocopy::IntoBytes as _;
 
+use super::names::is_stored_name;
 use super::tables::{
     self, AnnotationRow, AuthorRow, Counters, Details, KeyRow, MemberRow, Origin, PersonRow, RevocationRow,
     RoomId, Row as _, SettingsRow, StayRow, Table, TenantRow, ThreadRow, lane, number, require,
 };
-use super::{Chat, is_room_id, is_room_name, is_user_name};
+use super::{Chat, is_room_id, is_room_name};
 use crate::store::history::record::SEQ_MAX;
 use crate::store::sector::is_zero;
 use crate::types::TenantId;
@@ -41,6 +42,7 @@ pub(super) fn reindex(chat: &mut Chat) -> Result<(), Malformed> {
     if chat.is_extended() {
         restore_extended(chat)?;
     }
+    restore_long_names(chat)?;
     restore_usage(chat);
     restore_keys(chat)?;
     restore_threads(chat)
@@ -169,6 +171,12 @@ fn restore_extended(chat: &mut Chat) -> Result<(), Malformed> {
     Ok(())
 }
 
+fn restore_long_names(chat: &mut Chat) -> Result<(), Malformed> {
+    let members = chat.members.slots.iter().map(|slot| MemberRow::at(&chat.forest, slot).user.bytes());
+    let present = chat.rooms.iter().flat_map(|id| chat.presence.in_room(id)).map(str::as_bytes);
+    require(chat.long_names.restore(&chat.forest, members.chain(present)))
+}
+
 fn restore_usage(chat: &mut Chat) {
     for id in chat.rooms.iter() {
         let (tenant, usage) = (chat.room_row(id).tenant, &mut chat.quotas);
@@ -220,7 +228,7 @@ fn restore_members(chat: &mut Chat) -> Result<(), Malformed> {
         let (room, base) = (chat.room_row(id), chat.base(id));
         require(!role.is_member() || (base..=room.head).contains(&row.read.get()))?;
         require(row.seen.get().max(row.own.get()) <= chat.ordinal(id) && row.last_own.get() <= room.head)?;
-        require(row.user.is_valid() && is_user_name(row.user.get()))?;
+        require(row.user.is_valid() && is_stored_name(row.user.get()))?;
         require(chat.members.restore(&chat.forest, slot, id, row.user.get()))?;
         chat.members.track_mute(slot, 0, row.muted_until.get());
         chat.quotas.add(Table::Members, room.tenant, tables::creator(&chat.forest, id).get(), 1);
@@ -238,7 +246,7 @@ fn restore_annotations(chat: &mut Chat) -> Result<(), Malformed> {
             0 => row.detail.is_valid(),
             edit => (message + 1..=room.head).contains(&edit) && row.detail.bytes().len() == 16,
         };
-        require(is_possible && row.user.is_valid() && is_user_name(row.user.get()))?;
+        require(is_possible && row.user.is_valid() && is_stored_name(row.user.get()))?;
         require(chat.annotations.restore(slot, row))?;
         chat.quotas.add(Table::Annotations, room.tenant, row.user.get(), 1);
     }

@@ -3,9 +3,9 @@
 use alloc::vec::Vec;
 
 use super::keys::entryless;
-use super::{Chat, Done, Turn};
+use super::{Chat, Done, Turn, name_excess};
 use crate::errors::ErrorCode;
-use crate::wire::chat::{CONTENT_TYPE_MAX, Command, JSON, Outcome, Publish, ROOM_NAME_MAX, USER_NAME_MAX};
+use crate::wire::chat::{CONTENT_TYPE_MAX, Command, JSON, Outcome, Publish, ROOM_NAME_MAX};
 use crate::wire::rooms::{Action, Change, Finding, Guard, Role, Subject};
 
 impl Chat {
@@ -56,7 +56,7 @@ impl Chat {
         if entry.kind != kind || (entry.parent > 0) != has_parent || entry.content_type != JSON {
             return Err(turn.refused(ErrorCode::Malformed));
         }
-        if entry.body.len() > self.limits.body_max as usize {
+        if entry.body.len() + name_excess(entry.user, JSON) > self.limits.body_max as usize {
             return Err(turn.refused(ErrorCode::BodyTooLarge));
         }
         let id = self.rooms.find(&self.forest, entry.tenant, entry.room);
@@ -82,15 +82,14 @@ impl Chat {
 
     /// Checks sizes only. An invalid name of legal size gets its own error when the command is executed.
     pub(super) fn is_within_limits(&self, action: &Action<'_>) -> bool {
-        let Subject { room, user, .. } = action.subject();
+        let Subject { room, .. } = action.subject();
         let content = match action.carrier() {
             Command::Publish(publish) => {
                 publish.content_type.len() <= CONTENT_TYPE_MAX
                     && publish.body.len() <= self.limits.body_max as usize
             }
-            Command::Erase(erase) => erase.author.len() <= USER_NAME_MAX,
             _ => true,
         };
-        content && room.len() <= ROOM_NAME_MAX && user.len() <= USER_NAME_MAX
+        content && room.len() <= ROOM_NAME_MAX
     }
 }

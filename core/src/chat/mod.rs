@@ -43,17 +43,18 @@ use crate::store::history::reader::Blocks;
 use crate::store::layout::Layout;
 use crate::wire::chat::COMMANDS_MAX;
 use crate::wire::codec::{Malformed, Reader};
-use crate::wire::rooms::{Guarded, ROOMS_RELEASE, Subject};
+use crate::wire::rooms::{Guarded, ROOMS_RELEASE};
 
 pub use self::inspect::{RoomView, Usage};
 pub use self::keys::KEY_AHEAD_MS;
 pub use self::messages::erase::erased_seq;
+pub(crate) use self::names::{StoredName, explain_user_name, is_long_name, matches_pattern};
 pub use self::names::{
     check_new_user_name, direct_room_id, is_new_user_name, is_room_id, is_room_name, is_user_name,
 };
-pub(crate) use self::names::{explain_user_name, matches_pattern};
 pub use self::shape::{forest_shape, shape_is_sane};
 pub use self::state::Chat;
+pub(crate) use self::tables::records::name_excess;
 pub use crate::shard::limits::{LIMITS, Limits};
 
 impl Chat {
@@ -139,8 +140,7 @@ impl Machine for Chat {
 
     fn session_closed(&mut self, _at: At, session: u64, feed: &mut Vec<u8>) -> u32 {
         self.presence.close(&mut self.forest, session, |forest, id, user| {
-            let (tenant, room) = (tables::room(forest, id).tenant, tables::room_name(forest, id));
-            presence::announce(&mut self.quotas, Subject { tenant, room, user }, false, feed);
+            presence::depart(forest, (&mut self.quotas, &mut self.long_names), (id, user), feed);
         });
         0
     }

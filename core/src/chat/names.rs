@@ -6,11 +6,12 @@
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::ops::Deref;
 
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::store::sector::is_zero;
-use crate::wire::chat::{ROOM_NAME_MAX, USER_NAME_MAX};
+use crate::wire::chat::{ROOM_NAME_MAX, SHORT_NAME_MAX, USER_NAME_MAX};
 use crate::wire::entry::Digest;
 use crate::wire::rooms::DIRECT;
 
@@ -38,9 +39,9 @@ pub fn direct_room_id(users: &BTreeSet<&str>) -> String {
     alloc::format!("{DIRECT}{digest:032x}")
 }
 
-/// Whether `name` is 1 to 64 bytes of UTF-8 without control characters, spaces and the common invisible ones.
+/// Whether `name` is 1 to 255 bytes of UTF-8 without control characters, spaces and the common invisible ones.
 ///
-/// Replicas execute this rule, so it cannot change. [`check_new_user_name`] is stricter.
+/// Replicas execute this rule, so it changes only with a release. [`check_new_user_name`] is stricter.
 #[must_use]
 pub fn is_user_name(name: &str) -> bool {
     (1..=USER_NAME_MAX).contains(&name.len())
@@ -57,7 +58,7 @@ pub fn check_new_user_name(name: &str) -> Result<(), &'static str> {
 pub(crate) fn explain_user_name(name: &str) -> &'static str {
     match name.chars().find(|char| !is_visible(*char)) {
         _ if name.is_empty() => "the user name is empty",
-        _ if name.len() > USER_NAME_MAX => "the user name is longer than 64 bytes of UTF-8",
+        _ if name.len() > USER_NAME_MAX => "the user name is longer than 255 bytes of UTF-8",
         Some(' ') => "the user name has a space",
         Some('\0'..='\u{1f}' | '\u{7f}'..='\u{9f}') => "the user name has a control character",
         _ => "the user name has an invisible character",
@@ -114,26 +115,78 @@ fn is_visible(char: char) -> bool {
     )
 }
 
-/// A user name stored inline, in memory or in a row.
+/// Whether a user name needs release 3.
+pub(crate) fn is_long_name(name: &str) -> bool {
+    name.len() > SHORT_NAME_MAX
+}
+
+/// The first byte of an alias, which no user name has.
+const ALIAS: u8 = 1;
+
+/// A user name in the form that rows have. That of a stored name is the name itself.
+pub(crate) enum StoredName<'a> {
+    Short(&'a str),
+    /// For a long name: [`ALIAS`], and the first 63 hexadecimal digits of its SHA-256.
+    Alias([u8; SHORT_NAME_MAX]),
+}
+
+impl<'a> StoredName<'a> {
+    #[inline]
+    pub(crate) fn of(name: &'a str) -> Self {
+        if is_long_name(name) { Self::Alias(alias(name)) } else { Self::Short(name) }
+    }
+}
+
+impl Deref for StoredName<'_> {
+    type Target = str;
+
+    #[inline]
+    fn deref(&self) -> &str {
+        match self {
+            Self::Short(name) => name,
+            Self::Alias(bytes) => core::str::from_utf8(bytes).expect("an alias is ASCII"),
+        }
+    }
+}
+
+#[cold]
+fn alias(name: &str) -> [u8; SHORT_NAME_MAX] {
+    let digits = Digest::of(name.as_bytes()).0.into_iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    let mut alias = [ALIAS; SHORT_NAME_MAX];
+    alias[1..].iter_mut().zip(digits).for_each(|(to, digit)| *to = b"0123456789abcdef"[usize::from(digit)]);
+    alias
+}
+
+pub(super) fn is_alias(stored: &[u8]) -> bool {
+    stored.len() == SHORT_NAME_MAX && stored[0] == ALIAS
+}
+
+/// Whether a row may have this text in place of a user.
+pub(super) fn is_stored_name(stored: &str) -> bool {
+    is_user_name(stored) || is_alias(stored.as_bytes())
+}
+
+/// A [`StoredName`] inline, in memory or in a row.
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct UserName {
     len: u8,
-    bytes: [u8; USER_NAME_MAX],
+    bytes: [u8; SHORT_NAME_MAX],
 }
 
 impl UserName {
     /// Returns `None` if the name is invalid.
     pub(super) fn new(name: &str) -> Option<Self> {
-        let mut bytes = [0; USER_NAME_MAX];
-        is_user_name(name).then(|| bytes[..name.len()].copy_from_slice(name.as_bytes()))?;
+        let mut bytes = [0; SHORT_NAME_MAX];
+        let name = is_user_name(name).then(|| StoredName::of(name))?;
+        bytes[..name.len()].copy_from_slice(name.as_bytes());
         Some(Self { len: u8::try_from(name.len()).ok()?, bytes })
     }
 
     /// Validates a name from a checkpoint, and its padding.
     pub(super) fn checked(&self) -> Option<&str> {
         let (name, padding) = self.bytes.split_at_checked(self.len.into())?;
-        core::str::from_utf8(name).ok().filter(|name| is_user_name(name) && is_zero(padding))
+        core::str::from_utf8(name).ok().filter(|name| is_stored_name(name) && is_zero(padding))
     }
 
     pub(super) fn as_bytes(&self) -> &[u8] {
@@ -156,7 +209,16 @@ mod tests {
             assert!(is_user_name(&name) && !is_new_user_name(&name), "{blank:?}");
         }
         assert!(["ann", "Jürgen", "李", "علي", "🐯"].into_iter().all(is_new_user_name));
-        assert!(check_new_user_name(&"李".repeat(22)).unwrap_err().contains("64 bytes"));
+        assert!(check_new_user_name(&"李".repeat(86)).unwrap_err().contains("255 bytes"));
+    }
+
+    #[test]
+    fn the_alias_of_a_long_name_does_not_change_and_is_no_user_name() {
+        let (short, long) = ("u".repeat(64), "u".repeat(65));
+        assert_eq!(&*StoredName::of(&short), short);
+        let alias = StoredName::of(&long);
+        assert_eq!(&*alias, "\u{1}f20e249d15fa4b9f44ba21d154f62e1efa76ddfdce5d25139a33a4787cee5a8");
+        assert!(!is_user_name(&alias) && *StoredName::of(&alias) == *alias);
     }
 
     #[test]

@@ -3,10 +3,11 @@
 use alloc::vec::Vec;
 
 use super::answer::begin;
-use super::tables::{PresenceChange, QuotaUsage, RoomId, Table};
-use super::{Chat, Done, NEVER_FULL, Turn};
+use super::tables::{self, LongNames, PresenceChange, QuotaUsage, RoomId, Table};
+use super::{Chat, Done, NEVER_FULL, StoredName, Turn};
 use crate::errors::ErrorCode;
 use crate::machine::PutAnswer;
+use crate::store::forest::Forest;
 use crate::wire::chat::{Outcome, RoomEvent};
 use crate::wire::presence::PresenceQuery;
 use crate::wire::rooms::Subject;
@@ -20,10 +21,14 @@ impl Chat {
         if self.check_quota(turn, (Table::Present, 1), tenant, "").is_err() && !self.presence.has(id, user) {
             return Err(refused);
         }
+        self.reserve_names([user]).map_err(|_| refused)?;
         match self.presence.enter(&mut self.forest, id, user, turn.session) {
             PresenceChange::Nothing => {}
             PresenceChange::Refused => return Err(refused),
-            PresenceChange::User => announce(&mut self.quotas, subject, true, feed),
+            PresenceChange::User => {
+                self.long_names.acquire(&mut self.forest, user);
+                announce(&mut self.quotas, subject, true, feed);
+            }
         }
         Ok(outcome)
     }
@@ -32,13 +37,26 @@ impl Chat {
         let id = self.checked_room(turn, subject)?;
         if self.presence.leave(&mut self.forest, id, subject.user, turn.session) == PresenceChange::User {
             announce(&mut self.quotas, subject, false, feed);
+            self.long_names.release(&mut self.forest, &StoredName::of(subject.user));
         }
         Ok(Outcome { epoch: self.room_row(id).epoch, ..turn.outcome() })
     }
 }
 
+/// Completes the departure of a user whose row has been removed.
+pub(super) fn depart(
+    forest: &mut Forest,
+    (usage, long_names): (&mut QuotaUsage, &mut LongNames),
+    (id, stored): (RoomId, &str),
+    feed: &mut Vec<u8>,
+) {
+    let (tenant, room) = (tables::room(forest, id).tenant, tables::room_name(forest, id));
+    announce(usage, Subject { tenant, room, user: long_names.resolve(forest, stored) }, false, feed);
+    long_names.release(forest, stored);
+}
+
 /// Counts a user who became present or absent, and notifies the edges.
-pub(super) fn announce(usage: &mut QuotaUsage, subject: Subject<'_>, present: bool, feed: &mut Vec<u8>) {
+fn announce(usage: &mut QuotaUsage, subject: Subject<'_>, present: bool, feed: &mut Vec<u8>) {
     let Subject { tenant, room, user } = subject;
     usage.add(Table::Present, tenant, "", if present { 1 } else { -1 });
     RoomEvent::Presence { tenant, room, user, present }.encode(feed).expect(NEVER_FULL);
@@ -63,7 +81,7 @@ pub(super) fn list(chat: &Chat, id: RoomId, query: Option<&PresenceQuery<'_>>, a
 
 /// The users present in a room, sorted by name.
 pub(super) fn sorted(chat: &Chat, id: RoomId) -> Vec<&str> {
-    let mut names: Vec<_> = chat.presence.in_room(id).collect();
+    let mut names: Vec<_> = chat.presence.in_room(id).map(|stored| chat.user_name(stored)).collect();
     names.sort_unstable();
     names
 }

@@ -2,10 +2,10 @@
 
 use super::tables::records::Scratch;
 use super::tables::{
-    self, Annotations, Dedup, Details, Members, Presence, QuotaUsage, Retention, Revocations, Room, RoomId,
-    Rooms, Row as _, SettingsRow, Slots, Threads,
+    self, Annotations, Dedup, Details, LongNames, Members, Presence, QuotaUsage, Retention, Revocations,
+    Room, RoomId, Rooms, Row as _, SettingsRow, Slots, Threads,
 };
-use super::{is_room_id, is_room_name, is_user_name};
+use super::{is_long_name, is_room_id, is_room_name, is_user_name};
 use crate::errors::ErrorCode;
 use crate::shard::limits::Limits;
 use crate::store::forest::Forest;
@@ -35,6 +35,7 @@ pub struct Chat {
     pub(super) members: Members,
     pub(super) annotations: Annotations,
     pub(super) revocations: Revocations,
+    pub(super) long_names: LongNames,
     pub(super) settings: Slots,
     pub(super) quotas: QuotaUsage,
     /// The checkpoint after which the forest last had no space for the extended tables.
@@ -63,6 +64,7 @@ impl Chat {
             members: Members::new(&forest, seed),
             annotations: Annotations::new(&forest, seed),
             revocations: Revocations::new(&forest),
+            long_names: LongNames::new(&forest),
             settings: Slots::new(forest.slots(SettingsRow::TABLE)),
             quotas: QuotaUsage::new(limits.rooms),
             refused_at: None,
@@ -86,6 +88,7 @@ impl Chat {
         let (forest, seed) = (&self.forest, self.seed);
         (self.members, self.annotations) = (Members::new(forest, seed), Annotations::new(forest, seed));
         (self.revocations, self.refused_at) = (Revocations::new(forest), None);
+        self.long_names = LongNames::new(forest);
         self.settings = Slots::new(forest.slots(SettingsRow::TABLE));
     }
 
@@ -124,6 +127,11 @@ impl Chat {
         tables::base(&self.forest, id)
     }
 
+    /// The name of a member or a present user, from the form that their row has.
+    pub(super) fn user_name<'a>(&'a self, stored: &'a str) -> &'a str {
+        self.long_names.resolve(&self.forest, stored)
+    }
+
     /// An outcome with a room's epoch and head.
     pub(super) fn at_head(&self, turn: Turn, id: RoomId) -> Outcome {
         let room = self.room_row(id);
@@ -159,6 +167,11 @@ impl Turn {
         if self.release >= ROOMS_RELEASE { is_room_id(room) } else { is_room_name(room) }
     }
 
+    /// Whether a user can have this name in the op's release.
+    pub(super) fn is_user(&self, user: &str) -> bool {
+        is_user_name(user) && (!is_long_name(user) || self.is_strict())
+    }
+
     pub(super) fn is_strict(&self) -> bool {
         self.release >= STRICT_RELEASE
     }
@@ -184,7 +197,7 @@ impl Turn {
         if !self.is_room(room) {
             return Err(self.refused(ErrorCode::RoomNameInvalid));
         }
-        if is_user_name(user) { Ok(()) } else { Err(self.refused(ErrorCode::UserNameInvalid)) }
+        if self.is_user(user) { Ok(()) } else { Err(self.refused(ErrorCode::UserNameInvalid)) }
     }
 }
 

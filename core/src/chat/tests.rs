@@ -23,7 +23,7 @@ use crate::store::history::reader::NoBlocks;
 use crate::types::{FIRST_RELEASE, TenantId};
 use crate::wire::chat::{
     AnswerHead, CONTENT_TYPE_MAX, Command, KIND_MESSAGE, Key, MessageEvent, OUTCOME, Outcome, Publish, Query,
-    ROOM_NAME_MAX, RoomEvent, Thread, USER_NAME_MAX,
+    ROOM_NAME_MAX, RoomEvent, SHORT_NAME_MAX, Thread,
 };
 use crate::wire::entry::Digest;
 use crate::wire::rooms::{Action, Context, RoomCommand};
@@ -498,7 +498,7 @@ fn the_largest_state_fits_its_tables() {
     let limits = Limits { rooms: 3, keys: 16, present: 5, ..Limits::tiny() };
     let mut shard = Harness::new(limits);
     let room = |number: u8| format!("{number}{}", "r".repeat(ROOM_NAME_MAX - 1));
-    let user = |number: u8| format!("{:0>width$}", number, width = USER_NAME_MAX);
+    let user = |number: u8| format!("{:0>width$}", number, width = SHORT_NAME_MAX);
     let (body, content_type) = (vec![7; limits.body_max as usize], "t".repeat(CONTENT_TYPE_MAX));
     for number in 0..5 {
         let (room, user) = (room(number % 3), user(number));

@@ -17,7 +17,9 @@ pub const COMMANDS_MAX: usize = 256;
 /// Maximum length of a room name, in bytes.
 pub const ROOM_NAME_MAX: usize = 128;
 /// Maximum length of a user name, in bytes.
-pub const USER_NAME_MAX: usize = 64;
+pub const USER_NAME_MAX: usize = 255;
+/// Maximum length of a user name before release 3, and of one that rows store as it is.
+pub const SHORT_NAME_MAX: usize = 64;
 /// Maximum length of a content type, in bytes.
 pub const CONTENT_TYPE_MAX: usize = 64;
 /// The content type of a JSON body.

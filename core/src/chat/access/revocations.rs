@@ -5,7 +5,7 @@
 use alloc::vec::Vec;
 
 use crate::chat::tables::{Name, RevocationRow, Revocations, Row as _, Table};
-use crate::chat::{Chat, Done, NEVER_FULL, Turn, is_user_name};
+use crate::chat::{Chat, Done, NEVER_FULL, Turn};
 use crate::errors::ErrorCode;
 use crate::types::TenantId;
 use crate::wire::chat::Outcome;
@@ -22,10 +22,10 @@ impl Chat {
         if !turn.context.is_admin {
             return Err(turn.refused(ErrorCode::Forbidden));
         }
-        if !user.is_empty() && !is_user_name(user) {
+        if !user.is_empty() && !turn.is_user(user) {
             return Err(turn.refused(ErrorCode::UserNameInvalid));
         }
-        let (key, now) = ((tenant, Name::new(user)), (turn.now / 1_000_000).max(1));
+        let (key, now) = ((tenant, Name::of_user(user)), (turn.now / 1_000_000).max(1));
         let slot = match self.revocations.index.get(&key) {
             Some(slot) => *slot,
             None => {
@@ -43,7 +43,7 @@ impl Chat {
         let until = row.until.get().max(now + 1_000 * u64::from(keep_s));
         *row =
             RevocationRow { tenant: tenant.0.into(), before: now.into(), until: until.into(), user: key.1 };
-        ShardEvent::Revoked { tenant, user, before_ms: now }.encode(feed).expect(NEVER_FULL);
+        ShardEvent::Revoked { tenant, user: key.1.get(), before_ms: now }.encode(feed).expect(NEVER_FULL);
         Ok(Outcome { time: turn.now, ..turn.outcome() })
     }
 

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 
 use super::answer::Page;
 use super::history::budget::{BLOCKS_MAX, Needed};
+use super::members::listing::name_of;
 use super::messages::annotated::annotate;
 use super::tables::{self, MemberRow, RoomId, Row as _, records};
 use super::{Chat, NEVER_FULL, history, matches_pattern};
@@ -78,7 +79,7 @@ pub(super) fn answer(
 fn put_users(chat: &Chat, id: RoomId, out: &mut Vec<u8>) -> Result<(), Full> {
     let rows = chat.members.in_room(id, 0).map(|slot| MemberRow::at(&chat.forest, slot));
     let members = rows.filter(|row| row.role().is_member()).take(DIRECT_USERS_MAX);
-    let names: BTreeSet<&[u8]> = members.map(|row| row.user.bytes()).collect();
+    let names: BTreeSet<&[u8]> = members.map(|row| name_of(chat, row)).collect();
     out.put_u8(names.len() as u8)?;
     names.into_iter().try_for_each(|name| out.put_short(name))
 }

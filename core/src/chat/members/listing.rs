@@ -15,15 +15,15 @@ pub(crate) fn members(chat: &Chat, id: RoomId, (after, limit): (&str, u32), mut 
     let mut listed: Vec<&MemberRow> =
         all.filter(|row| row.role() != Role::None || row.shown_mute() > 0).collect();
     page.set_numbers([listed.iter().filter(|row| row.role().is_member()).count() as u64, 0]);
-    listed.retain(|row| row.user.bytes() > after.as_bytes());
+    listed.retain(|row| name_of(chat, row) > after.as_bytes());
     let left = listed.len();
     if left > limit as usize {
-        listed.select_nth_unstable_by_key(limit as usize, |row| row.user.bytes());
+        listed.select_nth_unstable_by_key(limit as usize, |row| name_of(chat, row));
         listed.truncate(limit as usize);
     }
-    listed.sort_unstable_by_key(|row| row.user.bytes());
+    listed.sort_unstable_by_key(|row| name_of(chat, row));
     let base = chat.base(id);
-    let written = listed.into_iter().take_while(|row| put_member(&mut page, row, base));
+    let written = listed.into_iter().take_while(|row| put_member(chat, &mut page, row, base));
     let more = written.count() < left;
     page.finish(more);
 }
@@ -34,7 +34,7 @@ pub(crate) fn offline(chat: &Chat, id: RoomId, limit: u32, mut page: Page<'_>) {
     let mut absent = all
         .map(|slot| MemberRow::at(&chat.forest, slot))
         .filter(|row| row.role().is_member() && !chat.presence.has(id, row.user.get()));
-    let more = absent.any(|row| page.count == limit || !put_member(&mut page, row, details.base.get()));
+    let more = absent.any(|row| page.count == limit || !put_member(chat, &mut page, row, details.base.get()));
     page.finish(more);
 }
 
@@ -49,8 +49,12 @@ pub(crate) fn memberships(chat: &Chat, user: (TenantId, &str), from: u32, mut pa
     page.finish(next.is_some());
 }
 
-fn put_member(page: &mut Page<'_>, row: &MemberRow, base: u64) -> bool {
-    let (user, role, muted_until) = (row.user.get(), row.role(), row.shown_mute());
+pub(crate) fn name_of<'a>(chat: &'a Chat, row: &'a MemberRow) -> &'a [u8] {
+    chat.long_names.resolve_bytes(&chat.forest, row.user.bytes())
+}
+
+fn put_member(chat: &Chat, page: &mut Page<'_>, row: &MemberRow, base: u64) -> bool {
+    let (user, role, muted_until) = (chat.user_name(row.user.get()), row.role(), row.shown_mute());
     let read = if role.is_member() { row.read.get() - base } else { 0 };
     page.put_with(|out| MemberItem { user, role, muted_until, read }.encode(out))
 }

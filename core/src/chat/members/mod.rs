@@ -29,18 +29,21 @@ impl Chat {
         self.check_quota(turn, (Table::Members, count), tenant, creator)
     }
 
-    fn check_new_members(&self, turn: Turn, id: RoomId, count: u32) -> Result<(), ErrorCode> {
+    /// Makes sure that there is space for a user's new row.
+    fn reserve_member(&mut self, turn: Turn, id: RoomId, user: &str) -> Result<(), ErrorCode> {
         let (tenant, creator) = (self.room_row(id).tenant, tables::creator(&self.forest, id));
-        self.check_members_of(turn, (tenant, creator.get()), count)
+        self.check_members_of(turn, (tenant, creator.get()), 1)?;
+        self.reserve_names([user])
     }
 
     /// Adds a row without a role. The caller has checked that there is space.
     pub(super) fn add_member(&mut self, id: RoomId, user: &str) -> u32 {
         let (tenant, slot) = (self.room_row(id).tenant, self.members.slots.take());
         self.members.insert(slot, (tenant, id), user);
+        self.long_names.acquire(&mut self.forest, user);
         self.quotas.add(Table::Members, tenant, tables::creator(&self.forest, id).get(), 1);
         let row = MemberRow::at_mut(&mut self.forest, slot);
-        (row.room, row.user) = ((id + 1).into(), Name::new(user));
+        (row.room, row.user) = ((id + 1).into(), Name::of_user(user));
         Details::at_mut(&mut self.forest, id).members += 1;
         slot
     }
@@ -49,6 +52,7 @@ impl Chat {
         let (tenant, user) = (self.room_row(id).tenant, MemberRow::at(&self.forest, slot).user);
         self.put_mute(slot, 0);
         self.members.remove(slot, (tenant, id), user.get());
+        self.long_names.release(&mut self.forest, user.get());
         self.quotas.add(Table::Members, tenant, tables::creator(&self.forest, id).get(), -1);
         MemberRow::clear(&mut self.forest, slot);
         Details::at_mut(&mut self.forest, id).members -= 1;
@@ -99,7 +103,7 @@ impl Chat {
             if (to..u64::MAX).contains(&muted_until.get()) {
                 let left = muted_until.get().saturating_sub(from);
                 MemberRow::at_mut(&mut self.forest, slot).muted_until = (to + left).into();
-                self.announce_member(id, user.get(), feed);
+                self.announce_member(id, self.user_name(user.get()), feed);
             }
         }
     }

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use crate::chat::access::rights::Actor;
 use crate::chat::tables::{self, HAS_NOT_READ, MemberRow, RoomId, Row as _, STAYS_READER};
-use crate::chat::{Chat, Refusal, SECOND, Turn, direct_room_id, is_user_name};
+use crate::chat::{Chat, Refusal, SECOND, Turn, direct_room_id};
 use crate::errors::ErrorCode;
 use crate::wire::chat::{Outcome, Publish};
 use crate::wire::rooms::{Role, RoomKind};
@@ -31,7 +31,7 @@ impl Chat {
         feed: &mut Vec<u8>,
     ) -> Result<Outcome, Refusal> {
         let actor = self.reader(id, entry.user, turn.context.is_admin)?;
-        if !is_user_name(user) {
+        if !turn.is_user(user) {
             return Err(ErrorCode::UserNameInvalid.into());
         }
         let slot = self.members.find(&self.forest, id, user);
@@ -63,7 +63,7 @@ impl Chat {
         }
         self.check_entry(turn, entry)?;
         if slot.is_none() {
-            self.check_new_members(turn, id, 1)?;
+            self.reserve_member(turn, id, user)?;
         }
         let body = as_reader(entry.body).filter(|_| only_adds && new == Role::Reader);
         let outcome = self.append_as(turn, entry, body.as_deref(), id, feed);
@@ -114,7 +114,10 @@ impl Chat {
     /// token may then undo.
     fn has_own_users(&self, id: RoomId) -> bool {
         let rows = || self.members.in_room(id, 0).map(|slot| MemberRow::at(&self.forest, slot));
-        let users = rows().filter(|row| row.role() == Role::Member).map(|row| row.user.get()).collect();
+        let users = rows()
+            .filter(|row| row.role() == Role::Member)
+            .map(|row| self.user_name(row.user.get()))
+            .collect();
         rows().all(|row| matches!(row.role(), Role::Member | Role::None))
             && direct_room_id(&users) == tables::room_name(&self.forest, id)
     }

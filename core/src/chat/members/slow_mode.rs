@@ -27,7 +27,7 @@ impl Chat {
         }
         let Some(slot) = actor.slot else {
             self.sweep_guests(turn, id);
-            self.check_new_members(turn, id, 1)?;
+            self.reserve_member(turn, id, user)?;
             self.add_member(id, user);
             return Ok(());
         };

@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use crate::chat::tables::{
     self, AnnotationRow, Counters, EDITS, RoomId, Row as _, SettingsRow, Text, number,
 };
-use crate::chat::{Chat, Done, Turn};
+use crate::chat::{Chat, Done, Turn, name_excess};
 use crate::errors::ErrorCode;
 use crate::store::forest::Admits;
 use crate::store::history::Key as HistoryKey;
@@ -73,7 +73,8 @@ impl Chat {
             return Err(refused(ErrorCode::StorageFull));
         }
         let edits = self.edits(id, position).count();
-        if (edits > 0 && !self.forest.can_erase(1 + edits)) || !self.forest.erase(key) {
+        let fits = self.forest.admits_erasure(name_excess(erase.user, JSON));
+        if !fits || (edits > 0 && !self.forest.can_erase(1 + edits)) || !self.forest.erase(key) {
             return Err(refused(ErrorCode::TooManyErasures));
         }
         let (tag, author) = (tables::name_tag(erase.room), (erase.tenant, erase.author));

@@ -40,7 +40,7 @@ impl Chat {
     }
 
     fn add_annotation(&mut self, id: RoomId, entry: &Publish<'_>, message: u64, edit: u64, detail: &[u8]) {
-        let (room, detail, user) = ((id + 1).into(), Text::new(detail), Name::new(entry.user));
+        let (room, detail, user) = ((id + 1).into(), Text::new(detail), Name::of_user(entry.user));
         let row = AnnotationRow { room, message: message.into(), edit: edit.into(), detail, user };
         self.annotations.insert(&mut self.forest, &row);
         self.quotas.add(Table::Annotations, entry.tenant, entry.user, 1);

@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use crate::chat::tables::records::COUNTED_CONTENT_TYPE_MAX;
+use crate::chat::tables::records::{COUNTED_CONTENT_TYPE_MAX, name_excess};
 use crate::chat::tables::{RoomId, Table};
 use crate::chat::{Chat, Done, Turn};
 use crate::errors::ErrorCode;
@@ -67,7 +67,7 @@ fn check_content(turn: Turn, publish: &Publish<'_>, limits: &Limits) -> Result<(
     if publish.content_type.len() > CONTENT_TYPE_MAX {
         return Err(turn.refused(ErrorCode::ContentTypeInvalid));
     }
-    if publish.body.len() > limits.body_max as usize {
+    if publish.body.len() + name_excess(publish.user, publish.content_type) > limits.body_max as usize {
         return Err(turn.refused(ErrorCode::BodyTooLarge));
     }
     Ok(())

@@ -5,7 +5,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use crate::chat::tables::{AnnotationRow, EDITS, RoomId, Row as _};
-use crate::chat::{Chat, Refusal, Turn};
+use crate::chat::{Chat, Refusal, StoredName, Turn};
 use crate::errors::ErrorCode;
 use crate::wire::chat::{Outcome, Publish};
 use crate::wire::rooms::{EMOJI_MAX, STRICT_RELEASE, plain_emoji};
@@ -53,6 +53,7 @@ impl Chat {
 
     /// The slots of a user's reactions to a message, with their emoji as they are compared.
     pub(super) fn own_reactions(&self, id: RoomId, message: u64, user: &str) -> Vec<(u32, Cow<'_, str>)> {
+        let user = &*StoredName::of(user);
         let group = self.annotations.group(user);
         let slots = self.annotations.slots_of(id, message, (group, group));
         let rows = slots.map(|slot| (slot, AnnotationRow::at(&self.forest, slot)));
@@ -64,6 +65,7 @@ impl Chat {
     /// A message's reactions with their counts and whether `user` is among them, the most frequent first. Of several
     /// forms of one emoji, the last in byte order is shown.
     pub(super) fn reactions(&self, id: RoomId, message: u64, user: &str) -> Vec<(&str, u32, bool)> {
+        let user = &*StoredName::of(user);
         let mut groups: BTreeMap<Cow<'_, str>, (&str, BTreeSet<&[u8]>)> = BTreeMap::new();
         for slot in self.annotations.slots_of(id, message, (EDITS + 1, u32::MAX)) {
             let row = AnnotationRow::at(&self.forest, slot);

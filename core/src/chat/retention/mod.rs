@@ -12,7 +12,7 @@ mod age;
 mod trimming;
 
 use super::tables::{self, RoomId, number};
-use super::{Chat, Done, SECOND, Turn, is_user_name};
+use super::{Chat, Done, SECOND, Turn};
 use crate::errors::ErrorCode;
 use crate::types::TenantId;
 use crate::wire::retention::{Policy, Retain, Retained};
@@ -88,7 +88,7 @@ impl Chat {
         if !retain.room.is_empty() && !turn.is_room(retain.room) {
             return Err(turn.refused(ErrorCode::RoomNameInvalid));
         }
-        if !is_user_name(retain.user) {
+        if !turn.is_user(retain.user) {
             return Err(turn.refused(ErrorCode::UserNameInvalid));
         }
         if self.retention.marks == 0 {

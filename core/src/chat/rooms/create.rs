@@ -4,7 +4,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use crate::chat::tables::{self, Details, Name, Origin, Room, RoomId, Row as _, Table, Text};
-use crate::chat::{Chat, Done, NEVER_FULL, Refusal, Turn, is_room_name, is_user_name};
+use crate::chat::{Chat, Done, NEVER_FULL, Refusal, Turn, is_room_name};
 use crate::errors::ErrorCode;
 use crate::types::TenantId;
 use crate::wire::chat::{Outcome, Publish, RoomEvent};
@@ -49,7 +49,7 @@ impl Chat {
         }
         let mut roles: BTreeMap<&str, Role> =
             members.iter().filter(|(_, role)| *role != Role::None).collect();
-        if !roles.keys().copied().all(is_user_name) {
+        if !roles.keys().all(|member| turn.is_user(member)) {
             return Err(ErrorCode::UserNameInvalid.into());
         }
         if !turn.context.is_admin {
@@ -60,6 +60,7 @@ impl Chat {
         self.check_new_room(turn, (tenant, entry.room), creator)?;
         self.check_members_of(turn, (tenant, creator), roles.len() as u32)?;
         self.check_entry(turn, entry)?;
+        self.reserve_names(roles.keys().copied())?;
         let id = self.add_room(turn, Subject { tenant, room: entry.room, user }, feed);
         Details::at_mut(&mut self.forest, id).kind = kind as u8;
         self.put_settings(turn, id, settings);
@@ -111,7 +112,7 @@ impl Chat {
         }
         let creator = self.creator(turn, user);
         if !creator.is_empty() {
-            Origin::at_mut(&mut self.forest, id).creator = Name::new(creator);
+            Origin::at_mut(&mut self.forest, id).creator = Name::of_user(creator);
         }
         self.quotas.add(Table::Rooms, tenant, creator, 1);
         id

@@ -26,8 +26,8 @@ impl Chat {
             return Err(refused(ErrorCode::EpochMismatch));
         }
         ShardEvent::Deleted { tenant, room: name, epoch }.encode(feed).expect(NEVER_FULL);
-        self.presence.clear(&mut self.forest, id, |user| {
-            presence::announce(&mut self.quotas, Subject { user, ..subject }, false, feed);
+        self.presence.clear(&mut self.forest, id, |forest, user| {
+            presence::depart(forest, (&mut self.quotas, &mut self.long_names), (id, user), feed);
         });
         for slot in self.members.in_room(id, 0).collect::<Vec<u32>>() {
             self.remove_member(id, slot);

@@ -132,6 +132,11 @@ impl Slots {
         Self { words: vec![0; (capacity as usize).div_ceil(64)], capacity, taken: 0, hint: 0 }
     }
 
+    pub(crate) fn grow(&mut self, capacity: u32) {
+        self.words.resize((capacity as usize).div_ceil(64), 0);
+        self.capacity = capacity;
+    }
+
     pub(crate) fn taken(&self) -> u32 {
         self.taken
     }

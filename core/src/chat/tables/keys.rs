@@ -24,7 +24,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::{
     CONTENT, Counters, Hash, Index, KeyRow, KeyScope, NAMED, NO_ENTRY, RoomId, Row as _, Slots, put_at,
 };
-use crate::chat::names::UserName;
+use crate::chat::names::{StoredName, UserName};
 use crate::errors::ErrorCode;
 use crate::prefetch::prefetch;
 use crate::shard::limits::Limits;
@@ -371,6 +371,7 @@ impl Dedup {
     }
 
     fn author(&self, tenant: TenantId, name: &str) -> Option<u32> {
+        let name = &*StoredName::of(name);
         self.author_index.find(self.author_hash(tenant, name.as_bytes()), |slot| {
             let author = &self.authors[slot as usize];
             author.tenant == tenant && author.name.as_bytes() == name.as_bytes()

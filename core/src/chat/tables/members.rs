@@ -6,6 +6,7 @@ use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::{Hash, Index, Name, RoomId, Row as _, Slots};
+use crate::chat::names::StoredName;
 use crate::store::forest::Forest;
 use crate::types::TenantId;
 use crate::wire::rooms::Role;
@@ -86,6 +87,7 @@ impl Members {
     }
 
     pub(crate) fn find(&self, forest: &Forest, room: RoomId, user: &str) -> Option<u32> {
+        let user = &*StoredName::of(user);
         self.index.find(self.hash(room, user), |slot| {
             let row = MemberRow::at(forest, slot);
             row.room.get() == room + 1 && row.user.bytes() == user.as_bytes()
@@ -104,7 +106,8 @@ impl Members {
         (tenant, user): (TenantId, &'a str),
         from: u32,
     ) -> impl Iterator<Item = (u32, RoomId, &'a MemberRow)> {
-        let hash = self.hash(tenant.0, user);
+        let user = StoredName::of(user);
+        let hash = self.hash(tenant.0, &user);
         self.by_user.range((hash, from)..=(hash, u32::MAX)).filter_map(move |(_, slot)| {
             let row = MemberRow::at(forest, *slot);
             let id = row.room.get() - 1;
@@ -123,6 +126,7 @@ impl Members {
     }
 
     pub(crate) fn insert(&mut self, slot: u32, (tenant, room): (TenantId, RoomId), user: &str) {
+        let user = &*StoredName::of(user);
         self.index.insert(self.hash(room, user), slot);
         self.by_room.insert((room, slot));
         self.by_user.insert((self.hash(tenant.0, user), slot));

@@ -12,6 +12,7 @@ mod counters;
 mod index;
 mod key_row;
 mod keys;
+mod long_names;
 mod members;
 mod presence;
 mod quotas;
@@ -26,13 +27,14 @@ use zerocopy::little_endian::U16;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 pub(super) use self::{
-    annotations::*, counters::*, index::*, key_row::*, keys::*, members::*, presence::*, quotas::*,
-    retention::*, revocations::*, rooms::*, sizes::*, threads::*,
+    annotations::*, counters::*, index::*, key_row::*, keys::*, long_names::*, members::*, presence::*,
+    quotas::*, retention::*, revocations::*, rooms::*, sizes::*, threads::*,
 };
+use super::names::StoredName;
 use crate::store::forest::Forest;
 use crate::store::pages::TableShape;
 use crate::store::sector::is_zero;
-use crate::wire::chat::USER_NAME_MAX;
+use crate::wire::chat::SHORT_NAME_MAX;
 use crate::wire::codec::Malformed;
 
 const ROOMS: usize = 0;
@@ -61,6 +63,7 @@ tables! {
     MemberRow = 13,
     AnnotationRow = 14,
     RevocationRow = 15,
+    LongNameRow = 16,
 }
 
 /// A row that is read and changed in place.
@@ -121,7 +124,14 @@ pub(crate) struct Text<const N: usize> {
     len: U16,
 }
 
-pub(crate) type Name = Text<USER_NAME_MAX>;
+/// A [`StoredName`].
+pub(crate) type Name = Text<SHORT_NAME_MAX>;
+
+impl Name {
+    pub(super) fn of_user(user: &str) -> Self {
+        Self::new(&*StoredName::of(user))
+    }
+}
 
 impl<const N: usize> Text<N> {
     /// The caller has checked the length.

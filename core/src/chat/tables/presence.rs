@@ -1,7 +1,7 @@
 //! Presence: which users are in which room, as decided by the log.
 //!
 //! Invariant: a user is present in a room while at least one edge session holds a *stay* for them. Subscribers
-//! see only the first session's enter and the last session's leave.
+//! see only the first session's enter and the last session's leave. It reports users by their [`StoredName`].
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -10,7 +10,7 @@ use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::{Hash, Index, RoomId, Row as _, Slots, put_at};
-use crate::chat::names::UserName;
+use crate::chat::names::{StoredName, UserName};
 use crate::shard::limits::Limits;
 use crate::store::forest::Forest;
 
@@ -131,7 +131,7 @@ impl Presence {
         &mut self,
         forest: &mut Forest,
         session: u64,
-        mut gone: impl FnMut(&Forest, RoomId, &str),
+        mut gone: impl FnMut(&mut Forest, RoomId, &str),
     ) {
         for slot in 0..self.stays.len() as u32 {
             let stay = self.stays[slot as usize];
@@ -145,7 +145,12 @@ impl Presence {
     }
 
     /// Ends all stays in a room in slot order, and calls `gone` for each user.
-    pub(crate) fn clear(&mut self, forest: &mut Forest, room: RoomId, mut gone: impl FnMut(&str)) {
+    pub(crate) fn clear(
+        &mut self,
+        forest: &mut Forest,
+        room: RoomId,
+        mut gone: impl FnMut(&mut Forest, &str),
+    ) {
         for slot in 0..self.stays.len() as u32 {
             if self.heads[room as usize] == NONE {
                 return;
@@ -155,7 +160,7 @@ impl Presence {
                 && person.room == room
                 && self.end(forest, slot) == PresenceChange::User
             {
-                gone(person.user.as_str());
+                gone(forest, person.user.as_str());
             }
         }
     }
@@ -209,6 +214,7 @@ impl Presence {
     }
 
     fn person(&self, room: RoomId, user: &str) -> Option<u32> {
+        let user = &*StoredName::of(user);
         self.people_index.find(self.person_hash(room, user.as_bytes()), |slot| {
             let person = &self.people[slot as usize];
             person.room == room && person.user.as_bytes() == user.as_bytes()

@@ -75,7 +75,7 @@ impl QuotaUsage {
         });
         change(&mut self.tenants[at].1);
         if !user.is_empty() {
-            let key = (tenant, Name::new(user));
+            let key = (tenant, Name::of_user(user));
             let counts = self.users.entry(key).or_default();
             change(counts);
             if *counts == Counts::default() {
@@ -107,7 +107,7 @@ impl QuotaUsage {
     /// The rows of a table that count against a tenant, or against one of its users.
     pub(crate) fn used(&self, table: Table, tenant: TenantId, user: Option<&str>) -> u32 {
         let counts = match user {
-            Some(user) => self.users.get(&(tenant, Name::new(user))),
+            Some(user) => self.users.get(&(tenant, Name::of_user(user))),
             None => self.find(tenant).ok().map(|at| &self.tenants[at].1),
         };
         counts.map_or(0, |counts| counts[table as usize])

@@ -7,15 +7,18 @@
 use alloc::vec::Vec;
 
 use super::room_of;
+use crate::chat::names::is_long_name;
 use crate::shard::limits::Limits;
 use crate::store::forest::Forest;
 use crate::store::history::record::{RECORD_HEAD, Record, State};
-use crate::wire::chat::{CONTENT_TYPE_MAX, KIND_MESSAGE, Key, MessageEvent, Thread, USER_NAME_MAX};
+use crate::wire::chat::{
+    CONTENT_TYPE_MAX, KIND_MESSAGE, Key, MessageEvent, SHORT_NAME_MAX, Thread, USER_NAME_MAX,
+};
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::entry::Digest;
 
 /// Maximum bytes of record metadata: op, index, key, kind, author, content type, and a reply's thread number.
-const METADATA_MAX: usize = 8 + 4 + 16 + 1 + 1 + USER_NAME_MAX + 1 + CONTENT_TYPE_MAX + 8;
+const METADATA_MAX: usize = 8 + 4 + 16 + 1 + 1 + SHORT_NAME_MAX + 1 + CONTENT_TYPE_MAX + 8;
 const SALT: usize = 16;
 /// Maximum length of a content type in a record that counts other entries, so that it stays within [`METADATA_MAX`].
 pub(crate) const COUNTED_CONTENT_TYPE_MAX: usize = CONTENT_TYPE_MAX - 8;
@@ -23,6 +26,15 @@ pub(crate) const COUNTED_CONTENT_TYPE_MAX: usize = CONTENT_TYPE_MAX - 8;
 /// Maximum bytes of a record whose body has at most `body_max` bytes.
 pub(crate) fn record_max(body_max: u32) -> u32 {
     ((RECORD_HEAD + METADATA_MAX + SALT) as u32).saturating_add(body_max)
+}
+
+/// The bytes of an author's name that count toward the limit of the body. The largest record is fixed at `format`, so
+/// a long name has only the space that a short one and the content type leave.
+pub(crate) fn name_excess(author: &str, content_type: &str) -> usize {
+    if !is_long_name(author) {
+        return 0;
+    }
+    (author.len() + content_type.len()).saturating_sub(SHORT_NAME_MAX + COUNTED_CONTENT_TYPE_MAX)
 }
 
 /// Preallocated buffers for encoding records.
@@ -34,7 +46,7 @@ pub(crate) struct Scratch {
 impl Scratch {
     pub(crate) fn new(limits: &Limits) -> Self {
         Self {
-            meta: Vec::with_capacity(METADATA_MAX),
+            meta: Vec::with_capacity(METADATA_MAX + USER_NAME_MAX - SHORT_NAME_MAX),
             content: Vec::with_capacity(SALT + limits.body_max as usize),
         }
     }

@@ -8,8 +8,9 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::{
-    AnnotationRow, AuthorRow, Counters, Details, KeyRow, Mark, MemberRow, NAMES, Origin, PersonRow, ROOM,
-    ROOM_WITH_NAME, ROOMS, RULES, RevocationRow, Row as _, SettingsRow, StayRow, TenantRow, ThreadRow,
+    AnnotationRow, AuthorRow, Counters, Details, KeyRow, LongNameRow, Mark, MemberRow, NAMES, Origin,
+    PersonRow, ROOM, ROOM_WITH_NAME, ROOMS, RULES, RevocationRow, Row as _, SettingsRow, StayRow, TenantRow,
+    ThreadRow,
 };
 use crate::shard::limits::{Limits, MARKS};
 use crate::store::forest::Forest;
@@ -64,6 +65,7 @@ pub(crate) fn extended_shapes(
         AnnotationRow::shape(annotations),
         RevocationRow::shape(revocations),
     ]);
+    shapes.extend(Some(forest.slots(LongNameRow::TABLE)).filter(|slots| *slots > 0).map(LongNameRow::shape));
     shapes
 }
 

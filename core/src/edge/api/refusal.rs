@@ -59,6 +59,12 @@ impl Refusal {
         Self::of_member("kind", "is not the room's, and cannot be changed")
     }
 
+    pub(crate) fn long_name_pending() -> Self {
+        let cause =
+            "a user name of more than 64 bytes needs shard release 3, which is not known to be in force";
+        Self::because(ErrorCode::UpgradePending, cause)
+    }
+
     pub(crate) fn not_committed() -> Self {
         let cause = "the idempotency key is too old, and the message was not committed; a key must begin with the time \
                      (UUIDv7), so a random UUIDv4 does not work";

@@ -70,6 +70,10 @@ pub struct TokenRules {
     pub default_cap: Option<Arc<Cap>>,
     /// Whether tokens may have the claim `"server":true`.
     pub server_tokens: bool,
+    /// The claim that has the user's name, in place of `sub`.
+    pub user_claim: Option<String>,
+    /// Precedes the name in each token, to keep the users of different issuers apart.
+    pub user_prefix: String,
 }
 
 impl TokenRules {
@@ -84,6 +88,8 @@ impl TokenRules {
             max_lifetime: Duration::from_secs(86_400),
             default_cap: None,
             server_tokens: false,
+            user_claim: None,
+            user_prefix: String::new(),
         }
     }
 
@@ -110,6 +116,8 @@ impl TokenRules {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claims {
     subject: String,
+    /// All claims, because only the key that has signed them says which one names the user.
+    json: Vec<u8>,
     issuer: Option<String>,
     audiences: Option<Vec<String>>,
     tenant: Option<String>,
@@ -159,6 +167,7 @@ impl Claims {
         });
         Ok(Self {
             subject: typed(raw.sub, "`sub` must be a string")?.ok_or("the token has no `sub`")?,
+            json: json.into(),
             issuer: typed(raw.iss, "`iss` must be a string")?,
             audiences,
             tenant: typed(raw.tenant, "`tenant` must be a tenant's name")?,
@@ -190,6 +199,26 @@ impl Claims {
         Ok(earliest)
     }
 
+    /// The name of the token's user.
+    fn user(&self, rules: &TokenRules) -> Result<String, &'static str> {
+        let other = rules.user_claim.as_deref().map(|claim| self.text(claim)).transpose()?;
+        let name = other.as_ref().unwrap_or(&self.subject);
+        // The prefix must not make an empty name valid.
+        let user = if name.is_empty() { String::new() } else { [&*rules.user_prefix, name].concat() };
+        check_new_user_name(&user).map(|()| user)
+    }
+
+    fn text(&self, claim: &str) -> Result<String, &'static str> {
+        let all: BTreeMap<String, &RawValue> = serde_json::from_slice(&self.json).unwrap_or_default();
+        // Many providers let a user enter any address.
+        let is_false = |json: &&RawValue| json.get().trim_matches('"') == "false";
+        if claim == "email" && all.get("email_verified").is_some_and(is_false) {
+            return Err("the token's `email` names its user, and `email_verified` is false");
+        }
+        typed(all.get(claim).copied(), "the claim that is configured as user_claim must be a string")?
+            .ok_or("the token lacks the claim that is configured as user_claim")
+    }
+
     /// Checks verified claims at the time `now`, in Unix milliseconds.
     pub(crate) fn check(self, rules: &TokenRules, now: u64) -> Result<Grant, Refusal> {
         rules.check_recipient(&self)?;
@@ -197,12 +226,12 @@ impl Claims {
         if self.is_server && !rules.server_tokens {
             return Err(invalid("the token's signing key is not configured with server_tokens = true"));
         }
-        check_new_user_name(&self.subject).map_err(invalid)?;
+        let subject = self.user(rules).map_err(invalid)?.into();
         let default_cap = rules.default_cap.clone().filter(|_| !self.is_server);
         let (issued, states_issue) = (self.issued.unwrap_or(earliest), self.issued.is_some());
         let validity = Some(Validity { issued, states_issue, expires: self.expires });
         let cap = self.cap.map(Arc::new).or(default_cap);
-        Ok(Grant { subject: self.subject.into(), is_server: self.is_server, cap, validity })
+        Ok(Grant { subject, is_server: self.is_server, cap, validity })
     }
 }
 

@@ -1,7 +1,7 @@
 //! The end of a signed token: expiry and revocation.
 //!
 //! Invariant: a connection is closed before the edge handles any event after its token's end (H56). Indexes find
-//! the connections concerned, so nothing visits the others.
+//! the connections concerned, so nothing visits the others. A revocation has its user's [`StoredName`].
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -10,6 +10,7 @@ use core::time::Duration;
 
 use super::claims::TOKEN_LIFETIME_MAX;
 use super::user::{User, Validity, bucket};
+use crate::chat::StoredName;
 use crate::clock::AHEAD_MAX;
 use crate::edge::api::Refusal;
 use crate::edge::env::Env;
@@ -38,14 +39,14 @@ impl Holders {
         let Some((user, validity)) = user.zip(user.and_then(User::validity)) else { return };
         self.by_expiry.insert((validity.expires, connection));
         self.by_issue.insert((user.tenant, validity.issued, connection));
-        self.by_subject.insert((bucket(user.tenant, user.subject()), connection));
+        self.by_subject.insert((bucket(user.tenant, &StoredName::of(user.subject())), connection));
     }
 
     pub(crate) fn remove(&mut self, connection: ConnectionId, user: Option<&User>) {
         let Some((user, validity)) = user.zip(user.and_then(User::validity)) else { return };
         if self.by_expiry.remove(&(validity.expires, connection)) {
             self.by_issue.remove(&(user.tenant, validity.issued, connection));
-            self.by_subject.remove(&(bucket(user.tenant, user.subject()), connection));
+            self.by_subject.remove(&(bucket(user.tenant, &StoredName::of(user.subject())), connection));
         }
     }
 
@@ -71,7 +72,7 @@ impl Holders {
             return earlier.map(|(.., id)| *id).collect();
         };
         let is_revoked = |user: &User| {
-            (user.tenant, user.subject()) == (tenant, name)
+            (user.tenant, &*StoredName::of(user.subject())) == (tenant, name)
                 && user.validity().is_some_and(|validity| validity.issued < before)
         };
         let key = bucket(tenant, name);
@@ -90,7 +91,8 @@ pub(crate) struct Revocations {
 
 impl Revocations {
     pub(crate) fn check(&self, tenant: TenantId, subject: &str, validity: Validity) -> Result<(), Refusal> {
-        let before = self.tenants.get(&tenant).max(self.users.get(&(tenant, subject.into())));
+        let before =
+            self.tenants.get(&tenant).max(self.users.get(&(tenant, (*StoredName::of(subject)).into())));
         let cause = "the token has no `iat`, so it may have been issued before a revocation";
         match before.filter(|before| validity.issued < **before) {
             Some(_) if validity.states_issue => Err(ErrorCode::TokenRevoked.into()),

@@ -25,12 +25,16 @@ use super::auth::User;
 use super::connections::Connections;
 use super::env::Env;
 use super::upstream::{Answer, Held, NewRead, Purpose, Question, Step, Upstream, Waiter, Waiting};
+use crate::chat::name_excess;
 use crate::edge::api::Served;
 use crate::edge::codec::documents;
 use crate::errors::ErrorCode;
 use crate::types::ShardId;
-use crate::wire::chat::{JSON, Key, Outcome, Publish, Query};
+use crate::wire::chat::{Command as ChatCommand, JSON, Key, Outcome, Publish, Query};
 use crate::wire::rooms::{Action, Change, Finding, Guard, Subject};
+
+/// Maximum bytes of a request that creates a room, without the members and the body.
+const CREATION_FIELDS: usize = 2048;
 
 /// One command, with what it borrows for one step.
 pub(crate) struct Call<'a> {
@@ -150,7 +154,14 @@ impl<'a> Call<'a> {
 
     /// Submits a change, with an entry that describes it.
     fn submit_change(&mut self, key: Option<Key>, parent: u64, change: Change<'_>, guard: Guard) -> Served {
-        let body = documents::change_body(&change, self.env.config.limits.body as usize);
+        let limits = &self.env.config.limits;
+        let mut most = (limits.body as usize).saturating_sub(name_excess(&self.user.name, JSON));
+        if let Change::Create { members, .. } = change {
+            // The command has the members twice: in its own list, and in the body.
+            let list: usize = members.iter().map(|(user, _)| user.len() + 2).sum();
+            most = most.min((limits.request as usize).saturating_sub(list + CREATION_FIELDS));
+        }
+        let body = documents::change_body(&change, most);
         self.submit_entry(key, (parent, &body), change, guard)
     }
 
@@ -263,10 +274,33 @@ pub(crate) fn refusal_of_write(error: ErrorCode, seq: u64, action: &Action<'_>) 
             Some("the message has reached its limit of edits")
         }
         (ErrorCode::MessageLimit, _) => Some("the user has reached their limit of reactions to this message"),
+        (ErrorCode::BodyTooLarge, _) if name_excess(action.subject().user, JSON) > 0 => Some(
+            "the body is too large for this author: the bytes of a user name beyond 104 count toward its limit",
+        ),
+        (ErrorCode::QuotaExceeded, _) => Some(exceeded_quota(action)),
         (ErrorCode::RoomDeleted, _) => {
             Some("the key was used in a room of this name that has been deleted since")
         }
         _ => None,
     };
     Refusal { cause, ..Refusal::at(error, seq) }
+}
+
+fn exceeded_quota(action: &Action<'_>) -> &'static str {
+    match action {
+        Action::Revoke(..) => "the tenant has used up its share of revocations",
+        Action::Entry(_, Change::Edit { .. } | Change::React { .. }) => {
+            "the tenant or the user has used up their share of edits and reactions"
+        }
+        Action::Entry(_, Change::Create { .. }) => {
+            "the tenant or the user has no share left for this room and its members"
+        }
+        Action::Plain(ChatCommand::RoomOpen { .. }) => {
+            "the tenant or the user has used up their share of rooms"
+        }
+        Action::Plain(ChatCommand::Publish(Publish { parent: 1.., .. })) => {
+            "the share of threads is used up or, in slow mode, that of members"
+        }
+        _ => "the tenant or the room's creator has used up their share of members",
+    }
 }

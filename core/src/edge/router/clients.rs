@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 
 use super::Edge;
+use crate::chat::is_long_name;
 use crate::edge::api::{FEATURES, Login, Push, Refusal, Reply, ReplyTo, Right, Served};
 use crate::edge::auth::User;
 use crate::edge::codec::Format;
@@ -106,6 +107,13 @@ impl Edge {
         let (connection, rooms) = (to.connection, self.rooms_of(to.connection));
         if !rooms.is_empty() && self.connections.user(connection)?.tenant != user.tenant {
             return Err(ErrorCode::AlreadyConnected.into());
+        }
+        let is_strict = |shard| self.shards.upstream(shard).is_some_and(|it| it.support.is_strict());
+        if is_long_name(&user.name)
+            && (self.shards.has_lenient_shard(&self.env, user.tenant)
+                || !rooms.iter().all(|it| is_strict(it.0)))
+        {
+            return Err(Refusal::long_name_pending());
         }
         self.unwatch_inbox(connection);
         let previous = self.connections.replace_user(connection, user.clone());

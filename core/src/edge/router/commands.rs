@@ -4,6 +4,7 @@
 //! command has no effect. No input from one client can harm another.
 
 use super::Edge;
+use crate::chat::is_long_name;
 use crate::edge::api::{
     Command, Consistency, InboxRange, Method, Refusal, Reply, ReplyTo, Request, Scope, Served,
 };
@@ -125,7 +126,10 @@ impl Edge {
             Scope::Tenant => self.env.routing.home(user.tenant)?,
             Scope::Room | Scope::Direct => self.env.routing.route(user.tenant, &command.room)?,
         };
-        self.open(shard);
+        // A replica of an earlier release would drop the whole request that has such a name.
+        if !self.open(shard).upstream.support.is_strict() && has_long_name(&user, &command.request) {
+            return Err(Refusal::long_name_pending());
+        }
         Ok((user, shard))
     }
 
@@ -165,4 +169,15 @@ impl Edge {
             self.close(connection, why);
         }
     }
+}
+
+fn has_long_name(user: &User, request: &Request<'_>) -> bool {
+    is_long_name(&user.name)
+        || match request {
+            Request::RoomCreate(room, _) => room.members.keys().any(|name| is_long_name(name)),
+            Request::DirectOpen { users } => users.iter().any(|name| is_long_name(name)),
+            Request::Member(change, _) => is_long_name(&change.user),
+            Request::Revoke { user, .. } => user.as_deref().is_some_and(is_long_name),
+            _ => false,
+        }
 }

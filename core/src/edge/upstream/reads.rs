@@ -37,6 +37,8 @@ const FOR_SUBSCRIPTIONS: usize = 256;
 /// Maximum reads of subscriptions and rosters that await their first answer. Thousands at once would overflow
 /// the link's queue and the replica's, so the others wait at the edge, where they cannot time out.
 const WINDOW: usize = 64;
+/// Maximum bytes of a query without its user names and patterns.
+const QUERY_FIELDS: usize = 192;
 /// Time after which an unanswered read no longer counts against the window.
 const WINDOW_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -282,12 +284,15 @@ impl Upstream {
             return Err(ErrorCode::Overloaded);
         }
         // A long query must not take a buffer that a request needs.
-        let draft = match question {
-            Question::Rooms(RoomQuery::InboxOf { patterns, .. }) if patterns.len() > QUERY / 2 => {
-                env.pool.draft_of_plenty(patterns.len() + QUERY / 2)
-            }
-            _ => self.pool.draft(QUERY),
-        };
+        let texts = asker.map_or(0, |asker| asker.user.len())
+            + match question {
+                Question::Rooms(RoomQuery::InboxOf { patterns, .. }) => patterns.len(),
+                Question::Rooms(RoomQuery::Members { after, .. })
+                | Question::Presence(PresenceQuery { after, .. }) => after.len(),
+                _ => 0,
+            };
+        let size = QUERY_FIELDS + texts;
+        let draft = if size > QUERY { env.pool.draft_of_plenty(size) } else { self.pool.draft(QUERY) };
         let mut draft = draft.ok_or(ErrorCode::Overloaded)?;
         let encoded = asker.map_or(Ok(()), |asker| asker.encode(&mut draft)).and_then(|()| match question {
             Question::Chat(query) => query.encode(&mut draft),

@@ -334,7 +334,7 @@ impl Forest {
     /// Returns false if too many erasures are pending, or if the grid has no space for the
     /// erasure's record.
     pub fn erase(&mut self, key: Key) -> bool {
-        if !self.admits_erasure() {
+        if !self.admits_erasure(0) {
             return false;
         }
         let Erasures { pending, fresh, .. } = &mut self.erasures;
@@ -359,7 +359,7 @@ impl Forest {
     #[must_use]
     pub fn can_erase(&self, count: usize) -> bool {
         let known = self.erasures.pending.len() + self.erasures.fresh.len();
-        self.admits_erasure() && known + count <= self.shape.erasures_max as usize
+        self.admits_erasure(0) && known + count <= self.shape.erasures_max as usize
     }
 
     /// Makes the next checkpoints wipe in large steps, and returns the number of the last one that

@@ -117,9 +117,9 @@ impl Forest {
         self.run_max(self.admits.bytes(self))
     }
 
-    /// Whether the record of one more erasure is guaranteed to fit.
-    pub(super) fn admits_erasure(&self) -> bool {
-        let added = self.active.bytes() as u64 + u64::from(self.shape.erasure_bytes);
+    /// Whether the record of one more erasure is guaranteed to fit, if it is `excess` bytes larger than usual.
+    pub(crate) fn admits_erasure(&self, excess: usize) -> bool {
+        let added = (self.active.bytes() + excess) as u64 + u64::from(self.shape.erasure_bytes);
         self.admits == Admits::Anything || added <= self.admits.bytes(self)
     }
 

@@ -65,7 +65,8 @@ pub enum ShardEvent<'a> {
         room: &'a str,
         epoch: u64,
     },
-    /// Tokens issued before this time are invalid. An empty user stands for the whole tenant.
+    /// Tokens issued before this time are invalid. An empty user stands for the whole tenant, and a long name
+    /// is given by its alias.
     Revoked {
         tenant: TenantId,
         user: &'a str,

@@ -74,6 +74,9 @@ fn claims(user: &str, signed: &Signed, rules: &TokenRules) -> Result<Value, Conf
         "exp": (now + lifetime).as_millis().div_ceil(1000) as u64,
         "aud": rules.audience.as_deref().unwrap_or("tigerchat"),
     });
+    if let Some(claim) = &rules.user_claim {
+        claims[claim] = json!(user);
+    }
     if let Some(issuer) = &rules.issuer {
         claims["iss"] = json!(issuer);
     }

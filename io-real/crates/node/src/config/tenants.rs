@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jsonwebtoken::{Algorithm, DecodingKey};
+use tigerchat_core::chat::is_new_user_name;
 use tigerchat_core::edge::{Cap, TOKEN_LIFETIME_MAX, TokenRules};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::TenantId;
@@ -23,6 +24,8 @@ pub const DEFAULT: &str = "default";
 /// The default quotas of one of several tenants and of a user, in percent.
 const SHARED_QUOTA: u8 = 50;
 const USER_QUOTA: u8 = 10;
+/// Maximum bytes of `user_prefix`.
+const PREFIX_MAX: usize = 64;
 const REFRESH: Duration = Duration::from_secs(300);
 
 #[rustfmt::skip]
@@ -55,6 +58,8 @@ pub(crate) const RULE_FIELDS: &[Field] = &[
     ("max_lifetime", "1s to 30d", "The longest time from `iat` to `exp`. The default is `1d`."),
     ("default_cap", "a table such as `{ \"team.*\" = [\"read\", \"write\"] }`", "The rights of a user's token without `cap`. By default all."),
     ("server_tokens", "true or false", "Whether the key may sign server tokens. The default is `false`."),
+    ("user_claim", "the name of a claim", "The claim that has the [user's name](../clients/tokens.md#user-names). The default is `sub`."),
+    ("user_prefix", "up to 64 bytes without spaces", "Precedes the name in each token, to keep the users of different issuers apart. By default none."),
 ];
 
 #[derive(Clone, Debug)]
@@ -216,6 +221,11 @@ impl Table<'_> {
         rules.max_lifetime =
             self.duration("max_lifetime", 1, TOKEN_LIFETIME_MAX)?.unwrap_or(rules.max_lifetime);
         rules.server_tokens = self.parsed("server_tokens")?.unwrap_or(rules.server_tokens);
+        let claim = self.get("user_claim", |text| (!text.is_empty()).then(|| text.to_owned()))?;
+        rules.user_claim = claim.or(rules.user_claim);
+        let is_prefix = |text: &str| text.is_empty() || (text.len() <= PREFIX_MAX && is_new_user_name(text));
+        let prefix = self.get("user_prefix", |text| is_prefix(text).then(|| text.to_owned()))?;
+        rules.user_prefix = prefix.unwrap_or(rules.user_prefix);
         if let Some(entry) = self.fields.get("default_cap") {
             rules.default_cap = Some(Arc::new(self.cap(entry)?));
         }

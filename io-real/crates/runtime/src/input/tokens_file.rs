@@ -36,7 +36,7 @@ impl fmt::Display for Invalid {
                 f.write_str("expected USER SHA256, with the token's digest as 64 hexadecimal digits")
             }
             Self::UserName => {
-                f.write_str("expected a user name of 1 to 64 bytes, printable and without spaces")
+                f.write_str("expected a user name of 1 to 255 bytes, printable and without spaces")
             }
             Self::CommentMark => {
                 f.write_str("a user name cannot begin with #, which starts a comment in the tokens file")
