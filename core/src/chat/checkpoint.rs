@@ -10,7 +10,7 @@ use zerocopy::IntoBytes as _;
 use super::names::is_stored_name;
 use super::tables::{
     self, AnnotationRow, AuthorRow, Counters, Details, KeyRow, MemberRow, Origin, PersonRow, RevocationRow,
-    RoomId, Row as _, SettingsRow, StayRow, Table, TenantRow, ThreadRow, lane, number, require,
+    RoomId, Row as _, SettingsRow, StayRow, Table, TenantRow, ThreadRow, TraceRow, lane, number, require,
 };
 use super::{Chat, is_room_id, is_room_name};
 use crate::store::history::record::SEQ_MAX;
@@ -239,16 +239,37 @@ fn restore_members(chat: &mut Chat) -> Result<(), Malformed> {
 
 fn restore_annotations(chat: &mut Chat) -> Result<(), Malformed> {
     for (slot, row) in AnnotationRow::all(&chat.forest) {
+        if row.user.bytes().is_empty() {
+            let trace = TraceRow::at(&chat.forest, slot);
+            check_trace(chat, trace)?;
+            require(chat.annotations.restore_trace(&chat.forest, &mut chat.quotas, slot, trace))?;
+            continue;
+        }
         let id = room_of_row(chat, row.room.get())?;
         let (room, message) = (chat.room_row(id), row.message.get());
         require((chat.base(id) + 1..=room.head).contains(&message))?;
-        let is_possible = match row.edit.get() {
-            0 => row.detail.is_valid(),
+        let is_possible = match row.edit() {
+            0 => {
+                row.detail.is_valid()
+                    && (row.entry == 0 || (message + 1..=room.head).contains(&row.position()))
+            }
             edit => (message + 1..=room.head).contains(&edit) && row.detail.bytes().len() == 16,
         };
         require(is_possible && row.user.is_valid() && is_stored_name(row.user.get()))?;
         require(chat.annotations.restore(slot, row))?;
         chat.quotas.add(Table::Annotations, room.tenant, row.user.get(), 1);
     }
+    chat.forest.set_erasures_deferred(!chat.annotations.traces.waiting.is_empty());
     Ok(())
+}
+
+fn check_trace(chat: &Chat, row: &TraceRow) -> Result<(), Malformed> {
+    let (id, message) = (row.room.get().wrapping_sub(1), row.message.get());
+    require(chat.release >= STRICT_RELEASE && id < chat.rooms.len())?;
+    require(row.is_needed() && is_zero(&row.padding) && (row.op == 0 || row.hides_until == 0))?;
+    // Only the entries that wait for their erasure outlast their room.
+    require(message > chat.base(id) || (row.op == 0 && row.hides_until == 0))?;
+    let head = chat.room_row(id).head;
+    require(message.max(row.hides_until.get()) <= head)?;
+    require(row.positions().all(|position| message < position && position <= head))
 }

@@ -94,6 +94,7 @@ impl Machine for Chat {
     fn set_time(&mut self, timestamp: u64, reset_time: Option<u64>) {
         self.begin_entry(timestamp, reset_time);
         self.end_mutes(reset_time.unwrap_or(timestamp));
+        self.erase_waiting_reactions();
     }
 
     fn time_went_back(&mut self, from: u64, to: u64, feed: &mut Vec<u8>) {

@@ -16,6 +16,7 @@ use crate::store::history::reader::{self, Blocks, Direction, Ended, Seek, Sought
 use crate::store::history::record::Record;
 use crate::wire::chat::{MessageEvent, RoomEvent};
 use crate::wire::codec::Malformed;
+use crate::wire::entry::Digest;
 
 /// The limits of one [`scan`]. The other blocks are for a search by time.
 const SCAN_RECORDS: u32 = 8192;
@@ -86,7 +87,9 @@ pub(super) fn read(
 ) -> Result<(), Unanswered> {
     let mut wants_more = Ok(true);
     let ended = cursor.go_on(&chat.forest.view(), blocks, &mut |record| {
-        wants_more = sink(record);
+        let is_hidden = record.parent > 0 && chat.is_hidden(record);
+        wants_more =
+            if is_hidden { sink(&record.to_erased(&Digest::of(record.content))) } else { sink(record) };
         wants_more == Ok(true)
     })?;
     match wants_more.and(Ok(ended))? {

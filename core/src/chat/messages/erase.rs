@@ -8,9 +8,7 @@
 
 use alloc::vec::Vec;
 
-use crate::chat::tables::{
-    self, AnnotationRow, Counters, EDITS, RoomId, Row as _, SettingsRow, Text, number,
-};
+use crate::chat::tables::{self, AnnotationRow, EDITS, RoomId, Row as _, SettingsRow, Text, number};
 use crate::chat::{Chat, Done, Turn, name_excess};
 use crate::errors::ErrorCode;
 use crate::store::forest::Admits;
@@ -65,8 +63,10 @@ impl Chat {
         }
         let position = base + erase.seq;
         let key = HistoryKey { room: number(&self.forest, id), seq: position };
+        let is_erased =
+            finding == Finding::Erased || self.forest.is_erasing(key) || self.awaits_erasure(id, position);
         // An operator may repeat an erasure to have its bytes wiped.
-        if turn.is_strict() && is_of_client && (finding == Finding::Erased || self.forest.is_erasing(key)) {
+        if turn.is_strict() && is_of_client && is_erased {
             return self.keep_unchanged(turn, id, &entry).map_err(refused);
         }
         if self.forest.admits() == Admits::Nothing {
@@ -78,22 +78,22 @@ impl Chat {
             return Err(refused(ErrorCode::TooManyErasures));
         }
         let (tag, author) = (tables::name_tag(erase.room), (erase.tenant, erase.author));
-        self.erase_annotations((id, tag), position);
-        self.erase_copies(id, position, erase.author, finding);
+        self.erase_edits((id, tag), position);
+        self.erase_reactions(turn, id, position);
+        self.erase_copies(turn, id, position, erase.author, finding);
         self.dedup.erase(&mut self.forest, (id, tag, position), author, erase.of);
         if erase.now {
-            let until = self.forest.hurry();
-            Counters::at_mut(&mut self.forest, 0).hurry.set(until);
+            self.hurry_wipes();
         }
         Ok(self.append(turn, &entry, id, feed))
     }
 
-    /// Erases a message's edits and drops its reactions. The caller has checked that the forest can erase them.
-    fn erase_annotations(&mut self, (id, tag): (RoomId, u32), message: u64) {
+    /// Erases a message's edits. The caller has checked that the forest can erase them.
+    fn erase_edits(&mut self, (id, tag): (RoomId, u32), message: u64) {
         let (tenant, room) = (self.room_row(id).tenant, number(&self.forest, id));
-        for slot in self.annotations.slots_of(id, message, (0, u32::MAX)).collect::<Vec<u32>>() {
+        for slot in self.annotations.slots_of(id, message, (EDITS, EDITS)).collect::<Vec<u32>>() {
             let row = *AnnotationRow::at(&self.forest, slot);
-            if let (seq @ 1.., Ok(key)) = (row.edit.get(), row.detail.bytes().try_into()) {
+            if let (seq @ 1.., Ok(key)) = (row.edit(), row.detail.bytes().try_into()) {
                 assert!(self.forest.erase(HistoryKey { room, seq }), "the caller checked the limit");
                 self.dedup.erase(&mut self.forest, (id, tag, seq), (tenant, row.user.get()), Key(key));
             }
@@ -102,7 +102,7 @@ impl Chat {
     }
 
     /// Removes what the tables hold of an entry that is no message: its edit, its reaction, or its title and `meta`.
-    fn erase_copies(&mut self, id: RoomId, position: u64, author: &str, finding: Finding) {
+    fn erase_copies(&mut self, turn: Turn, id: RoomId, position: u64, author: &str, finding: Finding) {
         let Finding::Entry { kind, parent, texts } = finding else { return };
         let message = self.base(id).saturating_add(parent);
         let slots: Vec<u32> = if kind == KIND_REACTION {
@@ -110,9 +110,16 @@ impl Chat {
             own.filter(|(_, emoji)| fingerprint(emoji) == texts[0]).map(|(slot, _)| slot).collect()
         } else {
             let edits = self.annotations.slots_of(id, message, (EDITS, EDITS));
-            edits.filter(|slot| AnnotationRow::at(&self.forest, *slot).edit.get() == position).collect()
+            edits.filter(|slot| AnnotationRow::at(&self.forest, *slot).edit() == position).collect()
         };
-        slots.into_iter().for_each(|slot| self.annotations.remove(&mut self.forest, &mut self.quotas, slot));
+        for slot in slots {
+            if AnnotationRow::at(&self.forest, slot).position() == position {
+                self.annotations.remove(&mut self.forest, &mut self.quotas, slot);
+            } else {
+                // Another entry may have added the reaction again.
+                self.end_reaction(turn, slot, 0);
+            }
+        }
         if let Some(slot) = self.details(id).settings.get().checked_sub(1).filter(|_| kind == KIND_ROOM) {
             let row = SettingsRow::at_mut(&mut self.forest, slot);
             if fingerprint(row.title.get()) == texts[0] {

@@ -4,7 +4,7 @@ use alloc::borrow::Cow;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use crate::chat::tables::{AnnotationRow, EDITS, RoomId, Row as _};
+use crate::chat::tables::{AnnotationRow, EDITS, REACTION, RoomId, Row as _};
 use crate::chat::{Chat, Refusal, StoredName, Turn};
 use crate::errors::ErrorCode;
 use crate::wire::chat::{Outcome, Publish};
@@ -35,14 +35,16 @@ impl Chat {
             return Ok(self.keep_unchanged(turn, id, entry)?);
         }
         self.check_entry(turn, entry)?;
+        let position = self.room_row(id).head + 1;
         if is_on {
             if is_at_limit {
                 return Err(ErrorCode::MessageLimit.into());
             }
             self.check_annotation(turn, entry)?;
-            self.add_annotation(id, entry, message, 0, emoji.as_bytes());
+            let place = if turn.is_strict() { REACTION | position } else { 0 };
+            self.add_annotation(id, entry, message, place, emoji.as_bytes());
         }
-        same.into_iter().for_each(|slot| self.annotations.remove(&mut self.forest, &mut self.quotas, slot));
+        same.into_iter().for_each(|slot| self.end_reaction(turn, slot, position));
         Ok(self.append(turn, entry, id, feed))
     }
 

@@ -1,7 +1,7 @@
 //! The deletion of rooms.
 //!
 //! Invariant: a deleted room keeps no row in any table but that of idempotency keys and, until they are swept,
-//! its threads. Its messages are cut as by retention.
+//! its threads and the traces that wait for an erasure. Its messages are cut as by retention.
 
 use alloc::vec::Vec;
 

@@ -305,7 +305,23 @@ impl Dedup {
             self.author(tenant, name)
                 .and_then(|author| self.find_slot(tag, author, key, |_, used| is_target(used)))
         };
-        let Some(slot) = slot else { return };
+        slot.into_iter().for_each(|slot| self.erase_slot(forest, slot));
+    }
+
+    /// Like [`Self::erase`] for the entries at these sorted positions, in one scan of all keys.
+    pub(crate) fn erase_all(&mut self, forest: &mut Forest, room: RoomId, positions: &[u64]) {
+        for slot in 0..self.len() {
+            let used = &self.used[slot as usize];
+            if used.room.get() == room
+                && !used.has(NO_ENTRY)
+                && positions.binary_search(&used.seq.get()).is_ok()
+            {
+                self.erase_slot(forest, slot);
+            }
+        }
+    }
+
+    fn erase_slot(&mut self, forest: &mut Forest, slot: u32) {
         let used = &mut self.used[slot as usize];
         (used.salt, used.content) = ([0; 16], [0; CONTENT]);
         used.tag = if used.has(NAMED) { used.tag } else { 0.into() };

@@ -22,13 +22,14 @@ mod revocations;
 mod rooms;
 mod sizes;
 mod threads;
+mod traces;
 
 use zerocopy::little_endian::U16;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 pub(super) use self::{
     annotations::*, counters::*, index::*, key_row::*, keys::*, long_names::*, members::*, presence::*,
-    quotas::*, retention::*, revocations::*, rooms::*, sizes::*, threads::*,
+    quotas::*, retention::*, revocations::*, rooms::*, sizes::*, threads::*, traces::*,
 };
 use super::names::StoredName;
 use crate::store::forest::Forest;
@@ -62,6 +63,7 @@ tables! {
     SettingsRow = 12,
     MemberRow = 13,
     AnnotationRow = 14,
+    TraceRow = 14,
     RevocationRow = 15,
     LongNameRow = 16,
 }

@@ -92,7 +92,11 @@ impl Scratch {
 }
 
 pub(crate) fn is_message(record: &Record<'_>) -> bool {
-    record.meta.get(8 + 4 + 16) == Some(&KIND_MESSAGE)
+    kind(record) == Some(KIND_MESSAGE)
+}
+
+pub(crate) fn kind(record: &Record<'_>) -> Option<u8> {
+    record.meta.get(8 + 4 + 16).copied()
 }
 
 /// The number of entries up to this one that are not messages. Zero if the record is invalid.

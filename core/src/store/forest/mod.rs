@@ -193,6 +193,9 @@ struct Erasures {
     done: Vec<Key>,
     /// Erasures since the last freeze, in key order.
     fresh: Vec<Key>,
+    /// The caller has erasures of earlier ops still to add, or has had some since the last freeze.
+    is_deferred: bool,
+    was_deferred: bool,
 }
 
 impl Erasures {
@@ -350,6 +353,12 @@ impl Forest {
         }
     }
 
+    /// Notes whether the caller has yet to pass on erasures of executed ops. [`Self::erased_through`] waits for them.
+    pub(crate) fn set_erasures_deferred(&mut self, is_deferred: bool) {
+        self.erasures.is_deferred = is_deferred;
+        self.erasures.was_deferred |= is_deferred;
+    }
+
     /// Whether a record's erasure has not been completed by a checkpoint yet.
     pub(crate) fn is_erasing(&self, key: Key) -> bool {
         [&self.erasures.pending, &self.erasures.fresh].iter().any(|keys| keys.binary_search(&key).is_ok())
@@ -471,7 +480,8 @@ impl Forest {
     /// erasures are done; later ones may still have content in blocks. `before` is the op of the
     /// previous checkpoint.
     fn apply_erasures(&mut self, before: u64) -> u64 {
-        let Erasures { pending, order, done, fresh } = &mut self.erasures;
+        let Erasures { pending, order, done, fresh, is_deferred, was_deferred } = &mut self.erasures;
+        let before = if core::mem::replace(was_deferred, *is_deferred) { 0 } else { before };
         done.sort_unstable();
         let is_left = |key: &Key| done.binary_search(key).is_err();
         pending.retain(is_left);
