@@ -23,7 +23,7 @@ impl Chat {
         let key = || guard?.key.map(|key| entryless(action, key));
         let done = match *action {
             Action::Plain(Command::RoomOpen { .. }) => self.open(turn, action.subject(), feed),
-            Action::Plain(Command::Publish(ref publish)) => self.publish(turn, publish, feed),
+            Action::Plain(Command::Publish(ref publish)) => self.publish(turn, publish, guard, feed),
             Action::Plain(Command::Erase(ref erase)) => {
                 self.erase(turn, erase, (Role::None, finding()), feed)
             }

@@ -47,6 +47,7 @@ impl Shard {
     fn has_work(&self) -> bool {
         let has_requests = self.upstream.session.holds() != (0, 0) || self.presence.has_reports();
         has_requests
+            || !self.upstream.parked.is_empty()
             || self.upstream.reads.holds() > 0
             || self.inboxes.has_users()
             || self.webhooks.has_hooks()

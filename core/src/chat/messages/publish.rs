@@ -4,13 +4,20 @@ use alloc::vec::Vec;
 
 use crate::chat::tables::records::{COUNTED_CONTENT_TYPE_MAX, name_excess};
 use crate::chat::tables::{RoomId, Table};
-use crate::chat::{Chat, Done, Turn};
+use crate::chat::{Chat, Done, Refusal, Turn};
 use crate::errors::ErrorCode;
 use crate::shard::limits::Limits;
 use crate::wire::chat::{CONTENT_TYPE_MAX, KIND_MESSAGE, Outcome, Publish};
+use crate::wire::rooms::{Finding, Guard, UnfitParent};
 
 impl Chat {
-    pub(in crate::chat) fn publish(&mut self, turn: Turn, publish: &Publish<'_>, feed: &mut Vec<u8>) -> Done {
+    pub(in crate::chat) fn publish(
+        &mut self,
+        turn: Turn,
+        publish: &Publish<'_>,
+        guard: Option<&Guard>,
+        feed: &mut Vec<u8>,
+    ) -> Done {
         turn.check_names(publish.room, publish.user)?;
         check_content(turn, publish, &self.limits)?;
         let id = self.require_room(turn, publish.tenant, publish.room)?;
@@ -27,6 +34,10 @@ impl Chat {
         let head = room.head - details.base.get();
         let refused = |error| Outcome { epoch: room.epoch, ..turn.refused(error) };
         self.check_key(turn, publish).map_err(refused)?;
+        if let Some(&Guard { finding: Finding::Parent { epoch, is_message }, .. }) = guard {
+            let checked = self.check_found_parent(id, publish.parent, (epoch, is_message));
+            checked.map_err(|Refusal(error, seq)| Outcome { seq, ..refused(error) })?;
+        }
         self.check_parent(turn, id, publish.parent).map_err(refused)?;
         if publish.expect_seq.is_some_and(|seq| seq != head) {
             return Err(Outcome { seq: head, ..refused(ErrorCode::ExpectationFailed) });
@@ -39,6 +50,28 @@ impl Chat {
         }
         self.pass_slow_mode(turn, id, publish.user, actor).map_err(|refusal| refusal.outcome(turn))?;
         Ok(self.append(turn, publish, id, feed))
+    }
+
+    /// Checks a parent by what the edge has read of it, because only history has an entry's kind.
+    fn check_found_parent(
+        &self,
+        id: RoomId,
+        parent: u64,
+        (epoch, is_message): (u64, bool),
+    ) -> Result<(), Refusal> {
+        let (room, parent) = (self.room_row(id), parent.saturating_add(self.base(id)));
+        let cause = if parent > room.head {
+            UnfitParent::Ahead
+        } else if parent < self.first(id) {
+            UnfitParent::Gone
+        } else if epoch != room.epoch {
+            return Err(ErrorCode::RoomChanged.into());
+        } else if is_message {
+            return Ok(());
+        } else {
+            UnfitParent::NoMessage
+        };
+        Err(Refusal(ErrorCode::ParentUnknown, cause as u64))
     }
 
     /// Checks whether a new message may reply to `parent`.

@@ -10,12 +10,18 @@ use crate::edge::api::{Consistency, HistoryPage, HistoryRange, PAGE_MAX, Refusal
 use crate::edge::upstream::{Answer, Purpose, Question};
 use crate::errors::ErrorCode;
 use crate::wire::chat::{Query, RoomEvent};
-use crate::wire::page::PageQuery;
+use crate::wire::page::{PageQuery, Span};
 use crate::wire::rooms::Annotation;
 
 impl Call<'_> {
     pub(crate) fn history(&mut self, range: HistoryRange, read: &Consistency) -> Served {
         let (HistoryRange { thread, span, limit, is_current }, to) = (range, self.to);
+        // Positions begin at 1, and the shard would report an earlier one as removed by retention.
+        let span = match span {
+            Span::Before(0) => Span::Before(1),
+            Span::Around(0) => Span::Around(1),
+            span => span,
+        };
         let query =
             PageQuery { tenant: self.user.tenant, room: self.room, thread, span, limit: limit.max(1) };
         let purpose = Purpose::History { to, thread, is_current, epoch: self.conditions.epoch };

@@ -7,7 +7,7 @@ use crate::errors::ErrorCode;
 use crate::wire::chat::{
     Command as ChatCommand, Erase, KIND_ERASURE, KIND_MESSAGE, Key, MessageEvent, Publish,
 };
-use crate::wire::rooms::{Action, Change, Finding, KIND_EDIT, KIND_REACTION, Subject};
+use crate::wire::rooms::{Action, Change, Finding, KIND_EDIT, KIND_REACTION, Subject, UnfitParent};
 
 pub(super) const AUTHOR_ONLY: &str = "only its author may edit a message";
 pub(super) const MODERATORS_ONLY: &str =
@@ -103,4 +103,14 @@ impl Call<'_> {
 /// Whether the author of this kind of entry needs no role to erase it.
 fn is_authors_text(kind: u8) -> bool {
     matches!(kind, KIND_MESSAGE | KIND_ERASURE | KIND_EDIT | KIND_REACTION)
+}
+
+/// The cause that the outcome of a refused reply has in its `seq`.
+pub(super) fn explain_parent(seq: u64) -> Option<&'static str> {
+    let causes = [
+        (UnfitParent::Ahead, "the parent is beyond the head of the room"),
+        (UnfitParent::Gone, "retention has removed the parent"),
+        (UnfitParent::NoMessage, "the parent is an entry of another kind than a message"),
+    ];
+    causes.into_iter().find(|(unfit, _)| *unfit as u64 == seq).map(|(_, cause)| cause)
 }

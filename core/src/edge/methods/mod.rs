@@ -205,10 +205,7 @@ impl<'a> Call<'a> {
         if !self.upstream.session.can_hold(command) {
             return Err(ErrorCode::BodyTooLarge);
         }
-        let waiter = Waiter { connection, id, what };
-        if !self.upstream.submit(self.env, command, waiter) {
-            return Err(ErrorCode::Overloaded);
-        }
+        self.upstream.submit_in_order(self.env, command, Waiter { connection, id, what })?;
         client.begin_write(what.opens_room(), self.env.now.mono);
         Ok(())
     }
@@ -266,6 +263,12 @@ pub(crate) fn reply_to_write<'a>(
 pub(crate) fn refusal_of_write(error: ErrorCode, seq: u64, action: &Action<'_>) -> Refusal {
     let cause = match (error, action) {
         (ErrorCode::Malformed, Action::Entry(_, Change::Update(_))) => return Refusal::kind_is_fixed(),
+        (ErrorCode::ParentUnknown, _) => {
+            return Refusal { cause: messages::explain_parent(seq), ..error.into() };
+        }
+        (ErrorCode::RoomChanged, Action::Plain(_)) => {
+            Some("the parent was written while this reply was on its way; nothing was done")
+        }
         (ErrorCode::Forbidden, Action::Moderate(_)) => Some(messages::MODERATORS_ONLY),
         (ErrorCode::Forbidden, Action::Entry(_, Change::Edit { epoch: 0, .. })) => {
             Some(messages::AUTHOR_ONLY)

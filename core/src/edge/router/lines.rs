@@ -87,7 +87,10 @@ impl Edge {
         let room = self.current_room(connection);
         let command = match line {
             TOO_LONG => Err(ErrorCode::FrameTooLarge.into()),
-            _ => line::parse(line, room.as_deref()),
+            _ => line::parse(line, room.as_deref()).map_err(|refusal| match refusal.error {
+                ErrorCode::NotSubscribed if client.user().is_none() => ErrorCode::NotConnected.into(),
+                _ => refusal,
+            }),
         };
         let is_free = match command {
             Ok(LineCommand::Common(Command { method: Method::Publish, .. })) => false,

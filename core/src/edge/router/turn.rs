@@ -168,7 +168,9 @@ impl Edge {
         self.sweep_at = self.env.next_tick(SWEEP_EVERY);
         self.each_shard(|edge, shard| {
             edge.fanout(shard).retry_refused_reports();
-            let overdue = edge.shards.get_mut(shard).upstream.session.overdue(edge.env.now.mono);
+            let upstream = &mut edge.shards.get_mut(shard).upstream;
+            let mut overdue = upstream.session.overdue(edge.env.now.mono);
+            overdue.extend(upstream.parked.drop_overdue(&edge.env));
             edge.give_up(overdue, ErrorCode::OutcomeUnknown);
             edge.shards.update_filter(&edge.env, &edge.rooms, shard);
         });

@@ -4,6 +4,7 @@
 
 mod feed;
 mod interest;
+mod parents;
 mod pending;
 mod reads;
 mod session;
@@ -15,6 +16,7 @@ use rand_chacha::rand_core::Rng as _;
 
 use self::feed::{Feed, FeedStep};
 pub(crate) use self::interest::Interest;
+use self::parents::Parked;
 pub(crate) use self::pending::{
     Held, KeySearch, NOBODY, Purpose, Signatures, Step, Waiter, Waiting, WebhookRead,
 };
@@ -42,6 +44,7 @@ pub(crate) struct Upstream {
     pub(crate) feed: Feed,
     pub(crate) interest: Interest,
     pub(crate) reads: Reads,
+    pub(crate) parked: Parked,
     pub(crate) support: Support,
     /// The buffers of its requests and queries.
     pool: Pool,
@@ -76,6 +79,7 @@ impl Upstream {
             feed: Feed::new(env.timeouts, now),
             interest: Interest::default(),
             reads: Reads::default(),
+            parked: Parked::default(),
             support: Support::default(),
             pool,
             members: None,
@@ -142,6 +146,9 @@ impl Upstream {
     }
 
     pub(crate) fn send_requests(&mut self, env: &mut Env) {
+        if !self.parked.is_empty() {
+            self.advance_parked(env);
+        }
         self.session.turn_ended(env.now.mono, &self.pool, &mut env.effects);
     }
 

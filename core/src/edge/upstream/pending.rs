@@ -49,6 +49,8 @@ pub(crate) enum Purpose {
     History { to: ReplyTo, thread: u64, is_current: bool, epoch: Option<u64> },
     /// A command that is [`Held`], or else `presence`.
     Command(ReplyTo),
+    /// The parent of a connection's reply, which waits under this number.
+    Parent { connection: ConnectionId, number: u64 },
     /// One shard's page for a `rooms` command.
     Rooms { gather: u64 },
     /// A page of a connected user's memberships.

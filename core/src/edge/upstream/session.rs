@@ -16,7 +16,7 @@ use crate::edge::env::Env;
 use crate::io::{EdgeEffect, EdgeEffects};
 use crate::pool::{Draft, Pool, SharedBuffer};
 use crate::shard::membership::Members;
-use crate::types::{Address, ClusterId, EdgeId, Instant, ReplicaId, ShardId};
+use crate::types::{Address, ClusterId, ConnectionId, EdgeId, Instant, ReplicaId, ShardId};
 use crate::wire::chat::{COMMANDS_MAX, OUTCOME};
 use crate::wire::codec::Reader;
 use crate::wire::entry::{REQUEST_HEADER, RequestHeader, RequestKind};
@@ -214,6 +214,13 @@ impl Session {
     /// Number of unanswered requests, and how many of them are in flight.
     pub(crate) fn holds(&self) -> (usize, usize) {
         (usize::from(self.filling.is_some()) + self.waiting.len() + self.sent.len(), self.sent.len())
+    }
+
+    /// Whether a command of this connection is unanswered.
+    pub(super) fn has_write_of(&self, connection: ConnectionId) -> bool {
+        let closed = self.sent.iter().chain(&self.waiting).map(|request| &request.waiters);
+        let all = closed.chain(self.filling.iter().map(|filling| &filling.waiters));
+        all.flatten().any(|waiter| waiter.connection == connection)
     }
 
     /// The limits of the two numbers that [`Self::holds`] returns.

@@ -56,6 +56,11 @@ impl Support {
         self.is_strict
     }
 
+    /// Whether the shard has answered that it executes no guards.
+    pub(crate) fn is_lenient(&self) -> bool {
+        self.is_loaded() && !self.is_strict
+    }
+
     /// A shard gets tenants only once it runs release 2.
     pub(super) fn assume(&mut self, map: &ShardMap) {
         self.is_assumed = true;

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::{KIND_REACTION, KIND_ROOM, Length, RoomCommand, RoomKind, optional, put_optional};
+use super::{KIND_REACTION, KIND_ROOM, Length, RoomCommand, RoomKind, flag, optional, put_optional};
 use crate::errors::ErrorCode;
 use crate::pool::Full;
 use crate::wire::chat::{Command, Erase, KIND_MESSAGE, Key, MessageEvent};
@@ -43,6 +43,16 @@ pub(crate) enum Finding {
     Erased,
     /// The entry to erase is no message. `texts` has the [`fingerprint`]s of its emoji, or of its title and `meta`.
     Entry { kind: u8, parent: u64, texts: [u64; 2] },
+    /// The parent of a reply, in the room of this epoch. The epoch is zero if the entry was not found.
+    Parent { epoch: u64, is_message: bool },
+}
+
+/// Why a parent is refused. The outcome of a reply with [`Finding::Parent`] has it in `seq`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum UnfitParent {
+    Ahead = 1,
+    Gone = 2,
+    NoMessage = 3,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,6 +123,9 @@ impl Guard {
                 out.put_u32(error.code())?;
                 out.put_u64(seq)
             }
+            Finding::Parent { epoch, is_message } => {
+                out.put(&[4, u8::from(is_message)]).and_then(|()| out.put_u64(epoch))
+            }
             Finding::Erased => out.put_u8(2),
             Finding::Entry { kind, parent, texts } => {
                 out.put(&[3, kind])?;
@@ -135,6 +148,7 @@ impl Guard {
                 parent: fields.u64()?,
                 texts: [fields.u64()?, fields.u64()?],
             },
+            4 => Finding::Parent { is_message: flag(fields)?, epoch: fields.u64()? },
             _ => return Err(Malformed),
         };
         Ok(Self { epoch, head, kind, key, finding })
@@ -196,7 +210,12 @@ mod tests {
             key: Some(Key([7; 16])),
             finding: Finding::Entry { kind: 4, parent: 2, texts: [3, 0] },
         };
-        let findings = [Finding::Nothing, Finding::Erased, Finding::Refusal(ErrorCode::PositionGone, 9)];
+        let findings = [
+            Finding::Nothing,
+            Finding::Erased,
+            Finding::Refusal(ErrorCode::PositionGone, 9),
+            Finding::Parent { epoch: 5, is_message: true },
+        ];
         for guard in findings.map(|finding| Guard { finding, ..Guard::default() }).into_iter().chain([all]) {
             let (guarded, mut bytes) = (Guarded { guard: Some(guard), command }, Vec::new());
             guarded.encode(&mut bytes).unwrap();

@@ -131,7 +131,7 @@ fn in_room<'a>(word: &str, rest: &'a str) -> Result<(Method, Request<'a>), Refus
     Ok(match word {
         "send" => (Method::Publish, publish(None, 0, rest)?),
         "send-key" => (Method::Publish, publish(Some(parse_key(argument)?), 0, text)?),
-        "reply" => (Method::Publish, publish(None, sequence(argument)?, text)?),
+        "reply" => (Method::Publish, publish(None, thread_of(Some(sequence(argument)?))?, text)?),
         "erase" => (Method::Erase, Request::Erase { key: None, seq: sequence(rest)? }),
         "leave" => (Method::Unsubscribe, Request::Unsubscribe),
         "users" => (Method::Presence, Request::Presence { page: None, read: Consistency::default() }),
