@@ -243,3 +243,13 @@ def test_shards_have_three_replicas_unless_init_is_told_otherwise(tmp_path):
     five = Site(tmp_path / "five", "abcdf", flags=["--shards", 1, "--replicas", 5])
     assert "replicas = 5" in config(five, "a").read_text()
     assert "needs as many" in refused("init", tmp_path / "few", "--shards=1", "--replicas=3", "--node=a=127.0.0.1")
+
+
+def test_a_release_is_not_held_once_the_directory_has_its_new_format(tmp_path):
+    with Site(tmp_path / "cluster", "a", flags=["--shards", 1]) as site:
+        site.start().ctl("tenant", "create", "first")
+        site.stop("a")
+        site["a"].settings = {**site.settings, "storage.hold_release": "true"}
+        site.start().ctl("shard", "add")
+        site.ctl("wait")
+        wait_until("the new shard is upgraded", lambda: "release 3" in site.ctl("members", "--shard", 2))

@@ -160,7 +160,8 @@ fn start(
     };
     let mut reactor = Reactor::new(options, report).map_err(StartError::from)?;
     if let Some((path, key)) = &data_file {
-        let plan = ReplicaPlan { key: key.as_ref(), ..config.plan() };
+        let mut plan = ReplicaPlan { key: key.as_ref(), ..config.plan() };
+        plan.hold_release &= !log.directory().is_extended();
         info!("{}", startup::add_replica(&mut reactor, path, &plan)?);
     }
     reactor.set_receipt_key(credentials);

@@ -245,8 +245,9 @@ impl Hosting {
             }
             Output::Start { config, members } => {
                 let if_missing = driver.agent.if_missing(config.shard, config.replica);
+                let may_hold = !driver.agent.directory().is_extended();
                 let file = self.reserve((config.shard, config.replica));
-                self.push(Task::Start(file, config, members, if_missing));
+                self.push(Task::Start { file, config, members, if_missing, may_hold });
             }
             Output::SetAside { shard, replica } => self.push(Task::SetAside(shard, replica)),
             Output::Stop { shard, replica, deletes } => {

@@ -33,7 +33,14 @@ const STORE_RETRY: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) enum Task {
     /// It is answered with [`Message::Opened`] or [`Message::Missing`].
-    Start(FileId, ShardConfig, Members, IfMissing),
+    Start {
+        file: FileId,
+        config: ShardConfig,
+        members: Members,
+        if_missing: IfMissing,
+        /// False once the directory tells edges that no earlier release is left, as after a restore or a recovery.
+        may_hold: bool,
+    },
     SetAside(ShardId, ReplicaId),
     Delete(ShardId, ReplicaId),
 }
@@ -131,8 +138,8 @@ impl Worker {
             let Some(task) = queue.tasks.pop_front().filter(|_| !queue.is_ending) else { return };
             drop(queue);
             match task {
-                Task::Start(file, config, members, if_missing) => {
-                    self.start(file, &config, members, if_missing);
+                Task::Start { file, config, members, if_missing, may_hold } => {
+                    self.start(file, &config, members, if_missing, may_hold);
                 }
                 Task::SetAside(shard, replica) => {
                     recovery::files::set_aside(&self.store.path(shard, replica));
@@ -142,9 +149,16 @@ impl Worker {
         }
     }
 
-    fn start(&self, file: FileId, config: &ShardConfig, members: Members, if_missing: IfMissing) {
+    fn start(
+        &self,
+        file: FileId,
+        config: &ShardConfig,
+        members: Members,
+        if_missing: IfMissing,
+        may_hold: bool,
+    ) {
         let (shard, replica) = (config.shard.0, config.replica.0);
-        let opened = catch_unwind(AssertUnwindSafe(|| self.open(config, members, if_missing)));
+        let opened = catch_unwind(AssertUnwindSafe(|| self.open(config, members, if_missing, may_hold)));
         let opened = opened.unwrap_or_else(|_| Err("opening its data file panicked".into()));
         let Some(opened) = opened.transpose() else {
             return self.main.post(&mut vec![Message::Missing(file)]);
@@ -162,6 +176,7 @@ impl Worker {
         config: &ShardConfig,
         members: Members,
         if_missing: IfMissing,
+        may_hold: bool,
     ) -> Result<Option<Opened>, Failure> {
         let path = &self.store.path(config.shard, config.replica);
         if let (IfMissing::Fork(plan), true) = (&if_missing, data_file::is_absent(path)) {
@@ -182,7 +197,8 @@ impl Worker {
             return Err(numbered(ErrorCode::ConfigConflict, cause).into());
         }
         let key = self.store.key(Some(superblock.envelope.is_some()))?;
-        let plan = ReplicaPlan { key: key.as_ref(), ..self.store.plan() };
+        let mut plan = ReplicaPlan { key: key.as_ref(), ..self.store.plan() };
+        plan.hold_release &= may_hold;
         Ok(Some(startup::open_replica(path, &plan, &|| read_clocks(self.started))?))
     }
 
