@@ -4,6 +4,8 @@ from checks import assert_received, assert_stored, essence, messages
 from cluster import Cluster, wait_until
 from proxy import Proxy
 
+PIPELINE = 8
+
 
 def copy_of(driver, room):
     """The entries that an application holds if it drops those that are retracted."""
@@ -29,9 +31,10 @@ def test_recovered_shard(launch, user, tmp_path):
             cluster.publish(room, "kept")
             client.subscribe(room)
 
-        # These commit only with the survivor, and the later ones record that the earlier are committed.
+        # These commit only with the survivor, whose file proves no more than that all but its last PIPELINE ops
+        # are committed. With fewer, the fork could precede the entries above.
         lost[0].kill()
-        cluster.publish(filler, 1, 2, 3)
+        cluster.publish(filler, *range(PIPELINE))
         cluster.start()
         survivor.kill()
         cluster.publish(busy, "lost", "lost")
