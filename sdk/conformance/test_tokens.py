@@ -64,7 +64,7 @@ def test_minted_tokens(cluster, launch, room, user, algorithm):
     assert began + 599 <= int(identity["expires_at"]) / 1000 <= time.time() + 601
     assert cluster.call("history", bearer=reader, room=room)["head"] == "1"
     assert cluster.reply("publish", bearer=reader, room=room, body=1)["error"]["name"] == "forbidden"
-    assert cluster.reply("history", bearer=mint(user="zoë"), room=room)["error"]["name"] == "not_member"
+    assert cluster.reply("history", bearer=mint(user="zoë" + "e" * 251), room=room)["error"]["name"] == "not_member"
     assert cluster.call("history", bearer=mint(user="zoë", server=True), room=room)["head"] == "1"
 
 
@@ -109,3 +109,12 @@ def test_other_methods(cluster, client, user):
     wait_until("the user is present", lambda: client.call("presence", room=room)["users"] == [user])
     failing = client.start("call", method="history", params={"room": room, "from": "99"})
     assert client.error(failing) == (14003, "position_ahead")
+
+
+@pytest.mark.parametrize("user", ["ë" * 127 + "a"], ids=["255 bytes"])
+def test_longest_name(cluster, proxy, launch, room, user):
+    driver = launch()
+    driver.send("connect", edges=proxy.urls, verify=True)
+    driver.subscribe(room)
+    assert_stored(cluster, driver, room, user, driver.publish(room, ["hello"]))
+    assert_received(cluster, driver, room)

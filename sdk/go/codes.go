@@ -106,7 +106,7 @@ const (
 	ErrExpectationFailed Code = 13005
 	// ErrRoomNameInvalid: a room name must be 1 to 128 characters from A-Z a-z 0-9 . _ : -.
 	ErrRoomNameInvalid Code = 13006
-	// ErrUserNameInvalid: a user name must be 1 to 64 bytes of UTF-8, without spaces or invisible characters.
+	// ErrUserNameInvalid: a user name must be 1 to 255 bytes of UTF-8, without spaces or invisible characters.
 	ErrUserNameInvalid Code = 13007
 	// ErrNotErasable: the method does not apply to this kind of entry.
 	ErrNotErasable Code = 13008
@@ -214,7 +214,7 @@ var registry = map[Code]registryEntry{
 	ErrKeyFromFuture:        {"key_from_future", false, "the idempotency key's timestamp is more than 60 s ahead of the cluster; a key must begin with the time (UUIDv7), so a random UUIDv4 does not work"},
 	ErrExpectationFailed:    {"expectation_failed", false, "expect_seq is not the room's head; seq is the current head"},
 	ErrRoomNameInvalid:      {"room_name_invalid", false, "a room name must be 1 to 128 characters from A-Z a-z 0-9 . _ : -"},
-	ErrUserNameInvalid:      {"user_name_invalid", false, "a user name must be 1 to 64 bytes of UTF-8, without spaces or invisible characters"},
+	ErrUserNameInvalid:      {"user_name_invalid", false, "a user name must be 1 to 255 bytes of UTF-8, without spaces or invisible characters"},
 	ErrNotErasable:          {"not_erasable", false, "the method does not apply to this kind of entry"},
 	ErrNotMember:            {"not_member", false, "the user is not a member of the room"},
 	ErrRoomExists:           {"room_exists", false, "a room of that name exists"},

@@ -1,8 +1,6 @@
 //! Adding the extended tables, and growing tables beyond the sizes of `format`.
 
-use alloc::vec::Vec;
-
-use super::tables::{self, LongNameRow, Row as _, SettingsRow, TABLE_MAX, ThreadRow};
+use super::tables::{self, Row as _, SettingsRow, TABLE_MAX, ThreadRow};
 use super::{Chat, Done, Turn, checkpoint};
 use crate::errors::ErrorCode;
 use crate::wire::rooms::Capacity;
@@ -11,8 +9,6 @@ use crate::wire::rooms::Capacity;
 const FIRST_SHARE: u64 = 2;
 /// The first sizes are halved up to this many times until they fit.
 const HALVINGS: u32 = 16;
-/// The first size of the table of long names is the number of rooms divided by this.
-const ROOMS_PER_LONG_NAME: u32 = 8;
 
 impl Chat {
     /// Adds the extended tables, as large as the free space allows, up to sizes in proportion to the rooms.
@@ -32,34 +28,6 @@ impl Chat {
                 return self.clear_extended_indexes();
             }
         }
-    }
-
-    /// Makes sure that these different users can get rows, as a command's last check. The table of long names is
-    /// created or doubled if they need it, which copies all tables.
-    pub(super) fn reserve_names<'a>(
-        &mut self,
-        users: impl IntoIterator<Item = &'a str>,
-    ) -> Result<(), ErrorCode> {
-        match users.into_iter().filter(|user| self.long_names.needs_row(user)).count() {
-            0 => Ok(()),
-            new => self.grow_long_names(self.long_names.slots.taken() + new as u32),
-        }
-    }
-
-    fn grow_long_names(&mut self, needed: u32) -> Result<(), ErrorCode> {
-        if needed <= self.forest.slots(LongNameRow::TABLE) {
-            return Ok(());
-        }
-        for size in [needed.max(self.limits.rooms / ROOMS_PER_LONG_NAME), needed].map(u32::next_power_of_two)
-        {
-            let others = self.forest.tables().take(LongNameRow::TABLE);
-            let shapes: Vec<_> = others.chain([LongNameRow::shape(size)]).collect();
-            if self.is_extended() && self.forest.grow(self.forest.rooms(), &shapes, 1) {
-                self.long_names.slots.grow(size);
-                return Ok(());
-            }
-        }
-        Err(ErrorCode::StorageFull)
     }
 
     /// Raises the sizes of tables. It copies them and rebuilds their indexes, which pauses the shard about as long

@@ -17,6 +17,7 @@ mod history;
 mod inbox;
 mod inspect;
 mod keys;
+mod long_names;
 mod members;
 mod messages;
 mod names;

@@ -142,7 +142,7 @@ fn an_unfit_demo_name_is_refused_with_its_cause() {
     let mut harness = Harness::new();
     let client = harness.open(0, 1, Transport::WebSocket);
     for (name, cause) in [
-        ("李".repeat(22), "longer than 64 bytes"),
+        ("李".repeat(86), "longer than 255 bytes"),
         ("ada\u{3164}".into(), "invisible"),
         ("\u{2800}".into(), "invisible"),
         (String::new(), "empty"),

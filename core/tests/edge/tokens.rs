@@ -20,6 +20,7 @@ impl TokenVerifier for Unsigned {
         let mut rules = TokenRules::new(TenantId(1), "default");
         match key {
             "own" => rules.server_tokens = true,
+            "mail" => (rules.user_claim, rules.user_prefix) = (Some("email".into()), "idp|".into()),
             "oidc" => {
                 let mut cap = Cap::default();
                 cap.grant("general", ["read", "write"]).unwrap();
@@ -98,6 +99,12 @@ fn a_token_that_breaks_a_rule_is_refused_with_the_cause() {
         ("oidc", json!({"iss": "other"}), 10005, "`iss`"),
         ("oidc", json!({"iat": now - 600}), 10005, "lifetime"),
         ("oidc", json!({"server": true}), 10005, "server_tokens"),
+        ("own", json!({"sub": "a".repeat(256)}), 10005, "255 bytes"),
+        ("mail", json!({}), 10005, "lacks the claim"),
+        ("mail", json!({"email": 7}), 10005, "must be a string"),
+        ("mail", json!({"email": ""}), 10005, "empty"),
+        ("mail", json!({"email": "a".repeat(252)}), 10005, "255 bytes"),
+        ("mail", json!({"email": "a@b", "email_verified": false}), 10005, "email_verified"),
         ("new", json!({}), 10016, "fetching"),
     ]) {
         let token = token(&harness, key, changes);

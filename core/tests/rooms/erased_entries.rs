@@ -1,8 +1,9 @@
 //! The erasure of edits, reactions and settings.
 
 use serde_json::{Value, json};
+use tigerchat_core::chat::Limits;
 
-use super::{harness, restart_from_checkpoint, team};
+use super::{harness, harness_with, restart_from_checkpoint, team};
 use crate::support::gateway::Harness;
 use crate::support::users::{User, column_of};
 
@@ -89,4 +90,17 @@ fn h48_the_limit_of_a_current_page_counts_messages() {
         (column_of(&page["messages"], "body"), &page["older"]),
         (json!(["two", "three"]), &json!(true))
     );
+}
+
+#[test]
+fn an_edit_that_outlives_its_message_is_erased_by_its_author() {
+    let harness = &mut harness_with(Limits { room_messages: 3, ..Limits::tiny() });
+    let mut bob = team(harness).1;
+    let seq = bob.send(harness, "team", "first");
+    bob.send_many(harness, "team", "later", 2);
+    let edit = bob.ok(harness, "edit", json!({"room": "team", "seq": seq, "body": "rude"}));
+    assert_eq!(bob.error(harness, "erase", json!({"room": "team", "seq": seq})), "position_gone");
+    bob.ok(harness, "erase", json!({"room": "team", "seq": edit["seq"]}));
+    let page = bob.ok(harness, "history", json!({"room": "team", "from": edit["seq"]}));
+    assert_eq!(page["messages"][0]["erased"], true);
 }

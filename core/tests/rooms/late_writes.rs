@@ -2,12 +2,10 @@
 
 use serde_json::{Value, json};
 
-use super::{harness, restart_from_checkpoint, team};
-use crate::support::cluster::Cluster;
+use super::{harness, harness_of_release, restart_from_checkpoint, team, upgrade};
 use crate::support::gateway::Harness;
 use crate::support::users::{User, column_of, number};
 use tigerchat_core::chat::Limits;
-use tigerchat_core::shard::release::Releases;
 
 fn info(harness: &mut Harness, user: &mut User) -> Value {
     user.ok(harness, "room_info", json!({"room": "team", "consistency": "linearizable"}))
@@ -156,14 +154,7 @@ fn a_member_of_another_method_is_refused_by_name() {
 
 #[test]
 fn a_shard_of_release_2_keeps_its_rules_and_refuses_conditions_until_it_is_upgraded() {
-    let mut cluster = Cluster::with_limits(Limits::tiny());
-    let run = |cluster: &mut Cluster, at: usize, newest| {
-        cluster.crash(at);
-        cluster.binaries[at] = Releases { newest, ..Releases::OURS };
-        cluster.start(at);
-    };
-    (0..3).for_each(|at| run(&mut cluster, at, 2));
-    let harness = &mut Harness::on(cluster);
+    let harness = &mut harness_of_release(2);
     let mut ada = team(harness).0;
     let message = json!({"room": "team", "body": 1, "key": harness.key(1)});
     let first = ada.ok(harness, "publish", message.clone());
@@ -172,10 +163,7 @@ fn a_shard_of_release_2_keeps_its_rules_and_refuses_conditions_until_it_is_upgra
     assert_eq!(ada.error(harness, "publish", bound.clone()), "upgrade_pending");
     // Its log must replay as it was first executed, where this added an entry.
     assert_eq!(ada.ok(harness, "room_update", json!({"room": "team", "title": "Tëam 🐯"}))["seq"], "3");
-    for at in 0..3 {
-        run(&mut harness.cluster, at, Releases::OURS.newest);
-        harness.pass(1_500);
-    }
+    upgrade(harness);
     assert_eq!(ada.ok(harness, "status", json!({}))["features"][0], "conditions");
     assert_eq!(ada.ok(harness, "publish", message)["seq"], first["seq"]);
     ada.ok(harness, "publish", bound);

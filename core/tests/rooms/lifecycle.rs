@@ -122,3 +122,11 @@ fn retention_by_interest_waits_for_every_member() {
     assert_eq!(number(&bob.ok(harness, "history", json!({"room": "team"}))["first"]), seqs[2]);
     assert_eq!(harness.cluster.replica(0).machine().occupancy().annotations, 0);
 }
+
+#[test]
+fn position_zero_is_the_start_of_a_room() {
+    let harness = &mut harness();
+    let mut ada = super::team(harness).0;
+    assert_eq!(ada.ok(harness, "history", json!({"room": "team", "before": 0}))["messages"], json!([]));
+    assert_eq!(ada.ok(harness, "history", json!({"room": "team", "around": 0}))["messages"][0]["seq"], "1");
+}

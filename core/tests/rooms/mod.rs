@@ -4,10 +4,13 @@ mod access;
 mod annotations;
 mod capacity;
 mod erased_entries;
+mod erased_reactions;
 mod exactly_once;
 mod inbox;
 mod late_writes;
 mod lifecycle;
+mod long_names;
+mod parents;
 mod receipts;
 mod recovery;
 mod restrictions;
@@ -18,6 +21,7 @@ use crate::support::cluster::Cluster;
 use crate::support::gateway::Harness;
 use crate::support::users::User;
 use tigerchat_core::chat::Limits;
+use tigerchat_core::shard::release::Releases;
 
 fn harness() -> Harness {
     harness_with(Limits::tiny())
@@ -25,6 +29,25 @@ fn harness() -> Harness {
 
 pub(crate) fn harness_with(limits: Limits) -> Harness {
     Harness::on(Cluster::with_limits(limits).upgraded())
+}
+
+fn run_release(cluster: &mut Cluster, at: usize, newest: u32) {
+    cluster.crash(at);
+    cluster.binaries[at] = Releases { newest, ..Releases::OURS };
+    cluster.start(at);
+}
+
+fn harness_of_release(newest: u32) -> Harness {
+    let mut cluster = Cluster::with_limits(Limits::tiny());
+    (0..3).for_each(|at| run_release(&mut cluster, at, newest));
+    Harness::on(cluster)
+}
+
+fn upgrade(harness: &mut Harness) {
+    for at in 0..3 {
+        run_release(&mut harness.cluster, at, Releases::OURS.newest);
+        harness.pass(1_500);
+    }
 }
 
 /// The private room `team`: ada owns it on edge 0, and bob is a member on edge 1.

@@ -104,3 +104,15 @@ fn joining_is_not_reading() {
     bob.ok(harness, "read", json!({"room": "drop"}));
     assert_eq!(first(harness, &mut ada), seq + 1);
 }
+
+#[test]
+fn a_mute_that_has_ended_is_neither_listed_nor_counted() {
+    let harness = &mut harness();
+    let mut ada = harness.user(0, "ada");
+    ada.ok(harness, "room_create", json!({"room": "hall", "kind": "open"}));
+    ada.ok(harness, "member_set", json!({"room": "hall", "user": "bob", "muted": 1}));
+    harness.pass(1_100);
+    assert_eq!(ada.ok(harness, "members", json!({"room": "hall"}))["members"].as_array().unwrap().len(), 1);
+    ada.send_many(harness, "hall", "text", 2);
+    assert_eq!(harness.cluster.replica(0).machine().occupancy().members, 1);
+}

@@ -137,8 +137,8 @@ test("a refused message and a refused name are explained, and can be corrected",
   await button(page, "Discard").click();
   await page.locator(".pending").waitFor({ state: "detached" });
 
-  await type(page, "ü".repeat(40), "#name");
-  await page.getByText(/64 bytes.*10005/).waitFor();
+  await type(page, "ü".repeat(128), "#name");
+  await page.getByText(/255 bytes.*10005/).waitFor();
   await state(page, "offline");
   await type(page, "Zoë of the North", "#name");
   await page.locator('#people [data-here][data-user="Zoë-of-the-North"]').waitFor();

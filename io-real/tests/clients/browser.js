@@ -14,9 +14,9 @@ async function useDemoPage() {
   page.on("pageerror", (error) => errors.push(String(error)));
   await page.goto(demoPage);
   await page.locator("#state[data-state=online]").waitFor();
-  await page.locator("#name").fill("虎".repeat(22));
+  await page.locator("#name").fill("虎".repeat(86));
   await page.locator("#name").press("Enter");
-  return { errors, notice: await page.getByText("64 bytes").textContent() };
+  return { errors, notice: await page.getByText("255 bytes").textContent() };
 }
 
 // Runs in the page.

@@ -104,7 +104,7 @@ export const ErrorCode = {
   expectation_failed: 13005,
   /** Permanent: a room name must be 1 to 128 characters from A-Z a-z 0-9 . _ : -. */
   room_name_invalid: 13006,
-  /** Permanent: a user name must be 1 to 64 bytes of UTF-8, without spaces or invisible characters. */
+  /** Permanent: a user name must be 1 to 255 bytes of UTF-8, without spaces or invisible characters. */
   user_name_invalid: 13007,
   /** Permanent: the method does not apply to this kind of entry. */
   not_erasable: 13008,

@@ -51,7 +51,7 @@ const CHAT: Order = &[
     &["history"],
     &["answer"],
     &["retention"],
-    &["access"],
+    &["access", "long_names"],
     &["state"],
     &["tables"],
     &["chain", "names"],

@@ -63,8 +63,9 @@ impl Chat {
         }
         let position = base + erase.seq;
         let key = HistoryKey { room: number(&self.forest, id), seq: position };
-        let is_erased =
-            finding == Finding::Erased || self.forest.is_erasing(key) || self.awaits_erasure(id, position);
+        let is_erased = finding == Finding::Erased
+            || self.forest.is_erasing(key)
+            || self.annotations.traces.awaits_erasure(id, position);
         // An operator may repeat an erasure to have its bytes wiped.
         if turn.is_strict() && is_of_client && is_erased {
             return self.keep_unchanged(turn, id, &entry).map_err(refused);

@@ -6,12 +6,10 @@
 use alloc::vec::Vec;
 
 use crate::chat::tables::{
-    self, AnnotationRow, Counters, EDITS, RoomId, Row as _, Table, TraceRow, records, slots_at,
+    self, AnnotationRow, Counters, EDITS, RoomId, Row as _, Table, TraceRow, slots_at,
 };
 use crate::chat::{Chat, Turn};
 use crate::store::history::Key as HistoryKey;
-use crate::store::history::record::{Record, State};
-use crate::wire::rooms::KIND_REACTION;
 
 /// At most this many entries wait for each erasure that can be pending, and one for this many rows of the table.
 /// Further ones are only hidden.
@@ -78,22 +76,5 @@ impl Chat {
     pub(super) fn hurry_wipes(&mut self) {
         let until = self.forest.hurry();
         Counters::at_mut(&mut self.forest, 0).hurry.set(until);
-    }
-
-    /// Whether the entry at a position waits to join the forest's pending erasures.
-    pub(super) fn awaits_erasure(&self, id: RoomId, position: u64) -> bool {
-        slots_at(&self.annotations.traces.waiting, id, position, position).next().is_some()
-    }
-
-    /// Whether a record is a reaction to an erased message, and still has its content.
-    pub(in crate::chat) fn is_hidden(&self, record: &Record<'_>) -> bool {
-        let is_hidden = |id| {
-            let message = self.base(id).saturating_add(record.parent);
-            self.awaits_erasure(id, record.seq)
-                || slots_at(&self.annotations.traces.hiding, id, message, message).next().is_some()
-        };
-        records::kind(record) == Some(KIND_REACTION)
-            && record.state == State::Whole
-            && tables::room_of(&self.forest, record.room).is_some_and(is_hidden)
     }
 }

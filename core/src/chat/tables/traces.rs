@@ -6,7 +6,10 @@ use alloc::collections::BTreeSet;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::{AnnotationRow, RoomId};
+use super::{AnnotationRow, RoomId, records};
+use crate::store::forest::Forest;
+use crate::store::history::record::{Record, State};
+use crate::wire::rooms::KIND_REACTION;
 
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
@@ -55,6 +58,23 @@ pub(crate) struct Traces {
 }
 
 impl Traces {
+    /// Whether the entry at a position waits to join the forest's pending erasures.
+    pub(crate) fn awaits_erasure(&self, id: RoomId, position: u64) -> bool {
+        slots_at(&self.waiting, id, position, position).next().is_some()
+    }
+
+    /// Whether a record is a reaction to an erased message, and still has its content.
+    pub(crate) fn hides(&self, forest: &Forest, record: &Record<'_>) -> bool {
+        let is_hidden = |id| {
+            let message = super::base(forest, id).saturating_add(record.parent);
+            self.awaits_erasure(id, record.seq)
+                || slots_at(&self.hiding, id, message, message).next().is_some()
+        };
+        records::kind(record) == Some(KIND_REACTION)
+            && record.state == State::Whole
+            && super::room_of(forest, record.room).is_some_and(is_hidden)
+    }
+
     /// Adds a row to the indexes, or removes it.
     pub(crate) fn index(&mut self, slot: u32, row: &TraceRow, is_in: bool) {
         fn set<T: Ord>(index: &mut BTreeSet<T>, key: T, is_in: bool) {

@@ -109,7 +109,7 @@ impl Edge {
     /// Whether the edge has no unsent or unanswered requests for any shard.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.shards.upstreams().all(|shard| shard.session.holds() == (0, 0))
+        self.shards.upstreams().all(|shard| shard.session.holds() == (0, 0) && shard.parked.is_empty())
     }
 
     /// Number of unanswered reads.

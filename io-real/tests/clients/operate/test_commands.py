@@ -77,6 +77,10 @@ def test_rooms_and_tail_show_text_as_text(site):
     for body in ("one", "two \u202e\x9b"):
         chat.call("publish", room="news", body=body)
     assert [(room["kind"], room["head"]) for room in site.rows("rooms") if room["room"] == "news"] == [("open", "2")]
+    with subprocess.Popen(site.command("tail", "news", "-n", 1, "--json"), stdout=subprocess.PIPE, text=True) as tail:
+        line = tail.stdout.readline()
+        tail.kill()
+        assert line.isascii() and "two" in line
     with subprocess.Popen(site.command("tail", "news", "-n", 1), stdout=subprocess.PIPE, text=True) as tail:
         try:
             line = tail.stdout.readline()

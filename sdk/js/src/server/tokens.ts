@@ -29,7 +29,7 @@ const KEY_TYPES = { EdDSA: "ed25519", ES256: "ec", RS256: "rsa" };
 /** Makes a signed token (JWT). */
 export function mintToken(options: TokenOptions): string {
   const { user, key, algorithm = "EdDSA", ttl = 3600, cap, server, tenant, issuer, audience, kid } = options;
-  if (typeof user !== "string" || !/^\S+$/.test(user) || Buffer.byteLength(user) > 64) throw invalid("user must be 1 to 64 bytes without spaces");
+  if (typeof user !== "string" || !/^\S+$/.test(user) || Buffer.byteLength(user) > 255) throw invalid("user must be 1 to 255 bytes without spaces");
   if (!(ttl > 0 && Number.isFinite(ttl))) throw invalid("ttl must be a positive number of seconds");
   // With a fraction, a token that is made right after a revocation is valid at once.
   const iat = Date.now() / 1000;

@@ -2,10 +2,10 @@
 
 use tigerchat_core::edge::TOKEN_LIFETIME_MAX;
 use tigerchat_core::errors::ErrorCode;
-use tigerchat_core::wire::chat::{Outcome, USER_NAME_MAX};
+use tigerchat_core::wire::chat::{Outcome, SHORT_NAME_MAX, USER_NAME_MAX};
 use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::entry::RequestKind;
-use tigerchat_core::wire::rooms::{Action, Context, RoomCommand, Subject};
+use tigerchat_core::wire::rooms::{Action, Context, RoomCommand, STRICT_RELEASE, Subject};
 use tigerchat_runtime::error::Failure;
 
 use super::{AdminError, Cluster, Operator, tenant_id};
@@ -27,6 +27,9 @@ pub(crate) fn run(shard: &cli::Shard, args: &ctl::Revoke) -> Result<(), Failure>
     let cluster = Cluster::new(shard)?;
     let mut operator = Operator::new(cluster.select(cluster.shards_of(tenant)?[0])?);
     operator.require_rooms_release()?;
+    if user.len() > SHORT_NAME_MAX && operator.current()?.release < STRICT_RELEASE {
+        return Err(AdminError::Refused(ErrorCode::UpgradePending).into());
+    }
     let op = operator.until_answered(AdminError::Refused, |operator, session| {
         let reply = operator.request(session, RequestKind::Commands, &commands)?;
         let outcome = Outcome::decode(&mut Reader::new(reply.body())).map_err(|_| AdminError::Malformed)?;

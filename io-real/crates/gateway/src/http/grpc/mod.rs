@@ -23,6 +23,7 @@ use tonic::server::{Grpc, ServerStreamingService, UnaryService};
 use self::codec::{Frames, Verbatim};
 use super::api_error::ApiError;
 use super::call::acting_user;
+use super::refusal::Refusal;
 use super::routes::Caller;
 use super::{Shared, subscription};
 use crate::schema::{self, Method};
@@ -60,6 +61,10 @@ async fn serve(Extension(caller): Extension<Caller>, request: Request) -> Respon
     // Read here, so that it has the limits of every other body.
     let body = match caller.read_body(body, PREFIX + caller.settings.frame_max).await {
         Ok(body) => Body::from(Bytes::from_owner(body)),
+        // The limit is that of the message, without its prefix.
+        Err(Refusal::BodyTooLarge(limit)) => {
+            return status(Refusal::BodyTooLarge(limit - PREFIX).into()).into_http();
+        }
         Err(refusal) => return status(refusal.into()).into_http(),
     };
     let call = Call { caller, method, acting: acting_user(&head.headers) };
