@@ -8,11 +8,16 @@ use crate::wire::chat::{Erase, JSON, KIND_MESSAGE};
 use crate::wire::page::{PageQuery, Span};
 use crate::wire::retention::Retain;
 use crate::wire::rooms::{
-    Asker, Capacity, Change, Marker, MemberList, Quotas, Role, RoomKind, RoomQuery, Settings,
+    Asker, Capacity, Change, Marker, MemberList, Quotas, Role, RoomKind, RoomQuery, STRICT_RELEASE, Settings,
 };
 
 const ROOMS: [&str; 4] = ["a", "bb", "ccc", "@00000000000000000000000000000000"];
 const USERS: [&str; 4] = ["ann", "bob", "cy", "dee"];
+/// From release 3 on, these take the place of the last two.
+const LONG_USERS: [&str; 2] = [
+    "samlp|example-corporation-production|a.rather.long.address@example.com",
+    "samlp|example-corporation-production|a.rather.long.address@example.org",
+];
 
 /// The choices of one step. Small numbers make commands meet in the same rooms and messages.
 #[derive(Clone, Copy, Debug)]
@@ -24,6 +29,13 @@ struct Input {
     other: &'static str,
     number: u8,
     is_admin: bool,
+}
+
+impl Input {
+    fn with_long_names(self) -> Self {
+        let long = |name| USERS[2..].iter().position(|it| *it == name).map_or(name, |at| LONG_USERS[at]);
+        Self { user: long(self.user), other: long(self.other), ..self }
+    }
 }
 
 fn input() -> impl Strategy<Value = Input> {
@@ -73,7 +85,7 @@ fn encode(chat: &Chat, input: Input, op: u64) -> Vec<u8> {
         3 => entry(Change::Update(settings), 0),
         4..=6 => entry(Change::Member { user: other, role, mute_s: (number > 200).then_some(3) }, 0),
         7 | 8 => entry(Change::Edit { epoch, head }, seq),
-        9 | 10 => entry(Change::React { epoch, head, emoji: other, is_on: number > 64 }, seq),
+        9 | 10 => entry(Change::React { epoch, head, emoji: &other[..1], is_on: number > 64 }, seq),
         11 => Action::Moderate(erase),
         12 => Action::Delete(subject, epoch),
         13 => Action::Read(subject, Marker { epoch, seq, ordinal: number.into(), own: 0 }),
@@ -97,7 +109,6 @@ fn encode(chat: &Chat, input: Input, op: u64) -> Vec<u8> {
 fn apply(chat: &mut Chat, op: u64, command: &[u8]) -> (Vec<u8>, Vec<u8>) {
     let (at, mut output) =
         (At { op, index: 0, time: NOW_MS * 1_000_000 + op * SECOND }, (Vec::new(), Vec::new()));
-    chat.set_release(ROOMS_RELEASE);
     assert!(chat.check(command));
     assert_eq!(chat.apply(at, 1, command, &mut output.0, &mut output.1), 1);
     output
@@ -144,6 +155,7 @@ proptest! {
     fn h39_h49_restarts_and_refusals_have_no_effect(
         inputs in prop::collection::vec(input(), 1..250),
         names: bool,
+        upgrade in 0..150_u64,
     ) {
         let limits = Limits { rooms: 2, threads: 2, keys: 32, present: 3, names, ..Limits::tiny() };
         let (mut chat, mut disk) = (Chat::new(limits, &LAYOUT), Disk::default());
@@ -158,7 +170,12 @@ proptest! {
                 twin = Chat::with_seed(limits, &LAYOUT, op);
                 twin.restore(forest).expect("its own checkpoint");
             }
-            chat.set_release(ROOMS_RELEASE);
+            let (release, input) =
+                if op < upgrade { (ROOMS_RELEASE, input) } else { (STRICT_RELEASE, input.with_long_names()) };
+            for chat in [&mut chat, &mut twin] {
+                chat.set_release(release);
+                chat.set_time(NOW_MS * 1_000_000 + op * SECOND, None);
+            }
             let (command, before) = (encode(&chat, input, op), chat.forest.pages().bytes().to_vec());
             let output = apply(&mut chat, op, &command);
             prop_assert_eq!(&output, &apply(&mut twin, op, &command));
