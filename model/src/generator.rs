@@ -112,7 +112,9 @@ impl Generator {
     }
 
     fn name(&self, name: &str) -> String {
-        format!("{name}{}", self.scene)
+        // In every other scene, one user has a name of the greatest length.
+        let width = if name == USERS[1] && self.scene % 2 == 1 { 255 } else { 0 };
+        format!("{:~<width$}", format!("{name}{}", self.scene))
     }
 
     fn user(&mut self) -> String {
@@ -323,7 +325,7 @@ impl Generator {
                 let message = (call.method == "react" && self.percent(70)).then(|| self.message(room));
                 Some(own.or(message).unwrap_or_else(|| self.seq(room)).into())
             }
-            "parent" => self.percent(30).then(|| self.message(room).into()),
+            "parent" => self.percent(35).then(|| self.seq(room).into()),
             "thread" => self.percent(12).then(|| {
                 let parents = room.entries.iter().filter(|it| it.kind == MESSAGE && it.parent > 0);
                 self.pick_any(parents.map(|reply| reply.parent)).unwrap_or_else(|| self.message(room)).into()

@@ -11,7 +11,7 @@ use crate::state::{EDIT, ERASURE, Entry, MESSAGE, REACTION, Role, Room, SECOND, 
 pub(super) fn check_publish(room: &Room, call: &Call, when: When, refusals: &mut Refusals) {
     room.check_writer(call, when, refusals);
     if let Some(parent) = call.number("parent") {
-        refusals.when(parent > room.head(), "parent_unknown");
+        refusals.when(room.entry(parent).is_none_or(|entry| entry.kind != MESSAGE), "parent_unknown");
         room.check_retained(parent, "parent_unknown", refusals);
     }
     let standing = room.standing(call.user());
@@ -84,8 +84,9 @@ pub(super) fn erase(room: &mut Room, call: &Call) -> Option<Content> {
     }
     match entry.kind {
         MESSAGE => {
-            let edits: Vec<u64> = room.children(entry.seq, EDIT).map(|edit| edit.seq).collect();
-            room.erased.extend(edits);
+            let children = room.children(entry.seq, EDIT).chain(room.children(entry.seq, REACTION));
+            let children: Vec<u64> = children.map(|child| child.seq).collect();
+            room.erased.extend(children);
             room.reactions.retain(|(message, ..)| *message != entry.seq);
         }
         REACTION if entry.body["remove"] != true => {
