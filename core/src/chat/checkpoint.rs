@@ -248,7 +248,7 @@ fn restore_annotations(chat: &mut Chat) -> Result<(), Malformed> {
         let id = room_of_row(chat, row.room.get())?;
         let (room, message) = (chat.room_row(id), row.message.get());
         require((chat.base(id) + 1..=room.head).contains(&message))?;
-        let is_possible = match row.edit() {
+        let is_possible = match row.edit_position() {
             0 => {
                 row.detail.is_valid()
                     && (row.entry == 0 || (message + 1..=room.head).contains(&row.position()))

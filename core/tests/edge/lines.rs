@@ -273,8 +273,6 @@ fn an_edge_with_tokens_greets_people_and_explains_errors_in_its_own_commands() {
     harness.send(0, script, "login t");
     harness.pass(600);
     assert_eq!(harness.lines(script), ["* you are old\u{3164}"]);
-    let early = harness.open(0, 77, Transport::Line);
-    assert_eq!(answers(&run(&mut harness, early, "send x\nhistory\nusers")), ["! 10003"; 3]);
     assert_eq!(answers(&run(&mut harness, script, "reply 0 x")), ["! 15003"]);
     assert_eq!(harness.lines(person), ["* welcome; type login TOKEN, or help"]);
     for (line, advice) in [
@@ -283,6 +281,7 @@ fn an_edge_with_tokens_greets_people_and_explains_errors_in_its_own_commands() {
         ("history x", "(type help)"),
         ("join r", "(type login TOKEN)"),
         ("send x", "(type join ROOM)"),
+        ("users", "type login TOKEN"),
         ("name ada", "! 10006 "),
     ] {
         let lines = run(&mut harness, person, line);

@@ -124,9 +124,11 @@ fn retention_by_interest_waits_for_every_member() {
 }
 
 #[test]
-fn position_zero_is_the_start_of_a_room() {
+fn position_zero_is_not_blamed_on_retention() {
     let harness = &mut harness();
-    let mut ada = super::team(harness).0;
-    assert_eq!(ada.ok(harness, "history", json!({"room": "team", "before": 0}))["messages"], json!([]));
-    assert_eq!(ada.ok(harness, "history", json!({"room": "team", "around": 0}))["messages"][0]["seq"], "1");
+    let mut ada = team(harness).0;
+    for member in ["before", "around"] {
+        let error = ada.call(harness, "history", json!({"room": "team", member: 0})).unwrap_err();
+        assert_eq!((&error["seq"], &error["message"]), (&json!("1"), &json!("positions begin at 1")));
+    }
 }

@@ -35,6 +35,6 @@ impl Chat {
     /// The positions of a message's edits.
     pub(in crate::chat) fn edits(&self, id: RoomId, message: u64) -> impl Iterator<Item = u64> {
         let slots = self.annotations.slots_of(id, message, (EDITS, EDITS));
-        slots.map(|slot| AnnotationRow::at(&self.forest, slot).edit())
+        slots.map(|slot| AnnotationRow::at(&self.forest, slot).edit_position())
     }
 }

@@ -94,7 +94,7 @@ impl Chat {
         let (tenant, room) = (self.room_row(id).tenant, number(&self.forest, id));
         for slot in self.annotations.slots_of(id, message, (EDITS, EDITS)).collect::<Vec<u32>>() {
             let row = *AnnotationRow::at(&self.forest, slot);
-            if let (seq @ 1.., Ok(key)) = (row.edit(), row.detail.bytes().try_into()) {
+            if let (seq @ 1.., Ok(key)) = (row.edit_position(), row.detail.bytes().try_into()) {
                 assert!(self.forest.erase(HistoryKey { room, seq }), "the caller checked the limit");
                 self.dedup.erase(&mut self.forest, (id, tag, seq), (tenant, row.user.get()), Key(key));
             }
@@ -111,7 +111,7 @@ impl Chat {
             own.filter(|(_, emoji)| fingerprint(emoji) == texts[0]).map(|(slot, _)| slot).collect()
         } else {
             let edits = self.annotations.slots_of(id, message, (EDITS, EDITS));
-            edits.filter(|slot| AnnotationRow::at(&self.forest, *slot).edit() == position).collect()
+            edits.filter(|slot| AnnotationRow::at(&self.forest, *slot).edit_position() == position).collect()
         };
         for slot in slots {
             if AnnotationRow::at(&self.forest, slot).position() == position {

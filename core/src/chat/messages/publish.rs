@@ -34,11 +34,14 @@ impl Chat {
         let head = room.head - details.base.get();
         let refused = |error| Outcome { epoch: room.epoch, ..turn.refused(error) };
         self.check_key(turn, publish).map_err(refused)?;
-        if let Some(&Guard { finding: Finding::Parent { epoch, is_message }, .. }) = guard {
+        let threaded = self.check_parent(turn, id, publish.parent);
+        if let Some(&Guard { finding: Finding::Parent { epoch, is_message }, .. }) = guard
+            && matches!(threaded, Ok(()) | Err(ErrorCode::ParentUnknown))
+        {
             let checked = self.check_found_parent(id, publish.parent, (epoch, is_message));
             checked.map_err(|Refusal(error, seq)| Outcome { seq, ..refused(error) })?;
         }
-        self.check_parent(turn, id, publish.parent).map_err(refused)?;
+        threaded.map_err(refused)?;
         if publish.expect_seq.is_some_and(|seq| seq != head) {
             return Err(Outcome { seq: head, ..refused(ErrorCode::ExpectationFailed) });
         }

@@ -37,7 +37,7 @@ impl AnnotationRow {
     }
 
     /// The position of the edit. Zero for a reaction.
-    pub(crate) fn edit(&self) -> u64 {
+    pub(crate) fn edit_position(&self) -> u64 {
         if self.entry.get() & REACTION == 0 { self.entry.get() } else { 0 }
     }
 }
@@ -93,7 +93,7 @@ impl Annotations {
     /// Drops the rows that retention has made obsolete. An edit keeps its row as long as it is retained itself.
     pub(crate) fn expire(&mut self, forest: &mut Forest, usage: &mut QuotaUsage, id: RoomId, first: u64) {
         let slots = self.index.range((id, 0, 0, 0)..(id, first, 0, 0)).map(|key| key.3);
-        let expired = slots.filter(|slot| AnnotationRow::at(forest, *slot).edit() < first);
+        let expired = slots.filter(|slot| AnnotationRow::at(forest, *slot).edit_position() < first);
         expired.collect::<Vec<u32>>().into_iter().for_each(|slot| self.remove(forest, usage, slot));
         for slot in slots_at(&self.traces.kept, id, 0, first.saturating_sub(1)).collect::<Vec<u32>>() {
             self.take_trace(forest, usage, slot);
@@ -147,7 +147,7 @@ impl Annotations {
     }
 
     fn key(&self, slot: u32, row: &AnnotationRow) -> (RoomId, u64, u32, u32) {
-        let group = if row.edit() > 0 { EDITS } else { self.group(row.user.get()) };
+        let group = if row.edit_position() > 0 { EDITS } else { self.group(row.user.get()) };
         (row.room.get() - 1, row.message.get(), group, slot)
     }
 

@@ -10,18 +10,12 @@ use crate::edge::api::{Consistency, HistoryPage, HistoryRange, PAGE_MAX, Refusal
 use crate::edge::upstream::{Answer, Purpose, Question};
 use crate::errors::ErrorCode;
 use crate::wire::chat::{Query, RoomEvent};
-use crate::wire::page::{PageQuery, Span};
+use crate::wire::page::PageQuery;
 use crate::wire::rooms::Annotation;
 
 impl Call<'_> {
     pub(crate) fn history(&mut self, range: HistoryRange, read: &Consistency) -> Served {
         let (HistoryRange { thread, span, limit, is_current }, to) = (range, self.to);
-        // Positions begin at 1, and the shard would report an earlier one as removed by retention.
-        let span = match span {
-            Span::Before(0) => Span::Before(1),
-            Span::Around(0) => Span::Around(1),
-            span => span,
-        };
         let query =
             PageQuery { tenant: self.user.tenant, room: self.room, thread, span, limit: limit.max(1) };
         let purpose = Purpose::History { to, thread, is_current, epoch: self.conditions.epoch };
@@ -37,7 +31,9 @@ impl Call<'_> {
         let Answer { ref head, mut items, .. } = answer;
         if let Some(error) = head.error {
             let [first, last] = if thread > 0 { head.thread } else { [head.first, head.head] };
-            return Err(Refusal::at(error, if error == ErrorCode::PositionAhead { last } else { first }));
+            let refusal = Refusal::at(error, if error == ErrorCode::PositionAhead { last } else { first });
+            let is_zero = error == ErrorCode::PositionGone && first == 1;
+            return Err(Refusal { cause: is_zero.then_some("positions begin at 1"), ..refusal });
         }
         let mut messages = Vec::with_capacity(head.count.min(PAGE_MAX) as usize);
         while messages.len() < head.count as usize

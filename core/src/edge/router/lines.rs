@@ -88,7 +88,10 @@ impl Edge {
         let command = match line {
             TOO_LONG => Err(ErrorCode::FrameTooLarge.into()),
             _ => line::parse(line, room.as_deref()).map_err(|refusal| match refusal.error {
-                ErrorCode::NotSubscribed if client.user().is_none() => ErrorCode::NotConnected.into(),
+                ErrorCode::NotSubscribed if client.user().is_none() => Refusal::because(
+                    refusal.error,
+                    "you have not logged in: type login TOKEN before you join a room",
+                ),
                 _ => refusal,
             }),
         };

@@ -22,7 +22,7 @@ def run(*arguments: object) -> str:
 
 def backend(node) -> Rest:
     client = Rest(node, node.mint("backend", "--server"))
-    wait_until("the shard runs release 3", lambda: client.request("GET", "/rooms", TigerChat_As=long(0))[0] == 200)
+    wait_until("the shard runs release 3", lambda: client.request("GET", "/inbox", TigerChat_As=long(0))[0] == 200)
     return client
 
 

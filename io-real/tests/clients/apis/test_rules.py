@@ -45,7 +45,7 @@ def test_the_unread_total_has_only_the_rooms_of_the_cap(node):
     for room in "abc":
         ada("POST", "/rooms", {"room": room, "members": ["bob"]})
         ada.publish(room, 1, room)
-    inbox = Rest(node, node.mint("bob", "--cap", "a=read"))("GET", "/rooms?limit=1")
+    inbox = Rest(node, node.mint("bob", "--cap", "a=read"))("GET", "/inbox?limit=1")
     assert (inbox["unread"], [item["room"] for item in inbox["rooms"]]) == (1, ["a"])
 
 
