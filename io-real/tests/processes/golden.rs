@@ -4,6 +4,7 @@
 mod sparse;
 
 mod keys;
+mod long_names;
 mod rooms;
 
 use std::io::Write;

@@ -56,7 +56,7 @@ def test_an_operator_revokes_one_of_two_long_names(serve):
     backend(node)
     revoked, other = node.mint(long(1)), node.mint(long(2))
     with contextlib.closing(Json(node, revoked)) as client:
-        run("ctl", "revoke", long(1), "--config", node.folder.parent / "operator/tigerchat.toml")
+        run("ctl", "revoke", long(1), "--yes", "--config", node.folder.parent / "operator/tigerchat.toml")
         with pytest.raises(Refused, match="10015"):
             client.receive()
     assert Rest(node, revoked).request("GET", "/me")[0] == 401

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::support::Folder;
 
-fn call(shard: &Shard, method: &str, members: Value) -> Value {
+pub(super) fn call(shard: &Shard, method: &str, members: Value) -> Value {
     shard.ask(&json!({"id": 1, method: members}), method)
 }
 
