@@ -9,6 +9,7 @@ use crate::wire::page::{PageQuery, Span};
 use crate::wire::retention::Retain;
 use crate::wire::rooms::{
     Asker, Capacity, Change, Marker, MemberList, Quotas, Role, RoomKind, RoomQuery, STRICT_RELEASE, Settings,
+    Subject,
 };
 
 const ROOMS: [&str; 4] = ["a", "bb", "ccc", "@00000000000000000000000000000000"];

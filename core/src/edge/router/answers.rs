@@ -95,7 +95,7 @@ impl Edge {
             (Purpose::Revocations { from }, Some(answer)) => self.on_revocations(shard, from, answer),
             (Purpose::Revocations { from }, None) => upstream.support.retry(from, self.env.now.mono),
             (Purpose::Parent { connection, number }, answer) => {
-                upstream.parked.on_answer(connection, number, answer)
+                upstream.parked.on_answer(connection, number, answer);
             }
             (Purpose::Memberships, answer) => inboxes.on_page(upstream, &read.query, answer),
             (Purpose::Roster { room }, answer) => self.fanout(shard).on_roster_page(room, answer),
