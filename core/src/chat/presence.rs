@@ -21,7 +21,10 @@ impl Chat {
         if self.check_quota(turn, (Table::Present, 1), tenant, "").is_err() && !self.presence.has(id, user) {
             return Err(refused);
         }
-        self.reserve_names([user]).map_err(|_| refused)?;
+        // A full table refuses, which must not grow that of the names.
+        if self.presence.stay_count() < self.limits.present {
+            self.reserve_names([user]).map_err(|_| refused)?;
+        }
         match self.presence.enter(&mut self.forest, id, user, turn.session) {
             PresenceChange::Nothing => {}
             PresenceChange::Refused => return Err(refused),
