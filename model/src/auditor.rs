@@ -1,7 +1,7 @@
 //! The judgement of a *round*: calls that were in flight together, and the pushes that came meanwhile.
 //!
 //! Invariant: every write of earlier rounds has been judged, so the state at a round's start is exact. Its own writes
-//! must fit one order. A read must fit one of the states from its floor on.
+//! must fit one order on each shard. A read must fit one of the states from its floor on.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,8 @@ use serde_json::Value;
 use crate::call::{Answer, Call, Login, When};
 use crate::json::{self, Members as _};
 use crate::refusals::Refusals;
-use crate::state::{Room, State};
+use crate::shards::{Floors, Shards};
+use crate::state::State;
 use crate::streams::{self, Stream};
 use crate::writes::{self, Write};
 use crate::{Setup, Verdict, Violation, reads, request, require};
@@ -18,6 +19,9 @@ use crate::{Setup, Verdict, Violation, reads, request, require};
 /// The errors that a read gives only from the latest state.
 const DENIALS: [&str; 6] =
     ["room_unknown", "not_member", "banned", "epoch_mismatch", "position_ahead", "parent_unknown"];
+
+/// The limit of a signal's body, in bytes.
+pub(crate) const SIGNAL_MAX: usize = 1024;
 
 /// What a client has seen.
 #[derive(Debug)]
@@ -31,39 +35,9 @@ pub(crate) enum Seen {
     Pushed(usize, Value),
 }
 
-/// The state after each write, in commit order.
-#[derive(Debug)]
-pub(crate) struct Versions(Vec<State>);
-
-impl Versions {
-    pub(crate) fn latest(&self) -> &State {
-        self.0.last().expect("it begins with the empty state")
-    }
-
-    /// The states after the ops from `floor` to `op`.
-    pub(crate) fn between(&self, floor: u64, op: u64) -> impl DoubleEndedIterator<Item = &State> {
-        let after = |op| self.0.partition_point(|state| state.op <= op);
-        self.0[after(floor) - 1..after(op.max(floor))].iter()
-    }
-
-    pub(crate) fn since(&self, floor: u64) -> impl DoubleEndedIterator<Item = &State> {
-        self.between(floor, u64::MAX)
-    }
-
-    /// A room as it is, or as it was when it was deleted.
-    pub(crate) fn last_of(&self, name: &str, epoch: u64) -> Option<&Room> {
-        self.0
-            .iter()
-            .rev()
-            .filter_map(|state| state.rooms.get(name))
-            .map(|it| &**it)
-            .find(|it| it.epoch == epoch)
-    }
-}
-
 #[derive(Debug)]
 pub(crate) struct Auditor {
-    pub(crate) versions: Versions,
+    pub(crate) shards: Shards,
     pub(crate) streams: BTreeMap<usize, Stream>,
     /// Where each client's subscriptions were when their connection ended, as epoch and sequence.
     pub(crate) positions: BTreeMap<(usize, String), (u64, u64)>,
@@ -75,7 +49,7 @@ pub(crate) struct Auditor {
 impl Auditor {
     pub(crate) fn new() -> Self {
         let (streams, positions, signals, denied_keys) = Default::default();
-        Self { versions: Versions(vec![State::default()]), streams, positions, signals, denied_keys }
+        Self { shards: Shards::new(), streams, positions, signals, denied_keys }
     }
 
     pub(crate) fn judge_round(&mut self, setup: &Setup, seen: &[Seen], when: When) -> Verdict {
@@ -84,11 +58,34 @@ impl Auditor {
                 if let Seen::Answered(call, answer) = it { Some((call, answer)) } else { None }
             })
         };
-        let start = &self.versions.latest().clone();
-        let writes = answered().filter(|(call, _)| call.is_write());
-        let writes: Vec<_> =
-            writes.map(|(call, answer)| Write { setup, call, answer, when, start }).collect();
-        self.versions.0.extend(order(start, 0, &writes)?);
+        let start = &self.shards.ops();
+        let first_runs: Vec<_> = answered()
+            .filter_map(|(call, answer)| Some((call, first_run(call, answer, start, answered())?)))
+            .collect();
+        let writes = || {
+            answered()
+                .filter(|(call, _)| call.is_write())
+                .chain(first_runs.iter().map(|(call, it)| (*call, it)))
+        };
+        for (call, answer) in writes() {
+            answer.outcome.iter().try_for_each(|result| self.shards.locate(room_of(call, answer), result))?;
+        }
+        let touched: BTreeSet<u64> =
+            writes().map(|(call, answer)| self.shards.home(room_of(call, answer))).collect();
+        for shard in touched {
+            let start = self.shards.get(shard).latest();
+            let own = writes().filter(|(call, answer)| self.shards.home(room_of(call, answer)) == shard);
+            let own = own.map(|(call, answer)| Write {
+                setup,
+                call,
+                answer,
+                when,
+                floor: call.floors.of(shard),
+                start,
+            });
+            let states = order(start, 0, &own.collect::<Vec<_>>())?;
+            self.shards.extend(shard, states);
+        }
         for it in seen {
             let Seen::Sent(call) = it else { continue };
             let is_refused = answered().any(|(other, answer)| other == call && answer.outcome.is_err());
@@ -97,15 +94,19 @@ impl Auditor {
                     .insert(call.members["body"].to_string(), (call.room().into(), call.user().into()));
             }
         }
-        seen.iter().try_for_each(|it| self.judge(setup, it, start.op, when))
+        seen.iter().try_for_each(|it| self.judge(setup, it, start, when))
     }
 
-    fn judge(&mut self, setup: &Setup, seen: &Seen, start: u64, when: When) -> Verdict {
+    fn judge(&mut self, setup: &Setup, seen: &Seen, start: &Floors, when: When) -> Verdict {
         match seen {
             Seen::Connected(client, login) => drop(self.streams.insert(*client, Stream::new(login.clone()))),
             Seen::Closed(client, Login { token, .. }, error) => {
-                let is_revoked = self.versions.latest().is_revoked(&token.subject, token.issued);
+                let is_revoked = self.shards.latest().is_revoked(&token.subject, token.issued);
                 require!(is_revoked || error.as_deref() != Some("token_revoked"), "{token:?} is not revoked");
+                require!(
+                    token.is_expired_at(when.latest) || error.as_deref() != Some("token_expired"),
+                    "{token:?} has not expired"
+                );
                 let is_denied =
                     matches!(error.as_deref(), Some("unauthenticated" | "forbidden" | "malformed"));
                 require!(!is_denied, "the valid token {token:?} was refused with {error:?}");
@@ -123,7 +124,9 @@ impl Auditor {
                 if let Some(it) = stream.subscriptions.get(push.text("room")) {
                     self.positions.insert((*client, push.text("room").into()), (it.epoch, it.next - 1));
                 }
-                let verdict = stream.judge_push(&self.versions, &self.signals, push);
+                let shard = self.shards.home(push.text("room"));
+                push.get("event").map_or(Ok(()), |event| event.has("shard", shard))?;
+                let verdict = stream.judge_push(self.shards.get(shard), &self.signals, push);
                 verdict.map_err(|it| it.within(format_args!("{} was pushed {push}", stream.login.user())))?;
             }
             Seen::Sent(call) => {
@@ -150,13 +153,14 @@ impl Auditor {
         setup: &Setup,
         call: &Call,
         outcome: &Result<Value, Value>,
-        start: u64,
+        start: &Floors,
         when: When,
     ) -> Verdict {
         let mut refusals = request::refusals(call, setup);
         let stream = self.streams.get_mut(&call.client).expect("it has logged in");
         let subscription = stream.subscriptions.get(call.room()).copied();
         stream.offered = None;
+        require!(outcome.is_err() || !call.login.token.is_expired_at(when.earliest), "its token had expired");
         if !refusals.is_certain() {
             check_connection(call, subscription.is_some(), when, &mut refusals);
         }
@@ -167,22 +171,25 @@ impl Auditor {
         }
         let is_latest = call.text("consistency") == "linearizable"
             || outcome.as_ref().is_err_and(|error| DENIALS.contains(&error.text("name")));
-        let floor = match subscription {
+        let floor = |shard| match subscription {
             // The edge may decide by its own copy of the user's state.
             Some(subscription) if call.method == "signal" && call.acting.is_none() => subscription.since,
-            _ => call.floor.max(if is_latest { start } else { 0 }),
+            _ => call.floors.of(shard).max(if is_latest { start.of(shard) } else { 0 }),
         };
-        let op = outcome.as_ref().ok().and_then(|result| json::number(&result["op"])).unwrap_or(u64::MAX);
-        require!(op >= floor, "the answer is older than op {floor}");
-        let mut verdicts = self.versions.between(floor, op).rev().map(|state| match call.method {
+        let shard = self.shards.home(call.room());
+        let sources = match outcome {
+            Ok(result) if call.method == "rooms" => sources(result, &self.shards.ops())?,
+            Ok(result) if result.get("op").is_some() => vec![(result.number("shard"), result.number("op"))],
+            _ => vec![(shard, u64::MAX)],
+        };
+        let ranges: Vec<_> = sources.into_iter().map(|(shard, op)| [shard, floor(shard), op]).collect();
+        self.shards.judge_some(&State::default(), &ranges, &|state| match call.method {
             "subscribe" => streams::judge_subscription(state, call, outcome),
             "signal" => judge_signal(state, call, outcome, when),
             _ => reads::judge(state, call, outcome, when),
-        });
-        let newest = verdicts.next().expect("every op has a state");
-        newest.or_else(|violation| verdicts.find(Result::is_ok).unwrap_or(Err(violation)))?;
+        })?;
         if let (Ok(result), "subscribe") = (outcome, call.method) {
-            stream.subscribed(call, result);
+            stream.subscribed(call, call.floors.of(shard), result);
         }
         Ok(())
     }
@@ -191,10 +198,44 @@ impl Auditor {
     pub(crate) fn check_settled(&self, setup: &Setup) -> Verdict {
         let mut streams = self.streams.iter().filter(|(client, _)| !setup.stateless.contains(client));
         streams.try_for_each(|(_, stream)| {
-            let verdict = stream.check_settled(self.versions.latest());
+            let verdict = stream.check_settled(self.shards.latest());
             verdict.map_err(|it| it.within(format_args!("on a connection of {}", stream.login.user())))
         })
     }
+}
+
+/// The room of a write, which `direct_open` has only in its result.
+fn room_of<'a>(call: &'a Call, answer: &'a Answer) -> &'a str {
+    answer.outcome.as_ref().ok().and_then(|result| result["room"].as_str()).unwrap_or(call.room())
+}
+
+/// An edge whose session has ended sends its commands again, and those that open a room have no key. If no answer of the
+/// round has the op that created the room, this is the result of the lost first execution.
+fn first_run<'a>(
+    call: &Call,
+    answer: &Answer,
+    start: &Floors,
+    mut round: impl Iterator<Item = (&'a Call, &'a Answer)>,
+) -> Option<Answer> {
+    let result = answer.outcome.as_ref().ok().filter(|_| call.method.ends_with("_open"))?;
+    let (room, shard, epoch) = (room_of(call, answer), result.number("shard"), result.number("epoch"));
+    let is_explained = round.any(|(call, it)| {
+        let creates = call.method.ends_with("_open") || call.method == "room_create";
+        creates && room_of(call, it) == room && it.outcome.as_ref().is_ok_and(|it| it.number("op") == epoch)
+    });
+    let head = u64::from(call.method == "direct_open");
+    let outcome =
+        Ok(serde_json::json!({"room": room, "shard": shard, "op": epoch, "epoch": epoch, "head": head}));
+    (epoch > start.of(shard) && !is_explained).then_some(Answer { outcome, follows_unknown: false })
+}
+
+/// The shards that a reply to `rooms` is from, each with its op. `used` has those with writes.
+fn sources(result: &Value, used: &Floors) -> Verdict<Vec<(u64, u64)>> {
+    let listed = result.get("ops").map_or(std::slice::from_ref(result), json::items);
+    let sources: Vec<_> = listed.iter().map(|it| (it.number("shard"), it.number("op"))).collect();
+    let is_complete = used.0.keys().all(|shard| sources.iter().any(|(it, _)| it == shard));
+    require!(is_complete || result["partial"] == true, "a shard is missing, but the list is not `partial`");
+    Ok(sources)
 }
 
 /// Finds an order in which each write gets its answer, and returns the states on the way. `index` is that of the last
@@ -239,7 +280,7 @@ fn check_connection(call: &Call, is_subscribed: bool, when: When, refusals: &mut
 
 fn connection_result(stream: &mut Stream, call: &Call, result: &Value) -> Verdict {
     if let Some(token) = &call.new_token {
-        (stream.login.token, stream.was_refreshed) = (token.clone(), true);
+        (stream.login.token, stream.lacks_inbox) = (token.clone(), true);
     }
     match call.method {
         "unsubscribe" => drop(stream.subscriptions.remove(call.room())),
@@ -256,6 +297,7 @@ fn judge_signal(state: &State, call: &Call, outcome: &Result<Value, Value>, when
     let refusals = state.enter_for(call).map(|room| {
         let mut refusals = Refusals::default();
         room.check_writer(call, when, &mut refusals);
+        refusals.when(call.members["body"].to_string().len() > SIGNAL_MAX, "signal_too_large");
         refusals.perhaps(room.standing(call.user()).stays_reader, "muted");
         refusals
     });

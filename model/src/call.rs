@@ -5,6 +5,7 @@ use std::fmt;
 use serde_json::{Map, Value};
 
 use crate::json::{self, Members as _};
+use crate::shards::Floors;
 
 /// What a token says about its holder.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -16,6 +17,20 @@ pub(crate) struct Token {
     /// Unix milliseconds.
     pub(crate) issued: u64,
     pub(crate) expires: u64,
+}
+
+impl Token {
+    /// The longest lifetime of a token that expires while it is in use, in milliseconds.
+    pub(crate) const SHORT: u64 = 300;
+
+    pub(crate) fn is_short(&self) -> bool {
+        self.issued < self.expires && self.expires <= self.issued + Self::SHORT
+    }
+
+    /// Whether it has expired before a time in Unix nanoseconds.
+    pub(crate) fn is_expired_at(&self, time: u64) -> bool {
+        self.expires < time.div_ceil(1_000_000)
+    }
 }
 
 /// A connection's token, and the user that it has connected as.
@@ -46,7 +61,7 @@ impl Login {
     }
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Call {
     pub(crate) client: usize,
     pub(crate) login: Login,
@@ -56,11 +71,13 @@ pub(crate) struct Call {
     pub(crate) members: Value,
     /// The token in a `refresh`.
     pub(crate) new_token: Option<Token>,
-    /// The op that its answer must include.
-    pub(crate) floor: u64,
+    /// The ops that its answer must include.
+    pub(crate) floors: Floors,
+    /// The error for a deliberate mistake in it.
+    pub(crate) mistake: Option<&'static str>,
 }
 
-const WRITES: [&str; 13] = [
+pub(crate) const WRITES: [&str; 13] = [
     "publish",
     "edit",
     "erase",
@@ -148,6 +165,8 @@ pub(crate) struct When {
 }
 
 impl When {
+    pub(crate) const ANY: Self = Self { earliest: 0, latest: u64::MAX };
+
     pub(crate) fn at(time: u64) -> Self {
         Self { earliest: time, latest: time }
     }

@@ -7,8 +7,9 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use serde_json::{Map, Value, json};
 
-use crate::auditor::Auditor;
-use crate::call::{Call, Login, Token};
+use crate::auditor::{Auditor, SIGNAL_MAX};
+use crate::call::{Call, Login, Token, WRITES};
+use crate::shards::Floors;
 use crate::state::{MESSAGE, Role, Room, State};
 use crate::{Method, Setup};
 
@@ -68,12 +69,18 @@ pub(crate) struct Context<'a> {
     pub(crate) login: &'a Login,
     /// Unix milliseconds, by the client's clock.
     pub(crate) now: u64,
-    pub(crate) floor: u64,
+    pub(crate) floors: &'a Floors,
+    /// The limit of a body that `connect` has announced.
+    pub(crate) body_max: usize,
 }
 
 impl Context<'_> {
     fn state(&self) -> &State {
-        self.auditor.versions.latest()
+        self.auditor.shards.latest()
+    }
+
+    fn floods(&self) -> bool {
+        self.setup.floods_keys && self.client == 0
     }
 
     fn is_stateless(&self) -> bool {
@@ -106,7 +113,7 @@ impl Generator {
         items[self.below(items.len() as u64) as usize].clone()
     }
 
-    fn pick_any<T: Clone>(&mut self, items: impl IntoIterator<Item = T>) -> Option<T> {
+    pub(crate) fn pick_any<T: Clone>(&mut self, items: impl IntoIterator<Item = T>) -> Option<T> {
         let items: Vec<T> = items.into_iter().collect();
         (!items.is_empty()).then(|| self.pick(&items))
     }
@@ -148,11 +155,13 @@ impl Generator {
     }
 
     pub(crate) fn choose(&mut self, context: Context<'_>) -> Call {
-        let Context { client, login, floor, .. } = context;
-        if self.percent(14)
+        let Context { client, login, .. } = context;
+        let floors = if context.is_stateless() { Floors::default() } else { context.floors.clone() };
+        if !login.token.is_short()
+            && self.percent(if context.floods() { 30 } else { 12 })
             && let Some(old) = self.earlier_call(context)
         {
-            return self.repeat(Call { login: login.clone(), floor, ..old });
+            return self.repeat(Call { login: login.clone(), floors, ..old });
         }
         let room = self.room(context);
         let (method, names) = self.method(context, &room);
@@ -160,9 +169,8 @@ impl Generator {
         let acts = acts
             && !["ping", "status"].contains(&method)
             && (!["subscribe", "revoke"].contains(&method) || self.percent(10));
-        let floor = if context.is_stateless() { 0 } else { floor };
         let (login, acting, members) = (login.clone(), acts.then(|| self.user()), json!({}));
-        let mut call = Call { client, login, acting, method, members, new_token: None, floor };
+        let mut call = Call { client, login, acting, method, members, floors, ..Call::default() };
         for name in names {
             let value =
                 if *name == "room" { Some(json!(room)) } else { self.member(context, &mut call, name) };
@@ -172,15 +180,36 @@ impl Generator {
         if let Some((name, value)) = foreign_member(method).filter(|_| !is_typed && self.percent(3)) {
             call.members[name] = value;
         }
-        if call.key().is_some() {
+        if !context.is_stateless() && call.acting.is_none() && self.percent(6) {
+            call.mistake = self.spoil(context, &mut call, is_typed);
+        }
+        if call.key().is_some() && call.mistake.is_none() {
             self.keyed.push(call.clone());
         }
         call
     }
 
-    /// One of the client's calls with a key. Stored messages are preferred, because their keys are searched for.
+    /// Perhaps puts a mistake into a call, and returns its error.
+    fn spoil(&mut self, context: Context<'_>, call: &mut Call, is_typed: bool) -> Option<&'static str> {
+        let (name, value, error) = match (call.method, self.below(4)) {
+            ("ping" | "status" | "whoami", _) if !is_typed => {
+                call.method = "shout";
+                return Some("unknown_method");
+            }
+            ("publish", 0) => return call.members.as_object_mut()?.remove("body").map(|_| "body_missing"),
+            ("publish", 1) => ("body", (0..40).fold(json!(1), |inner, _| json!([inner])), "body_unfit"),
+            ("publish", 2) => ("body", "x".repeat(context.body_max).into(), "body_too_large"),
+            ("member_set" | "member_remove", 0) => ("user", "two words".into(), "user_name_invalid"),
+            (_, 3) if call.gives("key") => ("key", "short".into(), "key_invalid"),
+            _ => return None,
+        };
+        call.members[name] = value;
+        Some(error)
+    }
+
+    /// One of the client's calls with a key. A flood repeats stored messages, whose keys are searched for.
     fn earlier_call(&mut self, context: Context<'_>) -> Option<Call> {
-        if self.percent(25) {
+        if context.floods() {
             let calls = context.state().keys.iter().map(|used| &used.call);
             return self
                 .pick_any(calls.filter(|it| it.client == context.client && it.method == "publish"))
@@ -219,11 +248,15 @@ impl Generator {
         let rows = context.setup.methods.iter().map(|row| {
             let factor = match row.0 {
                 name if context.is_stateless() && OF_CONNECTIONS.contains(&name) => 0,
+                // A write that is cut off by the expiry could end the scene.
+                name if context.login.token.is_short() && WRITES.contains(&name) => 0,
+                "refresh" if context.login.token.is_short() => 80,
                 // A new token must be dated after the revocation, which needs a clock.
                 "revoke" if context.setup.skew.is_none() => 0,
                 "revoke" if context.login.is_admin() => 60,
                 "room_delete" if context.login.is_admin() => 20,
                 "room_create" | "room_open" if is_missing => 500,
+                "publish" if context.floods() => 150,
                 "subscribe" if is_subscribed => 1,
                 "signal" if !is_subscribed => 1,
                 _ => 10,
@@ -260,8 +293,10 @@ impl Generator {
             }),
             "expect_seq" => self.percent(8).then(|| json!(room.head() + self.below(3) / 2)),
             "floor" | "floors" if self.percent(if context.is_stateless() { 50 } else { 10 }) => {
-                call.floor = context.floor;
-                Some(if name == "floor" { json!(call.floor) } else { json!({"1": call.floor.to_string()}) })
+                call.floors
+                    .0
+                    .extend(context.floors.0.iter().filter(|(shard, _)| name == "floors" || **shard == 1));
+                Some(if name == "floor" { json!(call.floors.of(1)) } else { call.floors.to_json() })
             }
             "floor" | "floors" => None,
             "consistency" => {
@@ -271,6 +306,7 @@ impl Generator {
                 call.new_token = Some(self.new_token(context));
                 None
             }
+            "body" if call.method == "signal" && self.percent(8) => Some("x".repeat(SIGNAL_MAX).into()),
             "body" => Some(json!({"text": self.unique("text")})),
             "limit" => self.percent(75).then(|| json!(1 + self.below(5))),
             "before" if call.method == "rooms" => {
@@ -293,7 +329,7 @@ impl Generator {
     }
 
     /// A recent entry of any kind, a recent message, or a position beyond the head.
-    fn seq(&mut self, room: &Room) -> u64 {
+    pub(crate) fn seq(&mut self, room: &Room) -> u64 {
         match self.below(20) {
             0 => room.head() + 1 + self.below(2),
             1..9 => self.message(room),

@@ -11,6 +11,8 @@
 //! | `streams` | subscriptions, signals and the other pushes of a connection |
 //! | `writes`, `reads` | each method's refusals, effect and reply |
 //! | `request` | refusals that depend only on the command and its token |
+//! | `terminal` | the client of the line protocol |
+//! | `shards` | each shard's states, and floors |
 //! | `state` | rooms, entries, members and keys |
 #![forbid(unsafe_code)]
 
@@ -21,8 +23,10 @@ mod json;
 mod reads;
 mod refusals;
 mod request;
+mod shards;
 mod state;
 mod streams;
+mod terminal;
 #[cfg(test)]
 mod tests;
 mod workload;
@@ -31,7 +35,7 @@ mod writes;
 use std::fmt;
 use std::time::Duration;
 
-pub use self::workload::{CLIENTS, Step, Workload};
+pub use self::workload::{CLIENTS, Step, TERMINAL, Workload};
 
 /// A method's name, and those of its members.
 pub type Method = (&'static str, &'static [&'static str]);
@@ -49,12 +53,16 @@ pub struct Setup {
     pub kept: Option<u64>,
     /// A table may be full, and an idempotency key may be forgotten.
     pub has_small_tables: bool,
+    /// The first client publishes in most rounds, so that a small table forgets its keys.
+    pub floods_keys: bool,
     /// Only a server token may make a room immutable.
     pub restricts_immutable: bool,
     /// The clients that send each command as a request of its own, as over REST.
     pub stateless: Vec<usize>,
     /// The clients that can send only a method's own members, as with Protobuf. Stateless ones count as such.
     pub typed: Vec<usize>,
+    /// The driver has the client [`TERMINAL`].
+    pub has_terminal: bool,
 }
 
 /// A reply, refusal or push that the model does not allow.

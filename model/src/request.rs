@@ -11,6 +11,7 @@ pub(crate) const SETTINGS: [&str; 6] =
 pub(crate) fn refusals(call: &Call, setup: &Setup) -> Refusals {
     let mut refusals = Refusals::default();
     check_members(call, setup, &mut refusals);
+    call.mistake.into_iter().for_each(|error| refusals.when(true, error));
     let is_of_connection = ["refresh", "subscribe", "unsubscribe"].contains(&call.method);
     refusals.when(call.acting.is_some() && is_of_connection, "malformed");
     refusals.when(call.acting.is_some() && !call.login.is_admin() && call.method != "ping", "forbidden");

@@ -1,4 +1,4 @@
-//! One tenant's rooms and keys after some op. A copy shares what has not changed.
+//! One tenant's rooms and keys on a shard after some op. A copy shares what has not changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -131,6 +131,17 @@ pub(crate) struct Room {
 }
 
 impl State {
+    /// Adds what another shard holds.
+    pub(crate) fn with(mut self, other: &Self) -> Self {
+        let Self { rooms, deleted, direct_ids, keys, revoked, .. } = other.clone();
+        self.rooms.extend(rooms);
+        self.deleted.extend(deleted);
+        self.direct_ids.extend(direct_ids);
+        self.keys.extend(keys);
+        self.revoked.extend(revoked);
+        self
+    }
+
     pub(crate) fn room_mut(&mut self, name: &str) -> &mut Room {
         Rc::make_mut(self.rooms.get_mut(name).expect("the command was not refused"))
     }

@@ -4,15 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use crate::auditor::Versions;
 use crate::call::{Call, Login, When};
 use crate::json::{self, Members as _};
 use crate::reads::{check_entry, check_extent, check_own_state};
 use crate::refusals::Refusals;
+use crate::shards::Versions;
 use crate::state::{ERASURE, Entry, MESSAGE, Room, State};
-use crate::{Verdict, Violation, require};
-
-const ANY_TIME: When = When { earliest: 0, latest: u64::MAX };
+use crate::{Verdict, Violation, require, terminal};
 
 #[derive(Debug, Default)]
 pub(crate) struct Stream {
@@ -22,8 +20,8 @@ pub(crate) struct Stream {
     pub(crate) subscriptions: BTreeMap<String, Subscription>,
     /// The last `room_changed` of each room that the user is in.
     inbox: BTreeMap<String, Value>,
-    /// The token has changed, and with it the rooms that are pushed.
-    pub(crate) was_refreshed: bool,
+    /// Not all rooms are pushed: the token has changed, or this is the line protocol.
+    pub(crate) lacks_inbox: bool,
     signals: BTreeSet<String>,
 }
 
@@ -75,10 +73,9 @@ impl Stream {
         Self { login, ..Self::default() }
     }
 
-    pub(crate) fn subscribed(&mut self, call: &Call, result: &Value) {
+    pub(crate) fn subscribed(&mut self, call: &Call, since: u64, result: &Value) {
         let (epoch, next, thread) = (result.number("epoch"), result.number("next"), call.number("thread"));
-        self.subscriptions
-            .insert(call.room().into(), Subscription { epoch, next, thread, since: call.floor });
+        self.subscriptions.insert(call.room().into(), Subscription { epoch, next, thread, since });
     }
 
     /// `signals` has the room and the sender of each signal that may have been accepted, by its body.
@@ -97,7 +94,7 @@ impl Stream {
             return Ok(());
         };
         let room = versions.last_of(name, subscription.epoch).expect("its subscription was judged");
-        if let Some(event) = push.get("event") {
+        if let Some(event) = push.get("event").or(push.get("line")) {
             subscription.next = self.judge_event(versions, (name, room), subscription, event)? + 1;
         } else if let Some(live) = push.get("live") {
             let seq = live.has_between("seq", subscription.next - 1, room.head())?;
@@ -127,8 +124,13 @@ impl Stream {
         let same_room = |state: &State| state.rooms.get(name).filter(|it| it.epoch == room.epoch).cloned();
         let at_start = versions.between(subscription.since, subscription.since).last().and_then(same_room);
         let was_erased = at_start.is_some_and(|room| room.erased.contains(&entry.seq));
-        let is_erased = was_erased || (event["erased"] == true && room.erased.contains(&entry.seq));
-        check_entry(room, entry, event, is_erased)?;
+        let seems_erased =
+            event["erased"] == true || event.as_str().is_some_and(|it| it.ends_with(terminal::ERASED));
+        let is_erased = was_erased || (seems_erased && room.erased.contains(&entry.seq));
+        match event.as_str() {
+            Some(line) => terminal::check_line(name, entry, is_erased, line)?,
+            None => check_entry(room, entry, event, is_erased)?,
+        }
         // The entry that ends a user's access is the last that they get.
         let allows = |state: &State| {
             same_room(state).is_some_and(|room| room.head() + 1 >= entry.seq)
@@ -186,7 +188,7 @@ impl Stream {
                 "an entry of {name} has not come"
             );
         }
-        if self.was_refreshed || self.login.is_admin() {
+        if self.lacks_inbox || self.login.is_admin() {
             return Ok(());
         }
         let is_member =
@@ -197,7 +199,7 @@ impl Stream {
             let room = Room { removed: (0, room.removed.1), ..Room::clone(room) };
             match self.inbox.get(name) {
                 Some(change) => {
-                    check_own_state(&room, user, change, ANY_TIME).map_err(|it| it.within(name))?;
+                    check_own_state(&room, user, change, When::ANY).map_err(|it| it.within(name))?;
                 }
                 None => require!(room.unread(user).0 == 0, "the unread messages of {name} were not pushed"),
             }

@@ -6,7 +6,9 @@ use crate::auditor::{Auditor, Seen};
 use crate::call::{Answer, Call, Login, Token, When};
 use crate::{Method, Setup, Verdict};
 
-const METHODS: [Method; 4] = [
+const METHODS: [Method; 6] = [
+    ("room_open", &["room"]),
+    ("rooms", &["room"]),
     ("room_create", &["room", "members"]),
     ("publish", &["room", "body", "key", "idempotency_key"]),
     ("member_set", &["room", "user", "role"]),
@@ -19,15 +21,14 @@ fn login(client: usize) -> Login {
 }
 
 fn answered(client: usize, method: &'static str, mut members: Value, outcome: Result<Value, &str>) -> Seen {
-    members["room"] = "team".into();
-    let call =
-        Call { client, login: login(client), acting: None, method, members, new_token: None, floor: 0 };
+    members["room"] = members["room"].as_str().unwrap_or("team").into();
+    let call = Call { client, login: login(client), method, members, ..Call::default() };
     let outcome = outcome.map_err(|name| json!({"name": name}));
     Seen::Answered(call, Answer { outcome, follows_unknown: false })
 }
 
 fn commit(op: u64, seq: u64) -> Value {
-    json!({"op": op, "index": 0, "seq": seq, "epoch": 1, "time": op, "duplicate": false})
+    json!({"op": op, "shard": 1, "index": 0, "seq": seq, "epoch": 1, "time": op, "duplicate": false})
 }
 
 fn ban(op: u64, seq: u64) -> Seen {
@@ -44,7 +45,7 @@ fn judge<const N: usize>(rounds: [Vec<Seen>; N]) -> Verdict {
 }
 
 fn judge_with<const N: usize>(has_small_tables: bool, rounds: [Vec<Seen>; N]) -> Verdict {
-    let created = json!({"room": "team", "epoch": 1, "head": 1, "op": 1});
+    let created = json!({"room": "team", "epoch": 1, "head": 1, "op": 1, "shard": 1});
     let mut first: Vec<Seen> = (0..2).map(|client| Seen::Connected(client, login(client))).collect();
     first.push(answered(0, "room_create", json!({"members": ["bob"]}), Ok(created)));
     let (mut auditor, setup) =
@@ -86,7 +87,7 @@ fn only_a_local_read_may_be_stale() {
         let body = json!({"kind": "private", "members": {"ada": "owner", "bob": "member"}});
         let entry =
             json!({"seq": 1, "epoch": 1, "op": 1, "author": "ada", "kind": 6, "salt": "", "body": body});
-        let page = json!({"op": 1, "epoch": 1, "first": 1, "head": 1, "older": false, "newer": false, "messages": [entry]});
+        let page = json!({"op": 1, "shard": 1, "epoch": 1, "first": 1, "head": 1, "older": false, "newer": false, "messages": [entry]});
         judge([vec![ban(2, 2)], vec![answered(1, "history", json!({"consistency": consistency}), Ok(page))]])
     };
     assert_eq!(read("local"), Ok(()));
@@ -107,4 +108,39 @@ fn a_forgotten_key_is_answered_from_the_history() {
     assert_violates(judge_with(true, [stored(), too_old(None)]), "expected success");
     assert_violates(judge_with(true, [stored(), too_old(Some(false))]), "it is stored");
     assert_violates(judge_with(true, [too_old(Some(false)), stored()]), "reported as not committed");
+}
+
+#[test]
+fn each_shard_has_its_own_ops_and_a_list_without_one_is_partial() {
+    let created = json!({"room": "other", "epoch": 1, "head": 1, "op": 1, "shard": 2});
+    let create = || vec![answered(0, "room_create", json!({"room": "other"}), Ok(created.clone()))];
+    let list = |partial: bool| {
+        let page = json!({"rooms": [], "unread": 0, "partial": partial, "ops": [{"shard": 2, "op": 1}]});
+        vec![answered(1, "rooms", json!({}), Ok(page))]
+    };
+    assert_eq!(judge([create(), list(true)]), Ok(()));
+    assert_violates(judge([create(), list(false)]), "a shard is missing");
+    let mut moved = commit(2, 2);
+    moved["shard"] = 2.into();
+    assert_violates(judge([create(), vec![publish(Ok(moved))]]), "team was on shard 1");
+}
+
+#[test]
+fn a_connection_expires_only_with_its_token() {
+    let closed = |expires| {
+        let login = Login { token: Token { expires, ..Token::default() }, acting: None };
+        judge([vec![Seen::Closed(1, login, Some("token_expired".into()))]])
+    };
+    assert_eq!(closed(0), Ok(()));
+    assert_violates(closed(1), "has not expired");
+}
+
+#[test]
+fn an_edge_may_open_a_room_twice_within_its_round() {
+    let open = |epoch: u64| {
+        let result = json!({"epoch": epoch, "head": 0, "op": 5, "shard": 1});
+        judge([vec![answered(0, "room_open", json!({"room": "new"}), Ok(result))]])
+    };
+    assert_eq!(open(3), Ok(()));
+    assert_violates(open(1), "`epoch` is 1");
 }

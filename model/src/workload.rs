@@ -11,16 +11,23 @@ use crate::auditor::{Auditor, Seen};
 use crate::call::{Answer, Call, Login, Token, When};
 use crate::generator::{Context, Generator};
 use crate::json::{self, Members as _};
+use crate::shards::Floors;
+use crate::terminal::{self, Progress, Visit};
 use crate::{Setup, Verdict, Violation};
 
 /// The number of clients. A driver knows each by its index.
-pub const CLIENTS: usize = 5;
+pub const CLIENTS: usize = CALLERS + 1;
+/// The client of the line protocol. Its frames are strings, each a line without its end.
+pub const TERMINAL: usize = CALLERS;
+const CALLERS: usize = 5;
 /// Each scene leaves rooms behind. The last one waits until the faults have ended.
 const SCENES: u32 = 4;
 const CONNECT_ID: u64 = 1;
 const MILLISECOND: u64 = 1_000_000;
 /// The pause before a write is sent again, or a client connects again.
 const BACKOFF: u64 = 100 * MILLISECOND;
+/// After this long, the edge may have lost its session and sent a write again, whose reply is then a duplicate.
+const RESEND: u64 = 250 * MILLISECOND;
 /// The logins without faults after which a cluster counts as lacking the features of the model.
 const OLD_SERVERS_MAX: u32 = 40;
 /// The temporary errors that say that nothing was done.
@@ -55,7 +62,8 @@ enum Link {
 struct Client {
     link: Link,
     login: Login,
-    floor: u64,
+    floors: Floors,
+    body_max: usize,
     cluster: Option<String>,
     /// The servers' time minus the driver's, in milliseconds.
     offset: i64,
@@ -78,6 +86,9 @@ pub struct Workload {
     generator: Generator,
     auditor: Auditor,
     clients: Vec<Client>,
+    /// The terminal's visit, while it has a connection, and what was wrong with its answers.
+    visit: Option<Visit>,
+    verdict: Verdict,
     steps: VecDeque<(usize, Step)>,
     /// What has happened since the round began, and when that was.
     seen: Vec<Seen>,
@@ -100,11 +111,19 @@ impl Workload {
     pub fn new(setup: Setup, seed: u64, sign: impl Fn(&Value) -> String + 'static) -> Self {
         let client = |_| {
             let (link, login) = (Link::Closed { until: 0 }, Login::default());
-            Client { link, login, floor: 0, cluster: None, offset: 0, attempt: None }
+            Client {
+                link,
+                login,
+                floors: Floors::default(),
+                body_max: 0,
+                cluster: None,
+                offset: 0,
+                attempt: None,
+            }
         };
         let (steps, seen, covered) = Default::default();
         let (generator, auditor, clients) =
-            (Generator::new(seed), Auditor::new(), (0..CLIENTS).map(client).collect());
+            (Generator::new(seed), Auditor::new(), (0..CALLERS).map(client).collect());
         let (sign, began, last_id, scene, is_calm, old_servers) =
             (Box::new(sign), 0, CONNECT_ID, 1, false, 0);
         let mut workload = Self {
@@ -113,6 +132,8 @@ impl Workload {
             generator,
             auditor,
             clients,
+            visit: None,
+            verdict: Ok(()),
             steps,
             seen,
             began,
@@ -139,7 +160,19 @@ impl Workload {
     /// Whether all calls have been made and judged, or no more can be.
     #[must_use]
     pub fn has_made_calls(&self) -> bool {
-        self.has_given_up() || (self.setup.calls == 0 && self.clients.iter().all(|it| it.attempt.is_none()))
+        let awaits_expiry = || self.clients.iter().any(|it| it.login.token.is_short());
+        self.has_given_up() || (self.setup.calls == 0 && self.is_round_over() && !awaits_expiry())
+    }
+
+    fn is_round_over(&self) -> bool {
+        self.clients.iter().all(|it| it.attempt.is_none())
+            && self.visit.as_ref().is_none_or(|it| it.command().is_none())
+    }
+
+    /// The calls that are still to be made.
+    #[must_use]
+    pub fn calls_left(&self) -> u32 {
+        self.setup.calls
     }
 
     fn has_given_up(&self) -> bool {
@@ -159,14 +192,20 @@ impl Workload {
 
     /// Does what is due. Call it every few milliseconds.
     pub fn tick(&mut self, now: u64) -> Result<(), Violation> {
+        self.verdict.clone()?;
         if self.has_given_up() || (self.scene == SCENES && !self.is_calm) {
             return Ok(());
         }
-        if self.clients.iter().all(|client| client.attempt.is_none()) {
+        if self.is_round_over() {
             self.end_round(now)?;
-            self.begin_round(now);
+            let is_active = self.setup.calls > 0 && matches!(self.clients[0].link, Link::Ready);
+            if self.setup.has_terminal && is_active && self.generator.percent(3) {
+                self.begin_visit(now);
+            } else {
+                self.begin_round(now);
+            }
         }
-        for client in 0..CLIENTS {
+        for client in 0..CALLERS {
             match (&self.clients[client].link, &self.clients[client].attempt) {
                 (Link::Closed { until }, _) if *until <= now => {
                     self.clients[client].link = Link::Opening;
@@ -213,9 +252,10 @@ impl Workload {
 
     fn begin_round(&mut self, now: u64) {
         let (first, count) =
-            (self.generator.below(CLIENTS as u64) as usize, 1 + self.generator.below(3) as usize);
-        for index in (first..first + count).map(|index| index % CLIENTS) {
-            let (client, state) = (&self.clients[index], self.auditor.versions.latest());
+            (self.generator.below(CALLERS as u64) as usize, 1 + self.generator.below(3) as usize);
+        let first = if self.setup.floods_keys && self.generator.percent(60) { 0 } else { first };
+        for index in (first..first + count).map(|index| index % CALLERS) {
+            let (client, state) = (&self.clients[index], self.auditor.shards.latest());
             let is_revoked = state.is_revoked(&client.login.token.subject, client.login.token.issued);
             if !matches!(client.link, Link::Ready) || self.setup.calls == 0 {
                 continue;
@@ -227,10 +267,18 @@ impl Workload {
                 }
                 continue;
             }
-            let (setup, auditor, login, floor) = (&self.setup, &self.auditor, &client.login, client.floor);
+            let (setup, auditor, Client { login, floors, body_max, .. }) =
+                (&self.setup, &self.auditor, client);
             let ms = (now / MILLISECOND).saturating_add_signed(client.offset);
-            let call =
-                self.generator.choose(Context { setup, auditor, client: index, login, now: ms, floor });
+            let call = self.generator.choose(Context {
+                setup,
+                auditor,
+                client: index,
+                login,
+                now: ms,
+                floors,
+                body_max: *body_max,
+            });
             // A revocation would close the connections of other calls.
             let is_alone = call.method == "revoke";
             if !is_alone || self.clients.iter().all(|client| client.attempt.is_none()) {
@@ -261,26 +309,39 @@ impl Workload {
         self.seen.push(Seen::Sent(call));
     }
 
+    /// A client's new login, which no revocation so far has voided.
+    fn login(&mut self, index: usize, now: u64) -> Login {
+        let revoked = self.auditor.shards.latest().revoked.values().max().map_or(0, |before| before + 1);
+        self.generator.login(index, &self.setup, revoked.max(now / MILLISECOND))
+    }
+
     pub fn opened(&mut self, index: usize, now: u64) {
-        let revoked = self.auditor.versions.latest().revoked.values().max().map_or(0, |before| before + 1);
+        if index == TERMINAL {
+            return self.continue_visit();
+        }
         // A write is repeated with the rights of its first attempt.
         if self.clients[index].attempt.is_none() {
-            self.clients[index].login =
-                self.generator.login(index, &self.setup, revoked.max(now / MILLISECOND));
+            let mut login = self.login(index, now);
+            let may_expire =
+                self.setup.skew.is_some() && self.setup.calls > 0 && !self.setup.stateless.contains(&index);
+            if may_expire && self.generator.percent(10) {
+                login.token.expires = login.token.issued + 1 + self.generator.below(Token::SHORT);
+            }
+            self.clients[index].login = login;
         }
-        let Client { login, floor, cluster, .. } = &self.clients[index];
+        let Client { login, floors, cluster, .. } = &self.clients[index];
         let mut connect = json!({"token": self.token(&login.token), "as": login.acting, "cluster": cluster});
-        if self.generator.percent(50) {
-            connect["floor"] = json!(floor);
+        if floors.0.keys().all(|shard| *shard == 1) && self.generator.percent(50) {
+            connect["floor"] = floors.of(1).into();
         } else {
-            connect["floors"] = json!({"1": floor.to_string()});
+            connect["floors"] = floors.to_json();
         }
         self.steps.push_back((index, Step::Send(json!({"id": CONNECT_ID, "connect": connect}))));
     }
 
     /// Reports that a connection has ended, or could not be opened.
     pub fn closed(&mut self, client: usize, now: u64) {
-        self.on_closed(client, now, None);
+        if client == TERMINAL { self.end_visit(now, None) } else { self.on_closed(client, now, None) }
     }
 
     fn hang_up(&mut self, client: usize, now: u64, error: Option<String>) {
@@ -301,7 +362,9 @@ impl Workload {
 
     /// Handles an attempt that has no final answer. A read is given up.
     fn retry(&mut self, client: usize, now: u64, may_have_effect: bool) {
-        let Some(attempt) = self.clients[client].attempt.take().filter(|it| it.call.is_write()) else {
+        let Some(attempt) =
+            self.clients[client].attempt.take().filter(|it| it.call.is_write() && it.call.mistake.is_none())
+        else {
             return;
         };
         let is_safe =
@@ -319,6 +382,8 @@ impl Workload {
         self.scene = if self.seen.iter().any(revokes_all) { SCENES + 1 } else { self.scene + 1 };
         self.generator.begin_scene(self.scene);
         (self.auditor, self.seen, self.steps) = (Auditor::new(), Vec::new(), VecDeque::new());
+        self.visit = None;
+        self.steps.push_back((TERMINAL, Step::Close));
         for (index, client) in self.clients.iter_mut().enumerate() {
             (client.link, client.attempt) = (Link::Closed { until: now + BACKOFF }, None);
             self.steps.push_back((index, Step::Close));
@@ -327,6 +392,9 @@ impl Workload {
 
     /// Reports a frame from the server, in the form of JSON.
     pub fn received(&mut self, index: usize, frame: &Value, now: u64) {
+        if let Some(line) = frame.as_str() {
+            return self.on_line(line, now);
+        }
         let (client, error) = (&mut self.clients[index], frame.get("error"));
         match (json::number(&frame["id"]), error) {
             (None | Some(CONNECT_ID), Some(error)) => {
@@ -334,7 +402,7 @@ impl Workload {
             }
             (Some(CONNECT_ID), None) => self.on_login(index, &frame["connect"], now),
             (None, None) => {
-                client.floor = client.floor.max(frame["push"]["event"].number("op"));
+                client.floors.raise(&frame["push"]["event"]);
                 self.seen.extend(frame.get("push").map(|push| Seen::Pushed(index, push.clone())));
             }
             (Some(id), _) if client.attempt.as_ref().is_some_and(|it| it.sent == Ok(id)) => {
@@ -351,6 +419,7 @@ impl Workload {
             return;
         }
         let client = &mut self.clients[index];
+        client.body_max = session["limits"].number("body") as usize;
         client.offset = session.number("server_time") as i64 - (now / MILLISECOND) as i64;
         (client.link, client.cluster) = (Link::Ready, session["cluster"].as_str().map(str::to_owned));
         self.seen.push(Seen::Connected(index, client.login.clone()));
@@ -360,6 +429,7 @@ impl Workload {
         let (error, name) = (frame.get("error"), frame["error"].text("name"));
         // The model judges slow mode, and erasures may wait for a checkpoint that only other traffic brings.
         if frame["error"]["temporary"] == true && !["slow_mode", "too_many_erasures"].contains(&name) {
+            self.covered.insert(format!("error.{name}"));
             return self.retry(index, now, !WITHOUT_EFFECT.contains(&name));
         }
         let client = &mut self.clients[index];
@@ -368,10 +438,72 @@ impl Workload {
             return self.next_scene(now);
         }
         let outcome = error.map_or_else(|| Ok(frame[call.method].clone()), |error| Err(error.clone()));
-        client.floor = client.floor.max(frame[call.method].number("op"));
+        client.floors.raise(&frame[call.method]);
         if let Some(token) = call.new_token.as_ref().filter(|_| outcome.is_ok()) {
             client.login.token = token.clone();
         }
+        let follows_unknown = follows_unknown || now.saturating_sub(self.began) >= RESEND;
         self.seen.push(Seen::Answered(call, Answer { outcome, follows_unknown }));
+    }
+}
+
+/// The terminal's connection.
+impl Workload {
+    fn begin_visit(&mut self, now: u64) {
+        self.auditor.streams.remove(&TERMINAL);
+        self.steps.push_back((TERMINAL, Step::Close));
+        // A line cannot connect as a user.
+        let client = self.generator.below(CALLERS as u64 - 1) as usize;
+        let mut login = self.login(client, now);
+        // During faults, writes without an answer would end many scenes.
+        login.token.cap = (!self.is_calm).then(|| [("*".to_owned(), json!(["read"]))].into_iter().collect());
+        let token = self.token(&login.token);
+        self.visit = Visit::plan(&self.auditor.shards, login, &token, &mut self.generator);
+        self.steps.extend(self.visit.as_ref().map(|_| (TERMINAL, Step::Open)));
+    }
+
+    fn continue_visit(&mut self) {
+        let Some(visit) = &self.visit else { return };
+        match visit.command() {
+            Some(command) => {
+                self.steps.extend(command.lines().map(|line| (TERMINAL, Step::Send(line.into()))));
+            }
+            None => drop(self.auditor.streams.insert(TERMINAL, visit.stream(&self.auditor.shards))),
+        }
+    }
+
+    fn end_visit(&mut self, now: u64, error: Option<&str>) {
+        self.steps.push_back((TERMINAL, Step::Close));
+        match self.visit.take() {
+            Some(visit) if visit.may_write() && error.is_none_or(|it| !WITHOUT_EFFECT.contains(&it)) => {
+                self.next_scene(now);
+            }
+            Some(visit) => self.seen.push(Seen::Closed(TERMINAL, visit.login, error.map(str::to_owned))),
+            None => {}
+        }
+    }
+
+    fn on_line(&mut self, line: &str, now: u64) {
+        let (Some(visit), error) = (&mut self.visit, terminal::error_name(line)) else { return };
+        if visit.command().is_none() {
+            let push = match error {
+                Some("not_member" | "banned" | "room_deleted" | "position_gone") => {
+                    json!({"room": visit.room, "resync": {"name": error}})
+                }
+                Some(_) => return self.end_visit(now, error),
+                None if line.starts_with('[') => json!({"room": visit.room, "line": line}),
+                None => return,
+            };
+            return self.seen.push(Seen::Pushed(TERMINAL, push));
+        }
+        match visit.judge(&self.auditor.shards, line) {
+            Ok(Progress::None) => {}
+            Ok(Progress::Answered) => self.continue_visit(),
+            Ok(Progress::Ended { is_refused }) => {
+                self.visit.take_if(|_| is_refused);
+                self.end_visit(now, error);
+            }
+            Err(violation) => self.verdict = self.verdict.clone().and(Err(violation)),
+        }
     }
 }

@@ -2,44 +2,82 @@
 //! and no checker would notice.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
+use io_sim::observe::history::clients::{ClientEvent, ModelEvent};
 use tigerchat_core::edge::Edge;
+use tigerchat_core::errors::{ErrorCode, REGISTRY};
 
 /// The swarm size from which a gap is a failure.
 const JUDGED_FROM: usize = 1_000;
-/// Presence counts and `going_away` have checkers of their own.
-const PUSHES: [&str; 6] = ["event", "live", "resync", "presence", "signal", "room_changed"];
-/// The errors that the model predicts.
-const ERRORS: [&str; 25] = [
-    "malformed",
-    "forbidden",
-    "token_expired",
-    "token_revoked",
-    "slow_mode",
-    "room_unknown",
-    "key_conflict",
-    "expectation_failed",
-    "room_name_invalid",
-    "not_erasable",
-    "not_member",
-    "room_exists",
-    "banned",
-    "muted",
-    "room_immutable",
-    "last_owner",
-    "message_erased",
-    "position_gone",
-    "epoch_mismatch",
-    "position_ahead",
-    "not_subscribed",
-    "already_subscribed",
-    "position_conflict",
-    "room_deleted",
-    "parent_unknown",
+/// The same for the errors in `SELDOM`.
+const SELDOM_FROM: usize = 30_000;
+/// `line` is an event in the line protocol. No simulated edge drains, so there is no `going_away`.
+const PUSHES: [&str; 8] =
+    ["event", "line", "live", "resync", "presence", "presence_count", "signal", "room_changed"];
+/// Higher codes are those of nodes and operators.
+const CLIENT_CODES: Range<u32> = 10_000..16_000;
+/// The errors that fewer than about 1 % of seeds reach.
+const SELDOM: &[ErrorCode] = &[
+    ErrorCode::TooManyRooms,
+    ErrorCode::TooManyErasures,
+    ErrorCode::SignalTooLarge,
+    ErrorCode::RoomImmutable,
+    ErrorCode::RoomChanged,
+];
+/// The errors that a swarm need not reach. Every other one in the registry must occur.
+const EXCEPTIONS: &[ErrorCode] = &[
+    // Only the IO layer gives these: HTTP routes, signatures, and the check of clocks between nodes.
+    ErrorCode::RouteUnknown,
+    ErrorCode::MethodNotAllowed,
+    ErrorCode::UpgradeRequired,
+    ErrorCode::RequestInvalid,
+    ErrorCode::RequestTimeout,
+    ErrorCode::SigningKeyPending,
+    ErrorCode::ClockUncertain,
+    // These need a bug, an earlier binary or an operator.
+    ErrorCode::Internal,
+    ErrorCode::Unsupported,
+    ErrorCode::KindUnknown,
+    ErrorCode::ContentTypeInvalid,
+    ErrorCode::NoLeader,
+    ErrorCode::TooManyPolicies,
+    // These need a client that breaks the protocol. Nobody reads the hostile user's answers.
+    ErrorCode::NotConnected,
+    ErrorCode::AlreadyConnected,
+    ErrorCode::Unauthenticated,
+    ErrorCode::FrameTooLarge,
+    // No run drains an edge, restores a backup or recovers a shard.
+    ErrorCode::GoingAway,
+    ErrorCode::ClusterReplaced,
+    ErrorCode::PositionRetracted,
+    ErrorCode::PositionDiverged,
+    // Runs set no quota, and seldom or never reach these limits.
+    ErrorCode::QuotaExceeded,
+    ErrorCode::TooManySubscriptions,
+    ErrorCode::TooManyConnections,
+    ErrorCode::TooManyPresent,
+    ErrorCode::TooManyThreads,
+    ErrorCode::TooManyMembers,
+    ErrorCode::TooManyAnnotations,
+    ErrorCode::TooManyRevocations,
+    ErrorCode::MessageLimit,
+    // The model waits for the upgrade.
+    ErrorCode::UpgradePending,
+    // These need a directory that changes during a call.
+    ErrorCode::WrongShard,
+    ErrorCode::TenantUnplaced,
+    // These need an outage or a clock error that no size of swarm is known to guarantee.
+    ErrorCode::OutcomeUnknown,
+    ErrorCode::KeyFromFuture,
 ];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ModelCoverage(BTreeSet<String>);
+
+fn name_of(error: ErrorCode) -> String {
+    format!("error.{}", error.entry().name)
+}
 
 impl ModelCoverage {
     /// All that a large swarm must cover. Every client needs `connect` for anything else.
@@ -49,11 +87,19 @@ impl ModelCoverage {
         };
         let methods = Edge::methods().filter(|(method, _)| *method != "connect").flat_map(of_method);
         let pushes = PUSHES.iter().map(|push| format!("push.{push}"));
-        Self(methods.chain(pushes).chain(ERRORS.iter().map(|error| format!("error.{error}"))).collect())
+        let errors = REGISTRY.iter().filter_map(|entry| ErrorCode::from_code(entry.code));
+        let errors =
+            errors.filter(|error| CLIENT_CODES.contains(&error.code()) && !EXCEPTIONS.contains(error));
+        Self(methods.chain(pushes).chain(errors.map(name_of)).collect())
     }
 
-    pub(crate) fn add(&mut self, covered: &[String]) {
-        self.0.extend(covered.iter().cloned());
+    /// The temporary errors of other users count too, because only they cause overload.
+    pub(crate) fn observe(&mut self, event: &ClientEvent) {
+        match event {
+            ClientEvent::Model(ModelEvent::Covered(covered)) => self.0.extend(covered.iter().cloned()),
+            ClientEvent::Deferred { error, .. } => drop(self.0.insert(name_of(*error))),
+            _ => {}
+        }
     }
 
     pub(crate) fn merge(&mut self, other: &Self) {
@@ -62,7 +108,8 @@ impl ModelCoverage {
 
     /// One sentence for each gap, if a swarm of `seeds` seeds must have none.
     pub(crate) fn missing(&self, seeds: usize) -> Vec<String> {
-        let wanted = if seeds >= JUDGED_FROM { Self::complete() } else { Self::default() };
+        let mut wanted = if seeds >= JUDGED_FROM { Self::complete() } else { Self::default() };
+        wanted.0.retain(|name| seeds >= SELDOM_FROM || SELDOM.iter().all(|error| name_of(*error) != *name));
         wanted
             .0
             .difference(&self.0)
@@ -74,6 +121,13 @@ impl ModelCoverage {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rare_error_fails_only_the_largest_swarms() {
+        let mut coverage = ModelCoverage::complete();
+        assert!(coverage.0.remove("error.too_many_rooms"));
+        assert_eq!([SELDOM_FROM - 1, SELDOM_FROM].map(|seeds| coverage.missing(seeds).len()), [0, 1]);
+    }
 
     #[test]
     fn a_member_that_never_occurs_fails_a_large_swarm() {

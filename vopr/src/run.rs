@@ -17,7 +17,7 @@ use std::panic::{self, AssertUnwindSafe};
 use std::time::Duration;
 
 use io_sim::faults::Drawn;
-use io_sim::observe::history::clients::{ClientEvent, ModelEvent};
+use io_sim::observe::history::clients::ClientEvent;
 use io_sim::observe::history::{Observation, Violation};
 use io_sim::observe::trace::Tell;
 use io_sim::{Findings, Plan, Recipe, RunReport, TENANT};
@@ -169,9 +169,7 @@ fn attempt(recipe: &Recipe, follower: &mut Follower<'_>, watch: Option<Tell<'_>>
         };
         let mut clients = |at, event: &ClientEvent| {
             follower.borrow_mut()(Event::Client(at, event));
-            if let ClientEvent::Model(ModelEvent::Covered(covered)) = event {
-                model.add(covered);
-            }
+            model.observe(event);
             judge.observe_client(event)
         };
         let (report, findings) = io_sim::examine(recipe, &mut observer, Some(&mut clients), watch);

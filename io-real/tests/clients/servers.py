@@ -73,9 +73,9 @@ class Dev(Process):
                 break
 
 
-def init(folder, **first_ports):
+def init(folder, *flags, **first_ports):
     nodes = [f"--node={name}=127.0.0.1:{port}" for name, port in first_ports.items()]
-    subprocess.run([BINARY, "init", folder, "--size", "dev", *nodes], check=True, stdout=subprocess.DEVNULL)
+    subprocess.run([BINARY, "init", folder, "--size", "dev", *nodes, *flags], check=True, stdout=subprocess.DEVNULL)
 
 
 class Node(Process):
@@ -160,11 +160,11 @@ class Member(Node):
 class Cluster(contextlib.ExitStack):
     """Three nodes, each with a replica and an edge. `prepare` is called with each before it starts."""
 
-    def __init__(self, folder, settings=(), prepare=lambda node: None):
+    def __init__(self, folder, settings=(), prepare=lambda node: None, flags=()):
         super().__init__()
         first = free_ports(12)
         ports = {name: first + 4 * at for at, name in enumerate("abc")}
-        init(folder, **ports)
+        init(folder, *flags, **ports)
         self.nodes = [Member(folder, name, port, dict(settings)) for name, port in ports.items()]
         with contextlib.ExitStack() as started:
             for node in self.nodes:

@@ -476,8 +476,14 @@ impl Disk {
 
     /// Every version of every sector, durable or cached.
     pub fn versions(&self) -> impl Iterator<Item = [u8; SECTOR]> {
+        self.versions_from(0)
+    }
+
+    /// Like [`Self::versions`], from this byte offset on.
+    pub(crate) fn versions_from(&self, offset: u64) -> impl Iterator<Item = [u8; SECTOR]> {
         self.cells
             .touched()
+            .skip(offset as usize / SECTOR)
             .flat_map(|cell| cell.durable.iter().chain(cell.cached.iter().map(|(_, sector)| sector)))
             .map(Sector::to_bytes)
     }

@@ -1,11 +1,14 @@
-//! The erasure operator: it erases messages with `--now` during the fault phase and once more at the end,
+//! The erasure operator: it erases messages, in most runs with `--now`, during the fault phase and once more at the end,
 //! then searches the disks byte by byte for their bodies. It has a session like an edge (`session`).
 //!
 //! Invariant: it searches when every healed replica reports a clean disk, or has had the documented number of
 //! ops and amount of time. It searches twice. First, each replica must have wiped the erasures of the fault
-//! phase unprompted, even if it was down. Then the operator erases one more message.
+//! phase unprompted, even if it was down. Then the operator erases one more message. A grid is also searched at
+//! the moment when its replica first reports an erasure as wiped.
 
+use tigerchat_core::machine::Machine as _;
 use tigerchat_core::types::{EdgeId, Instant};
+use tigerchat_core::vsr::replica::Replica;
 use tigerchat_core::wire::chat::{Command as ChatCommand, Erase, Key, Outcome};
 use tigerchat_core::wire::codec::Reader;
 
@@ -31,6 +34,8 @@ const ERASES: Ppm = 300_000;
 /// Checkpoints after which all disks are clean (`docs/internals/storage/erasure.md`): 19 expedited ones, and
 /// two for the interval that holds the erasure.
 const INTERVALS: u64 = 21;
+/// The same without `--now`.
+const UNHURRIED_INTERVALS: u64 = 130;
 /// Polling intervals: while a request is pending, and while the shard is idle.
 const POLL: Duration = Duration::from_millis(2);
 const IDLE_POLL: Duration = Duration::from_millis(50);
@@ -50,11 +55,13 @@ pub(crate) struct EraseOperator {
     session: OperatorSession,
     /// The op of the last erasure.
     erased: u64,
+    /// The op of the last erasure for which each grid has been searched.
+    searched: BTreeMap<Place, u64>,
 }
 
 impl Default for EraseOperator {
     fn default() -> Self {
-        Self { wanted: None, session: OperatorSession::of(CLIENT), erased: 0 }
+        Self { wanted: None, session: OperatorSession::of(CLIENT), erased: 0, searched: BTreeMap::new() }
     }
 }
 
@@ -102,7 +109,7 @@ impl World<'_> {
         let call = CallId(self.users.next_call);
         self.users.next_call += 1;
         let author = if is_gone { String::new() } else { self.users.users[user].name.clone() };
-        let ((tenant, local), now) = (tenants::split(&room), true);
+        let ((tenant, local), now) = (tenants::split(&room), !self.users.erasers.is_unhurried);
         let erase =
             Erase { tenant, room: local, user: NAME, key, epoch, seq, author: &author, of, salt, now };
         let mut command = Vec::new();
@@ -139,6 +146,7 @@ impl World<'_> {
             None => {
                 self.users.note_head(&erasure.room, seq);
                 self.erase_operator.erased = op;
+                self.users.erasers.ops.insert(op);
                 let user = USER;
                 self.observe(What::Acknowledged {
                     user,
@@ -183,8 +191,13 @@ impl World<'_> {
 
     fn erase_and_search(&mut self) {
         self.finish_request(self.now.after(TIMEOUT));
+        let was_unhurried = self.users.erasers.is_unhurried;
+        if was_unhurried {
+            self.verify_unhurried_wipes();
+            self.users.erasers.is_unhurried = false;
+        }
         let (before, cycle) = (self.erase_operator.erased, self.drawn.shape.scrub_cycle);
-        if before > 0 && cycle <= CYCLE_MOST {
+        if before > 0 && cycle <= CYCLE_MOST && !was_unhurried {
             self.advance_log(before);
             let end = self.now.after(cycle);
             while !self.stopped && self.now < end && !self.are_clean(before) {
@@ -201,17 +214,60 @@ impl World<'_> {
         }
     }
 
+    /// Erases a message during the wipe for another, and requires a wipe that covers both within the bound. Wipes are
+    /// the same on all replicas, but one that has had a state transfer meanwhile cannot vouch for them.
+    fn verify_unhurried_wipes(&mut self) {
+        let (before, interval) = (self.erase_operator.erased, u64::from(self.drawn.shape.wal_slots / 2));
+        for _ in 0..2 {
+            self.want_erasure();
+            self.finish_request(self.now.after(TIMEOUT));
+            let next = self.highest_commit() + interval;
+            self.commit_until(TIMEOUT, |world| world.highest_commit() >= next);
+        }
+        let due = self.erase_operator.erased;
+        let furthest = |world: &Self| {
+            let wiped = |place| Some((world.replica(place)?.machine().forest().cleared(), place));
+            world.core_members().into_iter().filter_map(wiped).max().unwrap_or_default()
+        };
+        if due > before {
+            let most = due + UNHURRIED_INTERVALS * interval;
+            self.commit_until(10 * TIMEOUT, |world| {
+                furthest(world).0 >= due || world.highest_commit() >= most
+            });
+            // The bytes are searched for once the wipe is durable.
+            let (op, place) = furthest(self);
+            self.observe(What::Cleared { replica: id_of(place), due, op, holds: Vec::new() });
+            let next = self.highest_commit() + interval;
+            self.commit_until(TIMEOUT, |world| world.highest_commit() >= next);
+        }
+    }
+
+    /// Searches a replica's grid if it has just reported another erasure as wiped. Its log is left out, because a retried
+    /// publish puts the body there again.
+    pub(crate) fn verify_wipe(&mut self, place: Place) {
+        let replica = self.drawn.erasures.and_then(|it| it.operator).and_then(|_| self.replica(place));
+        let Some(op) = replica.map(Replica::cleared) else { return };
+        let Some(&due) = self.users.erasers.ops.range(..=op).next_back() else { return };
+        if self.erase_operator.searched.insert(place, due) < Some(due) {
+            let holds = self.bodies_on(place, self.layout().hot_size());
+            self.observe(What::Cleared { replica: id_of(place), due, op, holds });
+        }
+    }
+
     /// Commits empty ops until all disks are clean or the documented bound is reached.
     fn advance_log(&mut self, due: u64) {
-        let deadline = self.now.after(TIMEOUT);
         let (begins, interval) = (self.highest_commit(), u64::from(self.drawn.shape.wal_slots / 2));
         // A message that was republished after its erasure, without effect, stays in the log for two more
         // intervals.
         let (least, most) = (begins + 3 * interval, begins.max(due) + INTERVALS * interval);
-        let is_over = |world: &Self| {
+        self.commit_until(TIMEOUT, |world| {
             let op = world.highest_commit();
             op >= most || op >= least && world.are_clean(due)
-        };
+        });
+    }
+
+    fn commit_until(&mut self, timeout: Duration, is_over: impl Fn(&Self) -> bool) {
+        let deadline = self.now.after(timeout);
         while !self.stopped && self.now < deadline && !is_over(self) {
             let empty = || (None, Vec::new());
             self.erase_operator.wanted.get_or_insert_with(empty);
@@ -224,7 +280,7 @@ impl World<'_> {
     fn search_disks(&mut self, due: u64) {
         for place in self.core_members() {
             let Some(op) = self.replica(place).map(|replica| replica.cleared()) else { continue };
-            let (replica, holds) = (id_of(place), self.bodies_on(place));
+            let (replica, holds) = (id_of(place), self.bodies_on(place, 0));
             self.observe(What::Cleared { replica, due, op, holds });
         }
     }
@@ -238,13 +294,13 @@ impl World<'_> {
         (0..self.replicas()).filter_map(|place| Some(self.view_of(place)?.commit)).max().unwrap_or(0)
     }
 
-    /// The messages whose body begins in any version of any sector of a disk.
-    fn bodies_on(&self, place: Place) -> Vec<(String, u64)> {
+    /// The messages whose body begins in any version of any sector of a disk, from an offset on.
+    fn bodies_on(&self, place: Place, offset: u64) -> Vec<(String, u64)> {
         let Some(disk) = &self.processes[place].disk else { return Vec::new() };
         let known: BTreeMap<u64, &Known> =
             self.users.erasers.known.iter().map(|known| (known.call.0, known)).collect();
         let mut found: Vec<(String, u64)> = disk
-            .versions()
+            .versions_from(offset)
             .flat_map(|sector| calls_in(&sector))
             .filter_map(|call| known.get(&call))
             .map(|known| (known.room.clone(), known.seq))

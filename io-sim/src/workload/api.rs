@@ -2,29 +2,44 @@
 //!
 //! Invariant: it has its own users, rooms and random stream, and is reported only as [`ModelEvent`]s.
 
+mod protobuf;
 pub(crate) mod receipts;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
-use tigerchat_core::edge::{Claims, Edge, TOKEN_LIFETIME_MAX, TokenError, TokenRules, TokenVerifier};
-use tigerchat_core::types::{Instant, TenantId};
-use tigerchat_model::{CLIENTS, Setup, Step, Violation, Workload};
+use tigerchat_core::edge::{
+    Claims, Edge, Encoding, TOKEN_LIFETIME_MAX, TokenError, TokenRules, TokenVerifier,
+};
+use tigerchat_core::types::{ConnectionId, Instant, TenantId};
+use tigerchat_core::wire::frame::Command;
+use tigerchat_model::{CLIENTS, Setup, Step, TERMINAL, Violation, Workload};
 
 use crate::faults::Drawn;
+use crate::nemesis::held_frames::HeldFrames;
 use crate::observe::history::clients::{ClientEvent, ModelEvent};
 use crate::workload::tenants;
 use crate::workload::users::{Kind, User};
 use crate::world::clock::wall;
+use crate::world::network::Place;
 use crate::world::random::{Ppm, Random};
 use crate::world::{Event, World};
 
 /// Each has a workload, and both have the same names of rooms and users.
-const TENANTS: [TenantId; 2] = [TenantId(4), TenantId(5)];
+pub(crate) const TENANTS: [TenantId; 2] = [TenantId(4), TenantId(5)];
 const WITH_BOTH: Ppm = 200_000;
 /// The share of the runs that could have it.
 const WITH_MODEL: Ppm = 790_000;
+/// The share of clients that speak Protobuf.
+const BINARY: Ppm = 300_000;
+/// The share of runs with a small key table in which one client overfills it.
+const FLOODS: Ppm = 600_000;
+/// Most calls come after the faults. This share of the runs with frame faults loses the feeds' frames during the last
+/// ones, so that edges skip ops.
+const WITH_GAP: Ppm = 500_000;
+const GAP_CALLS: u32 = 50;
+const GAP_MAX: Duration = Duration::from_millis(400);
 /// The calls of all tenants.
 const CALLS: u32 = 220;
 /// The timer's period once all calls are made.
@@ -38,7 +53,17 @@ pub(crate) struct ApiClients {
     /// The index of its first client among the users.
     first: usize,
     period: Duration,
+    gap: Gap,
+    /// The clients of each workload that speak Protobuf.
+    binary: Vec<usize>,
     fewest_voters: usize,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Gap {
+    None,
+    Planned,
+    Until(Instant),
 }
 
 /// A token is its tenant's index, a dot and its claims. Signatures belong to the IO layer.
@@ -74,6 +99,8 @@ impl ApiClients {
         let (mut setup, shape) = (Setup::default(), &drawn.shape);
         (setup.methods, setup.calls, setup.has_small_tables) =
             (Edge::methods().collect(), CALLS / count as u32, true);
+        (setup.typed, setup.has_terminal) = ((0..TERMINAL).filter(|_| random.chance(BINARY)).collect(), true);
+        setup.floods_keys = shape.keys < CALLS && random.chance(FLOODS);
         setup.skew = drawn.clocks.is_none().then_some(Duration::from_millis(1));
         setup.kept = match shape.room_messages {
             _ if shape.room_age_s > 0 || drawn.keeping.is_some() => Some(0),
@@ -83,7 +110,14 @@ impl ApiClients {
             |index| Workload::new(setup.clone(), random.u64(), move |claims| format!("{index}.{claims}"));
         let workloads = (0..count).map(workload).collect();
         let period = Duration::from_millis(*random.pick(&[2, 5, 15]));
-        Some(Self { workloads, first, period, fewest_voters: usize::MAX })
+        Some(Self {
+            workloads,
+            first,
+            period,
+            gap: if random.chance(WITH_GAP) && drawn.frames.is_some() { Gap::Planned } else { Gap::None },
+            binary: setup.typed,
+            fewest_voters: usize::MAX,
+        })
     }
 
     pub(crate) fn apply(edge: &mut Edge) {
@@ -96,7 +130,7 @@ impl ApiClients {
     }
 
     pub(crate) fn are_done(&self) -> bool {
-        self.workloads.iter().all(Workload::has_made_calls)
+        self.workloads.iter().all(Workload::has_made_calls) && !matches!(self.gap, Gap::Until(_))
     }
 
     /// A user's workload, and its index there.
@@ -104,9 +138,41 @@ impl ApiClients {
         (&mut self.workloads[(user - self.first) / CLIENTS], (user - self.first) % CLIENTS)
     }
 
+    fn index(&self, user: usize) -> Option<usize> {
+        user.checked_sub(self.first).filter(|at| *at < self.workloads.len() * CLIENTS).map(|at| at % CLIENTS)
+    }
+
+    fn is_binary(&self, user: usize) -> bool {
+        self.index(user).is_some_and(|client| self.binary.contains(&client))
+    }
+
+    fn encode(&self, user: usize, frame: &Value) -> Vec<u8> {
+        match frame.as_str() {
+            Some(line) => line.into(),
+            None if self.is_binary(user) => protobuf::encode_command(frame),
+            None => serde_json::to_vec(frame).expect("JSON"),
+        }
+    }
+
+    fn decode(&self, user: usize, payload: &[u8]) -> Value {
+        match self.index(user) {
+            Some(TERMINAL) => str::from_utf8(payload).expect("lines are UTF-8").into(),
+            _ if self.is_binary(user) => protobuf::decode_frame(payload),
+            _ => serde_json::from_slice(payload).expect("edges send JSON"),
+        }
+    }
+
     fn check_settled(&self) -> Result<(), Violation> {
         self.workloads.iter().try_for_each(Workload::check_settled)
     }
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_else(|| panic!("{value} is not a string"))
+}
+
+fn number(value: &Value) -> u64 {
+    value.as_u64().unwrap_or_else(|| text(value).parse().expect("a decimal number"))
 }
 
 /// Whether a room belongs to the model, by its qualified name.
@@ -135,7 +201,7 @@ impl World<'_> {
                 Step::Close => self.disconnect(user),
                 Step::Send(frame) => {
                     let connection = self.users.users[user].attachment.as_ref().map(|it| it.connection);
-                    let (client, bytes) = (user - self.api().first, frame.to_string().into_bytes());
+                    let (client, bytes) = (user - self.api().first, self.api().encode(user, &frame));
                     self.observe_client(ClientEvent::Model(ModelEvent::Sent { client, frame }));
                     self.send_input(connection.expect("the workload knows of each close"), bytes);
                 }
@@ -157,14 +223,45 @@ impl World<'_> {
                 self.break_user_connection(client);
             }
         }
+        self.step_gap();
         let mut verdict = Ok(());
         self.drive_model(user, |workload, _, now| verdict = workload.tick(now));
         self.report_verdict(verdict);
     }
 
+    fn step_gap(&mut self) {
+        let (now, healed, api) = (self.now, self.healed, self.api());
+        let (left, is_over) = (api.workloads[0].calls_left(), api.workloads[0].has_made_calls());
+        match api.gap {
+            Gap::Planned if healed && left <= GAP_CALLS && !is_over => {
+                api.gap = Gap::Until(now.after(GAP_MAX));
+                self.held_frames.hold(Command::Committed, (self.replicas()..self.processes.len()).collect());
+            }
+            Gap::Until(end) if end <= now || is_over => {
+                api.gap = Gap::None;
+                self.held_frames = HeldFrames::default();
+            }
+            _ => {}
+        }
+    }
+
     fn report_verdict(&mut self, verdict: Result<(), Violation>) {
         if let Err(violation) = verdict {
             self.observe_client(ClientEvent::Model(ModelEvent::Violated(violation.to_string())));
+        }
+    }
+
+    pub(crate) fn is_model_terminal(&self, user: usize) -> bool {
+        self.users.api.as_ref().is_some_and(|api| api.index(user) == Some(TERMINAL))
+    }
+
+    /// Stands in for the WebSocket handshake of a connection that an edge is about to accept.
+    pub(crate) fn choose_encoding(&mut self, place: Place, connection: ConnectionId) {
+        let client = self.users.api.as_ref().zip(self.connections.user_of(connection));
+        if client.is_some_and(|(api, user)| api.is_binary(user))
+            && let Some(edge) = self.edge_at(place)
+        {
+            edge.set_client_encoding(connection, Encoding::Protobuf);
         }
     }
 
@@ -181,7 +278,7 @@ impl World<'_> {
         if self.users.users[user].attachment.is_none() {
             return;
         }
-        let frame: Value = serde_json::from_slice(payload).expect("edges send JSON");
+        let frame = self.api().decode(user, payload);
         let client = user - self.api().first;
         self.drive_model(user, |workload, client, now| workload.received(client, &frame, now));
         if let Some(receipt) = frame.get("receipt") {

@@ -242,13 +242,15 @@ pub(crate) fn first_frame(bytes: &[u8]) -> Option<(Option<&[u8]>, usize)> {
     if [*kind, *len] == [0x89, 0] {
         return Some((None, 2));
     }
-    assert_eq!(*kind, 0x81, "a server's frames are unfragmented text frames or empty pings");
+    assert!(matches!(kind, 0x81 | 0x82), "a server's frames are unfragmented messages or empty pings");
     let (len, header) = match *len {
         126 => (usize::from(u16::from_be_bytes(*rest.first_chunk()?)), 4),
         127 => (usize::try_from(u64::from_be_bytes(*rest.first_chunk()?)).expect("fits"), 10),
         len => (usize::from(len), 2),
     };
-    Some((Some(bytes.get(header..header + len)?), header + len))
+    let payload = bytes.get(header..header + len)?;
+    assert_eq!(*kind == 0x81, payload.starts_with(b"{"), "JSON is sent as text, and Protobuf is not");
+    Some((Some(payload), header + len))
 }
 
 pub(crate) fn key_text(key: Key) -> String {

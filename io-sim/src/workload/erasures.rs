@@ -23,9 +23,11 @@ use crate::world::World;
 use crate::world::clock::wall;
 use crate::world::random::{Ppm, Random};
 
-/// The share of runs with erasures: among those whose disks an operator can search, and among the rest.
-const WITH_OPERATOR: Ppm = 300_000;
+/// The share of runs with erasures: among the few whose disks an operator can search, and among the rest.
+const WITH_OPERATOR: Ppm = 800_000;
 const WITHOUT: Ppm = 200_000;
+/// The share of operators that do not hurry wipes.
+const UNHURRIED: Ppm = 600_000;
 /// The share of calls that erase.
 const CALLS: Ppm = 60_000;
 /// Repeats of acknowledged erasures, as a share of erasing calls.
@@ -88,6 +90,10 @@ pub(crate) struct Known {
 pub(crate) struct Erasers {
     pub(crate) random: Random,
     pub(crate) enabled: bool,
+    /// The operator omits `--now` until its last erasure, so that wipes span checkpoints and overlap.
+    pub(crate) is_unhurried: bool,
+    /// The ops of all acknowledged erasures.
+    pub(crate) ops: BTreeSet<u64>,
     /// The messages that may be erased, in order of acknowledgement.
     pub(crate) known: Vec<Known>,
     /// Acknowledged erasures, with their users.
@@ -108,6 +114,8 @@ impl Erasers {
         Self {
             random,
             enabled: drawn.erasures.is_some(),
+            is_unhurried: Random::new(seed, "erasers", 1).chance(UNHURRIED),
+            ops: BTreeSet::new(),
             known: Vec::new(),
             done: Vec::new(),
             parents: BTreeMap::new(),

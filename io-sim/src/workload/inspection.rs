@@ -31,6 +31,7 @@ impl World<'_> {
     /// Lets each workload look at a replica after its turn.
     pub(crate) fn inspect_for_workloads(&mut self, place: Place) {
         self.count_voters(place);
+        self.verify_wipe(place);
         self.inspect_session_rooms(place);
         self.inspect_control_rooms(place);
     }

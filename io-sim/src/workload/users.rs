@@ -266,9 +266,9 @@ impl Users {
         let api =
             if is_plain && sessions.is_none() { ApiClients::sample(drawn, seed, &mut users) } else { None };
         Self {
+            webhooks: Webhooks::sample(drawn, seed, api.is_some()).filter(|_| crowd.is_none()),
             api,
             sessions,
-            webhooks: Webhooks::sample(drawn, seed).filter(|_| crowd.is_none()),
             keys,
             crowd,
             edge_options,
@@ -525,7 +525,7 @@ impl World<'_> {
 
     /// Connects to an edge. The user resumes its work when the edge accepts.
     pub(crate) fn settle(&mut self, user: usize, edge: Place) {
-        let line = self.users.users[user].kind == Kind::Line;
+        let line = self.users.users[user].kind == Kind::Line || self.is_model_terminal(user);
         let connection = self.dial(user, edge, if line { Transport::Line } else { Transport::WebSocket });
         let attachment = Attachment { connection, open: false, partial: Vec::new(), joined: false };
         self.users.users[user].attachment = Some(attachment);

@@ -9,6 +9,10 @@ use std::time::Duration;
 use serde::Deserialize;
 use tigerchat_core::edge::{Delivery, DeliveryOutcome, Edge, Webhook};
 use tigerchat_core::types::{Instant, TenantId};
+use tigerchat_core::wire::chat::KIND_ERASURE;
+use tigerchat_core::wire::frame::{Command, FrameHeader};
+use tigerchat_core::wire::rooms::KIND_EDIT;
+use zerocopy::FromBytes;
 
 use crate::faults::Drawn;
 use crate::observe::history::clients::ClientEvent;
@@ -16,15 +20,14 @@ use crate::observe::history::teams::TeamEvent;
 use crate::observe::history::webhooks::{EntryId, WebhookEvent};
 use crate::observe::observer::read_room;
 use crate::workload::inspection::Inspected;
-use crate::workload::tenants;
+use crate::workload::{api, tenants};
 use crate::world::network::Place;
+use crate::world::process::Act;
 use crate::world::random::{Ppm, Random};
 use crate::world::{Event, World};
 
 /// The share of runs with webhooks, among those that can have them.
 const WITH_WEBHOOKS: Ppm = 250_000;
-/// The tenants that have a webhook. Others may exist.
-const TENANTS: u32 = 2;
 const CONTROL_ROOM: &str = "webhook.";
 /// How long a healed cluster has to deliver everything: an election, the longest backoff, and the backlog.
 const CATCH_UP: Duration = Duration::from_secs(90);
@@ -33,6 +36,10 @@ const POLL: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub(crate) struct Webhooks {
     random: Random,
+    /// The tenants that have a webhook. Others may exist.
+    tenants: [TenantId; 2],
+    /// An op that each sender's feed has passed and when that was seen, by place, life and shard.
+    feeds: BTreeMap<((Place, u64), u32), (u64, Instant)>,
     /// The longest time of a request or an answer on its way.
     latency: Duration,
     refusals: Ppm,
@@ -50,19 +57,25 @@ pub(crate) struct Webhooks {
 pub struct Attempt {
     edge: (Place, u64),
     delivery: Delivery,
+    entry: EntryId,
     outcome: Option<DeliveryOutcome>,
 }
 
 #[derive(Deserialize)]
 struct Data {
     room: String,
-    event: Position,
+    event: Entry,
 }
 
 #[derive(Deserialize)]
-struct Position {
+struct Entry {
     epoch: String,
     seq: String,
+    op: String,
+    shard: u32,
+    kind: u8,
+    parent: Option<String>,
+    body: Option<serde_json::Value>,
 }
 
 /// Whether a room's local name is that of a webhook's control room.
@@ -72,7 +85,7 @@ pub(crate) fn is_control_room(room: &str) -> bool {
 
 impl Webhooks {
     /// A small grid has no space for the cursors.
-    pub(crate) fn sample(drawn: &Drawn, seed: u64) -> Option<Self> {
+    pub(crate) fn sample(drawn: &Drawn, seed: u64, has_model: bool) -> Option<Self> {
         let mut random = Random::new(seed, "webhooks", 0);
         let fits = drawn.drill.is_none() && drawn.work.users > 0 && drawn.shape.spare_blocks == 0;
         (fits && random.chance(WITH_WEBHOOKS)).then(|| Self {
@@ -83,12 +96,14 @@ impl Webhooks {
             starts: BTreeMap::new(),
             control_rooms: Inspected::default(),
             is_over: false,
+            tenants: [tenants::nth(0), if has_model { api::TENANTS[0] } else { tenants::nth(1) }],
+            feeds: BTreeMap::new(),
             random,
         })
     }
 
     pub(crate) fn apply(&self, edge: &mut Edge) {
-        let tenants = (0..TENANTS).map(tenants::nth).filter(|_| !self.is_over);
+        let tenants = self.tenants.into_iter().filter(|_| !self.is_over);
         edge.set_webhooks(&tenants.map(|tenant| Webhook::new(tenant, "tenant", "hook")).collect::<Vec<_>>());
     }
 
@@ -102,23 +117,65 @@ impl World<'_> {
         self.users.webhooks.as_mut().expect("the run has webhooks")
     }
 
-    fn edge_at(&mut self, place: Place) -> Option<&mut Edge> {
+    pub(crate) fn edge_at(&mut self, place: Place) -> Option<&mut Edge> {
         self.processes[place].node.as_mut()?.edge_mut()
+    }
+
+    /// Learns how far a sender's feed has come: it reads its control room with the feed's current op as the floor.
+    pub(crate) fn observe_feed(&mut self, place: Place, acts: &[Act]) {
+        let Some(webhooks) = &mut self.users.webhooks else { return };
+        for act in acts {
+            let Act::Send { command: Command::Query, bytes, .. } = act else { continue };
+            let (header, query) =
+                FrameHeader::ref_from_prefix(bytes).expect("a frame begins with its header");
+            if let Some(feed) =
+                webhooks.feeds.get_mut(&((place, self.processes[place].life), header.shard.get()))
+                && query.windows(CONTROL_ROOM.len()).any(|it| it == CONTROL_ROOM.as_bytes())
+            {
+                *feed = (header.op.get().saturating_sub(1), self.now);
+            }
+        }
     }
 
     /// Sends the attempts that an edge has offered in its turn.
     pub(crate) fn send_webhooks(&mut self, place: Place) {
+        let edge = (place, self.processes[place].life);
         while let Some(delivery) = self.edge_at(place).and_then(Edge::next_delivery) {
-            let attempt = Attempt { edge: (place, self.processes[place].life), delivery, outcome: None };
+            let attempt =
+                Attempt { edge, entry: self.observe_offer(&delivery, edge), delivery, outcome: None };
             let delay = self.webhooks().delay();
             self.schedule(self.now.after(delay), Event::Webhook(Box::new(attempt)));
         }
     }
 
+    /// Reports the text or the erasure in a new attempt, and returns its entry.
+    fn observe_offer(&mut self, delivery: &Delivery, edge: (Place, u64)) -> EntryId {
+        let Data { room, event } = serde_json::from_slice(&delivery.data).expect("the data of an event");
+        let number = |digits: &str| digits.parse::<u64>().expect("a number");
+        let id = |seq: &str| (tenants::qualified(delivery.tenant, &room), number(&event.epoch), number(seq));
+        let now = self.now;
+        let (op, at) = *self.webhooks().feeds.entry((edge, event.shard)).or_insert((0, now));
+        // Within a turn, an attempt may precede the feed's events.
+        let fed = if at < now { op } else { 0 };
+        let mut report = |event| self.observe_client(ClientEvent::Webhook(event));
+        match &event.body {
+            Some(body) if event.kind == KIND_ERASURE => {
+                let entry = id(body["erased"].as_str().expect("its target"));
+                report(WebhookEvent::ErasureOffered { entry, op: number(&event.op) });
+            }
+            Some(_) => {
+                let texts = event.parent.iter().filter(|_| event.kind == KIND_EDIT).chain([&event.seq]);
+                texts.for_each(|seq| report(WebhookEvent::TextOffered { entry: id(seq), fed }));
+            }
+            None => {}
+        }
+        id(&event.seq)
+    }
+
     pub(crate) fn on_attempt(&mut self, mut attempt: Box<Attempt>) {
         let (place, life) = attempt.edge;
         let Some(outcome) = attempt.outcome else {
-            attempt.outcome = Some(self.receive_webhook(&attempt.delivery));
+            attempt.outcome = Some(self.receive_webhook(&attempt.delivery, attempt.entry.clone()));
             let delay = self.webhooks().delay();
             return self.schedule(self.now.after(delay), Event::Webhook(attempt));
         };
@@ -130,7 +187,7 @@ impl World<'_> {
         }
     }
 
-    fn receive_webhook(&mut self, delivery: &Delivery) -> DeliveryOutcome {
+    fn receive_webhook(&mut self, delivery: &Delivery, entry: EntryId) -> DeliveryOutcome {
         let (now, has_faults, receiver) = (self.now, !self.healed, self.webhooks());
         if has_faults && receiver.random.chance(receiver.refusals / 20) {
             receiver.down_until = now.after(receiver.random.waiting(Duration::from_secs(1)));
@@ -138,9 +195,6 @@ impl World<'_> {
         let is_accepted =
             !has_faults || (receiver.down_until <= now && !receiver.random.chance(receiver.refusals));
         let is_lost = has_faults && receiver.random.chance(receiver.refusals / 4);
-        let Data { room, event } = serde_json::from_slice(&delivery.data).expect("the data of an event");
-        let number = |digits: String| digits.parse().expect("a number");
-        let entry = (tenants::qualified(delivery.tenant, &room), number(event.epoch), number(event.seq));
         if is_accepted {
             receiver.accepted.insert(entry.clone());
         }
@@ -153,23 +207,27 @@ impl World<'_> {
         }
     }
 
-    /// Learns each webhook's first cursor from the entry that creates its control room.
+    /// Reports what each newly stored cursor has passed. The entry that creates a control room has the first.
     pub(crate) fn inspect_control_rooms(&mut self, place: Place) {
-        let Some(webhooks) = self.users.webhooks.as_ref().filter(|it| it.starts.len() < TENANTS as usize)
-        else {
+        let Some(webhooks) = self.users.webhooks.as_ref() else {
             return;
         };
         let Some((seen, events)) = self.inspect_rooms(place, &webhooks.control_rooms, is_control_room) else {
             return;
         };
-        let start = |event: TeamEvent| {
+        let stored = |event: TeamEvent| {
             let TeamEvent::Appended { entry, body } = event else { return None };
-            let tenant = entry.room.split('.').nth(1).filter(|_| entry.seq == 1)?.parse().ok()?;
+            let tenant = entry.room.split('.').nth(1)?.parse().ok()?;
             let body: serde_json::Value = serde_json::from_str(&body).ok()?;
-            Some((TenantId(tenant), body["meta"]["cursor"].as_str()?.parse::<u64>().ok()?))
+            Some((TenantId(tenant), entry.seq, body["meta"]["cursor"].as_str()?.parse::<u64>().ok()?))
         };
         self.webhooks().control_rooms = seen;
-        self.webhooks().starts.extend(events.into_iter().filter_map(start));
+        for (tenant, seq, cursor) in events.into_iter().filter_map(stored) {
+            self.webhooks().starts.extend((seq == 1).then_some((tenant, cursor)));
+            let owed = self.owed_entries(place, |it| it == tenant).into_iter().flatten();
+            let passed = owed.filter(|(_, time)| *time < cursor).map(|(entry, _)| entry).collect();
+            self.observe_client(ClientEvent::Webhook(WebhookEvent::Passed(passed)));
+        }
     }
 
     /// Waits until the receiver has all that it is owed, reports that, and removes the webhooks from the edges.
@@ -179,7 +237,7 @@ impl World<'_> {
         }
         let deadline = self.now.after(CATCH_UP);
         let owed = loop {
-            let owed = self.owed_entries();
+            let owed = self.primary().and_then(|place| self.owed_entries(place, |_| true));
             let accepted = &self.webhooks().accepted;
             let is_complete =
                 owed.as_ref().is_some_and(|all| all.iter().all(|(entry, _)| accepted.contains(entry)));
@@ -197,12 +255,11 @@ impl World<'_> {
         self.run_until(self.now.after(Duration::from_millis(1_500)));
     }
 
-    /// The primary's retained entries from each webhook's first cursor on.
-    fn owed_entries(&self) -> Option<Vec<(EntryId, u64)>> {
-        let (chat, starts) =
-            (self.replica(self.primary()?)?.machine(), &self.users.webhooks.as_ref()?.starts);
+    /// A replica's retained entries of some tenants, from their webhook's first cursor on.
+    fn owed_entries(&self, place: Place, wants: impl Fn(TenantId) -> bool) -> Option<Vec<(EntryId, u64)>> {
+        let (chat, starts) = (self.replica(place)?.machine(), &self.users.webhooks.as_ref()?.starts);
         let (mut owed, mut blocks) = (Vec::new(), self.all_blocks());
-        for room in chat.rooms() {
+        for room in chat.rooms().filter(|room| wants(room.tenant)) {
             let Some(start) = starts.get(&room.tenant) else { continue };
             read_room(chat, (room.tenant, room.name), &mut blocks, |entry| {
                 let id = (tenants::qualified(room.tenant, room.name), entry.epoch, entry.seq);

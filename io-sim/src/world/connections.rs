@@ -231,6 +231,7 @@ impl World<'_> {
             InTransit::Connect if listens => {
                 connection.edge_holds = true;
                 let transport = connection.transport;
+                self.choose_encoding(place, id);
                 self.inform(place, Inbound::Opened { connection: id, transport });
                 self.send_to_user(id, InTransit::Accepted);
             }

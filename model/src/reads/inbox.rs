@@ -32,7 +32,11 @@ pub(super) fn check(state: &State, call: &Call, result: &Value, when: When) -> V
     let (before, limit) = (call.number("before").unwrap_or(u64::MAX), call.number("limit").unwrap_or(20));
     let times: Vec<u64> = items.iter().map(|item| item.number("time")).collect();
     require!(times.is_sorted_by(|a, b| a >= b) && times.iter().all(|it| *it < before), "the order is wrong");
-    require!(items.len() as u64 <= limit, "the page exceeds its limit");
+    // Rooms of different shards may have the same time, and then stay together.
+    require!(
+        times.iter().skip(limit as usize - 1).all(|it| Some(it) == times.last()),
+        "the page exceeds its limit"
+    );
     let has_more = result["more"] == true;
     result.has("before", times.last().copied().filter(|_| has_more))?;
     let (mut unread, mut listed, mut may_have_more) = ((0, 0), 0, false);

@@ -15,7 +15,7 @@ use crate::state::{Entry, MESSAGE, Room, State, UsedKey};
 use crate::{Setup, Verdict, request, require};
 
 /// The errors of a shard with small tables. They have no effect, and any write may get them.
-const SHORTAGES: [&str; 9] = [
+pub(crate) const SHORTAGES: [&str; 9] = [
     "too_many_rooms",
     "too_many_threads",
     "too_many_erasures",
@@ -34,6 +34,8 @@ pub(crate) struct Write<'a> {
     pub(crate) call: &'a Call,
     pub(crate) answer: &'a Answer,
     pub(crate) when: When,
+    /// The client's floor for the write's shard.
+    pub(crate) floor: u64,
     /// The state before all writes that were concurrent with it.
     pub(crate) start: &'a State,
 }
@@ -142,7 +144,7 @@ fn refusals(state: &State, write: Write<'_>) -> Refusals {
         Ok(room) if call.number("epoch").is_some_and(|epoch| epoch != room.epoch) => {
             Refusals::only("epoch_mismatch")
         }
-        Ok(room) => refusals_in(room, write),
+        Ok(room) => refusals_in(room, call, write.when),
     };
     refusals.perhaps(
         call.method == "read" && state.rooms.get(call.room()).is_some_and(is_stranger),
@@ -150,7 +152,7 @@ fn refusals(state: &State, write: Write<'_>) -> Refusals {
     );
     // These read first, and fail if the room is replaced meanwhile. A marker is read from any replica.
     let was_replaced = |room: &Rc<Room>| {
-        let since = if call.method == "read" { call.floor } else { write.start.op };
+        let since = if call.method == "read" { write.floor } else { write.start.op };
         room.epoch > since && state.deleted.iter().any(|(name, _)| name == call.room())
     };
     let reads_first = ["edit", "erase", "react", "read", "room_delete"].contains(&call.method);
@@ -158,8 +160,8 @@ fn refusals(state: &State, write: Write<'_>) -> Refusals {
     refusals
 }
 
-fn refusals_in(room: &Room, write: Write<'_>) -> Refusals {
-    let (Write { call, when, .. }, mut refusals) = (write, Refusals::default());
+pub(crate) fn refusals_in(room: &Room, call: &Call, when: When) -> Refusals {
+    let mut refusals = Refusals::default();
     refusals.when(call.number("expect_seq").is_some_and(|seq| seq != room.head()), "expectation_failed");
     match call.method {
         "publish" => messages::check_publish(room, call, when, &mut refusals),

@@ -179,7 +179,8 @@ class Rest(Requests):
         headers = {name: value for name, value in headers.items() if value}
         if verb not in ("GET", "DELETE"):
             return self.rest.request(verb, path, members, **headers)[2]
-        members |= {"floors": f"1:{members['floors']['1']}"} if "floors" in members else {}
+        if floors := members.pop("floors", None):
+            members["floors"] = ",".join(f"{shard}:{op}" for shard, op in floors.items())
         query = {name: value if isinstance(value, str) else json.dumps(value) for name, value in members.items()}
         return self.rest.request(verb, f"{path}?{urlencode(query)}", **headers)[2]
 

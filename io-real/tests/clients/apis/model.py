@@ -17,12 +17,13 @@ MODEL = os.environ.get("MODEL", str(ROOT / "target/debug/examples/stdio"))
 TICK = 0.005
 
 
-def judge(start_cluster, seed, calls):
-    """Makes calls on a new cluster, which loses its primary halfway. Returns what was judged."""
+def judge(start_cluster, seed, calls, shards=0):
+    """Makes calls on a new cluster, which loses a primary halfway. Returns what was judged."""
     key = Key("HS256")
     table = '[tenants.default.keys.model]\nalgorithm = "HS256"\nkey_file = "model"\nserver_tokens = true\n'
     settings = NO_RATE_LIMITS | {"edge.joins_per_minute": 0}
-    cluster = start_cluster(settings, lambda node: node.configure(table, model=key.public))
+    flags = [f"--shards={shards}"] if shards else []
+    cluster = start_cluster(settings, lambda node: node.configure(table, model=key.public), flags)
     with Driver(cluster, key, seed, calls) as driver:
         return driver.run()
 
@@ -107,4 +108,4 @@ class Driver(contextlib.ExitStack):
             self.callers.add(client)
         self.connections[client][1].send(command)
         if self.until_crash == 0 and "connect" not in command:
-            self.cluster.the_one("replica_is_primary").__exit__()
+            max(self.cluster.running(), key=lambda node: node.metric("replica_is_primary")).__exit__()

@@ -8,6 +8,12 @@ pub type EntryId = (String, u64, u64);
 pub enum WebhookEvent {
     /// A request reached the receiver, which qualifies the room by the webhook's tenant. `time` is the entry's.
     Received { id: String, entry: EntryId, time: u64, is_accepted: bool },
+    /// An edge began an attempt with the text of this entry, or of an edit of it, after its feed had passed op `fed`.
+    TextOffered { entry: EntryId, fed: u64 },
+    /// An edge began an attempt with the erasure of this entry.
+    ErasureOffered { entry: EntryId, op: u64 },
+    /// The shard has stored a cursor, which lies after these retained entries.
+    Passed(Vec<EntryId>),
     /// At quiescence: the retained entries that must have been accepted, each with its time.
     Owed(Vec<(EntryId, u64)>),
 }

@@ -6,6 +6,7 @@ use tigerchat_core::types::{ReplicaId, ShardId, TenantId};
 use tigerchat_core::wire::entry::Digest;
 use tigerchat_core::wire::receipt::{ReceiptKey, Statement};
 
+use super::{number, text};
 use crate::observe::history::clients::ClientEvent;
 use crate::observe::history::teams::TeamEvent;
 use crate::workload::tenants::qualified;
@@ -25,14 +26,6 @@ impl ReceiptKey for HashKey {
         let tag = Sha256::of_parts([&self.public_key(), message]);
         std::array::from_fn(|at| tag[at % tag.len()])
     }
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_else(|| panic!("{value} is not a string"))
-}
-
-fn number(value: &Value) -> u64 {
-    value.as_u64().unwrap_or_else(|| text(value).parse().expect("a decimal number"))
 }
 
 fn bytes<const N: usize>(digits: &Value) -> [u8; N] {

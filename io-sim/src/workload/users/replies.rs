@@ -14,6 +14,12 @@ impl World<'_> {
     /// Handles all complete frames or lines, and returns the remaining bytes.
     pub(super) fn listen(&mut self, user: usize, mut input: &[u8]) -> Vec<u8> {
         match self.users.users[user].kind {
+            Kind::Model if self.is_model_terminal(user) => {
+                while let Some(end) = input.iter().position(|byte| *byte == b'\n') {
+                    self.on_model_frame(user, &input[..end]);
+                    input = &input[end + 1..];
+                }
+            }
             Kind::App | Kind::Visitor | Kind::Session | Kind::Model => {
                 while let Some((text, end)) = client_codec::first_frame(input) {
                     // `io-real` consumes the pong that answers a WebSocket ping, so none is sent.
@@ -42,10 +48,10 @@ impl World<'_> {
         if self.users.users[user].kind == Kind::Session {
             return self.on_session_frame(user, payload);
         }
-        if payload == b"{}" {
+        if payload == b"{}" || payload.is_empty() {
             // A ping.
             if let Some(attachment) = &self.users.users[user].attachment {
-                self.send_input(attachment.connection, b"{}".to_vec());
+                self.send_input(attachment.connection, payload.to_vec());
             }
             return;
         }
@@ -175,6 +181,7 @@ impl World<'_> {
             }
             Request::Erase(erasure) => {
                 self.users.note_head(&erasure.room, seq);
+                self.users.erasers.ops.insert(op);
                 self.users.erasers.erased(user, erasure);
             }
             other => panic!("{other:?} received a publish reply"),

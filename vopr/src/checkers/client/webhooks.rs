@@ -1,5 +1,6 @@
 //! The `webhooks` checker (I57). A receiver gets every retained entry of its tenant, none before the earlier ones of
-//! its room were accepted, and each always under the same id.
+//! its room were accepted, and each always under the same id. A cursor passes only accepted entries, and an edge
+//! that knows of an erasure begins no attempt with its text.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +17,8 @@ pub struct Webhooks {
     entries: BTreeMap<EntryId, Seen>,
     ids: BTreeMap<String, EntryId>,
     requests: u64,
+    /// For each entry, the last op that an edge knew when it offered its text, and the op of its erasure.
+    texts: BTreeMap<EntryId, (u64, u64)>,
 }
 
 /// An entry's id and time, and the numbers of the requests that first offered it and first had it accepted.
@@ -38,6 +41,13 @@ impl Checker for Webhooks {
                 self.received(id, entry, *time, *is_accepted)
             }
             ClientEvent::Webhook(WebhookEvent::Owed(owed)) => self.check(owed),
+            ClientEvent::Webhook(WebhookEvent::Passed(passed)) => self.check_passed(passed),
+            ClientEvent::Webhook(WebhookEvent::TextOffered { entry, fed }) => {
+                self.check_text(entry, *fed, u64::MAX)
+            }
+            ClientEvent::Webhook(WebhookEvent::ErasureOffered { entry, op }) => {
+                self.check_text(entry, 0, *op)
+            }
             _ => Ok(()),
         }
     }
@@ -53,6 +63,28 @@ impl Webhooks {
             return violated(NAME, format!("entry {entry:?} and the id {id} do not always come together"));
         }
         Ok(())
+    }
+
+    fn check_passed(&self, passed: &[EntryId]) -> Result<(), Violation> {
+        match passed.iter().find(|entry| self.entries.get(entry).is_none_or(|seen| seen.accepted.is_none())) {
+            Some(entry) => {
+                violated(NAME, format!("the stored cursor has passed the undelivered entry {entry:?}"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// The text and its erasure may be offered in either order.
+    fn check_text(&mut self, entry: &EntryId, fed: u64, erased: u64) -> Result<(), Violation> {
+        let known = self.texts.entry(entry.clone()).or_insert((fed, erased));
+        *known = (known.0.max(fed), known.1.min(erased));
+        match *known {
+            (fed, erased) if fed >= erased => violated(
+                NAME,
+                format!("an edge at op {fed} sent the text of {entry:?}, which op {erased} had erased"),
+            ),
+            _ => Ok(()),
+        }
     }
 
     /// Order is checked only now, because an entry that retention removes may be skipped.
@@ -87,6 +119,23 @@ mod tests {
             .try_for_each(|(id, seq, is_accepted)| checker.received(id, &entry(*seq), *seq, *is_accepted));
         let result = received.and_then(|()| checker.check(&[(entry(1), 1), (entry(2), 2)]));
         result.err().map(|found| found.what).unwrap_or_default()
+    }
+
+    #[test]
+    fn a_cursor_may_pass_only_accepted_entries() {
+        let (mut checker, entries) = (Webhooks::default(), [("room".to_owned(), 1, 1)]);
+        checker.received("a", &entries[0], 1, false).unwrap();
+        assert!(checker.check_passed(&entries).unwrap_err().what.contains("undelivered"));
+        checker.received("a", &entries[0], 1, true).unwrap();
+        assert_eq!(checker.check_passed(&entries), Ok(()));
+    }
+
+    #[test]
+    fn only_an_edge_that_is_behind_may_send_erased_text() {
+        let (mut checker, entry) = (Webhooks::default(), ("room".to_owned(), 1, 1));
+        assert_eq!(checker.check_text(&entry, 0, 7), Ok(()));
+        assert_eq!(checker.check_text(&entry, 6, u64::MAX), Ok(()));
+        assert!(checker.check_text(&entry, 7, u64::MAX).unwrap_err().what.contains("op 7 had erased"));
     }
 
     #[test]
