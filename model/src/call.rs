@@ -130,6 +130,11 @@ impl Call {
     pub(crate) fn key(&self) -> Option<&str> {
         self.members["key"].as_str().or(self.members["idempotency_key"].as_str())
     }
+
+    /// The time in its `key`, in Unix milliseconds.
+    pub(crate) fn key_time(&self) -> Option<u64> {
+        u64::from_str_radix(self.text("key").get(..12)?, 16).ok()
+    }
 }
 
 impl fmt::Display for Call {

@@ -28,6 +28,8 @@ const MILLISECOND: u64 = 1_000_000;
 const BACKOFF: u64 = 100 * MILLISECOND;
 /// After this long, the edge may have lost its session and sent a write again, whose reply is then a duplicate.
 const RESEND: u64 = 250 * MILLISECOND;
+/// The longest wait for the time of a key.
+const KEY_WAIT_MS: u64 = 2_000;
 /// The logins without faults after which a cluster counts as lacking the features of the model.
 const OLD_SERVERS_MAX: u32 = 40;
 /// The temporary errors that say that nothing was done.
@@ -430,6 +432,11 @@ impl Workload {
         // The model judges slow mode, and erasures may wait for a checkpoint that only other traffic brings.
         if frame["error"]["temporary"] == true && !["slow_mode", "too_many_erasures"].contains(&name) {
             self.covered.insert(format!("error.{name}"));
+            // A full key table takes no key from the future, and an edge's clock may be minutes ahead.
+            let made = self.clients[index].attempt.as_ref().and_then(|it| it.call.key_time());
+            if name == "overloaded" && made > Some(now / MILLISECOND + KEY_WAIT_MS) {
+                return self.next_scene(now);
+            }
             return self.retry(index, now, !WITHOUT_EFFECT.contains(&name));
         }
         let client = &mut self.clients[index];

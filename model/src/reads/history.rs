@@ -12,8 +12,10 @@ use crate::refusals::Refusals;
 use crate::state::{EDIT, Entry, MESSAGE, Room, plain_emoji};
 use crate::{Verdict, require};
 
-/// A page may end early for its size, but not before it covers this many entries.
-const ENTRIES_LEAST: u64 = 4;
+/// A page may end early for its size, but each of its directions has space for this many bytes. An entry takes its
+/// author, its body and the overhead.
+const SPACE_LEAST: usize = 1_000;
+const OVERHEAD: usize = 200;
 
 /// The entries that a request pages through, of which `first` to `last` are left. Positions count from 1.
 struct Timeline<'a> {
@@ -94,7 +96,14 @@ fn check_page(room: &Room, timeline: &Timeline<'_>, call: &Call, result: &Value)
     for ((from, to, limit, has_more), name) in sides.into_iter().zip(["older", "newer"]) {
         let count = shown(from, to).count() as u64;
         require!(count <= limit, "the page has {count} {name} items, for a limit of {limit}");
-        require!(count == limit || !has_more || to - from >= ENTRIES_LEAST, "the page lacks {name} items");
+        let is_full = || {
+            let with_next = timeline.entries[from as usize - 1 - usize::from(name == "older")..]
+                .iter()
+                .take((to - from) as usize + 1);
+            with_next.map(|it| OVERHEAD + it.author.len() + it.body.to_string().len()).sum::<usize>()
+                > SPACE_LEAST
+        };
+        require!(count == limit || !has_more || is_full(), "the page lacks {name} items");
         result.has(name, has_more)?;
     }
     require!(

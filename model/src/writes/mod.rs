@@ -144,6 +144,12 @@ fn refusals(state: &State, write: Write<'_>) -> Refusals {
         Ok(room) if call.number("epoch").is_some_and(|epoch| epoch != room.epoch) => {
             Refusals::only("epoch_mismatch")
         }
+        // An entry is read before it is erased. If retention removes it meanwhile, its bytes are still wiped.
+        Ok(room) if call.method == "erase" => {
+            let earlier = write.start.rooms.get(call.room()).filter(|it| it.epoch == room.epoch);
+            let removed = (earlier.map_or(0, |it| it.removed.0), room.removed.1);
+            refusals_in(&Room { removed, ..room.clone() }, call, write.when)
+        }
         Ok(room) => refusals_in(room, call, write.when),
     };
     refusals.perhaps(

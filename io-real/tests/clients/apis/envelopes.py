@@ -27,6 +27,11 @@ METHODS = {
 }
 
 
+def compact(value):
+    """JSON of the same size as the model's, because `retain_bytes` counts a body as it was sent."""
+    return json.dumps(value, separators=(",", ":"), ensure_ascii=False)
+
+
 def method_of(command):
     [method] = command.keys() & METHODS.keys()
     return method, command[method]
@@ -37,7 +42,7 @@ def to_fields(members):
     fields = {}
     for name, value in members.items():
         if name in JSON_TEXTS:
-            fields[name] = json.dumps(value)
+            fields[name] = compact(value)
         elif name == "floor":
             fields["floors"] = {1: value}
         elif name == "floors":
@@ -73,7 +78,7 @@ def to_json(message):
 
 class Json:
     subprotocol, is_stateless, is_typed = "tigerchat.v1.json", False, False
-    encode, decode = staticmethod(json.dumps), staticmethod(json.loads)
+    encode, decode = staticmethod(compact), staticmethod(json.loads)
 
     def __init__(self, node, deliver):
         url = f"ws://127.0.0.1:{node.port}/v1/ws"
@@ -178,10 +183,10 @@ class Rest(Requests):
         headers = {"TigerChat_As": acting, "Idempotency_Key": members.pop("idempotency_key", None)}
         headers = {name: value for name, value in headers.items() if value}
         if verb not in ("GET", "DELETE"):
-            return self.rest.request(verb, path, members, **headers)[2]
+            return self.rest.request(verb, path, compact(members).encode(), **headers)[2]
         if floors := members.pop("floors", None):
             members["floors"] = ",".join(f"{shard}:{op}" for shard, op in floors.items())
-        query = {name: value if isinstance(value, str) else json.dumps(value) for name, value in members.items()}
+        query = {name: value if isinstance(value, str) else compact(value) for name, value in members.items()}
         return self.rest.request(verb, f"{path}?{urlencode(query)}", **headers)[2]
 
 
