@@ -167,9 +167,13 @@ impl Turn {
         if self.release >= ROOMS_RELEASE { is_room_id(room) } else { is_room_name(room) }
     }
 
-    /// Whether a user can have this name in the op's release.
-    pub(super) fn is_user(&self, user: &str) -> bool {
-        is_user_name(user) && (!is_long_name(user) || self.is_strict())
+    /// Checks that a user can have this name in the op's release. Once the directory is extended, an edge sends long
+    /// names even to a shard whose upgrade has yet to commit.
+    pub(super) fn check_user(&self, user: &str) -> Result<(), ErrorCode> {
+        if !is_user_name(user) {
+            return Err(ErrorCode::UserNameInvalid);
+        }
+        if is_long_name(user) && !self.is_strict() { Err(ErrorCode::UpgradePending) } else { Ok(()) }
     }
 
     pub(super) fn is_strict(&self) -> bool {
@@ -197,7 +201,7 @@ impl Turn {
         if !self.is_room(room) {
             return Err(self.refused(ErrorCode::RoomNameInvalid));
         }
-        if self.is_user(user) { Ok(()) } else { Err(self.refused(ErrorCode::UserNameInvalid)) }
+        self.check_user(user).map_err(|error| self.refused(error))
     }
 }
 

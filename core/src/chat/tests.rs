@@ -230,7 +230,9 @@ fn refused_commands_report_their_error_and_change_nothing() {
     let ok = message(key(0, 2), b"hi");
     let large = vec![0; Limits::tiny().body_max as usize + 1];
     let day = i64::try_from(Limits::tiny().key_horizon_ms).unwrap();
+    let long = "b".repeat(SHORT_NAME_MAX + 1);
     let cases = [
+        (Publish { user: &long, ..ok }, ErrorCode::UpgradePending),
         (Publish { room: "a b", ..ok }, ErrorCode::RoomNameInvalid),
         (Publish { user: "", ..ok }, ErrorCode::UserNameInvalid),
         (Publish { kind: 2, ..ok }, ErrorCode::KindUnknown),

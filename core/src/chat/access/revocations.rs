@@ -22,8 +22,8 @@ impl Chat {
         if !turn.context.is_admin {
             return Err(turn.refused(ErrorCode::Forbidden));
         }
-        if !user.is_empty() && !turn.is_user(user) {
-            return Err(turn.refused(ErrorCode::UserNameInvalid));
+        if !user.is_empty() {
+            turn.check_user(user).map_err(|error| turn.refused(error))?;
         }
         let (key, now) = ((tenant, Name::of_user(user)), (turn.now / 1_000_000).max(1));
         let slot = match self.revocations.index.get(&key) {

@@ -31,9 +31,7 @@ impl Chat {
         feed: &mut Vec<u8>,
     ) -> Result<Outcome, Refusal> {
         let actor = self.reader(id, entry.user, turn.context.is_admin)?;
-        if !turn.is_user(user) {
-            return Err(ErrorCode::UserNameInvalid.into());
-        }
+        turn.check_user(user)?;
         let slot = self.members.find(&self.forest, id, user);
         let row = slot.map(|slot| MemberRow::at(&self.forest, slot));
         let (old, muted_until, was_reader) =

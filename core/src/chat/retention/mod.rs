@@ -88,9 +88,7 @@ impl Chat {
         if !retain.room.is_empty() && !turn.is_room(retain.room) {
             return Err(turn.refused(ErrorCode::RoomNameInvalid));
         }
-        if !turn.is_user(retain.user) {
-            return Err(turn.refused(ErrorCode::UserNameInvalid));
-        }
+        turn.check_user(retain.user).map_err(|error| turn.refused(error))?;
         if self.retention.marks == 0 {
             return Err(turn.refused(ErrorCode::RetentionFixed));
         }

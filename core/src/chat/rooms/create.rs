@@ -49,9 +49,7 @@ impl Chat {
         }
         let mut roles: BTreeMap<&str, Role> =
             members.iter().filter(|(_, role)| *role != Role::None).collect();
-        if !roles.keys().all(|member| turn.is_user(member)) {
-            return Err(ErrorCode::UserNameInvalid.into());
-        }
+        roles.keys().try_for_each(|member| turn.check_user(member))?;
         if !turn.context.is_admin {
             roles.insert(user, if is_direct { Role::Member } else { Role::Owner });
         }
