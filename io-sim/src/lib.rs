@@ -6,8 +6,8 @@
 //!
 //! A run has a fault phase, after which a quorum of replicas is *healed* and all outstanding work must finish.
 //! [`faults`] configures the faults and [`nemesis`] injects them. [`workload`] and [`operator`] drive the
-//! cluster, and [`observe`] records what the checkers of `vopr` read. [`cluster`] is a second kind of run, with
-//! many shards and a directory.
+//! cluster, and [`observe`] records what the checkers of `vopr` read. A [`Simulation`] describes a run, with one
+//! shard or with many and a directory.
 //!
 //! Invariant: a run is a function of its plan and its seed, bit for bit. It uses no real clock, thread, memory
 //! address or randomly ordered table, and every random number comes from a stream named by seed and purpose.
@@ -48,6 +48,7 @@ use tigerchat_core::types::TenantId;
 
 pub use faults::Plan;
 pub use faults::recipe::Recipe;
+pub use faults::simulation::Simulation;
 pub use report::{Fate, Findings, FrameCounts, RunReport};
 pub use run::{examine, run, run_recipe};
 

@@ -118,6 +118,8 @@ impl Auditor {
                 let verdict = self.judge_read(setup, call, &answer.outcome, start, when);
                 verdict.map_err(|violation| violation.within(format_args!("{call} and got {answer}")))?;
             }
+            // It concerns the connection, so it needs no login.
+            Seen::Pushed(_, push) if push.get("going_away").is_some() => {}
             Seen::Pushed(client, push) => {
                 let stream =
                     self.streams.get_mut(client).ok_or(Violation(format!("{push} came before a login")))?;

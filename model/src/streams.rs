@@ -90,8 +90,7 @@ impl Stream {
             return self.judge_change(versions, name, change);
         }
         let Some(mut subscription) = self.subscriptions.get(name).copied() else {
-            require!(push.get("going_away").is_some(), "there is no subscription");
-            return Ok(());
+            return Err(Violation("there is no subscription".into()));
         };
         let room = versions.last_of(name, subscription.epoch).expect("its subscription was judged");
         if let Some(event) = push.get("event").or(push.get("line")) {

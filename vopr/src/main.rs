@@ -7,13 +7,13 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{CommandFactory, Parser};
-use io_sim::{Plan, Recipe};
+use io_sim::{Plan, Recipe, Simulation};
 use tigerchat_core::wire::entry::Digest;
 use vopr::args::Args;
 use vopr::progress::Progress;
 use vopr::report::Report;
-use vopr::run::{asked_for, catch_panics, follow_recipe, follow_scenario, run_recipe, run_seed};
-use vopr::shrink::{Limits, judge, shrink};
+use vopr::run::{asked_for, catch_panics, follow_scenario, follow_simulation, run_simulation};
+use vopr::shrink::{Limits, judge_simulation, shrink_simulation};
 use vopr::stats::Floors;
 use vopr::swarm::{self, Failure, Harvest, Orders, SeedResult};
 use vopr::tell::Event;
@@ -46,10 +46,7 @@ impl Cli {
 fn main() -> ExitCode {
     let cli = Cli::parse();
     let args = &cli.args;
-    let plan = Plan::named(&args.plan);
-    if plan.is_none() && args.plan != cluster::PLAN {
-        let known: Vec<_> = Plan::ALL.iter().map(|plan| plan.name).chain([cluster::PLAN]).collect();
-        let problem = format!("unknown plan {}; expected one of: {}", args.plan, known.join(", "));
+    if let Err(problem) = Simulation::named(&args.plan, 0) {
         Cli::command().error(clap::error::ErrorKind::InvalidValue, problem).exit();
     }
     if let Some(file) = &args.junit
@@ -60,39 +57,25 @@ fn main() -> ExitCode {
         Cli::command().error(clap::error::ErrorKind::Io, problem).exit();
     }
     catch_panics();
-    let passed = plan.map_or_else(|| clusters(&cli), |plan| ordinary(&cli, &plan));
-    if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if run(&cli) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Runs a scenario, a seed or a swarm of a plan.
-fn ordinary(cli: &Cli, plan: &Plan) -> bool {
+fn run(cli: &Cli) -> bool {
     let (args, twice) = (&cli.args, cli.args.check_determinism);
+    let of = |seed| Simulation::named(&args.plan, seed).expect("the plan was checked");
     match (&args.scenario, args.seed) {
         (Some(file), _) => from_file(cli, file),
-        (None, Some(seed)) => one(cli, &Recipe::of(plan, seed)),
+        (None, Some(seed)) => one(cli, &of(seed)),
         (None, None) if args.shrink || args.trace.is_some() => {
             let problem = "--trace and --shrink need a single run: pass --seed S or --scenario FILE";
             Cli::command().error(clap::error::ErrorKind::MissingRequiredArgument, problem).exit()
         }
-        (None, None) if plan.name == Plan::SWARM.name => {
-            many(cli, &|seed| cluster::add_to(run_seed(plan, seed, twice), twice))
+        (None, None) if args.plan == Plan::SWARM.name => {
+            many(cli, &|seed| cluster::add_to(run_simulation(&of(seed), twice), twice))
         }
-        (None, None) => many(cli, &|seed| run_seed(plan, seed, twice)),
+        (None, None) => many(cli, &|seed| run_simulation(&of(seed), twice)),
     }
-}
-
-/// Runs only cluster runs. For a single seed, it first prints every record, unless `--json` is given.
-fn clusters(cli: &Cli) -> bool {
-    let args = &cli.args;
-    if args.shrink || args.trace.is_some() {
-        let problem =
-            "--trace and --shrink do not work with --plan cluster: --seed S prints the run's records";
-        Cli::command().error(clap::error::ErrorKind::ArgumentConflict, problem).exit()
-    }
-    if let Some(seed) = args.seed.filter(|_| !args.json) {
-        cluster::print_seed(seed, &mut |line| print(&format!("{line}\n")));
-    }
-    many(cli, &|seed| cluster::run_seed(seed, args.check_determinism))
 }
 
 /// Runs a swarm and prints its report.
@@ -129,17 +112,21 @@ fn orders(args: &Args) -> Orders {
 }
 
 /// Runs or shrinks one recipe. Prints every event, unless `--json` or `--trace` is given.
-fn one(cli: &Cli, recipe: &Recipe) -> bool {
+fn one(cli: &Cli, run: &Simulation) -> bool {
     let args = &cli.args;
     if args.shrink {
-        return shrink_to_file(args, recipe);
+        return shrink_to_file(args, run);
     }
-    let (began, seed, drawn) = (Instant::now(), recipe.seed, recipe.drawn());
-    let (replicas, edges) = (drawn.replicas(), usize::from(drawn.shape.edges));
+    let (began, seed, (drawn, cluster)) = (Instant::now(), run.recipe.seed, run.configure());
+    let (replicas, edges) = match &cluster {
+        Some(setup) => (setup.size().0.into(), setup.edge_nodes()),
+        None => (drawn.replicas(), usize::from(drawn.shape.edges)),
+    };
     let recorder = args.trace.is_some().then(|| Recorder::new(replicas, edges));
     let prints_events = !args.json && recorder.is_none();
     if prints_events {
         print(&format!("{drawn:#?}\n\n"));
+        cluster.iter().for_each(|setup| print(&format!("{setup:#?}\n\n")));
     }
     let mut listener = |event: Event<'_>| {
         if prints_events {
@@ -149,13 +136,13 @@ fn one(cli: &Cli, recipe: &Recipe) -> bool {
             recorder.record(event);
         }
     };
-    let (mut result, digest) = follow_recipe(recipe, &mut listener, recorder.as_ref().map(Recorder::watch));
+    let mut result = follow_simulation(run, &mut listener, recorder.as_ref().map(Recorder::watch));
     let (title, command) = (title_of(args, seed), args.replay(seed));
     let heading =
         Heading { title: &title, command: &command, replicas, edges, failure: result.failure.as_ref() };
     let drawn = write_trace(args, recorder.as_ref(), &heading);
     if args.check_determinism && result.failure.is_none() {
-        result.failure = run_recipe(recipe, true).failure;
+        result.failure = run_simulation(run, true).failure;
     }
     let mut harvest = Harvest {
         runs: vec![result.stats],
@@ -176,7 +163,7 @@ fn one(cli: &Cli, recipe: &Recipe) -> bool {
     if args.json {
         print(&format!("{}\n", report.to_json()));
     } else {
-        let digest = digest.map_or_else(String::new, |digest| format!("event digest: {digest}\n"));
+        let digest = result.digest.map_or_else(String::new, |digest| format!("event digest: {digest}\n"));
         print(&format!("\n{}{digest}", cli.text_of(&report)));
     }
     write_junit(args, &report) && drawn && report.passed()
@@ -199,27 +186,29 @@ fn write_trace(args: &Args, recorder: Option<&Recorder>, heading: &Heading<'_>) 
 }
 
 /// Shrinks a failing run and writes its recipe. Returns false if the run passes or the write fails.
-fn shrink_to_file(args: &Args, recipe: &Recipe) -> bool {
+fn shrink_to_file(args: &Args, run: &Simulation) -> bool {
     let (began, mut last) = (Instant::now(), Instant::now());
-    let mut progress = |runs: u32, best: &Recipe, broken: &vopr::shrink::Broken| {
+    let mut progress = |runs: u32, best: &Simulation, broken: &vopr::shrink::Broken| {
         if last.elapsed() >= Duration::from_secs(2) {
             last = Instant::now();
-            let (drawn, troubles, sights) = (best.drawn(), broken.troubles.len(), broken.sights);
+            let (drawn, troubles, sights) = (best.configure().0, broken.troubles.len(), broken.sights);
             let (replicas, users, calls) = (drawn.replicas(), drawn.work.users, drawn.work.operations);
             let (most, seconds) = (Limits::USUAL.runs, began.elapsed().as_secs());
             eprintln!(
                 "run {runs} of at most {most}, {seconds} s: {replicas} replicas, {users} users, {calls} calls, {} knobs \
                  off, {troubles} faults, {sights} trace events",
-                best.off.len()
+                best.recipe.off.len()
             );
         }
     };
-    let Some(shrunk) = shrink(recipe, Limits::USUAL, &mut judge, &mut progress) else {
-        eprintln!("{} passes in this build: nothing to shrink", args.replay(recipe.seed));
+    let Some((smallest, shrunk)) =
+        shrink_simulation(run, Limits::USUAL, &mut judge_simulation, &mut progress)
+    else {
+        eprintln!("{} passes in this build: nothing to shrink", args.replay(run.recipe.seed));
         return false;
     };
-    let file = args.out.clone().unwrap_or_else(|| format!("seed-{}.txt", recipe.seed).into());
-    let text = shrunk.file(&args.replay(recipe.seed));
+    let file = args.out.clone().unwrap_or_else(|| format!("seed-{}.txt", run.recipe.seed).into());
+    let text = shrunk.file_of(&smallest, &args.replay(run.recipe.seed));
     if let Err(error) = std::fs::write(&file, &text) {
         eprintln!("{}: cannot write the recipe: {error}", file.display());
         print(&text);
@@ -260,7 +249,7 @@ fn from_file(cli: &Cli, file: &Path) -> bool {
     };
     let text = std::fs::read_to_string(file).unwrap_or_else(|error| refuse(error.to_string()));
     if Recipe::is_recipe(&text) {
-        return one(cli, &Recipe::parse(&text).unwrap_or_else(|why| refuse(why)));
+        return one(cli, &Simulation::parse(&text).unwrap_or_else(|why| refuse(why)));
     }
     if args.shrink {
         refuse("--shrink needs a seed or a recipe, but this file is a script".to_owned());

@@ -12,9 +12,9 @@ use tigerchat_core::errors::{ErrorCode, REGISTRY};
 const JUDGED_FROM: usize = 1_000;
 /// The same for the errors in `SELDOM`.
 const SELDOM_FROM: usize = 30_000;
-/// `line` is an event in the line protocol. No simulated edge drains, so there is no `going_away`.
-const PUSHES: [&str; 8] =
-    ["event", "line", "live", "resync", "presence", "presence_count", "signal", "room_changed"];
+/// `line` is an event in the line protocol.
+const PUSHES: [&str; 9] =
+    ["event", "line", "live", "resync", "presence", "presence_count", "signal", "room_changed", "going_away"];
 /// Higher codes are those of nodes and operators.
 const CLIENT_CODES: Range<u32> = 10_000..16_000;
 /// The errors that fewer than about 1 % of seeds reach.

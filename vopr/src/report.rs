@@ -74,7 +74,9 @@ impl Report {
         let seeds = harvest.runs.len();
         let work = Work::of(&harvest.runs);
         let mut below = work.significantly_below(floors, &harvest.runs);
-        below.extend(harvest.coverage.clusters.below());
+        if [Plan::SWARM.name, cluster::PLAN].contains(&&*args.plan) {
+            below.extend(harvest.coverage.clusters.below());
+        }
         let seconds = elapsed.as_secs_f64();
         let cpu = harvest.cpu.filter(|_| seeds > 0);
         // Other plans enable only some faults, so they cannot reach full coverage.
@@ -158,7 +160,7 @@ fn describe_failures(args: &Args, harvest: &Harvest) -> Vec<Told> {
         checker: checker.clone(),
         what: failure.map(|failure| failure.what.clone()).unwrap_or_default(),
         events: failure.map(|failure| failure.events.clone()).unwrap_or_default(),
-        replay: if cluster::is_checker(checker) {
+        replay: if cluster::is_checker(checker) && args.plan == Plan::SWARM.name {
             Args { plan: cluster::PLAN.into(), ..args.clone() }.replay(seed)
         } else {
             args.replay(seed)
@@ -305,9 +307,7 @@ impl fmt::Display for Told {
         writeln!(f, "seed {} failed {}: {}", self.seed, self.checker, self.what)?;
         writeln!(f, "  build:  {BUILD}")?;
         writeln!(f, "  replay: {}", self.replay)?;
-        if cluster::is_checker(&self.checker) {
-            return writeln!(f);
-        }
+
         writeln!(f, "  trace:  {} --trace seed-{}.html", self.replay, self.seed)?;
         writeln!(f, "  shrink: {} --shrink\n", self.replay)
     }

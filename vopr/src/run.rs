@@ -20,7 +20,7 @@ use io_sim::faults::Drawn;
 use io_sim::observe::history::clients::ClientEvent;
 use io_sim::observe::history::{Observation, Violation};
 use io_sim::observe::trace::Tell;
-use io_sim::{Findings, Plan, Recipe, RunReport, TENANT};
+use io_sim::{Findings, Plan, Recipe, RunReport, Simulation, TENANT};
 use tigerchat_core::wire::entry::Digest;
 use tigerchat_core::wire::frame::Command;
 
@@ -30,6 +30,10 @@ use crate::checkers::replication::service::Back;
 use crate::checkers::replication::storms::Effort;
 use crate::checkers::replication::view_change::Changes;
 use crate::checkers::{Judge, Setup};
+use crate::cluster::{
+    self,
+    activity::{Activity, Count},
+};
 use crate::coverage::{Coverage, name_of};
 use crate::loss::Losses;
 use crate::marks::Reached;
@@ -41,7 +45,7 @@ use crate::swarm::{Failure, SeedResult};
 use crate::tell::Event;
 
 /// The number of events printed with a failure.
-pub(crate) const EVENTS: usize = 24;
+const EVENTS: usize = 24;
 
 /// A callback that receives every observation, in addition to the checkers.
 type Listener<'a> = dyn FnMut(&Observation) + 'a;
@@ -65,6 +69,7 @@ struct Attempt {
     back: Option<Duration>,
     effort: Effort,
     model: ModelCoverage,
+    activity: Activity,
     /// The number of log slots.
     slots: u64,
     verdict: Result<(), Violation>,
@@ -79,29 +84,39 @@ pub fn run_seed(plan: &Plan, seed: u64, twice: bool) -> SeedResult {
 /// Like [`run_seed`], for a recipe.
 #[must_use]
 pub fn run_recipe(recipe: &Recipe, twice: bool) -> SeedResult {
+    run_simulation(&recipe.clone().into(), twice)
+}
+
+/// Like [`run_seed`], for a run of any shape.
+#[must_use]
+pub fn run_simulation(run: &Simulation, twice: bool) -> SeedResult {
+    cluster::named_for(run, run_and_repeat(run, twice))
+}
+
+fn run_and_repeat(run: &Simulation, twice: bool) -> SeedResult {
     let before = cpu_time();
-    let first = attempt(recipe, &mut |_| {}, None);
-    let mut result = SeedResult { seed: recipe.seed, ..SeedResult::default() };
+    let first = attempt(run, &mut |_| {}, None);
+    let mut result = SeedResult { seed: run.recipe.seed, ..SeedResult::default() };
     let first = match first {
         Ok(first) => first,
         Err(panic) => {
-            result.failure = Some(replay_failure(recipe, "panic", &panic));
+            result.failure = Some(replay_failure(run, "panic", &panic));
             return result;
         }
     };
     fill(&mut result, &first);
     result.cpu = before.zip(cpu_time()).map(|(before, after)| after.saturating_sub(before));
     if let Err(violation) = &first.verdict {
-        result.failure = Some(replay_failure(recipe, violation.checker, &violation.what));
+        result.failure = Some(replay_failure(run, violation.checker, &violation.what));
     } else if twice {
-        let again = attempt(recipe, &mut |_| {}, None).map(|again| again.report.digest);
+        let again = attempt(run, &mut |_| {}, None).map(|again| again.report.digest);
         result.failure = differ(first.report.digest, &again);
     }
     result
 }
 
 /// A `determinism` failure, if the second run did not end with the digest of the first.
-pub(crate) fn differ(first: Digest, again: &Result<Digest, String>) -> Option<Failure> {
+fn differ(first: Digest, again: &Result<Digest, String>) -> Option<Failure> {
     let what = format!("the first run ended with digest {first:?}, the second with {again:?}");
     let differ = *again != Ok(first);
     differ.then(|| Failure { checker: "determinism".into(), what, events: Vec::new() })
@@ -125,21 +140,33 @@ pub fn follow_recipe(
     follower: &mut Follower<'_>,
     watch: Option<Tell<'_>>,
 ) -> (SeedResult, Option<Digest>) {
-    let mut result = SeedResult { seed: recipe.seed, ..SeedResult::default() };
+    let result = follow_simulation(&recipe.clone().into(), follower, watch);
+    let digest = result.digest;
+    (result, digest)
+}
+
+/// Like [`follow_recipe`], for a run of any shape.
+#[must_use]
+pub fn follow_simulation(
+    run: &Simulation,
+    follower: &mut Follower<'_>,
+    watch: Option<Tell<'_>>,
+) -> SeedResult {
+    let mut result = SeedResult { seed: run.recipe.seed, ..SeedResult::default() };
     let failure = |checker: &str, what| Failure { checker: checker.into(), what, events: Vec::new() };
-    let attempt = match attempt(recipe, follower, watch) {
+    let attempt = match attempt(run, follower, watch) {
         Ok(attempt) => attempt,
         Err(panic) => {
             result.failure = Some(failure("panic", panic));
-            return (result, None);
+            return cluster::named_for(run, result);
         }
     };
     fill(&mut result, &attempt);
     result.failure = attempt.verdict.err().map(|violation| failure(violation.checker, violation.what));
-    (result, Some(attempt.report.digest))
+    cluster::named_for(run, result)
 }
 
-fn setup_of(drawn: &Drawn) -> Setup {
+pub(crate) fn setup_of(drawn: &Drawn) -> Setup {
     let shape = &drawn.shape;
     Setup {
         tenant: TENANT,
@@ -151,8 +178,12 @@ fn setup_of(drawn: &Drawn) -> Setup {
 }
 
 /// One run under all checkers. The error is a panic message.
-fn attempt(recipe: &Recipe, follower: &mut Follower<'_>, watch: Option<Tell<'_>>) -> Result<Attempt, String> {
-    let drawn = recipe.drawn();
+fn attempt(
+    run: &Simulation,
+    follower: &mut Follower<'_>,
+    watch: Option<Tell<'_>>,
+) -> Result<Attempt, String> {
+    let (drawn, _) = run.configure();
     let (setup, slots) = (setup_of(&drawn), drawn.shape.wal_slots.into());
     // After a panic, only the follower's records are read, and they cannot be left inconsistent.
     catch(AssertUnwindSafe(|| {
@@ -167,12 +198,16 @@ fn attempt(recipe: &Recipe, follower: &mut Follower<'_>, watch: Option<Tell<'_>>
             effort.observe(seen);
             judge.observe(seen)
         };
+        let mut activity = Activity::default();
         let mut clients = |at, event: &ClientEvent| {
+            if let ClientEvent::Cluster(_, record) = event {
+                activity.observe(record);
+            }
             follower.borrow_mut()(Event::Client(at, event));
             model.observe(event);
             judge.observe_client(event)
         };
-        let (report, findings) = io_sim::examine(recipe, &mut observer, Some(&mut clients), watch);
+        let (report, findings) = run.run(&mut observer, Some(&mut clients), watch);
         let verdict = judge.finish(report.end.as_ref()).and_then(|()| simulator_checks(&report));
         let verdict = verdict.map_err(|violation| losses.explain(violation, &findings.lost_ops));
         Attempt {
@@ -182,6 +217,7 @@ fn attempt(recipe: &Recipe, follower: &mut Follower<'_>, watch: Option<Tell<'_>>
             back: back.took,
             effort,
             model,
+            activity,
             slots,
             verdict,
         }
@@ -248,7 +284,7 @@ fn simulator_checks(report: &RunReport) -> Result<(), Violation> {
 }
 
 /// Runs the recipe again to collect the events before its failure.
-fn replay_failure(recipe: &Recipe, checker: &str, what: &str) -> Failure {
+fn replay_failure(run: &Simulation, checker: &str, what: &str) -> Failure {
     let mut last: VecDeque<String> = VecDeque::with_capacity(EVENTS + 1);
     let mut remember = |event: Event<'_>| {
         last.push_back(event.describe());
@@ -256,7 +292,7 @@ fn replay_failure(recipe: &Recipe, checker: &str, what: &str) -> Failure {
             last.pop_front();
         }
     };
-    let again = attempt(recipe, &mut remember, None);
+    let again = attempt(run, &mut remember, None);
     let what_again = match again {
         Err(panic) => panic,
         Ok(again) => again.verdict.err().map_or("no failure".into(), |violation| violation.what),
@@ -268,7 +304,7 @@ fn replay_failure(recipe: &Recipe, checker: &str, what: &str) -> Failure {
 
 /// The checker and message to report. A failure that does not recur with the same message is attributed to
 /// nondeterminism.
-pub(crate) fn blame(checker: &str, what: &str, again: &str) -> (String, String) {
+fn blame(checker: &str, what: &str, again: &str) -> (String, String) {
     if again == what {
         return (checker.into(), what.into());
     }
@@ -282,6 +318,7 @@ fn fill(result: &mut SeedResult, attempt: &Attempt) {
     result.coverage.attacks = Attacks::of_run(&attempt.report.frames);
     result.coverage.situations = Situations::of_run(attempt.findings.situations.iter().copied());
     result.coverage.model.clone_from(&attempt.model);
+    result.coverage.clusters = attempt.activity.table();
     result.boundaries = Boundaries::new(attempt.report.struck.clone());
     result.marks = Reached::by_one(attempt.report.marks);
     result.stories = Stories::of_one(attempt.report.story);
@@ -292,10 +329,10 @@ fn fill(result: &mut SeedResult, attempt: &Attempt) {
 fn stats(attempt: &Attempt) -> Stats {
     let Attempt { report, back, effort, slots, .. } = attempt;
     Stats {
-        operations: report.operations,
+        operations: report.operations + attempt.activity.count(Count::Acknowledged),
         crashes: report.crashes,
         faults: faults(report),
-        view_changes: report.view_changes,
+        view_changes: report.view_changes.max(attempt.activity.count(Count::ViewChanges)),
         damaged: report.disks.damaged,
         repaired: report.disks.repaired,
         disk_errors: report.disks.errors,
@@ -351,7 +388,7 @@ pub fn catch_panics() {
     }));
 }
 
-pub(crate) fn catch<T>(run: impl FnOnce() -> T + panic::UnwindSafe) -> Result<T, String> {
+fn catch<T>(run: impl FnOnce() -> T + panic::UnwindSafe) -> Result<T, String> {
     CATCHING.set(true);
     let result = panic::catch_unwind(run);
     CATCHING.set(false);
@@ -359,7 +396,7 @@ pub(crate) fn catch<T>(run: impl FnOnce() -> T + panic::UnwindSafe) -> Result<T,
 }
 
 /// This thread's CPU time so far, where the OS reports it.
-pub(crate) fn cpu_time() -> Option<Duration> {
+fn cpu_time() -> Option<Duration> {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
     text.split(' ').next()?.parse().ok().map(Duration::from_nanos)
 }

@@ -11,12 +11,13 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use io_sim::Recipe;
 use io_sim::faults::recipe::{NUMBERS, OFF};
+use io_sim::faults::simulation::{NODES, PARTS, SHARDS, Topology};
 use io_sim::observe::trace::Sight;
+use io_sim::{Recipe, Simulation};
 
 use crate::BUILD;
-use crate::run::tell_recipe;
+use crate::run::follow_simulation;
 
 /// The number of sub-seeds tried for a candidate, in addition to the current one.
 const SUB_SEEDS: u64 = 6;
@@ -51,7 +52,7 @@ impl Broken {
     /// Whether this is the same failure. Panics must come from the same source location.
     fn is_like(&self, other: &Self) -> bool {
         let place = |broken: &Self| broken.what.rsplit_once(" (").map(|(_, place)| place.to_owned());
-        self.checker == other.checker && (self.checker != "panic" || place(self) == place(other))
+        self.checker == other.checker && (!self.checker.ends_with("panic") || place(self) == place(other))
     }
 }
 
@@ -69,6 +70,12 @@ pub struct Shrunk {
 /// Runs a recipe and returns its failure, if any.
 #[must_use]
 pub fn judge(recipe: &Recipe) -> Option<Broken> {
+    judge_simulation(&recipe.clone().into())
+}
+
+/// Like [`judge`], for a run of any shape.
+#[must_use]
+pub fn judge_simulation(run: &Simulation) -> Option<Broken> {
     let seen = Rc::new(RefCell::new((BTreeSet::new(), 0)));
     let noted = Rc::clone(&seen);
     let watch = Box::new(move |_, sight| {
@@ -78,7 +85,7 @@ pub fn judge(recipe: &Recipe) -> Option<Broken> {
             troubles.insert(number);
         }
     });
-    let failure = tell_recipe(recipe, &mut |_| {}, Some(watch)).0.failure?;
+    let failure = follow_simulation(run, &mut |_| {}, Some(watch)).failure?;
     let (troubles, sights) = seen.take();
     Some(Broken { checker: failure.checker, what: failure.what, troubles, sights })
 }
@@ -91,12 +98,25 @@ pub fn shrink(
     judge: &mut dyn FnMut(&Recipe) -> Option<Broken>,
     progress: &mut dyn FnMut(u32, &Recipe, &Broken),
 ) -> Option<Shrunk> {
+    let mut progress = |runs, best: &Simulation, broken: &Broken| progress(runs, &best.recipe, broken);
+    Some(shrink_simulation(&original.clone().into(), limits, &mut |run| judge(&run.recipe), &mut progress)?.1)
+}
+
+/// Like [`shrink`], for a run of any shape. Also returns the smallest run, of which [`Shrunk`] has only the recipe.
+#[must_use]
+pub fn shrink_simulation(
+    original: &Simulation,
+    limits: Limits,
+    judge: &mut dyn FnMut(&Simulation) -> Option<Broken>,
+    progress: &mut dyn FnMut(u32, &Simulation, &Broken),
+) -> Option<(Simulation, Shrunk)> {
     let before = judge(original)?;
     let until = Instant::now() + limits.time;
     let (best, after) = (original.clone(), before.clone());
     let mut search = Search { best, after, runs: 1, limits, until, judge, progress };
     loop {
         let last = search.best.clone();
+        search.reduce_cluster();
         search.turn_off();
         search.make_fewer();
         search.reduce_crash_points();
@@ -108,17 +128,17 @@ pub fn shrink(
     search.find_shortest_run();
     let Search { best, after, runs, .. } = search;
     let finished = runs < limits.runs && Instant::now() < until;
-    Some(Shrunk { recipe: best, before, after, runs, finished })
+    Some((best.clone(), Shrunk { recipe: best.recipe, before, after, runs, finished }))
 }
 
 struct Search<'a> {
-    best: Recipe,
+    best: Simulation,
     after: Broken,
     runs: u32,
     limits: Limits,
     until: Instant,
-    judge: &'a mut dyn FnMut(&Recipe) -> Option<Broken>,
-    progress: &'a mut dyn FnMut(u32, &Recipe, &Broken),
+    judge: &'a mut dyn FnMut(&Simulation) -> Option<Broken>,
+    progress: &'a mut dyn FnMut(u32, &Simulation, &Broken),
 }
 
 impl Search<'_> {
@@ -127,19 +147,20 @@ impl Search<'_> {
     }
 
     /// Runs a candidate and returns its failure, if that matches the original one.
-    fn run(&mut self, recipe: &Recipe) -> Option<Broken> {
+    fn run(&mut self, run: &Simulation) -> Option<Broken> {
         if self.is_over() {
             return None;
         }
         self.runs += 1;
         (self.progress)(self.runs, &self.best, &self.after);
-        (self.judge)(recipe).filter(|broken| broken.is_like(&self.after))
+        (self.judge)(run).filter(|broken| broken.is_like(&self.after))
     }
 
     /// Accepts a candidate if it fails with any of the sub-seeds.
-    fn take(&mut self, smaller: &Recipe, dice: u64) -> bool {
-        for dice in std::iter::once(smaller.dice).chain(0..dice) {
-            let candidate = Recipe { dice, ..smaller.clone() };
+    fn take(&mut self, smaller: &Simulation, dice: u64) -> bool {
+        for dice in std::iter::once(smaller.recipe.dice).chain(0..dice) {
+            let mut candidate = smaller.clone();
+            candidate.recipe.dice = dice;
             if let Some(after) = self.run(&candidate) {
                 (self.best, self.after) = (candidate, after);
                 return true;
@@ -151,21 +172,36 @@ impl Search<'_> {
     fn turn_off(&mut self) {
         for at in 0..OFF.len() {
             let mut smaller = self.best.clone();
-            if smaller.off.insert(at) && smaller.drawn() != self.best.drawn() {
+            if smaller.recipe.off.insert(at) && smaller.configure() != self.best.configure() {
                 self.take(&smaller, SUB_SEEDS);
             }
         }
     }
 
+    fn reduce_cluster(&mut self) {
+        let Some((nodes, shards)) = self.best.configure().1.map(|setup| setup.size()) else { return };
+        for part in PARTS {
+            self.take_topology(|topology| topology.without.extend([part]));
+        }
+        (*SHARDS.start()..shards).any(|fewer| self.take_topology(|topology| topology.shards = Some(fewer)));
+        (*NODES.start()..nodes).any(|fewer| self.take_topology(|topology| topology.nodes = Some(fewer)));
+    }
+
+    fn take_topology(&mut self, change: impl Fn(&mut Topology)) -> bool {
+        let mut smaller = self.best.clone();
+        smaller.topology.iter_mut().for_each(change);
+        smaller.configure() != self.best.configure() && self.take(&smaller, SUB_SEEDS)
+    }
+
     fn make_fewer(&mut self) {
         for (at, number) in NUMBERS.iter().enumerate() {
             // Binary search between a value that passes (`few`) and one that fails (`enough`).
-            let (mut few, mut enough) = (number.least - 1, self.best.number(at));
+            let (mut few, mut enough) = (number.least - 1, self.best.recipe.number(at));
             let mut next = number.least;
             while few + 1 < enough && !self.is_over() {
                 let mut smaller = self.best.clone();
-                smaller.numbers[at] = Some(next);
-                if self.take(&smaller, SUB_SEEDS) {
+                smaller.recipe.numbers[at] = Some(next);
+                if smaller.configure() != self.best.configure() && self.take(&smaller, SUB_SEEDS) {
                     enough = next;
                 } else {
                     few = next;
@@ -176,11 +212,11 @@ impl Search<'_> {
     }
 
     fn reduce_crash_points(&mut self) {
-        let drawn = self.best.plan.draw(self.best.seed).aims.len();
+        let drawn = self.best.recipe.plan.draw(self.best.recipe.seed).aims.len();
         let all = (0..u32::try_from(drawn).unwrap_or(u32::MAX)).collect();
-        let kept = self.best.aims.clone().unwrap_or(all);
+        let kept = self.best.recipe.aims.clone().unwrap_or(all);
         // If crash points are turned off, there are none to select from.
-        if !self.best.drawn().aims.is_empty() {
+        if !self.best.recipe.drawn().aims.is_empty() {
             self.keep_few(kept, SUB_SEEDS, |recipe, kept| recipe.aims = Some(kept));
         }
     }
@@ -205,7 +241,7 @@ impl Search<'_> {
                     .map(|(_, it)| *it)
                     .collect();
                 let mut smaller = self.best.clone();
-                set(&mut smaller, rest.clone());
+                set(&mut smaller.recipe, rest.clone());
                 if self.take(&smaller, sub_seed) {
                     kept = rest;
                 } else {
@@ -218,7 +254,8 @@ impl Search<'_> {
 
     fn find_shortest_run(&mut self) {
         for dice in 0..SUB_SEEDS_FINAL {
-            let candidate = Recipe { dice, ..self.best.clone() };
+            let mut candidate = self.best.clone();
+            candidate.recipe.dice = dice;
             if let Some(broken) = self.run(&candidate)
                 && broken.sights < self.after.sights
             {
@@ -232,10 +269,16 @@ impl Shrunk {
     /// The recipe file, with a header that records its origin and the failure.
     #[must_use]
     pub fn file(&self, from: &str) -> String {
+        self.file_of(&self.recipe.clone().into(), from)
+    }
+
+    /// The same for the run that [`shrink_simulation`] has returned.
+    #[must_use]
+    pub fn file_of(&self, run: &Simulation, from: &str) -> String {
         let what = self.after.what.replace('\n', " ");
         format!(
             "# Shrunk from: {from}\n# In build {BUILD}, it failed {}: {what}\n\n{}",
-            self.after.checker, self.recipe
+            self.after.checker, run
         )
     }
 }

@@ -2,6 +2,7 @@
 
 use io_sim::observe::history::clients::ClientEvent;
 use io_sim::observe::history::{Observation, SeenMessage, What};
+use io_sim::observe::record::Record;
 use tigerchat_core::metrics::Load;
 use tigerchat_core::types::{Address, Instant, ReplicaId};
 
@@ -19,6 +20,9 @@ impl Event<'_> {
     pub fn describe(self) -> String {
         match self {
             Self::Observation(seen) => tell(seen),
+            Self::Client(at, ClientEvent::Cluster(_, Record::Shard(shard, what))) => {
+                format!("{:>12.6} s  shard {}: {}", seconds(at), shard.0, told(what))
+            }
             Self::Client(at, event) => format!("{:>12.6} s  {event}", seconds(at)),
         }
     }

@@ -4,17 +4,19 @@
 //! dropped.
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use io_sim::Fate;
 use io_sim::disk::DiskCounts;
 use io_sim::observe::history::clients::ClientEvent;
 use io_sim::observe::history::{Observation, What};
+use io_sim::observe::record::Record as ClusterRecord;
 use io_sim::observe::trace::{Sight, Tell};
+use io_sim::world::SHARD;
 use io_sim::world::network::Place;
 use serde::Serialize;
-use tigerchat_core::types::{Address, Instant};
+use tigerchat_core::types::{Address, Instant, ReplicaId, ShardId};
 use tigerchat_core::wire::frame::Command;
 
 use crate::coverage::{name_of, snake};
@@ -55,6 +57,8 @@ struct Record {
     replicas: usize,
     /// The lane shared by all users. The next lane holds global events.
     users: Place,
+    /// With a directory, the lane of each replica's node.
+    nodes: BTreeMap<(ShardId, ReplicaId), Place>,
     frames: Last<Frame>,
     marks: Last<Mark>,
     stands: Last<ProcessState>,
@@ -132,6 +136,7 @@ impl Recorder {
         Self(Rc::new(RefCell::new(Record {
             replicas,
             users: replicas + edges,
+            nodes: BTreeMap::new(),
             frames: Last::new(most),
             marks: Last::new(most),
             stands: Last::new(most),
@@ -149,7 +154,7 @@ impl Recorder {
     }
 
     pub fn hear(&self, seen: &Observation) {
-        self.0.borrow_mut().observe(seen);
+        self.0.borrow_mut().observe(seen.at.0, SHARD, &seen.what);
     }
 
     /// Like [`Self::hear`], and also for client events.
@@ -221,31 +226,37 @@ impl Record {
         }
     }
 
-    fn observe(&mut self, seen: &Observation) {
-        self.end = self.end.max(seen.at.0);
-        let (place, kind) = match &seen.what {
+    fn lane_of(&self, shard: ShardId, replica: ReplicaId) -> Place {
+        self.nodes.get(&(shard, replica)).copied().unwrap_or(replica.0.into())
+    }
+
+    fn observe(&mut self, at: u64, shard: ShardId, what: &What) {
+        self.end = self.end.max(at);
+        let lane = |replica: &ReplicaId| self.lane_of(shard, *replica);
+        let first_edge = if self.nodes.is_empty() { self.replicas } else { 0 };
+        let (place, kind) = match what {
             // Positions are drawn as a band, and durability is implied by other events.
             What::Position { .. } | What::OnDisks { .. } => return,
-            What::Claimed { replica, .. } => (replica.0.into(), "claim"),
-            What::Audited { replica, .. } => (replica.0.into(), "disk"),
-            What::Named { replica, .. } => (replica.0.into(), "checkpoint"),
-            What::Executed { replica, .. } => (replica.0.into(), "executed"),
-            What::Release { replica, .. } => (replica.0.into(), "release"),
-            What::Clock { replica, .. } => (replica.0.into(), "clock"),
-            What::Checkpointed { replica, .. } => (replica.0.into(), "checkpoint"),
-            What::StateLost { replica, .. } => (replica.0.into(), "state lost"),
-            What::StateGivenUp { replica } => (replica.0.into(), "state given up"),
-            What::Crashed { replica, .. } => (replica.0.into(), "crash"),
-            What::Started { replica } => (replica.0.into(), "start"),
-            What::Waits { replica, .. } => (replica.0.into(), "waits"),
-            What::Members { replica, .. } => (replica.0.into(), "members"),
-            What::Leaned { replica, .. } => (replica.0.into(), "claim"),
+            What::Claimed { replica, .. } => (lane(replica), "claim"),
+            What::Audited { replica, .. } => (lane(replica), "disk"),
+            What::Named { replica, .. } => (lane(replica), "checkpoint"),
+            What::Executed { replica, .. } => (lane(replica), "executed"),
+            What::Release { replica, .. } => (lane(replica), "release"),
+            What::Clock { replica, .. } => (lane(replica), "clock"),
+            What::Checkpointed { replica, .. } => (lane(replica), "checkpoint"),
+            What::StateLost { replica, .. } => (lane(replica), "state lost"),
+            What::StateGivenUp { replica } => (lane(replica), "state given up"),
+            What::Crashed { replica, .. } => (lane(replica), "crash"),
+            What::Started { replica } => (lane(replica), "start"),
+            What::Waits { replica, .. } => (lane(replica), "waits"),
+            What::Members { replica, .. } => (lane(replica), "members"),
+            What::Leaned { replica, .. } => (lane(replica), "claim"),
             What::Replaced { replica } | What::GridFull { replica, .. } | What::Cleared { replica, .. } => {
-                (replica.0.into(), "disk")
+                (lane(replica), "disk")
             }
-            What::Fuller { at: Address::Replica { replica, .. }, .. } => (replica.0.into(), "load"),
+            What::Fuller { at: Address::Replica { replica, .. }, .. } => (lane(replica), "load"),
             What::Fuller { at: Address::Edge(edge), .. } => {
-                (self.replicas + usize::try_from(edge.0).expect("an edge's number"), "load")
+                (first_edge + usize::try_from(edge.0).expect("an edge's number"), "load")
             }
             What::Retains { .. } | What::Retained { .. } => (self.users + 1, "operator"),
             What::Healed { .. } | What::Worked { .. } | What::Step { .. } | What::Quiet => {
@@ -253,13 +264,34 @@ impl Record {
             }
             _ => (self.users, "user"),
         };
-        self.mark(seen.at.0, place, kind, told(&seen.what));
+        let of_shard = !self.nodes.is_empty() && place < self.replicas;
+        self.mark(
+            at,
+            place,
+            kind,
+            if of_shard { format!("shard {}: {}", shard.0, told(what)) } else { told(what) },
+        );
     }
 
     fn observe_client(&mut self, at: u64, event: &ClientEvent) {
         self.end = self.end.max(at);
         let (place, kind) = match event {
-            ClientEvent::BodyServed { replica, .. } => (replica.0.into(), "served"),
+            ClientEvent::BodyServed { replica, .. } => (self.lane_of(SHARD, *replica), "served"),
+            ClientEvent::Cluster(_, record) => match record {
+                ClusterRecord::Shard(shard, what) => return self.observe(at, *shard, what),
+                ClusterRecord::Formatted { node, shard, replica } => {
+                    self.nodes.insert((*shard, *replica), node.0.into());
+                    (node.0.into(), "disk")
+                }
+                ClusterRecord::Cached { machine, .. } => (*machine, "directory"),
+                ClusterRecord::Step { node, .. }
+                | ClusterRecord::Leader { node, .. }
+                | ClusterRecord::Deleted { node, .. } => (node.0.into(), "directory"),
+                ClusterRecord::Client(..) => (self.users, "user"),
+                ClusterRecord::Fault { .. } => (self.users + 1, "trouble"),
+                ClusterRecord::Phase(_) => (self.users + 1, "phase"),
+                _ => (self.users + 1, "directory"),
+            },
             _ => (self.users, "user"),
         };
         self.mark(at, place, kind, event.to_string());
@@ -271,7 +303,8 @@ impl Record {
 
     fn run<'a>(&'a self, heading: &Heading<'a>) -> Run<'a> {
         let name = |kind: &str, at| format!("{kind}{at}");
-        let replicas = (0..heading.replicas).map(|at| Lane { name: name("r", at), kind: "replica" });
+        let letter = if self.nodes.is_empty() { "r" } else { "n" };
+        let replicas = (0..heading.replicas).map(|at| Lane { name: name(letter, at), kind: "replica" });
         let edges = (0..heading.edges).map(|at| Lane { name: name("e", at), kind: "edge" });
         let users = Lane { name: "users".into(), kind: "users" };
         let begins = |left_out: u64, first: Option<u64>| if left_out > 0 { first.unwrap_or(0) } else { 0 };

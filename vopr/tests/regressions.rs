@@ -17,13 +17,14 @@ fn runs_that_once_failed_pass() {
     }
 }
 
-/// Cluster runs have no recipes.
 #[test]
 fn cluster_seeds_that_once_failed_pass() {
     for (seed, cause) in [
         (655_224_809_985, "the target of a move dies just before its promotion"),
         (183_001_396_300, "a node dies just before the faults end"),
         (589_891_445_975, "a repair goes to the node that an unfinished move leaves"),
+        (26, "an edge drains before a client has logged in"),
+        (119, "the login of a terminal is refused for a while"),
     ] {
         assert_eq!(vopr::cluster::run_seed(seed, false).failure, None, "{cause}");
     }

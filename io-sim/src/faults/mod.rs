@@ -7,10 +7,12 @@
 //! Invariant: every fault is a named knob with a range, and a disabled knob consumes no randomness.
 
 mod clocks;
+pub(crate) mod cluster;
 mod links;
 mod long;
 mod plans;
 pub mod recipe;
+pub mod simulation;
 mod stalls;
 
 use std::ops::RangeInclusive;

@@ -286,10 +286,10 @@ impl World<'_> {
 
     /// Cuts a process off for a while.
     pub(crate) fn isolate(&mut self, place: Place) {
-        let others = (0..self.processes.len()).filter(|other| *other != place);
+        let others = (0..self.hosts()).filter(|other| *other != place);
         let links: Vec<_> = others.flat_map(|other| [(place, other), (other, place)]).collect();
         self.set_cut(&links, true);
-        let lasting = self.random.duration(&(ISOLATED_LEAST..=ISOLATED_MOST));
+        let lasting = self.random.duration(&(ISOLATED_LEAST..=ISOLATED_MOST)) * self.pace();
         self.schedule(self.now.after(lasting), Event::Trouble(Trouble::Mend(links, 0)));
     }
 }

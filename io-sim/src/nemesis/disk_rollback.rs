@@ -12,7 +12,7 @@ use tigerchat_core::store::superblock::Superblock;
 
 use crate::disk::Image;
 use crate::nemesis::Trouble;
-use crate::operator::membership::id_of;
+
 use crate::world::World;
 use crate::world::network::Place;
 use crate::world::random::{Ppm, Random};
@@ -68,21 +68,28 @@ impl World<'_> {
     /// superblock.
     fn is_known_to_be_older(&self, snapshot: &Snapshot) -> bool {
         let Snapshot { place, superblock, .. } = snapshot;
-        let Some(members) = self.newest_members().filter(|_| self.losable_disks().contains(place)) else {
+        let Some(members) =
+            self.members_of(self.shard_at(*place)).filter(|_| self.losable_disks().contains(place))
+        else {
             return false;
         };
         let received = |other: Place| {
             let replica = self.replica(other);
-            replica.is_some_and(|replica| replica.heard_beyond(id_of(*place), superblock))
+            replica.is_some_and(|replica| replica.heard_beyond(self.id_at(*place), superblock))
         };
-        members.voters().map(|id| usize::from(id.0)).filter(|other| other != place).all(received)
+        self.voters_of(self.shard_at(*place), members)
+            .into_iter()
+            .filter(|other| other != place)
+            .all(received)
     }
 
     /// Removes a rolled-back disk that is not rejected yet, because a crash may have erased the peers'
     /// evidence.
     pub(crate) fn remove_rolled_back_disk(&mut self) {
-        if let Some(place) = self.lost.remove_rolled_back() {
-            self.crash(place, true);
+        match self.lost.remove_rolled_back() {
+            Some(place) if self.has_agents() => self.fail_replica(place, None),
+            Some(place) => self.crash(place, true),
+            None => {}
         }
     }
 }

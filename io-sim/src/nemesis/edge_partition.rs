@@ -39,7 +39,7 @@ impl World<'_> {
     pub(crate) fn partition_edge(&mut self) {
         let Some(Apart { every, lasting, .. }) = self.drawn.apart.clone() else { return };
         self.schedule_fault(every, Trouble::Apart);
-        let Some(primary) = self.primary() else { return };
+        let Some(primary) = self.some_primary() else { return };
         let edge = self.some_edge();
         let links = self.some_directions(edge, primary);
         self.set_cut(&links, true);
@@ -60,10 +60,6 @@ impl World<'_> {
                 self.network.break_link(from, to);
             }
         }
-    }
-
-    fn some_edge(&mut self) -> Place {
-        self.replicas() + self.random.index(self.edges())
     }
 
     /// The link in one direction, the other, or both.

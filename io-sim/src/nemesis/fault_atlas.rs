@@ -24,10 +24,10 @@ use tigerchat_core::store::layout::{
 use tigerchat_core::store::sealing::Sealing;
 use tigerchat_core::store::sector::{Found, Place, Stamp, Zone, open};
 use tigerchat_core::store::superblock::Superblock;
-use tigerchat_core::types::Instant;
+use tigerchat_core::types::{Instant, ShardId};
 
 use crate::disk::{Disk, Once};
-use crate::faults::{Damage, Drawn};
+use crate::faults::Damage;
 use crate::nemesis::Trouble;
 use crate::world::random::{Ppm, Random};
 use crate::world::{CLUSTER, SHARD, World};
@@ -92,12 +92,6 @@ const FOUND_AT_ONCE: Ppm = 650_000;
 /// Extra time that shared storage stays full: too short for abdication, long enough for users to see errors.
 const SHARED: Duration = Duration::from_secs(1);
 
-/// Whether this replica may be the one to lose its entire disk. In runs with corruption it must be a victim.
-pub(crate) fn may_be_lost(drawn: &Drawn, place: usize) -> bool {
-    let is_victim = |damage: &Damage| damage.victims.iter().any(|victim| usize::from(*victim) == place);
-    Damage::victims_max(&drawn.shape.quorums()) > 0 && drawn.damage.as_ref().is_none_or(is_victim)
-}
-
 /// The first sector of a log slot, as stored on disk.
 struct Slot {
     number: u32,
@@ -112,6 +106,15 @@ pub fn harm(
     harm: Harm,
     random: &mut Random,
 ) -> bool {
+    harm_in(disk, log_place(SHARD, sealing), layout, harm, random)
+}
+
+/// What opens the sectors of a shard's log.
+fn log_place(shard: ShardId, sealing: Option<&dyn Sealing>) -> Place<'_> {
+    Place { cluster: CLUSTER, shard, zone: Zone::Wal, sealing }
+}
+
+fn harm_in(disk: &mut Disk, place: Place<'_>, layout: &Layout, harm: Harm, random: &mut Random) -> bool {
     let log = log_of(layout);
     let may_corrupt_log = !disk.has_lost_write(log.clone());
     match harm {
@@ -135,11 +138,11 @@ pub fn harm(
             disk.rot(block.start + random.index(block.len()), random.u64())
         }
         Harm::LostWrite => {
-            witnessed(disk, sealing, layout, random).is_some_and(|lost| disk.lose_write(lost.sectors))
+            witnessed(disk, place, layout, random).is_some_and(|lost| disk.lose_write(lost.sectors))
         }
         Harm::LostCopy => spare_copy(disk, random).is_some_and(|copy| disk.lose_write(copy)),
         Harm::LostBlock => some_block(disk, layout, random).is_some_and(|block| disk.lose_write(block)),
-        Harm::Misdirected => misdirect_write(disk, sealing, layout, random),
+        Harm::Misdirected => misdirect_write(disk, place, layout, random),
         Harm::Unreadable => {
             let Some(sector) = pick(&disk.written(log.start..grid_of(layout).end), random) else {
                 return false;
@@ -199,11 +202,11 @@ struct Witnessed {
 }
 
 /// The entries in a disk's log, or `None` if the log is corrupt.
-fn entries(disk: &Disk, sealing: Option<&dyn Sealing>, layout: &Layout) -> Option<Vec<Slot>> {
+fn entries(disk: &Disk, place: Place<'_>, layout: &Layout) -> Option<Vec<Slot>> {
     if log_of(layout).any(|sector| disk.is_damaged(sector)) {
         return None;
     }
-    let place = Place { cluster: CLUSTER, shard: SHARD, zone: Zone::Wal, sealing };
+
     let mut payload = Vec::new();
     let slots = (0..layout.wal_slots).filter_map(|number| {
         let offset = layout.slot_offset(number);
@@ -230,13 +233,8 @@ fn all_witnessed<'a>(slots: &'a [Slot], layout: &Layout) -> Vec<&'a Slot> {
 }
 
 /// A durable entry that two later ones witness.
-fn witnessed(
-    disk: &Disk,
-    sealing: Option<&dyn Sealing>,
-    layout: &Layout,
-    random: &mut Random,
-) -> Option<Witnessed> {
-    let slots = entries(disk, sealing, layout)?;
+fn witnessed(disk: &Disk, place: Place<'_>, layout: &Layout, random: &mut Random) -> Option<Witnessed> {
+    let slots = entries(disk, place, layout)?;
     let witnessed = all_witnessed(&slots, layout);
     if witnessed.is_empty() {
         return None;
@@ -249,17 +247,12 @@ fn witnessed(
 }
 
 /// Misdirects a write from a random zone into the log or the grid.
-fn misdirect_write(
-    disk: &mut Disk,
-    sealing: Option<&dyn Sealing>,
-    layout: &Layout,
-    random: &mut Random,
-) -> bool {
+fn misdirect_write(disk: &mut Disk, place: Place<'_>, layout: &Layout, random: &mut Random) -> bool {
     let slots = || (0..layout.wal_slots).collect::<Vec<u32>>();
     let (from, over) = match random.below(3) {
         0 => (spare_copy(disk, random), slots()),
         1 => (some_block(disk, layout, random), slots()),
-        _ => witnessed(disk, sealing, layout, random)
+        _ => witnessed(disk, place, layout, random)
             .map_or((None, Vec::new()), |entry| (Some(entry.sectors), entry.older)),
     };
     let Some(from) = from else { return false };
@@ -273,11 +266,26 @@ fn misdirect_write(
 }
 
 impl World<'_> {
+    /// Whether the atlas allows any corruption of the logs and checkpoints on this place's machine.
+    pub(crate) fn is_victim(&self, place: usize) -> bool {
+        self.drawn
+            .damage
+            .iter()
+            .flat_map(|damage| &damage.victims)
+            .any(|victim| usize::from(*victim) == self.host_of(place))
+    }
+
+    /// Whether this replica may be the one to lose its entire disk. In runs with corruption it must be a victim.
+    pub(crate) fn may_be_lost(&self, place: usize) -> bool {
+        Damage::victims_max(&self.drawn.shape.quorums()) > 0
+            && (self.drawn.damage.is_none() || self.is_victim(place))
+    }
+
     pub(crate) fn some_damage(&mut self) {
         let Some(knobs) = self.drawn.damage.clone() else { return };
         self.schedule_fault(knobs.every, Trouble::Damage);
         let place = match knobs.victims.len() {
-            0 => self.random.index(self.replicas()),
+            0 => self.random.index(self.nodes()),
             victims => usize::from(knobs.victims[self.random.index(victims)]),
         };
         if !knobs.victims.is_empty() && self.drawn.somebody_falls() && self.random.chance(FOUND_AT_ONCE) {
@@ -285,6 +293,7 @@ impl World<'_> {
             // corruption.
             return self.crash_and_restart_now(place, false);
         }
+        let place = self.some_place_on(place);
         self.damage(place);
     }
 
@@ -292,23 +301,23 @@ impl World<'_> {
     pub(crate) fn damage(&mut self, place: usize) {
         let Some(knobs) = self.drawn.damage.clone() else { return };
         let kind = *self.random.pick(&knobs.kinds);
-        let victim = knobs.victims.iter().any(|victim| usize::from(*victim) == place);
+        let victim = self.is_victim(place);
         self.damage_by(place, if victim || kind.hits_any_replica() { kind } else { Harm::Superblock });
     }
 
     fn damage_by(&mut self, place: usize, kind: Harm) {
-        let layout = self.layout();
+        let (layout, shard) = (self.layout(), self.shard_at(place));
         let sealing = self.processes[place].sealing.clone();
         let sealing = sealing.as_deref().map(|sealing| sealing as &dyn Sealing);
         if let Some(disk) = &mut self.processes[place].disk {
-            harm(disk, sealing, &layout, kind, &mut self.random);
+            harm_in(disk, log_place(shard, sealing), &layout, kind, &mut self.random);
         }
     }
 
     /// Corrupts a victim's newest log writes: flips bits, or loses a write if this run enables that.
     pub(crate) fn damage_newest(&mut self, place: usize) {
         let Some(knobs) = &self.drawn.damage else { return };
-        let victim = knobs.victims.iter().any(|victim| usize::from(*victim) == place);
+        let victim = self.is_victim(place);
         let may_be_lost = knobs.kinds.contains(&Harm::LostWrite);
         if victim {
             let is_lost = may_be_lost && self.random.chance(200_000);
@@ -323,7 +332,7 @@ impl World<'_> {
         let sealing = process.sealing.clone();
         let sealing = sealing.as_deref().map(|sealing| sealing as &dyn Sealing);
         let Some(disk) = &mut process.disk else { return };
-        let slots = entries(disk, sealing, &layout).unwrap_or_default();
+        let slots = entries(disk, log_place(process.shard, sealing), &layout).unwrap_or_default();
         let lost = all_witnessed(&slots, &layout).into_iter().find(|slot| slot.stamp.op == op);
         if let Some(lost) = lost {
             disk.lose_write(slot_of(&layout, lost.number));
@@ -363,21 +372,23 @@ impl World<'_> {
     pub(crate) fn some_full_disk(&mut self) {
         let Some(knobs) = self.drawn.full_disk.clone() else { return };
         self.schedule_fault(knobs.every, Trouble::FullDisk);
-        let place = self.random.index(self.replicas());
+        let place = self.random.index(self.nodes());
         let until = self.now.after(self.random.duration(&knobs.lasting));
         if !self.random.chance(knobs.shared) {
             return self.fill_disk(place, until, knobs.has_its_place);
         }
-        for place in 0..self.replicas() {
+        for place in 0..self.nodes() {
             self.fill_disk(place, until.after(SHARED), false);
         }
     }
 
-    fn fill_disk(&mut self, place: usize, until: Instant, has_its_place: bool) {
-        if has_its_place {
-            self.stop_growth(place, until);
-        } else if let Some(disk) = &mut self.processes[place].disk {
-            disk.fill(until);
+    fn fill_disk(&mut self, host: usize, until: Instant, has_its_place: bool) {
+        for place in self.disks_with(host) {
+            if has_its_place {
+                self.stop_growth(place, until);
+            } else if let Some(disk) = &mut self.processes[place].disk {
+                disk.fill(until);
+            }
         }
     }
 
@@ -396,10 +407,10 @@ impl World<'_> {
         let (no_progress, unfit) = (self.drawn.shape.no_progress, self.drawn.shape.unfit);
         let lasting = self.random.duration(&knobs.lasting);
         let place = self.victim(knobs.at_primary);
-        let leads = self.primary() == Some(place);
+        let leads = self.primary_of(self.shard_at(place)) == Some(place);
         if leads && no_progress < SHORT && self.random.chance(knobs.others) {
             // While all peers respond, a primary tolerates a missing quorum four times as long.
-            let others = (0..self.replicas()).filter(|other| *other != place);
+            let others = self.peers_of(&[place]).into_iter();
             return others.for_each(|other| self.stall(other, no_progress * 4 + lasting));
         }
         let longer = leads && self.random.chance(knobs.unborne);

@@ -152,8 +152,11 @@ impl World<'_> {
             Tampering::Reflection => recorded.from,
             _ => recorded.to,
         };
-        let Some(bytes) =
-            forged(tampering, &recorded.bytes, place, &self.processes[place].role, &mut self.random)
+        // Only a signature tells an edge with several shards that a frame was for another of them.
+        if tampering == Tampering::OtherShard && place < self.cluster.machines.len() {
+            return;
+        }
+        let Some(bytes) = forged(tampering, &recorded.bytes, &self.processes[place].role, &mut self.random)
         else {
             return;
         };
@@ -262,7 +265,7 @@ fn is_harmless(tampering: Tampering, act: &Act) -> bool {
 }
 
 /// The frame as the outsider sends it, or `None` if the trick does not apply.
-fn forged(tampering: Tampering, frame: &Bytes, to: Place, role: &Role, random: &mut Random) -> Option<Bytes> {
+fn forged(tampering: Tampering, frame: &Bytes, role: &Role, random: &mut Random) -> Option<Bytes> {
     let mut bytes = frame.to_vec();
     let header = FrameHeader::mut_from_prefix(&mut bytes).ok()?.0;
     match (tampering, role) {
@@ -288,8 +291,8 @@ fn forged(tampering: Tampering, frame: &Bytes, to: Place, role: &Role, random: &
         (Tampering::UnknownMember, Role::Replica(_)) => {
             (header.sender_kind, header.sender) = (REPLICA, U64::new(random.within(8..=u64::from(u16::MAX))));
         }
-        (Tampering::OwnName, Role::Replica(_)) => {
-            (header.sender_kind, header.sender) = (REPLICA, U64::new(to as u64));
+        (Tampering::OwnName, Role::Replica(id)) => {
+            (header.sender_kind, header.sender) = (REPLICA, U64::new(id.0.into()));
         }
         (Tampering::UnknownMember | Tampering::OwnName, Role::Edge(_)) => return None,
     }

@@ -16,7 +16,7 @@ use tigerchat_core::wire::retention::Retain;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::TENANT;
-use crate::operator::membership::id_of;
+
 use crate::world::links::{Freshness, Links, NodeId, SignedFrame};
 use crate::world::network::Place;
 use crate::world::random::Random;
@@ -198,7 +198,7 @@ impl World<'_> {
         is_usable: impl Fn(&SignedFrame) -> bool,
     ) -> Option<(Command, SignedFrame)> {
         let primary = self.primary()?;
-        let backups = (0..self.replicas()).filter(|place| *place != primary && self.is_running(*place));
+        let backups = self.replicas_of(SHARD).filter(|place| *place != primary && self.is_running(*place));
         let choices = backups.flat_map(|backup| FORGED.map(|command| (command, backup)));
         let choices = choices.filter_map(|(command, backup)| {
             let (from, to) =
@@ -235,7 +235,7 @@ impl World<'_> {
     }
 
     fn misuse_edge_key(&self, attack: Attack, attacker: &mut Attacker, links: &mut Links) -> Option<Outcome> {
-        let edges = self.replicas()..self.processes.len();
+        let edges = self.nodes()..self.hosts();
         let from = attacker.pick(edges.filter(|place| self.is_running(*place)))?;
         let (to, frame) = self.frame_of_edge(attack, from, attacker, links)?;
         let sent = links.sign(from, from, &[(to, &frame)]).pop()?;
@@ -281,7 +281,7 @@ impl World<'_> {
         };
         let header = FrameHeader { op: op.into(), ..FrameHeader::new(command, CLUSTER, SHARD) };
         let last = attacker.last(links, claimed, primary).map(SignedFrame::frame_header);
-        Some((primary, seal(header, &body, (Address::Edge(id), address_of(primary)), last)))
+        Some((primary, seal(header, &body, (Address::Edge(id), replica.address()), last)))
     }
 }
 
@@ -313,7 +313,7 @@ fn forged(command: Command, last: &SignedFrame, head: EntryHeader) -> Vec<u8> {
             body.extend_from_slice(entry.as_bytes());
         }
     }
-    seal(header, &body, (address_of(last.from), address_of(last.to)), Some(genuine))
+    seal(header, &body, genuine.from().zip(genuine.to()).expect("it is sealed"), Some(genuine))
 }
 
 /// Encodes a frame with correct digests. Its counter follows that of the sender's `last` frame, so that it passes the
@@ -356,10 +356,6 @@ fn keep_one_message() -> Vec<u8> {
         command.encode(&mut commands).expect("a Vec is never full");
     }
     commands
-}
-
-fn address_of(place: Place) -> Address {
-    Address::Replica { shard: SHARD, replica: id_of(place) }
 }
 
 #[cfg(test)]

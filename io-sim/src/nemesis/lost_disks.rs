@@ -1,4 +1,4 @@
-//! The replicas whose disks are lost, and the one among them that restarts on a wrong disk (H23).
+//! The replicas whose disks are lost, and those among them that restart on a wrong disk (H23).
 //!
 //! Invariant: a lost disk stays lost. A replica that gets a reformatted or rolled-back disk counts as lost too.
 
@@ -9,28 +9,29 @@ use crate::world::network::Place;
 #[derive(Debug, Default)]
 pub(crate) struct LostDisks {
     lost: BTreeSet<Place>,
-    /// The replica that runs on a reformatted or rolled-back disk, until its peers reject it.
-    on_wrong_disk: Option<Place>,
-    /// That disk is a rolled-back one.
-    rolled_back: bool,
+    /// The replicas that run on a reformatted or rolled-back disk, until their peers reject it.
+    on_wrong_disk: BTreeSet<Place>,
+    rolled_back: Option<Place>,
 }
 
 impl LostDisks {
     /// Records a disk that is gone without a replacement.
     pub(crate) fn lose(&mut self, place: Place) {
         self.lost.insert(place);
+        self.on_wrong_disk.remove(&place);
+        self.rolled_back.take_if(|it| *it == place);
     }
 
     /// Records a disk that was replaced by a freshly formatted one under the same replica id.
     pub(crate) fn reformat(&mut self, place: Place) {
         self.lose(place);
-        self.on_wrong_disk = Some(place);
+        self.on_wrong_disk.insert(place);
     }
 
     /// Records a disk that was replaced by an older snapshot of itself.
     pub(crate) fn roll_back(&mut self, place: Place) {
         self.reformat(place);
-        self.rolled_back = true;
+        self.rolled_back = Some(place);
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -46,7 +47,7 @@ impl LostDisks {
     }
 
     pub(crate) fn has_wrong_disk(&self, place: Place) -> bool {
-        self.on_wrong_disk == Some(place)
+        self.on_wrong_disk.contains(&place)
     }
 
     /// Whether the replica has no disk at all to start from.
@@ -56,11 +57,11 @@ impl LostDisks {
 
     /// Removes the wrong disk of a replica that its peers rejected. Returns whether it had one.
     pub(crate) fn remove_rejected(&mut self, place: Place) -> bool {
-        self.on_wrong_disk.take_if(|wrong| *wrong == place).is_some()
+        self.on_wrong_disk.remove(&place)
     }
 
     /// Removes a rolled-back disk that has not been rejected yet, and returns its replica.
     pub(crate) fn remove_rolled_back(&mut self) -> Option<Place> {
-        self.on_wrong_disk.take_if(|_| self.rolled_back)
+        self.rolled_back.take().filter(|place| self.on_wrong_disk.remove(place))
     }
 }

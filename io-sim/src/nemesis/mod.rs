@@ -1,13 +1,14 @@
-//! Fault injection over time (crashes, partitions, pauses, disk faults), and the healing that ends it.
+//! Fault injection over time (crashes, partitions, pauses, disk faults).
 //!
-//! Invariant: faults are events. After healing none hits the core, the set of healed replicas, while the
-//! other replicas may stay broken.
+//! Invariant: faults are events. One that needs a shard chooses among all, including the directory.
 
 pub mod crash_points;
+pub(crate) mod directory;
 pub(crate) mod disk_rollback;
 pub mod edge_partition;
 pub mod fault_atlas;
 pub(crate) mod frame_injection;
+mod healing;
 pub(crate) mod held_frames;
 pub mod link_attacks;
 pub(crate) mod lost_disks;
@@ -19,7 +20,6 @@ pub(crate) mod sequences;
 pub(crate) mod staged;
 pub(crate) mod torn_writes;
 
-use std::collections::BTreeSet;
 use std::mem::discriminant;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -28,12 +28,13 @@ use tigerchat_core::shard::release::Releases;
 use tigerchat_core::types::Instant;
 use tigerchat_core::wire::frame::Command;
 
+use crate::faults::cluster::PACE;
 use crate::faults::{ClockSteps, Crashes};
 use crate::nemesis::rare_branches::{How, Whom};
-use crate::observe::history::What;
+use crate::observe::record::{Fault, Record};
 use crate::observe::trace::Sight;
+use crate::world::cluster::ClusterEvent;
 use crate::world::network::Place;
-use crate::world::process::Role;
 use crate::world::process::TrapAt;
 use crate::world::random::Ppm;
 use crate::world::{Event, World};
@@ -154,11 +155,9 @@ const AIMS: [Command; 12] = [
 const RETURN: (Ppm, RangeInclusive<Duration>) =
     (300_000, Duration::from_millis(5)..=Duration::from_millis(400));
 
-/// The longest time that a latecomer stays down.
-const LATE: Duration = Duration::from_secs(2);
 /// The longest time that a paced fault waits for progress.
 const PROGRESS_WAIT: Duration = Duration::from_millis(600);
-/// The same in overtime, when faults have slowed the log so much that it has yet to wrap (`run.rs`).
+/// The same in overtime, when faults have slowed the log so much that it has yet to wrap.
 const OVERTIME_PROGRESS_WAIT: Duration = Duration::from_secs(5);
 /// The share of crashes aimed at a corruption victim, whose restart finds and repairs the corruption.
 const AT_VICTIMS: Ppm = 600_000;
@@ -166,13 +165,31 @@ const AT_VICTIMS: Ppm = 600_000;
 impl World<'_> {
     /// Schedules the first fault of each enabled kind.
     pub(crate) fn begin_faults(&mut self) {
-        self.crash_points.arm(&self.drawn.aims);
+        if self.has_agents() {
+            // Otherwise all would strike while the directory is being set up.
+            let delay = self.random.duration(&(Duration::ZERO..=self.drawn.faulty_for));
+            self.after(delay, ClusterEvent::Aim);
+        } else {
+            self.arm_crash_points();
+        }
+        if self.cluster.setup.has_faults {
+            self.after(Duration::ZERO, ClusterEvent::Fault);
+        }
         for (mean, fault) in self.recurring_faults() {
             if let Some(mean) = mean {
                 self.schedule_fault(mean, fault);
             }
         }
         self.begin_drill();
+    }
+
+    pub(crate) fn arm_crash_points(&mut self) {
+        self.crash_points.arm(&self.drawn.aims);
+    }
+
+    /// The factor by which this run's faults are further apart.
+    pub(crate) fn pace(&self) -> u32 {
+        if self.has_agents() { PACE } else { 1 }
     }
 
     /// The recurring faults, each with its mean interval if it is enabled.
@@ -216,6 +233,14 @@ impl World<'_> {
         let is_admitted = self.admit_fault(fault.label());
         if !is_admitted {
             self.schedule_fault(mean, fault.clone());
+        } else if self.has_agents() {
+            let kind = match fault {
+                Trouble::Pause => Fault::Pause,
+                Trouble::Partition => Fault::Partition,
+                Trouble::Stall => Fault::StuckDisk,
+                _ => Fault::Recurring,
+            };
+            self.record(Record::Fault { fault: kind, what: fault.label().into() });
         }
         !is_admitted
     }
@@ -245,7 +270,7 @@ impl World<'_> {
     }
 
     pub(crate) fn schedule_fault(&mut self, mean: Duration, fault: Trouble) {
-        let at = self.now.after(self.random.waiting(mean));
+        let at = self.now.after(self.random.waiting(mean * self.pace()));
         self.schedule(at, Event::Trouble(fault));
     }
 
@@ -308,7 +333,7 @@ impl World<'_> {
     fn maybe_crash_primary(&mut self) {
         let chance = self.drawn.crashes.as_ref().map_or(0, |knobs| knobs.at_mend);
         if self.random.chance(chance)
-            && let Some(primary) = self.primary()
+            && let Some(primary) = self.some_primary()
         {
             self.crash_and_restart(primary, false);
         }
@@ -319,13 +344,13 @@ impl World<'_> {
         self.schedule_fault(knobs.every, Trouble::Crash);
         let power = self.random.chance(knobs.power);
         if self.random.chance(knobs.all) {
-            for place in 0..self.replicas() {
+            for place in 0..self.nodes() {
                 self.crash_and_restart(place, power);
             }
             return;
         }
         if self.random.chance(knobs.edges) {
-            let edge = self.replicas() + self.random.index(self.edges());
+            let edge = self.some_edge();
             return self.crash_and_restart(edge, false);
         }
         let place = if self.random.chance(AT_VICTIMS) { self.corruption_victim() } else { None };
@@ -356,9 +381,10 @@ impl World<'_> {
     }
 
     pub(crate) fn victim(&mut self, at_primary: Ppm) -> Place {
-        let any = self.random.index(self.replicas());
+        let shard = self.some_shard();
+        let any = self.some_replica(shard);
         let wanted = self.random.chance(at_primary);
-        self.primary().filter(|_| wanted).unwrap_or(any)
+        self.primary_of(shard).filter(|_| wanted).unwrap_or(any)
     }
 
     /// Crashes a process and schedules its restart.
@@ -368,10 +394,10 @@ impl World<'_> {
         if self.healed {
             return;
         }
-        if was_up && place < self.replicas() {
+        if was_up {
             self.corrupt_after_crash(place);
         }
-        if !self.drawn.somebody_falls() {
+        if !self.drawn.somebody_falls() && !self.has_agents() {
             return;
         }
         let (at_once, down) = self.drawn.crashes.as_ref().map_or(RETURN, |it| (it.at_once, it.down.clone()));
@@ -387,7 +413,7 @@ impl World<'_> {
     pub(crate) fn crash_and_restart_now(&mut self, place: Place, power: bool) {
         let was_up = self.processes[place].is_up();
         self.crash(place, power);
-        if was_up && place < self.replicas() {
+        if was_up {
             self.corrupt_after_crash(place);
         }
         let delay = Duration::from_micros(self.random.within(0..=3_000));
@@ -397,15 +423,18 @@ impl World<'_> {
     /// A random corruption victim.
     fn corruption_victim(&mut self) -> Option<Place> {
         let victims = self.drawn.damage.as_ref().map(|damage| damage.victims.clone())?;
-        (!victims.is_empty()).then(|| usize::from(*self.random.pick(&victims)))
+        let host = self.pick_place(victims.into_iter().map(usize::from).collect())?;
+        Some(self.some_place_on(host))
     }
 
-    /// Corrupts the disk of a crashed replica, mostly the newest writes, which its restart reads and needs.
+    /// Corrupts the disks of a crashed process, mostly the newest writes, which its restart reads and needs.
     fn corrupt_after_crash(&mut self, place: Place) {
         let Some(damage) = self.drawn.damage.clone() else { return };
-        if self.random.chance(damage.at_crash) {
-            (0..self.random.within(2..=5)).for_each(|_| self.damage_newest(place));
-            (0..self.random.within(1..=3)).for_each(|_| self.damage(place));
+        for place in self.disks_with(place) {
+            if self.random.chance(damage.at_crash) {
+                (0..self.random.within(2..=5)).for_each(|_| self.damage_newest(place));
+                (0..self.random.within(1..=3)).for_each(|_| self.damage(place));
+            }
         }
     }
 
@@ -416,6 +445,7 @@ impl World<'_> {
         if self.now > Instant(100_000_000) && self.random.chance(knobs.at_start) {
             let power = self.random.chance(knobs.power);
             let effects = u32::try_from(self.random.within(1..=60)).expect("small");
+            let place = self.some_place_on(place);
             self.set_trap(place, TrapAt::Effects(effects), power);
         }
     }
@@ -427,7 +457,10 @@ impl World<'_> {
     fn some_clock_step(&mut self) {
         let Some(knobs) = self.clock_steps() else { return };
         self.schedule_fault(knobs.every, Trouble::ClockStep);
-        let place = self.random.index(self.processes.len());
+        if self.has_agents() {
+            return self.step_clocks();
+        }
+        let place = self.random.index(self.hosts());
         let by = self.random.duration(&(Duration::ZERO..=knobs.most));
         let back = self.random.chance(knobs.back);
         self.processes[place].skew.step(by, back);
@@ -437,130 +470,22 @@ impl World<'_> {
     fn some_pause(&mut self) {
         let Some(knobs) = self.drawn.pauses.clone() else { return };
         self.schedule_fault(knobs.every, Trouble::Pause);
-        let place = self.random.index(self.processes.len());
+        let place = self.random.index(self.hosts());
         let end = self.now.after(self.random.duration(&knobs.lasting));
-        self.processes[place].paused_until = end;
+        self.places_with(place).into_iter().for_each(|place| self.processes[place].paused_until = end);
     }
 
     fn change_disk(&mut self, slow: bool) {
         let Some(knobs) = self.drawn.slow_disk.clone() else { return };
         let next = if slow { Trouble::FastDisk } else { Trouble::SlowDisk };
         self.schedule_fault(knobs.spell, next);
-        if let Some(disk) = &mut self.processes[usize::from(knobs.replica)].disk {
-            disk.slowness = if slow { knobs.factor } else { 1 };
-        }
-    }
-
-    /// Permanently heals a quorum of replicas and all edges. In some runs the other replicas stay broken.
-    pub(crate) fn heal(&mut self) {
-        self.healed = true;
-        self.release_frames();
-        let replicas = self.replicas();
-        let quorum = usize::from(self.drawn.shape.replicas - self.drawn.shape.quorums().tolerated());
-        let is_gone = |place: &Place| self.lost.contains(*place) || self.drill.keeps_down(*place);
-        let mut healthy: Vec<Place> = (0..replicas).filter(|place| !is_gone(place)).collect();
-        // Replicas that are healthy except that their files cannot grow.
-        let mut cramped = Vec::new();
-        if self.drawn.broken && self.is_bootstrapped() {
-            // In runs with corruption, the replicas that are not victims are needed for repair.
-            let victims = self.drawn.damage.as_ref().map(|damage| damage.victims.clone());
-            let may_break = |place: &Place| {
-                victims
-                    .as_ref()
-                    .is_none_or(|victims| victims.iter().any(|victim| usize::from(*victim) == *place))
-            };
-            while healthy.len() > quorum
-                && let Some(lost) = self.pick_place(healthy.iter().copied().filter(may_break).collect())
-            {
-                healthy.retain(|place| *place != lost);
-                if self.random.below(3) == 0 {
-                    cramped.push(lost);
-                } else {
-                    self.break_permanently(lost);
-                }
-            }
-        }
-        self.core = healthy.iter().copied().collect();
-        let edges = replicas..self.processes.len();
-        let sound: BTreeSet<Place> =
-            healthy.into_iter().chain(edges).chain(cramped.iter().copied()).collect();
-        for one in &sound {
-            for other in sound.iter().filter(|other| *other > one) {
-                self.network.heal(*one, *other);
-            }
-        }
-        self.keep_edge_partitioned();
-        self.connections.heal();
-        let late = self.choose_latecomer(quorum);
-        for place in sound {
-            let process = &mut self.processes[place];
-            process.trap = None;
-            process.paused_until = self.now;
-            self.finish_rolling(place);
-            let up = self.processes[place].is_up();
-            self.stop_disk_faults(place);
-            if late == Some(place) {
-                self.crash(place, true);
-                // Invalidates any pending start.
-                self.processes[place].life += 1;
-                let goal = self.executed() + 2 * self.layout().wal_slots as usize;
-                self.poll_latecomer(place, goal, self.now.after(LATE));
-            } else if !up {
-                self.start(place);
-            }
-        }
-        cramped.into_iter().for_each(|place| self.stop_growth(place, Instant(u64::MAX)));
-        let core = self.core.iter().filter_map(|place| match self.processes[*place].role {
-            Role::Replica(id) => Some(id),
-            Role::Edge(_) => None,
-        });
-        let core = core.collect();
-        self.observe(What::Healed { core });
-    }
-
-    /// A healed backup that the quorum can do without for a while.
-    fn choose_latecomer(&mut self, quorum: usize) -> Option<Place> {
-        let may_be = self.drawn.timing.latecomer
-            && self.core.len() > quorum
-            && !self.is_drilling()
-            && self.is_bootstrapped();
-        let leads = self.primary();
-        let others = self.core.iter().copied().filter(|place| Some(*place) != leads).collect();
-        if may_be { self.pick_place(others) } else { None }
-    }
-
-    /// Starts the latecomer once the others are far enough ahead or have nothing left to do.
-    pub(crate) fn poll_latecomer(&mut self, place: Place, goal: usize, until: Instant) {
-        if self.executed() >= goal || self.now >= until || self.users.are_done() {
-            self.start(place);
-        } else {
-            let again = self.now.after(Duration::from_millis(10));
-            self.schedule(again, Event::Latecomer { place, goal, until });
+        for place in self.disks_with(knobs.replica.into()) {
+            self.processes[place].disk.as_mut().expect("it has one").slowness =
+                if slow { knobs.factor } else { 1 };
         }
     }
 
     fn pick_place(&mut self, among: Vec<Place>) -> Option<Place> {
         (!among.is_empty()).then(|| *self.random.pick(&among))
-    }
-
-    fn break_permanently(&mut self, place: Place) {
-        match self.random.below(4) {
-            0 => {
-                self.crash(place, true);
-                // Invalidates any pending start.
-                self.processes[place].life += 1;
-            }
-            // Cuts its incoming links, its outgoing links, or both.
-            direction => {
-                for other in (0..self.processes.len()).filter(|other| *other != place) {
-                    if direction != 1 {
-                        self.network.break_link(place, other);
-                    }
-                    if direction != 2 {
-                        self.network.break_link(other, place);
-                    }
-                }
-            }
-        }
     }
 }

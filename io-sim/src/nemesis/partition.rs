@@ -37,7 +37,7 @@ impl World<'_> {
         let until = self.now.after(self.random.duration(&knobs.lasting));
         let (one, other) = self.two_places();
         let all = self.random.chance(300_000);
-        for to in (0..self.processes.len()).filter(|to| *to != one && (all || *to == other)) {
+        for to in (0..self.hosts()).filter(|to| *to != one && (all || *to == other)) {
             self.network.slow_down(one, to, until, knobs.factor);
             if all {
                 self.network.slow_down(to, one, until, knobs.factor);
@@ -53,7 +53,7 @@ impl World<'_> {
     }
 
     fn two_places(&mut self) -> (Place, Place) {
-        let places = self.processes.len();
+        let places = self.hosts();
         let one = self.random.index(places);
         (one, (one + 1 + self.random.index(places - 1)) % places)
     }
@@ -63,7 +63,7 @@ impl World<'_> {
         let one_way = self.random.chance(knobs.one_way);
         let outward = self.random.chance(500_000);
         let edges_reach_all = self.random.chance(knobs.edges_spared);
-        let (places, replicas) = (self.processes.len(), self.replicas());
+        let (places, replicas) = (self.hosts(), self.nodes());
         let shape = *self.random.pick(&knobs.shapes);
         let sides = self.sides(shape, knobs.at_primary);
         let pairs = (0..places).flat_map(|from| (0..places).map(move |to| (from, to)));
@@ -76,8 +76,9 @@ impl World<'_> {
     }
 
     fn sides(&mut self, shape: PartitionShape, at_primary: Ppm) -> Sides {
-        let (places, replicas) = (self.processes.len(), self.replicas());
+        let (places, replicas) = (self.hosts(), self.nodes());
         let victim = self.victim(at_primary);
+        let victim = self.host_of(victim);
         let halves = |world: &mut Self| (0..places).map(|_| world.random.index(2)).collect();
         let of: Vec<usize> = match shape {
             PartitionShape::Split | PartitionShape::Bridge => halves(self),

@@ -119,7 +119,8 @@ impl World<'_> {
 
     pub(crate) fn inject_at_branch(&mut self, place: Place, whom: Whom, how: How) {
         let may_end = self.now > Instant(0).after(self.drawn.faulty_for / 3) && !self.needs_more_wraps();
-        let last = may_end && self.random.chance(LAST);
+        // The operator of a cluster with a directory has tasks until the planned end.
+        let last = may_end && !self.has_agents() && self.random.chance(LAST);
         // A run that is healed here usually gets no fault, so the decision has to play out alone.
         if !last || self.random.chance(400_000) {
             self.crash_targets(place, whom, how);
@@ -132,9 +133,9 @@ impl World<'_> {
     fn crash_targets(&mut self, place: Place, whom: Whom, how: How) {
         let targets: Vec<Place> = match whom {
             Whom::Itself => vec![place],
-            Whom::Primary => self.primary().into_iter().collect(),
-            Whom::Others => (0..self.replicas()).filter(|other| *other != place).collect(),
-            Whom::Everybody => (0..self.replicas()).collect(),
+            Whom::Primary => self.primary_of(self.shard_at(place)).into_iter().collect(),
+            Whom::Others => self.peers_of(&[place]),
+            Whom::Everybody => self.replicas_of(self.shard_at(place)).collect(),
         };
         for one in &targets {
             match how {

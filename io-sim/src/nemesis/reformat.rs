@@ -11,11 +11,9 @@ use tigerchat_core::store::superblock::{Birth, Superblock};
 use tigerchat_core::types::ReplicaId;
 
 use crate::nemesis::Trouble;
-use crate::nemesis::fault_atlas::may_be_lost;
 use crate::world::World;
 use crate::world::network::Place;
 use crate::world::random::{Ppm, Random};
-use crate::world::setup::formatted;
 
 /// The mean time until the reformat, if this run has one.
 pub(crate) fn sample(chance: Ppm, seed: u64) -> Option<Duration> {
@@ -41,12 +39,18 @@ impl World<'_> {
 
     /// Replaces a replica's disk with a freshly formatted one.
     pub(crate) fn reformat_disk(&mut self, place: Place) {
-        let zone = formatted(place, &self.config, &self.drawn, self.processes[place].sealing.as_deref());
+        let zone = self.formatted(place);
         self.processes[place].disk.as_mut().expect("replicas have disks").replace(&zone);
     }
 
     /// The replicas that may lose their entire disk now.
     pub(crate) fn losable_disks(&self) -> Vec<Place> {
+        if self.has_agents() {
+            return (0..self.nodes())
+                .flat_map(|host| self.files_on(host))
+                .filter(|place| self.may_lose_file(*place))
+                .collect();
+        }
         let Some(members) = self.newest_members().filter(|_| self.is_bootstrapped()) else {
             return Vec::new();
         };
@@ -56,7 +60,7 @@ impl World<'_> {
         match &self.drawn.members {
             Some(changes) if changes.lost_disk == 0 || !self.may_lose_disk(members) => Vec::new(),
             Some(_) => first.filter(is_voter).filter(|place| Some(*place) != self.primary()).collect(),
-            None => first.filter(|place| may_be_lost(&self.drawn, *place)).collect(),
+            None => first.filter(|place| self.may_be_lost(*place)).collect(),
         }
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tigerchat_core::offline;
 
 use crate::observe::history::What;
-use crate::operator::membership::id_of;
+
 use crate::world::World;
 use crate::world::network::Place;
 
@@ -28,7 +28,7 @@ impl World<'_> {
         }
         self.corrupt_cold_data();
         self.run_until(self.now.after(cycle + REPAIRED));
-        for place in self.core_members() {
+        for place in self.all_core_members() {
             self.audit(place);
         }
     }
@@ -36,9 +36,9 @@ impl World<'_> {
     /// Injects corruption that only scrubbing can find, now that reads and compaction have all but stopped.
     /// Compaction tends to find earlier corruption by itself.
     fn corrupt_cold_data(&mut self) {
-        let victims = self.drawn.damage.as_ref().map_or(Vec::new(), |damage| damage.victims.clone());
-        let core = self.core_members();
-        for place in victims.into_iter().map(usize::from).filter(|place| core.contains(place)) {
+        let mut victims = self.all_core_members();
+        victims.retain(|place| self.is_victim(*place));
+        for place in victims {
             (0..CORRUPTIONS).for_each(|_| self.damage(place));
         }
     }
@@ -53,6 +53,6 @@ impl World<'_> {
         let entries = self.entries_missing(place, view.checkpoint, view.commit);
         let (whole, damaged) = (verified.whole, verified.damaged.len());
         let fits = verified.is_complete;
-        self.observe(What::Audited { replica: id_of(place), whole, damaged, fits, entries });
+        self.observe_at(place, What::Audited { replica: self.id_at(place), whole, damaged, fits, entries });
     }
 }

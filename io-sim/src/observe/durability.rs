@@ -15,7 +15,7 @@ use tigerchat_core::store::layout::{SECTOR, SUPERBLOCK_COPIES, SUPERBLOCK_COPY_S
 use tigerchat_core::store::sector::{self, Zone, sectors_for};
 use tigerchat_core::store::slot::{self, SlotFound};
 use tigerchat_core::store::superblock::Superblock;
-use tigerchat_core::types::{Address, ReplicaId};
+use tigerchat_core::types::{Address, ReplicaId, ShardId};
 use tigerchat_core::vsr::replica::{ReplicaInfo, Status};
 use tigerchat_core::wire::entry::{ENTRY_HEADER, EntryHeader};
 use tigerchat_core::wire::frame::{Command, FrameHeader};
@@ -23,15 +23,13 @@ use zerocopy::FromBytes;
 
 use crate::disk::{Disk, Left};
 use crate::observe::history::What;
-use crate::operator::membership::id_of;
+
 use crate::world::network::Place;
 use crate::world::{CLUSTER, SHARD, World};
 
-/// What replicas have executed and claimed so far.
+/// What replicas have claimed so far, by place.
 #[derive(Debug, Default)]
 pub(crate) struct Evidence {
-    /// The on-disk identity of each executed op, from op 1.
-    executed: Vec<Option<Trace>>,
     /// What each replica has claimed since it started.
     claims: Vec<Claims>,
     /// The view and op of each replica's latest acknowledgement, which binds it across restarts.
@@ -48,7 +46,7 @@ pub(crate) struct Evidence {
 
 /// An entry in the log of a disk.
 #[derive(Clone, Copy, Debug)]
-struct Trace {
+pub(crate) struct Trace {
     op: u64,
     view: u64,
     sectors: usize,
@@ -104,18 +102,13 @@ struct Claims {
 }
 
 impl Evidence {
-    pub(crate) fn new(replicas: usize) -> Self {
-        let (claims, held) = (vec![Claims::default(); replicas], vec![Excuse::default(); replicas]);
-        let bound = vec![(0, 0); replicas];
-        Self {
-            executed: Vec::new(),
-            claims,
-            bound,
-            bound_to: vec![BTreeMap::new(); replicas],
-            held,
-            named: vec![0; replicas],
-            dependencies: vec![(0, 0); replicas],
-        }
+    pub(crate) fn add_place(&mut self) {
+        self.claims.push(Claims::default());
+        self.bound.push((0, 0));
+        self.bound_to.push(BTreeMap::new());
+        self.held.push(Excuse::default());
+        self.named.push(0);
+        self.dependencies.push((0, 0));
     }
 }
 
@@ -123,14 +116,17 @@ impl World<'_> {
     /// Records a replica's head after its turn. For a lost disk, only the earlier head counts.
     pub(crate) fn record_head(&mut self, place: Place) {
         let Some(ReplicaInfo { op, state_lost, .. }) = self.view_of(place) else { return };
-        if let Some(disk) = self.processes[place].disk.as_ref().filter(|_| !self.lost.contains(place)) {
+        // A standby that an agent has formatted again may take part.
+        let counts = !self.lost.contains(place) || self.has_agents();
+        if let Some(disk) = self.processes[place].disk.as_ref().filter(|_| counts) {
             self.evidence.held[place].update(disk.wrongs(), op, state_lost);
         }
     }
 
     /// After a replica's turn, reports which disks hold each newly executed op.
     pub(crate) fn report_executed(&mut self, place: Place) {
-        let known = self.evidence.executed.len() as u64;
+        let shard = self.shard_at(place);
+        let known = self.groups[&shard].executed.len() as u64;
         let Some(replica) = self.replica(place) else { return };
         let newest = replica.observe().commit;
         if newest <= known {
@@ -138,29 +134,30 @@ impl World<'_> {
         }
         let new = (known + 1..=newest).map(|op| Some(Trace::of(&replica.committed(op)?.0)));
         let new: Vec<_> = new.collect();
-        self.evidence.executed.extend(new);
+        self.group_mut(shard).executed.extend(new);
         // A durable entry may be overwritten later. So at each wrap, check the entire log again, and the op
         // before it, which only checkpoints hold.
         let slots = u64::from(self.layout().wal_slots);
         let again = newest / slots > known / slots;
         let first = if again { newest.saturating_sub(slots + 1) } else { known };
-        let covered = vec![Covered::new(); self.replicas()];
-        (first + 1..=newest).for_each(|op| self.report_holders(op, newest, &covered));
+        let covered = vec![Covered::new(); self.processes.len()];
+        (first + 1..=newest).for_each(|op| self.report_holders(shard, op, newest, &covered));
     }
 
-    /// The number of ops that some replica has executed.
+    /// The number of ops that some replica of the first shard has executed.
     pub(crate) fn executed(&self) -> usize {
-        self.evidence.executed.len()
+        self.groups[&SHARD].executed.len()
     }
 
     /// The executed ops that no disk holds intact. After healing, only the healed replicas count.
     pub(crate) fn lost_ops(&self) -> Vec<u64> {
-        let covered = vec![Covered::new(); self.replicas()];
+        let covered = vec![Covered::new(); self.processes.len()];
         let is_held = |trace: &Trace| {
-            let mut places = (0..self.replicas()).filter(|place| !self.healed || self.core.contains(place));
+            let mut places =
+                self.replicas_of(SHARD).filter(|place| !self.healed || self.core.contains(place));
             places.any(|place| self.left_of(place, trace, &covered[place]) == Left::Whole)
         };
-        self.evidence
+        self.groups[&SHARD]
             .executed
             .iter()
             .flatten()
@@ -169,18 +166,18 @@ impl World<'_> {
             .collect()
     }
 
-    fn report_holders(&mut self, op: u64, newest: u64, covered: &[Covered]) {
+    fn report_holders(&mut self, shard: ShardId, op: u64, newest: u64, covered: &[Covered]) {
         let at = usize::try_from(op - 1).expect("few ops");
-        let Some(trace) = self.evidence.executed[at] else { return };
+        let Some(trace) = self.groups[&shard].executed[at] else { return };
         let (mut whole, mut harmed) = (Vec::new(), Vec::new());
-        for (place, covered) in covered.iter().enumerate() {
-            match self.left_of(place, &trace, covered) {
-                Left::Whole => whole.push(id_of(place)),
-                Left::Harmed => harmed.push(id_of(place)),
+        for place in self.replicas_of(shard) {
+            match self.left_of(place, &trace, &covered[place]) {
+                Left::Whole => whole.push(self.id_at(place)),
+                Left::Harmed => harmed.push(self.id_at(place)),
                 Left::Nothing => {}
             }
         }
-        self.observe(What::OnDisks { op, newest, whole, harmed });
+        self.observe_in(shard, What::OnDisks { op, newest, whole, harmed });
     }
 
     /// What a power cut would leave of an entry on a replica's disk, in its log or under its checkpoint.
@@ -216,17 +213,13 @@ impl World<'_> {
         }
     }
 
-    /// Whether the atlas allows any corruption of this disk's log and checkpoint.
-    fn is_victim(&self, place: Place) -> bool {
-        let victims = self.drawn.damage.as_ref().map(|damage| &damage.victims);
-        victims.is_some_and(|victims| victims.iter().any(|victim| usize::from(*victim) == place))
-    }
-
     /// Reports the new claims of a frame between replicas. Frames to edges are exempt, because an edge uses
     /// the view only as a hint to find the primary.
     pub(crate) fn check_claim(&mut self, place: Place, to: Address, command: Command, bytes: &[u8]) {
-        let claims = self.evidence.claims.get(place).filter(|_| matches!(to, Address::Replica { .. }));
-        let Some(claims) = claims.copied() else { return };
+        if self.processes[place].disk.is_none() || matches!(to, Address::Edge(_)) || self.is_in_accident() {
+            return;
+        }
+        let claims = self.evidence.claims[place];
         let Ok((header, payload)) = FrameHeader::ref_from_prefix(bytes) else { return };
         let (incarnation, view) = (header.incarnation.get(), header.view.get());
         let claims = if claims.incarnation == incarnation {
@@ -262,8 +255,8 @@ impl World<'_> {
         self.evidence.claims[place] = now;
         if is_new || missing.is_some() {
             let disk = self.superblock(place, &read).map(|superblock| (superblock.view, superblock.log_view));
-            let replica = id_of(place);
-            self.observe(What::Claimed { replica, command, view, log_view, disk, missing, denied });
+            let replica = self.id_at(place);
+            self.observe_at(place, What::Claimed { replica, command, view, log_view, disk, missing, denied });
         }
     }
 
@@ -286,13 +279,13 @@ impl World<'_> {
         }
         let (checkpoint, op) = std::mem::replace(dependencies, (checkpoint, op));
         if op > 0 {
-            self.observe(What::Leaned { replica: id_of(place), checkpoint, op });
+            self.observe_at(place, What::Leaned { replica: self.id_at(place), checkpoint, op });
         }
     }
 
     /// At the end of a run, reports the same for each replica's last checkpoint.
     pub(crate) fn report_dependencies(&mut self) {
-        (0..self.replicas()).for_each(|place| self.note_dependency(place, u64::MAX, 0));
+        (0..self.processes.len()).for_each(|place| self.note_dependency(place, u64::MAX, 0));
     }
 
     fn superblock<'a>(&self, place: Place, read: &'a Read) -> Option<&'a Superblock> {
@@ -334,10 +327,11 @@ impl World<'_> {
     /// replica reports the shorter log to the next one.
     fn may_have_given_up(&self, place: Place, (log_view, op): (u64, u64), view: u64) -> bool {
         let Some(members) = self.replica(place).map(|replica| replica.members()) else { return false };
-        let was_to_lead = (log_view + 1..view).any(|view| members.primary_of(view) == id_of(place));
+        let was_to_lead = (log_view + 1..view).any(|view| members.primary_of(view) == self.id_at(place));
         let view_of = |id: ReplicaId| {
-            let disk = self.superblock(usize::from(id.0), &Read::new()).map(|superblock| superblock.view);
-            disk.map(|view| (view, self.evidence.bound[usize::from(id.0)]))
+            let other = self.member(self.shard_at(place), id)?;
+            let disk = self.superblock(other, &Read::new()).map(|superblock| superblock.view);
+            disk.map(|view| (view, self.evidence.bound[other]))
         };
         was_to_lead && cannot_be_committed(members, (log_view, op), view_of)
     }
@@ -393,7 +387,7 @@ impl World<'_> {
     /// The entries above a healed replica's checkpoint that are not intact on its own disk.
     pub(crate) fn entries_missing(&self, place: Place, above: u64, up_to: u64) -> Vec<u64> {
         let covered = Covered::from(0);
-        let traces = self.evidence.executed.iter().flatten();
+        let traces = self.groups[&self.shard_at(place)].executed.iter().flatten();
         let traces = traces.filter(|trace| (above + 1..=up_to).contains(&trace.op));
         let is_left = |trace: &Trace| self.left_of(place, trace, &covered) == Left::Whole;
         let missing = traces.filter(|trace| !is_left(trace) && !self.has_entry(place, trace));
@@ -417,8 +411,12 @@ impl World<'_> {
         let mut bytes = vec![0; layout.slot_sectors as usize * SECTOR];
         disk.read_now(offset, &mut bytes).ok()?;
         read(disk, usize::try_from(offset).expect("small") / SECTOR, &mut bytes);
-        let log =
-            sector::Place { cluster: CLUSTER, shard: SHARD, zone: Zone::Wal, sealing: process.sealing() };
+        let log = sector::Place {
+            cluster: CLUSTER,
+            shard: process.shard,
+            zone: Zone::Wal,
+            sealing: process.sealing(),
+        };
         match slot::examine(log, &layout, offset, &bytes, &mut Vec::new()) {
             SlotFound::Entry { header, .. } => Some(header),
             _ => None,
@@ -470,7 +468,10 @@ impl World<'_> {
         let is_named = |sector: &usize| transferring || forest.free_set().is_referenced(block_of(*sector));
         let volatile = disk.volatile(first..usize::MAX).into_iter().filter(is_named).count();
         self.evidence.named[place] = number;
-        self.observe(What::Named { replica: id_of(place), op: superblock.checkpoint.op(), volatile });
+        self.observe_at(
+            place,
+            What::Named { replica: self.id_at(place), op: superblock.checkpoint.op(), volatile },
+        );
     }
 }
 
@@ -539,7 +540,7 @@ mod tests {
         harm(&mut world);
         world.crash(2, true);
         world.run_until(Instant(1_500_000_000));
-        let executed = world.evidence.executed.iter().flatten();
+        let executed = world.groups[&SHARD].executed.iter().flatten();
         let (before, later): (Vec<&Trace>, Vec<&Trace>) = executed.partition(|trace| trace.op <= held);
         let left = |trace: &&Trace| world.left_of(2, trace, &Covered::new());
         assert!(before.len() > 5 && before.iter().all(|trace| left(trace) != Left::Nothing));
@@ -577,7 +578,8 @@ mod tests {
             world.run_until(Instant(world.now.0 + 10_000_000));
         }
         let op = world.view_of(0).expect("it is up").checkpoint;
-        let trace = *world.evidence.executed.iter().flatten().find(|trace| trace.op == op).expect("executed");
+        let trace =
+            *world.groups[&SHARD].executed.iter().flatten().find(|trace| trace.op == op).expect("executed");
         let layout = world.layout();
         let slot = u32::try_from(op % u64::from(layout.wal_slots)).unwrap();
         let first = usize::try_from(layout.slot_offset(slot)).unwrap() / SECTOR;

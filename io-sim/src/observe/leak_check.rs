@@ -27,9 +27,9 @@ impl World<'_> {
         self.run_while(self.now.after(READS_MAX), |world| {
             world.processes.iter().any(is_reading) || !world.has_settled()
         });
-        let members = self.core_members();
+        let members = self.all_core_members();
         let at_rest = |(place, process): (usize, &Process)| {
-            let counts = place >= self.replicas() || members.contains(&place);
+            let counts = process.disk.is_none() || members.contains(&place);
             counts.then(|| kept_too_much(process)).flatten()
         };
         let leak = self.processes.iter().enumerate().find_map(at_rest);

@@ -1,10 +1,12 @@
 //! The record of a run that checkers and traces read.
 
+pub(crate) mod directory;
 pub(crate) mod disk_audit;
 pub(crate) mod durability;
 pub mod history;
 pub(crate) mod interner;
 pub(crate) mod leak_check;
 pub mod observer;
+pub mod record;
 pub mod situations;
 pub mod trace;

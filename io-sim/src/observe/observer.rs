@@ -113,7 +113,7 @@ impl Watch {
         for (load, fullest) in replica.loads().iter().zip(&mut self.fullest) {
             if load.holds > *fullest {
                 *fullest = load.holds;
-                let at = Address::Replica { shard: SHARD, replica: id };
+                let at = Address::Replica { shard: replica.config().shard, replica: id };
                 emit(What::Fuller { at, load: *load });
             }
         }

@@ -57,7 +57,7 @@ impl Situation {
 }
 
 /// The situations that a run has reached, and the state needed to detect them.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Situations {
     pub(crate) reached: BTreeSet<Situation>,
     /// The highest op that was acknowledged to any user.
@@ -83,9 +83,8 @@ struct LastNormal {
 }
 
 impl Situations {
-    pub(crate) fn new(replicas: usize) -> Self {
-        let (reached, replicas) = (BTreeSet::new(), vec![LastNormal::default(); replicas]);
-        Self { reached, acknowledged: 0, read_floor: 0, reads_at_primaries: 0, replicas }
+    pub(crate) fn add_place(&mut self) {
+        self.replicas.push(LastNormal::default());
     }
 
     pub(crate) fn reach(&mut self, situation: Situation) {

@@ -16,7 +16,8 @@ use crate::report::Fate;
 use crate::world::World;
 use crate::world::network::Place;
 
-/// A trace event.
+/// A trace event. Its places are processes. A node with several replicas shows its replica of the directory or, without
+/// one, of the shard with the lowest number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Sight {
     /// A frame was sent. `arrives` is `None` if it was dropped.
@@ -108,7 +109,7 @@ impl<'a> Tracer<'a> {
 }
 
 impl World<'_> {
-    /// Traces a sent frame. Returns its number, or 0 if tracing is off.
+    /// Traces a sent frame. Returns its number, or 0 if tracing is off or the frame stays in its process.
     pub(crate) fn trace_sent(
         &mut self,
         (from, to): (Place, Place),
@@ -118,6 +119,10 @@ impl World<'_> {
     ) -> u64 {
         let now = self.now;
         let Some(tracer) = &mut self.tracer else { return 0 };
+        let (from, to) = (self.processes[from].host, self.processes[to].host);
+        if from == to {
+            return 0;
+        }
         tracer.numbered += 1;
         let number = tracer.numbered;
         (tracer.emit)(now, Sight::Sent { number, from, to, command, len, fate, arrives });
@@ -134,11 +139,12 @@ impl World<'_> {
     /// Traces the state changes after an event.
     pub(crate) fn trace_changes(&mut self) {
         let Some(mut tracer) = self.tracer.take() else { return };
-        for place in 0..self.processes.len() {
+        let hosts = tracer.processes.len();
+        for place in 0..hosts {
             self.trace_process(place, &mut tracer);
-            for to in (0..self.processes.len()).filter(|to| *to != place) {
+            for to in (0..hosts).filter(|to| *to != place) {
                 let cut = !self.network.is_up(place, to);
-                let was = &mut tracer.cuts[place * self.processes.len() + to];
+                let was = &mut tracer.cuts[place * hosts + to];
                 if *was != cut {
                     *was = cut;
                     (tracer.emit)(self.now, Sight::Link { from: place, to, cut });
@@ -150,7 +156,9 @@ impl World<'_> {
 
     fn trace_process(&self, place: Place, tracer: &mut Tracer<'_>) {
         let process = &self.processes[place];
-        let view = if place < self.replicas() { self.view_of(place) } else { None };
+        let running = process.guests.iter().copied().filter(|it| self.processes[*it].is_up());
+        let shown = running.min_by_key(|it| self.shard_at(*it)).unwrap_or(place);
+        let view = self.view_of(shown);
         let seen = &mut tracer.processes[place];
         let emit = &mut tracer.emit;
         let stance =
@@ -165,7 +173,7 @@ impl World<'_> {
                 emit(self.now, Sight::Paused { place, until: process.paused_until });
             }
         }
-        let Some(disk) = &process.disk else { return };
+        let Some(disk) = &self.processes[shown].disk else { return };
         if seen.slowness != disk.slowness {
             seen.slowness = disk.slowness;
             emit(self.now, Sight::Slow { place, factor: disk.slowness });
@@ -176,13 +184,14 @@ impl World<'_> {
                 emit(self.now, Sight::Full { place, until: disk.full_until });
             }
         }
-        if seen.disk != disk.counts {
+        let counts = self.disk_counts_of(process.guests.iter().copied().chain([place]));
+        if seen.disk != counts {
             let more = DiskCounts {
-                damaged: disk.counts.damaged - seen.disk.damaged,
-                repaired: disk.counts.repaired - seen.disk.repaired,
-                errors: disk.counts.errors - seen.disk.errors,
+                damaged: counts.damaged - seen.disk.damaged,
+                repaired: counts.repaired - seen.disk.repaired,
+                errors: counts.errors - seen.disk.errors,
             };
-            seen.disk = disk.counts;
+            seen.disk = counts;
             emit(self.now, Sight::Disk { place, more });
         }
     }

@@ -16,14 +16,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::observe::history::{CallId, UserId, What};
-use crate::operator::membership::id_of;
+
 use crate::operator::session::{Next, OperatorSession};
 use crate::workload::erasures::{Erasure, Known};
 use crate::workload::tenants;
-use crate::world::World;
 use crate::world::clock::wall;
 use crate::world::network::Place;
 use crate::world::random::Ppm;
+use crate::world::{SHARD, World};
 
 const CLIENT: EdgeId = EdgeId(3);
 /// The author of the operator's erasure entries.
@@ -128,7 +128,7 @@ impl World<'_> {
         let mut session = std::mem::replace(&mut self.erase_operator.session, OperatorSession::of(CLIENT));
         let next = self.replica(primary).map(|replica| session.next(replica.sessions()));
         if let Some(Next::Send(kind, numbers)) = next {
-            let via = self.replicas() + self.users.erasers.random.index(self.edges());
+            let via = *self.users.erasers.random.pick(&self.edge_places);
             self.send_operator_request(&session, (via, primary), (kind, numbers), &command);
         }
         self.erase_operator.session = session;
@@ -236,7 +236,7 @@ impl World<'_> {
             });
             // The bytes are searched for once the wipe is durable.
             let (op, place) = furthest(self);
-            self.observe(What::Cleared { replica: id_of(place), due, op, holds: Vec::new() });
+            self.observe(What::Cleared { replica: self.id_at(place), due, op, holds: Vec::new() });
             let next = self.highest_commit() + interval;
             self.commit_until(TIMEOUT, |world| world.highest_commit() >= next);
         }
@@ -250,7 +250,7 @@ impl World<'_> {
         let Some(&due) = self.users.erasers.ops.range(..=op).next_back() else { return };
         if self.erase_operator.searched.insert(place, due) < Some(due) {
             let holds = self.bodies_on(place, self.layout().hot_size());
-            self.observe(What::Cleared { replica: id_of(place), due, op, holds });
+            self.observe(What::Cleared { replica: self.id_at(place), due, op, holds });
         }
     }
 
@@ -280,7 +280,7 @@ impl World<'_> {
     fn search_disks(&mut self, due: u64) {
         for place in self.core_members() {
             let Some(op) = self.replica(place).map(|replica| replica.cleared()) else { continue };
-            let (replica, holds) = (id_of(place), self.bodies_on(place, 0));
+            let (replica, holds) = (self.id_at(place), self.bodies_on(place, 0));
             self.observe(What::Cleared { replica, due, op, holds });
         }
     }
@@ -291,7 +291,7 @@ impl World<'_> {
     }
 
     fn highest_commit(&self) -> u64 {
-        (0..self.replicas()).filter_map(|place| Some(self.view_of(place)?.commit)).max().unwrap_or(0)
+        self.replicas_of(SHARD).filter_map(|place| Some(self.view_of(place)?.commit)).max().unwrap_or(0)
     }
 
     /// The messages whose body begins in any version of any sector of a disk, from an offset on.

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use tigerchat_core::errors::ErrorCode;
-use tigerchat_core::types::{Instant, ReplicaId};
+use tigerchat_core::types::{Instant, ReplicaId, ShardId};
 
 use crate::nemesis::Trouble;
 use crate::world::network::Place;
 use crate::world::process::Role;
 use crate::world::random::Ppm;
-use crate::world::{Event, World};
+use crate::world::{Event, SHARD, World};
 
 /// The chance that the primary chooses the target.
 const ANY_TARGET: Ppm = 300_000;
@@ -26,13 +26,14 @@ impl World<'_> {
     pub(crate) fn some_leader_transfer(&mut self) {
         let Some(every) = self.drawn.hand_overs else { return };
         self.schedule_fault(every, Trouble::HandOver);
-        let target = self.random.index(self.replicas());
+        let shard = self.some_shard();
+        let target = self.some_replica(shard);
         let any_target = self.random.chance(ANY_TARGET);
         let crashes = self.random.chance(TARGET_CRASHES) && self.drawn.crashes.is_some();
         if !any_target && self.random.chance(TARGET_LAGS) {
             return self.leave_behind(target);
         }
-        let begun = self.hand_over((!any_target).then_some(target)).is_ok();
+        let begun = self.transfer_leader(shard, (!any_target).then_some(target)).is_ok();
         if begun && crashes && !any_target {
             self.crash_and_restart(target, false);
         }
@@ -40,13 +41,16 @@ impl World<'_> {
 
     /// Cuts the link from the primary to the target until the target lags, then transfers leadership to it.
     fn leave_behind(&mut self, target: Place) {
-        let Some(primary) = self.primary().filter(|primary| *primary != target) else { return };
+        let Some(primary) = self.primary_of(self.shard_at(target)).filter(|primary| *primary != target)
+        else {
+            return;
+        };
         self.promote(vec![(primary, target)], target, self.now.after(CUT_OFF));
     }
 
     pub(crate) fn promote(&mut self, links: Vec<(Place, Place)>, target: Place, until: Instant) {
         let head = |place: Place| self.view_of(place).map(|view| view.op);
-        let lags = self.primary().is_some_and(|primary| head(primary) > head(target));
+        let lags = self.primary_of(self.shard_at(target)).is_some_and(|primary| head(primary) > head(target));
         if lags || self.now >= until {
             // Rejected if the target lags too far.
             let _ = self.hand_over(Some(target));
@@ -62,11 +66,15 @@ impl World<'_> {
     /// # Errors
     /// [`ErrorCode::NoLeader`] if there is no primary or it is paused, or the error that the primary returns.
     pub fn hand_over(&mut self, target: Option<Place>) -> Result<(), ErrorCode> {
+        self.transfer_leader(target.map_or(SHARD, |place| self.shard_at(place)), target)
+    }
+
+    fn transfer_leader(&mut self, shard: ShardId, target: Option<Place>) -> Result<(), ErrorCode> {
         let target = target.and_then(|place| match self.processes[place].role {
             Role::Replica(id) => Some(id),
             Role::Edge(_) => None,
         });
-        let primary = self.primary().filter(|place| self.processes[*place].paused_until <= self.now);
+        let primary = self.primary_of(shard).filter(|place| self.processes[*place].paused_until <= self.now);
         let primary = primary.ok_or(ErrorCode::NoLeader)?;
         self.transfer_leader_from(primary, target)
     }

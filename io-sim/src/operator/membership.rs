@@ -65,17 +65,14 @@ impl World<'_> {
         }
     }
 
-    /// The membership with the highest config number that any running replica uses.
+    /// [`Self::members_of`] the first shard.
     pub(crate) fn newest_members(&self) -> Option<&Members> {
-        let all = (0..self.replicas()).filter_map(|place| Some(self.replica(place)?.members()));
-        all.filter(|members| !members.is_unknown()).max_by_key(|members| members.number)
+        self.members_of(SHARD)
     }
 
-    /// The healed replicas that are members. These must converge.
+    /// [`Self::core_of`] the first shard.
     pub(crate) fn core_members(&self) -> BTreeSet<Place> {
-        let Some(members) = self.newest_members() else { return self.core.clone() };
-        let ids: BTreeSet<Place> = members.ids().map(|id| usize::from(id.0)).collect();
-        self.core.intersection(&ids).copied().collect()
+        self.core_of(SHARD)
     }
 
     /// Whether all voters are up and use this membership, no member's disk is lost, and no change is in
@@ -139,11 +136,12 @@ impl World<'_> {
         let id = self.links.as_ref().map(|links| links.operator_id(Operator::Membership));
         frame.seal(id.map_or(OPERATOR, Address::Edge), to, 1, self.events);
         let bytes = [frame.header.as_bytes(), frame.body()].concat();
-        let via = self.replicas() + self.random.index(self.edges());
+        let via = self.some_edge();
         self.send(via, to, Command::Reconfigure, bytes.into());
     }
 }
 
+/// The id of the replica in a process of a run without a directory.
 pub(crate) fn id_of(place: Place) -> ReplicaId {
     ReplicaId(u16::try_from(place).expect("few replicas"))
 }

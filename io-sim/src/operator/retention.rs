@@ -31,7 +31,8 @@ use crate::workload::users::TIMEOUT;
 use crate::world::World;
 use crate::world::random::{Ppm, Random};
 
-const CLIENT: EdgeId = EdgeId(4);
+/// Even ids are those of stewards.
+const CLIENT: EdgeId = EdgeId(5);
 /// The share of runs with rule changes. Runs with a small grid always have them.
 const CHANGES: Ppm = 150_000;
 /// The share of runs with a small grid, among those with a free session for the operator.
@@ -201,7 +202,7 @@ impl World<'_> {
             std::mem::replace(&mut self.retention_operator.session, OperatorSession::of(CLIENT));
         let next = self.replica(primary).map(|replica| session.next(replica.sessions()));
         if let Some(Next::Send(kind, numbers)) = next {
-            let via = self.replicas() + self.retention_operator.random.index(self.edges());
+            let via = *self.retention_operator.random.pick(&self.edge_places);
             self.send_operator_request(&session, (via, primary), (kind, numbers), &command);
         }
         self.retention_operator.session = session;
@@ -238,7 +239,7 @@ impl World<'_> {
             disk.map(|disk| disk.full_until)
                 .is_some_and(|until| until > Instant(0) && self.now.since(until) <= REPORTED_WITHIN)
         };
-        let full_disks = (0..self.replicas()).filter(was_full).count();
+        let full_disks = (0..self.processes.len()).filter(was_full).count();
         let user = self.users.users[user].id;
         self.observe(What::NoRoom { user, call, full_disks });
     }

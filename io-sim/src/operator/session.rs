@@ -12,7 +12,6 @@ use tigerchat_core::wire::entry::{RequestHeader, RequestKind};
 use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 use zerocopy::IntoBytes;
 
-use crate::operator::membership::id_of;
 use crate::world::network::Place;
 use crate::world::{CLUSTER, SHARD, World};
 
@@ -85,7 +84,7 @@ impl World<'_> {
         draft.extend(&payload).expect("a command is short");
         let header = FrameHeader::new(Command::Request, CLUSTER, SHARD);
         let mut frame = Frame { header, payload: Some(draft.seal()) };
-        let to = Address::Replica { shard: SHARD, replica: id_of(primary) };
+        let to = Address::Replica { shard: SHARD, replica: self.id_at(primary) };
         frame.seal(Address::Edge(operator.client), to, 1, self.events);
         let bytes = [frame.header.as_bytes(), frame.body()].concat();
         let other = self.core.iter().copied().find(|place| *place != primary);

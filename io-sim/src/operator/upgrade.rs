@@ -69,9 +69,18 @@ pub(crate) struct UpgradeWatch {
 }
 
 impl World<'_> {
-    /// The binary that replicas run at the start.
-    pub(crate) fn first_binary(rolling: Option<&Rolling>) -> Releases {
-        if rolling.is_some() { OLD } else { Releases::OURS }
+    /// The binary that nodes run at the start.
+    pub(crate) fn first_binary(&self) -> Releases {
+        if self.drawn.rolling.is_some() { self.old_binary() } else { Releases::OURS }
+    }
+
+    /// A directory needs the second release, so its runs upgrade from that to the newest.
+    fn old_binary(&self) -> Releases {
+        if self.has_agents() { NEW } else { OLD }
+    }
+
+    fn new_binary(&self) -> Releases {
+        if self.has_agents() { Releases::OURS } else { NEW }
     }
 
     /// Upgrades or rolls back one replica.
@@ -79,10 +88,15 @@ impl World<'_> {
         let Some(knobs) = self.drawn.rolling.clone() else { return };
         self.schedule_fault(knobs.every, Trouble::Restart);
         let blindly = self.random.chance(knobs.blindly);
-        let back = blindly || self.random.chance(knobs.back) && !self.is_release_seen(NEW.newest);
-        let (from, to) = if back { (NEW, OLD) } else { (OLD, NEW) };
+        let back =
+            blindly || self.random.chance(knobs.back) && !self.is_release_seen(self.new_binary().newest);
+        let (from, to) = if back {
+            (self.new_binary(), self.old_binary())
+        } else {
+            (self.old_binary(), self.new_binary())
+        };
         let among: Vec<Place> =
-            (0..self.replicas()).filter(|place| self.processes[*place].binary == from).collect();
+            (0..self.nodes()).filter(|place| self.processes[*place].binary == from).collect();
         if !among.is_empty() {
             let place = *self.random.pick(&among);
             self.restart_as(place, to);
@@ -92,7 +106,9 @@ impl World<'_> {
     /// Stops a process gracefully, if it is up, and restarts it as `binary`. A primary transfers leadership
     /// first.
     pub fn restart_as(&mut self, place: Place, binary: Releases) {
-        if self.primary() == Some(place) && self.hand_over(None).is_ok() {
+        if self.primary().is_some_and(|primary| self.host_of(primary) == place)
+            && self.hand_over(None).is_ok()
+        {
             let at = self.soon(AWAY);
             return self.schedule(at, Event::Trouble(Trouble::Swap(place, binary)));
         }
@@ -102,7 +118,7 @@ impl World<'_> {
     pub(crate) fn swap(&mut self, place: Place, binary: Releases) {
         if self.processes[place].is_up() {
             self.crash(place, false);
-            let most = if binary == OLD { SOON_BACK } else { AWAY };
+            let most = if binary == self.old_binary() { SOON_BACK } else { AWAY };
             let away = self.random.duration(&(Duration::ZERO..=most));
             self.start_after(place, away);
         }
@@ -115,33 +131,37 @@ impl World<'_> {
             return;
         }
         let head = self.replica(place).and_then(|replica| replica.header(replica.observe().op));
-        if head.is_none_or(|head| head.release.get() < NEW.newest) {
+        if head.is_none_or(|head| head.release.get() < self.new_binary().newest) {
             return;
         }
         self.upgrade.has_begun = true;
         if !self.random.chance(TAKEN_BACK) {
             return;
         }
-        let first = self.random.index(self.replicas());
-        for other in (0..self.replicas()).filter(|other| *other != place) {
+        let (first, host) = (self.random.index(self.nodes()), self.host_of(place));
+        for other in (0..self.nodes()).filter(|other| *other != host) {
             if other == first || self.random.chance(ANOTHER_TOO) {
-                self.schedule(self.now, Event::Trouble(Trouble::Swap(other, OLD)));
+                self.schedule(self.now, Event::Trouble(Trouble::Swap(other, self.old_binary())));
             }
         }
     }
 
     /// Upgrades a replica as it is healed.
     pub(crate) fn finish_rolling(&mut self, place: Place) {
-        if self.drawn.rolling.is_some() && self.processes[place].binary == OLD && place < self.replicas() {
-            self.swap(place, NEW);
+        let is_old = |it: Place| {
+            self.processes[it].binary == self.old_binary() && (it == place || self.processes[it].is_up())
+        };
+        if self.drawn.rolling.is_some() && self.places_with(place).into_iter().any(is_old) {
+            self.swap(place, self.new_binary());
         }
     }
 
     /// Switches to the new binary after the old one exited or refused to start.
     pub(crate) fn upgrade_binary(&mut self, place: Place) {
-        let old = self.drawn.rolling.is_some() && self.processes[place].binary == OLD;
+        let old = self.drawn.rolling.is_some() && self.processes[place].binary == self.old_binary();
         assert!(old, "replica {place} rejects its log although it runs the newest binary");
-        self.processes[place].binary = NEW;
+        let host = self.host_of(place);
+        self.processes[host].binary = self.new_binary();
     }
 
     /// Upgrades and restarts a process that exited because its binary is too old.
@@ -154,12 +174,19 @@ impl World<'_> {
     /// Opens a replica with its process's binary. If that is too old for the file, retries with the new one.
     pub(crate) fn open(&mut self, place: Place, seed: [u8; 32], now: Now) -> (Replica<Chat>, Effects) {
         let Shape { session_lease, ping, no_progress, unfit, scrub_cycle, .. } = self.drawn.shape;
-        let timeouts =
+        let mut timeouts =
             Timeouts { session_lease, ping, no_progress, unfit, scrub_cycle, ..Timeouts::default() };
+        if self.has_agents() {
+            // Slow heartbeats keep a run with some twenty replicas affordable.
+            [timeouts.heartbeat, timeouts.primary_silent.first, timeouts.primary_silent.least] =
+                [60, 250, 200].map(Duration::from_millis);
+        }
         loop {
+            self.processes[place].binary = self.processes[self.host_of(place)].binary;
             let process = &self.processes[place];
             let zone = process.disk.as_ref().expect("replicas have disks").beginning(SUPERBLOCK_ZONE);
-            let (machine, pool) = (Chat::new(self.limits(), &self.layout()), process.pool.clone());
+            let (machine, pool) =
+                (Chat::new(self.groups[&process.shard].config.limits, &self.layout()), process.pool.clone());
             let sealing = process.sealing.clone().map(|sealing| sealing as Arc<dyn Sealing>);
             let mut timeouts = timeouts.clone();
             if sealing.as_ref().is_some_and(|sealing| sealing.before().is_some()) {
@@ -171,7 +198,12 @@ impl World<'_> {
             let mut effects = Effects::new();
             let protocol = if binary == OLD { Pacing::default() } else { self.pacing }.timeouts;
             match Replica::open_with(&zone, machine, pool, start, protocol, now, &mut effects) {
-                Ok(replica) => return (replica, effects),
+                Ok(mut replica) => {
+                    if self.has_agents() {
+                        replica.identify_history();
+                    }
+                    return (replica, effects);
+                }
                 Err(OpenError::Release(_)) => self.upgrade_binary(place),
                 Err(error) => panic!("replica {place} cannot open its data file: {error}"),
             }
@@ -180,7 +212,7 @@ impl World<'_> {
 
     /// Whether some replica that is up has an entry of this release in its log.
     fn is_release_seen(&self, release: u32) -> bool {
-        let heads = (0..self.replicas()).filter_map(|place| {
+        let heads = (0..self.processes.len()).filter_map(|place| {
             let replica = self.replica(place)?;
             replica.header(replica.observe().op)
         });
@@ -193,8 +225,8 @@ impl World<'_> {
         let waits = self.drawn.rolling.is_some()
             && !self.drawn.broken
             && self.drawn.members.is_none()
-            && self.lost.is_empty();
-        let views = (0..self.replicas()).filter_map(|place| self.view_of(place));
-        !waits || views.map(|view| view.release).all(|release| release == NEW.newest)
+            && (self.lost.is_empty() || self.has_agents());
+        let views = (0..self.processes.len()).filter_map(|place| self.view_of(place));
+        !waits || views.map(|view| view.release).all(|release| release == self.new_binary().newest)
     }
 }

@@ -85,9 +85,14 @@ impl ApiClients {
     pub(crate) fn sample(drawn: &Drawn, seed: u64, users: &mut Vec<User>) -> Option<Self> {
         let mut random = Random::new(seed, "model", 0);
         let fits = drawn.drill.is_none() && drawn.work.users > 0 && drawn.shape.spare_blocks == 0;
-        if !fits || !random.chance(WITH_MODEL) {
-            return None;
-        }
+        (fits && random.chance(WITH_MODEL)).then(|| Self::new(drawn, random, users))
+    }
+
+    pub(crate) fn slow_down(&mut self, factor: u32) {
+        self.period *= factor;
+    }
+
+    pub(crate) fn new(drawn: &Drawn, mut random: Random, users: &mut Vec<User>) -> Self {
         let (first, count) = (users.len(), 1 + usize::from(random.chance(WITH_BOTH)));
         for id in first..first + count * CLIENTS {
             let mut user =
@@ -110,14 +115,14 @@ impl ApiClients {
             |index| Workload::new(setup.clone(), random.u64(), move |claims| format!("{index}.{claims}"));
         let workloads = (0..count).map(workload).collect();
         let period = Duration::from_millis(*random.pick(&[2, 5, 15]));
-        Some(Self {
+        Self {
             workloads,
             first,
             period,
             gap: if random.chance(WITH_GAP) && drawn.frames.is_some() { Gap::Planned } else { Gap::None },
             binary: setup.typed,
             fewest_voters: usize::MAX,
-        })
+        }
     }
 
     pub(crate) fn apply(edge: &mut Edge) {
@@ -223,6 +228,10 @@ impl World<'_> {
                 self.break_user_connection(client);
             }
         }
+        // An agent extends the directory whatever binary it stands for, and edges then announce the features too early.
+        if self.has_agents() && !self.is_upgrade_complete() {
+            return;
+        }
         self.step_gap();
         let mut verdict = Ok(());
         self.drive_model(user, |workload, _, now| verdict = workload.tick(now));
@@ -235,7 +244,7 @@ impl World<'_> {
         match api.gap {
             Gap::Planned if healed && left <= GAP_CALLS && !is_over => {
                 api.gap = Gap::Until(now.after(GAP_MAX));
-                self.held_frames.hold(Command::Committed, (self.replicas()..self.processes.len()).collect());
+                self.held_frames.hold(Command::Committed, self.edge_places.clone());
             }
             Gap::Until(end) if end <= now || is_over => {
                 api.gap = Gap::None;

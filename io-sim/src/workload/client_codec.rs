@@ -135,6 +135,9 @@ pub(crate) struct Push<'a> {
     pub(crate) live: Option<&'a RawValue>,
     #[serde(borrow)]
     pub(crate) resync: Option<&'a RawValue>,
+    /// The user waits for the edge to close the connection.
+    #[serde(borrow, rename = "going_away")]
+    _going_away: Option<&'a RawValue>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -296,9 +299,9 @@ fn some_digest<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Digest>, D::
     digest(from).map(Some)
 }
 
-/// Whether a line reports that the user was dropped from its room because its position has expired.
-pub(crate) fn is_out(line: &[u8]) -> bool {
-    line.starts_with(b"!") && line.starts_with(format!("! {} ", ErrorCode::PositionGone.code()).as_bytes())
+/// Whether a line of the line protocol reports this error.
+pub(crate) fn is_error(line: &[u8], error: ErrorCode) -> bool {
+    line.starts_with(b"!") && line.starts_with(format!("! {} ", error.code()).as_bytes())
 }
 
 /// The JSON body of a user's message.

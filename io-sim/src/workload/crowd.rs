@@ -148,7 +148,7 @@ impl World<'_> {
         }
         let one = &self.users.users[visitor];
         if one.attachment.is_none() && (is_in || !one.in_flight.is_empty()) {
-            let edges = self.replicas()..self.processes.len();
+            let edges = self.edge_places.iter().copied();
             // An edge without a session refuses its clients.
             let serves = |place: &usize| {
                 let edge = self.processes[*place].node.as_ref().and_then(|node| node.edge());

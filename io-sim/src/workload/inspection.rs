@@ -9,6 +9,7 @@ use tigerchat_core::wire::chat::MessageEvent;
 use crate::observe::history::teams::{Entry, TeamEvent};
 use crate::observe::observer::read_room;
 use crate::workload::tenants;
+use crate::world::SHARD;
 use crate::world::World;
 use crate::world::network::Place;
 
@@ -31,8 +32,10 @@ impl World<'_> {
     /// Lets each workload look at a replica after its turn.
     pub(crate) fn inspect_for_workloads(&mut self, place: Place) {
         self.count_voters(place);
-        self.verify_wipe(place);
-        self.inspect_session_rooms(place);
+        if self.shard_at(place) == SHARD {
+            self.verify_wipe(place);
+            self.inspect_session_rooms(place);
+        }
         self.inspect_control_rooms(place);
     }
 
@@ -62,7 +65,12 @@ impl World<'_> {
                         });
                     }
                 };
-                read_room(replica.machine(), (room.tenant, room.name), &mut self.all_blocks(), &mut report);
+                read_room(
+                    replica.machine(),
+                    (room.tenant, room.name),
+                    &mut self.blocks_of(self.shard_at(place)),
+                    &mut report,
+                );
             }
             if room.first > known.first {
                 events.push(TeamEvent::Trimmed { room: name.clone(), epoch, first: room.first });

@@ -6,7 +6,7 @@ mod app;
 
 use std::time::Duration;
 
-use tigerchat_core::client::{Cause, Output};
+use tigerchat_core::client::{Cause, Output, Session};
 use tigerchat_core::types::Instant;
 
 use self::app::App;
@@ -90,6 +90,14 @@ impl World<'_> {
         &mut sessions.apps[user - sessions.first]
     }
 
+    /// The client session of an application or a resident.
+    fn session(&mut self, user: usize) -> &mut Session {
+        match self.users.users[user].kind {
+            Kind::Resident => self.cluster.residents.session(user),
+            _ => &mut self.app(user).session,
+        }
+    }
+
     pub(crate) fn inspect_session_rooms(&mut self, place: Place) {
         let Some(sessions) = &self.users.sessions else { return };
         let Some((seen, events)) = self.inspect_rooms(place, &sessions.seen, is_session_room) else { return };
@@ -126,20 +134,23 @@ impl World<'_> {
 
     pub(crate) fn on_session_open(&mut self, user: usize) {
         let now = self.now;
-        self.app(user).session.on_open(now);
+        self.session(user).on_open(now);
     }
 
     pub(crate) fn on_session_frame(&mut self, user: usize, payload: &[u8]) {
         let now = self.now;
-        self.app(user).session.on_frame(now, payload);
+        self.session(user).on_frame(now, payload);
     }
 
     pub(crate) fn after_session_input(&mut self, user: usize, is_closed: bool) {
         let now = self.now;
         if is_closed {
-            self.app(user).session.on_close(now, Cause::Transport(String::new()));
+            self.session(user).on_close(now, Cause::Transport(String::new()));
         }
-        self.drive_session(user);
+        match self.users.users[user].kind {
+            Kind::Resident => self.drive_resident(user),
+            _ => self.drive_session(user),
+        }
     }
 
     /// Carries out the session's outputs until it has none, and sets its timer.
@@ -149,7 +160,10 @@ impl World<'_> {
             self.app(user).advance(now);
             while let Some(output) = self.app(user).session.poll() {
                 is_active = true;
-                self.carry_out_for_session(user, output);
+                if let Some(output) = self.carry_out_for_session(user, output) {
+                    let Sessions { random, first, apps, .. } = self.sessions_mut();
+                    apps[user - *first].on_output(now, random, output);
+                }
             }
         }
         for event in std::mem::take(&mut self.app(user).events) {
@@ -165,19 +179,18 @@ impl World<'_> {
         }
     }
 
-    fn carry_out_for_session(&mut self, user: usize, output: Output) {
+    /// Returns an output that is for the application.
+    pub(crate) fn carry_out_for_session(&mut self, user: usize, output: Output) -> Option<Output> {
         match output {
-            Output::Dial(edge) => self.settle(user, self.replicas() + edge),
+            Output::Dial(edge) => self.settle(user, self.edge_places[edge]),
             Output::HangUp => self.disconnect(user),
             Output::Send(text) => {
                 if let Some(home) = &self.users.users[user].attachment {
                     self.send_input(home.connection, text.into_bytes());
                 }
             }
-            output => {
-                let (now, Sessions { random, first, apps, .. }) = (self.now, self.sessions_mut());
-                apps[user - *first].on_output(now, random, output);
-            }
+            output => return Some(output),
         }
+        None
     }
 }

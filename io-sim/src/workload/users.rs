@@ -41,6 +41,7 @@ use crate::world::{Event, World};
 
 /// The timeout after which a user retries a call.
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(400);
+const CONNECT_ID: u32 = u32::MAX;
 /// The most unanswered calls per user.
 pub(crate) const IN_FLIGHT_MAX: u32 = 24;
 /// Acknowledged publishes that a user keeps, to resend one much later.
@@ -96,6 +97,10 @@ pub(crate) enum Kind {
     Session,
     /// Is a client of the reference model's workload.
     Model,
+    /// Is a client session of a run with a directory.
+    Resident,
+    /// Uses the edge with the wrong shard map.
+    Prober,
 }
 
 #[derive(Debug)]
@@ -317,7 +322,9 @@ impl Users {
                 user.is_connected() && user.in_flight.is_empty() && user.subscriptions.iter().all(through)
             }
             Kind::Line => user.attachment.as_ref().is_some_and(|attachment| attachment.joined),
-            Kind::Hostile | Kind::Visitor | Kind::Session | Kind::Model => true,
+            Kind::Hostile | Kind::Visitor | Kind::Session | Kind::Model | Kind::Resident | Kind::Prober => {
+                true
+            }
         }
     }
 
@@ -334,7 +341,7 @@ impl Users {
             Kind::Line => {
                 self.rooms.first() == Some(room) && user.attachment.as_ref().is_some_and(|it| it.joined)
             }
-            Kind::Hostile | Kind::Session | Kind::Model => false,
+            Kind::Hostile | Kind::Session | Kind::Model | Kind::Resident | Kind::Prober => false,
         };
         let present = |room: &String| {
             self.users.iter().filter(|user| is_here(user, room)).map(|user| user.name.clone()).collect()
@@ -477,6 +484,8 @@ impl World<'_> {
     /// Handles a user's timer: reconnects, retries and makes new calls.
     pub(crate) fn wake_user(&mut self, user: usize) {
         match self.users.users[user].kind {
+            Kind::Resident => return self.wake_resident(user),
+            kind if kind == Kind::Prober || self.is_in_accident() => return,
             Kind::Visitor => return self.wake_crowd(),
             Kind::Session => return self.wake_session(user),
             Kind::Model => return self.wake_model(user),
@@ -493,7 +502,8 @@ impl World<'_> {
         }
         match (&self.users.users[user].attachment, self.users.users[user].kind) {
             (None, _) => self.connect_to_any_edge(user),
-            (Some(Attachment { open: false, .. }), _) | (_, Kind::Visitor | Kind::Session | Kind::Model) => {}
+            (Some(Attachment { open: false, .. }), _)
+            | (_, Kind::Visitor | Kind::Session | Kind::Model | Kind::Resident | Kind::Prober) => {}
             (Some(_), Kind::App) => self.act(user),
             (Some(_), Kind::Line) => self.type_line(user),
             (Some(_), Kind::Hostile) => self.send_garbage(user),
@@ -515,7 +525,7 @@ impl World<'_> {
     }
 
     pub(crate) fn connect_to_any_edge(&mut self, user: usize) {
-        let edges = self.replicas()..self.processes.len();
+        let edges = self.edge_places.iter().copied();
         let up: Vec<Place> = edges.filter(|place| self.processes[*place].is_up()).collect();
         if !up.is_empty() {
             let edge = *self.users.random.pick(&up);
@@ -583,6 +593,9 @@ impl World<'_> {
 
     /// Handles input from a connection.
     pub(crate) fn on_input(&mut self, user: usize, connection: ConnectionId, input: Input<'_>) {
+        if let (Kind::Prober, Input::Bytes(bytes)) = (self.users.users[user].kind, &input) {
+            return self.on_probe_output(bytes);
+        }
         let Some(attachment) = self.users.users[user]
             .attachment
             .as_mut()
@@ -612,7 +625,7 @@ impl World<'_> {
             }
         }
         match self.users.users[user].kind {
-            Kind::Session => self.after_session_input(user, is_closed),
+            Kind::Session | Kind::Resident => self.after_session_input(user, is_closed),
             Kind::Model if is_closed => self.on_model_close(user),
             _ => {}
         }
@@ -623,7 +636,7 @@ impl World<'_> {
         let User { tenant, name, kind, floor, opened, .. } = &self.users.users[user];
         match kind {
             Kind::App | Kind::Visitor => {
-                let (id, token) = (u32::MAX, tenants::token(*tenant, name));
+                let (id, token) = (CONNECT_ID, tenants::token(*tenant, name));
                 let connect = format!(r#"{{"id":{id},"connect":{{"token":"{token}","floor":"{floor}"}}}}"#);
                 let first_time = !opened && self.users.users[user].in_flight.is_empty();
                 self.send_input(connection, connect.into_bytes());
@@ -644,8 +657,9 @@ impl World<'_> {
                 self.type_line(user);
             }
             Kind::Hostile => self.send_garbage(user),
-            Kind::Session => self.on_session_open(user),
+            Kind::Session | Kind::Resident => self.on_session_open(user),
             Kind::Model => self.on_model_open(user),
+            Kind::Prober => {}
         }
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use tigerchat_core::edge::{Delivery, DeliveryOutcome, Edge, Webhook};
-use tigerchat_core::types::{Instant, TenantId};
+use tigerchat_core::types::{Instant, ShardId, TenantId};
 use tigerchat_core::wire::chat::KIND_ERASURE;
 use tigerchat_core::wire::frame::{Command, FrameHeader};
 use tigerchat_core::wire::rooms::KIND_EDIT;
@@ -45,9 +45,9 @@ pub(crate) struct Webhooks {
     refusals: Ppm,
     down_until: Instant,
     accepted: BTreeSet<EntryId>,
-    /// The first cursor of each tenant's webhook.
-    starts: BTreeMap<TenantId, u64>,
-    control_rooms: Inspected,
+    /// The first cursor of each tenant's webhook on each shard.
+    starts: BTreeMap<(ShardId, TenantId), u64>,
+    control_rooms: BTreeMap<ShardId, Inspected>,
     /// The edges no longer have them, so that the run can come to rest.
     is_over: bool,
 }
@@ -94,7 +94,7 @@ impl Webhooks {
             down_until: Instant(0),
             accepted: BTreeSet::new(),
             starts: BTreeMap::new(),
-            control_rooms: Inspected::default(),
+            control_rooms: BTreeMap::new(),
             is_over: false,
             tenants: [tenants::nth(0), if has_model { api::TENANTS[0] } else { tenants::nth(1) }],
             feeds: BTreeMap::new(),
@@ -115,10 +115,6 @@ impl Webhooks {
 impl World<'_> {
     fn webhooks(&mut self) -> &mut Webhooks {
         self.users.webhooks.as_mut().expect("the run has webhooks")
-    }
-
-    pub(crate) fn edge_at(&mut self, place: Place) -> Option<&mut Edge> {
-        self.processes[place].node.as_mut()?.edge_mut()
     }
 
     /// Learns how far a sender's feed has come: it reads its control room with the feed's current op as the floor.
@@ -212,7 +208,9 @@ impl World<'_> {
         let Some(webhooks) = self.users.webhooks.as_ref() else {
             return;
         };
-        let Some((seen, events)) = self.inspect_rooms(place, &webhooks.control_rooms, is_control_room) else {
+        let (shard, none) = (self.shard_at(place), Inspected::default());
+        let before = webhooks.control_rooms.get(&shard).unwrap_or(&none);
+        let Some((seen, events)) = self.inspect_rooms(place, before, is_control_room) else {
             return;
         };
         let stored = |event: TeamEvent| {
@@ -221,9 +219,9 @@ impl World<'_> {
             let body: serde_json::Value = serde_json::from_str(&body).ok()?;
             Some((TenantId(tenant), entry.seq, body["meta"]["cursor"].as_str()?.parse::<u64>().ok()?))
         };
-        self.webhooks().control_rooms = seen;
+        self.webhooks().control_rooms.insert(shard, seen);
         for (tenant, seq, cursor) in events.into_iter().filter_map(stored) {
-            self.webhooks().starts.extend((seq == 1).then_some((tenant, cursor)));
+            self.webhooks().starts.extend((seq == 1).then_some(((shard, tenant), cursor)));
             let owed = self.owed_entries(place, |it| it == tenant).into_iter().flatten();
             let passed = owed.filter(|(_, time)| *time < cursor).map(|(entry, _)| entry).collect();
             self.observe_client(ClientEvent::Webhook(WebhookEvent::Passed(passed)));
@@ -237,7 +235,9 @@ impl World<'_> {
         }
         let deadline = self.now.after(CATCH_UP);
         let owed = loop {
-            let owed = self.primary().and_then(|place| self.owed_entries(place, |_| true));
+            let owed_by = |shard| self.owed_entries(self.primary_of(shard)?, |_| true);
+            let owed =
+                self.shards().into_iter().map(owed_by).collect::<Option<Vec<_>>>().map(|all| all.concat());
             let accepted = &self.webhooks().accepted;
             let is_complete =
                 owed.as_ref().is_some_and(|all| all.iter().all(|(entry, _)| accepted.contains(entry)));
@@ -248,7 +248,7 @@ impl World<'_> {
         };
         self.observe_client(ClientEvent::Webhook(WebhookEvent::Owed(owed)));
         self.webhooks().is_over = true;
-        for place in self.replicas()..self.processes.len() {
+        for place in 0..self.processes.len() {
             self.edge_at(place).into_iter().for_each(|edge| edge.set_webhooks(&[]));
         }
         // An edge leaves a control room at its next election.
@@ -258,9 +258,9 @@ impl World<'_> {
     /// A replica's retained entries of some tenants, from their webhook's first cursor on.
     fn owed_entries(&self, place: Place, wants: impl Fn(TenantId) -> bool) -> Option<Vec<(EntryId, u64)>> {
         let (chat, starts) = (self.replica(place)?.machine(), &self.users.webhooks.as_ref()?.starts);
-        let (mut owed, mut blocks) = (Vec::new(), self.all_blocks());
+        let (mut owed, mut blocks) = (Vec::new(), self.blocks_of(self.shard_at(place)));
         for room in chat.rooms().filter(|room| wants(room.tenant)) {
-            let Some(start) = starts.get(&room.tenant) else { continue };
+            let Some(start) = starts.get(&(self.shard_at(place), room.tenant)) else { continue };
             read_room(chat, (room.tenant, room.name), &mut blocks, |entry| {
                 let id = (tenants::qualified(room.tenant, room.name), entry.epoch, entry.seq);
                 owed.extend((entry.time >= *start).then_some((id, entry.time)));

@@ -90,6 +90,11 @@ impl Connections {
         self.open.get(&id).map(|connection| connection.edge)
     }
 
+    /// The connections that an edge holds.
+    pub(crate) fn held_by(&self, edge: Place) -> impl Iterator<Item = ConnectionId> {
+        self.open.iter().filter(move |(_, it)| it.edge == edge && it.edge_holds).map(|(id, _)| *id)
+    }
+
     /// The user that opened a connection, even one that has ended.
     pub(crate) fn user_of(&self, id: ConnectionId) -> Option<usize> {
         self.dialed_by.get(usize::try_from(id.0.checked_sub(1)?).ok()?).copied()
@@ -212,6 +217,10 @@ impl World<'_> {
         self.schedule(self.now.after(user_learns), crossing(InTransit::Closed));
     }
 
+    pub(crate) fn break_connections(&mut self, edge: Place) {
+        Vec::from_iter(self.connections.held_by(edge)).into_iter().for_each(|id| self.break_connection(id));
+    }
+
     /// Delivers a message at the other end.
     pub(crate) fn cross(&mut self, crossing: Crossing) {
         let Crossing { connection: id, what } = crossing;
@@ -226,9 +235,11 @@ impl World<'_> {
         let Some(connection) = self.connections.open.get_mut(&id) else { return };
         let place = connection.edge;
         let listens = self.processes[place].is_up() && self.processes[place].life == connection.life;
+        let is_unverified =
+            || self.processes[place].clock.as_ref().is_some_and(|clock| clock.borrow().is_unverified());
         match what {
             InTransit::Connect if connection.broken => {}
-            InTransit::Connect if listens => {
+            InTransit::Connect if listens && !is_unverified() => {
                 connection.edge_holds = true;
                 let transport = connection.transport;
                 self.choose_encoding(place, id);

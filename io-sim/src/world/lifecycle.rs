@@ -12,12 +12,13 @@ use tigerchat_core::types::{Address, EdgeId};
 
 use crate::disk::Disk;
 use crate::observe::history::What;
+use crate::observe::record::{Fault, Record};
 use crate::workload::api::ApiClients;
 use crate::workload::api::receipts::HashKey;
 use crate::world::network::Place;
 use crate::world::process::{self, Role, Trap, TrapAt};
-use crate::world::setup::{edge_config, edge_timeouts};
-use crate::world::{Event, SHARD, World};
+use crate::world::setup::{admit_residents, edge_config, edge_timeouts};
+use crate::world::{Event, World};
 
 /// The restart delay after a disk failure.
 const AGAIN: Duration = Duration::from_millis(5);
@@ -25,10 +26,17 @@ const AGAIN: Duration = Duration::from_millis(5);
 impl World<'_> {
     /// Starts a process that is down.
     pub fn start(&mut self, place: Place) {
-        if self.lost.has_no_disk(place) {
-            return;
+        let host = self.host_of(place);
+        match self.cluster.machines.get(host) {
+            Some(machine) if machine.is_installed => self.clock(host).start_process(self.now),
+            None if !self.lost.has_no_disk(host) => {}
+            _ => return,
         }
-        let now = self.processes[place].skew.read(self.now);
+        self.start_place(host);
+    }
+
+    pub(super) fn start_place(&mut self, place: Place) {
+        let now = self.processes[place].time(self.now);
         let seed: [u8; 32] = self.random.bytes();
         let edge = EdgeId(self.random.u64() | 1);
         let edge = self.links.as_mut().and_then(|links| links.start(place)).unwrap_or(edge);
@@ -40,58 +48,99 @@ impl World<'_> {
                 self.rotate_key(place);
                 let (mut replica, effects) = self.open(place, seed, now);
                 replica.set_receipt_key(Some(std::sync::Arc::new(HashKey(id))));
-                self.processes[place].address = Some(Address::Replica { shard: SHARD, replica: id });
+                self.processes[place].address =
+                    Some(Address::Replica { shard: self.shard_at(place), replica: id });
                 process::add_replica(&mut node, replica, effects, now)
             }
             Role::Edge(number) => {
-                let process = &mut self.processes[place];
-                let config = edge_config(edge, &self.drawn);
-                let mut started =
-                    Edge::with_timeouts(config, edge_timeouts(), process.pool.clone(), seed, now);
-                if process.binary == crate::operator::upgrade::OLD {
-                    started.use_first_release();
-                } else if self.users.edge_options.filters_feeds {
-                    started.filter_feeds();
+                if self.cluster.setup.has_edge(place) {
+                    node.set_edge(self.new_edge((place, number), edge, seed));
+                    self.processes[place].address = Some(Address::Edge(edge));
                 }
-                self.pacing.apply(&mut started, number);
-                self.users.webhooks.iter().for_each(|webhooks| webhooks.apply(&mut started));
-                self.users.api.iter().for_each(|_| ApiClients::apply(&mut started));
-                node.set_edge(started);
-                process.address = Some(Address::Edge(edge));
-                self.users.edge_options.apply(node.edge_mut().expect("just set"));
                 Vec::new()
             }
         };
         self.processes[place].node = Some(node);
         if let Role::Replica(replica) = self.processes[place].role {
             self.watches[place].restarted();
-            self.observe(What::Started { replica });
+            self.observe_at(place, What::Started { replica });
             self.report_clock(place);
+        } else if self.has_agents() {
+            self.start_agent(place, edge);
         }
         self.after_turn(place, acts);
         self.plan_turn(place, self.now);
     }
 
-    /// Kills a process. With `power`, its disk also loses power.
+    fn new_edge(&self, (place, number): (Place, usize), edge: EdgeId, seed: [u8; 32]) -> Edge {
+        let mut config = edge_config(edge, &self.drawn);
+        if self.has_agents() {
+            admit_residents(&mut config);
+        }
+        let process = &self.processes[place];
+        let mut started =
+            Edge::with_timeouts(config, edge_timeouts(), process.pool.clone(), seed, process.time(self.now));
+        if process.binary == crate::operator::upgrade::OLD {
+            started.use_first_release();
+        } else if self.users.edge_options.filters_feeds || self.has_agents() {
+            started.filter_feeds();
+        }
+        self.pacing.apply(&mut started, number);
+        self.users.webhooks.iter().for_each(|webhooks| webhooks.apply(&mut started));
+        self.users.api.iter().for_each(|_| ApiClients::apply(&mut started));
+        self.users.edge_options.apply(&mut started);
+        started
+    }
+
+    /// Kills a process. With `power`, its disks also lose power.
     pub fn crash(&mut self, place: Place, power: bool) {
-        let Some(address) = self.processes[place].address else { return };
+        let (host, places) = (self.host_of(place), self.places_with(place));
+        if !self.processes[host].is_up() {
+            return;
+        }
         self.crashes += 1;
+        if let Some(machine) = self.cluster.machines.get_mut(host) {
+            (machine.agent, machine.trap) = (None, None);
+            self.clock(host).end_process(power);
+            let fault = if power { Fault::PowerLoss } else { Fault::Crash };
+            self.record(Record::Fault { fault, what: format!("machine {host}") });
+        }
+        for place in places {
+            let address = self.processes[place].address;
+            self.end_place(place, power);
+            // A machine that has lost power sends no connection resets.
+            address.filter(|_| !power).into_iter().for_each(|address| self.reset_peers(place, address));
+        }
+        self.remove_rolled_back_disk();
+    }
+
+    /// Ends one event loop of a process.
+    pub(super) fn end_place(&mut self, place: Place, power: bool) {
+        let was_up = self.processes[place].is_up();
         self.queue.forget_turn(place);
         if let Some(leak) = self.processes[place].end(power) {
             self.leak.get_or_insert(leak);
         }
         match self.processes[place].role {
-            Role::Replica(replica) => self.observe(What::Crashed { replica, power }),
+            Role::Replica(replica) if was_up => self.observe_at(place, What::Crashed { replica, power }),
+            Role::Replica(_) => {}
             Role::Edge(_) => self.edge_gone(place),
         }
+    }
+
+    fn reset_peers(&mut self, place: Place, address: Address) {
         for other in 0..self.processes.len() {
-            // A machine that has lost power sends no connection resets.
-            if other != place && !power && self.processes[other].is_up() && self.network.is_up(place, other) {
+            let is_peer = match (address, self.processes[other].address) {
+                (Address::Replica { shard, .. }, Some(Address::Replica { shard: theirs, .. })) => {
+                    shard == theirs
+                }
+                (_, theirs) => theirs.is_some(),
+            };
+            if is_peer && self.host_of(other) != self.host_of(place) && self.network.is_up(place, other) {
                 let at = self.soon(Duration::from_millis(2));
                 self.schedule(at, Event::Reset { place: other, peer: place, address });
             }
         }
-        self.remove_rolled_back_disk();
     }
 
     /// Sets a process to crash at a point in its next turns.
@@ -103,12 +152,14 @@ impl World<'_> {
 
     /// Starts a process after `delay`, unless it has been started by then.
     pub fn start_after(&mut self, place: Place, delay: Duration) {
+        let place = self.host_of(place);
         let life = self.processes[place].life;
         self.schedule(self.now.after(delay), Event::Start { place, life });
     }
 
     /// Ends all processes, and records in `leak` any buffer that was not returned.
     pub fn close(&mut self) {
+        self.cluster.machines.iter_mut().for_each(|machine| machine.agent = None);
         for process in &mut self.processes {
             if let Some(leak) = process.end(false) {
                 self.leak.get_or_insert(leak);
@@ -126,9 +177,13 @@ impl World<'_> {
         let refused = matches!(why, Fatal::FormattedAnew | Fatal::FileOlder);
         let reformatted = refused && self.lost.remove_rejected(place);
         let expected = reformatted || why == Fatal::Removed || (why == Fatal::FsyncFailed && failed);
-        assert!(expected, "replica {place} stopped: {why:?}");
-        if failed && self.healed && self.core.contains(&place) {
-            // Its disk failed just before healing, and nothing else would restart it.
+        assert!(expected, "{:?} stopped: {why:?}", self.key_at(place));
+        self.record(Record::Note(format!("{:?} stops: {why:?}", self.key_at(place))));
+        if self.knows_directory(place) {
+            return self.processes[place].failure = Some(why);
+        }
+        if self.has_agents() || (failed && self.healed && self.core.contains(&place)) {
+            // After healing, nothing else would restart it.
             self.start_after(place, AGAIN);
         }
         self.set_trap(place, TrapAt::Effects(0), false);

@@ -14,13 +14,16 @@ use tigerchat_core::link::{
 };
 use tigerchat_core::pool::{Class, Pool};
 use tigerchat_core::sha256::Sha256;
-use tigerchat_core::types::{Address, EdgeId};
+use tigerchat_core::shard::map::NODES;
+use tigerchat_core::types::{Address, EdgeId, ReplicaId, ShardId};
 use tigerchat_core::wire::frame::{Command, FRAME_HEADER, Frame, FrameHeader};
 use zerocopy::FromBytes;
 
 use crate::faults::Drawn;
+use crate::operator::membership::id_of;
 use crate::world::network::Place;
-use crate::world::process::{Act, Bytes, Role, checked};
+use crate::world::places::PLACES_MAX;
+use crate::world::process::{Act, Bytes, checked};
 use crate::world::random::{Ppm, Random};
 use crate::world::{CLUSTER, SHARD, World};
 
@@ -135,11 +138,7 @@ pub(crate) struct Links {
 }
 
 impl Links {
-    fn new(roles: impl Iterator<Item = Role>, payload_max: usize, mut random: Random) -> Self {
-        let grants = roles.map(|role| match role {
-            Role::Replica(id) => Grant { replicas: vec![(SHARD, id)], ..Grant::default() },
-            Role::Edge(_) => Grant { edge: true, ..Grant::default() },
-        });
+    fn new(grants: impl Iterator<Item = Grant>, payload_max: usize, mut random: Random) -> Self {
         let operators = std::iter::repeat_n(Grant { operator: true, ..Grant::default() }, OPERATORS);
         let nodes = grants.chain(operators).enumerate().map(|(node, grant)| Node {
             peer: Peer { name: format!("node-{node}"), key: random.bytes(), grant },
@@ -160,11 +159,16 @@ impl Links {
         self.nodes.len()
     }
 
+    /// Gives an unused key to a new replica.
+    pub(crate) fn grant_replica(&mut self, node: NodeId, key: (ShardId, ReplicaId)) {
+        self.nodes[node].peer.grant.replicas.push(key);
+    }
+
     /// Begins a node's next life. Returns its new id if it is an edge or an operator.
     pub(crate) fn start(&mut self, node: NodeId) -> Option<EdgeId> {
         let Node { peer, life, nonce } = &mut self.nodes[node];
         *life += 1;
-        *nonce = peer.grant.replicas.is_empty().then(|| EdgeNonce(self.random.bytes()));
+        *nonce = (peer.grant.edge || peer.grant.operator).then(|| EdgeNonce(self.random.bytes()));
         self.edge_id(node)
     }
 
@@ -301,8 +305,19 @@ fn is_correct(
 impl World<'_> {
     /// Carries all frames of this run over signed links. Call it before any process starts.
     pub(crate) fn sign_links(&mut self, seed: u64) {
-        let roles = self.processes.iter().map(|process| process.role);
-        let links = Links::new(roles, self.layout().entry_max(), Random::new(seed, "link keys", 0));
+        // Until there is a directory, a node's clock has the address of its first replica.
+        let (shards, places): (&[_], _) =
+            if self.has_agents() { (&[SHARD, NODES], PLACES_MAX) } else { (&[SHARD], self.hosts()) };
+        let grants = (0..places).map(|place| Grant {
+            replicas: shards
+                .iter()
+                .filter(|_| place < self.nodes())
+                .map(|shard| (*shard, id_of(place)))
+                .collect(),
+            edge: self.edge_places.contains(&place) || (self.nodes()..self.processes.len()).contains(&place),
+            ..Grant::default()
+        });
+        let links = Links::new(grants, self.layout().entry_max(), Random::new(seed, "link keys", 0));
         self.erase_operator.use_id(links.operator_id(Operator::Erasure));
         self.retention_operator.use_id(links.operator_id(Operator::Retention));
         self.links = Some(links);
@@ -315,7 +330,7 @@ impl World<'_> {
             return Vec::new();
         }
         let frames = acts.iter().map(|act| match act {
-            Act::Send { to, bytes, .. } => Some((self.place_of(*to)?, &**bytes)),
+            Act::Send { to, bytes, .. } => Some((self.route(place, *to, bytes)?, &**bytes)),
             _ => None,
         });
         let frames: Vec<Option<(Place, &[u8])>> = frames.collect();
@@ -325,8 +340,8 @@ impl World<'_> {
     }
 
     /// The batch for a frame of an operator, if links are signed.
-    pub(super) fn sign_as_operator(&mut self, to: Address, frame: &[u8]) -> Option<SignedFrame> {
-        let (to, links) = (self.place_of(to)?, self.links.as_mut()?);
+    pub(super) fn sign_as_operator(&mut self, via: Place, to: Address, frame: &[u8]) -> Option<SignedFrame> {
+        let (to, links) = (self.route(via, to, frame)?, self.links.as_mut()?);
         let is_sender = |node: &NodeId| links.edge_id(*node).map(Address::Edge) == header_of(frame).from();
         let operator = (links.len() - OPERATORS..links.len()).find(is_sender);
         let operator = operator.expect("an operator uses the id of its node");
@@ -357,15 +372,15 @@ impl World<'_> {
 
 #[cfg(test)]
 mod tests {
-    use tigerchat_core::types::ReplicaId;
+
     use zerocopy::IntoBytes;
 
     use super::*;
     use crate::Plan;
 
     fn two_replicas() -> Links {
-        let roles = [0, 1].map(|id| Role::Replica(ReplicaId(id)));
-        let mut links = Links::new(roles.into_iter(), 512, Random::new(1, "test", 0));
+        let grants = [0, 1].map(|id| Grant { replicas: vec![(SHARD, ReplicaId(id))], ..Grant::default() });
+        let mut links = Links::new(grants.into_iter(), 512, Random::new(1, "test", 0));
         assert_eq!([0, 1].map(|node| links.start(node)), [None; 2]);
         links
     }

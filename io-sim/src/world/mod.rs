@@ -3,27 +3,33 @@
 //! Invariant: events are handled in order of (virtual time, sequence number), and nothing happens outside an
 //! event. There are no ticks, so idle time costs nothing.
 
+mod agents;
 pub mod cipher;
 pub mod clock;
+pub(crate) mod cluster;
 pub mod connections;
 pub(crate) mod digest;
 pub(crate) mod lifecycle;
 pub mod links;
 pub mod network;
+pub(crate) mod node_clock;
 pub(crate) mod pacing;
+pub(crate) mod places;
 pub mod process;
 pub(crate) mod queue;
 pub mod random;
+mod routing;
 pub(crate) mod setup;
 mod turn;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
 use std::time::Duration;
 
-use tigerchat_core::chat::{Chat, Limits};
+use tigerchat_core::chat::Chat;
 use tigerchat_core::io::DiskOp;
-use tigerchat_core::pool::Pool;
+use tigerchat_core::shard::map::SYSTEM;
 use tigerchat_core::store::layout::{Layout, SECTOR, SUPERBLOCK_ZONE};
 use tigerchat_core::types::{Address, ClusterId, EdgeId, Instant, ShardId};
 use tigerchat_core::vsr::diagnostics::marks::Marks;
@@ -35,6 +41,7 @@ use crate::Observer;
 use crate::disk::{DiskCounts, Done, Step, Ticket};
 use crate::drills::Drill;
 use crate::faults::Drawn;
+use crate::faults::cluster::Setup;
 use crate::nemesis::Trouble;
 use crate::nemesis::crash_points::{CrashPoints, Point, Struck, Zone};
 use crate::nemesis::disk_rollback::Snapshot;
@@ -43,7 +50,6 @@ use crate::nemesis::held_frames::HeldFrames;
 use crate::nemesis::lost_disks::LostDisks;
 use crate::nemesis::scheduler::FaultScheduler;
 use crate::nemesis::staged::abandoned_view::AbandonedView;
-use crate::nemesis::staged::quorum_crash::NewViews;
 use crate::nemesis::staged::stale_ack::StaleAck;
 use crate::nemesis::staged::stale_primary::StalePrimary;
 use crate::nemesis::torn_writes::TornWrites;
@@ -51,29 +57,33 @@ use crate::observe::durability::Evidence;
 use crate::observe::history::clients::ClientObserver;
 use crate::observe::history::{Final, Observation, What};
 use crate::observe::observer::{DiskBlocks, EdgeWatch, Watch, final_of};
+use crate::observe::record::Record;
 use crate::observe::situations::Situations;
 use crate::observe::trace::{Sight, Tell, Tracer};
 use crate::operator::erase::EraseOperator;
 use crate::operator::retention::RetentionOperator;
 use crate::operator::upgrade::UpgradeWatch;
 use crate::report::Fate;
+use crate::workload::residents;
 use crate::workload::users::Users;
 use crate::workload::webhooks::{self, Attempt};
 use crate::workload::{api, sessions, tenants};
 use crate::world::cipher::Ledger;
-use crate::world::clock::{Skew, wall};
+use crate::world::clock::wall;
+use crate::world::cluster::Cluster;
 use crate::world::connections::{Connections, Crossing};
 use crate::world::digest::TraceDigest;
 use crate::world::links::{Links, SignedFrame};
 use crate::world::network::{Arriving, Network, Place};
+use crate::world::places::Group;
 use crate::world::process::{Bytes, Inbound, Process, Role};
-use crate::world::queue::Queue;
+use crate::world::queue::{Queue, Scheduled};
 use crate::world::random::Random;
-use crate::world::setup::{edge_classes, replica_process, shard_config};
+use crate::world::setup::shard_config;
 
 /// The id of the simulated cluster.
 pub const CLUSTER: ClusterId = ClusterId(0x7167_6572_c4a7);
-/// The id of its only shard.
+/// The id of its first shard, which has the rooms of the [`Users`].
 pub const SHARD: ShardId = ShardId(1);
 /// The polling interval for a write that a drill holds back.
 const HELD: Duration = Duration::from_millis(1);
@@ -175,9 +185,14 @@ pub struct World<'a> {
     pub(crate) outsider: Outsider,
     pub(crate) erase_operator: EraseOperator,
     pub(crate) retention_operator: RetentionOperator,
-    /// Views in which some replica was normal.
+    /// Views in which some replica of the first shard was normal.
     pub views: BTreeSet<u64>,
-    pub(crate) new_views: NewViews,
+    pub(crate) groups: BTreeMap<ShardId, Group>,
+    /// The places that clients dial.
+    pub(crate) edge_places: Vec<Place>,
+    pub(crate) cluster: Cluster,
+    seed: u64,
+    ledger: Arc<Ledger>,
     pub(crate) upgrade: UpgradeWatch,
     /// The first buffer leak that was found.
     pub leak: Option<String>,
@@ -206,20 +221,21 @@ impl<'a> World<'a> {
     /// Creates a run with the start of every process scheduled.
     #[must_use]
     pub fn new(drawn: Drawn, seed: u64, observer: &'a mut Observer<'a>) -> Self {
-        let config = shard_config(&drawn.shape);
-        let mut random = Random::new(seed, "world", 0);
-        let ledger = Ledger::new(seed);
-        let replicas = drawn.replicas();
-        let places = replicas + usize::from(drawn.shape.edges);
-        let processes = (0..places)
-            .map(|place| {
-                let skew = Skew::draw(drawn.clocks.as_ref(), &mut random);
-                match place.checked_sub(replicas) {
-                    None => replica_process(place, &config, &drawn, skew, (seed, &ledger)),
-                    Some(edge) => Process::new(Role::Edge(edge), Pool::lazy(&edge_classes()), None, skew),
-                }
-            })
-            .collect();
+        Self::with_cluster(drawn, None, seed, observer)
+    }
+
+    pub(crate) fn with_cluster(
+        drawn: Drawn,
+        setup: Option<Setup>,
+        seed: u64,
+        observer: &'a mut Observer<'a>,
+    ) -> Self {
+        let mut config = shard_config(&drawn.shape);
+        if setup.is_some() {
+            (config.limits.rooms, config.limits.tenants) = (128, 12);
+        }
+        let places =
+            setup.as_ref().map_or(drawn.replicas() + usize::from(drawn.shape.edges), |it| it.probe() + 1);
         let network = Network::new(places, &drawn, Random::new(seed, "network", 0));
         let mut world = Self {
             now: Instant(0),
@@ -228,10 +244,10 @@ impl<'a> World<'a> {
             crash_points: CrashPoints::default(),
             connections: Connections::new(drawn.own_lines.then(|| Random::new(seed, "connections", 0))),
             drawn,
-            processes,
+            processes: Vec::new(),
             network,
             links: None,
-            random,
+            random: Random::new(seed, "world", 0),
             core: BTreeSet::new(),
             healed: false,
             scheduler: FaultScheduler::default(),
@@ -246,36 +262,48 @@ impl<'a> World<'a> {
             held_frames: HeldFrames::default(),
             presence_queries: BTreeSet::new(),
             torn_writes: None,
-            situations: Situations::new(replicas),
+            situations: Situations::default(),
             drill: Drill::default(),
             abandoned_view: None,
             outsider: Outsider::default(),
             erase_operator: EraseOperator::default(),
             retention_operator: RetentionOperator::new(seed),
             views: BTreeSet::new(),
-            new_views: NewViews::default(),
+            groups: [(SHARD, Group::new(config.clone()))].into(),
+            edge_places: Vec::new(),
+            cluster: Cluster::new(setup.unwrap_or_default(), seed),
+            seed,
+            ledger: Ledger::new(seed),
             upgrade: UpgradeWatch::default(),
             leak: None,
             stopped: false,
             events: 0,
             trace: TraceDigest::new(seed),
             config,
-            watches: std::iter::repeat_with(Watch::default).take(replicas).collect(),
-            evidence: Evidence::new(replicas),
-            edge_watches: std::iter::repeat_with(EdgeWatch::default).take(places - replicas).collect(),
-            queue: Queue::new(places),
+            watches: Vec::new(),
+            evidence: Evidence::default(),
+            edge_watches: std::iter::repeat_with(EdgeWatch::default).take(places).collect(),
+            queue: Queue::new(0),
             arrivals: Vec::new(),
             tracer: None,
             observer,
             client_observer: None,
         };
-        world.schedule_starts();
+        world.populate();
         world
     }
 
-    fn schedule_starts(&mut self) {
-        let (binary, replicas) = (Self::first_binary(self.drawn.rolling.as_ref()), self.replicas());
-        self.processes[..replicas].iter_mut().for_each(|process| process.binary = binary);
+    /// Adds the processes, and schedules their starts.
+    fn populate(&mut self) {
+        if self.cluster.setup.nodes.is_empty() {
+            self.add_processes();
+        } else {
+            self.add_machines();
+            self.add_cluster_users(self.seed);
+            self.pacing = pacing::Pacing::of_servers();
+        }
+        let (binary, nodes) = (self.first_binary(), self.nodes());
+        self.processes[..nodes].iter_mut().for_each(|process| process.binary = binary);
         for place in 0..self.processes.len() {
             let at = self.soon(Duration::from_millis(3));
             self.schedule(at, Event::Start { place, life: 0 });
@@ -300,7 +328,13 @@ impl<'a> World<'a> {
             }
             let Some((at, event)) = self.queue.next_until(end) else { break };
             self.now = at;
-            self.handle(event);
+            match event {
+                Scheduled::Event(event) => self.handle(event),
+                Scheduled::Cluster(event) => {
+                    self.count(11, 0, 0);
+                    self.handle_in_cluster(event);
+                }
+            }
             self.trace_changes();
         }
         self.now = self.now.max(end);
@@ -318,12 +352,25 @@ impl<'a> World<'a> {
 
     /// Passes an observation to the observer.
     pub fn observe(&mut self, what: What) {
-        if self.stopped {
+        if self.stopped || self.is_in_accident() {
             return;
         }
         self.situations.observe(&what);
         let seen = Observation { at: self.now, what };
         self.stopped = (self.observer)(&seen) == ControlFlow::Break(());
+    }
+
+    /// Passes on an observation of any shard.
+    pub(crate) fn observe_in(&mut self, shard: ShardId, what: What) {
+        if shard == SHARD {
+            self.observe(what);
+        } else if !self.is_in_accident() {
+            self.record(Record::Shard(shard, what));
+        }
+    }
+
+    pub(crate) fn observe_at(&mut self, place: Place, what: What) {
+        self.observe_in(self.shard_at(place), what);
     }
 
     #[must_use]
@@ -346,17 +393,18 @@ impl<'a> World<'a> {
         self.processes[place].node.as_ref()?.replica(process::FILE)
     }
 
-    /// Whether the healed replicas have committed their entire logs, up to the same op.
+    /// Whether each shard's healed replicas have committed their entire logs, up to the same op.
     #[must_use]
     pub fn has_converged(&self) -> bool {
-        let mut commits = self
-            .core_members()
-            .into_iter()
-            .map(|place| self.view_of(place).map(|view| (view.op, view.commit)));
-        let first = commits.next().flatten();
-        first.is_some_and(|(op, commit)| op == commit)
-            && commits.all(|other| other == first)
-            && self.is_upgrade_complete()
+        let agrees = |shard| {
+            let mut commits = self
+                .core_of(shard)
+                .into_iter()
+                .map(|place| self.view_of(place).map(|view| (view.op, view.commit)));
+            let first = commits.next().flatten();
+            first.is_some_and(|(op, commit)| op == commit) && commits.all(|other| other == first)
+        };
+        self.shards().into_iter().all(agrees) && self.is_upgrade_complete()
     }
 
     /// Whether the run is at rest: the healed replicas have converged under a healed primary, edges are idle
@@ -366,18 +414,19 @@ impl<'a> World<'a> {
     pub(crate) fn has_settled(&self) -> bool {
         let is_present =
             |client| self.processes.iter().any(|one| one.address == Some(Address::Edge(EdgeId(client))));
-        let mut members = self.core_members().into_iter().filter_map(|place| self.replica(place));
-        let mut edges = self.processes.iter().filter_map(|one| one.node.as_ref()?.edge());
+        let mut members = self.all_core_members().into_iter().filter_map(|place| self.replica(place));
+
         self.has_converged()
             && self.has_sound_primary()
             && self.edges_know_their_sessions()
-            && edges.all(|edge| edge.is_idle())
+            && self.running_edges().all(|edge| edge.is_idle())
             && self.no_disk_is_stalled()
             && members.all(|one| one.sessions().iter().all(|session| is_present(session.client)))
     }
 
     fn no_disk_is_stalled(&self) -> bool {
-        let disks = self.core_members().into_iter().filter_map(|place| self.processes[place].disk.as_ref());
+        let disks =
+            self.all_core_members().into_iter().filter_map(|place| self.processes[place].disk.as_ref());
         disks.into_iter().all(|disk| disk.stalled_until <= self.now)
     }
 
@@ -386,22 +435,20 @@ impl<'a> World<'a> {
         self.primary().is_some_and(|place| self.core.contains(&place))
     }
 
-    /// The primary of the highest view, if it is up.
+    /// The first shard's primary of the highest view, if it is up.
     #[must_use]
     pub fn primary(&self) -> Option<Place> {
-        let views = (0..self.replicas()).filter_map(|place| Some((self.view_of(place)?, place)));
-        views.filter(|(view, _)| view.is_primary).max_by_key(|(view, _)| view.view).map(|(_, place)| place)
+        self.primary_of(SHARD)
     }
 
     /// What the given replicas hold, and which users are connected to which rooms.
     #[must_use]
     pub fn end(&self, places: &BTreeSet<Place>) -> Final {
-        let (mut blocks, mut interner) = (self.all_blocks(), self.users.interner.clone());
-        let replicas = places.iter().filter_map(|place| match self.processes[*place].role {
-            Role::Replica(id) => Some(final_of(id, self.replica(*place)?, &mut blocks, &mut interner)),
-            Role::Edge(_) => None,
-        });
-        let mut replicas: Vec<_> = replicas.collect();
+        let mut replicas = self.final_state(SHARD, places).replicas;
+        for replica in replicas.iter_mut().filter(|_| self.has_agents()) {
+            let is_of_users = |tenant| tenant != SYSTEM && !residents::owns(tenant);
+            replica.rooms.retain(|room| is_of_users(tenants::split(&room.room).0));
+        }
         for replica in replicas.iter_mut().filter(|_| self.users.api.is_some()) {
             replica.rooms.retain(|room| !api::is_model_room(&room.room));
         }
@@ -414,21 +461,33 @@ impl<'a> World<'a> {
         Final { replicas, connected: self.users.connected(&self.connections) }
     }
 
-    /// A block source over all disks. A block is identical on each, but may be corrupt on some.
-    pub(crate) fn all_blocks(&self) -> DiskBlocks<'_> {
+    /// All rooms of these replicas.
+    pub(crate) fn final_state(&self, shard: ShardId, places: &BTreeSet<Place>) -> Final {
+        let (mut blocks, mut interner) = (self.blocks_of(shard), self.users.interner.clone());
+        let replicas = places.iter().filter_map(|place| match self.processes[*place].role {
+            Role::Replica(id) => Some(final_of(id, self.replica(*place)?, &mut blocks, &mut interner)),
+            Role::Edge(_) => None,
+        });
+        Final { replicas: replicas.collect(), connected: Vec::new() }
+    }
+
+    /// A block source over a shard's disks. A block is identical on each, but may be corrupt on some.
+    pub(crate) fn blocks_of(&self, shard: ShardId) -> DiskBlocks<'_> {
         let disk = |place: Place| {
             let process = &self.processes[place];
             Some((process.disk.as_ref()?, process.sealing()))
         };
-        DiskBlocks::new(self.layout(), (0..self.replicas()).filter_map(disk).collect())
+        let mut blocks = DiskBlocks::new(self.layout(), self.replicas_of(shard).filter_map(disk).collect());
+        blocks.shard = shard;
+        blocks
     }
 
     /// Reports what each replica is waiting for, to diagnose a stalled run.
     pub(crate) fn report_waits(&mut self) {
-        for place in 0..self.replicas() {
+        for place in 0..self.processes.len() {
             let Role::Replica(replica) = self.processes[place].role else { continue };
             let what = self.replica(place).map_or_else(|| "down".to_owned(), Replica::waits_for);
-            self.observe(What::Waits { replica, what });
+            self.observe_at(place, What::Waits { replica, what });
         }
     }
 
@@ -497,9 +556,9 @@ impl<'a> World<'a> {
 
     /// Passes a frame to its receiver, or counts it as lost.
     fn deliver(&mut self, (from, to): (Place, Place), command: Command, frame: Option<Bytes>, number: u64) {
-        match frame {
+        match frame.filter(|frame| self.accepts((from, to), frame)) {
             Some(bytes) if !self.arrives_at(to, Point::Receive(command)) => {
-                if command == Command::Query {
+                if command == Command::Query && self.shard_at(to) == SHARD {
                     self.watch_query(to, &bytes);
                 }
                 if let Some(bytes) = self.hold_frame(from, to, command, bytes) {
@@ -545,7 +604,7 @@ impl<'a> World<'a> {
 
     /// Sends a frame of an operator over the network path of the process `from`.
     pub(crate) fn send(&mut self, from: Place, to: Address, command: Command, bytes: Bytes) {
-        let signed = self.sign_as_operator(to, &bytes);
+        let signed = self.sign_as_operator(from, to, &bytes);
         self.transmit(from, to, command, bytes, signed);
     }
 
@@ -561,16 +620,17 @@ impl<'a> World<'a> {
         let (payload, most) = (bytes.len() - FRAME_HEADER, self.config.layout.entry_max());
         assert!(payload <= most, "{command:?} has a payload of {payload} bytes, but the limit is {most}");
         self.drill.observe_frame(from, to, command, &bytes);
+        let to = self.route(from, to, &bytes);
         if command == Command::Follow {
-            self.processes[from].follows = self.place_of(to);
+            self.processes[from].follows = to;
         }
-        let Some(to) = self.place_of(to).filter(|_| !self.drill.loses(command)) else {
+        let Some(to) = to.filter(|_| !self.drill.loses(command)) else {
             return self.network.lost(command);
         };
         assert_eq!(signed.is_some(), self.links.is_some(), "a run signs all frames or none");
         if let Some(signed) = &signed {
             self.outsider.record(command, signed);
-        } else if self.drawn.outsider.is_some() {
+        } else if self.drawn.outsider.is_some() && !routing::is_for_agent(&bytes) {
             self.outsider.record_frame(from, to, &bytes);
         }
         let bytes = signed.as_ref().map_or(bytes, |signed| signed.bytes.clone());
@@ -591,20 +651,6 @@ impl<'a> World<'a> {
         self.arrivals = arrivals;
     }
 
-    /// The process with this address. A replica keeps its address; an edge gets a new one at each start.
-    fn place_of(&self, address: Address) -> Option<Place> {
-        match address {
-            Address::Replica { replica, .. } => {
-                Some(usize::from(replica.0)).filter(|place| *place < self.replicas())
-            }
-            Address::Edge(_) => self.processes.iter().position(|process| process.address == Some(address)),
-        }
-    }
-
-    pub(crate) fn limits(&self) -> Limits {
-        self.config.limits
-    }
-
     pub(crate) fn layout(&self) -> Layout {
         self.config.layout
     }
@@ -612,7 +658,11 @@ impl<'a> World<'a> {
     /// Sectors corrupted, sectors repaired and failed operations, summed over all disks.
     #[must_use]
     pub fn disk_counts(&self) -> DiskCounts {
-        let disks = self.processes.iter().filter_map(|process| process.disk.as_ref());
+        self.disk_counts_of(0..self.processes.len())
+    }
+
+    pub(crate) fn disk_counts_of(&self, places: impl Iterator<Item = Place>) -> DiskCounts {
+        let disks = places.filter_map(|place| self.processes[place].disk.as_ref());
         disks.fold(DiskCounts::default(), |sum, disk| DiskCounts {
             damaged: sum.damaged + disk.counts.damaged,
             repaired: sum.repaired + disk.counts.repaired,
@@ -620,9 +670,11 @@ impl<'a> World<'a> {
         })
     }
 
-    /// The numbers of frames sent and of disk operations submitted.
+    /// The numbers of frames sent and of disk operations submitted, or the first shard's share of them by ops.
     pub(crate) fn effort(&self) -> (u64, u64) {
-        (self.network.counts().total(Fate::Sent), self.disk_work)
+        let all: usize = self.groups.values().map(|group| group.executed.len()).sum();
+        let share = |work: u64| work * self.executed().max(1) as u64 / all.max(1) as u64;
+        (share(self.network.counts().total(Fate::Sent)), share(self.disk_work))
     }
 
     /// Reports the offset of a replica's wall clock.
@@ -630,7 +682,12 @@ impl<'a> World<'a> {
         if let Role::Replica(replica) = self.processes[place].role {
             let shown = self.processes[place].skew.read(self.now).wall;
             let ahead = i128::from(shown.0) - i128::from(wall(self.now).0);
-            self.observe(What::Clock { replica, ahead: i64::try_from(ahead).expect("hours at most") });
+            // A node does not follow the steps of its clock.
+            let ahead = ahead + i128::from(self.cluster.setup.ahead_s) * 1_000_000_000;
+            self.observe_at(
+                place,
+                What::Clock { replica, ahead: i64::try_from(ahead).expect("a year at most") },
+            );
         }
     }
 }

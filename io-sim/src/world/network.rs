@@ -14,13 +14,15 @@ use crate::report::{Fate, FrameCounts};
 use crate::world::process::Bytes;
 use crate::world::random::{Ppm, Random, nanos};
 
-/// The index of a process in a run: replicas first, then edges.
+/// The index of a replica or an edge in a run. Without a directory each is a process, and replicas come first.
 pub type Place = usize;
 
 /// All links, with their faults and counters.
 #[derive(Debug)]
 pub struct Network {
+    /// The number of hosts, and the host of each place. Links connect hosts.
     places: usize,
+    hosts: Vec<Place>,
     latency: Latency,
     faults: Option<FrameFaults>,
     bandwidth: Option<Bandwidth>,
@@ -90,6 +92,7 @@ impl Network {
         let links = (0..places * places).map(|_| link()).collect();
         Self {
             places,
+            hosts: (0..places).collect(),
             faults: drawn.frames.clone(),
             bandwidth: drawn.bandwidth,
             latency,
@@ -108,6 +111,10 @@ impl Network {
         bytes: Bytes,
         arrivals: &mut Vec<Arriving>,
     ) -> Option<Fate> {
+        if self.hosts[from] == self.hosts[to] {
+            arrivals.push(Arriving { at: now, bytes, connection: None, fate: Fate::Sent });
+            return None;
+        }
         self.counts.count(command, Fate::Sent);
         let link = self.at(from, to);
         let Link { sound, connection, .. } = self.links[link];
@@ -184,7 +191,7 @@ impl Network {
 
     /// Cuts or restores one direction. Cuts nest.
     pub fn set_cut(&mut self, from: Place, to: Place, cut: bool) {
-        let link = self.at(from, to);
+        let (link, cut) = (self.at(from, to), cut && self.hosts[from] != self.hosts[to]);
         let link = &mut self.links[link];
         link.cuts = if cut && !link.sound { link.cuts + 1 } else { link.cuts.saturating_sub(1) };
     }
@@ -213,6 +220,20 @@ impl Network {
             self.links[link].cuts = 0;
             self.links[link].sound = true;
         }
+    }
+
+    pub(crate) fn heal_all(&mut self) {
+        self.links.iter_mut().for_each(|link| (link.cuts, link.sound) = (0, true));
+    }
+
+    /// Exposes healed links to cuts again, and to these faults.
+    pub(crate) fn relapse(&mut self, faults: Option<FrameFaults>) {
+        (self.faults, self.bandwidth) = (faults, None);
+        self.links.iter_mut().for_each(|link| link.sound = false);
+    }
+
+    pub(crate) fn add_place(&mut self, host: Place) {
+        self.hosts.push(host);
     }
 
     /// Counts a frame that was not delivered, because its link was cut or its receiver was down.
@@ -311,7 +332,7 @@ impl Network {
     }
 
     fn at(&self, from: Place, to: Place) -> usize {
-        from * self.places + to
+        self.hosts[from] * self.places + self.hosts[to]
     }
 }
 

@@ -31,6 +31,10 @@ impl Pacing {
         Self { timeouts }
     }
 
+    pub(crate) fn of_servers() -> Self {
+        Self { timeouts: ProtocolTimeouts::recommended() }
+    }
+
     pub(crate) fn idles(self) -> bool {
         !self.timeouts.idle_heartbeat.is_zero()
     }

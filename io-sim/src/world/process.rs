@@ -1,11 +1,15 @@
-//! A simulated process: a production [`Node`] with its own pool and, for a replica, its own disk.
+//! A simulated event loop: a production [`Node`] with its own pool and, for a replica, its own disk. Without a directory it
+//! is a whole process.
 //!
 //! Invariant: a turn's effects are collected first and then carried out one by one, so a process can crash
 //! between any two. The node cannot tell, because it never branches on the result of an effect.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use tigerchat_core::clock::ClockState;
+use tigerchat_core::directory::Order;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::{
     Clients, Clock, CloseCode, DiskError, DiskOp, EdgeEvent, Event, Fatal, FileId, Io, Network, Storage,
@@ -13,9 +17,10 @@ use tigerchat_core::io::{
 };
 use tigerchat_core::node::{Node, NodeEvent};
 use tigerchat_core::pool::{Pool, SharedBuffer};
+use tigerchat_core::shard::membership::Members;
 use tigerchat_core::shard::release::Releases;
 use tigerchat_core::store::sealing::Sealing;
-use tigerchat_core::types::{Address, ConnectionId, Instant, Now, ReplicaId};
+use tigerchat_core::types::{Address, ConnectionId, Instant, Now, ReplicaId, ShardId};
 use tigerchat_core::wire::frame::{Command, FRAME_HEADER, Frame, FrameHeader};
 use zerocopy::IntoBytes;
 
@@ -23,9 +28,11 @@ use crate::disk::Disk;
 use crate::nemesis::crash_points::{Point, Zone};
 use crate::observe::history::CallId;
 use crate::workload::edge_options::call_of;
+use crate::world::SHARD;
 use crate::world::cipher::StandIn;
 use crate::world::clock::Skew;
 use crate::world::network::Place;
+use crate::world::node_clock::MachineClock;
 
 /// The one data file of a replica's process.
 pub const FILE: FileId = FileId(0);
@@ -37,7 +44,7 @@ pub type Bytes = Rc<[u8]>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     Replica(ReplicaId),
-    /// The n-th edge. It gets a new id at each start.
+    /// The n-th edge. It gets a new id at each start. With a directory, the main loop of the n-th machine.
     Edge(usize),
 }
 
@@ -70,6 +77,16 @@ pub struct Process {
     pub refused: Vec<Place>,
     /// For an edge, where it sent its last follow request.
     pub(crate) follows: Option<Place>,
+    /// The first place of its process, and for that place, the others.
+    pub(crate) host: Place,
+    pub(crate) guests: Vec<Place>,
+    /// For a replica, its shard, and the members with which its file is formatted.
+    pub(crate) shard: ShardId,
+    pub(crate) first_members: Members,
+    /// On a node with an agent, the clock that its loops share.
+    pub(crate) clock: Option<Rc<RefCell<MachineClock>>>,
+    /// Its replica has failed in this turn, and its process continues without it.
+    pub(crate) failure: Option<Fatal>,
     acts: Vec<Act>,
     /// The code of each [`Act::Close`] of its last turn.
     close_codes: Vec<(ConnectionId, CloseCode)>,
@@ -118,6 +135,16 @@ pub enum Act {
     Stop(Fatal),
 }
 
+impl Act {
+    pub(crate) fn send(to: Address, frame: &Frame) -> Self {
+        let bytes = match frame.body() {
+            [] => frame.header.as_bytes().into(),
+            body => [frame.header.as_bytes(), body].concat().into(),
+        };
+        Self::Send { to, command: frame.header.command(), bytes }
+    }
+}
+
 impl Process {
     #[must_use]
     pub fn new(role: Role, pool: Pool, disk: Option<Disk>, skew: Skew) -> Self {
@@ -138,6 +165,12 @@ impl Process {
             starved: 0,
             refused: Vec::new(),
             follows: None,
+            host: 0,
+            guests: Vec::new(),
+            shard: SHARD,
+            first_members: Members::unknown(),
+            clock: None,
+            failure: None,
             acts: Vec::new(),
             close_codes: Vec::new(),
             calls_read: Vec::new(),
@@ -172,11 +205,42 @@ impl Process {
         self.node.is_some()
     }
 
+    /// Its clocks at a virtual time.
+    pub(crate) fn time(&self, now: Instant) -> Now {
+        self.clock.as_ref().map_or_else(|| self.skew.read(now), |clock| clock.borrow_mut().read(now))
+    }
+
+    fn io(&mut self, now: Instant) -> TurnIo {
+        let io = TurnIo::new(self.time(now), std::mem::take(&mut self.acts));
+        TurnIo { clock: self.clock.as_ref().map(|clock| clock.borrow().node.state()), ..io }
+    }
+
+    /// Passes on an agent's order. Returns effects like those of a turn.
+    pub(crate) fn obey(&mut self, now: Instant, order: &Order) -> Vec<Act> {
+        let mut io = self.io(now);
+        self.node.iter_mut().for_each(|node| node.obey(order, &mut io));
+        io.acts
+    }
+
+    /// Takes some frames out of the inbox, whatever their address.
+    pub(crate) fn take_frames(&mut self, is_wanted: fn(&[u8]) -> bool) -> Vec<Frame> {
+        let Self { pool, starved, refused, inbox, .. } = self;
+        let (mut gate, mut frames) = (Gate { address: None, pool, starved, refused }, Vec::new());
+        inbox.retain(|inbound| match inbound {
+            Inbound::Frame { from, bytes } if is_wanted(bytes) => {
+                frames.extend(gate.admit(*from, bytes));
+                false
+            }
+            _ => true,
+        });
+        frames
+    }
+
     /// Runs one turn over the inbox. The caller carries out the effects and returns the list with
     /// [`Process::recycle`].
     pub fn turn(&mut self, now: Instant) -> Vec<Act> {
+        let mut io = self.io(now);
         let Some(node) = &mut self.node else { return Vec::new() };
-        let mut io = TurnIo::new(self.skew.read(now), std::mem::take(&mut self.acts));
         let mut inbox = std::mem::take(&mut self.inbox);
         self.calls_read.clear();
         self.calls_read.extend(inbox.iter().filter_map(|inbound| match inbound {
@@ -209,7 +273,7 @@ impl Process {
         now: Instant,
         target: Option<ReplicaId>,
     ) -> (Result<(), ErrorCode>, Vec<Act>) {
-        let mut io = TurnIo::new(self.skew.read(now), std::mem::take(&mut self.acts));
+        let mut io = self.io(now);
         let node = self.node.as_mut().ok_or(ErrorCode::NoLeader);
         let result = node.and_then(|node| node.hand_over(FILE, target, &mut io));
         (result, io.acts)
@@ -234,7 +298,7 @@ impl Process {
         self.inbox.clear();
         self.acts.clear();
         self.handled.clear();
-        self.trap = None;
+        (self.trap, self.failure) = (None, None);
         self.paused_until = Instant(0);
         if let Some(disk) = &mut self.disk {
             if power { disk.power_lost() } else { disk.process_ended() }
@@ -293,7 +357,7 @@ impl Gate<'_> {
             self.refused.push(from);
             return None;
         };
-        if header.to() != self.address {
+        if self.address.is_some() && header.to() != self.address {
             return None;
         }
         let payload = if payload.is_empty() {
@@ -323,13 +387,14 @@ pub(crate) fn checked(bytes: &[u8]) -> Option<(FrameHeader, &[u8])> {
 #[derive(Debug)]
 struct TurnIo {
     now: Now,
+    clock: Option<ClockState>,
     acts: Vec<Act>,
     close_codes: Vec<(ConnectionId, CloseCode)>,
 }
 
 impl TurnIo {
     fn new(now: Now, acts: Vec<Act>) -> Self {
-        Self { now, acts, close_codes: Vec::new() }
+        Self { now, clock: None, acts, close_codes: Vec::new() }
     }
 }
 
@@ -337,15 +402,14 @@ impl Clock for TurnIo {
     fn now(&self) -> Now {
         self.now
     }
+    fn clock_state(&self) -> Option<ClockState> {
+        self.clock
+    }
 }
 
 impl Network for TurnIo {
     fn send(&mut self, _: Address, to: Address, frame: Frame) {
-        let bytes = match frame.body() {
-            [] => frame.header.as_bytes().into(),
-            body => [frame.header.as_bytes(), body].concat().into(),
-        };
-        self.acts.push(Act::Send { to, command: frame.header.command(), bytes });
+        self.acts.push(Act::send(to, &frame));
     }
 }
 

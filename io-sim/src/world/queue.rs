@@ -9,6 +9,7 @@ use std::collections::BinaryHeap;
 use tigerchat_core::types::Instant;
 
 use crate::world::Event;
+use crate::world::cluster::ClusterEvent;
 use crate::world::network::Place;
 
 /// Time, sequence number and slab index, packed into one number that compares without a branch.
@@ -27,34 +28,39 @@ impl Key {
     }
 }
 
-/// An event type that has a process's turn among its variants.
-pub(crate) trait HasTurn {
-    fn turn(place: Place) -> Self;
+#[derive(Debug)]
+pub(crate) enum Scheduled {
+    Event(Event),
+    Cluster(ClusterEvent),
 }
 
-impl HasTurn for Event {
-    fn turn(place: Place) -> Self {
-        Self::Turn(place)
+impl From<Event> for Scheduled {
+    fn from(event: Event) -> Self {
+        Self::Event(event)
     }
 }
 
 #[derive(Debug)]
-pub(crate) struct Queue<E = Event> {
+pub(crate) struct Queue {
     /// By process.
     turns: Vec<Key>,
     /// The earliest of them.
     turn: Key,
     order: BinaryHeap<Reverse<Key>>,
-    events: Vec<Option<E>>,
+    events: Vec<Option<Scheduled>>,
     /// Unused indexes of `events`.
     free: Vec<usize>,
     sequence: u32,
 }
 
-impl<E: HasTurn> Queue<E> {
+impl Queue {
     pub(crate) fn new(processes: usize) -> Self {
         let (turns, turn) = (vec![Key::NEVER; processes], Key::NEVER);
         Self { turns, turn, order: BinaryHeap::new(), events: Vec::new(), free: Vec::new(), sequence: 0 }
+    }
+
+    pub(crate) fn add_place(&mut self) {
+        self.turns.push(Key::NEVER);
     }
 
     fn key(&mut self, at: Instant, place: usize) -> Key {
@@ -74,25 +80,25 @@ impl<E: HasTurn> Queue<E> {
         self.turn = self.turns.iter().copied().fold(Key::NEVER, Key::min);
     }
 
-    pub(crate) fn push(&mut self, at: Instant, event: E) {
+    pub(crate) fn push(&mut self, at: Instant, event: impl Into<Scheduled>) {
         let place = self.free.pop().unwrap_or_else(|| {
             self.events.push(None);
             self.events.len() - 1
         });
-        self.events[place] = Some(event);
+        self.events[place] = Some(event.into());
         let key = self.key(at, place);
         self.order.push(Reverse(key));
     }
 
     /// Takes the next event, unless that comes after `end`.
-    pub(crate) fn next_until(&mut self, end: Instant) -> Option<(Instant, E)> {
+    pub(crate) fn next_until(&mut self, end: Instant) -> Option<(Instant, Scheduled)> {
         let next = self.order.peek().map_or(self.turn, |Reverse(event)| self.turn.min(*event));
         if next == Key::NEVER || next.at() > end {
             return None;
         }
         if next == self.turn {
             self.forget_turn(next.place());
-            return Some((next.at(), E::turn(next.place())));
+            return Some((next.at(), Event::Turn(next.place()).into()));
         }
         self.order.pop();
         self.free.push(next.place());
@@ -112,7 +118,7 @@ mod tests {
         }
         let mut arrived = Vec::new();
         while let Some((at, event)) = queue.next_until(Instant(5)) {
-            let Event::User(user) = event else { panic!("only users were put here") };
+            let Scheduled::Event(Event::User(user)) = event else { panic!("only users were put here") };
             arrived.push(user);
             if user == 1 {
                 queue.push(at, Event::User(4));
@@ -134,7 +140,7 @@ mod tests {
         queue.forget_turn(2);
         let mut arrived = Vec::new();
         while let Some((at, event)) = queue.next_until(Instant(9)) {
-            arrived.push((at.0, matches!(event, Event::Turn(_))));
+            arrived.push((at.0, matches!(event, Scheduled::Event(Event::Turn(_)))));
         }
         assert_eq!(arrived, [(4, true), (5, false), (5, true)]);
         queue.plan_turn(0, Instant(9));

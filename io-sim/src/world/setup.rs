@@ -2,6 +2,8 @@
 //!
 //! Invariant: sizes and limits are small, so that runs reach them.
 
+use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,55 +18,96 @@ use tigerchat_core::vsr::replica::{ShardConfig, pool_classes};
 
 use crate::disk::Disk;
 use crate::faults::{DiskErrors, Drawn, Shape};
+use crate::operator::membership::id_of;
 use crate::operator::retention::small_grid;
-use crate::workload::tenants;
 use crate::workload::users::IN_FLIGHT_MAX;
-use crate::world::cipher::{Ledger, StandIn};
+use crate::workload::{residents, tenants};
+use crate::world::cipher::StandIn;
 use crate::world::clock::Skew;
+use crate::world::cluster::Machine;
 use crate::world::network::Place;
+use crate::world::node_clock::MachineClock;
 use crate::world::process::{Process, Role};
 use crate::world::random::Random;
-use crate::world::{CLUSTER, SHARD};
+use crate::world::{CLUSTER, SHARD, World};
 
-pub(crate) fn replica_process(
-    place: Place,
-    config: &ShardConfig,
-    drawn: &Drawn,
-    skew: Skew,
-    (seed, ledger): (u64, &Arc<Ledger>),
-) -> Process {
-    let id = ReplicaId(u16::try_from(place).expect("few replicas"));
-    let config = ShardConfig { replica: id, ..config.clone() };
-    let random = Random::new(seed, "disk", place as u64);
-    let mut disk = Disk::new(config.layout.file_size_max(), drawn.disk.clone(), random);
-    let sealing = drawn.shape.sealed.then(|| Arc::new(StandIn::new(place as u64, ledger)));
-    disk.format(&formatted(place, &config, drawn, sealing.as_deref()));
-    disk.faults = drawn.disk_errors.clone().map(|errors| {
-        let victim = drawn
-            .damage
-            .as_ref()
-            .is_some_and(|damage| damage.victims.iter().any(|victim| usize::from(*victim) == place));
-        // Read errors count as corruption, so only victims have them.
-        if victim { errors } else { DiskErrors { read: 0, misdirected_read: 0, ..errors } }
-    });
-    let pool = Pool::lazy(&pool_classes(&config, INCOMING));
-    Process::new(Role::Replica(id), pool, Some(disk), skew).sealed(sealing)
-}
+impl World<'_> {
+    /// Adds a process for each replica and each edge.
+    pub(super) fn add_processes(&mut self) {
+        for place in 0..self.replicas() + self.edges() {
+            let (skew, replica) = (Skew::draw(self.drawn.clocks.as_ref(), &mut self.random), id_of(place));
+            if let Some(edge) = place.checked_sub(self.replicas()) {
+                self.add_place(Process::new(Role::Edge(edge), edge_pool(1), None, skew), None);
+                self.edge_places.push(place);
+            } else {
+                self.add_replica(
+                    ShardConfig { replica, ..self.config.clone() },
+                    self.first_members(replica),
+                    skew,
+                    None,
+                );
+            }
+        }
+    }
 
-/// The bytes that `format` writes for an initial member, or for a replica that joins later.
-pub(crate) fn formatted(
-    place: Place,
-    config: &ShardConfig,
-    drawn: &Drawn,
-    sealing: Option<&StandIn>,
-) -> Vec<u8> {
-    let id = ReplicaId(u16::try_from(place).expect("few replicas"));
-    let quorums = drawn.shape.quorums();
-    let first = Members::first(quorums.replicas, quorums.replication).expect("only safe quorums are drawn");
-    let members = if first.get(id).is_some() { first } else { Members::unknown() };
-    let config = ShardConfig { replica: id, ..config.clone() };
-    let envelope = sealing.map(StandIn::envelope);
-    Superblock { envelope, ..Superblock::format(config, members) }.zone()
+    /// Adds the machines of a cluster with a directory. Their agents format the replicas.
+    pub(super) fn add_machines(&mut self) {
+        let setup = self.cluster.setup.clone();
+        let boots_with_step = self.drawn.clocks.is_some().then(|| self.random.index(setup.probe()));
+        for host in 0..=setup.probe() {
+            let skew = Skew::draw(self.drawn.clocks.as_ref(), &mut self.random);
+            let mut process = Process::new(Role::Edge(host), edge_pool(8), None, skew);
+            process.clock = Some(Rc::new(RefCell::new(MachineClock::new(
+                skew,
+                setup.ahead_s,
+                boots_with_step == Some(host),
+            ))));
+            self.add_place(process, None);
+            self.cluster.machines.push(Machine::default());
+        }
+        self.edge_places = setup.edges();
+    }
+
+    /// Adds a place with a freshly formatted disk.
+    pub(super) fn add_replica(
+        &mut self,
+        config: ShardConfig,
+        members: Members,
+        skew: Skew,
+        host: Option<Place>,
+    ) -> Place {
+        let place = self.processes.len();
+        let sealing = self.drawn.shape.sealed.then(|| Arc::new(StandIn::new(place as u64, &self.ledger)));
+        let pool = Pool::lazy(&pool_classes(&config, INCOMING));
+        let mut process = Process::new(Role::Replica(config.replica), pool, None, skew).sealed(sealing);
+        (process.shard, process.first_members) = (config.shard, members);
+        self.add_place(process, host);
+        let random = Random::new(self.seed, "disk", place as u64);
+        let mut disk = Disk::new(config.layout.file_size_max(), self.drawn.disk.clone(), random);
+        disk.format(&self.formatted(place));
+        disk.faults = self.drawn.disk_errors.clone().map(|errors| {
+            // Read errors count as corruption, so only victims have them.
+            if self.is_victim(place) { errors } else { DiskErrors { read: 0, misdirected_read: 0, ..errors } }
+        });
+        self.processes[place].disk = Some(disk);
+        place
+    }
+
+    /// The members with which a replica of the first shard is formatted. One that joins later knows none.
+    pub(super) fn first_members(&self, id: ReplicaId) -> Members {
+        let quorums = self.drawn.shape.quorums();
+        let first =
+            Members::first(quorums.replicas, quorums.replication).expect("only safe quorums are drawn");
+        if first.get(id).is_some() { first } else { Members::unknown() }
+    }
+
+    /// The bytes that `format` writes.
+    pub(crate) fn formatted(&self, place: Place) -> Vec<u8> {
+        let process = &self.processes[place];
+        let config = ShardConfig { replica: self.id_at(place), ..self.groups[&process.shard].config.clone() };
+        let envelope = process.sealing.as_deref().map(StandIn::envelope);
+        Superblock { envelope, ..Superblock::format(config, process.first_members.clone()) }.zone()
+    }
 }
 
 /// Buffers per size class for incoming frames.
@@ -133,6 +176,13 @@ pub(crate) fn edge_config(edge: EdgeId, drawn: &Drawn) -> EdgeConfig {
     }
 }
 
+/// The residents follow more rooms than other users, and must not run into a limit while one shard is down.
+pub(super) fn admit_residents(config: &mut EdgeConfig) {
+    config.tokens.extend(residents::token_entries());
+    config.limits =
+        EdgeLimits { inflight: 64, questions: 16, subscriptions: 32, send_queue: 65_536, ..config.limits };
+}
+
 /// The defaults, except that a run cannot wait a minute for space in the presence table.
 pub(crate) fn edge_timeouts() -> EdgeTimeouts {
     let mut timeouts = EdgeTimeouts::default();
@@ -140,6 +190,8 @@ pub(crate) fn edge_timeouts() -> EdgeTimeouts {
     timeouts
 }
 
-pub(crate) fn edge_classes() -> Vec<Class> {
-    vec![Class { size: 512, count: 512 }, Class { size: 4096, count: 128 }, Class { size: 16384, count: 32 }]
+fn edge_pool(shards: usize) -> Pool {
+    Pool::lazy(
+        &[(512, 512), (4096, 128), (16384, 32)].map(|(size, count)| Class { size, count: count * shards }),
+    )
 }

@@ -14,7 +14,7 @@ use crate::observe::history::What;
 use crate::world::links::SignedFrame;
 use crate::world::network::Place;
 use crate::world::process::{self, Act, Inbound, Role, TrapAt};
-use crate::world::{Event, World, zone_of};
+use crate::world::{Event, SHARD, World, zone_of};
 
 impl World<'_> {
     /// Adds an input to a process's inbox. Inputs that arrive close together share a turn.
@@ -38,12 +38,12 @@ impl World<'_> {
     }
 
     pub(super) fn turn(&mut self, place: Place) -> bool {
-        let process = &mut self.processes[place];
-        if process.paused_until > self.now {
+        if self.processes[place].paused_until > self.now {
             self.plan_turn(place, self.now);
             return false;
         }
-        let acts = process.turn(self.now);
+        self.serve_agent_frames(place);
+        let acts = self.processes[place].turn(self.now);
         let acted = acts.iter().any(|act| !matches!(act, Act::Flush));
         for from in std::mem::take(&mut self.processes[place].refused) {
             self.network.reset(from, place);
@@ -59,11 +59,16 @@ impl World<'_> {
         self.carry_out(place, acts);
         transition_points.iter().for_each(|point| self.pass_point(place, *point, Side::After));
         self.send_webhooks(place);
+        self.run_agent(place);
         self.turn_is_over(place);
         if let Some(deadline) = self.processes[place].deadline() {
-            // A deadline that stays in the past must not stop virtual time.
-            self.plan_turn(place, deadline.max(Instant(self.now.0 + 1_000)));
+            self.plan_deadline(place, deadline);
         }
+    }
+
+    /// A deadline that stays in the past must not stop virtual time.
+    pub(super) fn plan_deadline(&mut self, place: Place, deadline: Instant) {
+        self.plan_turn(place, deadline.max(Instant(self.now.0 + 1_000)));
     }
 
     /// Observes a replica after its turn. Returns the status changes as crash points.
@@ -72,8 +77,14 @@ impl World<'_> {
             self.watch_edge(place);
             return Vec::new();
         };
+        if self.has_agents() {
+            self.record_replica(place);
+        }
+        if self.is_in_accident() {
+            return Vec::new();
+        }
         let (mut seen, mut reached) = (Vec::new(), Marks::default());
-        let before = self.watches[place].stance();
+        let (before, shard) = (self.watches[place].stance(), self.shard_at(place));
         let sound = self.processes[place].disk.as_ref().is_some_and(Disk::is_sound);
         if let Some(replica) =
             self.processes[place].node.as_ref().and_then(|node| node.replica(process::FILE))
@@ -83,15 +94,17 @@ impl World<'_> {
             // A replica on a wrong disk commits to nothing until its rollback check ends, so it is not
             // observed.
             if !self.lost.has_wrong_disk(place) || replica.recall_waits_for() == 0 {
-                self.watches[place].look(id, replica, sound, &mut self.views, |what| seen.push(what));
+                let other = self.groups.get_mut(&shard).filter(|_| shard != SHARD);
+                let views = other.map_or(&mut self.views, |group| &mut group.views);
+                self.watches[place].look(id, replica, sound, views, |what| seen.push(what));
             }
         }
-        seen.into_iter().for_each(|what| self.observe(what));
+        seen.into_iter().for_each(|what| self.observe_in(shard, what));
         self.inspect_for_workloads(place);
         self.watch_role(place);
         self.record_head(place);
         self.report_executed(place);
-        self.target_new_view();
+        self.target_new_view(shard);
         self.target_upgrade(place);
         self.target_branches(place, reached);
         transition_points(before, self.watches[place].stance())
@@ -100,9 +113,12 @@ impl World<'_> {
     fn watch_edge(&mut self, place: Place) {
         let process = &self.processes[place];
         let edge = process.node.as_ref().and_then(|node| node.edge());
-        let (Some(edge), Some(Address::Edge(id))) = (edge, process.address) else { return };
+        let (Some(edge), Some(Address::Edge(id)), Role::Edge(at)) = (edge, process.address, process.role)
+        else {
+            return;
+        };
         let mut seen = Vec::new();
-        let at = place - self.watches.len();
+
         self.edge_watches[at].look(id, edge, |what| seen.push(what));
         for mut what in seen {
             if let What::Fuller { at: address, .. } = &mut what {
@@ -114,7 +130,7 @@ impl World<'_> {
     }
 
     /// Carries out a turn's effects, stopping if the process crashes.
-    fn carry_out(&mut self, place: Place, mut acts: Vec<Act>) {
+    pub(super) fn carry_out(&mut self, place: Place, mut acts: Vec<Act>) {
         let mut batches = self.sign_turn(place, &acts).into_iter();
         for act in acts.drain(..) {
             if let Some(trap) = self.processes[place].trap
@@ -149,6 +165,8 @@ impl World<'_> {
         }
         if let Some(trap) = self.processes[place].trap.filter(|trap| trap.at == TrapAt::Effects(0)) {
             self.crash_and_restart(place, trap.power);
+        } else if let Some(why) = self.processes[place].failure.take() {
+            self.fail_replica(place, Some(why));
         }
     }
 

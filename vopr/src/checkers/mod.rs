@@ -10,6 +10,7 @@ mod model;
 pub mod replication;
 pub mod rooms;
 pub mod session;
+mod shards;
 pub mod storage;
 #[cfg(test)]
 mod testing;
@@ -76,6 +77,8 @@ pub struct Setup {
 #[derive(Debug)]
 pub struct Suite {
     checkers: Vec<Box<dyn Checker>>,
+    shards: shards::Shards,
+    cluster: cluster::Suite,
     involved: Involved,
 }
 
@@ -124,6 +127,8 @@ impl Suite {
                 Box::new(storms::Storms::default()),
                 Box::new(storage::Storage::default()),
             ],
+            shards: shards::Shards::new(setup),
+            cluster: cluster::Suite::new(),
             involved: Involved::default(),
         }
     }
@@ -135,6 +140,9 @@ impl Suite {
     }
 
     pub fn observe_client(&mut self, event: &ClientEvent) -> Result<(), Violation> {
+        if let ClientEvent::Cluster(at, record) = event {
+            return self.shards.check(*at, record).and_then(|()| self.cluster.check(*at, record));
+        }
         self.involved.observe_client(event);
         let verdict = self.checkers.iter_mut().try_for_each(|checker| checker.observe_client(event));
         verdict.map_err(|violation| self.involved.explain(violation, None))

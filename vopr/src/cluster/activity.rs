@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use io_sim::cluster::record::{ClientEvent, Fault, Phase, Record};
+use io_sim::cluster::record::{ClientEvent, Fault, NodeMessage, Phase, Record};
 use serde::ser::{Serialize, Serializer};
 use tigerchat_core::directory::NodeState;
 
@@ -10,7 +10,7 @@ use tigerchat_core::directory::NodeState;
 const JUDGED_FROM: u64 = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Count {
+pub(crate) enum Count {
     Runs,
     Acknowledged,
     DuringOutage,
@@ -29,20 +29,28 @@ pub(super) enum Count {
     MissingVolumes,
     LostQuorums,
     Interruptions,
+    AtProposals,
+    Superseded,
+    Clock,
+    Heartbeat,
+    Log,
+    Transfer,
+    Support,
+    Refetch,
 }
 
 /// In the order of [`Count`]: its name, and its minimum in 100 runs, which is about a third of the usual number.
-const ROWS: [(&str, u64); 18] = [
+const ROWS: [(&str, u64); 26] = [
     ("runs", 0),
     ("acknowledged messages", 7_500),
     ("messages acknowledged during an outage", 1_400),
     ("delivered entries", 9_000),
     ("partial lists of rooms", 4),
-    ("faults", 400),
-    ("crashes", 100),
-    ("dead nodes", 8),
-    ("lost disks", 15),
-    ("view changes", 300),
+    ("faults", 2_000),
+    ("crashes", 700),
+    ("dead nodes", 5),
+    ("lost disks", 8),
+    ("view changes", 750),
     ("migrations", 13),
     ("replica moves", 110),
     ("leader transfers", 80),
@@ -51,17 +59,25 @@ const ROWS: [(&str, u64); 18] = [
     ("starts without volumes", 2),
     ("lost quorums", 8),
     ("subscriptions that lost entries", 2),
+    ("faults at a proposal", 28),
+    ("superseded changes", 1),
+    ("runs with clock messages", 30),
+    ("runs with heartbeat messages", 30),
+    ("runs with log messages", 30),
+    ("runs with transfer messages", 20),
+    ("runs with support messages", 30),
+    ("runs with refetch messages", 3),
 ];
 
 /// The counts of one run, taken from its records.
 #[derive(Debug, Default)]
-pub(super) struct Activity {
+pub(crate) struct Activity {
     table: Clusters,
     is_outage: bool,
 }
 
 impl Activity {
-    pub(super) fn observe(&mut self, record: &Record) {
+    pub(crate) fn observe(&mut self, record: &Record) {
         let counts = &mut self.table.0;
         let added: &[Count] = match record {
             Record::Phase(phase) => {
@@ -85,9 +101,10 @@ impl Activity {
                 _ => &[],
             },
             Record::Fault { fault, .. } => match fault {
-                Fault::Crash | Fault::PowerLoss | Fault::CrashInAgent => &[Count::Faults, Count::Crashes],
+                Fault::Crash | Fault::PowerLoss => &[Count::Faults, Count::Crashes],
                 Fault::MissingVolume => &[Count::Faults, Count::MissingVolumes],
                 Fault::LostQuorum => &[Count::Faults, Count::LostQuorums],
+                Fault::AtProposal => &[Count::Faults, Count::AtProposals],
                 Fault::Death => &[Count::Faults, Count::Deaths],
                 Fault::LostDisk => &[Count::Faults, Count::LostDisks],
                 _ => &[Count::Faults],
@@ -95,18 +112,25 @@ impl Activity {
             Record::Leader { view: 1.., .. } => &[Count::ViewChanges],
             Record::Step { text, .. } if text.starts_with("move the replica") => &[Count::Moves],
             Record::Step { text, .. } if text.starts_with("transfer the leadership") => &[Count::Transfers],
+            Record::Decided { is_committed: false, .. } => &[Count::Superseded],
+            Record::Sent(NodeMessage::Clock) => &[Count::Clock],
+            Record::Sent(NodeMessage::Heartbeat) => &[Count::Heartbeat],
+            Record::Sent(NodeMessage::Log) => &[Count::Log],
+            Record::Sent(NodeMessage::Transfer) => &[Count::Transfer],
+            Record::Sent(NodeMessage::Support) => &[Count::Support],
+            Record::Sent(NodeMessage::Refetch) => &[Count::Refetch],
             Record::Refused => &[Count::Refusals],
             _ => &[],
         };
         added.iter().for_each(|count| counts[*count as usize] += 1);
     }
 
-    pub(super) fn count(&self, count: Count) -> u64 {
+    pub(crate) fn count(&self, count: Count) -> u64 {
         self.table.0[count as usize]
     }
 
-    pub(super) fn into_table(self) -> Clusters {
-        self.table
+    pub(crate) fn table(&self) -> Clusters {
+        self.table.clone()
     }
 }
 

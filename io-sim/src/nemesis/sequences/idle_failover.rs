@@ -12,12 +12,12 @@ const SETTLING: Duration = Duration::from_millis(400);
 /// How long to wait for the backups to leave the view.
 const DETECTION_MAX: Duration = Duration::from_secs(3);
 
-/// The times that it reports mean something only while links and clocks are sound.
+/// The times that it reports mean something only while links and clocks are sound, and no balancer moves leaders.
 pub(super) fn is_possible(world: &World<'_>) -> bool {
     let drawn = &world.drawn;
     let is_sound = drawn.frames.is_none() && drawn.bandwidth.is_none() && drawn.clocks.is_none();
     let may_depose = drawn.depositions.is_some() && drawn.shape.replicas >= 3 && !drawn.timing.troubled_birth;
-    world.pacing.idles() && is_sound && may_depose
+    world.pacing.idles() && is_sound && may_depose && !world.has_agents()
 }
 
 pub(super) fn play(stage: &mut Stage<'_, '_>) -> Option<()> {

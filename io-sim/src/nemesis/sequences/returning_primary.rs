@@ -13,9 +13,9 @@ use std::time::Duration;
 use tigerchat_core::vsr::replica::Status;
 
 use super::stage::{STEP_TIMEOUT, Stage, VIEW_CHANGE_TIMEOUT};
-use crate::world::World;
 use crate::world::network::Place;
 use crate::world::random::Ppm;
+use crate::world::{SHARD, World};
 
 /// The chance that edges reach the successor. Otherwise the log is shorter when the old primary leads again.
 const SUCCESSOR_SERVES: Ppm = 500_000;
@@ -49,7 +49,8 @@ fn scatter_entries(stage: &mut Stage<'_, '_>, minority: &[Place], majority: &[Pl
     let primary = stage.primary;
     stage.separate(minority, majority);
     stage.separate(majority, majority);
-    let next = usize::from(stage.world.replica(primary)?.members().primary_of(stage.view + 1).0);
+    let next =
+        stage.world.member(SHARD, stage.world.replica(primary)?.members().primary_of(stage.view + 1))?;
     let spread = *stage.random.pick(&[Spread::Nobody, Spread::Gap, Spread::Random]);
     for entry in 0..stage.random.within(2..=3) {
         let head = stage.world.view_of(primary)?.op;
@@ -82,8 +83,8 @@ fn depose(stage: &mut Stage<'_, '_>, minority: &[Place], majority: &[Place]) -> 
         let publish = stage.publish();
         stage.wait_for_acknowledgement(publish, VIEW_CHANGE_TIMEOUT)?;
     }
-    let (replicas, view) = (stage.world.replicas(), stage.view);
-    stage.restore_links(|(from, to)| from < replicas && to < replicas);
+    let (replicas, view) = (Vec::from_iter(stage.world.replicas_of(SHARD)), stage.view);
+    stage.restore_links(|(from, to)| replicas.contains(&from) && replicas.contains(&to));
     let follows = |world: &World<'_>, place: &Place| {
         world.view_of(*place).is_some_and(|now| now.view > view && now.status == Status::Normal)
     };
@@ -107,10 +108,10 @@ fn lead_again(stage: &mut Stage<'_, '_>) -> Option<()> {
 fn commit_with_bare_quorum(stage: &mut Stage<'_, '_>, minority: &[Place]) -> Option<()> {
     let primary = stage.primary;
     let members = stage.world.replica(primary)?.members();
-    let backups = members.voters().map(|id| usize::from(id.0)).filter(|voter| !minority.contains(voter));
+    let backups = stage.world.voters_of(SHARD, members).into_iter().filter(|voter| !minority.contains(voter));
     let quorum: Vec<Place> =
         [primary].into_iter().chain(backups).take(members.quorums().replication.into()).collect();
-    let others: Vec<Place> = (0..stage.world.replicas()).filter(|place| !quorum.contains(place)).collect();
+    let others = stage.world.peers_of(&quorum);
     stage.restore_links(|_| true);
     stage.separate(&quorum, &others);
     let (head, publish) = (stage.world.view_of(primary)?.op, stage.publish());

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use crate::observe::history::{Asked, CallId, Way};
 use crate::workload::users::{Kind, PAGE, Request, User};
-use crate::world::World;
 use crate::world::network::Place;
 use crate::world::process::Inbound;
 use crate::world::random::{Ppm, Random};
+use crate::world::{SHARD, World};
 
 /// How long to wait for a step that may include a view change.
 pub(super) const VIEW_CHANGE_TIMEOUT: Duration = Duration::from_millis(600);
@@ -149,7 +149,7 @@ impl<'a, 'w> Stage<'a, 'w> {
     }
 
     pub(super) fn edges(&self) -> Vec<Place> {
-        (self.world.replicas()..self.world.processes.len()).collect()
+        self.world.edge_places.clone()
     }
 
     /// Splits the replicas into the primary with some followers, and enough others to elect and commit.
@@ -157,16 +157,16 @@ impl<'a, 'w> Stage<'a, 'w> {
         let members = self.world.replica(self.primary)?.members();
         let quorums = members.quorums();
         let needed = usize::from(quorums.view_change.max(quorums.replication));
-        let mut backups: Vec<Place> = members.voters().map(|id| usize::from(id.0)).collect();
+        let mut backups = self.world.voters_of(SHARD, members);
         backups.retain(|backup| *backup != self.primary);
         // The next primary in view order stays with the majority, or its view would have to time out.
-        let next = usize::from(members.primary_of(self.view + 1).0);
+        let next = self.world.member(SHARD, members.primary_of(self.view + 1))?;
         let mut minority = vec![self.primary];
         for _ in 0..backups.len().checked_sub(needed)? {
             let follower = backups.swap_remove(self.random.index(backups.len()));
             minority.extend((follower != next).then_some(follower));
         }
-        let majority = (0..self.world.replicas()).filter(|place| !minority.contains(place)).collect();
+        let majority = self.world.peers_of(&minority);
         Some((minority, majority))
     }
 

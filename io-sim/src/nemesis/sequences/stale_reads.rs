@@ -52,7 +52,7 @@ pub(super) fn at_new_primary(stage: &mut Stage<'_, '_>) -> Option<()> {
     stage
         .wait_at_most(STEP_TIMEOUT, |world| world.view_of(primary).is_none_or(|now| now.commit == now.op))?;
     let head = stage.world.view_of(primary)?.op;
-    let backups: Vec<_> = (0..stage.world.replicas()).filter(|place| *place != primary).collect();
+    let backups = stage.world.peers_of(&[primary]);
     let publish = stage.publish();
     stage.wait(STEP_TIMEOUT, |world| world.view_of(primary).is_some_and(|now| now.commit > head))?;
     // The reply is on its way to the edge, but the commit number reaches no backup.

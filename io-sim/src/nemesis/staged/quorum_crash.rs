@@ -6,10 +6,12 @@
 
 use std::time::Duration;
 
+use tigerchat_core::types::ShardId;
+
 use crate::nemesis::Trouble;
-use crate::world::World;
 use crate::world::network::Place;
 use crate::world::random::Ppm;
+use crate::world::{SHARD, World};
 
 /// The share of new views that trigger a quorum crash.
 const AT_NEW_VIEW: Ppm = 400_000;
@@ -36,32 +38,32 @@ impl World<'_> {
         let Some(every) = self.drawn.ambushes else { return };
         self.schedule_fault(every, Trouble::Ambush);
         let lasting = Duration::from_millis(self.random.within(20..=250));
-        self.isolate_quorum(lasting);
+        let shard = self.some_shard();
+        self.isolate_quorum(shard, lasting);
     }
 
     /// Targets a view that has just started, when the end of its log is uncommitted and on few replicas.
-    pub(crate) fn target_new_view(&mut self) {
-        if !self.new_views.has_grown(self.views.len()) {
+    pub(crate) fn target_new_view(&mut self, shard: ShardId) {
+        let (first, group) = (self.views.len(), self.group_mut(shard));
+        if !group.new_views.has_grown(if shard == SHARD { first } else { group.views.len() }) {
             return;
         }
-        if self.drawn.ambushes.is_some() && !self.healed && self.random.chance(AT_NEW_VIEW) {
+        // One crash starts a view in many shards, and each of those would cause further crashes.
+        let chance = AT_NEW_VIEW / self.pace() / self.groups.len() as u32;
+        if self.drawn.ambushes.is_some() && !self.healed && self.random.chance(chance) {
             let lasting = Duration::from_micros(self.random.within(500..=40_000));
-            self.isolate_quorum(lasting);
+            self.isolate_quorum(shard, lasting);
         }
         if self.drawn.members.is_some() && !self.healed {
             self.operate_at_new_view();
         }
     }
 
-    fn isolate_quorum(&mut self, lasting: Duration) {
-        let Some(primary) = self.primary() else { return };
+    fn isolate_quorum(&mut self, shard: ShardId, lasting: Duration) {
+        let Some(primary) = self.primary_of(shard) else { return };
         let quorum = self.choose_quorum(primary);
-        let others: Vec<Place> = (0..self.replicas()).filter(|place| !quorum.contains(place)).collect();
-        let links: Vec<(Place, Place)> = quorum
-            .iter()
-            .flat_map(|one| others.iter().flat_map(|other| [(*one, *other), (*other, *one)]))
-            .collect();
-        links.iter().for_each(|(from, to)| self.network.set_cut(*from, *to, true));
+        let links = self.links_between(&quorum);
+        self.set_cut(&links, true);
         self.schedule(self.now.after(lasting), crate::world::Event::Trouble(Trouble::Spring(links, quorum)));
     }
 
@@ -69,8 +71,8 @@ impl World<'_> {
         let size = usize::from(self.drawn.shape.quorums().replication);
         let mut quorum = vec![primary];
         let victims = self.drawn.damage.as_ref().map_or(Vec::new(), |damage| damage.victims.clone());
-        let mut rest: Vec<Place> = (0..self.replicas()).filter(|place| *place != primary).collect();
-        rest.sort_by_key(|place| !victims.iter().any(|victim| usize::from(*victim) == *place));
+        let mut rest = self.peers_of(&quorum);
+        rest.sort_by_key(|place| !self.is_victim(*place));
         while quorum.len() < size && !rest.is_empty() {
             // Victims come first. Without victims the choice is random.
             let at = if victims.is_empty() { self.random.index(rest.len()) } else { 0 };

@@ -65,13 +65,16 @@ impl World<'_> {
     pub(crate) fn begin_stale_ack(&mut self) {
         let Some(every) = self.drawn.echoes else { return };
         self.schedule_fault(every, Trouble::Echo);
-        let replicas = self.replicas();
+        let shard = self.some_shard();
+        let places = Vec::from_iter(self.replicas_of(shard));
+        let replicas = places.len();
         let fixed = replicas == usize::from(self.drawn.shape.replicas) && replicas > 2;
         let possible = fixed && self.stale_ack.is_none() && self.drawn.shape.quorums().replication > 1;
-        let Some(primary) = self.primary().filter(|_| possible) else { return };
+        let Some(primary) = self.primary_of(shard).filter(|_| possible) else { return };
         let Some(view) = self.view_of(primary).map(|view| view.view) else { return };
         // The witness must not be the next primary, or the view change would wait for it.
-        let witness = (primary + 2 + self.random.index(replicas - 2)) % replicas;
+        let at = places.iter().position(|place| *place == primary).expect("it is a replica");
+        let witness = places[(at + 2 + self.random.index(replicas - 2)) % replicas];
         let links = self.links_between(&[primary, witness]);
         self.set_cut(&links, true);
         self.stall(primary, TIMEOUT);
@@ -81,9 +84,9 @@ impl World<'_> {
         self.schedule(self.now.after(lasting), Event::Trouble(Trouble::EchoGoesOn(since)));
     }
 
-    /// The links, in both directions, between these replicas and all other replicas.
+    /// The links, in both directions, between these replicas and the others of their shard.
     pub(crate) fn links_between(&self, some: &[Place]) -> Vec<(Place, Place)> {
-        let others = || (0..self.replicas()).filter(|place| !some.contains(place));
+        let others = || self.peers_of(some).into_iter();
         some.iter().flat_map(|one| others().flat_map(|other| [(*one, other), (other, *one)])).collect()
     }
 
@@ -135,8 +138,8 @@ impl World<'_> {
         self.stall(fault.primary, Duration::ZERO);
         self.start_after(fault.primary, Duration::from_micros(100));
         fault.links = self.links_between(&[fault.witness]);
-        let edges = self.replicas()..self.processes.len();
-        let others = (0..self.replicas()).filter(|place| *place != fault.primary);
+        let edges = self.nodes()..self.hosts();
+        let others = self.peers_of(&[fault.primary]).into_iter();
         fault.links.extend(
             others.flat_map(|place| edges.clone().flat_map(move |edge| [(place, edge), (edge, place)])),
         );
@@ -150,7 +153,7 @@ impl World<'_> {
             return None;
         }
         let newer = |place: &Place| self.view_of(*place).is_some_and(|view| view.view > fault.view);
-        match self.primary().filter(newer) {
+        match self.primary_of(self.shard_at(fault.primary)).filter(newer) {
             Some(place) if place == fault.primary => {
                 self.set_cut(&fault.links, false);
                 fault.links = self.links_between(&[fault.primary]);

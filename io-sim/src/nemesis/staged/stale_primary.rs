@@ -65,7 +65,7 @@ impl World<'_> {
     pub(crate) fn isolate_primary(&mut self) {
         let Some(every) = self.drawn.depositions else { return };
         self.schedule_fault(every, Trouble::Depose);
-        let Some(place) = self.primary().filter(|_| self.stale_primary.is_none() && self.replicas() > 2)
+        let Some(place) = self.some_primary().filter(|_| self.stale_primary.is_none() && self.replicas() > 2)
         else {
             return;
         };
@@ -73,9 +73,12 @@ impl World<'_> {
             Followers::TooFew => return self.schedule(self.now.after(SOON), Event::Trouble(Trouble::Depose)),
             Followers::Of(followers) => followers,
         };
-        let others = (0..self.replicas()).filter(|other| *other != place && !followers.contains(other));
-        let pinned_edge = (self.edges() > 1 && self.random.chance(PINNED_EDGE))
-            .then(|| self.replicas() + self.random.index(self.edges()));
+        let others = self.peers_of(&[place]).into_iter().filter(|other| !followers.contains(other));
+        let pinned_edge = (self.edges() > 1 && self.random.chance(PINNED_EDGE)).then(|| {
+            // An edge on another node would take that node's replica with it.
+            let own = Some(self.host_of(place)).filter(|host| self.edge_places.contains(host));
+            own.unwrap_or_else(|| self.some_edge())
+        });
         let cut_off = || [place].into_iter().chain(pinned_edge).chain(followers.iter().copied());
         let links: Vec<_> =
             others.flat_map(|other| cut_off().flat_map(move |one| [(one, other), (other, one)])).collect();
@@ -128,7 +131,7 @@ impl World<'_> {
         };
         self.set_cut(&stale_primary.links, false);
         let (place, pinned_edge) = (stale_primary.place, stale_primary.pinned_edge);
-        let others = (0..self.replicas()).filter(|other| *other != place);
+        let others = self.peers_of(&[place]).into_iter();
         let cut_off = || [place].into_iter().chain(pinned_edge);
         stale_primary.links =
             others.flat_map(|other| cut_off().flat_map(move |one| [(one, other), (other, one)])).collect();
@@ -149,7 +152,9 @@ impl World<'_> {
         else {
             return;
         };
-        if stale_primary.place == place {
+        if stale_primary.place == place
+            || self.processes[stale_primary.place].shard != self.processes[place].shard
+        {
             return;
         }
         let until = stale_primary.until;

@@ -15,6 +15,7 @@ use super::sessions::SessionEvent;
 use super::teams::TeamEvent;
 use super::webhooks::WebhookEvent;
 use super::{CallId, UserId};
+use crate::observe::record::Record;
 use crate::world::World;
 
 /// Receives each [`ClientEvent`] with its virtual time. Returning `Break` stops the run.
@@ -75,6 +76,8 @@ pub enum ClientEvent {
     Idled { changed_view: bool },
     /// Then its primary was cut off and a user published. A backup left the view this much later, or never did.
     IdleFailover { detection: Duration },
+    /// A record of a run with a directory, and its time.
+    Cluster(Instant, Record),
 }
 
 /// A frame of one of the reference model's clients, or a result of the model.
@@ -108,6 +111,7 @@ impl fmt::Display for ClientEvent {
             Self::Model(event) => write!(f, "model: {event:?}"),
             Self::Webhook(event) => write!(f, "webhooks: {event:?}"),
             Self::Session(event) => write!(f, "sessions: {event:?}"),
+            Self::Cluster(_, record) => record.fmt(f),
             Self::Idled { changed_view: false } => f.write_str("the idle shard keeps its view"),
             Self::Idled { changed_view: true } => f.write_str("the idle shard has changed its view"),
             Self::IdleFailover { detection } => {
@@ -165,7 +169,8 @@ impl fmt::Display for ClientEvent {
 impl World<'_> {
     /// Passes an event to the client observer, if there is one.
     pub(crate) fn observe_client(&mut self, event: ClientEvent) {
-        if let Some(observer) = self.client_observer.as_mut().filter(|_| !self.stopped) {
+        let counts = !self.stopped && (!self.is_in_accident() || matches!(event, ClientEvent::Cluster(..)));
+        if let Some(observer) = self.client_observer.as_mut().filter(|_| counts) {
             self.stopped = observer(self.now, &event).is_break();
         }
     }

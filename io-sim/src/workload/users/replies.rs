@@ -2,7 +2,7 @@
 
 use tigerchat_core::errors::ErrorCode;
 
-use super::{Kind, REMEMBERED, Request, Subscription};
+use super::{CONNECT_ID, Kind, REMEMBERED, Request, Subscription};
 use crate::observe::history::clients::ClientEvent;
 use crate::observe::history::{CallId, Ends, What};
 use crate::observe::situations::Situation;
@@ -20,7 +20,7 @@ impl World<'_> {
                     input = &input[end + 1..];
                 }
             }
-            Kind::App | Kind::Visitor | Kind::Session | Kind::Model => {
+            Kind::App | Kind::Visitor | Kind::Session | Kind::Resident | Kind::Model => {
                 while let Some((text, end)) = client_codec::first_frame(input) {
                     // `io-real` consumes the pong that answers a WebSocket ping, so none is sent.
                     if let Some(payload) = text {
@@ -32,21 +32,29 @@ impl World<'_> {
             }
             Kind::Line => {
                 while let Some(end) = input.iter().position(|byte| *byte == b'\n') {
+                    if client_codec::is_error(input, ErrorCode::ClockUncertain) {
+                        // Its login has failed, and it would go on as a guest.
+                        self.disconnect(user);
+                    }
                     if let Some(attachment) = &mut self.users.users[user].attachment {
                         attachment.joined |= input.starts_with(b"* joined ");
-                        attachment.joined &= !client_codec::is_out(&input[..end]);
+                        attachment.joined &= !client_codec::is_error(input, ErrorCode::PositionGone);
                     }
                     input = &input[end + 1..];
                 }
             }
-            Kind::Hostile => input = &[],
+            Kind::Hostile | Kind::Prober => input = &[],
         }
         input.to_vec()
     }
 
     fn on_frame(&mut self, user: usize, payload: &[u8]) {
-        if self.users.users[user].kind == Kind::Session {
+        if matches!(self.users.users[user].kind, Kind::Session | Kind::Resident) {
             return self.on_session_frame(user, payload);
+        }
+        // The user may have closed the connection because of an earlier frame of the same read.
+        if self.users.users[user].attachment.is_none() {
+            return;
         }
         if payload == b"{}" || payload.is_empty() {
             // A ping.
@@ -131,6 +139,9 @@ impl World<'_> {
 
     fn on_error(&mut self, user: usize, call: CallId, error: ErrorCode, seq: u64) {
         let id = self.users.users[user].id;
+        if error.entry().temporary && call.0 == u64::from(CONNECT_ID) {
+            return self.disconnect(user);
+        }
         if error.entry().temporary {
             self.observe_client(ClientEvent::Deferred { user: id, call, error });
             let asked = self.postpone_call(user, call, error);

@@ -1,7 +1,8 @@
-//! The checkers of a cluster run.
+//! The checkers of the directory and of the residents.
 //!
 //! Invariant: they read only the run's records. Of the directory they use its fields, and none of its methods.
 
+mod changes;
 mod delivery;
 mod history;
 mod inbox;
@@ -76,6 +77,7 @@ impl Suite {
             run: Run { now: Instant(0), phase: Phase::Faults, directory: Arc::default() },
             checkers: vec![
                 Box::new(ownership::Ownership::default()),
+                Box::new(changes::Changes::default()),
                 Box::new(time::Time::default()),
                 Box::new(isolation::Isolation::default()),
                 Box::new(moves::Moves::default()),

@@ -11,14 +11,15 @@ use super::*;
 
 type Records = Vec<(Instant, Record)>;
 
-/// The first run in which a replica moves.
+/// The first run in which a replica moves, up to its ordinary end.
 static RUN: LazyLock<Records> = LazyLock::new(|| {
     let run = |seed| {
         let mut records = Records::new();
         io_sim::cluster::run(seed, &mut |at, record| {
             records.push((at, record.clone()));
-            ControlFlow::Continue(())
+            if let Record::End(_) = record { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
+        records.truncate(first(&records, |record| matches!(record, Record::End(_))) + 1);
         records
     };
     let moves =
@@ -175,4 +176,15 @@ fn h58_a_placement_that_has_not_converged_is_found() {
     violates("cluster-placement", "still has replica", |records| {
         end(records).nodes.values_mut().for_each(|node| node.files.push((ShardId(99), ReplicaId(0))));
     });
+}
+
+#[test]
+fn h58_a_wrong_outcome_of_a_change_is_found() {
+    for (is_committed, sentence) in [(true, "has both"), (false, "was reported as superseded")] {
+        violates("cluster-changes", sentence, |records| {
+            let Directory { version, mut settings, .. } = last_directory(records).clone();
+            settings.is_paused ^= is_committed;
+            records.push((Instant(0), Record::Decided { version, settings, is_committed }));
+        });
+    }
 }

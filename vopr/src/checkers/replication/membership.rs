@@ -34,7 +34,7 @@ impl Checker for Membership {
             return violated(NAME, format!("replica {id} went back from configuration {before} to {number}"));
         }
         if let Some(known) = self.chain.get(&number) {
-            return if known == members {
+            return if encoded(known) == encoded(members) {
                 Ok(())
             } else {
                 violated(
@@ -67,6 +67,13 @@ impl Membership {
         }
         Ok(())
     }
+}
+
+/// A configuration without the id of its history, which a replica learns later and under the same number.
+fn encoded(members: &Members) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    members.encode(&mut bytes);
+    bytes
 }
 
 /// Whether the quorums of two configurations intersect, by enumerating all pairs that must.

@@ -3,6 +3,7 @@
 //! Invariant: the operator recovers a shard only from what the nodes within reach report and store.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tigerchat_core::directory::{DirectoryLog, NodeId, Observed, Recovery, Request, Sighting};
@@ -10,16 +11,18 @@ use tigerchat_core::fork;
 use tigerchat_core::io::DiskError;
 use tigerchat_core::shard::lineage::{ForkPlan, Survivor};
 use tigerchat_core::shard::map::DIRECTORY;
+use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::rotation::DataFile;
-use tigerchat_core::types::{ClusterId, Instant, ShardId};
+use tigerchat_core::store::sealing::Sealing;
+use tigerchat_core::types::{ClusterId, ShardId};
+use tigerchat_core::vsr::replica::ShardConfig;
 
-use super::Cluster;
-use super::record::{Fault, Phase, Record};
 use crate::disk::Disk;
+use crate::observe::record::{Fault, Phase, Record};
+use crate::world::World;
 use crate::world::network::Place;
-use crate::world::random::{Ppm, Random};
+use crate::world::random::Random;
 
-const CHANCE: Ppm = 350_000;
 /// The operator's pause between two steps, and the most steps.
 const STEP: Duration = Duration::from_millis(200);
 const STEPS_MAX: u32 = 300;
@@ -54,16 +57,18 @@ impl DataFile for Offline<'_> {
     }
 }
 
-impl Cluster<'_> {
-    pub(super) fn run_accident(&mut self) {
-        let mut random = Random::new(self.setup.seed, "cluster accident", 0);
-        if self.is_stopped || !random.chance(CHANCE) {
+impl World<'_> {
+    pub(crate) fn run_accident(&mut self) {
+        let mut random = Random::new(self.cluster.setup.seed, "cluster accident", 0);
+        if self.stopped || !self.cluster.setup.has_accident {
             return;
         }
         self.enter(Phase::Accident);
+        self.keep_only_residents();
         // The first of them is in every configuration, so a node without data finds the directory there.
-        let mut kept: Vec<Place> =
-            (0..self.setup.nodes.len()).filter(|it| self.machines[*it].is_installed).collect();
+        let mut kept: Vec<Place> = (0..self.cluster.setup.nodes.len())
+            .filter(|it| self.cluster.machines[*it].is_installed)
+            .collect();
         let mut take = || kept.remove(1 + random.index(kept.len() - 1));
         let lost = [take(), take()];
         match random.below(6) {
@@ -74,32 +79,46 @@ impl Cluster<'_> {
         }
         self.run_for(Duration::from_secs(1));
         self.enter(Phase::Aftermath);
-        self.heal();
-        self.settle();
-        if !self.is_stopped {
-            self.record(Record::End(Box::new(self.snapshot())));
+        self.bring_machines_back();
+        self.settle_cluster();
+        if !self.stopped {
+            self.record(Record::End(Box::new(self.cluster_snapshot())));
         }
+    }
+
+    fn bring_machines_back(&mut self) {
+        self.network.heal_all();
+        (0..self.hosts())
+            .filter(|host| !self.processes[*host].is_up())
+            .collect::<Vec<_>>()
+            .into_iter()
+            .for_each(|host| self.start(host));
     }
 
     fn lose_volumes(&mut self, places: &[Place], random: &mut Random) {
         self.record(Record::Fault { fault: Fault::MissingVolume, what: format!("machines {places:?}") });
-        places.iter().for_each(|place| self.end_process(*place, false));
+        places.iter().for_each(|place| self.crash(*place, false));
         // With the cached directory left, only the data files were moved away.
         let (keeps_cache, mut volumes) = (random.chance(400_000), Vec::new());
         for &place in places {
-            let machine = &mut self.machines[place];
-            self.faults.lost.extend(machine.files.keys());
-            volumes.push((std::mem::take(&mut machine.files), machine.cached.clone()));
+            let image = |file: Place| Some((file, self.processes[file].disk.as_ref()?.image()));
+            let files = Vec::from_iter(self.files_on(place).into_iter().filter_map(image));
+            self.wipe(place);
+            let machine = &mut self.cluster.machines[place];
+            volumes.push((files, machine.cached.clone()));
             machine.cached.retain(|_| keeps_cache);
             self.start(place);
         }
         self.run_for(random.duration(&(Duration::from_millis(500)..=Duration::from_secs(4))));
         self.record(Record::Note("the volumes are back".into()));
-        for (&place, volume) in places.iter().zip(volumes) {
-            self.end_process(place, false);
-            let machine = &mut self.machines[place];
-            self.faults.lost.extend(machine.files.keys());
-            (machine.files, machine.cached) = volume;
+        for (&place, (files, cached)) in places.iter().zip(volumes) {
+            self.crash(place, false);
+            self.wipe(place);
+            for (file, image) in files {
+                self.lost.reformat(file);
+                self.processes[file].disk.as_mut().expect("replicas have disks").put_back(image);
+            }
+            self.cluster.machines[place].cached = cached;
             self.start(place);
         }
     }
@@ -107,17 +126,17 @@ impl Cluster<'_> {
     /// The two lost nodes are first cut off, so that they commit what the others lack. Sometimes they keep running.
     fn lose_quorum(&mut self, kept: &[Place], lost: [Place; 2], random: &mut Random) {
         self.record(Record::Fault { fault: Fault::LostQuorum, what: format!("machines {lost:?}") });
+        self.network.relapse(None);
         for (one, other) in kept.iter().flat_map(|one| lost.map(|other| (*one, other))) {
-            self.network.cut(one, other, Instant(u64::MAX));
-            self.network.cut(other, one, Instant(u64::MAX));
+            self.set_cut(&[(one, other), (other, one)], true);
         }
         self.run_for(random.duration(&(Duration::ZERO..=Duration::from_secs(1))));
         let do_stop = random.chance(700_000);
-        lost.into_iter().filter(|_| do_stop).for_each(|place| self.end_process(place, true));
+        lost.into_iter().filter(|_| do_stop).for_each(|place| self.crash(place, true));
         self.run_for(NOTICED);
         let is_done = (0..STEPS_MAX).any(|_| {
             self.run_for(STEP);
-            self.is_stopped || self.recover_next(kept, random)
+            self.stopped || self.recover_next(kept, random)
         });
         if !is_done {
             return self
@@ -126,17 +145,15 @@ impl Cluster<'_> {
         self.run_for(random.duration(&(Duration::ZERO..=NOTICED)));
         self.record(Record::Note("the lost machines return".into()));
         for place in lost.into_iter().filter(|_| do_stop && random.chance(400_000)) {
-            let machine = &mut self.machines[place];
-            self.faults.lost.extend(std::mem::take(&mut machine.files).into_keys());
-            machine.cached.clear();
+            self.wipe(place);
+            self.cluster.machines[place].cached.clear();
         }
-        self.heal();
+        self.bring_machines_back();
     }
 
     /// Takes the operator's next step. Returns whether every shard has a leader.
     fn recover_next(&mut self, kept: &[Place], random: &mut Random) -> bool {
-        let agents: Option<Vec<_>> =
-            kept.iter().map(|place| Some((*place, self.machines[*place].agent()?))).collect();
+        let agents: Option<Vec<_>> = kept.iter().map(|place| Some((*place, self.agent(*place)?))).collect();
         let Some(agents) = agents else { return false };
         let sighting = |report| Sighting { silent: Duration::ZERO, up_for: Some(Duration::MAX), report };
         let nodes: BTreeMap<_, _> =
@@ -163,7 +180,7 @@ impl Cluster<'_> {
         else {
             return false;
         };
-        let agent = &mut self.machines[place].process.as_mut().expect("it runs").agent;
+        let agent = self.agent_mut(place).expect("it runs");
         let answer = match shard.id {
             DIRECTORY => agent.recover_directory(&recovery, log),
             _ => agent.request(&Request::Recover(recovery.clone())).map(drop),
@@ -174,28 +191,41 @@ impl Cluster<'_> {
     }
 
     fn best_survivor(&self, kept: &[Place], shard: ShardId) -> (Place, Survivor) {
-        let files =
-            kept.iter().flat_map(|place| self.machines[*place].files.iter().map(move |file| (*place, file)));
-        let survivors = files.filter(|(_, (key, _))| key.0 == shard).filter_map(|(place, (_, disk))| {
-            Some((place, fork::assess(None, &mut |offset, into| disk.read_now(offset, into).is_ok()).ok()?))
+        let files = kept.iter().flat_map(|host| self.files_on(*host)).map(|place| &self.processes[place]);
+        let survivors = files.filter(|file| file.shard == shard).filter_map(|file| {
+            let disk = file.disk.as_ref()?;
+            Some((
+                file.host,
+                fork::assess(file.sealing.clone().map(|it| it as Arc<dyn Sealing>), &mut |offset, into| {
+                    disk.read_now(offset, into).is_ok()
+                })
+                .ok()?,
+            ))
         });
         survivors.max_by_key(|(_, survivor)| survivor.rank(&[])).expect("two nodes cannot have all replicas")
     }
 
     /// Forks a machine's file, if it has the source. Sometimes the power fails in the middle.
-    pub(super) fn fork_file(&mut self, place: Place, plan: &ForkPlan) {
-        let (shard, files) = (plan.fork.shard, &mut self.machines[place].files);
-        let Some(source) = plan.source.map(|id| (shard, id)).filter(|key| files.contains_key(key)) else {
-            return;
-        };
-        let crash = self.random.chance(300_000).then(|| self.random.below(9));
-        let disk = files.get_mut(&source).expect("it exists");
-        let forked = fork::apply(&mut Offline { disk, left: crash.unwrap_or(u64::MAX) }, None, None, plan);
+    pub(crate) fn fork_file(&mut self, host: Place, config: &ShardConfig, plan: &ForkPlan) {
+        let Some(source) = plan.source.and_then(|id| self.file_on(host, (config.shard, id))) else { return };
+        self.read_keys(source);
+        let (crash, file) =
+            (self.random.chance(300_000).then(|| self.random.below(9)), &mut self.processes[source]);
+        let (disk, cipher) = (file.disk.as_mut().expect("it exists"), file.sealing.as_ref());
+        let (sealing, envelope) =
+            (cipher.map(|it| it.clone() as Arc<dyn Sealing>), cipher.map(|it| it.envelope()));
+        let forked =
+            fork::apply(&mut Offline { disk, left: crash.unwrap_or(u64::MAX) }, sealing, envelope, plan);
         if crash.is_some() {
-            return self.crash(place, Fault::PowerLoss);
+            let down = self.cluster.faults.duration();
+            self.crash(host, true);
+            return self.start_after(host, down);
         }
-        forked.unwrap_or_else(|error| panic!("node {place} cannot fork {source:?}: {error}"));
-        let disk = files.remove(&source).expect("it exists");
-        files.insert((shard, plan.first), disk);
+        forked.unwrap_or_else(|error| panic!("node {host} cannot fork {:?}: {error}", self.key_at(source)));
+        let target = self.format_file(host, config.clone(), Members::unknown());
+        let [old, new] = self.processes.get_disjoint_mut([source, target]).expect("a fork has a new id");
+        std::mem::swap(&mut old.disk, &mut new.disk);
+        std::mem::swap(&mut old.sealing, &mut new.sealing);
+        self.lost.lose(source);
     }
 }

@@ -6,13 +6,13 @@ use tigerchat_core::directory::NodeId;
 use tigerchat_core::directory::health::{self, EdgeState, NodeView, Presence, State, Surveyed, Verdict};
 use tigerchat_core::vsr::replica::Status;
 
-use super::record::{Claim, Intact, Record};
-use super::{Cluster, SETTLE_MAX};
+use crate::observe::record::{Claim, Intact, Record};
+use crate::run::SETTLE_MAX;
+use crate::world::World;
 use crate::world::network::Place;
-use crate::world::random::{Ppm, Random};
+use crate::world::random::Random;
 
-/// The share of the runs that have this operator, and the nodes that it visits.
-const CHANCE: Ppm = 250_000;
+/// The nodes that it visits.
 const STEPS: usize = 3;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -26,44 +26,52 @@ enum Signal {
     Cluster,
 }
 
-impl Cluster<'_> {
+impl World<'_> {
     fn surveyed(&self, place: Place) -> Surveyed {
-        let process = self.machines[place].process.as_ref().filter(|it| it.paused_until <= self.now);
-        let presence = process.map_or(Presence::Down, |process| {
-            let mut view = NodeView::default();
-            if let Some(edge) = process.node.edge() {
-                view.edge = if edge.is_ready() { EdgeState::Ready } else { EdgeState::NoSession };
-            }
-            process.agent.describe(&mut view);
-            Presence::Up(view)
-        });
-        Surveyed::new(&format!("n{place}"), self.setup.node_id(place), presence)
+        let process = &self.processes[place];
+        let presence =
+            self.agent(place).filter(|_| process.paused_until <= self.now).map_or(Presence::Down, |agent| {
+                let mut view = NodeView::default();
+                if let Some(edge) = process.node.as_ref().and_then(|node| node.edge()) {
+                    view.edge = if edge.is_ready() { EdgeState::Ready } else { EdgeState::NoSession };
+                }
+                agent.describe(&mut view);
+                Presence::Up(view)
+            });
+        Surveyed::new(&format!("n{place}"), self.cluster.setup.node_id(place), presence)
     }
 
     fn installed(&self) -> impl Iterator<Item = Place> {
-        (0..self.setup.probe()).filter(|place| self.machines[*place].is_installed)
+        (0..self.cluster.setup.probe()).filter(|place| self.cluster.machines[*place].is_installed)
     }
 
     fn verdict(&self) -> Verdict {
-        health::assess(&self.seen.directory, &Vec::from_iter(self.installed().map(|it| self.surveyed(it))))
+        health::assess(
+            &self.cluster.seen.directory,
+            &Vec::from_iter(self.installed().map(|it| self.surveyed(it))),
+        )
     }
 
     /// Records what `tigerctl status` would print now.
-    pub(super) fn record_verdict(&mut self) {
+    pub(crate) fn record_verdict(&mut self) {
         let Verdict { state, summary, .. } = self.verdict();
         self.record_claim(if state == State::Healthy { Claim::Healthy } else { Claim::Unhealthy(summary) });
     }
 
     fn record_claim(&mut self, claim: Claim) {
         let mut intact = Vec::new();
-        for (node, machine) in (0..).map(NodeId).zip(&self.machines) {
-            for (_, replica) in machine.process.iter().flat_map(|process| process.node.replicas()) {
+        for (place, process) in self.processes.iter().enumerate() {
+            if let Some(replica) = self.replica(place) {
                 let (state, config) = (replica.observe(), replica.config());
                 let has_log =
                     state.op > 0 || (state.status == Status::Normal && !replica.members().is_unknown());
                 // Under faults, a state transfer may have begun since the replica's last report.
                 if has_log && !(state.state_lost && claim == Claim::NextStep) {
-                    intact.push(Intact { node, shard: config.shard, id: config.replica });
+                    intact.push(Intact {
+                        node: NodeId(process.host as u16),
+                        shard: config.shard,
+                        id: config.replica,
+                    });
                 }
             }
         }
@@ -71,20 +79,21 @@ impl Cluster<'_> {
     }
 
     /// Call it when the cluster has settled. It has again afterwards.
-    pub(super) fn roll_through_nodes(&mut self) {
-        let mut random = Random::new(self.setup.seed, "cluster rolling", 0);
-        if self.is_stopped || !random.chance(CHANCE) {
+    pub(crate) fn roll_through_nodes(&mut self) {
+        let mut random = Random::new(self.cluster.setup.seed, "cluster rolling", 0);
+        if self.stopped || !self.cluster.setup.restarts {
             return;
         }
-        let hosts = Vec::from_iter(self.installed().filter(|place| self.setup.node_id(*place).is_some()));
+        let hosts =
+            Vec::from_iter(self.installed().filter(|place| self.cluster.setup.node_id(*place).is_some()));
         let signal = *random.pick(&[Signal::Probe, Signal::Probe, Signal::Node, Signal::Cluster]);
         if random.chance(300_000) {
             self.restart(&hosts, false, signal, &mut random);
         }
         for place in hosts.iter().cycle().skip(random.index(hosts.len())).take(STEPS) {
-            self.restart(&[*place], random.chance(700_000), signal, &mut random);
+            self.restart(&[*place], random.chance(700_000) && self.may_be_lost(*place), signal, &mut random);
         }
-        self.settle();
+        self.settle_cluster();
     }
 
     /// Stops the nodes, starts them again, and returns as soon as the signal allows.
@@ -92,9 +101,9 @@ impl Cluster<'_> {
         let verb = if wipes { "wipes" } else { "restarts" };
         self.record(Record::Note(format!("the operator {verb} {places:?}, and waits for {signal:?}")));
         for &place in places {
-            self.end_process(place, random.chance(500_000));
+            self.crash(place, random.chance(500_000));
             if wipes {
-                self.faults.lost.extend(std::mem::take(&mut self.machines[place].files).into_keys());
+                self.wipe(place);
             }
         }
         for &place in places {
@@ -103,7 +112,7 @@ impl Cluster<'_> {
         }
         let end = self.now.after(SETTLE_MAX);
         while let Some(obstacle) = places.iter().find_map(|place| self.obstacle(*place, signal)) {
-            if self.is_stopped || self.now >= end {
+            if self.stopped || self.now >= end {
                 return self.record_claim(Claim::NeverReady(obstacle));
             }
             self.run_for(POLL_INTERVAL);
@@ -112,7 +121,7 @@ impl Cluster<'_> {
     }
 
     fn obstacle(&self, place: Place, signal: Signal) -> Option<String> {
-        let (node, agent) = (self.surveyed(place), self.machines[place].agent().expect("it was started"));
+        let (node, agent) = (self.surveyed(place), self.agent(place).expect("it was started"));
         let finding = match signal {
             Signal::Probe => health::unready(agent.directory(), &node),
             Signal::Node => self.verdict().unready.remove(&node.name),

@@ -6,9 +6,9 @@ use tigerchat_core::directory::{
 };
 use tigerchat_core::types::{Instant, TenantId};
 
-use super::Cluster;
-use super::record::Record;
-use super::setup::Setup;
+use crate::faults::cluster::{EXISTING, Setup};
+use crate::observe::record::Record;
+use crate::world::World;
 use crate::world::network::Place;
 use crate::world::random::Random;
 
@@ -17,7 +17,7 @@ const NODE: Place = 0;
 const EDGE_KEY: [u8; 32] = [1; 32];
 const OPERATOR_KEY: [u8; 32] = [2; 32];
 const NODE_KEYS: [[u8; 32]; 2] = [[3; 32], [4; 32]];
-const TENANT: TenantId = TenantId(1);
+const TENANT: TenantId = EXISTING[0];
 
 fn tenant_keys(number: u8) -> TenantKeys {
     let mut keys = TenantKeys::default();
@@ -32,7 +32,7 @@ impl Setup {
         self.migrates() && is_early && Random::new(self.seed, "held release", 0).chance(500_000)
     }
 
-    pub(super) fn profile(&self, place: Place, now: Instant) -> Profile {
+    pub(crate) fn profile(&self, place: Place, now: Instant) -> Profile {
         let mut profile = Profile::default();
         (profile.name, profile.holds_release) =
             (format!("n{place}"), place == NODE && self.holds_release(now));
@@ -42,7 +42,7 @@ impl Setup {
     }
 
     /// The next step in adding and removing an edge, rotating a node's key, and replacing a tenant's key.
-    pub(super) fn key_request(&self, directory: &Directory) -> Option<Request> {
+    pub(crate) fn key_request(&self, directory: &Directory) -> Option<Request> {
         let roster = &directory.roster;
         if !directory.is_extended() || !Random::new(self.seed, "keys", 0).chance(500_000) {
             return None;
@@ -65,21 +65,21 @@ impl Setup {
     }
 }
 
-impl Cluster<'_> {
+impl World<'_> {
     /// Records that the release is held, or reloads the node once it is not.
-    pub(super) fn follow_hold(&mut self) {
-        let profile = self.setup.profile(NODE, self.now);
+    pub(crate) fn follow_hold(&mut self) {
+        let profile = self.cluster.setup.profile(NODE, self.now);
         if profile.holds_release {
             self.record(Record::ReleaseHeld(NodeId(NODE as u16)));
-        } else if let Some(process) = &mut self.machines[NODE].process {
-            process.agent.set_profile(profile);
+        } else if let Some(agent) = self.agent_mut(NODE) {
+            agent.set_profile(profile);
         }
     }
 
     /// A dead node holds the upgrade back until it is removed, and nothing else may.
-    pub(super) fn extension_wait(&self, directory: &Directory) -> Option<String> {
+    pub(crate) fn extension_wait(&self, directory: &Directory) -> Option<String> {
         let is_dead = |node: &NodeEntry| {
-            node.state != NodeState::Removed && self.machines[usize::from(node.id.0)].is_dead
+            node.state != NodeState::Removed && self.cluster.machines[usize::from(node.id.0)].is_dead
         };
         (!directory.is_extended() && !directory.nodes.values().any(is_dead))
             .then(|| "the directory is not extended".into())

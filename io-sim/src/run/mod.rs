@@ -1,9 +1,12 @@
 //! The phases of a run: faults, healing, quiescence and final checks.
 
+mod cluster;
+
 use std::time::Duration;
 
 use tigerchat_core::types::Instant;
 
+pub(crate) use self::cluster::SETTLE_MAX;
 use crate::faults::Plan;
 use crate::nemesis::sequences::Sequences;
 use crate::nemesis::torn_writes::TornWrites;
@@ -13,7 +16,7 @@ use crate::observe::trace::Tell;
 use crate::report::{Findings, RunReport};
 use crate::world::network::Place;
 use crate::world::{World, links};
-use crate::{Observer, Recipe};
+use crate::{Observer, Recipe, Simulation};
 
 /// The time after healing within which all outstanding work must finish.
 const BOUND: Duration = Duration::from_secs(60);
@@ -52,56 +55,86 @@ pub fn examine<'a>(
     clients: Option<&'a mut ClientObserver<'a>>,
     emit: Option<Tell<'a>>,
 ) -> (RunReport, Findings) {
-    let drawn = recipe.drawn();
-    let lease = drawn.shape.session_lease;
-    // A replayed ping renews the lease of a dead edge, so the grace period must outlast the last replay.
-    let echo = drawn.frames.as_ref().map_or(Duration::ZERO, |frames| *frames.replay_after.end());
-    let mut world = World::new(drawn, recipe.dice, observer);
-    world.client_observer = clients;
-    if links::sample(&world.drawn, recipe.seed) {
-        world.sign_links(recipe.dice);
-    }
-    world.scheduler.restrict_to(recipe.troubles.clone());
-    if let Some(emit) = emit {
-        world.show(emit);
-    }
-    let mut sequences = Sequences::sample(&world.drawn, recipe.seed, recipe.dice);
-    world.begin_users();
-    sequences.play_early(&mut world);
-    world.begin_faults_when_ready();
-    world.torn_writes = TornWrites::sample(&world.drawn, recipe.seed);
-    world.run_fault_phase(&mut sequences);
-    if !world.healed {
-        world.heal();
-    }
-    let healed = world.now;
-    let quiet = become_quiet(&mut world, healed);
-    if quiet {
-        let (frames, disk) = world.effort();
-        world.observe(What::Worked { frames, disk });
-        world.observe(What::Quiet);
-        world.await_webhooks();
-        world.await_feeds();
-        world.race_presence();
-        let grace = echo + 2 * lease + Duration::from_millis(300);
-        settle(&mut world, healed, grace);
-        world.count_buffers();
-        world.report_dependencies();
-        world.verify_erasures();
-        world.audit_disks();
-        world.audit_keys();
-        world.settle_model();
-        if !world.has_settled() {
-            // The checks take time, and the view may have changed meanwhile.
-            let begun = world.now;
-            settle(&mut world, begun, grace);
+    Simulation::from(recipe.clone()).run(observer, clients, emit)
+}
+
+impl Simulation {
+    /// Runs it, and sends observations, client events and trace events to their receivers.
+    pub fn run<'a>(
+        &self,
+        observer: &'a mut Observer<'a>,
+        clients: Option<&'a mut ClientObserver<'a>>,
+        emit: Option<Tell<'a>>,
+    ) -> (RunReport, Findings) {
+        let (recipe, (drawn, cluster)) = (&self.recipe, self.configure());
+        let mut world = World::with_cluster(drawn, cluster, recipe.dice, observer);
+        world.client_observer = clients;
+        if links::sample(&world.drawn, recipe.seed) {
+            world.sign_links(recipe.dice);
         }
-        world.await_presence();
+        world.scheduler.restrict_to(recipe.troubles.clone());
+        if let Some(emit) = emit {
+            world.show(emit);
+        }
+        let mut sequences = Sequences::sample(&world.drawn, recipe.seed, recipe.dice);
+        world.begin_users();
+        if world.has_agents() {
+            world.begin_cluster();
+        }
+        sequences.play_early(&mut world);
+        world.begin_faults_when_ready();
+        world.torn_writes = TornWrites::sample(&world.drawn, recipe.seed);
+        world.run_fault_phase(&mut sequences);
+        if !world.healed {
+            world.heal();
+        }
+        let healed = world.now;
+        let quiet = become_quiet(&mut world, healed);
+        if quiet {
+            check_at_rest(&mut world, healed);
+        }
+        let end = (quiet && !world.stopped).then(|| world.end(&world.core_members()));
+        let lost_ops = if end.is_none() { world.lost_ops() } else { Vec::new() };
+        let findings = Findings { situations: std::mem::take(&mut world.situations.reached), lost_ops };
+        if end.is_some() && world.has_agents() {
+            world.end_cluster();
+        }
+        (close(world, end), findings)
     }
-    let end = (quiet && !world.stopped).then(|| world.end(&world.core_members()));
-    let lost_ops = if end.is_none() { world.lost_ops() } else { Vec::new() };
-    let findings = Findings { situations: std::mem::take(&mut world.situations.reached), lost_ops };
-    (close(world, end), findings)
+}
+
+/// The checks that follow quiescence.
+fn check_at_rest(world: &mut World<'_>, healed: Instant) {
+    let (frames, disk) = world.effort();
+    world.observe(What::Worked { frames, disk });
+    world.observe(What::Quiet);
+    world.await_webhooks();
+    let since = if world.has_agents() {
+        world.run_cluster_phases();
+        world.now
+    } else {
+        healed
+    };
+    world.await_feeds();
+    world.race_presence();
+    let lease = world.drawn.shape.session_lease;
+    // A replayed ping renews the lease of a dead edge, so the grace period must outlast the last replay.
+    let echo = world.drawn.frames.as_ref().map_or(Duration::ZERO, |frames| *frames.replay_after.end());
+    let grace = echo + 2 * lease + Duration::from_millis(300);
+    settle(world, since, grace);
+    world.count_buffers();
+    world.report_dependencies();
+    world.verify_erasures();
+    world.audit_disks();
+    world.audit_keys();
+
+    world.settle_model();
+    if !world.has_settled() {
+        // The checks take time, and the view may have changed meanwhile.
+        let begun = world.now;
+        settle(world, begun, grace);
+    }
+    world.await_presence();
 }
 
 fn close(mut world: World<'_>, end: Option<Final>) -> RunReport {
@@ -164,7 +197,7 @@ impl World<'_> {
                     // As in any other run, the calls left when time ran out are kept for the healed shard.
                     self.users.left = left;
                 }
-            } else if self.now < end && (!self.users.are_done() || self.is_drilling()) {
+            } else if self.now < end && (!self.users.are_done() || self.is_drilling() || self.has_agents()) {
                 self.run_until(self.now.after(POLL).min(end));
             } else {
                 break;
@@ -201,18 +234,18 @@ impl World<'_> {
     /// Whether an edge is waiting for a query's answer. An edge cut off from most replicas tries them in
     /// turn, which takes a while. One that never stops fails the buffer leak check.
     fn has_pending_query(&self) -> bool {
-        let mut edges = self.processes.iter().filter_map(|one| one.node.as_ref()?.edge());
-        edges.any(|edge| edge.questions() > 0)
+        self.running_edges().any(|edge| edge.questions() > 0)
     }
 
     /// Whether every edge has its current session. After lost pings, an edge may have yet to learn that its
     /// lease expired, and to report presence again.
     pub(crate) fn edges_know_their_sessions(&self) -> bool {
         let primary = self.primary().and_then(|place| self.replica(place));
-        let mut edges = self.processes.iter().filter_map(|one| one.node.as_ref()?.edge());
-        edges.all(|edge| {
+        self.running_edges().all(|edge| {
             let known = primary.and_then(|one| one.sessions().of_client(edge.config().edge.0));
-            edge.is_refused() || known.is_some_and(|known| known.session == edge.session())
+            // A node's edge opens a shard only while it needs it.
+            let is_closed = self.has_agents() && edge.session() == 0;
+            is_closed || edge.is_refused() || known.is_some_and(|known| known.session == edge.session())
         })
     }
 }
@@ -227,13 +260,16 @@ fn settle(world: &mut World<'_>, healed: Instant, grace: Duration) {
     let (mut deadline, mut sessions) = (world.now.after(grace), world.sessions());
     let mut settled = world.now;
     while !world.stopped && world.now < deadline && world.now < settled.after(SETTLED) {
+        let executed = world.executed();
         world.run_until(world.now.after(POLL));
         if !world.has_settled() || world.has_pending_query() {
             settled = world.now;
         }
         let is_served = world.has_sound_primary() && world.edges_know_their_sessions();
         let before = std::mem::replace(&mut sessions, world.sessions());
-        if (!is_served || sessions != before) && world.now < healed.after(BOUND) {
+        // Nobody waits for the lines that a terminal has typed ahead, and its edge sends them one by one.
+        let is_draining = world.executed() > executed && world.running_edges().any(|edge| !edge.is_idle());
+        if (!is_served || is_draining || sessions != before) && world.now < healed.after(BOUND) {
             // Leases restart with each primary and each session. With more edges than sessions, one edge may
             // still evict another, and its users with it.
             (deadline, settled) = (world.now.after(grace), world.now);

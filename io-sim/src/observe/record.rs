@@ -1,12 +1,14 @@
-//! What a cluster run records for its checkers.
+//! What a run with a directory records for its checkers, in addition to the observations of its first shard.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use tigerchat_core::directory::{Directory, NodeId};
+use tigerchat_core::directory::{Directory, NodeId, Settings};
 use tigerchat_core::types::{ReplicaId, ShardId, TenantId};
 use tigerchat_core::wire::entry::Digest;
+
+use super::history::{Final, What};
 
 /// The phases of a run, in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +28,8 @@ pub enum Phase {
     Accident,
     /// Clients complete what they have begun, and the run ends a second time.
     Aftermath,
+    /// Between the listing and any accident: the final checks that every run has.
+    Audit,
 }
 
 impl Phase {
@@ -55,6 +59,10 @@ pub enum Fault {
     ClockStep,
     MissingVolume,
     LostQuorum,
+    /// The coordinator fails or is cut off just after it has proposed a change.
+    AtProposal,
+    /// One of the recurring faults that every run has.
+    Recurring,
 }
 
 /// A user of a tenant. Each has one client.
@@ -107,12 +115,24 @@ pub enum Claim {
 }
 
 /// A replica that runs, and has its data.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Intact {
     pub node: NodeId,
     pub shard: ShardId,
     pub id: ReplicaId,
+}
+
+/// The types of message that agents and clocks exchange.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum NodeMessage {
+    Clock,
+    Heartbeat,
+    Log,
+    Transfer,
+    Support,
+    Refetch,
 }
 
 /// What a client did or learned.
@@ -175,7 +195,7 @@ pub enum ClientEvent {
     },
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Record {
     Phase(Phase),
@@ -251,6 +271,24 @@ pub enum Record {
         clients: Vec<String>,
     },
     End(Box<Snapshot>),
+    /// A node has formatted a replica that it never had.
+    Formatted {
+        node: NodeId,
+        shard: ShardId,
+        replica: ReplicaId,
+    },
+    /// An observation of the directory's replicas, or of those of a shard other than the first.
+    Shard(ShardId, What),
+    /// What a shard's replicas hold after the final checks.
+    ShardEnd(ShardId, Final),
+    /// An operator has learned whether its settings became this version of the directory.
+    Decided {
+        version: u64,
+        settings: Settings,
+        is_committed: bool,
+    },
+    /// The first message of a type between nodes.
+    Sent(NodeMessage),
 }
 
 impl fmt::Display for Record {
@@ -279,13 +317,15 @@ impl fmt::Display for Record {
             Self::Client(user, event) => write!(f, "{user}: {event:?}"),
             Self::Verdict { claim, .. } => write!(f, "verdict: {claim:?}"),
             Self::End(_) => f.write_str("the run ends"),
+            Self::Shard(shard, what) => write!(f, "shard {}: {what:?}", shard.0),
+            Self::ShardEnd(shard, _) => write!(f, "shard {} ends", shard.0),
             other => write!(f, "{other:?}"),
         }
     }
 }
 
 /// The cluster at the end of a run.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Snapshot {
     /// The nodes that can host replicas, and have not died.
     pub nodes: BTreeMap<NodeId, FinalNode>,
@@ -293,7 +333,7 @@ pub struct Snapshot {
     pub rooms: BTreeMap<(TenantId, String), Vec<Entry>>,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FinalNode {
     /// The version of its cached directory.
     pub version: u64,
@@ -301,7 +341,7 @@ pub struct FinalNode {
     pub replicas: Vec<FinalReplica>,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FinalReplica {
     pub shard: ShardId,
     pub id: ReplicaId,

@@ -6,26 +6,26 @@ use std::sync::Arc;
 use tigerchat_core::chat::Chat;
 use tigerchat_core::directory::{Directory, DirectoryLog, NodeId};
 use tigerchat_core::shard::map::SYSTEM;
-use tigerchat_core::types::{Instant, ShardId, TenantId};
+use tigerchat_core::types::{Instant, ReplicaId, ShardId, TenantId};
 use tigerchat_core::vsr::replica::{Replica, Status};
 use tigerchat_core::wire::chat::KIND_MESSAGE;
+use tigerchat_core::wire::frame::Frame;
 
-use super::Cluster;
-use super::machine::Key;
-use super::record::{Entry, FinalNode, FinalReplica, Record, Snapshot};
-use crate::observe::observer::{DiskBlocks, read_room};
+use crate::observe::observer::read_room;
+use crate::observe::record::{Entry, FinalNode, FinalReplica, NodeMessage, Record, Snapshot};
+use crate::workload::residents;
+use crate::world::World;
 use crate::world::clock::wall;
 use crate::world::network::Place;
 
 /// The newest of everything that any machine has had.
 #[derive(Default)]
-pub(super) struct Seen {
-    pub(super) log: Vec<u8>,
-    pub(super) directory: Arc<Directory>,
+pub(crate) struct Seen {
+    pub(crate) log: Vec<u8>,
+    pub(crate) directory: Arc<Directory>,
     /// The replicas that have taken part in a view.
-    pub(super) served: BTreeSet<Key>,
-    /// The number of times that a data file was opened.
-    pub(super) opened: u32,
+    pub(crate) served: BTreeSet<(ShardId, ReplicaId)>,
+    messages: BTreeSet<NodeMessage>,
     shards: BTreeMap<ShardId, SeenShard>,
 }
 
@@ -35,7 +35,9 @@ struct SeenShard {
     view: Option<u64>,
     commit: u64,
     ahead_s: i64,
+    /// The names that its rooms have had, and their number now.
     rooms: BTreeSet<(TenantId, String)>,
+    count: u32,
 }
 
 impl Seen {
@@ -70,55 +72,76 @@ impl Seen {
                 records.push(Record::ShardTime { shard, ahead_s });
             }
         }
-        // No room is ever deleted.
-        if is_newer && replica.machine().usage().rooms as usize > seen.rooms.len() {
-            for room in replica.machine().rooms() {
-                if seen.rooms.insert((room.tenant, room.name.into())) && room.tenant != SYSTEM {
-                    records.push(Record::Room { shard, tenant: room.tenant, room: room.name.into() });
-                }
+        let count = replica.machine().usage().rooms;
+        if !is_newer || std::mem::replace(&mut seen.count, count) == count {
+            return;
+        }
+        for room in replica.machine().rooms() {
+            if seen.rooms.insert((room.tenant, room.name.into())) && room.tenant != SYSTEM {
+                records.push(Record::Room { shard, tenant: room.tenant, room: room.name.into() });
             }
         }
     }
 }
 
-impl Cluster<'_> {
-    pub(super) fn observe_replicas(&mut self, place: Place) {
-        let mut records = Vec::new();
-        for (_, replica) in self.machines[place].process.iter().flat_map(|process| process.node.replicas()) {
-            self.seen.observe_replica(self.now, NodeId(place as u16), replica, &mut records);
+impl World<'_> {
+    pub(crate) fn record_replica(&mut self, place: Place) {
+        let (node, mut records) = (NodeId(self.host_of(place) as u16), Vec::new());
+        for (_, replica) in self.processes[place].node.iter().flat_map(|node| node.replicas()) {
+            self.cluster.seen.observe_replica(self.now, node, replica, &mut records);
         }
         records.into_iter().for_each(|record| self.record(record));
     }
 
-    pub(super) fn observe_log(&mut self, machine: Place, log: &[u8]) {
-        self.record(Record::Cached { machine, log: log.into() });
-        if self.seen.log.starts_with(log) {
-            return;
-        }
-        let directory = DirectoryLog::decode(log).expect("an agent stores a valid log").directory().clone();
-        if directory.position() > self.seen.directory.position() {
-            (self.seen.log, self.seen.directory) = (log.into(), directory);
-            self.record(Record::Directory(self.seen.directory.clone()));
+    pub(crate) fn observe_agent_frame(&mut self, frame: &Frame) {
+        let message = match frame.body().first() {
+            None => NodeMessage::Clock,
+            Some(1) => NodeMessage::Heartbeat,
+            Some(2) => NodeMessage::Log,
+            Some(3) => NodeMessage::Transfer,
+            Some(4) => NodeMessage::Support,
+            Some(7) => NodeMessage::Refetch,
+            Some(tag) => panic!("the coverage of agents' messages lacks the type {tag}"),
+        };
+        if self.cluster.seen.messages.insert(message) {
+            self.record(Record::Sent(message));
         }
     }
 
-    pub(super) fn snapshot(&self) -> Snapshot {
+    pub(crate) fn keys_on(&self, host: Place) -> Vec<(ShardId, ReplicaId)> {
+        BTreeSet::from_iter(self.files_on(host).into_iter().map(|place| self.key_at(place)))
+            .into_iter()
+            .collect()
+    }
+
+    pub(crate) fn observe_log(&mut self, machine: Place, log: &[u8]) {
+        self.record(Record::Cached { machine, log: log.into() });
+        if self.cluster.seen.log.starts_with(log) {
+            return;
+        }
+        let directory = DirectoryLog::decode(log).expect("an agent stores a valid log").directory().clone();
+        if directory.position() > self.cluster.seen.directory.position() {
+            (self.cluster.seen.log, self.cluster.seen.directory) = (log.into(), directory);
+            self.record(Record::Directory(self.cluster.seen.directory.clone()));
+        }
+    }
+
+    pub(crate) fn cluster_snapshot(&self) -> Snapshot {
         let mut snapshot = Snapshot::default();
-        for (place, machine) in self.machines[..self.setup.nodes.len()].iter().enumerate() {
+        for (place, machine) in self.cluster.machines[..self.cluster.setup.nodes.len()].iter().enumerate() {
             let mut node = FinalNode {
                 version: DirectoryLog::decode(&machine.cached).map_or(0, |log| log.directory().version),
-                files: machine.files.keys().copied().collect(),
+                files: self.keys_on(place),
                 replicas: Vec::new(),
             };
-            for (_, replica) in machine.process.iter().flat_map(|process| process.node.replicas()) {
+            for replica in self.files_on(place).into_iter().filter_map(|file| self.replica(file)) {
                 let (config, is_primary) = (replica.config(), replica.observe().is_primary);
                 let (shard, id, chat) = (config.shard, config.replica, replica.machine());
                 let chains = chat.rooms().map(|room| ((room.tenant, room.name.into()), room.chain)).collect();
                 let members = replica.members().ids().collect();
                 node.replicas.push(FinalReplica { shard, id, is_primary, members, chains });
-                let mut blocks = DiskBlocks::new(config.layout, vec![(&machine.files[&(shard, id)], None)]);
-                blocks.shard = shard;
-                for room in chat.rooms().filter(|room| is_primary && room.tenant != SYSTEM) {
+                let mut blocks = self.blocks_of(shard);
+                for room in chat.rooms().filter(|room| is_primary && residents::owns(room.tenant)) {
                     let entries = snapshot.rooms.entry((room.tenant, room.name.into())).or_default();
                     read_room(chat, (room.tenant, room.name), &mut blocks, |message| {
                         entries.push(Entry {

@@ -11,8 +11,8 @@ use tigerchat_core::client::{
 };
 use tigerchat_core::types::{Instant, ShardId};
 
-use super::record::{ClientEvent, Entry, ListedRoom, Standing, User};
-use super::setup::{NAMES, token};
+use super::{NAMES, token};
+use crate::observe::record::{ClientEvent, Entry, ListedRoom, Standing, User};
 use crate::world::network::Place;
 use crate::world::random::Random;
 

@@ -1,0 +1,285 @@
+//! What a seed decides about a cluster with a directory, and how the other settings of its run are fitted to that.
+//!
+//! Faults and calls are further apart than in other runs, because the balancer needs seconds for each step.
+
+use std::time::Duration;
+
+use tigerchat_core::chat::Limits;
+use tigerchat_core::directory::agent::AgentConfig;
+use tigerchat_core::directory::{NodeEntry, NodeId, Sizes};
+use tigerchat_core::types::{Address, ReplicaId, TenantId};
+use tigerchat_core::vsr::replica::ShardConfig;
+
+use super::simulation::Topology;
+use super::{ClockSteps, Clocks, Drawn, Plan, Shape};
+use crate::world::CLUSTER;
+use crate::world::network::Place;
+use crate::world::node_clock::STEPS;
+use crate::world::random::{Ppm, Random};
+
+/// The replicas of each shard. The first nodes have those of shard 1.
+pub(crate) const REPLICAS: usize = 3;
+/// The residents' tenants: those that exist from the start, and those that the operator creates, in this order.
+pub(crate) const EXISTING: [TenantId; 2] = [TenantId(11), TenantId(12)];
+pub(crate) const CREATED: [TenantId; 2] = [TenantId(13), TenantId(14)];
+/// The factor by which the fault phase, and the time between two faults of a kind, are longer.
+pub(crate) const PACE: u32 = 4;
+/// The share of runs that keep their corruption. No disk is wiped in them, because it might hold the last intact copy.
+const WITH_CORRUPTION: Ppm = 350_000;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct NodeSetup {
+    pub(crate) zone: &'static str,
+    pub(crate) has_edge: bool,
+    /// The operator adds it during the run.
+    pub(crate) is_late: bool,
+}
+
+/// The configuration of a cluster with a directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Setup {
+    pub(crate) seed: u64,
+    pub(crate) nodes: Vec<NodeSetup>,
+    pub(crate) has_edge_node: bool,
+    /// `None` for a single-shard cluster that the operator migrates.
+    pub(crate) first_shards: Option<u32>,
+    pub(crate) added_shards: u32,
+    /// The second tenant of [`EXISTING`] has rooms before the migration, but no node's configuration lists it.
+    has_unlisted_tenant: bool,
+    /// For each of [`CREATED`], its number of shards and whether they are dedicated.
+    pub(crate) created: [(usize, bool); 2],
+    /// The node that the operator removes, and the one that may die.
+    pub(crate) retires: Option<Place>,
+    pub(crate) dies: Option<Place>,
+    /// A node without a cached directory formats a replica of shard 1, even if it is not a voter.
+    pub(crate) joins_first_shard: bool,
+    pub(crate) fault_time: Duration,
+    /// After healing, the clients rest for so long that edges close the shards that they do not need.
+    pub(crate) rests: bool,
+    /// The operator restarts or wipes nodes in turn.
+    pub(crate) restarts: bool,
+    pub(crate) has_accident: bool,
+    /// It has the faults that need a directory.
+    pub(crate) has_faults: bool,
+    pub(crate) has_rivals: bool,
+    /// Seconds by which all clocks are ahead at the start.
+    pub(crate) ahead_s: i64,
+    /// The workloads in addition to the residents, and the tenants of their users.
+    has_users: bool,
+    pub(crate) has_model: bool,
+    pub(crate) other_tenants: Vec<TenantId>,
+    chunk: usize,
+}
+
+impl Setup {
+    /// The cluster of a seed of the `cluster` plan.
+    #[must_use]
+    pub fn draw(seed: u64) -> Self {
+        crate::Simulation::cluster(seed).configure().1.expect("the plan has a directory")
+    }
+
+    pub(super) fn sample(plan: &Plan, seed: u64, topology: &Topology) -> Self {
+        let mut random = Random::new(seed, "cluster setup", 0);
+        let mut has = |part, chance| random.chance(chance) && topology.has(part);
+        let is_faulty = plan.crashes > 0 || plan.partitions > 0;
+        let is_ahead = has("directory.wrong-time", plan.clocks / 2);
+        let mut setup = Self {
+            seed,
+            has_faults: is_faulty && topology.has("directory.faults"),
+            rests: has("directory.rest", 20_000),
+            restarts: has("directory.restarts", 300_000) && is_faulty,
+            has_accident: has("directory.accident", 500_000) && is_faulty,
+            has_rivals: has("directory.rivals", 500_000),
+            // Their keys and tokens have the true time.
+            has_users: has("directory.users", 600_000) && !is_ahead,
+            has_model: has("directory.model", 600_000) && !is_ahead,
+            ahead_s: *random.pick(&STEPS[2..]) * i64::from(is_ahead),
+            has_edge_node: random.chance(300_000),
+            joins_first_shard: random.chance(500_000),
+            chunk: *random.pick(&[64, 512, 4096]),
+            ..Self::default()
+        };
+        setup.sample_shards(topology, &mut Random::new(seed, "cluster setup", 1));
+        setup.sample_nodes(topology, &mut Random::new(seed, "cluster setup", 2));
+        // The users' checkers compare ops, so their tenants must have one shard.
+        setup.has_users &= setup.first_shards.unwrap_or(1) == 1;
+        setup.has_model &= !setup.has_users;
+        setup
+    }
+
+    fn sample_shards(&mut self, topology: &Topology, random: &mut Random) {
+        let (first, added) = (random.chance(600_000).then(|| random.within(1..=3)), random.within(1..=3));
+        let total = topology.shards.map_or(first.unwrap_or(1) + added, u64::from);
+        let first = first.map(|first| first.min(total));
+        let added = total - first.unwrap_or(1);
+        self.has_unlisted_tenant = random.chance(400_000) && first.is_none();
+        let is_dedicated = random.chance(600_000) && added > 0;
+        let third = random.within(1..=if is_dedicated { added } else { total });
+        let fourth = random.within(1..=if is_dedicated { total - third } else { total });
+        (self.first_shards, self.added_shards) = (first.map(|first| first as u32), added as u32);
+        self.created = [(third as usize, is_dedicated), (fourth as usize, false)];
+    }
+
+    fn sample_nodes(&mut self, topology: &Topology, random: &mut Random) {
+        let (count, zones) =
+            (usize::from(topology.nodes.unwrap_or(*random.pick(&[3, 4, 4, 5, 5]))), random.below(4));
+        let node = |id: usize| NodeSetup {
+            zone: match zones {
+                0 => ["a", "b", "c"][id % 3],
+                1 => ["a", "a", "b", "c", ""][random.index(5)],
+                _ => "",
+            },
+            has_edge: id == 0 || random.chance(800_000),
+            is_late: id >= REPLICAS && random.chance(600_000) && topology.has("directory.late-nodes"),
+        };
+        self.nodes = (0..count).map(node).collect();
+        // Two nodes may leave, and an edge must remain.
+        let first = random.index(count);
+        let leavers = [first, (first + 1 + random.index(count - 1)) % count];
+        let (retires, dies) = match (count - REPLICAS, random.below(5)) {
+            (0, _) | (_, 0) => (None, None),
+            (2.., 1 | 2) => (Some(leavers[0]), Some(leavers[1])),
+            (_, 1 | 3) => (Some(leavers[0]), None),
+            _ => (None, Some(leavers[1])),
+        };
+        self.retires = retires.filter(|_| topology.has("directory.retirement"));
+        self.dies = dies.filter(|_| topology.has("directory.death"));
+        self.nodes[(0..).find(|id| !leavers.contains(id)).expect("there are three")].has_edge = true;
+    }
+
+    /// Fits a run's configuration to this cluster.
+    pub(super) fn fit(&mut self, drawn: &mut Drawn) {
+        let (mut random, ms) = (Random::new(self.seed, "cluster setup", 3), Duration::from_millis);
+        drawn.shape = Shape {
+            replicas: REPLICAS as u8,
+            replication_quorum: 2,
+            edges: self.edges().len() as u8,
+            sessions: 24,
+            session_lease: ms(2_000),
+            ping: ms(300),
+            // The residents' checkers expect every message to stay.
+            spare_blocks: 0,
+            room_messages: 0,
+            room_age_s: 0,
+            keys: 2_048,
+            names: true,
+            ..drawn.shape
+        };
+        drawn.faulty_for = (drawn.faulty_for * PACE).clamp(ms(1_200), ms(30_000));
+        (self.fault_time, drawn.hears_once) = (drawn.faulty_for, true);
+        // The balancer changes the members, and replaces a node that stays down.
+        (drawn.members, drawn.heirs, drawn.broken) = (None, None, false);
+        (drawn.timing.latecomer, drawn.timing.wraps) = (false, 0);
+        drawn.apart.iter_mut().for_each(|apart| apart.for_good = false);
+        drawn.bandwidth.iter_mut().for_each(|link| link.rate *= u64::from(PACE));
+        // The verdict on a cluster with a larger offset is never healthy.
+        let steps = Some(ClockSteps {
+            every: ms(700),
+            most: Duration::from_secs(STEPS[4].unsigned_abs()),
+            back: 200_000,
+        });
+        drawn.clocks = drawn.clocks.take().map(|_| Clocks { offset: ms(20), drift: 200, steps });
+        // Some faults outlast the wait before a replica is replaced.
+        let longer = *random.pick(&[1, 2, 4, 8]);
+        let times = [
+            drawn.crashes.as_mut().map(|it| &mut it.down),
+            drawn.partitions.as_mut().map(|it| &mut it.lasting),
+            drawn.pauses.as_mut().map(|it| &mut it.lasting),
+            drawn.stalls.as_mut().map(|it| &mut it.lasting),
+        ];
+        for time in times.into_iter().flatten() {
+            *time = *time.start()..=(*time.end() * longer).min(ms(5_000));
+        }
+        let (victim, slow) =
+            (self.dies.unwrap_or(random.index(self.nodes.len())), random.index(self.nodes.len()));
+        drawn.damage.take_if(|_| !random.chance(WITH_CORRUPTION));
+        drawn.damage.iter_mut().for_each(|damage| damage.victims = vec![victim as u8]);
+        drawn.slow_disk.iter_mut().for_each(|disk| disk.replica = slow as u8);
+        self.has_accident &= drawn.damage.is_none();
+        let work = &mut drawn.work;
+        (work.operations, work.burst) = (work.operations.div_ceil(3), work.burst.min(4));
+        work.think = drawn.faulty_for * u32::from(work.users * work.burst) / work.operations;
+        if !self.has_users {
+            (work.users, work.operations, work.line, work.hostile) = (0, 0, false, false);
+            (drawn.erasures, drawn.keeping) = (None, None);
+        }
+    }
+
+    /// The numbers of nodes that can have replicas, and of shards, when all have been added.
+    #[must_use]
+    pub fn size(&self) -> (u8, u8) {
+        (self.nodes.len() as u8, (self.first_shards.unwrap_or(1) + self.added_shards) as u8)
+    }
+
+    /// The number of machines that have only an edge.
+    #[must_use]
+    pub fn edge_nodes(&self) -> usize {
+        self.probe() + 1 - self.nodes.len()
+    }
+
+    /// Whether the cluster begins with one shard and no directory.
+    #[must_use]
+    pub fn migrates(&self) -> bool {
+        self.first_shards.is_none()
+    }
+
+    /// The last machine, which runs only while it probes with a wrong shard map.
+    pub(crate) fn probe(&self) -> Place {
+        self.nodes.len() + usize::from(self.has_edge_node)
+    }
+
+    pub(crate) fn node_id(&self, place: Place) -> Option<NodeId> {
+        (place < self.nodes.len()).then_some(NodeId(place as u16))
+    }
+
+    pub(crate) fn is_late(&self, place: Place) -> bool {
+        self.nodes.get(place).is_some_and(|node| node.is_late)
+    }
+
+    pub(crate) fn has_edge(&self, place: Place) -> bool {
+        self.nodes.get(place).is_none_or(|node| node.has_edge)
+    }
+
+    /// The machines that clients dial.
+    pub(crate) fn edges(&self) -> Vec<Place> {
+        (0..self.probe()).filter(|place| self.has_edge(*place)).collect()
+    }
+
+    pub(crate) fn configured(&self) -> impl Iterator<Item = TenantId> {
+        self.other_tenants.iter().copied().chain(EXISTING).filter(|tenant| Some(*tenant) != self.unlisted())
+    }
+
+    pub(crate) fn unlisted(&self) -> Option<TenantId> {
+        self.has_unlisted_tenant.then_some(EXISTING[1])
+    }
+
+    pub(crate) fn entry(&self, place: Place) -> NodeEntry {
+        let NodeSetup { zone, has_edge, .. } = self.nodes[place];
+        let (id, name) = (NodeId(place as u16), format!("n{place}"));
+        NodeEntry { id, name, zone: zone.into(), has_edge, ..NodeEntry::default() }
+    }
+
+    pub(crate) fn agent_config(
+        &self,
+        place: Place,
+        address: Address,
+        shard: &ShardConfig,
+        first: Option<ReplicaId>,
+    ) -> AgentConfig {
+        let listed = (0..self.nodes.len()).filter(|other| !self.is_late(*other) || *other == place);
+        let limits = Limits { keys: 256, ..Limits::tiny() };
+        let directory = ShardConfig { sessions: 4, limits, ..shard.clone() };
+        AgentConfig {
+            cluster: CLUSTER,
+            address,
+            nodes: listed.map(|place| self.entry(place)).collect(),
+            tenants: self.configured().map(|tenant| (tenant, format!("t{}", tenant.0))).collect(),
+            shards: self.first_shards,
+            sizes: Sizes::of(shard, 100),
+            directory_sizes: Sizes::of(&directory, 10),
+            first: first.map(|id| (id, Sizes::of(shard, 100))),
+            memory_mib: 10_000,
+            chunk: self.chunk,
+        }
+    }
+}

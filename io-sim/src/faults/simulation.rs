@@ -1,0 +1,200 @@
+//! The full description of a run: a [`Recipe`], and the numbers of nodes and shards.
+//!
+//! Both numbers are part of the plan's name, as in `storage,nodes=5,shards=4`. A run with either has a directory, and its
+//! seed chooses the other. `cluster` is the `swarm` plan with a directory. In a recipe file, `without` then also takes
+//! the [`PARTS`].
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::ops::RangeInclusive;
+
+use super::cluster::Setup;
+use super::recipe::Recipe;
+use super::{Drawn, Plan};
+
+/// The name of the `swarm` plan with a directory.
+pub const CLUSTER_PLAN: &str = "cluster";
+pub const NODES: RangeInclusive<u8> = 3..=7;
+pub const SHARDS: RangeInclusive<u8> = 1..=8;
+/// What a recipe can leave out of a run with a directory.
+pub const PARTS: &[&str] = &[
+    "directory.accident",
+    "directory.restarts",
+    "directory.rest",
+    "directory.faults",
+    "directory.users",
+    "directory.model",
+    "directory.death",
+    "directory.retirement",
+    "directory.late-nodes",
+    "directory.wrong-time",
+    "directory.rivals",
+];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Simulation {
+    pub recipe: Recipe,
+    /// `None` for one shard without a directory, where each replica and each edge is a process.
+    pub topology: Option<Topology>,
+}
+
+/// The size of a cluster with a directory at the end of its run. The seed chooses what is `None`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Topology {
+    pub nodes: Option<u8>,
+    pub shards: Option<u8>,
+    /// Some of the [`PARTS`].
+    pub without: BTreeSet<&'static str>,
+}
+
+impl Topology {
+    pub(super) fn has(&self, part: &str) -> bool {
+        assert!(PARTS.contains(&part), "{part} is not listed");
+        !self.without.contains(part)
+    }
+}
+
+impl From<Recipe> for Simulation {
+    fn from(recipe: Recipe) -> Self {
+        Self { recipe, topology: None }
+    }
+}
+
+impl Simulation {
+    /// A seed of the `cluster` plan.
+    #[must_use]
+    pub fn cluster(seed: u64) -> Self {
+        Self { recipe: Recipe::of(&Plan::SWARM, seed), topology: Some(Topology::default()) }
+    }
+
+    /// A seed of the plan with this name.
+    ///
+    /// # Errors
+    /// A message with what was found and what was expected.
+    pub fn named(name: &str, seed: u64) -> Result<Self, String> {
+        let mut parts = name.split(',');
+        let name = parts.next().unwrap_or_default();
+        let mut simulation = match Plan::named(name) {
+            Some(plan) => Recipe::of(&plan, seed).into(),
+            None if name == CLUSTER_PLAN => Self::cluster(seed),
+            None => {
+                let known = Plan::ALL.map(|plan| plan.name).join(", ");
+                return Err(format!("unknown plan {name}; expected one of: {known}, {CLUSTER_PLAN}"));
+            }
+        };
+        for part in parts {
+            let topology = simulation.topology.get_or_insert_default();
+            let (number, range, text) = match part.split_once('=') {
+                _ if name == Plan::DRILLS.name => {
+                    return Err(format!("each drill has its own cluster, so {part} does not apply"));
+                }
+                Some(("nodes", text)) => (&mut topology.nodes, NODES, text),
+                Some(("shards", text)) => (&mut topology.shards, SHARDS, text),
+                _ => return Err(format!("expected nodes=N or shards=N after the plan, not {part}")),
+            };
+            let value = text.parse().ok().filter(|value| range.contains(value));
+            *number = Some(value.ok_or(format!("{part}: expected {} to {}", range.start(), range.end()))?);
+        }
+        Ok(simulation)
+    }
+
+    /// The configuration of the run, and of its cluster if that has a directory.
+    #[must_use]
+    pub fn configure(&self) -> (Drawn, Option<Setup>) {
+        let Some(topology) = &self.topology else { return (self.recipe.drawn(), None) };
+        let recipe = Recipe { plan: Plan { drills: 0, ..self.recipe.plan.clone() }, ..self.recipe.clone() };
+        let mut drawn = recipe.drawn();
+        let mut setup = Setup::sample(&recipe.plan, recipe.seed, topology);
+        setup.fit(&mut drawn);
+        (drawn, Some(setup))
+    }
+
+    /// Parses a recipe file.
+    ///
+    /// # Errors
+    /// A message with the line number, what was found and what was expected.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let (mut topology, mut rest) = (None, String::new());
+        for (line, number) in text.lines().zip(1..) {
+            let first = line.split_whitespace().next();
+            for word in line.split_whitespace() {
+                let part = PARTS.iter().find(|part| **part == word && first == Some("without"));
+                if let Some(name) = word.strip_prefix("plan=").filter(|_| first == Some("world")) {
+                    let named = Self::named(name, 0).map_err(|why| format!("line {number}: {why}"))?;
+                    topology = named.topology;
+                    rest.extend(["plan=", named.recipe.plan.name, " "]);
+                } else if let Some((topology, part)) = topology.as_mut().zip(part) {
+                    topology.without.insert(part);
+                } else {
+                    rest.extend([word, " "]);
+                }
+            }
+            rest.push('\n');
+        }
+        Ok(Self { recipe: Recipe::parse(&rest)?, topology })
+    }
+}
+
+impl fmt::Display for Simulation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some(Topology { nodes, shards, without }) = &self.topology else { return self.recipe.fmt(f) };
+        let plan = self.recipe.plan.name;
+        let mut name = if plan == Plan::SWARM.name { CLUSTER_PLAN } else { plan }.to_owned();
+        name.extend(nodes.map(|nodes| format!(",nodes={nodes}")));
+        name.extend(shards.map(|shards| format!(",shards={shards}")));
+        f.write_str(&self.recipe.to_string().replacen(plan, &name, 1))?;
+        without.iter().try_for_each(|part| writeln!(f, "without {part}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_simulation_round_trips() {
+        for name in ["swarm", "cluster", "storage,shards=4", "swarm,nodes=6,shards=1"] {
+            let mut simulation = Simulation::named(name, 7).unwrap();
+            simulation.recipe.off.insert(1);
+            simulation.topology.iter_mut().for_each(|topology| topology.without.extend(&PARTS[..2]));
+            assert_eq!(Simulation::parse(&simulation.to_string()), Ok(simulation));
+        }
+    }
+
+    #[test]
+    fn a_cluster_has_the_requested_size() {
+        for (seed, (nodes, shards)) in
+            (0..).zip(NODES.flat_map(|nodes| SHARDS.map(move |shards| (nodes, shards))))
+        {
+            let simulation = Simulation::named(&format!("edge,nodes={nodes},shards={shards}"), seed).unwrap();
+            assert_eq!(simulation.configure().1.unwrap().size(), (nodes, shards));
+        }
+    }
+
+    #[test]
+    fn every_part_changes_some_seed() {
+        for part in PARTS {
+            let changes = |seed| {
+                let mut smaller = Simulation::cluster(seed);
+                smaller.topology.as_mut().unwrap().without.insert(part);
+                smaller.configure() != Simulation::cluster(seed).configure()
+            };
+            assert!((0..300).any(changes), "{part}");
+        }
+    }
+
+    #[test]
+    fn an_invalid_size_is_refused_with_its_line() {
+        for (text, complaint) in [
+            ("\nworld plan=swarm,nodes=2 seed=1", "line 2: nodes=2: expected 3 to 7"),
+            ("world plan=cluster,zones=2 seed=1", "expected nodes=N or shards=N"),
+            ("world plan=drills,shards=2 seed=1", "shards=2 does not apply"),
+            ("world plan=swarm seed=1\nwithout directory.rest", "line 2: unknown knob"),
+        ] {
+            let error = Simulation::parse(text).unwrap_err();
+            assert!(error.contains(complaint), "{text}: {error}");
+        }
+    }
+}

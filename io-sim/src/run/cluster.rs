@@ -1,0 +1,124 @@
+//! The phases that a run with a directory has between quiescence and its final checks: the placement settles, nodes
+//! restart, one shard has an outage, and then nothing may change for a while.
+
+use std::time::Duration;
+
+use tigerchat_core::directory::balancer;
+use tigerchat_core::types::Instant;
+
+use crate::faults::FrameFaults;
+use crate::faults::cluster::EXISTING;
+use crate::observe::record::{Phase, Record};
+use crate::world::World;
+use crate::world::random::Ppm;
+
+/// The longest wait for the placement to converge. A leader transfer that failed repeatedly is barred for a long time.
+pub(crate) const SETTLE_MAX: Duration = Duration::from_secs(120);
+/// The interval at which the run looks whether it has settled, and how often in a row it must have.
+const POLL: Duration = Duration::from_millis(200);
+const SETTLED_POLLS: u32 = 3;
+/// Longer than an edge keeps a shard open that it does not need.
+const REST: Duration = Duration::from_secs(75);
+const OUTAGE: Duration = Duration::from_millis(2_500);
+/// The chance of each frame fault while clients subscribe for the last time, and for how long.
+const LAST_FRAME_FAULTS: (Ppm, Duration) = (30_000, Duration::from_millis(100));
+/// Longer than the balancer bars a first transfer.
+const QUIET: Duration = Duration::from_secs(3);
+
+impl World<'_> {
+    /// Starts the first nodes, their residents and their operator.
+    pub(super) fn begin_cluster(&mut self) {
+        self.enter(Phase::Faults);
+        self.record(Record::ClusterTime { ahead_s: self.cluster.setup.ahead_s });
+        for host in 0..self.hosts() {
+            self.cluster.machines[host].is_installed = !self.cluster.setup.is_late(host);
+        }
+        // Faults need a replica to aim at.
+        self.start(0);
+        EXISTING.into_iter().for_each(|tenant| self.start_residents(tenant));
+        self.schedule_tasks();
+    }
+
+    pub(super) fn run_cluster_phases(&mut self) {
+        self.settle_cluster();
+        self.correct_time();
+        if self.cluster.setup.rests {
+            self.run_for(REST);
+            (0..self.hosts()).for_each(|host| self.break_connections(host));
+            self.settle_cluster();
+        }
+        self.roll_through_nodes();
+        self.run_outage(OUTAGE);
+        self.enter(Phase::Finishing);
+        let (chance, time) = LAST_FRAME_FAULTS;
+        self.network.relapse(Some(FrameFaults {
+            drop: chance,
+            duplicate: chance,
+            replay: chance,
+            replay_after: Duration::ZERO..=time,
+            corrupt: 0,
+            truncate: 0,
+            reorder: true,
+        }));
+        self.finish_residents();
+        self.run_for(time);
+        self.network.heal_all();
+        self.settle_cluster();
+        self.enter(Phase::Quiet);
+        self.run_for(QUIET);
+        self.enter(Phase::Listing);
+        self.list_all_rooms();
+        self.run_for(Duration::from_millis(500));
+        if !self.stopped {
+            self.record(Record::End(Box::new(self.cluster_snapshot())));
+        }
+        self.enter(Phase::Audit);
+    }
+
+    pub(super) fn end_cluster(&mut self) {
+        for shard in self.shards() {
+            self.record(Record::ShardEnd(shard, self.final_state(shard, &self.core_of(shard))));
+        }
+        self.run_accident();
+    }
+
+    /// Runs until nothing is left to do, or records what is left and stops the run.
+    pub(crate) fn settle_cluster(&mut self) {
+        // An operation on a stuck disk completes only when its stall was to end.
+        let stalls = self.processes.iter().filter_map(|process| Some(process.disk.as_ref()?.stalled_until));
+        self.run_until(stalls.fold(self.now, Instant::max));
+        let (end, mut polls) = (self.now.after(SETTLE_MAX), 0);
+        while polls < SETTLED_POLLS && !self.stopped {
+            self.run_for(POLL);
+            let (placement, clients) = (self.placement_waits(), self.client_waits());
+            polls = if placement.is_empty() && clients.is_empty() { polls + 1 } else { 0 };
+            if polls == 0 && self.now >= end {
+                self.record(Record::Unsettled { placement, clients });
+                self.stopped = true;
+            }
+        }
+    }
+
+    /// What the operator and the balancer still have to do.
+    fn placement_waits(&self) -> Vec<String> {
+        let Some(agent) = self.coordinators().next().and_then(|place| self.agent(place)) else {
+            return vec!["no node coordinates".into()];
+        };
+        let (directory, observed) = (agent.directory(), agent.observed());
+        let plan = balancer::plan(directory, &observed);
+        // The plan is empty until the coordinator misses the node's heartbeats.
+        let unnoticed = directory.nodes.values().filter(|node| {
+            self.cluster.machines[usize::from(node.id.0)].is_dead
+                && observed.live(node.id).is_some()
+                && directory.replicas_on(node.id).next().is_some()
+        });
+        let requests = self.open_requests(agent).into_iter().map(|request| format!("{request:?}"));
+        plan.waits
+            .into_iter()
+            .chain(plan.next.map(|step| step.reason))
+            .chain(requests)
+            .chain(unnoticed.map(|node| format!("the dead node {} counts as live", node.name)))
+            .chain(self.extension_wait(directory))
+            .collect()
+    }
+}

@@ -1,0 +1,247 @@
+//! The driver of an agent: it passes in frames and notices, and carries out the agent's outputs.
+
+use std::time::Duration;
+
+use tigerchat_core::clock::NodeClock;
+use tigerchat_core::directory::agent::{Agent, IfMissing, Output};
+use tigerchat_core::directory::{DirectoryLog, NodeId, Order};
+use tigerchat_core::io::Fatal;
+use tigerchat_core::shard::membership::Members;
+use tigerchat_core::types::{Address, EdgeId, ReplicaId, ShardId};
+use tigerchat_core::vsr::replica::ShardConfig;
+use tigerchat_core::wire::frame::Frame;
+
+use crate::faults::cluster::REPLICAS;
+use crate::observe::history::What;
+use crate::observe::record::{Fault, Record};
+use crate::world::network::Place;
+use crate::world::places::Group;
+use crate::world::process::{Act, TrapAt};
+use crate::world::routing::is_for_agent;
+use crate::world::{CLUSTER, World};
+
+/// The time over which a retired node sends its clients away.
+const DRAIN: Duration = Duration::from_millis(200);
+
+impl World<'_> {
+    /// Starts the agent of a node whose process has just started, and the replica that it has without a directory.
+    pub(super) fn start_agent(&mut self, host: Place, edge: EdgeId) {
+        let (setup, machine, process) =
+            (&self.cluster.setup, &mut self.cluster.machines[host], &mut self.processes[host]);
+        let log = DirectoryLog::decode(&machine.cached).expect("the cached log is replaced atomically");
+        let id = setup.node_id(host);
+        let has_first = machine.reached == (0, 0) && (host < REPLICAS || setup.joins_first_shard);
+        let first = id.filter(|_| has_first).map(|id| ReplicaId(id.0));
+        let address = id.map_or(Address::Edge(edge), NodeId::address);
+        process.address.get_or_insert(address);
+        machine.routes = log.directory().clone();
+        let config = setup.agent_config(host, address, &self.config, first);
+        let agent =
+            machine.agent.insert(Agent::new(config, log, process.pool.clone(), process.time(self.now)));
+        agent.set_profile(setup.profile(host, self.now));
+        agent.set_reached(machine.reached);
+        self.record(Record::Note(format!("machine {host} starts")));
+        if let Some(replica) = first {
+            self.open_replica(
+                host,
+                ShardConfig { replica, ..self.config.clone() },
+                self.first_members(replica),
+            );
+        }
+    }
+
+    /// Takes the frames for the agent and the clock out of a node's inbox, and sends the clock's own.
+    pub(super) fn serve_agent_frames(&mut self, host: Place) {
+        let Some(agent) = self.cluster.machines.get_mut(host).and_then(|it| it.agent.as_mut()) else {
+            return;
+        };
+        let process = &mut self.processes[host];
+        let (now, received) = (process.time(self.now), process.take_frames(is_for_agent));
+        let mut clock = process.clock.as_ref().expect("it is a node").borrow_mut();
+        let mut frames = agent.compare_clocks(&mut clock.node);
+        for frame in received {
+            if NodeClock::takes(CLUSTER, &frame) {
+                frames.extend(clock.node.on_frame(&frame));
+            } else if let Some(from) = frame.header.from() {
+                agent.on_frame(now, from, &frame);
+            }
+        }
+        drop(clock);
+        frames.into_iter().for_each(|frame| self.send_for_agent(host, frame));
+    }
+
+    fn send_for_agent(&mut self, host: Place, frame: Frame) {
+        self.observe_agent_frame(&frame);
+        self.carry_out(host, vec![Act::send(frame.header.to().expect("it is sealed"), &frame)]);
+    }
+
+    /// After a turn, passes a replica's notices to its agent, or carries out all that a host's agent wants.
+    pub(super) fn run_agent(&mut self, place: Place) {
+        let (host, process) = (self.host_of(place), &mut self.processes[place]);
+        let Some(agent) = self.cluster.machines.get_mut(host).and_then(|it| it.agent.as_mut()) else {
+            return;
+        };
+        let now = process.time(self.now);
+        let Some(node) = &mut process.node else { return };
+        let version = agent.directory().version;
+        node.take_notices().for_each(|notice| agent.on_notice(now, notice));
+        if place == host {
+            agent.set_clients(self.connections.held_by(host).count() as u64);
+            agent.tick(now);
+            node.edge_mut()
+                .filter(|_| agent.is_retired())
+                .into_iter()
+                .for_each(|edge| edge.begin_drain(now, DRAIN));
+            self.drain_agent(host);
+        } else if agent.directory().version != version {
+            self.plan_turn(host, self.now);
+        }
+        if let Some(agent) = self.agent(host) {
+            self.plan_deadline(host, self.processes[host].skew.world(agent.deadline()));
+        }
+    }
+
+    fn drain_agent(&mut self, host: Place) {
+        while self.processes[host].trap.is_none_or(|trap| trap.at != TrapAt::Effects(0)) {
+            let Some(output) = self.agent_mut(host).and_then(Agent::poll) else { return };
+            if let (Output::Store(_) | Output::Start { .. } | Output::Stop { .. }, Some(left)) =
+                (&output, &mut self.cluster.machines[host].trap)
+            {
+                if *left == 0 {
+                    self.record(Record::Fault {
+                        fault: Fault::CrashInAgent,
+                        what: format!("machine {host}"),
+                    });
+                    return self.set_trap(host, TrapAt::Effects(0), false);
+                }
+                *left -= 1;
+            }
+            self.carry_out_for_agent(host, output);
+        }
+    }
+
+    fn carry_out_for_agent(&mut self, host: Place, output: Output) {
+        let node = NodeId(host as u16);
+        match output {
+            Output::Send { frame, .. } => self.send_for_agent(host, frame),
+            Output::Order(order) => {
+                if let Order::Append { .. } = order {
+                    self.target_proposal(host);
+                }
+                self.disks_with(host).into_iter().for_each(|place| self.pass_order(place, &order));
+            }
+            Output::Changed(directory) => {
+                let wrong =
+                    self.cluster.faults.wrong_tenants.clone().filter(|_| host == self.cluster.setup.probe());
+                let (now, map) =
+                    (self.processes[host].time(self.now), self.agent(host).and_then(Agent::shard_map));
+                if let Some((edge, mut map)) = self.edge_at(host).zip(map) {
+                    map.tenants = wrong.unwrap_or(map.tenants);
+                    edge.set_lineage(now, directory.lineage());
+                    edge.set_shard_map(now, map);
+                }
+                self.cluster.machines[host].routes = directory;
+                self.plan_turn(host, self.now);
+            }
+            Output::Store(log) => {
+                self.observe_log(host, &log);
+                let position = self.agent(host).expect("it runs").directory().position();
+                let machine = &mut self.cluster.machines[host];
+                (machine.cached, machine.reached) = (log, position.max(machine.reached));
+            }
+            Output::Start { config, .. } if self.cluster.faults.fails_to_start(self.now, config.shard) => {
+                self.agent_mut(host).expect("it runs").replica_stopped(config.shard, config.replica, None);
+            }
+            Output::Start { config, members } => self.start_replica(host, config, members),
+            Output::SetAside { shard, replica } => {
+                self.file_on(host, (shard, replica)).into_iter().for_each(|place| self.lost.lose(place));
+            }
+            Output::Stop { shard, replica, deletes } => {
+                let Some(place) = self.guest(host, (shard, replica)) else { return };
+                self.end_place(place, false);
+                self.group_mut(shard).places.retain(|other| !deletes || *other != place);
+                if deletes && !self.lost.has_no_disk(place) {
+                    self.lost.lose(place);
+                    self.record(Record::Deleted { node, shard, replica });
+                }
+            }
+            Output::Note { text, is_problem: false } => self.record(Record::Step { node, text }),
+            Output::Note { text, .. } => self.record(Record::Note(format!("node {host} warns: {text}"))),
+            other => panic!("the simulator cannot carry out {other:?}"),
+        }
+    }
+
+    fn pass_order(&mut self, place: Place, order: &Order) {
+        if self.processes[place].is_up() {
+            let acts = self.processes[place].obey(self.now, order);
+            self.plan_turn(place, self.now);
+            self.after_turn(place, acts);
+        }
+    }
+
+    pub(crate) fn file_on(&self, host: Place, key: (ShardId, ReplicaId)) -> Option<Place> {
+        self.guest(host, key).filter(|place| !self.lost.has_no_disk(*place))
+    }
+
+    fn start_replica(&mut self, host: Place, config: ShardConfig, members: Members) {
+        let key = (config.shard, config.replica);
+        let if_missing = self.agent(host).expect("it runs").if_missing(key.0, key.1);
+        if let (IfMissing::Fork(plan), None) = (if_missing, self.file_on(host, key)) {
+            self.fork_file(host, &config, &plan);
+        }
+        if if_missing == IfMissing::Format || self.file_on(host, key).is_some() {
+            self.open_replica(host, config, members);
+        } else if let Some(agent) = self.agent_mut(host) {
+            agent.replica_missing(key.0, key.1);
+        }
+    }
+
+    /// Starts a replica, after formatting its data file if there is none.
+    fn open_replica(&mut self, host: Place, config: ShardConfig, members: Members) {
+        let key = (config.shard, config.replica);
+        let place = self.file_on(host, key).unwrap_or_else(|| self.format_file(host, config, members));
+        assert!(!self.processes[place].is_up(), "node {host} starts {key:?} twice");
+        self.start_place(place);
+        self.pass_order(place, &Order::Directory(self.cluster.machines[host].routes.clone()));
+    }
+
+    pub(crate) fn format_file(&mut self, host: Place, config: ShardConfig, members: Members) -> Place {
+        let (shard, replica) = (config.shard, config.replica);
+        if let Some(place) = self.guest(host, (shard, replica)) {
+            // A founder must be refused, whereas a standby may begin again.
+            if members.is_unknown() {
+                self.observe_in(shard, What::Replaced { replica });
+            }
+            let places = &mut self.group_mut(shard).places;
+            places.extend((!places.contains(&place)).then_some(place));
+            self.processes[place].first_members = members;
+            self.lost.reformat(place);
+            self.reformat_disk(place);
+            return place;
+        }
+        let is_new = !self.groups.contains_key(&shard);
+        self.groups.entry(shard).or_insert_with(|| Group::new(config.clone()));
+        let place = self.add_replica(config, members, self.processes[host].skew, Some(host));
+        self.links.iter_mut().for_each(|links| links.grant_replica(place, (shard, replica)));
+        self.record(Record::Formatted { node: NodeId(host as u16), shard, replica });
+        if self.healed {
+            self.core.insert(place);
+            self.stop_disk_faults(place);
+        }
+        if self.healed && is_new {
+            self.report_healing(shard);
+        }
+        place
+    }
+
+    /// Stops a replica that has failed, and reports that to its agent.
+    pub(crate) fn fail_replica(&mut self, place: Place, why: Option<Fatal>) {
+        let (host, (shard, replica)) = (self.host_of(place), self.key_at(place));
+        if self.processes[place].is_up() {
+            self.end_place(place, false);
+            self.agent_mut(host).expect("its process runs").replica_stopped(shard, replica, why);
+            self.plan_turn(host, self.now);
+            self.remove_rolled_back_disk();
+        }
+    }
+}

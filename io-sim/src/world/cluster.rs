@@ -1,0 +1,135 @@
+//! What a run has in addition when its processes are nodes with an agent.
+//!
+//! Invariant: only the data files, the cached directory and the clock's anchor survive the end of a node's process.
+
+use std::cell::RefMut;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tigerchat_core::directory::Directory;
+use tigerchat_core::directory::agent::Agent;
+
+use crate::faults::cluster::Setup;
+use crate::nemesis::directory::{Faults, wrong_map};
+use crate::observe::directory::Seen;
+use crate::observe::history::clients::ClientEvent;
+use crate::observe::record::{Phase, Record};
+use crate::operator::placement::{Operator, Task};
+use crate::workload::residents::Residents;
+use crate::world::World;
+use crate::world::network::Place;
+use crate::world::node_clock::MachineClock;
+use crate::world::queue::Scheduled;
+
+pub(crate) struct Cluster {
+    pub(crate) setup: Setup,
+    pub(crate) phase: Phase,
+    /// By host: the nodes by id, then any edge-only node, then the probe. Empty in a run without agents.
+    pub(crate) machines: Vec<Machine>,
+    pub(crate) residents: Residents,
+    pub(crate) operator: Operator,
+    pub(crate) faults: Faults,
+    pub(crate) seen: Seen,
+}
+
+#[derive(Default)]
+pub(crate) struct Machine {
+    pub(crate) agent: Option<Agent>,
+    /// The version of the directory by which it routes frames.
+    pub(crate) routes: Arc<Directory>,
+    /// It crashes after this many of its agent's outputs that touch files.
+    pub(crate) trap: Option<u32>,
+    pub(crate) cached: Vec<u8>,
+    /// The position of the directory that is recorded beside its configuration.
+    pub(crate) reached: (u64, u64),
+    /// It is meant to run: it has been installed, and has neither died nor been switched off.
+    pub(crate) is_installed: bool,
+    pub(crate) is_dead: bool,
+}
+
+#[derive(Debug)]
+pub(crate) enum ClusterEvent {
+    Task(Task),
+    Operator,
+    Fault,
+    /// The crash points begin to count.
+    Aim,
+    Undrain(Place),
+    Probe(wrong_map::Stage),
+}
+
+impl Cluster {
+    pub(crate) fn new(setup: Setup, seed: u64) -> Self {
+        let (machines, residents, operator, seen) = Default::default();
+        Self {
+            faults: Faults::new(&setup, seed),
+            setup,
+            phase: Phase::Faults,
+            machines,
+            residents,
+            operator,
+            seen,
+        }
+    }
+}
+
+impl World<'_> {
+    pub(crate) fn agent(&self, host: Place) -> Option<&Agent> {
+        self.cluster.machines.get(host)?.agent.as_ref()
+    }
+
+    pub(crate) fn agent_mut(&mut self, host: Place) -> Option<&mut Agent> {
+        self.cluster.machines.get_mut(host)?.agent.as_mut()
+    }
+
+    pub(crate) fn clock(&self, host: Place) -> RefMut<'_, MachineClock> {
+        self.processes[host].clock.as_ref().expect("it is a node").borrow_mut()
+    }
+
+    /// Whether this place's process knows a directory. It then outlives a replica that fails.
+    pub(crate) fn knows_directory(&self, place: Place) -> bool {
+        self.agent(self.host_of(place)).is_some_and(|agent| agent.directory().exists())
+    }
+
+    /// Makes a machine part of the run, and starts it soon.
+    pub(crate) fn install(&mut self, host: Place) {
+        self.cluster.machines[host].is_installed = true;
+        let delay = self.random.duration(&(Duration::ZERO..=Duration::from_millis(20)));
+        self.start_after(host, delay);
+    }
+
+    pub(crate) fn after(&mut self, delay: Duration, event: ClusterEvent) {
+        self.queue.push(self.now.after(delay), Scheduled::Cluster(event));
+    }
+
+    pub(crate) fn run_for(&mut self, time: Duration) {
+        self.run_until(self.now.after(time));
+    }
+
+    pub(super) fn handle_in_cluster(&mut self, event: ClusterEvent) {
+        match event {
+            ClusterEvent::Task(task) => self.adopt(task),
+            ClusterEvent::Operator => self.operate_cluster(),
+            ClusterEvent::Fault => self.inject_directory_fault(),
+            ClusterEvent::Aim => self.arm_crash_points(),
+            ClusterEvent::Undrain(place) => self.set_draining(place, false),
+            ClusterEvent::Probe(stage) => self.probe(stage),
+        }
+    }
+
+    pub(crate) fn enter(&mut self, phase: Phase) {
+        self.cluster.phase = phase;
+        self.record(Record::Phase(phase));
+    }
+
+    pub(crate) fn record(&mut self, record: Record) {
+        if self.has_agents() {
+            self.observe_client(ClientEvent::Cluster(self.now, record));
+        }
+    }
+
+    /// Whether an accident has begun. It breaks the assumptions of every observation but the [`Record`]s.
+    pub(crate) fn is_in_accident(&self) -> bool {
+        self.cluster.phase.is_accident()
+    }
+}

@@ -1,0 +1,113 @@
+//! The clocks of nodes with an agent: steps on some or all machines, and a cluster that begins with the wrong time.
+//!
+//! Invariant: at most one machine boots with a stepped clock. A majority that did could not be told from a cluster that
+//! was off for that long.
+
+use std::time::Duration;
+
+use tigerchat_core::clock::{NodeClock, Standing};
+use tigerchat_core::types::{Instant, Now, UnixNanos};
+
+use crate::observe::record::{Fault, Record};
+use crate::world::World;
+use crate::world::clock::Skew;
+use crate::world::network::Place;
+
+/// Seconds by which a clock is wrong.
+pub(crate) const STEPS: [i64; 5] = [15, 90, 7_200, 2 * 86_400, 365 * 86_400];
+/// The time that an operator waits for each command's effect.
+const COMMAND: Duration = Duration::from_secs(2);
+
+/// A machine's system clocks, and the time that its process makes of them.
+#[derive(Debug)]
+pub(crate) struct MachineClock {
+    skew: Skew,
+    pub(crate) node: NodeClock,
+    /// Seconds by which all machines' time source is ahead, and by which this machine is ahead of that.
+    source_s: i64,
+    step_s: i64,
+    boots_with_step: bool,
+    /// What the last process has left for the next.
+    anchor: Option<i64>,
+}
+
+impl MachineClock {
+    pub(crate) fn new(skew: Skew, source_s: i64, boots_with_step: bool) -> Self {
+        Self {
+            skew,
+            node: NodeClock::new(Now::default()),
+            source_s,
+            step_s: 0,
+            boots_with_step,
+            anchor: None,
+        }
+    }
+
+    fn system(&self, now: Instant) -> Now {
+        let Now { mono, wall } = self.skew.read(now);
+        Now {
+            mono,
+            wall: UnixNanos(wall.0.saturating_add_signed((self.source_s + self.step_s) * 1_000_000_000)),
+        }
+    }
+
+    /// The process's clocks at a virtual time.
+    pub(crate) fn read(&mut self, now: Instant) -> Now {
+        let system = self.system(now);
+        Now { wall: self.node.read(system), ..system }
+    }
+
+    pub(crate) fn start_process(&mut self, now: Instant) {
+        if self.anchor.is_none() && !self.boots_with_step {
+            self.step_s = 0;
+        }
+        self.node = NodeClock::new(self.system(now));
+        self.anchor.into_iter().for_each(|anchor| self.node.resume(anchor));
+    }
+
+    pub(crate) fn end_process(&mut self, loses_power: bool) {
+        self.anchor = self.node.anchor().filter(|_| !loses_power);
+    }
+
+    /// Whether its time may be wrong without anyone having been able to tell it so.
+    pub(crate) fn is_unverified(&self) -> bool {
+        self.boots_with_step && self.node.state().standing != Standing::Agreed
+    }
+
+    pub(crate) fn heal(&mut self) {
+        self.step_s = 0;
+    }
+}
+
+impl World<'_> {
+    /// Steps the clocks of all machines or of some, in either direction or back to the right time.
+    pub(crate) fn step_clocks(&mut self) {
+        let random = &mut self.cluster.faults.random;
+        let step_s = *random.pick(&STEPS) * *random.pick(&[1, 1, 1, -1, 0]);
+        let share = *random.pick(&[300_000, 700_000, 1_000_000]);
+        let places: Vec<Place> = (0..self.cluster.setup.probe()).filter(|_| random.chance(share)).collect();
+        places.iter().for_each(|place| self.clock(*place).step_s = step_s);
+        self.record(Record::Fault {
+            fault: Fault::ClockStep,
+            what: format!("machines {places:?} are {step_s} s ahead"),
+        });
+    }
+
+    /// Follows the manual for a cluster that began with the wrong time.
+    pub(crate) fn correct_time(&mut self) {
+        if self.cluster.setup.ahead_s == 0 {
+            return;
+        }
+        let hosts = 0..self.cluster.machines.len();
+        hosts.clone().for_each(|host| self.clock(host).source_s = 0);
+        for command in [NodeClock::confirm, NodeClock::reset_shards] {
+            for mut clock in hosts.clone().map(|host| self.clock(host)) {
+                clock.read(self.now);
+                command(&mut clock.node);
+            }
+            self.run_for(COMMAND);
+        }
+        self.record(Record::ClusterTime { ahead_s: 0 });
+        self.settle_cluster();
+    }
+}

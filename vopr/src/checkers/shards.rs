@@ -1,0 +1,90 @@
+//! The checkers of replication and storage, once for each shard of a run with a directory.
+//!
+//! The first shard's observations go to the run's own [`Suite`](super::Suite), together with those of its users.
+
+use std::collections::BTreeMap;
+
+use io_sim::observe::history::{Observation, Violation};
+use io_sim::observe::record::Record;
+use tigerchat_core::types::{Instant, ShardId};
+
+use super::replication::{
+    agreement, bounds, chain, claims, convergence, membership, release, time, view, view_change,
+};
+use super::storage::{self, checkpoint, durability};
+use super::{Checker, Setup};
+
+#[derive(Debug)]
+pub(super) struct Shards {
+    setup: Setup,
+    checkers: BTreeMap<ShardId, Vec<Box<dyn Checker>>>,
+}
+
+/// The checkers that need no observations of users.
+fn of_one_shard(setup: Setup) -> Vec<Box<dyn Checker>> {
+    vec![
+        Box::new(agreement::Agreement::default()),
+        Box::new(chain::Chain::new(setup)),
+        Box::new(view::View::default()),
+        Box::new(claims::Claims),
+        Box::new(view_change::ViewChange::default()),
+        Box::new(membership::Membership::default()),
+        Box::new(release::Release::default()),
+        Box::new(time::Time::default()),
+        Box::new(checkpoint::Checkpoint::default()),
+        Box::new(durability::Durability::default()),
+        Box::new(convergence::Convergence),
+        Box::new(bounds::Bounds),
+        Box::new(storage::Storage::default()),
+    ]
+}
+
+impl Shards {
+    pub(super) fn new(setup: Setup) -> Self {
+        Self { setup, checkers: BTreeMap::new() }
+    }
+
+    pub(super) fn check(&mut self, at: Instant, record: &Record) -> Result<(), Violation> {
+        match record {
+            Record::Shard(shard, what) => {
+                let seen = Observation { at, what: what.clone() };
+                self.each(*shard, |checker| checker.observe(&seen))
+            }
+            Record::ShardEnd(shard, end) => self.each(*shard, |checker| checker.finish(end)),
+            _ => Ok(()),
+        }
+    }
+
+    fn each(
+        &mut self,
+        shard: ShardId,
+        check: impl FnMut(&mut Box<dyn Checker>) -> Result<(), Violation>,
+    ) -> Result<(), Violation> {
+        let checkers = self.checkers.entry(shard).or_insert_with(|| of_one_shard(self.setup));
+        let verdict = checkers.iter_mut().try_for_each(check);
+        verdict.map_err(|Violation { checker, what }| Violation {
+            checker,
+            what: format!("in shard {}, {what}", shard.0),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use io_sim::observe::history::What;
+    use tigerchat_core::types::ReplicaId;
+    use tigerchat_core::wire::entry::Digest;
+
+    use super::*;
+
+    #[test]
+    fn replicas_are_compared_only_within_their_shard() {
+        let mut shards = Shards::new(crate::run::setup_of(&io_sim::Plan::CALM.draw(0)));
+        let mut checkpoint = |shard, replica, state| {
+            let what = What::Checkpointed { replica: ReplicaId(replica), op: 8, state: Digest([state; 32]) };
+            shards.check(Instant(0), &Record::Shard(ShardId(shard), what))
+        };
+        assert_eq!([checkpoint(0, 0, 1), checkpoint(2, 1, 2)], [Ok(()), Ok(())]);
+        assert!(checkpoint(2, 0, 1).unwrap_err().what.starts_with("in shard 2, "));
+    }
+}
