@@ -35,6 +35,17 @@ fn a_mistake_is_answered_under_its_id_and_names_the_member() {
         (r#""connect":{"token":5}"#, "token"),
         (r#""publish":{"room":"general","body":1,"key":5}"#, "key"),
         (r#""publish":{"room":"general","body":1,"expectSeq":"0"}"#, "expect_seq"),
+        (r#""epoch":3,"publish":{"room":"general","body":1}"#, "epoch"),
+        (r#""publish":{"room":"general","body":1,"users":["bob"]}"#, "users"),
+        (r#""member_set":{"room":"general","user":"eve","remove":true}"#, "remove"),
+        (r#""member_remove":{"room":"general","user":"eve","role":"banned"}"#, "role"),
+        (r#""member_remove":{"room":"general","user":"eve","role":"member","muted":true}"#, "muted"),
+        (r#""erase":{"room":"general","seq":1,"emoji":"x"}"#, "emoji"),
+        (r#""react":{"room":"general","seq":1,"emoji":"x","user":"bob"}"#, "user"),
+        (r#""revoke":{"user":"bob","before":5}"#, "before"),
+        (r#""members":{"room":"general","role":"banned"}"#, "role"),
+        (r#""rooms":{"kind":"direct"}"#, "kind"),
+        (r#""signal":{"room":"general","body":1,"epoch":3}"#, "epoch"),
         (r#""room_open":{"room":"other"},"publish":{"room":"general","body":1}"#, "publish"),
     ] {
         for frame in [format!(r#"{{"id":3,{method}}}"#), format!(r#"{{{method},"id":3}}"#)] {

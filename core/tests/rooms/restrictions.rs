@@ -116,3 +116,22 @@ fn a_mute_that_has_ended_is_neither_listed_nor_counted() {
     ada.send_many(harness, "hall", "text", 2);
     assert_eq!(harness.cluster.replica(0).machine().occupancy().members, 1);
 }
+
+#[test]
+fn a_moderator_clears_a_title_whose_entry_is_gone() {
+    let harness = &mut harness();
+    let (mut ada, mut mo) = (harness.user(0, "ada"), harness.user(0, "mo"));
+    let members = json!([{"user": "mo", "role": "moderator"}]);
+    ada.ok(
+        harness,
+        "room_create",
+        json!({"room": "r", "title": "BAD", "meta": "BAD", "retain_bytes": 9, "members": members}),
+    );
+    for _ in 0..3 {
+        ada.send(harness, "r", "more than the limit");
+    }
+    assert_eq!(mo.error(harness, "erase", json!({"room": "r", "seq": 1})), "position_gone");
+    assert_eq!(mo.error(harness, "room_update", json!({"room": "r", "title": "", "meta": 1})), "forbidden");
+    mo.ok(harness, "room_update", json!({"room": "r", "title": "", "meta": null}));
+    assert!(!mo.ok(harness, "room_info", json!({"room": "r"})).to_string().contains("BAD"));
+}

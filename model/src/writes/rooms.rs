@@ -79,8 +79,12 @@ fn has_position(room: &Room, result: &Value) -> Verdict {
 }
 
 pub(super) fn check_update(room: &Room, call: &Call, when: When, refusals: &mut Refusals) {
-    let is_only_slow_mode = request::SETTINGS.iter().all(|name| *name == "slow_mode" || !call.gives(name));
-    room.check_rank(call, if is_only_slow_mode { Role::Moderator } else { Role::Owner }, when, refusals);
+    let is_moderation = request::SETTINGS.iter().all(|name| match *name {
+        "slow_mode" => true,
+        "title" => call.text(name).is_empty(),
+        _ => call.members[name].is_null(),
+    });
+    room.check_rank(call, if is_moderation { Role::Moderator } else { Role::Owner }, when, refusals);
     let is_immutable = room.settings.is_immutable || call.is_set("immutable");
     refusals.when(asks_for_retention(call) && is_immutable, "room_immutable");
     refusals.when(call.gives("kind") && call.text("kind") != room.kind, "malformed");

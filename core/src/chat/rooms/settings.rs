@@ -19,8 +19,12 @@ impl Chat {
         settings: &Settings<'_>,
         feed: &mut Vec<u8>,
     ) -> Result<Outcome, Refusal> {
-        let is_only_slow_mode = *settings == Settings { slow_s: settings.slow_s, ..Settings::default() };
-        let role = if is_only_slow_mode { Role::Moderator } else { Role::Owner };
+        // A text outlives the entry that set it, so erasure alone could not always remove it.
+        let [title, meta] =
+            [settings.title, settings.meta].map(|it| it.filter(|text| text.is_empty() && turn.is_strict()));
+        let is_moderation =
+            *settings == Settings { title, meta, slow_s: settings.slow_s, ..Settings::default() };
+        let role = if is_moderation { Role::Moderator } else { Role::Owner };
         self.require_role(turn, id, entry.user, role)?;
         self.check_settings(Some(id), settings)?;
         if turn.is_strict() && self.has_settings(id, settings) {

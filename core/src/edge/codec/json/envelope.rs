@@ -24,6 +24,9 @@ use crate::wire::hex;
 
 /// Maximum number of members of one method.
 const MEMBERS_MAX: usize = 13;
+/// Beside the method, where `as` goes, these would have no effect.
+const CONDITIONS: [&str; 3] = ["epoch", "expect_seq", "idempotency_key"];
+
 const NOT_AN_OBJECT: &str = "must be an object";
 
 pub(crate) fn decode(bytes: &[u8], serve: &mut dyn FnMut(u64, Result<Command<'_>, Refusal>)) {
@@ -118,6 +121,11 @@ impl<'a> Visitor<'a> for &mut Envelope<'a> {
                 }
                 self.mistake = self.mistake.or(members.mistake);
                 self.method = Some((method, members));
+            } else if let Some(member) = CONDITIONS.into_iter().find(|it| *it == name) {
+                if map.next_value::<&RawValue>()?.get() != "null" {
+                    self.mistake
+                        .get_or_insert(Refusal::of_member(member, "belongs among the method's members"));
+                }
             } else {
                 map.next_value::<IgnoredAny>()?;
             }
@@ -162,6 +170,9 @@ impl<'a> Members<'a> {
     fn note_other(&mut self, name: &str, json: &str) {
         const NEUTRAL: [&str; 8] = ["null", "false", "0", "\"0\"", "\"\"", "[]", "{}", "\"open\""];
         let is_neutral = NEUTRAL[..if name == "kind" { 8 } else { 7 }].contains(&json);
+        // An item of `members` may be passed on to remove its user.
+        let is_neutral = is_neutral
+            || (self.method == Some(Method::MemberRemove) && name == "role" && json != "\"banned\"");
         let foreign = self.method.and_then(|it| it.foreign_members().iter().find(|known| **known == name));
         if let Some(member) = foreign.filter(|_| !is_neutral) {
             self.mistake.get_or_insert(Refusal::of_member(member, "does not apply to this method"));

@@ -5,7 +5,8 @@ use std::fmt::Write as _;
 use tigerchat_core::chat::is_room_id;
 
 /// The query parameters whose numbers are JSON strings in the command.
-const NUMBERS: [&str; 7] = ["thread", "from", "before", "around", "since_time", "until_time", "floor"];
+const NUMBERS: [&str; 8] =
+    ["thread", "from", "before", "around", "since_time", "until_time", "floor", "epoch"];
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Invalid {

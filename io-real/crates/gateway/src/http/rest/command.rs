@@ -11,7 +11,6 @@ use axum::http::request::Parts;
 use prost_types::field_descriptor_proto::{Label, Type};
 use serde_json::Value;
 use serde_json::value::RawValue;
-use tigerchat_core::edge::Edge;
 use tigerchat_core::errors::ErrorCode;
 
 use crate::http::api_error::ApiError;
@@ -38,7 +37,7 @@ impl Members {
         Self { method, json: String::new() }
     }
 
-    /// `pattern` is the path of the route that `request` has matched. Unknown query parameters are ignored.
+    /// `pattern` is the path of the route that `request` has matched.
     pub(super) fn of(method: &'static Method, pattern: &str, request: &Parts) -> Result<Self, ApiError> {
         let mut members = Self::new(method).with("as", acting_user(&request.headers)?);
         for (name, value) in path_parameters(pattern, request)? {
@@ -73,8 +72,8 @@ impl Members {
             }
             (_, Some(Type::Bool)) => (text.parse::<bool>().ok().map(Value::from), "true or false"),
             ("as", _) | (_, Some(Type::String)) => (Some(text.into()), ""),
-            // The edge decides whether a member of another method may be ignored.
-            (_, None) if self.method.request.field(name).is_none() && is_member(name) => {
+            // The edge decides whether any other name may be ignored, as it does for those in the body.
+            (_, None) if self.method.request.field(name).is_none() && is_word(name) => {
                 (Some(text.parse::<bool>().map_or_else(|_| text.into(), Value::from)), "")
             }
             _ => return Ok(()),
@@ -91,8 +90,10 @@ impl Members {
     }
 }
 
-fn is_member(name: &str) -> bool {
-    Edge::methods().any(|(_, members)| members.contains(&name))
+/// Whether a name could be meant as a member's. It then needs no escaping.
+fn is_word(name: &str) -> bool {
+    name.starts_with(|it: char| it.is_ascii_alphabetic())
+        && name.bytes().all(|byte| byte.is_ascii_alphabetic() || b"-_".contains(&byte))
 }
 
 /// The text of the JSON object in a body, or `None` for an empty one. Nesting costs no stack here, and the edge limits it.
@@ -168,6 +169,15 @@ mod tests {
         let expected = r#"{"id":1,"history":{"room":"r","current":true,"floors":{"1":9,"2":3}}}"#;
         assert_eq!(
             command("history", "/r?current=true&_=%22&floors=1:9,2:3", &headers[1..], "{ }").as_deref(),
+            Ok(expected)
+        );
+    }
+
+    #[test]
+    fn the_edge_sees_a_misspelled_or_unknown_parameter() {
+        let expected = r#"{"id":1,"member_set":{"room":"r","expectSeq":"1","banned":true}}"#;
+        assert_eq!(
+            command("member_set", "/r?expectSeq=1&banned=true&a%22=1", &[], "").as_deref(),
             Ok(expected)
         );
     }

@@ -84,8 +84,8 @@ fn commands(request: &Parts) -> Result<(Value, Vec<u8>), ApiError> {
     let (mut position, mut since) = (resumed.map(String::from), json!({}));
     for (name, value) in form_urlencoded::parse(request.uri.query().unwrap_or_default().as_bytes()) {
         match &*name {
-            "since" | "last" | "chain" | "cluster" if resumed.is_some() => {}
-            "chain" | "cluster" => since[&*name] = value.into(),
+            "since" | "last" | "chain" | "cluster" | "epoch" if resumed.is_some() => {}
+            "chain" | "cluster" | "epoch" => since[&*name] = value.into(),
             "since" => position = Some(value.into()),
             "last" | "thread" | "presence" => members = members.with(&name, Some(value)),
             "as" if !connect["as"].is_null() => return Err(invalid("`as` is given twice")),
@@ -106,9 +106,32 @@ fn commands(request: &Parts) -> Result<(Value, Vec<u8>), ApiError> {
             ));
         };
         connect["cluster"] = parts.next().into();
-        (since["seq"], since["epoch"]) = (seq.into(), epoch.into());
+        since["seq"] = seq.into();
+        epoch.into_iter().for_each(|epoch| since["epoch"] = epoch.into());
         members = members.with("since", Some(since));
+    } else if !since["epoch"].is_null() {
+        return Err(invalid("parameter epoch: needs `since`"));
     }
     let room = command::path_parameters(PATH, request)?.pop().map(|(_, room)| room);
     Ok((connect, members.with("room", room).command(2, b"")?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_epoch_is_part_of_the_position() {
+        let subscribe = |query: &str| {
+            let request = axum::http::Request::get(format!("/v1/rooms/r/events?{query}")).body(()).unwrap();
+            commands(&request.into_parts().0)
+                .ok()
+                .map(|(_, command)| serde_json::from_slice::<Value>(&command).unwrap())
+        };
+        assert_eq!(
+            subscribe("since=4&epoch=9").unwrap()["subscribe"]["since"],
+            json!({"seq": 4, "epoch": "9"})
+        );
+        assert_eq!(subscribe("epoch=9"), None);
+    }
 }
