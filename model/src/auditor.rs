@@ -44,12 +44,14 @@ pub(crate) struct Auditor {
     signals: BTreeMap<String, (String, String)>,
     /// The keys that were reported as not committed.
     denied_keys: BTreeSet<String>,
+    /// The highest `first` that each room has shown, and at which op, by name and epoch.
+    firsts: BTreeMap<(String, u64), (u64, u64)>,
 }
 
 impl Auditor {
     pub(crate) fn new() -> Self {
-        let (streams, positions, signals, denied_keys) = Default::default();
-        Self { shards: Shards::new(), streams, positions, signals, denied_keys }
+        let (streams, positions, signals, denied_keys, firsts) = Default::default();
+        Self { shards: Shards::new(), streams, positions, signals, denied_keys, firsts }
     }
 
     pub(crate) fn judge_round(&mut self, setup: &Setup, seen: &[Seen], when: When) -> Verdict {
@@ -115,7 +117,9 @@ impl Auditor {
                 }
             }
             Seen::Answered(call, answer) if !call.is_write() => {
-                let verdict = self.judge_read(setup, call, &answer.outcome, start, when);
+                let verdict = self.judge_read(setup, call, &answer.outcome, start, when).and_then(|()| {
+                    answer.outcome.iter().try_for_each(|result| self.judge_first(call, result))
+                });
                 verdict.map_err(|violation| violation.within(format_args!("{call} and got {answer}")))?;
             }
             // It concerns the connection, so it needs no login.
@@ -192,6 +196,17 @@ impl Auditor {
         })?;
         if let (Ok(result), "subscribe") = (outcome, call.method) {
             stream.subscribed(call, call.floors.of(shard), result);
+        }
+        Ok(())
+    }
+
+    /// What retention has removed never returns.
+    fn judge_first(&mut self, call: &Call, result: &Value) -> Verdict {
+        let (first @ 1.., op) = (result.number("first"), result.number("op")) else { return Ok(()) };
+        let highest = self.firsts.entry((call.room().into(), result.number("epoch"))).or_default();
+        require!(first >= highest.0 || op <= highest.1, "`first` was {} at op {}", highest.0, highest.1);
+        if first > highest.0 {
+            *highest = (first, op);
         }
         Ok(())
     }

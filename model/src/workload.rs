@@ -321,8 +321,14 @@ impl Workload {
         if index == TERMINAL {
             return self.continue_visit();
         }
+        let token = &self.clients[index].login.token;
+        let tries_revoked = self.auditor.shards.latest().is_revoked(&token.subject, token.issued)
+            && token.issued > 0
+            && !token.is_short()
+            && !self.setup.stateless.contains(&index)
+            && self.generator.percent(50);
         // A write is repeated with the rights of its first attempt.
-        if self.clients[index].attempt.is_none() {
+        if self.clients[index].attempt.is_none() && !tries_revoked {
             let mut login = self.login(index, now);
             let may_expire =
                 self.setup.skew.is_some() && self.setup.calls > 0 && !self.setup.stateless.contains(&index);

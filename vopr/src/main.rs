@@ -248,13 +248,14 @@ fn from_file(cli: &Cli, file: &Path) -> bool {
         Cli::command().error(clap::error::ErrorKind::InvalidValue, problem).exit()
     };
     let text = std::fs::read_to_string(file).unwrap_or_else(|error| refuse(error.to_string()));
-    if Recipe::is_recipe(&text) {
-        return one(cli, &Simulation::parse(&text).unwrap_or_else(|why| refuse(why)));
+    let text = text.trim_start_matches('\u{feff}');
+    if Recipe::is_recipe(text) {
+        return one(cli, &Simulation::parse(text).unwrap_or_else(|why| refuse(why)));
     }
     if args.shrink {
         refuse("--shrink needs a seed or a recipe, but this file is a script".to_owned());
     }
-    scripted(args, &text).unwrap_or_else(|why| refuse(why))
+    scripted(args, text).unwrap_or_else(|why| refuse(why))
 }
 
 /// Runs a script and prints the actual transcript. Passes if that equals the file and no checker fails.

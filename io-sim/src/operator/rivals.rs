@@ -5,8 +5,9 @@
 use std::time::Duration;
 
 use tigerchat_core::directory::agent::{Outcome, Proposal};
-use tigerchat_core::directory::{Request, Settings};
+use tigerchat_core::directory::{NodeState, Request, Settings};
 
+use crate::faults::cluster::REPLICAS;
 use crate::observe::record::Record;
 use crate::world::World;
 use crate::world::network::Place;
@@ -50,12 +51,24 @@ impl World<'_> {
         if self.healed || !self.cluster.setup.has_rivals {
             return;
         }
+        self.retire_one_too_many();
         let newest = self.cluster.seen.directory.version;
         let is_race = self.cluster.operator.rivals.undecided.iter().any(|asked| asked.version > newest);
         if is_race || self.random.chance(CHANCE) {
             Vec::from_iter(self.coordinators())
                 .into_iter()
                 .for_each(|host| self.request_as_rival(host, !is_race));
+        }
+    }
+
+    /// Asks to remove a node that is needed. The checkers see whether that was refused.
+    fn retire_one_too_many(&mut self) {
+        let Some(host) = self.coordinators().next() else { return };
+        let agent = self.agent_mut(host).expect("it coordinates");
+        let active = agent.directory().nodes.values().filter(|node| node.state == NodeState::Active);
+        let active = Vec::from_iter(active.map(|node| node.id));
+        if active.len() == REPLICAS && agent.request(&Request::RetireNode(active[0])).is_ok() {
+            self.plan_turn(host, self.now);
         }
     }
 

@@ -14,7 +14,7 @@ use crate::world::random::Random;
 
 /// The node that may hold the release, and whose key is rotated.
 const NODE: Place = 0;
-const EDGE_KEY: [u8; 32] = [1; 32];
+const EDGE_KEYS: [[u8; 32]; 2] = [[1; 32], [5; 32]];
 const OPERATOR_KEY: [u8; 32] = [2; 32];
 const NODE_KEYS: [[u8; 32]; 2] = [[3; 32], [4; 32]];
 const TENANT: TenantId = EXISTING[0];
@@ -41,18 +41,20 @@ impl Setup {
         profile
     }
 
-    /// The next step in adding and removing an edge, rotating a node's key, and replacing a tenant's key.
+    /// The next step in adding, rekeying and removing an edge, rotating a node's key, and replacing a tenant's key.
     pub(crate) fn key_request(&self, directory: &Directory) -> Option<Request> {
         let roster = &directory.roster;
         if !directory.is_extended() || !Random::new(self.seed, "keys", 0).chance(500_000) {
             return None;
         }
-        if roster.peers.contains_key("edge") {
+        let listed = roster.peers.get("edge");
+        if listed.is_some_and(|edge| edge.keys == EDGE_KEYS[1..]) {
             return Some(Request::RemovePeer { name: "edge".into(), keys: Vec::new() });
         }
-        if !roster.withdrawn.contains(&EDGE_KEY) {
+        if !roster.withdrawn.contains(&EDGE_KEYS[1]) {
             let mut edge = PeerEntry::default();
-            (edge.name, edge.keys, edge.is_edge) = ("edge".into(), vec![EDGE_KEY], true);
+            (edge.name, edge.keys, edge.is_edge) =
+                ("edge".into(), vec![EDGE_KEYS[usize::from(listed.is_some())]], true);
             return Some(Request::SetPeer(edge));
         }
         let node = &directory.nodes[&NodeId(NODE as u16)];

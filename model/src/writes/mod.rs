@@ -81,12 +81,13 @@ pub(crate) fn judge(state: &State, mut write: Write<'_>) -> Verdict<Option<State
     let mut next = State { op, time: state.time.max(result.number("time")), ..state.clone() };
     let head = |state: &State| state.rooms.get(call.room()).map_or(0, |room| room.head());
     apply(&mut next, write, result)?;
+    let has_entry = head(&next) > head(state);
     if call.key().is_some() {
-        let has_entry = head(&next) > head(state);
         next.keys.push(Rc::new(UsedKey { call: call.clone(), result: result.clone(), has_entry }));
     }
     if let Some(room) = next.rooms.get_mut(result["room"].as_str().unwrap_or(call.room())) {
-        rooms::retain(Rc::make_mut(room), setup, call.method == "read");
+        let is_change = has_entry && ["member_set", "member_remove", "room_update"].contains(&call.method);
+        rooms::retain(Rc::make_mut(room), setup, is_change || call.method == "read");
     }
     Ok(Some(next))
 }

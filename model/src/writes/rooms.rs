@@ -132,8 +132,8 @@ pub(super) fn delete(state: &mut State, call: &Call, result: &Value) -> Verdict 
     result.has("room", call.room()).and(result.has("epoch", room.epoch))
 }
 
-/// Updates the bounds of what retention has removed. What all members have read is gone after the next `read`.
-pub(super) fn retain(room: &mut Room, setup: &Setup, was_read: bool) {
+/// Updates the bounds of what retention has removed. What all members have read is surely gone after a command that `trims`.
+pub(super) fn retain(room: &mut Room, setup: &Setup, trims: bool) {
     let Settings { retain_bytes, retain_until_read, is_immutable, .. } = room.settings;
     let bytes = || room.entries.iter().map(|entry| entry.body.to_string().len() as u64).sum::<u64>();
     let kept = if retain_bytes > 0 && bytes() > retain_bytes { Some(0) } else { setup.kept };
@@ -142,6 +142,6 @@ pub(super) fn retain(room: &mut Room, setup: &Setup, was_read: bool) {
     }
     let read = room.members().map(|(_, it)| if it.has_read { it.marker } else { 0 }).min();
     if let Some(read) = read.filter(|_| retain_until_read) {
-        room.removed = (room.removed.0.max(if was_read { read } else { 0 }), room.removed.1.max(read));
+        room.removed = (room.removed.0.max(if trims { read } else { 0 }), room.removed.1.max(read));
     }
 }

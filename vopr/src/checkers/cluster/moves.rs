@@ -1,9 +1,11 @@
 //! The `cluster-moves` checker (I61): a move never leaves a shard with fewer voters, a data file is deleted only after its
-//! member was removed, and at the end all replicas of a shard have the same rooms.
+//! member was removed, and at the end all replicas of a shard have the same rooms. A removal leaves enough nodes, and a
+//! repair waits for `replace_after`.
 
 use std::collections::BTreeMap;
 
 use io_sim::cluster::record::{Record, Snapshot};
+use tigerchat_core::directory::NodeState;
 use tigerchat_core::types::{ReplicaId, ShardId};
 
 use super::{Checker, Run, require};
@@ -54,6 +56,24 @@ impl Checker for Moves {
                         node.0, replica.0, shard.0
                     )
                 })
+            }
+            Record::Directory(directory) => {
+                let count = |state| directory.nodes.values().filter(|node| node.state == state).count();
+                let (active, needed) =
+                    (count(NodeState::Active), self.shards.values().map(|group| group.size).max());
+                require(count(NodeState::Retiring) == 0 || Some(active) >= needed, || {
+                    format!("a removal leaves {active} nodes")
+                })
+            }
+            Record::Step { text, .. } => {
+                let waited =
+                    text.strip_suffix(" s").and_then(|text| text.rsplit_once(" for ")?.1.parse::<u64>().ok());
+                // The step rounds down, and its coordinator may have slightly older settings.
+                let least = run.directory.settings.replace_after.as_secs().saturating_sub(1);
+                require(
+                    !text.starts_with("move the replica") || waited.is_none_or(|waited| waited >= least),
+                    || format!("a replica is replaced too early: {text}"),
+                )
             }
             Record::End(end) => check_agreement(end),
             _ => Ok(()),
