@@ -84,7 +84,9 @@ struct Bug {
 
 impl Bug {
     fn expects(&self, checker: &str) -> bool {
-        self.expected.split(',').any(|expected| expected.trim() == checker)
+        // A cluster run reports the common checkers with a prefix.
+        let names = [checker, checker.trim_start_matches("cluster-")];
+        self.expected.split(',').any(|expected| names.contains(&expected.trim()))
     }
 }
 
@@ -372,6 +374,7 @@ mod tests {
         let bug = Bug { expected: "liveness, view_change".into(), ..bug("stall", "") };
         let by = |checker: &str| is_as_expected(&bug, &Finding::Found { seed: 1, checker: checker.into() });
         assert!(by("liveness") && by("view_change"));
+        assert!(by("cluster-liveness") && !by("cluster-view"));
         assert!(!by("view") && !by("panic") && !is_as_expected(&bug, &Finding::Survived));
     }
 
