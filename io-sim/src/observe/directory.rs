@@ -90,7 +90,12 @@ impl World<'_> {
         for (_, replica) in self.processes[place].node.iter().flat_map(|node| node.replicas()) {
             self.cluster.seen.observe_replica(self.now, node, replica, &mut records);
         }
-        records.into_iter().for_each(|record| self.record(record));
+        for record in records {
+            if let Record::Members { shard, voters, .. } = &record {
+                self.target_move(*shard, voters);
+            }
+            self.record(record);
+        }
     }
 
     pub(crate) fn observe_agent_frame(&mut self, frame: &Frame) {

@@ -54,6 +54,7 @@ pub(crate) enum ClusterEvent {
     Fault,
     /// The crash points begin to count.
     Aim,
+    Death,
     Undrain(Place),
     Probe(wrong_map::Stage),
 }
@@ -111,6 +112,8 @@ impl World<'_> {
             ClusterEvent::Task(task) => self.adopt(task),
             ClusterEvent::Operator => self.operate_cluster(),
             ClusterEvent::Fault => self.inject_directory_fault(),
+            ClusterEvent::Death if self.healed => {}
+            ClusterEvent::Death => self.kill_node(),
             ClusterEvent::Aim => self.arm_crash_points(),
             ClusterEvent::Undrain(place) => self.set_draining(place, false),
             ClusterEvent::Probe(stage) => self.probe(stage),

@@ -13,7 +13,7 @@ use tigerchat_core::directory::{NodeId, ShardEntry};
 use tigerchat_core::shard::map::{NODES, TenantShards};
 use tigerchat_core::types::{Instant, ReplicaId, ShardId, TenantId};
 
-use crate::faults::cluster::Setup;
+use crate::faults::cluster::{REPLICAS, Setup};
 use crate::nemesis::Trouble;
 use crate::nemesis::rare_branches::{How, Whom};
 use crate::observe::record::{Fault, Phase, Record};
@@ -34,6 +34,9 @@ const KINDS: [Fault; 7] = [
 ];
 /// The share of these faults that go to the coordinator.
 const AT_COORDINATOR: Ppm = 300_000;
+
+/// About the time for which a move has both its old and its new voter.
+const DURING_MOVE: Duration = Duration::from_millis(20);
 
 pub(crate) struct Faults {
     pub(crate) random: Random,
@@ -136,6 +139,22 @@ impl World<'_> {
         }
     }
 
+    /// Aims a node's death at a move whose shard has just got its additional voter.
+    pub(crate) fn target_move(&mut self, shard: ShardId, voters: &[ReplicaId]) {
+        let is_doomed = |id: &ReplicaId| {
+            self.member(shard, *id).is_some_and(|place| Some(self.host_of(place)) == self.cluster.setup.dies)
+        };
+        if voters.len() > REPLICAS
+            && self.cluster.setup.has_faults
+            && !self.healed
+            && voters.iter().any(is_doomed)
+            && self.admit_fault("death during a move")
+        {
+            let delay = self.cluster.faults.random.duration(&(Duration::ZERO..=DURING_MOVE));
+            self.after(delay, ClusterEvent::Death);
+        }
+    }
+
     /// Takes all replicas of a shard down: their frames are lost, their disks are stuck, or they fail to start.
     fn take_down(&mut self, shard: ShardId, time: Duration) -> String {
         let (mut places, until) = (Vec::from_iter(self.replicas_of(shard)), self.now.after(time));
@@ -203,7 +222,7 @@ impl World<'_> {
     }
 
     /// Ends a node permanently, with all of its files.
-    fn kill_node(&mut self) {
+    pub(crate) fn kill_node(&mut self) {
         let Some(host) = self.cluster.setup.dies.filter(|host| self.cluster.machines[*host].is_installed)
         else {
             return;
