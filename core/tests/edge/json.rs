@@ -41,7 +41,6 @@ fn a_mistake_is_answered_under_its_id_and_names_the_member() {
         (r#""member_remove":{"room":"general","user":"eve","role":"banned"}"#, "role"),
         (r#""member_remove":{"room":"general","user":"eve","role":"member","muted":true}"#, "muted"),
         (r#""erase":{"room":"general","seq":1,"emoji":"x"}"#, "emoji"),
-        (r#""react":{"room":"general","seq":1,"emoji":"x","user":"bob"}"#, "user"),
         (r#""revoke":{"user":"bob","before":5}"#, "before"),
         (r#""members":{"room":"general","role":"banned"}"#, "role"),
         (r#""rooms":{"kind":"direct"}"#, "kind"),

@@ -34,7 +34,8 @@ fn a_non_member_learns_nothing_of_a_private_room() {
         "room_delete",
     ] {
         let members = match method {
-            "subscribe" | "history" | "room_open" | "room_delete" => json!({"room": "team"}),
+            "subscribe" | "history" | "members" | "room_open" | "room_delete" => json!({"room": "team"}),
+            "erase" => json!({"room": "team", "seq": seq}),
             _ => room.clone(),
         };
         let error = eve.call(harness, method, members).unwrap_err();

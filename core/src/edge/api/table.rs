@@ -132,7 +132,6 @@ impl Method {
             Self::Members => &["user", "role", "muted", "epoch"],
             Self::Rooms => &["kind", "role"],
             Self::Erase => &["emoji"],
-            Self::React => &["user"],
             Self::Signal => &["users", "epoch"],
             Self::RoomDelete => &["seq", "user"],
             Self::Publish => &["thread", "users"],
