@@ -93,7 +93,7 @@ pub struct Writer {
 
 #[derive(Debug)]
 struct Open {
-    _lock: File,
+    _lock: Lock,
     log: u64,
     /// With its length. Absent before a log's first line.
     file: Option<(File, u64)>,
@@ -106,6 +106,16 @@ impl Open {
         let is_as_left =
             |(file, len): &(File, u64)| file.metadata().is_ok_and(|now| now.nlink() > 0 && now.len() == *len);
         self.file.as_ref().is_none_or(is_as_left)
+    }
+}
+
+/// A locked folder. Closing it would not unlock it while a child process that is being started shares the descriptor.
+#[derive(Debug)]
+struct Lock(File);
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        let _ = self.0.unlock();
     }
 }
 
@@ -172,6 +182,7 @@ impl Writer {
         disk::create_private_folder(&self.folder)?;
         let lock = File::open(&self.folder)?;
         lock.try_lock().map_err(|_| io::Error::other("another process writes to this folder"))?;
+        let lock = Lock(lock);
         let mut note = |name, data| events.insert(0, Event { name, data, time: SystemTime::now() });
         let names = list(&self.folder)?;
         for name in names.iter().rev() {
