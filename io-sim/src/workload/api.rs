@@ -104,9 +104,7 @@ impl ApiClients {
         let (mut setup, shape) = (Setup::default(), &drawn.shape);
         (setup.methods, setup.calls, setup.has_small_tables) =
             (Edge::methods().collect(), CALLS / count as u32, true);
-        setup.typed = (0..TERMINAL).filter(|_| random.chance(BINARY)).collect();
-        // A login by line does not tell whether the edge has learned of an upgrade yet.
-        setup.has_terminal = drawn.rolling.is_none();
+        (setup.typed, setup.has_terminal) = ((0..TERMINAL).filter(|_| random.chance(BINARY)).collect(), true);
         setup.floods_keys = shape.keys < CALLS && random.chance(FLOODS);
         setup.skew = drawn.clocks.is_none().then_some(Duration::from_millis(1));
         setup.kept = match shape.room_messages {
