@@ -156,8 +156,10 @@ impl NodeClock {
         let is_complete = self.samples().count() == samples.len()
             || waits_since.is_some_and(|since| self.mono.since(since) >= ANSWERS);
         let found = if is_complete {
-            // The system clock may have been wrong at the start, and corrected since.
-            let corrected = self.samples().map(|it| it.origin).chain(is_reference.then_some(self.system));
+            // The system clock may have been ahead at the start, and corrected since. A step forward gets no vote: it
+            // may be the mistake, and what it expires does not come back.
+            let own = is_reference.then_some(self.system.min(self.origin));
+            let corrected = self.samples().map(|it| it.origin).chain(own);
             let majority = |origins| largest_group(origins, self.origin).filter(is_majority);
             agreed.or_else(|| majority(self.origins(false))).or_else(|| majority(corrected.collect()))
         } else {

@@ -98,3 +98,14 @@ fn a_dispute_ends_when_the_wrong_clock_is_corrected() {
     assert_eq!(nodes.run(), [0; 2]);
     assert_eq!(nodes.clock(0).state().standing, Standing::Agreed);
 }
+
+#[test]
+fn a_step_forward_ends_a_dispute_only_when_it_is_confirmed() {
+    let mut nodes = Nodes::start([DAY, 0, 0], &[0, 1]);
+    nodes.ahead = [DAY; 3];
+    assert_eq!(nodes.run(), [DAY, 0]);
+    assert_eq!(nodes.clock(1).state().standing, Standing::Disputed);
+    nodes.clock(1).confirm();
+    assert_eq!(nodes.run(), [DAY; 2]);
+    assert_eq!(nodes.clock(0).state().standing, Standing::Agreed);
+}

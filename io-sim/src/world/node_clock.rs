@@ -1,7 +1,7 @@
 //! The clocks of nodes with an agent: steps on some or all machines, and a cluster that begins with the wrong time.
 //!
 //! Invariant: at most one machine boots with a stepped clock. A majority that did could not be told from a cluster that
-//! was off for that long.
+//! was off for that long. Nor is a clock set back wrongly before its time is agreed, which looks like a correction.
 
 use std::time::Duration;
 
@@ -85,7 +85,12 @@ impl World<'_> {
         let random = &mut self.cluster.faults.random;
         let step_s = *random.pick(&STEPS) * *random.pick(&[1, 1, 1, -1, 0]);
         let share = *random.pick(&[300_000, 700_000, 1_000_000]);
-        let places: Vec<Place> = (0..self.cluster.setup.probe()).filter(|_| random.chance(share)).collect();
+        let mut places: Vec<Place> =
+            (0..self.cluster.setup.probe()).filter(|_| random.chance(share)).collect();
+        places.retain(|place| {
+            let clock = self.clock(*place);
+            step_s >= 0 || clock.boots_with_step || clock.node.anchor().is_some()
+        });
         places.iter().for_each(|place| self.clock(*place).step_s = step_s);
         self.record(Record::Fault {
             fault: Fault::ClockStep,

@@ -55,7 +55,8 @@ pub(super) fn step(node: &str, by: Duration, is_ahead: bool) -> Finding {
 
 pub(super) fn dispute() -> Finding {
     let text = "the nodes have started with different times, and none has a majority";
-    Finding::degraded("clock_disputed", text, "correct their clocks, or start the other nodes")
+    let remedy = "start the other nodes, or correct the clocks and run `tigerctl clock confirm`";
+    Finding::degraded("clock_disputed", text, remedy)
 }
 
 pub(super) fn ahead(shard: ShardId, by: Duration, refuses_keys: bool, can_reset: bool) -> Finding {
