@@ -93,6 +93,18 @@ fn h48_the_limit_of_a_current_page_counts_messages() {
 }
 
 #[test]
+fn large_edits_do_not_push_their_message_out_of_a_current_page() {
+    let harness = &mut harness();
+    let mut ada = team(harness).0;
+    let seqs = ["one", "two", "three"].map(|text| ada.send(harness, "team", text));
+    for (nth, seq) in seqs.repeat(4).into_iter().enumerate() {
+        ada.ok(harness, "edit", json!({"room": "team", "seq": seq, "body": format!("{nth:01000}")}));
+    }
+    let page = ada.ok(harness, "history", json!({"room": "team", "current": true, "limit": 1}));
+    assert_eq!(column_of(&page["messages"], "body"), json!([format!("{:01000}", 11)]));
+}
+
+#[test]
 fn an_edit_that_outlives_its_message_is_erased_by_its_author() {
     let harness = &mut harness_with(Limits { room_messages: 3, ..Limits::tiny() });
     let mut bob = team(harness).1;

@@ -223,7 +223,7 @@ impl Timeline {
         for (nth, seq) in replies.iter().copied().enumerate() {
             let mut is_put = false;
             let mut put = |record: &Record<'_>| {
-                is_put = put(chat, record, page, reserved)?;
+                is_put = put(chat, (record, true), page, reserved)?;
                 Ok(is_put)
             };
             let message = |seq| reader::Page::new(self.number(chat), seq, Direction::Up, 1, first, head);
@@ -257,8 +257,8 @@ impl Timeline {
                 if direction == Direction::Up { from + u64::from(count) } else { from - u64::from(count) };
             let entries = reader::Page::new(self.number(chat), from, direction, step, self.first, until - 1);
             self.read(chat, entries, budget, &mut |record| {
-                let is_put = left > 0 && put(chat, record, page, reserved)?;
                 let is_counted = self.counted == Counted::Entries || records::is_message(record);
+                let is_put = left > 0 && put(chat, (record, is_counted), page, reserved)?;
                 (count, left) = (count + u32::from(is_put), left - u32::from(is_put && is_counted));
                 Ok(is_put)
             })?;
@@ -300,12 +300,21 @@ impl Timeline {
     }
 }
 
-/// Appends a message if it is the page's first, or if at least `reserved` bytes remain free afterwards.
-fn put(chat: &Chat, record: &Record<'_>, page: &mut Page<'_>, reserved: usize) -> Result<bool, Malformed> {
+/// Appends a message if it is the page's first, or if at least `reserved` bytes remain free afterwards. An entry
+/// that is not shown only marks how far the page reaches, so it goes without its body.
+fn put(
+    chat: &Chat,
+    (record, is_shown): (&Record<'_>, bool),
+    page: &mut Page<'_>,
+    reserved: usize,
+) -> Result<bool, Malformed> {
     let mut event = records::event(&chat.forest, record)?;
     let (id, base) = (room_of(&chat.forest, record.room).ok_or(Malformed)?, record.seq - event.seq);
     if let Some((_, thread)) = chat.threads.find(&chat.forest, id, record.seq) {
         (event.thread.replies, event.thread.last_reply) = (thread.count.get(), thread.last.get() - base);
+    }
+    if !is_shown {
+        event.body = &[];
     }
     let leaves_space = page.count == 0 || page.answer.remaining() >= reserved + event.size();
     Ok(leaves_space && page.put_event(&RoomEvent::Message(event)))
