@@ -21,6 +21,7 @@ mod corruption;
 mod durable_view;
 mod failed_flush;
 mod load;
+pub(crate) mod offline;
 mod power_loss;
 pub(crate) mod sector;
 mod sector_map;

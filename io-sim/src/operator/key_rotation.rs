@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use tigerchat_core::io::DiskError;
 use tigerchat_core::store::layout::{SECTOR, SUPERBLOCK_ZONE};
-use tigerchat_core::store::rotation::{self, DataFile, Failed};
+use tigerchat_core::store::rotation::{self, Failed};
 use tigerchat_core::store::sealing::Sealing as _;
 use tigerchat_core::store::superblock::Superblock;
 
-use crate::disk::Disk;
+use crate::disk::offline::Offline;
 use crate::world::World;
-use crate::world::cipher::{Rotated, StandIn};
+use crate::world::cipher::Rotated;
 use crate::world::network::Place;
 use crate::world::random::Ppm;
 
@@ -45,40 +45,6 @@ const DURING_WRITE: Interruptions =
 
 /// The longest scrub cycle of a replica that starts with two keys, so that it finishes within a run.
 pub(crate) const ROTATING_CYCLE: Duration = Duration::from_secs(1);
-
-/// The disk of a process that is down.
-struct Offline<'a> {
-    disk: &'a mut Disk,
-    /// Every write must be encrypted with this.
-    sealing: StandIn,
-    /// Writes until the tool is killed.
-    left: u64,
-}
-
-impl DataFile for Offline<'_> {
-    fn size(&mut self) -> Result<u64, DiskError> {
-        // No key decrypts anything beyond this.
-        Ok(self.disk.reach())
-    }
-
-    fn read(&mut self, offset: u64, into: &mut [u8]) -> Result<(), DiskError> {
-        self.disk.read_now(offset, into)
-    }
-
-    fn write(&mut self, offset: u64, sectors: &[u8]) -> Result<(), DiskError> {
-        self.left = self.left.checked_sub(1).ok_or(DiskError::Write)?;
-        let sealed = offset < SUPERBLOCK_ZONE as u64 || self.sealing.sealed(sectors);
-        assert!(sealed, "key rotation writes unencrypted data at offset {offset}");
-        self.disk.write_now(offset, sectors);
-        Ok(())
-    }
-
-    fn flush(&mut self) -> Result<(), DiskError> {
-        self.left = self.left.checked_sub(1).ok_or(DiskError::Fsync)?;
-        self.disk.flush_now();
-        Ok(())
-    }
-}
 
 impl World<'_> {
     /// The rotation counts, from the ledger that all disks of a run share.
@@ -116,7 +82,12 @@ impl World<'_> {
         let resumes = sealing.before().is_some();
         let both = if resumes { (*sealing).clone() } else { sealing.next() };
         let left = if begins { u64::MAX } else { left };
-        let mut file = Offline { disk, sealing: both.clone(), left };
+        let sealing = both.clone();
+        let check = &|offset, sectors: &[u8]| {
+            let is_sealed = offset < SUPERBLOCK_ZONE as u64 || sealing.sealed(sectors);
+            assert!(is_sealed, "key rotation writes unencrypted data at offset {offset}");
+        };
+        let mut file = Offline { disk, left, check };
         let done = if resumes { Ok(()) } else { rotation::replace(&mut file, both.envelope()).map(|_| ()) };
         let finish =
             |()| if begins { Ok(()) } else { rotation::finish(&mut file, &both, &mut |_, _| {}).map(|_| ()) };

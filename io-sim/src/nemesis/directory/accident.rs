@@ -8,16 +8,14 @@ use std::time::Duration;
 
 use tigerchat_core::directory::{DirectoryLog, NodeId, Observed, Recovery, Request, Sighting};
 use tigerchat_core::fork;
-use tigerchat_core::io::DiskError;
 use tigerchat_core::shard::lineage::{ForkPlan, Survivor};
 use tigerchat_core::shard::map::DIRECTORY;
 use tigerchat_core::shard::membership::Members;
-use tigerchat_core::store::rotation::DataFile;
 use tigerchat_core::store::sealing::Sealing;
 use tigerchat_core::types::{ClusterId, ShardId};
 use tigerchat_core::vsr::replica::ShardConfig;
 
-use crate::disk::Disk;
+use crate::disk::offline::Offline;
 use crate::observe::record::{Fault, Phase, Record};
 use crate::world::World;
 use crate::world::network::Place;
@@ -28,34 +26,6 @@ const STEP: Duration = Duration::from_millis(200);
 const STEPS_MAX: u32 = 300;
 /// Longer than a node takes to count as down.
 const NOTICED: Duration = Duration::from_secs(2);
-
-/// A stopped replica's file. The process crashes when no operations are left.
-struct Offline<'a> {
-    disk: &'a mut Disk,
-    left: u64,
-}
-
-impl Offline<'_> {
-    fn spend(&mut self) -> Result<&mut Disk, DiskError> {
-        self.left = self.left.checked_sub(1).ok_or(DiskError::Write)?;
-        Ok(self.disk)
-    }
-}
-
-impl DataFile for Offline<'_> {
-    fn size(&mut self) -> Result<u64, DiskError> {
-        Ok(self.disk.reach())
-    }
-    fn read(&mut self, offset: u64, into: &mut [u8]) -> Result<(), DiskError> {
-        self.disk.read_now(offset, into)
-    }
-    fn write(&mut self, offset: u64, sectors: &[u8]) -> Result<(), DiskError> {
-        self.spend().map(|disk| disk.write_now(offset, sectors))
-    }
-    fn flush(&mut self) -> Result<(), DiskError> {
-        self.spend().map(Disk::flush_now)
-    }
-}
 
 impl World<'_> {
     pub(crate) fn run_accident(&mut self) {
@@ -214,8 +184,12 @@ impl World<'_> {
         let (disk, cipher) = (file.disk.as_mut().expect("it exists"), file.sealing.as_ref());
         let (sealing, envelope) =
             (cipher.map(|it| it.clone() as Arc<dyn Sealing>), cipher.map(|it| it.envelope()));
-        let forked =
-            fork::apply(&mut Offline { disk, left: crash.unwrap_or(u64::MAX) }, sealing, envelope, plan);
+        let forked = fork::apply(
+            &mut Offline { disk, left: crash.unwrap_or(u64::MAX), check: &|_, _| () },
+            sealing,
+            envelope,
+            plan,
+        );
         if crash.is_some() {
             let down = self.cluster.faults.duration();
             self.crash(host, true);
