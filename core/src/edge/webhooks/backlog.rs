@@ -92,6 +92,8 @@ pub(crate) struct Entry {
 pub(crate) struct Offline {
     pub(super) members: Vec<(Arc<str>, u64)>,
     pub(super) is_truncated: bool,
+    /// The op that created their room. An entry from before it belongs to a deleted room of the same name.
+    pub(super) epoch: u64,
     /// It was read after the entries before this time were committed.
     pub(super) covers: u64,
     pub(super) read_at: Instant,

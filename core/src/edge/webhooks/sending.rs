@@ -133,6 +133,7 @@ impl Sender<'_> {
             room.offline = Some(Offline {
                 members: members.map(|member| (member.user.into(), member.read)).collect(),
                 is_truncated: head.more,
+                epoch: head.epoch,
                 covers: included.map_or(0, |entry| entry.time + 1),
                 read_at: now,
                 next_read: now.after(PAUSE_PER_MEMBER * u32::try_from(head.thread[0]).unwrap_or(u32::MAX)),
@@ -148,9 +149,10 @@ impl Sender<'_> {
         let room = backlog.room(&name);
         let entry = room.queue.front().expect("the step needs one");
         let offline = (entry.kind == KIND_MESSAGE).then(|| {
-            let members = room.offline.iter().flat_map(|list| &list.members);
+            let list = room.offline.as_ref().filter(|list| list.epoch <= entry.place.0);
+            let members = list.into_iter().flat_map(|list| &list.members);
             let unread = members.filter(|(user, read)| *read < entry.seq && *user != entry.author);
-            let is_truncated = room.offline.as_ref().is_some_and(|it| it.is_truncated);
+            let is_truncated = list.is_some_and(|it| it.is_truncated);
             (unread.map(|(user, _)| &**user).collect(), is_truncated)
         });
         let data = documents::webhook(&config.tenant_name, &name, &entry.json, offline);
