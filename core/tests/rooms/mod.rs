@@ -3,6 +3,7 @@
 mod access;
 mod annotations;
 mod capacity;
+mod causes;
 mod erased_entries;
 mod erased_reactions;
 mod exactly_once;

@@ -10,7 +10,7 @@ use alloc::collections::BTreeSet;
 
 use serde::Deserialize;
 
-use super::refusal::Refusal;
+use super::refusal::{Place, Refusal};
 use crate::errors::ErrorCode;
 
 /// Maximum nesting of objects and arrays. The strictest common default is 64, and the frame adds its own
@@ -48,8 +48,8 @@ impl<'a> Names<'a> {
 /// Checks that common parsers accept `json`, which must already be valid, and agree on its value.
 pub(crate) fn check_portable(json: &str) -> Result<(), Refusal> {
     let Some((at, cause)) = first_flaw(json) else { return Ok(()) };
-    let offset = u32::try_from(at).ok();
-    Err(Refusal { member: Some("body"), offset, ..Refusal::because(ErrorCode::BodyUnfit, cause) })
+    let place = u32::try_from(at).ok().map(Place::Byte);
+    Err(Refusal { member: Some("body"), place, ..Refusal::because(ErrorCode::BodyUnfit, cause) })
 }
 
 /// The offset of the first value that is not portable, and what is wrong with it.

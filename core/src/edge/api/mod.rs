@@ -22,6 +22,6 @@ pub(crate) use self::output::{
     FEATURES, Forks, HistoryPage, InboxPage, InboxRoom, Notice, Output, Push, Receipt, Replacement, Reply,
     ReplyTo, SessionInfo, ShardOp,
 };
-pub(crate) use self::refusal::{Refusal, Served};
+pub(crate) use self::refusal::{Place, Refusal, Served};
 pub(crate) use self::table::{Access, Method, Right, Scope};
 pub(crate) use self::validate::{message_seq, parse_key, span_from, thread_of};

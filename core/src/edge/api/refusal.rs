@@ -18,10 +18,18 @@ pub(crate) struct Refusal {
     pub(crate) member: Option<&'static str>,
     /// Replaces the registry's message.
     pub(crate) cause: Option<&'static str>,
-    /// The offset in the member's JSON at which the cause lies.
-    pub(crate) offset: Option<u32>,
+    pub(crate) place: Option<Place>,
     /// The key was never committed, and never will be.
     pub(crate) is_not_committed: bool,
+}
+
+/// Where in a member the cause lies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Place {
+    /// An offset in its JSON.
+    Byte(u32),
+    /// An index in its list. The cause is then a sentence of its own.
+    Item(u32),
 }
 
 impl From<ErrorCode> for Refusal {
@@ -32,7 +40,7 @@ impl From<ErrorCode> for Refusal {
             retry_after: None,
             member: None,
             cause: None,
-            offset: None,
+            place: None,
             is_not_committed: false,
         }
     }
@@ -53,6 +61,10 @@ impl Refusal {
 
     pub(crate) fn of_member(member: &'static str, cause: &'static str) -> Self {
         Self { member: Some(member), ..Self::malformed(cause) }
+    }
+
+    pub(crate) fn in_item(self, member: &'static str, index: u32) -> Self {
+        Self { member: Some(member), place: Some(Place::Item(index)), ..self }
     }
 
     pub(crate) fn kind_is_fixed() -> Self {
@@ -89,6 +101,13 @@ impl Refusal {
 
     pub(crate) fn rate_limited(wait: Duration) -> Self {
         Self::after(ErrorCode::RateLimited, wait)
+    }
+
+    pub(crate) fn too_many_joins(wait: Duration) -> Self {
+        Self {
+            cause: Some("the user has asked to join or leave this room too often"),
+            ..Self::rate_limited(wait)
+        }
     }
 
     pub(crate) fn after(error: ErrorCode, wait: Duration) -> Self {

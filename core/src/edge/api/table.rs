@@ -83,7 +83,7 @@ methods! {
     Presence     presence      Room       Read          [room floor floors consistency after limit]
     History      history       Room       Read          [room thread from before around since_time until_time
                                                          limit current floor floors consistency epoch]
-    Receipt      receipt       Room       Read          [room seq floor floors consistency]
+    Receipt      receipt       Room       Read          [room seq floor floors consistency epoch]
     Edit         edit          Room       Write         [room key idempotency_key seq body epoch expect_seq]
     Erase        erase         Room       Write         [room key idempotency_key seq epoch expect_seq]
     React        react         Room       Write         [room key idempotency_key seq emoji remove epoch expect_seq]
@@ -93,7 +93,7 @@ methods! {
     RoomUpdate   room_update   Room       Manage        [room key idempotency_key title meta slow_mode
                                                          retain_bytes retain_until_read immutable kind epoch expect_seq]
     RoomDelete   room_delete   Room       Manage        [room key idempotency_key epoch expect_seq]
-    RoomInfo     room_info     Room       Read          [room floor floors consistency]
+    RoomInfo     room_info     Room       Read          [room floor floors consistency epoch]
     DirectOpen   direct_open   Direct     Write         [users]
     MemberSet    member_set    Room       ManageOthers  [room key idempotency_key user role muted epoch expect_seq]
     MemberRemove member_remove Room       ManageOthers  [room key idempotency_key user epoch expect_seq]

@@ -185,9 +185,10 @@ pub(super) fn room_create<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
         Refusal::of_member("members", "must list at most 200 names, or objects with `user` and `role`");
     let items = members.members("members").filter(|items| items.len() <= MEMBERS_MAX).ok_or(wrong)?;
     let mut room = NewRoom { kind, settings: settings(members, true)?, members: BTreeMap::new() };
-    for item in items {
+    for (index, item) in (0..).zip(items) {
         let (user, name) = item.ok_or(wrong)?;
-        room.members.insert(known_user(user)?, name.map_or(Ok(Role::Member), |name| role("members", &name))?);
+        let user = known_user(user).map_err(|refusal| refusal.in_item("members", index))?;
+        room.members.insert(user, name.map_or(Ok(Role::Member), |name| role("members", &name))?);
     }
     Ok(Request::RoomCreate(room.into(), key(members)?))
 }
@@ -241,8 +242,10 @@ pub(super) fn direct_open<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     if !(1..=DIRECT_MAX).contains(&users.len()) {
         return Err(Refusal::of_member("users", "must be a list of 1 to 16 user names"));
     }
-    let checked = users.iter().try_for_each(|user| check_new_user_name(user));
-    checked.map_err(|cause| Refusal::because(ErrorCode::UserNameInvalid, cause))?;
+    for (index, user) in (0..).zip(&users) {
+        check_new_user_name(user)
+            .map_err(|cause| Refusal::because(ErrorCode::UserNameInvalid, cause).in_item("users", index))?;
+    }
     Ok(Request::DirectOpen { users })
 }
 

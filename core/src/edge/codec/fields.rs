@@ -8,8 +8,8 @@ use core::time::Duration;
 
 use super::text;
 use crate::edge::api::{
-    HistoryPage, InboxPage, InboxRoom, Output, Push, Receipt, Refusal, Replacement, Reply, SessionInfo,
-    ShardOp,
+    HistoryPage, InboxPage, InboxRoom, Output, Place, Push, Receipt, Refusal, Replacement, Reply,
+    SessionInfo, ShardOp,
 };
 use crate::io::CloseCode;
 use crate::types::ShardId;
@@ -103,8 +103,9 @@ fn error<F: Fields + ?Sized>(out: &mut F, refusal: &Refusal, replacement: Option
         out.big("seq", refusal.seq);
     }
     let message = refusal.cause.unwrap_or(entry.message);
-    let of_member = refusal.member.map(|member| match refusal.offset {
-        Some(offset) => format!("`{member}` {message}, at its byte {offset}"),
+    let of_member = refusal.member.map(|member| match refusal.place {
+        Some(Place::Item(index)) => format!("`{member}[{index}]`: {message}"),
+        Some(Place::Byte(offset)) => format!("`{member}` {message}, at its byte {offset}"),
         None => format!("`{member}` {message}"),
     });
     out.text("message", of_member.as_deref().unwrap_or(message));

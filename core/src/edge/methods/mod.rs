@@ -4,6 +4,7 @@
 //! commands read first. What was read either cannot change, like an author, or goes into the command with the epoch and
 //! head of the read, so that the shard can tell whether it still holds.
 
+mod causes;
 mod history;
 mod inbox;
 mod key_search;
@@ -19,6 +20,7 @@ use alloc::boxed::Box;
 
 use rand_chacha::rand_core::Rng as _;
 
+pub(crate) use self::causes::refusal_of_write;
 pub(crate) use self::inbox::Gathers;
 use super::api::{Conditions, Consistency, Method, Refusal, Reply, ReplyTo, Scope, ShardOp};
 use super::auth::User;
@@ -30,7 +32,7 @@ use crate::edge::api::Served;
 use crate::edge::codec::documents;
 use crate::errors::ErrorCode;
 use crate::types::ShardId;
-use crate::wire::chat::{Command as ChatCommand, JSON, Key, Outcome, Publish, Query};
+use crate::wire::chat::{JSON, Key, Outcome, Publish, Query};
 use crate::wire::rooms::{Action, Change, Finding, Guard, Subject};
 
 /// Maximum bytes of a request that creates a room, without the members and the body.
@@ -65,6 +67,7 @@ impl<'a> Call<'a> {
                 "the replicas have no keys: receipts need a cluster that `tigerchat init` has made",
             )),
             (_, Some(_)) => self.check_answer(&answer),
+            _ if self.is_of_other_epoch(&answer) => self.check_answer(&answer),
             (Step::Receipt(signatures), None) => self.add_signature(signatures, answer),
             (Step::Members { limit }, None) => self.list_members(limit, answer),
             (Step::Info, None) => self.describe_room(answer),
@@ -74,15 +77,19 @@ impl<'a> Call<'a> {
     }
 
     /// The refusal that an answer has, or is because it comes from a room of another epoch.
-    fn check_answer(&self, Answer { head, .. }: &Answer<'_>) -> Served {
+    fn check_answer(&self, answer @ Answer { head, .. }: &Answer<'_>) -> Served {
         match head.error {
-            _ if head.epoch != 0 && self.conditions.epoch.is_some_and(|epoch| epoch != head.epoch) => {
-                Err(ErrorCode::EpochMismatch.into())
+            _ if self.is_of_other_epoch(answer) => {
+                Err(Refusal::because(ErrorCode::EpochMismatch, causes::OTHER_EPOCH))
             }
             Some(error @ ErrorCode::PositionGone) => Err(Refusal::at(error, head.first)),
             Some(error @ ErrorCode::PositionAhead) => Err(Refusal::at(error, head.head)),
             error => error.map_or(Ok(()), |error| Err(error.into())),
         }
+    }
+
+    fn is_of_other_epoch(&self, Answer { head, .. }: &Answer<'_>) -> bool {
+        head.epoch != 0 && self.conditions.epoch.is_some_and(|epoch| epoch != head.epoch)
     }
 
     /// The guard of a write that has read first. A refusal goes to the shard if the client has given a key, because
@@ -256,54 +263,5 @@ pub(crate) fn reply_to_write<'a>(
         Method::Read => Reply::Marker { room: room(), seq, unread: time, at },
         Method::Revoke => Reply::Revoked { before_ms: time / 1_000_000, at, duplicate },
         _ => Reply::Commit(shard, outcome),
-    }
-}
-
-/// The refusal of a write, with the cause that its error has for this kind of action.
-pub(crate) fn refusal_of_write(error: ErrorCode, seq: u64, action: &Action<'_>) -> Refusal {
-    let cause = match (error, action) {
-        (ErrorCode::Malformed, Action::Entry(_, Change::Update(_))) => return Refusal::kind_is_fixed(),
-        (ErrorCode::ParentUnknown, _) => {
-            return Refusal { cause: messages::explain_parent(seq), ..error.into() };
-        }
-        (ErrorCode::RoomChanged, Action::Plain(_)) => {
-            Some("the parent was written while this reply was on its way; nothing was done")
-        }
-        (ErrorCode::Forbidden, Action::Moderate(_)) => Some(messages::MODERATORS_ONLY),
-        (ErrorCode::Forbidden, Action::Entry(_, Change::Edit { epoch: 0, .. })) => {
-            Some(messages::AUTHOR_ONLY)
-        }
-        (ErrorCode::MessageLimit, Action::Entry(_, Change::Edit { .. })) => {
-            Some("the message has reached its limit of edits")
-        }
-        (ErrorCode::MessageLimit, _) => Some("the user has reached their limit of reactions to this message"),
-        (ErrorCode::BodyTooLarge, _) if name_excess(action.subject().user, JSON) > 0 => Some(
-            "the body is too large for this author: the bytes of a user name beyond 104 count toward its limit",
-        ),
-        (ErrorCode::QuotaExceeded, _) => Some(exceeded_quota(action)),
-        (ErrorCode::RoomDeleted, _) => {
-            Some("the key was used in a room of this name that has been deleted since")
-        }
-        _ => None,
-    };
-    Refusal { cause, ..Refusal::at(error, seq) }
-}
-
-fn exceeded_quota(action: &Action<'_>) -> &'static str {
-    match action {
-        Action::Revoke(..) => "the tenant has used up its share of revocations",
-        Action::Entry(_, Change::Edit { .. } | Change::React { .. }) => {
-            "the tenant or the user has used up their share of edits and reactions"
-        }
-        Action::Entry(_, Change::Create { .. }) => {
-            "the tenant or the user has no share left for this room and its members"
-        }
-        Action::Plain(ChatCommand::RoomOpen { .. }) => {
-            "the tenant or the user has used up their share of rooms"
-        }
-        Action::Plain(ChatCommand::Publish(Publish { parent: 1.., .. })) => {
-            "the share of threads is used up or, in slow mode, that of members"
-        }
-        _ => "the tenant or the room's creator has used up their share of members",
     }
 }

@@ -69,7 +69,7 @@ impl Edge {
         let (user, shard) = self.admit(connection, &mut command)?;
         let (user, room) = (&user, &*command.room);
         if !user.is_admin && gate::joins_or_leaves(user, &command.request) {
-            self.rates.take_join(user.bucket_in(room), self.env.now.mono).map_err(Refusal::rate_limited)?;
+            self.rates.take_join(user.bucket_in(room), self.env.now.mono).map_err(Refusal::too_many_joins)?;
         }
         let mut call = Call { conditions: command.conditions, ..self.call(shard, to, user, room) };
         match command.request {

@@ -237,6 +237,8 @@ pub struct RoomInfoRequest {
     pub floors: ::prost::alloc::collections::BTreeMap<u32, u64>,
     #[prost(string, optional, tag = "3")]
     pub consistency: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, optional, tag = "14")]
+    pub epoch: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RoomUpdateRequest {
@@ -452,6 +454,8 @@ pub struct ReceiptRequest {
     pub floors: ::prost::alloc::collections::BTreeMap<u32, u64>,
     #[prost(string, optional, tag = "4")]
     pub consistency: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, optional, tag = "14")]
+    pub epoch: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SubscribeRequest {
@@ -1080,7 +1084,7 @@ source!(RoomOpenRequest: room);
 source!(RoomCreateRequest: room key idempotency_key kind members title meta slow_mode retain_bytes retain_until_read immutable);
 source!(NewMember: user role);
 source!(DirectOpenRequest: users);
-source!(RoomInfoRequest: room floors consistency);
+source!(RoomInfoRequest: room floors consistency epoch);
 source!(RoomUpdateRequest: room key idempotency_key title meta slow_mode retain_bytes retain_until_read immutable kind epoch expect_seq);
 source!(RoomDeleteRequest: room key idempotency_key epoch expect_seq);
 source!(MembersRequest: room after limit floors consistency);
@@ -1093,7 +1097,7 @@ source!(ReactRequest: room key idempotency_key seq emoji remove epoch expect_seq
 source!(HistoryRequest: room thread from before around since_time until_time limit current floors consistency epoch);
 source!(ReadRequest: room seq epoch);
 source!(PresenceRequest: room after limit floors consistency);
-source!(ReceiptRequest: room seq floors consistency);
+source!(ReceiptRequest: room seq floors consistency epoch);
 source!(SubscribeRequest: room since last presence thread);
 source!(Position: epoch seq chain cluster);
 source!(UnsubscribeRequest: room);

@@ -241,6 +241,11 @@ impl Operator {
         let reply = self.request(&mut session, RequestKind::Commands, &commands)?;
         let outcome = Outcome::decode(&mut Reader::new(reply.body())).map_err(|_| AdminError::Malformed)?;
         *kept = Some(session);
+        if entry.is_none() && outcome.error.is_none() && args.from.is_none() {
+            eprintln!(
+                "note: retention had removed entry {seq}. If it set the room's title or `meta`, clear that with `room_update`"
+            );
+        }
         Ok(outcome.error.map_or(Ok(outcome), |error| Err(refused(error))))
     }
 

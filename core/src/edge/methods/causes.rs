@@ -1,0 +1,79 @@
+//! The causes of a shard's refusals. An outcome has only a code, so the cause follows from the refused action.
+
+use super::messages;
+use crate::chat::name_excess;
+use crate::edge::api::Refusal;
+use crate::errors::ErrorCode;
+use crate::wire::chat::{Command as ChatCommand, JSON, Publish};
+use crate::wire::rooms::{Action, Change, DIRECT};
+
+pub(super) const OTHER_EPOCH: &str = "the room has another epoch than the one that this command was for";
+
+/// The refusal of a write, with the cause that its error has for this kind of action.
+pub(crate) fn refusal_of_write(error: ErrorCode, seq: u64, action: &Action<'_>) -> Refusal {
+    let cause = match (error, action) {
+        (ErrorCode::Malformed, Action::Entry(_, Change::Update(_))) => return Refusal::kind_is_fixed(),
+        (ErrorCode::ParentUnknown, _) => {
+            return Refusal { cause: messages::explain_parent(seq), ..error.into() };
+        }
+        (ErrorCode::RoomChanged, Action::Plain(_)) => {
+            Some("the parent was written while this reply was on its way; nothing was done")
+        }
+        (ErrorCode::Forbidden, _) => missing_role(action),
+        (ErrorCode::EpochMismatch, _) => Some(OTHER_EPOCH),
+        (ErrorCode::MessageLimit, Action::Entry(_, Change::Edit { .. })) => {
+            Some("the message has reached its limit of edits")
+        }
+        (ErrorCode::MessageLimit, _) => Some("the user has reached their limit of reactions to this message"),
+        (ErrorCode::BodyTooLarge, _) if name_excess(action.subject().user, JSON) > 0 => Some(
+            "the body is too large for this author: the bytes of a user name beyond 104 count toward its limit",
+        ),
+        (ErrorCode::QuotaExceeded, _) => Some(exceeded_quota(action)),
+        (ErrorCode::RoomDeleted, _) => {
+            Some("the key was used in a room of this name that has been deleted since")
+        }
+        _ => None,
+    };
+    Refusal { cause, ..Refusal::at(error, seq) }
+}
+
+fn exceeded_quota(action: &Action<'_>) -> &'static str {
+    match action {
+        Action::Revoke(..) => "the tenant has used up its share of revocations",
+        Action::Entry(_, Change::Edit { .. } | Change::React { .. }) => {
+            "the tenant or the user has used up their share of edits and reactions"
+        }
+        Action::Entry(_, Change::Create { .. }) => {
+            "the tenant or the user has no share left for this room and its members"
+        }
+        Action::Plain(ChatCommand::RoomOpen { .. }) => {
+            "the tenant or the user has used up their share of rooms"
+        }
+        Action::Plain(ChatCommand::Publish(Publish { parent: 1.., .. })) => {
+            "the share of threads is used up or, in slow mode, that of members"
+        }
+        _ => "the tenant or the room's creator has used up their share of members",
+    }
+}
+
+fn missing_role(action: &Action<'_>) -> Option<&'static str> {
+    Some(match action {
+        Action::Moderate(_) => messages::MODERATORS_ONLY,
+        Action::Entry(_, Change::Edit { epoch: 0, .. }) => messages::AUTHOR_ONLY,
+        Action::Plain(ChatCommand::Publish(_))
+        | Action::Entry(_, Change::Edit { .. } | Change::React { .. }) => {
+            "the role `reader` does not allow writing, and leaving the room does not end it"
+        }
+        Action::Entry(entry, Change::Member { .. }) if entry.room.starts_with(DIRECT) => {
+            "the users of a direct room and their roles are fixed"
+        }
+        Action::Entry(_, Change::Member { .. }) => {
+            "this needs an owner, or a moderator if the old and the new role are lower"
+        }
+        Action::Entry(_, Change::Update(_)) => {
+            "settings need an owner; a moderator can set slow mode and clear `title` and `meta`"
+        }
+        Action::Delete(..) => "only an owner may delete a room",
+        _ => return None,
+    })
+}
