@@ -73,10 +73,10 @@ impl Auditor {
             answer.outcome.iter().try_for_each(|result| self.shards.locate(room_of(call, answer), result))?;
         }
         let touched: BTreeSet<u64> =
-            writes().map(|(call, answer)| self.shards.home(room_of(call, answer))).collect();
+            writes().map(|(call, answer)| self.shard_of(setup, call, answer)).collect();
         for shard in touched {
             let start = self.shards.get(shard).latest();
-            let own = writes().filter(|(call, answer)| self.shards.home(room_of(call, answer)) == shard);
+            let own = writes().filter(|(call, answer)| self.shard_of(setup, call, answer) == shard);
             let own = own.map(|(call, answer)| Write {
                 setup,
                 call,
@@ -97,6 +97,11 @@ impl Auditor {
             }
         }
         seen.iter().try_for_each(|it| self.judge(setup, it, start, when))
+    }
+
+    /// A refusal names no shard, although a quota depends on the other rooms there.
+    fn shard_of(&self, setup: &Setup, call: &Call, answer: &Answer) -> u64 {
+        if setup.shares.is_some() { 1 } else { self.shards.home(room_of(call, answer)) }
     }
 
     fn judge(&mut self, setup: &Setup, seen: &Seen, start: &Floors, when: When) -> Verdict {

@@ -63,6 +63,17 @@ pub struct Setup {
     pub typed: Vec<usize>,
     /// The driver has the client [`TERMINAL`].
     pub has_terminal: bool,
+    /// The first shares, and the most rooms that a share has had since. `None` if no user can reach a quota.
+    shares: Option<(Shares, usize)>,
+}
+
+/// The rows that each user may have, in a cluster with one shard.
+#[derive(Clone, Copy, Debug)]
+pub struct Shares {
+    pub rooms: usize,
+    pub members: usize,
+    /// Edits and reactions.
+    pub annotations: usize,
 }
 
 /// A reply, refusal or push that the model does not allow.

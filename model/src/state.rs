@@ -29,6 +29,8 @@ pub(crate) struct State {
     pub(crate) keys: Vec<Rc<UsedKey>>,
     /// The time of each user's last revocation in Unix milliseconds. The empty name stands for all.
     pub(crate) revoked: BTreeMap<String, u64>,
+    /// How many edits and reactions each user has made, if there are quotas.
+    pub(crate) annotations: BTreeMap<String, usize>,
 }
 
 #[derive(Debug)]
@@ -118,6 +120,8 @@ pub(crate) struct Settings {
 pub(crate) struct Room {
     pub(crate) epoch: u64,
     pub(crate) kind: String,
+    /// Who opened or created it in its first round. It counts against one of them. The empty name is a backend's.
+    pub(crate) creators: BTreeSet<String>,
     pub(crate) settings: Settings,
     pub(crate) users: BTreeMap<String, Standing>,
     pub(crate) entries: Vec<Rc<Entry>>,

@@ -13,7 +13,7 @@ use crate::generator::{Context, Generator};
 use crate::json::{self, Members as _};
 use crate::shards::Floors;
 use crate::terminal::{self, Progress, Visit};
-use crate::{Setup, Verdict, Violation};
+use crate::{Setup, Shares, Verdict, Violation};
 
 /// The number of clients. A driver knows each by its index.
 pub const CLIENTS: usize = CALLERS + 1;
@@ -157,6 +157,12 @@ impl Workload {
     /// Reports that no more faults are injected.
     pub fn calm_down(&mut self) {
         self.is_calm = true;
+    }
+
+    /// Reports the users' quotas, before the first call and whenever they have grown.
+    pub fn note_shares(&mut self, shares: Shares) {
+        let (_, most_rooms) = self.setup.shares.get_or_insert((shares, 0));
+        *most_rooms = shares.rooms.max(*most_rooms);
     }
 
     /// Whether all calls have been made and judged, or no more can be.

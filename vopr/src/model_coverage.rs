@@ -47,13 +47,12 @@ const EXCEPTIONS: &[ErrorCode] = &[
     ErrorCode::AlreadyConnected,
     ErrorCode::Unauthenticated,
     ErrorCode::FrameTooLarge,
-    // No run drains an edge, restores a backup or recovers a shard.
+    // The model's clients meet no drain, restore or recovery.
     ErrorCode::GoingAway,
     ErrorCode::ClusterReplaced,
     ErrorCode::PositionRetracted,
     ErrorCode::PositionDiverged,
-    // Runs set no quota, and seldom or never reach these limits.
-    ErrorCode::QuotaExceeded,
+    // Runs seldom or never reach these limits.
     ErrorCode::TooManySubscriptions,
     ErrorCode::TooManyConnections,
     ErrorCode::TooManyPresent,

@@ -14,7 +14,8 @@ use tigerchat_core::edge::{
 };
 use tigerchat_core::types::{ConnectionId, Instant, TenantId};
 use tigerchat_core::wire::frame::Command;
-use tigerchat_model::{CLIENTS, Setup, Step, TERMINAL, Violation, Workload};
+use tigerchat_core::wire::rooms::Quotas;
+use tigerchat_model::{CLIENTS, Setup, Shares, Step, TERMINAL, Violation, Workload};
 
 use crate::faults::Drawn;
 use crate::nemesis::held_frames::HeldFrames;
@@ -40,6 +41,8 @@ const FLOODS: Ppm = 600_000;
 const WITH_GAP: Ppm = 500_000;
 const GAP_CALLS: u32 = 50;
 const GAP_MAX: Duration = Duration::from_millis(400);
+/// Percentages that leave a user one room or two, in the runs that have a quota.
+const USER_QUOTAS: [u8; 8] = [0, 0, 0, 0, 0, 0, 3, 6];
 /// The calls of all tenants.
 const CALLS: u32 = 220;
 /// The timer's period once all calls are made.
@@ -56,6 +59,8 @@ pub(crate) struct ApiClients {
     gap: Gap,
     /// The clients of each workload that speak Protobuf.
     binary: Vec<usize>,
+    /// Each user's percentage of the tables, or zero.
+    quota: u8,
     fewest_voters: usize,
 }
 
@@ -85,7 +90,8 @@ impl ApiClients {
     pub(crate) fn sample(drawn: &Drawn, seed: u64, users: &mut Vec<User>) -> Option<Self> {
         let mut random = Random::new(seed, "model", 0);
         let fits = drawn.drill.is_none() && drawn.work.users > 0 && drawn.shape.spare_blocks == 0;
-        (fits && random.chance(WITH_MODEL)).then(|| Self::new(drawn, random, users))
+        let quota = *Random::new(seed, "quota", 0).pick(&USER_QUOTAS);
+        (fits && random.chance(WITH_MODEL)).then(|| Self { quota, ..Self::new(drawn, random, users) })
     }
 
     pub(crate) fn slow_down(&mut self, factor: u32) {
@@ -121,11 +127,17 @@ impl ApiClients {
             period,
             gap: if random.chance(WITH_GAP) && drawn.frames.is_some() { Gap::Planned } else { Gap::None },
             binary: setup.typed,
+            quota: 0,
             fewest_voters: usize::MAX,
         }
     }
 
-    pub(crate) fn apply(edge: &mut Edge) {
+    pub(crate) fn apply(&self, edge: &mut Edge) {
+        if self.quota > 0 {
+            edge.set_quotas(
+                TENANTS.map(|tenant| (tenant, Quotas { tenant_percent: 0, user_percent: self.quota })),
+            );
+        }
         let rules = TENANTS.map(|tenant| {
             let mut rules = TokenRules::new(tenant, "model");
             (rules.max_lifetime, rules.server_tokens) = (TOKEN_LIFETIME_MAX, true);
@@ -254,6 +266,16 @@ impl World<'_> {
         }
     }
 
+    /// Tells the model what the quota comes to, for the sizes of a replica's tables.
+    pub(crate) fn report_shares(&mut self, place: Place) {
+        let Some(quota @ 1..) = self.users.api.as_ref().map(|api| api.quota) else { return };
+        let sizes = self.replica(place).map(|replica| replica.machine().capacity());
+        let Some(sizes) = sizes.filter(|sizes| sizes.members > 0) else { return };
+        let [rooms, members, annotations] = [sizes.rooms, sizes.members, sizes.annotations]
+            .map(|size| (size as usize * usize::from(quota)).div_ceil(100));
+        self.api().workloads.iter_mut().for_each(|it| it.note_shares(Shares { rooms, members, annotations }));
+    }
+
     fn report_verdict(&mut self, verdict: Result<(), Violation>) {
         if let Err(violation) = verdict {
             self.observe_client(ClientEvent::Model(ModelEvent::Violated(violation.to_string())));
@@ -262,6 +284,13 @@ impl World<'_> {
 
     pub(crate) fn is_model_terminal(&self, user: usize) -> bool {
         self.users.api.as_ref().is_some_and(|api| api.index(user) == Some(TERMINAL))
+    }
+
+    /// Whether the terminal reaches an edge that has yet to learn of the release, and so has the earlier rules. The other
+    /// clients see that in `features`, which the line protocol lacks.
+    pub(crate) fn is_terminal_early(&mut self, place: Place, connection: ConnectionId) -> bool {
+        self.connections.user_of(connection).is_some_and(|user| self.is_model_terminal(user))
+            && self.edge_at(place).is_some_and(|edge| !edge.has_all_features())
     }
 
     /// Stands in for the WebSocket handshake of a connection that an edge is about to accept.

@@ -34,6 +34,7 @@ impl World<'_> {
         self.count_voters(place);
         if self.shard_at(place) == SHARD {
             self.verify_wipe(place);
+            self.report_shares(place);
             self.inspect_session_rooms(place);
         }
         self.inspect_control_rooms(place);

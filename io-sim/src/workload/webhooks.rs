@@ -3,6 +3,8 @@
 //! Invariant: the receiver has its own random stream, and is reported only as [`WebhookEvent`]s. It has no faults after
 //! healing.
 
+mod offline;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -14,6 +16,7 @@ use tigerchat_core::wire::frame::{Command, FrameHeader};
 use tigerchat_core::wire::rooms::KIND_EDIT;
 use zerocopy::FromBytes;
 
+use self::offline::OfflineReads;
 use crate::faults::Drawn;
 use crate::observe::history::clients::ClientEvent;
 use crate::observe::history::teams::TeamEvent;
@@ -40,6 +43,7 @@ pub(crate) struct Webhooks {
     tenants: [TenantId; 2],
     /// An op that each sender's feed has passed and when that was seen, by place, life and shard.
     feeds: BTreeMap<((Place, u64), u32), (u64, Instant)>,
+    offline: OfflineReads,
     /// The longest time of a request or an answer on its way.
     latency: Duration,
     refusals: Ppm,
@@ -65,6 +69,7 @@ pub struct Attempt {
 struct Data {
     room: String,
     event: Entry,
+    offline: Option<BTreeSet<String>>,
 }
 
 #[derive(Deserialize)]
@@ -73,6 +78,7 @@ struct Entry {
     seq: String,
     op: String,
     shard: u32,
+    author: String,
     kind: u8,
     parent: Option<String>,
     body: Option<serde_json::Value>,
@@ -98,6 +104,7 @@ impl Webhooks {
             is_over: false,
             tenants: [tenants::nth(0), if has_model { api::TENANTS[0] } else { tenants::nth(1) }],
             feeds: BTreeMap::new(),
+            offline: OfflineReads::default(),
             random,
         })
     }
@@ -117,18 +124,27 @@ impl World<'_> {
         self.users.webhooks.as_mut().expect("the run has webhooks")
     }
 
-    /// Learns how far a sender's feed has come: it reads its control room with the feed's current op as the floor.
-    pub(crate) fn observe_feed(&mut self, place: Place, acts: &[Act]) {
-        let Some(webhooks) = &mut self.users.webhooks else { return };
+    /// Follows the senders' reads. One of a control room has the feed's current op as its floor.
+    pub(crate) fn observe_webhook_reads(&mut self, place: Place, acts: &[Act]) {
+        if self.users.webhooks.is_none() {
+            return;
+        }
+        let (edge, now) = ((place, self.processes[place].life), self.now);
         for act in acts {
-            let Act::Send { command: Command::Query, bytes, .. } = act else { continue };
+            let Act::Send { command: command @ (Command::Query | Command::Answer), bytes, .. } = act else {
+                continue;
+            };
             let (header, query) =
                 FrameHeader::ref_from_prefix(bytes).expect("a frame begins with its header");
-            if let Some(feed) =
-                webhooks.feeds.get_mut(&((place, self.processes[place].life), header.shard.get()))
+            if *command == Command::Answer {
+                self.observe_offline_answer(place, header);
+                continue;
+            }
+            self.webhooks().offline.on_query(edge, header, query);
+            if let Some(feed) = self.webhooks().feeds.get_mut(&(edge, header.shard.get()))
                 && query.windows(CONTROL_ROOM.len()).any(|it| it == CONTROL_ROOM.as_bytes())
             {
-                *feed = (header.op.get().saturating_sub(1), self.now);
+                *feed = (header.op.get().saturating_sub(1), now);
             }
         }
     }
@@ -146,14 +162,21 @@ impl World<'_> {
 
     /// Reports the text or the erasure in a new attempt, and returns its entry.
     fn observe_offer(&mut self, delivery: &Delivery, edge: (Place, u64)) -> EntryId {
-        let Data { room, event } = serde_json::from_slice(&delivery.data).expect("the data of an event");
+        let Data { room, event, offline } =
+            serde_json::from_slice(&delivery.data).expect("the data of an event");
         let number = |digits: &str| digits.parse::<u64>().expect("a number");
         let id = |seq: &str| (tenants::qualified(delivery.tenant, &room), number(&event.epoch), number(seq));
         let now = self.now;
         let (op, at) = *self.webhooks().feeds.entry((edge, event.shard)).or_insert((0, now));
         // Within a turn, an attempt may precede the feed's events.
         let fed = if at < now { op } else { 0 };
+        let (subject, position) =
+            ((edge, delivery.tenant, room.clone()), (number(&event.epoch), number(&event.seq)));
+        let lists = self.webhooks().offline.lists(&subject, position, &event.author);
         let mut report = |event| self.observe_client(ClientEvent::Webhook(event));
+        if let Some((named, right)) = offline.zip(lists) {
+            report(WebhookEvent::OfflineNamed { entry: id(&event.seq), named, right });
+        }
         match &event.body {
             Some(body) if event.kind == KIND_ERASURE => {
                 let entry = id(body["erased"].as_str().expect("its target"));

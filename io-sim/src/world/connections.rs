@@ -232,6 +232,9 @@ impl World<'_> {
     }
 
     fn arrive_at_edge(&mut self, id: ConnectionId, what: InTransit) {
+        let place =
+            self.connections.open.get(&id).filter(|_| matches!(what, InTransit::Connect)).map(|it| it.edge);
+        let is_early = place.is_some_and(|place| self.is_terminal_early(place, id));
         let Some(connection) = self.connections.open.get_mut(&id) else { return };
         let place = connection.edge;
         let listens = self.processes[place].is_up() && self.processes[place].life == connection.life;
@@ -239,7 +242,7 @@ impl World<'_> {
             || self.processes[place].clock.as_ref().is_some_and(|clock| clock.borrow().is_unverified());
         match what {
             InTransit::Connect if connection.broken => {}
-            InTransit::Connect if listens && !is_unverified() => {
+            InTransit::Connect if listens && !is_early && !is_unverified() => {
                 connection.edge_holds = true;
                 let transport = connection.transport;
                 self.choose_encoding(place, id);

@@ -13,7 +13,6 @@ use tigerchat_core::types::{Address, EdgeId};
 use crate::disk::Disk;
 use crate::observe::history::What;
 use crate::observe::record::{Fault, Record};
-use crate::workload::api::ApiClients;
 use crate::workload::api::receipts::HashKey;
 use crate::world::network::Place;
 use crate::world::process::{self, Role, Trap, TrapAt};
@@ -87,7 +86,7 @@ impl World<'_> {
         }
         self.pacing.apply(&mut started, number);
         self.users.webhooks.iter().for_each(|webhooks| webhooks.apply(&mut started));
-        self.users.api.iter().for_each(|_| ApiClients::apply(&mut started));
+        self.users.api.iter().for_each(|api| api.apply(&mut started));
         self.users.edge_options.apply(&mut started);
         started
     }

@@ -2,6 +2,7 @@
 
 mod members;
 mod messages;
+mod quotas;
 mod rooms;
 
 use std::rc::Rc;
@@ -76,12 +77,17 @@ pub(crate) fn judge(state: &State, mut write: Write<'_>) -> Verdict<Option<State
         Ok(result) if result.get("time").is_some() => write.when = When::at(result.number("time")),
         _ => write.when.earliest = write.when.earliest.max(state.time),
     }
-    let Some(result) = refusals(state, write).judge(outcome)? else { return Ok(None) };
+    let mut refusals = refusals(state, write);
+    setup.shares.inspect(|shares| quotas::check(state, call, *shares, &mut refusals));
+    let Some(result) = refusals.judge(outcome)? else { return Ok(None) };
     let op = result.has_between("op", state.op.max(write.start.op + 1), u64::MAX)?;
     let mut next = State { op, time: state.time.max(result.number("time")), ..state.clone() };
     let head = |state: &State| state.rooms.get(call.room()).map_or(0, |room| room.head());
     apply(&mut next, write, result)?;
     let has_entry = head(&next) > head(state);
+    if setup.shares.is_some() {
+        quotas::charge(&mut next, write, result);
+    }
     if call.key().is_some() {
         next.keys.push(Rc::new(UsedKey { call: call.clone(), result: result.clone(), has_entry }));
     }

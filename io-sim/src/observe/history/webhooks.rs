@@ -1,5 +1,7 @@
 //! Observations of a webhook's receiver.
 
+use std::collections::BTreeSet;
+
 /// An entry, by its qualified room, epoch and sequence.
 pub type EntryId = (String, u64, u64);
 
@@ -12,6 +14,8 @@ pub enum WebhookEvent {
     TextOffered { entry: EntryId, fed: u64 },
     /// An edge began an attempt with the erasure of this entry.
     ErasureOffered { entry: EntryId, op: u64 },
+    /// An edge began an attempt that names these users as offline. `right` has a list for each state that it may have read.
+    OfflineNamed { entry: EntryId, named: BTreeSet<String>, right: Vec<BTreeSet<String>> },
     /// The shard has stored a cursor, which lies after these retained entries.
     Passed(Vec<EntryId>),
     /// At quiescence: the retained entries that must have been accepted, each with its time.

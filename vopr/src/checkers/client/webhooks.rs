@@ -1,6 +1,6 @@
 //! The `webhooks` checker (I57). A receiver gets every retained entry of its tenant, none before the earlier ones of
 //! its room were accepted, and each always under the same id. A cursor passes only accepted entries, and an edge
-//! that knows of an erasure begins no attempt with its text.
+//! that knows of an erasure begins no attempt with its text. `offline` is exact for the state that the edge has read.
 
 use std::collections::BTreeMap;
 
@@ -47,6 +47,14 @@ impl Checker for Webhooks {
             }
             ClientEvent::Webhook(WebhookEvent::ErasureOffered { entry, op }) => {
                 self.check_text(entry, 0, *op)
+            }
+            ClientEvent::Webhook(WebhookEvent::OfflineNamed { entry, named, right })
+                if !right.contains(named) =>
+            {
+                violated(
+                    NAME,
+                    format!("entry {entry:?} names {named:?} as offline, instead of one of {right:?}"),
+                )
             }
             _ => Ok(()),
         }
