@@ -5,6 +5,7 @@
 mod protobuf;
 pub(crate) mod receipts;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use tigerchat_core::edge::{
     Claims, Edge, Encoding, TOKEN_LIFETIME_MAX, TokenError, TokenRules, TokenVerifier,
 };
 use tigerchat_core::types::{ConnectionId, Instant, TenantId};
+use tigerchat_core::vsr::replica::Replica;
 use tigerchat_core::wire::frame::Command;
 use tigerchat_core::wire::rooms::Quotas;
 use tigerchat_model::{CLIENTS, Setup, Shares, Step, TERMINAL, Violation, Workload};
@@ -61,6 +63,8 @@ pub(crate) struct ApiClients {
     binary: Vec<usize>,
     /// Each user's percentage of the tables, or zero.
     quota: u8,
+    /// An op, and where each history started after it, by room and epoch.
+    firsts: (u64, BTreeMap<(String, u64), u64>),
     fewest_voters: usize,
 }
 
@@ -128,6 +132,7 @@ impl ApiClients {
             gap: if random.chance(WITH_GAP) && drawn.frames.is_some() { Gap::Planned } else { Gap::None },
             binary: setup.typed,
             quota: 0,
+            firsts: Default::default(),
             fewest_voters: usize::MAX,
         }
     }
@@ -274,6 +279,24 @@ impl World<'_> {
         let [rooms, members, annotations] = [sizes.rooms, sizes.members, sizes.annotations]
             .map(|size| (size as usize * usize::from(quota)).div_ceil(100));
         self.api().workloads.iter_mut().for_each(|it| it.note_shares(Shares { rooms, members, annotations }));
+    }
+
+    /// Checks that no history starts earlier than after an earlier op. Between two of its reads, the model would miss that.
+    pub(crate) fn check_firsts(&mut self, place: Place) {
+        let Some(chat) = self.replica(place).map(Replica::machine).filter(|chat| chat.ages()) else { return };
+        let Some((api, view)) = self.users.api.as_ref().zip(self.view_of(place)) else { return };
+        if view.commit <= api.firsts.0 || view.state_lost || self.has_agents() {
+            return;
+        }
+        let firsts: BTreeMap<_, _> =
+            chat.rooms().map(|it| ((tenants::qualified(it.tenant, it.name), it.epoch), it.first)).collect();
+        let revived = firsts.iter().find(|(room, first)| api.firsts.1.get(room) > Some(first));
+        let revived =
+            revived.map(|((room, _), first)| format!("room {room} serves its removed entry {first} again"));
+        self.api().firsts = (view.commit, firsts);
+        revived
+            .into_iter()
+            .for_each(|what| self.observe_client(ClientEvent::Model(ModelEvent::Violated(what))));
     }
 
     fn report_verdict(&mut self, verdict: Result<(), Violation>) {

@@ -35,6 +35,7 @@ impl World<'_> {
         if self.shard_at(place) == SHARD {
             self.verify_wipe(place);
             self.report_shares(place);
+            self.check_firsts(place);
             self.inspect_session_rooms(place);
         }
         self.inspect_control_rooms(place);
