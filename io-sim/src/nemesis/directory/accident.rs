@@ -35,6 +35,8 @@ impl World<'_> {
         }
         self.enter(Phase::Accident);
         self.keep_only_residents();
+        // One that was staged before the healing still waits for a view change, and would mend the accident's cuts.
+        self.stale_primary = None;
         // The first of them is in every configuration, so a node without data finds the directory there.
         let mut kept: Vec<Place> = (0..self.cluster.setup.nodes.len())
             .filter(|it| self.cluster.machines[*it].is_installed)
