@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::swarm::{Harvest, Orders, SeedResult};
+use crate::swarm::{FAILURES_TOLD, Harvest, Orders, SeedResult};
 
 /// The interval between plain lines.
 const LINE_EVERY: Duration = Duration::from_secs(10);
@@ -53,6 +53,14 @@ impl Progress {
             self.faults += result.stats.faults;
             self.view_changes += result.stats.view_changes;
             self.virtual_time += result.stats.virtual_time;
+            // A long swarm reports only at its end, but its first failures can be replayed at once.
+            if let Some(failure) = result
+                .failure
+                .as_ref()
+                .filter(|_| self.bar.is_none() && harvest.failed <= FAILURES_TOLD as u64)
+            {
+                eprintln!("failure of {} at seed {}", failure.checker, result.seed);
+            }
         }
         match &self.bar {
             Some(bar) => {
