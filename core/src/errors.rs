@@ -117,6 +117,7 @@ registry! {
     RoomDeleted = 14009, "room_deleted", false, "the room was deleted", "drop the local copy";
     PositionRetracted = 14010, "position_retracted", false, "a recovery of the room's shard has retracted the entries from seq on", "drop those entries, and resubscribe after the one before seq";
     PositionDiverged = 14011, "position_diverged", false, "the room's history does not match this position, or can no longer be compared with it", "drop the local copy and resubscribe";
+    CursorExpired = 14012, "cursor_expired", false, "the shard no longer lists all rooms that were deleted after this cursor of the change stream", "rebuild your copy from `start`";
     KeyInvalid = 15001, "key_invalid", false, "an idempotency key must be a UUIDv7 (32 hexadecimal digits) or a ULID (26 characters)", "generate a valid key";
     BodyMissing = 15002, "body_missing", false, "the command needs a body", "add a body";
     ParentUnknown = 15003, "parent_unknown", false, "the parent message does not exist, or retention removed it", "check the thread's parent";

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use crate::call::{Answer, Call, Login, When};
+use crate::changes::{self, Consumer, Truth};
 use crate::json::{self, Members as _};
 use crate::refusals::Refusals;
 use crate::shards::{Floors, Shards};
@@ -41,6 +42,8 @@ pub(crate) struct Auditor {
     pub(crate) streams: BTreeMap<usize, Stream>,
     /// Where each client's subscriptions were when their connection ended, as epoch and sequence.
     pub(crate) positions: BTreeMap<(usize, String), (u64, u64)>,
+    /// One for each page of the change stream, the latest last.
+    pub(crate) consumers: Vec<Consumer>,
     signals: BTreeMap<String, (String, String)>,
     /// The keys that were reported as not committed.
     denied_keys: BTreeSet<String>,
@@ -50,8 +53,8 @@ pub(crate) struct Auditor {
 
 impl Auditor {
     pub(crate) fn new() -> Self {
-        let (streams, positions, signals, denied_keys, firsts) = Default::default();
-        Self { shards: Shards::new(), streams, positions, signals, denied_keys, firsts }
+        let (streams, positions, consumers, signals, denied_keys, firsts) = Default::default();
+        Self { shards: Shards::new(), streams, positions, consumers, signals, denied_keys, firsts }
     }
 
     pub(crate) fn judge_round(&mut self, setup: &Setup, seen: &[Seen], when: When) -> Verdict {
@@ -179,6 +182,17 @@ impl Auditor {
             || ["ping", "status", "whoami", "refresh", "unsubscribe"].contains(&call.method)
         {
             return refusals.judge(outcome)?.map_or(Ok(()), |result| connection_result(stream, call, result));
+        }
+        if call.method == "changes" {
+            refusals.perhaps(
+                setup.has_small_tables && self.consumers.iter().any(|it| it.cursor == call.text("after")),
+                "cursor_expired",
+            );
+            let truth = Truth { shards: &self.shards, start, firsts: &self.firsts };
+            let next =
+                refusals.judge(outcome)?.map(|page| changes::judge(&self.consumers, truth, call, page));
+            self.consumers.extend(next.transpose()?);
+            return Ok(());
         }
         let is_latest = call.text("consistency") == "linearizable"
             || outcome.as_ref().is_err_and(|error| DENIALS.contains(&error.text("name")));

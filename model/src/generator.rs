@@ -27,7 +27,7 @@ const OF_CONNECTIONS: [&str; 6] = ["refresh", "ping", "status", "subscribe", "un
 fn weight(method: &str) -> u64 {
     match method {
         "connect" => 0,
-        "ping" | "status" | "whoami" | "revoke" | "refresh" | "unsubscribe" | "presence" => 1,
+        "ping" | "status" | "whoami" | "revoke" | "refresh" | "unsubscribe" | "presence" | "changes" => 1,
         "room_open" | "room_create" | "direct_open" | "room_delete" | "receipt" => 2,
         "room_info" | "members" | "signal" | "room_update" | "rooms" | "edit" => 5,
         "subscribe" | "read" | "member_remove" | "erase" => 7,
@@ -81,6 +81,14 @@ impl Context<'_> {
 
     fn floods(&self) -> bool {
         self.setup.floods_keys && self.client == 0
+    }
+
+    /// Whether entries of a room may just have expired. Retention's clock moves in whole seconds.
+    fn may_expire(&self, room: &Room) -> bool {
+        let oldest = room.entries.iter().find_map(|entry| entry.time).filter(|_| !room.settings.is_immutable);
+        self.setup.kept == Some(0)
+            && self.now % 1_000 < 100
+            && oldest.is_some_and(|time| time / 1_000_000 + 1_000 < self.now)
     }
 
     fn is_stateless(&self) -> bool {
@@ -168,7 +176,7 @@ impl Generator {
         let acts = if login.is_admin() { self.percent(40) } else { self.percent(1) };
         let acts = acts
             && !["ping", "status"].contains(&method)
-            && (!["subscribe", "revoke"].contains(&method) || self.percent(10));
+            && (!["subscribe", "revoke", "changes"].contains(&method) || self.percent(10));
         let (login, acting, members) = (login.clone(), acts.then(|| self.user()), json!({}));
         let mut call = Call { client, login, acting, method, members, floors, ..Call::default() };
         for name in names {
@@ -255,8 +263,10 @@ impl Generator {
                 "revoke" if context.setup.skew.is_none() => 0,
                 "revoke" if context.login.is_admin() => 60,
                 "room_delete" if context.login.is_admin() => 20,
+                "changes" if context.login.is_admin() => 700,
                 "room_create" | "room_open" if is_missing => 500,
                 "publish" if context.floods() => 150,
+                "room_update" if state.rooms.get(room).is_some_and(|room| context.may_expire(room)) => 400,
                 "subscribe" if is_subscribed => 1,
                 "signal" if !is_subscribed => 1,
                 _ => 10,
@@ -275,6 +285,7 @@ impl Generator {
         let empty = Room::default();
         let room = context.state().rooms.get(call.room()).map_or(&empty, |room| room);
         match name {
+            _ if call.method == "changes" => self.of_changes(context, call, name),
             "key" => self.percent(70).then(|| {
                 let random = u128::from(self.random.next_u64());
                 // Some keys are behind the horizon at their first use, and some are ahead of their entry.
@@ -313,6 +324,25 @@ impl Generator {
                 self.pick_any(context.state().rooms.values()).and_then(|room| self.time(room, 25))
             }
             _ => self.of_entries(context, room, call, name),
+        }
+    }
+
+    /// Most calls continue the latest page, and some an earlier one.
+    fn of_changes(&mut self, context: Context<'_>, call: &Call, name: &str) -> Option<Value> {
+        let consumers = &context.auditor.consumers;
+        match name {
+            "after" => {
+                let earlier = if self.percent(80) { consumers.last() } else { self.pick_any(consumers) };
+                let cursor = earlier.filter(|_| self.percent(90)).map(|it| &*it.cursor);
+                cursor.or_else(|| self.pick(&[None, Some("start"), Some("now")])).map(Value::from)
+            }
+            "prefix" => match consumers.iter().rfind(|it| it.cursor == call.text("after")) {
+                Some(consumer) => Some(json!(consumer.prefix)),
+                None => self.percent(25).then(|| self.pick(&["api.", "api.a", "@"]).into()),
+            },
+            "limit" => self.percent(50).then(|| json!(1 + self.below(5))),
+            "wait_ms" => self.percent(30).then(|| json!(self.below(30))),
+            other => panic!("the generator does not know the member {other} of changes"),
         }
     }
 
@@ -380,6 +410,7 @@ impl Generator {
                 }
             }),
             "last" => self.percent(if call.gives("since") { 3 } else { 60 }).then(|| self.below(4).into()),
+            "immutable" if context.may_expire(room) && self.percent(60) => Some(true.into()),
             "presence" => self.percent(20).then(|| self.pick(&["users", "counts"]).into()),
             _ => self.of_rooms(room, call, name),
         }

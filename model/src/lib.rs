@@ -10,6 +10,7 @@
 //! | `auditor` | the order of a round's writes, and the states that a read may have seen |
 //! | `streams` | subscriptions, signals and the other pushes of a connection |
 //! | `writes`, `reads` | each method's refusals, effect and reply |
+//! | `changes` | the copies that consumers of the change stream build |
 //! | `request` | refusals that depend only on the command and its token |
 //! | `terminal` | the client of the line protocol |
 //! | `shards` | each shard's states, and floors |
@@ -18,6 +19,7 @@
 
 mod auditor;
 mod call;
+mod changes;
 mod generator;
 mod json;
 mod reads;

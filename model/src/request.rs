@@ -62,6 +62,7 @@ fn has_right(call: &Call) -> bool {
             may(if joins_or_leaves { "read" } else { "manage" })
         }
         "room_create" | "room_update" | "room_delete" => may("manage"),
+        "changes" => call.is_admin(),
         "revoke" => call.is_admin() && may("manage"),
         _ => true,
     }

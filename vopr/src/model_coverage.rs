@@ -61,6 +61,7 @@ const EXCEPTIONS: &[ErrorCode] = &[
     ErrorCode::TooManyAnnotations,
     ErrorCode::TooManyRevocations,
     ErrorCode::MessageLimit,
+    ErrorCode::CursorExpired,
     // The model waits for the upgrade.
     ErrorCode::UpgradePending,
     // These need a directory that changes during a call.

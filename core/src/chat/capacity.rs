@@ -1,6 +1,6 @@
 //! Adding the extended tables, and growing tables beyond the sizes of `format`.
 
-use super::tables::{self, Row as _, SettingsRow, TABLE_MAX, ThreadRow};
+use super::tables::{self, Row as _, TABLE_MAX, ThreadRow};
 use super::{Chat, Done, Turn, checkpoint};
 use crate::errors::ErrorCode;
 use crate::wire::rooms::Capacity;
@@ -23,7 +23,8 @@ impl Chat {
                 |per_room: u32, most: u32| (rooms.saturating_mul(per_room).min(most) >> halvings).max(1);
             let (members, annotations, revocations) = (size(16, 1 << 20), size(8, 1 << 20), size(1, 1 << 16));
             let sizes = Capacity { members, annotations, revocations, ..self.capacity() };
-            let shapes = tables::extended_shapes(self.formatted, &self.forest, sizes, size(1, TABLE_MAX));
+            let shapes =
+                tables::extended_shapes(self.formatted, &self.forest, sizes, [size(1, TABLE_MAX), 0]);
             if self.forest.grow(self.forest.rooms(), &shapes, FIRST_SHARE) {
                 return self.clear_extended_indexes();
             }
@@ -45,12 +46,13 @@ impl Chat {
         if sizes.rooms + sizes.threads > TABLE_MAX {
             return Err(turn.refused(ErrorCode::CapacityInvalid));
         }
-        // Asking for rooms also makes up for a table of settings that began smaller.
-        let settings = if wanted[0] > 0 { sizes.rooms } else { self.forest.slots(SettingsRow::TABLE) };
-        if sizes == before && settings == self.forest.slots(SettingsRow::TABLE) {
+        // Asking for rooms also makes up for the tables that began smaller.
+        let others = tables::side_sizes(&self.forest)
+            .map(|size| if wanted[0] > 0 && size > 0 { sizes.rooms } else { size });
+        if sizes == before && others == tables::side_sizes(&self.forest) {
             return Ok(turn.outcome());
         }
-        let shapes = tables::extended_shapes(self.formatted, &self.forest, sizes, settings);
+        let shapes = tables::extended_shapes(self.formatted, &self.forest, sizes, others);
         if !self.forest.grow(sizes.rooms + sizes.threads, &shapes, 1) {
             return Err(turn.refused(ErrorCode::CapacityUnfit));
         }

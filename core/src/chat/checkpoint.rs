@@ -43,6 +43,7 @@ pub(super) fn reindex(chat: &mut Chat) -> Result<(), Malformed> {
         restore_extended(chat)?;
     }
     restore_long_names(chat)?;
+    chat.changes.restore(&chat.forest, chat.rooms.len())?;
     restore_usage(chat);
     restore_keys(chat)?;
     restore_threads(chat)

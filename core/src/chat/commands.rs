@@ -41,6 +41,7 @@ impl Chat {
                 .revoke(turn, subject, keep_s, feed)
                 .inspect(|it| self.remember_final(turn, key(), it.time)),
             Action::Grow(sizes) => self.grow(turn, sizes),
+            Action::TrackChanges => self.track_changes(turn),
         };
         if done.is_ok_and(|outcome| !outcome.duplicate) {
             self.advance_retention(turn.now);

@@ -67,6 +67,7 @@ impl Chat {
         message.thread.seq = self.add_reply(turn, id, &message);
 
         tables::put_head(&mut self.forest, id, position, &message.chain);
+        self.changes.stamp(&mut self.forest, id, turn.time, |row| &mut row.entry);
         let others = self.count_entry(id, &message, feed);
         RoomEvent::Message(message).encode(feed).expect(NEVER_FULL);
         let place = (number(&self.forest, id), position);

@@ -8,6 +8,7 @@ mod access;
 mod answer;
 mod capacity;
 pub mod chain;
+mod changes;
 mod checkpoint;
 mod commands;
 mod entries;
@@ -93,7 +94,9 @@ impl Machine for Chat {
     }
 
     fn set_time(&mut self, timestamp: u64, reset_time: Option<u64>) {
+        self.timestamp = timestamp;
         self.begin_entry(timestamp, reset_time);
+        self.changes.expire(&mut self.forest, timestamp);
         self.end_mutes(reset_time.unwrap_or(timestamp));
         self.erase_waiting_reactions();
     }

@@ -7,11 +7,12 @@ use super::inbox::read_markers;
 use super::keys::search;
 use super::members::listing;
 use super::tables::{RevocationRow, RoomId, Row as _};
-use super::{Chat, history, inbox, presence, rooms};
+use super::{Chat, changes, history, inbox, presence, rooms};
 use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};
 use crate::store::history::reader::Blocks;
 use crate::types::TenantId;
+use crate::wire::changes::ChangesQuery;
 use crate::wire::chat::Query;
 use crate::wire::codec::Malformed;
 use crate::wire::presence::PresenceQuery;
@@ -32,6 +33,9 @@ pub(super) fn query(
         }
         Ok(query) => return room_query(chat, asker, query, blocks, answer),
         Err(Malformed) => {}
+    }
+    if let (Some(Asker::TRUSTED), Ok(query)) = (asker, ChangesQuery::decode(query)) {
+        return changes::answer(chat, &query, blocks, answer);
     }
     let (query, presence_page) = (Query::decode(query).ok(), PresenceQuery::decode(query).ok());
     let room = match (query, &presence_page) {

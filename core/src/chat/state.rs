@@ -2,8 +2,8 @@
 
 use super::tables::records::Scratch;
 use super::tables::{
-    self, Annotations, Dedup, Details, LongNames, Members, Presence, QuotaUsage, Retention, Revocations,
-    Room, RoomId, Rooms, Row as _, SettingsRow, Slots, Threads,
+    self, Annotations, Changes, Dedup, Details, LongNames, Members, Presence, QuotaUsage, Retention,
+    Revocations, Room, RoomId, Rooms, Row as _, SettingsRow, Slots, Threads,
 };
 use super::{is_long_name, is_room_id, is_room_name, is_user_name};
 use crate::errors::ErrorCode;
@@ -25,6 +25,8 @@ pub struct Chat {
     pub(super) seed: u64,
     /// The release of the last executed op.
     pub(super) release: u32,
+    /// The timestamp of the current op.
+    pub(super) timestamp: u64,
     /// The shard's time during the current op, if a reset has left it behind the op's timestamp.
     pub(super) reset_time: Option<u64>,
     pub(super) rooms: Rooms,
@@ -36,6 +38,7 @@ pub struct Chat {
     pub(super) annotations: Annotations,
     pub(super) revocations: Revocations,
     pub(super) long_names: LongNames,
+    pub(super) changes: Changes,
     pub(super) settings: Slots,
     pub(super) quotas: QuotaUsage,
     /// The checkpoint after which the forest last had no space for the extended tables.
@@ -55,6 +58,7 @@ impl Chat {
             limits,
             seed,
             release: FIRST_RELEASE,
+            timestamp: 0,
             reset_time: None,
             rooms: Rooms::new(limits.rooms, seed),
             dedup: Dedup::new(&limits, seed),
@@ -65,6 +69,7 @@ impl Chat {
             annotations: Annotations::new(&forest, seed),
             revocations: Revocations::new(&forest),
             long_names: LongNames::new(&forest),
+            changes: Changes::new(&forest),
             settings: Slots::new(forest.slots(SettingsRow::TABLE)),
             quotas: QuotaUsage::new(limits.rooms),
             refused_at: None,
@@ -88,7 +93,7 @@ impl Chat {
         let (forest, seed) = (&self.forest, self.seed);
         (self.members, self.annotations) = (Members::new(forest, seed), Annotations::new(forest, seed));
         (self.revocations, self.refused_at) = (Revocations::new(forest), None);
-        self.long_names = LongNames::new(forest);
+        (self.long_names, self.changes) = (LongNames::new(forest), Changes::new(forest));
         self.settings = Slots::new(forest.slots(SettingsRow::TABLE));
     }
 

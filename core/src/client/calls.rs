@@ -19,8 +19,18 @@ const CALLS_MAX: usize = 4096;
 /// name.
 #[must_use]
 pub fn is_repeatable(method: &str) -> bool {
-    let reads =
-        ["history", "members", "ping", "presence", "receipt", "room_info", "rooms", "status", "whoami"];
+    let reads = [
+        "changes",
+        "history",
+        "members",
+        "ping",
+        "presence",
+        "receipt",
+        "room_info",
+        "rooms",
+        "status",
+        "whoami",
+    ];
     reads.contains(&method) || ["direct_open", "read", "revoke", "room_open"].contains(&method)
 }
 

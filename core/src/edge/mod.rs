@@ -25,6 +25,7 @@
 
 mod api;
 mod auth;
+mod changes;
 mod codec;
 mod compat;
 mod config;

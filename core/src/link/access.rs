@@ -74,8 +74,11 @@ fn has_operator_command(request: &[u8]) -> bool {
         Action::Plain(ChatCommand::Retain(_)) | Action::Grow(_) => true,
         Action::Plain(ChatCommand::Erase(erase)) => erase.now || erase.user != erase.author,
         Action::Moderate(erase) => erase.now,
-        Action::Plain(_) | Action::Entry(..) | Action::Delete(..) | Action::Read(..) | Action::Revoke(..) => {
-            false
-        }
+        Action::Plain(_)
+        | Action::Entry(..)
+        | Action::Delete(..)
+        | Action::Read(..)
+        | Action::Revoke(..)
+        | Action::TrackChanges => false,
     })
 }

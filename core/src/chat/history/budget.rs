@@ -13,7 +13,7 @@ use crate::store::history::reader::Blocks;
 pub(crate) const BLOCKS_MAX: u32 = 24;
 
 /// Ends a read early instead of failing it, if the block that it lacks is beyond its budget.
-pub(super) fn or_partial(read: Result<(), Unanswered>, is_exhausted: bool) -> Result<(), Unanswered> {
+pub(crate) fn or_partial(read: Result<(), Unanswered>, is_exhausted: bool) -> Result<(), Unanswered> {
     if is_exhausted && matches!(read, Err(Unanswered::Needs(_))) { Ok(()) } else { read }
 }
 
@@ -49,7 +49,7 @@ impl Blocks for ReadBudget<'_> {
 }
 
 /// A block source with a budget of distinct blocks.
-pub(super) struct BlockBudget<'a> {
+pub(crate) struct BlockBudget<'a> {
     blocks: &'a mut dyn Blocks,
     seen: Vec<BlockRef>,
     pub(crate) most: usize,

@@ -37,7 +37,7 @@ impl Chat {
         self.retention.needs_sweep() && (0..self.rooms.len()).any(is_behind)
     }
 
-    fn first_at(&self, id: RoomId, clock: u32) -> u64 {
+    pub(super) fn first_at(&self, id: RoomId, clock: u32) -> u64 {
         let cut = self.forest.first(number(&self.forest, id));
         if !self.retention.is_any() || self.details(id).has(tables::IMMUTABLE) {
             return cut;
@@ -66,6 +66,7 @@ impl Chat {
         let room = number(&self.forest, id);
         if first > self.forest.first(room) {
             self.forest.cut(room, first);
+            self.changes.stamp(&mut self.forest, id, self.timestamp, |row| &mut row.cut);
             self.annotations.expire(&mut self.forest, &mut self.quotas, id, first);
         }
     }

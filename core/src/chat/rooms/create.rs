@@ -113,6 +113,7 @@ impl Chat {
             Origin::at_mut(&mut self.forest, id).creator = Name::of_user(creator);
         }
         self.quotas.add(Table::Rooms, tenant, creator, 1);
+        self.changes.stamp(&mut self.forest, id, turn.time, |row| &mut row.created);
         id
     }
 }

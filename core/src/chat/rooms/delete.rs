@@ -1,11 +1,11 @@
 //! The deletion of rooms.
 //!
-//! Invariant: a deleted room keeps no row in any table but that of idempotency keys and, until they are swept,
+//! Invariant: a deleted room keeps no row in any table but those of keys and deletions and, until they are swept,
 //! its threads and the traces that wait for an erasure. Its messages are cut as by retention.
 
 use alloc::vec::Vec;
 
-use crate::chat::tables::{self, Details, Origin, Row as _, SettingsRow, Table};
+use crate::chat::tables::{self, DeletionRow, Details, Origin, Row as _, SettingsRow, Table, Text};
 use crate::chat::{Chat, Done, NEVER_FULL, Turn, presence};
 use crate::errors::ErrorCode;
 use crate::wire::rooms::{Role, ShardEvent, Subject};
@@ -46,6 +46,12 @@ impl Chat {
         }
         Origin::clear(&mut self.forest, id);
         *Details::at_mut(&mut self.forest, id) = Details::deleted(room.head);
+        let (time, epoch, tenant) = (turn.time.into(), epoch.into(), tenant.0.into());
+        self.changes.note_deletion(
+            &mut self.forest,
+            id,
+            &DeletionRow { time, epoch, tenant, name: Text::new(name) },
+        );
         Ok(outcome)
     }
 }

@@ -8,6 +8,7 @@
 //! *positions*, which continue where the slot's previous room ended: position = `base` + sequence.
 
 mod annotations;
+mod changes;
 mod counters;
 mod index;
 mod key_row;
@@ -28,8 +29,8 @@ use zerocopy::little_endian::U16;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 pub(super) use self::{
-    annotations::*, counters::*, index::*, key_row::*, keys::*, long_names::*, members::*, presence::*,
-    quotas::*, retention::*, revocations::*, rooms::*, sizes::*, threads::*, traces::*,
+    annotations::*, changes::*, counters::*, index::*, key_row::*, keys::*, long_names::*, members::*,
+    presence::*, quotas::*, retention::*, revocations::*, rooms::*, sizes::*, threads::*, traces::*,
 };
 use super::names::StoredName;
 use crate::store::forest::Forest;
@@ -66,6 +67,9 @@ tables! {
     TraceRow = 14,
     RevocationRow = 15,
     LongNameRow = 16,
+    ChangeRow = 17,
+    DeletionRow = 18,
+    HorizonRow = 19,
 }
 
 /// A row that is read and changed in place.

@@ -8,9 +8,9 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::{
-    AnnotationRow, AuthorRow, Counters, Details, KeyRow, LongNameRow, Mark, MemberRow, NAMES, Origin,
-    PersonRow, ROOM, ROOM_WITH_NAME, ROOMS, RULES, RevocationRow, Row as _, SettingsRow, StayRow, TenantRow,
-    ThreadRow,
+    AnnotationRow, AuthorRow, Counters, DeletionRow, Details, KeyRow, LongNameRow, Mark, MemberRow, NAMES,
+    Origin, PersonRow, ROOM, ROOM_WITH_NAME, ROOMS, RULES, RevocationRow, Row as _, SettingsRow, StayRow,
+    TenantRow, ThreadRow, change_shapes,
 };
 use crate::shard::limits::{Limits, MARKS};
 use crate::store::forest::Forest;
@@ -46,12 +46,12 @@ pub(crate) fn shapes(limits: &Limits, page_bytes: usize) -> Vec<TableShape> {
     ]
 }
 
-/// All tables for these sizes. `settings` is the number of rooms that can have settings.
+/// All tables for these sizes. `settings` and `deletions` are as many as the rooms, unless they had to begin smaller.
 pub(crate) fn extended_shapes(
     formatted: Limits,
     forest: &Forest,
     sizes: Capacity,
-    settings: u32,
+    [settings, deletions]: [u32; 2],
 ) -> Vec<TableShape> {
     let Capacity { rooms, members, keys, threads, present, annotations, revocations } = sizes;
     let limits = Limits { rooms, keys, threads, present, ..formatted };
@@ -66,7 +66,13 @@ pub(crate) fn extended_shapes(
         RevocationRow::shape(revocations),
     ]);
     shapes.extend(Some(forest.slots(LongNameRow::TABLE)).filter(|slots| *slots > 0).map(LongNameRow::shape));
+    shapes.extend(change_shapes(rooms, deletions).into_iter().filter(|_| deletions > 0));
     shapes
+}
+
+/// The sizes of the tables of settings and deletions.
+pub(crate) fn side_sizes(forest: &Forest) -> [u32; 2] {
+    [SettingsRow::TABLE, DeletionRow::TABLE].map(|table| forest.slots(table))
 }
 
 /// Checks that the forest has the tables that its sizes imply. Call before any row is read.
@@ -75,7 +81,7 @@ pub(crate) fn check_shapes(formatted: Limits, forest: &Forest) -> bool {
         return forest.steps().next().is_none() && forest.rooms() == forest.shape().rooms;
     }
     let sizes = capacity(forest);
-    let expected = extended_shapes(formatted, forest, sizes, forest.slots(SettingsRow::TABLE));
+    let expected = extended_shapes(formatted, forest, sizes, side_sizes(forest));
     let has_sizes = sizes.to_array().into_iter().all(|size| size <= TABLE_MAX);
     has_sizes && forest.tables().eq(expected) && forest.rooms() == sizes.rooms + sizes.threads
 }

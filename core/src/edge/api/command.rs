@@ -4,8 +4,10 @@ use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::arguments::{Arguments, Given};
+use super::cursor::Cursor;
 use super::floors::Floors;
 use super::refusal::Refusal;
 use super::table::{Method, Scope};
@@ -106,6 +108,22 @@ pub(crate) enum Request<'a> {
     Members(NamePage<'a>, Consistency),
     Rooms(InboxRange, Consistency),
     Read { seq: Option<u64> },
+    Changes(Box<ChangeRange<'a>>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ChangeRange<'a> {
+    pub(crate) after: After,
+    pub(crate) prefix: Cow<'a, str>,
+    pub(crate) limit: u32,
+    pub(crate) wait: Duration,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum After {
+    Start,
+    Now,
+    Cursor(Cursor),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

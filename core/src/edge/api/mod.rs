@@ -5,6 +5,7 @@
 mod arguments;
 mod body;
 mod command;
+mod cursor;
 mod floors;
 mod output;
 mod refusal;
@@ -14,13 +15,14 @@ mod validate;
 pub(crate) use self::arguments::{Arguments, Given, ListedMember, NOT_A_CHAIN, ReadPosition};
 pub(crate) use self::body::{Text, check_portable, unquote};
 pub(crate) use self::command::{
-    Command, Conditions, Consistency, HistoryRange, InboxRange, Login, MemberChange, NamePage, NewMessage,
-    NewRoom, NewSettings, PAGE_MAX, Reaction, Request, Since,
+    After, ChangeRange, Command, Conditions, Consistency, HistoryRange, InboxRange, Login, MemberChange,
+    NamePage, NewMessage, NewRoom, NewSettings, PAGE_MAX, Reaction, Request, Since,
 };
+pub(crate) use self::cursor::{Cursor, CursorPart};
 pub(crate) use self::floors::Floors;
 pub(crate) use self::output::{
-    FEATURES, Forks, HistoryPage, InboxPage, InboxRoom, Notice, Output, Push, Receipt, Replacement, Reply,
-    ReplyTo, SessionInfo, ShardOp,
+    ChangePage, FEATURES, Forks, HistoryPage, InboxPage, InboxRoom, Notice, Output, Push, Receipt,
+    Replacement, Reply, ReplyTo, SessionInfo, ShardOp,
 };
 pub(crate) use self::refusal::{Place, Refusal, Served};
 pub(crate) use self::table::{Access, Method, Right, Scope};

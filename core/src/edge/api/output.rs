@@ -1,6 +1,7 @@
 //! All that an edge sends to a client: replies, errors, pushes and notices.
 
 use alloc::collections::BTreeMap;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::floors::Floors;
@@ -9,12 +10,13 @@ use super::table::Method;
 use crate::edge::config::EdgeLimits;
 use crate::errors::ErrorCode;
 use crate::types::{ClusterId, ConnectionId, ReplicaId, ShardId, TenantId};
+use crate::wire::changes::ChangeItem;
 use crate::wire::chat::{AnswerHead, MessageEvent, Outcome};
 use crate::wire::receipt::Attestation;
 use crate::wire::rooms::{Annotation, InboxItem, MemberItem, Membership, RoomInfo};
 
 /// What `connect` announces unless a shard of the tenant is known to run an earlier release.
-pub(crate) const FEATURES: &[&str] = &["conditions", "erase_entries", "direct_users"];
+pub(crate) const FEATURES: &[&str] = &["conditions", "erase_entries", "direct_users", "changes"];
 
 #[derive(Clone, Copy)]
 pub(crate) enum Output<'a> {
@@ -110,6 +112,7 @@ pub(crate) enum Reply<'a> {
         at: ShardOp,
     },
     Inbox(&'a InboxPage<'a>, ShardOp),
+    Changes(&'a ChangePage<'a>),
     Receipt(Receipt<'a>),
 }
 
@@ -171,6 +174,13 @@ impl HistoryPage<'_> {
     pub(crate) fn position(&self, message: &MessageEvent<'_>) -> u64 {
         if self.thread > 0 { message.thread.seq } else { message.seq }
     }
+}
+
+pub(crate) struct ChangePage<'a> {
+    pub(crate) items: Vec<(ShardId, ChangeItem<'a>)>,
+    pub(crate) cursor: String,
+    pub(crate) more: bool,
+    pub(crate) is_partial: bool,
 }
 
 #[derive(Default)]

@@ -36,7 +36,9 @@ pub(crate) enum Access {
     WriteOrManage,
     /// `manage`, but `read` is enough for users who join or leave themselves.
     ManageOthers,
-    /// A server token that acts as itself, with `manage` in every room.
+    /// A server token that acts as itself.
+    Backend,
+    /// The same, with `manage` in every room.
     Server,
 }
 
@@ -100,6 +102,7 @@ methods! {
     Members      members       Room       Read          [room after limit floor floors consistency]
     Rooms        rooms         Tenant     Any           [before limit floor floors consistency]
     Read         read          Room       Read          [room seq epoch]
+    Changes      changes       Tenant     Backend       [after prefix limit wait_ms]
 }
 
 impl Method {
@@ -131,6 +134,7 @@ impl Method {
             Self::MemberRemove => &["members", "users", "role", "muted"],
             Self::Members => &["user", "role", "muted", "epoch"],
             Self::Rooms => &["kind", "role"],
+            Self::Changes => &["room", "since", "from", "since_time", "until_time", "before", "cursor"],
             Self::Erase => &["emoji"],
             Self::Signal => &["users", "epoch"],
             Self::RoomDelete => &["seq", "user"],

@@ -4,20 +4,22 @@
 
 use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
+use core::time::Duration;
 
 use super::arguments::Arguments;
 use super::body::check_portable;
 use super::command::{
-    Consistency, HistoryRange, InboxRange, Login, MemberChange, NamePage, NewMessage, NewRoom, NewSettings,
-    Origin, PAGE_MAX, Reaction, Request, Since,
+    After, ChangeRange, Consistency, HistoryRange, InboxRange, Login, MemberChange, NamePage, NewMessage,
+    NewRoom, NewSettings, Origin, PAGE_MAX, Reaction, Request, Since,
 };
+use super::cursor::Cursor;
 use super::refusal::Refusal;
-use crate::chat::{check_new_user_name, explain_user_name, is_user_name};
+use crate::chat::{check_new_user_name, explain_user_name, is_room_name, is_user_name};
 use crate::errors::ErrorCode;
 use crate::types::ClusterId;
 use crate::wire::chat::{JSON, Key, USER_NAME_MAX};
 use crate::wire::page::Span;
-use crate::wire::rooms::{EMOJI_MAX, META_MAX, Role, RoomKind, Settings, TITLE_MAX};
+use crate::wire::rooms::{DIRECT, EMOJI_MAX, META_MAX, Role, RoomKind, Settings, TITLE_MAX};
 
 /// Maximum users in `room_create`, and in a direct room.
 const MEMBERS_MAX: usize = 200;
@@ -25,6 +27,9 @@ const DIRECT_MAX: usize = 16;
 /// Default and maximum items in a page of `members` and of `rooms`.
 const MEMBERS_PAGE: (u32, u32) = (100, 1_000);
 const ROOMS_PAGE: (u32, u32) = (20, 100);
+const CHANGES_PAGE: (u32, u32) = (500, 1_000);
+/// Proxies commonly end a request after 30 s.
+const WAIT_MS_MAX: u32 = 25_000;
 
 /// Default messages in a page of `history`.
 const HISTORY_PAGE: u32 = 50;
@@ -284,6 +289,23 @@ pub(super) fn rooms<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
 
 pub(super) fn read<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     Ok(Request::Read { seq: members.number("seq")? })
+}
+
+pub(super) fn changes<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
+    let wrong = |_| Refusal::of_member("after", "must be `start`, `now` or the whole `cursor` of a reply");
+    let after = match members.text("after")?.as_deref() {
+        None | Some("start") => After::Start,
+        Some("now") => After::Now,
+        Some(text) => After::Cursor(Cursor::decode(text).map_err(wrong)?),
+    };
+    let prefix = members.text("prefix")?.unwrap_or_default();
+    let name = prefix.strip_prefix(DIRECT).unwrap_or(&prefix);
+    if !name.is_empty() && !is_room_name(name) {
+        return Err(Refusal::of_member("prefix", "must be the start of a room's name, without a wildcard"));
+    }
+    let limit = members.count("limit", CHANGES_PAGE.1)?.unwrap_or(CHANGES_PAGE.0).max(1);
+    let wait = Duration::from_millis(members.count("wait_ms", WAIT_MS_MAX)?.unwrap_or(0).into());
+    Ok(Request::Changes(ChangeRange { after, prefix, limit, wait }.into()))
 }
 
 fn body<'a>(members: &dyn Arguments<'a>) -> Result<&'a str, Refusal> {

@@ -20,6 +20,8 @@ pub(crate) fn authorize(auth: &Auth, user: User, command: &mut Command<'_>) -> R
     }
     let right = match command.method.row().access {
         Access::Any => return Ok(user),
+        Access::Backend if user.is_admin => return Ok(user),
+        Access::Backend => return forbid("`changes` needs a server token that acts as itself"),
         Access::Server => return require_server(user),
         Access::Read => Right::Read,
         Access::WriteOrManage if user.may(&command.room, Right::Manage) => Right::Manage,

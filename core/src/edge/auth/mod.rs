@@ -70,6 +70,15 @@ impl Auth {
         self.verifier.is_some()
     }
 
+    /// Checks that a token has neither expired nor been revoked since it was accepted.
+    pub(crate) fn check_in_force(&self, env: &Env, user: &User) -> Result<(), Refusal> {
+        match user.validity() {
+            Some(validity) if validity.expires <= env.unix_ms() => Err(ErrorCode::TokenExpired.into()),
+            Some(validity) => self.revocations.check(user.tenant, user.subject(), validity),
+            None => Ok(()),
+        }
+    }
+
     pub(crate) fn identify(&self, env: &Env, time: TrueTime, token: &[u8]) -> Result<User, Refusal> {
         let (of_user, of_server) = (token.strip_prefix(DEMO), token.strip_prefix(DEMO_SERVER));
         if let Some(name) = of_user.or(of_server).filter(|_| env.config.demo) {

@@ -8,11 +8,12 @@ use core::time::Duration;
 
 use super::text;
 use crate::edge::api::{
-    HistoryPage, InboxPage, InboxRoom, Output, Place, Push, Receipt, Refusal, Replacement, Reply,
+    ChangePage, HistoryPage, InboxPage, InboxRoom, Output, Place, Push, Receipt, Refusal, Replacement, Reply,
     SessionInfo, ShardOp,
 };
 use crate::io::CloseCode;
 use crate::types::ShardId;
+use crate::wire::changes::{ChangeItem, Removal};
 use crate::wire::chat::{AnswerHead, JSON, KIND_MESSAGE, MessageEvent, Outcome};
 use crate::wire::rooms::{Annotation, MemberItem, Membership, RoomInfo, Settings};
 
@@ -218,6 +219,7 @@ fn reply<F: Fields + ?Sized>(out: &mut F, reply: &Reply<'_>) -> Written<F> {
         }
         Reply::RoomInfo { info, head, now, at } => room_info(out, info, head, now).map(|()| op(out, at))?,
         Reply::Inbox(page, at) => inbox(out, page, at)?,
+        Reply::Changes(page) => changes(out, page)?,
         Reply::Receipt(ref it) => receipt(out, it),
     }
     Ok(())
@@ -461,6 +463,32 @@ pub(super) fn inbox_room<F: Fields + ?Sized>(out: &mut F, room: &InboxRoom<'_>, 
         None => out.null("last"),
     }
     texts(out, "users", &room.users);
+    Ok(())
+}
+
+fn changes<F: Fields + ?Sized>(out: &mut F, page: &ChangePage<'_>) -> Written<F> {
+    out.list("items", |out| {
+        page.items.iter().try_for_each(|(shard, item)| out.object(ITEM, |out| change(out, *shard, item)))
+    })?;
+    out.text("cursor", &page.cursor);
+    out.flag("more", page.more);
+    if page.is_partial {
+        out.flag("partial", true);
+    }
+    Ok(())
+}
+
+fn change<F: Fields + ?Sized>(out: &mut F, shard: ShardId, item: &ChangeItem<'_>) -> Written<F> {
+    let (room, epoch) = item.room();
+    out.text("room", room);
+    out.big("epoch", epoch);
+    match item {
+        ChangeItem::Entry(entry) => out.object("event", |out| event(out, shard, entry))?,
+        ChangeItem::Removal { kind: Removal::Deleted, .. } => out.flag("deleted", true),
+        ChangeItem::Removal { kind, first, .. } => {
+            out.object(if *kind == Removal::Gap { "gap" } else { "trimmed" }, |out| out.big("first", *first));
+        }
+    }
     Ok(())
 }
 

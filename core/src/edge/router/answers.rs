@@ -31,7 +31,8 @@ impl Edge {
         let Shard { upstream, inboxes, .. } = self.shards.get_mut(shard);
         let Some((at, answer)) = upstream.find_read(&mut self.env, frame) else { return };
         let Read { connection, purpose, .. } = *upstream.reads.get(at);
-        let is_short = connection.is_some() && self.env.is_short_for(frame.body().len());
+        let is_for_client = connection.is_some() || matches!(purpose, Purpose::Changes(_));
+        let is_short = is_for_client && self.env.is_short_for(frame.body().len());
         if let Some(connection) = connection.filter(|it| is_short && self.connections[it].has_fair_share()) {
             // Buffers are scarce, and this client already has its share.
             let read = upstream.reads.remove(at);
@@ -102,6 +103,7 @@ impl Edge {
             (Purpose::Webhook(hook, it), answer) => {
                 self.sender(shard).on_answer(hook, it, &read.query, answer);
             }
+            (Purpose::Changes(id), answer) => self.on_changes(id, shard, answer),
             (Purpose::Rooms { gather }, answer) => {
                 if self.gathers.on_page(&mut self.connections, (gather, shard), answer) {
                     self.end_gather(gather);

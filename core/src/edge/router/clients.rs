@@ -212,6 +212,7 @@ impl Edge {
         if self.connections.remove(connection).is_some_and(|client| client.is_reading()) {
             self.shards.forget_reads(&|reader, _| reader == Some(connection));
             self.gathers.forget(&mut self.shards, connection);
+            self.polls.forget(&mut self.shards, connection);
         }
     }
 }

@@ -95,6 +95,7 @@ impl Edge {
                 self.call(shard, to, user, room).status(features)
             }
             Request::Rooms(range, read) => self.list_rooms(to, user, range, &read),
+            Request::Changes(range) => self.begin_poll(to, user, &range),
             Request::Subscribe { .. } | Request::Unsubscribe if is_http(call.connections) => {
                 Err(Refusal::because(
                     ErrorCode::Unsupported,

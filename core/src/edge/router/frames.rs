@@ -164,6 +164,7 @@ impl Edge {
                     let burst = self.fanout(shard).deliver_from(message, &mut reader, op);
                     let webhooks = &mut self.shards.get_mut(shard).webhooks;
                     let now = self.env.now.mono;
+                    self.polls.note((message.tenant, message.room), shard, op, now);
                     webhooks.note(&message, shard, now);
                     burst.iter().skip(1).for_each(|message| webhooks.note(message, shard, now));
                 }
@@ -188,6 +189,7 @@ impl Edge {
         let Shard { upstream, inboxes, webhooks, .. } = self.shards.get_mut(shard);
         if let ShardEvent::Deleted { tenant, room, .. } = event {
             webhooks.note_deletion(tenant, room, op);
+            self.polls.note((tenant, room), shard, op, self.env.now.mono);
         }
         inboxes.apply(&mut upstream.interest, &event, op);
         if let ShardEvent::Member { .. } = event {

@@ -9,6 +9,7 @@
 //! | `settings`, `topology`, `status` | the IO layer's calls between turns |
 
 mod answers;
+mod changes;
 mod clients;
 mod commands;
 mod frames;
@@ -24,6 +25,7 @@ mod turn;
 pub use self::status::LOADS;
 use super::api::ReplyTo;
 use super::auth::{Auth, User};
+use super::changes::Polls;
 use super::config::{EdgeConfig, EdgeTimeouts};
 use super::connections::{Connections, RateLimiter};
 use super::env::Env;
@@ -50,6 +52,7 @@ pub struct Edge {
     webhooks: Webhooks,
     shards: Shards,
     gathers: Gathers,
+    polls: Polls,
     /// What the node knows about its time.
     clock: Option<ClockState>,
     has_been_ready: bool,
@@ -84,6 +87,7 @@ impl Edge {
             signals: Signals::default(),
             webhooks: Webhooks::default(),
             gathers: Gathers::default(),
+            polls: Polls::default(),
             clock: None,
             has_been_ready: false,
             sweep_at: now.mono,

@@ -19,6 +19,7 @@ impl Edge {
     pub(super) fn end_turn(&mut self) {
         self.each_shard(|edge, shard| edge.shards.get_mut(shard).upstream.follow_if_due(&mut edge.env));
         self.connections.forget_arriving();
+        self.advance_due_polls();
         while let Some((shard, room)) = self.rooms.next_changed() {
             self.fanout(shard).push_changes(room);
         }
@@ -104,7 +105,8 @@ impl Edge {
 
     /// The next deadline that is no shard's.
     fn own_deadline(&self) -> Instant {
-        let deadlines = [self.connections.deadline(self.env.now), self.gathers.deadline()];
+        let deadlines =
+            [self.connections.deadline(self.env.now), self.gathers.deadline(), self.polls.deadline()];
         deadlines.into_iter().flatten().fold(self.sweep_at, Instant::min)
     }
 
@@ -151,6 +153,7 @@ impl Edge {
                 self.send_away(connection);
             }
         }
+        self.advance_due_polls();
         while let Some(gather) = self.gathers.overdue(now) {
             self.shards.forget_reads(&|_, purpose| purpose == Purpose::Rooms { gather });
             self.end_gather(gather);

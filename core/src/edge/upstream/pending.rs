@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use crate::edge::api::{Conditions, Method, Reaction, ReplyTo};
 use crate::edge::auth::User;
-use crate::types::{ConnectionId, Instant};
+use crate::types::{ConnectionId, Instant, TenantId};
 use crate::wire::chat::Key;
 use crate::wire::receipt::Attestation;
 
@@ -53,6 +53,8 @@ pub(crate) enum Purpose {
     Parent { connection: ConnectionId, number: u64 },
     /// One shard's page for a `rooms` command.
     Rooms { gather: u64 },
+    /// One shard's page for the `changes` command with this tenant and number.
+    Changes((TenantId, u64)),
     /// A page of a connected user's memberships.
     Memberships,
     /// A page of the shard's revocations, from this cursor.

@@ -24,6 +24,7 @@ use crate::errors::ErrorCode;
 use crate::io::EdgeEffect;
 use crate::pool::SharedBuffer;
 use crate::types::{ConnectionId, Instant, ReplicaId, TenantId};
+use crate::wire::changes::ChangesQuery;
 use crate::wire::chat::{AnswerHead, MessageEvent, Query, RoomEvent};
 use crate::wire::codec::Reader;
 use crate::wire::flags::query::LINEARIZABLE;
@@ -47,6 +48,7 @@ pub(crate) enum Question<'a> {
     Chat(Query<'a>),
     Presence(PresenceQuery<'a>),
     Rooms(RoomQuery<'a>),
+    Changes(ChangesQuery<'a>),
 }
 
 #[derive(Debug)]
@@ -298,6 +300,7 @@ impl Upstream {
             Question::Chat(query) => query.encode(&mut draft),
             Question::Presence(query) => query.encode(&mut draft),
             Question::Rooms(query) => query.encode(&mut draft),
+            Question::Changes(query) => query.encode(&mut draft),
         });
         // Only the room name can make a query too long.
         encoded.map_err(|_| ErrorCode::RoomNameInvalid)?;

@@ -7,7 +7,7 @@ pub struct Command {
     pub acting_as: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(
         oneof = "command::Method",
-        tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31"
+        tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32"
     )]
     pub method: ::core::option::Option<command::Method>,
 }
@@ -69,6 +69,8 @@ pub mod command {
         MemberRemove(super::MemberRemoveRequest),
         #[prost(message, tag = "31")]
         Receipt(super::ReceiptRequest),
+        #[prost(message, tag = "32")]
+        Changes(super::ChangesRequest),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -77,7 +79,7 @@ pub struct Frame {
     pub id: u64,
     #[prost(
         oneof = "frame::Content",
-        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31"
+        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32"
     )]
     pub content: ::core::option::Option<frame::Content>,
 }
@@ -143,6 +145,8 @@ pub mod frame {
         MemberRemove(super::Commit),
         #[prost(message, tag = "31")]
         Receipt(super::SignedReceipt),
+        #[prost(message, tag = "32")]
+        Changes(super::ChangePage),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -456,6 +460,17 @@ pub struct ReceiptRequest {
     pub consistency: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint64, optional, tag = "14")]
     pub epoch: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangesRequest {
+    #[prost(string, optional, tag = "1")]
+    pub after: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "2")]
+    pub prefix: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint32, optional, tag = "3")]
+    pub limit: ::core::option::Option<u32>,
+    #[prost(uint32, optional, tag = "4")]
+    pub wait_ms: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SubscribeRequest {
@@ -1015,6 +1030,37 @@ pub struct GoingAway {
     #[prost(uint32, tag = "3")]
     pub jitter_ms: u32,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangePage {
+    #[prost(message, repeated, tag = "1")]
+    pub items: ::prost::alloc::vec::Vec<Change>,
+    #[prost(string, tag = "2")]
+    pub cursor: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub more: bool,
+    #[prost(bool, optional, tag = "4")]
+    pub partial: ::core::option::Option<bool>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Change {
+    #[prost(string, tag = "1")]
+    pub room: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    #[prost(message, optional, tag = "3")]
+    pub event: ::core::option::Option<Event>,
+    #[prost(message, optional, tag = "4")]
+    pub gap: ::core::option::Option<Removal>,
+    #[prost(message, optional, tag = "5")]
+    pub trimmed: ::core::option::Option<Removal>,
+    #[prost(bool, optional, tag = "6")]
+    pub deleted: ::core::option::Option<bool>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Removal {
+    #[prost(uint64, tag = "1")]
+    pub first: u64,
+}
 source!(Command: id acting_as; method command::Method,
     publish Publish
     connect Connect
@@ -1042,7 +1088,8 @@ source!(Command: id acting_as; method command::Method,
     members Members
     member_set MemberSet
     member_remove MemberRemove
-    receipt Receipt);
+    receipt Receipt
+    changes Changes);
 target!(Frame: id; content frame::Content,
     error Error
     push Push
@@ -1072,7 +1119,8 @@ target!(Frame: id; content frame::Content,
     members Members
     member_set MemberSet
     member_remove MemberRemove
-    receipt Receipt);
+    receipt Receipt
+    changes Changes);
 source!(ConnectRequest: token floors cluster);
 source!(RefreshRequest: token);
 source!(PingRequest:);
@@ -1098,6 +1146,7 @@ source!(HistoryRequest: room thread from before around since_time until_time lim
 source!(ReadRequest: room seq epoch);
 source!(PresenceRequest: room after limit floors consistency);
 source!(ReceiptRequest: room seq floors consistency epoch);
+source!(ChangesRequest: after prefix limit wait_ms);
 source!(SubscribeRequest: room since last presence thread);
 source!(Position: epoch seq chain cluster);
 source!(UnsubscribeRequest: room);
@@ -1145,3 +1194,6 @@ target!(PresenceCount: users counts_only);
 target!(Signal: user body);
 target!(RoomChange: removed head role muted muted_until read unread);
 target!(GoingAway: code delay_ms jitter_ms);
+target!(ChangePage: items cursor more partial);
+target!(Change: room epoch event gap trimmed deleted);
+target!(Removal: first);

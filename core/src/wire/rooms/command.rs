@@ -62,6 +62,8 @@ pub enum Action<'a> {
     Revoke(Subject<'a>, u32),
     /// Raises the sizes of tables. Zero leaves a size as it is.
     Grow(Capacity),
+    /// Adds the tables of the change stream, unless the shard has them.
+    TrackChanges,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -168,7 +170,9 @@ impl<'a> Action<'a> {
             Self::Delete(subject, _) | Self::Read(subject, _) | Self::Revoke(subject, _) => {
                 Command::RoomOpen { tenant: subject.tenant, room: subject.room, user: subject.user }
             }
-            Self::Grow(_) => Command::RoomOpen { tenant: TenantId(0), room: "", user: "" },
+            Self::Grow(_) | Self::TrackChanges => {
+                Command::RoomOpen { tenant: TenantId(0), room: "", user: "" }
+            }
         }
     }
 
@@ -196,6 +200,7 @@ impl<'a> Action<'a> {
             Self::Read(_, marker) => out.put_u8(4).and_then(|()| marker.encode(out)),
             Self::Revoke(_, keep_s) => out.put_u8(5).and_then(|()| out.put_u32(*keep_s)),
             Self::Grow(capacity) => out.put_u8(6).and_then(|()| capacity.encode(out)),
+            Self::TrackChanges => out.put_u8(7),
         }
     }
 
@@ -210,6 +215,7 @@ impl<'a> Action<'a> {
             (4, _) => Self::Read(subject, Marker::decode(fields)?),
             (5, _) => Self::Revoke(subject, fields.u32()?),
             (6, _) => Self::Grow(Capacity::decode(fields)?),
+            (7, _) => Self::TrackChanges,
             _ => return Err(Malformed),
         };
         if action.carrier() == carrier { Ok(action) } else { Err(Malformed) }
@@ -394,6 +400,7 @@ mod tests {
             Action::Read(subject, Marker { epoch: 1, seq: 2, ordinal: 3, own: 4 }),
             Action::Revoke(subject, 60),
             Action::Grow(Capacity::from_array([1, 2, 3, 4, 5, 6, 7])),
+            Action::TrackChanges,
         ] {
             for is_admin in [false, true] {
                 let command = RoomCommand { context: Context { is_admin, ..Context::default() }, action };

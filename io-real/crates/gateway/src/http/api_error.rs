@@ -74,7 +74,7 @@ impl ApiError {
             | E::PositionRetracted
             | E::PositionDiverged
             | E::ClusterReplaced => (409, Code::FailedPrecondition),
-            E::PositionGone => (410, Code::OutOfRange),
+            E::PositionGone | E::CursorExpired => (410, Code::OutOfRange),
             E::RoomDeleted => (410, Code::NotFound),
             E::FrameTooLarge | E::BodyTooLarge | E::SignalTooLarge => (413, Code::ResourceExhausted),
             E::RateLimited | E::SlowMode | E::TooManyInFlight => (429, Code::ResourceExhausted),

@@ -49,6 +49,7 @@ pub(super) static ROUTES: &[Route] = &[
     route(Method::PUT, "/v1/rooms/{room}/read-marker", "read"),
     route(Method::GET, "/v1/rooms/{room}/receipt", "receipt"),
     route(Method::GET, "/v1/inbox", "rooms"),
+    route(Method::GET, "/v1/changes", "changes"),
     route(Method::GET, "/v1/me", "whoami"),
     route(Method::POST, "/v1/revocations", "revoke"),
 ];

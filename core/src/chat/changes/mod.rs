@@ -1,0 +1,39 @@
+//! A shard's part of the change stream. There is no second log: `pass` reads the changes from the rooms' histories.
+//!
+//! The shard tracks changes from the first request on. No cursor is older than that, so nothing earlier needs a time.
+
+mod pass;
+
+use alloc::vec::Vec;
+
+pub(super) use self::pass::answer;
+use super::tables::{self, Changes, LongNameRow, Row as _};
+use super::{Chat, Done, Turn};
+use crate::errors::ErrorCode;
+
+/// The tables take at most one in this many of the spare blocks, unless the smallest need more.
+const SHARE: u64 = 2;
+
+impl Chat {
+    /// Adds the tables, which copies all others. The list of deletions is as long as the table of rooms, if that fits.
+    pub(super) fn track_changes(&mut self, turn: Turn) -> Done {
+        if !turn.is_strict() {
+            return Err(turn.refused(ErrorCode::UpgradePending));
+        }
+        if self.changes.are_tracked() {
+            return Ok(turn.outcome());
+        }
+        // Tables are numbered without gaps.
+        let (rooms, names) = (self.limits.rooms, self.forest.slots(LongNameRow::TABLE).max(1));
+        for deletions in (0..=rooms.ilog2()).map(|halvings| rooms >> halvings) {
+            let earlier = self.forest.tables().take(LongNameRow::TABLE).chain([LongNameRow::shape(names)]);
+            let shapes: Vec<_> = earlier.chain(tables::change_shapes(rooms, deletions)).collect();
+            if self.forest.grow(self.forest.rooms(), &shapes, if deletions > 1 { SHARE } else { 1 }) {
+                self.long_names.slots.grow(names);
+                self.changes = Changes::begin(&mut self.forest, turn.time);
+                return Ok(turn.outcome());
+            }
+        }
+        Err(turn.refused(ErrorCode::StorageFull))
+    }
+}

@@ -1,0 +1,195 @@
+//! One answer of the change stream: the next part of a consumer's [pass](Position).
+//!
+//! Invariant: a pass gives each entry between its two times once and in order, unless it gives a gap or a later pass gives
+//! the room's deletion (I67). It leaves out rooms that were created after its end, so a deletion precedes the next room of
+//! that name.
+
+use alloc::vec::Vec;
+
+use zerocopy::IntoBytes as _;
+
+use crate::chat::answer::{Page, begin, refuse};
+use crate::chat::history::budget::{BLOCKS_MAX, BlockBudget, or_partial};
+use crate::chat::tables::{self, ChangeRow, DeletionRow, GROUP, RoomId, Row as _, number, records};
+use crate::chat::{Chat, NEVER_FULL, history};
+use crate::errors::ErrorCode;
+use crate::machine::{PutAnswer, Unanswered};
+use crate::store::history::reader::{Blocks, Seek};
+use crate::wire::changes::{ChangeItem, ChangesQuery, Moment, Position, Removal};
+
+/// The deletions, rooms and groups of rooms that one answer examines, so that it does not delay commits.
+const STEPS_MAX: usize = 8192;
+
+struct Pass<'a, 'b> {
+    chat: &'a Chat,
+    query: &'a ChangesQuery<'a>,
+    /// It moves past each item as that is written, so the answer can end anywhere.
+    at: Position,
+    page: Page<'b>,
+    scratch: Vec<u8>,
+}
+
+pub(crate) fn answer(
+    chat: &Chat,
+    query: &ChangesQuery<'_>,
+    blocks: &mut dyn Blocks,
+    answer: &mut dyn PutAnswer,
+) -> Result<(), Unanswered> {
+    let now = Moment { time: chat.changes.latest.into(), clock: chat.retention.clock.into() };
+    let end = Position { since: now, ..Position::default() };
+    let at = query.after.unwrap_or(end);
+    if let Err(error) = check(chat, query, &at) {
+        refuse(chat, error, None, answer);
+        return Ok(());
+    }
+    let Some(page) = begin(chat, None, None, answer) else { return Ok(()) };
+    let offset = page.answer.len();
+    page.answer.put(at.as_bytes()).map_err(|_| Unanswered::Malformed)?;
+    let until = if at.until.time == 0 { now } else { at.until };
+    let mut pass = Pass { chat, query, at: Position { until, ..at }, page, scratch: Vec::new() };
+    if pass.at.slot > 0 || pass.deletions() {
+        let mut budget = BlockBudget::new(blocks, BLOCKS_MAX);
+        or_partial(pass.rooms(&mut budget), budget.is_exhausted)?;
+    }
+    pass.page.answer.patch(offset, pass.at.as_bytes());
+    pass.page.finish(pass.at != end);
+    Ok(())
+}
+
+fn check(chat: &Chat, query: &ChangesQuery<'_>, at: &Position) -> Result<(), ErrorCode> {
+    if !chat.changes.are_tracked() {
+        return Err(ErrorCode::UpgradePending);
+    }
+    if at.since.time.max(at.until.time) > chat.changes.latest {
+        return Err(ErrorCode::PositionAhead);
+    }
+    let horizon = tables::deletion_horizon(&chat.forest, query.tenant);
+    if deletions_after(at).is_some_and(|time| time < horizon) {
+        Err(ErrorCode::CursorExpired)
+    } else {
+        Ok(())
+    }
+}
+
+/// The time after which a pass has yet to give the deletions. The first pass gives none.
+fn deletions_after(at: &Position) -> Option<u64> {
+    (at.slot == 0 && at.since.time > 0).then(|| at.since.time.max(at.next).get())
+}
+
+impl Pass<'_, '_> {
+    /// Returns false if the page is full.
+    fn put(&mut self, item: &ChangeItem<'_>) -> bool {
+        self.scratch.clear();
+        item.encode(&mut self.scratch).expect(NEVER_FULL);
+        self.page.count < self.query.limit && self.page.put([&self.scratch, &[]])
+    }
+
+    /// Returns whether all have been given.
+    fn deletions(&mut self) -> bool {
+        let (Chat { changes, forest, .. }, until) = (self.chat, self.at.until.time.get());
+        let after = deletions_after(&self.at).unwrap_or(until);
+        let later = changes.deletions.range(changes.deletions.partition_point(|(time, _)| *time <= after)..);
+        for (step, &(time, slot)) in later.take_while(|(time, _)| *time <= until).enumerate() {
+            let DeletionRow { epoch, tenant, name, .. } = DeletionRow::at(forest, slot);
+            let item = ChangeItem::Removal {
+                kind: Removal::Deleted,
+                room: name.get(),
+                epoch: epoch.get(),
+                first: 0,
+            };
+            let counts = *tenant == self.query.tenant.0 && name.get().starts_with(self.query.prefix);
+            if step == STEPS_MAX || (counts && !self.put(&item)) {
+                return false;
+            }
+            self.at.next = time.into();
+        }
+        self.go_to(0);
+        true
+    }
+
+    fn go_to(&mut self, id: RoomId) {
+        (self.at.slot, self.at.next) = ((id + 1).into(), 0.into());
+    }
+
+    fn rooms(&mut self, blocks: &mut dyn Blocks) -> Result<(), Unanswered> {
+        let (chat, Position { since, until, .. }) = (self.chat, self.at);
+        let visits_all = since.time == 0 || since.clock != until.clock;
+        for _ in 0..STEPS_MAX {
+            let id = self.at.slot.get() - 1;
+            if id >= chat.rooms.len() {
+                self.at = Position { since: until, ..Position::default() };
+                break;
+            }
+            if !visits_all && since.time >= chat.changes.groups[(id / GROUP) as usize] {
+                self.go_to((id + 1).next_multiple_of(GROUP));
+            } else if !self.counts(id) || self.room(id, blocks)? {
+                self.go_to(id + 1);
+            } else {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn counts(&self, id: RoomId) -> bool {
+        self.chat.room_row(id).tenant == self.query.tenant
+            && !self.chat.details(id).has(tables::DELETED)
+            && ChangeRow::at(&self.chat.forest, id).created <= self.at.until.time
+            && tables::room_name(&self.chat.forest, id).starts_with(self.query.prefix)
+    }
+
+    /// Gives a room's changes. Returns whether they are complete.
+    fn room(&mut self, id: RoomId, blocks: &mut dyn Blocks) -> Result<bool, Unanswered> {
+        let (chat, row, first) = (self.chat, self.chat.room_row(id), self.chat.first(id));
+        let is_begun = self.at.next > 0;
+        let next = if is_begun { self.at.next.get() } else { self.first_unread(id, blocks)? };
+        if next < first || (!is_begun && self.is_trimmed(id)) {
+            let kind = if next < first { Removal::Gap } else { Removal::Trimmed };
+            let (room, first) = (tables::room_name(&chat.forest, id), first - chat.base(id));
+            if !self.put(&ChangeItem::Removal { kind, room, epoch: row.epoch, first }) {
+                return Ok(false);
+            }
+        }
+        self.at.next = next.max(first).into();
+        // One more than fits shows whether the room is complete.
+        let (wanted, mut is_past) = ((self.query.limit - self.page.count).saturating_add(1), false);
+        if self.at.next <= row.head {
+            let mut entries = history::ascending(chat, id, (self.at.next.get(), row.head), wanted);
+            history::read(chat, &mut entries, blocks, |record| {
+                is_past = self.at.until.time < record.time;
+                let is_put = !is_past && self.put(&ChangeItem::Entry(records::event(&chat.forest, record)?));
+                self.at.next += u64::from(is_put);
+                Ok(is_put)
+            })?;
+        }
+        Ok(is_past || self.at.next > row.head)
+    }
+
+    /// The position of a room's first entry after the last pass. If retention has removed that, it is some removed one.
+    fn first_unread(&self, id: RoomId, blocks: &mut dyn Blocks) -> Result<u64, Unanswered> {
+        let (chat, since) = (self.chat, self.at.since.time.get());
+        let (start, first, head) = (chat.base(id) + 1, chat.first(id), chat.room_row(id).head);
+        let times = ChangeRow::at(&chat.forest, id);
+        if since == 0 || times.created > since {
+            return Ok(start);
+        }
+        if times.entry <= since {
+            return Ok(head + 1);
+        }
+        // History keeps the time of the last removed entry.
+        let oldest = start.max(first - 1);
+        history::seek(
+            chat,
+            Seek::new(number(&chat.forest, id), since.saturating_add(1), oldest, head),
+            blocks,
+        )
+    }
+
+    /// Whether a room's history may begin later than it did in the last pass.
+    fn is_trimmed(&self, id: RoomId) -> bool {
+        let (chat, Moment { time, clock }) = (self.chat, self.at.since);
+        // A reset of the shard's time sets retention's clock back.
+        let clock = Some(clock.get()).filter(|clock| *clock <= chat.retention.clock).unwrap_or(0);
+        ChangeRow::at(&chat.forest, id).cut > time || chat.first_at(id, clock) < chat.first(id)
+    }
+}
