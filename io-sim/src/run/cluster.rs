@@ -40,7 +40,6 @@ impl World<'_> {
     }
 
     pub(super) fn run_cluster_phases(&mut self) {
-        self.settle_cluster();
         self.correct_time();
         if self.cluster.setup.rests {
             self.run_for(REST);

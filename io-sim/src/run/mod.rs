@@ -106,10 +106,15 @@ impl Simulation {
 /// The checks that follow quiescence.
 fn check_at_rest(world: &mut World<'_>, healed: Instant) {
     let (frames, disk) = world.effort();
-    world.observe(What::Worked { frames, disk });
+    if !world.has_agents() {
+        world.observe(What::Worked { frames, disk });
+    }
     world.observe(What::Quiet);
     world.await_webhooks();
     let since = if world.has_agents() {
+        // Only now are the requests served that its residents and its operator have made during the faults.
+        world.settle_cluster();
+        world.observe(What::Worked { frames, disk });
         world.run_cluster_phases();
         world.now
     } else {
