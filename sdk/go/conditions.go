@@ -15,6 +15,8 @@ const (
 	FeatureEraseEntries = "erase_entries"
 	// FeatureDirectUsers means that the inbox has [InboxRoom.Users].
 	FeatureDirectUsers = "direct_users"
+	// FeatureChanges means that the server has [API.Changes].
+	FeatureChanges = "changes"
 )
 
 var conditionalMethods = map[string]bool{

@@ -11,6 +11,7 @@
 //! | `compat` | public items from before an edge had many shards |
 //! | `router` | [`Edge`], which routes events between the components |
 //! | `methods` | the commands that read or change a shard, by feature |
+//! | `changes` | the commands of the change stream, which read all shards and wait |
 //! | `shards` | the open shards, each with its part of the components below |
 //! | `webhooks` | delivery of entries to a tenant's backend |
 //! | `fanout` | subscriptions, presence, inbox pushes and signals |

@@ -11,6 +11,7 @@ use tigerchat_core::shard::map::{ShardMap, TenantShards, bucket_of};
 use tigerchat_core::types::{ReplicaId, ShardId, TenantId};
 
 use super::tokens::{Unsigned, log_in, token};
+use crate::rooms::changes::Consumer;
 use crate::support::cluster::Cluster;
 use crate::support::gateway::Harness;
 use crate::support::users::{User, column, column_of, number};
@@ -273,4 +274,28 @@ fn a_webhook_gets_the_entries_of_every_shard() {
         (shards, harness.edge(1).webhook_status().next().unwrap().accepted),
         (vec![Some(1), Some(2), Some(3)], 3)
     );
+}
+
+#[test]
+fn h51_the_change_stream_takes_shards_in_turn_and_keeps_the_position_of_one_that_is_down() {
+    let harness = &mut harness(&[1, 2]);
+    let (mut ada, mut consumer) = (harness.user(0, "ada"), Consumer::from_now(harness));
+    let item = |shard, seq| format!("{} {seq}", room(shard, 0));
+    for name in [room(1, 0), room(2, 0)] {
+        create(harness, &mut ada, &name);
+        ada.send(harness, &name, "text");
+    }
+    let mut first = [consumer.page(harness, 1).0, consumer.page(harness, 1).0].concat();
+    first.sort_by_key(|it| *it == item(2, 1));
+    assert_eq!(first, [item(1, 1), item(2, 1)]);
+    stop(&mut harness.others[0]);
+    let mut ask =
+        |after: &Value| slow_call(harness, &consumer.server, &json!({"id": 8, "changes": {"after": after}}));
+    assert_eq!(ask(&"now".into())["error"]["name"], "behind");
+    let page = ask(&consumer.cursor)["changes"].take();
+    assert_eq!((column_of(&page["items"], "room"), &page["partial"]), (json!([room(1, 0)]), &json!(true)));
+    (0..3).for_each(|at| harness.others[0].start(at));
+    harness.pass(3_000);
+    consumer.cursor = page["cursor"].clone();
+    assert_eq!(consumer.rest(harness), [item(2, 2)]);
 }

@@ -4,6 +4,7 @@ mod access;
 mod annotations;
 mod capacity;
 mod causes;
+pub(crate) mod changes;
 mod erased_entries;
 mod erased_reactions;
 mod exactly_once;

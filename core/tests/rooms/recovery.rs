@@ -8,6 +8,7 @@ use tigerchat_core::shard::lineage::Fork;
 use tigerchat_core::shard::map::ShardMap;
 use tigerchat_core::types::{ClusterId, ReplicaId, ShardId, TenantId};
 
+use super::changes::Consumer;
 use super::{harness, harness_with, team};
 use crate::support::cluster::{CLUSTER, SHARD};
 use crate::support::gateway::Harness;
@@ -213,4 +214,18 @@ fn webhooks_continue_and_only_entries_past_the_fork_have_new_ids() {
         matches!(&ids[..], [kept, new] if *kept == unanswered.id && new.contains(&hex(FORKED))),
         "{ids:?}"
     );
+}
+
+#[test]
+fn h53_a_cursor_of_the_change_stream_outlives_a_fork_unless_it_includes_lost_ops() {
+    let harness = &mut harness();
+    let (mut ada, before, mut after) = (team(harness).0, Consumer::from_now(harness).cursor, Value::Null);
+    ada.send(harness, "team", "kept");
+    lose(harness, |harness| {
+        ada.send(harness, "team", "lost");
+        after = Consumer::from_now(harness).cursor;
+    });
+    harness.user(0, "ada").send(harness, "team", "new");
+    assert_eq!(Consumer { cursor: before, ..Consumer::new(harness) }.rest(harness), ["team 2", "team 3"]);
+    assert_eq!(Consumer { cursor: after, ..Consumer::new(harness) }.error(harness), "cluster_replaced");
 }

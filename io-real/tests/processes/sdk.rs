@@ -124,6 +124,11 @@ fn a_backend_mints_tokens_with_the_key_of_init_and_administers_rooms_over_tls() 
         assert_eq!((bob.role, bob.muted_until.is_some()), (Role::Reader, true));
         assert!(admin.member_add("team", "bob").await?.duplicate);
         let epoch = admin.room_info("team").await?.epoch;
+        let mut changes = admin.changes("start").prefix("te").limit(1);
+        for seq in 1..=2 {
+            let item = changes.next_page().await?.items.remove(0);
+            assert_eq!((&*item.room, item.epoch, item.event.unwrap().seq), ("team", epoch, seq));
+        }
         let late = admin.only_if().epoch(epoch + 1).room_delete("team").await;
         assert_eq!(late.unwrap_err().code(), Some(ErrorCode::EpochMismatch));
         admin.only_if().epoch(epoch).member_remove("team", "bob").await?;

@@ -13,7 +13,7 @@ export type Role = "banned" | "reader" | "member" | "moderator" | "owner";
 export const Kind = { message: 1, erasure: 2, edit: 3, reaction: 4, member: 5, room: 6 } as const;
 
 /** What a server can do beyond the first release. A newer server may list others. */
-export type Feature = "conditions" | "erase_entries" | "direct_users" | (string & {});
+export type Feature = "conditions" | "erase_entries" | "direct_users" | "changes" | (string & {});
 
 /** A position in a shard's log. */
 export interface Op {
@@ -224,6 +224,37 @@ interface Opened extends Op {
   epoch: U64;
   head: U64;
 }
+
+export interface ChangesQuery {
+  /** A stored cursor, "now", or "start", which is the default. */
+  after?: string;
+  /** Only the rooms whose names begin with this. */
+  prefix?: string;
+  /** The most items of a page: 500 by default, and at most 1,000. */
+  limit?: number;
+}
+
+/** An item of the change stream. It has one of the optional members. */
+export interface Change {
+  room: string;
+  epoch: U64;
+  event?: RoomEvent;
+  /** Retention has removed the entries before `first`, some of them unread. */
+  gap?: { first: U64 };
+  /** Retention has removed the entries before `first`, which were read. */
+  trimmed?: { first: U64 };
+  deleted?: true;
+}
+
+export interface ChangePage {
+  items: Change[];
+  /** The position after the items. Store it together with their effects. */
+  cursor: string;
+  more: boolean;
+  /** A shard has not answered. Its items come in a later page. */
+  partial?: true;
+}
+
 type Empty = Record<string, never>;
 
 /** The parameters and the result of each method. */
@@ -243,6 +274,7 @@ export interface Methods {
   room_create: [Keyed & NewRoom, Opened & InRoom];
   room_update: [Write & RoomSettings, Committed];
   room_delete: [Write & { idempotency_key?: string }, Op & InRoom & Repeatable & { epoch: U64 }];
+  changes: [ChangesQuery & { wait_ms?: number }, ChangePage];
   receipt: [InRoom & ReadOptions & { seq?: U64Like }, SignedReceipt];
   room_info: [InRoom & ReadOptions, RoomInfo];
   direct_open: [{ users: string[] }, Opened & InRoom];

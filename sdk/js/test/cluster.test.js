@@ -71,6 +71,20 @@ test("a stored position resumes in a new client, and verifies the next entry", a
   assert.deepEqual(bodies, Array.from({ length: 500 }, (_, index) => index));
 });
 
+test("a backend follows the change stream until it aborts", async () => {
+  const admin = new Admin({ url: dev.url, token: "demo-server:indexer" });
+  const stop = new AbortController();
+  const pages = admin.changes({ after: "now", prefix: "indexed." }, { signal: stop.signal });
+  assert.deepEqual((await pages.next()).value.items, []);
+  const { epoch } = await admin.roomCreate("indexed.a");
+  assert.deepEqual((await pages.next()).value.items.map((item) => item.event.seq), ["1"]);
+  await admin.roomDelete("indexed.a");
+  assert.deepEqual((await pages.next()).value.items, [{ room: "indexed.a", epoch, deleted: true }]);
+  const waiting = pages.next();
+  stop.abort();
+  await assert.rejects(waiting, { name: "AbortError" });
+});
+
 test("a backend administers rooms and acts as a user", async (t) => {
   const admin = new Admin({ url: dev.url, token: "demo-server:bäckend" });
   await admin.roomCreate("orders", { members: ["ada"] });

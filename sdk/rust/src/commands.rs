@@ -7,9 +7,9 @@ use serde_json::json;
 use crate::params::Params;
 use crate::replies::Empty;
 use crate::{
-    Conditional, DeletedRoom, DirectRoom, HistoryQuery, Identity, Inbox, InboxQuery, ListQuery, Marker,
-    Members, Mute, OpenedRoom, Page, Pending, Presence, PublishOptions, Receipt, Revocation, Role, RoomInfo,
-    RoomKind, RoomSettings, Status,
+    Changes, Conditional, DeletedRoom, DirectRoom, HistoryQuery, Identity, Inbox, InboxQuery, ListQuery,
+    Marker, Members, Mute, OpenedRoom, Page, Pending, Presence, PublishOptions, Receipt, Revocation, Role,
+    RoomInfo, RoomKind, RoomSettings, Status,
 };
 
 /// The methods of a [`Client`](crate::Client), and of a backend's `Admin`.
@@ -165,6 +165,11 @@ pub trait Commands {
     /// With a server token, voids all signed tokens of the tenant, including the caller's.
     fn revoke_all(&self) -> Pending<Revocation> {
         self.call("revoke", &Params::default().with("all", &true))
+    }
+
+    /// Follows the tenant's change stream after a stored cursor, `"start"` or `"now"`. It needs a server token.
+    fn changes(&self, after: &str) -> Changes<'_, Self> {
+        Changes::new(self, after)
     }
 
     /// The user that the token names.

@@ -5,6 +5,7 @@
 #[cfg(feature = "backend")]
 pub mod backend;
 mod builder;
+mod changes;
 mod client;
 mod commands;
 mod conditions;
@@ -29,6 +30,7 @@ pub use tigerchat_core::errors::ErrorCode;
 pub use tigerchat_core::types::TenantId;
 
 pub use crate::builder::Builder;
+pub use crate::changes::{ChangeItem, ChangePage, Changes, Removal};
 pub use crate::client::Client;
 pub use crate::commands::Commands;
 pub use crate::conditions::Conditional;

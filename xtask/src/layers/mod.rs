@@ -73,7 +73,7 @@ const EDGE: Order = &[
     &["mod"],
     &["compat"],
     &["router"],
-    &["methods"],
+    &["methods", "changes"],
     &["shards"],
     &["fanout", "webhooks"],
     &["upstream"],

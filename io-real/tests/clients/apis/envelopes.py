@@ -157,6 +157,7 @@ class Rest(Requests):
         "whoami": "GET /me",
         "revoke": "POST /revocations",
         "rooms": "GET /inbox",
+        "changes": "GET /changes",
         "room_create": "POST /rooms",
         "direct_open": "POST /direct-rooms",
         "room_open": "PUT /rooms/{room}",

@@ -6,11 +6,13 @@ import { endpoints } from "../environment.js";
 import { ErrorCode } from "../error-codes.js";
 import { ClientError, isError, ServerError, TigerChatError, type WireError } from "../errors.js";
 import { withKey } from "../keys.js";
-import type { Committed, Method, Op, Params, PublishOptions, Result } from "../protocol.js";
+import type { ChangePage, ChangesQuery, Committed, Method, Op, Params, PublishOptions, Result } from "../protocol.js";
 import { DEADLINE_MS, isDeletionInDoubt, mayRetry, retryDelay } from "../retry.js";
 
 /** The time for one request, so that a silent edge leaves time to try another. */
 const ATTEMPT_MS = 12_000;
+/** How long the server holds a request for news, which must fit into an attempt. */
+const WAIT_MS = 5_000;
 const READS = new Set(["history", "presence", "room_info", "members", "rooms", "receipt"]);
 const STATUS = JSON.stringify({ id: 1, status: {} });
 
@@ -53,6 +55,19 @@ export class Admin extends Api {
   /** Sends a message, at most once. With your own `idempotency_key`, a later call can repeat it safely. */
   publish(room: string, body: unknown, options?: PublishOptions & { idempotency_key?: string }): Promise<Committed> {
     return this.call("publish", { ...options, room, body });
+  }
+
+  /**
+   * Follows the tenant's change stream, page by page. Once it has caught up, it waits for news, and yields an empty page
+   * every few seconds. It throws the first error that outlasts the deadline of a call.
+   */
+  async *changes(query: ChangesQuery = {}, options?: CallOptions): AsyncGenerator<ChangePage, never> {
+    const wait = Math.min(WAIT_MS, Math.floor((this.#options.deadlineMs ?? DEADLINE_MS) / 2));
+    for (let next: Params<"changes"> = query; ; ) {
+      const page: ChangePage = await this.call("changes", next, options);
+      next = { ...next, after: page.cursor, wait_ms: page.more ? 0 : wait };
+      yield page;
+    }
   }
 
   async call<M extends Method>(method: M, params: Params<M>, options: CallOptions = {}): Promise<Result<M>> {

@@ -8,7 +8,7 @@ const POSITIONS: [&str; 6] = ["after", "before", "from", "around", "since_time",
 /// The header's value, if `command` has pages and another follows `result`. History continues towards newer entries after a
 /// request with `from` or `since_time`, and otherwise towards older ones.
 pub(super) fn next(command: &str, query: &str, result: &str) -> Option<String> {
-    if !matches!(command, "members" | "presence" | "rooms" | "history") {
+    if !matches!(command, "members" | "presence" | "rooms" | "history" | "changes") {
         return None;
     }
     let (page, given): (Value, Vec<_>) =
@@ -19,6 +19,7 @@ pub(super) fn next(command: &str, query: &str, result: &str) -> Option<String> {
     let position = match command {
         "history" => history(&page, parameter)?,
         _ if page["more"] != true => return None,
+        "changes" => vec![("after", text(&page["cursor"])?)],
         "members" => vec![("after", text(&last("members")?["user"])?)],
         "presence" => vec![("after", text(last("users")?)?)],
         _ => vec![("before", text(&page["before"])?)],
