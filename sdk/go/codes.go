@@ -148,6 +148,8 @@ const (
 	ErrPositionRetracted Code = 14010
 	// ErrPositionDiverged: the room's history does not match this position, or can no longer be compared with it.
 	ErrPositionDiverged Code = 14011
+	// ErrCursorExpired: the shard no longer lists all rooms that were deleted after this cursor of the change stream.
+	ErrCursorExpired Code = 14012
 	// ErrKeyInvalid: an idempotency key must be a UUIDv7 (32 hexadecimal digits) or a ULID (26 characters).
 	ErrKeyInvalid Code = 15001
 	// ErrBodyMissing: the command needs a body.
@@ -235,6 +237,7 @@ var registry = map[Code]registryEntry{
 	ErrRoomDeleted:          {"room_deleted", false, "the room was deleted"},
 	ErrPositionRetracted:    {"position_retracted", false, "a recovery of the room's shard has retracted the entries from seq on"},
 	ErrPositionDiverged:     {"position_diverged", false, "the room's history does not match this position, or can no longer be compared with it"},
+	ErrCursorExpired:        {"cursor_expired", false, "the shard no longer lists all rooms that were deleted after this cursor of the change stream"},
 	ErrKeyInvalid:           {"key_invalid", false, "an idempotency key must be a UUIDv7 (32 hexadecimal digits) or a ULID (26 characters)"},
 	ErrBodyMissing:          {"body_missing", false, "the command needs a body"},
 	ErrParentUnknown:        {"parent_unknown", false, "the parent message does not exist, or retention removed it"},

@@ -146,6 +146,8 @@ export const ErrorCode = {
   position_retracted: 14010,
   /** Permanent: the room's history does not match this position, or can no longer be compared with it. */
   position_diverged: 14011,
+  /** Permanent: the shard no longer lists all rooms that were deleted after this cursor of the change stream. */
+  cursor_expired: 14012,
   /** Permanent: an idempotency key must be a UUIDv7 (32 hexadecimal digits) or a ULID (26 characters). */
   key_invalid: 15001,
   /** Permanent: the command needs a body. */
