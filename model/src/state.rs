@@ -100,6 +100,8 @@ pub(crate) struct Entry {
     pub(crate) time: Option<u64>,
     pub(crate) chain: Option<String>,
     pub(crate) author: String,
+    /// Others who opened its direct room in the same op. No reply tells who was first.
+    pub(crate) rivals: Vec<String>,
     pub(crate) key: Option<String>,
     pub(crate) kind: u64,
     pub(crate) parent: u64,
@@ -132,6 +134,13 @@ pub(crate) struct Room {
     pub(crate) removed: (u64, u64),
     /// The room has been without members since its last message, which an inbox then need not show.
     pub(crate) was_vacant: bool,
+}
+
+impl Entry {
+    /// The author, or the rival that `fits`.
+    pub(crate) fn author_that(&self, fits: impl Fn(&str) -> bool) -> &str {
+        self.rivals.iter().find(|rival| fits(rival)).unwrap_or(&self.author)
+    }
 }
 
 impl State {

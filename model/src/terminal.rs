@@ -144,7 +144,8 @@ impl Visit {
 
 /// Checks an entry as a line shows it.
 pub(crate) fn check_line(room: &str, entry: &Entry, is_erased: bool, line: &str) -> Verdict {
-    let Entry { seq, author, parent, body, .. } = entry;
+    let Entry { seq, parent, body, .. } = entry;
+    let author = entry.author_that(|it| line.starts_with(&format!("[{room} #{seq}] {it}")));
     let (text, json) = match entry.kind {
         _ if is_erased => (ERASED.into(), None),
         MESSAGE => (format!(": {}", body.as_str().unwrap_or(body.text("text"))), None),

@@ -100,7 +100,13 @@ fn check_page(room: &Room, timeline: &Timeline<'_>, call: &Call, result: &Value)
             let with_next = timeline.entries[from as usize - 1 - usize::from(name == "older")..]
                 .iter()
                 .take((to - from) as usize + 1);
-            with_next.map(|it| OVERHEAD + it.author.len() + it.body.to_string().len()).sum::<usize>()
+            with_next
+                .map(|it| {
+                    OVERHEAD
+                        + it.author_that(|rival| rival.len() > it.author.len()).len()
+                        + it.body.to_string().len()
+                })
+                .sum::<usize>()
                 > SPACE_LEAST
         };
         require!(count == limit || !has_more || is_full(), "the page lacks {name} items");
@@ -130,7 +136,7 @@ pub(crate) fn check_entry(room: &Room, entry: &Entry, item: &Value, is_erased: b
         item.has("seq", entry.seq)?;
         item.has("epoch", room.epoch)?;
         item.has("op", entry.op)?;
-        item.has("author", &*entry.author)?;
+        item.has("author", entry.author_that(|it| item["author"] == it))?;
         item.has("kind", entry.kind)?;
         item.has_known("time", entry.time)?;
         item.has_known("key", entry.key.as_deref())?;

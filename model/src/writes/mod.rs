@@ -235,6 +235,7 @@ fn append(room: &mut Room, call: &Call, (kind, parent, body): Content, result: &
         time: result.get("time").map(|_| result.number("time")),
         chain: result["chain"].as_str().map(str::to_owned),
         author: call.user().to_owned(),
+        rivals: Vec::new(),
         key: call.members["key"].as_str().map(str::to_owned),
         kind,
         parent,

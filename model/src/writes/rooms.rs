@@ -49,6 +49,11 @@ pub(super) fn open_direct(state: &mut State, call: &Call, result: &Value) -> Ver
     require!(id.starts_with('@') && !is_taken, "each set of users has its own id");
     state.direct_ids.insert(names, id.into());
     match state.rooms.get(id) {
+        Some(room) if room.epoch == state.op => {
+            let room = state.room_mut(id);
+            Rc::make_mut(&mut room.entries[0]).rivals.push(call.user().into());
+            has_position(room, result)
+        }
         Some(room) => has_position(room, result),
         None => {
             add(state, call, ("direct", users.into_iter().map(|it| (it, Role::Member)).collect()), result)
