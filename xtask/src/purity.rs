@@ -20,6 +20,7 @@ const ALLOWED: &[&str] = &[
     "crossbeam-utils",
     "crypto-common",
     "digest",
+    "data-encoding",
     "hashbrown",
     "hybrid-array",
     "itoa",

@@ -278,7 +278,7 @@ fn a_webhook_gets_the_entries_of_every_shard() {
 
 #[test]
 fn h51_the_change_stream_takes_shards_in_turn_and_keeps_the_position_of_one_that_is_down() {
-    let harness = &mut harness(&[1, 2]);
+    let harness = &mut harness(&[1, 2, 3]);
     let (mut ada, mut consumer) = (harness.user(0, "ada"), Consumer::from_now(harness));
     let item = |shard, seq| format!("{} {seq}", room(shard, 0));
     for name in [room(1, 0), room(2, 0)] {

@@ -43,7 +43,7 @@ const FOLDERS: &[(&str, Order)] = &[("chat", CHAT), ("client", CLIENT), ("edge",
 const CHAT: Order = &[
     &["mod"],
     &["commands", "queries", "prefetch", "shape", "time_reset", "export"],
-    &["capacity", "guards", "inbox", "rooms"],
+    &["capacity", "changes", "guards", "inbox", "rooms"],
     &["checkpoint", "inspect", "messages"],
     &["members", "presence"],
     &["entries"],
