@@ -236,7 +236,7 @@ impl Reads {
     }
 
     /// Ends a read if its answer can be used, and otherwise schedules its repetition. The answer must include `floor`,
-    /// which is raised even if it `must_wait`. A room epoch below `epoch` counts as a negative answer.
+    /// which is raised even if it `must_wait`. Another epoch than a given one counts as a negative answer.
     pub(crate) fn settle(
         &mut self,
         env: &Env,
@@ -255,7 +255,8 @@ impl Reads {
             self.due = self.due.min(soon);
             return None;
         }
-        let is_denial = head.error.is_some_and(is_negative) || head.epoch < epoch;
+        let epoch = read.held.as_ref().and_then(|held| held.conditions.epoch).unwrap_or(epoch);
+let is_denial = head.error.is_some_and(is_negative) || (epoch > 0 && head.epoch != epoch);
         if read.confirmation == Confirmation::Missing && is_denial {
             (read.confirmation, read.again) = (Confirmation::Wanted, read.since.after(env.timeouts.read));
             self.wants_barrier = true;
