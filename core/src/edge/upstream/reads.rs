@@ -35,6 +35,8 @@ use crate::wire::rooms::{Asker, RoomQuery};
 /// Read slots reserved for subscriptions, so that history requests cannot starve subscribers that are catching
 /// up.
 const FOR_SUBSCRIPTIONS: usize = 256;
+/// With this, a tenant alone can take seven eighths of the other slots.
+const TENANT_MULTIPLE: usize = 7;
 /// Maximum reads of subscriptions and rosters that await their first answer. Thousands at once would overflow
 /// the link's queue and the replica's, so the others wait at the edge, where they cannot time out.
 const WINDOW: usize = 64;
@@ -60,6 +62,8 @@ pub(crate) struct NewRead<'a> {
     pub(crate) linearizable: bool,
     /// The user whose rights the shard checks.
     pub(crate) asker: Option<Asker<'a>>,
+    /// The tenant and the user's bucket, whose shares of the slots it counts against.
+    pub(crate) payer: Option<(TenantId, u64)>,
     pub(crate) connection: Option<ConnectionId>,
     /// The client has a command in flight that may create the room.
     pub(crate) awaits_room: bool,
@@ -71,12 +75,23 @@ pub(crate) struct NewRead<'a> {
 impl<'a> NewRead<'a> {
     pub(crate) fn new(purpose: Purpose, question: Question<'a>, floor: u64) -> Self {
         let (asker, connection, held, replica, linearizable, awaits_room) = Default::default();
-        Self { purpose, question, floor, linearizable, asker, connection, awaits_room, held, replica }
+        Self {
+            purpose,
+            question,
+            floor,
+            linearizable,
+            asker,
+            payer: None,
+            connection,
+            awaits_room,
+            held,
+            replica,
+        }
     }
 
     pub(crate) fn by(self, user: &'a User) -> Self {
         let asker = Asker { user: &user.name, is_admin: user.is_admin, wants_annotations: false };
-        Self { asker: Some(asker), ..self }
+        Self { asker: Some(asker), payer: Some((user.tenant, user.bucket)), ..self }
     }
 
     /// For the edge itself, which may read every room.
@@ -121,6 +136,7 @@ pub(crate) struct Read {
     pub(crate) connection: Option<ConnectionId>,
     pub(crate) purpose: Purpose,
     pub(crate) held: Option<Box<Held>>,
+    payer: Option<(TenantId, u64)>,
     /// Counts the reads that were started.
     number: u64,
     floor: u64,
@@ -183,12 +199,20 @@ impl Reads {
         earlier.filter_map(|other| other.held.as_ref()?.target()).any(|other| other == target)
     }
 
-    fn has_slot(&self, purpose: Purpose) -> bool {
+    fn has_slot(&self, purpose: Purpose, payer: Option<(TenantId, u64)>) -> bool {
         match purpose {
             Purpose::Barrier => self.list.len() < READS_MAX,
             _ if purpose.is_windowed() => self.has_window(),
-            _ => self.list.len() < READS_MAX - FOR_SUBSCRIPTIONS,
+            _ => self.has_share(payer),
         }
+    }
+
+    /// A user may hold as many slots as are still free, and a tenant a multiple of that. So each leaves some to the others.
+    fn has_share(&self, payer: Option<(TenantId, u64)>) -> bool {
+        let free = (READS_MAX - FOR_SUBSCRIPTIONS).saturating_sub(self.list.len());
+        let Some(payer) = payer.filter(|_| self.list.len() >= free) else { return free > 0 };
+        let of_tenant = || self.list.iter().filter_map(|read| read.payer).filter(|it| it.0 == payer.0);
+        of_tenant().count() < TENANT_MULTIPLE * free && of_tenant().filter(|it| *it == payer).count() < free
     }
 
     pub(crate) fn has_window(&self) -> bool {
@@ -256,7 +280,7 @@ impl Reads {
             return None;
         }
         let epoch = read.held.as_ref().and_then(|held| held.conditions.epoch).unwrap_or(epoch);
-let is_denial = head.error.is_some_and(is_negative) || (epoch > 0 && head.epoch != epoch);
+        let is_denial = head.error.is_some_and(is_negative) || (epoch > 0 && head.epoch != epoch);
         if read.confirmation == Confirmation::Missing && is_denial {
             (read.confirmation, read.again) = (Confirmation::Wanted, read.since.after(env.timeouts.read));
             self.wants_barrier = true;
@@ -283,7 +307,7 @@ impl Upstream {
     /// Starts a read. Fails with `Overloaded` if there is no free slot or buffer.
     pub(crate) fn ask(&mut self, env: &mut Env, read: NewRead<'_>) -> Result<(), ErrorCode> {
         let NewRead { purpose, question, floor, linearizable, asker, connection, held, replica, .. } = read;
-        if !self.reads.has_slot(purpose) {
+        if !self.reads.has_slot(purpose, read.payer) {
             return Err(ErrorCode::Overloaded);
         }
         // A long query must not take a buffer that a request needs.
@@ -312,6 +336,7 @@ impl Upstream {
             connection,
             purpose,
             held,
+            payer: read.payer,
             number: self.reads.started,
             floor,
             linearizable,
