@@ -59,12 +59,15 @@ fn h48_a_replica_that_still_has_an_earlier_room_of_the_name_does_not_end_a_resum
     let epoch = server.ok(&mut harness, "room_open", room.clone())["epoch"].take();
     assert_ne!(bob.ok(&mut harness, "history", room.clone())["epoch"], epoch, "its replica is behind");
 
+    let info = connect(&mut harness, 1);
+    harness.send(1, info, &json!({"id": 2, "room_info": {"room": "again", "epoch": epoch}}).to_string());
     let resume = |epoch| json!({"room": "again", "since": {"seq": 0, "epoch": epoch}});
     harness.send(1, bob.connection, &json!({"id": 2, "subscribe": resume(epoch)}).to_string());
     harness.cluster.cut.clear();
     harness.pass(400);
     let frames = harness.frames(bob.connection);
     assert!(frames[0].starts_with(r#"{"id":2,"subscribe":"#), "{frames:?}");
+    assert!(harness.frames(info)[0].starts_with(r#"{"id":2,"room_info":"#));
     bob.ok(&mut harness, "unsubscribe", room);
     assert_eq!(bob.error(&mut harness, "subscribe", resume(json!(9_999))), "epoch_mismatch");
 }

@@ -64,11 +64,6 @@ fn a_refusal_names_its_wait_costs_nothing_and_has_no_effect() {
 #[test]
 fn a_user_over_its_limit_does_not_spend_its_tenants_budget() {
     let mut harness = Harness::new();
-    let token = |tenant, user: &str| TokenEntry {
-        tenant: TenantId(tenant),
-        user: user.into(),
-        digest: Digest::of(format!("{user}{tenant}").as_bytes()).0,
-    };
     harness.edge(0).set_tokens(vec![token(1, "ada"), token(1, "bob"), token(2, "ada")]);
     limit(&mut harness, |limits| {
         (limits.user_commands, limits.tenant_commands) = (Rate::new(1, 4), Rate::new(1, 6));
@@ -77,6 +72,36 @@ fn a_user_over_its_limit_does_not_spend_its_tenants_budget() {
         let client = open(&mut harness, id, "192.0.2.1", Transport::WebSocket, Some(token));
         assert_eq!(served(&mut harness, client, 100), expected, "{token}");
     }
+}
+
+fn token(tenant: u32, user: &str) -> TokenEntry {
+    TokenEntry {
+        tenant: TenantId(tenant),
+        user: user.into(),
+        digest: Digest::of(format!("{user}{tenant}").as_bytes()).0,
+    }
+}
+
+#[test]
+fn reads_that_wait_leave_slots_to_other_users_and_tenants() {
+    let mut harness = Harness::new();
+    harness.edge(0).set_tokens(vec![
+        token(1, "a"),
+        token(1, "b"),
+        token(1, "c"),
+        token(1, "d"),
+        token(2, "a"),
+    ]);
+    let (waits, mut ids) = ([r#"{"id":2,"history":{"room":"x","floor":"999999999"}}"#; 16], 1..);
+    let taken = ["a1", "b1", "c1", "d1", "a2"].map(|token| {
+        let flood = |id| {
+            let client = open(&mut harness, id, "192.0.2.1", Transport::WebSocket, Some(token));
+            harness.pipe(0, client, &waits);
+            waits.len() - harness.frames(client).concat().matches("11004").count()
+        };
+        ids.by_ref().take(48).map(flood).sum::<usize>()
+    });
+    assert_eq!(taken, [384, 192, 96, 0, 48]);
 }
 
 #[test]
