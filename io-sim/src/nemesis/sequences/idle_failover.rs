@@ -41,7 +41,11 @@ pub(super) fn play(stage: &mut Stage<'_, '_>) -> Option<()> {
     let everyone: Vec<Place> = (0..stage.world.processes.len()).collect();
     stage.separate(&[primary], &everyone);
     let (began, publish) = (stage.world.now, stage.publish());
-    stage.wait_at_most(DETECTION_MAX, has_left)?;
+    // With a second failure, the others may lack a quorum.
+    stage.wait_at_most(DETECTION_MAX, |world| has_left(world) || has_crashed(world))?;
+    if has_crashed(stage.world) {
+        return None;
+    }
     stage.world.observe_client(ClientEvent::IdleFailover { detection: stage.world.now.since(began) });
     stage.wait_for_acknowledgement(publish, VIEW_CHANGE_TIMEOUT)
 }
