@@ -1,8 +1,11 @@
 //! Roles and mutes that their holder cannot end, and that nobody ends by accident.
 
 use serde_json::json;
+use tigerchat_core::shard::map::{ShardMap, TenantShards};
+use tigerchat_core::types::{ReplicaId, TenantId};
 
-use super::{harness, restart_from_checkpoint, team};
+use super::{harness, harness_of_release, restart_from_checkpoint, team};
+use crate::support::cluster::SHARD;
 use crate::support::users::{User, column_of, number};
 
 #[test]
@@ -134,4 +137,16 @@ fn a_moderator_clears_a_title_whose_entry_is_gone() {
     assert_eq!(mo.error(harness, "room_update", json!({"room": "r", "title": "", "meta": 1})), "forbidden");
     mo.ok(harness, "room_update", json!({"room": "r", "title": "", "meta": null}));
     assert!(!mo.ok(harness, "room_info", json!({"room": "r"})).to_string().contains("BAD"));
+}
+
+#[test]
+fn adding_a_member_waits_for_a_shard_whose_upgrade_is_behind_the_directory() {
+    let harness = &mut harness_of_release(2);
+    harness.pass(3_000);
+    let (mut ada, mut map, now) = (team(harness).0, ShardMap::default(), harness.cluster.now);
+    (map.is_complete, map.is_extended) = (true, true);
+    map.replicas.insert(SHARD, (0..3).map(ReplicaId).collect());
+    map.tenants.insert(TenantId(1), TenantShards { shards: vec![SHARD], is_dedicated: false });
+    harness.edge(0).set_shard_map(now, map);
+    assert_eq!(ada.error(harness, "member_set", json!({"room": "team", "user": "cy"})), "upgrade_pending");
 }

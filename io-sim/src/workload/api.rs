@@ -13,10 +13,10 @@ use serde_json::Value;
 use tigerchat_core::edge::{
     Claims, Edge, Encoding, TOKEN_LIFETIME_MAX, TokenError, TokenRules, TokenVerifier,
 };
-use tigerchat_core::types::{ConnectionId, Instant, TenantId};
+use tigerchat_core::types::{ConnectionId, Instant, ShardId, TenantId};
 use tigerchat_core::vsr::replica::Replica;
 use tigerchat_core::wire::frame::Command;
-use tigerchat_core::wire::rooms::Quotas;
+use tigerchat_core::wire::rooms::{Quotas, STRICT_RELEASE};
 use tigerchat_model::{CLIENTS, Setup, Shares, Step, TERMINAL, Violation, Workload};
 
 use crate::faults::Drawn;
@@ -245,14 +245,24 @@ impl World<'_> {
                 self.break_user_connection(client);
             }
         }
-        // An agent extends the directory whatever binary it stands for, and edges then announce the features too early.
-        if self.has_agents() && !self.is_upgrade_complete() {
+        // Edges announce the features once the directory is extended, but the rules begin with each shard's own upgrade.
+        if self.has_agents() && !(self.is_upgrade_complete() && self.has_rules_of_model()) {
             return;
         }
         self.step_gap();
         let mut verdict = Ok(());
         self.drive_model(user, |workload, _, now| verdict = workload.tick(now));
         self.report_verdict(verdict);
+    }
+
+    /// Whether each shard of the model's tenants has a replica at the release that the model describes.
+    fn has_rules_of_model(&self) -> bool {
+        let is_strict = |shard: &ShardId| {
+            let places = self.groups.get(shard).into_iter().flat_map(|group| &group.places);
+            places.filter_map(|place| self.view_of(*place)).any(|view| view.release >= STRICT_RELEASE)
+        };
+        let tenants = self.cluster.seen.directory.tenants.iter().filter(|it| TENANTS.contains(&it.id));
+        tenants.flat_map(|it| &it.shards).all(is_strict)
     }
 
     fn step_gap(&mut self) {
