@@ -49,13 +49,12 @@ def test_the_unread_total_has_only_the_rooms_of_the_cap(node):
     assert (inbox["unread"], [item["room"] for item in inbox["rooms"]]) == (1, ["a"])
 
 
-def test_a_range_of_time_has_a_link_after_a_page_of_only_edits(node):
+def test_a_range_of_time_reaches_the_message_after_large_edits(node):
     ada = Rest(node, node.tokens["ada"])
     edits = [ada("PATCH", "/rooms/r/messages/2", {"body": "x" * 16_000}) for _ in range(4)]
     until = int(ada("POST", "/rooms/r/messages", {"body": "last"})["time"]) + 1
     path = f"/rooms/r/messages?current=true&since_time={edits[0]['time']}&until_time={until}"
-    _, headers, page = ada.request("GET", path)
-    assert page["messages"] == [] and 'rel="next"' in headers["link"]
+    assert [it["body"] for it in ada("GET", path)["messages"]] == ["last"]
 
 
 def test_the_operator_erases_a_message_of_a_former_member_named_operator(node):
