@@ -46,6 +46,7 @@ use core::fmt;
 use self::state::{Done, NEVER_FULL, Refusal, SECOND, Turn};
 use self::tables::{Counters, Row as _, require};
 use crate::machine::{At, Machine, PutAnswer, Unanswered};
+use crate::shard::map::SYSTEM;
 use crate::store::forest::Forest;
 use crate::store::history::reader::Blocks;
 use crate::store::layout::Layout;
@@ -112,6 +113,10 @@ impl Machine for Chat {
 
     fn set_release(&mut self, release: u32) {
         if self.release != release {
+            if release >= STRICT_RELEASE {
+                // The shard's retention stops applying to these rooms. What has expired must not reappear.
+                self.cut_off_tenant(SYSTEM);
+            }
             self.release = release;
             Counters::at_mut(&mut self.forest, 0).set_release(release);
         }

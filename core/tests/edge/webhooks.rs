@@ -168,7 +168,11 @@ fn text_that_is_erased_while_it_waits_is_not_sent() {
 
 /// A lone sender that also sends deletions, and a user who has created the rooms `r0`, `r1` and so on.
 fn start_with_rooms(rooms: usize) -> (Harness, User) {
-    let mut harness = Harness::on(Cluster::with_limits(Limits::tiny()).upgraded());
+    start_with(Limits::tiny(), rooms)
+}
+
+fn start_with(limits: Limits, rooms: usize) -> (Harness, User) {
+    let mut harness = Harness::on(Cluster::with_limits(limits).upgraded());
     let mut ada = harness.user(0, "ada");
     replace_sender(&mut harness, 90);
     harness.pass(300);
@@ -257,6 +261,20 @@ fn a_failing_deletion_survives_its_sender_and_precedes_the_next_room() {
     assert_eq!(attempts, ["r0 0", "r1 0", "r1 1"]);
     replace_sender(&mut harness, 91);
     assert_eq!(repaired(&mut harness, 9_000), ["r0 0", "r0 1"]);
+}
+
+#[test]
+fn the_default_retention_of_a_shard_does_not_remove_the_ledger() {
+    let (mut harness, mut ada) = start_with(Limits { room_age_s: 1, ..Limits::tiny() }, 2);
+    repaired(&mut harness, 100);
+    for room in ["r0", "r1"] {
+        ada.ok(&mut harness, "room_delete", json!({"room": room}));
+    }
+    let attempts =
+        respond(&mut harness, 9_000, |it| Some(if &*it.room == "r0" { (400, 60) } else { (200, 0) }));
+    assert_eq!(attempts, ["r0 0", "r1 0"]);
+    replace_sender(&mut harness, 91);
+    assert_eq!(repaired(&mut harness, 9_000), ["r0 0"]);
 }
 
 #[test]

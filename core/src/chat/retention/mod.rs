@@ -14,8 +14,10 @@ mod trimming;
 use super::tables::{self, RoomId, number};
 use super::{Chat, Done, SECOND, Turn};
 use crate::errors::ErrorCode;
+use crate::shard::map::SYSTEM;
 use crate::types::TenantId;
 use crate::wire::retention::{Policy, Retain, Retained};
+use crate::wire::rooms::STRICT_RELEASE;
 
 /// Rooms that the hand visits per command.
 const SWEEP_STEPS: u32 = 2;
@@ -49,8 +51,18 @@ impl Chat {
     }
 
     pub(super) fn policy(&self, id: RoomId) -> Policy {
-        let above = self.retention.of_tenant(self.room_row(id).tenant).or(self.retention.shard);
+        let tenant = self.room_row(id).tenant;
+        let above = self.retention.of_tenant(tenant).or(self.shard_policy(tenant));
         if self.retention.marks == 0 { above } else { tables::policy(&self.forest, id).or(above) }
+    }
+
+    /// The shard's default is meant for chat. It would also remove a webhook's ledger.
+    fn shard_policy(&self, tenant: TenantId) -> Policy {
+        if tenant == SYSTEM && self.release >= STRICT_RELEASE {
+            Policy::default()
+        } else {
+            self.retention.shard
+        }
     }
 
     /// Advances the forest's cut past a room's expired messages.
@@ -141,7 +153,7 @@ impl Chat {
         (0..self.rooms.len()).for_each(|id| self.cut_off(id));
     }
 
-    fn cut_off_tenant(&mut self, tenant: TenantId) {
+    pub(super) fn cut_off_tenant(&mut self, tenant: TenantId) {
         for id in 0..self.rooms.len() {
             if self.room_row(id).tenant == tenant {
                 self.cut_off(id);
@@ -161,7 +173,7 @@ impl Chat {
     pub(super) fn retained(&self, tenant: TenantId, id: Option<RoomId>) -> Retained {
         let has_row = self.retention.marks > 0;
         let room = id.filter(|_| has_row).map_or(Policy::default(), |id| tables::policy(&self.forest, id));
-        let (of_tenant, shard) = (self.retention.of_tenant(tenant), self.retention.shard);
+        let (of_tenant, shard) = (self.retention.of_tenant(tenant), self.shard_policy(tenant));
         let retained = Retained { room, tenant: of_tenant, shard, clock_s: self.retention.clock, late_s: 0 };
         let age_s = retained.effective().oldest_s();
         let late_s = age_s.map_or(0, |age| self.retention.width(Some(age), 0) + 1);
