@@ -5,9 +5,9 @@ import subprocess
 
 import pytest
 
-pytest.register_assert_rewrite("checks", "cluster", "driver")
+pytest.register_assert_rewrite("checks", "cluster", "driver", "views")
 
-from cluster import ROOT, Cluster, new_key  # noqa: E402
+from cluster import ROOT, Cluster, new_key, token  # noqa: E402
 from driver import Driver  # noqa: E402
 from proxy import Proxy  # noqa: E402
 
@@ -47,6 +47,12 @@ def proxy(cluster):
 @pytest.fixture
 def user():
     return f"ada-{secrets.token_hex(4)}"
+
+
+@pytest.fixture
+def device(cluster, user):
+    """Calls a method as the user, without an SDK."""
+    return lambda method, **params: cluster.call(method, bearer=token(user), **params)
 
 
 @pytest.fixture

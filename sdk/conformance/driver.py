@@ -82,7 +82,7 @@ class Driver(contextlib.AbstractContextManager):
     def result(self, number):
         outcome = self.outcome(number)
         assert outcome["type"] == "result", outcome
-        return outcome["result"]
+        return outcome.get("result")
 
     def error(self, number):
         outcome = self.outcome(number)
@@ -91,6 +91,11 @@ class Driver(contextlib.AbstractContextManager):
 
     def call(self, method, **params):
         return self.result(self.start("call", method=method, params=params))
+
+    def take_offline(self, proxy):
+        """Waits until the client has noticed, so that it attempts nothing more."""
+        proxy.disconnect()
+        self.wait("the lost connection", lambda: self.all("state")[-1]["state"] != "connected")
 
     def publish(self, room, bodies):
         """Returns the bodies by command id."""

@@ -5,7 +5,7 @@ import time
 import pytest
 
 from checks import assert_received, assert_stored, messages
-from cluster import new_key, wait_until
+from cluster import new_key, token, wait_until
 from proxy import refusal
 
 
@@ -113,6 +113,38 @@ def test_restart_with_a_full_outbox(cluster, proxy, launch, room, user, tmp_path
     fourth, sent = run([201])
     fourth.result(*sent)
     assert [params["body"] for params in proxy.params("publish")[before:]] == [201]
+
+
+def test_cancel(cluster, proxy, client, room, user):
+    proxy.on_frame = lambda link, message: "publish" in message
+    sent = client.publish(room, ["in doubt"])
+    wait_until("its reply is lost", lambda: messages(cluster, room, user))
+    client.take_offline(proxy)
+    (unsent,) = client.publish(room, ["unsent"])
+    client.expect("queued", 2)
+    results = [client.result(client.start("cancel", target=target)) for target in (*sent, unsent)]
+    assert [result["cancelled"] for result in results] == [False, True]
+    assert client.error(unsent)[0] == 0
+    proxy.heal()
+    assert_stored(cluster, client, room, user, sent | client.publish(room, ["later"]))
+
+
+def test_markers_and_mentions_survive_a_restart(cluster, proxy, launch, device, room, tmp_path):
+    cluster.call("member_set", room=room, key=new_key(), user="bob")
+    cluster.publish(room, "read", "read too", "unread")
+    proxy.disconnect()
+    first, second = launch(), launch()
+    first.send("connect", edges=proxy.urls, outbox=str(tmp_path / "outbox"))
+    first.start("read", room=room, seq="3")
+    first.start("publish", room=room, body="look", mentions=["bob"])
+    first.expect("queued")
+    first.kill()
+    proxy.heal()
+    second.send("connect", edges=proxy.urls, outbox=str(tmp_path / "outbox"))
+    wait_until("the marker has moved", lambda: device("room_info", room=room)["read"] == "3")
+    wait_until("bob is mentioned", lambda: cluster.call("room_info", bearer=token("bob"), room=room).get("mentions"))
+    second.result(second.start("read", room=room, seq="4"))
+    assert device("room_info", room=room, consistency="linearizable")["read"] == "4"
 
 
 def test_keys_use_the_time_of_the_server(cluster, proxy, launch, room):

@@ -73,6 +73,26 @@ def test_unsubscribe(cluster, client, room):
     assert [int(event["seq"]) for event in client.all("event")] == [1, 3]
 
 
+def test_shared_room(cluster, proxy, client, room):
+    cluster.publish(room, *range(5))
+    cluster.settle()
+    starts = {"now": {}, "all": {"since": {"seq": "0"}}, "last": {"last": 2}, "closed": {}}
+    for name, start in starts.items():
+        client.send("subscribe", room=room, name=name, **start)
+        client.expect("live", name=name)
+    client.send("unsubscribe", room=room, name="closed")
+    client.call("ping")
+    cluster.publish(room, "live")
+    client.expect("event", name="now")
+    proxy.disconnect()
+    cluster.publish(room, "missed")
+    proxy.heal()
+    for name, first in {"now": 7, "all": 1, "last": 5}.items():
+        client.expect("event", name=name, body="missed")
+        assert essence(client.all("event", name=name)) == essence(cluster.history(room, first))
+    assert client.all("event", name="closed") + client.all("discontinuity") + client.all("ended") == []
+
+
 @pytest.mark.parametrize("when", ["live", "offline"])
 def test_removal(cluster, proxy, client, room, user, when):
     client.subscribe(room)
@@ -106,6 +126,22 @@ def test_retention(cluster, proxy, client, room):
     _, gap, *events = (line for line in client.lines if line["type"] in ("event", "discontinuity", "ended"))
     assert (gap["type"], gap["reason"]) == ("discontinuity", "retention")
     assert essence(events) == essence(retained)
+
+
+def test_room_replaced_while_skipping_expired_entries(cluster, proxy, client, room, user):
+    def replace(link, message):
+        if message.get("error", {}).get("code") == 14001:
+            proxy.heal()
+            cluster.call("room_delete", room=room)
+            cluster.call("room_create", room=room, key=new_key(), members=[user])
+            cluster.settle()
+
+    cluster.flood(room, map(str, range(100)))
+    assert cluster.retain(room, 10) > 2
+    proxy.on_frame = replace
+    client.subscribe(room)
+    assert proxy.on_frame is not replace
+    assert_received(cluster, client, room)
 
 
 @pytest.mark.parametrize("how", ["live", "offline", "replaced_by_shorter", "replaced_by_longer"])

@@ -1,7 +1,7 @@
 import { ClientError } from "./errors.js";
 import type {
-  Committed, Conditions, HistoryOptions, HistoryPage, MemberChange, Method, NewRoom, PageOptions, Params, ReadOptions, Result, RoomSettings,
-  U64Like,
+  Committed, Conditions, HistoryOptions, HistoryPage, InboxChange, MemberChange, Mentions, Method, NewRoom, PageOptions, Params,
+  ProfileChange, ReadOptions, Result, RoomSettings, U64Like,
 } from "./protocol.js";
 
 export interface CallOptions {
@@ -34,8 +34,8 @@ export abstract class Api {
   protected abstract write<M extends "edit" | "react" | "erase">(method: M, params: Params<M>): Promise<Committed>;
 
   /** Replaces the body of one's own message. */
-  edit(room: string, seq: U64Like, body: unknown, conditions?: Conditions): Promise<Committed> {
-    return this.write("edit", { room, seq, body, ...only(conditions) });
+  edit(room: string, seq: U64Like, body: unknown, options?: Conditions & Mentions): Promise<Committed> {
+    return this.write("edit", { room, seq, body, mentions: options?.mentions, ...only(options) });
   }
 
   react(room: string, seq: U64Like, emoji: string, conditions?: Conditions): Promise<Committed> {
@@ -114,6 +114,38 @@ export abstract class Api {
   /** Moves the user's read marker to `seq`, or to the head. */
   read(room: string, seq?: U64Like, conditions?: Pick<Conditions, "epoch">): Promise<Result<"read">> {
     return this.call("read", { room, seq, ...only(conditions) });
+  }
+
+  /** Hides or silences a room for this user. */
+  inboxSet(room: string, change: InboxChange): Promise<Result<"inbox_set">> {
+    return this.call("inbox_set", { ...change, room });
+  }
+
+  userSet(change: ProfileChange): Promise<Result<"user_set">> {
+    return this.call("user_set", change);
+  }
+
+  /** The profiles of 1 to 100 users, in order. With `more`, the last ones did not fit. */
+  users(users: readonly string[], options?: ReadOptions): Promise<Result<"users">> {
+    return this.call("users", { ...options, users });
+  }
+
+  block(user: string): Promise<Result<"block">> {
+    return this.call("block", { user });
+  }
+
+  unblock(user: string): Promise<Result<"unblock">> {
+    return this.call("unblock", { user });
+  }
+
+  /** One page of the users whom this user has blocked. */
+  blocks(options: PageOptions = {}): Promise<Result<"blocks">> {
+    return this.call("blocks", options);
+  }
+
+  /** Reports an entry to the tenant's backend. */
+  report(room: string, seq: U64Like, reason?: string, conditions?: Pick<Conditions, "epoch">): Promise<Committed> {
+    return this.call("report", { room, seq, reason, ...only(conditions) });
   }
 
   /** With a server token: voids the signed tokens of one user, or of the tenant. */

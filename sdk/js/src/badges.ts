@@ -33,7 +33,11 @@ export function watchBadges(connection: Connection, onChange: (change: RoomChang
         if (info instanceof TigerChatError) {
           if (isOutOfReach(info)) report({ room, removed: true });
         } else if (info.role === "none") report({ room, removed: true });
-        else report({ room, head: info.head, role: info.role, read: info.read ?? "0", unread: info.unread ?? 0 });
+        else if (info.hidden) report({ room, removed: true, hidden: true });
+        else {
+          const { head, role, read = "0", unread = 0, mentions, silenced } = info;
+          report({ room, head, role, read, unread, ...(mentions && { mentions }), ...(silenced && { silenced }) });
+        }
       }
       checkNext(link, 0);
     });

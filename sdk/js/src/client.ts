@@ -8,10 +8,13 @@ import { ClientError } from "./errors.js";
 import { Feed } from "./feed.js";
 import { Outbox, type OutboxChange, type OutboxWait } from "./outbox/outbox.js";
 import { memoryStore, type OutboxEntry, type OutboxStore } from "./outbox/store.js";
-import type { Committed, Conditions, Feature, HistoryOptions, HistoryPage, Method, Params, PublishOptions, Result, RoomChange, U64Like } from "./protocol.js";
+import type {
+  Committed, Conditions, Feature, HistoryOptions, HistoryPage, Method, Params, ProfileChange, PublishOptions, Result, RoomChange, U64Like,
+} from "./protocol.js";
 import { DEADLINE_MS } from "./retry.js";
 import { RoomSubscription, type Subscription } from "./subscription.js";
 import type { SubscribeOptions } from "./updates.js";
+import { BlockList } from "./views/blocks.js";
 import { Inbox, type InboxOptions } from "./views/inbox.js";
 import { PresenceView } from "./views/presence.js";
 import { Timeline, type TimelineOptions } from "./views/timeline.js";
@@ -42,10 +45,16 @@ export interface ClientEvents {
   waiting: OutboxWait;
   /** The user's state in a room of their inbox has changed. */
   room_changed: RoomChange;
+  /** The user's blocks may have changed. */
+  blocks_changed: void;
+  /** This client's `userSet` has changed the profile of this user. */
+  user_set: string;
 }
 
 /** A user's connection to a cluster. It connects at once, and reconnects until it is closed. */
 export class Client extends Api {
+  /** The live list of the users whom this user has blocked. */
+  readonly blockList: BlockList = new BlockList(this);
   readonly #events = new Emitter<ClientEvents>();
   readonly #connection: Connection;
   readonly #calls: Calls;
@@ -73,12 +82,20 @@ export class Client extends Api {
     const onWait = (wait: OutboxWait): void => this.#events.emit("waiting", wait);
     this.#outbox = new Outbox(this.#connection, this.#calls, { store, limit: outboxLimit, pipeline, onChange, onWait });
     this.#connection.on("state", (state) => this.#onState(state));
-    this.#connection.on("push", (push) => this.#feeds.get(push.room ?? "")?.onPush(push));
+    this.#connection.on("push", (push) => {
+      if (push.blocks_changed) this.#events.emit("blocks_changed", undefined);
+      this.#feeds.get(push.room ?? "")?.onPush(push);
+    });
     watchBadges(this.#connection, (change) => this.#events.emit("room_changed", change));
   }
 
   get state(): ConnectionState {
     return this.#connection.state;
+  }
+
+  /** It is known from the first connection on. */
+  get user(): string | undefined {
+    return this.#connection.user;
   }
 
   /** What the server of the current or last connection can do. It is empty before the first, and for an older server. */
@@ -101,8 +118,8 @@ export class Client extends Api {
    * called when it is in the store.
    */
   publish(room: string, body: unknown, options: PublishOptions & { onQueued?: (entry: OutboxEntry) => void } = {}): Promise<Committed> {
-    const { parent, expect_seq, epoch, onQueued } = options;
-    return this.#outbox.add("publish", { room, body, parent, expect_seq, epoch }, { onQueued });
+    const { parent, mentions, expect_seq, epoch, onQueued } = options;
+    return this.#outbox.add("publish", { room, body, parent, mentions, expect_seq, epoch }, { onQueued });
   }
 
   /** Takes the entry with this id out of the outbox. Returns false, and leaves it there, if it may have been committed. */
@@ -121,6 +138,12 @@ export class Client extends Api {
     // The user has seen nothing of the room, so the marker stays.
     const { op, shard, read = "0", unread = 0 } = await this.roomInfo(room);
     return { op, shard, room, seq: read, unread };
+  }
+
+  override async userSet(change: ProfileChange): Promise<Result<"user_set">> {
+    const result = await super.userSet(change);
+    this.#events.emit("user_set", change.user ?? this.user!);
+    return result;
   }
 
   /** The current messages of a room or thread. Like the other views, it does nothing until it is watched. */

@@ -1,8 +1,8 @@
 // The conditions of a write: `epoch` and `expect_seq`. An edge without the feature ignores them, so none is sent to it.
-import { ClientError, refusal, type ServerError } from "./errors.js";
+import { ClientError } from "./errors.js";
 import type { Conditions, U64 } from "./protocol.js";
 
-const CONDITIONAL = new Set(["publish", "edit", "erase", "react", "read", "room_update", "room_delete", "member_set", "member_remove"]);
+const CONDITIONAL = new Set(["publish", "edit", "erase", "react", "read", "room_update", "room_delete", "member_set", "member_remove", "report", "inbox_set"]);
 
 /** The conditions in `params` that need the feature. Every edge checks the `expect_seq` of a publish. */
 function conditionsOf(method: string, { epoch, expect_seq }: Conditions): unknown[] {
@@ -23,9 +23,4 @@ export function checkConditions(method: string, params: object): void {
 /** Adds the epoch if the method takes one and the caller gave none. */
 export function withEpoch(method: string, params: Conditions, epoch: U64 | undefined): object {
   return epoch !== undefined && CONDITIONAL.has(method) ? { ...params, epoch: params.epoch ?? epoch } : params;
-}
-
-export function conditionsUnsupported(method: string): ServerError {
-  const message = `the server lacks the feature "conditions", and would ignore the epoch or expect_seq of ${method}: upgrade it, or omit them`;
-  return refusal("unsupported", message);
 }

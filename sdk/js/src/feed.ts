@@ -19,6 +19,7 @@ interface Stream {
   head: bigint;
   thread: string | undefined;
   counts: boolean;
+  markers: true | undefined;
   live: boolean;
   tracksPresence: boolean;
   /** Without readers, the stream is abandoned and its pushes are ignored. */
@@ -85,6 +86,7 @@ export class Feed {
     if (push.event) return this.#onEvent(stream, push.event);
     if (stream.tracksPresence) this.presence.onPush(stream.link, push);
     if (push.signal) for (const cursor of stream.readers) cursor.events.update({ type: "signal", ...push.signal });
+    if (push.marker) for (const cursor of stream.readers) if (cursor.options.markers) cursor.events.update({ type: "marker", ...push.marker });
     if (push.live) this.#onLive(stream, BigInt(push.live.seq));
   }
 
@@ -150,9 +152,9 @@ export class Feed {
   #join(stream: Stream, cursor: Cursor): boolean {
     const { link, epoch } = stream;
     const { cluster } = link.session!;
-    const { last, presence } = cursor.options;
+    const { last, presence, markers } = cursor.options;
     const head = stream.head > stream.seq ? stream.head : stream.seq;
-    if ((stream.thread ?? cursor.thread) !== cursor.thread || (stream.counts && presence === true)) return false;
+    if ((stream.thread ?? cursor.thread) !== cursor.thread || (stream.counts && presence === true) || (markers && !stream.markers)) return false;
     if (cursor.seq === undefined) {
       if (last) return false;
     } else if (cursor.epoch !== epoch || cursor.cluster !== cluster) {
@@ -174,7 +176,7 @@ export class Feed {
   }
 
   #subscribe(link: Link, active: Cursor[]): void {
-    const { cluster, recoveries } = link.session!;
+    const { cluster, recoveries, features } = link.session!;
     active.sort((a, b) => Number((a.seq ?? -1n) - (b.seq ?? -1n)));
     const lead = active.find((cursor) => this.#checked.get(cursor) !== link) ?? active[0]!;
     if (!recoveries && cluster !== (lead.cluster ?? cluster)) return lead.onRestored();
@@ -182,7 +184,9 @@ export class Feed {
     const wanted = active.map((cursor) => cursor.options.presence).filter(Boolean);
     const tracksPresence = wanted.length > 0;
     const counts = tracksPresence && !wanted.includes(true);
-    const params = { room: this.#room, ...lead.start(link.session!), thread: thread && lead.options.thread, presence: counts ? "counts" : undefined };
+    // Without the feature, each cursor that wants markers is refused when it leads, and the others continue.
+    const markers = (features?.includes("people") ? active : [lead]).some((cursor) => cursor.options.markers) || undefined;
+    const params = { room: this.#room, ...lead.start(link.session!), thread: thread && lead.options.thread, presence: counts ? "counts" : undefined, markers };
     this.#busy = true;
     link.send<{ epoch: U64; next: U64; head?: U64 }>("subscribe", params, (reply) => {
       if (reply instanceof TigerChatError) {
@@ -195,7 +199,7 @@ export class Feed {
         this.#checked.set(lead, link);
         lead.attach(cluster, epoch, BigInt(next) - 1n);
         const readers = new Set(this.#active().filter((cursor) => cursor === lead));
-        this.#stream = { link, epoch, seq: lead.seq!, head: BigInt(head), thread, counts, live: false, tracksPresence, readers };
+        this.#stream = { link, epoch, seq: lead.seq!, head: BigInt(head), thread, counts, markers, live: false, tracksPresence, readers };
         this.#busy = false;
       }
       this.#reconcile();

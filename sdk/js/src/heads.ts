@@ -17,7 +17,7 @@ export class Heads {
   onPush({ room, event, room_changed }: Push): void {
     this.#learn(room, event?.seq, event?.epoch);
     if (room_changed && "head" in room_changed) this.#learn(room, room_changed.head);
-    else if (room_changed) this.#rooms.delete(room!);
+    else if (room_changed && !room_changed.hidden) this.#rooms.delete(room!);
   }
 
   onReply(params: { room?: string }, result: { room?: string; head?: U64; epoch?: U64; rooms?: InboxRoom[] }): void {

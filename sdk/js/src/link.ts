@@ -1,7 +1,7 @@
 // One WebSocket: commands with their replies, the edge's limits, and the detection of a dead peer.
 import { keepOriginalBodies } from "./chain.js";
-import { conditionsUnsupported, hasConditions } from "./conditions.js";
 import { ClientError, refusal, ServerError, type TigerChatError, type WireError } from "./errors.js";
+import { unsupported } from "./features.js";
 import type { Op, Push, RoomEvent, Session } from "./protocol.js";
 
 /** What the SDK needs of a WebSocket. */
@@ -103,7 +103,8 @@ export class Link {
 
   /** Sends a command. `onReply` is never called before this returns. */
   send<T>(method: string, params: object, onReply: OnReply<T>, as?: string): void {
-    if (!this.checksConditions && hasConditions(method, params)) return queueMicrotask(() => onReply(conditionsUnsupported(method)));
+    const obstacle = unsupported(method, params, this.session?.features);
+    if (obstacle) return queueMicrotask(() => onReply(obstacle));
     const id = ++this.#lastId;
     const frame = JSON.stringify({ id, as, [method]: params });
     const limit = this.session?.limits.frame ?? Infinity;

@@ -13,7 +13,7 @@ export type Role = "banned" | "reader" | "member" | "moderator" | "owner";
 export const Kind = { message: 1, erasure: 2, edit: 3, reaction: 4, member: 5, room: 6 } as const;
 
 /** What a server can do beyond the first release. A newer server may list others. */
-export type Feature = "conditions" | "erase_entries" | "direct_users" | "changes" | (string & {});
+export type Feature = "conditions" | "erase_entries" | "direct_users" | "changes" | "people" | (string & {});
 
 /** A position in a shard's log. */
 export interface Op {
@@ -140,7 +140,7 @@ export interface SignedReceipt {
   signatures: { replica: number; key: string; signature: string }[];
 }
 
-export interface RoomInfo extends Op {
+export interface RoomInfo extends Op, InboxFlags {
   kind: RoomKind;
   title: string;
   meta: Json;
@@ -171,8 +171,25 @@ export interface Member {
   muted_until?: U64;
 }
 
+/** Each is absent unless it applies. */
+interface InboxFlags {
+  /** The unread messages that mention the user. */
+  mentions?: number;
+  hidden?: boolean;
+  silenced?: boolean;
+}
+
+export interface InboxChange extends Pick<Conditions, "epoch"> {
+  /** The room leaves the list, and is silent. */
+  hidden?: boolean;
+  /** With `hidden`: the room returns with its next message. */
+  until_message?: boolean;
+  /** The room counts in no total, and webhooks do not name the user. */
+  silenced?: boolean;
+}
+
 /** The user's state in a room of their inbox. */
-export interface InboxState {
+export interface InboxState extends InboxFlags {
   head: U64;
   role: Role;
   read: U64;
@@ -189,7 +206,7 @@ export interface InboxRoom extends InboxState {
   users?: string[];
 }
 
-export type RoomChange = { room: string } & ((InboxState & { removed?: undefined }) | { removed: true });
+export type RoomChange = { room: string } & ((InboxState & { removed?: undefined }) | { removed: true; hidden?: boolean });
 
 export interface PageOptions extends ReadOptions {
   after?: string;
@@ -204,7 +221,12 @@ export interface Conditions {
   expect_seq?: U64Like;
 }
 
-export interface PublishOptions extends Conditions {
+export interface Mentions {
+  /** Up to 50 users to notify. In an edit, they replace the message's. Without the feature "people", the write fails with `unsupported`. */
+  mentions?: readonly string[];
+}
+
+export interface PublishOptions extends Conditions, Mentions {
   /** The message that this one replies to. */
   parent?: U64Like;
 }
@@ -255,6 +277,48 @@ export interface ChangePage {
   partial?: true;
 }
 
+/** A user's own text: never insert it as HTML, and check an avatar's origin before you load it. */
+export interface Profile {
+  user: string;
+  name?: string;
+  avatar?: string;
+  meta?: Json;
+}
+
+/** An absent member stays. An empty `name` or `avatar`, or a `meta` of `null`, is removed. */
+export interface ProfileChange {
+  name?: string;
+  avatar?: string;
+  meta?: unknown;
+  /** With a server token: whose profile it is. */
+  user?: string;
+}
+
+export interface ExportPage {
+  /** On the first page. */
+  profile?: Profile;
+  rooms: { room: string; role: Role; read?: U64 }[];
+  blocks: string[];
+  entries: { room: string; epoch: U64; event: RoomEvent }[];
+  more: boolean;
+  cursor?: string;
+}
+
+export interface Deletion extends Op {
+  state: "none" | "waiting" | "running" | "done";
+  erase: boolean;
+  percent: number;
+  rooms_left: number;
+  erased: number;
+  /** The immutable rooms that have entries of the user. With `more`, there are others. */
+  kept: string[];
+  more: boolean;
+}
+
+interface Applied extends Op {
+  index: number;
+}
+
 type Empty = Record<string, never>;
 
 /** The parameters and the result of each method. */
@@ -264,7 +328,7 @@ export interface Methods {
   status: [Empty, { view?: U64; primary?: number; replicas: number; commit?: U64; cluster?: string; features?: Feature[] }];
   revoke: [({ user: string } | { all: true }) & { key?: string; idempotency_key?: string }, Op & Repeatable & { before: U64 }];
   publish: [Keyed & PublishOptions & { body: unknown; idempotency_key?: string }, Committed];
-  edit: [Write & { seq: U64Like; body: unknown }, Committed];
+  edit: [Write & Mentions & { seq: U64Like; body: unknown }, Committed];
   react: [Write & { seq: U64Like; emoji: string; remove?: boolean }, Committed];
   erase: [Write & { seq: U64Like }, Committed];
   history: [InRoom & HistoryOptions, HistoryPage];
@@ -283,10 +347,20 @@ export interface Methods {
   members: [InRoom & PageOptions, Op & { members: Member[]; more: boolean; count: number }];
   /** With `partial`, a shard of the tenant did not answer, and its rooms are missing. `ops` has the position of each that did. */
   rooms: [
-    ReadOptions & { before?: U64Like; limit?: number },
-    Op & { rooms: InboxRoom[]; unread: number; more: boolean; before?: U64; partial?: boolean; ops?: Op[] },
+    ReadOptions & { before?: U64Like; limit?: number; hidden?: boolean },
+    Op & { rooms: InboxRoom[]; unread: number; mentions?: number; more: boolean; before?: U64; partial?: boolean; ops?: Op[] },
   ];
   read: [InRoom & { seq?: U64Like; epoch?: U64Like }, Op & InRoom & { seq: U64; unread: number }];
+  inbox_set: [InRoom & InboxChange, Applied];
+  user_set: [ProfileChange, Applied];
+  users: [ReadOptions & { users: readonly string[] }, Op & { users: Profile[]; more: boolean }];
+  block: [{ user: string }, Applied];
+  unblock: [{ user: string }, Applied];
+  blocks: [PageOptions, Op & { users: string[]; more: boolean }];
+  report: [Keyed & { seq: U64Like; reason?: string; epoch?: U64Like }, Committed];
+  user_export: [{ user: string; after?: string }, ExportPage];
+  user_delete: [{ user: string; erase?: boolean; key?: string; idempotency_key?: string }, Op & Repeatable & { before: U64 }];
+  user_deletion: [{ user: string; after?: string }, Deletion];
 }
 
 export type Method = keyof Methods;
@@ -301,6 +375,8 @@ export interface Push {
   presence?: { user: string; present: boolean };
   presence_count?: { users: number; counts_only: boolean };
   signal?: { user: string; body: Json };
-  room_changed?: InboxState | { removed: true };
+  room_changed?: InboxState | { removed: true; hidden?: boolean };
+  marker?: { user: string; seq: U64 };
+  blocks_changed?: Empty;
   going_away?: { delay_ms: number; jitter_ms: number };
 }

@@ -20,6 +20,8 @@ export interface SubscribeOptions {
   thread?: U64Like;
   /** Report who is present. With "counts", a large room reports only how many. */
   presence?: boolean | "counts";
+  /** Report other members' read markers as they move. Without the feature "people", the subscription fails with `unsupported`. */
+  markers?: boolean;
   /** Closes the subscription. Before it has started, `subscribe` rejects with the signal's reason. */
   signal?: AbortSignal;
 }
@@ -40,4 +42,5 @@ export type Update =
   | { type: "live" }
   | ({ type: "discontinuity" } & Discontinuity)
   | ({ type: "presence" } & Presence)
+  | { type: "marker"; user: string; seq: U64 }
   | { type: "signal"; user: string; body: Json };

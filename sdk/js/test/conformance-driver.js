@@ -9,6 +9,8 @@ const codeOf = (error) => (error instanceof ServerError ? error.code : 0);
 let client;
 const tokenRequests = [];
 const subscriptions = new Map();
+const entryIds = new Map();
+const views = new Map();
 let paused;
 let resume;
 
@@ -20,18 +22,33 @@ async function answer(id, work) {
   }
 }
 
-async function follow(room, subscribing) {
+async function follow(room, name, start) {
+  const controller = new AbortController();
+  const { signal } = controller;
+  subscriptions.set(`${room} ${name}`, controller);
   try {
-    for await (const update of await subscribing) {
+    for await (const update of await client.subscribe(room, { ...start, signal })) {
       await paused;
-      if (subscriptions.get(room) !== subscribing) return;
-      if (update.type === "event") report("event", { room, ...update.event });
-      else report(update.type, { room, reason: update.reason, first: update.first });
+      if (signal.aborted) return;
+      if (update.type === "event") report("event", { room, name, ...update.event });
+      else report(update.type, { room, name, reason: update.reason, first: update.first });
     }
   } catch (error) {
-    report("ended", { room, code: error.reason === "chain_mismatch" ? "chain" : codeOf(error) });
+    if (!signal.aborted) report("ended", { room, name, code: error.reason === "chain_mismatch" ? "chain" : codeOf(error) });
   }
 }
+
+function openView(name, view) {
+  const opened = { view, value: view.current, stop: view.watch((value) => (opened.value = value)) };
+  views.set(name, opened);
+}
+
+function describe({ error, messages, hasOlder, hasNewer, hasMore, ...rest }) {
+  const listed = messages?.map(({ error, edited, ...message }) => ({ ...message, code: codeOf(error), edited: Boolean(edited) }));
+  return { ...rest, code: codeOf(error), messages: listed, has_older: hasOlder, has_newer: hasNewer, has_more: hasMore };
+}
+
+const onView = (work) => (command) => answer(command.id, () => work(views.get(command.view), command));
 
 const commands = {
   connect({ edges, outbox, verify }) {
@@ -43,16 +60,26 @@ const commands = {
     client.on("state", ({ status, error }) => report("state", { state: status, code: error && codeOf(error) }));
   },
   token: ({ token }) => tokenRequests.shift()?.(token),
-  subscribe({ room, since, last }) {
-    const subscribing = Promise.resolve(subscriptions.get(`closing ${room}`)).then(() => client.subscribe(room, { since, last }));
-    subscriptions.set(room, subscribing);
-    follow(room, subscribing);
+  subscribe: ({ room, name, since, last }) => follow(room, name, { since, last }),
+  unsubscribe: ({ room, name }) => subscriptions.get(`${room} ${name}`)?.abort(),
+  publish({ id, room, body, mentions }) {
+    const onQueued = (entry) => {
+      entryIds.set(id, entry.id);
+      report("queued", { id });
+    };
+    answer(id, () => client.publish(room, body, { mentions, onQueued }));
   },
-  unsubscribe({ room }) {
-    subscriptions.set(`closing ${room}`, subscriptions.get(room)?.then((subscription) => subscription.close(), () => {}));
-    subscriptions.delete(room);
-  },
-  publish: ({ id, room, body }) => answer(id, () => client.publish(room, body, { onQueued: () => report("queued", { id }) })),
+  cancel: ({ id, target }) => answer(id, async () => ({ cancelled: await client.cancel(entryIds.get(target)) })),
+  read: ({ id, room, seq }) => answer(id, () => client.read(room, seq)),
+  timeline: ({ id, view, room, thread, page_size, limit }) => answer(id, () => openView(view, client.timeline(room, { thread, pageSize: page_size, limit }))),
+  inbox: ({ id, view, page_size }) => answer(id, () => openView(view, client.inbox({ pageSize: page_size }))),
+  view_get: onView(({ value }) => describe(value)),
+  view_close: onView(({ stop }) => stop()),
+  view_load: onView(({ view }, { side }) => view[{ older: "loadOlder", newer: "loadNewer", more: "loadMore" }[side]]()),
+  view_send: onView(async ({ view }, { body, mentions }) => ({ message: await view.send(body, { mentions }) })),
+  view_cancel: onView(async ({ view }, { message }) => ({ cancelled: await view.cancel(message) })),
+  view_retry: onView(({ view }, { message }) => view.retry(message)),
+  view_read: onView(({ view }) => view.markRead()),
   call: ({ id, method, params }) => answer(id, () => client.call(method, params ?? {})),
   pause() {
     paused ??= new Promise((resolve) => (resume = resolve));

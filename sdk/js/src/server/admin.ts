@@ -1,19 +1,21 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { actingUser, Api, type CallOptions } from "../api.js";
 import { snapshot } from "../calls.js";
-import { checkConditions, conditionsUnsupported, hasConditions } from "../conditions.js";
+import { checkConditions } from "../conditions.js";
 import { endpoints } from "../environment.js";
 import { ErrorCode } from "../error-codes.js";
 import { ClientError, isError, ServerError, TigerChatError, type WireError } from "../errors.js";
+import { featuresFor, unsupported } from "../features.js";
 import { withKey } from "../keys.js";
-import type { ChangePage, ChangesQuery, Committed, Method, Op, Params, PublishOptions, Result } from "../protocol.js";
+import type { ChangePage, ChangesQuery, Committed, Deletion, ExportPage, Method, Op, Params, PublishOptions, Result } from "../protocol.js";
 import { DEADLINE_MS, isDeletionInDoubt, mayRetry, retryDelay } from "../retry.js";
 
 /** The time for one request, so that a silent edge leaves time to try another. */
 const ATTEMPT_MS = 12_000;
 /** How long the server holds a request for news, which must fit into an attempt. */
 const WAIT_MS = 5_000;
-const READS = new Set(["history", "presence", "room_info", "members", "rooms", "receipt"]);
+const DELETION_POLL_MS = 250;
+const READS = new Set(["history", "presence", "room_info", "members", "rooms", "receipt", "users", "blocks"]);
 const STATUS = JSON.stringify({ id: 1, status: {} });
 
 type Outcome = Partial<Op> | TigerChatError;
@@ -70,12 +72,46 @@ export class Admin extends Api {
     }
   }
 
+  /** A user's profile, memberships, blocks and entries, page by page. `after` is the `cursor` of an earlier page. */
+  async *userExport(user: string, { after, ...options }: CallOptions & { after?: string } = {}): AsyncGenerator<ExportPage, void> {
+    for (let more = true; more; ) {
+      const page: ExportPage = await this.call("user_export", { user, after }, options);
+      ({ more, cursor: after } = page);
+      yield page;
+    }
+  }
+
+  /** Starts to delete a user. With `erase`, also all that they wrote outside immutable rooms. */
+  userDelete(user: string, options?: { erase?: boolean; idempotency_key?: string }): Promise<Result<"user_delete">> {
+    return this.call("user_delete", { ...options, user });
+  }
+
+  /** The progress of a user's deletion, with all pages of `kept`. */
+  async userDeletion(user: string, options?: CallOptions): Promise<Deletion> {
+    const deletion = await this.call("user_deletion", { user }, options);
+    while (deletion.more) {
+      const { kept, more } = await this.call("user_deletion", { user, after: deletion.kept.at(-1) }, options);
+      deletion.kept.push(...kept);
+      deletion.more = more;
+    }
+    return deletion;
+  }
+
+  /** Resolves when the state is `done`, or `none` if no deletion is known. Only `signal` limits the wait. */
+  async waitForDeletion(user: string, options: CallOptions & { onProgress?: (deletion: Deletion) => void } = {}): Promise<Deletion> {
+    for (;; await sleep(DELETION_POLL_MS, undefined, { signal: options.signal })) {
+      const deletion = await this.userDeletion(user, options);
+      if (deletion.state === "done" || deletion.state === "none") return deletion;
+      options.onProgress?.(deletion);
+    }
+  }
+
   async call<M extends Method>(method: M, params: Params<M>, options: CallOptions = {}): Promise<Result<M>> {
     const { signal } = options;
     const as = actingUser(options) ?? this.#user;
     const { floors } = this.#shared;
     checkConditions(method, params);
-    const isConditional = hasConditions(method, params);
+    const needsFeature = featuresFor(method, params).length > 0;
     const full = { ...(READS.has(method) && !("floor" in params) && { floors }), ...withKey(method, params, Date.now()) };
     const envelope = JSON.stringify(snapshot({ id: 1, as, [method]: full }));
     const deadline = performance.now() + (this.#options.deadlineMs ?? DEADLINE_MS);
@@ -84,7 +120,7 @@ export class Admin extends Api {
       const { edge } = this.#shared;
       const post = (name: string, body: string): Promise<Outcome> =>
         this.#post(edge, name, body, Math.min(ATTEMPT_MS, deadline - performance.now()), signal);
-      const obstacle = isConditional ? obstacleIn(await post("status", STATUS), method, doubt) : undefined;
+      const obstacle = needsFeature ? obstacleIn(await post("status", STATUS), method, params, doubt) : undefined;
       const outcome = obstacle ?? (await post(method, envelope));
       if (!(outcome instanceof TigerChatError)) {
         for (const { op, shard = 1 } of [outcome, ...((outcome as { ops?: Op[] }).ops ?? [])]) {
@@ -93,7 +129,7 @@ export class Admin extends Api {
         return outcome as Result<M>;
       }
       signal?.throwIfAborted();
-      if (outcome === doubt || !mayRetry(method, outcome, isConditional)) throw outcome;
+      if (outcome === doubt || !mayRetry(method, outcome, needsFeature)) throw outcome;
       if (!obstacle && isDeletionInDoubt(method, outcome)) doubt = outcome;
       const delay = retryDelay(outcome, failures);
       if (performance.now() + delay >= deadline) {
@@ -129,10 +165,11 @@ export class Admin extends Api {
   }
 }
 
-/** Why a write with conditions cannot go to the edge with this status. HTTP has no `connect` that would list the features. */
-function obstacleIn(status: Outcome, method: string, doubt?: TigerChatError): TigerChatError | undefined {
+/** Why a command that needs a feature cannot go to the edge with this status. HTTP has no `connect` that would list the features. */
+function obstacleIn(status: Outcome, method: string, params: object, doubt?: TigerChatError): TigerChatError | undefined {
   if (status instanceof TigerChatError) return status;
-  return (status as Partial<Result<"status">>).features?.includes("conditions") ? undefined : (doubt ?? conditionsUnsupported(method));
+  const refusal = unsupported(method, params, (status as Partial<Result<"status">>).features);
+  return refusal && (doubt ?? refusal);
 }
 
 function interpret(method: string, url: string, status: number, text: string): Outcome {

@@ -16,6 +16,8 @@ export interface Webhook {
     /** For `message.created`: the members who are not subscribed to the room and have not read it. */
     offline?: string[];
     offline_truncated?: boolean;
+    /** The users to notify whom a message mentions, or whom an edit has added. */
+    mentions?: string[];
   };
 }
 

@@ -4,13 +4,20 @@ import type { InboxRoom, Result, RoomChange } from "../protocol.js";
 export interface InboxValue {
   /** The most recently active first. */
   rooms: readonly InboxRoom[];
-  /** The sum over all rooms, also those that are not loaded. */
+  /** The sums over all rooms that are neither hidden nor silenced, also those that are not loaded. */
   unread: number;
+  mentions: number;
   hasMore: boolean;
 }
 
+type Count = "unread" | "mentions";
+
+function share(item: InboxRoom | undefined, count: Count): number {
+  return item?.silenced ? 0 : (item?.[count] ?? 0);
+}
+
 export class InboxList {
-  value: InboxValue = { rooms: [], unread: 0, hasMore: false };
+  value: InboxValue = { rooms: [], unread: 0, mentions: 0, hasMore: false };
   /** Another listing is needed. */
   stale = true;
   /** The pushes that arrived during the listing in flight. They may be newer than it. */
@@ -31,22 +38,24 @@ export class InboxList {
       if (item ? JSON.stringify(item) === JSON.stringify(old) : partial || pushes.has(old.room)) listed.set(old.room, old);
     }
     const rooms = [...listed.values()].sort((a, b) => Number(BigInt(b.time) - BigInt(a.time)));
-    const { unread, more } = pages.at(-1)!;
-    this.value = { rooms: rooms.slice(0, size), unread: partial ? Math.max(unread, this.value.unread) : unread, hasMore: more || rooms.length > size };
+    const last = pages.at(-1)!;
+    const total = (count: Count): number => Math.max(last[count] ?? 0, partial ? this.value[count] : 0);
+    this.value = { rooms: rooms.slice(0, size), unread: total("unread"), mentions: total("mentions"), hasMore: last.more || rooms.length > size };
     for (const change of pushes.values()) this.apply(change);
     this.#pushes = undefined;
     this.stale ||= partial;
   }
 
   apply(change: RoomChange): void {
-    const { rooms, unread, hasMore } = this.value;
+    const { rooms, hasMore } = this.value;
     const old = rooms.find(({ room }) => room === change.room);
     this.#pushes?.set(change.room, change);
     // A push has neither the title nor the last message, so only a moved marker needs no listing.
     const isMarker = old && !change.removed && change.head === old.head && Number(change.read) > Number(old.read);
     if (!isMarker || this.#pushes) this.stale = true;
     if (!old) return;
-    const next = change.removed ? [] : [{ ...old, ...change }];
-    this.value = { rooms: rooms.flatMap((item) => (item === old ? next : item)), unread: Math.max(0, unread - old.unread + (next[0]?.unread ?? 0)), hasMore };
+    const next = change.removed ? [] : [{ ...old, mentions: undefined, silenced: undefined, ...change }];
+    const total = (count: Count): number => Math.max(0, this.value[count] - share(old, count) + share(next[0], count));
+    this.value = { rooms: rooms.flatMap((item) => (item === old ? next : item)), unread: total("unread"), mentions: total("mentions"), hasMore };
   }
 }

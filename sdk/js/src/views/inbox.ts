@@ -11,18 +11,22 @@ const PAUSE_MS = 500;
 export interface InboxOptions {
   /** The rooms that are loaded at first, and added by `loadMore`. The default is 30. */
   pageSize?: number;
+  /** Lists only the rooms that the user has hidden. */
+  hidden?: boolean;
 }
 
 /** The live list of the user's rooms. */
 export class Inbox extends View<InboxValue> {
   readonly #pageSize: number;
+  readonly #hidden: true | undefined;
   #size: number;
   #list = new InboxList();
   #wake?: () => void;
 
-  constructor(client: Client, { pageSize = 30 }: InboxOptions) {
+  constructor(client: Client, { pageSize = 30, hidden }: InboxOptions) {
     super(client);
     checkSizes({ pageSize });
+    this.#hidden = hidden || undefined;
     this.#size = this.#pageSize = pageSize;
   }
 
@@ -38,7 +42,7 @@ export class Inbox extends View<InboxValue> {
     return this.#list.value;
   }
 
-  protected clear(): void {
+  protected override clear(): void {
     this.#list = new InboxList();
   }
 
@@ -46,7 +50,9 @@ export class Inbox extends View<InboxValue> {
     return [
       this.client.on("state", () => (this.#list.stale = true)),
       this.client.on("room_changed", (change) => {
-        this.#list.apply(change);
+        // A push does not have the state of a hidden room.
+        if (this.#hidden) this.#list.stale = true;
+        else this.#list.apply(change);
         this.changed();
         this.#wake?.();
       }),
@@ -72,7 +78,7 @@ export class Inbox extends View<InboxValue> {
   async #readPages(signal: AbortSignal, size: number): Promise<Result<"rooms">[]> {
     const pages: Result<"rooms">[] = [];
     for (let left = size; left > 0; ) {
-      const page = await this.client.call("rooms", { before: pages.at(-1)?.before, limit: Math.min(left, PAGE_MAX) }, { signal });
+      const page = await this.client.call("rooms", { before: pages.at(-1)?.before, limit: Math.min(left, PAGE_MAX), hidden: this.#hidden }, { signal });
       pages.push(page);
       left = page.more ? left - page.rooms.length : 0;
     }

@@ -21,6 +21,8 @@ export interface Message {
   /** The body if it is a string, or else its `text` if that is one, or else empty. */
   text: string;
   erased: boolean;
+  /** The user has blocked its author. */
+  blocked: boolean;
   /** The most frequent first. */
   reactions: readonly Reaction[];
   replies: number;
@@ -39,10 +41,11 @@ export function withBody(body: unknown): Pick<Message, "body" | "text"> {
   return { body: body as Json | undefined, text: typeof text === "string" ? text : "" };
 }
 
-export function toMessage(id: string, event: RoomEvent): Message {
+export function toMessage(id: string, event: RoomEvent, blocked: ReadonlySet<string>): Message {
   const { author, parent, seq, thread_seq, time, edited, erased = false } = event;
   const reactions = ranked((event.reactions ?? []).map(({ emoji, count, own = false }) => ({ emoji, count, own })));
-  return { id, status: "sent", author, ...withBody(event.body), erased, reactions, replies: Number(event.replies ?? 0), parent, seq, thread_seq, time, edited };
+  const replies = Number(event.replies ?? 0);
+  return { id, status: "sent", author, ...withBody(event.body), erased, blocked: blocked.has(author), reactions, replies, parent, seq, thread_seq, time, edited };
 }
 
 export function withReaction(reactions: readonly Reaction[], event: RoomEvent, user: string): Reaction[] {

@@ -16,7 +16,7 @@ export class PresenceView extends View<Presence> {
     return this.#presence;
   }
 
-  protected clear(): void {
+  protected override clear(): void {
     this.#presence = { count: 0, users: [] };
   }
 

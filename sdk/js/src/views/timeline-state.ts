@@ -32,6 +32,7 @@ export class TimelineState {
   readonly #unconfirmed = new Map<string, { entry: OutboxEntry; message: Message; result?: Committed }>();
   #rows: Row[] = [];
   #user = "";
+  #blocked: ReadonlySet<string> = new Set();
   /** No message up to this entry remains to be appended. */
   #head = 0;
 
@@ -59,6 +60,14 @@ export class TimelineState {
     for (const [id, item] of this.#unconfirmed) {
       if ((item.entry.user ?? author) === author) item.message = { ...item.message, author };
       else this.#unconfirmed.delete(id);
+    }
+  }
+
+  setBlocked(users: ReadonlySet<string>): void {
+    this.#blocked = users;
+    for (const row of this.#rows) {
+      const blocked = users.has(row.message.author);
+      if (blocked !== row.message.blocked) row.message = { ...row.message, blocked };
     }
   }
 
@@ -93,7 +102,7 @@ export class TimelineState {
   refresh(page: HistoryPage): void {
     for (const event of page.messages) {
       const row = this.#find(event.seq);
-      if (row) Object.assign(row, { asOf: Number(page.head), message: toMessage(row.message.id, event) });
+      if (row) Object.assign(row, { asOf: Number(page.head), message: toMessage(row.message.id, event, this.#blocked) });
     }
   }
 
@@ -146,10 +155,10 @@ export class TimelineState {
     if (failed.length > FAILED_MAX) this.discard(failed[0]!.entry.id);
   }
 
-  /** Removes a failed message, and returns it. */
-  discard(id: string): Message | undefined {
-    const message = this.#unconfirmed.get(id)?.message;
-    return message?.status === "failed" && this.#unconfirmed.delete(id) ? message : undefined;
+  /** Removes a failed message, and returns its entry. */
+  discard(id: string): OutboxEntry | undefined {
+    const item = this.#unconfirmed.get(id);
+    return item?.message.status === "failed" && this.#unconfirmed.delete(id) ? item.entry : undefined;
   }
 
   #onQueued(entry: OutboxEntry): void {
@@ -158,7 +167,8 @@ export class TimelineState {
     const parent = Number(params.parent) ? String(params.parent) : undefined;
     // An entry of an earlier run or another tab may be committed already.
     if (!this.#includes(parent) || (key && this.#rows.some((row) => row.key === key && row.message.author === author))) return;
-    this.#unconfirmed.set(id, { entry, message: { id, status: "pending", author, ...withBody(params.body), erased: false, reactions: [], replies: 0, parent } });
+    const message: Message = { id, status: "pending", author, ...withBody(params.body), erased: false, blocked: false, reactions: [], replies: 0, parent };
+    this.#unconfirmed.set(id, { entry, message });
   }
 
   #includes(parent: U64 | undefined): boolean {
@@ -179,7 +189,7 @@ export class TimelineState {
     const own = event.author === this.#user ? [...this.#unconfirmed.values()].find(({ entry }) => entry.key === event.key) : undefined;
     const id = own?.entry.id ?? `${event.epoch}:${event.seq}`;
     this.#unconfirmed.delete(id);
-    return { seq: Number(event.seq), asOf: Number(asOf), key: event.key, message: toMessage(id, event) };
+    return { seq: Number(event.seq), asOf: Number(asOf), key: event.key, message: toMessage(id, event, this.#blocked) };
   }
 
   #trim(side: Side): void {

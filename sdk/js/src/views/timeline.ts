@@ -2,12 +2,15 @@
 import type { Client } from "../client.js";
 import type { Connection } from "../connection.js";
 import { ClientError, isError, refusal } from "../errors.js";
-import type { HistoryOptions, HistoryPage, U64, U64Like } from "../protocol.js";
+import type { OutboxEntry } from "../outbox/store.js";
+import type { HistoryOptions, HistoryPage, Mentions, PublishOptions, U64, U64Like } from "../protocol.js";
 import type { Message } from "./message.js";
 import { type Side, type Stale, TimelineState } from "./timeline-state.js";
 import { checkSizes, View } from "./view.js";
 
 const PAGE_MAX = 200;
+/** The first page waits this long for the user's blocks, whose shard may be unavailable. */
+const BLOCKS_WAIT_MS = 2000;
 
 export interface TimelineOptions {
   /** Only the replies to this message. */
@@ -49,8 +52,8 @@ export class Timeline extends View<TimelineValue> {
   }
 
   /** Resolves with the message's id when it is in the outbox. Its outcome shows in `messages`. */
-  send(body: unknown): Promise<string> {
-    return this.#publish(body, this.#thread);
+  send(body: unknown, { mentions }: Mentions = {}): Promise<string> {
+    return this.#publish(body, { parent: this.#thread, mentions });
   }
 
   /** Removes a failed message, or a pending one that cannot have been committed. Returns whether it did. */
@@ -60,8 +63,8 @@ export class Timeline extends View<TimelineValue> {
 
   /** Sends a failed message again, as a new one. */
   async retry(id: string): Promise<void> {
-    const message = this.#discard(id);
-    if (message) await this.#publish(message.body, message.parent);
+    const entry = this.#discard(id);
+    if (entry?.method === "publish") await this.#publish(entry.params.body, entry.params);
   }
 
   /** Moves the room's read marker to the newest committed message in `messages`. */
@@ -91,7 +94,7 @@ export class Timeline extends View<TimelineValue> {
     return { messages, hasOlder: more.older, hasNewer: more.newer };
   }
 
-  protected clear(): void {
+  protected override clear(): void {
     this.#state.clear();
   }
 
@@ -99,6 +102,7 @@ export class Timeline extends View<TimelineValue> {
     const { client } = this;
     const onState = (): void => {
       this.#state.setUser(this.#connection.user ?? "");
+      this.#state.setBlocked(client.blockList.current.users);
       this.changed();
     };
     const onOutbox: TimelineState["onOutbox"] = (change) => {
@@ -109,7 +113,10 @@ export class Timeline extends View<TimelineValue> {
     };
     onState();
     this.#state.setPending(client.pending.filter((entry) => entry.params.room === this.room));
-    return [client.on("state", onState), client.on("outbox", onOutbox), client.on("waiting", (wait) => onOutbox({ type: "waiting", ...wait }))];
+    return [
+      client.on("state", onState), client.blockList.watch(onState),
+      client.on("outbox", onOutbox), client.on("waiting", (wait) => onOutbox({ type: "waiting", ...wait })),
+    ];
   }
 
   protected async follow(signal: AbortSignal): Promise<void> {
@@ -117,6 +124,8 @@ export class Timeline extends View<TimelineValue> {
     const since = await this.#inTurn(signal, async () => {
       const page = await this.#page(signal, {}, true);
       const { cluster } = this.#connection;
+      const { blockList } = this.client;
+      if (blockList.current.status === "loading") await this.pause(signal, BLOCKS_WAIT_MS, (wake) => blockList.watch(wake));
       this.#marked = undefined;
       this.#state.reset(page);
       if (page.messages.length === 0) await this.#extend(signal, "older", page.from);
@@ -141,11 +150,11 @@ export class Timeline extends View<TimelineValue> {
     }
   }
 
-  #publish(body: unknown, parent: U64 | undefined): Promise<string> {
-    return new Promise((resolve, reject) => void this.client.publish(this.room, body, { parent, onQueued: ({ id }) => resolve(id) }).catch(reject));
+  #publish(body: unknown, { parent, mentions }: PublishOptions): Promise<string> {
+    return new Promise((resolve, reject) => void this.client.publish(this.room, body, { parent, mentions, onQueued: ({ id }) => resolve(id) }).catch(reject));
   }
 
-  #discard(id: string): Message | undefined {
+  #discard(id: string): OutboxEntry | undefined {
     this.changed();
     return this.#state.discard(id);
   }

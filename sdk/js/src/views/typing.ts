@@ -5,7 +5,7 @@ import { View } from "./view.js";
 const REPEAT_MS = 2000;
 const EXPIRY_MS = 5000;
 
-/** The other users who are typing in a room, from signals with the body `{"typing":true}`. */
+/** The other users who are typing in a room, except blocked ones, from signals with the body `{"typing":true}`. */
 export class Typing extends View<{ users: readonly string[] }> {
   readonly #room: string;
   readonly #expiries = new Map<string, ReturnType<typeof setTimeout>>();
@@ -26,15 +26,15 @@ export class Typing extends View<{ users: readonly string[] }> {
   }
 
   protected value(): { users: string[] } {
-    return { users: [...this.#expiries.keys()] };
+    return { users: [...this.#expiries.keys()].filter((user) => !this.client.blockList.current.users.has(user)) };
   }
 
-  protected clear(): void {
+  protected override clear(): void {
     for (const user of this.#expiries.keys()) this.#set(user, false);
   }
 
   protected override listen(): (() => void)[] {
-    return [() => this.clear()];
+    return [() => this.clear(), this.client.blockList.watch(() => this.changed())];
   }
 
   protected async follow(signal: AbortSignal): Promise<void> {
@@ -50,8 +50,7 @@ export class Typing extends View<{ users: readonly string[] }> {
   }
 
   #set(user: string, typing: boolean): void {
-    const { state } = this.client;
-    if (state.status === "connected" && user === state.user) {
+    if (user === this.client.user) {
       if (!typing) this.#sentAt = undefined;
       return;
     }

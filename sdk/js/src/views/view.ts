@@ -11,6 +11,8 @@ export interface ViewStatus {
   error?: TigerChatError;
 }
 
+/** A thread may appear, and the next connection may reach a server with other features. */
+const PASSING_ERRORS = ["parent_unknown", "unsupported", "unknown_method"] as const;
 const POSITION_ERRORS = ["epoch_mismatch", "position_ahead", "position_gone", "cluster_replaced"] as const;
 
 export function checkSizes(sizes: Record<string, number>): void {
@@ -52,7 +54,7 @@ export abstract class View<Value> {
 
   protected abstract value(): Value;
   /** Drops what came from the server. */
-  protected abstract clear(): void;
+  protected clear?(): void;
   /** Loads the value and keeps it current. It is called again after it has returned, or has failed for a cause that may pass. */
   protected abstract follow(signal: AbortSignal): Promise<void>;
   /** Adds the listeners that last until the view stops, and returns the functions that remove them. */
@@ -69,7 +71,7 @@ export abstract class View<Value> {
   }
 
   protected ready(): void {
-    this.#setStatus({ status: "ready" });
+    this.setStatus({ status: "ready" });
   }
 
   /** Resets the backoff. */
@@ -93,7 +95,17 @@ export abstract class View<Value> {
     });
   }
 
-  #setStatus(status: ViewStatus): void {
+  /** Waits for a connection, and returns whether its server has that feature. */
+  protected async hasPeople(signal: AbortSignal): Promise<boolean> {
+    for (;; await this.pause(signal)) {
+      const { state, features } = this.client;
+      signal.throwIfAborted();
+      if (state.status === "closed") throw closedError(state.error);
+      if (state.status === "connected") return features.includes("people");
+    }
+  }
+
+  protected setStatus(status: ViewStatus): void {
     this.#status = status;
     this.changed();
   }
@@ -116,8 +128,8 @@ export abstract class View<Value> {
   #recover(error: TigerChatError): boolean {
     if (error instanceof ClientError && (error.reason === "timeout" || error.reason === "queue_full")) return true;
     const hasMoved = POSITION_ERRORS.some((name) => isError(error, name));
-    this.clear();
-    this.#setStatus(hasMoved ? { status: "loading" } : { status: "failed", error });
-    return this.client.state.status !== "closed" && (hasMoved || isOutOfReach(error) || isError(error, "parent_unknown"));
+    this.clear?.();
+    this.setStatus(hasMoved ? { status: "loading" } : { status: "failed", error });
+    return this.client.state.status !== "closed" && (hasMoved || isOutOfReach(error) || PASSING_ERRORS.some((name) => isError(error, name)));
   }
 }
