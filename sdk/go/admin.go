@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"slices"
 	"sync/atomic"
 	"time"
 )
@@ -20,7 +19,10 @@ const (
 	adminTimeout = 30 * time.Second
 )
 
-var readMethods = map[string]bool{"history": true, "presence": true, "room_info": true, "members": true, "rooms": true, "receipt": true}
+var readMethods = map[string]bool{
+	"history": true, "presence": true, "room_info": true, "members": true, "rooms": true, "receipt": true,
+	"users": true, "blocks": true,
+}
 
 // AdminConfig configures an [Admin].
 type AdminConfig struct {
@@ -60,7 +62,7 @@ func (a *Admin) As(user string) *Admin {
 	return acting.admin()
 }
 
-// Publish stores a message whose body is any value that encodes as JSON.
+// Publish stores a message whose body is any value that encodes as JSON, as in [Client.Enqueue].
 func (a *Admin) Publish(ctx context.Context, room string, body any, options ...PublishOption) (Receipt, error) {
 	message, err := newMessage(room, body, options)
 	if err != nil {
@@ -91,7 +93,7 @@ func (t httpTransport) attempt(ctx context.Context, call *call) (json.RawMessage
 	var status struct {
 		Features []string `json:"features"`
 	}
-	if call.members.hasConditions(call.method) {
+	if call.members.hasConditions(call.method) || call.members.needsPeople(call.method) {
 		// HTTP has no connect that would list the features. If this fails, nothing was sent, so a deletion may be retried.
 		call.hasFeature = true
 		raw, err := t.send(ctx, edge, "status", params{})
@@ -102,7 +104,7 @@ func (t httpTransport) attempt(ctx context.Context, call *call) (json.RawMessage
 			return nil, fmt.Errorf("tigerchat: decoding the result of status: %w", err)
 		}
 	}
-	members, err := call.prepare(slices.Contains(status.Features, FeatureConditions))
+	members, err := call.prepare(status.Features)
 	if err != nil {
 		return nil, err
 	}

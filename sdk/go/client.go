@@ -14,18 +14,29 @@ import (
 	"iter"
 	"net/http"
 	"net/url"
+	"reflect"
 	"strings"
 	"sync"
 	"time"
 )
 
 // TokenFunc returns a token. A client calls it when it has none, before its token expires, and after a refusal.
-// It must return when ctx ends. If it fails, the client calls it again after a pause.
+// It must return when ctx ends. If it fails, the client calls it again after a pause, or closes for [ErrLoggedOut].
+//
+// Before the first connection, three invalid or expired tokens close the client. After it, the client keeps asking.
+// A revoked token closes it at once.
 type TokenFunc func(ctx context.Context) (string, error)
 
-// StaticToken always returns the same token.
-func StaticToken(token string) TokenFunc {
-	return func(context.Context) (string, error) { return token, nil }
+// StaticToken always returns the same token. A client closes when that is no longer accepted.
+func StaticToken(token string) TokenFunc { return staticToken(token).get }
+
+type staticToken string
+
+func (t staticToken) get(context.Context) (string, error) { return string(t), nil }
+
+// isStatic reports whether f is from StaticToken. The values of one method share their code pointer.
+func (f TokenFunc) isStatic() bool {
+	return reflect.ValueOf(f).Pointer() == reflect.ValueOf(StaticToken("")).Pointer()
 }
 
 // Config configures a [Client]. Edges and Token are required.
@@ -38,7 +49,7 @@ type Config struct {
 	As string
 	// Store keeps unacknowledged messages. By default they are in memory only.
 	Store Store
-	// OutboxLimit is the most messages that may wait. The default is 10,000.
+	// OutboxLimit is the most messages that may wait, and separately the most read markers. The default is 10,000.
 	OutboxLimit int
 	// Pipeline is the most messages in flight to one room. The default, 1, always keeps their order. More are faster,
 	// and keep the order across lost connections, but a message that the server refuses temporarily, as a rate limit
@@ -93,9 +104,11 @@ type Client struct {
 	// cluster and floors keep reads from going back in time after a reconnect.
 	cluster       string
 	floors        map[uint32]uint64
-	subscriptions map[string]*Subscription
-	inbox         map[string]InboxChange
-	inboxChanged  notifier
+	subscriptions map[string][]*Subscription
+	badges        badges
+	blocks        blockList
+	timelines     map[*Timeline]bool
+	inboxes       map[*InboxView]bool
 }
 
 // New returns a client that connects in the background, so it also starts offline. ctx limits only the loading of the
@@ -125,8 +138,10 @@ func New(ctx context.Context, config Config) (*Client, error) {
 		config:        config,
 		state:         State{Status: Connecting},
 		floors:        map[uint32]uint64{},
-		subscriptions: map[string]*Subscription{},
-		inbox:         map[string]InboxChange{},
+		subscriptions: map[string][]*Subscription{},
+		badges:        badges{unreported: map[string]InboxChange{}, unread: map[string]int{}},
+		timelines:     map[*Timeline]bool{},
+		inboxes:       map[*InboxView]bool{},
 	}
 	c.API = API{transport: c}
 	c.ctx, c.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
@@ -188,23 +203,6 @@ func (c *Client) States(ctx context.Context) iter.Seq[State] {
 	}
 }
 
-// InboxChanges yields the latest state of each room of the inbox that has changed, until the client is closed or ctx
-// ends. Each change goes to one reader, and those of up to 10,000 rooms wait for it. After a reconnect the server
-// reports only rooms with unread messages, so call [API.Inbox] again then.
-func (c *Client) InboxChanges(ctx context.Context) iter.Seq[InboxChange] {
-	return func(yield func(InboxChange) bool) {
-		for ctx.Err() == nil && c.ctx.Err() == nil {
-			c.mu.Lock()
-			_, change, found := takeAny(c.inbox)
-			changed := c.inboxChanged.wait()
-			c.mu.Unlock()
-			if found && !yield(change) || !found && c.wait(ctx, changed) != nil {
-				return
-			}
-		}
-	}
-}
-
 // wait blocks until ready is closed, ctx ends or the client closes.
 func (c *Client) wait(ctx context.Context, ready <-chan struct{}) error {
 	select {
@@ -255,7 +253,7 @@ func (c *Client) attempt(ctx context.Context, call *call) (json.RawMessage, erro
 	if err := cmp.Or(err, context.Cause(ctx)); err != nil {
 		return nil, err
 	}
-	members, err := call.prepare(conn.checksConditions())
+	members, err := call.prepare(conn.features)
 	if err != nil {
 		return nil, err
 	}

@@ -160,3 +160,47 @@ func TestAdminRetriesOnAnotherEdgeWithTheSameKey(t *testing.T) {
 	admin = must(NewAdmin(AdminConfig{Edges: []string{serve(404, "10009 route_unknown")}, Token: StaticToken("token")}))
 	is(t, admin.Ping(t.Context()), ErrRouteUnknown)
 }
+
+func TestATokenCallbackThatHasWorkedIsAskedUntilItWorksAgain(t *testing.T) {
+	e := newFakeEdge(t)
+	client := e.connected(Config{Token: func(context.Context) (string, error) { return "cached", nil }})
+	keys := credentials{token: "cached"}
+	for range refusedTokensMax {
+		client.judge(ErrTokenExpired.asError(), &keys)
+		client.judge(ErrUnauthenticated.asError(), &keys)
+	}
+	equal(t, keys.token, "")
+	e.refuse(e.accept(), ErrTokenExpired)
+	e.socket.Read(e.ctx)
+	e.login("ada", "c1")
+	e.sync(client)
+}
+
+func TestAnExpiredStaticTokenClosesTheClient(t *testing.T) {
+	e := newFakeEdge(t)
+	client := e.connected(Config{})
+	for range refusedTokensMax {
+		e.refuse(e.accept(), ErrTokenExpired)
+		e.socket.Read(e.ctx)
+	}
+	is(t, finalError(e.ctx, client), ErrTokenExpired)
+}
+
+func TestARevokedTokenClosesTheClientAtOnce(t *testing.T) {
+	e := newFakeEdge(t)
+	client := e.connected(Config{Token: func(context.Context) (string, error) { return newKey(time.Now()), nil }})
+	e.refuse(e.accept(), ErrTokenRevoked)
+	is(t, finalError(e.ctx, client), ErrTokenRevoked)
+}
+
+func TestTheTokenCallbackCanLogOut(t *testing.T) {
+	e := newFakeEdge(t)
+	client := e.start(Config{Token: func(context.Context) (string, error) { return "", fmt.Errorf("401: %w", ErrLoggedOut) }})
+	is(t, finalError(e.ctx, client), ErrLoggedOut)
+}
+
+func TestALongErrorPageCountsAsAnInvalidToken(t *testing.T) {
+	e := newFakeEdge(t)
+	is(t, finalError(e.ctx, e.start(Config{Token: StaticToken(strings.Repeat("<p>", 100_000))})), ErrUnauthenticated)
+	equal(t, len(e.accepted), 0)
+}

@@ -17,12 +17,17 @@ const (
 	FeatureDirectUsers = "direct_users"
 	// FeatureChanges means that the server has [API.Changes].
 	FeatureChanges = "changes"
+	// FeaturePeople means that the server has profiles, mentions, read receipts, blocks, reports, hidden and silenced
+	// rooms, and the export and deletion of users. Without it, these fail with [ErrUnsupported].
+	FeaturePeople = "people"
 )
 
 var conditionalMethods = map[string]bool{
 	"publish": true, "edit": true, "erase": true, "react": true, "read": true,
-	"room_update": true, "room_delete": true, "member_set": true, "member_remove": true,
+	"room_update": true, "room_delete": true, "member_set": true, "member_remove": true, "inbox_set": true, "report": true,
 }
+
+var epochOnlyMethods = map[string]bool{"read": true, "inbox_set": true, "report": true}
 
 // Features returns what the server of the current or last connection can do. It is empty before the first connection,
 // and for an older server.
@@ -46,7 +51,7 @@ type Conditions struct {
 //	client.If(tigerchat.Conditions{Epoch: &room.Epoch}).DeleteRoom(ctx, room.Name)
 //
 // A call fails with [ErrUnsupported] if the server lacks [FeatureConditions], or if its method does not take them.
-// Reads, revocations and the creation of rooms take none, and read markers take only the epoch.
+// Reads, revocations and the creation of rooms take none. Read markers, reports and [API.SetInbox] take only the epoch.
 func (a API) If(conditions Conditions) API {
 	a.conditions = conditions
 	return a
@@ -56,7 +61,7 @@ func (c Conditions) addTo(method string, members params) (params, error) {
 	if c == (Conditions{}) {
 		return members, nil
 	}
-	if !conditionalMethods[method] || method == "read" && c.ExpectSeq != nil {
+	if !conditionalMethods[method] || epochOnlyMethods[method] && c.ExpectSeq != nil {
 		return nil, ErrUnsupported.because("%s does not take these conditions: call it without If", method)
 	}
 	return merge(members, c)
@@ -66,6 +71,10 @@ func conditionsUnsupported(method string) *Error {
 	return ErrUnsupported.because(
 		"the server lacks the feature %q, and would ignore the epoch or expect_seq of %s: upgrade it, or omit them",
 		FeatureConditions, method)
+}
+
+func peopleUnsupported(method string) *Error {
+	return ErrUnsupported.because("the server lacks the feature %q, which this %s needs: upgrade it", FeaturePeople, method)
 }
 
 // call is a command across its attempts.
@@ -82,10 +91,13 @@ type call struct {
 	doubt *Error
 }
 
-// prepare returns the members for an attempt on an edge with or without the feature.
-func (c *call) prepare(hasFeature bool) (params, error) {
+// prepare returns the members for an attempt on an edge with these features.
+func (c *call) prepare(features []string) (params, error) {
+	hasFeature := slices.Contains(features, FeatureConditions)
 	c.hasFeature = hasFeature
 	switch {
+	case c.members.needsPeople(c.method) && !slices.Contains(features, FeaturePeople):
+		return nil, peopleUnsupported(c.method)
 	case !hasFeature && c.doubt != nil:
 		return nil, c.doubt
 	case !hasFeature && c.members.hasConditions(c.method):
@@ -105,17 +117,27 @@ func (p params) hasConditions(method string) bool {
 	return conditionalMethods[method] && (p.has("epoch") || method != "publish" && p.has("expect_seq"))
 }
 
+func (p params) needsPeople(method string) bool {
+	switch method {
+	case "user_set", "users", "block", "unblock", "blocks", "inbox_set", "report", "user_export", "user_delete", "user_deletion":
+		return true
+	case "publish", "edit":
+		return p.has("mentions")
+	}
+	return method == "rooms" && string(p["hidden"]) == "true"
+}
+
 // target is the room that a command is for. It is zero for other commands.
 type target struct {
 	room string
 	// epoch is zero unless the command names one.
 	epoch uint64
-	// needsFeature is whether the command has a member that only an edge with FeatureConditions honors.
+	// needsFeature is whether the command has a member that only an edge with a certain feature honors.
 	needsFeature bool
 }
 
 func (p params) target(method string) target {
-	t := target{needsFeature: p.hasConditions(method) || method == "room_delete" || method == "revoke"}
+	t := target{needsFeature: p.hasConditions(method) || p.needsPeople(method) || method == "room_delete" || method == "revoke"}
 	// The edge refuses members that do not decode.
 	var epoch json.Number
 	json.Unmarshal(p["room"], &t.room)

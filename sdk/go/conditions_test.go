@@ -100,8 +100,8 @@ func TestEpochsAreLearnedFromRepliesAndEventsButNotFromALateReply(t *testing.T) 
 func TestOnlyTheEpochsOfRecentlySeenRoomsAreKept(t *testing.T) {
 	var known epochs
 	for room := range 25_000 {
-		known.learn("busy", 1)
-		known.learn(fmt.Sprint(room), 1)
+		known.learn("busy", 1, 0)
+		known.learn(fmt.Sprint(room), 1, 0)
 	}
 	equal(t, []uint64{known.get("busy"), known.get("0"), known.get("15001")}, []uint64{1, 0, 1})
 }

@@ -23,8 +23,6 @@ const (
 	silenceGrace = 3 * time.Second
 	// closeGrace is how long the reader may still look for the edge's reason after a write has failed.
 	closeGrace = time.Second
-	// inboxChangesMax limits the rooms whose change waits for an application that may never ask for it.
-	inboxChangesMax = 10_000
 )
 
 type reply struct {
@@ -96,7 +94,15 @@ func (c *conn) begin(session Session, features []string) {
 	c.publishSlots = make(chan struct{}, max(session.Limits.InFlight-calls, 1))
 }
 
-func (c *conn) checksConditions() bool { return slices.Contains(c.features, FeatureConditions) }
+func (c *conn) has(feature string) bool { return slices.Contains(c.features, feature) }
+
+// checkFeatures ends the connection if the edge has listed a feature before it knew its shard's release. Only a new
+// login corrects the list.
+func (c *conn) checkFeatures(neededFeature bool, refusal *Error) {
+	if neededFeature && refusal != nil && refusal.Code == ErrUpgradePending && c.has(FeatureConditions) {
+		c.cancel(refusal)
+	}
+}
 
 // now estimates the server's time, whatever the local clock says.
 func (c *conn) now() time.Time { return c.session.ServerTime.Time().Add(time.Since(c.since)) }
@@ -155,10 +161,7 @@ func (c *conn) start(ctx context.Context, slots chan struct{}, method string, to
 			<-slots
 		}
 		c.client.epochs.onReply(method, to, answer)
-		if to.needsFeature && answer.err != nil && answer.err.Code == ErrUpgradePending && c.checksConditions() {
-			// The edge listed the feature before it knew its shard's release. Only a new login corrects the list.
-			c.cancel(answer.err)
-		}
+		c.checkFeatures(to.needsFeature, answer.err)
 		replied <- answer
 	})
 	return replied, nil
@@ -252,6 +255,8 @@ type push struct {
 	Presence      *Presence      `json:"presence"`
 	PresenceCount *PresenceCount `json:"presence_count"`
 	RoomChanged   *InboxChange   `json:"room_changed"`
+	Marker        *Marker        `json:"marker"`
+	BlocksChanged *struct{}      `json:"blocks_changed"`
 	Resync        *struct {
 		Code  Code   `json:"code"`
 		First uint64 `json:"first,string"`
@@ -321,15 +326,13 @@ func (c *conn) onPush(push *push) error {
 		return ErrGoingAway.asError()
 	case push.RoomChanged != nil:
 		push.RoomChanged.Room = push.Room
-		if delete(c.client.inbox, push.Room); len(c.client.inbox) >= inboxChangesMax {
-			takeAny(c.client.inbox)
-		}
-		c.client.inbox[push.Room] = *push.RoomChanged
-		c.client.inboxChanged.notify()
+		c.client.onInboxChange(*push.RoomChanged)
+	case push.BlocksChanged != nil:
+		c.client.blocks.changed.notify()
 	default:
 		if push.Event != nil {
 			c.client.raiseFloor(push.Event.Commit)
-			c.client.epochs.learn(push.Room, push.Event.Epoch)
+			c.client.epochs.learn(push.Room, push.Event.Epoch, push.Event.Seq)
 		}
 		c.onRoomPush(push)
 	}

@@ -3,6 +3,7 @@ package tigerchat
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -10,7 +11,7 @@ import (
 
 // Errors that the SDK raises itself.
 var (
-	// ErrClosed means that the client or subscription was closed. If a failure closed it, the error wraps that too.
+	// ErrClosed means that the client, subscription or view was closed. If a failure closed it, the error wraps that too.
 	ErrClosed = errors.New("tigerchat: closed")
 	// ErrOutboxFull means that the outbox holds [Config.OutboxLimit] messages.
 	ErrOutboxFull = errors.New("tigerchat: the outbox is full")
@@ -18,6 +19,16 @@ var (
 	ErrChainBroken = errors.New("tigerchat: the hash chain is broken")
 	// ErrUserChanged means that the token callback returned a token of another user.
 	ErrUserChanged = errors.New("tigerchat: the new token belongs to another user")
+	// ErrLoggedOut is for a [TokenFunc] to return when the user has logged out. It closes the client.
+	ErrLoggedOut = errors.New("tigerchat: the user has logged out")
+	// ErrCanceled is the outcome of a message that was taken out of the outbox.
+	ErrCanceled = errors.New("tigerchat: the message was canceled")
+	// ErrNotCancelable means that a message may have been stored, or is no longer in the outbox.
+	ErrNotCancelable = errors.New("tigerchat: the message can no longer be canceled")
+	// ErrNotFailed means that a timeline has no failed message with the given id.
+	ErrNotFailed = errors.New("tigerchat: no failed message has this id")
+	// ErrNoDeletion means that a user's deletion was never requested, or that its result has expired.
+	ErrNoDeletion = errors.New("tigerchat: the server knows no deletion of this user")
 )
 
 // Code is a number from the server's error registry. It is an error itself, to be matched with [errors.Is]:
@@ -98,4 +109,14 @@ func (e *Error) allowsNewKey(uncertain bool) bool {
 		return !*e.Committed
 	}
 	return !uncertain && (e.Code == ErrKeyTooOld || e.Code == ErrKeyFromFuture)
+}
+
+func isAny(err error, codes ...Code) bool {
+	code, ok := errors.AsType[Code](err)
+	return ok && slices.Contains(codes, code)
+}
+
+// isOutOfReach reports whether the room is missing, or the user may not enter it.
+func isOutOfReach(err error) bool {
+	return isAny(err, ErrRoomUnknown, ErrRoomDeleted, ErrNotMember, ErrBanned)
 }

@@ -17,13 +17,19 @@ const keyAheadMax = time.Minute
 // was not committed and never can be.
 type lane struct {
 	outbox *outbox
-	room   string
-	wake   chan struct{}
+	laneID
+	wake chan struct{}
 	// queue has the messages that are not in flight. The outbox's lock guards it.
 	queue []*Pending
 	// window is the most messages in flight. It is 1 after a refusal, and grows with each success.
 	window int
 	pauses backoff
+}
+
+// laneID gives a room's read markers their own lane, so that they and its messages never wait for each other.
+type laneID struct {
+	room      string
+	isMarkers bool
 }
 
 type attempt struct {
@@ -54,7 +60,7 @@ func (l *lane) retire() bool {
 	l.outbox.mu.Lock()
 	defer l.outbox.mu.Unlock()
 	if len(l.queue) == 0 {
-		delete(l.outbox.lanes, l.room)
+		delete(l.outbox.lanes, l.laneID)
 	}
 	return len(l.queue) == 0
 }
@@ -80,12 +86,12 @@ func (l *lane) send(conn *conn) (failed []attempt, err error) {
 			if pending == nil {
 				break
 			}
-			if pending.message.Key == "" {
+			if pending.message.Key == "" && !l.isMarkers {
 				if err := l.setKey(pending, newKey(conn.now())); err != nil {
 					return nil, err
 				}
 			}
-			replied, err := publishOn(conn, pending.message)
+			replied, err := pending.sendOn(conn)
 			if err != nil {
 				l.outbox.finish(pending, Receipt{}, err)
 				continue
@@ -106,15 +112,30 @@ func (l *lane) send(conn *conn) (failed []attempt, err error) {
 	}
 }
 
-// publishOn sends a message, with its epoch if the edge checks that.
-func publishOn(conn *conn, message Message) (<-chan reply, error) {
-	to := target{room: message.Room}
-	if epoch := message.epoch(); epoch != nil && conn.checksConditions() {
+// sendOn sends an entry, with its epoch if the edge checks that.
+func (p *Pending) sendOn(conn *conn) (<-chan reply, error) {
+	message := p.message
+	to := target{room: message.Room, needsFeature: message.Mentions != nil}
+	if epoch := message.epoch(); epoch != nil && conn.has(FeatureConditions) {
 		message.Epoch, to.epoch, to.needsFeature = epoch, *epoch, true
 	} else if message.Epoch != nil {
 		return nil, conditionsUnsupported("publish")
 	}
-	return conn.start(context.Background(), conn.publishSlots, "publish", to, message.wire())
+	switch {
+	case message.Mentions != nil && !conn.has(FeaturePeople):
+		return nil, peopleUnsupported("publish")
+	case !message.isMarker():
+		return conn.start(context.Background(), conn.publishSlots, "publish", to, message.wire())
+	case message.Read == 0:
+		return nil, ErrMalformed.because("the store has kept neither Body nor Read")
+	case p.toHeadOn == conn:
+		message.Read = 0
+	}
+	return conn.start(context.Background(), conn.callSlots, "read", to, struct {
+		Room  string  `json:"room"`
+		Seq   uint64  `json:"seq,string,omitzero"`
+		Epoch *uint64 `json:"epoch,string,omitzero"`
+	}{message.Room, message.Read, message.Epoch})
 }
 
 // settle finishes a message if the answer is its outcome.
@@ -123,6 +144,9 @@ func (l *lane) settle(pending *Pending, answer reply) bool {
 	case refusal == nil:
 		var receipt Receipt
 		err := json.Unmarshal(answer.result, &receipt)
+		if l.isMarkers {
+			err = json.Unmarshal(answer.result, &pending.marker)
+		}
 		l.outbox.finish(pending, receipt, err)
 		l.window, l.pauses = min(l.window+1, l.outbox.client.config.Pipeline), backoff{}
 	case refusal.Temporary, refusal.Code == ErrKeyTooOld, refusal.Code == ErrKeyFromFuture:
@@ -159,6 +183,12 @@ func (l *lane) prepareRetry(conn *conn, failed []attempt) error {
 	}
 	l.outbox.mu.Lock()
 	l.queue, l.window = append(again, l.queue...), 1
+	for _, attempt := range failed {
+		if attempt.refusal.Temporary && conn.ctx.Err() == nil {
+			attempt.pending.delay = attempt.refusal
+			l.outbox.announce(attempt.pending)
+		}
+	}
 	l.outbox.mu.Unlock()
 	// A lost connection ends the pause, because the reconnect has its own.
 	sleep(conn.ctx, pause)
@@ -205,6 +235,7 @@ func (l *lane) setKey(pending *Pending, key string) error {
 	l.outbox.mu.Lock()
 	defer l.outbox.mu.Unlock()
 	pending.message.Key = key
+	l.outbox.announce(pending)
 	return nil
 }
 

@@ -89,7 +89,7 @@ func (a API) History(ctx context.Context, room string, query HistoryQuery) (Hist
 	return invoke[HistoryPage](ctx, a, "history", object{"room": room}, query)
 }
 
-// Edit gives one's own message a new body.
+// Edit gives one's own message a new body. Its mentions stay.
 func (a API) Edit(ctx context.Context, room string, seq uint64, body any) (Receipt, error) {
 	return invoke[Receipt](ctx, a, "edit", object{"room": room, "seq": seq, "body": body})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"sync/atomic"
 	"testing"
 )
@@ -114,4 +115,74 @@ func TestNewKeysAreLimited(t *testing.T) {
 	e.refuse(second, ErrKeyFromFuture)
 	is(t, errorOf(pending.Wait(e.ctx)), ErrKeyFromFuture)
 	equal(t, first.members["key"] == second.members["key"], false)
+}
+
+func TestOnlyAMessageThatCannotBeStoredIsCanceled(t *testing.T) {
+	e, store := newFakeEdge(t), new(MemoryStore)
+	client := e.start(Config{Store: store})
+	first, second := must(client.Enqueue(e.ctx, "r", 1)), must(client.Enqueue(e.ctx, "r", 2))
+	equal(t, first.Cancel(e.ctx), nil)
+	is(t, errorOf(first.Wait(e.ctx)), ErrCanceled)
+	is(t, first.Cancel(e.ctx), ErrNotCancelable)
+	equal(t, len(must(store.Load(e.ctx))), 1)
+	e.login("ada", "c1")
+	equal(t, e.expect("publish").members["body"], 2.0)
+	is(t, second.Cancel(e.ctx), ErrNotCancelable)
+	e.accept()
+	is(t, second.Cancel(e.ctx), ErrNotCancelable)
+	client.Close()
+	is(t, e.start(Config{Store: store}).Recovered()[0].Cancel(e.ctx), ErrNotCancelable)
+}
+
+func TestASlowedMessageReportsItsDelayAndHoldsUpNothing(t *testing.T) {
+	e := newFakeEdge(t)
+	client := e.connected(Config{})
+	pending := must(client.Enqueue(e.ctx, "r", 1))
+	e.send(fmt.Sprintf(`{"id":%d,"error":{"code":%d,"temporary":true,"retry_after_ms":600000}}`, e.expect("publish").id, ErrSlowMode))
+	for delay := range pending.Delays(e.ctx) {
+		is(t, delay, ErrSlowMode)
+		e.write(client.API, "erase")
+		must(client.EnqueueRead(e.ctx, "r", 1))
+		e.expect("read")
+		equal(t, pending.Cancel(e.ctx), nil)
+	}
+	is(t, errorOf(pending.Wait(e.ctx)), ErrCanceled)
+}
+
+func TestBytesAreBase64AndARawMessageIsJSON(t *testing.T) {
+	equal(t, must(newMessage("r", []byte("{}"), nil)).Body, `"e30="`)
+	equal(t, must(newMessage("r", json.RawMessage("{}"), nil)).Body, "{}")
+}
+
+func TestOfflineMarkersAreMerged(t *testing.T) {
+	e, store := newFakeEdge(t), new(MemoryStore)
+	client := e.start(Config{Store: store, OutboxLimit: 2})
+	first := must(client.EnqueueRead(e.ctx, "r", 1))
+	for seq := range uint64(5) {
+		must(client.EnqueueRead(e.ctx, "r", seq+1))
+	}
+	equal(t, must(store.Load(e.ctx)), []Message{{ID: 6, Room: "r", Read: 5}})
+	e.login("ada", "c1")
+	sent := e.expect("read")
+	equal(t, sent.members, object{"room": "r", "seq": "5"})
+	e.reply(sent, `{"seq":"5","unread":2}`)
+	equal(t, must(first.Wait(e.ctx)), ReadMarker{Seq: 5, Unread: 2})
+}
+
+func TestAStoredMarkerNeverBecomesAMessageOrMarksEverything(t *testing.T) {
+	e, store := newFakeEdge(t), new(MemoryStore)
+	store.Put(e.ctx, Message{ID: 1, Room: "r"})
+	store.Put(e.ctx, Message{ID: 2, Room: "r", Read: 4})
+	equal(t, len(e.connected(Config{Store: store}).Recovered()), 0)
+	equal(t, e.expect("read").members["seq"], "4")
+}
+
+func TestMarkAllReadMarksOnlyWhatWasReceivedOnceTheConnectionIsLost(t *testing.T) {
+	e, client := inRoom(t, withConditions, Config{})
+	e.push(`"event":{"seq":"2","epoch":"12"}`)
+	e.sync(client)
+	go client.MarkAllRead(e.ctx, "r")
+	equal(t, e.expect("read").members, object{"room": "r", "epoch": "12"})
+	e.login("ada", "c1")
+	equal(t, e.expect("read").members, object{"room": "r", "epoch": "12", "seq": "2"})
 }

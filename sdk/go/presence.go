@@ -1,9 +1,6 @@
 package tigerchat
 
-import (
-	"encoding/json"
-	"slices"
-)
+import "slices"
 
 // PresenceMode says what a subscription reports about the users in its room.
 type PresenceMode int
@@ -13,7 +10,8 @@ const (
 	PresenceOff PresenceMode = iota
 	// PresenceUsers reports a [Presence] for each user who is there, and then for each who comes or goes.
 	PresenceUsers
-	// PresenceCounts is like PresenceUsers, but reports only a [PresenceCount] while the room is large.
+	// PresenceCounts is like PresenceUsers, but reports only a [PresenceCount] while the room is large, unless
+	// another subscription of the client has asked for its users.
 	PresenceCounts
 )
 
@@ -82,58 +80,47 @@ func (r *roster) next() Update {
 	return nil
 }
 
-func (c *conn) onPresence(wire *wireRoom, s *Subscription, push *push) {
-	switch {
-	case s.options.Presence == PresenceOff:
-		return
-	case push.Presence != nil:
-		s.roster.set(push.Presence.User, push.Presence.Present)
-	case push.PresenceCount != nil:
-		wire.countsOnly = push.PresenceCount.CountsOnly
-		s.roster.count, s.roster.countsOnly = push.PresenceCount, wire.countsOnly
-		if wire.countsOnly {
-			wire.rosterRound++
-			s.roster.replace("", PresencePage{})
-		} else {
-			c.reloadRoster(wire, s)
-		}
+func (r *roster) setCount(count PresenceCount) {
+	r.count, r.countsOnly = &count, count.CountsOnly
+	if count.CountsOnly {
+		r.replace("", PresencePage{})
 	}
-	s.changed.notify()
 }
 
-// reloadRoster reads the list again, because changes during an interruption are not pushed.
-func (c *conn) reloadRoster(wire *wireRoom, s *Subscription) {
-	if s.options.Presence == PresenceOff || wire.countsOnly {
-		return
-	}
-	wire.rosterRound++
-	round, pauses := wire.rosterRound, backoff{}
-	isCurrent := func() bool { return wire.receiver == s && wire.rosterRound == round && c.ctx.Err() == nil }
-	var load func(after string)
-	load = func(after string) {
-		if !isCurrent() {
-			return
+// changeRosters reports whether any reader follows presence.
+func (c *conn) changeRosters(st *stream, change func(*roster)) (isWanted bool) {
+	for s := range c.readers(st) {
+		if s.options.Presence != PresenceOff {
+			change(&s.roster)
+			s.changed.notify()
+			isWanted = true
 		}
-		encoded, _ := json.Marshal(struct {
-			Room  string `json:"room"`
-			After string `json:"after,omitzero"`
-		}{s.room, after})
-		c.send("presence", encoded, func(answer reply) {
-			// A permanent error means that access has ended, which a resync reports.
-			var page PresencePage
-			if answer.err != nil && answer.err.Temporary {
-				c.after(pauses.after(answer.err), func() { load(after) })
-			} else if isCurrent() && json.Unmarshal(answer.result, &page) == nil {
-				s.roster.replace(after, page)
-				s.changed.notify()
-				if page.More && len(page.Users) > 0 {
-					load(page.Users[len(page.Users)-1])
-				} else if s.roster.countsOnly {
-					// The room shrank during an interruption, so no push says so.
-					s.roster.count, s.roster.countsOnly = &PresenceCount{Users: len(s.roster.present)}, false
-				}
-			}
-		})
 	}
-	load("")
+	return isWanted
+}
+
+func (c *conn) onPresence(st *stream, push *push) {
+	switch {
+	case push.Presence != nil:
+		c.changeRosters(st, func(r *roster) { r.set(push.Presence.User, push.Presence.Present) })
+	case push.PresenceCount != nil:
+		st.count = *push.PresenceCount
+		st.rosterRound++
+		isWanted := c.changeRosters(st, func(r *roster) { r.setCount(st.count) })
+		c.reloadLists(st, isWanted, false)
+	}
+}
+
+func (c *conn) onPresencePage(st *stream, after string, page PresencePage) (last string) {
+	if page.More && len(page.Users) > 0 {
+		last = page.Users[len(page.Users)-1]
+	}
+	c.changeRosters(st, func(r *roster) {
+		r.replace(after, page)
+		if last == "" && r.countsOnly {
+			// The room shrank during an interruption, so no push says so.
+			r.setCount(PresenceCount{Users: len(r.present)})
+		}
+	})
+	return last
 }

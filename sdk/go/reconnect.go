@@ -20,14 +20,15 @@ const (
 	connectTimeout = 15 * time.Second
 	// stableAfter is how long a connection must last to reset the backoff.
 	stableAfter = time.Second
-	// refusedTokensMax is how many tokens in a row may be refused before the client closes.
+	// refusedTokensMax is how many tokens in a row may be refused before a client closes that has never
+	// connected, or has a static token.
 	refusedTokensMax = 3
+	tokenBytesMax    = 16 << 10
 	refreshPauseMin  = 250 * time.Millisecond
 	// closeTokenExpired and the codes from closeFinal to 3999 are the edge's WebSocket close codes.
 	closeTokenExpired    = 3005
 	closeFinal           = 3500
 	closeUnauthenticated = 3500
-	closeTokenRevoked    = 3502
 )
 
 // credentials keeps a token across reconnects, so that a failed edge does not send all its clients to the backend.
@@ -36,10 +37,8 @@ type credentials struct {
 	token string
 	// renewAt is zero if the token does not expire.
 	renewAt time.Time
-	// refusals counts the tokens refused since the last login. refused is the last of them, and refusal its error.
+	// refusals counts the tokens refused since the last login.
 	refusals int
-	refused  string
-	refusal  error
 }
 
 func (k *credentials) accept(token string, lifetime time.Duration, expires bool) {
@@ -90,10 +89,14 @@ func (c *Client) judge(err error, keys *credentials) {
 	var refusal *Error
 	status := websocket.CloseStatus(err)
 	switch {
-	case errors.Is(err, ErrUnauthenticated), errors.Is(err, ErrTokenExpired), errors.Is(err, ErrTokenRevoked),
-		status == closeTokenExpired, status == closeUnauthenticated, status == closeTokenRevoked:
-		*keys = credentials{refusals: keys.refusals + 1, refused: keys.token, refusal: err}
-		if keys.refusals >= refusedTokensMax {
+	case errors.Is(err, ErrTokenRevoked):
+		c.fail(err)
+	case errors.Is(err, ErrUnauthenticated), errors.Is(err, ErrTokenExpired),
+		status == closeTokenExpired, status == closeUnauthenticated:
+		*keys = credentials{refusals: keys.refusals + 1}
+		// A callback that has worked before is probably returning an error page or a cached token, and will recover.
+		mayRecover := c.State().Session.User != "" && !c.config.Token.isStatic()
+		if keys.refusals >= refusedTokensMax && !mayRecover {
 			c.fail(err)
 		}
 	case errors.Is(err, ErrClusterReplaced) && errors.As(err, &refusal):
@@ -130,9 +133,16 @@ func (c *Client) fetchToken(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	token, err := c.config.Token(ctx)
+	if errors.Is(err, ErrLoggedOut) {
+		c.fail(err)
+	}
 	if err != nil {
 		// Not wrapped: the callback's error must not be taken for the edge's.
 		return "", fmt.Errorf("getting a token: %v", err)
+	}
+	if token == "" || len(token) > tokenBytesMax {
+		// The edge would refuse the frame and not the token, which would close the client.
+		return "", ErrUnauthenticated.because("the token has %d bytes, and must have 1 to %d", len(token), tokenBytesMax)
 	}
 	return token, nil
 }
@@ -145,9 +155,6 @@ func (c *Client) connect(edge string, keys *credentials) (*conn, error) {
 			return nil, err
 		}
 		keys.token, keys.renewAt = token, time.Time{}
-		if keys.refusal != nil && token == keys.refused {
-			return nil, keys.refusal
-		}
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, connectTimeout)
 	defer cancel()
@@ -157,6 +164,7 @@ func (c *Client) connect(edge string, keys *credentials) (*conn, error) {
 	}
 	c.mu.Lock()
 	user := c.state.Session.User
+	c.badges.logins++
 	login := object{"token": keys.token, "floors": maps.Clone(c.floors)}
 	if c.cluster != "" {
 		login["cluster"] = c.cluster
@@ -196,6 +204,14 @@ func (c *Client) serve(conn *conn, edge string, keys *credentials) error {
 	c.state = State{Status: Connected, Edge: edge, Session: conn.session}
 	for room := range c.subscriptions {
 		conn.reconcile(room)
+	}
+	conn.refreshBadges()
+	for timeline := range c.timelines {
+		timeline.view.change(func() { timeline.state.setUser(conn.session.User) })
+		timeline.view.retryNow()
+	}
+	for inbox := range c.inboxes {
+		inbox.view.change(func() { inbox.list.isStale = true })
 	}
 	c.stateChanged.notify()
 	c.mu.Unlock()

@@ -1,24 +1,52 @@
 package tigerchat
 
 import (
+	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
+	"iter"
+	"slices"
 	"time"
 )
 
 // wireRoom is what one connection's edge knows of a room. Everything in this file runs with the client's lock held.
 //
-// Invariant: a room has at most one subscribe or unsubscribe in flight, so each push belongs to a known subscription.
+// Invariant: a room has at most one subscribe or unsubscribe in flight, so each push belongs to a known stream.
 type wireRoom struct {
-	// isSubscribed is the edge's view. receiver gets its pushes, and is nil once they are unwanted.
+	// isSubscribed is the edge's view. stream gets its pushes, and is nil once they are unwanted.
 	isSubscribed bool
-	receiver     *Subscription
+	stream       *stream
 	// isBusy is set while a command is in flight or waits for its retry.
 	isBusy bool
 	pauses backoff
-	// rosterRound identifies the latest reload of the presence list, so that an earlier one stops.
-	rosterRound int
-	countsOnly  bool
+}
+
+// stream is a room's one subscription on the edge, which any number of the client's subscriptions read.
+//
+// Invariant: it is never ahead of a reader. For a subscription that cannot join, the client subscribes again: at that
+// position, so that the edge checks it, and then if necessary at the lowest of all.
+type stream struct {
+	room string
+	// seq is the last entry received, and head the room's head at the start.
+	epoch, seq, head uint64
+	// thread, hasUsers and hasMarkers are what the edge was asked for.
+	thread               uint64
+	hasUsers, hasMarkers bool
+	isLive               bool
+	count                PresenceCount
+	// These identify the latest reload of each list, so that an earlier one stops.
+	rosterRound, markersRound int
+}
+
+func (c *conn) readers(st *stream) iter.Seq[*Subscription] {
+	return func(yield func(*Subscription) bool) {
+		for _, s := range c.client.subscriptions[st.room] {
+			if s.stream == st && !yield(s) {
+				return
+			}
+		}
+	}
 }
 
 // reconcile sends the next command that brings the edge's view of a room in line with the client's.
@@ -26,32 +54,123 @@ func (c *conn) reconcile(room string) {
 	if c.ctx.Err() != nil {
 		return
 	}
-	wanted := c.client.subscriptions[room]
-	if wanted != nil && wanted.isFull {
-		wanted = nil
+	for _, s := range c.client.subscriptions[room] {
+		if s.options.Markers && !c.has(FeaturePeople) {
+			s.end(peopleUnsupported("subscribe"))
+		}
 	}
 	wire := c.rooms[room]
 	if wire == nil {
 		wire = new(wireRoom)
 		c.rooms[room] = wire
 	}
-	if wire.receiver != wanted {
-		wire.receiver = nil
+	if wire.stream != nil && !c.share(wire.stream) {
+		wire.stream = nil
 	}
 	switch {
-	case wire.isBusy, wire.receiver != nil:
+	case wire.isBusy, wire.stream != nil:
 	case wire.isSubscribed:
 		c.command(room, "unsubscribe", object{"room": room}, func(reply) { wire.isSubscribed = false })
-	case wanted != nil:
-		c.command(room, "subscribe", wanted.request(c.session), func(answer reply) {
-			wire.isSubscribed, wire.countsOnly = answer.err == nil, false
-			if wanted.err == nil && wanted.onSubscribed(answer, c.session.Cluster) {
-				wire.receiver = wanted
-			}
-		})
 	default:
-		delete(c.rooms, room)
+		active := slices.DeleteFunc(slices.Clone(c.client.subscriptions[room]), func(s *Subscription) bool { return s.isFull })
+		if len(active) > 0 {
+			c.subscribe(wire, active)
+		} else {
+			delete(c.rooms, room)
+		}
 	}
+}
+
+// share updates the stream's readers, and reports whether the stream should continue.
+func (c *conn) share(st *stream) bool {
+	servesAll, isNeeded := true, false
+	for _, s := range c.client.subscriptions[st.room] {
+		if !s.isFull && s.stream != st && !c.join(st, s) {
+			servesAll = false
+		}
+		if s.isFull {
+			s.stream = nil
+		}
+		// Readers that are ahead must not wait for the rest of a replay whose subscription has left.
+		isNeeded = isNeeded || s.stream == st && s.cursor.Seq == st.seq
+	}
+	return servesAll && isNeeded
+}
+
+// join makes s a reader, unless it would miss something or the edge must check its position.
+func (c *conn) join(st *stream, s *Subscription) bool {
+	head, wanted := max(st.head, st.seq), s.options
+	switch {
+	case st.thread != 0 && st.thread != wanted.Thread, wanted.Presence == PresenceUsers && !st.hasUsers,
+		wanted.Markers && !st.hasMarkers, s.cursor == nil && wanted.Last > 0:
+		return false
+	case s.cursor == nil:
+	case s.cursor.Epoch != st.epoch || s.cursor.Cluster != c.session.Cluster:
+		s.checkedOn = nil
+		return false
+	case s.cursor.Seq < st.seq, s.cursor.Seq > head && s.checkedOn != c:
+		return false
+	}
+	s.stream = st
+	s.attach(c, st.epoch, head)
+	if wanted.Presence != PresenceOff && st.count.CountsOnly {
+		s.roster.setCount(st.count)
+	}
+	if st.isLive {
+		if s.liveOn != st {
+			s.onLive(Live{st.seq})
+		}
+		c.reloadLists(st, wanted.Presence != PresenceOff, wanted.Markers)
+	}
+	return true
+}
+
+// subscribe starts a stream at the lowest position that the edge has yet to check, or else at the lowest of all.
+func (c *conn) subscribe(wire *wireRoom, active []*Subscription) {
+	seq := func(s *Subscription) uint64 { return cmp.Or(s.cursor, &Position{}).Seq }
+	slices.SortStableFunc(active, func(a, b *Subscription) int { return cmp.Compare(seq(a), seq(b)) })
+	lead := active[max(slices.IndexFunc(active, func(s *Subscription) bool { return s.checkedOn != c }), 0)]
+	st := &stream{room: lead.room, thread: lead.options.Thread}
+	for _, s := range active {
+		if s.options.Thread != st.thread {
+			st.thread = 0
+		}
+		st.hasUsers = st.hasUsers || s.options.Presence == PresenceUsers
+		st.hasMarkers = st.hasMarkers || s.options.Markers
+	}
+	members := lead.request(c.session)
+	if st.thread != 0 {
+		members["thread"] = st.thread
+	}
+	if !st.hasUsers {
+		// Also if presence is not wanted, because counts are less traffic.
+		members["presence"] = "counts"
+	}
+	if st.hasMarkers {
+		members["markers"] = true
+	}
+	c.command(st.room, "subscribe", members, func(answer reply) {
+		var result struct {
+			Epoch uint64 `json:"epoch,string"`
+			First uint64 `json:"first,string"`
+			Head  uint64 `json:"head,string"`
+			Next  uint64 `json:"next,string"`
+		}
+		wire.isSubscribed = answer.err == nil
+		switch {
+		case lead.err != nil:
+		case answer.err != nil:
+			lead.onRefused(answer.err)
+		case json.Unmarshal(answer.result, &result) != nil || result.Next == 0:
+			lead.end(fmt.Errorf("tigerchat: the reply to subscribe is not valid: %.200q", answer.result))
+		default:
+			c.client.epochs.learn(st.room, result.Epoch, result.Head)
+			lead.attach(c, result.Epoch, result.Next-1)
+			st.epoch, st.seq, st.head = result.Epoch, max(lead.cursor.Seq, lead.skipTo), result.Head
+			lead.confirmSkip(result.First)
+			wire.stream = st
+		}
+	})
 }
 
 // command sends a subscribe or unsubscribe. Only its final answer goes to done; a temporary error starts over.
@@ -62,6 +181,7 @@ func (c *conn) command(room, method string, members object, done func(reply)) {
 	encoded, _ := json.Marshal(members)
 	c.send(method, encoded, func(answer reply) {
 		if answer.err != nil && answer.err.Temporary {
+			c.checkFeatures(members["markers"] != nil, answer.err)
 			c.reconcileAfter(room, wire.pauses.after(answer.err))
 			return
 		}
@@ -96,155 +216,110 @@ func (c *conn) onRoomPush(push *push) {
 	if wire == nil {
 		return
 	}
-	s, hasGap := wire.receiver, false
+	st, mustPause := wire.stream, false
 	if push.Resync != nil {
-		wire.isSubscribed, wire.receiver = false, nil
+		wire.isSubscribed, wire.stream = false, nil
 	}
 	switch {
-	case s == nil:
+	case st == nil:
 	case push.Event != nil:
-		hasGap = !s.onEvent(push.Event)
+		mustPause = !c.onEvent(st, push.Event)
 	case push.Live != nil:
-		if hasGap = !s.onLive(*push.Live); !hasGap {
+		if mustPause = !c.onLive(st, *push.Live); !mustPause {
 			wire.pauses = backoff{}
-			c.reloadRoster(wire, s)
 		}
 	case push.Resync != nil:
 		refusal := push.Resync.Code.asError()
-		refusal.Seq = push.Resync.First
-		if refusal.Temporary {
-			c.reconcileAfter(push.Room, wire.pauses.next())
-		} else {
-			s.onRefused(refusal)
+		refusal.Seq, mustPause = push.Resync.First, true
+		for s := range c.readers(st) {
+			// Retention does not affect a reader that is ahead of it.
+			if !refusal.Temporary && (refusal.Code != ErrPositionGone || refusal.Seq > s.cursor.Seq+1) {
+				s.onRefused(refusal)
+				mustPause = false
+			}
 		}
 	case push.Signal != nil:
-		// Signals must not fill the buffer, or they would interrupt the subscription.
-		if len(s.queue) < s.options.Buffer/2 {
-			s.enqueue(*push.Signal)
+		for s := range c.readers(st) {
+			// Signals must not fill the buffer, or they would interrupt the subscription.
+			if len(s.queue) < s.options.Buffer/2 {
+				s.enqueue(Signal{push.Signal.User, bytes.Clone(push.Signal.Body)})
+			}
 		}
+	case push.Marker != nil:
+		c.onMarker(st, *push.Marker)
 	default:
-		c.onPresence(wire, s, push)
+		c.onPresence(st, push)
 	}
-	if hasGap {
-		wire.receiver = nil
+	if mustPause {
+		wire.stream = nil
 		c.reconcileAfter(push.Room, wire.pauses.next())
 	}
 	c.reconcile(push.Room)
 }
 
-func (s *Subscription) startOver() {
-	// The position stays the old one until the new one is known, so that a restart reports this again.
-	s.enqueue(Discontinuity{Reason: Restored})
-	s.cursor = nil
-}
-
-// request returns the parameters of subscribe for this session's edge.
-func (s *Subscription) request(session Session) object {
-	isUnconfirmed := s.cursor != nil && s.cursor.Cluster != session.Cluster
-	if isUnconfirmed && s.cursor.Cluster != "" && session.Recoveries == 0 {
-		s.startOver()
-	}
-	members := object{"room": s.room}
-	if isUnconfirmed && session.Recoveries > 0 {
-		// With its cluster and chain value, the edge checks it against the recoveries.
-		members["since"] = *s.cursor
-	} else if s.cursor != nil {
-		members["since"] = Position{Epoch: s.cursor.Epoch, Seq: s.cursor.Seq}
-	} else if s.options.Last > 0 {
-		members["last"] = s.options.Last
-	}
-	if s.options.Thread != 0 {
-		members["thread"] = s.options.Thread
-	}
-	if s.options.Presence != PresenceUsers {
-		// Also if presence is not wanted, because counts are less traffic.
-		members["presence"] = "counts"
-	}
-	return members
-}
-
-// onSubscribed reports whether the edge has accepted the subscription.
-func (s *Subscription) onSubscribed(answer reply, cluster string) bool {
-	if answer.err != nil {
-		s.onRefused(answer.err)
+// onEvent returns false for a gap, after which the client must subscribe again.
+func (c *conn) onEvent(st *stream, event *Event) bool {
+	if event.Epoch != st.epoch || event.Seq > st.seq+1 && st.thread == 0 {
 		return false
 	}
-	var result struct {
-		Epoch uint64 `json:"epoch,string"`
-		Next  uint64 `json:"next,string"`
+	st.seq = max(st.seq, event.Seq)
+	for s := range c.readers(st) {
+		s.onEvent(event)
 	}
-	if err := json.Unmarshal(answer.result, &result); err != nil || result.Next == 0 {
-		s.end(fmt.Errorf("tigerchat: the reply to subscribe is not valid: %.200q", answer.result))
-		return false
-	}
-	if s.cursor == nil {
-		s.cursor = &Position{Seq: result.Next - 1}
-	}
-	s.cursor.Cluster, s.cursor.Epoch = cluster, result.Epoch
-	s.client.epochs.learn(s.room, result.Epoch)
-	if len(s.queue) == 0 {
-		s.delivered = *s.cursor
-	}
-	s.isOpen = true
-	s.changed.notify()
-	return true
-}
-
-// onRefused handles a permanent error of subscribe, or a resync.
-func (s *Subscription) onRefused(refusal *Error) {
-	// A position that this cluster once confirmed can be unknown or beyond the head only if the room was deleted.
-	isConfirmed := s.cursor != nil && s.cursor.Cluster != "" && s.cursor.Epoch != 0
-	switch code := refusal.Code; {
-	case code == ErrPositionGone && s.cursor != nil && refusal.Seq > s.cursor.Seq+1:
-		s.cursor.Seq, s.cursor.Chain = refusal.Seq-1, ""
-		s.enqueue(Discontinuity{Reason: Retention, First: refusal.Seq})
-	case code == ErrPositionRetracted && s.cursor != nil && refusal.Seq > 0 && refusal.Seq <= s.cursor.Seq:
-		s.cursor.Seq, s.cursor.Chain = refusal.Seq-1, ""
-		s.enqueue(Discontinuity{Reason: Retracted, First: refusal.Seq})
-	case (code == ErrPositionDiverged || code == ErrClusterReplaced) && s.cursor != nil:
-		s.startOver()
-	case code == ErrRoomDeleted, code == ErrEpochMismatch,
-		isConfirmed && (code == ErrRoomUnknown || code == ErrPositionAhead):
-		if s.cursor != nil {
-			s.client.epochs.forget(s.room, s.cursor.Epoch)
-		}
-		s.enqueue(Discontinuity{Reason: Deleted})
-		s.end(ErrRoomDeleted.asError())
-	default:
-		s.client.epochs.onReply("subscribe", target{room: s.room}, reply{err: refusal})
-		s.end(refusal)
-	}
-}
-
-// onEvent returns false for a gap, after which the subscription must be made again.
-func (s *Subscription) onEvent(event *Event) bool {
-	switch {
-	case event.Epoch != s.cursor.Epoch:
-		return false
-	case event.Seq <= s.cursor.Seq:
-		return true
-	case event.Seq != s.cursor.Seq+1 && s.options.Thread == 0:
-		return false
-	}
-	if s.options.Verify && (s.cursor.Chain != "" || event.Seq == 1) {
-		if err := event.Verify(s.client.config.TenantID, s.room, s.cursor.Chain); err != nil {
-			s.end(err)
-			return true
-		}
-	}
-	s.cursor.Seq, s.cursor.Chain = event.Seq, event.Chain
-	s.enqueue(event)
 	return true
 }
 
 // onLive returns false for a gap.
-func (s *Subscription) onLive(live Live) bool {
-	if live.Seq > s.cursor.Seq {
-		if s.options.Thread == 0 {
-			return false
-		}
-		s.cursor.Seq, s.cursor.Chain = live.Seq, ""
+func (c *conn) onLive(st *stream, live Live) bool {
+	if live.Seq > st.seq && st.thread == 0 {
+		return false
 	}
-	s.enqueue(live)
+	st.seq, st.isLive = max(st.seq, live.Seq), true
+	presence, markers := false, false
+	for s := range c.readers(st) {
+		s.onLive(live)
+		presence, markers = presence || s.options.Presence != PresenceOff, markers || s.options.Markers
+	}
+	c.reloadLists(st, presence, markers)
 	return true
+}
+
+// reloadLists reads the lists again, because changes during an interruption are not pushed.
+func (c *conn) reloadLists(st *stream, presence, markers bool) {
+	if presence && !st.count.CountsOnly {
+		readList(c, st, "presence", &st.rosterRound, c.onPresencePage)
+	}
+	if markers {
+		readList(c, st, "members", &st.markersRound, c.onMemberPage)
+	}
+}
+
+// readList pages through a list of users, until the stream ends or latestRound changes. apply returns the name to
+// continue after, or "".
+func readList[Page any](c *conn, st *stream, method string, latestRound *int, apply func(*stream, string, Page) string) {
+	*latestRound++
+	wire, round, pauses := c.rooms[st.room], *latestRound, backoff{}
+	isCurrent := func() bool { return wire.stream == st && *latestRound == round && c.ctx.Err() == nil }
+	var load func(after string)
+	load = func(after string) {
+		if !isCurrent() {
+			return
+		}
+		encoded, _ := json.Marshal(struct {
+			Room  string `json:"room"`
+			After string `json:"after,omitzero"`
+		}{st.room, after})
+		c.send(method, encoded, func(answer reply) {
+			// A permanent error means that access has ended, which a resync reports.
+			var page Page
+			if answer.err != nil && answer.err.Temporary {
+				c.after(pauses.after(answer.err), func() { load(after) })
+			} else if isCurrent() && json.Unmarshal(answer.result, &page) == nil {
+				if last := apply(st, after, page); last != "" {
+					load(last)
+				}
+			}
+		})
+	}
+	load("")
 }

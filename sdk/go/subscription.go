@@ -6,9 +6,11 @@ import (
 	"encoding/json"
 	"errors"
 	"iter"
+	"slices"
 )
 
-// Update is what a subscription yields: an [*Event], [Live], [Discontinuity], [Signal], [Presence] or [PresenceCount].
+// Update is what a subscription yields: an [*Event], [Live], [Discontinuity], [Signal], [Presence], [PresenceCount]
+// or [Marker].
 type Update interface{ isUpdate() }
 
 func (*Event) isUpdate()        {}
@@ -17,6 +19,7 @@ func (Discontinuity) isUpdate() {}
 func (Signal) isUpdate()        {}
 func (Presence) isUpdate()      {}
 func (PresenceCount) isUpdate() {}
+func (Marker) isUpdate()        {}
 
 // Live says that the subscription has caught up, at first or after an interruption.
 type Live struct {
@@ -78,8 +81,10 @@ type SubscribeOptions struct {
 	Verify bool
 	// Presence reports who is in the room.
 	Presence PresenceMode
-	// Buffer is how many updates may wait for the application. The default is 1,024. When it is full the client leaves
-	// the room, and resumes without a gap once half of them are read.
+	// Markers reports a [Marker] for each other member, and then whenever one moves. It needs [FeaturePeople].
+	Markers bool
+	// Buffer is how many updates may wait for the application. The default is 1,024. When it is full the subscription
+	// pauses, and resumes without a gap once half of them are read.
 	Buffer int
 }
 
@@ -100,14 +105,22 @@ type Subscription struct {
 	delivered Position
 	queue     []queued
 	roster    roster
+	markers   markers
 	changed   notifier
+	// skipTo is the last expired entry of a room whose epoch is unknown. It does not move the cursor yet, because the
+	// room may be replaced before the edge accepts that position.
+	skipTo uint64
+	// checkedOn is the connection on which the cursor is known to be valid.
+	checkedOn *conn
+	// stream is the one that it reads, and liveOn the last on which it has caught up.
+	stream, liveOn *stream
 	// isOpen is whether an edge has ever accepted it, and isFull whether it waits for the application.
 	isOpen, isFull bool
 	err            error
 }
 
 // Subscribe follows a room, and returns when the server has accepted that. ctx limits only this wait. options may be
-// nil. A client can have one subscription to each room.
+// nil. Any number of subscriptions can share a room, each with its own options.
 func (c *Client) Subscribe(ctx context.Context, room string, options *SubscribeOptions) (*Subscription, error) {
 	s := &Subscription{client: c, room: room, options: *cmp.Or(options, &SubscribeOptions{})}
 	if err := s.options.check(); err != nil {
@@ -119,10 +132,7 @@ func (c *Client) Subscribe(ctx context.Context, room string, options *SubscribeO
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.subscriptions[room] != nil {
-		return nil, ErrAlreadySubscribed.because("this client is already subscribed to %q", room)
-	}
-	c.subscriptions[room] = s
+	c.subscriptions[room] = append(c.subscriptions[room], s)
 	s.reconcile()
 	for !s.isOpen && s.err == nil {
 		if err := s.wait(ctx); err != nil {
@@ -171,6 +181,9 @@ func (s *Subscription) Next(ctx context.Context) (Update, error) {
 		}
 		if len(s.queue) > 0 {
 			return s.pop(), nil
+		}
+		if user, seq, found := takeAny(s.markers.unreported); found {
+			return Marker{user, seq}, nil
 		}
 		if s.err != nil {
 			return nil, s.err
@@ -225,7 +238,7 @@ func (s *Subscription) Close() error {
 	s.client.mu.Lock()
 	defer s.client.mu.Unlock()
 	s.end(ErrClosed)
-	s.queue, s.roster = nil, roster{}
+	s.queue, s.roster, s.markers = nil, roster{}, markers{}
 	s.reconcile()
 	return nil
 }
@@ -239,7 +252,12 @@ func (s *Subscription) reconcile() {
 func (s *Subscription) end(err error) {
 	if s.err == nil {
 		s.err = err
-		delete(s.client.subscriptions, s.room)
+		// A copy, because a caller may be iterating over the list.
+		all := s.client.subscriptions
+		all[s.room] = slices.DeleteFunc(slices.Clone(all[s.room]), func(other *Subscription) bool { return other == s })
+		if len(all[s.room]) == 0 {
+			delete(all, s.room)
+		}
 		s.changed.notify()
 	}
 }

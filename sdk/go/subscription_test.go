@@ -95,7 +95,6 @@ func TestANewSubscriptionGetsNothingOfAClosedOne(t *testing.T) {
 	e := newFakeEdge(t)
 	client := e.connected(Config{})
 	old := e.subscribed(client, SubscribeOptions{})
-	is(t, errorOf(client.Subscribe(e.ctx, "r", nil)), ErrAlreadySubscribed)
 	old.Close()
 	done := background(func() (*Subscription, error) { return client.Subscribe(e.ctx, "r", nil) })
 	leave := e.expect("unsubscribe")
@@ -166,4 +165,103 @@ func TestChainVectors(t *testing.T) {
 		is(t, forged.Verify(tenant, room, previous), ErrChainBroken)
 		previous = event.Chain
 	}
+}
+
+func TestSubscriptionsShareARoomUntilTheLastIsClosed(t *testing.T) {
+	e := newFakeEdge(t)
+	client := e.connected(Config{})
+	room := e.subscribed(client, SubscribeOptions{})
+	thread := must(client.Subscribe(e.ctx, "r", &SubscribeOptions{Thread: 1}))
+	e.events(1)
+	e.push(`"event":{"epoch":"3","seq":"2","kind":1,"parent":"1","body":7}`)
+	e.expectEvents(room, 1)
+	must(room.Next(e.ctx)).(*Event).Body[0] = '8'
+	equal(t, string(must(thread.Next(e.ctx)).(*Event).Body), "7")
+	room.Close()
+	e.sync(client)
+	thread.Close()
+	e.expect("unsubscribe")
+}
+
+func TestASlowSubscriptionNeitherStopsAnotherNorRepeatsItsEvents(t *testing.T) {
+	e := newFakeEdge(t)
+	client := e.connected(Config{})
+	fast := e.subscribed(client, SubscribeOptions{})
+	slow := must(client.Subscribe(e.ctx, "r", &SubscribeOptions{Buffer: 1}))
+	e.events(1, 2, 3)
+	e.expectEvents(fast, 1, 2, 3)
+	e.expectEvents(slow, 1)
+	e.reply(e.expect("unsubscribe"), "{}")
+	e.expectResume("1")
+	e.events(2)
+	e.reply(e.expect("unsubscribe"), "{}")
+	e.expectResume("3")
+	e.events(4)
+	e.expectEvents(fast, 4)
+	e.expectEvents(slow, 2)
+}
+
+func TestARefusedPositionEndsOnlyItsOwnSubscription(t *testing.T) {
+	e := newFakeEdge(t)
+	client := e.connected(Config{})
+	s := e.subscribed(client, SubscribeOptions{})
+	done := background(func() (*Subscription, error) {
+		return client.Subscribe(e.ctx, "r", &SubscribeOptions{Since: &Position{Seq: 50}})
+	})
+	e.reply(e.expect("unsubscribe"), "{}")
+	e.refuse(e.expect("subscribe"), ErrPositionAhead)
+	is(t, errorOf(done()), ErrPositionAhead)
+	e.expectResume("0")
+	e.events(1)
+	e.expectEvents(s, 1)
+}
+
+func TestExpiredEntriesAreSkippedOnlyInTheRoomThatHadThem(t *testing.T) {
+	for name, test := range map[string]struct {
+		answer func(*fakeEdge, command)
+		want   Update
+	}{
+		"same room": {func(e *fakeEdge, skip command) {
+			e.reply(skip, `{"epoch":"3","first":"7","next":"7"}`)
+		}, Discontinuity{Retention, 7}},
+		"shorter successor": {func(e *fakeEdge, skip command) {
+			e.refuse(skip, ErrPositionAhead)
+			e.reply(e.expect("subscribe"), `{"epoch":"3","first":"1","next":"1"}`)
+		}, &Event{Epoch: 3, Seq: 1}},
+		"longer successor": {func(e *fakeEdge, skip command) {
+			e.reply(skip, `{"epoch":"3","first":"1","next":"7"}`)
+			e.reply(e.expect("unsubscribe"), "{}")
+			e.expectResume("0")
+		}, &Event{Epoch: 3, Seq: 1}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e := newFakeEdge(t)
+			client := e.connected(Config{})
+			done := background(func() (*Subscription, error) {
+				return client.Subscribe(e.ctx, "r", &SubscribeOptions{Since: &Position{}})
+			})
+			e.send(fmt.Sprintf(`{"id":%d,"error":{"code":14001,"seq":"7"}}`, e.expect("subscribe").id))
+			skip := e.expect("subscribe")
+			equal(t, skip.members["since"], object{"seq": "6"})
+			test.answer(e, skip)
+			e.events(1)
+			equal(t, must(must(done()).Next(e.ctx)), test.want)
+		})
+	}
+}
+
+func TestMarkersAreListedAfterLiveAndNeverMoveBack(t *testing.T) {
+	e, client := inRoom(t, withPeople, Config{})
+	s := e.subscribed(client, SubscribeOptions{Markers: true})
+	e.push(`"live":{"seq":"0"}`)
+	e.reply(e.expect("members"), `{"members":[{"user":"ada","read":"9"}],"more":true}`)
+	second := e.expect("members")
+	equal(t, second.members["after"], "ada")
+	e.push(`"marker":{"user":"bob","seq":"4"}`)
+	e.push(`"marker":{"user":"bob","seq":"5"}`)
+	e.sync(client)
+	equal(t, []Update{must(s.Next(e.ctx)), must(s.Next(e.ctx))}, []Update{Live{}, Marker{"bob", 5}})
+	e.reply(second, `{"members":[{"user":"bob","read":"3"},{"user":"cy","read":"2"}]}`)
+	equal(t, must(s.Next(e.ctx)), Marker{"cy", 2})
+	equal(t, len(s.markers.unreported), 0)
 }

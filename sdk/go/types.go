@@ -207,6 +207,10 @@ type RoomInfo struct {
 	First           uint64          `json:"first,string"`
 	Head            uint64          `json:"head,string"`
 	Unread          int             `json:"unread"`
+	// Mentions counts the unread messages that mention the user.
+	Mentions int  `json:"mentions,omitzero"`
+	Hidden   bool `json:"hidden,omitzero"`
+	Silenced bool `json:"silenced,omitzero"`
 }
 
 // HistoryQuery selects a page of history. Give at most one position, or both times; without any, the page has the
@@ -283,18 +287,22 @@ type InboxQuery struct {
 	Before      UnixNano    `json:"before,string,omitzero"`
 	Limit       int         `json:"limit,omitzero"`
 	Consistency Consistency `json:"consistency,omitzero"`
+	// Hidden lists the hidden rooms in place of the others.
+	Hidden bool `json:"hidden,omitzero"`
 }
 
 // InboxPage is a page of the user's rooms. If there are More, continue with Before.
 type InboxPage struct {
 	Commit
 	Rooms []InboxRoom `json:"rooms"`
-	// Unread is the sum over all of the user's rooms.
+	// Unread is the sum over all of the user's rooms, except hidden and silenced ones.
 	Unread int      `json:"unread"`
 	More   bool     `json:"more"`
 	Before UnixNano `json:"before,string"`
 	// Partial means that a shard of the tenant did not answer, so its rooms are missing. Ask again later.
 	Partial bool `json:"partial"`
+	// Mentions is a sum like Unread.
+	Mentions int `json:"mentions,omitzero"`
 }
 
 // InboxRoom is a room in which the user is a member.
@@ -310,15 +318,23 @@ type InboxRoom struct {
 	// Users are all users of a direct room, sorted. It is nil for other rooms, and without [FeatureDirectUsers]. The
 	// pointer keeps the type comparable.
 	Users *[]string `json:"users,omitzero"`
+	// Mentions counts the unread messages that mention the user.
+	Mentions int  `json:"mentions,omitzero"`
+	Hidden   bool `json:"hidden,omitzero"`
+	Silenced bool `json:"silenced,omitzero"`
 }
 
-// InboxChange is the user's new state in a room of their inbox.
+// InboxChange is the user's new state in a room of their inbox. One that becomes hidden is Removed and Hidden.
 type InboxChange struct {
 	Standing
 	Room    string `json:"room"`
 	Head    uint64 `json:"head,string"`
 	Unread  int    `json:"unread"`
 	Removed bool   `json:"removed"`
+	// Mentions counts the unread messages that mention the user.
+	Mentions int  `json:"mentions,omitzero"`
+	Hidden   bool `json:"hidden,omitzero"`
+	Silenced bool `json:"silenced,omitzero"`
 }
 
 // ReadMarker is how far the user has read a room.

@@ -98,3 +98,11 @@ func TestWebhookVectors(t *testing.T) {
 		}
 	}
 }
+
+func TestAWebhookHasItsMentions(t *testing.T) {
+	var webhook Webhook
+	err := json.Unmarshal([]byte(`{"data":{"mentions":["bob","cy"]}}`), &webhook)
+	if err != nil || strings.Join(webhook.Data.Mentions, " ") != "bob cy" {
+		t.Errorf("%+v, %v", webhook, err)
+	}
+}

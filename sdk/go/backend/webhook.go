@@ -45,6 +45,9 @@ type WebhookData struct {
 	OfflineTruncated bool     `json:"offline_truncated"`
 	// Epoch is that of the deleted room, for room.deleted, which has no Event.
 	Epoch uint64 `json:"epoch,string,omitempty"`
+	// Mentions lists the users whom a message mentions, or whom an edit has added. Like Offline, it leaves out those
+	// who have blocked the author, or have hidden or silenced the room.
+	Mentions []string `json:"mentions,omitempty"`
 }
 
 // WebhookVerifier checks requests in the Standard Webhooks format. It is safe for concurrent use.

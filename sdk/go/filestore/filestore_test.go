@@ -44,17 +44,22 @@ func TestGoldenFilesLoad(t *testing.T) {
 	}
 	withEpochs := plain
 	withEpochs.Epoch, withEpochs.KnownEpoch = new(uint64(15)), 12
+	withMentions := plain
+	withMentions.Mentions = &[]string{"bob"}
+	marker := tigerchat.Message{ID: 2, Room: "r", Read: 7, KnownEpoch: 12}
 	folder := t.TempDir()
 	if err := os.CopyFS(folder, os.DirFS("testdata")); err != nil {
 		t.Fatal(err)
 	}
-	for name, want := range map[string]tigerchat.Message{"plain.db": plain, "epochs.db": withEpochs} {
+	for name, want := range map[string][]tigerchat.Message{
+		"plain.db": {plain}, "epochs.db": {withEpochs}, "people.db": {withMentions, marker},
+	} {
 		store, err := Open(filepath.Join(folder, name))
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer store.Close()
-		if loaded, err := store.Load(t.Context()); err != nil || !reflect.DeepEqual(loaded, []tigerchat.Message{want}) {
+		if loaded, err := store.Load(t.Context()); err != nil || !reflect.DeepEqual(loaded, want) {
 			t.Errorf("%s: loaded %+v, %v", name, loaded, err)
 		}
 	}

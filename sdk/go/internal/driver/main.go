@@ -19,13 +19,16 @@ import (
 type object = map[string]any
 
 type command struct {
-	Do, Outbox, Token, Room, Method, Algorithm, Key, User, URL, As string
+	Do, Outbox, Token, Room, Method, Algorithm, Key, User, URL, As, Name, View, Side, Message string
 
-	ID             json.RawMessage
+	Mentions       []string
+	Seq, Thread    json.Number
+	PageSize       int `json:"page_size"`
+	ID, Target     json.RawMessage
 	Edges          []string
 	Verify, Server bool
 	Since          *tigerchat.Position
-	Last           int
+	Last, Limit    int
 	Body, Params   json.RawMessage
 	TTL            float64
 	Cap            map[string][]backend.Right
@@ -34,8 +37,10 @@ type command struct {
 type driver struct {
 	client *tigerchat.Client
 	verify bool
-	// unsubscribe ends a room's subscription, and waits for that.
-	unsubscribe map[string]func()
+	// unsubscribe ends the subscription with a room and a name, and waits for that.
+	unsubscribe map[[2]string]func()
+	published   map[string]*tigerchat.Pending
+	views       map[string]*view
 
 	mu      sync.Mutex
 	output  *json.Encoder
@@ -45,7 +50,10 @@ type driver struct {
 }
 
 func main() {
-	d := &driver{unsubscribe: map[string]func(){}, output: json.NewEncoder(os.Stdout), resumed: make(chan struct{})}
+	d := &driver{
+		unsubscribe: map[[2]string]func(){}, published: map[string]*tigerchat.Pending{}, views: map[string]*view{},
+		output: json.NewEncoder(os.Stdout), resumed: make(chan struct{}),
+	}
 	close(d.resumed)
 	for input := json.NewDecoder(os.Stdin); ; {
 		var c command
@@ -70,20 +78,30 @@ func (d *driver) handle(ctx context.Context, c command) {
 	case "subscribe":
 		ctx, cancel := context.WithCancel(ctx)
 		done := make(chan struct{})
-		d.unsubscribe[c.Room] = func() { cancel(); <-done }
+		d.unsubscribe[[2]string{c.Room, c.Name}] = func() { cancel(); <-done }
 		go func() { defer close(done); d.follow(ctx, c) }()
 	case "unsubscribe":
-		if stop := d.unsubscribe[c.Room]; stop != nil {
+		if stop := d.unsubscribe[[2]string{c.Room, c.Name}]; stop != nil {
 			stop()
 		}
 	case "publish":
-		pending, err := d.client.Enqueue(ctx, c.Room, c.Body)
+		pending, err := d.client.Enqueue(ctx, c.Room, c.Body, tigerchat.Mention(c.Mentions...))
 		if err != nil {
 			d.answer(c, nil, err)
 			return
 		}
+		d.published[string(c.ID)] = pending
 		d.emit(object{"type": "queued", "id": c.ID})
 		go func() { receipt, err := pending.Wait(ctx); d.answer(c, receipt, err) }()
+	case "cancel":
+		d.answerCancel(c, d.published[string(c.Target)].Cancel(ctx))
+	case "read":
+		pending, err := d.client.EnqueueRead(ctx, c.Room, number(c.Seq))
+		if err != nil {
+			d.answer(c, nil, err)
+			return
+		}
+		go func() { marker, err := pending.Wait(ctx); d.answer(c, marker, err) }()
 	case "call":
 		go d.call(ctx, d.client.API, c)
 	case "admin":
@@ -99,7 +117,7 @@ func (d *driver) handle(ctx context.Context, c command) {
 		token, err := mint(c)
 		d.answer(c, object{"token": token}, err)
 	default:
-		log.Fatalf("unknown command %q", c.Do)
+		d.handleView(ctx, c)
 	}
 }
 
@@ -151,6 +169,12 @@ func (d *driver) token(ctx context.Context) (string, error) {
 }
 
 func (d *driver) follow(ctx context.Context, c command) {
+	emit := func(line object) {
+		if line["room"] = c.Room; c.Name != "" {
+			line["name"] = c.Name
+		}
+		d.emit(line)
+	}
 	options := tigerchat.SubscribeOptions{Since: c.Since, Last: c.Last, Verify: d.verify}
 	subscription, err := d.client.Subscribe(ctx, c.Room, &options)
 	if err == nil {
@@ -171,18 +195,19 @@ func (d *driver) follow(ctx context.Context, c command) {
 			d.emit(struct {
 				Type string `json:"type"`
 				Room string `json:"room"`
+				Name string `json:"name,omitzero"`
 				*tigerchat.Event
-			}{"event", c.Room, update})
+			}{"event", c.Room, c.Name, update})
 		case tigerchat.Live:
-			d.emit(object{"type": "live", "room": c.Room})
+			emit(object{"type": "live"})
 		case tigerchat.Discontinuity:
-			d.emit(object{"type": "discontinuity", "room": c.Room, "reason": update.Reason, "first": update.First})
+			emit(object{"type": "discontinuity", "reason": update.Reason, "first": update.First})
 		}
 	}
 	if errors.Is(err, tigerchat.ErrChainBroken) {
-		d.emit(object{"type": "ended", "room": c.Room, "code": "chain"})
+		emit(object{"type": "ended", "code": "chain"})
 	} else if ctx.Err() == nil {
-		d.emit(object{"type": "ended", "room": c.Room, "code": code(err)})
+		emit(object{"type": "ended", "code": code(err)})
 	}
 }
 
@@ -208,6 +233,20 @@ func mint(c command) (string, error) {
 func code(err error) (code tigerchat.Code) {
 	errors.As(err, &code)
 	return code
+}
+
+// number returns zero for an absent member.
+func number(text json.Number) uint64 {
+	value, _ := text.Int64()
+	return uint64(value)
+}
+
+func (d *driver) answerCancel(c command, err error) {
+	if errors.Is(err, tigerchat.ErrNotCancelable) {
+		d.answer(c, object{"cancelled": false}, nil)
+	} else {
+		d.answer(c, object{"cancelled": true}, err)
+	}
 }
 
 func (d *driver) answer(c command, result any, err error) {

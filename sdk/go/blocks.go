@@ -1,0 +1,71 @@
+package tigerchat
+
+import (
+	"context"
+	"time"
+)
+
+// blocksTimeout is how long new timelines wait for the first list, whose shard may be down while theirs is not.
+const blocksTimeout = 2 * time.Second
+
+// blockList has the users whose messages the timelines mark. The client's lock guards it.
+type blockList struct {
+	// users is replaced, and never changed.
+	users   map[string]bool
+	changed notifier
+	// settled is nil before the first timeline, and is closed when timelines need no longer wait for the list.
+	settled <-chan struct{}
+}
+
+// needBlocks starts to follow the list. The caller holds the lock of an open client.
+func (c *Client) needBlocks() {
+	if c.blocks.settled == nil {
+		waiting, settle := context.WithCancel(c.ctx)
+		c.blocks.settled = waiting.Done()
+		c.workers.Go(func() { c.followBlocks(settle) })
+	}
+}
+
+// followBlocks lists the blocks on each connection and after each change, until the client closes.
+func (c *Client) followBlocks(settle func()) {
+	for {
+		conn, err := c.connection(c.ctx)
+		if err != nil {
+			return
+		}
+		c.mu.Lock()
+		changed := c.blocks.changed.wait()
+		c.mu.Unlock()
+		timeout := time.AfterFunc(blocksTimeout, settle)
+		// After a refusal, as by a server without blocks, the last list stays.
+		if users, err := c.listBlocks(conn.ctx); err == nil {
+			c.mu.Lock()
+			c.blocks.users = users
+			for timeline := range c.timelines {
+				timeline.view.change(func() { timeline.state.setBlocked(users) })
+			}
+			c.mu.Unlock()
+		}
+		if timeout.Stop(); conn.ctx.Err() == nil {
+			settle()
+		}
+		select {
+		case <-changed:
+		case <-conn.ctx.Done():
+		}
+	}
+}
+
+func (c *Client) listBlocks(ctx context.Context) (map[string]bool, error) {
+	users := map[string]bool{}
+	// A push raises no floor, so a local read could miss its change.
+	for query := (UserQuery{Consistency: Linearizable}); ; {
+		page, err := c.Blocks(ctx, query)
+		for _, user := range page.Users {
+			users[user], query.After = true, user
+		}
+		if err != nil || !page.More || len(page.Users) == 0 {
+			return users, err
+		}
+	}
+}

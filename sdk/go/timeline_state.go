@@ -1,0 +1,352 @@
+package tigerchat
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+)
+
+const (
+	// reactionsListed is how many of a message's reactions history lists. With a full list, other counts are unknown.
+	reactionsListed = 32
+	failedMax       = 100
+)
+
+// MessageStatus says whether a timeline's message is committed.
+type MessageStatus string
+
+// A pending message becomes sent or failed.
+const (
+	MessagePending MessageStatus = "pending"
+	MessageSent    MessageStatus = "sent"
+	MessageFailed  MessageStatus = "failed"
+)
+
+// TimelineMessage is a message in its current state. Snapshots share it, so do not change it. A timeline replaces a
+// message that changes, so an equal pointer means that nothing has.
+type TimelineMessage struct {
+	// ID is unique in its timeline. It stays when a pending message is committed.
+	ID     string
+	Status MessageStatus
+	// Err is why it has failed, or why it is still pending.
+	Err error
+	// Author is empty for a pending message until the client has connected once.
+	Author string
+	// Blocked means that the user has blocked the author.
+	Blocked bool
+	// Body is the latest body, and nil if the message is Erased. Any user can publish any JSON.
+	Body   json.RawMessage
+	Erased bool
+	Edited *Edited
+	// Reactions has the most frequent first.
+	Reactions []Reaction
+	Replies   uint64
+	Parent    uint64
+	// Seq, ThreadSeq and Time are zero until the message is committed.
+	Seq, ThreadSeq uint64
+	Time           UnixNano
+}
+
+// Text returns the body if that is a string, or else its member "text" if that is one, or else "".
+func (m *TimelineMessage) Text() string {
+	var body any
+	if json.Unmarshal(m.Body, &body) != nil {
+		return ""
+	}
+	if members, ok := body.(object); ok {
+		body = members["text"]
+	}
+	text, _ := body.(string)
+	return text
+}
+
+type side int
+
+const (
+	older side = iota
+	newer
+)
+
+type row struct {
+	message *TimelineMessage
+	asOf    uint64
+}
+
+// unconfirmed is one of the user's messages whose entry has not arrived.
+type unconfirmed struct {
+	outboxChange
+	shown *TimelineMessage
+}
+
+// stale is what must be read again after an entry: a message, or the message that an erased entry belonged to.
+type stale struct{ message, parentOf uint64 }
+
+// timelineState is a window of a room's or thread's current messages, followed by the user's unconfirmed ones. It does
+// no IO.
+//
+// Invariant: a row includes the effect of every entry up to its asOf or the last applied entry, whichever is later. So a
+// page must be at least as new as the last applied entry.
+type timelineState struct {
+	thread  uint64
+	limit   int
+	user    string
+	blocked map[string]bool
+
+	epoch uint64
+	rows  []row
+	more  [2]bool
+	// No message up to head remains to be appended.
+	head uint64
+	// unconfirmed is in the order of the outbox's ids. lastID is the highest that it has had.
+	unconfirmed []*unconfirmed
+	lastID      uint64
+}
+
+func pendingID(message Message) string { return fmt.Sprint("outbox:", message.ID) }
+
+// edit replaces a shared message with a copy, and returns that.
+func edit(message **TimelineMessage) *TimelineMessage {
+	*message = new(**message)
+	return *message
+}
+
+func (s *timelineState) messages() []*TimelineMessage {
+	messages := make([]*TimelineMessage, 0, len(s.rows)+len(s.unconfirmed))
+	for _, row := range s.rows {
+		messages = append(messages, row.message)
+	}
+	for _, item := range s.unconfirmed {
+		messages = append(messages, item.shown)
+	}
+	return messages
+}
+
+// end returns the committed message at one end of the window, or an empty one.
+func (s *timelineState) end(side side) *TimelineMessage {
+	switch {
+	case len(s.rows) == 0:
+		return &TimelineMessage{}
+	case side == older:
+		return s.rows[0].message
+	}
+	return s.rows[len(s.rows)-1].message
+}
+
+func (s *timelineState) search(seq uint64) (at int, found bool) {
+	return slices.BinarySearchFunc(s.rows, seq, func(r row, seq uint64) int { return cmp.Compare(r.message.Seq, seq) })
+}
+
+func (s *timelineState) includes(parent uint64) bool { return s.thread == 0 || parent == s.thread }
+
+func (s *timelineState) setUser(user string) {
+	if user != s.user {
+		s.user = user
+		for _, item := range s.unconfirmed {
+			edit(&item.shown).Author = user
+		}
+	}
+}
+
+func (s *timelineState) setBlocked(users map[string]bool) {
+	s.blocked = users
+	for at, row := range s.rows {
+		if isBlocked := users[row.message.Author]; isBlocked != row.message.Blocked {
+			edit(&s.rows[at].message).Blocked = isBlocked
+		}
+	}
+}
+
+func (s *timelineState) clear() {
+	s.epoch, s.rows, s.more, s.head = 0, nil, [2]bool{}, 0
+	s.unconfirmed = slices.DeleteFunc(s.unconfirmed, func(item *unconfirmed) bool { return item.status == MessageSent })
+}
+
+// reset starts again from the newest page.
+func (s *timelineState) reset(page HistoryPage) {
+	s.epoch, s.rows, s.head, s.more[older], page.Newer = page.Epoch, nil, 0, page.Older, false
+	s.extend(newer, page)
+}
+
+// extend adds a page that adjoins the window. Beyond the limit, messages leave at the other end.
+func (s *timelineState) extend(side side, page HistoryPage) {
+	rows := make([]row, len(page.Messages))
+	for at := range rows {
+		rows[at] = s.confirm(&page.Messages[at], page.Head)
+	}
+	if side == older {
+		s.rows, s.more[older] = append(rows, s.rows...), page.Older
+	} else if s.rows, s.more[newer] = append(s.rows, rows...), page.Newer; !page.Newer {
+		s.advance(page.Head)
+	}
+	s.expire(page.First)
+	s.trim(newer - side)
+}
+
+// refresh replaces the messages that were read again.
+func (s *timelineState) refresh(page HistoryPage) {
+	for _, event := range page.Messages {
+		if at, found := s.search(event.Seq); found {
+			s.rows[at] = s.toRow(s.rows[at].message.ID, &event, page.Head)
+		}
+	}
+}
+
+// expire drops what retention has removed.
+func (s *timelineState) expire(first uint64) {
+	if at, found := s.search(first); at > 0 || found {
+		s.rows, s.more[older] = slices.Delete(s.rows, 0, at), false
+	}
+}
+
+func (s *timelineState) trim(side side) {
+	excess := len(s.rows) - s.limit
+	if excess <= 0 {
+		return
+	}
+	if s.more[side] = true; side == older {
+		clear(s.rows[:excess])
+		s.rows = s.rows[excess:]
+	} else {
+		s.rows = slices.Delete(s.rows, s.limit, len(s.rows))
+	}
+}
+
+// apply takes the room's next entry.
+func (s *timelineState) apply(event *Event) stale {
+	if event.Kind == KindMessage && event.Seq > s.head && s.includes(event.Parent) {
+		if row := s.confirm(event, event.Seq); !s.more[newer] {
+			s.rows = append(s.rows, row)
+			s.trim(older)
+		}
+	}
+	s.advance(event.Seq)
+	erased := event.erasedSeq()
+	at, found := s.search(cmp.Or(erased, event.Parent))
+	if !found {
+		if at > 0 {
+			return stale{parentOf: erased}
+		}
+		return stale{}
+	}
+	switch row := &s.rows[at]; {
+	case event.Seq <= row.asOf:
+	case erased != 0:
+		message := edit(&row.message)
+		message.Erased, message.Body, message.Edited, message.Reactions = true, nil, nil, nil
+	case event.Kind == KindMessage:
+		edit(&row.message).Replies = event.ThreadSeq
+	case row.message.Erased:
+	case event.Erased, event.Kind == KindReaction && len(row.message.Reactions) >= reactionsListed:
+		return stale{message: row.message.Seq}
+	case event.Kind == KindEdit:
+		message := edit(&row.message)
+		message.Body, message.Edited = event.Body, &Edited{event.Seq, event.Time}
+	case event.Kind == KindReaction:
+		message := edit(&row.message)
+		message.Reactions = withReaction(message.Reactions, event, s.user)
+	}
+	return stale{}
+}
+
+func withReaction(reactions []Reaction, event *Event, user string) []Reaction {
+	var body struct {
+		Emoji  string
+		Remove bool
+	}
+	if json.Unmarshal(event.Body, &body) != nil {
+		return reactions
+	}
+	// The new item is found only if the emoji is not listed. Otherwise its count stays zero.
+	reactions = slices.Concat(reactions, []Reaction{{Emoji: body.Emoji}})
+	reaction := &reactions[slices.IndexFunc(reactions, func(r Reaction) bool { return EmojiKey(r.Emoji) == EmojiKey(body.Emoji) })]
+	if body.Remove {
+		reaction.Count--
+	} else {
+		reaction.Count++
+	}
+	if event.Author == user {
+		reaction.Own = !body.Remove
+	}
+	return ranked(slices.DeleteFunc(reactions, func(r Reaction) bool { return r.Count <= 0 }))
+}
+
+func ranked(reactions []Reaction) []Reaction {
+	return slices.SortedFunc(slices.Values(reactions), func(a, b Reaction) int {
+		return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(EmojiKey(a.Emoji), EmojiKey(b.Emoji)))
+	})
+}
+
+// advance drops an acknowledged message only when its entry has arrived, so that it never disappears in between.
+func (s *timelineState) advance(seq uint64) {
+	s.head = max(s.head, seq)
+	s.unconfirmed = slices.DeleteFunc(s.unconfirmed, func(item *unconfirmed) bool {
+		return item.status == MessageSent && s.epoch != 0 && (item.receipt.Epoch != s.epoch || item.receipt.Seq <= s.head)
+	})
+}
+
+// confirm returns an entry's row, which takes the place of the unconfirmed message with the same key.
+func (s *timelineState) confirm(event *Event, asOf uint64) row {
+	id := fmt.Sprint(event.Epoch, ":", event.Seq)
+	if event.Author == s.user {
+		if at := slices.IndexFunc(s.unconfirmed, func(item *unconfirmed) bool { return item.message.Key == event.Key }); at >= 0 {
+			id = s.unconfirmed[at].shown.ID
+			s.unconfirmed = slices.Delete(s.unconfirmed, at, at+1)
+		}
+	}
+	return s.toRow(id, event, asOf)
+}
+
+func (s *timelineState) toRow(id string, event *Event, asOf uint64) row {
+	return row{asOf: asOf, message: &TimelineMessage{
+		ID: id, Status: MessageSent, Author: event.Author, Blocked: s.blocked[event.Author],
+		Body: event.Body, Erased: event.Erased, Edited: event.Edited, Reactions: ranked(event.Reactions),
+		Replies: event.Replies, Parent: event.Parent, Seq: event.Seq, ThreadSeq: event.ThreadSeq, Time: event.Time,
+	}}
+}
+
+// onOutbox takes a message's new state. It must see each message before the first page or entry that has it.
+func (s *timelineState) onOutbox(change outboxChange) {
+	message := change.message
+	if message.ID > s.lastID && s.includes(message.Parent) {
+		shown := &TimelineMessage{ID: pendingID(message), Author: s.user, Body: json.RawMessage(message.Body), Parent: message.Parent}
+		s.unconfirmed, s.lastID = append(s.unconfirmed, &unconfirmed{change, shown}), message.ID
+	}
+	byID := func(item *unconfirmed, id uint64) int { return cmp.Compare(item.message.ID, id) }
+	at, found := slices.BinarySearchFunc(s.unconfirmed, message.ID, byID)
+	if !found {
+		return
+	}
+	s.unconfirmed[at].outboxChange = change
+	shown := edit(&s.unconfirmed[at].shown)
+	shown.Status, shown.Err, shown.Seq, shown.Time = change.status, change.err, change.receipt.Seq, change.receipt.Time
+	switch {
+	case errors.Is(change.err, ErrCanceled):
+		s.discard(shown.ID)
+	case change.status == MessageSent:
+		s.advance(s.head)
+	case change.status == MessageFailed:
+		failed := slices.DeleteFunc(slices.Clone(s.unconfirmed), func(item *unconfirmed) bool { return item.status != MessageFailed })
+		if len(failed) > failedMax {
+			s.discard(failed[0].shown.ID)
+		}
+	}
+}
+
+// outgoing returns the state of an unconfirmed message, or the zero value.
+func (s *timelineState) outgoing(id string) outboxChange {
+	for _, item := range s.unconfirmed {
+		if item.shown.ID == id {
+			return item.outboxChange
+		}
+	}
+	return outboxChange{}
+}
+
+// discard removes a message if it has failed.
+func (s *timelineState) discard(id string) {
+	s.unconfirmed = slices.DeleteFunc(s.unconfirmed, func(item *unconfirmed) bool {
+		return item.status == MessageFailed && item.shown.ID == id
+	})
+}
