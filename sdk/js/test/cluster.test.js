@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { connect } from "node:net";
 import { after, before, test } from "node:test";
-import { Client, isError, Kind } from "tigerchat";
+import { Client, isError, Kind, ReadReceipts } from "tigerchat";
 import { Admin } from "tigerchat/server";
 import { startDev } from "./dev-server.js";
 
@@ -142,4 +142,59 @@ test("a write does not land in the next room of its name, if the server checks c
   const stale = bob.publish("again", "for the old room");
   await (isChecked ? assert.rejects(stale, { reason: "epoch_mismatch" }) : stale);
   assert.equal((await bob.publish("again", "for the new room")).epoch, created.epoch);
+});
+
+/** Watches a view until its value matches. */
+const shows = (view, matches) => new Promise((resolve) => (view.watch((value) => matches(value) && resolve()), matches(view.current) && resolve()));
+
+test("receipts join a running subscription, and follow markers and members", async (t) => {
+  const [gil, hal] = [user(t, "gil"), user(t, "hal")];
+  await gil.roomCreate("seen", { members: ["hal"] });
+  await gil.subscribe("seen");
+  const receipts = new ReadReceipts(gil, "seen");
+  await shows(receipts, ({ status }) => status === "ready");
+  await gil.publish("seen", "look");
+  await hal.read("seen", 2);
+  await shows(receipts, ({ markers }) => markers.get("hal") === "2");
+  await hal.publish("seen", "a marker follows its user's message");
+  await shows(receipts, ({ markers }) => markers.get("hal") === "3");
+  await hal.memberRemove("seen", "hal");
+  await shows(receipts, ({ markers }) => markers.size === 0);
+});
+
+test("an edit replaces mentions, and a hidden room is listed apart", async (t) => {
+  const ivy = user(t, "ivy");
+  const admin = new Admin({ url: dev.url, token: "demo-server:app" });
+  await admin.roomCreate("pings", { members: ["ivy"] });
+  const { seq } = await admin.publish("pings", "@ivy", { mentions: ["ivy"] });
+  const [inbox, hidden] = [ivy.inbox(), ivy.inbox({ hidden: true })];
+  await shows(inbox, ({ mentions }) => mentions === 1);
+  await admin.edit("pings", seq, "nobody", { mentions: [] });
+  await shows(inbox, ({ mentions }) => mentions === 0);
+  await shows(hidden, ({ status }) => status === "ready");
+  await ivy.inboxSet("pings", { hidden: true });
+  await shows(hidden, ({ rooms }) => rooms[0]?.room === "pings");
+  assert.deepEqual(inbox.current.rooms, []);
+});
+
+test("a user's profile, blocks, messages and reports are exported, and then deleted", async (t) => {
+  const joe = user(t, "joe");
+  const admin = new Admin({ url: dev.url, token: "demo-server:app" });
+  await joe.userSet({ name: "Joe" });
+  for (const other of ["eve", "kim"]) await joe.block(other);
+  await joe.unblock("kim");
+  assert.deepEqual((await joe.blocks()).users, ["eve"]);
+  for (const room of ["ledger", "notes"]) await admin.roomCreate(room, { members: ["joe"], immutable: room === "ledger" });
+  await joe.publish("ledger", "stays");
+  for (let count = 0; count < 20; count++) await joe.publish("notes", "x".repeat(16_000));
+  await joe.report("ledger", 2, "a mistake");
+  const pages = [];
+  for await (const page of admin.userExport("joe")) pages.push(page);
+  const all = (name) => pages.flatMap((page) => page[name]);
+  assert.deepEqual([pages.length > 1, pages[0].profile.name, all("blocks"), all("rooms").length, all("entries").length], [true, "Joe", ["eve"], 2, 22]);
+
+  assert.equal((await admin.waitForDeletion("joe")).state, "none");
+  await admin.userDelete("joe", { erase: true });
+  const { state, erased, kept } = await admin.waitForDeletion("joe");
+  assert.deepEqual([state, erased, kept, (await admin.users(["joe"])).users], ["done", 21, ["ledger"], [{ user: "joe" }]]);
 });

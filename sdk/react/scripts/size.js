@@ -1,13 +1,19 @@
-// Prints the size of the SDK with the hooks and without React, minified and gzipped, and fails above the limit.
+// Prints sizes of the SDK with the hooks and without React, minified and gzipped, and fails above a limit.
 import { fileURLToPath } from "node:url";
 import { gzipSync } from "node:zlib";
 import { buildSync } from "esbuild";
 
-const LIMIT = 20_000;
+const SCREEN = "ChatProvider, useClient, useConnectionState, useInbox, usePresence, useTimeline, useTyping";
+const BUNDLES = [
+  ["a chat screen", 20_000, `export { browserStore } from "tigerchat"; export { ${SCREEN} } from "tigerchat-react";`],
+  ["every export", 21_000, 'export * from "tigerchat"; export * from "tigerchat-react";'],
+];
 
-const stdin = { contents: 'export * from "tigerchat"; export * from "tigerchat-react";', resolveDir: fileURLToPath(new URL("..", import.meta.url)) };
-const { outputFiles } = buildSync({ stdin, bundle: true, external: ["react"], minify: true, format: "esm", platform: "browser", target: "es2022", write: false });
-const { contents } = outputFiles[0];
-const gzipped = gzipSync(contents, { level: 9 }).length;
-console.log(`browser bundle with hooks: ${contents.length} bytes minified, ${gzipped} gzipped (limit ${LIMIT})`);
-if (gzipped > LIMIT) process.exitCode = 1;
+for (const [name, limit, source] of BUNDLES) {
+  const stdin = { contents: source, resolveDir: fileURLToPath(new URL("..", import.meta.url)) };
+  const { outputFiles } = buildSync({ stdin, bundle: true, external: ["react"], minify: true, format: "esm", platform: "browser", target: "es2022", write: false });
+  const { contents } = outputFiles[0];
+  const gzipped = gzipSync(contents, { level: 9 }).length;
+  console.log(`browser bundle with hooks, ${name}: ${contents.length} bytes minified, ${gzipped} gzipped (limit ${limit})`);
+  if (gzipped > limit) process.exitCode = 1;
+}

@@ -1,16 +1,19 @@
 // The SDK's views as hooks. Creating a view has no effect, so a render may be repeated or discarded.
 import { useCallback, useMemo, useSyncExternalStore } from "react";
 import {
-  ClientError, type ConnectionState, type InboxOptions, type InboxValue, type Presence, type TimelineOptions, type TimelineValue, type View,
-  type ViewStatus,
+  ClientError, type ConnectionState, type InboxOptions, type InboxValue, type Mentions, type Presence, Profiles, type ProfilesValue,
+  ReadReceipts, type ReadReceiptsValue, type TimelineOptions, type TimelineValue, type View, type ViewStatus,
 } from "tigerchat";
 import { useClient } from "./provider.js";
 
 const CONNECTING: ConnectionState = { status: "connecting" };
 const NO_MESSAGES: TimelineValue & ViewStatus = { status: "loading", messages: [], hasOlder: false, hasNewer: false };
-const NO_ROOMS: InboxValue & ViewStatus = { status: "loading", rooms: [], unread: 0, hasMore: false };
+const NO_ROOMS: InboxValue & ViewStatus = { status: "loading", rooms: [], unread: 0, mentions: 0, hasMore: false };
 const NO_PRESENCE: Presence & ViewStatus = { status: "loading", count: 0, users: [] };
 const NO_TYPING: { users: readonly string[] } & ViewStatus = { status: "loading", users: [] };
+const NO_BLOCKS: { users: ReadonlySet<string> } & ViewStatus = { status: "loading", users: new Set() };
+const NO_PROFILES: ProfilesValue & ViewStatus = { status: "loading", profiles: new Map() };
+const NO_MARKERS: ReadReceiptsValue & ViewStatus = { status: "loading", markers: new Map() };
 
 /** `initial` is the value on a server, during hydration, and until there is a client. */
 function useView<Value>(view: View<Value> | undefined, initial: Value & ViewStatus): Value & ViewStatus {
@@ -23,9 +26,9 @@ export function useTimeline(room: string, { thread, pageSize, limit }: TimelineO
   const client = useClient();
   const timeline = useMemo(() => client?.timeline(room, { thread, pageSize, limit }), [client, room, thread, pageSize, limit]);
   const actions = useMemo(() => ({
-    send: async (body: unknown): Promise<string> => {
+    send: async (body: unknown, options?: Mentions): Promise<string> => {
       if (!timeline) throw new ClientError("closed", "the provider has no client yet: wait until useClient() returns one");
-      return timeline.send(body);
+      return timeline.send(body, options);
     },
     cancel: async (id: string): Promise<boolean> => timeline?.cancel(id) ?? false,
     retry: async (id: string): Promise<void> => timeline?.retry(id),
@@ -37,9 +40,9 @@ export function useTimeline(room: string, { thread, pageSize, limit }: TimelineO
 }
 
 /** The user's rooms, the most recently active first. */
-export function useInbox({ pageSize }: InboxOptions = {}) {
+export function useInbox({ pageSize, hidden }: InboxOptions = {}) {
   const client = useClient();
-  const inbox = useMemo(() => client?.inbox({ pageSize }), [client, pageSize]);
+  const inbox = useMemo(() => client?.inbox({ pageSize, hidden }), [client, pageSize, hidden]);
   return { ...useView(inbox, NO_ROOMS), loadMore: useCallback(() => inbox?.loadMore(), [inbox]) };
 }
 
@@ -54,6 +57,25 @@ export function useTyping(room: string) {
   const client = useClient();
   const typing = useMemo(() => client?.typing(room), [client, room]);
   return { ...useView(typing, NO_TYPING), setTyping: useCallback((isTyping: boolean) => typing?.setTyping(isTyping), [typing]) };
+}
+
+/** The profiles of these users. The list may be a new one at each render, and may repeat names. */
+export function useProfiles(users: readonly string[]) {
+  const client = useClient();
+  const names = JSON.stringify([...new Set(users)]);
+  const profiles = useMemo(() => client && new Profiles(client, JSON.parse(names) as string[]), [client, names]);
+  return { ...useView(profiles, NO_PROFILES), refresh: useCallback(() => profiles?.refresh(), [profiles]) };
+}
+
+/** The read markers of a room's other members. */
+export function useReadReceipts(room: string): ReadReceiptsValue & ViewStatus {
+  const client = useClient();
+  return useView(useMemo(() => client && new ReadReceipts(client, room), [client, room]), NO_MARKERS);
+}
+
+/** The users whom this user has blocked. */
+export function useBlocks(): { users: ReadonlySet<string> } & ViewStatus {
+  return useView(useClient()?.blockList, NO_BLOCKS);
 }
 
 export function useConnectionState(): ConnectionState {

@@ -1,3 +1,3 @@
 "use client";
-export { useConnectionState, useInbox, usePresence, useTimeline, useTyping } from "./hooks.js";
+export { useBlocks, useConnectionState, useInbox, usePresence, useProfiles, useReadReceipts, useTimeline, useTyping } from "./hooks.js";
 export { ChatProvider, type ChatProviderProps, useClient } from "./provider.js";

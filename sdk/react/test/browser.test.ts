@@ -119,3 +119,11 @@ test("the outbox works after its database was deleted and one opening has failed
   await send(ada, "Back again");
   await bothShow("ada Back again");
 });
+
+test("the example of the repository's README joins the chat", async () => {
+  const page = await context.newPage();
+  await page.goto(site);
+  await page.getByText("ada Back again sent").waitFor();
+  await send(page, "In ten lines");
+  await bothShow("ada In ten lines");
+});

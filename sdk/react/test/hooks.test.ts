@@ -1,13 +1,29 @@
 // The hooks on a server, and in strict mode against a real cluster.
 import assert from "node:assert/strict";
-import { test } from "node:test";
+import { after, before, test } from "node:test";
 import { JSDOM } from "jsdom";
-import { createElement as h, StrictMode } from "react";
+import { createElement as h, type ReactElement, StrictMode } from "react";
 import { hydrateRoot } from "react-dom/client";
 import { renderToString } from "react-dom/server";
 import { Client, nodeSocket, type OpenSocket } from "tigerchat/node";
-import { ChatProvider, useConnectionState, useInbox, usePresence, useTimeline, useTyping } from "tigerchat-react";
+import { ChatProvider, useBlocks, useConnectionState, useInbox, usePresence, useProfiles, useReadReceipts, useTimeline, useTyping } from "tigerchat-react";
 import { startDev } from "../../js/test/dev-server.js";
+
+let dev: Awaited<ReturnType<typeof startDev>>;
+before(async () => (dev = await startDev()));
+after(() => dev?.stop());
+
+function hydrate(app: ReactElement) {
+  const { window } = new JSDOM(`<main>${renderToString(app)}</main>`);
+  Object.assign(globalThis, { window });
+  const main = window.document.querySelector("main")!;
+  const shows = (text: string) => new Promise<void>((resolve) => {
+    new window.MutationObserver(() => main.textContent === text && resolve()).observe(main, { subtree: true, childList: true, characterData: true });
+  });
+  const errors: unknown[] = [];
+  const root = hydrateRoot(main, app, { onRecoverableError: (error) => errors.push(error) });
+  return { root, shows, errors };
+}
 
 function Screen({ room }: { room: string }): string {
   const texts = useTimeline(room).messages.map(({ text }) => text);
@@ -26,9 +42,9 @@ test("a hook without a provider names the remedy", () => {
 });
 
 test("a hydrated screen follows its room and user, with one socket for each user", async (t) => {
-  const { url, stop } = await startDev();
+  const { url } = dev;
   const bob = new Client({ url, token: "demo:bob" });
-  t.after(() => bob.close().then(stop));
+  t.after(() => bob.close());
   for (const room of ["a", "b"]) await bob.roomCreate(room, { members: ["ada"] }).then(() => bob.publish(room, `in ${room}`));
   const sockets = { opened: 0, closed: 0 };
   const socket: OpenSocket = (...parameters) => {
@@ -37,14 +53,7 @@ test("a hydrated screen follows its room and user, with one socket for each user
     return { send: (text) => real.send(text), close: () => (sockets.closed++, real.close()) };
   };
   const app = (user: string, room: string) => h(StrictMode, null, h(ChatProvider, { key: user, url: [url], token: () => `demo:${user}`, socket }, h(Screen, { room })));
-  const { window } = new JSDOM(`<main>${renderToString(app("ada", "a"))}</main>`);
-  Object.assign(globalThis, { window });
-  const main = window.document.querySelector("main")!;
-  const shows = (text: string) => new Promise<void>((resolve) => {
-    new window.MutationObserver(() => main.textContent === text && resolve()).observe(main, { subtree: true, childList: true, characterData: true });
-  });
-  const errors: unknown[] = [];
-  const root = hydrateRoot(main, app("ada", "a"), { onRecoverableError: (error) => errors.push(error) });
+  const { root, shows, errors } = hydrate(app("ada", "a"));
   await shows("connected|in a|2|ada|");
   root.render(app("ada", "b"));
   await shows("connected|in b|2|ada|");
@@ -53,4 +62,22 @@ test("a hydrated screen follows its room and user, with one socket for each user
   await shows("connected|in a|0|bob|");
   root.unmount();
   assert.deepEqual([sockets, errors], [{ opened: 2, closed: 2 }, []]);
+});
+
+test("a hydrated screen follows profiles, receipts and blocks", async (t) => {
+  const [cy, dee] = [new Client({ url: dev.url, token: "demo:cy" }), new Client({ url: dev.url, token: "demo:dee" })];
+  t.after(() => Promise.all([cy.close(), dee.close()]));
+  await dee.userSet({ name: "Dee" });
+  await cy.roomCreate("c", { members: ["dee"] });
+  await cy.publish("c", "hi");
+  function People(): string {
+    const { markers } = useReadReceipts("c");
+    const { profiles } = useProfiles(["cy", ...markers.keys()]);
+    return [[...profiles.values()].map(({ name }) => name), markers.get("dee") === "2", [...useBlocks().users]].join("|");
+  }
+  const { root, shows, errors } = hydrate(h(StrictMode, null, h(ChatProvider, { client: cy }, h(People))));
+  await shows(",Dee|false|");
+  await Promise.all([shows("Cy,Dee|true|dee"), cy.userSet({ name: "Cy" }), dee.read("c", 2), cy.block("dee")]);
+  root.unmount();
+  assert.deepEqual(errors, []);
 });

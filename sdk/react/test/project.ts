@@ -1,4 +1,4 @@
-// A new Vite project with the packed packages and the README's example.
+// A new Vite project with the packed packages and the examples of this README and the repository's.
 import { execFileSync } from "node:child_process";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
@@ -8,7 +8,8 @@ import type { ViteDevServer } from "vite";
 const MAIN = `import { StrictMode } from "react";
 import { createRoot } from "react-dom/client";
 import App from "./App";
-createRoot(document.getElementById("root")!).render(<StrictMode><App /></StrictMode>);`;
+import Short from "./Short";
+createRoot(document.getElementById("root")!).render(<StrictMode>{location.search ? <App /> : <Short />}</StrictMode>);`;
 const PAGE = '<!doctype html><meta charset="utf-8"><link rel="icon" href="data:,"><div id="root"></div><script type="module" src="/main.tsx"></script>';
 
 /** Type-checks the example, and serves React's development build: only that has strict mode. */
@@ -21,8 +22,9 @@ export async function serveExample(root: string, edge: string): Promise<ViteDevS
   write("package.json", '{ "type": "module" }');
   npm(root, "install", "--prefer-offline", "--no-audit", ...packs, ...others);
 
-  const readme = readFileSync(join(root, "node_modules/tigerchat-react/README.md"), "utf8");
-  write("App.tsx", /^```tsx\n(.*?)^```/ms.exec(readme)![1]!.replace("http://localhost:7878", edge));
+  for (const [name, readme] of Object.entries({ App: join(root, "node_modules/tigerchat-react/README.md"), Short: "../../README.md" })) {
+    write(`${name}.tsx`, /^```tsx\n(.*?)^```/ms.exec(readFileSync(readme, "utf8"))![1]!.replace("http://localhost:7878", edge));
+  }
   write("main.tsx", MAIN);
   write("index.html", PAGE);
   write("tsconfig.json", JSON.stringify({ compilerOptions: { strict: true, noEmit: true, jsx: "react-jsx", module: "preserve", target: "es2022", skipLibCheck: true } }));
