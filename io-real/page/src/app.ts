@@ -52,6 +52,7 @@ export class App {
     this.#timer = undefined;
     const start = performance.now();
     for (const render of this.#views) render();
+    this.session.people.sweep();
     this.#renderMs = performance.now() - start;
   }
 
@@ -70,6 +71,7 @@ export class App {
     // The outbox belongs to its author, and would wait until that name is used again.
     if (this.session.client.pending.length > 0) return report("Your last messages are still being sent. Change your name when they have arrived.");
     clearNotices();
+    this.session.conversation.close();
     void this.session.client.close();
     this.session = this.#logIn({ user, isChosen: true, isDurable: true });
     this.changed();

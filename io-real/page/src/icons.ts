@@ -12,6 +12,9 @@ const PATHS = {
   pencil: "M4 20l1-5L16 4l4 4L9 19zM13.5 6.5l4 4",
   bin: "M4 7h16M9 7V4h6v3M6 7l1 13h10l1-13",
   check: "M5 13l4 4L19 7",
+  flag: "M6 21V4h12l-3 4.5 3 4.5H6",
+  ban: "M12 4a8 8 0 1 0 0 16 8 8 0 0 0 0-16zM6.5 6.5l11 11",
+  muted: "M4 9v6h3l5 4V5L7 9zM16 10l4 4M20 10l-4 4",
   clock: "M12 4a8 8 0 1 0 0 16 8 8 0 0 0 0-16zM12 8v4l3 2",
   window: "M14 4h6v6M20 4l-8 8M18 14v4a2 2 0 0 1-2 2H6a2 2 0 0 1-2-2V8a2 2 0 0 1 2-2h4",
 };

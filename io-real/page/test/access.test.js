@@ -34,7 +34,7 @@ test("everything works by keyboard alone", async (t) => {
   assert.match(await focused(page), /^kim, .*: first$/);
   await tabTo(page, "React");
   for (const key of ["Enter", "Enter"]) await page.keyboard.press(key);
-  await button(page, "👍 1: kim").waitFor();
+  await button(page, "👍 1").waitFor();
   assert.equal(await focused(page), "React", "the focus stays although the message was drawn again");
   await tabTo(page, "Reply in thread");
   await page.keyboard.press("Enter");

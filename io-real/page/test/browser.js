@@ -39,6 +39,7 @@ export async function open(context, name, room) {
   const page = await context.newPage();
   await page.goto(`${site.url}${name ? `?name=${name}` : ""}#${room}`);
   await page.locator("#people [data-here]").first().waitFor({ state: "attached" });
+  await page.getByText("Loading…").waitFor({ state: "detached" });
   return page;
 }
 

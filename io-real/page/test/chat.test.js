@@ -36,8 +36,8 @@ test("edits, reactions, threads and erasures reach the other user, and survive a
   await type(ada, "Lunch at 12?");
   await useTool(message(bob, "Lunch at 12?"), "React");
   await button(bob.getByRole("dialog"), "🎉").click();
-  await button(ada, "🎉 1: bob").click();
-  await button(bob, "🎉 2: bob, ada").click();
+  await button(ada, "🎉 1").click();
+  await button(bob, "🎉 2").click();
   await useTool(message(bob, "Lunch"), "Reply in thread");
   await type(bob, "Yes", "#thread-text");
   await button(ada, "1 reply").click();
@@ -51,7 +51,7 @@ test("edits, reactions, threads and erasures reach the other user, and survive a
     await message(bob, "was erased").waitFor();
     assert.deepEqual(await texts(bob), ["This message was erased.", "Lunch at 12?"]);
     const lunch = message(bob, "(edited)");
-    assert.deepEqual(await Promise.all([button(lunch, "🎉 1: ada").count(), button(lunch, "1 reply").count()]), [1, 1]);
+    assert.deepEqual(await Promise.all([button(lunch, "🎉 1").count(), button(lunch, "1 reply").count()]), [1, 1]);
     assert.doesNotMatch(await bob.locator("body").innerHTML().then((html) => html.split("<script")[0]), /a secret/);
   }
   assert.equal(await bob.locator("#name").inputValue(), "bob");
@@ -103,29 +103,29 @@ test("a private room appears with a badge, is closed to others, and ends for a r
   await dee.getByPlaceholder("Message #general").waitFor();
 });
 
-test("scrollback keeps its place, verifies every message, and finds an old thread", async (t) => {
+test("scrollback keeps its place, verifies a message, and finds an old thread", async (t) => {
   const room = "long";
   await site.rpc("cy", "room_open", { room });
   const all = Array.from({ length: 130 }, (_, index) => `message ${index + 1}.`);
   for (const text of all) await site.rpc("cy", "publish", { room, body: { text } });
   await site.rpc("cy", "publish", { room, parent: 1, body: { text: "a late reply" } });
   const page = await open(await profile(t), "ada", room);
-  assert.deepEqual(await texts(page), [...all.slice(-48), "a late reply"]);
+  assert.deepEqual(await texts(page), [...all.slice(-49), "a late reply"]);
 
-  const top = await message(page, "message 83.").evaluate((row) => {
+  const top = await message(page, "message 82.").evaluate((row) => {
     row.parentElement.scrollTop = 0;
     return row.nextElementSibling.getBoundingClientRect().top;
   });
   await message(page, "message 40.").waitFor();
-  assert.ok(Math.abs((await message(page, "message 84.").boundingBox()).y - top) < 2, "what was being read stays in place");
+  assert.ok(Math.abs((await message(page, "message 83.").boundingBox()).y - top) < 2, "what was being read stays in place");
   await button(page, "Latest messages").click();
   await button(page, "Reply in an earlier thread").click();
   await message(page, "a late reply", "#thread-log").waitFor();
   assert.deepEqual(await texts(page), all);
-  assert.equal(await page.locator("#log .proof[data-verified]").count(), all.length);
-  await button(page, "Entry 130, verified").click();
+  await button(page, "Verify entry 130").click();
   const { messages } = await site.rpc("cy", "history", { room, from: 130, limit: 1 });
   await page.getByRole("dialog").getByText(messages[0].chain).waitFor();
+  await page.getByText("has computed the same chain value").waitFor();
 });
 
 test("a refused message and a refused name are explained, and can be corrected", async (t) => {

@@ -55,7 +55,9 @@ test("pending messages survive a reload, and two tabs that share them send each 
   await net.cut();
   await state(page, "offline");
   net.change = (frame) => frame;
-  for (const text of ["offline 1", "offline 2"]) await type(page, text);
+  for (const text of ["offline 1", "regretted", "offline 2"]) await type(page, text);
+  await button(pending(page, "regretted"), "Cancel").click();
+  await pending(page, "regretted").waitFor({ state: "detached" });
   await pending(page, "offline 2").getByText("Waiting for the connection").waitFor();
   await type(page, "another-name", "#name");
   await page.getByText("still being sent").waitFor();

@@ -31,9 +31,9 @@ export async function startSite() {
 
   return {
     url: "http://127.0.0.1:" + proxy.address().port + "/",
-    async rpc(user, method, params) {
+    async rpc(user, method, params, scheme = "demo") {
       const body = JSON.stringify({ id: 1, [method]: params });
-      const reply = await (await fetch(`${server.url}v1/rpc`, { method: "POST", headers: { Authorization: `Bearer demo:${user}` }, body })).json();
+      const reply = await (await fetch(`${server.url}v1/rpc`, { method: "POST", headers: { Authorization: `Bearer ${scheme}:${user}` }, body })).json();
       if (reply.error) throw new Error(reply.error.message);
       return reply[method];
     },

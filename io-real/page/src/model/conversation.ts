@@ -1,142 +1,94 @@
-// The room that is open: its entries, its people, and the user's read marker.
-import { type Client, isError, Kind, type Member, type RoomEvent, type RoomInfo, type Subscription, type Update } from "tigerchat";
-import { erasedSeq, member, textOf } from "./entries.js";
+// The room that is open: the SDK's views of it, its settings and its people.
+import { isError, Kind, type Member, type Message, ReadReceipts, type RoomInfo, type Timeline, type Typing, type Update } from "tigerchat";
 import type { Host } from "./host.js";
-import { RoomLog } from "./room-log.js";
-import { Typing } from "./typing.js";
+import type { Session } from "./session.js";
+import { textOf } from "./text.js";
 
 const MEMBERS_SHOWN = 200;
 
 export class Conversation {
   readonly room: string;
-  readonly log: RoomLog;
+  readonly timeline: Timeline;
   readonly typing: Typing;
+  readonly receipts: ReadReceipts;
   info?: RoomInfo;
   members: Member[] = [];
   present: string[] = [];
   presentCount = 0;
   /** The read marker at the time of opening, if there were unread messages. */
   newAfter?: number;
-  isLoaded = false;
-  /** The last attempt to load earlier entries failed, so scrolling does not repeat it. */
+  /** The last attempt to load earlier messages failed, so scrolling does not repeat it. */
   olderFailed = false;
   /** Why the room cannot be shown. */
   error?: Error;
-  /** The message whose thread is open. */
-  thread?: string;
-  readonly #client: Client;
-  readonly #user: string;
+  /** The open thread. */
+  thread?: { seq: string; timeline: Timeline; stop: () => void };
+  readonly #session: Session;
   readonly #host: Host;
-  readonly #after?: Promise<void>;
-  #subscription?: Promise<Subscription>;
-  #loadingOlder?: Promise<void>;
-  #isClosed = false;
-  #isMarking = false;
-  #marked = 0;
+  readonly #closed = new AbortController();
+  readonly #stops: (() => void)[];
+  #announced = Infinity;
   #detailRequests = 0;
 
-  /** `after` is the end of the previous conversation, which may be in the same room. */
-  constructor(client: Client, user: string, room: string, host: Host, after?: Promise<void>) {
-    this.#client = client;
-    this.#user = user;
+  constructor(session: Session, room: string, host: Host) {
+    const { client } = (this.#session = session);
     this.room = room;
     this.#host = host;
-    this.#after = after;
-    this.log = new RoomLog(client, room);
-    // A lost signal is harmless.
-    this.typing = new Typing(host, (typing) => void client.signal(room, { typing }).catch(() => {}));
-    this.#run().catch((error: Error) => {
-      this.error = error;
-      this.log.clear();
-      this.thread = undefined;
-      this.members = this.present = [];
-      this.presentCount = 0;
-      host.changed();
-    });
+    this.timeline = client.timeline(room);
+    this.typing = client.typing(room);
+    this.receipts = new ReadReceipts(client, room);
+    // It starts before the room is entered, so that pending messages show while offline.
+    this.#stops = [this.timeline.watch(() => this.#onTimeline())];
+    this.#run().catch((error: Error) => this.#fail(error));
   }
 
   get canModerate(): boolean {
     return this.info?.role === "owner" || this.info?.role === "moderator";
   }
 
-  /** Resolves when the room is free for another subscription. */
-  async close(): Promise<void> {
-    this.#isClosed = true;
-    await this.#after;
-    await this.#subscription?.then((subscription) => subscription.close(), () => {});
+  get messages(): readonly Message[] {
+    return this.error ? [] : this.timeline.current.messages;
+  }
+
+  close(): void {
+    this.#closed.abort();
+    this.setThread();
+    for (const stop of this.#stops) stop();
+  }
+
+  setThread(seq?: string): void {
+    this.thread?.stop();
+    this.thread = undefined;
+    if (!seq) return;
+    const timeline = this.#session.client.timeline(this.room, { thread: seq });
+    this.thread = { seq, timeline, stop: timeline.watch(() => this.#host.changed()) };
   }
 
   loadOlder(): Promise<void> {
     this.olderFailed = false;
-    const onError = (error: unknown): void => {
-      if (isError(error, "position_gone")) return this.log.markComplete();
+    return this.timeline.loadOlder().catch((error: unknown) => {
       this.olderFailed = true;
-      if (!this.#isClosed) this.#host.report(error);
-    };
-    return (this.#loadingOlder ??= this.log.loadOlder().catch(onError).finally(() => {
-      this.#loadingOlder = undefined;
-      this.#host.changed();
-    }));
-  }
-
-  /** Loads entries back to a message, and returns whether it is there. */
-  async reach(seq: string): Promise<boolean> {
-    while (!this.log.folded.messages.has(seq)) {
-      if (this.#isClosed || !this.log.canLoadOlder) return false;
-      await this.loadOlder();
-      if (this.olderFailed) return false;
-    }
-    return true;
-  }
-
-  markRead(): void {
-    const { head } = this.log;
-    if (this.#isMarking || head <= this.#marked) return;
-    this.#isMarking = true;
-    const done = (): void => {
-      this.#isMarking = false;
-      this.#marked = head;
-      this.#host.changed();
-    };
-    // If it fails, the badge stays until the next entry.
-    this.#client.read(this.room, head).then(done, done);
-  }
-
-  async #run(): Promise<void> {
-    this.info = await this.#enter();
-    if (this.info.unread) this.newAfter = Number(this.info.read);
-    const since = await this.log.loadNewest();
-    this.isLoaded = true;
-    this.#host.changed();
-    await this.#after;
-    if (this.#isClosed) return;
-    this.#subscription = this.#client.subscribe(this.room, { since, presence: "counts" });
-    for await (const update of await this.#subscription) {
-      if (update.type === "discontinuity" && update.reason === "retracted") await this.#retract(update.first);
-      else this.#apply(update);
-      this.#host.changed();
-    }
-  }
-
-  /** Creates the room if it is new, and joins it if it is open, which puts it in the inbox. */
-  async #enter(): Promise<RoomInfo> {
-    const [client, room] = [this.#client, this.room];
-    const info = await client.roomInfo(room).catch(async (error: unknown) => {
-      if (!isError(error, "room_unknown") || room.startsWith("@")) throw error;
-      await client.roomOpen(room);
-      return client.roomInfo(room);
+      this.#host.report(error);
     });
-    if (info.role === "none") await client.memberSet(room, this.#user);
-    return info;
+  }
+
+  /** Loads pages back to a message, as far as the timeline's limit allows. */
+  async reach(seq: string): Promise<void> {
+    do {
+      const { messages, hasOlder, hasNewer } = this.timeline.current;
+      if (!hasOlder || hasNewer || Number(messages[0]?.seq) <= Number(seq)) return;
+      await this.loadOlder();
+    } while (!this.olderFailed && !this.#closed.signal.aborted);
   }
 
   /** Reads the settings and members. Requests during a read are served by one more read. */
-  async #loadDetails(): Promise<void> {
+  async loadDetails(): Promise<void> {
     if (this.#detailRequests++ > 0) return;
+    const { client } = this.#session;
     try {
-      for (let served = 0; served < this.#detailRequests && !this.#isClosed; this.#host.changed()) {
+      for (let served = 0; served < this.#detailRequests && !this.#closed.signal.aborted; this.#host.changed()) {
         served = this.#detailRequests;
-        const [info, { members }] = await Promise.all([this.#client.roomInfo(this.room), this.#client.members(this.room, { limit: MEMBERS_SHOWN })]);
+        const [info, { members }] = await Promise.all([client.roomInfo(this.room), client.members(this.room, { limit: MEMBERS_SHOWN })]);
         this.info = info;
         this.members = members.filter(({ role }) => role !== "banned" && role !== "none");
       }
@@ -146,41 +98,77 @@ export class Conversation {
     this.#detailRequests = 0;
   }
 
-  #retract(first: string): Promise<void> {
-    this.#host.report("The server was recovered, and the latest messages may be lost.");
-    this.#marked = 0;
-    this.thread = undefined;
-    return this.log.retract(first);
+  async #run(): Promise<void> {
+    const { signal } = this.#closed;
+    this.info = await this.#enter();
+    if (this.info.unread) this.newAfter = Number(this.info.read);
+    this.#announced = Number(this.info.head);
+    signal.throwIfAborted();
+    for (const view of [this.receipts, this.typing]) this.#stops.push(view.watch(() => this.#host.changed()));
+    // Asking for what the receipts need saves subscribing twice.
+    const { client } = this.#session;
+    for await (const update of await client.subscribe(this.room, { presence: "counts", markers: client.features.includes("people"), signal })) {
+      this.#apply(update);
+      this.#host.changed();
+    }
+  }
+
+  /** Creates the room if it is new, and joins it if it is open, which puts it in the inbox. */
+  async #enter(): Promise<RoomInfo> {
+    const [{ client, user }, room] = [this.#session, this.room];
+    const info = await client.roomInfo(room).catch(async (error: unknown) => {
+      if (!isError(error, "room_unknown") || room.startsWith("@")) throw error;
+      await client.roomOpen(room);
+      return client.roomInfo(room);
+    });
+    if (info.role === "none") await client.memberSet(room, user);
+    return info;
+  }
+
+  #fail(error: Error): void {
+    this.error ??= error;
+    this.close();
+    this.members = this.present = [];
+    this.presentCount = 0;
+    this.#host.changed();
+  }
+
+  #onTimeline(): void {
+    const { error, messages } = this.timeline.current;
+    const { user, people } = this.#session;
+    if (error && !isError(error, "room_unknown")) return this.#fail(error);
+    for (const message of messages.filter(({ seq, author }) => Number(seq) > this.#announced && author !== user)) {
+      const { seq, author, parent, erased, blocked } = message;
+      this.#announced = Number(seq);
+      if (!erased && !blocked) this.#host.announce(`${people.get(author).name}${parent ? ", in a thread" : ""}: ${textOf(message)}`);
+    }
+    this.#host.changed();
   }
 
   #apply(update: Update): void {
     switch (update.type) {
-      case "event":
-        return this.#onEvent(update.event);
+      case "event": {
+        const { kind } = update.event;
+        if (kind === Kind.erasure) this.#host.announce();
+        // An erasure may clear the title.
+        if (kind === Kind.member || kind === Kind.room || kind === Kind.erasure) void this.loadDetails();
+        return;
+      }
       case "live":
-        return void this.#loadDetails();
+        return void this.loadDetails();
       case "presence":
         this.present = update.users ?? [];
         this.presentCount = update.count;
         return;
       case "signal":
-        if (update.user !== this.#user) this.typing.set(update.user, member(update.body, "typing") === true);
+        if (update.body === "profile") this.#session.people.refresh(update.user);
         return;
       case "discontinuity":
         if (update.reason === "retention") this.#host.report("Some messages expired before they reached you.");
-        return this.log.clear();
+        if (update.reason !== "retracted") return;
+        this.#host.report("The server was recovered, and the latest messages may be lost.");
+        this.#announced = Number(update.first) - 1;
+        this.setThread();
     }
-  }
-
-  #onEvent(event: RoomEvent): void {
-    this.log.append(event);
-    // Erasing a settings entry may clear the title.
-    const erased = erasedSeq(event);
-    const mayEraseSettings = erased !== undefined && !this.log.folded.messages.has(erased);
-    if (event.kind === Kind.member || event.kind === Kind.room || mayEraseSettings) void this.#loadDetails();
-    if (event.kind === Kind.erasure) this.#host.announce();
-    if (event.kind !== Kind.message || event.author === this.#user || event.erased) return;
-    this.typing.set(event.author, false);
-    this.#host.announce(`${event.author}${event.parent ? ", in a thread" : ""}: ${textOf(event.body)}`);
   }
 }

@@ -1,11 +1,11 @@
-import { browserStore, Client, ClientError, isError } from "tigerchat";
+import { browserStore, Client, ClientError, type Inbox, type InboxRoom, isError, type RoomChange } from "tigerchat";
 import { Conversation } from "./conversation.js";
 import type { Host } from "./host.js";
 import { keepName } from "./identity.js";
-import { Inbox } from "./inbox.js";
-import { Sending } from "./sending.js";
+import { People } from "./people.js";
 
 const OUTBOX_LIMIT = 200;
+const ROOMS_SHOWN = 100;
 
 export interface Login {
   user: string;
@@ -20,7 +20,8 @@ export class Session {
   readonly user: string;
   readonly client: Client;
   readonly inbox: Inbox;
-  readonly sending: Sending;
+  readonly hidden: Inbox;
+  readonly people: People;
   conversation: Conversation;
   readonly #host: Host;
 
@@ -30,8 +31,6 @@ export class Session {
       ...host,
       changed: () => {
         this.#recover();
-        const { room, info, error } = this.conversation;
-        if (info && !error) this.inbox.setTitle(room, info.title);
         host.changed();
       },
     };
@@ -42,21 +41,44 @@ export class Session {
       outboxLimit: OUTBOX_LIMIT,
       verify: isSecureContext,
     });
-    this.inbox = new Inbox(this.client, user, this.#host);
-    this.sending = new Sending(this.client, this.#host);
-    this.conversation = new Conversation(this.client, user, room, this.#host);
+    // Added before the inbox's own listener, so that it sees the earlier count.
+    this.client.on("room_changed", (change) => this.#announceDirect(change));
+    this.inbox = this.client.inbox({ pageSize: ROOMS_SHOWN });
+    this.hidden = this.client.inbox({ pageSize: ROOMS_SHOWN, hidden: true });
+    for (const view of [this.inbox, this.hidden, this.client.blockList]) view.watch(() => host.changed());
+    this.people = new People(this.client, host);
+    this.conversation = new Conversation(this, room, this.#host);
+    this.client.on("outbox", (change) => {
+      if (change.type !== "failed" || change.entry.method !== "publish") return;
+      const isShown = change.entry.params.room === this.conversation.room && !this.conversation.error;
+      host[isShown ? "announce" : "report"](`A message was not sent: ${change.error.message}`);
+    });
     this.client.on("state", (state) => {
-      if (state.status === "connected") {
-        keepName(user, isChosen);
-        void this.inbox.refresh();
-      }
+      if (state.status === "connected") keepName(user, isChosen);
       this.#host.changed();
     });
   }
 
   open(room: string): void {
-    this.conversation = new Conversation(this.client, this.user, room, this.#host, this.conversation.close());
+    this.conversation.close();
+    this.conversation = new Conversation(this, room, this.#host);
     this.#host.changed();
+  }
+
+  /** The title, the name, or the other users of a direct room. */
+  label({ room, title, users }: InboxRoom): string {
+    if (!users) return title || room;
+    return users.filter((user) => user !== this.user).map((user) => this.people.get(user).name).join(", ") || this.user;
+  }
+
+  listing(room: string): InboxRoom | undefined {
+    return [...this.inbox.current.rooms, ...this.hidden.current.rooms].find((item) => item.room === room);
+  }
+
+  #announceDirect(change: RoomChange): void {
+    const before = this.listing(change.room);
+    if (before?.kind !== "direct" || change.removed || change.silenced) return;
+    if (change.unread > before.unread) this.#host.announce(`New direct message from ${this.label(before)}`);
   }
 
   /** Opens the room again after an outage or a restore. */

@@ -1,15 +1,19 @@
 // The message box of the room or of a thread. It also edits.
+import type { Message } from "tigerchat";
 import type { App } from "../app.js";
 import { button, h } from "../dom.js";
 import { icon } from "../icons.js";
-import type { Message } from "../model/entries.js";
+import { mentionsIn, textOf } from "../model/text.js";
+import { report } from "./notices.js";
+
+const SUGGESTIONS_MAX = 5;
 
 interface Target {
   room: string;
   parent?: string;
   label: string;
   /** The messages above the box, of which the up arrow edits the user's last. */
-  messages: Message[];
+  messages: readonly Message[];
 }
 
 export class Composer {
@@ -17,6 +21,7 @@ export class Composer {
   readonly #form: HTMLFormElement;
   readonly #text: HTMLTextAreaElement;
   readonly #banner: HTMLElement;
+  readonly #suggestions = h("div", { class: "reactions" });
   readonly #onSend: () => void;
   /** What was typed and not sent, by room and thread. */
   readonly #drafts = new Map<string, string>();
@@ -29,7 +34,7 @@ export class Composer {
     this.#text = h("textarea", { id, rows: "1", dir: "auto", enterkeyhint: "send" });
     this.#banner = h("div", { class: "editing", hidden: true }, icon("pencil"), "Editing your message", button({}, () => this.#stopEditing(), "Cancel"));
     const send = h("button", { class: "send", "aria-label": "Send" }, icon("send"));
-    this.#form = h("form", { class: "composer" }, this.#banner, this.#text, send);
+    this.#form = h("form", { class: "composer" }, this.#banner, this.#suggestions, this.#text, send);
     this.#form.onsubmit = (event) => {
       event.preventDefault();
       this.#submit();
@@ -48,7 +53,7 @@ export class Composer {
     this.#form.hidden = this.#app.session.conversation.error !== undefined;
   }
 
-  edit(message: Message, text = message.text): void {
+  edit(message: Message, text = textOf(message)): void {
     this.#editing = message;
     this.#banner.hidden = false;
     this.#text.value = text;
@@ -60,6 +65,20 @@ export class Composer {
     this.#editing = undefined;
     this.#banner.hidden = true;
     this.#text.value = this.#drafts.get(keyOf(this.#target!)) ?? "";
+    this.#suggest();
+  }
+
+  /** Offers the members whose names complete a mention at the end of the text. Tab takes the first. */
+  #suggest(): void {
+    const { conversation, people, user: self } = this.#app.session;
+    const [, start, typed] = /^(|.*\s)@(\S*)$/s.exec(this.#text.value) ?? [];
+    const others = typed === undefined ? [] : conversation.members.filter(({ user }) => user !== self).map(({ user }) => people.get(user));
+    const matches = others.filter(({ user, name }) => `${user} ${name}`.toLowerCase().includes(typed!.toLowerCase()));
+    this.#suggestions.replaceChildren(...matches.slice(0, SUGGESTIONS_MAX).map(({ user, name }) => button({ class: "chip" }, () => {
+      this.#text.value = `${start}@${user} `;
+      this.#onInput();
+      this.#text.focus();
+    }, name !== user && h("bdi", {}, name), `@${user}`)));
   }
 
   #stopEditing(): void {
@@ -69,19 +88,22 @@ export class Composer {
   }
 
   #onInput(): void {
+    this.#suggest();
     if (this.#editing || !this.#target) return;
     const { value } = this.#text;
     if (value) this.#drafts.set(keyOf(this.#target), value);
     else this.#drafts.delete(keyOf(this.#target));
-    this.#app.session.conversation.typing.setOwn(value !== "");
+    this.#app.session.conversation.typing.setTyping(value !== "");
   }
 
   #onKey(event: KeyboardEvent): void {
     if (event.isComposing) return;
     const { user } = this.#app.session;
-    const last = event.key === "ArrowUp" && !this.#text.value && this.#target?.messages.findLast((message) => message.event.author === user && !message.erased);
+    const last = event.key === "ArrowUp" && !this.#text.value && this.#target?.messages.findLast((message) => message.seq && message.author === user && !message.erased);
+    const suggestion = event.key === "Tab" && !event.shiftKey && this.#suggestions.querySelector("button");
     if (event.key === "Enter" && !event.shiftKey) this.#submit();
     else if (event.key === "Escape" && this.#editing) this.#stopEditing();
+    else if (suggestion) suggestion.click();
     else if (last) this.edit(last);
     else return;
     event.preventDefault();
@@ -92,15 +114,17 @@ export class Composer {
     if (!text || !target) return;
     if (editing) {
       this.#stopEditing();
-      if (text !== editing.text) this.#app.attempt(this.#saveEdit(target, editing, text));
+      if (text !== textOf(editing)) this.#app.attempt(this.#saveEdit(target, editing, text));
       return;
     }
     this.#text.value = "";
     this.#onInput();
     this.#text.focus();
     this.#onSend();
-    void this.#app.session.sending.send(target.room, text, target.parent).then((isQueued) => {
-      if (isQueued) return;
+    const { conversation } = this.#app.session;
+    const { timeline } = (target.parent && conversation.thread) || conversation;
+    timeline.send({ text }, { mentions: mentionsIn(text) }).catch((error: unknown) => {
+      report(error);
       this.#drafts.set(keyOf(target), [text, this.#drafts.get(keyOf(target))].filter(Boolean).join("\n"));
       if (!this.#editing) this.#reset();
     });
@@ -109,7 +133,8 @@ export class Composer {
   /** If the edit is refused, its text comes back. */
   async #saveEdit(target: Target, message: Message, text: string): Promise<void> {
     try {
-      await this.#app.session.client.edit(target.room, message.event.seq, { text });
+      const mentions = mentionsIn(`${textOf(message)} ${text}`).length > 0 ? mentionsIn(text) : undefined;
+      await this.#app.session.client.edit(target.room, message.seq!, { text }, { mentions });
     } catch (error) {
       if (!this.#editing && keyOf(target) === keyOf(this.#target!)) this.edit(message, text);
       throw error;

@@ -1,7 +1,7 @@
-import type { RoomEvent } from "tigerchat";
 import type { App } from "../app.js";
 import { button, type Child, h } from "../dom.js";
 import type { Layout } from "./layout.js";
+import { inform } from "./notices.js";
 import { dateOf } from "./parts.js";
 
 const EMOJI = ["👍", "❤️", "😂", "🎉", "🐯", "🔥", "👀", "🙏", "🚀", "✅", "🤔", "😢"];
@@ -22,7 +22,7 @@ function open(attributes: Record<string, string>, ...children: Child[]): HTMLDia
 }
 
 /** A dialog that stays open, with the error, until `submit` succeeds. Its result is passed to `then`. */
-function form<T>(title: string, verb: string, fields: Child[], submit: () => T | Promise<T>, then?: (result: T) => void): void {
+export function form<T>(title: string, verb: string, fields: Child[], submit: () => T | Promise<T>, then?: (result: T) => void): HTMLDialogElement {
   const problem = h("p", { class: "failure", role: "alert" });
   const accept = h("button", { class: "pill primary" }, verb);
   const buttons = h("div", { class: "buttons" }, button({ class: "pill" }, () => dialog.close(), "Cancel"), accept);
@@ -41,9 +41,10 @@ function form<T>(title: string, verb: string, fields: Child[], submit: () => T |
     }
     accept.ariaDisabled = null;
   };
+  return dialog;
 }
 
-function field(label: string, hint: string, attributes: Record<string, string | boolean>): [HTMLElement, HTMLInputElement] {
+export function field(label: string, hint: string, attributes: Record<string, string | boolean>): [HTMLElement, HTMLInputElement] {
   const input = h("input", { autocomplete: "off", autocapitalize: "off", spellcheck: "false", ...attributes });
   return [h("label", { class: "field" }, label, input, h("small", {}, hint)), input];
 }
@@ -101,7 +102,12 @@ export function pickEmoji(anchor: HTMLElement, onPick: (emoji: string) => void):
   dialog.style.top = clamp(bottom + SCREEN_MARGIN_PX, innerHeight - dialog.offsetHeight);
 }
 
-export function showProof({ seq, op, time, key, chain, verified }: RoomEvent): void {
+/** A timeline's pages have current bodies, which the chain does not cover, so the entry is read with its predecessor. */
+export async function showProof({ session: { client, conversation } }: App, seq: string): Promise<void> {
+  const { messages } = await client.history(conversation.room, { before: Number(seq) + 1, limit: 2 });
+  const entry = messages.at(-1);
+  if (!entry) return inform("This message has expired.");
+  const { op, time, key, chain, verified } = entry;
   const verdict = verified
     ? "This page has computed the same chain value from the original message and the entry before it."
     : "This entry was not checked. That needs the entry before it, and a page on HTTPS or localhost.";
@@ -109,4 +115,10 @@ export function showProof({ seq, op, time, key, chain, verified }: RoomEvent): v
   const list = h("dl", {}, ...Object.entries(facts).flatMap(([term, value]) => [h("dt", {}, term), h("dd", {}, value)]));
   const close = h("div", { class: "buttons" }, h("button", { class: "pill" }, "Close"));
   open({ "aria-label": `Entry ${seq}` }, h("form", { method: "dialog" }, h("h2", {}, `Entry ${seq}`), h("p", {}, verdict), list, close));
+}
+
+export function askForReport(app: App, seq: string): void {
+  const { client, conversation } = app.session;
+  const [element, reason] = field("Reason", "Only the application's backend can read reports.", {});
+  form("Report this message", "Report", [element], () => client.report(conversation.room, seq, reason.value || undefined), () => inform("Your report was sent."));
 }

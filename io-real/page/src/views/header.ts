@@ -27,7 +27,7 @@ export function mountHeader(app: App): void {
     byId("state").dataset.state = state;
     setText(byId("state"), text);
 
-    const unread = [...inbox.rooms.values()].reduce((sum, room) => sum + room.unread, 0);
+    const { unread } = inbox.current;
     const title = `${unread > 0 ? `(${unread}) ` : ""}${label} · TigerChat`;
     if (document.title !== title) document.title = title;
     byId("menu").classList.toggle("unread", unread > 0);

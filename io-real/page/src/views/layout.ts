@@ -39,14 +39,14 @@ export class Layout {
     this.#showsMenu = false;
     if (narrow.matches) {
       this.#showsPeople = false;
-      this.#app.session.conversation.thread = undefined;
+      this.#app.session.conversation.setThread();
     }
     this.#app.render();
     this.focusComposer();
   }
 
   openThread(seq: string): void {
-    this.#app.session.conversation.thread = seq;
+    this.#app.session.conversation.setThread(seq);
     this.#app.render();
     byId(touch.matches ? "thread-log" : "thread-text").focus();
   }
@@ -67,7 +67,7 @@ export class Layout {
   }
 
   #openPeople(): void {
-    this.#app.session.conversation.thread = undefined;
+    this.#app.session.conversation.setThread();
     this.#showsPeople = true;
     this.#app.render();
     byId("panel-title").focus();
@@ -77,9 +77,9 @@ export class Layout {
     const { conversation } = this.#app.session;
     const { thread } = conversation;
     if (thread === undefined || narrow.matches) this.#showsPeople = false;
-    conversation.thread = undefined;
+    conversation.setThread();
     this.#app.render();
-    const opener = thread === undefined ? byId("show-people") : byId("log").querySelector<HTMLElement>(`[data-seq="${thread}"]`);
+    const opener = thread === undefined ? byId("show-people") : byId("log").querySelector<HTMLElement>(`[data-seq="${thread.seq}"]`);
     (opener ?? byId("log")).focus();
   }
 

@@ -6,10 +6,13 @@ const ANNOUNCEMENTS_MAX = 5;
 
 /** Shows a problem until it is dismissed, or newer ones replace it. */
 export function report(problem: unknown): void {
-  const text = problem instanceof Error ? problem.message : String(problem);
+  inform(problem instanceof Error ? problem.message : String(problem), "notice bad");
+}
+
+export function inform(text: string, className = "notice"): void {
   const notices = byId("notices");
   for (const old of [...notices.children]) if (old.textContent === text) old.remove();
-  const notice = h("div", { class: "notice" }, h("p", {}, text));
+  const notice = h("div", { class: className }, h("p", {}, text));
   notice.append(button({ class: "icon-button", "aria-label": "Dismiss" }, () => notice.remove(), icon("close")));
   append(notices, notice, NOTICES_MAX);
 }

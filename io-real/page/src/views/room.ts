@@ -1,13 +1,12 @@
 // The middle column: the timeline, the message box, and who is typing.
-import { isError } from "tigerchat";
+import { isError, type Message } from "tigerchat";
 import type { App } from "../app.js";
 import { button, byId, h, type Row, setText } from "../dom.js";
 import type { Conversation } from "../model/conversation.js";
-import type { Message } from "../model/entries.js";
 import { Composer } from "./composer.js";
 import type { Layout } from "./layout.js";
 import { Log } from "./log.js";
-import { type MessageContext, messageRow, outgoingRow } from "./message.js";
+import { type MessageContext, messageRow, pageRows } from "./message.js";
 import { dateOf, describeRoom, roomIcon } from "./parts.js";
 
 const INTRODUCTIONS = {
@@ -18,40 +17,51 @@ const INTRODUCTIONS = {
 
 export function mountRoom(app: App, layout: Layout): void {
   const log = new Log(byId("log"), () => onPosition());
-  const composer = new Composer(app, byId("compose"), "text", () => log.toEnd());
+  const composer = new Composer(app, byId("compose"), "text", toLatest);
   let shown: Conversation | undefined;
   byId("latest").onclick = () => {
-    log.toEnd();
+    toLatest();
     log.element.focus();
   };
 
+  function toLatest(): void {
+    const { timeline, room } = app.session.conversation;
+    if (timeline.current.hasNewer) app.session.open(room);
+    log.toEnd();
+  }
+
   function onPosition(): void {
-    const { conversation, inbox } = app.session;
-    byId("latest").hidden = log.follows;
-    if (conversation !== shown) return;
-    if (log.isNearStart && conversation.log.canLoadOlder && !conversation.olderFailed) void conversation.loadOlder();
-    if (log.follows && !document.hidden && inbox.rooms.get(conversation.room)?.unread) conversation.markRead();
+    const { conversation } = app.session;
+    const { timeline, info, error, olderFailed } = conversation;
+    const { hasOlder, hasNewer } = timeline.current;
+    byId("latest").hidden = log.follows && !hasNewer;
+    if (conversation !== shown || !info || error) return;
+    if (log.isNearStart && hasOlder && !olderFailed && !(hasNewer && log.follows)) void conversation.loadOlder();
+    // If it fails, the badge stays until the next attempt.
+    if (log.follows && !document.hidden) timeline.markRead().catch(() => {});
   }
 
   app.addView(() => {
-    const { conversation, sending } = app.session;
+    const { conversation, people } = app.session;
     const { room } = conversation;
     const { kind, label } = describeRoom(app.session);
     if (conversation !== shown) log.toEnd();
     shown = conversation;
-    const context = { app, layout, composer, inThread: false, changing: sending.changing(room) };
-    const outgoing = sending.in(room, conversation.log).filter(({ parent }) => parent === undefined || parent !== conversation.thread);
-    log.show([startRow(app), ...timelineRows(context, conversation), ...outgoing.map((message) => outgoingRow(app, message))]);
-    const messages = conversation.log.folded.timeline.filter((item) => "text" in item);
+    const context = { app, layout, composer, inThread: false };
+    const loaded = new Set(conversation.messages.map(({ seq }) => seq));
+    const messages = conversation.messages.filter(({ seq, parent }) => !parent || (seq ? !loaded.has(parent) : parent !== conversation.thread?.seq));
+    const pages = (side: "Older" | "Newer"): Row[] => (conversation.error ? [] : pageRows(app, () => app.session.conversation.timeline, side));
+    log.show([pages("Older")[0] ?? startRow(app), ...timelineRows(context, conversation, messages), ...pages("Newer")]);
     composer.show({ room, label: `Message ${kind === "open" ? "#" : ""}${label}`, messages });
-    setText(byId("typing"), typingText(conversation.typing.users));
+    setText(byId("typing"), typingText(conversation.typing.current.users.map((user) => people.get(user).name)));
     onPosition();
   });
 }
 
 function startRow(app: App): Row {
   const { conversation } = app.session;
-  const { error, isLoaded, log } = conversation;
+  const { error, timeline } = conversation;
+  const isLoaded = timeline.current.status === "ready";
   const { kind, label } = describeRoom(app.session);
   const build = (): HTMLElement => {
     if (error) {
@@ -60,11 +70,9 @@ function startRow(app: App): Row {
       return h("div", { class: "start problem", role: "alert" }, h("h2", {}, headline(error)), h("p", {}, error.message), canRetry && retry);
     }
     if (!isLoaded) return h("p", { class: "note" }, "Loading…");
-    if (log.canLoadOlder) return button({ id: "earlier", class: "pill" }, () => app.session.conversation.loadOlder(), "Earlier messages");
-    if (log.hasOlder) return h("p", { class: "note" }, "This page does not go further back.");
     return h("div", { class: "start" }, roomIcon(kind, label), h("h2", { dir: "auto" }, label), h("p", {}, INTRODUCTIONS[kind]));
   };
-  return { key: "start", state: [conversation.room, error?.message, isLoaded, log.canLoadOlder, log.hasOlder, kind, label], build };
+  return { key: "start", state: [conversation.room, error?.message, isLoaded, kind, label], build };
 }
 
 function headline(error: Error): string {
@@ -73,7 +81,7 @@ function headline(error: Error): string {
   return isError(error, "room_deleted") ? "This room was deleted" : "This room cannot be shown";
 }
 
-function timelineRows(context: MessageContext, { log, newAfter }: Conversation): Row[] {
+function timelineRows(context: MessageContext, { receipts, newAfter }: Conversation, messages: Message[]): Row[] {
   const rows: Row[] = [];
   const divide = (key: string, text: string, className: string): void => {
     rows.push({ key, state: text, build: () => h("p", { class: className }, text) });
@@ -82,18 +90,19 @@ function timelineRows(context: MessageContext, { log, newAfter }: Conversation):
   let previous: Message | undefined;
   let day: string | undefined;
   let unreadAfter = newAfter ?? Infinity;
-  for (const item of log.folded.timeline) {
-    const date = dateOf(item.event.time);
-    if (day !== date.toDateString()) divide((day = date.toDateString()), dayName(date), "divider");
-    if ("note" in item) {
-      divide(item.event.chain, item.note, "note");
-      continue;
-    }
-    if (Number(item.event.seq) > unreadAfter) {
+  const readers = new Map<Message | undefined, string[]>();
+  for (const [user, read] of receipts.current.markers) {
+    const last = messages.findLast(({ seq }) => Number(seq) <= Number(read));
+    if (last?.author !== user) readers.set(last, [...(readers.get(last) ?? []), user]);
+  }
+  for (const item of messages) {
+    const date = item.time && dateOf(item.time);
+    if (date && day !== date.toDateString()) divide((day = date.toDateString()), dayName(date), "divider");
+    if (Number(item.seq) > unreadAfter) {
       divide("new", "New", "divider new");
       unreadAfter = Infinity;
     }
-    rows.push(messageRow(context, item, previous));
+    rows.push(messageRow(context, item, previous, readers.get(item)));
     previous = item;
   }
   return rows;

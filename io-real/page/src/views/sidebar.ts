@@ -1,21 +1,24 @@
+import type { Inbox, InboxRoom } from "tigerchat";
 import type { App } from "../app.js";
 import { button, byId, h, type Row, syncRows } from "../dom.js";
+import { icon } from "../icons.js";
 import { cleanName, madeUpName } from "../model/identity.js";
-import type { Listing } from "../model/inbox.js";
+import { showAccount } from "./account.js";
 import { askForDirect, askForRoom } from "./dialogs.js";
 import type { Layout } from "./layout.js";
-import { face, roomIcon } from "./parts.js";
+import { face, plural, roomIcon } from "./parts.js";
 
 const BADGE_MAX = 99;
 
 export function mountSidebar(app: App, layout: Layout): void {
   const name = byId<HTMLInputElement>("name");
-  name.value = app.session.user;
+  let shownUser: string | undefined;
   name.onchange = () => {
     const wanted = cleanName(name.value);
     if (wanted && wanted !== app.session.user) app.rename(wanted);
     name.value = app.session.user;
   };
+  byId("account").onclick = () => app.attempt(showAccount(app));
   byId("add-room").onclick = () => askForRoom(app, layout);
   byId("add-direct").onclick = () => askForDirect(app, layout);
 
@@ -25,23 +28,35 @@ export function mountSidebar(app: App, layout: Layout): void {
     app.changed();
   };
 
-  const row = ({ room, kind, label, unread }: Listing): Row => {
-    const isCurrent = room === app.session.conversation.room;
-    const build = (): HTMLElement => {
-      const badge = unread > 0 && h("span", { class: "badge", "data-count": unread > BADGE_MAX ? `${BADGE_MAX}+` : String(unread) });
-      const description = [label, kind === "private" && "private", unread > 0 && `${unread} unread`].filter(Boolean).join(", ");
-      const attributes = { class: unread > 0 && "unread", "data-action": "open", "aria-label": description, "aria-current": isCurrent && "page" };
-      return h("li", {}, button(attributes, () => layout.showRoom(room), roomIcon(kind, label), h("bdi", { class: "label" }, label), badge));
-    };
-    return { key: room, state: [label, unread, isCurrent], build };
-  };
-
   app.addView(() => {
-    const { inbox, user, conversation } = app.session;
-    const listings = [...inbox.rooms.values()].sort((a, b) => a.label.localeCompare(b.label));
-    syncRows(byId("rooms"), listings.filter(({ kind }) => kind !== "direct").map(row));
-    syncRows(byId("directs"), listings.filter(({ kind }) => kind === "direct").map(row));
-    syncRows(byId("my-face"), [{ key: user, build: () => face(user) }]);
+    const { inbox, hidden, user, people, conversation } = app.session;
+    const rows = ({ current }: Inbox, isDirect?: boolean): Row[] => current.rooms
+      .filter(({ kind }) => isDirect === undefined || isDirect === (kind === "direct"))
+      .map((item) => ({ item, label: app.session.label(item) }))
+      .sort((a, b) => a.label.localeCompare(b.label))
+      .map(({ item, label }) => roomRow(app, layout, item, label));
+    syncRows(byId("rooms"), rows(inbox, false));
+    syncRows(byId("directs"), rows(inbox, true));
+    syncRows(byId("hidden"), rows(hidden));
+    byId("hidden-rooms").hidden = hidden.current.rooms.length === 0;
+    if (user !== shownUser) name.value = shownUser = user;
+    syncRows(byId("my-face"), [{ key: user, state: people.get(user), build: () => face(people.get(user)) }]);
     byId<HTMLAnchorElement>("second").href = `?name=${guest}${conversation.info?.kind === "open" ? location.hash : ""}`;
   });
+}
+
+function roomRow(app: App, layout: Layout, item: InboxRoom, label: string): Row {
+  const { room, kind, silenced, hidden } = item;
+  const { unread = 0, mentions = 0 } = silenced || hidden ? {} : item;
+  const isCurrent = room === app.session.conversation.room;
+  const build = (): HTMLElement => {
+    const badge = (text: string): HTMLElement => h("span", { class: "badge", "data-count": text });
+    const facts = [label, kind === "private" && "private", silenced && "muted", unread && `${unread} unread`, mentions && plural(mentions, "mention")];
+    const attributes = { class: unread > 0 && "unread", "data-action": "open", "aria-label": facts.filter(Boolean).join(", "), "aria-current": isCurrent && "page" };
+    return h("li", {}, button(attributes, () => layout.showRoom(room),
+      roomIcon(kind, label), h("bdi", { class: "label" }, label), silenced && icon("muted"),
+      mentions > 0 && badge("@"), unread > 0 && badge(unread > BADGE_MAX ? `${BADGE_MAX}+` : String(unread)),
+    ));
+  };
+  return { key: room, state: [label, unread, mentions, silenced, isCurrent], build };
 }

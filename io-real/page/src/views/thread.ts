@@ -3,7 +3,7 @@ import { byId, h } from "../dom.js";
 import { Composer } from "./composer.js";
 import type { Layout } from "./layout.js";
 import { Log } from "./log.js";
-import { messageRow, outgoingRow } from "./message.js";
+import { messageRow, pageRows } from "./message.js";
 import { plural } from "./parts.js";
 
 export function mountThread(app: App, layout: Layout): void {
@@ -12,25 +12,25 @@ export function mountThread(app: App, layout: Layout): void {
   let shown: string | undefined;
 
   app.addView(() => {
-    const { conversation, sending } = app.session;
-    const { room, thread } = conversation;
-    const { timeline, messages } = conversation.log.folded;
-    if (thread !== shown) log.toEnd();
-    shown = thread;
-    if (thread === undefined) return log.show([]);
-    // A reply to a reply is shown in the thread of the first message.
-    const parent = messages.get(thread);
-    const root = timeline.filter((item) => "text" in item).find((item) => item === parent || (parent && item.replies.includes(parent)));
-    const replies = root?.replies ?? [];
-    const context = { app, layout, composer, inThread: true, changing: sending.changing(room) };
-    const count = replies.length === 0 ? "No replies yet" : plural(replies.length, "reply", "replies");
-    const divider = root ? count : "This thread is no longer loaded";
+    const { room, thread, messages } = app.session.conversation;
+    if (thread?.seq !== shown) log.toEnd();
+    shown = thread?.seq;
+    if (!thread) return log.show([]);
+    const { messages: loaded, error } = thread.timeline.current;
+    const root = messages.find(({ seq }) => seq === shown);
+    // Unsent replies are taken from the room's timeline, which keeps a failed one when the thread is closed.
+    const sent = loaded.filter(({ seq }) => seq);
+    const replies = sent.concat(messages.filter(({ id, seq, parent }) => !seq && parent === shown && !sent.some((reply) => reply.id === id)));
+    const context = { app, layout, composer, inThread: true };
+    const divider = error?.message ?? (!root ? "Replies" : root.replies === 0 ? "No replies yet" : plural(root.replies, "reply", "replies"));
+    const timeline = () => app.session.conversation.thread!.timeline;
     log.show([
       ...(root ? [messageRow(context, root)] : []),
       { key: "count", state: divider, build: () => h("p", { class: "divider" }, divider) },
+      ...pageRows(app, timeline, "Older"),
       ...replies.map((reply, index) => messageRow(context, reply, replies[index - 1])),
-      ...sending.in(room, conversation.log).filter((message) => message.parent === thread).map((message) => outgoingRow(app, message)),
+      ...pageRows(app, timeline, "Newer"),
     ]);
-    composer.show({ room, parent: thread, label: "Reply", messages: replies });
+    composer.show({ room, parent: shown, label: "Reply", messages: replies });
   });
 }

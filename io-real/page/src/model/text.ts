@@ -1,0 +1,14 @@
+import type { Message } from "tigerchat";
+
+const MENTIONS_MAX = 50;
+/** No match is longer than a valid name. */
+export const MENTION = /(?<!\S)@[\p{L}\p{N}_.-]{0,60}[\p{L}\p{N}]/gu;
+
+export function mentionsIn(text: string): string[] {
+  return [...new Set(text.match(MENTION))].slice(0, MENTIONS_MAX).map((mention) => mention.slice(1));
+}
+
+/** A body without text is shown as JSON. */
+export function textOf({ text, body }: Message): string {
+  return text || (JSON.stringify(body) ?? "");
+}
