@@ -2,7 +2,8 @@
 //!
 //! Invariant: no peer lets the reformatted replica rejoin. It exits when it learns that the shard has a
 //! history, and stays down or is replaced by the membership operator. The checkers would detect any
-//! participation, because its position would be behind what its id reported earlier.
+//! participation, because its position would be behind what its id reported earlier. Only a standby, on which no
+//! quorum relies, may begin again.
 
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use tigerchat_core::store::superblock::{Birth, Superblock};
 use tigerchat_core::types::ReplicaId;
 
 use crate::nemesis::Trouble;
+use crate::observe::history::What;
 use crate::world::World;
 use crate::world::network::Place;
 use crate::world::random::{Ppm, Random};
@@ -30,9 +32,14 @@ impl World<'_> {
             return self.schedule_fault(every, Trouble::Reformat);
         }
         let place = *self.random.pick(&among);
+        let (shard, replica) = self.key_at(place);
+        let is_standby = self.members_of(shard).is_some_and(|members| !members.is_voter(replica));
         self.crash(place, true);
         self.lost.reformat(place);
         self.reformat_disk(place);
+        if is_standby && self.processes[place].first_members.is_unknown() {
+            self.observe_in(shard, What::Replaced { replica });
+        }
         let delay = self.random.duration(&(Duration::ZERO..=Duration::from_millis(50)));
         self.start_after(place, delay);
     }
