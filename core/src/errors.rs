@@ -81,6 +81,7 @@ registry! {
     SlowMode = 11018, "slow_mode", true, "the room is in slow mode, and the user's last message is too recent", "retry after retry_after_ms";
     TooManyRevocations = 11019, "too_many_revocations", false, "the shard has reached its limit of revocations", "ask the operator to raise it with `tigerchat capacity`";
     SignalTooLarge = 11020, "signal_too_large", false, "the body of a signal is larger than 1024 bytes", "send a smaller body, or publish it";
+    TooManyBlocks = 11021, "too_many_blocks", false, "the user has blocked 5000 users", "unblock one first";
     NoLeader = 12001, "no_leader", true, "the shard has no reachable primary right now", "retry with the same key";
     OutcomeUnknown = 12002, "outcome_unknown", true, "the command may or may not have been committed", "retry with the same key";
     Behind = 12003, "behind", true, "no reachable replica has caught up with your position", "retry after a pause";
@@ -106,6 +107,7 @@ registry! {
     LastOwner = 13014, "last_owner", false, "the room would have no owner", "make another member an owner first, or delete the room";
     MessageErased = 13015, "message_erased", false, "the message was erased", "send a new message instead";
     RoomChanged = 13016, "room_changed", true, "a message of the room was erased while this command was on its way; nothing was done", "retry with the same key";
+    Blocked = 13017, "blocked", false, "another user has blocked this user", "leave that user out";
     PositionGone = 14001, "position_gone", false, "retention removed this position; first is the oldest retained position", "resubscribe from first";
     EpochMismatch = 14002, "epoch_mismatch", false, "the room was recreated after this cursor was issued", "drop the local copy and resubscribe";
     PositionAhead = 14003, "position_ahead", false, "the position is beyond the head of the room", "resubscribe from the head";

@@ -13,11 +13,15 @@ impl Chat {
         &mut self,
         mut turn: Turn,
         action: &Action<'_>,
-        guard: Option<&Guard>,
+        guard: Option<&Guard<'_>>,
         feed: &mut Vec<u8>,
     ) -> Outcome {
         if let Some(done) = guard.and_then(|guard| self.check_guard(turn, action, guard)) {
             return done.unwrap_or_else(|refused| refused);
+        }
+        let mentions = guard.and_then(|guard| guard.mentions);
+        if let Some(Err(error)) = mentions.map(|list| self.check_mentions(turn, action, list)) {
+            return turn.refused(error);
         }
         self.note_terms(&turn, action);
         turn.excess = self.byte_excess(&turn, action);
@@ -36,6 +40,9 @@ impl Chat {
             Action::Plain(Command::Leave { .. }) => self.leave_room(turn, action.subject(), feed),
             Action::Moderate(ref erase) => self.erase(turn, erase, (Role::Moderator, finding()), feed),
             _ if !self.is_extended() => Err(turn.refused(ErrorCode::UpgradePending)),
+            _ if action.is_about_people() && !turn.is_strict() => {
+                Err(turn.refused(ErrorCode::UpgradePending))
+            }
             Action::Entry(ref entry, ref change) => self.change(turn, entry, change, feed),
             Action::Delete(subject, epoch) => self
                 .delete(turn, subject, epoch, feed)
@@ -46,8 +53,12 @@ impl Chat {
                 .inspect(|it| self.remember_final(turn, key(), it.time)),
             Action::Grow(sizes) => self.grow(turn, sizes),
             Action::TrackChanges => self.track_changes(turn),
+            Action::Person(subject, ref change) => self
+                .change_person(turn, subject, change, feed)
+                .inspect(|it| self.remember_final(turn, key(), it.time)),
         };
-        if done.is_ok_and(|outcome| !outcome.duplicate) {
+        if let Ok(Outcome { duplicate: false, seq, .. }) = done {
+            mentions.inspect(|list| self.put_mentions(turn, (action, seq), list, feed));
             drawn.inspect(|drawn| self.draw(action, *drawn));
             self.advance_retention(turn.now);
             if turn.terms.is_some() && !self.stored.are_counted() {
@@ -79,11 +90,13 @@ impl Chat {
             (Change::Create { kind, settings, members }, _) => {
                 self.create(turn, entry, id, (kind, &settings, members), feed)
             }
+            (Change::Report, _) => self.add_report(turn, entry, id, feed),
             (_, None) => Err(self.absent_room(turn, entry.tenant, entry.room).into()),
             (Change::Update(settings), Some(id)) => self.update(turn, entry, id, &settings, feed),
             (Change::Member { user, role, mute_s }, Some(id)) => {
                 self.set_member(turn, entry, id, (user, role, mute_s), feed)
             }
+            (Change::Depart, Some(id)) => self.remove_deleted(turn, entry, id, feed),
             (Change::Edit { epoch, head }, Some(id)) => self.edit(turn, entry, id, (epoch, head), feed),
             (Change::React { epoch, head, emoji, is_on }, Some(id)) => {
                 self.react(turn, entry, id, (epoch, head), (emoji, is_on), feed)

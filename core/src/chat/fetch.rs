@@ -15,7 +15,9 @@ use crate::store::history::reader::{Blocks, NoBlocks};
 use crate::store::rows::{Map, Source};
 use crate::wire::chat::{Command, Erase};
 use crate::wire::codec::Reader;
-use crate::wire::rooms::{Action, Change, Finding, Guarded, RoomKind, Subject, fingerprint, plain_emoji};
+use crate::wire::rooms::{
+    Action, Change, DIRECT, Finding, Guarded, RoomKind, Subject, fingerprint, plain_emoji,
+};
 
 /// A pass ends after this many commands that lack a block.
 const MISSES_MAX: usize = 24;
@@ -75,7 +77,12 @@ impl Chat {
     ) -> Result<(), Unanswered> {
         let (action, mut body, mut source) = (&command.action, [0; BODY_MAX], Source::fetching(blocks, rows));
         let Subject { tenant, room, user } = action.subject();
-        if let Some(id) = self.rooms.find(&self.forest, tenant, room) {
+        let id = self.rooms.find(&self.forest, tenant, room);
+        self.fetch_people(&mut source, id, action);
+        if let Some(list) = guard.and_then(|guard| guard.mentions) {
+            self.fetch_mentions(&mut source, action, list);
+        }
+        if let Some(id) = id {
             if self.has_members(id) {
                 self.fetch_members(&mut source, (id, user), action);
             }
@@ -98,6 +105,33 @@ impl Chat {
         used.map_or(Ok(()), |used| self.fetch_digest(&used, &keyed, blocks))
     }
 
+    /// Blocks do not depend on the room, which an earlier command of the entry may create.
+    fn fetch_people(&self, source: &mut Source<'_>, id: Option<RoomId>, action: &Action<'_>) {
+        let subject @ Subject { tenant, room, user } = action.subject();
+        let changed = match *action {
+            Action::Entry(_, Change::Create { members, .. }) => {
+                for (blocker, blocked) in members.iter().map(|(name, _)| (name, user)).chain(members.pair()) {
+                    self.block(source, (tenant, blocker), blocked);
+                }
+                user
+            }
+            Action::Entry(_, Change::Member { user: added, .. }) => {
+                self.block(source, (tenant, added), user);
+                added
+            }
+            Action::Person(_, ref change) => {
+                self.fetch_person(source, subject, change);
+                user
+            }
+            Action::Entry(_, Change::Depart) => user,
+            Action::Entry(..) | Action::Plain(Command::Publish(_)) if room.starts_with(DIRECT) => user,
+            _ => return,
+        };
+        if let Some(id) = id {
+            self.personal(source, id, changed);
+        }
+    }
+
     fn fetch_members(&self, source: &mut Source<'_>, (id, user): (RoomId, &str), action: &Action<'_>) {
         self.fetch_member(source, id, user);
         let details = self.details(id);
@@ -114,7 +148,7 @@ impl Chat {
                 }
                 true
             }
-            Action::Delete(..) => false,
+            Action::Delete(..) | Action::Entry(_, Change::Depart) => false,
             _ => return,
         };
         if self.disk_census(source, id).roles <= ROSTER_STEP as u64

@@ -11,7 +11,7 @@ use crate::wire::rooms::{Action, Finding, Guard};
 
 impl Chat {
     /// The outcome of a command that its guard keeps from being executed.
-    pub(super) fn check_guard(&self, turn: Turn, action: &Action<'_>, guard: &Guard) -> Option<Done> {
+    pub(super) fn check_guard(&self, turn: Turn, action: &Action<'_>, guard: &Guard<'_>) -> Option<Done> {
         if !turn.is_strict() || !self.is_extended() {
             return Some(Err(turn.refused(ErrorCode::UpgradePending)));
         }
@@ -32,7 +32,7 @@ impl Chat {
         &self,
         turn: Turn,
         action: &Action<'_>,
-        guard: &Guard,
+        guard: &Guard<'_>,
         keyed: Option<&Publish<'_>>,
     ) -> Result<(), Refusal> {
         let check_key = || keyed.map_or(Ok(()), |entry| self.check_key(turn, entry));

@@ -25,6 +25,7 @@ mod long_names;
 mod members;
 mod messages;
 mod names;
+mod people;
 mod prefetch;
 mod presence;
 mod queries;

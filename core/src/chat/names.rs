@@ -13,6 +13,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use crate::store::sector::is_zero;
 use crate::wire::chat::{ROOM_NAME_MAX, SHORT_NAME_MAX, USER_NAME_MAX};
 use crate::wire::entry::Digest;
+use crate::wire::people::REPORTS;
 use crate::wire::rooms::DIRECT;
 
 /// Whether `name` is 1 to 128 characters from `A-Z a-z 0-9 . _ : -`.
@@ -22,12 +23,12 @@ pub fn is_room_name(name: &str) -> bool {
     (1..=ROOM_NAME_MAX).contains(&name.len()) && name.as_bytes().iter().all(allowed)
 }
 
-/// Whether `id` is a room name or the id of a direct room: `@` and 32 lower-case hexadecimal digits.
+/// Whether `id` is a room name, `@reports`, or the id of a direct room: `@` and 32 lower-case hexadecimal digits.
 #[must_use]
 pub fn is_room_id(id: &str) -> bool {
     let is_digest =
         |text: &str| text.len() == 32 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
-    id.strip_prefix(DIRECT).map_or_else(|| is_room_name(id), is_digest)
+    id.strip_prefix(DIRECT).map_or_else(|| is_room_name(id), |rest| is_digest(rest) || id == REPORTS)
 }
 
 /// The id of the direct room of these users: the first 16 bytes of the SHA-256 of their sorted names, each followed

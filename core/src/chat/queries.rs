@@ -8,7 +8,7 @@ use super::keys::search;
 use super::members::listing;
 use super::rows::Note;
 use super::tables::{RevocationRow, RoomId, Row as _};
-use super::{Chat, changes, history, inbox, presence, rooms};
+use super::{Chat, changes, history, inbox, people, presence, rooms};
 use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};
 use crate::store::history::reader::Blocks;
@@ -17,6 +17,7 @@ use crate::types::TenantId;
 use crate::wire::changes::ChangesQuery;
 use crate::wire::chat::Query;
 use crate::wire::codec::Malformed;
+use crate::wire::people::PeopleQuery;
 use crate::wire::presence::PresenceQuery;
 use crate::wire::rooms::{Asker, RoomQuery, ShardEvent};
 
@@ -38,6 +39,9 @@ pub(super) fn query(
     }
     if let (Some(Asker::TRUSTED), Ok(query)) = (asker, ChangesQuery::decode(query)) {
         return changes::answer(chat, &query, blocks, answer);
+    }
+    if let Ok(query) = PeopleQuery::decode(query) {
+        return people::answer(chat, query, blocks, answer);
     }
     let (query, presence_page) = (Query::decode(query).ok(), PresenceQuery::decode(query).ok());
     let room = match (query, &presence_page) {
@@ -82,7 +86,7 @@ fn room_query(
         refuse(chat, ErrorCode::UpgradePending, None, answer);
         return Ok(());
     }
-    let user = asker.unwrap_or_default().user;
+    let Asker { user, wants_annotations, .. } = asker.unwrap_or_default();
     let id = match query {
         RoomQuery::Members { tenant, room, .. }
         | RoomQuery::Marker { tenant, room, .. }
@@ -104,17 +108,23 @@ fn room_query(
             return search::find_key(chat, (id, user, key), (since, until), blocks, page);
         }
         (RoomQuery::Inbox { tenant, before, limit }, _) => {
-            return inbox::answer(chat, (tenant, user), (before, limit, None), blocks, page);
+            return inbox::answer(chat, (tenant, user), (before, limit, None, false), blocks, page);
         }
-        (RoomQuery::InboxOf { tenant, before, limit, patterns }, _) => {
-            return inbox::answer(chat, (tenant, user), (before, limit, Some(patterns)), blocks, page);
+        (RoomQuery::InboxOf { tenant, before, limit, patterns, is_hidden }, _) => {
+            return inbox::answer(
+                chat,
+                (tenant, user),
+                (before, limit, Some(patterns), is_hidden),
+                blocks,
+                page,
+            );
         }
         (RoomQuery::Members { after, limit, .. }, Some(id)) => {
             listing::members(chat, source, id, (after, limit), page);
         }
         (RoomQuery::Info { .. }, Some(id)) => rooms::info(chat, source, id, user, page),
         (RoomQuery::Memberships { tenant, from }, _) => {
-            listing::memberships(chat, source, (tenant, user), from, page);
+            listing::memberships(chat, source, (tenant, user), (from, wants_annotations), page);
         }
         (RoomQuery::Revocations { from }, _) => revocations(chat, from, page),
         (RoomQuery::Changed { tenant, since, from }, _) => rooms::changed(chat, tenant, (since, from), page),
@@ -159,7 +169,7 @@ fn revocations(chat: &Chat, from: u32, mut page: Page<'_>) {
     // Muted guests on disk are not counted, but edges must not take the shard for one without rows.
     let members = u64::from(chat.members.len()) + chat.noted(Note::Roles).map_or(0, |roles| roles.max(1));
     page.set_numbers([next.unwrap_or(0).into(), members]);
-    page.finish(next.is_some());
+    page.finish_both(next.is_some(), chat.noted(Note::Deletions) > Some(0));
 }
 
 fn capacity(chat: &Chat, mut page: Page<'_>) {

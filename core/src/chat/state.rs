@@ -15,6 +15,7 @@ use crate::store::rows::{Bytes, Map};
 use crate::types::{FIRST_RELEASE, TenantId};
 use crate::wire::chat::Outcome;
 use crate::wire::entry::Digest;
+use crate::wire::people::REPORTS;
 use crate::wire::rooms::{Context, ROOMS_RELEASE, STRICT_RELEASE};
 use crate::wire::shares::{Excess, Terms};
 
@@ -211,7 +212,11 @@ pub(super) struct Turn {
 impl Turn {
     /// Whether a room can have this name or id in the op's release.
     pub(super) fn is_room(&self, room: &str) -> bool {
-        if self.release >= ROOMS_RELEASE { is_room_id(room) } else { is_room_name(room) }
+        if self.release >= ROOMS_RELEASE {
+            is_room_id(room) && (self.is_strict() || room != REPORTS)
+        } else {
+            is_room_name(room)
+        }
     }
 
     /// Checks that a user can have this name in the op's release. Once the directory is extended, an edge sends long

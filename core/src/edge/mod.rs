@@ -12,9 +12,10 @@
 //! | `router` | [`Edge`], which routes events between the components |
 //! | `methods` | the commands that read or change a shard, by feature |
 //! | `changes` | the commands of the change stream, which read all shards and wait |
+//! | `deletions` | the work of deleting users, which any edge can take over |
 //! | `shards` | the open shards, each with its part of the components below |
 //! | `webhooks` | delivery of entries to a tenant's backend |
-//! | `fanout` | subscriptions, presence, inbox pushes and signals |
+//! | `fanout` | subscriptions, presence, inbox pushes, read markers and signals |
 //! | `upstream` | one shard's session, feed and reads |
 //! | `connections` | output buffering, admission, rates, liveness and drain |
 //! | `cursors` | a connection's positions in its rooms |
@@ -32,6 +33,7 @@ mod compat;
 mod config;
 mod connections;
 mod cursors;
+mod deletions;
 mod env;
 mod fanout;
 mod methods;

@@ -79,6 +79,7 @@ fn has_operator_command(request: &[u8]) -> bool {
         | Action::Delete(..)
         | Action::Read(..)
         | Action::Revoke(..)
+        | Action::Person(..)
         | Action::TrackChanges => false,
     })
 }

@@ -3,6 +3,7 @@
 //! Invariant: a filter may pass events that nobody needs, but never drops one whose key it has.
 
 use super::codec::Reader;
+use super::people::PERSON;
 use super::rooms::event::{DELETED, MEMBER, REVOKED};
 use super::signal::{BatchHead, Signal};
 use crate::types::TenantId;
@@ -91,6 +92,7 @@ fn keys_of(event: &[u8]) -> Option<[FilterKey; 4]> {
     let (room, all) = (FilterKey::of(1, tenant, fields.short().ok()?), FilterKey::tenant(tenant));
     match kind {
         DELETED | REVOKED => None,
+        PERSON => Some([FilterKey::of(2, tenant, fields.short().ok()?); 4]),
         MEMBER => Some([room, all, FilterKey::of(2, tenant, fields.short().ok()?), FilterKey::MEMBERS]),
         _ => Some([room, all, room, all]),
     }

@@ -13,6 +13,7 @@ pub mod flags;
 pub mod frame;
 pub(crate) mod hex;
 pub mod page;
+pub(crate) mod people;
 pub mod presence;
 pub mod proto;
 pub mod receipt;

@@ -8,6 +8,7 @@ use crate::chat::tables::{self, RoomId, STAYS_READER};
 use crate::chat::{Chat, Turn};
 use crate::errors::ErrorCode;
 use crate::store::rows::Source;
+use crate::wire::chat::Publish;
 use crate::wire::rooms::{Role, RoomKind};
 
 /// A user who may read a room.
@@ -63,7 +64,37 @@ impl Chat {
         if actor.role == Role::Reader || (actor.role == Role::None && actor.stays_reader) {
             return Err(ErrorCode::Forbidden);
         }
+        if actor.role != Role::None {
+            self.require_unblocked(turn, id, user)?;
+        }
         actor.require_voice(turn).map(|()| actor)
+    }
+
+    /// Checks that the other user of a pair's direct room has not blocked this one.
+    pub(in crate::chat) fn require_unblocked(
+        &self,
+        turn: Turn,
+        id: RoomId,
+        user: &str,
+    ) -> Result<(), ErrorCode> {
+        let applies = !turn.context.is_admin && self.details(id).kind() == RoomKind::Direct;
+        if applies && self.personal(&mut Source::fetched(), id, user).is_blocked {
+            Err(ErrorCode::Blocked)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Checks that a user has not blocked the author of an entry that would make them a member.
+    pub(in crate::chat) fn may_add(
+        &self,
+        turn: Turn,
+        entry: &Publish<'_>,
+        user: &str,
+    ) -> Result<(), ErrorCode> {
+        let is_blocked = !turn.context.is_admin
+            && self.has_blocked(&mut Source::fetched(), (entry.tenant, user), entry.user);
+        if is_blocked { Err(ErrorCode::Blocked) } else { Ok(()) }
     }
 
     /// Checks that a user has at least this role. A mute suspends what a role allows.

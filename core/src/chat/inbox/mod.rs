@@ -1,5 +1,6 @@
 //! The inbox: a user's rooms by their last message, with unread counts.
 
+mod hiding;
 pub(super) mod read_markers;
 
 use alloc::vec::Vec;
@@ -27,13 +28,14 @@ const DIRECT_USERS_MAX: usize = 17;
 pub(super) fn answer(
     chat: &Chat,
     (tenant, user): (TenantId, &str),
-    (before, limit, patterns): (u64, u32, Option<&str>),
+    (before, limit, patterns, is_hidden): (u64, u32, Option<&str>, bool),
     blocks: &mut dyn Blocks,
     mut page: Page<'_>,
 ) -> Result<(), Unanswered> {
-    let (mut rooms, mut unread) = (Vec::new(), 0_u64);
+    let (mut rooms, mut totals) = (Vec::new(), [0_u64; 2]);
     let mut source = Source::new(blocks);
     let all = chat.rooms_of(&mut source, (tenant, user), (0, usize::MAX));
+    let own = chat.personal_rooms(&mut source, (tenant, user), 0);
     source.check()?;
     for (at, (id, member)) in all.iter().enumerate() {
         let (id, row) = (*id, &member.row);
@@ -42,8 +44,13 @@ pub(super) fn answer(
             continue;
         }
         let time = chat.details(id).last_time.get().max(row.joined.get());
-        unread = unread.saturating_add(chat.membership(id, Some(member)).unread());
-        if row.role().is_member() && time < before {
+        let state = chat.membership(id, Some(member));
+        let personal = own.binary_search(&id).map(|_| chat.shown_personal(&mut source, (id, user), &state));
+        let badge = personal.map(|it| it.badge(&state)).unwrap_or_default();
+        if !badge.is_hidden && !badge.is_silenced {
+            totals = [totals[0].saturating_add(state.unread()), totals[1] + badge.mentions];
+        }
+        if row.role().is_member() && time < before && badge.is_hidden == is_hidden {
             rooms.push((time, at));
         }
     }
@@ -53,32 +60,33 @@ pub(super) fn answer(
         if needed.0.len() + 2 > BLOCKS_MAX as usize {
             break;
         }
-        let (id, mut users) = (all[at].0, Vec::new());
+        let id = all[at].0;
         let last = last_of(chat, &mut source, id);
         last.iter()
             .flat_map(|last| last.edit.into_iter().chain([last.position]))
             .for_each(|at| needed.add(chat, id, at));
-        if patterns.is_some() && chat.details(id).kind() == RoomKind::Direct {
-            put_users(chat, &mut source, id, &mut users).expect(NEVER_FULL);
+        let (state, mut rest) = (chat.membership(id, Some(&all[at].1)), Vec::new());
+        if patterns.is_some() {
+            put_users(chat, &mut source, id, &mut rest).expect(NEVER_FULL);
+            chat.shown_personal(&mut source, (id, user), &state).encode(&mut rest).expect(NEVER_FULL);
         }
-        shown.push((time, id, &all[at].1, last, users));
+        shown.push((time, id, state, last, rest));
     }
     source.check()?;
-    for (time, id, member, annotated, mut users) in shown {
+    for (time, id, state, annotated, mut rest) in shown {
         let mut last = Vec::new();
         if let Some(annotated) = annotated {
             last_message(chat, id, &annotated, blocks, &mut last).inspect_err(|_| needed.announce(blocks))?;
         }
         let (room, kind) = (tables::room_name(&chat.forest, id), chat.details(id).kind());
         let title = tables::settings(&chat.forest, id).map_or("", |settings| settings.title.get());
-        let (state, has_last) = (chat.membership(id, Some(member)), !last.is_empty());
-        let item = InboxItem { room, kind, title, time, state, has_last };
-        last.append(&mut users);
+        let item = InboxItem { room, kind, title, time, state, has_last: !last.is_empty() };
+        last.append(&mut rest);
         if !page.put_with(|out| item.encode(out).map(|()| out.append(&mut last))) {
             break;
         }
     }
-    page.set_numbers([unread, 0]);
+    page.set_numbers(totals);
     let more = (page.count as usize) < rooms.len();
     page.finish_both(more, patterns.is_some());
     Ok(())
@@ -98,6 +106,9 @@ fn last_of(chat: &Chat, source: &mut Source<'_>, id: RoomId) -> Option<Annotated
 
 /// Encodes the number of a direct room's users, and their names in order.
 fn put_users(chat: &Chat, source: &mut Source<'_>, id: RoomId, out: &mut Vec<u8>) -> Result<(), Full> {
+    if chat.details(id).kind() != RoomKind::Direct {
+        return Ok(());
+    }
     let users = chat.roster(source, id, ("", DIRECT_USERS_MAX), &|_, role| role.is_member());
     out.put_u8(users.len() as u8)?;
     users.iter().try_for_each(|(name, _)| out.put_short(name.as_bytes()))

@@ -15,6 +15,7 @@ use crate::store::rows::Source;
 use crate::types::TenantId;
 use crate::wire::chat::{Key, Outcome, Publish};
 use crate::wire::entry::Digest;
+use crate::wire::people::PersonChange;
 use crate::wire::rooms::{Action, ROOMS_RELEASE, Subject};
 
 /// Maximum lead of an idempotency key's timestamp over the op's, in milliseconds.
@@ -39,10 +40,14 @@ pub(super) struct FirstResult {
 pub(super) fn entryless<'a>(action: &Action<'a>, key: Key) -> Publish<'a> {
     let Subject { tenant, room, user } = action.subject();
     let (tenant, user, body) = match action {
-        Action::Revoke(..) => (TenantId(!tenant.0), REVOKER, user.as_bytes()),
+        Action::Revoke(..) | Action::Person(..) => (TenantId(!tenant.0), REVOKER, user.as_bytes()),
         _ => (tenant, user, &[][..]),
     };
-    let (kind, parent, expect_seq, salt, content_type) = (NO_KIND, 0, None, [0; 16], "");
+    let parent = match action {
+        Action::Person(_, PersonChange::Delete { erases, .. }) => 1 + u64::from(*erases),
+        _ => 0,
+    };
+    let (kind, expect_seq, salt, content_type) = (NO_KIND, None, [0; 16], "");
     Publish { tenant, room, user, key, kind, parent, expect_seq, salt, content_type, body }
 }
 

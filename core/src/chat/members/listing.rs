@@ -30,19 +30,29 @@ pub(crate) fn members(
     put_members(&chat.roster(source, id, (after, limit + 1), &|_, _| true), limit, chat.base(id), page);
 }
 
+/// Up to one more than `limit` of the members who are not present, and the number of the room's rows.
+pub(crate) fn absent(
+    chat: &Chat,
+    source: &mut Source<'_>,
+    id: RoomId,
+    limit: u32,
+) -> (Vec<(String, MemberRow)>, u64) {
+    let rows = u64::from(chat.details(id).members.get()) + chat.disk_census(source, id).roles;
+    let range = ("", ITEMS_MAX.min(limit as usize) + 1);
+    (chat.roster(source, id, range, &|user, role| role.is_member() && !chat.presence.has(id, user)), rows)
+}
+
 pub(crate) fn offline(chat: &Chat, source: &mut Source<'_>, id: RoomId, limit: u32, mut page: Page<'_>) {
-    page.set_numbers([u64::from(chat.details(id).members.get()) + chat.disk_census(source, id).roles, 0]);
-    let limit = ITEMS_MAX.min(limit as usize);
-    let absent = chat
-        .roster(source, id, ("", limit + 1), &|user, role| role.is_member() && !chat.presence.has(id, user));
-    put_members(&absent, limit, chat.base(id), page);
+    let (members, rows) = absent(chat, source, id, limit);
+    page.set_numbers([rows, 0]);
+    put_members(&members, ITEMS_MAX.min(limit as usize), chat.base(id), page);
 }
 
 pub(crate) fn memberships(
     chat: &Chat,
     source: &mut Source<'_>,
     user: (TenantId, &str),
-    from: u32,
+    (from, is_personal): (u32, bool),
     mut page: Page<'_>,
 ) {
     let rooms: Vec<(u32, RoomId, Member)> = if chat.has_rows() || from >= BY_ROOM {
@@ -53,15 +63,21 @@ pub(crate) fn memberships(
         let rows = chat.members.of_user(&chat.forest, user, from).take(ITEMS_MAX + 1);
         rows.map(|(slot, id, _)| (slot, id, chat.table_member(slot))).collect()
     };
+    let own = chat.personal_rooms(source, user, from.saturating_sub(BY_ROOM));
+    let is_personal = is_personal && !own.is_empty();
     let next = rooms.iter().find(|(_, id, member)| {
         page.count as usize == ITEMS_MAX
             || !page.put_with(|out| {
                 out.put_short(tables::room_name(&chat.forest, *id).as_bytes())?;
-                chat.membership(*id, Some(member)).encode(out)
+                let state = chat.membership(*id, Some(member));
+                state.encode(out)?;
+                let personal =
+                    own.binary_search(id).map(|_| chat.shown_personal(source, (*id, user.1), &state));
+                if is_personal { personal.unwrap_or_default().encode(out) } else { Ok(()) }
             })
     });
-    page.set_numbers([next.map_or(0, |(cursor, ..)| (*cursor).into()), 0]);
-    page.finish(next.is_some());
+    page.set_numbers([next.map_or(0, |(cursor, ..)| (*cursor).into()), chat.counts(source, user).version]);
+    page.finish_both(next.is_some(), is_personal);
 }
 
 fn put_members(members: &[(String, MemberRow)], limit: usize, base: u64, mut page: Page<'_>) {

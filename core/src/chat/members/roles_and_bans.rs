@@ -11,6 +11,7 @@ use crate::chat::{Chat, Refusal, SECOND, Turn, direct_room_id};
 use crate::errors::ErrorCode;
 use crate::store::rows::Source;
 use crate::wire::chat::{Outcome, Publish};
+use crate::wire::people::{Personal, REPORTS};
 use crate::wire::rooms::{Role, RoomKind};
 
 /// What a command does to a user's role.
@@ -45,6 +46,10 @@ impl Chat {
         let needs_no_rank = (new <= old && new != Role::Banned) || (old, new) == (Role::None, first);
         let is_own = needs_no_rank && user == entry.user && !mutes && !turn.context.is_admin;
         self.check_role_change(turn, id, actor, RoleChange { old, new, is_own, only_adds, mutes })?;
+        let joins = new.is_member() && !old.is_member();
+        if joins {
+            self.may_add(turn, entry, user)?;
+        }
         let stays_reader = new == Role::None
             && if is_own {
                 was_reader
@@ -83,8 +88,37 @@ impl Chat {
         {
             self.remove_table_member(id, slot);
         }
-        self.trim_read(id, new.is_member() && !old.is_member());
+        self.trim_read(id, joins);
         self.announce_member(id, user, feed);
+        if joins {
+            self.change_personal((id, user), feed, &|it| it.hidden_below *= u64::from(!is_own));
+        }
+        Ok(outcome)
+    }
+
+    /// Ends the membership of a user who is being deleted. A ban or a mute stays.
+    #[cold]
+    pub(in crate::chat) fn remove_deleted(
+        &mut self,
+        turn: Turn,
+        entry: &Publish<'_>,
+        id: RoomId,
+        feed: &mut Vec<u8>,
+    ) -> Result<Outcome, Refusal> {
+        let (source, user) = (&mut Source::fetched(), entry.user);
+        if self.standing(source, id, user).is_none_or(|member| !member.row.role().is_member()) {
+            return Ok(self.keep_unchanged(turn, id, entry)?);
+        }
+        self.check_restriction(turn, entry)?;
+        let outcome = self.append(turn, entry, id, feed);
+        let mut member = self.member(source, id, user).unwrap_or_default();
+        self.put_role(turn, id, &mut member.row, Role::None);
+        self.store_member(id, user, &member);
+        self.trim_read(id, false);
+        self.announce_member(id, user, feed);
+        self.change_personal((id, user), feed, &|it| {
+            *it = Personal { is_blocked: it.is_blocked, ..Personal::default() }
+        });
         Ok(outcome)
     }
 
@@ -100,7 +134,8 @@ impl Chat {
         let is_direct = self.details(id).kind() == RoomKind::Direct;
         if turn.context.is_admin {
             let alters = new != old || (mutes && old == Role::None);
-            let is_fixed = is_direct && alters && turn.is_strict() && self.has_own_users(id);
+            let is_fixed = (is_direct && alters && turn.is_strict() && self.has_own_users(id))
+                || tables::room_name(&self.forest, id) == REPORTS;
             return if is_fixed { Err(ErrorCode::Forbidden) } else { Ok(()) };
         }
         let outranks = actor.role == Role::Owner

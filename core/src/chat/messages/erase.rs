@@ -8,7 +8,7 @@
 
 use alloc::vec::Vec;
 
-use crate::chat::rows::messages::{EDITED, ERASED, MessageId, REACTED, REACTED_EARLIER, part_key};
+use crate::chat::rows::messages::{EDITED, ERASED, MENTIONS, MessageId, REACTED, REACTED_EARLIER, part_key};
 use crate::chat::rows::{Claim, Note, key_of};
 use crate::chat::tables::{
     self, AnnotationRow, Counters, EDITS, RoomId, Row as _, SettingsRow, Text, number,
@@ -81,7 +81,7 @@ impl Chat {
             return self.keep_unchanged(turn, id, &entry).map_err(refused);
         }
         let needs_task =
-            is_message && flags & ERASED == 0 && flags & (EDITED | REACTED | REACTED_EARLIER) != 0;
+            is_message && flags & ERASED == 0 && flags & (EDITED | REACTED | REACTED_EARLIER | MENTIONS) != 0;
         turn.check_reserve().map_err(refused)?;
         self.reserve_erasure((id, position), erase.user, needs_task).map_err(refused)?;
         let (tag, author) = (tables::name_tag(erase.room), (erase.tenant, erase.author));

@@ -16,7 +16,7 @@ impl Chat {
         &mut self,
         turn: Turn,
         publish: &Publish<'_>,
-        guard: Option<&Guard>,
+        guard: Option<&Guard<'_>>,
         feed: &mut Vec<u8>,
     ) -> Done {
         turn.check_names(publish.room, publish.user)?;
@@ -27,7 +27,7 @@ impl Chat {
         }
         let actor = self.writer(turn, id, publish.user).map_err(|error| {
             // A forgotten key may have been committed before the user lost the right to write (H47).
-            let may_search = matches!(error, ErrorCode::Muted | ErrorCode::Forbidden)
+            let may_search = matches!(error, ErrorCode::Muted | ErrorCode::Forbidden | ErrorCode::Blocked)
                 && self.check_key(turn, publish) == Err(ErrorCode::KeyTooOld);
             turn.refused(if may_search { ErrorCode::KeyTooOld } else { error })
         })?;

@@ -8,9 +8,11 @@ use crate::chat::rows::{Claim, MEMBER_BYTES};
 use crate::chat::tables::{self, Details, Name, Origin, Room, RoomId, Row as _, Table, Text};
 use crate::chat::{Chat, Done, NEVER_FULL, Refusal, Turn, is_room_name};
 use crate::errors::ErrorCode;
+use crate::store::rows::Source;
 use crate::types::TenantId;
 use crate::wire::chat::{Outcome, Publish, RoomEvent};
 use crate::wire::entry::Digest;
+use crate::wire::people::REPORTS;
 use crate::wire::rooms::{MemberList, Role, RoomKind, Settings, Subject};
 
 impl Chat {
@@ -38,20 +40,25 @@ impl Chat {
         feed: &mut Vec<u8>,
     ) -> Result<Outcome, Refusal> {
         let (tenant, user, is_direct) = (entry.tenant, entry.user, kind == RoomKind::Direct);
-        if is_room_name(entry.room) == is_direct {
+        if is_room_name(entry.room) == is_direct || entry.room == REPORTS {
             return Err(ErrorCode::RoomNameInvalid.into());
         }
         if let Some(id) = existing {
             let known = if is_direct {
                 self.reader(id, user, turn.context.is_admin)
+                    .and_then(|_| self.require_unblocked(turn, id, user))
             } else {
                 Err(ErrorCode::RoomExists)
             };
-            return Ok(known.map(|_| self.unchanged(turn, id))?);
+            return Ok(known.map(|()| self.unchanged(turn, id))?);
         }
         let mut roles: BTreeMap<&str, Role> =
             members.iter().filter(|(_, role)| *role != Role::None).collect();
         roles.keys().try_for_each(|member| turn.check_user(member))?;
+        roles
+            .iter()
+            .filter(|(_, role)| role.is_member())
+            .try_for_each(|(name, _)| self.may_add(turn, entry, name))?;
         if !turn.context.is_admin {
             roles.insert(user, if is_direct { Role::Member } else { Role::Owner });
         }
@@ -74,11 +81,16 @@ impl Chat {
             self.store_member(id, name, &member);
             self.announce_member(id, name, feed);
         }
+        for (blocker, user) in members.pair().filter(|_| is_direct) {
+            if self.has_blocked(&mut Source::fetched(), (tenant, blocker), user) {
+                self.change_personal((id, user), feed, &|personal| personal.is_blocked = true);
+            }
+        }
         Ok(outcome)
     }
 
     /// Checks that `creator` may add a room.
-    fn check_new_room(
+    pub(super) fn check_new_room(
         &self,
         turn: Turn,
         (tenant, room): (TenantId, &str),
@@ -105,7 +117,7 @@ impl Chat {
     }
 
     /// Adds an empty open room in the lowest free slot.
-    fn add_room(&mut self, turn: Turn, subject: Subject<'_>, feed: &mut Vec<u8>) -> RoomId {
+    pub(super) fn add_room(&mut self, turn: Turn, subject: Subject<'_>, feed: &mut Vec<u8>) -> RoomId {
         let (Subject { tenant, room: name, user }, epoch) = (subject, turn.op);
         RoomEvent::Opened { tenant, room: name, epoch }.encode(feed).expect(NEVER_FULL);
         let id = self.rooms.add(tenant, name);

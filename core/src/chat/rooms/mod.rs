@@ -2,6 +2,7 @@
 
 mod create;
 mod delete;
+mod reports;
 mod settings;
 
 use super::Chat;
@@ -10,6 +11,7 @@ use super::tables::{self, RoomId};
 use crate::store::rows::Source;
 use crate::types::TenantId;
 use crate::wire::codec::Put as _;
+use crate::wire::people::Personal;
 use crate::wire::rooms::{RoomInfo, Settings};
 
 /// The room slots that one answer examines, so that it does not delay commits.
@@ -27,6 +29,10 @@ pub(super) fn info(chat: &Chat, source: &mut Source<'_>, id: RoomId, user: &str,
     };
     let state = chat.membership(id, chat.member(source, id, user).as_ref());
     page.put_with(|out| RoomInfo { kind: details.kind(), settings, state }.encode(out));
+    let personal = chat.shown_personal(source, (id, user), &state);
+    if personal != Personal::default() {
+        page.put_with(|out| personal.encode(out));
+    }
     page.finish(false);
 }
 

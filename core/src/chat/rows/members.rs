@@ -76,8 +76,8 @@ impl Census {
     }
 }
 
-fn user_prefix(tenant: TenantId, user: &str) -> Bytes {
-    concat(&[&[Tag::Membership as u8], &tenant.0.to_be_bytes(), StoredName::of(user).as_bytes(), &[0]])
+pub(super) fn user_prefix(tag: Tag, tenant: TenantId, user: &str) -> Bytes {
+    concat(&[&[tag as u8], &tenant.0.to_be_bytes(), StoredName::of(user).as_bytes(), &[0]])
 }
 
 /// Moves a time that is neither unset nor endless.
@@ -91,9 +91,9 @@ impl Chat {
         self.is_extended() && Details::at(&self.forest, id).has_members()
     }
 
-    fn membership_key(&self, id: RoomId, user: &str) -> Bytes {
+    pub(super) fn user_key(&self, tag: Tag, id: RoomId, user: &str) -> Bytes {
         concat(&[
-            &user_prefix(self.room_row(id).tenant, user),
+            &user_prefix(tag, self.room_row(id).tenant, user),
             &id.to_be_bytes(),
             &self.base(id).to_be_bytes(),
         ])
@@ -121,8 +121,9 @@ impl Chat {
         {
             return Some(self.table_member(slot));
         }
-        let value =
-            details.has(HAS_MEMBER_ROWS).then(|| self.row(source, &self.membership_key(id, user)))??;
+        let value = details
+            .has(HAS_MEMBER_ROWS)
+            .then(|| self.row(source, &self.user_key(Tag::Membership, id, user)))??;
         Some(self.decode_member(&value))
     }
 
@@ -205,7 +206,7 @@ impl Chat {
             last_time,
             member.through,
         ];
-        let key = self.membership_key(id, user);
+        let key = self.user_key(Tag::Membership, id, user);
         self.forest.rows.put(&key, life, &pack(&numbers));
         if member.listed() != was_listed {
             let key = self.room_key(Tag::Roster, id, user.as_bytes());
@@ -310,11 +311,16 @@ impl Chat {
         (from, limit): (RoomId, usize),
     ) -> Vec<(RoomId, Member)> {
         let mut found = Vec::new();
-        source.scan(&self.forest, &user_prefix(tenant, user), &from.to_be_bytes(), &mut |room, value| {
-            let (room, member) = (place_of(room), self.decode_member(value));
-            found.extend((member.is_listed() && self.is_current(room)).then_some((room.0, member)));
-            found.len() < limit
-        });
+        source.scan(
+            &self.forest,
+            &user_prefix(Tag::Membership, tenant, user),
+            &from.to_be_bytes(),
+            &mut |room, value| {
+                let (room, member) = (place_of(room), self.decode_member(value));
+                found.extend((member.is_listed() && self.is_current(room)).then_some((room.0, member)));
+                found.len() < limit
+            },
+        );
         for (slot, id, _) in self.members.of_user(&self.forest, (tenant, user), 0).filter(|row| row.1 >= from)
         {
             found.insert(found.partition_point(|(other, _)| *other < id), (id, self.table_member(slot)));

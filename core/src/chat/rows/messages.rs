@@ -21,6 +21,7 @@ pub(crate) const EDITED: u64 = 2;
 pub(crate) const REACTED: u64 = 4;
 /// It has had reactions before release 3. Only history knows their positions.
 pub(crate) const REACTED_EARLIER: u64 = 8;
+pub(crate) const MENTIONS: u64 = 16;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Summary {
@@ -64,7 +65,7 @@ pub(crate) fn emoji_key(message: MessageId, emoji: u64) -> Bytes {
 
 impl Chat {
     /// The life of a row that ends when retention removes an entry.
-    pub(super) fn life_of(&self, (id, position): MessageId) -> Life {
+    pub(in crate::chat) fn life_of(&self, (id, position): MessageId) -> Life {
         Life::of(Owner::Entry(number(&self.forest, id), position))
     }
 
@@ -98,6 +99,10 @@ impl Chat {
     ) {
         let mut summary = self.summary(&mut Source::fetched(), message);
         change(&mut summary);
+        self.put_summary(message, summary);
+    }
+
+    pub(in crate::chat) fn put_summary(&mut self, message: MessageId, summary: Summary) {
         let Summary { flags, last_edit, replies, last_reply } = summary;
         let life = self.life_of((message.0, self.room_row(message.0).head + 1));
         self.forest.rows.put(

@@ -4,6 +4,7 @@
 
 pub(super) mod members;
 pub(super) mod messages;
+pub(super) mod people;
 
 use super::tables::{Details, RoomId, Row as _};
 use super::{Chat, SECOND};
@@ -27,15 +28,29 @@ pub(super) enum Tag {
     Key = 8,
     /// What a user has taken from the reserve.
     Reserve = 9,
+    /// A user whom a message mentions.
+    Mention = 10,
+    /// A user's own settings and mentions in a room, and by room those who have hidden or silenced it.
+    Personal = 11,
+    Quiet = 12,
+    /// A block, and the counts of a user or a tenant.
+    Block = 13,
+    Counts = 14,
+    /// A user's deletion, its place in the tenant's queue, and an immutable room that it has found.
+    Deletion = 15,
+    Queued = 16,
+    Kept = 17,
     /// An emoji with its count.
     Emoji = TEXT,
+    /// A piece of a profile's field.
+    Profile = TEXT + 1,
 }
 
 /// The first byte of a note's key.
 #[derive(Clone, Copy)]
 #[repr(u8)]
 pub(super) enum Note {
-    /// The number of users' roles on disk. It exists once any member's row does.
+    /// The number of users' roles on disk. It exists once any member's row or block does.
     Roles = 1,
     /// By how much the shard's time has been set back in all.
     SetBack = 2,
@@ -43,10 +58,12 @@ pub(super) enum Note {
     Announcing = 3,
     Erasing = 4,
     Trimming = 5,
+    /// The number of users' deletions that are unfinished.
+    Deletions = 6,
 }
 
 /// The notes that exist at most once, and so always have a place.
-const SINGLE_NOTES: usize = 3;
+const SINGLE_NOTES: usize = 4;
 /// The classes by which rows are counted.
 pub(super) const THREADS: u8 = 1;
 pub(super) const ANNOTATIONS: u8 = 2;

@@ -27,6 +27,11 @@ impl Chat {
         grid.blocks_max * grid.body_max() as u64
     }
 
+    /// A tenant's share of the bytes, whatever the others use.
+    pub(in crate::chat) fn tenant_bytes(&self, turn: Turn) -> u64 {
+        turn.terms.unwrap_or(Terms::SOLE).of_tenant(self.shared_bytes(), 0)
+    }
+
     /// The share of bytes that is used up, if it applies to this action.
     pub(in crate::chat) fn byte_excess(&self, turn: &Turn, action: &Action<'_>) -> Option<Excess> {
         let terms = turn.terms?;
@@ -75,7 +80,7 @@ impl Chat {
         self.charge(id, entry, members as u64 * MEMBER);
     }
 
-    fn charge(&mut self, id: RoomId, entry: &Publish<'_>, bytes: u64) {
+    pub(in crate::chat) fn charge(&mut self, id: RoomId, entry: &Publish<'_>, bytes: u64) {
         if self.stored.are_counted() {
             self.stored.charge(&mut self.forest, id, (entry.tenant, entry.user), bytes);
         }

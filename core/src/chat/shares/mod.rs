@@ -78,7 +78,8 @@ impl Chat {
     pub(super) fn name_share(&mut self, turn: Turn, action: &Action<'_>, mut refusal: Outcome) -> Outcome {
         let adds_room = matches!(
             action,
-            Action::Plain(Command::RoomOpen { .. }) | Action::Entry(_, Change::Create { .. })
+            Action::Plain(Command::RoomOpen { .. })
+                | Action::Entry(_, Change::Create { .. } | Change::Report)
         );
         let of_rooms = adds_room.then(|| self.room_excess(turn, action.subject())).flatten();
         of_rooms.or(turn.excess).inspect(|excess| excess.put(&mut refusal));

@@ -7,6 +7,7 @@ use crate::chat::{Chat, SECOND, StoredName, Turn};
 use crate::errors::ErrorCode;
 use crate::store::rows::{Bytes, Life, Source, concat, pack, unpack};
 use crate::wire::chat::Command;
+use crate::wire::people::PersonChange;
 use crate::wire::rooms::{Action, Change, Role, RoomKind, Subject};
 use crate::wire::shares::Excess;
 
@@ -44,6 +45,7 @@ impl Chat {
         let is_change = matches!(
             action,
             Action::Entry(_, Change::Member { .. } | Change::Update(_) | Change::React { is_on: false, .. })
+                | Action::Person(_, PersonChange::Block { .. })
         );
         (self.has_rows() && (is_change || is_erasure(action))).then(|| {
             let row = self.row(source, &key_of(action.subject()));
@@ -87,7 +89,11 @@ impl Chat {
             }
             Change::Update(it) => [it.title, it.meta].into_iter().flatten().all(str::is_empty),
             Change::React { is_on, .. } => !is_on,
-            Change::Member { .. } | Change::Create { .. } | Change::Edit { .. } => false,
+            Change::Member { .. }
+            | Change::Create { .. }
+            | Change::Edit { .. }
+            | Change::Report
+            | Change::Depart => false,
         }
     }
 }

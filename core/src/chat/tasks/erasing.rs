@@ -61,7 +61,7 @@ impl Chat {
         Ok(())
     }
 
-    /// Removes a message's parts, and then its emoji. A cursor is a tag and the rest of a key.
+    /// Removes a message's parts, its mentions and then its emoji. A cursor is a tag and the rest of a key.
     fn plan_removal(
         &self,
         message: MessageId,
@@ -71,7 +71,10 @@ impl Chat {
         steps: &mut Vec<Step>,
     ) -> Option<Bytes> {
         let mut next = None;
-        for tag in [Tag::Part as u8, Tag::Emoji as u8].into_iter().filter(|tag| cursor.first() <= Some(tag)) {
+        for tag in [Tag::Part as u8, Tag::Mention as u8, Tag::Emoji as u8]
+            .into_iter()
+            .filter(|tag| cursor.first() <= Some(tag))
+        {
             let (prefix, from) = (key_of(tag, message, &[]), cursor.strip_prefix(&[tag]).unwrap_or_default());
             source.scan(&self.forest, &prefix, from, &mut |rest, value| {
                 if quota.rows == 0 || quota.erasures == 0 {
@@ -82,7 +85,7 @@ impl Chat {
                 steps.push(Step::Remove(concat(&[&prefix, rest])));
                 if tag == Tag::Emoji as u8 {
                     steps.push(Step::DropText);
-                } else if let Some(position) = part_position(rest) {
+                } else if let Some(position) = part_position(rest).filter(|_| tag == Tag::Part as u8) {
                     quota.erasures -= 1;
                     steps.push(Step::Erase(message.0, position, concat(&[value])));
                 }

@@ -23,8 +23,8 @@ pub(crate) trait Arguments<'a> {
     fn chain(&self, member: &'static str) -> Given<Digest>;
     /// A client's own JSON value, such as a body. It may be null.
     fn json(&self, member: &'static str) -> Option<&'a str>;
-    /// Empty if it is not a list of strings.
-    fn names(&self, member: &'static str) -> Option<Vec<Cow<'a, str>>>;
+    /// The list is `None` if it has another type. Protobuf has no empty one.
+    fn names(&self, member: &'static str) -> Option<Option<Vec<Cow<'a, str>>>>;
     /// Empty if absent. The list or an item is `None` if it has another type.
     fn members(&self, member: &'static str) -> Option<Vec<Option<ListedMember<'a>>>>;
     /// What `read` makes of a position's members.

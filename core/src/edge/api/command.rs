@@ -15,6 +15,7 @@ use crate::types::ClusterId;
 use crate::wire::chat::Key;
 use crate::wire::entry::Digest;
 use crate::wire::page::Span;
+use crate::wire::people::{Hiding, Place};
 use crate::wire::rooms::{Role, RoomKind, Settings};
 
 /// Maximum number of messages in a history page, and maximum `last`.
@@ -88,14 +89,14 @@ pub(crate) enum Request<'a> {
     Whoami,
     Status,
     Revoke { user: Option<Cow<'a, str>>, key: Option<Key> },
-    Subscribe { since: Since, thread: u64, wants_counts: bool },
+    Subscribe { since: Since, thread: u64, wants_counts: bool, wants_markers: bool },
     Unsubscribe,
     Signal { body: &'a str },
     Presence { page: Option<NamePage<'a>>, read: Consistency },
     History(HistoryRange, Consistency),
     Receipt { seq: Option<u64>, read: Consistency },
-    Publish(NewMessage<'a>),
-    Edit { key: Option<Key>, seq: u64, body: &'a str },
+    Publish(NewMessage<'a>, Mentions),
+    Edit { key: Option<Key>, seq: u64, body: &'a str, mentions: Mentions },
     Erase { key: Option<Key>, seq: u64 },
     React(Reaction, Option<Key>),
     RoomOpen,
@@ -109,6 +110,48 @@ pub(crate) enum Request<'a> {
     Rooms(InboxRange, Consistency),
     Read { seq: Option<u64> },
     Changes(Box<ChangeRange<'a>>),
+    People(PeopleRequest<'a>),
+}
+
+/// Encoded names, each once.
+pub(crate) type Mentions = Option<Box<[u8]>>;
+
+/// The requests that need the feature `people`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum PeopleRequest<'a> {
+    Inbox {
+        hiding: Option<Hiding>,
+        is_silenced: Option<bool>,
+    },
+    Report {
+        key: Option<Key>,
+        seq: u64,
+        reason: Cow<'a, str>,
+    },
+    SetProfile {
+        user: Option<Cow<'a, str>>,
+        texts: Box<[Option<Cow<'a, str>>; 3]>,
+    },
+    /// With the encoded names.
+    Profiles(Box<[u8]>, Consistency),
+    Block {
+        user: Cow<'a, str>,
+        is_on: bool,
+    },
+    Blocks(NamePage<'a>, Consistency),
+    Export {
+        user: Cow<'a, str>,
+        from: Place,
+    },
+    Delete {
+        user: Cow<'a, str>,
+        erases: bool,
+        key: Option<Key>,
+    },
+    Deletion {
+        user: Cow<'a, str>,
+        after: Cow<'a, str>,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -203,6 +246,7 @@ pub(crate) struct MemberChange<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct InboxRange {
     pub(crate) before: u64,
+    pub(crate) is_hidden: bool,
     pub(crate) limit: u32,
 }
 

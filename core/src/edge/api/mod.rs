@@ -16,13 +16,13 @@ pub(crate) use self::arguments::{Arguments, Given, ListedMember, NOT_A_CHAIN, Re
 pub(crate) use self::body::{Text, check_portable, unquote};
 pub(crate) use self::command::{
     After, ChangeRange, Command, Conditions, Consistency, HistoryRange, InboxRange, Login, MemberChange,
-    NamePage, NewMessage, NewRoom, NewSettings, PAGE_MAX, Reaction, Request, Since,
+    Mentions, NamePage, NewMessage, NewRoom, NewSettings, PAGE_MAX, PeopleRequest, Reaction, Request, Since,
 };
 pub(crate) use self::cursor::{Cursor, CursorPart};
 pub(crate) use self::floors::Floors;
 pub(crate) use self::output::{
-    ChangePage, FEATURES, Forks, HistoryPage, InboxPage, InboxRoom, Notice, Output, Push, Receipt,
-    Replacement, Reply, ReplyTo, SessionInfo, ShardOp,
+    ChangePage, FEATURES, Forks, HistoryPage, InboxPage, InboxRoom, Notice, Output, PeopleReply, Push,
+    Receipt, Replacement, Reply, ReplyTo, SessionInfo, ShardOp,
 };
 pub(crate) use self::refusal::{Place, Refusal, Served};
 pub(crate) use self::table::{Access, Method, Right, Scope};

@@ -12,11 +12,12 @@ use crate::errors::ErrorCode;
 use crate::types::{ClusterId, ConnectionId, ReplicaId, ShardId, TenantId};
 use crate::wire::changes::ChangeItem;
 use crate::wire::chat::{AnswerHead, MessageEvent, Outcome};
+use crate::wire::people::{AccountItem, Badge, Deletion, Place, Profile};
 use crate::wire::receipt::Attestation;
 use crate::wire::rooms::{Annotation, InboxItem, MemberItem, Membership, RoomInfo};
 
 /// What `connect` announces unless a shard of the tenant is known to run an earlier release.
-pub(crate) const FEATURES: &[&str] = &["conditions", "erase_entries", "direct_users", "changes"];
+pub(crate) const FEATURES: &[&str] = &["conditions", "erase_entries", "direct_users", "changes", "people"];
 
 #[derive(Clone, Copy)]
 pub(crate) enum Output<'a> {
@@ -107,6 +108,7 @@ pub(crate) enum Reply<'a> {
     },
     RoomInfo {
         info: RoomInfo<'a>,
+        badge: Badge,
         head: &'a AnswerHead,
         now: u64,
         at: ShardOp,
@@ -114,6 +116,16 @@ pub(crate) enum Reply<'a> {
     Inbox(&'a InboxPage<'a>, ShardOp),
     Changes(&'a ChangePage<'a>),
     Receipt(Receipt<'a>),
+    People(PeopleReply<'a>, ShardOp),
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum PeopleReply<'a> {
+    Applied { index: u32 },
+    Profiles { users: &'a [(&'a str, Profile<'a>)], more: bool },
+    Blocks { users: &'a [&'a str], more: bool },
+    Export { user: &'a str, items: &'a [AccountItem<'a>], next: Option<Place> },
+    Deletion { state: Option<Deletion>, kept: &'a [&'a str], more: bool },
 }
 
 #[derive(Clone, Copy)]
@@ -124,7 +136,9 @@ pub(crate) enum Push<'a> {
     Presence { user: &'a str, present: bool },
     PresenceCount { users: u32, counts_only: bool },
     Signal { user: &'a str, body: &'a [u8] },
-    RoomChanged { state: Option<&'a Membership>, now: u64 },
+    RoomChanged { state: Option<&'a Membership>, badge: Badge, now: u64 },
+    Marker { user: &'a str, seq: u64 },
+    BlocksChanged,
     GoingAway,
 }
 
@@ -187,6 +201,7 @@ pub(crate) struct ChangePage<'a> {
 pub(crate) struct InboxPage<'a> {
     pub(crate) rooms: Vec<InboxRoom<'a>>,
     pub(crate) unread: u64,
+    pub(crate) mentions: u64,
     pub(crate) more: bool,
     /// The time of the last room that the page covers, even if the token hides that room.
     pub(crate) oldest: Option<u64>,
@@ -200,6 +215,7 @@ pub(crate) struct InboxPage<'a> {
 pub(crate) struct InboxRoom<'a> {
     pub(crate) shard: ShardId,
     pub(crate) item: InboxItem<'a>,
+    pub(crate) badge: Badge,
     pub(crate) last: Option<(MessageEvent<'a>, Annotation<'a>)>,
     /// Those of a direct room, if the shard has named them.
     pub(crate) users: Vec<&'a str>,

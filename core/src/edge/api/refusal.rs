@@ -71,6 +71,10 @@ impl Refusal {
         Self::of_member("kind", "is not the room's, and cannot be changed")
     }
 
+    pub(crate) fn no_cursor() -> Self {
+        Self::of_member("after", "must be the whole `cursor` of a reply")
+    }
+
     pub(crate) fn long_name_pending() -> Self {
         let cause =
             "a user name of more than 64 bytes needs shard release 3, which is not known to be in force";

@@ -72,21 +72,21 @@ macro_rules! methods {
 
 methods! {
     // method    name          scope      access        members
-    Publish      publish       Room       Write         [room key body parent expect_seq epoch idempotency_key]
+    Publish      publish       Room       Write         [room key body parent expect_seq epoch idempotency_key mentions]
     Connect      connect       Connection Any           [token floor floors cluster]
     Refresh      refresh       Connection Any           [token]
     Ping         ping          Connection Any           []
     Whoami       whoami        Connection Any           []
     Status       status        Tenant     Any           []
     Revoke       revoke        Tenant     Server        [user all key idempotency_key]
-    Subscribe    subscribe     Room       Read          [room since last presence thread]
+    Subscribe    subscribe     Room       Read          [room since last presence thread markers]
     Unsubscribe  unsubscribe   Room       Any           [room]
     Signal       signal        Room       Write         [room body]
     Presence     presence      Room       Read          [room floor floors consistency after limit]
     History      history       Room       Read          [room thread from before around since_time until_time
                                                          limit current floor floors consistency epoch]
     Receipt      receipt       Room       Read          [room seq floor floors consistency epoch]
-    Edit         edit          Room       Write         [room key idempotency_key seq body epoch expect_seq]
+    Edit         edit          Room       Write         [room key idempotency_key seq body epoch expect_seq mentions]
     Erase        erase         Room       Write         [room key idempotency_key seq epoch expect_seq]
     React        react         Room       Write         [room key idempotency_key seq emoji remove epoch expect_seq]
     RoomOpen     room_open     Room       WriteOrManage [room]
@@ -100,9 +100,19 @@ methods! {
     MemberSet    member_set    Room       ManageOthers  [room key idempotency_key user role muted epoch expect_seq]
     MemberRemove member_remove Room       ManageOthers  [room key idempotency_key user epoch expect_seq]
     Members      members       Room       Read          [room after limit floor floors consistency]
-    Rooms        rooms         Tenant     Any           [before limit floor floors consistency]
+    Rooms        rooms         Tenant     Any           [before limit floor floors consistency hidden]
     Read         read          Room       Read          [room seq epoch]
     Changes      changes       Tenant     Backend       [after prefix limit wait_ms]
+    InboxSet     inbox_set     Room       Read          [room hidden until_message silenced epoch]
+    Report       report        Room       Read          [room key idempotency_key seq reason epoch]
+    UserSet      user_set      Tenant     Any           [user name avatar meta]
+    Users        users         Tenant     Any           [users floor floors consistency]
+    Block        block         Tenant     Any           [user]
+    Unblock      unblock       Tenant     Any           [user]
+    Blocks       blocks        Tenant     Any           [after limit floor floors consistency]
+    UserExport   user_export   Tenant     Server        [user after]
+    UserDelete   user_delete   Tenant     Server        [user erase key idempotency_key]
+    UserDeletion user_deletion Tenant     Server        [user after]
 }
 
 impl Method {
@@ -130,7 +140,7 @@ impl Method {
             Self::DirectOpen => &OF_NEW_ROOM[2..],
             Self::RoomCreate => &["users", "epoch", "expect_seq"],
             Self::RoomUpdate => &["members", "users"],
-            Self::MemberSet => &["members", "users", "remove"],
+            Self::MemberSet => &["members", "users", "remove", "hidden", "silenced"],
             Self::MemberRemove => &["members", "users", "role", "muted"],
             Self::Members => &["user", "role", "muted", "epoch"],
             Self::Rooms => &["kind", "role"],
@@ -143,6 +153,11 @@ impl Method {
             Self::Read => &["expect_seq"],
             Self::Subscribe => &["epoch", "seq", "from", "before", "around", "since_time", "until_time"],
             Self::History => &["since", "last", "after", "parent"],
+            Self::InboxSet => &["muted", "user", "expect_seq"],
+            Self::UserSet | Self::UserDelete => &["room", "users"],
+            Self::Block | Self::Unblock => &["room", "users", "remove"],
+            Self::Blocks => &["user"],
+            Self::UserExport => &["room", "users", "cursor"],
             _ => &[],
         }
     }

@@ -2,10 +2,16 @@
 //!
 //! Invariant: the order of the checks is part of the protocol, because it decides which mistake is reported.
 
+mod people;
+
 use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
 use core::time::Duration;
 
+use self::people::mentions;
+pub(super) use self::people::{
+    block, blocks, inbox_set, report, unblock, user_delete, user_deletion, user_export, user_set, users,
+};
 use super::arguments::Arguments;
 use super::body::check_portable;
 use super::command::{
@@ -85,7 +91,12 @@ pub(super) fn subscribe<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
         }
         (thread, _) => thread.unwrap_or(0),
     };
-    Ok(Request::Subscribe { since, thread, wants_counts })
+    Ok(Request::Subscribe {
+        since,
+        thread,
+        wants_counts,
+        wants_markers: members.flag("markers")? == Some(true),
+    })
 }
 
 fn position(since: &dyn Arguments<'_>) -> Result<Since, Refusal> {
@@ -155,12 +166,18 @@ pub(super) fn publish<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     let (body, key) = (members.json("body").ok_or(ErrorCode::BodyMissing)?, key(members)?);
     check_portable(body)?;
     let (parent, expect_seq) = (members.number("parent")?.unwrap_or(0), members.number("expect_seq")?);
-    Ok(Request::Publish(NewMessage { key, parent, expect_seq, body: body.as_bytes(), content_type: JSON }))
+    let message = NewMessage { key, parent, expect_seq, body: body.as_bytes(), content_type: JSON };
+    Ok(Request::Publish(message, mentions(members)?.filter(|names| !names.is_empty())))
 }
 
 pub(super) fn edit<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     let body = body(members)?;
-    Ok(Request::Edit { key: key(members)?, seq: message_seq(members.required_number("seq")?)?, body })
+    Ok(Request::Edit {
+        key: key(members)?,
+        seq: message_seq(members.required_number("seq")?)?,
+        body,
+        mentions: mentions(members)?,
+    })
 }
 
 pub(super) fn erase<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
@@ -211,28 +228,35 @@ pub(super) fn room_update<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
 }
 
 fn settings<'a>(members: &dyn Arguments<'a>, is_new: bool) -> Result<NewSettings<'a>, Refusal> {
-    let (title, meta) = (members.text("title")?, members.json("meta"));
+    let title = members.text("title")?;
     if title.as_ref().is_some_and(|title| title.len() > TITLE_MAX) {
         return Err(Refusal::of_member("title", "must be at most 256 bytes of UTF-8"));
     }
-    if meta.is_some_and(|meta| meta.len() > META_MAX) {
-        return Err(Refusal::of_member("meta", "must be at most 1,024 bytes of JSON"));
-    }
-    let of_meta = |unfit| Refusal { error: ErrorCode::Malformed, member: Some("meta"), ..unfit };
-    meta.map_or(Ok(()), check_portable).map_err(of_meta)?;
+    let meta = meta(members)?;
     let is_immutable = members.flag("immutable")?;
     if is_immutable == Some(false) && !is_new {
         return Err(Refusal::of_member("immutable", "cannot be turned off"));
     }
     let others = Settings {
         title: None,
-        meta: meta.map(|meta| if meta == "null" { "" } else { meta }),
+        meta,
         slow_s: members.count("slow_mode", u32::MAX)?,
         retain_bytes: members.number("retain_bytes")?,
         retain_until_read: members.flag("retain_until_read")?,
         is_immutable: is_immutable == Some(true),
     };
     Ok(NewSettings { title, others })
+}
+
+/// It is empty for `null`.
+fn meta<'a>(members: &dyn Arguments<'a>) -> Result<Option<&'a str>, Refusal> {
+    let meta = members.json("meta");
+    if meta.is_some_and(|meta| meta.len() > META_MAX) {
+        return Err(Refusal::of_member("meta", "must be at most 1,024 bytes of JSON"));
+    }
+    let of_meta = |unfit| Refusal { error: ErrorCode::Malformed, member: Some("meta"), ..unfit };
+    meta.map_or(Ok(()), check_portable).map_err(of_meta)?;
+    Ok(meta.map(|meta| if meta == "null" { "" } else { meta }))
 }
 
 pub(super) fn room_delete<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
@@ -244,7 +268,7 @@ pub(super) fn room_info<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
 }
 
 pub(super) fn direct_open<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
-    let users = members.names("users").ok_or(Refusal::of_member("users", "is missing"))?;
+    let users = members.names("users").ok_or(Refusal::of_member("users", "is missing"))?.unwrap_or_default();
     if !(1..=DIRECT_MAX).contains(&users.len()) {
         return Err(Refusal::of_member("users", "must be a list of 1 to 16 user names"));
     }
@@ -280,15 +304,21 @@ pub(super) fn member_remove<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
 }
 
 pub(super) fn members<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
+    Ok(Request::Members(name_page(members)?, consistency(members)?))
+}
+
+fn name_page<'a>(members: &dyn Arguments<'a>) -> Result<NamePage<'a>, Refusal> {
     let after = page_start(members.text("after")?)?;
-    let limit = members.count("limit", MEMBERS_PAGE.1)?.unwrap_or(MEMBERS_PAGE.0);
-    Ok(Request::Members(NamePage { after, limit }, consistency(members)?))
+    Ok(NamePage { after, limit: members.count("limit", MEMBERS_PAGE.1)?.unwrap_or(MEMBERS_PAGE.0) })
 }
 
 pub(super) fn rooms<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     let before = members.number("before")?.unwrap_or(u64::MAX);
     let limit = members.count("limit", ROOMS_PAGE.1)?.unwrap_or(ROOMS_PAGE.0);
-    Ok(Request::Rooms(InboxRange { before, limit }, consistency(members)?))
+    Ok(Request::Rooms(
+        InboxRange { before, limit, is_hidden: members.flag("hidden")? == Some(true) },
+        consistency(members)?,
+    ))
 }
 
 pub(super) fn read<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {

@@ -5,7 +5,7 @@
 use super::Auth;
 use super::user::User;
 use crate::chat::direct_room_id;
-use crate::edge::api::{Access, Command, Refusal, Request, Right};
+use crate::edge::api::{Access, Command, PeopleRequest, Refusal, Request, Right};
 use crate::errors::ErrorCode;
 use crate::wire::rooms::Role;
 
@@ -15,8 +15,24 @@ pub(crate) fn authorize(auth: &Auth, user: User, command: &mut Command<'_>) -> R
     if auth.restricts_immutable && !user.is_admin && makes_immutable(&command.request) {
         return forbid("only a server token that acts as itself may make a room immutable");
     }
-    if let Request::DirectOpen { users } = &command.request {
-        command.room = direct_room_id(&user.together_with(users)).into();
+    match &command.request {
+        Request::DirectOpen { users } => command.room = direct_room_id(&user.together_with(users)).into(),
+        Request::People(PeopleRequest::SetProfile { user: owner, .. }) if !user.is_admin => {
+            if owner.as_ref().is_some_and(|owner| **owner != *user.name) {
+                return forbid("another user's profile needs a server token that acts as itself");
+            }
+            if auth.reserved_profiles.contains(&user.tenant) {
+                return forbid(
+                    "in this tenant, only a server token that acts as itself may change a profile",
+                );
+            }
+        }
+        Request::People(PeopleRequest::Export { .. })
+            if user.is_admin && !user.may_everywhere(Right::Read) =>
+        {
+            return forbid("`user_export` needs the right `read` for the pattern `*`");
+        }
+        _ => {}
     }
     let right = match command.method.row().access {
         Access::Any => return Ok(user),
@@ -54,8 +70,8 @@ pub(crate) fn joins_or_leaves(sender: &User, request: &Request<'_>) -> bool {
 
 fn require_server(user: User) -> Result<User, Refusal> {
     match (user.is_admin, user.may_everywhere(Right::Manage)) {
-        (false, _) => forbid("`revoke` needs a server token that acts as itself"),
-        (_, false) => forbid("`revoke` needs the right `manage` for the pattern `*`"),
+        (false, _) => forbid("this method needs a server token that acts as itself"),
+        (_, false) => forbid("this method needs the right `manage` for the pattern `*`"),
         _ => Ok(user),
     }
 }

@@ -8,6 +8,7 @@ mod lifetime;
 mod user;
 
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 use hashbrown::HashTable;
 
@@ -39,6 +40,8 @@ pub(crate) struct Auth {
     verifier: Option<Arc<dyn TokenVerifier>>,
     revocations: Revocations,
     restricts_immutable: bool,
+    /// The tenants whose users cannot change their own profiles.
+    reserved_profiles: Vec<TenantId>,
 }
 
 impl Auth {
@@ -57,6 +60,10 @@ impl Auth {
 
     pub(crate) fn restrict_immutable(&mut self, is_on: bool) {
         self.restricts_immutable = is_on;
+    }
+
+    pub(crate) fn reserve_profiles(&mut self, tenants: &[TenantId]) {
+        self.reserved_profiles = tenants.into();
     }
 
     /// Voids the signed tokens of a user, or of a whole tenant, that were issued before a time in Unix milliseconds.

@@ -55,7 +55,17 @@ pub(crate) fn change_body(change: &Change<'_>, most: usize) -> Vec<u8> {
                 out.flag("remove", true);
             }
         }
-        Change::Create { .. } | Change::Edit { .. } => {}
+        Change::Create { .. } | Change::Edit { .. } | Change::Report | Change::Depart => {}
+    })
+}
+
+pub(crate) fn report_body(entry: &MessageEvent<'_>, reason: &str) -> Vec<u8> {
+    document(|out| {
+        out.text("room", entry.room);
+        out.big("epoch", entry.epoch);
+        out.big("seq", entry.seq);
+        out.text("author", entry.author);
+        out.text("reason", reason);
     })
 }
 
@@ -72,7 +82,13 @@ pub(crate) fn bus_event(out: &mut Vec<u8>, shard: ShardId, message: &MessageEven
 }
 
 /// The data of a delivery. A message has the offline members, and whether their list is truncated.
-pub(crate) fn webhook(tenant: &str, room: &str, event: &[u8], offline: Option<(Vec<&str>, bool)>) -> Vec<u8> {
+pub(crate) fn webhook(
+    tenant: &str,
+    room: &str,
+    event: &[u8],
+    offline: Option<(Vec<&str>, bool)>,
+    mentions: &[&str],
+) -> Vec<u8> {
     document(|out| {
         out.text("tenant", tenant);
         out.text("room", room);
@@ -81,6 +97,7 @@ pub(crate) fn webhook(tenant: &str, room: &str, event: &[u8], offline: Option<(V
             out.list("offline", |out| users.iter().for_each(|user| out.text(ITEM, user)));
             out.flag("offline_truncated", is_truncated);
         }
+        fields::texts(out, "mentions", mentions);
     })
 }
 

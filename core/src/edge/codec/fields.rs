@@ -2,6 +2,8 @@
 //!
 //! Invariant: the order here is that of the JSON members, and each name is a field of the schema.
 
+mod people;
+
 use alloc::format;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -15,6 +17,7 @@ use crate::io::CloseCode;
 use crate::types::ShardId;
 use crate::wire::changes::{ChangeItem, Removal};
 use crate::wire::chat::{AnswerHead, JSON, KIND_MESSAGE, MessageEvent, Outcome};
+use crate::wire::people::Badge;
 use crate::wire::rooms::{Annotation, MemberItem, Membership, RoomInfo, Settings};
 
 /// The pause before a retry, unless the refusal has its own.
@@ -77,6 +80,8 @@ pub(super) fn name(output: &Output<'_>) -> &'static str {
         Output::Push(_, Push::PresenceCount { .. }) => "presence_count",
         Output::Push(_, Push::Signal { .. }) => "signal",
         Output::Push(_, Push::RoomChanged { .. }) => "room_changed",
+        Output::Push(_, Push::Marker { .. }) => "marker",
+        Output::Push(_, Push::BlocksChanged) => "blocks_changed",
         Output::Push(_, Push::GoingAway) => "going_away",
         Output::Notice(_) => unreachable!("only line clients get notices"),
     }
@@ -146,8 +151,18 @@ fn push<F: Fields + ?Sized>(out: &mut F, push: Push<'_>) -> Written<F> {
             out.text("user", user);
             out.json("body", |out| out.extend_from_slice(body.trim_ascii()))?;
         }
-        Push::RoomChanged { state: Some(state), now } => membership(out, state, now),
-        Push::RoomChanged { state: None, .. } => out.flag("removed", true),
+        Push::RoomChanged { state: Some(state), badge, now } if !badge.is_hidden => {
+            membership(out, state, badge, now)
+        }
+        Push::RoomChanged { badge, .. } => {
+            out.flag("removed", true);
+            people::badge(out, Badge { is_hidden: badge.is_hidden, ..Badge::default() });
+        }
+        Push::Marker { user, seq } => {
+            out.text("user", user);
+            out.big("seq", seq);
+        }
+        Push::BlocksChanged => {}
         Push::GoingAway => {
             out.number("code", CloseCode::GOING_AWAY.0.into());
             out.number("delay_ms", 100);
@@ -217,10 +232,11 @@ fn reply<F: Fields + ?Sized>(out: &mut F, reply: &Reply<'_>) -> Written<F> {
             out.number("count", count);
             op(out, at);
         }
-        Reply::RoomInfo { info, head, now, at } => room_info(out, info, head, now).map(|()| op(out, at))?,
+        Reply::RoomInfo { info, badge, head, now, at } => room_info(out, (info, badge), (head, at), now)?,
         Reply::Inbox(page, at) => inbox(out, page, at)?,
         Reply::Changes(page) => changes(out, page)?,
         Reply::Receipt(ref it) => receipt(out, it),
+        Reply::People(it, at) => people::reply(out, it, at)?,
     }
     Ok(())
 }
@@ -231,7 +247,7 @@ fn op<F: Fields + ?Sized>(out: &mut F, ShardOp(shard, op): ShardOp) {
 }
 
 /// A list of strings, unless it is empty.
-fn texts<F: Fields + ?Sized>(out: &mut F, name: &str, items: &[&str]) {
+pub(super) fn texts<F: Fields + ?Sized>(out: &mut F, name: &str, items: &[&str]) {
     if !items.is_empty() {
         out.list(name, |out| items.iter().for_each(|item| out.text(ITEM, item)));
     }
@@ -389,13 +405,14 @@ fn mute<F: Fields + ?Sized>(out: &mut F, until: u64, now: u64) {
 }
 
 /// A user's own state in a room.
-fn membership<F: Fields + ?Sized>(out: &mut F, state: &Membership, now: u64) {
+fn membership<F: Fields + ?Sized>(out: &mut F, state: &Membership, badge: Badge, now: u64) {
     out.big("head", state.head);
     out.text("role", state.role.name());
     mute(out, state.muted_until, now);
     if state.role.is_member() {
         out.big("read", state.read);
         out.number("unread", state.unread());
+        people::badge(out, badge);
     }
 }
 
@@ -423,7 +440,12 @@ pub(super) fn settings<F: Fields + ?Sized>(out: &mut F, settings: &Settings<'_>)
     Ok(())
 }
 
-fn room_info<F: Fields + ?Sized>(out: &mut F, info: RoomInfo<'_>, head: &AnswerHead, now: u64) -> Written<F> {
+fn room_info<F: Fields + ?Sized>(
+    out: &mut F,
+    (info, badge): (RoomInfo<'_>, Badge),
+    (head, at): (&AnswerHead, ShardOp),
+    now: u64,
+) -> Written<F> {
     out.text("kind", info.kind.name());
     let (title, meta) = (info.settings.title.or(Some("")), info.settings.meta.or(Some("")));
     let retain_bytes = info.settings.retain_bytes.or(Some(0));
@@ -431,7 +453,8 @@ fn room_info<F: Fields + ?Sized>(out: &mut F, info: RoomInfo<'_>, head: &AnswerH
     out.flag("immutable", info.settings.is_immutable);
     out.big("epoch", head.epoch);
     out.big("first", head.first);
-    membership(out, &info.state, now);
+    membership(out, &info.state, badge, now);
+    op(out, at);
     Ok(())
 }
 
@@ -440,6 +463,7 @@ fn inbox<F: Fields + ?Sized>(out: &mut F, page: &InboxPage<'_>, at: ShardOp) -> 
         page.rooms.iter().try_for_each(|room| out.object(ITEM, |out| inbox_room(out, room, page.now)))
     })?;
     out.number("unread", page.unread);
+    people::badge(out, Badge { mentions: page.mentions, ..Badge::default() });
     out.flag("more", page.more);
     page.oldest.filter(|_| page.more).into_iter().for_each(|time| out.big("before", time));
     if page.is_partial {
@@ -457,7 +481,7 @@ pub(super) fn inbox_room<F: Fields + ?Sized>(out: &mut F, room: &InboxRoom<'_>, 
     out.text("kind", room.item.kind.name());
     out.text("title", room.item.title);
     out.big("time", room.item.time);
-    membership(out, &room.item.state, now);
+    membership(out, &room.item.state, room.badge, now);
     match &room.last {
         Some((message, notes)) => out.object("last", |out| current(out, room.shard, message, Some(notes)))?,
         None => out.null("last"),

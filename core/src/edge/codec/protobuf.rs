@@ -54,9 +54,9 @@ impl<'a> Arguments<'a> for &'a dyn Source {
         proto::json_field(*self, member)
     }
 
-    fn names(&self, member: &'static str) -> Option<Vec<Cow<'a, str>>> {
+    fn names(&self, member: &'static str) -> Option<Option<Vec<Cow<'a, str>>>> {
         let Value::Names(names) = self.field(member)? else { return None };
-        Some(names.iter().map(Cow::from).collect())
+        (!names.is_empty()).then(|| Some(names.iter().map(Cow::from).collect()))
     }
 
     fn members(&self, member: &'static str) -> Option<Vec<Option<ListedMember<'a>>>> {

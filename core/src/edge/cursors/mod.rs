@@ -4,6 +4,7 @@ mod position;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::num::NonZeroU64;
 
 pub(crate) use self::position::PositionCheck;
 use crate::types::ShardId;
@@ -48,6 +49,8 @@ pub(crate) struct Subscription {
     /// A read of its next page is in flight.
     pub(crate) asked: bool,
     pub(crate) presence: PresenceCursor,
+    /// The version of the next read marker to send, if it wants them.
+    pub(crate) markers: Option<NonZeroU64>,
     /// The room's epoch, once it is open.
     pub(crate) epoch: u64,
     /// The op of its last page, at which the shard allowed the user to read the room.

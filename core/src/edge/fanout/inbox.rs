@@ -6,6 +6,7 @@
 //! A user's memberships are read when their first connection logs in, and again after the feed has skipped ops.
 //! In between, the feed keeps them current. A message costs the same however many members are connected.
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -19,8 +20,8 @@ use crate::edge::env::Env;
 use crate::edge::upstream::{Answer, Interest, NewRead, Purpose, Question, Upstream};
 use crate::io::Transport;
 use crate::types::{ConnectionId, Instant, TenantId};
-use crate::wire::codec::Reader;
 use crate::wire::filter::FilterKey;
+use crate::wire::people::{Badge, News, PersonEvent, Personal};
 use crate::wire::rooms::{Asker, Membership, Role, RoomQuery, ShardEvent, fingerprint};
 
 /// The least time between two rounds of pushes, and the pause that each push adds.
@@ -36,7 +37,7 @@ pub(crate) struct Inboxes {
     tenants: BTreeMap<TenantId, Tenant>,
     /// Users whose next page of memberships waits for a read slot, with its cursor.
     to_load: BTreeMap<(TenantId, Name), u32>,
-    /// The rooms about which each connection is owed a push.
+    /// The rooms about which each connection is owed a push. The empty name stands for the user's blocks.
     owed: BTreeMap<ConnectionId, BTreeSet<Name>>,
     has_changed_rooms: bool,
     paused_until: Instant,
@@ -56,11 +57,21 @@ struct Tenant {
 #[derive(Debug, Default)]
 struct Inbox {
     connections: Vec<ConnectionId>,
-    rooms: BTreeMap<Name, (Membership, u64)>,
+    rooms: BTreeMap<Name, Own>,
+    /// The version of the user's blocks.
+    blocks: u64,
     /// The client may have listed its rooms, so loading also pushes those without unread messages.
     is_known: bool,
     /// The op from which `rooms` is complete.
     complete_from: Option<u64>,
+}
+
+/// A user's state in a room as of an op.
+#[derive(Debug, Default)]
+struct Own {
+    state: Membership,
+    op: u64,
+    personal: Option<Box<Personal>>,
 }
 
 /// A room in which a connected user has a row. Only `first`, `head` and `ordinal` of its state count.
@@ -74,8 +85,40 @@ impl Tenant {
     /// A user's state in a room, with the room's latest counts.
     fn state(&self, user: &str, room: &str) -> Option<Membership> {
         let (own, Membership { first, head, ordinal, .. }) =
-            (self.users.get(user)?.rooms.get(room)?.0, self.rooms.get(room)?.state.0);
+            (self.users.get(user)?.rooms.get(room)?.state, self.rooms.get(room)?.state.0);
         Some(Membership { first, head, ordinal, ..own })
+    }
+
+    fn personal(&self, user: &str, room: &str) -> Option<&Personal> {
+        self.users.get(user)?.rooms.get(room)?.personal.as_deref()
+    }
+
+    /// What a member is told of a room.
+    #[inline(never)]
+    fn shown(&self, user: &str, room: &str) -> Option<(Membership, Badge)> {
+        let state = self.state(user, room).filter(|state| state.role.is_member())?;
+        Some((state, self.personal(user, room).map(|it| it.badge(&state)).unwrap_or_default()))
+    }
+
+    /// The unread messages of a room that is in the user's inbox.
+    fn listed_unread(&self, user: &str, room: &str) -> Option<u64> {
+        self.shown(user, room).filter(|(_, badge)| !badge.is_hidden).map(|(state, _)| state.unread())
+    }
+
+    /// A user's state, unless it is from after `op`.
+    #[inline(never)]
+    fn own_until(&mut self, user: &str, room: &str, op: u64) -> Option<&mut Own> {
+        self.users.get_mut(user)?.rooms.get_mut(room).filter(|own| own.op <= op)
+    }
+
+    fn put_blocks(&mut self, user: &str, version: u64, owed: &mut BTreeMap<ConnectionId, BTreeSet<Name>>) {
+        if self
+            .users
+            .get_mut(user)
+            .is_some_and(|inbox| core::mem::replace(&mut inbox.blocks, version) != version)
+        {
+            self.owe(user, &Name::default(), owed);
+        }
     }
 
     fn counts(&self, room: &str) -> Option<[u64; 3]> {
@@ -87,7 +130,7 @@ impl Tenant {
     fn put(&mut self, user: &str, room: &str, state: Option<Membership>, op: u64) -> bool {
         let before = self.state(user, room);
         let Some((user, inbox)) = self.users.get_key_value(user) else { return false };
-        if inbox.rooms.get(room).is_some_and(|(_, known)| *known > op) {
+        if inbox.rooms.get(room).is_some_and(|own| own.op > op) {
             return false;
         }
         let user = user.clone();
@@ -100,7 +143,8 @@ impl Tenant {
                     watched.state = (state, op);
                 }
                 watched.users.insert(user.clone());
-                inbox.rooms.insert(name, (state, op));
+                let own = inbox.rooms.entry(name).or_default();
+                (own.state, own.op) = (state, op);
             }
             None => {
                 inbox.rooms.remove(room);
@@ -118,12 +162,10 @@ impl Tenant {
     fn count_erasure(&mut self, room: &str, erasure: &Membership, op: u64) {
         let Some((room, watched)) = self.rooms.get_key_value(room) else { return };
         for user in &watched.users {
-            if let Some((own, known)) = self.users.get_mut(user).and_then(|inbox| inbox.rooms.get_mut(room))
-                && *known <= op
-                && own.head < erasure.head
-                && own.read < erasure.read
-                && fingerprint(user) != erasure.seen
-            {
+            let own = self.users.get_mut(user).and_then(|inbox| inbox.rooms.get_mut(room));
+            let Some(Own { state: own, personal, .. }) = own.filter(|own| own.op <= op) else { continue };
+            personal.iter_mut().for_each(|personal| personal.set_mention(erasure.read, false));
+            if own.head < erasure.head && own.read < erasure.read && fingerprint(user) != erasure.seen {
                 (own.seen, own.head) = (own.seen + 1, erasure.head);
             }
         }
@@ -177,6 +219,40 @@ impl Inboxes {
         self.tenants.get(&user.tenant)?.state(&user.name, room)
     }
 
+    pub(crate) fn is_blocked(&self, user: &User, room: &str) -> bool {
+        self.tenants
+            .get(&user.tenant)
+            .and_then(|it| it.personal(&user.name, room))
+            .is_some_and(|it| it.is_blocked)
+    }
+
+    #[cold]
+    pub(crate) fn apply_personal(
+        &mut self,
+        PersonEvent { tenant, room, user, news }: PersonEvent<'_>,
+        op: u64,
+    ) {
+        self.floor = op;
+        let Some(tenant) = self.tenants.get_mut(&tenant) else { return };
+        let before = tenant.shown(user, room);
+        match (news, tenant.own_until(user, room, op).map(|own| &mut **own.personal.get_or_insert_default()))
+        {
+            (News::Blocks(version), _) => {
+                tenant.put_blocks(user, version, &mut self.owed);
+                // The edge may not have known the version before.
+                tenant.owe(user, &Name::default(), &mut self.owed);
+            }
+            (News::Mention { seq, is_on }, Some(old)) => old.set_mention(seq, is_on),
+            (News::Settings(new), Some(old)) => {
+                *old = Personal { mentions: core::mem::take(&mut old.mentions), ..new }
+            }
+            (_, None) => {}
+        }
+        if before != tenant.shown(user, room) {
+            tenant.owe(user, &room.into(), &mut self.owed);
+        }
+    }
+
     pub(crate) fn apply(&mut self, interest: &mut Interest, event: &ShardEvent<'_>, op: u64) {
         let (ShardEvent::Activity { tenant, room, .. }
         | ShardEvent::Member { tenant, room, .. }
@@ -197,8 +273,10 @@ impl Inboxes {
                 if watched.state.1 <= op {
                     watched.state = (state, op);
                 }
-                let own = tenant.users.get_mut(author).and_then(|inbox| inbox.rooms.get_mut(room));
-                let before = own.filter(|own| own.1 <= op).map(|own| core::mem::replace(own, (state, op)).0);
+                let before = tenant.own_until(author, room, op).map(|own| {
+                    own.op = op;
+                    core::mem::replace(&mut own.state, state)
+                });
                 // The feed may have skipped the author's removal from an open room.
                 if before.is_some_and(|before| before.role != state.role) {
                     tenant.owe(author, &room.into(), &mut self.owed);
@@ -249,7 +327,7 @@ impl Inboxes {
         // The rooms that are loaded already have been pushed only to the user's other connections.
         let tenant = &self.tenants[&user.tenant];
         for room in tenant.users[&user.name].rooms.keys() {
-            if tenant.state(&user.name, room).is_some_and(|it| it.unread() > 0 && it.role.is_member()) {
+            if tenant.listed_unread(&user.name, room) > Some(0) {
                 self.owed.entry(connection).or_default().insert(room.clone());
             }
         }
@@ -273,7 +351,7 @@ impl Inboxes {
     /// Requests one waiting page of memberships. Returns false if it requested none.
     pub(crate) fn load_next(&mut self, env: &mut Env, upstream: &mut Upstream) -> bool {
         let Some(((tenant, user), from)) = self.to_load.pop_first() else { return false };
-        let asker = Some(Asker { user: &user, ..Asker::default() });
+        let asker = Some(Asker { user: &user, is_admin: false, wants_annotations: true });
         let question = Question::Rooms(RoomQuery::Memberships { tenant, from });
         let read = NewRead { asker, ..NewRead::new(Purpose::Memberships, question, upstream.feed.cursor()) };
         let is_asked = upstream.ask(env, read).is_ok();
@@ -288,11 +366,11 @@ impl Inboxes {
         &self,
         interest: &mut Interest,
         query: &[u8],
-        mut items: Reader<'_>,
+        mut answer: Answer<'_>,
     ) -> (u64, bool) {
         let (tenant, user, _) = subject(query);
-        let room = || items.short_str().ok().filter(|_| Membership::decode(&mut items).is_ok());
-        let rooms = core::iter::from_fn(room).map(|room| FilterKey::room(tenant, room));
+        let rooms =
+            core::iter::from_fn(|| next_room(&mut answer)).map(|(room, ..)| FilterKey::room(tenant, room));
         interest.floor(self.floor, [FilterKey::user(tenant, user)].into_iter().chain(rooms))
     }
 
@@ -302,13 +380,21 @@ impl Inboxes {
         let Inboxes { tenants, to_load, owed, has_changed_rooms, .. } = self;
         let Some(tenant) = tenants.get_mut(&id) else { return };
         let Some(is_known) = tenant.users.get(user).map(|inbox| inbox.is_known) else { return };
-        let Some(Answer { head, commit: op, items: mut reader }) = answer else {
+        let Some(mut answer @ Answer { head, commit: op, .. }) = answer else {
             to_load.entry((id, user.into())).or_insert(from);
             return;
         };
-        while let (Ok(room), Ok(state)) = (reader.short_str(), Membership::decode(&mut reader)) {
+        tenant.put_blocks(user, head.thread[1], owed);
+        while let Some((room, state, personal)) = next_room(&mut answer) {
             let (before, was_pushed) = (tenant.counts(room), tenant.state(user, room).is_some());
-            if tenant.put(user, room, Some(state), op) && (is_known || was_pushed || state.unread() > 0) {
+            let shown = tenant.shown(user, room);
+            tenant.put(user, room, Some(state), op);
+            if let Some(own) = tenant.own_until(user, room, op) {
+                own.personal = (personal != Personal::default()).then(|| personal.into());
+            }
+            if shown != tenant.shown(user, room)
+                && (is_known || was_pushed || tenant.listed_unread(user, room) > Some(0))
+            {
                 tenant.owe(user, &room.into(), owed);
             }
             // The counts are news to the room's other members too, and their own pages will show no change.
@@ -324,7 +410,7 @@ impl Inboxes {
         let inbox = tenant.users.get_mut(user).expect("found");
         (inbox.is_known, inbox.complete_from) = (true, Some(op));
         // What no page has confirmed ended in ops that the feed skipped.
-        let ended = inbox.rooms.iter().filter(|(_, (_, known))| *known < upstream.feed.jumped_to());
+        let ended = inbox.rooms.iter().filter(|(_, own)| own.op < upstream.feed.jumped_to());
         for room in ended.map(|(room, _)| room.clone()).collect::<Vec<Name>>() {
             if tenant.put(user, &room, None, op) {
                 tenant.owe(user, &room, owed);
@@ -342,8 +428,7 @@ impl Inboxes {
         for tenant in self.tenants.values_mut() {
             for room in core::mem::take(&mut tenant.changed) {
                 let users = tenant.rooms.get(&room).into_iter().flat_map(|watched| &watched.users);
-                let members =
-                    users.filter(|user| tenant.state(user, &room).is_some_and(|it| it.role.is_member()));
+                let members = users.filter(|user| tenant.listed_unread(user, &room).is_some());
                 members.for_each(|user| tenant.owe(user, &room, &mut self.owed));
             }
         }
@@ -374,12 +459,24 @@ impl Inboxes {
             ((env.config.limits.send_queue as usize / 2).saturating_sub(client.queued()), env.now.wall.0);
         let count = if has_buffers { rooms.len().min(PUSHES_MAX).min(space.div_ceil(400)) } else { 0 };
         let next = core::iter::from_fn(|| rooms.pop_first()).take(count);
-        for room in next.filter(|room| user.may(room, Right::Read)) {
-            let state = self.state(&user, &room).filter(|state| state.role.is_member());
-            connections.push(env, connection, &room, Push::RoomChanged { state: state.as_ref(), now });
+        for room in next {
+            if room.is_empty() {
+                connections.push(env, connection, "", Push::BlocksChanged);
+            } else if user.may(&room, Right::Read) {
+                let (state, badge) =
+                    self.tenants.get(&user.tenant).and_then(|it| it.shown(&user.name, &room)).unzip();
+                let push = Push::RoomChanged { state: state.as_ref(), badge: badge.unwrap_or_default(), now };
+                connections.push(env, connection, &room, push);
+            }
         }
         count as u32
     }
+}
+
+#[inline(never)]
+fn next_room<'a>(Answer { head, items, .. }: &mut Answer<'a>) -> Option<(&'a str, Membership, Personal)> {
+    let (room, state) = (items.short_str().ok()?, Membership::decode(items).ok()?);
+    Some((room, state, if head.older { Personal::decode(items).ok()? } else { Personal::default() }))
 }
 
 /// The tenant, user and cursor of a query for memberships.

@@ -8,6 +8,7 @@ mod access;
 mod catch_up;
 mod delivery;
 mod inbox;
+mod markers;
 mod presence;
 mod rooms;
 mod signals;

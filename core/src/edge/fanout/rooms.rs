@@ -1,9 +1,11 @@
 //! The rooms that this edge's clients subscribe to.
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::markers::{MarkerLog, Markers};
 use super::presence::{Presence, RoomPresence};
 use crate::edge::connections::Connection;
 use crate::edge::cursors::Subscription;
@@ -21,6 +23,8 @@ pub(crate) struct Room {
     pub(super) seen: u64,
     pub(super) subscribers: Vec<ConnectionId>,
     pub(super) presence: RoomPresence,
+    /// It exists once a subscriber has asked for them.
+    pub(super) markers: Option<Box<MarkerLog>>,
 }
 
 impl Room {
@@ -37,6 +41,7 @@ pub(crate) struct Rooms {
     list: Vec<Option<Room>>,
     free: Vec<usize>,
     pub(super) presence: Presence,
+    pub(super) markers: Markers,
     /// A reusable buffer for the frames of a burst.
     pub(super) scratch: Vec<u8>,
     subscriptions: u64,
@@ -91,8 +96,16 @@ impl Rooms {
             return room;
         }
         let (name, presence) = (Arc::<str>::from(name), RoomPresence::new(op));
-        let room =
-            Room { tenant, name: name.clone(), shard, epoch: 0, seen: 0, subscribers: Vec::new(), presence };
+        let room = Room {
+            tenant,
+            name: name.clone(),
+            shard,
+            epoch: 0,
+            seen: 0,
+            subscribers: Vec::new(),
+            presence,
+            markers: None,
+        };
         let at = self.free.pop().unwrap_or(self.list.len());
         if at == self.list.len() {
             self.list.push(None);

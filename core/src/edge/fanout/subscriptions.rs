@@ -15,13 +15,14 @@ pub(crate) struct NewSubscription {
     pub(crate) since: Since,
     pub(crate) thread: u64,
     pub(crate) wants_counts: bool,
+    pub(crate) wants_markers: bool,
     /// The check that its position needs, or why that position is refused.
     pub(crate) check: Result<Option<Box<PositionCheck>>, Refusal>,
 }
 
 impl NewSubscription {
     pub(crate) fn from_now() -> Self {
-        Self { since: Since::Now, thread: 0, wants_counts: false, check: Ok(None) }
+        Self { since: Since::Now, thread: 0, wants_counts: false, wants_markers: false, check: Ok(None) }
     }
 }
 
@@ -59,6 +60,7 @@ impl Fanout<'_> {
             state: SubscriptionState::Opening { id: to.id, epoch, limit },
             asked: false,
             presence: PresenceCursor { wants_counts: new.wants_counts, ..PresenceCursor::default() },
+            markers: new.wants_markers.then(|| self.rooms.follow_markers(room)),
             epoch: 0,
             confirmed: 0,
             thread: new.thread,

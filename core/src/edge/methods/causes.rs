@@ -5,6 +5,7 @@ use crate::chat::name_excess;
 use crate::edge::api::Refusal;
 use crate::errors::ErrorCode;
 use crate::wire::chat::{Command as ChatCommand, JSON, Outcome, Publish};
+use crate::wire::people::REPORTS;
 use crate::wire::rooms::{Action, Change, DIRECT};
 use crate::wire::shares::Excess;
 
@@ -60,6 +61,7 @@ fn exceeded_share(excess: Excess) -> &'static str {
 /// For an outcome that does not name the share.
 fn exceeded_quota(action: &Action<'_>) -> &'static str {
     match action {
+        Action::Person(..) => "the tenant has used up its share of profiles and blocks",
         Action::Revoke(..) => "the tenant has used up its share of revocations",
         Action::Entry(_, Change::Edit { .. } | Change::React { .. }) => {
             "the tenant or the user has used up their share of edits and reactions"
@@ -84,6 +86,9 @@ fn missing_role(action: &Action<'_>) -> Option<&'static str> {
         Action::Plain(ChatCommand::Publish(_))
         | Action::Entry(_, Change::Edit { .. } | Change::React { .. }) => {
             "the role `reader` does not allow writing, and leaving the room does not end it"
+        }
+        Action::Entry(entry, Change::Member { .. }) if entry.room == REPORTS => {
+            "the room of reports has no members"
         }
         Action::Entry(entry, Change::Member { .. }) if entry.room.starts_with(DIRECT) => {
             "the users of a direct room and their roles are fixed"

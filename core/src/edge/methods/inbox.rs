@@ -19,6 +19,7 @@ use crate::errors::ErrorCode;
 use crate::types::{ConnectionId, Instant, ShardId};
 use crate::wire::chat::{AnswerHead, RoomEvent};
 use crate::wire::codec::{Malformed, Reader};
+use crate::wire::people::Personal;
 use crate::wire::rooms::{Action, Annotation, Guard, InboxItem, Marker, RoomKind, RoomQuery};
 
 /// How long a reply waits for a shard. That is several failovers.
@@ -46,11 +47,17 @@ impl Call<'_> {
 
     /// Asks for this shard's page of `rooms`, as the whole reply or as part of a gather.
     pub(crate) fn rooms(&mut self, range: InboxRange, read: &Consistency, gather: Option<u64>) -> Served {
-        let InboxRange { before, limit } = range;
+        let InboxRange { before, limit, is_hidden } = range;
         let (tenant, patterns) = (self.user.tenant, &*self.user.readable_patterns());
         let fits = patterns.len() < (self.env.config.limits.request as usize / 2).min(PATTERNS_MAX);
-        let question = Question::Rooms(if self.upstream.support.is_strict() && fits {
-            RoomQuery::InboxOf { tenant, before, limit, patterns }
+        let question = Question::Rooms(if self.upstream.support.is_strict() || is_hidden {
+            RoomQuery::InboxOf {
+                tenant,
+                before,
+                limit,
+                patterns: if fits { patterns } else { "*" },
+                is_hidden,
+            }
         } else {
             RoomQuery::Inbox { tenant, before, limit }
         });
@@ -65,7 +72,13 @@ impl Call<'_> {
 
     pub(crate) fn list_rooms(&mut self, Answer { head, mut items, .. }: Answer<'_>) -> Served {
         let now = self.env.now.wall.0;
-        let mut page = InboxPage { unread: head.thread[0], more: head.more, now, ..InboxPage::default() };
+        let mut page = InboxPage {
+            unread: head.thread[0],
+            mentions: head.thread[1],
+            more: head.more,
+            now,
+            ..InboxPage::default()
+        };
         for _ in 0..head.count {
             let room = decode_room(self.upstream.id, &head, &mut items).map_err(|_| ErrorCode::Internal)?;
             page.oldest = Some(room.item.time);
@@ -87,7 +100,9 @@ fn decode_room<'a>(
     };
     let count = if head.older && item.kind == RoomKind::Direct { reader.u8()? } else { 0 };
     let users = (0..count).map(|_| reader.short_str()).collect::<Result<_, _>>()?;
-    Ok(InboxRoom { shard, item, last, users })
+    let badge =
+        head.older.then(|| Personal::decode(reader)).transpose()?.unwrap_or_default().badge(&item.state);
+    Ok(InboxRoom { shard, item, badge, last, users })
 }
 
 /// The commands that wait for pages, oldest first.
@@ -190,6 +205,7 @@ fn merge(gather: &Gather, bytes_max: usize, now: u64) -> InboxPage<'_> {
         let oldest = rooms.last().filter(|room| head.more && room.shard == *shard);
         horizon = horizon.max(oldest.map(|room| room.item.time));
         (page.unread, page.more) = (page.unread.saturating_add(head.thread[0]), page.more || head.more);
+        page.mentions = page.mentions.saturating_add(head.thread[1]);
     }
     rooms.sort_by_key(|room| (Reverse(room.item.time), room.shard));
     let mut bytes = documents::inbox_start_size(gather.to.id);

@@ -1,37 +1,36 @@
 //! The methods `publish`, `edit` and `erase`.
 
 use super::Call;
-use crate::edge::api::{NewMessage, Refusal, Right, Served, message_seq};
+use crate::edge::api::{Mentions, NewMessage, Refusal, Right, Served, message_seq};
 use crate::edge::upstream::{Answer, Step};
 use crate::errors::ErrorCode;
 use crate::wire::chat::{
     Command as ChatCommand, Erase, KIND_ERASURE, KIND_MESSAGE, Key, MessageEvent, Publish,
 };
-use crate::wire::rooms::{Action, Change, Finding, KIND_EDIT, KIND_REACTION, Subject, UnfitParent};
+use crate::wire::rooms::{Action, Change, Finding, Guard, KIND_EDIT, KIND_REACTION, Subject, UnfitParent};
 
 pub(super) const AUTHOR_ONLY: &str = "only its author may edit a message";
 pub(super) const MODERATORS_ONLY: &str =
     "erasing this entry needs a moderator whose token has the right `manage`";
 
 impl Call<'_> {
-    pub(crate) fn publish(&mut self, message: NewMessage<'_>) -> Served {
+    pub(crate) fn publish(&mut self, message: NewMessage<'_>, mentions: Option<&[u8]>) -> Served {
         let NewMessage { key, parent, expect_seq, body, content_type } = message;
         self.check_size(body)?;
         let key = self.key(key);
         let publish = Publish { expect_seq, content_type, body, ..self.entry(key, KIND_MESSAGE, parent) };
-        self.submit(Action::Plain(ChatCommand::Publish(publish)), self.guard())
+        self.submit(Action::Plain(ChatCommand::Publish(publish)), Guard { mentions, ..self.guard() })
     }
 
-    pub(crate) fn edit(&mut self, key: Option<Key>, seq: u64, body: &str) -> Served {
+    pub(crate) fn edit(&mut self, key: Option<Key>, seq: u64, body: &str, mentions: Mentions) -> Served {
         self.check_size(body.as_bytes())?;
-        self.look_up(Step::Edit { key, seq, body: body.into() }, seq, 1)
+        self.look_up(Step::Edit { key, seq, body: body.into(), mentions }, seq, 1)
     }
 
     pub(super) fn submit_edit(
         &mut self,
         key: Option<Key>,
-        seq: u64,
-        body: &[u8],
+        (seq, body, mentions): (u64, &[u8], Option<&[u8]>),
         answer: Answer<'_>,
     ) -> Served {
         let found =
@@ -40,7 +39,8 @@ impl Call<'_> {
                 false => Err(Refusal::because(ErrorCode::Forbidden, AUTHOR_ONLY)),
             });
         let (epoch, head) = if found.is_ok() { (answer.head.epoch, answer.head.head) } else { (0, 0) };
-        self.submit_entry(key, (seq, body), Change::Edit { epoch, head }, self.guard_after_read(found, key)?)
+        let guard = Guard { mentions, ..self.guard_after_read(found, key)? };
+        self.submit_entry(key, (seq, body), Change::Edit { epoch, head }, guard)
     }
 
     /// Erases an entry for its author or for a moderator.
@@ -85,7 +85,7 @@ impl Call<'_> {
         }
     }
 
-    fn entry_read<'a>(&self, answer: &Answer<'a>) -> Result<MessageEvent<'a>, Refusal> {
+    pub(super) fn entry_read<'a>(&self, answer: &Answer<'a>) -> Result<MessageEvent<'a>, Refusal> {
         self.check_answer(answer)?;
         answer.entries().next().ok_or(Refusal::at(ErrorCode::PositionAhead, answer.head.head))
     }

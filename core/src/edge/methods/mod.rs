@@ -4,12 +4,14 @@
 //! commands read first. What was read either cannot change, like an author, or goes into the command with the epoch and
 //! head of the read, so that the shard can tell whether it still holds.
 
+mod block_copies;
 mod causes;
 mod history;
 mod inbox;
 mod key_search;
 mod members;
 mod messages;
+mod people;
 mod reactions;
 mod receipts;
 mod rooms;
@@ -20,9 +22,10 @@ use alloc::boxed::Box;
 
 use rand_chacha::rand_core::Rng as _;
 
+pub(crate) use self::block_copies::BlockCopies;
 pub(crate) use self::causes::refusal_of_write;
 pub(crate) use self::inbox::Gathers;
-use super::api::{Conditions, Consistency, Method, Refusal, Reply, ReplyTo, Scope, ShardOp};
+use super::api::{Conditions, Consistency, Method, PeopleReply, Refusal, Reply, ReplyTo, Scope, ShardOp};
 use super::auth::User;
 use super::connections::Connections;
 use super::env::Env;
@@ -58,7 +61,9 @@ impl<'a> Call<'a> {
             (Step::Erase { key, seq }, _) => self.submit_erasure(key, seq, answer),
             // The replica is too old to know the query.
             (_, Some(ErrorCode::Malformed)) => Err(ErrorCode::UpgradePending.into()),
-            (Step::Edit { key, seq, body }, _) => self.submit_edit(key, seq, &body, answer),
+            (Step::Edit { key, seq, body, mentions }, _) => {
+                self.submit_edit(key, (seq, &body, mentions.as_deref()), answer)
+            }
             (Step::React(reaction, key), _) => self.submit_reaction(reaction, key, answer),
             (Step::Delete(key), _) => self.submit_deletion(key, answer),
             (Step::Open(then), _) => self.open_existing(then, answer),
@@ -73,7 +78,12 @@ impl<'a> Call<'a> {
             (Step::Members { limit }, None) => self.list_members(limit, answer),
             (Step::Info, None) => self.describe_room(answer),
             (Step::Inbox, None) => self.list_rooms(answer),
-            (Step::Signal(_), None) => unreachable!("the router continues a signal"),
+            (Step::Profiles(users), None) => self.list_profiles(&users, answer),
+            (Step::Blocks, None) => self.list_blocks(answer),
+            (Step::Deletion, None) => self.describe_deletion(answer),
+            (Step::Signal(_) | Step::Report { .. } | Step::Export { .. }, None) => {
+                unreachable!("the router continues these")
+            }
         }
     }
 
@@ -95,7 +105,11 @@ impl<'a> Call<'a> {
 
     /// The guard of a write that has read first. A refusal goes to the shard if the client has given a key, because
     /// only the shard knows whether that has a first result.
-    fn guard_after_read(&self, found: Result<Finding, Refusal>, key: Option<Key>) -> Result<Guard, Refusal> {
+    fn guard_after_read(
+        &self,
+        found: Result<Finding, Refusal>,
+        key: Option<Key>,
+    ) -> Result<Guard<'static>, Refusal> {
         let finding = match found {
             Err(it) if key.is_some() && self.upstream.support.is_strict() && !it.error.entry().temporary => {
                 Finding::Refusal(it.error, it.seq)
@@ -106,12 +120,12 @@ impl<'a> Call<'a> {
     }
 
     /// Adds the key of a command without an entry. An earlier release ignores it, as it always has.
-    fn with_key(&self, guard: Guard, key: Option<Key>) -> Guard {
+    fn with_key(&self, guard: Guard<'static>, key: Option<Key>) -> Guard<'static> {
         Guard { key: key.filter(|_| self.upstream.support.is_strict()), ..guard }
     }
 
     /// The client's conditions.
-    fn guard(&self) -> Guard {
+    fn guard(&self) -> Guard<'static> {
         Guard { epoch: self.conditions.epoch, head: self.conditions.head, ..Guard::default() }
     }
 
@@ -161,7 +175,13 @@ impl<'a> Call<'a> {
     }
 
     /// Submits a change, with an entry that describes it.
-    fn submit_change(&mut self, key: Option<Key>, parent: u64, change: Change<'_>, guard: Guard) -> Served {
+    fn submit_change(
+        &mut self,
+        key: Option<Key>,
+        parent: u64,
+        change: Change<'_>,
+        guard: Guard<'_>,
+    ) -> Served {
         let limits = &self.env.config.limits;
         let mut most = (limits.body as usize).saturating_sub(name_excess(&self.user.name, JSON));
         if let Change::Create { members, .. } = change {
@@ -178,7 +198,7 @@ impl<'a> Call<'a> {
         key: Option<Key>,
         (parent, body): (u64, &[u8]),
         change: Change<'_>,
-        guard: Guard,
+        guard: Guard<'_>,
     ) -> Served {
         self.check_size(body)?;
         let key = self.key(key);
@@ -187,14 +207,18 @@ impl<'a> Call<'a> {
     }
 
     /// Queues an action for the shard. [`reply_to_write`] makes the reply from its outcome.
-    fn submit(&mut self, action: Action<'_>, guard: Guard) -> Served {
+    fn submit(&mut self, action: Action<'_>, guard: Guard<'_>) -> Served {
         // An earlier release would take a change that only adds a user for one that changes nothing.
         let only_adds = matches!(action, Action::Entry(_, Change::Member { role: None, mute_s: None, .. }));
         let guard = (only_adds || guard != Guard::default()).then_some(guard);
         Ok(self.submit_for(Waiting::Reply(self.to.method), (action, guard))?)
     }
 
-    fn submit_for(&mut self, what: Waiting, guarded: (Action<'_>, Option<Guard>)) -> Result<(), ErrorCode> {
+    fn submit_for(
+        &mut self,
+        what: Waiting,
+        guarded: (Action<'_>, Option<Guard<'_>>),
+    ) -> Result<(), ErrorCode> {
         let ReplyTo { connection, id, method } = self.to;
         let command = &self.upstream.command_of(self.env, self.user, guarded)?;
         let mut client = self.connections.get_mut(&connection).ok_or(ErrorCode::NotConnected)?;
@@ -262,7 +286,10 @@ pub(crate) fn reply_to_write<'a>(
         Method::RoomCreate | Method::DirectOpen => Reply::Created { room: room(), epoch, head: seq, at },
         Method::RoomDelete => Reply::Deleted { room: room(), epoch, at, duplicate },
         Method::Read => Reply::Marker { room: room(), seq, unread: time, at },
-        Method::Revoke => Reply::Revoked { before_ms: time / 1_000_000, at, duplicate },
+        Method::UserSet | Method::Block | Method::Unblock | Method::InboxSet => {
+            Reply::People(PeopleReply::Applied { index: outcome.index }, at)
+        }
+        Method::Revoke | Method::UserDelete => Reply::Revoked { before_ms: time / 1_000_000, at, duplicate },
         _ => Reply::Commit(shard, outcome),
     }
 }

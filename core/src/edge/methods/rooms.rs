@@ -9,6 +9,7 @@ use crate::edge::api::{Consistency, NewRoom, NewSettings, Refusal, Reply, Served
 use crate::edge::upstream::{Answer, Question, Step, Waiting};
 use crate::errors::ErrorCode;
 use crate::wire::chat::{Command as ChatCommand, Key};
+use crate::wire::people::Personal;
 use crate::wire::rooms::{
     Action, Change, Finding, Guard, MemberList, Role, RoomInfo, RoomKind, RoomQuery, Settings, Subject,
 };
@@ -88,6 +89,7 @@ impl Call<'_> {
 
     pub(super) fn describe_room(&mut self, Answer { head, mut items, .. }: Answer<'_>) -> Served {
         let info = RoomInfo::decode(&mut items).map_err(|_| ErrorCode::Internal)?;
-        self.reply(&Reply::RoomInfo { info, head: &head, now: self.env.now.wall.0, at: self.floor() })
+        let badge = Personal::decode(&mut items).unwrap_or_default().badge(&info.state);
+        self.reply(&Reply::RoomInfo { info, badge, head: &head, now: self.env.now.wall.0, at: self.floor() })
     }
 }

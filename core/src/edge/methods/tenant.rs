@@ -7,14 +7,14 @@ use crate::edge::upstream::Upstream;
 use crate::wire::chat::Key;
 use crate::wire::rooms::{Action, Subject};
 
-/// Seconds for which a revocation outlasts the longest token, to allow for the leeway and for clocks.
-const REVOCATION_MARGIN_S: u32 = 60;
+/// A revocation outlasts the longest token, to allow for the leeway and for clocks.
+pub(super) const REVOCATION_S: u32 = TOKEN_LIFETIME_MAX.as_secs() as u32 + 60;
 
 impl Call<'_> {
     /// Revokes the tokens of a user, or of the whole tenant.
     pub(crate) fn revoke(&mut self, user: Option<&str>, key: Option<Key>) -> Served {
-        let keep_s = TOKEN_LIFETIME_MAX.as_secs() as u32 + REVOCATION_MARGIN_S;
-        let action = Action::Revoke(Subject { user: user.unwrap_or_default(), ..self.subject() }, keep_s);
+        let action =
+            Action::Revoke(Subject { user: user.unwrap_or_default(), ..self.subject() }, REVOCATION_S);
         self.submit(action, self.with_key(self.guard(), key))
     }
 

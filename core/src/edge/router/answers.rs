@@ -43,9 +43,7 @@ impl Edge {
         }
         let query = upstream.reads.get(at).query.clone();
         let (floor, is_early) = match purpose {
-            Purpose::Memberships => {
-                inboxes.answer_floor(&mut upstream.interest, &query, answer.items.clone())
-            }
+            Purpose::Memberships => inboxes.answer_floor(&mut upstream.interest, &query, answer.clone()),
             _ => self.fanout(shard).answer_floor(purpose, &query),
         };
         let epoch = self.fanout(shard).expected_epoch(connection, purpose);
@@ -72,6 +70,9 @@ impl Edge {
             (Some(held), _) => match *held {
                 Held { user, room, step: Step::Signal(body), .. } => {
                     self.resume_signal(shard, to, (&user, &room, &body), answer)
+                }
+                Held { step: Step::Report { .. } | Step::Export { .. }, .. } => {
+                    self.resume_elsewhere(shard, to, &held, answer)
                 }
                 Held { user, room, conditions, step } => {
                     Call { conditions, ..self.call(shard, to, &user, &room) }.resume(step, answer)
@@ -104,6 +105,8 @@ impl Edge {
                 self.sender(shard).on_answer(hook, it, &read.query, answer);
             }
             (Purpose::Changes(id), answer) => self.on_changes(id, shard, answer),
+            (Purpose::Deletions, answer) => self.deleter().on_list(shard, answer),
+            (Purpose::Deletion(number), answer) => self.deleter().on_page(shard, number, answer),
             (Purpose::Rooms { gather }, answer) => {
                 if self.gathers.on_page(&mut self.connections, (gather, shard), answer) {
                     self.end_gather(gather);
@@ -123,6 +126,9 @@ impl Edge {
             (head.error, ShardEvent::decode(&mut items))
         {
             self.on_shard_event(shard, event, commit);
+        }
+        if head.older {
+            self.deleter().list_soon(shard);
         }
         let Shard { upstream, inboxes, .. } = self.shards.get_mut(shard);
         if upstream.support.on_page(from, &head, commit, self.env.now.mono) {

@@ -6,7 +6,7 @@
 use super::Edge;
 use crate::chat::is_long_name;
 use crate::edge::api::{
-    Command, Consistency, InboxRange, Method, Refusal, Reply, ReplyTo, Request, Scope, Served,
+    Command, Consistency, InboxRange, Method, PeopleRequest, Refusal, Reply, ReplyTo, Request, Scope, Served,
 };
 use crate::edge::auth::{User, gate};
 use crate::edge::codec::Format;
@@ -76,8 +76,9 @@ impl Edge {
         }
         let mut call = Call { conditions: command.conditions, ..self.call(shard, to, user, room) };
         match command.request {
-            Request::Publish(message) => call.publish(message),
-            Request::Edit { key, seq, body } => call.edit(key, seq, body),
+            Request::Publish(message, mentions) => call.publish(message, mentions.as_deref()),
+            Request::Edit { key, seq, body, mentions } => call.edit(key, seq, body, mentions),
+            Request::People(request) => call.people(&request),
             Request::Erase { key, seq } => call.erase(key, seq),
             Request::React(reaction, key) => call.react(reaction, key),
             Request::History(range, read) => call.history(range, &read),
@@ -105,9 +106,13 @@ impl Edge {
                     "a subscription needs a WebSocket or an event stream",
                 ))
             }
-            Request::Subscribe { since, thread, wants_counts } => {
+            Request::Subscribe { since, thread, wants_counts, wants_markers } => {
                 let check = self.shards.position_check(&self.env, (user.tenant, shard), &since);
-                self.fanout(shard).subscribe(to, room, NewSubscription { since, thread, wants_counts, check })
+                self.fanout(shard).subscribe(
+                    to,
+                    room,
+                    NewSubscription { since, thread, wants_counts, wants_markers, check },
+                )
             }
             Request::Unsubscribe => self.fanout(shard).leave(to, room),
             Request::Signal { body } => self.signal(shard, to, user, room, body),
@@ -127,7 +132,10 @@ impl Edge {
         let user = gate::authorize(&self.auth, self.connections.user(connection)?, command)?;
         let shard = match command.method.row().scope {
             Scope::Connection => return Ok((user, self.env.config.shard)),
-            Scope::Tenant => self.env.routing.home(user.tenant)?,
+            Scope::Tenant => match command.request {
+                Request::People(PeopleRequest::Export { from, .. }) => self.shard_of(user.tenant, from)?,
+                _ => self.env.routing.home(user.tenant)?,
+            },
             Scope::Room | Scope::Direct => self.env.routing.route(user.tenant, &command.room)?,
         };
         // A replica of an earlier release would drop the whole request that has such a name.

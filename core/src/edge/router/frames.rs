@@ -16,6 +16,7 @@ use crate::wire::chat::{Command as ChatCommand, Outcome, Publish, RoomEvent};
 use crate::wire::codec::Reader;
 use crate::wire::entry::REQUEST_HEADER;
 use crate::wire::frame::Frame;
+use crate::wire::people::PersonEvent;
 use crate::wire::rooms::{Action, RoomCommand, ShardEvent};
 
 impl Edge {
@@ -83,15 +84,27 @@ impl Edge {
     }
 
     /// Forwards the outcome of the command that `command` is at. Few outcomes need that to be decoded.
-    fn on_outcome(&mut self, shard: ShardId, waiter: Waiter, outcome: &Outcome, mut command: Reader<'_>) {
+    fn on_outcome(&mut self, shard: ShardId, waiter: Waiter, outcome: &Outcome, command: Reader<'_>) {
         let Waiter { connection, id, what } = waiter;
-        let mut action = || RoomCommand::decode(&mut command).expect("this edge encoded it").action;
+        let action = || RoomCommand::decode(&mut command.clone()).expect("this edge encoded it").action;
+        match what {
+            Waiting::Copy => return self.end_copy(id, outcome.error),
+            Waiting::Deletion => return self.deleter().on_outcome(id, outcome, &action()),
+            Waiting::Reply(Method::Block | Method::Unblock) | Waiting::Nobody
+                if outcome.error.is_none() && self.copy_block((waiter, shard, *outcome), action()) =>
+            {
+                return;
+            }
+            _ => {}
+        }
         let Some(mut client) = self.end_write(waiter) else { return };
         client.floors.raise(shard, outcome.op);
         // Lines are answered in order, so only the last one in flight can wait for a search.
         let may_search = client.transport() != Transport::Line || client.in_flight() == 0;
         let served = match (what, outcome.error) {
-            (Waiting::Enter | Waiting::Nobody, _) => return client.touch(),
+            (Waiting::Enter | Waiting::Nobody | Waiting::Copy | Waiting::Deletion, _) => {
+                return client.touch();
+            }
             (Waiting::Join, None) => return self.finish_join(shard, connection, action().subject().room),
             (Waiting::Reply(method), None) => {
                 let reply = reply_to_write(method, shard, outcome, || action().subject().room);
@@ -119,8 +132,8 @@ impl Edge {
     }
 
     /// Returns the client that has waited, if there still is one.
-    fn end_write(&mut self, Waiter { connection, what, .. }: Waiter) -> Option<Client<'_>> {
-        let mut client = self.connections.get_mut(&connection).filter(|_| what != Waiting::Nobody)?;
+    pub(super) fn end_write(&mut self, Waiter { connection, what, .. }: Waiter) -> Option<Client<'_>> {
+        let mut client = self.connections.get_mut(&connection).filter(|_| what.has_client())?;
         client.end_write(what.opens_room());
         Some(client)
     }
@@ -131,6 +144,7 @@ impl Edge {
             match self.end_write(waiter) {
                 Some(mut client) if waiter.what == Waiting::Enter => client.touch(),
                 Some(_) => self.conclude(waiter.connection, waiter.id, Err(error.into())),
+                None if waiter.what == Waiting::Copy => self.end_copy(waiter.id, Some(error)),
                 None => {}
             }
         }
@@ -153,6 +167,11 @@ impl Edge {
     fn on_events(&mut self, shard: ShardId, events: &[u8], op: u64) {
         let mut reader = Reader::new(events);
         while !reader.is_empty() {
+            if PersonEvent::is_next(&reader) {
+                let Ok(event) = PersonEvent::decode(&mut reader) else { return self.env.stats.ignored += 1 };
+                self.shards.get_mut(shard).inboxes.apply_personal(event, op);
+                continue;
+            }
             if ShardEvent::is_next(&reader)
                 && let Ok(event) = ShardEvent::decode(&mut reader.clone())
             {
@@ -185,6 +204,8 @@ impl Edge {
 
     pub(super) fn on_shard_event(&mut self, shard: ShardId, event: ShardEvent<'_>, op: u64) {
         if let ShardEvent::Revoked { tenant, user, before_ms } = event {
+            // It may be the start of a user's deletion.
+            self.deleter().list_soon(shard);
             return self.on_revocation(tenant, Some(user).filter(|user| !user.is_empty()), before_ms);
         }
         let Shard { upstream, inboxes, webhooks, .. } = self.shards.get_mut(shard);
@@ -196,6 +217,7 @@ impl Edge {
         if let ShardEvent::Member { .. } = event {
             upstream.support.note_member();
         }
+        self.rooms.note_marker(shard, &event, op);
         self.fanout(shard).enforce(&event, op);
     }
 }

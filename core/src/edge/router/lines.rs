@@ -177,7 +177,8 @@ impl Edge {
 
     /// Opens the room. The subscription follows when the shard has answered.
     fn join(&mut self, connection: ConnectionId, room: &str, leaves: bool) -> Served {
-        let subscribe = Request::Subscribe { since: Since::Now, thread: 0, wants_counts: false };
+        let subscribe =
+            Request::Subscribe { since: Since::Now, thread: 0, wants_counts: false, wants_markers: false };
         let (user, shard) = self.admit(connection, &mut Command::new(Method::Subscribe, room, subscribe))?;
         let previous = self.current_room(connection).filter(|previous| leaves && **previous != *room);
         let is_joined = self.rooms.subscription(&self.connections[&connection], room).is_some();

@@ -5,6 +5,7 @@
 //! | `commands`, `lines` | a client's input, through the gate to its method |
 //! | `clients` | the opening, login and closing of a connection |
 //! | `frames`, `answers` | a shard's outcomes and feed, and its answers to reads |
+//! | `changes`, `people` | commands that use several shards |
 //! | `turn` | timers, and the end of a turn |
 //! | `settings`, `topology`, `status` | the IO layer's calls between turns |
 
@@ -14,6 +15,7 @@ mod clients;
 mod commands;
 mod frames;
 mod lines;
+mod people;
 mod settings;
 mod signals;
 mod status;
@@ -28,9 +30,10 @@ use super::auth::{Auth, User};
 use super::changes::Polls;
 use super::config::{EdgeConfig, EdgeTimeouts};
 use super::connections::{Connections, RateLimiter};
+use super::deletions::Deletions;
 use super::env::Env;
 use super::fanout::{Fanout, Rooms, Signals};
-use super::methods::{Call, Gathers};
+use super::methods::{BlockCopies, Call, Gathers};
 use super::shards::{Shard, Shards};
 use super::upstream::Upstream;
 use super::webhooks::{Sender, Webhooks};
@@ -53,6 +56,8 @@ pub struct Edge {
     shards: Shards,
     gathers: Gathers,
     polls: Polls,
+    block_copies: BlockCopies,
+    deletions: Deletions,
     /// What the node knows about its time.
     clock: Option<ClockState>,
     has_been_ready: bool,
@@ -88,6 +93,8 @@ impl Edge {
             webhooks: Webhooks::default(),
             gathers: Gathers::default(),
             polls: Polls::default(),
+            block_copies: BlockCopies::default(),
+            deletions: Deletions::default(),
             clock: None,
             has_been_ready: false,
             sweep_at: now.mono,

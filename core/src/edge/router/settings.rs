@@ -83,6 +83,11 @@ impl Edge {
         self.auth.restrict_immutable(is_on);
     }
 
+    /// Names the tenants in which only a server token may change a profile.
+    pub fn reserve_profiles(&mut self, tenants: &[TenantId]) {
+        self.auth.reserve_profiles(tenants);
+    }
+
     /// Sets or removes the external bus. Signals that come through the replicas are accepted either way.
     pub fn set_bus(&mut self, bus: Option<Arc<dyn Bus>>) {
         self.signals.set_bus(bus);

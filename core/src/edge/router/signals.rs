@@ -11,6 +11,7 @@ use crate::edge::shards::Shard;
 use crate::edge::upstream::Answer;
 use crate::errors::ErrorCode;
 use crate::types::ShardId;
+use crate::wire::people::Personal;
 use crate::wire::rooms::{Membership, RoomInfo};
 
 impl Edge {
@@ -31,6 +32,8 @@ impl Edge {
             && inboxes.knows(upstream, user);
         if user.is_admin || upstream.support.lacks_rooms() {
             self.accept_signal(shard, to, (user, None), room, body)
+        } else if is_known && inboxes.is_blocked(user, room) {
+            Err(ErrorCode::Blocked.into())
         } else if is_known {
             let state = inboxes.state(user, room);
             self.accept_signal(shard, to, (user, state), room, body)
@@ -52,6 +55,9 @@ impl Edge {
             Some(error) => return Err(error.into()),
             None => Some(RoomInfo::decode(&mut items).map_err(|_| ErrorCode::Internal)?.state),
         };
+        if Personal::decode(&mut items).is_ok_and(|personal| personal.is_blocked) {
+            return Err(ErrorCode::Blocked.into());
+        }
         self.accept_signal(shard, to, (user, state), room, body)
     }
 

@@ -106,8 +106,13 @@ impl Edge {
 
     /// The next deadline that is no shard's.
     fn own_deadline(&self) -> Instant {
-        let deadlines =
-            [self.connections.deadline(self.env.now), self.gathers.deadline(), self.polls.deadline()];
+        let deadlines = [
+            self.connections.deadline(self.env.now),
+            self.gathers.deadline(),
+            self.polls.deadline(),
+            self.deletions.deadline(),
+            self.rooms.markers_due(),
+        ];
         deadlines.into_iter().flatten().fold(self.sweep_at, Instant::min)
     }
 
@@ -155,6 +160,8 @@ impl Edge {
             }
         }
         self.advance_due_polls();
+        self.deleter().run();
+        self.rooms.push_markers(&mut self.env, &mut self.connections);
         while let Some(gather) = self.gathers.overdue(now) {
             self.shards.forget_reads(&|_, purpose| purpose == Purpose::Rooms { gather });
             self.end_gather(gather);
@@ -179,6 +186,7 @@ impl Edge {
             edge.shards.update_filter(&edge.env, &edge.rooms, shard);
         });
         self.shards.open_needed(&self.env, &self.rooms, self.signals.copies_events());
+        self.block_copies.sweep(&self.connections);
         self.shards.close_idle(&self.env, &self.rooms);
         for connection in self.connections.sweep(&self.env) {
             self.close(connection, CloseCode::SLOW_CONSUMER);

@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use crate::edge::api::{Conditions, Method, Reaction, ReplyTo};
+use crate::edge::api::{Conditions, Mentions, Method, Reaction, ReplyTo};
 use crate::edge::auth::User;
 use crate::types::{ConnectionId, Instant, TenantId};
 use crate::wire::chat::Key;
@@ -30,11 +30,18 @@ pub(crate) enum Waiting {
     Join,
     /// A line client's presence, which its next `users` must include. It has no answer.
     Enter,
+    /// The copy of a block, or a write for a user's deletion. The waiter's `id` is the number of that work.
+    Copy,
+    Deletion,
     /// No client is notified, as for presence commands.
     Nobody,
 }
 
 impl Waiting {
+    pub(crate) fn has_client(self) -> bool {
+        matches!(self, Self::Reply(_) | Self::Join | Self::Enter)
+    }
+
     pub(crate) fn opens_room(self) -> bool {
         matches!(self, Self::Join | Self::Reply(Method::RoomOpen | Method::RoomCreate | Method::DirectOpen))
     }
@@ -44,23 +51,42 @@ impl Waiting {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     /// A subscription's next page, or its first.
-    Subscription { room: usize },
+    Subscription {
+        room: usize,
+    },
     /// A page of a room, or of the thread with this parent.
-    History { to: ReplyTo, thread: u64, is_current: bool, epoch: Option<u64> },
+    History {
+        to: ReplyTo,
+        thread: u64,
+        is_current: bool,
+        epoch: Option<u64>,
+    },
     /// A command that is [`Held`], or else `presence`.
     Command(ReplyTo),
     /// The parent of a connection's reply, which waits under this number.
-    Parent { connection: ConnectionId, number: u64 },
+    Parent {
+        connection: ConnectionId,
+        number: u64,
+    },
     /// One shard's page for a `rooms` command.
-    Rooms { gather: u64 },
+    Rooms {
+        gather: u64,
+    },
     /// One shard's page for the `changes` command with this tenant and number.
     Changes((TenantId, u64)),
+    /// The shard's unfinished deletions of users, and a page for the one with this number.
+    Deletions,
+    Deletion(u64),
     /// A page of a connected user's memberships.
     Memberships,
     /// A page of the shard's revocations, from this cursor.
-    Revocations { from: u32 },
+    Revocations {
+        from: u32,
+    },
     /// The next page of a room's roster.
-    Roster { room: usize },
+    Roster {
+        room: usize,
+    },
     /// A read for the webhook with this number.
     Webhook(u32, WebhookRead),
     /// Learns the shard's commit number for the suspended reads.
@@ -100,7 +126,7 @@ pub(crate) struct Held {
 #[derive(Debug)]
 pub(crate) enum Step {
     Erase { key: Option<Key>, seq: u64 },
-    Edit { key: Option<Key>, seq: u64, body: Vec<u8> },
+    Edit { key: Option<Key>, seq: u64, body: Vec<u8>, mentions: Mentions },
     React(Reaction, Option<Key>),
     Delete(Option<Key>),
     Open(Waiting),
@@ -111,6 +137,11 @@ pub(crate) enum Step {
     Members { limit: u32 },
     Info,
     Inbox,
+    Report { key: Option<Key>, reason: Box<str> },
+    Profiles(Box<[u8]>),
+    Blocks,
+    Export { user: Box<str>, reads: u32 },
+    Deletion,
 }
 
 impl Held {

@@ -29,6 +29,7 @@ use crate::wire::chat::{AnswerHead, MessageEvent, Query, RoomEvent};
 use crate::wire::codec::Reader;
 use crate::wire::flags::query::LINEARIZABLE;
 use crate::wire::frame::{Command, Frame};
+use crate::wire::people::PeopleQuery;
 use crate::wire::presence::PresenceQuery;
 use crate::wire::rooms::{Asker, RoomQuery};
 
@@ -51,6 +52,7 @@ pub(crate) enum Question<'a> {
     Presence(PresenceQuery<'a>),
     Rooms(RoomQuery<'a>),
     Changes(ChangesQuery<'a>),
+    People(PeopleQuery<'a>),
 }
 
 #[derive(Debug)]
@@ -324,6 +326,7 @@ impl Upstream {
                 Question::Rooms(RoomQuery::InboxOf { patterns, .. }) => patterns.len(),
                 Question::Rooms(RoomQuery::Members { after, .. })
                 | Question::Presence(PresenceQuery { after, .. }) => after.len(),
+                Question::People(query) => query.text_size(),
                 _ => 0,
             };
         let size = QUERY_FIELDS + texts;
@@ -334,6 +337,7 @@ impl Upstream {
             Question::Presence(query) => query.encode(&mut draft),
             Question::Rooms(query) => query.encode(&mut draft),
             Question::Changes(query) => query.encode(&mut draft),
+            Question::People(query) => query.encode(&mut draft),
         });
         // Only the room name can make a query too long.
         encoded.map_err(|_| ErrorCode::RoomNameInvalid)?;

@@ -160,7 +160,7 @@ impl Upstream {
         &self,
         env: &Env,
         user: &User,
-        (action, guard): (Action<'a>, Option<Guard>),
+        (action, guard): (Action<'a>, Option<Guard<'a>>),
     ) -> Result<Guarded<'a>, ErrorCode> {
         let mut context = self.context(env, user.tenant, user.is_admin);
         let needs_rooms = match action {
@@ -177,7 +177,7 @@ impl Upstream {
         };
         let is_ready =
             self.support.has_rooms() || (!needs_rooms && (self.support.is_loaded() || !user.is_admin));
-        if !is_ready || (guard.is_some() && !self.support.is_strict) {
+        if !is_ready || (!self.support.is_strict && (guard.is_some() || action.is_about_people())) {
             return Err(ErrorCode::UpgradePending);
         }
         Ok(Guarded { terms: self.terms(env, user.tenant), guard, command: RoomCommand { context, action } })

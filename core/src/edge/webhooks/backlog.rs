@@ -232,7 +232,7 @@ impl Backlog {
     pub(super) fn next(
         &mut self,
         now: Instant,
-        has_members: bool,
+        notified: &[u8],
         may_retry: bool,
     ) -> Option<(Arc<str>, Task)> {
         while self.active < CONCURRENCY && self.deletions.has_begun() {
@@ -247,7 +247,7 @@ impl Backlog {
                 continue;
             }
             let room = self.room(&name);
-            match room.task(now, has_members) {
+            match room.task(now, notified) {
                 None => (room.turn, room.failure, room.is_retrying) = (Turn::Idle, None, false),
                 Some(Err(until)) => self.sleep(name, until),
                 Some(Ok(task)) => {

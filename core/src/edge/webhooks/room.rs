@@ -12,6 +12,8 @@ use super::Webhook;
 use crate::edge::codec::documents;
 use crate::types::{Instant, ShardId};
 use crate::wire::chat::{KIND_MESSAGE, MessageEvent, Thread};
+use crate::wire::people::{Notice, Recipient};
+use crate::wire::rooms::KIND_EDIT;
 use crate::wire::webhooks::{Event, Failure, KIND_DELETION};
 
 /// How long a queued entry is used. Retention removes entries without notice.
@@ -19,6 +21,8 @@ const QUEUE_LIFETIME: Duration = Duration::from_secs(1);
 /// How long a list of offline members is used for the messages that were queued before it was read.
 const OFFLINE_LIFETIME: Duration = Duration::from_secs(1);
 const PAGE: u32 = 100;
+/// With this many bytes of notices, a query takes no further one.
+const NOTICE_BYTES: usize = 2048;
 
 #[derive(Debug, Default)]
 pub(super) struct Room {
@@ -60,21 +64,34 @@ pub(super) struct Entry {
     pub(super) event: Event,
     pub(super) place: (u64, u32),
     pub(super) author: Arc<str>,
+    /// The sequence of the message that it is or edits.
+    message: Option<u64>,
+    pub(super) is_erased: bool,
     pub(super) json: Vec<u8>,
 }
 
-/// The members who are not in a room, each with their read marker.
+/// The members who are not in a room, and the users whom its entries mention.
 #[derive(Debug, Default)]
 pub(super) struct Offline {
-    pub(super) members: Vec<(Arc<str>, u64)>,
+    pub(super) members: Vec<(Arc<str>, Recipient)>,
+    /// The times of the entries that the recipients' sets stand for. It is empty before release 3.
+    pub(super) times: Vec<u64>,
     pub(super) is_truncated: bool,
     /// The op that created their room. An entry from before it belongs to a deleted room of the same name.
     pub(super) epoch: u64,
-    /// It was read after the entries before this time were committed.
+    /// Before release 3: it was read after the entries before this time were committed.
     pub(super) covers: u64,
     pub(super) read_at: Instant,
     /// Large rooms are not asked again at once, because the answer costs the replica time.
     pub(super) next_read: Instant,
+}
+
+impl Offline {
+    /// An entry's bit in the recipients' sets, if the list is for that entry.
+    pub(super) fn bit_of(&self, event: Event) -> Option<u64> {
+        let bit = self.times.binary_search(&event.time).ok().map(|at| 1 << at);
+        bit.or((event.time < self.covers).then_some(0))
+    }
 }
 
 /// What an active room does.
@@ -102,19 +119,32 @@ impl Room {
         deletion.or(self.queue.front().map(|entry| entry.event))
     }
 
-    /// Its next step, or the time to ask again, or nothing if it is done.
-    pub(super) fn task(&self, now: Instant, has_members: bool) -> Option<Result<Task, Instant>> {
+    /// Its next step, or the time to ask again, or nothing if it is done. The `notified` kinds of entry name users.
+    pub(super) fn task(&self, now: Instant, notified: &[u8]) -> Option<Result<Task, Instant>> {
         let Some(event) = self.front() else {
             let (since, limit) = self.replay.map_or((self.next_time, PAGE), |event| (event.time, 1));
             return self.behind.map(|floor| Ok(Task::ReadPage { since, floor, limit }));
         };
         let is_fresh = |list: &Offline| now < list.next_read.max(list.read_at.after(OFFLINE_LIFETIME));
         Some(match &self.offline {
-            _ if event.kind != KIND_MESSAGE || !has_members => Ok(Task::Deliver(event)),
-            Some(list) if event.time < list.covers && is_fresh(list) => Ok(Task::Deliver(event)),
+            _ if !notified.contains(&event.kind) => Ok(Task::Deliver(event)),
+            Some(list) if list.bit_of(event).is_some() && is_fresh(list) => Ok(Task::Deliver(event)),
             Some(list) if now < list.next_read => Err(list.next_read),
             _ => Ok(Task::ReadOffline),
         })
+    }
+
+    /// The first messages and edits of the queue, encoded.
+    pub(super) fn notices(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        for Entry { event: Event { time, seq, .. }, author, message, .. } in
+            self.queue.iter().take(Notice::MAX)
+        {
+            if let Some(message) = message.filter(|_| out.len() < NOTICE_BYTES) {
+                Notice { time: *time, seq: *seq, message, author }.encode(&mut out).expect("a name is short");
+            }
+        }
+        out
     }
 
     /// Drops the queue, whose entries will be read again. Returns their bytes.
@@ -174,7 +204,9 @@ impl Room {
         let json = documents::event(shard, &MessageEvent { thread, ..*entry });
         let (MessageEvent { time, epoch, seq, kind, .. }, bytes) = (*entry, json.len());
         let (place, author) = ((entry.op, entry.index), entry.author.into());
-        self.queue.push_back(Entry { event: Event { time, epoch, seq, kind }, place, author, json });
+        let message = (kind == KIND_MESSAGE).then_some(seq).or((kind == KIND_EDIT).then_some(entry.parent));
+        let (event, is_erased) = (Event { time, epoch, seq, kind }, entry.erased.is_some());
+        self.queue.push_back(Entry { event, place, author, message, is_erased, json });
         bytes
     }
 }

@@ -2,6 +2,7 @@
 
 use alloc::format;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use rand_chacha::rand_core::Rng as _;
@@ -17,7 +18,8 @@ use crate::shard::lineage::Lineage;
 use crate::types::{ClusterId, ShardId};
 use crate::wire::chat::{KIND_MESSAGE, Query};
 use crate::wire::page::{PageQuery, Span};
-use crate::wire::rooms::{Asker, MemberItem, RoomQuery};
+use crate::wire::people::{Notice, PeopleQuery, Recipient};
+use crate::wire::rooms::{Asker, KIND_EDIT, MemberItem, RoomQuery};
 use crate::wire::webhooks::{Event, KIND_DELETION};
 
 /// The most offline members that an event names.
@@ -44,7 +46,12 @@ impl Sender<'_> {
 
     /// Starts the steps of as many rooms as may be active.
     pub(super) fn work_backlog(&mut self, hook: u32) {
-        let (now, has_members) = (self.env.now.mono, self.upstream.support.has_members());
+        let (now, is_strict) = (self.env.now.mono, self.upstream.support.is_strict());
+        let notified: &[u8] = match (is_strict, self.upstream.support.has_members()) {
+            (true, _) => &[KIND_MESSAGE, KIND_EDIT],
+            (false, true) => &[KIND_MESSAGE],
+            (false, false) => &[],
+        };
         while let Some(Hook { config, place, backlog: Some(backlog), .. }) =
             self.webhooks.hooks.get_mut(&hook)
         {
@@ -56,10 +63,11 @@ impl Sender<'_> {
             if backlog.paused_until.is_some() || now < throttle.all.until {
                 return;
             }
-            let Some((name, step)) = backlog.next(now, has_members, throttle.retries.until <= now) else {
+            let Some((name, step)) = backlog.next(now, notified, throttle.retries.until <= now) else {
                 return;
             };
             let room = &*name;
+            let notices;
             let (read, question, floor) = match step {
                 Task::Deliver(event) => {
                     self.offer(hook, name, event);
@@ -73,8 +81,18 @@ impl Sender<'_> {
                 Task::ReadOffline => {
                     let state = backlog.room(room);
                     let floor = state.queue.back().map_or(0, |entry| entry.place.0);
-                    let query = RoomQuery::Offline { tenant, room, limit: OFFLINE_MAX };
-                    (WebhookRead::Offline, Question::Rooms(query), floor)
+                    let question = if is_strict {
+                        notices = state.notices();
+                        Question::People(PeopleQuery::Recipients {
+                            tenant,
+                            room,
+                            limit: OFFLINE_MAX,
+                            notices: &notices,
+                        })
+                    } else {
+                        Question::Rooms(RoomQuery::Offline { tenant, room, limit: OFFLINE_MAX })
+                    };
+                    (WebhookRead::Offline, question, floor)
                 }
             };
             if !self.read(hook, read, question, floor) {
@@ -87,35 +105,47 @@ impl Sender<'_> {
     }
 
     /// Handles a room's page, or its offline members.
-    pub(super) fn on_room_answer(&mut self, hook: u32, query: &[u8], answer: Option<Answer<'_>>) {
+    pub(super) fn on_room_answer<'a>(&mut self, hook: u32, query: &[u8], answer: Option<Answer<'a>>) {
         let (now, query) = (self.env.now.mono, Asker::split(query).1);
         let Some(Hook { config, backlog: Some(backlog), .. }) = self.webhooks.hooks.get_mut(&hook) else {
             return;
         };
-        let (name, is_page) = match (Query::decode(query), RoomQuery::decode(query)) {
-            (Ok(Query::Page(PageQuery { room, .. })), _) => (room, true),
-            (_, Ok(RoomQuery::Offline { room, .. })) => (room, false),
-            _ => unreachable!("this edge encoded it"),
-        };
+        let (name, notices) =
+            match (Query::decode(query), RoomQuery::decode(query), PeopleQuery::decode(query)) {
+                (Ok(Query::Page(PageQuery { room, .. })), ..) => (room, None),
+                (_, Ok(RoomQuery::Offline { room, .. }), _) => (room, Some(Vec::new())),
+                (.., Ok(PeopleQuery::Recipients { room, notices, .. })) => (room, Some(Notice::all(notices))),
+                _ => unreachable!("this edge encoded it"),
+            };
         // A deleted room has neither entries nor members.
         let answer = answer.filter(|it| matches!(it.head.error, None | Some(ErrorCode::RoomUnknown)));
         let Some(mut answer) = answer else { return backlog.retry_at(name.into(), now.after(PAUSE)) };
         let Answer { head, commit, .. } = answer;
-        if is_page {
-            let entries = answer.entries();
-            backlog.add_page(name, entries, (!head.more, (commit, now)), (config, self.upstream.id));
-        } else {
-            let (room, members) =
-                (backlog.room(name), core::iter::from_fn(|| MemberItem::decode(&mut answer.items).ok()));
-            let included = room.queue.iter().take_while(|entry| entry.place.0 <= commit).last();
+        if let Some(notices) = notices {
+            let (room, items) = (backlog.room(name), &mut answer.items);
+            let of_member =
+                |it: MemberItem<'a>| (it.user, Recipient { read: it.read, blocked: 0, mentioned: 0 });
+            let next = || {
+                if notices.is_empty() {
+                    MemberItem::decode(items).map(of_member).ok()
+                } else {
+                    Recipient::decode(items).ok()
+                }
+            };
+            let included =
+                room.queue.iter().take_while(|entry| notices.is_empty() && entry.place.0 <= commit).last();
+            let answered = notices.len().saturating_sub(head.thread[1] as usize);
             room.offline = Some(Offline {
-                members: members.map(|member| (member.user.into(), member.read)).collect(),
+                members: core::iter::from_fn(next).map(|(user, it)| (user.into(), it)).collect(),
+                times: notices[..answered].iter().map(|notice| notice.time).collect(),
                 is_truncated: head.more,
                 epoch: head.epoch,
                 covers: included.map_or(0, |entry| entry.event.time + 1),
                 read_at: now,
                 next_read: now.after(PAUSE_PER_MEMBER * u32::try_from(head.thread[0]).unwrap_or(u32::MAX)),
             });
+        } else {
+            backlog.add_page(name, answer.entries(), (!head.more, (commit, now)), (config, self.upstream.id));
         }
         backlog.enqueue(name.into(), true);
     }
@@ -130,14 +160,19 @@ impl Sender<'_> {
         } else {
             let room = backlog.room(&name);
             let entry = room.queue.front().expect("the step needs one");
-            let offline = (event.kind == KIND_MESSAGE).then(|| {
-                let list = room.offline.as_ref().filter(|list| list.epoch <= entry.place.0);
-                let members = list.into_iter().flat_map(|list| &list.members);
-                let unread = members.filter(|(user, read)| *read < event.seq && *user != entry.author);
-                let is_truncated = list.is_some_and(|it| it.is_truncated);
-                (unread.map(|(user, _)| &**user).collect(), is_truncated)
-            });
-            let data = documents::webhook(&config.tenant_name, &name, &entry.json, offline);
+            let list = room.offline.as_ref().filter(|list| list.epoch <= entry.place.0);
+            let (bit, mut unread, mut mentions) =
+                (list.and_then(|it| it.bit_of(event)).unwrap_or(0), Vec::new(), Vec::new());
+            for (user, it) in list.into_iter().flat_map(|list| &list.members) {
+                if it.mentioned & bit != 0 && !entry.is_erased {
+                    mentions.push(&**user);
+                } else if it.read < event.seq && it.blocked & bit == 0 && *user != entry.author {
+                    unread.push(&**user);
+                }
+            }
+            let offline =
+                (event.kind == KIND_MESSAGE).then(|| (unread, list.is_some_and(|it| it.is_truncated)));
+            let data = documents::webhook(&config.tenant_name, &name, &entry.json, offline, &mentions);
             (data, (entry.place.0, entry.place.1.into()))
         };
         self.all.tickets += 1;

@@ -145,7 +145,7 @@ impl Forest {
     }
 
     /// Records that the file has text that it must lose.
-    pub(super) fn note_removal(&mut self) {
+    pub(crate) fn note_removal(&mut self) {
         if self.purge.waiting_since <= UNDATED && self.rows.is_enabled() {
             self.purge.waiting_since = self.rows.clock().max(UNDATED);
         }

@@ -41,6 +41,9 @@ pub(crate) struct Life {
 }
 
 impl Life {
+    /// Until the row is removed.
+    pub(crate) const ENDLESS: Self = Self { owner: Owner::Nothing, until_s: u64::MAX, class: 0 };
+
     pub(crate) fn of(owner: Owner) -> Self {
         Self { owner, ..Self::default() }
     }

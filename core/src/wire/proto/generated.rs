@@ -7,7 +7,7 @@ pub struct Command {
     pub acting_as: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(
         oneof = "command::Method",
-        tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32"
+        tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42"
     )]
     pub method: ::core::option::Option<command::Method>,
 }
@@ -71,6 +71,26 @@ pub mod command {
         Receipt(super::ReceiptRequest),
         #[prost(message, tag = "32")]
         Changes(super::ChangesRequest),
+        #[prost(message, tag = "33")]
+        UserSet(super::UserSetRequest),
+        #[prost(message, tag = "34")]
+        Users(super::UsersRequest),
+        #[prost(message, tag = "35")]
+        Block(super::BlockRequest),
+        #[prost(message, tag = "36")]
+        Unblock(super::BlockRequest),
+        #[prost(message, tag = "37")]
+        Blocks(super::BlocksRequest),
+        #[prost(message, tag = "38")]
+        InboxSet(super::InboxSetRequest),
+        #[prost(message, tag = "39")]
+        Report(super::ReportRequest),
+        #[prost(message, tag = "40")]
+        UserExport(super::UserExportRequest),
+        #[prost(message, tag = "41")]
+        UserDelete(super::UserDeleteRequest),
+        #[prost(message, tag = "42")]
+        UserDeletion(super::UserDeletionRequest),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -79,7 +99,7 @@ pub struct Frame {
     pub id: u64,
     #[prost(
         oneof = "frame::Content",
-        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32"
+        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42"
     )]
     pub content: ::core::option::Option<frame::Content>,
 }
@@ -147,6 +167,26 @@ pub mod frame {
         Receipt(super::SignedReceipt),
         #[prost(message, tag = "32")]
         Changes(super::ChangePage),
+        #[prost(message, tag = "33")]
+        UserSet(super::Applied),
+        #[prost(message, tag = "34")]
+        Users(super::ProfilePage),
+        #[prost(message, tag = "35")]
+        Block(super::Applied),
+        #[prost(message, tag = "36")]
+        Unblock(super::Applied),
+        #[prost(message, tag = "37")]
+        Blocks(super::BlockPage),
+        #[prost(message, tag = "38")]
+        InboxSet(super::Applied),
+        #[prost(message, tag = "39")]
+        Report(super::Commit),
+        #[prost(message, tag = "40")]
+        UserExport(super::ExportPage),
+        #[prost(message, tag = "41")]
+        UserDelete(super::Revocation),
+        #[prost(message, tag = "42")]
+        UserDeletion(super::DeletionStatus),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -190,6 +230,8 @@ pub struct RoomsRequest {
     pub floors: ::prost::alloc::collections::BTreeMap<u32, u64>,
     #[prost(string, optional, tag = "4")]
     pub consistency: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, optional, tag = "5")]
+    pub hidden: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RoomOpenRequest {
@@ -347,6 +389,8 @@ pub struct PublishRequest {
     pub expect_seq: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "14")]
     pub epoch: ::core::option::Option<u64>,
+    #[prost(string, repeated, tag = "7")]
+    pub mentions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EditRequest {
@@ -364,6 +408,8 @@ pub struct EditRequest {
     pub epoch: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "15")]
     pub expect_seq: ::core::option::Option<u64>,
+    #[prost(string, repeated, tag = "7")]
+    pub mentions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EraseRequest {
@@ -484,6 +530,8 @@ pub struct SubscribeRequest {
     pub presence: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint64, optional, tag = "5")]
     pub thread: ::core::option::Option<u64>,
+    #[prost(bool, optional, tag = "6")]
+    pub markers: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Position {
@@ -507,6 +555,95 @@ pub struct SignalRequest {
     pub room: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub body: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UserSetRequest {
+    #[prost(string, optional, tag = "1")]
+    pub user: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "2")]
+    pub name: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "3")]
+    pub avatar: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "4")]
+    pub meta: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UsersRequest {
+    #[prost(string, repeated, tag = "1")]
+    pub users: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(btree_map = "uint32, uint64", tag = "3")]
+    pub floors: ::prost::alloc::collections::BTreeMap<u32, u64>,
+    #[prost(string, optional, tag = "4")]
+    pub consistency: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BlockRequest {
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BlocksRequest {
+    #[prost(string, optional, tag = "1")]
+    pub after: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint32, optional, tag = "2")]
+    pub limit: ::core::option::Option<u32>,
+    #[prost(btree_map = "uint32, uint64", tag = "3")]
+    pub floors: ::prost::alloc::collections::BTreeMap<u32, u64>,
+    #[prost(string, optional, tag = "4")]
+    pub consistency: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InboxSetRequest {
+    #[prost(string, tag = "1")]
+    pub room: ::prost::alloc::string::String,
+    #[prost(bool, optional, tag = "2")]
+    pub hidden: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "3")]
+    pub until_message: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "4")]
+    pub silenced: ::core::option::Option<bool>,
+    #[prost(uint64, optional, tag = "14")]
+    pub epoch: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportRequest {
+    #[prost(string, tag = "1")]
+    pub room: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "2")]
+    pub key: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "3")]
+    pub idempotency_key: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "4")]
+    pub seq: u64,
+    #[prost(string, optional, tag = "5")]
+    pub reason: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, optional, tag = "14")]
+    pub epoch: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UserExportRequest {
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "2")]
+    pub after: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UserDeleteRequest {
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "2")]
+    pub key: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "3")]
+    pub idempotency_key: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, optional, tag = "4")]
+    pub erase: ::core::option::Option<bool>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UserDeletionRequest {
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "2")]
+    pub after: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Empty {}
@@ -696,6 +833,12 @@ pub struct RoomDetails {
     pub op: u64,
     #[prost(uint32, tag = "17")]
     pub shard: u32,
+    #[prost(uint32, optional, tag = "18")]
+    pub mentions: ::core::option::Option<u32>,
+    #[prost(bool, optional, tag = "19")]
+    pub hidden: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "20")]
+    pub silenced: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MemberPage {
@@ -741,6 +884,8 @@ pub struct Inbox {
     pub partial: ::core::option::Option<bool>,
     #[prost(message, repeated, tag = "8")]
     pub ops: ::prost::alloc::vec::Vec<ShardOp>,
+    #[prost(uint32, optional, tag = "9")]
+    pub mentions: ::core::option::Option<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ShardOp {
@@ -775,6 +920,12 @@ pub struct InboxRoom {
     pub last: ::core::option::Option<Event>,
     #[prost(string, repeated, tag = "12")]
     pub users: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint32, optional, tag = "13")]
+    pub mentions: ::core::option::Option<u32>,
+    #[prost(bool, optional, tag = "14")]
+    pub hidden: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "15")]
+    pub silenced: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadMarker {
@@ -879,11 +1030,98 @@ pub struct Subscription {
     #[prost(uint32, tag = "6")]
     pub shard: u32,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Applied {
+    #[prost(uint64, tag = "1")]
+    pub op: u64,
+    #[prost(uint32, tag = "2")]
+    pub shard: u32,
+    #[prost(uint32, tag = "3")]
+    pub index: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Profile {
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "2")]
+    pub name: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "3")]
+    pub avatar: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "4")]
+    pub meta: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ProfilePage {
+    #[prost(message, repeated, tag = "1")]
+    pub users: ::prost::alloc::vec::Vec<Profile>,
+    #[prost(bool, tag = "2")]
+    pub more: bool,
+    #[prost(uint64, tag = "3")]
+    pub op: u64,
+    #[prost(uint32, tag = "4")]
+    pub shard: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BlockPage {
+    #[prost(string, repeated, tag = "1")]
+    pub users: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "2")]
+    pub more: bool,
+    #[prost(uint64, tag = "3")]
+    pub op: u64,
+    #[prost(uint32, tag = "4")]
+    pub shard: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExportPage {
+    #[prost(message, optional, tag = "1")]
+    pub profile: ::core::option::Option<Profile>,
+    #[prost(message, repeated, tag = "2")]
+    pub rooms: ::prost::alloc::vec::Vec<ExportedRoom>,
+    #[prost(string, repeated, tag = "3")]
+    pub blocks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "4")]
+    pub entries: ::prost::alloc::vec::Vec<Change>,
+    #[prost(bool, tag = "5")]
+    pub more: bool,
+    #[prost(string, optional, tag = "6")]
+    pub cursor: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExportedRoom {
+    #[prost(string, tag = "1")]
+    pub room: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub role: ::prost::alloc::string::String,
+    #[prost(uint64, optional, tag = "3")]
+    pub read: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeletionStatus {
+    #[prost(string, tag = "1")]
+    pub state: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub erase: bool,
+    #[prost(uint32, tag = "3")]
+    pub percent: u32,
+    #[prost(uint32, tag = "4")]
+    pub rooms_left: u32,
+    #[prost(uint32, tag = "5")]
+    pub erased: u32,
+    #[prost(string, repeated, tag = "6")]
+    pub kept: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "7")]
+    pub more: bool,
+    #[prost(uint64, tag = "8")]
+    pub op: u64,
+    #[prost(uint32, tag = "9")]
+    pub shard: u32,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Push {
     #[prost(string, tag = "1")]
     pub room: ::prost::alloc::string::String,
-    #[prost(oneof = "push::Kind", tags = "2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "push::Kind", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub kind: ::core::option::Option<push::Kind>,
 }
 /// Nested message and enum types in `Push`.
@@ -906,6 +1144,10 @@ pub mod push {
         RoomChanged(super::RoomChange),
         #[prost(message, tag = "9")]
         GoingAway(super::GoingAway),
+        #[prost(message, tag = "10")]
+        Marker(super::Marker),
+        #[prost(message, tag = "11")]
+        BlocksChanged(super::Empty),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1020,6 +1262,19 @@ pub struct RoomChange {
     pub read: ::core::option::Option<u64>,
     #[prost(uint32, optional, tag = "7")]
     pub unread: ::core::option::Option<u32>,
+    #[prost(uint32, optional, tag = "8")]
+    pub mentions: ::core::option::Option<u32>,
+    #[prost(bool, optional, tag = "9")]
+    pub hidden: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "10")]
+    pub silenced: ::core::option::Option<bool>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Marker {
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub seq: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GoingAway {
@@ -1089,7 +1344,17 @@ source!(Command: id acting_as; method command::Method,
     member_set MemberSet
     member_remove MemberRemove
     receipt Receipt
-    changes Changes);
+    changes Changes
+    user_set UserSet
+    users Users
+    block Block
+    unblock Unblock
+    blocks Blocks
+    inbox_set InboxSet
+    report Report
+    user_export UserExport
+    user_delete UserDelete
+    user_deletion UserDeletion);
 target!(Frame: id; content frame::Content,
     error Error
     push Push
@@ -1120,14 +1385,24 @@ target!(Frame: id; content frame::Content,
     member_set MemberSet
     member_remove MemberRemove
     receipt Receipt
-    changes Changes);
+    changes Changes
+    user_set UserSet
+    users Users
+    block Block
+    unblock Unblock
+    blocks Blocks
+    inbox_set InboxSet
+    report Report
+    user_export UserExport
+    user_delete UserDelete
+    user_deletion UserDeletion);
 source!(ConnectRequest: token floors cluster);
 source!(RefreshRequest: token);
 source!(PingRequest:);
 source!(WhoamiRequest:);
 source!(StatusRequest:);
 source!(RevokeRequest: user all key idempotency_key);
-source!(RoomsRequest: before limit floors consistency);
+source!(RoomsRequest: before limit floors consistency hidden);
 source!(RoomOpenRequest: room);
 source!(RoomCreateRequest: room key idempotency_key kind members title meta slow_mode retain_bytes retain_until_read immutable);
 source!(NewMember: user role);
@@ -1138,8 +1413,8 @@ source!(RoomDeleteRequest: room key idempotency_key epoch expect_seq);
 source!(MembersRequest: room after limit floors consistency);
 source!(MemberSetRequest: room key idempotency_key user role muted epoch expect_seq);
 source!(MemberRemoveRequest: room key idempotency_key user epoch expect_seq);
-source!(PublishRequest: room key idempotency_key body parent expect_seq epoch);
-source!(EditRequest: room key idempotency_key seq body epoch expect_seq);
+source!(PublishRequest: room key idempotency_key body parent expect_seq epoch mentions);
+source!(EditRequest: room key idempotency_key seq body epoch expect_seq mentions);
 source!(EraseRequest: room key idempotency_key seq epoch expect_seq);
 source!(ReactRequest: room key idempotency_key seq emoji remove epoch expect_seq);
 source!(HistoryRequest: room thread from before around since_time until_time limit current floors consistency epoch);
@@ -1147,10 +1422,19 @@ source!(ReadRequest: room seq epoch);
 source!(PresenceRequest: room after limit floors consistency);
 source!(ReceiptRequest: room seq floors consistency epoch);
 source!(ChangesRequest: after prefix limit wait_ms);
-source!(SubscribeRequest: room since last presence thread);
+source!(SubscribeRequest: room since last presence thread markers);
 source!(Position: epoch seq chain cluster);
 source!(UnsubscribeRequest: room);
 source!(SignalRequest: room body);
+source!(UserSetRequest: user name avatar meta);
+source!(UsersRequest: users floors consistency);
+source!(BlockRequest: user);
+source!(BlocksRequest: after limit floors consistency);
+source!(InboxSetRequest: room hidden until_message silenced epoch);
+source!(ReportRequest: room key idempotency_key seq reason epoch);
+source!(UserExportRequest: user after);
+source!(UserDeleteRequest: user key idempotency_key erase);
+source!(UserDeletionRequest: user after);
 target!(Empty:);
 target!(Error: code name temporary message action retry_after_ms seq member committed cluster forks);
 target!(Session: session user cluster ping_ms server_time expires_at limits recoveries features);
@@ -1162,12 +1446,12 @@ target!(Commit: seq epoch op shard index time chain duplicate);
 target!(RoomHead: epoch head chain op shard);
 target!(CreatedRoom: room epoch head op shard);
 target!(DeletedRoom: room epoch op shard duplicate);
-target!(RoomDetails: kind title meta slow_mode retain_bytes retain_until_read immutable epoch first head role muted muted_until read unread op shard);
+target!(RoomDetails: kind title meta slow_mode retain_bytes retain_until_read immutable epoch first head role muted muted_until read unread op shard mentions hidden silenced);
 target!(MemberPage: members more count op shard);
 target!(Member: user role muted muted_until read);
-target!(Inbox: rooms unread more before op shard partial ops);
+target!(Inbox: rooms unread more before op shard partial ops mentions);
 target!(ShardOp: op shard);
-target!(InboxRoom: room kind title time head role muted muted_until read unread last users);
+target!(InboxRoom: room kind title time head role muted muted_until read unread last users mentions hidden silenced);
 target!(ReadMarker: room seq unread op shard);
 target!(PresencePage: users more count);
 target!(Page: messages epoch first head chain older newer thread from to op shard to_time);
@@ -1175,6 +1459,13 @@ target!(Thread: parent first head);
 target!(SignedReceipt: cluster shard tenant room epoch seq chain signatures);
 target!(ReplicaSignature: replica key signature);
 target!(Subscription: epoch first head next op shard);
+target!(Applied: op shard index);
+target!(Profile: user name avatar meta);
+target!(ProfilePage: users more op shard);
+target!(BlockPage: users more op shard);
+target!(ExportPage: profile rooms blocks entries more cursor);
+target!(ExportedRoom: room role read);
+target!(DeletionStatus: state erase percent rooms_left erased kept more op shard);
 target!(Push: room; kind push::Kind,
     event Event
     live Live
@@ -1183,7 +1474,9 @@ target!(Push: room; kind push::Kind,
     presence_count PresenceCount
     signal Signal
     room_changed RoomChanged
-    going_away GoingAway);
+    going_away GoingAway
+    marker Marker
+    blocks_changed BlocksChanged);
 target!(Event: seq epoch op shard index time author key kind chain salt content_type body parent thread_seq replies last_reply erased content edited reactions);
 target!(Edited: seq time);
 target!(Reaction: emoji count own);
@@ -1192,7 +1485,8 @@ target!(Resync: code name first);
 target!(PresenceChange: user present);
 target!(PresenceCount: users counts_only);
 target!(Signal: user body);
-target!(RoomChange: removed head role muted muted_until read unread);
+target!(RoomChange: removed head role muted muted_until read unread mentions hidden silenced);
+target!(Marker: user seq);
 target!(GoingAway: code delay_ms jitter_ms);
 target!(ChangePage: items cursor more partial);
 target!(Change: room epoch event gap trimmed deleted);

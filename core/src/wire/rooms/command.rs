@@ -10,8 +10,9 @@ use super::{
 };
 use crate::pool::Full;
 use crate::types::TenantId;
-use crate::wire::chat::{Command, Erase, Publish};
+use crate::wire::chat::{Command, Erase, KIND_MESSAGE, Publish};
 use crate::wire::codec::{Malformed, Put, Reader};
+use crate::wire::people::PersonChange;
 
 /// The command kind under which all of these are encoded.
 const EXTENDED: u8 = 7;
@@ -64,6 +65,9 @@ pub enum Action<'a> {
     Grow(Capacity),
     /// Adds the tables of the change stream, unless the shard has them.
     TrackChanges,
+    /// Changes the user's profile, blocks or inbox, or deletes them.
+    #[doc(hidden)]
+    Person(Subject<'a>, PersonChange<'a>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +98,10 @@ pub enum Change<'a> {
         emoji: &'a str,
         is_on: bool,
     },
+    /// Adds a message to the room of reports, which it creates if necessary.
+    Report,
+    /// Ends the membership of the entry's user, who is being deleted.
+    Depart,
 }
 
 /// The settings of a room that a command changes.
@@ -145,6 +153,13 @@ impl<'a> MemberList<'a> {
         if length == bytes.len() { Ok(list) } else { Err(Malformed) }
     }
 
+    /// The names in both orders, if there are exactly two.
+    pub(crate) fn pair(self) -> impl Iterator<Item = (&'a str, &'a str)> {
+        let mut names = self.iter().map(|(user, _)| user);
+        let pair = names.next().zip(names.next()).filter(|_| names.next().is_none());
+        pair.into_iter().chain(pair.map(|(one, other)| (other, one)))
+    }
+
     pub fn iter(self) -> impl Iterator<Item = (&'a str, Role)> {
         let mut fields = Reader::new(self.0);
         core::iter::from_fn(move || {
@@ -167,7 +182,10 @@ impl<'a> Action<'a> {
             Self::Plain(command) => command,
             Self::Entry(entry, _) => Command::Publish(entry),
             Self::Moderate(erase) => Command::Erase(erase),
-            Self::Delete(subject, _) | Self::Read(subject, _) | Self::Revoke(subject, _) => {
+            Self::Delete(subject, _)
+            | Self::Read(subject, _)
+            | Self::Revoke(subject, _)
+            | Self::Person(subject, _) => {
                 Command::RoomOpen { tenant: subject.tenant, room: subject.room, user: subject.user }
             }
             Self::Grow(_) | Self::TrackChanges => {
@@ -190,6 +208,11 @@ impl<'a> Action<'a> {
         }
     }
 
+    /// Whether it needs release 3 even without a guard.
+    pub(crate) fn is_about_people(&self) -> bool {
+        matches!(self, Self::Person(..) | Self::Entry(_, Change::Report | Change::Depart))
+    }
+
     /// Whether it is a message without a parent, which fills no table that has a quota.
     pub(crate) fn is_plain_publish(&self) -> bool {
         matches!(self, Self::Plain(Command::Publish(Publish { parent: 0, .. })))
@@ -206,6 +229,7 @@ impl<'a> Action<'a> {
             Self::Revoke(_, keep_s) => out.put_u8(5).and_then(|()| out.put_u32(*keep_s)),
             Self::Grow(capacity) => out.put_u8(6).and_then(|()| capacity.encode(out)),
             Self::TrackChanges => out.put_u8(7),
+            Self::Person(_, change) => out.put_u8(8).and_then(|()| change.encode(out)),
         }
     }
 
@@ -221,6 +245,7 @@ impl<'a> Action<'a> {
             (5, _) => Self::Revoke(subject, fields.u32()?),
             (6, _) => Self::Grow(Capacity::decode(fields)?),
             (7, _) => Self::TrackChanges,
+            (8, _) => Self::Person(subject, PersonChange::decode(fields)?),
             _ => return Err(Malformed),
         };
         if action.carrier() == carrier { Ok(action) } else { Err(Malformed) }
@@ -282,7 +307,8 @@ impl<'a> Change<'a> {
     pub fn kind(&self) -> u8 {
         match self {
             Self::Create { .. } | Self::Update(_) => KIND_ROOM,
-            Self::Member { .. } => KIND_MEMBER,
+            Self::Member { .. } | Self::Depart => KIND_MEMBER,
+            Self::Report => KIND_MESSAGE,
             Self::Edit { .. } => KIND_EDIT,
             Self::React { .. } => KIND_REACTION,
         }
@@ -314,6 +340,8 @@ impl<'a> Change<'a> {
                 out.put_short(emoji.as_bytes())?;
                 out.put_u8(u8::from(is_on))
             }
+            Self::Report => out.put_u8(6),
+            Self::Depart => out.put_u8(7),
         }
     }
 
@@ -337,6 +365,8 @@ impl<'a> Change<'a> {
                 emoji: fields.short_str()?,
                 is_on: flag(fields)?,
             },
+            6 => Self::Report,
+            7 => Self::Depart,
             _ => return Err(Malformed),
         })
     }
@@ -378,6 +408,7 @@ impl Marker {
 mod tests {
     use super::*;
     use crate::wire::chat::Key;
+    use crate::wire::people::{Deletion, Hiding};
 
     #[test]
     fn every_action_survives_encoding_and_no_prefix_is_a_command() {
@@ -406,6 +437,16 @@ mod tests {
             Action::Revoke(subject, 60),
             Action::Grow(Capacity::from_array([1, 2, 3, 4, 5, 6, 7])),
             Action::TrackChanges,
+            Action::Entry(entry, Change::Report),
+            Action::Entry(entry, Change::Depart),
+            Action::Person(subject, PersonChange::Profile([Some("é"), None, Some("")])),
+            Action::Person(subject, PersonChange::Block { user: "b", is_on: true, stamp: 5 }),
+            Action::Person(
+                subject,
+                PersonChange::Inbox { hiding: Some(Hiding::UntilMessage), is_silenced: None },
+            ),
+            Action::Person(subject, PersonChange::Delete { erases: true, shards: 300, keep_s: 9 }),
+            Action::Person(subject, PersonChange::Progress(Deletion { percent: 7, ..Deletion::default() })),
         ] {
             for is_admin in [false, true] {
                 let command = RoomCommand { context: Context { is_admin, ..Context::default() }, action };

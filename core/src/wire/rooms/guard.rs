@@ -1,4 +1,4 @@
-//! The *guard* of a command: its client's conditions, and what the edge found when it read for it.
+//! The *guard* of a command: its client's conditions and mentions, and what the edge found when it read for it.
 //!
 //! Invariant: a command without a guard is encoded as it is. A guard is never ignored: before [`STRICT_RELEASE`], its
 //! command is refused.
@@ -24,9 +24,11 @@ pub(super) const GUARD: u8 = 8;
 /// The command kind of [`Terms`], which a command or its guard follows, and the bytes that they add.
 const TERMS: u8 = 9;
 const TERMS_BYTES: usize = 4 + 1 + 4;
+/// Precedes a guard's mentions, in the place of its finding.
+const MENTIONS: u8 = 0x80;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Guard {
+pub(crate) struct Guard<'a> {
     /// The epoch, head and kind that the room must have.
     pub(crate) epoch: Option<u64>,
     pub(crate) head: Option<u64>,
@@ -34,6 +36,8 @@ pub(crate) struct Guard {
     /// The idempotency key of a command that adds no entry.
     pub(crate) key: Option<Key>,
     pub(crate) finding: Finding,
+    /// The encoded [names](crate::wire::people::names) of the users whom a message or an edit mentions.
+    pub(crate) mentions: Option<&'a [u8]>,
 }
 
 /// What the edge has read of the entry that a command names.
@@ -62,7 +66,7 @@ pub(crate) enum UnfitParent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Guarded<'a> {
     pub(crate) terms: Option<Terms>,
-    pub(crate) guard: Option<Guard>,
+    pub(crate) guard: Option<Guard<'a>>,
     pub(crate) command: RoomCommand<'a>,
 }
 
@@ -114,13 +118,17 @@ impl Finding {
     }
 }
 
-impl Guard {
+impl<'a> Guard<'a> {
     fn encode_fields<P: Put>(&self, out: &mut P) -> Result<(), Full> {
         out.put_u8(GUARD)?;
         put_optional(out, self.epoch, P::put_u64)?;
         put_optional(out, self.head, P::put_u64)?;
         put_optional(out, self.kind.map(|kind| kind as u8), P::put_u8)?;
         put_optional(out, self.key, |out, key| out.put(&key.0))?;
+        if let Some(names) = self.mentions {
+            out.put_u8(MENTIONS)?;
+            out.put_long(names)?;
+        }
         match self.finding {
             Finding::Nothing => out.put_u8(0),
             Finding::Refusal(error, seq) => {
@@ -139,11 +147,13 @@ impl Guard {
         }
     }
 
-    fn decode_fields(fields: &mut Reader<'_>) -> Result<Self, Malformed> {
+    fn decode_fields(fields: &mut Reader<'a>) -> Result<Self, Malformed> {
         fields.u8()?;
         let (epoch, head) = (optional(fields, Reader::u64)?, optional(fields, Reader::u64)?);
         let kind = optional(fields, |fields| RoomKind::from_code(fields.u8()?))?;
         let key = optional(fields, |fields| fields.array().map(Key))?;
+        let mentions =
+            fields.rest().starts_with(&[MENTIONS]).then(|| fields.u8().and(fields.long())).transpose()?;
         let finding = match fields.u8()? {
             0 => Finding::Nothing,
             1 => Finding::Refusal(ErrorCode::from_code(fields.u32()?).ok_or(Malformed)?, fields.u64()?),
@@ -156,7 +166,7 @@ impl Guard {
             4 => Finding::Parent { is_message: flag(fields)?, epoch: fields.u64()? },
             _ => return Err(Malformed),
         };
-        Ok(Self { epoch, head, kind, key, finding })
+        Ok(Self { epoch, head, kind, key, finding, mentions })
     }
 }
 
@@ -231,6 +241,7 @@ mod tests {
             kind: Some(RoomKind::Direct),
             key: Some(Key([7; 16])),
             finding: Finding::Entry { kind: 4, parent: 2, texts: [3, 0] },
+            mentions: Some(b"\x03bob"),
         };
         let findings = [
             Finding::Nothing,

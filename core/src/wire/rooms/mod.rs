@@ -168,7 +168,7 @@ impl Put for Length {
     }
 }
 
-fn flag(fields: &mut Reader<'_>) -> Result<bool, Malformed> {
+pub(super) fn flag(fields: &mut Reader<'_>) -> Result<bool, Malformed> {
     match fields.u8()? {
         0 => Ok(false),
         1 => Ok(true),
@@ -176,12 +176,12 @@ fn flag(fields: &mut Reader<'_>) -> Result<bool, Malformed> {
     }
 }
 
-fn long_str<'a>(fields: &mut Reader<'a>) -> Result<&'a str, Malformed> {
+pub(super) fn long_str<'a>(fields: &mut Reader<'a>) -> Result<&'a str, Malformed> {
     core::str::from_utf8(fields.long()?).map_err(|_| Malformed)
 }
 
 /// Writes a flag, and the value if there is one.
-fn put_optional<P: Put, T>(
+pub(super) fn put_optional<P: Put, T>(
     out: &mut P,
     value: Option<T>,
     put: impl FnOnce(&mut P, T) -> Result<(), Full>,
@@ -190,7 +190,7 @@ fn put_optional<P: Put, T>(
     value.map_or(Ok(()), |value| put(out, value))
 }
 
-fn optional<'a, T>(
+pub(super) fn optional<'a, T>(
     fields: &mut Reader<'a>,
     read: impl FnOnce(&mut Reader<'a>) -> Result<T, Malformed>,
 ) -> Result<Option<T>, Malformed> {

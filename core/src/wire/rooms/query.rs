@@ -55,13 +55,16 @@ pub enum RoomQuery<'a> {
     /// head's first thread field is the number of unread messages in all of the user's rooms.
     Inbox { tenant: TenantId, before: u64, limit: u32 },
     /// Like `Inbox`, for the rooms that match one of a token's patterns, which spaces separate. The item of a direct
-    /// room ends with the number and the names of its users, and the head has `older` to say so.
-    InboxOf { tenant: TenantId, before: u64, limit: u32, patterns: &'a str },
+    /// room goes on with the number and the names of its users. Each ends with the user's own settings and mentions, and
+    /// the head has `older` to say so. Its second thread field is the number of mentions.
+    InboxOf { tenant: TenantId, before: u64, limit: u32, patterns: &'a str, is_hidden: bool },
     /// The name and [`Membership`] of each room in which the user has a role or is muted, from cursor `from`.
-    /// The head's first thread field is the next cursor.
+    /// The head's thread fields are the next cursor and the version of the user's blocks. For an asker who wants
+    /// annotations, it may have `older`, and each item then ends with the user's own settings and mentions.
     Memberships { tenant: TenantId, from: u32 },
     /// A `Revoked` event for each revocation, from cursor `from`. The head's thread fields are the next cursor and
     /// the shard's number of members. Its epoch is the release in force, or zero from a binary of release 2.
+    /// It has `older` while a user's deletion is unfinished.
     Revocations { from: u32 },
     /// The user's [`Marker`](super::Marker) for a sequence, or for the head if `seq` is `u64::MAX`.
     Marker { tenant: TenantId, room: &'a str, seq: u64 },
@@ -69,7 +72,7 @@ pub enum RoomQuery<'a> {
     /// continue, the head has `more`, and its first thread field is the next `since`. It has `older` if retention
     /// may have removed part of the range.
     FindKey { tenant: TenantId, room: &'a str, key: Key, since: u64, until: u64 },
-    /// A [`RoomInfo`].
+    /// A [`RoomInfo`], and the user's own settings and mentions if there are any.
     Info { tenant: TenantId, room: &'a str },
     /// The sizes of the tables and their use, as two [`Capacity`](super::Capacity) items.
     Capacity,
@@ -107,10 +110,11 @@ impl<'a> RoomQuery<'a> {
                 out.put_short(after.as_bytes()).and_then(|()| out.put_u32(limit))
             }
             Self::Inbox { before, limit, .. } => out.put_u64(before).and_then(|()| out.put_u32(limit)),
-            Self::InboxOf { before, limit, patterns, .. } => {
+            Self::InboxOf { before, limit, patterns, is_hidden, .. } => {
                 out.put_u64(before)?;
                 out.put_u32(limit)?;
-                out.put_long(patterns.as_bytes())
+                out.put_long(patterns.as_bytes())?;
+                out.put_u8(is_hidden.into())
             }
             Self::Memberships { from, .. } | Self::Revocations { from } => out.put_u32(from),
             Self::Marker { seq, .. } | Self::Receipt { seq, .. } => out.put_u64(seq),
@@ -148,7 +152,13 @@ impl<'a> RoomQuery<'a> {
             (17, ..) => Self::Receipt { tenant, room, seq: fields.u64()? },
             (18, _, "") => {
                 let (before, limit) = (fields.u64()?, fields.u32()?);
-                Self::InboxOf { tenant, before, limit, patterns: long_str(&mut fields)? }
+                Self::InboxOf {
+                    tenant,
+                    before,
+                    limit,
+                    patterns: long_str(&mut fields)?,
+                    is_hidden: flag(&mut fields)?,
+                }
             }
             _ => return Err(Malformed),
         };

@@ -24,6 +24,7 @@ pub struct EdgeOptions {
     pub(crate) signal_rate: Option<Rate>,
     pub(crate) presence_counts_above: u32,
     pub(crate) restricts_immutable: bool,
+    pub(crate) reserved_profiles: Vec<TenantId>,
     /// The time over which a stopping edge disconnects its clients.
     pub drain: Duration,
     /// Event loops, the edge's own included. A reload does not change it.
@@ -67,6 +68,7 @@ impl EdgeOptions {
             signal_rate: Rate::new(SIGNALS_PER_SECOND, 2 * SIGNALS_PER_SECOND),
             presence_counts_above: PRESENCE_COUNTS_ABOVE,
             restricts_immutable: false,
+            reserved_profiles: Vec::new(),
             drain: Duration::ZERO,
             loops: 1,
             keyring: Arc::default(),
@@ -102,5 +104,6 @@ impl EdgeOptions {
         edge.set_presence_counts_above(self.presence_counts_above);
         edge.set_fair_shares(&self.fair_shares);
         edge.restrict_immutable(self.restricts_immutable);
+        edge.reserve_profiles(&self.reserved_profiles);
     }
 }

@@ -233,9 +233,9 @@ impl<'a> Arguments<'a> for Members<'a> {
         Ok(Some(chain))
     }
 
-    fn names(&self, member: &'static str) -> Option<Vec<Cow<'a, str>>> {
-        let names: Vec<Text<'a>> = serde_json::from_str(self.given(member)?).unwrap_or_default();
-        Some(names.into_iter().map(|Text(name)| name).collect())
+    fn names(&self, member: &'static str) -> Option<Option<Vec<Cow<'a, str>>>> {
+        let names: Option<Vec<Text<'a>>> = serde_json::from_str(self.given(member)?).ok();
+        Some(names.map(|names| names.into_iter().map(|Text(name)| name).collect()))
     }
 
     fn members(&self, member: &'static str) -> Option<Vec<Option<ListedMember<'a>>>> {

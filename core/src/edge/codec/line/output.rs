@@ -101,7 +101,11 @@ fn push(out: &mut Vec<u8>, room: &str, push: Push<'_>, is_timed: bool) {
         Push::Presence { user, present: true } => print(out, format_args!("* {user} came into {room}")),
         Push::Presence { user, present: false } => print(out, format_args!("* {user} left {room}")),
         Push::GoingAway => text(out, "* the edge is about to stop"),
-        Push::PresenceCount { .. } | Push::Signal { .. } | Push::RoomChanged { .. } => {
+        Push::PresenceCount { .. }
+        | Push::Signal { .. }
+        | Push::RoomChanged { .. }
+        | Push::Marker { .. }
+        | Push::BlocksChanged => {
             unreachable!("only WebSocket clients get these")
         }
     }

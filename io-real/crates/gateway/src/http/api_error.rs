@@ -57,9 +57,13 @@ impl ApiError {
             E::Unauthenticated | E::TokenExpired | E::TokenRevoked | E::NotConnected => {
                 (401, Code::Unauthenticated)
             }
-            E::Forbidden | E::NotMember | E::Banned | E::Muted | E::RoomImmutable | E::HostRefused => {
-                (403, Code::PermissionDenied)
-            }
+            E::Forbidden
+            | E::NotMember
+            | E::Banned
+            | E::Muted
+            | E::Blocked
+            | E::RoomImmutable
+            | E::HostRefused => (403, Code::PermissionDenied),
             E::RoomUnknown | E::ParentUnknown => (404, Code::NotFound),
             E::RouteUnknown => (404, Code::Unimplemented),
             E::PositionAhead => (404, Code::OutOfRange),

@@ -76,6 +76,12 @@ impl Config {
             keyring: base.keyring,
             wait_for_keys: self.duration("edge.wait_for_keys"),
             tenants: self.tenants.iter().filter(|it| it.is_served()).map(|it| it.id).collect(),
+            reserved_profiles: self
+                .tenants
+                .iter()
+                .filter(|it| it.reserves_profiles == Some(true))
+                .map(|it| it.id)
+                .collect(),
             quotas: tenants::quotas(&self.tenants),
             fair_shares: tenants::fair_shares(if values.parsed("edge.fair_shares") {
                 &self.tenants

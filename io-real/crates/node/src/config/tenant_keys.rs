@@ -126,6 +126,7 @@ impl Config {
         listed.keys.extend(tenant.keys);
         listed.quota_percent = tenant.quota_percent.or(listed.quota_percent);
         listed.user_quota_percent = tenant.user_quota_percent.or(listed.user_quota_percent);
+        listed.reserves_profiles = tenant.reserves_profiles.or(listed.reserves_profiles);
         listed.held.clone_from(&held.settings);
         Ok(())
     }

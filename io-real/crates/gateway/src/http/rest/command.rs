@@ -63,7 +63,7 @@ impl Members {
         let _ = write!(self.json, "\"{name}\":{json},");
     }
 
-    fn parse(&mut self, name: &str, text: &str) -> Result<(), ApiError> {
+    pub(super) fn parse(&mut self, name: &str, text: &str) -> Result<(), ApiError> {
         let field = self.method.request.field(name).filter(|field| field.label() != Label::Repeated);
         let (value, expected) = match (name, field.map(|field| field.r#type())) {
             ("floors", _) => (floors(text), "SHARD:OP, several separated by commas"),

@@ -89,6 +89,7 @@ fn commands(request: &Parts) -> Result<(Value, Vec<u8>), ApiError> {
             "chain" | "cluster" | "epoch" => since[&*name] = value.into(),
             "since" => position = Some(value.into()),
             "last" | "thread" | "presence" => members = members.with(&name, Some(value)),
+            "markers" => members.parse(&name, &value)?,
             "as" if !connect["as"].is_null() => return Err(invalid("`as` is given twice")),
             "as" | "floor" => connect[&*name] = value.into(),
             "floors" => {

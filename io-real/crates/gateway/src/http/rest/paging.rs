@@ -8,7 +8,10 @@ const POSITIONS: [&str; 6] = ["after", "before", "from", "around", "since_time",
 /// The header's value, if `command` has pages and another follows `result`. History continues towards newer entries after a
 /// request with `from` or `since_time`, and otherwise towards older ones.
 pub(super) fn next(command: &str, query: &str, result: &str) -> Option<String> {
-    if !matches!(command, "members" | "presence" | "rooms" | "history" | "changes") {
+    if !matches!(
+        command,
+        "members" | "presence" | "rooms" | "history" | "changes" | "blocks" | "user_export" | "user_deletion"
+    ) {
         return None;
     }
     let (page, given): (Value, Vec<_>) =
@@ -19,9 +22,10 @@ pub(super) fn next(command: &str, query: &str, result: &str) -> Option<String> {
     let position = match command {
         "history" => history(&page, parameter)?,
         _ if page["more"] != true => return None,
-        "changes" => vec![("after", text(&page["cursor"])?)],
+        "changes" | "user_export" => vec![("after", text(&page["cursor"])?)],
         "members" => vec![("after", text(&last("members")?["user"])?)],
-        "presence" => vec![("after", text(last("users")?)?)],
+        "user_deletion" => vec![("after", text(last("kept")?)?)],
+        "presence" | "blocks" => vec![("after", text(last("users")?)?)],
         _ => vec![("before", text(&page["before"])?)],
     };
     let kept = given.iter().filter(|(name, _)| !POSITIONS.contains(&&**name));

@@ -52,6 +52,16 @@ pub(super) static ROUTES: &[Route] = &[
     route(Method::GET, "/v1/changes", "changes"),
     route(Method::GET, "/v1/me", "whoami"),
     route(Method::POST, "/v1/revocations", "revoke"),
+    route(Method::PATCH, "/v1/inbox/{room}", "inbox_set"),
+    creating("/v1/rooms/{room}/messages/{seq}/reports", "report"),
+    route(Method::GET, "/v1/blocks", "blocks"),
+    route(Method::PUT, "/v1/blocks/{user}", "block"),
+    route(Method::DELETE, "/v1/blocks/{user}", "unblock"),
+    route(Method::POST, "/v1/user-lookups", "users"),
+    route(Method::PATCH, "/v1/users/{user}", "user_set"),
+    route(Method::DELETE, "/v1/users/{user}", "user_delete"),
+    route(Method::GET, "/v1/users/{user}/deletion", "user_deletion"),
+    route(Method::GET, "/v1/users/{user}/export", "user_export"),
 ];
 
 impl Route {

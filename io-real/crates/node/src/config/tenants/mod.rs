@@ -34,6 +34,7 @@ pub(crate) const TENANT_FIELDS: &[Field] = &[
     ("tokens_file", "a path", "The tenant's static tokens, in the format of `edge.tokens_file`."),
     ("quota_percent", "1 to 100", "Its share of each of the shard's tables. The default is 100 for a sole tenant, and otherwise 50. With `edge.fair_shares`, a given value also limits its stored bytes and connections."),
     ("user_quota_percent", "1 to 100", "The [share](../operating/tenants.md#quotas) of one of its users. The default is 10."),
+    ("profiles", "user or server", "Who may change a user's [profile](../clients/people.md#profiles). With `server` it takes a server token. The default is `user`."),
     ("keys", "tables such as `[tenants.NAME.keys.main]`", "The keys that sign its tokens."),
     ("webhooks", "tables such as `[tenants.NAME.webhooks.push]`", "The receivers of its events."),
 ];
@@ -59,6 +60,7 @@ pub struct Tenant {
     pub webhooks: Vec<WebhookSettings>,
     pub(super) quota_percent: Option<u8>,
     pub(super) user_quota_percent: Option<u8>,
+    pub(super) reserves_profiles: Option<bool>,
     pub(super) renamed_from: Option<String>,
     /// Its table as it was written, and the settings that the directory has added to that.
     pub(super) table: toml::Table,
@@ -127,6 +129,7 @@ impl Tenant {
             webhooks: Vec::new(),
             quota_percent: None,
             user_quota_percent: None,
+            reserves_profiles: None,
             renamed_from: None,
             table: toml::Table::new(),
             held: String::new(),
@@ -180,6 +183,8 @@ impl Tenant {
             |field| table.get(field, |text| text.parse().ok().filter(|percent| (1..=100).contains(percent)));
         let (quota_percent, user_quota_percent) = (percent("quota_percent")?, percent("user_quota_percent")?);
         Ok(Self {
+            reserves_profiles: table
+                .get("profiles", |text| matches!(text, "user" | "server").then(|| text == "server"))?,
             renamed_from: table.parsed("renamed_from")?,
             tokens_file,
             keys,

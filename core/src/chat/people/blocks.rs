@@ -1,0 +1,132 @@
+//! Changes and lists of blocks. The rules for members, rooms and mentions enforce them.
+//!
+//! Invariant: in the direct room of a pair, a user's own row says whether the other has blocked them.
+
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+
+use crate::chat::answer::Page;
+use crate::chat::rows::people::{Person, person_key};
+use crate::chat::rows::{Claim, Note, Tag};
+use crate::chat::tables::RoomId;
+use crate::chat::{Chat, NEVER_FULL, SECOND, Turn, direct_room_id};
+use crate::errors::ErrorCode;
+use crate::store::rows::{Life, Source, concat, pack, unpack};
+use crate::wire::people::{News, PersonEvent};
+
+const BLOCKS_MAX: u64 = 5_000;
+/// What a block's rows take beyond the name.
+const BLOCK_BYTES: i64 = 80;
+/// How long a copy remembers the end of a block, so that an older copy that arrives late has no effect.
+const ENDS_KEPT: u64 = 3_600 * SECOND;
+
+impl Chat {
+    #[inline(never)]
+    fn pair_room(&self, (tenant, blocker): Person<'_>, user: &str) -> Option<RoomId> {
+        let mut users = BTreeSet::new();
+        users.extend([blocker, user]);
+        self.rooms.find(&self.forest, tenant, &direct_room_id(&users))
+    }
+
+    pub(super) fn fetch_block(&self, source: &mut Source<'_>, blocker: Person<'_>, user: &str) {
+        self.block(source, blocker, user);
+        for name in [blocker.1, user, ""] {
+            self.counts(source, (blocker.0, name));
+        }
+        if let Some(id) = self.pair_room(blocker, user) {
+            self.personal(source, id, user);
+        }
+    }
+
+    pub(super) fn set_block(
+        &mut self,
+        turn: Turn,
+        blocker: Person<'_>,
+        (user, is_on, stamp): (&str, bool, u64),
+        feed: &mut Vec<u8>,
+    ) -> Result<(), ErrorCode> {
+        turn.check_user(user)?;
+        let ((was_on, last), is_copy) = (self.block(&mut Source::fetched(), blocker, user), stamp > 0);
+        if user == blocker.1 {
+            return Err(ErrorCode::Malformed);
+        }
+        if (is_copy && stamp <= last) || (!is_copy && is_on == was_on) {
+            return Ok(());
+        }
+        if is_on && !is_copy {
+            if self.counts(&mut Source::fetched(), blocker).used >= BLOCKS_MAX {
+                return Err(ErrorCode::TooManyBlocks);
+            }
+            turn.check_reserve().and(self.check_people_bytes(turn, blocker.0, 2))?;
+        }
+        self.check_row_space(Claim::Ordinary)?;
+        let ended =
+            Life { until_s: if is_copy { self.second_after(ENDS_KEPT) } else { 0 }, ..Life::default() };
+        let (key, value) = (
+            person_key(Tag::Block, blocker, user.as_bytes()),
+            pack(&[is_on.into(), if is_copy { stamp } else { turn.time }]),
+        );
+        self.forest.rows.put(&key, if is_on { Life::ENDLESS } else { ended }, &value);
+        if is_on != was_on {
+            self.count_block(blocker, (user, is_on), (!is_copy).then_some(turn.time), feed);
+        }
+        Ok(())
+    }
+
+    /// Updates all that follows from a block. The list has a `version` only on the tenant's first shard.
+    fn count_block(
+        &mut self,
+        blocker: Person<'_>,
+        (user, is_on): (&str, bool),
+        version: Option<u64>,
+        feed: &mut Vec<u8>,
+    ) {
+        let (tenant, change) = (blocker.0, if is_on { 1 } else { -1 });
+        self.add_people_bytes(tenant, change * (BLOCK_BYTES + user.len() as i64));
+        self.change_counts((tenant, user), &|it| it.blocked_by = it.blocked_by.saturating_add_signed(change));
+        let counts = self.change_counts(blocker, &|it| {
+            it.used = it.used.saturating_add_signed(change);
+            it.version = version.filter(|_| it.used > 0).unwrap_or(0);
+        });
+        if version.is_some() {
+            // An edge that misses the event finds the version with the user's memberships.
+            self.add_to_note(Note::Roles, 0);
+            let news = News::Blocks(counts.version);
+            PersonEvent { tenant, room: "", user: blocker.1, news }.encode(feed).expect(NEVER_FULL);
+        }
+        if let Some(id) = self.pair_room(blocker, user) {
+            self.change_personal((id, user), feed, &|personal| personal.is_blocked = is_on);
+        }
+    }
+
+    /// Passes the names and stamps of a user's blocks to `sink`, in order from the one after `after`.
+    #[inline(never)]
+    pub(super) fn scan_blocks(
+        &self,
+        source: &mut Source<'_>,
+        blocker: Person<'_>,
+        after: &str,
+        sink: &mut dyn FnMut(&str, u64) -> bool,
+    ) {
+        let (prefix, from) = (person_key(Tag::Block, blocker, &[]), concat(&[after.as_bytes(), &[0]]));
+        source.scan(&self.forest, &prefix, &from, &mut |user, mut value| {
+            let [is_on, stamp] = unpack(&mut value);
+            is_on == 0 || sink(core::str::from_utf8(user).unwrap_or_default(), stamp)
+        });
+    }
+}
+
+pub(super) fn list(
+    chat: &Chat,
+    source: &mut Source<'_>,
+    blocker: Person<'_>,
+    (after, limit): (&str, u32),
+    mut page: Page<'_>,
+) {
+    let mut more = false;
+    chat.scan_blocks(source, blocker, after, &mut |user, _| {
+        more = page.count >= limit || !page.put([&[user.len() as u8], user.as_bytes()]);
+        !more
+    });
+    page.finish(more);
+}

@@ -1,0 +1,110 @@
+//! Profiles, blocks, mentions, and the export and deletion of users. See `docs/internals/decisions/0036-people.md`.
+
+mod account;
+mod blocks;
+mod deletion;
+mod mentions;
+mod profiles;
+mod recipients;
+
+use alloc::vec::Vec;
+
+use super::answer::{begin, refuse};
+use super::{Chat, Done, Turn};
+use crate::errors::ErrorCode;
+use crate::machine::{PutAnswer, Unanswered};
+use crate::store::history::reader::Blocks;
+use crate::store::rows::Source;
+use crate::types::TenantId;
+use crate::wire::people::{PeopleQuery, PersonChange};
+use crate::wire::rooms::Subject;
+
+impl Chat {
+    #[cold]
+    pub(super) fn change_person(
+        &mut self,
+        turn: Turn,
+        subject: Subject<'_>,
+        change: &PersonChange<'_>,
+        feed: &mut Vec<u8>,
+    ) -> Done {
+        let (person, refused) = ((subject.tenant, subject.user), |error| turn.refused(error));
+        turn.check_user(subject.user).map_err(refused)?;
+        let done = match *change {
+            PersonChange::Profile(texts) => self.set_profile(turn, person, texts),
+            PersonChange::Block { user, is_on, stamp } => {
+                self.set_block(turn, person, (user, is_on, stamp), feed)
+            }
+            PersonChange::Inbox { hiding, is_silenced } => {
+                self.set_inbox(turn, subject, (hiding, is_silenced), feed)
+            }
+            PersonChange::Delete { erases, shards, keep_s } => {
+                return self.begin_deletion(turn, subject, (erases, shards, keep_s), feed);
+            }
+            PersonChange::Progress(deletion) => self.advance_deletion(subject, deletion),
+        };
+        done.map(|()| turn.outcome()).map_err(refused)
+    }
+
+    #[cold]
+    pub(super) fn fetch_person(
+        &self,
+        source: &mut Source<'_>,
+        subject: Subject<'_>,
+        change: &PersonChange<'_>,
+    ) {
+        let person = (subject.tenant, subject.user);
+        match *change {
+            PersonChange::Block { user, .. } => self.fetch_block(source, person, user),
+            PersonChange::Profile(_) | PersonChange::Delete { .. } => self.fetch_profile(source, person),
+            PersonChange::Inbox { .. } | PersonChange::Progress(_) => {}
+        }
+        self.deletion(source, person);
+    }
+
+    /// Checks that a tenant's profiles and blocks take less than this many quarters of its share of bytes.
+    fn check_people_bytes(&self, turn: Turn, tenant: TenantId, quarters: u64) -> Result<(), ErrorCode> {
+        let used = self.counts(&mut Source::fetched(), (tenant, "")).used;
+        if used < self.tenant_bytes(turn) / 4 * quarters { Ok(()) } else { Err(ErrorCode::QuotaExceeded) }
+    }
+
+    fn add_people_bytes(&mut self, tenant: TenantId, bytes: i64) {
+        self.change_counts((tenant, ""), &|counts| counts.used = counts.used.saturating_add_signed(bytes));
+    }
+}
+
+#[cold]
+pub(super) fn answer(
+    chat: &Chat,
+    query: PeopleQuery<'_>,
+    blocks: &mut dyn Blocks,
+    answer: &mut dyn PutAnswer,
+) -> Result<(), Unanswered> {
+    let room = match query {
+        _ if !chat.has_rows() || !chat.is_extended() => Err(ErrorCode::UpgradePending),
+        PeopleQuery::Recipients { tenant, room, .. } => {
+            chat.rooms.find(&chat.forest, tenant, room).map(Some).ok_or(ErrorCode::RoomUnknown)
+        }
+        _ => Ok(None),
+    };
+    let Ok(id) = room.inspect_err(|error| refuse(chat, *error, None, answer)) else { return Ok(()) };
+    let Some(page) = begin(chat, None, id, answer) else { return Ok(()) };
+    let source = &mut Source::new(blocks);
+    match query {
+        PeopleQuery::Account { tenant, user, search, from } => {
+            return account::answer(chat, (tenant, user), (search, from), blocks, page);
+        }
+        PeopleQuery::Profiles { ids } => profiles::list(chat, source, ids, page),
+        PeopleQuery::Blocks { tenant, user, after, limit } => {
+            blocks::list(chat, source, (tenant, user), (after, limit), page)
+        }
+        PeopleQuery::Deletion { tenant, user, after } => {
+            deletion::describe(chat, source, (tenant, user), after, page)
+        }
+        PeopleQuery::Deletions => deletion::list(chat, source, page),
+        PeopleQuery::Recipients { limit, notices, .. } => {
+            recipients::list(chat, source, id.expect("it was found"), (limit, notices), page);
+        }
+    }
+    Ok(source.check()?)
+}

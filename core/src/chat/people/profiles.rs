@@ -1,0 +1,93 @@
+//! Profiles. Each field is stored in pieces, in the tree of texts.
+
+use alloc::vec::Vec;
+
+use crate::chat::answer::Page;
+use crate::chat::rows::people::{Person, person_key};
+use crate::chat::rows::{Claim, Tag};
+use crate::chat::{Chat, Turn};
+use crate::errors::ErrorCode;
+use crate::store::rows::{Life, Source, concat};
+use crate::wire::codec::Put as _;
+use crate::wire::people::{PROFILE_MAX, PersonId, person_id};
+
+/// The text of one row, and what the row adds to it.
+const PIECE: usize = 240;
+const PIECE_OVERHEAD: usize = 40;
+/// What the largest profile takes beyond the rows of other commands.
+const EXTRA_BYTES: u64 = 512;
+
+fn stored_size(text: &[u8]) -> i64 {
+    (text.len() + text.len().div_ceil(PIECE) * PIECE_OVERHEAD) as i64
+}
+
+impl Chat {
+    #[inline(never)]
+    pub(super) fn profile(&self, source: &mut Source<'_>, id: &PersonId) -> [Vec<u8>; 3] {
+        let mut texts = <[Vec<u8>; 3]>::default();
+        source.scan(&self.forest, &concat(&[&[Tag::Profile as u8], id]), &[], &mut |place, piece| {
+            let text = place.first().and_then(|field| texts.get_mut(usize::from(*field)));
+            text.map(|text| text.extend_from_slice(piece)).is_some()
+        });
+        texts
+    }
+
+    pub(super) fn fetch_profile(&self, source: &mut Source<'_>, (tenant, user): Person<'_>) {
+        self.profile(source, &person_id(tenant, user));
+        self.counts(source, (tenant, ""));
+    }
+
+    pub(super) fn set_profile(
+        &mut self,
+        turn: Turn,
+        person: Person<'_>,
+        texts: [Option<&str>; 3],
+    ) -> Result<(), ErrorCode> {
+        if texts.iter().zip(PROFILE_MAX).any(|(text, most)| text.is_some_and(|text| text.len() > most)) {
+            return Err(ErrorCode::BodyTooLarge);
+        }
+        let old = self.profile(&mut Source::fetched(), &person_id(person.0, person.1));
+        if texts.iter().flatten().all(|text| text.is_empty()) {
+            self.check_row_space(Claim::Ordinary)?;
+        } else if self.forest.is_full() {
+            return Err(ErrorCode::StorageFull);
+        } else {
+            self.check_row_space(Claim::Bulk(EXTRA_BYTES))?;
+        }
+        if texts.iter().zip(&old).any(|(new, old)| new.is_some_and(|new| new.len() > old.len())) {
+            self.check_people_bytes(turn, person.0, 1)?;
+        }
+        self.put_profile(person, texts);
+        Ok(())
+    }
+
+    /// A field that is removed leaves the disk like erased text, with all its earlier versions.
+    #[cold]
+    pub(super) fn put_profile(&mut self, person: Person<'_>, texts: [Option<&str>; 3]) {
+        let old = self.profile(&mut Source::fetched(), &person_id(person.0, person.1));
+        for (field, (new, old)) in (0..).zip(texts.iter().zip(&old)) {
+            let Some(new) = new.map(str::as_bytes).filter(|new| new != old) else { continue };
+            let mut pieces = new.chunks(PIECE);
+            for number in 0..new.len().max(old.len()).div_ceil(PIECE) {
+                let key = person_key(Tag::Profile, person, &[field, number as u8]);
+                match pieces.next() {
+                    Some(piece) => self.forest.rows.put(&key, Life::ENDLESS, piece),
+                    None => self.forest.rows.remove(&key),
+                }
+            }
+            self.add_people_bytes(person.0, stored_size(new) - stored_size(old));
+            if new.is_empty() {
+                self.forest.rows.drop_removed_text();
+                self.forest.note_removal();
+            }
+        }
+    }
+}
+
+pub(super) fn list(chat: &Chat, source: &mut Source<'_>, ids: &[u8], mut page: Page<'_>) {
+    let has_all = ids.as_chunks().0.iter().all(|id| {
+        let texts = chat.profile(source, id);
+        page.put_with(|out| texts.iter().try_for_each(|text| out.put_long(text)))
+    });
+    page.finish(!has_all);
+}

@@ -1,0 +1,114 @@
+//! The fields of the replies about users.
+
+use data_encoding::BASE64URL_NOPAD;
+use zerocopy::IntoBytes as _;
+
+use super::{Fields, ITEM, Written, change, op};
+use crate::edge::api::{PeopleReply, ShardOp};
+use crate::types::ShardId;
+use crate::wire::changes::ChangeItem;
+use crate::wire::people::{AccountItem, Badge, Deletion, Profile};
+
+#[inline(never)]
+pub(super) fn badge<F: Fields + ?Sized>(out: &mut F, badge: Badge) {
+    if badge.mentions > 0 {
+        out.number("mentions", badge.mentions);
+    }
+    for (name, _) in
+        [("hidden", badge.is_hidden), ("silenced", badge.is_silenced)].into_iter().filter(|it| it.1)
+    {
+        out.flag(name, true);
+    }
+}
+
+#[cold]
+pub(super) fn reply<F: Fields + ?Sized>(out: &mut F, reply: PeopleReply<'_>, at: ShardOp) -> Written<F> {
+    let more = match reply {
+        PeopleReply::Applied { index } => {
+            op(out, at);
+            out.number("index", index.into());
+            return Ok(());
+        }
+        PeopleReply::Export { user, items, next } => {
+            export(out, user, at.0, items)?;
+            out.flag("more", next.is_some());
+            next.inspect(|next| out.text("cursor", &BASE64URL_NOPAD.encode(next.as_bytes())));
+            return Ok(());
+        }
+        PeopleReply::Profiles { users, more } => {
+            out.list("users", |out| users.iter().try_for_each(|(user, it)| profile(out, ITEM, user, it)))?;
+            more
+        }
+        PeopleReply::Blocks { users, more } => {
+            out.list("users", |out| users.iter().for_each(|user| out.text(ITEM, user)));
+            more
+        }
+        PeopleReply::Deletion { state, kept, more } => {
+            deletion(out, state);
+            out.list("kept", |out| kept.iter().for_each(|room| out.text(ITEM, room)));
+            more
+        }
+    };
+    out.flag("more", more);
+    op(out, at);
+    Ok(())
+}
+
+#[inline(never)]
+fn profile<F: Fields + ?Sized>(
+    out: &mut F,
+    field: &str,
+    user: &str,
+    &[name, avatar, meta]: &Profile<'_>,
+) -> Written<F> {
+    out.object(field, |out| {
+        let texts = [("user", user), ("name", name), ("avatar", avatar)];
+        texts.iter().filter(|(_, text)| !text.is_empty()).for_each(|(field, text)| out.text(field, text));
+        if meta.is_empty() { Ok(()) } else { out.json("meta", |out| out.extend_from_slice(meta.as_bytes())) }
+    })
+}
+
+fn export<F: Fields + ?Sized>(
+    out: &mut F,
+    user: &str,
+    shard: ShardId,
+    items: &[AccountItem<'_>],
+) -> Written<F> {
+    if let Some(AccountItem::Profile(texts)) = items.first() {
+        profile(out, "profile", user, texts)?;
+    }
+    let write = |out: &mut F, list: &str, item: &AccountItem<'_>| {
+        match (list, *item) {
+            ("rooms", AccountItem::Room { room, role, read, .. }) => out.object(ITEM, |out| {
+                out.text("room", room);
+                out.text("role", role.name());
+                if role.is_member() {
+                    out.big("read", read);
+                }
+            }),
+            ("blocks", AccountItem::Block { user, .. }) => out.text(ITEM, user),
+            ("entries", AccountItem::Entry(entry)) => {
+                out.object(ITEM, |out| change(out, shard, &ChangeItem::Entry(entry)))?
+            }
+            _ => {}
+        }
+        Ok(())
+    };
+    let mut lists = ["rooms", "blocks", "entries"].into_iter();
+    lists.try_for_each(|list| out.list(list, |out| items.iter().try_for_each(|item| write(out, list, item))))
+}
+
+fn deletion<F: Fields + ?Sized>(out: &mut F, state: Option<Deletion>) {
+    let name = match state {
+        None => "none",
+        Some(it) if it.is_done() => "done",
+        Some(it) if it.step == 0 => "waiting",
+        Some(_) => "running",
+    };
+    let Deletion { erases, percent, rooms_left, erased, .. } = state.unwrap_or_default();
+    out.text("state", name);
+    out.flag("erase", erases > 0);
+    out.number("percent", percent.into());
+    out.number("rooms_left", rooms_left.get());
+    out.number("erased", erased.get());
+}

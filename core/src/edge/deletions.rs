@@ -1,0 +1,292 @@
+//! The work of deleting users. An edge reads a page of a user's data, removes that with ordinary commands, and stores the
+//! next place on the tenant's first shard.
+//!
+//! Invariant: the stored place passes an item only after its removal has been committed. Every removal can be
+//! repeated, so any number of edges may work at once. Only one can store a step, which stops the others.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use rand_chacha::rand_core::Rng as _;
+
+use super::codec::documents;
+use super::env::Env;
+use super::fanout::Rooms;
+use super::shards::Shards;
+use super::upstream::{Answer, NOBODY, NewRead, Purpose, Question, Waiter, Waiting};
+use crate::errors::ErrorCode;
+use crate::types::{Instant, ShardId, TenantId};
+use crate::wire::chat::{Erase, JSON, Key, MessageEvent, Outcome, Publish};
+use crate::wire::people::{AccountItem, Deletion, PeopleQuery, PersonChange, Place, Search};
+use crate::wire::rooms::{
+    Action, Change, Context, Finding, Guard, Guarded, KIND_MEMBER, Role, RoomCommand, Subject,
+};
+
+/// The time for the revocation to reach all edges, and for the user's last writes to commit.
+const SETTLING: Duration = Duration::from_secs(1);
+/// A deletion that has made no step for this long is taken over, and a step that takes this long is given up.
+const STALLED: Duration = Duration::from_secs(5);
+/// The pause after a temporary refusal, and before a list is read again after any other failure.
+const PAUSE: Duration = Duration::from_millis(100);
+const LIST_PAUSE: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Default)]
+pub(crate) struct Deletions {
+    /// The shards whose deletions are to be listed, and when.
+    lists: Vec<(ShardId, Instant)>,
+    /// At most one for each tenant.
+    jobs: Vec<Job>,
+    numbers: u64,
+}
+
+#[derive(Debug)]
+struct Job {
+    home: ShardId,
+    tenant: TenantId,
+    user: String,
+    /// What to store next, with the immutable room that was found since the last step.
+    state: Deletion,
+    kept: String,
+    stage: Stage,
+    /// That of the step's reads and writes, and the stage's end.
+    number: u64,
+    due: Instant,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Waiting,
+    Storing,
+    Reading,
+    /// `next` has the page's end and the percentage there, unless a removal has failed.
+    Removing {
+        pending: u32,
+        next: Option<(Place, u8)>,
+    },
+}
+
+impl Deletions {
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.lists.iter().map(|(_, due)| *due).chain(self.jobs.iter().map(|job| job.due)).min()
+    }
+
+    #[inline(never)]
+    fn list_at(&mut self, shard: ShardId, at: Instant) {
+        match self.lists.iter_mut().find(|(listed, _)| *listed == shard) {
+            Some((_, due)) => *due = at.min(*due),
+            None => self.lists.push((shard, at)),
+        }
+    }
+
+    #[inline(never)]
+    fn take(&mut self, is_it: &dyn Fn(&Job) -> bool) -> Option<Job> {
+        self.jobs.iter().position(is_it).map(|at| self.jobs.swap_remove(at))
+    }
+}
+
+/// The deletions, with what they borrow for one event.
+pub(crate) struct Deleter<'a> {
+    pub(crate) env: &'a mut Env,
+    pub(crate) rooms: &'a Rooms,
+    pub(crate) shards: &'a mut Shards,
+    pub(crate) all: &'a mut Deletions,
+}
+
+impl Deleter<'_> {
+    /// Does all that is due.
+    #[cold]
+    pub(crate) fn run(&mut self) {
+        let now = self.env.now.mono;
+        while let Some(job) = self.all.take(&|job| job.due <= now) {
+            if job.stage == Stage::Waiting { self.store(job) } else { self.leave(&job) }
+        }
+        while let Some(at) = self.all.lists.iter().position(|(_, due)| *due <= now) {
+            let (shard, _) = self.all.lists.swap_remove(at);
+            if !self.ask(shard, Purpose::Deletions, PeopleQuery::Deletions) {
+                self.on_list(shard, None);
+            }
+        }
+    }
+
+    #[inline(never)]
+    fn ask(&mut self, shard: ShardId, purpose: Purpose, query: PeopleQuery<'_>) -> bool {
+        let upstream = &mut self.shards.open(self.env, self.rooms, shard).upstream;
+        let read = NewRead::new(purpose, Question::People(query), 0).trusted();
+        upstream.ask(self.env, NewRead { linearizable: true, ..read }).is_ok()
+    }
+
+    #[inline(never)]
+    fn submit(&mut self, shard: ShardId, job: &Job, action: Action<'_>, guard: Option<Guard<'_>>) -> bool {
+        let upstream = &mut self.shards.open(self.env, self.rooms, shard).upstream;
+        let command = RoomCommand { context: Context { is_admin: true, ..Context::default() }, action };
+        let waiter = Waiter { id: job.number, what: Waiting::Deletion, ..NOBODY };
+        !upstream.session.is_backlogged()
+            && upstream.submit(self.env, &Guarded { terms: None, guard, command }, waiter)
+    }
+
+    #[inline(never)]
+    fn keep(&mut self, job: Job, stage: Stage, wait: Duration) {
+        self.all.jobs.push(Job { stage, due: self.env.now.mono.after(wait), ..job });
+    }
+
+    /// Gives a deletion up, until the next list shows it again.
+    fn leave(&mut self, job: &Job) {
+        self.list_soon(job.home);
+    }
+
+    pub(crate) fn list_soon(&mut self, home: ShardId) {
+        self.all.list_at(home, self.env.now.mono.after(LIST_PAUSE));
+    }
+
+    #[cold]
+    pub(crate) fn on_list(&mut self, home: ShardId, answer: Option<Answer<'_>>) {
+        let Some(Answer { mut items, .. }) = answer else { return self.list_soon(home) };
+        while let (Ok(tenant), Ok(user), Ok(state)) =
+            (items.u32().map(TenantId), items.short_str(), Deletion::decode(&mut items))
+        {
+            self.all
+                .take(&|job| job.tenant == tenant && job.stage == Stage::Waiting && job.state.id < state.id);
+            if self.all.jobs.iter().all(|job| job.tenant != tenant) {
+                let age = Duration::from_nanos(self.env.now.wall.0.saturating_sub(state.id.get()));
+                let due = self.env.now.mono.after(if state.step == 0 {
+                    SETTLING.saturating_sub(age)
+                } else {
+                    STALLED
+                });
+                let (user, kept, stage) = (user.into(), String::new(), Stage::Waiting);
+                self.all.jobs.push(Job { home, tenant, user, state, kept, stage, number: 0, due });
+            }
+        }
+    }
+
+    #[inline(never)]
+    fn store(&mut self, mut job: Job) {
+        let shards = self.env.routing.shards_of(job.tenant);
+        // An edge that has yet to learn the tenant's shards would miss some.
+        if (shards.first(), shards.len()) != (Some(&job.home), job.state.shards.get().into()) {
+            return self.leave(&job);
+        }
+        self.all.numbers += 1;
+        job.number = self.all.numbers;
+        let subject = Subject { tenant: job.tenant, room: &job.kept, user: &job.user };
+        if self.submit(job.home, &job, Action::Person(subject, PersonChange::Progress(job.state)), None) {
+            self.keep(job, Stage::Storing, STALLED);
+        } else {
+            self.keep(job, Stage::Waiting, PAUSE);
+        }
+    }
+
+    fn read_on(&mut self, mut job: Job) {
+        (job.state.step, job.kept) = (job.state.step + 1, String::new());
+        let Job { tenant, ref user, state: Deletion { place: from, erases, .. }, .. } = job;
+        let Some(&shard) = self.env.routing.shards_of(tenant).get(usize::from(from.shard.get())) else {
+            return self.all.list_at(job.home, self.env.now.mono);
+        };
+        let search = if erases > 0 { Search::Erasure } else { Search::Departure };
+        if self.ask(shard, Purpose::Deletion(job.number), PeopleQuery::Account { tenant, user, search, from })
+        {
+            self.keep(job, Stage::Reading, STALLED);
+        } else {
+            self.keep(job, Stage::Waiting, PAUSE);
+        }
+    }
+
+    #[cold]
+    pub(crate) fn on_page(&mut self, shard: ShardId, number: u64, answer: Option<Answer<'_>>) {
+        let Some(mut job) = self.all.take(&|job| job.number == number) else { return };
+        let Some(Answer { head, mut items, .. }) = answer else { return self.leave(&job) };
+        let Ok(end) = Place::decode(&mut items) else { return self.leave(&job) };
+        let searched = if end.phase > 2 { 99 * u64::from(end.slot.get()) / head.thread[0].max(1) } else { 0 };
+        let percent = (100 * u64::from(end.shard.get()) + searched) / u64::from(job.state.shards.get());
+        let (mut pending, mut next) = (0, Some((end, percent as u8)));
+        while let (Some(_), Ok(item)) = (next, AccountItem::decode(&mut items)) {
+            match item {
+                AccountItem::Kept(room) => job.kept = room.into(),
+                _ if self.remove(shard, &job, item) => pending += 1,
+                _ => next = None,
+            }
+        }
+        self.await_removals(job, pending, next);
+    }
+
+    fn remove(&mut self, shard: ShardId, job: &Job, item: AccountItem<'_>) -> bool {
+        let (tenant, user, mut salt) = (job.tenant, &*job.user, [0; 16]);
+        self.env.random.fill_bytes(&mut salt);
+        // With the same key on every edge, a late command finds its first result.
+        let key = |epoch: u64, seq: u64| Key::opaque(&format!("deletion {} {epoch} {seq}", job.state.id));
+        match item {
+            AccountItem::Room { room, epoch, .. } => {
+                let body = &documents::change_body(
+                    &Change::Member { user, role: Some(Role::None), mute_s: None },
+                    0,
+                );
+                let (key, kind, parent, expect_seq, content_type) =
+                    (key(epoch, 0), KIND_MEMBER, 0, None, JSON);
+                let entry =
+                    Publish { tenant, room, user, key, kind, parent, expect_seq, salt, content_type, body };
+                self.submit(
+                    shard,
+                    job,
+                    Action::Entry(entry, Change::Depart),
+                    Some(Guard { epoch: Some(epoch), ..Guard::default() }),
+                )
+            }
+            AccountItem::Block { user: blocked, stamp } => {
+                let change = PersonChange::Block { user: blocked, is_on: false, stamp: stamp + 1 };
+                self.submit(shard, job, Action::Person(Subject { tenant, room: "", user }, change), None)
+            }
+            AccountItem::Entry(entry @ MessageEvent { room, epoch, seq, author, key: of, .. }) => {
+                let erase = Erase {
+                    tenant,
+                    room,
+                    user,
+                    key: key(epoch, seq),
+                    epoch,
+                    seq,
+                    author,
+                    of,
+                    salt,
+                    now: false,
+                };
+                self.submit(
+                    shard,
+                    job,
+                    Action::Moderate(erase),
+                    Some(Guard { finding: Finding::of(&entry), ..Guard::default() }),
+                )
+            }
+            AccountItem::Profile(_) | AccountItem::Kept(_) => false,
+        }
+    }
+
+    #[inline(never)]
+    fn await_removals(&mut self, mut job: Job, pending: u32, next: Option<(Place, u8)>) {
+        match next {
+            _ if pending > 0 => self.keep(job, Stage::Removing { pending, next }, STALLED),
+            Some(next) => {
+                (job.state.place, job.state.percent) = next;
+                self.store(job);
+            }
+            None => self.keep(job, Stage::Waiting, PAUSE),
+        }
+    }
+
+    /// A write that gets no outcome ends with its stage.
+    #[cold]
+    pub(crate) fn on_outcome(&mut self, number: u64, outcome: &Outcome, action: &Action<'_>) {
+        let Some(mut job) = self.all.take(&|job| job.number == number) else { return };
+        match (job.stage, outcome.error) {
+            (Stage::Removing { pending, next }, error) => {
+                let is_new = error.is_none() && !outcome.duplicate;
+                job.state.rooms_left += u64::from(is_new && matches!(action, Action::Entry(..)));
+                job.state.erased += u64::from(is_new && matches!(action, Action::Moderate(_)));
+                self.await_removals(job, pending - 1, next.filter(|_| error.is_none()));
+            }
+            (_, None) => self.read_on(job),
+            (_, Some(ErrorCode::Overloaded)) => self.keep(job, Stage::Waiting, PAUSE),
+            (_, Some(_)) => self.leave(&job),
+        }
+    }
+}

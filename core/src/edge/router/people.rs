@@ -1,0 +1,99 @@
+//! The commands about users that go on at another shard: blocks, reports and exports.
+
+use super::Edge;
+use crate::edge::api::{Refusal, ReplyTo, Served};
+use crate::edge::deletions::Deleter;
+use crate::edge::methods::{Call, reply_to_write};
+use crate::edge::upstream::{Answer, Held, NOBODY, Step, Waiter, Waiting};
+use crate::errors::ErrorCode;
+use crate::types::{ShardId, TenantId};
+use crate::wire::chat::Outcome;
+use crate::wire::people::{PersonChange, Place, REPORTS};
+use crate::wire::rooms::{Action, Context, RoomCommand};
+
+impl Edge {
+    pub(super) fn deleter(&mut self) -> Deleter<'_> {
+        Deleter { env: &mut self.env, rooms: &self.rooms, shards: &mut self.shards, all: &mut self.deletions }
+    }
+
+    pub(super) fn shard_of(&self, tenant: TenantId, place: Place) -> Result<ShardId, Refusal> {
+        self.env.routing.home(tenant)?;
+        self.env
+            .routing
+            .shards_of(tenant)
+            .get(usize::from(place.shard.get()))
+            .copied()
+            .ok_or(Refusal::no_cursor())
+    }
+
+    #[cold]
+    pub(super) fn resume_elsewhere(
+        &mut self,
+        shard: ShardId,
+        to: ReplyTo,
+        held: &Held,
+        answer: Answer<'_>,
+    ) -> Served {
+        let Held { user, room, conditions, step } = held;
+        let mut call = Call { conditions: *conditions, ..self.call(shard, to, user, room) };
+        match step {
+            Step::Report { key, reason } => {
+                let (body, shard) =
+                    (call.report_on(&answer, reason)?, self.env.routing.route(user.tenant, REPORTS)?);
+                self.open(shard);
+                self.call(shard, to, user, REPORTS).submit_report(*key, &body)
+            }
+            Step::Export { user: exported, reads } => {
+                let Some(from) = call.send_export(exported, *reads, answer)? else { return Ok(()) };
+                let shard = self.shard_of(user.tenant, from)?;
+                self.open(shard);
+                self.call(shard, to, user, room).export(exported, from, *reads)
+            }
+            _ => unreachable!("the others stay at their shard"),
+        }
+    }
+
+    /// Sends a block that the first shard has stored to the others, even if nobody waits for it any more. Returns false if
+    /// there is nothing to copy.
+    #[cold]
+    pub(super) fn copy_block(&mut self, first: (Waiter, ShardId, Outcome), action: Action<'_>) -> bool {
+        let Action::Person(subject, PersonChange::Block { user, is_on, stamp: 0 }) = action else {
+            return false;
+        };
+        let others @ 1.. = self.env.routing.shards_of(subject.tenant).len().saturating_sub(1) else {
+            return false;
+        };
+        let action = Action::Person(subject, PersonChange::Block { user, is_on, stamp: first.2.time });
+        let command =
+            RoomCommand { context: Context { is_admin: true, ..Context::default() }, action }.into();
+        let waiter = Waiter { id: self.block_copies.start(first, others), what: Waiting::Copy, ..NOBODY };
+        for at in 1..=others {
+            let shard = self.env.routing.shards_of(subject.tenant)[at];
+            let upstream = &mut self.shards.open(&self.env, &self.rooms, shard).upstream;
+            if !upstream.support.is_strict() {
+                self.end_copy(waiter.id, Some(ErrorCode::UpgradePending));
+            } else if !upstream.submit(&self.env, &command, waiter) {
+                self.end_copy(waiter.id, Some(ErrorCode::Overloaded));
+            }
+        }
+        true
+    }
+
+    #[cold]
+    pub(super) fn end_copy(&mut self, number: u64, error: Option<ErrorCode>) {
+        let Some((waiter, shard, outcome)) = self.block_copies.end(number, error) else { return };
+        let Waiter { connection, id, what: Waiting::Reply(method) } = waiter else { return };
+        let Some(mut client) = self.end_write(waiter) else { return };
+        client.floors.raise(shard, outcome.op);
+        let served = match outcome.error {
+            None => self
+                .reply(ReplyTo { connection, id, method }, &reply_to_write(method, shard, &outcome, || "")),
+            // Other errors would say that the command had no effect.
+            Some(_) => Err(Refusal::because(
+                ErrorCode::OutcomeUnknown,
+                "a shard has not confirmed its copy of the change",
+            )),
+        };
+        self.conclude(connection, id, served);
+    }
+}

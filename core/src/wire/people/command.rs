@@ -1,0 +1,136 @@
+//! The changes to a user's state that add no entry.
+
+use zerocopy::little_endian::{U16, U32, U64};
+use zerocopy::{FromBytes, Immutable, IntoBytes, Unaligned};
+
+use crate::pool::Full;
+use crate::wire::codec::{Malformed, Put, Reader};
+use crate::wire::rooms::{flag, long_str, optional, put_optional};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PersonChange<'a> {
+    /// The fields of the profile that change.
+    Profile([Option<&'a str>; 3]),
+    /// The tenant's first shard gets it with a zero `stamp`. The others get its time there, and the later one wins.
+    Block {
+        user: &'a str,
+        is_on: bool,
+        stamp: u64,
+    },
+    Inbox {
+        hiding: Option<Hiding>,
+        is_silenced: Option<bool>,
+    },
+    /// Revokes the user's tokens for `keep_s` seconds, removes the profile, and queues the rest.
+    Delete {
+        erases: bool,
+        shards: u16,
+        keep_s: u32,
+    },
+    /// Replaces a deletion that is still at this step. The command's room, if any, has kept entries of the user.
+    Progress(Deletion),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hiding {
+    Off,
+    On,
+    UntilMessage,
+}
+
+/// How far a search for a user's data has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, FromBytes, IntoBytes, Immutable, Unaligned)]
+#[repr(C)]
+pub(crate) struct Place {
+    /// An index into the tenant's shards.
+    pub(crate) shard: U16,
+    /// 0 the profile, 1 memberships, 2 blocks, 3 entries.
+    pub(crate) phase: u8,
+    /// The next room.
+    pub(crate) slot: U32,
+    /// The next position in that room, or the number of blocks that have been passed.
+    pub(crate) next: U64,
+}
+
+/// The state of a user's deletion.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, FromBytes, IntoBytes, Immutable, Unaligned)]
+#[repr(C)]
+pub struct Deletion {
+    /// The time at which it was asked for.
+    pub(crate) id: U64,
+    /// How often it has been replaced.
+    pub(crate) step: U64,
+    pub(crate) place: Place,
+    pub(crate) shards: U16,
+    pub(crate) erases: u8,
+    pub(crate) percent: u8,
+    pub(crate) rooms_left: U64,
+    pub(crate) erased: U64,
+}
+
+impl Place {
+    pub(crate) fn decode(fields: &mut Reader<'_>) -> Result<Self, Malformed> {
+        Self::read_from_bytes(fields.take(size_of::<Self>())?).map_err(|_| Malformed)
+    }
+}
+
+impl Deletion {
+    pub(crate) fn is_done(&self) -> bool {
+        self.place.shard >= self.shards
+    }
+
+    pub(crate) fn decode(fields: &mut Reader<'_>) -> Result<Self, Malformed> {
+        Self::read_from_bytes(fields.take(size_of::<Self>())?).map_err(|_| Malformed)
+    }
+}
+
+impl<'a> PersonChange<'a> {
+    #[cold]
+    pub(crate) fn encode<P: Put>(&self, out: &mut P) -> Result<(), Full> {
+        match *self {
+            Self::Profile(texts) => {
+                out.put_u8(1)?;
+                texts.into_iter().try_for_each(|text| put_optional(out, text.map(str::as_bytes), P::put_long))
+            }
+            Self::Block { user, is_on, stamp } => {
+                out.put(&[2, is_on.into()])?;
+                out.put_short(user.as_bytes())?;
+                out.put_u64(stamp)
+            }
+            Self::Inbox { hiding, is_silenced } => {
+                out.put_u8(3)?;
+                put_optional(out, hiding.map(|it| it as u8), P::put_u8)?;
+                put_optional(out, is_silenced.map(u8::from), P::put_u8)
+            }
+            Self::Delete { erases, shards, keep_s } => {
+                out.put(&[4, erases.into()])?;
+                out.put(&shards.to_le_bytes())?;
+                out.put_u32(keep_s)
+            }
+            Self::Progress(deletion) => out.put_u8(5).and_then(|()| out.put(deletion.as_bytes())),
+        }
+    }
+
+    #[cold]
+    pub(crate) fn decode(fields: &mut Reader<'a>) -> Result<Self, Malformed> {
+        let hiding = |fields: &mut Reader<'_>| {
+            [Hiding::Off, Hiding::On, Hiding::UntilMessage]
+                .get(usize::from(fields.u8()?))
+                .copied()
+                .ok_or(Malformed)
+        };
+        Ok(match fields.u8()? {
+            1 => Self::Profile([
+                optional(fields, long_str)?,
+                optional(fields, long_str)?,
+                optional(fields, long_str)?,
+            ]),
+            2 => Self::Block { is_on: flag(fields)?, user: fields.short_str()?, stamp: fields.u64()? },
+            3 => Self::Inbox { hiding: optional(fields, hiding)?, is_silenced: optional(fields, flag)? },
+            4 => Self::Delete { erases: flag(fields)?, shards: fields.u16()?, keep_s: fields.u32()? },
+            5 => Self::Progress(Deletion::decode(fields)?),
+            _ => return Err(Malformed),
+        })
+    }
+}

@@ -1,0 +1,159 @@
+//! The commands, queries and events about users: profiles, blocks, mentions, inbox settings, exports and deletions.
+//! Layouts are in `docs/reference/people-format.md`.
+
+mod command;
+mod query;
+
+use alloc::vec::Vec;
+
+pub(crate) use self::command::{Deletion, Hiding, PersonChange, Place};
+pub(crate) use self::query::{AccountItem, Notice, PeopleQuery, Recipient, Search};
+use super::codec::{Malformed, Put, Reader};
+use super::entry::Digest;
+use super::rooms::{META_MAX, Membership, flag, long_str};
+use crate::pool::Full;
+use crate::types::TenantId;
+
+/// The room of a tenant's reports. No user can create a room of this name.
+pub(crate) const REPORTS: &str = "@reports";
+/// Maximum bytes of each field of a [`Profile`].
+pub(crate) const PROFILE_MAX: [usize; 3] = [128, 512, META_MAX];
+/// Maximum users that a message mentions, and mentions of a user that a room keeps.
+pub(crate) const MENTIONS_MAX: usize = 50;
+const MENTIONS_KEPT: usize = 99;
+/// The kind of a [`PersonEvent`].
+pub(super) const PERSON: u8 = 9;
+
+/// A user's name, avatar and `meta`. An empty one is not set.
+pub(crate) type Profile<'a> = [&'a str; 3];
+
+pub(crate) fn decode_profile<'a>(fields: &mut Reader<'a>) -> Result<Profile<'a>, Malformed> {
+    Ok([long_str(fields)?, long_str(fields)?, long_str(fields)?])
+}
+
+/// Stands for a tenant's user in the keys of rows.
+pub(crate) type PersonId = [u8; 16];
+
+#[inline(never)]
+pub(crate) fn person_id(tenant: TenantId, user: &str) -> PersonId {
+    *Digest::of(&[&tenant.0.to_be_bytes(), user.as_bytes()].concat()).0.first_chunk().expect("32 bytes")
+}
+
+/// The names of an encoded list.
+pub(crate) fn names(list: &[u8]) -> impl Iterator<Item = &str> {
+    let mut fields = Reader::new(list);
+    core::iter::from_fn(move || fields.short_str().ok())
+}
+
+/// The part of a user's state in a room that nobody else sees.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Personal {
+    /// The room is hidden while it has had fewer messages than this.
+    pub(crate) hidden_below: u64,
+    pub(crate) is_silenced: bool,
+    /// The other user of this direct room has blocked them.
+    pub(crate) is_blocked: bool,
+    /// The sequences of the last messages that mention them, in ascending order.
+    pub(crate) mentions: Vec<u64>,
+}
+
+/// What a client sees of a [`Personal`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Badge {
+    pub(crate) mentions: u64,
+    pub(crate) is_hidden: bool,
+    pub(crate) is_silenced: bool,
+}
+
+impl Personal {
+    #[inline(never)]
+    pub(crate) fn badge(&self, state: &Membership) -> Badge {
+        let passed = self.mentions.partition_point(|seq| *seq <= state.read || *seq < state.first);
+        let mentions = (self.mentions.len() - passed) as u64;
+        Badge { mentions, is_hidden: state.ordinal < self.hidden_below, is_silenced: self.is_silenced }
+    }
+
+    #[inline(never)]
+    pub(crate) fn set_mention(&mut self, seq: u64, is_on: bool) {
+        match (self.mentions.binary_search(&seq), is_on) {
+            (Err(at), true) => self.mentions.insert(at, seq),
+            (Ok(at), false) => drop(self.mentions.remove(at)),
+            _ => {}
+        }
+        if self.mentions.len() > MENTIONS_KEPT {
+            self.mentions.remove(0);
+        }
+    }
+
+    #[inline(never)]
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) -> Result<(), Full> {
+        out.put_u64(self.hidden_below)?;
+        out.put(&[self.is_silenced.into(), self.is_blocked.into(), self.mentions.len() as u8])?;
+        self.mentions.iter().try_for_each(|seq| out.put_u64(*seq))
+    }
+
+    #[inline(never)]
+    pub(crate) fn decode(fields: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let (hidden_below, is_silenced, is_blocked) = (fields.u64()?, flag(fields)?, flag(fields)?);
+        let mut mentions = Vec::new();
+        for _ in 0..fields.u8()? {
+            mentions.push(fields.u64()?);
+        }
+        Ok(Self { hidden_below, is_silenced, is_blocked, mentions })
+    }
+}
+
+/// A feed event that only the edges of its user need.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct PersonEvent<'a> {
+    pub(crate) tenant: TenantId,
+    pub(crate) room: &'a str,
+    pub(crate) user: &'a str,
+    pub(crate) news: News,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum News {
+    /// All but the mentions.
+    Settings(Personal),
+    Mention {
+        seq: u64,
+        is_on: bool,
+    },
+    /// The user's list of blocks has this version. The room is empty.
+    Blocks(u64),
+}
+
+impl<'a> PersonEvent<'a> {
+    #[inline(never)]
+    pub(crate) fn encode(&self, feed: &mut Vec<u8>) -> Result<(), Full> {
+        let mut out = alloc::vec![PERSON];
+        out.put_u32(self.tenant.0)?;
+        out.put_short(self.room.as_bytes())?;
+        out.put_short(self.user.as_bytes())?;
+        match &self.news {
+            News::Mention { seq, is_on } => out.put_u8((*is_on).into()).and(out.put_u64(*seq))?,
+            News::Settings(personal) => out.put_u8(2).and(personal.encode(&mut out))?,
+            News::Blocks(version) => out.put_u8(3).and(out.put_u64(*version))?,
+        }
+        feed.put_long(&out)
+    }
+
+    pub(crate) fn is_next(reader: &Reader<'_>) -> bool {
+        reader.rest().get(4) == Some(&PERSON)
+    }
+
+    #[inline(never)]
+    pub(crate) fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        let mut fields = Reader::new(reader.long()?);
+        let (_kind, tenant) = (fields.u8()?, TenantId(fields.u32()?));
+        let (room, user) = (fields.short_str()?, fields.short_str()?);
+        let news = match fields.u8()? {
+            code @ (0 | 1) => News::Mention { seq: fields.u64()?, is_on: code == 1 },
+            2 => News::Settings(Personal::decode(&mut fields)?),
+            3 => News::Blocks(fields.u64()?),
+            _ => return Err(Malformed),
+        };
+        fields.finish().map(|()| Self { tenant, room, user, news })
+    }
+}

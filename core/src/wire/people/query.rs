@@ -1,0 +1,201 @@
+//! The queries about users, and the items of their answers. The edge has checked who may ask.
+
+use alloc::vec::Vec;
+
+use zerocopy::IntoBytes as _;
+
+use super::{Place, Profile, decode_profile};
+use crate::pool::Full;
+use crate::types::TenantId;
+use crate::wire::chat::{MessageEvent, RoomEvent};
+use crate::wire::codec::{Malformed, Put, Reader};
+use crate::wire::rooms::Role;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PeopleQuery<'a> {
+    /// A [`Profile`] for each [`PersonId`](super::PersonId), as far as they fit.
+    Profiles { ids: &'a [u8] },
+    /// The names of the users whom one has blocked.
+    Blocks { tenant: TenantId, user: &'a str, after: &'a str, limit: u32 },
+    /// The next [`Place`], and the [`AccountItem`]s before it. The head's first thread field is the number of room slots.
+    Account { tenant: TenantId, user: &'a str, search: Search, from: Place },
+    /// A user's [`Deletion`](super::Deletion) if there is one, and the names of the rooms that it has kept.
+    Deletion { tenant: TenantId, user: &'a str, after: &'a str },
+    /// The tenant, the user and the state of each tenant's oldest unfinished deletion.
+    Deletions,
+    /// The [`Recipient`]s of up to 64 [`Notice`]s. The head's thread fields are the number of the room's rows, and that
+    /// of the last notices that were left out.
+    Recipients { tenant: TenantId, room: &'a str, limit: u32, notices: &'a [u8] },
+}
+
+/// What a user's data is searched for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Search {
+    Export,
+    Departure,
+    Erasure,
+}
+
+impl<'a> PeopleQuery<'a> {
+    /// Its kind, and the fields that all kinds have: a tenant, a name, a number and some bytes.
+    fn fields(&self) -> (u8, TenantId, &str, u32, &[u8]) {
+        match *self {
+            Self::Profiles { ids } => (20, TenantId(0), "", 0, ids),
+            Self::Blocks { tenant, user, after, limit } => (21, tenant, user, limit, after.as_bytes()),
+            Self::Account { tenant, user, search, ref from } => {
+                (22, tenant, user, search as u32, from.as_bytes())
+            }
+            Self::Deletion { tenant, user, after } => (23, tenant, user, 0, after.as_bytes()),
+            Self::Deletions => (24, TenantId(0), "", 0, &[]),
+            Self::Recipients { tenant, room, limit, notices } => (25, tenant, room, limit, notices),
+        }
+    }
+
+    /// The bytes of its fields of variable length.
+    pub(crate) fn text_size(&self) -> usize {
+        let (.., name, _, bytes) = self.fields();
+        name.len() + bytes.len()
+    }
+
+    pub(crate) fn encode(&self, out: &mut impl Put) -> Result<(), Full> {
+        let (kind, tenant, name, number, bytes) = self.fields();
+        out.put_u8(kind)?;
+        out.put_u32(tenant.0)?;
+        out.put_short(name.as_bytes())?;
+        out.put_u32(number)?;
+        out.put_long(bytes)
+    }
+
+    pub(crate) fn decode(query: &'a [u8]) -> Result<Self, Malformed> {
+        let mut fields = Reader::new(query);
+        let kind @ 20.. = fields.u8()? else { return Err(Malformed) };
+        let (tenant, name, number, bytes) =
+            (TenantId(fields.u32()?), fields.short_str()?, fields.u32()?, fields.long()?);
+        let after = || core::str::from_utf8(bytes).map_err(|_| Malformed);
+        fields.finish()?;
+        Ok(match kind {
+            20 => Self::Profiles { ids: bytes },
+            21 => Self::Blocks { tenant, user: name, after: after()?, limit: number },
+            22 => {
+                let search = *[Search::Export, Search::Departure, Search::Erasure]
+                    .get(number as usize)
+                    .ok_or(Malformed)?;
+                Self::Account { tenant, user: name, search, from: Place::decode(&mut Reader::new(bytes))? }
+            }
+            23 => Self::Deletion { tenant, user: name, after: after()? },
+            24 => Self::Deletions,
+            25 => Self::Recipients { tenant, room: name, limit: number, notices: bytes },
+            _ => return Err(Malformed),
+        })
+    }
+}
+
+/// A piece of a user's data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AccountItem<'a> {
+    Profile(Profile<'a>),
+    Room {
+        room: &'a str,
+        role: Role,
+        epoch: u64,
+        read: u64,
+    },
+    Block {
+        user: &'a str,
+        stamp: u64,
+    },
+    Entry(MessageEvent<'a>),
+    /// An immutable room with entries that would have been erased. It is the last item.
+    Kept(&'a str),
+}
+
+impl<'a> AccountItem<'a> {
+    #[cold]
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) -> Result<(), Full> {
+        match *self {
+            Self::Profile(texts) => {
+                out.put_u8(0).and(texts.iter().try_for_each(|it| out.put_long(it.as_bytes())))
+            }
+            Self::Room { room, role, epoch, read } => {
+                out.put(&[1, role as u8])?;
+                out.put_short(room.as_bytes()).and(out.put_u64(epoch)).and(out.put_u64(read))
+            }
+            Self::Block { user, stamp } => {
+                out.put_u8(2).and(out.put_short(user.as_bytes())).and(out.put_u64(stamp))
+            }
+            Self::Entry(entry) => out.put_u8(3).and(RoomEvent::Message(entry).encode(out)),
+            Self::Kept(room) => out.put_u8(4).and(out.put_short(room.as_bytes())),
+        }
+    }
+
+    #[cold]
+    pub(crate) fn decode(fields: &mut Reader<'a>) -> Result<Self, Malformed> {
+        Ok(match fields.u8()? {
+            0 => Self::Profile(decode_profile(fields)?),
+            1 => {
+                let (role, room) = (Role::from_code(fields.u8()?)?, fields.short_str()?);
+                Self::Room { room, role, epoch: fields.u64()?, read: fields.u64()? }
+            }
+            2 => Self::Block { user: fields.short_str()?, stamp: fields.u64()? },
+            3 => match RoomEvent::decode(fields)? {
+                RoomEvent::Message(entry) => Self::Entry(entry),
+                _ => return Err(Malformed),
+            },
+            4 => Self::Kept(fields.short_str()?),
+            _ => return Err(Malformed),
+        })
+    }
+}
+
+/// A message, or an edit of one, that users may be notified of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Notice<'a> {
+    pub(crate) time: u64,
+    pub(crate) seq: u64,
+    pub(crate) message: u64,
+    pub(crate) author: &'a str,
+}
+
+impl<'a> Notice<'a> {
+    pub(crate) const MAX: usize = u64::BITS as usize;
+
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) -> Result<(), Full> {
+        [self.time, self.seq, self.message].into_iter().try_for_each(|number| out.put_u64(number))?;
+        out.put_short(self.author.as_bytes())
+    }
+
+    #[inline(never)]
+    pub(crate) fn all(list: &'a [u8]) -> Vec<Self> {
+        let (mut fields, mut all) = (Reader::new(list), Vec::new());
+        while let (Ok(time), Ok(seq), Ok(message), Ok(author), ..Self::MAX) =
+            (fields.u64(), fields.u64(), fields.u64(), fields.short_str(), all.len())
+        {
+            all.push(Self { time, seq, message, author });
+        }
+        all
+    }
+}
+
+/// A member who is not present, or a user who is mentioned. The sets have a bit for each notice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Recipient {
+    /// The member's read marker. It is `u64::MAX` in the item of a mention.
+    pub(crate) read: u64,
+    pub(crate) blocked: u64,
+    pub(crate) mentioned: u64,
+}
+
+impl Recipient {
+    #[inline(never)]
+    pub(crate) fn encode(&self, user: &str, out: &mut Vec<u8>) -> Result<(), Full> {
+        out.put_short(user.as_bytes())?;
+        [self.read, self.blocked, self.mentioned].into_iter().try_for_each(|number| out.put_u64(number))
+    }
+
+    pub(crate) fn decode<'a>(fields: &mut Reader<'a>) -> Result<(&'a str, Self), Malformed> {
+        Ok((
+            fields.short_str()?,
+            Self { read: fields.u64()?, blocked: fields.u64()?, mentioned: fields.u64()? },
+        ))
+    }
+}
