@@ -171,7 +171,8 @@ class Cluster(contextlib.AbstractContextManager):
     def reply(self, method, bearer=None, **params):
         """The first reply that is not a temporary error."""
         headers = {"Authorization": f"Bearer {bearer or token('backend', server=True)}"}
-        body = json.dumps({"id": 1, method: params})
+        # In the proxy's form, so that an entry which it sends again still matches its chain value.
+        body = json.dumps({"id": 1, method: params}, separators=(",", ":"), ensure_ascii=False).encode()
 
         def attempt():
             node = next(node for node in self.replicas if node.is_running())
