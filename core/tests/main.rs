@@ -8,6 +8,7 @@ mod explore;
 mod flows;
 mod forest;
 mod lifecycle;
+mod people;
 mod released_paths;
 mod replication;
 mod rooms;

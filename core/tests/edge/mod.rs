@@ -18,7 +18,7 @@ mod reload;
 mod reordering;
 mod resend;
 mod shard_unavailable;
-mod shards;
+pub(crate) mod shards;
 mod signals;
 mod streams;
 mod timeouts;

@@ -29,7 +29,7 @@ fn place(harness: &mut Harness, shards: &[u32]) {
     (0..harness.edges.len()).for_each(|edge| harness.edge(edge).set_shard_map(now, map.clone()));
 }
 
-fn harness(shards: &[u32]) -> Harness {
+pub(crate) fn harness(shards: &[u32]) -> Harness {
     let shard = || Cluster::with_limits(Limits::tiny()).upgraded();
     let mut harness = Harness::on(shard());
     harness.others = vec![shard().rejecting_replays(), shard().rejecting_replays()];
@@ -45,7 +45,7 @@ fn harness(shards: &[u32]) -> Harness {
 }
 
 /// The `index`-th room on a shard of a tenant that has all three.
-fn room(shard: u16, index: usize) -> String {
+pub(crate) fn room(shard: u16, index: usize) -> String {
     let third = |bucket| [0..1365, 1365..2730, 2730..4096].iter().position(|range| range.contains(&bucket));
     let rooms = (0..).map(|number| format!("room-{number}"));
     rooms.filter(|room| third(bucket_of(room)) == Some(usize::from(shard) - 1)).nth(index).unwrap()
@@ -56,7 +56,7 @@ fn create(harness: &mut Harness, owner: &mut User, room: &str) -> Value {
     owner.ok(harness, "room_create", json!({"room": room, "kind": "private", "members": ["bob"]}))
 }
 
-fn stop(cluster: &mut Cluster) {
+pub(crate) fn stop(cluster: &mut Cluster) {
     (0..3).for_each(|at| cluster.crash(at));
 }
 

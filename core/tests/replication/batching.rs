@@ -68,6 +68,32 @@ fn small_batches_wait_behind_the_one_in_flight_for_a_limited_time() {
 }
 
 #[test]
+fn over_a_long_distance_small_batches_are_spread_over_the_round_trip() {
+    const ROUND_TRIP_MS: u64 = 80;
+    for edge in [PLAIN, BATCHING] {
+        let mut publisher = Publisher::on(edge);
+        for _ in 0..30 {
+            publisher.harness.cluster.log_held = vec![0, 1, 2];
+            publisher.publish(1);
+            publisher.harness.pass(ROUND_TRIP_MS);
+            publisher.harness.cluster.log_held.clear();
+            publisher.harness.pass(20);
+        }
+        publisher.harness.cluster.log_held = vec![0, 1, 2];
+        publisher.publish(1);
+        let quarter = |()| {
+            publisher.publish(1);
+            publisher.harness.pass(ROUND_TRIP_MS / 8);
+            let (_, entries) = publisher.in_flight();
+            publisher.harness.pass(ROUND_TRIP_MS / 8);
+            entries
+        };
+        // The window and the pipeline hold four batches.
+        assert_eq!([(); 4].map(quarter), [1, 2, 3, 4]);
+    }
+}
+
+#[test]
 fn a_spare_backup_acknowledges_every_few_entries_and_the_last_one_later() {
     let mut publisher = Publisher::on(PLAIN);
     (publisher.harness.cluster.cut, publisher.harness.cluster.missed) =

@@ -13,7 +13,7 @@ mod late_writes;
 mod lifecycle;
 mod long_names;
 mod parents;
-mod purges;
+pub(crate) mod purges;
 mod receipts;
 mod recovery;
 mod restrictions;
@@ -28,7 +28,7 @@ use crate::support::users::User;
 use tigerchat_core::chat::Limits;
 use tigerchat_core::shard::release::Releases;
 
-fn harness() -> Harness {
+pub(crate) fn harness() -> Harness {
     harness_with(Limits::tiny())
 }
 
@@ -42,7 +42,7 @@ fn run_release(cluster: &mut Cluster, at: usize, newest: u32) {
     cluster.start(at);
 }
 
-fn harness_of_release(newest: u32) -> Harness {
+pub(crate) fn harness_of_release(newest: u32) -> Harness {
     harness_of_release_with(newest, Limits::tiny())
 }
 

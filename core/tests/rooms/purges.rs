@@ -12,9 +12,9 @@ use crate::support::cluster::Cluster;
 use crate::support::gateway::Harness;
 use crate::support::users::User;
 
-const SECRET: &str = "call 555-0100";
+pub(crate) const SECRET: &str = "call 555-0100";
 const KEPT: &str = "here to stay";
-const TIME_MS: u64 = 6_000;
+pub(crate) const TIME_MS: u64 = 6_000;
 
 fn purging(limits: Limits, release: u32) -> Harness {
     let mut cluster = Cluster::with_limits(limits);
@@ -24,7 +24,7 @@ fn purging(limits: Limits, release: u32) -> Harness {
     Harness::on(cluster)
 }
 
-fn harness() -> Harness {
+pub(crate) fn harness() -> Harness {
     purging(Limits::tiny(), Releases::OURS.newest)
 }
 
@@ -35,7 +35,7 @@ fn holders(harness: &Harness, text: &str) -> usize {
 }
 
 /// Publishes so much to another room that the earlier messages are in blocks, and too few to be worth a sweep.
-fn bury(harness: &mut Harness, user: &mut User) {
+pub(crate) fn bury(harness: &mut Harness, user: &mut User) {
     user.ok(harness, "room_open", json!({"room": "other"}));
     user.send_many(harness, "other", KEPT, 100);
     harness.pass(50);
@@ -51,7 +51,7 @@ fn old_secret(harness: &mut Harness) -> (User, u64) {
     (ada, seq)
 }
 
-fn assert_purged_after(harness: &mut Harness, millis: u64) {
+pub(crate) fn assert_purged_after(harness: &mut Harness, millis: u64) {
     harness.pass(millis);
     assert_eq!([SECRET, KEPT].map(|text| holders(harness, text)), [0, 3]);
 }

@@ -133,7 +133,7 @@ fn target(args: &Bench, folder: &Path) -> Result<(Vec<SocketAddr>, String, Optio
         any,
         Mode::Auto,
         args.shards,
-        &tigerchat_commands::cli::Clients::default(),
+        (&Default::default(), &Default::default()),
     )?;
     // Leader transfers would disturb the first runs.
     let began = Instant::now();

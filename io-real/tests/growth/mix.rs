@@ -19,7 +19,7 @@ const CONNECTIONS: u64 = 12;
 const BATCH: u64 = 80;
 const READS: usize = 16;
 const RUNS: u64 = 3;
-/// The rooms of the user whose inbox is read, and the old messages that a sample erases.
+/// The rooms of the user whose inbox is read, and the old messages that a sample erases, and that a deleted user has.
 const INBOX_ROOMS: u64 = 1_000;
 const ERASED: u64 = 10_000;
 const SETTINGS: &str = r#"
@@ -210,6 +210,7 @@ impl<'a> Mix<'a> {
 
     fn grow_to(&mut self, goal: u64) -> Value {
         let (end, run) = (goal / BATCH, self.plan.messages / BATCH / 10 / (RUNS + 1));
+        let leaver = self.add_leaver(goal);
         while self.batches < end - (RUNS + 1) * run {
             self.publish_until((self.batches + 4 * run).min(end - (RUNS + 1) * run));
         }
@@ -233,9 +234,22 @@ impl<'a> Mix<'a> {
             "rooms_p99_ms": median((0..RUNS).map(|_| backend.p99(count, &inbox))),
             "changes_per_second": median((0..RUNS).map(|_| read_changes(&mut backend))),
             "erasure": self.erase_old(),
+            "user_deletion": delete_user(&mut backend, &leaver),
         });
         eprintln!("{sample}");
         sample
+    }
+
+    /// Returns a new user who has written in up to 100 rooms.
+    fn add_leaver(&self, goal: u64) -> String {
+        let (mut backend, user) = (Backend::connect(&self.nodes, "default"), format!("leaver{goal}"));
+        for room in (0..self.plan.rooms).step_by(self.plan.rooms.div_ceil(100) as usize) {
+            let room = format!("r{room}");
+            backend.call("", "member_set", json!({"room": room, "user": user}));
+            let message = (user.clone(), "publish", json!({"room": room, "body": "x".repeat(98)}));
+            backend.call_all(&vec![message; if self.plan.full { ERASED as usize / 100 } else { 1 }]);
+        }
+        user
     }
 
     fn erase_old(&mut self) -> Value {
@@ -245,6 +259,19 @@ impl<'a> Mix<'a> {
             assert!(own.flat_map(|commands| backend.call_all(commands)).all(|it| it["seq"].is_string()));
         });
         json!({"messages": old.len(), "seconds": seconds})
+    }
+}
+
+fn delete_user(backend: &mut Backend, user: &str) -> Value {
+    let began = Instant::now();
+    backend.call("", "user_delete", json!({"user": user, "erase": true}));
+    loop {
+        let status = backend.call("", "user_deletion", json!({"user": user}));
+        if status["state"] == "done" {
+            return json!({"messages": status["erased"], "seconds": began.elapsed().as_secs_f64()});
+        }
+        assert!(began.elapsed() < 30 * TIMEOUT, "{status}");
+        std::thread::sleep(Duration::from_millis(100));
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The image has its own background, so it is legible even where a page's theme differs from the browser's.
 
-use super::report::{figure, verdict};
+use super::report::figure;
 use super::rows::{Measured, System};
 
 const COLUMNS: usize = 2;
@@ -16,11 +16,9 @@ const BAR_STEP: usize = 20;
 const STYLE: &str = "\
 text{font:12px system-ui,-apple-system,'Segoe UI',Helvetica,Arial,sans-serif;fill:#1f2328}\
 .title{font-size:13px;font-weight:600}.note{font-size:11px;fill:#59636e}\
-.figure{paint-order:stroke;stroke:#fff;stroke-width:4px}\
 .page{fill:#fff}.ours{fill:#e8710a}.durable{fill:#6e7f92}.volatile{fill:#c5ced8}\
-line{stroke:#1f2328;stroke-dasharray:3 2}\
-@media(prefers-color-scheme:dark){text{fill:#f0f6fc}.note{fill:#9198a1}.figure{stroke:#0d1117}\
-.page{fill:#0d1117}.ours{fill:#f0883e}.durable{fill:#8b9bb0}.volatile{fill:#3d4754}line{stroke:#f0f6fc}}";
+@media(prefers-color-scheme:dark){text{fill:#f0f6fc}.note{fill:#9198a1}\
+.page{fill:#0d1117}.ours{fill:#f0883e}.durable{fill:#8b9bb0}.volatile{fill:#3d4754}}";
 
 pub(super) fn svg(rows: &[Measured], caption: &str) -> String {
     let width = COLUMNS * PANEL_WIDTH + MARGIN;
@@ -38,17 +36,15 @@ pub(super) fn svg(rows: &[Measured], caption: &str) -> String {
 }
 
 fn panel(measured: &Measured) -> String {
-    let (row, medians, goal) = (measured.row, measured.medians(), measured.goal());
-    let largest = medians.into_iter().fold(goal, f64::max);
+    let (row, medians) = (measured.row, measured.medians());
+    let largest = medians.into_iter().fold(0.0, f64::max);
     let length = |value: f64| (BAR_MAX * value / largest).max(1.0);
     let direction = if row.is_higher_better() { "Higher" } else { "Lower" };
-    let (title, target, verdict) = (row.title, row.target, verdict(measured.is_met()));
+    let title = row.title;
     let mut bars = format!(
         "<text class=\"title\" y=\"12\">{title}</text>\n\
-         <text class=\"note\" y=\"28\">{direction} is better. Target (dashed): {target}, {verdict}</text>\n"
+         <text class=\"note\" y=\"28\">{direction} is better</text>\n"
     );
-    // Drawn last, so that the target's line does not cross them out.
-    let mut figures = String::new();
     for (system, value) in System::ALL.into_iter().zip(medians) {
         let class = match system {
             System::TigerChat => "ours",
@@ -61,10 +57,9 @@ fn panel(measured: &Measured) -> String {
             "<text y=\"{baseline}\">{name}</text>\
              <rect class=\"{class}\" x=\"{NAME_WIDTH}\" y=\"{top}\" width=\"{length:.1}\" height=\"14\" rx=\"2\"/>\n"
         );
-        figures += &format!("<text class=\"figure\" x=\"{end:.1}\" y=\"{baseline}\">{value}</text>\n");
+        bars += &format!("<text x=\"{end:.1}\" y=\"{baseline}\">{value}</text>\n");
     }
-    let (x, bottom) = (NAME_WIDTH + length(goal), 38 + System::ALL.len() * BAR_STEP);
-    format!("{bars}<line x1=\"{x:.1}\" x2=\"{x:.1}\" y1=\"35\" y2=\"{bottom}\"/>\n{figures}")
+    bars
 }
 
 #[cfg(test)]
@@ -73,10 +68,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bars_are_proportional_and_the_target_fits_in_the_panel() {
+    fn bars_are_proportional() {
         let svg = svg(&[measured("1", [500.0, 250.0, 500.0, 100.0])], "caption");
-        assert!(svg.contains(r#"<rect class="ours" x="104" y="40" width="110.0""#), "{svg}");
-        assert!(svg.contains(r#"<rect class="durable" x="104" y="60" width="55.0""#), "{svg}");
-        assert!(svg.contains(r#"<line x1="324.0""#) && svg.contains("the best durable, missed"), "{svg}");
+        assert!(svg.contains(r#"<rect class="ours" x="104" y="40" width="220.0""#), "{svg}");
+        assert!(svg.contains(r#"<rect class="durable" x="104" y="60" width="110.0""#), "{svg}");
     }
 }

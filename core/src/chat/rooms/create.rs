@@ -25,7 +25,7 @@ impl Chat {
             None if !is_room_name(name) => Err(ErrorCode::RoomUnknown),
             None => {
                 let is_possible = self.check_new_room(turn, (tenant, name), self.creator(turn, user));
-                is_possible.map(|()| self.add_room(turn, subject, feed))
+                is_possible.map(|()| self.insert_room(turn, subject, feed))
             }
         };
         Ok(self.at_head(turn, id.map_err(|error| turn.refused(error))?))
@@ -70,7 +70,7 @@ impl Chat {
         self.check_row_space(Claim::Bulk(
             roles.keys().map(|name| MEMBER_BYTES + 2 * name.len() as u64).sum(),
         ))?;
-        let id = self.add_room(turn, Subject { tenant, room: entry.room, user }, feed);
+        let id = self.insert_room(turn, Subject { tenant, room: entry.room, user }, feed);
         Details::at_mut(&mut self.forest, id).kind = kind as u8;
         self.charge_members(id, entry, roles.len());
         self.put_settings(turn, id, settings);
@@ -117,7 +117,7 @@ impl Chat {
     }
 
     /// Adds an empty open room in the lowest free slot.
-    pub(super) fn add_room(&mut self, turn: Turn, subject: Subject<'_>, feed: &mut Vec<u8>) -> RoomId {
+    pub(super) fn insert_room(&mut self, turn: Turn, subject: Subject<'_>, feed: &mut Vec<u8>) -> RoomId {
         let (Subject { tenant, room: name, user }, epoch) = (subject, turn.op);
         RoomEvent::Opened { tenant, room: name, epoch }.encode(feed).expect(NEVER_FULL);
         let id = self.rooms.add(tenant, name);

@@ -26,7 +26,7 @@ impl Chat {
             // The room does not count against its first reporter.
             let own = Turn { context: Context { is_admin: true, ..turn.context }, ..turn };
             self.check_new_room(own, (entry.tenant, REPORTS), "")?;
-            let id = self.add_room(own, Subject { tenant: entry.tenant, room: REPORTS, user: "" }, feed);
+            let id = self.insert_room(own, Subject { tenant: entry.tenant, room: REPORTS, user: "" }, feed);
             Details::at_mut(&mut self.forest, id).kind = RoomKind::Private as u8;
             return Ok(self.append(turn, entry, id, feed));
         };

@@ -395,8 +395,9 @@ mod tests {
     /// Publishes `messages` messages, each in its own op.
     fn publish(folder: &Path, messages: u32) {
         let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-        let dev = Dev::start(folder, any, any, Mode::Buffered, None, &crate::cli::Clients::default())
-            .expect("it starts");
+        let dev =
+            Dev::start(folder, any, any, Mode::Buffered, None, (&Default::default(), &Default::default()))
+                .expect("it starts");
         let mut client = BufReader::new(TcpStream::connect(dev.line).expect("it listens"));
         let mut send = |line: &str, answer: &str| {
             client.get_mut().write_all(line.as_bytes()).expect("it reads");

@@ -23,6 +23,7 @@ use tigerchat_runtime::crypto::signing::PublicKey;
 use tigerchat_runtime::disk::Mode;
 use tigerchat_runtime::input::parse::{At, Chain, Period};
 use tigerchat_runtime::net::endpoint::Endpoint;
+use tigerchat_runtime::net::outbound::Url;
 
 pub(crate) use self::admin::{
     Capacity, Erase, Join, Members, One, Replace, Retention, RetentionCommand, RetentionOf, RetentionSet,
@@ -164,7 +165,27 @@ pub struct Dev {
     #[command(flatten)]
     pub clients: Clients,
     #[command(flatten)]
+    pub(crate) backend: Backend,
+    #[command(flatten)]
     pub(crate) log: Log,
+}
+
+/// Options for trying an application's backend against `dev`.
+#[derive(Debug, Default, Args)]
+pub struct Backend {
+    /// Also accept user and server tokens that this Ed25519 key has signed. The file is created if needed.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) token_key: Option<PathBuf>,
+    /// Post every entry to this URL, which is on loopback or has https.
+    #[arg(long, value_name = "URL", value_parser = private_url)]
+    pub(crate) webhook: Option<Url>,
+    /// The file with the webhook's secret. It is created if needed.
+    #[arg(long, value_name = "FILE", default_value = "webhook.secret")]
+    pub(crate) webhook_secret: PathBuf,
+}
+
+fn private_url(text: &str) -> Result<Url, &'static str> {
+    text.parse().ok().filter(Url::is_private).ok_or("expected an https URL, or an http URL on loopback")
 }
 
 /// Options for the clients of an edge that has no configuration file.

@@ -1,6 +1,7 @@
 //! `tigerchat dev`: a cluster in one process. Three replicas and an edge each run their own event loop, and talk
 //! over real loopback sockets.
 
+mod backend;
 mod controls;
 mod monitoring;
 mod replicas;
@@ -75,7 +76,14 @@ pub(crate) fn run(args: &cli::Dev) -> Result<(), Failure> {
     let temporary = args.ephemeral.then(temporary_folder).transpose()?;
     let folder = temporary.as_ref().map_or(args.dir.as_path(), TempDir::path);
     let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let dev = Dev::start(folder, at(args.port), at(args.line_port), args.io, args.shards, &args.clients)?;
+    let dev = Dev::start(
+        folder,
+        at(args.port),
+        at(args.line_port),
+        args.io,
+        args.shards,
+        (&args.clients, &args.backend),
+    )?;
     signals.handle(vec![dev.edge.clone()], None);
     open_first_room(dev.ws);
     let (ws, line) = (dev.ws, dev.line);
@@ -129,7 +137,7 @@ impl Dev {
         line: SocketAddr,
         mode: Mode,
         shards: Option<u32>,
-        clients: &cli::Clients,
+        flags: (&cli::Clients, &cli::Backend),
     ) -> Result<Self, Failure> {
         let (ws_listener, ws) = startup::bind(&Endpoint::Socket(ws), "clients")?;
         let (line_listener, line) = startup::bind(&Endpoint::Socket(line), "the line protocol")?;
@@ -137,7 +145,7 @@ impl Dev {
         let (replicas, lines) = Replicas::start_all(folder, cluster, mode, shards)?;
         let (replicas, (ready, is_ready)) = (Arc::new(replicas), mpsc::channel());
         let listeners = Listeners { line: Some(line_listener), ..Listeners::new(ws_listener) };
-        let (edge, edge_thread) = Self::start_edge(cluster, &replicas, listeners, clients, ready)?;
+        let (edge, edge_thread) = Self::start_edge(cluster, &replicas, listeners, flags, ready)?;
         let timeout = READY + READY_PER_SHARD * replicas.shards.unwrap_or(0);
         is_ready.recv_timeout(timeout).map_err(|_| DevError::NotReady(timeout))?;
         Ok(Self { ws, line, lines, replicas, edge, edge_thread })
@@ -148,12 +156,13 @@ impl Dev {
         cluster: ClusterId,
         replicas: &Arc<Replicas>,
         listeners: Listeners,
-        clients: &cli::Clients,
+        (clients, backend): (&cli::Clients, &cli::Backend),
         ready: mpsc::Sender<()>,
     ) -> Result<(Handle, JoinHandle<()>), Failure> {
         let shard = data_file::shard_config(cluster, ReplicaId(0), Size::Dev);
         let files = u64::from(REPLICAS) * u64::from(replicas.shards.unwrap_or(0));
         let mut options = EdgeOptions::from_flags(&shard, clients.max_connections, files)?;
+        backend::configure(&mut options, backend)?;
         options.gateway.origins =
             Origins(clients.origins.iter().cloned().chain([Pattern::Loopback]).collect());
         (options.gateway.page, options.gateway.checks_host) = (Some(PAGE), true);

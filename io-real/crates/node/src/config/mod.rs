@@ -32,7 +32,7 @@ mod tests;
 mod timeouts;
 mod tokens;
 mod values;
-mod webhooks;
+pub mod webhooks;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -7,10 +7,11 @@ use data_encoding::BASE64;
 use ring::hmac;
 use tigerchat_core::edge::Webhook;
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::types::TenantId;
 use tigerchat_core::wire::webhooks::EVENT_TYPES;
 use tigerchat_runtime::crypto::jwt::jwks;
 use tigerchat_runtime::crypto::jwt::key_file::{self, KeyFileError};
-use tigerchat_runtime::crypto::keys;
+use tigerchat_runtime::crypto::{entropy, keys};
 use tigerchat_runtime::error::Failure;
 use tigerchat_runtime::net::outbound::{Route, Url};
 use tigerchat_runtime::net::webhooks::{Header, Target};
@@ -101,6 +102,15 @@ impl Config {
         })
         .collect()
     }
+}
+
+/// A webhook for all entries of the default tenant. It writes a new secret if the file does not exist.
+pub fn for_development(url: Url, secret_file: &Path) -> Result<Target, Failure> {
+    if !secret_file.exists() {
+        keys::write_secret(secret_file, &format!("whsec_{}", BASE64.encode(&entropy::<32>())))?;
+    }
+    let (webhook, route) = (Webhook::new(TenantId(1), super::tenants::DEFAULT, "dev"), Route::new(url, None));
+    Ok(Target { webhook, route, secrets: secrets(secret_file)?, headers: Vec::new(), timeout: TIMEOUT })
 }
 
 fn invalid(path: &Path, cause: &str) -> Failure {
