@@ -59,7 +59,7 @@ func (c *Client) followBlocks(settle func()) {
 func (c *Client) listBlocks(ctx context.Context) (map[string]bool, error) {
 	users := map[string]bool{}
 	// A push raises no floor, so a local read could miss its change.
-	for query := (UserQuery{Consistency: Linearizable}); ; {
+	for query := (UserQuery{Limit: 1000, Consistency: Linearizable}); ; {
 		page, err := c.Blocks(ctx, query)
 		for _, user := range page.Users {
 			users[user], query.After = true, user

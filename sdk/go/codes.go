@@ -76,6 +76,8 @@ const (
 	ErrTooManyRevocations Code = 11019
 	// ErrSignalTooLarge: the body of a signal is larger than 1024 bytes.
 	ErrSignalTooLarge Code = 11020
+	// ErrTooManyBlocks: the user has blocked 5000 users.
+	ErrTooManyBlocks Code = 11021
 	// ErrNoLeader: the shard has no reachable primary right now.
 	ErrNoLeader Code = 12001
 	// ErrOutcomeUnknown: the command may or may not have been committed.
@@ -126,6 +128,8 @@ const (
 	ErrMessageErased Code = 13015
 	// ErrRoomChanged: a message of the room was erased while this command was on its way; nothing was done.
 	ErrRoomChanged Code = 13016
+	// ErrBlocked: another user has blocked this user.
+	ErrBlocked Code = 13017
 	// ErrPositionGone: retention removed this position; first is the oldest retained position.
 	ErrPositionGone Code = 14001
 	// ErrEpochMismatch: the room was recreated after this cursor was issued.
@@ -201,6 +205,7 @@ var registry = map[Code]registryEntry{
 	ErrSlowMode:             {"slow_mode", true, "the room is in slow mode, and the user's last message is too recent"},
 	ErrTooManyRevocations:   {"too_many_revocations", false, "the shard has reached its limit of revocations"},
 	ErrSignalTooLarge:       {"signal_too_large", false, "the body of a signal is larger than 1024 bytes"},
+	ErrTooManyBlocks:        {"too_many_blocks", false, "the user has blocked 5000 users"},
 	ErrNoLeader:             {"no_leader", true, "the shard has no reachable primary right now"},
 	ErrOutcomeUnknown:       {"outcome_unknown", true, "the command may or may not have been committed"},
 	ErrBehind:               {"behind", true, "no reachable replica has caught up with your position"},
@@ -226,6 +231,7 @@ var registry = map[Code]registryEntry{
 	ErrLastOwner:            {"last_owner", false, "the room would have no owner"},
 	ErrMessageErased:        {"message_erased", false, "the message was erased"},
 	ErrRoomChanged:          {"room_changed", true, "a message of the room was erased while this command was on its way; nothing was done"},
+	ErrBlocked:              {"blocked", false, "another user has blocked this user"},
 	ErrPositionGone:         {"position_gone", false, "retention removed this position; first is the oldest retained position"},
 	ErrEpochMismatch:        {"epoch_mismatch", false, "the room was recreated after this cursor was issued"},
 	ErrPositionAhead:        {"position_ahead", false, "the position is beyond the head of the room"},

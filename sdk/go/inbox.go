@@ -20,13 +20,15 @@ const (
 type InboxOptions struct {
 	// PageSize is how many rooms are loaded at first, and added by LoadMore. The default is 30.
 	PageSize int
+	// Hidden lists the hidden rooms in place of the others. It needs [FeaturePeople].
+	Hidden bool
 }
 
 // InboxSnapshot is the state of an [InboxView]. Snapshots share what their rooms point to, so do not change that.
 type InboxSnapshot struct {
 	Status ViewStatus
 	Err    error
-	// Rooms has the most recently active first, and no hidden ones.
+	// Rooms has the most recently active first.
 	Rooms []InboxRoom
 	// Unread and Mentions are sums over all rooms, loaded or not, except hidden and silenced ones.
 	Unread, Mentions int
@@ -42,11 +44,12 @@ type InboxView struct {
 
 // InboxView starts a view, also while offline. options may be nil. Call [InboxView.Close] when done.
 func (c *Client) InboxView(options *InboxOptions) (*InboxView, error) {
-	size := cmp.Or(cmp.Or(options, &InboxOptions{}).PageSize, 30)
+	options = cmp.Or(options, &InboxOptions{})
+	size := cmp.Or(options.PageSize, 30)
 	if size < 0 {
 		return nil, errors.New("tigerchat: PageSize must not be negative")
 	}
-	i := &InboxView{client: c, list: inboxList{pageSize: size, size: size, isStale: true}}
+	i := &InboxView{client: c, list: inboxList{isHidden: options.Hidden, pageSize: size, size: size, isStale: true}}
 	if err := i.view.start(c, i); err != nil {
 		return nil, err
 	}
@@ -83,7 +86,7 @@ func (i *InboxView) register(isOpen bool) {
 }
 
 func (i *InboxView) clear() {
-	i.list = inboxList{pageSize: i.list.pageSize, size: i.list.size, isStale: true}
+	i.list = inboxList{isHidden: i.list.isHidden, pageSize: i.list.pageSize, size: i.list.size, isStale: true}
 }
 
 func (i *InboxView) follow(ctx context.Context) error {
@@ -115,7 +118,8 @@ func (i *InboxView) follow(ctx context.Context) error {
 
 func (i *InboxView) readPages(ctx context.Context, left int) (pages []InboxPage, err error) {
 	for page := (InboxPage{More: true}); page.More && left > 0; left -= len(page.Rooms) {
-		if page, err = i.client.Inbox(ctx, InboxQuery{Before: page.Before, Limit: min(left, inboxPageMax)}); err != nil {
+		query := InboxQuery{Before: page.Before, Limit: min(left, inboxPageMax), Hidden: i.list.isHidden}
+		if page, err = i.client.Inbox(ctx, query); err != nil {
 			return nil, err
 		}
 		pages = append(pages, page)
@@ -125,6 +129,7 @@ func (i *InboxView) readPages(ctx context.Context, left int) (pages []InboxPage,
 
 // inboxList has the user's most recently active rooms, from listings and pushes. It does no IO.
 type inboxList struct {
+	isHidden         bool
 	pageSize, size   int
 	rooms            []InboxRoom
 	unread, mentions int
@@ -177,6 +182,11 @@ func (l *inboxList) endListing(pages []InboxPage) {
 }
 
 func (l *inboxList) apply(change InboxChange) {
+	if l.isHidden {
+		// A push does not have the state of a hidden room.
+		l.isStale = true
+		return
+	}
 	if l.pushes != nil {
 		l.pushes[change.Room], l.isStale = change, true
 	}
