@@ -4,6 +4,7 @@
 mod sparse;
 
 mod keys;
+mod people;
 mod rooms;
 mod rows_on_disk;
 

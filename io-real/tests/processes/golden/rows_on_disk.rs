@@ -12,7 +12,7 @@ use crate::support::nodes::{Nodes, TIMEOUT};
 use crate::support::websocket::Client;
 
 /// Runs `serve` on a file, which brings fair shares and a server token.
-fn serve(file: &str, cluster: &str) -> (Nodes, Client) {
+pub(super) fn serve(file: &str, cluster: &str) -> (Nodes, Client) {
     let mut nodes = Nodes::init(&["a"], &format!("--cluster {cluster}"));
     nodes.edit(
         &["a"],
