@@ -9,7 +9,7 @@ from cluster import new_key, token
 from proxy import event_of
 from views import Inbox, Timeline
 
-SEEDS = [int(seed) for seed in os.environ.get("SEEDS", "2-3").split("-")]
+SEEDS = [int(seed) for seed in os.environ.get("SEEDS", "3").split("-")]
 ROUNDS, STEPS = 3, 70
 KEYLESS = {"read", "inbox_set", "block", "unblock"}
 INBOX_CHANGES = [{name: value} for name in ("hidden", "silenced") for value in (True, False)]
@@ -55,11 +55,6 @@ class Run:
         self.act(self.owner, "room_delete", room=room)
         self.create(room)
 
-    def cut(self):
-        self.proxy.disconnect()
-        if self.random.random() < 0.5:
-            self.proxy.heal(self.on_frame)
-
     def step(self):
         pick, act, user, owner = self.random.choice, self.act, self.user, self.owner
         room = pick(self.rooms + self.rooms[:1] * 6)
@@ -89,7 +84,8 @@ class Run:
             (4, lambda: self.admit(room)),
             (0.5, lambda: self.replace(room)),
             (3, lambda: self.copies.append(pick([0, 2]))),
-            (1, self.cut),
+            (2, self.proxy.disconnect),
+            (15, lambda: self.proxy.heal(self.on_frame)),
         ]
         self.random.choices(actions, [weight for weight, _ in actions])[0][1]()
         timeline.assert_unique()

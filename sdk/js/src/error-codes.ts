@@ -74,6 +74,8 @@ export const ErrorCode = {
   too_many_revocations: 11019,
   /** Permanent: the body of a signal is larger than 1024 bytes. */
   signal_too_large: 11020,
+  /** Permanent: the user has blocked 5000 users. */
+  too_many_blocks: 11021,
   /** Temporary: the shard has no reachable primary right now. */
   no_leader: 12001,
   /** Temporary: the command may or may not have been committed. */
@@ -124,6 +126,8 @@ export const ErrorCode = {
   message_erased: 13015,
   /** Temporary: a message of the room was erased while this command was on its way; nothing was done. */
   room_changed: 13016,
+  /** Permanent: another user has blocked this user. */
+  blocked: 13017,
   /** Permanent: retention removed this position; first is the oldest retained position. */
   position_gone: 14001,
   /** Permanent: the room was recreated after this cursor was issued. */
