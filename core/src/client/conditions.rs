@@ -29,9 +29,12 @@ pub(super) struct Target {
     pub(super) room: Option<String>,
     key: Option<IgnoredAny>,
     idempotency_key: Option<IgnoredAny>,
-    expect_seq: Option<IgnoredAny>,
+    pub(super) expect_seq: Option<IgnoredAny>,
+    pub(super) seq: Option<Json>,
+    mentions: Option<Json>,
+    hidden: Option<Json>,
     #[serde(deserialize_with = "json::optional_number")]
-    epoch: Option<u64>,
+    pub(super) epoch: Option<u64>,
     #[serde(deserialize_with = "json::optional_number")]
     known_epoch: Option<u64>,
 }
@@ -50,15 +53,34 @@ impl Target {
     }
 
     /// Whether the application has given a condition that an earlier server ignores.
-    pub(super) fn needs_feature(&self, method: &str) -> bool {
+    pub(super) fn needs_conditions(&self, method: &str) -> bool {
         self.epoch.is_some() || (self.expect_seq.is_some() && method != "publish")
+    }
+
+    pub(super) fn needs_people(&self, method: &str) -> bool {
+        match method {
+            "publish" => self.mentions.as_ref().is_some_and(|users| users.as_str().contains('"')),
+            "edit" => self.mentions.is_some(),
+            "rooms" => self.hidden.as_ref().is_some_and(|hidden| hidden.as_str() == "true"),
+            _ => false,
+        }
+    }
+
+    pub(super) fn position(&self) -> Option<u64> {
+        self.seq.as_ref()?.as_str().trim_matches('"').parse().ok()
     }
 }
 
 /// Whether a command has a condition that a server without the feature `conditions` would ignore.
 #[must_use]
 pub fn needs_conditions(method: &str, params: &Json) -> bool {
-    Target::of(params).needs_feature(method)
+    Target::of(params).needs_conditions(method)
+}
+
+/// Whether a command has a member that a server without the feature `people` would ignore.
+#[must_use]
+pub fn needs_people(method: &str, params: &Json) -> bool {
+    Target::of(params).needs_people(method)
 }
 
 /// An object of parameters as it is sent, with the session's key if there is one.
@@ -76,21 +98,46 @@ pub(super) fn on_wire(params: &Json, key: Option<[u8; 16]>, has_feature: bool) -
     }
 }
 
+/// A number for each of the most recently seen rooms.
 #[derive(Debug, Default)]
-pub(super) struct Epochs {
+pub(super) struct Recent {
     recent: BTreeMap<String, u64>,
     older: BTreeMap<String, u64>,
 }
 
-impl Epochs {
-    fn get(&self, room: &str) -> Option<u64> {
+impl Recent {
+    pub(super) fn get(&self, room: &str) -> Option<u64> {
         self.recent.get(room).or_else(|| self.older.get(room)).copied()
     }
 
+    pub(super) fn set(&mut self, room: &str, number: u64) {
+        match self.recent.get_mut(room) {
+            Some(known) => *known = number,
+            None => _ = self.recent.insert(room.into(), number),
+        }
+        if self.recent.len() >= ROOMS_KEPT {
+            self.older = core::mem::take(&mut self.recent);
+        }
+    }
+
+    pub(super) fn raise(&mut self, room: &str, number: u64) {
+        self.set(room, self.get(room).unwrap_or(0).max(number));
+    }
+
+    pub(super) fn remove(&mut self, room: &str) {
+        self.recent.remove(room);
+        self.older.remove(room);
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Epochs(Recent);
+
+impl Epochs {
     /// Adds the room's known epoch to a write that names none.
     pub(super) fn bind(&self, params: Json, target: &mut Target) -> Json {
         let is_free = target.bound_epoch().is_none();
-        let Some(epoch) = target.room.as_ref().filter(|_| is_free).and_then(|room| self.get(room)) else {
+        let Some(epoch) = target.room.as_ref().filter(|_| is_free).and_then(|room| self.0.get(room)) else {
             return params;
         };
         target.known_epoch = Some(epoch);
@@ -99,19 +146,13 @@ impl Epochs {
 
     /// A later room of a name has a higher epoch, so a late reply about an earlier one changes nothing.
     pub(super) fn learn(&mut self, room: &str, epoch: u64) {
-        if self.recent.get(room).is_none_or(|known| *known < epoch) {
-            self.recent.insert(room.into(), self.get(room).unwrap_or(0).max(epoch));
-        }
-        if self.recent.len() >= ROOMS_KEPT {
-            self.older = core::mem::take(&mut self.recent);
-        }
+        self.0.raise(room, epoch);
     }
 
     /// Forgets a room's epoch, unless it is not this one.
     pub(super) fn forget(&mut self, room: &str, epoch: Option<u64>) {
-        if epoch.is_none() || self.get(room) == epoch {
-            self.recent.remove(room);
-            self.older.remove(room);
+        if epoch.is_none() || self.0.get(room) == epoch {
+            self.0.remove(room);
         }
     }
 

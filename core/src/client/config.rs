@@ -28,6 +28,10 @@ pub struct Config {
     pub cluster: Option<String>,
     /// With a server token, the user to connect as.
     pub acting_as: Option<String>,
+    /// Tokens come from a callback, so asking again can help after an invalid or expired one.
+    pub has_token_source: bool,
+    /// The driver calls [`Session::take_notices`](super::Session::take_notices). Otherwise none are kept.
+    pub takes_notices: bool,
 }
 
 impl Default for Config {
@@ -42,6 +46,8 @@ impl Default for Config {
             verify_chain: None,
             cluster: None,
             acting_as: None,
+            has_token_source: false,
+            takes_notices: false,
         }
     }
 }

@@ -15,8 +15,8 @@ use super::output::{Cause, Connected, Output, State};
 use crate::errors::ErrorCode;
 use crate::types::Instant;
 
-/// Consecutive refusals of new tokens as expired, after which the session ends.
-const EXPIRED_TOKENS_MAX: u32 = 3;
+/// Consecutive refusals of tokens after which the session ends, unless their source has worked before.
+const REFUSED_TOKENS_MAX: u32 = 3;
 /// Consecutive errors about an unreachable shard, after which another edge is tried.
 const SHARD_ERRORS_MAX: u32 = 16;
 /// The longest wait that an edge can ask for before a reconnect.
@@ -81,14 +81,14 @@ pub(super) struct Connection {
     /// Attempts since a connection last proved useful.
     failures: u32,
     shard_errors: u32,
-    expired_tokens: u32,
+    refused_tokens: u32,
     token: Option<Token>,
     /// The token of an unanswered `refresh`.
     next_token: Option<Token>,
     awaits_token: bool,
     refresh_at: Instant,
     expires: Instant,
-    user: Option<String>,
+    pub(super) user: Option<String>,
     ping: Duration,
     /// When the last frame arrived, or the ping that followed it was sent.
     last_received: Instant,
@@ -103,7 +103,7 @@ impl Connection {
             edge: usize::try_from(edge).expect("below a usize"),
             failures: 0,
             shard_errors: 0,
-            expired_tokens: 0,
+            refused_tokens: 0,
             token: None,
             next_token: None,
             awaits_token: false,
@@ -257,10 +257,11 @@ impl Connection {
         (cx.limits, cx.edge_clock, cx.edge_lead_ms) = (limits, (cx.now, server_time), 0);
         self.note_expiry(cx, expires_at);
         self.token.iter_mut().for_each(|token| token.was_accepted = true);
-        (self.phase, self.expired_tokens, self.shard_errors) = (Phase::Ready(cx.now), 0, 0);
+        (self.phase, self.refused_tokens, self.shard_errors) = (Phase::Ready(cx.now), 0, 0);
         (self.ping, cx.cluster.is_recovered) = (Duration::from_millis(ping_ms).max(PING_MIN), recoveries > 0);
         cx.cluster.adopt(&cluster);
         cx.has_conditions = features.iter().any(|name| name == conditions::FEATURE);
+        cx.has_people = features.iter().any(|name| name == "people");
         cx.emit(Output::State(State::Connected(Connected {
             edge: self.edge,
             user,
@@ -272,12 +273,16 @@ impl Connection {
     }
 
     /// Decides what follows a refusal of `connect`.
-    pub(super) fn on_refused(&mut self, error: ServerError) -> End {
+    pub(super) fn on_refused(&mut self, cx: &Context, error: ServerError) -> End {
+        let has_source = cx.config.has_token_source;
         let may_retry = match error.kind() {
-            Some(ErrorCode::TokenExpired) => {
+            Some(kind)
+                if kind == ErrorCode::TokenExpired || (kind == ErrorCode::Unauthenticated && has_source) =>
+            {
                 self.token = None;
-                self.expired_tokens += 1;
-                self.expired_tokens < EXPIRED_TOKENS_MAX
+                self.refused_tokens = self.refused_tokens.saturating_add(1);
+                // A source that has worked before is probably returning an error page or a cached token.
+                self.refused_tokens < REFUSED_TOKENS_MAX || (has_source && self.user.is_some())
             }
             Some(ErrorCode::Unauthenticated | ErrorCode::TokenRevoked) => {
                 self.token.take().is_some_and(|token| token.was_accepted)

@@ -3,17 +3,18 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use rand_chacha::ChaCha20Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-use super::conditions::Epochs;
+use super::conditions::{Epochs, Recent, Target};
 use super::config::{Backoff, Config};
 use super::failure::ServerError;
 use super::frames::Limits;
 use super::lineage::ClusterIds;
-use super::output::{Output, Ticket};
+use super::output::{Notice, Output, Ticket};
 use crate::chat::KEY_AHEAD_MS;
 use crate::types::Instant;
 use crate::wire::chat::Key;
@@ -41,12 +42,17 @@ pub(super) struct Context {
     pub(super) config: Config,
     pub(super) now: Instant,
     pub(super) outputs: VecDeque<Output>,
+    pub(super) notices: Vec<Notice>,
     /// The unanswered commands of the current connection by id, so the oldest first.
     pub(super) in_flight: BTreeMap<u64, (Purpose, Instant)>,
     pub(super) limits: Limits,
     /// The edge has listed the feature `conditions`.
     pub(super) has_conditions: bool,
+    /// The edge has listed the feature `people`.
+    pub(super) has_people: bool,
     pub(super) epochs: Epochs,
+    /// The newest entry of each room that the application can know of.
+    pub(super) heads: Recent,
     pub(super) cluster: ClusterIds,
     /// The highest op seen from each shard.
     pub(super) floors: BTreeMap<u32, u64>,
@@ -67,10 +73,13 @@ impl Context {
             config,
             now,
             outputs: VecDeque::new(),
+            notices: Vec::new(),
             in_flight: BTreeMap::new(),
             limits: Limits::default(),
             has_conditions: false,
+            has_people: false,
             epochs: Epochs::default(),
+            heads: Recent::default(),
             floors: BTreeMap::new(),
             edge_clock: (now, 0),
             edge_lead_ms: 0,
@@ -82,6 +91,18 @@ impl Context {
 
     pub(super) fn emit(&mut self, output: Output) {
         self.outputs.push_back(output);
+    }
+
+    pub(super) fn notify(&mut self, notice: Notice) {
+        if self.config.takes_notices {
+            self.notices.push(notice);
+        }
+    }
+
+    /// Whether the edge would ignore a member of this command.
+    pub(super) fn lacks_feature(&self, method: &str, target: &Target) -> bool {
+        (!self.has_conditions && target.needs_conditions(method))
+            || (!self.has_people && target.needs_people(method))
     }
 
     pub(super) fn send(&mut self, purpose: Purpose, method: &str, params: impl core::fmt::Display) {

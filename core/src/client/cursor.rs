@@ -7,12 +7,11 @@ use alloc::string::String;
 
 use super::chain::verify_chain;
 use super::context::Context;
-use super::entry::{Entry, Position};
+use super::entry::{Entry, EntryKind, Position};
 use super::failure::{Failure, ServerError};
 use super::frames::Subscribed;
 use super::json::{Hex, quoted};
 use super::output::{Discontinuity, Output, Ticket, Update};
-use super::roster::Roster;
 use crate::errors::ErrorCode;
 
 /// Where a subscription begins.
@@ -35,14 +34,35 @@ pub struct SubscribeOptions {
     pub thread: Option<u64>,
     /// Reads the list of present users after each [`Update::Live`], and reports it as [`Update::Present`].
     pub list_presence: bool,
-    /// Asks for counts in place of single changes while the room is large.
+    /// Asks for counts in place of single changes while the room is large. It takes effect if all
+    /// subscriptions to the room ask for it.
     pub presence_counts: bool,
+    /// Reports other members' read markers as [`Update::Marker`]. It needs the feature `people`.
+    pub markers: bool,
 }
 
 impl From<Start> for SubscribeOptions {
     fn from(start: Start) -> Self {
         Self { start, ..Self::default() }
     }
+}
+
+/// A room's one subscription on the edge, which its cursors share.
+#[derive(Debug, Default)]
+pub(super) struct Stream {
+    pub(super) thread: Option<u64>,
+    pub(super) counts: bool,
+    pub(super) markers: bool,
+    pub(super) epoch: u64,
+    /// The last entry received.
+    pub(super) seq: u64,
+    /// The room's head at the start.
+    pub(super) head: u64,
+    /// The oldest retained entry if the stream has skipped to it, and otherwise 0.
+    pub(super) first: u64,
+    pub(super) is_live: bool,
+    /// The number of present users, while no single changes arrive.
+    pub(super) crowd: Option<u64>,
 }
 
 /// The application's side of a subscription.
@@ -62,8 +82,10 @@ pub(super) struct Cursor {
     /// deleted otherwise.
     doubted_epoch: Option<u64>,
     pub(super) is_paused: bool,
-    pub(super) roster: Option<Roster>,
-    pub(super) counts_only: bool,
+    /// It receives the pushes of the stream.
+    pub(super) is_reading: bool,
+    /// The position is known to be valid on this connection.
+    pub(super) is_checked: bool,
 }
 
 impl Cursor {
@@ -77,8 +99,8 @@ impl Cursor {
             is_restored: false,
             doubted_epoch: None,
             is_paused: false,
-            roster: None,
-            counts_only: false,
+            is_reading: false,
+            is_checked: false,
         }
     }
 
@@ -91,7 +113,11 @@ impl Cursor {
         cx.emit(Output::Room(self.ticket, Ok(update)));
     }
 
-    pub(super) fn params(&self, cx: &Context, room: &str) -> String {
+    pub(super) fn seq(&self) -> Option<u64> {
+        self.position.map(|position| position.seq)
+    }
+
+    pub(super) fn params(&self, cx: &Context, room: &str, stream: &Stream) -> String {
         let mut params = format!(r#"{{"room":{}"#, quoted(room));
         if let Some(position @ Position { epoch, seq, .. }) = self.position {
             let epoch = epoch.map(|epoch| format!(r#","epoch":"{epoch}""#)).unwrap_or_default();
@@ -100,8 +126,9 @@ impl Cursor {
         } else if let Start::Last(last @ 1..) = self.options.start {
             params += &format!(r#","last":{last}"#);
         }
-        params.extend(self.options.thread.map(|thread| format!(r#","thread":"{thread}""#)));
-        params + if self.options.presence_counts { r#","presence":"counts"}"# } else { "}" }
+        params.extend(stream.thread.map(|thread| format!(r#","thread":"{thread}""#)));
+        params += if stream.markers { r#","markers":true"# } else { "" };
+        params + if stream.counts { r#","presence":"counts"}"# } else { "}" }
     }
 
     /// The members of `since` with which the edge checks a position that may be from before a recovery.
@@ -120,11 +147,56 @@ impl Cursor {
         (self.is_restored, self.skip_to) = (self.position.take().is_some() || self.is_restored, 0);
     }
 
-    pub(super) fn on_subscribed(&mut self, cx: &mut Context, reply: &Subscribed) -> Result<(), Failure> {
-        let Subscribed { epoch, head, next } = *reply;
-        if self.doubted_epoch.take().is_some_and(|doubted| doubted != epoch) {
+    /// Begins the stream that the edge has opened at this cursor's position.
+    pub(super) fn lead(
+        &mut self,
+        cx: &mut Context,
+        stream: &mut Stream,
+        reply: &Subscribed,
+    ) -> Result<(), Failure> {
+        if self.doubted_epoch.take().is_some_and(|doubted| doubted != reply.epoch) {
             return Err(self.on_deleted(cx));
         }
+        (stream.epoch, stream.head, stream.first) = (reply.epoch, reply.head, self.skip_to);
+        self.attach(cx, reply);
+        stream.seq = self.seq().unwrap_or(0);
+        Ok(())
+    }
+
+    /// Begins to read another cursor's stream, unless it would miss something or the edge must check its position.
+    pub(super) fn join(&mut self, cx: &mut Context, stream: &Stream) -> bool {
+        let SubscribeOptions { start, thread, presence_counts, markers, .. } = self.options;
+        if stream.thread.or(thread) != thread
+            || (stream.counts && !presence_counts)
+            || (markers && !stream.markers)
+        {
+            return false;
+        }
+        let head = stream.head.max(stream.seq);
+        let is_of_cluster = !cx.cluster.is_recovered || self.accepted_in.as_ref() == cx.cluster.current();
+        let before = match self.position {
+            None if matches!(start, Start::Last(1..)) || self.doubted_epoch.is_some() => return false,
+            None => head,
+            Some(at) if at.epoch != Some(stream.epoch) || !is_of_cluster => {
+                self.is_checked = false;
+                return false;
+            }
+            Some(at) if at.seq > head && !self.is_checked => return false,
+            Some(at) if at.seq.max(stream.first.saturating_sub(1)) < stream.seq => return false,
+            Some(_) => stream.seq,
+        };
+        self.skip_to = stream.first;
+        self.attach(cx, &Subscribed { epoch: stream.epoch, head, next: before.saturating_add(1) });
+        if let Some(users) = stream.crowd {
+            self.report(cx, Update::PresenceCount { users, counts_only: true });
+        }
+        if stream.is_live {
+            self.report(cx, Update::Live);
+        }
+        true
+    }
+
+    fn attach(&mut self, cx: &mut Context, &Subscribed { epoch, head, next }: &Subscribed) {
         if core::mem::take(&mut self.is_restored) {
             self.report(cx, Update::Discontinuity(Discontinuity::Restored));
         }
@@ -136,9 +208,8 @@ impl Cursor {
             position = Position { seq: before, ..Position::default() };
         }
         self.position = Some(Position { epoch: Some(epoch), ..position });
-        (self.counts_only, self.accepted_in) = (false, cx.cluster.current().cloned());
+        (self.is_reading, self.is_checked, self.accepted_in) = (true, true, cx.cluster.current().cloned());
         self.report(cx, Update::Subscribed { epoch, next: position.seq.saturating_add(1), head });
-        Ok(())
     }
 
     fn on_deleted(&self, cx: &mut Context) -> Failure {
@@ -153,6 +224,7 @@ impl Cursor {
             RoomDeleted, RoomUnknown,
         };
         let epoch = self.position.and_then(|position| position.epoch).or(self.doubted_epoch);
+        self.is_checked = false;
         match (error.kind(), error.seq) {
             (Some(PositionGone), Some(first)) if self.position.is_some() => self.skip_to = first,
             (Some(PositionRetracted), Some(from @ 1..)) if self.position.is_some_and(|at| from <= at.seq) => {
@@ -180,7 +252,13 @@ impl Cursor {
     }
 
     /// Returns false if entries are missing before this one.
-    pub(super) fn on_entry(&mut self, cx: &mut Context, room: &str, entry: Entry) -> Result<bool, Failure> {
+    pub(super) fn on_entry(
+        &mut self,
+        cx: &mut Context,
+        room: &str,
+        stream: &Stream,
+        entry: Entry,
+    ) -> Result<bool, Failure> {
         let Some(last) = self.position.filter(|last| last.epoch == Some(entry.epoch)) else {
             return Ok(false);
         };
@@ -188,7 +266,7 @@ impl Cursor {
             return Ok(true);
         }
         let is_next = entry.seq == last.seq + 1;
-        if !is_next && self.options.thread.is_none() {
+        if !is_next && stream.thread.is_none() {
             return Ok(false);
         }
         let previous = if last.seq == 0 { Some([0; 32]) } else { last.chain };
@@ -198,14 +276,24 @@ impl Cursor {
             return Err(Failure::ChainBroken { seq: entry.seq });
         }
         self.position = Some(entry.position());
-        self.report(cx, Update::Entry(entry));
+        if stream.thread.is_some() || self.follows(&entry) {
+            self.report(cx, Update::Entry(entry));
+        }
         Ok(true)
     }
 
+    /// The edge's filter for a thread.
+    fn follows(&self, entry: &Entry) -> bool {
+        self.options.thread.is_none_or(|thread| match entry.kind {
+            EntryKind::Message => entry.parent == Some(thread),
+            _ => entry.erased_seq().or(entry.parent) >= Some(thread),
+        })
+    }
+
     /// Returns false if entries are missing up to `seq`.
-    pub(super) fn on_live(&mut self, cx: &mut Context, seq: u64) -> bool {
+    pub(super) fn on_live(&mut self, cx: &mut Context, stream: &Stream, seq: u64) -> bool {
         if let Some(last) = self.position.as_mut().filter(|last| last.seq < seq) {
-            if self.options.thread.is_none() {
+            if stream.thread.is_none() {
                 return false;
             }
             (last.seq, last.chain) = (seq, None);

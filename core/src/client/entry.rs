@@ -80,15 +80,19 @@ impl Entry {
     /// The body if it is a string, or else its member `text`.
     #[must_use]
     pub fn text(&self) -> Option<String> {
+        self.body.as_ref()?.text()
+    }
+
+    /// For an erasure, the entry that it names.
+    #[must_use]
+    pub fn erased_seq(&self) -> Option<u64> {
         #[derive(Deserialize)]
-        struct WithText {
-            text: String,
+        struct Erasure {
+            #[serde(deserialize_with = "json::number")]
+            erased: u64,
         }
-        let body = self.body.as_ref()?;
-        match body.as_str().as_bytes().first()? {
-            b'{' => body.parse::<WithText>().ok().map(|body| body.text),
-            _ => body.parse().ok(),
-        }
+        let body = self.body.as_ref().filter(|_| self.kind == EntryKind::Erasure)?;
+        body.parse::<Erasure>().ok().map(|body| body.erased)
     }
 }
 
@@ -140,7 +144,7 @@ impl From<EntryKind> for u8 {
 }
 
 /// The entry that last edited a message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct Edited {
     #[serde(deserialize_with = "json::number")]
@@ -151,7 +155,7 @@ pub struct Edited {
 }
 
 /// The reactions of one kind to a message.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct Reaction {
     pub emoji: String,

@@ -107,6 +107,10 @@ pub enum Failure {
     UserChanged,
     /// The server closed the connection with a code that forbids reconnecting.
     Rejected { close_code: u16 },
+    /// The application has cancelled the write. It had no effect.
+    Cancelled,
+    /// The application has no more tokens, because the user has logged out.
+    LoggedOut,
 }
 
 impl Failure {
@@ -144,6 +148,8 @@ impl fmt::Display for Failure {
             Self::QueueFull => f.write_str("too many commands are waiting for their outcome"),
             Self::Invalid(reason) => f.write_str(reason),
             Self::ChainBroken { seq } => write!(f, "entry {seq} does not match the room's hash chain"),
+            Self::Cancelled => f.write_str("the write was cancelled"),
+            Self::LoggedOut => f.write_str("the user has logged out"),
             Self::UserChanged => f.write_str("the new token belongs to another user"),
             Self::Rejected { close_code } => {
                 write!(

@@ -4,7 +4,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
-use serde::de::{MapAccess, Visitor};
+use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
@@ -70,6 +70,8 @@ pub(super) struct Push<'a> {
     pub(super) presence: Option<PresenceChange>,
     pub(super) presence_count: Option<PresenceCount>,
     pub(super) signal: Option<Signal>,
+    pub(super) marker: Option<Marker>,
+    pub(super) blocks_changed: Option<IgnoredAny>,
     #[serde(borrow)]
     pub(super) room_changed: Option<&'a RawValue>,
     pub(super) going_away: Option<GoingAway>,
@@ -122,6 +124,13 @@ pub(super) struct Signal {
 }
 
 #[derive(Deserialize)]
+pub(super) struct Marker {
+    pub(super) user: String,
+    #[serde(deserialize_with = "json::number")]
+    pub(super) seq: u64,
+}
+
+#[derive(Deserialize)]
 pub(super) struct GoingAway {
     pub(super) delay_ms: u64,
     pub(super) jitter_ms: u64,
@@ -140,6 +149,8 @@ pub(super) struct Common {
     pub(super) room: Option<String>,
     #[serde(deserialize_with = "json::optional_number")]
     pub(super) epoch: Option<u64>,
+    #[serde(deserialize_with = "json::optional_number")]
+    pub(super) head: Option<u64>,
     /// The position of each shard that a merged result comes from.
     pub(super) ops: Vec<Self>,
 }
@@ -268,4 +279,11 @@ pub struct Membership {
     /// The messages of other users after the read marker.
     #[serde(deserialize_with = "json::number")]
     pub unread: u64,
+    /// The unread messages that mention the user.
+    #[serde(deserialize_with = "json::number")]
+    pub mentions: u64,
+    /// The user has taken the room out of their inbox.
+    pub hidden: bool,
+    /// The room counts in none of the user's totals, and does not notify them.
+    pub silenced: bool,
 }

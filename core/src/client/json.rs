@@ -33,6 +33,19 @@ impl Json {
         self.0.get()
     }
 
+    /// The value if it is a string, or else its member `text`.
+    #[must_use]
+    pub fn text(&self) -> Option<String> {
+        #[derive(Deserialize)]
+        struct WithText {
+            text: String,
+        }
+        match self.as_str().as_bytes().first()? {
+            b'{' => self.parse::<WithText>().ok().map(|body| body.text),
+            _ => self.parse().ok(),
+        }
+    }
+
     /// Deserializes the value.
     pub fn parse<'a, T: Deserialize<'a>>(&'a self) -> Result<T, serde_json::Error> {
         serde_json::from_str(self.as_str())

@@ -26,7 +26,7 @@ mod tests;
 
 pub use self::calls::is_repeatable;
 pub use self::chain::verify_chain;
-pub use self::conditions::needs_conditions;
+pub use self::conditions::{needs_conditions, needs_people};
 pub use self::config::{Backoff, Config};
 pub use self::cursor::{Start, SubscribeOptions};
 pub use self::entry::{Edited, Entry, EntryKind, Position, Reaction};
@@ -34,5 +34,5 @@ pub use self::failure::{Failure, ServerError};
 pub use self::frames::{Limits, Membership, Receipt, Role};
 pub use self::json::Json;
 pub use self::outbox::is_keyed;
-pub use self::output::{Cause, Connected, Discontinuity, Output, QueuedWrite, State, Ticket, Update};
+pub use self::output::{Cause, Connected, Discontinuity, Notice, Output, QueuedWrite, State, Ticket, Update};
 pub use self::session::Session;

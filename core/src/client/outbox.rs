@@ -2,7 +2,7 @@
 //!
 //! Invariant: a write's key is saved before its first send, and changes only once it is certain that the old key
 //! was not committed and never will be (I55). A write is not sent before the earlier ones of its room are resolved,
-//! unless the application has asked for a pipeline.
+//! unless the application has asked for a pipeline, or it is an erasure behind a message that waits for slow mode.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
@@ -14,7 +14,7 @@ use super::context::{Context, Purpose};
 use super::failure::{Failure, ServerError};
 use super::frames::{self, Garbled, Receipt, Reply};
 use super::key_search::{Finding, KeySearch};
-use super::output::{Output, QueuedWrite, Ticket};
+use super::output::{Notice, Output, QueuedWrite, Ticket};
 use crate::errors::ErrorCode;
 use crate::types::Instant;
 use crate::wire::chat::Key;
@@ -38,6 +38,8 @@ struct Item {
     send_at: Option<Instant>,
     /// An attempt with the current key may have been committed.
     is_in_doubt: bool,
+    /// Slow mode has refused its last attempt.
+    is_slowed: bool,
     failures: u32,
     keys: u32,
     search: Option<KeySearch>,
@@ -63,7 +65,7 @@ impl Item {
     /// Why this connection cannot take the write.
     fn obstacle(&self, cx: &Context) -> Option<ErrorCode> {
         let QueuedWrite { method, params, .. } = &self.write;
-        let lacks_feature = self.target.needs_feature(method) && !cx.has_conditions;
+        let lacks_feature = cx.lacks_feature(method, &self.target);
         let is_too_large = !cx.fits(method, params.as_str());
         is_too_large.then_some(ErrorCode::FrameTooLarge).or(lacks_feature.then_some(ErrorCode::Unsupported))
     }
@@ -75,6 +77,7 @@ impl Item {
 
     fn retry(&mut self, cx: &mut Context, error: &ServerError) -> Option<Result<Receipt, Failure>> {
         self.send_at = Some(cx.retry_at(error, self.failures));
+        self.is_slowed = error.kind() == Some(ErrorCode::SlowMode);
         self.failures = self.failures.saturating_add(1);
         None
     }
@@ -93,6 +96,7 @@ impl Item {
     fn on_error(&mut self, cx: &mut Context, error: ServerError) -> Option<Result<Receipt, Failure>> {
         if error.temporary {
             self.is_in_doubt |= error.leaves_doubt();
+            cx.notify(Notice::Delayed(self.write.ticket, error.clone()));
             return self.retry(cx, &error);
         }
         let is_forgotten = error.kind() == Some(ErrorCode::KeyTooOld);
@@ -155,6 +159,7 @@ impl Outbox {
             target,
             send_at: Some(now),
             is_in_doubt: write.key.is_some(),
+            is_slowed: false,
             failures: 0,
             keys: 0,
             search: None,
@@ -164,9 +169,24 @@ impl Outbox {
         Ok(())
     }
 
+    pub(super) fn writes(&self, room: &str) -> impl Iterator<Item = &QueuedWrite> {
+        self.rooms.get(room).into_iter().flatten().map(|item| &item.write)
+    }
+
+    pub(super) fn cancel(&mut self, cx: &mut Context, ticket: Ticket) -> bool {
+        let is_it = |item: &Item| item.write.ticket == ticket && item.send_at.is_some() && !item.is_in_doubt;
+        let item = self.rooms.values_mut().find_map(|queue| queue.remove(queue.iter().position(is_it)?));
+        if item.is_some() {
+            self.len -= 1;
+            finish(cx, ticket, Err(Failure::Cancelled));
+        }
+        item.is_some()
+    }
+
     /// Sends what is due. There must be a connection.
     pub(super) fn advance(&mut self, cx: &mut Context) {
         for (room, queue) in &mut self.rooms {
+            promote_erasure(queue);
             let mut at = 0;
             while let Some(item) = queue.get_mut(at).filter(|_| at < cx.config.pipeline.max(1)) {
                 let is_due = item.send_at.is_some_and(|at| at <= cx.now) && cx.has_capacity();
@@ -233,6 +253,22 @@ impl Outbox {
         for item in core::mem::take(self).rooms.into_values().flatten() {
             cx.emit(Output::Written(item.write.ticket, Err(Failure::Closed)));
         }
+    }
+}
+
+/// Moves an erasure ahead of a message that waits for slow mode. It overtakes no change of the room or its members,
+/// and no write that expects a head.
+fn promote_erasure(queue: &mut VecDeque<Item>) {
+    if !queue.front().is_some_and(|item| item.is_slowed && item.send_at.is_some()) {
+        return;
+    }
+    let may_reorder = |item: &&Item| {
+        item.target.expect_seq.is_none()
+            && ["publish", "edit", "react", "erase"].contains(&&*item.write.method)
+    };
+    let at = queue.iter().take_while(may_reorder).position(|item| item.write.method == "erase");
+    if let Some(erasure) = at.and_then(|at| queue.remove(at)) {
+        queue.push_front(erasure);
     }
 }
 

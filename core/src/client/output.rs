@@ -49,7 +49,7 @@ pub enum Output {
     Answered(Ticket, Result<Json, Failure>),
     /// News of a subscription. After a failure it has ended.
     Room(Ticket, Result<Update, Failure>),
-    /// The user's state in a room of their inbox, or `None` if they are no longer a member.
+    /// The user's state in a room of their inbox, or `None` if they are no longer a member or have hidden it.
     Inbox(String, Option<Membership>),
 }
 
@@ -70,6 +70,16 @@ impl fmt::Debug for Output {
             Self::Inbox(room, state) => write!(f, "Inbox({room}, {state:?})"),
         }
     }
+}
+
+/// News for the application that a driver may ignore.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Notice {
+    /// A write got this temporary error, and waits for its next attempt.
+    Delayed(Ticket, ServerError),
+    /// The user's blocks may have changed.
+    BlocksChanged,
 }
 
 /// The state of the connection.
@@ -147,6 +157,8 @@ pub enum Update {
     PresenceCount { users: u64, counts_only: bool },
     /// A signal, such as that a user is typing.
     Signal { user: String, body: Json },
+    /// Another member has read up to `seq`. It may repeat what is known.
+    Marker { user: String, seq: u64 },
 }
 
 /// A break in a room's history that resuming cannot hide.

@@ -4,7 +4,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::calls::Calls;
-use super::conditions::{Epochs, Target};
+use super::conditions::Target;
 use super::config::Config;
 use super::connection::{Connection, End};
 use super::context::{Context, Purpose};
@@ -13,7 +13,7 @@ use super::failure::Failure;
 use super::frames::{self, Common, Frame, Garbled, Push, Reply};
 use super::json::{Json, Text};
 use super::outbox::{Outbox, is_keyed};
-use super::output::{Cause, Output, QueuedWrite, Ticket};
+use super::output::{Cause, Notice, Output, QueuedWrite, Ticket};
 use super::subscription::Subscriptions;
 use crate::errors::ErrorCode;
 use crate::types::Instant;
@@ -52,21 +52,18 @@ impl Session {
     ) -> Result<Self, Failure> {
         saved.sort_unstable_by_key(|write| write.ticket);
         let last_ticket = saved.last().map_or(0, |write| write.ticket.0);
-        let mut outbox = Outbox::default();
+        let (mut outbox, mut calls) = (Outbox::default(), Calls::default());
+        let mut cx = Context::new(config, seed, now);
         for write in saved {
             let target = Target::of(&write.params);
-            outbox.add(now, write, target)?;
+            if write.method == "read" {
+                calls.restore(&cx, write, target);
+            } else {
+                outbox.add(now, write, target)?;
+            }
         }
-        let mut cx = Context::new(config, seed, now);
         let connection = Connection::new(&mut cx);
-        Ok(Self {
-            cx,
-            connection,
-            outbox,
-            calls: Calls::default(),
-            subscriptions: Subscriptions::default(),
-            last_ticket,
-        })
+        Ok(Self { cx, connection, outbox, calls, subscriptions: Subscriptions::default(), last_ticket })
     }
 
     fn next_ticket(&mut self) -> Result<Ticket, Failure> {
@@ -97,8 +94,24 @@ impl Session {
         Ok(ticket)
     }
 
-    /// Calls a method that takes no key, and retries it where that is harmless. [`Output::Answered`] reports its
-    /// outcome.
+    /// Fails a write with [`Failure::Cancelled`], unless it may have been committed. Returns whether it did.
+    pub fn cancel(&mut self, ticket: Ticket) -> bool {
+        self.outbox.cancel(&mut self.cx, ticket)
+    }
+
+    /// A room's unresolved writes, in order.
+    pub fn writes(&self, room: &str) -> impl Iterator<Item = &QueuedWrite> {
+        self.outbox.writes(room)
+    }
+
+    /// The user's name, once an edge has accepted a token.
+    #[must_use]
+    pub fn user(&self) -> Option<&str> {
+        self.connection.user.as_deref()
+    }
+
+    /// Calls a method that is not [`is_keyed`], and retries it where that is harmless. [`Output::Answered`] reports
+    /// its outcome. A `read` is also saved, and is still sent after a timeout or a restart.
     pub fn call(&mut self, now: Instant, method: &str, params: Json) -> Result<Ticket, Failure> {
         let is_name =
             !method.is_empty() && method.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
@@ -110,13 +123,15 @@ impl Session {
         }
         let ticket = self.next_ticket()?;
         self.cx.now = now;
-        self.calls.add(&self.cx, ticket, method, params).map(|()| ticket)
+        let is_offline = self.user().is_some() && !self.connection.is_ready();
+        self.calls.add(&mut self.cx, ticket, method, params, is_offline).map(|()| ticket)
     }
 
-    /// Follows a room. [`Output::Room`] reports what arrives.
+    /// Follows a room. [`Output::Room`] reports what arrives. Any number of subscriptions can share a room.
     pub fn subscribe(&mut self, room: &str, options: SubscribeOptions) -> Result<Ticket, Failure> {
         let ticket = self.next_ticket()?;
-        self.subscriptions.add(ticket, room, options).map(|()| ticket)
+        self.subscriptions.add(ticket, room, options);
+        Ok(ticket)
     }
 
     pub fn unsubscribe(&mut self, ticket: Ticket) {
@@ -131,6 +146,11 @@ impl Session {
     /// Ends the session. Unresolved writes stay in the store.
     pub fn close(&mut self) {
         self.check(Err(End::Stop(Failure::Closed)));
+    }
+
+    /// Like [`Self::close`], with [`Failure::LoggedOut`].
+    pub fn log_out(&mut self) {
+        self.check(Err(End::Stop(Failure::LoggedOut)));
     }
 
     /// Answers [`Output::NeedToken`], with a token or with the reason why there is none.
@@ -187,6 +207,11 @@ impl Session {
         self.cx.outputs.pop_front()
     }
 
+    /// Takes the notices since the last call. It needs [`Config::takes_notices`].
+    pub fn take_notices(&mut self) -> Vec<Notice> {
+        core::mem::take(&mut self.cx.notices)
+    }
+
     /// When [`Self::advance`] is needed again without any input.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
@@ -231,6 +256,7 @@ impl Session {
         common.ops.iter().chain([&common]).for_each(|at| cx.raise_floor(at.shard, at.op));
         if let (Purpose::Write(room, _) | Purpose::Room(room), Some(epoch)) = (&purpose, common.epoch) {
             cx.epochs.learn(room, epoch);
+            common.head.inspect(|head| cx.heads.set(room, *head));
         }
         let is_for_shard = !matches!(purpose, Purpose::Connect | Purpose::Refresh | Purpose::Ping);
         let verdict = if is_for_shard { self.connection.on_reply(cx, reply.as_ref().err()) } else { Ok(()) };
@@ -238,12 +264,12 @@ impl Session {
             (Purpose::Connect, Ok(result)) => self.connection.on_welcome(cx, frames::parse(result)?)?,
             (Purpose::Connect, Err(error)) => {
                 if error.kind() != Some(ErrorCode::ClusterReplaced) || cx.cluster.current().is_none() {
-                    return Err(self.connection.on_refused(error));
+                    return Err(self.connection.on_refused(cx, error));
                 }
                 if !cx.cluster.on_replaced(&error, &mut cx.floors) {
                     self.subscriptions.on_restored();
                 }
-                (cx.commit_ms, cx.epochs) = (0, Epochs::default());
+                (cx.commit_ms, cx.epochs, cx.heads) = Default::default();
                 self.outbox.end_searches();
                 return Err(error.into());
             }
@@ -261,15 +287,23 @@ impl Session {
         if let Some(notice) = &push.going_away {
             return Err(Connection::on_going_away(cx, notice));
         }
+        if push.blocks_changed.is_some() {
+            cx.notify(Notice::BlocksChanged);
+        }
         let Some(Text(room)) = push.room.take() else { return Ok(()) };
         if let Some(state) = push.room_changed {
-            let is_member = !frames::parse::<Common>(state)?.removed;
-            cx.emit(Output::Inbox(room.into_owned(), is_member.then(|| frames::parse(state)).transpose()?));
+            let Common { removed, head, .. } = frames::parse(state)?;
+            match head {
+                Some(head) => cx.heads.set(&room, head),
+                None => cx.heads.remove(&room),
+            }
+            cx.emit(Output::Inbox(room.into_owned(), (!removed).then(|| frames::parse(state)).transpose()?));
             return Ok(());
         }
         if let Some(entry) = &push.event {
             cx.raise_floor(entry.shard, entry.op);
             cx.saw_commit(entry.time);
+            cx.heads.raise(&room, entry.seq);
         }
         self.subscriptions.on_push(cx, &room, push);
         Ok(())

@@ -2,14 +2,19 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tigerchat_client::backend::{Admin, Claims, Right, Signer};
+use tigerchat_client::views::{
+    Delivery, InboxOptions, InboxValue, InboxView, Message, MessageId, Timeline, TimelineOptions,
+    TimelineValue, ViewStatus,
+};
 use tigerchat_client::{
-    Client, Commands, Discontinuity, Error, Failure, FileStore, Json, Pending, Position, Receipt, Start,
-    State, Subscription, TenantId, Update, is_keyed,
+    Client, Commands, Discontinuity, Error, Failure, FileStore, InboxRoom, Json, Pending, Position,
+    PublishOptions, Receipt, Start, State, Subscription, TenantId, Ticket, Update, is_keyed,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -42,6 +47,29 @@ struct Line {
     url: String,
     #[serde(rename = "as")]
     acting: Option<String>,
+    name: Option<String>,
+    mentions: Option<Vec<String>>,
+    target: Value,
+    seq: String,
+    view: String,
+    thread: Option<String>,
+    page_size: Option<u32>,
+    limit: Option<u32>,
+    side: String,
+    message: String,
+}
+
+impl Line {
+    fn publish_options(&self) -> PublishOptions {
+        let Some(users) = &self.mentions else { return PublishOptions::default() };
+        PublishOptions::default().mentions(&users.iter().map(String::as_str).collect::<Vec<_>>())
+    }
+}
+
+/// A view, and its value at the last notification.
+enum View {
+    Timeline(Timeline, TimelineValue),
+    Inbox(InboxView, InboxValue),
 }
 
 #[derive(Deserialize)]
@@ -54,7 +82,10 @@ struct Since {
 struct Driver {
     client: Option<Client>,
     token_requests: Arc<Mutex<VecDeque<oneshot::Sender<String>>>>,
-    readers: BTreeMap<String, JoinHandle<()>>,
+    readers: BTreeMap<(String, Option<String>), JoinHandle<()>>,
+    tickets: BTreeMap<String, Ticket>,
+    views: BTreeMap<String, View>,
+    messages: BTreeMap<String, MessageId>,
     is_paused: watch::Sender<bool>,
 }
 
@@ -82,13 +113,14 @@ impl Driver {
             }
             "subscribe" => self.subscribe(line)?,
             "unsubscribe" => {
-                if let Some(reader) = self.readers.remove(&line.room) {
+                if let Some(reader) = self.readers.remove(&(line.room, line.name)) {
                     reader.abort();
                     let _ = reader.await;
                 }
             }
             "publish" => {
-                let mut write = self.client()?.publish(&line.room, &line.body);
+                let mut write = self.client()?.publish_with(&line.room, &line.body, line.publish_options());
+                self.tickets.extend(write.ticket().map(|ticket| (line.id.to_string(), ticket)));
                 tokio::spawn(async move {
                     if write.stored().await {
                         print(&json!({"type": "queued", "id": line.id}));
@@ -96,6 +128,14 @@ impl Driver {
                     report(&line.id, write.await.map(receipt));
                 });
             }
+            "cancel" => {
+                let ticket = self.tickets.get(&line.target.to_string()).ok_or("unknown target")?;
+                report(&line.id, Ok(json!({"cancelled": self.client()?.cancel(*ticket)})));
+            }
+            "read" => report_later(line.id, self.client()?.read(&line.room, Some(line.seq.parse()?))),
+            "timeline" | "inbox" => self.open_view(line)?,
+            "view_close" => report(&line.id, Ok(json!({"closed": self.views.remove(&line.view).is_some()}))),
+            action if action.starts_with("view_") => self.use_view(line).await?,
             "call" => call(self.client()?, line),
             "admin" => {
                 let admin = Admin::new(&line.url, &line.token)?;
@@ -144,6 +184,65 @@ impl Driver {
         Ok(())
     }
 
+    fn open_view(&mut self, line: Line) -> Outcome {
+        let view = if line.action == "inbox" {
+            let options = line.page_size.into_iter().fold(InboxOptions::default(), InboxOptions::page_size);
+            View::Inbox(self.client()?.inbox_view(options), InboxValue::default())
+        } else {
+            let thread = line.thread.map(|seq| seq.parse()).transpose()?;
+            let options = thread.into_iter().fold(TimelineOptions::default(), TimelineOptions::thread);
+            let options = line.page_size.into_iter().fold(options, TimelineOptions::page_size);
+            let options = line.limit.into_iter().fold(options, TimelineOptions::limit);
+            View::Timeline(self.client()?.timeline(&line.room, options), TimelineValue::default())
+        };
+        self.views.insert(line.view, view);
+        report(&line.id, Ok(Value::Null));
+        Ok(())
+    }
+
+    async fn use_view(&mut self, line: Line) -> Outcome {
+        let message = self.messages.get(&line.message).copied().ok_or("unknown message");
+        match (&*line.action, self.views.get_mut(&line.view).ok_or("unknown view")?) {
+            ("view_get", View::Inbox(inbox, value)) => {
+                take_if_ready(inbox.next(), value);
+                let InboxValue { status, rooms, unread, mentions, has_more, .. } = value;
+                let rooms: Vec<_> = rooms.iter().map(|room| room_json(room)).collect();
+                let value =
+                    json!({"rooms": rooms, "unread": unread, "mentions": mentions, "has_more": has_more});
+                report(&line.id, Ok(with_status(value, status)));
+            }
+            ("view_get", View::Timeline(timeline, value)) => {
+                take_if_ready(timeline.next(), value);
+                let TimelineValue { status, messages, has_older, has_newer, .. } = value;
+                let messages: Vec<_> = messages.iter().map(|message| message_json(message)).collect();
+                let value = json!({"messages": messages, "has_older": has_older, "has_newer": has_newer});
+                report(&line.id, Ok(with_status(value, status)));
+            }
+            ("view_load", View::Inbox(inbox, _)) => {
+                inbox.load_more();
+                report(&line.id, Ok(Value::Null));
+            }
+            ("view_load", View::Timeline(timeline, _)) => {
+                report_later(
+                    line.id,
+                    if line.side == "older" { timeline.load_older() } else { timeline.load_newer() },
+                );
+            }
+            ("view_send", View::Timeline(timeline, _)) => {
+                let id = timeline.send_with(&line.body, line.publish_options()).await;
+                self.messages.extend(id.iter().map(|id| (id.to_string(), *id)));
+                report(&line.id, id.map(|id| json!({"message": id.to_string()})));
+            }
+            ("view_cancel", View::Timeline(timeline, _)) => {
+                report(&line.id, Ok(json!({"cancelled": timeline.cancel(message?)})));
+            }
+            ("view_retry", View::Timeline(timeline, _)) => report_later(line.id, timeline.retry(message?)),
+            ("view_read", View::Timeline(timeline, _)) => report_later(line.id, timeline.mark_read()),
+            (other, _) => return Err(format!("this view has no command {other}").into()),
+        }
+        Ok(())
+    }
+
     fn subscribe(&mut self, line: Line) -> Outcome {
         let start = match line.since {
             Some(Since { seq, epoch }) => {
@@ -153,21 +252,25 @@ impl Driver {
             None => line.last.map_or(Start::Now, Start::Last),
         };
         let (subscription, room) = (self.client()?.subscribe(&line.room, start), line.room.clone());
-        let is_paused = self.is_paused.subscribe();
+        let (is_paused, name) = (self.is_paused.subscribe(), line.name.clone());
+        let print = move |mut line: Value| {
+            (line["room"], line["name"]) = (json!(room), json!(name));
+            print(&line);
+        };
         let reader = tokio::spawn(async move {
-            let code = match read(&room, subscription, is_paused).await {
+            let code = match read(&print, subscription, is_paused).await {
                 Err(Error::Failed(Failure::ChainBroken { .. })) => json!("chain"),
                 result => json!(result.err().and_then(|error| Some(error.server_error()?.code))),
             };
-            print(&json!({"type": "ended", "room": room, "code": code}));
+            print(json!({"type": "ended", "code": code}));
         });
-        self.readers.insert(line.room, reader);
+        self.readers.insert((line.room, line.name), reader);
         Ok(())
     }
 }
 
 async fn read(
-    room: &str,
+    print: impl Fn(Value),
     opening: Pending<Subscription>,
     mut is_paused: watch::Receiver<bool>,
 ) -> Result<(), Error> {
@@ -177,15 +280,16 @@ async fn read(
         match update? {
             Update::Entry(entry) => {
                 let (seq, epoch, kind, author) = (entry.seq, entry.epoch, u8::from(entry.kind), entry.author);
-                let mut event = json!({"type": "event", "room": room, "seq": seq, "epoch": epoch, "kind": kind, "author": author});
+                let mut event =
+                    json!({"type": "event", "seq": seq, "epoch": epoch, "kind": kind, "author": author});
                 if let Some(body) = entry.body {
                     event["body"] = body.parse()?;
                 }
-                print(&event);
+                print(event);
             }
-            Update::Live => print(&json!({"type": "live", "room": room})),
+            Update::Live => print(json!({"type": "live"})),
             Update::Discontinuity(Discontinuity::Retracted { from }) => {
-                print(&json!({"type": "discontinuity", "room": room, "reason": "retracted", "first": from}));
+                print(json!({"type": "discontinuity", "reason": "retracted", "first": from}));
             }
             Update::Discontinuity(discontinuity) => {
                 let reason = match discontinuity {
@@ -193,12 +297,53 @@ async fn read(
                     Discontinuity::Deleted => "deleted",
                     _ => "restored",
                 };
-                print(&json!({"type": "discontinuity", "room": room, "reason": reason}));
+                print(json!({"type": "discontinuity", "reason": reason}));
             }
             _ => {}
         }
     }
     Ok(())
+}
+
+fn take_if_ready<T>(next: impl Future<Output = Option<T>>, value: &mut T) {
+    if let Poll::Ready(Some(next)) = std::pin::pin!(next).poll(&mut Context::from_waker(Waker::noop())) {
+        *value = next;
+    }
+}
+
+fn with_status(mut value: Value, status: &ViewStatus) -> Value {
+    let (status, error) = match status {
+        ViewStatus::Loading => ("loading", None),
+        ViewStatus::Ready => ("ready", None),
+        ViewStatus::Failed(failure) => ("failed", failure.server_error()),
+    };
+    (value["status"], value["code"]) = (json!(status), json!(error.map(|error| error.code)));
+    value
+}
+
+fn message_json(message: &Message) -> Value {
+    let Message { id, delivery, seq, author, body, parent, edited, replies, reactions, blocked, .. } =
+        message;
+    let (status, error) = match delivery {
+        Delivery::Pending(delay) => ("pending", delay.as_deref()),
+        Delivery::Sent => ("sent", None),
+        Delivery::Failed(failure) => ("failed", failure.server_error()),
+    };
+    let reactions: Vec<_> =
+        reactions.iter().map(|it| json!({"emoji": it.emoji, "count": it.count, "own": it.own})).collect();
+    json!({
+        "id": id.to_string(), "status": status, "code": error.map(|error| error.code), "seq": seq, "author": author,
+        "body": body, "parent": parent, "edited": edited.is_some(), "erased": body.is_none(), "replies": replies,
+        "reactions": reactions, "blocked": blocked,
+    })
+}
+
+fn room_json(InboxRoom { room, title, last, membership: own, .. }: &InboxRoom) -> Value {
+    json!({
+        "room": room, "title": title, "head": own.head, "role": own.role, "read": own.read, "unread": own.unread,
+        "mentions": own.mentions, "silenced": own.silenced,
+        "last": last.as_ref().map(|last| json!({"seq": last.seq, "body": last.body})),
+    })
 }
 
 fn call(target: &impl Commands, line: Line) {
@@ -229,6 +374,10 @@ fn mint(line: &Line) -> Outcome<String> {
         claims = claims.allow(pattern, &rights.collect::<Vec<_>>());
     }
     Ok(signer.mint(&if line.server { claims.server() } else { claims })?)
+}
+
+fn report_later<T: 'static>(id: Value, outcome: Pending<T>) {
+    tokio::spawn(async move { report(&id, outcome.await.map(|_| Value::Null)) });
 }
 
 fn report(id: &Value, result: Result<Value, Error>) {

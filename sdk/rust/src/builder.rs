@@ -29,7 +29,7 @@ pub struct Builder {
 impl Builder {
     pub(crate) fn new(edges: Vec<String>) -> Self {
         let mut config = Config::default();
-        config.edges = edges.len();
+        (config.edges, config.takes_notices) = (edges.len(), true);
         let connect_timeout = Duration::from_secs(15);
         Self { edges, config, tokens: None, store: None, authorities: None, backlog: 1024, connect_timeout }
     }
@@ -37,16 +37,32 @@ impl Builder {
     /// Uses one token. The client closes if it expires.
     pub fn token(self, token: impl Into<String>) -> Self {
         let token = token.into();
-        self.token_source(move || ready(Ok::<_, Infallible>(token.clone())))
+        let mut builder = self.token_source(move || ready(Ok::<_, Infallible>(token.clone())));
+        builder.config.has_token_source = false;
+        builder
     }
 
     /// Gets tokens from a callback: at first, before each one expires, and after one is refused. If the callback
-    /// fails or takes more than 30 s, it is called again after a pause.
-    pub fn token_source<F, E>(mut self, mut source: impl FnMut() -> F + Send + 'static) -> Self
+    /// fails or takes more than 30 s, it is called again after a pause. So it is after an invalid or expired token,
+    /// except that three of those before the first connection close the client. A revoked token closes it too.
+    pub fn token_source<F, E>(self, mut source: impl FnMut() -> F + Send + 'static) -> Self
     where
         F: Future<Output = Result<String, E>> + Send + 'static,
         E: Display,
     {
+        self.optional_token_source(move || {
+            let token = source();
+            async { token.await.map(Some).map_err(|error| error.to_string()) }
+        })
+    }
+
+    /// Like [`Builder::token_source`], but `None` closes the client with [`Failure::LoggedOut`].
+    pub fn optional_token_source<F, E>(mut self, mut source: impl FnMut() -> F + Send + 'static) -> Self
+    where
+        F: Future<Output = Result<Option<String>, E>> + Send + 'static,
+        E: Display,
+    {
+        self.config.has_token_source = true;
         self.tokens = Some(Box::new(move || {
             let token = source();
             Box::pin(async { token.await.map_err(|error| error.to_string()) })

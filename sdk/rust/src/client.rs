@@ -12,13 +12,13 @@ use crate::params::Params;
 use crate::replies::Empty;
 use crate::shared::Shared;
 use crate::{
-    Builder, Commands, Connected, Failure, Json, Membership, Pending, QueuedWrite, Receipt, Result, State,
-    SubscribeOptions, Subscription,
+    Builder, Commands, Connected, Failure, Json, Membership, Pending, QueuedWrite, Receipt, Result,
+    ServerError, State, SubscribeOptions, Subscription, Ticket,
 };
 
 /// One user's connection to a cluster, which it keeps up by itself. Most of its methods are in [`Commands`].
 ///
-/// Clones share the connection. It closes when the last clone and the last [`Subscription`] are dropped.
+/// Clones share the connection. It closes when the last clone, [`Subscription`] and [view](crate::views) is dropped.
 #[derive(Clone)]
 pub struct Client(Arc<Owner>);
 
@@ -50,7 +50,7 @@ impl Client {
     }
 
     /// Follows a room, from a [`Start`](crate::Start) or with [`SubscribeOptions`]. It completes when an edge has
-    /// answered, however long that takes. A client has at most one subscription to a room.
+    /// answered, however long that takes. Any number of subscriptions can share a room.
     pub fn subscribe(&self, room: &str, options: impl Into<SubscribeOptions>) -> Pending<Subscription> {
         Subscription::open(self, room, options.into())
     }
@@ -79,10 +79,29 @@ impl Client {
     }
 
     /// The user's state in those of their rooms that have unread messages, or have changed since the connection
-    /// began. [`Commands::rooms`] lists all rooms.
+    /// began. [`Client::inbox_view`] lists all rooms.
     #[must_use]
     pub fn inbox(&self) -> watch::Receiver<BTreeMap<String, Membership>> {
         self.shared().inbox.subscribe()
+    }
+
+    /// Changes whenever [`Commands::blocks`] may have another result: after a push, and after each reconnect.
+    #[must_use]
+    pub fn blocks_changed(&self) -> watch::Receiver<()> {
+        self.shared().blocks_changed.subscribe()
+    }
+
+    /// The unresolved writes that got a temporary error, such as `slow_mode`, each with the last one.
+    #[must_use]
+    pub fn delays(&self) -> watch::Receiver<Vec<(Ticket, ServerError)>> {
+        self.shared().delays.subscribe()
+    }
+
+    /// Withdraws the write with this [`Pending::ticket`], unless it may have been committed. Returns whether it did.
+    /// The write fails with [`Failure::Cancelled`] once it has also left the store.
+    #[must_use]
+    pub fn cancel(&self, ticket: Ticket) -> bool {
+        self.shared().update(|inner| inner.session.cancel(ticket))
     }
 
     /// Takes the writes that an earlier client left in the store, with their outcomes. They are sent in any case.
@@ -121,11 +140,16 @@ impl Client {
         })
     }
 
-    fn start_call(&self, method: &str, params: Json) -> Result<oneshot::Receiver<Result<Json, Failure>>> {
+    fn start_call(
+        &self,
+        method: &str,
+        params: Json,
+        stored: Option<oneshot::Sender<()>>,
+    ) -> Result<oneshot::Receiver<Result<Json, Failure>>> {
         let (outcome, on_outcome) = oneshot::channel();
         self.shared().update(|inner| {
             let ticket = inner.session.call(self.shared().now(), method, params)?;
-            inner.calls.insert(ticket, outcome);
+            inner.calls.insert(ticket, (stored, outcome));
             Ok(on_outcome)
         })
     }
@@ -142,8 +166,12 @@ impl Commands for Client {
         method: &str,
         params: &(impl Serialize + ?Sized),
     ) -> Pending<T> {
-        let outcome = Json::of(params).map_err(Into::into).and_then(|params| self.start_call(method, params));
-        Pending::new(async { Ok(outcome?.await.unwrap_or(Err(Failure::Closed))?.parse()?) }).unstored()
+        let (stored, on_stored) = oneshot::channel();
+        let stored = (method == "read").then_some(stored);
+        let outcome =
+            Json::of(params).map_err(Into::into).and_then(|params| self.start_call(method, params, stored));
+        Pending::new(async { Ok(outcome?.await.unwrap_or(Err(Failure::Closed))?.parse()?) })
+            .stored_after(on_stored)
     }
 }
 

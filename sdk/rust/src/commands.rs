@@ -7,15 +7,16 @@ use serde_json::json;
 use crate::params::Params;
 use crate::replies::Empty;
 use crate::{
-    Changes, Conditional, DeletedRoom, DirectRoom, HistoryQuery, Identity, Inbox, InboxQuery, ListQuery,
-    Marker, Members, Mute, OpenedRoom, Page, Pending, Presence, PublishOptions, Receipt, Revocation, Role,
-    RoomInfo, RoomKind, RoomSettings, Status,
+    Blocks, Changes, Conditional, DeletedRoom, Deletion, DirectRoom, Export, HistoryQuery, Identity, Inbox,
+    InboxQuery, InboxSettings, ListQuery, Marker, Members, Mute, OpenedRoom, Page, Pending, Presence,
+    Profile, ProfileChange, PublishOptions, Receipt, Result, Revocation, Role, RoomInfo, RoomKind,
+    RoomSettings, Status, people,
 };
 
 /// The methods of a [`Client`](crate::Client), and of a backend's `Admin`.
 ///
-/// Those that return a [`Receipt`] are writes. A client keeps them in its outbox, and stores each once and in the
-/// order of its room.
+/// Those that return a [`Receipt`] are writes, except `report`. A client keeps them in its outbox, and stores each
+/// once and in the order of its room. A retry can reorder the others, so await `block` before you call `unblock`.
 pub trait Commands {
     /// Sends any method that takes a key, with parameters as on the wire. The key is added unless they have one.
     fn write(&self, method: &str, params: &(impl Serialize + ?Sized)) -> Pending<Receipt>;
@@ -50,6 +51,17 @@ pub trait Commands {
     /// Replaces the body of one's own message.
     fn edit(&self, room: &str, seq: u64, body: &(impl Serialize + ?Sized)) -> Pending<Receipt> {
         self.write("edit", &Params::room(room).with("seq", &seq).with("body", body))
+    }
+
+    /// Replaces the body and the mentions of one's own message.
+    fn edit_mentioning(
+        &self,
+        room: &str,
+        seq: u64,
+        body: &(impl Serialize + ?Sized),
+        users: &[&str],
+    ) -> Pending<Receipt> {
+        self.write("edit", &Params::room(room).with("seq", &seq).with("body", body).with("mentions", users))
     }
 
     /// Erases the body of one's own message, edit or reaction or, as a moderator, of any entry.
@@ -153,13 +165,81 @@ pub trait Commands {
     }
 
     /// Moves the user's read marker to this entry, or to the head.
+    ///
+    /// A client keeps the marker in its outbox's store, and still sends it after a timeout or a restart. Once the
+    /// connection is lost, the head is the last one that the client knew at this call.
     fn read(&self, room: &str, seq: Option<u64>) -> Pending<Marker> {
         self.call("read", &Params::room(room).with("seq", &seq))
     }
 
+    /// Hides or silences a room for the user.
+    fn inbox_set(&self, room: &str, settings: InboxSettings) -> Pending<()> {
+        Empty::discard(self.call("inbox_set", &settings.0.in_room(room)))
+    }
+
+    /// Changes a profile.
+    fn user_set(&self, change: ProfileChange) -> Pending<()> {
+        Empty::discard(self.call("user_set", &change.0))
+    }
+
+    /// Reads one profile for each of any number of names, in order.
+    fn users(&self, users: &[&str]) -> impl Future<Output = Result<Vec<Profile>>> + Send
+    where
+        Self: Sync,
+    {
+        people::profiles(self, users)
+    }
+
+    /// Keeps a user from writing to the caller directly, adding them to rooms and notifying them.
+    fn block(&self, user: &str) -> Pending<()> {
+        Empty::discard(self.call("block", &Params::user(user)))
+    }
+
+    /// Ends a block.
+    fn unblock(&self, user: &str) -> Pending<()> {
+        Empty::discard(self.call("unblock", &Params::user(user)))
+    }
+
+    /// Lists the users whom the caller has blocked.
+    fn blocks(&self, query: ListQuery) -> Pending<Blocks> {
+        self.call("blocks", &query.0)
+    }
+
+    /// Reports an entry to the tenant's backend. The receipt is for the room `@reports`. Retries use one key.
+    fn report(&self, room: &str, seq: u64, reason: Option<&str>) -> Pending<Receipt> {
+        self.call("report", &Params::room(room).with("seq", &seq).with("reason", &reason))
+    }
+
+    /// With a server token, reads a user's profile, memberships, blocks and entries.
+    fn user_export(&self, user: &str) -> Export<'_, Self> {
+        Export::new(self, user)
+    }
+
+    /// With a server token, revokes a user's tokens and starts their deletion. `erase` includes all that they wrote.
+    /// Retries use one key.
+    fn user_delete(&self, user: &str, erase: bool) -> Pending<Revocation> {
+        self.call("user_delete", &Params::user(user).with("erase", &erase))
+    }
+
+    /// With a server token, reads the progress of a user's deletion.
+    fn user_deletion(&self, user: &str) -> impl Future<Output = Result<Deletion>> + Send
+    where
+        Self: Sync,
+    {
+        people::deletion(self, user)
+    }
+
+    /// Polls [`Commands::user_deletion`] until the deletion is done, or there is none.
+    fn wait_for_deletion(&self, user: &str) -> impl Future<Output = Result<Deletion>> + Send
+    where
+        Self: Sync,
+    {
+        people::finished_deletion(self, user)
+    }
+
     /// With a server token, voids the signed tokens that a user has now.
     fn revoke(&self, user: &str) -> Pending<Revocation> {
-        self.call("revoke", &Params::default().with("user", user))
+        self.call("revoke", &Params::user(user))
     }
 
     /// With a server token, voids all signed tokens of the tenant, including the caller's.

@@ -20,7 +20,9 @@ use crate::{Cause, Change, Failure, OutboxStore, State};
 /// How long the application may take to provide a token before it is asked again.
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(crate) type TokenFuture = Pin<Box<dyn Future<Output = Result<String, String>> + Send>>;
+/// `None` if the user has logged out.
+type Token = Result<Option<String>, String>;
+pub(crate) type TokenFuture = Pin<Box<dyn Future<Output = Token> + Send>>;
 pub(crate) type TokenSource = Box<dyn FnMut() -> TokenFuture + Send>;
 
 pub(crate) struct Driver {
@@ -30,7 +32,7 @@ pub(crate) struct Driver {
     pub(crate) tokens: TokenSource,
     pub(crate) store: Option<Box<dyn OutboxStore>>,
     pub(crate) socket: Option<Socket>,
-    pub(crate) token: Option<JoinHandle<Result<String, String>>>,
+    pub(crate) token: Option<JoinHandle<Token>>,
 }
 
 impl Drop for Driver {
@@ -47,7 +49,7 @@ impl Driver {
         let (shared, mut events) = (self.shared.clone(), Vec::new());
         let mut timer = pin!(sleep(Duration::ZERO));
         loop {
-            let (outputs, deadline) = {
+            let (outputs, notices, deadline) = {
                 let (session, now) = (&mut shared.lock().session, shared.now());
                 for event in events.drain(..) {
                     match event {
@@ -57,7 +59,8 @@ impl Driver {
                     }
                 }
                 session.advance(now);
-                (std::iter::from_fn(|| session.poll()).collect::<Vec<_>>(), session.deadline())
+                let outputs: Vec<_> = std::iter::from_fn(|| session.poll()).collect();
+                (outputs, session.take_notices(), session.deadline())
             };
             let stored = self.save(&outputs).await;
             if stored.is_err()
@@ -70,6 +73,8 @@ impl Driver {
                     Err(what) => shared.abort(&Failure::Store(what)),
                 };
             }
+            // A delay precedes the outcome of its write.
+            notices.into_iter().for_each(|notice| shared.notify(notice));
             outputs.into_iter().for_each(|output| self.carry_out(output));
             if let Some(at) = deadline.map(|at| shared.tokio_time(at)) {
                 timer.as_mut().reset(at);
@@ -77,7 +82,10 @@ impl Driver {
             tokio::select! {
                 // Frames come first: a reply that has arrived must not be taken for a timeout.
                 biased;
-                token = next_token(&mut self.token) => shared.lock().session.on_token(shared.now(), token),
+                token = next_token(&mut self.token) => match token.transpose() {
+                    Some(token) => shared.lock().session.on_token(shared.now(), token),
+                    None => shared.lock().session.log_out(),
+                },
                 () = next_events(&mut self.socket, &mut events) => {}
                 () = shared.wake.notified() => {}
                 () = &mut timer, if deadline.is_some() => {}
@@ -119,7 +127,7 @@ impl Driver {
     }
 }
 
-async fn next_token(task: &mut Option<JoinHandle<Result<String, String>>>) -> Result<String, String> {
+async fn next_token(task: &mut Option<JoinHandle<Token>>) -> Token {
     let Some(running) = task else { return pending().await };
     let token = running.await.unwrap_or_else(|_| Err("the callback panicked".into()));
     *task = None;

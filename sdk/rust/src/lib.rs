@@ -14,11 +14,13 @@ mod edge;
 mod error;
 mod params;
 mod pending;
+mod people;
 mod replies;
 mod shared;
 mod socket;
 mod store;
 mod subscription;
+pub mod views;
 
 pub use tigerchat_core::client::json::Hex;
 pub use tigerchat_core::client::{
@@ -35,8 +37,13 @@ pub use crate::client::Client;
 pub use crate::commands::Commands;
 pub use crate::conditions::Conditional;
 pub use crate::error::{Error, Result};
-pub use crate::params::{HistoryQuery, InboxQuery, ListQuery, Mute, PublishOptions, RoomSettings};
+pub use crate::params::{
+    HistoryQuery, InboxQuery, InboxSettings, ListQuery, Mute, ProfileChange, PublishOptions, RoomSettings,
+};
 pub use crate::pending::Pending;
+pub use crate::people::{
+    Blocks, Deletion, DeletionState, Export, ExportPage, ExportedEntry, ExportedRoom, Profile,
+};
 pub use crate::replies::{
     DeletedRoom, DirectRoom, Identity, Inbox, InboxRoom, Marker, Member, Members, OpenedRoom, Page, Presence,
     Revocation, RoomInfo, RoomKind, Status, Thread,

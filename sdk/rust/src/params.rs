@@ -17,6 +17,10 @@ impl Params {
         Self::default().in_room(room)
     }
 
+    pub(crate) fn user(user: &str) -> Self {
+        Self::default().with("user", user)
+    }
+
     pub(crate) fn in_room(self, room: &str) -> Self {
         self.with("room", room)
     }
@@ -50,6 +54,11 @@ impl PublishOptions {
     /// Replies to this message, in its thread.
     pub fn parent(self, seq: u64) -> Self {
         Self(self.0.with("parent", &seq))
+    }
+
+    /// Notifies up to 50 users. It needs the feature `people`.
+    pub fn mentions(self, users: &[&str]) -> Self {
+        Self(self.0.with("mentions", users))
     }
 
     /// Publishes only if this is the room's head.
@@ -154,6 +163,11 @@ impl InboxQuery {
         Self(self.0.with("before", &time))
     }
 
+    /// Only the rooms that the user has hidden. It needs the feature `people`.
+    pub fn hidden(self) -> Self {
+        Self(self.0.with("hidden", &true))
+    }
+
     /// At most this many, up to 100. The default is 20.
     pub fn limit(self, rooms: u32) -> Self {
         Self(self.0.with("limit", &rooms))
@@ -199,6 +213,55 @@ impl RoomSettings {
     /// Forbids edits, erasure, retention and deletion. It cannot be turned off.
     pub fn immutable(self) -> Self {
         Self(self.0.with("immutable", &true))
+    }
+}
+
+/// How a room shows in the user's inbox. What is not given stays.
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct InboxSettings(pub(crate) Params);
+
+impl InboxSettings {
+    /// A silenced room counts in no total, and does not notify the user.
+    pub fn silenced(self, is_on: bool) -> Self {
+        Self(self.0.with("silenced", &is_on))
+    }
+
+    /// A hidden room is silent too, and leaves the list.
+    pub fn hidden(self, is_on: bool) -> Self {
+        Self(self.0.with("hidden", &is_on))
+    }
+
+    /// Hides the room until its next message.
+    pub fn hidden_until_message(self) -> Self {
+        Self(self.hidden(true).0.with("until_message", &true))
+    }
+}
+
+/// A change of a profile. What is not given stays.
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct ProfileChange(pub(crate) Params);
+
+impl ProfileChange {
+    /// A display name of up to 128 bytes. An empty one removes it.
+    pub fn name(self, name: &str) -> Self {
+        Self(self.0.with("name", name))
+    }
+
+    /// Up to 512 bytes, such as a URL. An empty one removes it.
+    pub fn avatar(self, avatar: &str) -> Self {
+        Self(self.0.with("avatar", avatar))
+    }
+
+    /// Any JSON of up to 1 KiB. Null, such as `&()`, removes it.
+    pub fn meta(self, meta: &(impl Serialize + ?Sized)) -> Self {
+        Self(self.0.with("meta", meta))
+    }
+
+    /// With a server token, changes this user's profile in place of the caller's.
+    pub fn user(self, user: &str) -> Self {
+        Self(self.0.with("user", user))
     }
 }
 

@@ -6,16 +6,17 @@ use std::task::{Context, Poll};
 
 use tokio::sync::oneshot;
 
-use crate::{Error, Result};
+use crate::{Error, Result, Ticket};
 
 /// The outcome of a command.
 ///
 /// The command starts when it is created, so writes keep the order of their calls, however they are awaited.
-/// Dropping this does not cancel a write.
+/// Dropping this does not cancel a write: [`Client::cancel`](crate::Client::cancel) does.
 #[must_use = "the command runs anyway, but its error would go unnoticed"]
 pub struct Pending<T> {
     outcome: Pin<Box<dyn Future<Output = Result<T>> + Send>>,
     stored: Stored,
+    ticket: Option<Ticket>,
 }
 
 enum Stored {
@@ -26,7 +27,7 @@ enum Stored {
 
 impl<T: Send + 'static> Pending<T> {
     pub(crate) fn new(outcome: impl Future<Output = Result<T>> + Send + 'static) -> Self {
-        Self { outcome: Box::pin(outcome), stored: Stored::Yes }
+        Self { outcome: Box::pin(outcome), stored: Stored::Yes, ticket: None }
     }
 
     pub(crate) fn failed(error: impl Into<Error>) -> Self {
@@ -41,8 +42,19 @@ impl<T: Send + 'static> Pending<T> {
         Self { stored: Stored::Later(stored), ..self }
     }
 
+    pub(crate) fn with_ticket(self, ticket: Ticket) -> Self {
+        Self { ticket: Some(ticket), ..self }
+    }
+
+    /// The ticket of a write that has entered a client's outbox.
+    #[must_use]
+    pub fn ticket(&self) -> Option<Ticket> {
+        self.ticket
+    }
+
     /// Waits until a write is in the outbox's store, from where it is sent even after a restart. Returns false if it
-    /// will not be: awaiting the outcome then gives the error. Calls, and writes over HTTP, are never stored.
+    /// will not be: awaiting the outcome then gives the error. Read markers are stored too. Other calls, and writes
+    /// over HTTP, never are.
     pub async fn stored(&mut self) -> bool {
         if let Stored::Later(stored) = &mut self.stored {
             self.stored = if stored.await.is_ok() { Stored::Yes } else { Stored::Never };

@@ -202,9 +202,12 @@ pub struct Member {
 pub struct Inbox {
     /// The most recently active first.
     pub rooms: Vec<InboxRoom>,
-    /// The unread messages of all rooms, on any page.
+    /// The unread messages of all rooms that are neither hidden nor silenced, on any page.
     #[serde(deserialize_with = "json::number")]
     pub unread: u64,
+    /// Those of them that mention the user.
+    #[serde(default, deserialize_with = "json::number")]
+    pub mentions: u64,
     /// Another page follows.
     pub more: bool,
     /// The position of the next page.
@@ -250,7 +253,7 @@ pub struct Marker {
     pub unread: u64,
 }
 
-/// The result of `revoke`.
+/// The result of `revoke` and `user_delete`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct Revocation {

@@ -1,16 +1,33 @@
 //! The state that the application's handles share with the driver task.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::Waker;
 
-use tigerchat_core::client::{Output, Session};
+use tigerchat_core::client::{Notice, Output, Session};
 use tigerchat_core::types::Instant;
 use tokio::sync::{Notify, oneshot, watch};
 
-use crate::{Failure, Json, Membership, Pending, QueuedWrite, Receipt, State, Ticket, Update};
+use crate::{Failure, Json, Membership, Pending, QueuedWrite, Receipt, ServerError, State, Ticket, Update};
 
 type Outcome<T> = oneshot::Sender<Result<T, Failure>>;
+/// The channels that report when a command is stored, and its outcome.
+type Waiters<T> = (Option<oneshot::Sender<()>>, Outcome<T>);
+/// The users whom this user has blocked, once they are loaded.
+pub(crate) type Blocked = watch::Receiver<Option<Arc<BTreeSet<String>>>>;
+
+/// A view. It is called under the client's lock, so it must not call the client. The client knows views only through
+/// this trait, so a program that opens none does not link their code.
+pub(crate) trait Listener: Send + Sync {
+    fn on_event(&self, event: Event<'_>);
+}
+
+/// What views learn from the client.
+#[derive(Clone, Copy)]
+pub(crate) enum Event<'a> {
+    Output(&'a Output),
+    Delayed(Ticket, &'a ServerError),
+}
 
 #[derive(Debug)]
 pub(crate) struct Shared {
@@ -19,6 +36,8 @@ pub(crate) struct Shared {
     pub(crate) wake: Notify,
     pub(crate) state: watch::Sender<State>,
     pub(crate) inbox: watch::Sender<BTreeMap<String, Membership>>,
+    pub(crate) delays: watch::Sender<Vec<(Ticket, ServerError)>>,
+    pub(crate) blocks_changed: watch::Sender<()>,
     /// Changes whenever the last unresolved write gets its outcome.
     pub(crate) drained: watch::Sender<()>,
     /// The number of untaken updates at which a subscription is paused.
@@ -29,11 +48,13 @@ pub(crate) struct Shared {
 #[derive(Debug)]
 pub(crate) struct Inner {
     pub(crate) session: Session,
-    /// For each write, who waits for it to be stored, and who for its outcome.
-    pub(crate) writes: BTreeMap<Ticket, (Option<oneshot::Sender<()>>, Outcome<Receipt>)>,
-    pub(crate) calls: BTreeMap<Ticket, Outcome<Json>>,
+    pub(crate) writes: BTreeMap<Ticket, Waiters<Receipt>>,
+    pub(crate) calls: BTreeMap<Ticket, Waiters<Json>>,
     pub(crate) feeds: BTreeMap<Ticket, Feed>,
     pub(crate) recovered: Vec<(QueuedWrite, Pending<Receipt>)>,
+    pub(crate) listeners: Vec<Weak<dyn Listener>>,
+    /// Shared by all timelines.
+    pub(crate) blocked: Weak<Blocked>,
 }
 
 /// The updates of a subscription that the application has yet to take.
@@ -56,19 +77,24 @@ impl Feed {
 }
 
 impl Inner {
+    fn broadcast(&mut self, event: Event<'_>) {
+        self.listeners.retain(|listener| listener.upgrade().inspect(|it| it.on_event(event)).is_some());
+    }
+
     pub(crate) fn track_write(&mut self, ticket: Ticket, is_stored: bool) -> Pending<Receipt> {
         let ((stored, on_stored), (outcome, on_outcome)) = (oneshot::channel(), oneshot::channel());
         self.writes.insert(ticket, (Some(stored), outcome));
         let pending = Pending::new(async { Ok(on_outcome.await.unwrap_or(Err(Failure::Closed))?) });
+        let pending = pending.with_ticket(ticket);
         if is_stored { pending } else { pending.stored_after(on_stored) }
     }
 }
 
 impl Shared {
     pub(crate) fn new(session: Session, saved: Vec<QueuedWrite>, backlog_max: usize) -> Self {
-        let (writes, calls, feeds, recovered) = Default::default();
-        let mut inner = Inner { session, writes, calls, feeds, recovered };
-        for write in saved {
+        let (writes, calls, feeds, recovered, listeners, blocked) = Default::default();
+        let mut inner = Inner { session, writes, calls, feeds, recovered, listeners, blocked };
+        for write in saved.into_iter().filter(|write| write.method != "read") {
             let pending = inner.track_write(write.ticket, true);
             inner.recovered.push((write, pending));
         }
@@ -77,6 +103,8 @@ impl Shared {
             wake: Notify::new(),
             state: watch::Sender::new(State::Connecting),
             inbox: watch::Sender::default(),
+            delays: watch::Sender::default(),
+            blocks_changed: watch::Sender::default(),
             drained: watch::Sender::default(),
             backlog_max,
             origin: tokio::time::Instant::now(),
@@ -102,19 +130,49 @@ impl Shared {
         self.origin + at.since(Instant(0))
     }
 
+    pub(crate) fn notify(&self, notice: Notice) {
+        match notice {
+            Notice::Delayed(ticket, error) => {
+                self.set_delay(ticket, Some(error.clone()));
+                self.lock().broadcast(Event::Delayed(ticket, &error));
+            }
+            Notice::BlocksChanged => self.blocks_changed.send_replace(()),
+            _ => {}
+        }
+    }
+
+    fn set_delay(&self, ticket: Ticket, error: Option<ServerError>) {
+        self.delays.send_if_modified(|delays| {
+            let old = delays.iter().position(|(it, _)| *it == ticket).map(|at| delays.remove(at));
+            let is_changed = old.is_some() || error.is_some();
+            delays.extend(error.map(|error| (ticket, error)));
+            is_changed
+        });
+    }
+
     /// Passes an output to the task that waits for it.
     ///
     /// An application may call the client while it borrows a watched value, so those change without the lock.
     pub(crate) fn report(&self, output: Output) {
+        if matches!(output, Output::Save(_) | Output::Written(..) | Output::Inbox(..) | Output::State(_)) {
+            self.lock().broadcast(Event::Output(&output));
+        }
+        if let Output::Written(ticket, _) = output {
+            self.set_delay(ticket, None);
+        }
         match output {
             Output::Inbox(room, Some(state)) => self.inbox.send_modify(|rooms| _ = rooms.insert(room, state)),
             Output::Inbox(room, None) => self.inbox.send_modify(|rooms| _ = rooms.remove(&room)),
             Output::State(state) => {
-                if matches!(state, State::Connected(_)) {
+                let is_connected = matches!(state, State::Connected(_));
+                if is_connected {
                     // Changes were missed meanwhile, and the edge pushes every unread room again.
                     self.inbox.send_if_modified(|rooms| !std::mem::take(rooms).is_empty());
                 }
                 self.state.send_replace(state);
+                if is_connected {
+                    self.blocks_changed.send_replace(());
+                }
             }
             output => self.resolve(&mut self.lock(), output),
         }
@@ -125,6 +183,7 @@ impl Shared {
         match output {
             Output::Save(write) => {
                 let stored = inner.writes.get_mut(&write.ticket).and_then(|(stored, _)| stored.take());
+                let stored = stored.or_else(|| inner.calls.get_mut(&write.ticket)?.0.take());
                 let _ = stored.map(|stored| stored.send(()));
             }
             Output::Written(ticket, result) => {
@@ -134,7 +193,7 @@ impl Shared {
                 }
             }
             Output::Answered(ticket, result) => {
-                let _ = inner.calls.remove(&ticket).map(|call| call.send(result));
+                let _ = inner.calls.remove(&ticket).map(|(_, call)| call.send(result));
             }
             Output::Room(ticket, update) => {
                 let Some(feed) = inner.feeds.get_mut(&ticket) else { return };
@@ -162,7 +221,7 @@ impl Shared {
         for (_, outcome) in std::mem::take(&mut inner.writes).into_values() {
             let _ = outcome.send(Err(failure.clone()));
         }
-        for call in std::mem::take(&mut inner.calls).into_values() {
+        for (_, call) in std::mem::take(&mut inner.calls).into_values() {
             let _ = call.send(Err(failure.clone()));
         }
         inner.feeds.values_mut().for_each(|feed| feed.push(Err(failure.clone())));

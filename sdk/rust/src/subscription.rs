@@ -11,8 +11,9 @@ use crate::{Client, Failure, Pending, Result, SubscribeOptions, Ticket, Update};
 
 /// A room's updates: each entry once and in order, across any number of reconnects.
 ///
-/// If the application falls behind by [its backlog](crate::Builder::backlog), the client leaves the room and later
-/// resumes it. No entry is lost, and nothing else waits. Dropping it unsubscribes.
+/// If the application falls behind by [its backlog](crate::Builder::backlog), the subscription pauses and later
+/// resumes. No entry is lost. The room's other subscriptions wait only while it replays what it has missed.
+/// Dropping it unsubscribes.
 #[derive(Debug)]
 pub struct Subscription {
     client: Client,

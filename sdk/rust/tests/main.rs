@@ -5,7 +5,8 @@ use std::net::TcpListener;
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::Value;
-use tigerchat_client::backend::{Signer, SignerError, WebhookVerifier};
+use tigerchat_client::backend::{Signer, SignerError, WebhookData, WebhookVerifier};
+use tigerchat_client::views::{InboxOptions, TimelineOptions, ViewStatus};
 use tigerchat_client::{
     Builder, Change, Client, Commands, Entry, Error, Failure, FileStore, Json, MemoryStore, OutboxStore,
     QueuedWrite, State, TenantId, Ticket, verify_chain,
@@ -161,4 +162,52 @@ async fn connect_gives_up_after_its_timeout() {
     let (_edge, builder) = unanswered();
     let result = builder.connect_timeout(Duration::from_millis(20)).connect().await;
     assert!(matches!(result, Err(Error::Unreachable(_))));
+}
+
+#[test]
+fn a_webhook_names_its_mentions() {
+    let frame: Value = serde_json::from_str(vectors()["chain"]["frames"][0].as_str().unwrap()).unwrap();
+    let data =
+        serde_json::json!({"tenant": "t", "room": "a", "event": frame["push"]["event"], "mentions": ["bob"]});
+    assert_eq!(serde_json::from_str::<WebhookData>(&data.to_string()).unwrap().mentions, ["bob"]);
+}
+
+#[tokio::test]
+async fn a_logout_closes_the_client_and_ends_its_views() {
+    let (_edge, builder) = unanswered();
+    let client = builder.optional_token_source(|| async { io::Result::Ok(None) }).start().unwrap();
+    let (mut inbox, mut last) = (client.inbox_view(InboxOptions::default()), None);
+    while let Some(value) = inbox.next().await {
+        last = Some(value.status);
+    }
+    assert_eq!(last, Some(ViewStatus::Failed(Failure::LoggedOut)));
+}
+
+#[tokio::test]
+async fn the_client_closes_with_its_last_view() {
+    let (_edge, builder) = unanswered();
+    let client = builder.start().unwrap();
+    let (timeline, mut state) = (client.timeline("a", TimelineOptions::default()), client.state());
+    drop((client.inbox_view(InboxOptions::default()), client));
+    timeline.send("still open").await.unwrap();
+    drop(timeline);
+    let closed = state.wait_for(|state| *state == State::Closed(Failure::Closed));
+    assert!(matches!(tokio::time::timeout(Duration::from_secs(60), closed).await, Ok(Ok(_))));
+}
+
+#[tokio::test]
+async fn a_timeline_can_cancel_the_message_of_an_earlier_client_and_its_marker_stays() {
+    let (mut store, (_edge, builder)) = (MemoryStore::default(), unanswered());
+    let client = builder.outbox(store.clone()).start().unwrap();
+    assert!(client.read("a", Some(2)).stored().await && client.publish("a", "one").stored().await);
+    client.close().await;
+
+    let (_edge, builder) = unanswered();
+    let client = builder.outbox(store.clone()).start().unwrap();
+    let timeline = client.timeline("a", TimelineOptions::default());
+    let message = timeline.current().messages.remove(0);
+    assert!(message.text().unwrap() == "one" && timeline.cancel(message.id));
+    assert!(matches!(client.recovered().remove(0).1.await, Err(Error::Failed(Failure::Cancelled))));
+    assert_eq!(timeline.current().messages, []);
+    assert_eq!(store.load().unwrap().iter().map(|write| &write.method).collect::<Vec<_>>(), ["read"]);
 }

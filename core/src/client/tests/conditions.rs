@@ -105,3 +105,32 @@ fn a_client_asks_for_the_features_again_if_the_shard_lacks_them() {
     client.accept_with(&[]);
     assert_eq!(client.retried("publish").get("epoch"), None);
 }
+
+#[test]
+fn mentions_hidden_rooms_and_markers_need_the_feature_people() {
+    let mut client = acquainted();
+    client.session.write("publish", params(json!({"room": "a", "mentions": ["bob"]}))).unwrap();
+    client.session.write("edit", params(json!({"room": "a", "mentions": []}))).unwrap();
+    client.session.call(client.now, "rooms", params(json!({"hidden": true}))).unwrap();
+    let ticket =
+        client.session.subscribe("a", SubscribeOptions { markers: true, ..Default::default() }).unwrap();
+    client.run();
+    assert_eq!((client.codes(), client.sent.len()), (vec![Some(10007); 3], 0));
+    assert!(client.outputs.contains(&Output::Room(ticket, Err(ErrorCode::Unsupported.into()))));
+}
+
+#[test]
+fn a_report_and_the_deletion_of_a_user_keep_their_key_and_change_no_epoch() {
+    for (method, members) in
+        [("report", json!({"room": "a", "seq": 1})), ("user_delete", json!({"user": "eve"}))]
+    {
+        let mut client = acquainted();
+        client.session.call(client.now, method, params(members)).unwrap();
+        let first = client.command(method);
+        client.reconnect_with(&FEATURES);
+        let second = client.command(method);
+        assert!(first["key"].is_string() && second["key"] == first["key"]);
+        client.answer(&second, json!({"seq": "1", "epoch": "50", "op": "51", "shard": 1}));
+        assert_eq!(client.write_to_a()["epoch"], "3");
+    }
+}

@@ -121,3 +121,21 @@ fn an_invalid_frame_ends_only_the_connection() {
         assert_eq!(client.state(), State::Reconnecting(Cause::Protocol), "{frame}");
     }
 }
+
+#[test]
+fn a_token_source_gets_three_tries_and_after_a_connection_any_number_until_a_revocation() {
+    let config = Config { has_token_source: true, ..Config::default() };
+    let closes = |client: &mut Harness, code| {
+        let connect = client.open();
+        client.refuse(&connect, code, json!({}));
+        matches!(client.state(), State::Closed(_))
+    };
+    for code in [ErrorCode::Unauthenticated, ErrorCode::TokenExpired] {
+        let mut client = Harness::new(config.clone(), Vec::new());
+        assert_eq!([code; 3].map(|code| closes(&mut client, code)), [false, false, true]);
+        let mut client = Harness::connected(config.clone());
+        client.close_with(Cause::TimedOut);
+        assert!((0..20).all(|_| !closes(&mut client, code)));
+        assert!(closes(&mut client, ErrorCode::TokenRevoked));
+    }
+}

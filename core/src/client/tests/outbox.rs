@@ -169,3 +169,66 @@ fn closing_leaves_unresolved_writes_in_the_store() {
     assert_eq!(client.outcomes(), [Err(Failure::Closed)]);
     assert!(!client.outputs.contains(&Output::Remove(ticket)));
 }
+
+#[test]
+fn a_write_can_be_cancelled_unless_it_may_have_been_committed() {
+    for (refusal, is_cancelled) in [(ErrorCode::RateLimited, true), (ErrorCode::OutcomeUnknown, false)] {
+        let mut client = Harness::connected(Config::default());
+        let [sent, unsent] = ["one", "two"].map(|body| client.publish("a", body));
+        let publish = client.command("publish");
+        assert!(!client.session.cancel(sent) && client.session.cancel(unsent));
+        client.refuse(&publish, refusal, json!({"retry_after_ms": 100}));
+        assert_eq!(client.outcomes(), [Err(Failure::Cancelled)]);
+        assert!(client.outputs.contains(&Output::Remove(unsent)));
+        assert_eq!(client.session.cancel(sent), is_cancelled);
+    }
+}
+
+#[test]
+fn a_wait_for_slow_mode_is_reported_and_does_not_delay_an_erasure() {
+    let mut client = Harness::connected(Config { takes_notices: true, ..Config::default() });
+    let slowed = client.publish("a", "one");
+    for method in ["publish", "erase", "room_update", "erase"] {
+        client.session.write(method, params(json!({"room": "a"}))).unwrap();
+    }
+    let publish = client.command("publish");
+    client.refuse(&publish, ErrorCode::SlowMode, json!({"retry_after_ms": 20_000}));
+    assert!(matches!(client.session.take_notices()[..], [Notice::Delayed(ticket, _)] if ticket == slowed));
+    let erase = client.command("erase");
+    client.acknowledge(&erase);
+    assert_eq!(client.retried("publish")["body"], "one");
+}
+
+#[test]
+fn the_highest_offline_marker_is_sent_after_its_timeout_and_after_a_restart() {
+    let mut client = Harness::new(Config::default(), Vec::new());
+    let [low, high] = [2, 5].map(|seq| {
+        client.session.call(client.now, "read", params(json!({"room": "a", "seq": seq}))).unwrap()
+    });
+    client.now = Instant(0).after(Duration::from_secs(600));
+    client.run();
+    assert!(client.outputs.contains(&Output::Answered(high, Err(Failure::TimedOut))));
+    assert_eq!(client.take(|it| if let Output::Remove(ticket) = it { Some(*ticket) } else { None }), [low]);
+    let saved = client.take(|it| if let Output::Save(write) = it { Some(write.clone()) } else { None });
+    for mut client in [client, Harness::new(Config::default(), saved[1..].into())] {
+        client.accept();
+        let read = client.command("read");
+        client.answer(&read, json!({}));
+        assert_eq!((&read["seq"], client.outputs.last()), (&json!(5), Some(&Output::Remove(high))));
+    }
+}
+
+#[test]
+fn reading_everything_marks_only_what_was_known_once_the_connection_has_ended() {
+    for (room, is_offline, expected) in [("a", false, "7"), ("a", true, "7"), ("unseen", true, "1")] {
+        let mut client = Harness::connected(Config::default());
+        client.frame(&json!({"push": {"room": "a", "room_changed": {"head": "7"}}}));
+        if is_offline {
+            client.close_with(Cause::TimedOut);
+        }
+        client.session.call(client.now, "read", params(json!({"room": room, "seq": null}))).unwrap();
+        assert!(is_offline || client.command("read")["seq"].is_null());
+        client.reconnect();
+        assert_eq!(client.command("read")["seq"], expected);
+    }
+}

@@ -187,3 +187,68 @@ fn an_entry_that_breaks_the_chain_is_not_delivered() {
     assert_eq!(client.outputs.last(), Some(&Output::Room(ticket, Err(Failure::ChainBroken { seq: 1 }))));
     assert_eq!(client.updates(), ["from 1", "None"]);
 }
+
+#[test]
+fn a_second_subscription_joins_without_a_command_and_filters_its_thread() {
+    let (mut client, first) = following(SubscribeOptions::default());
+    client.push("live", json!({"seq": "5"}));
+    let second =
+        client.session.subscribe("a", SubscribeOptions { thread: Some(2), ..Default::default() }).unwrap();
+    client.run();
+    client.session.unsubscribe(first);
+    for (seq, kind, parent) in [(6, 1, 2), (7, 1, 6), (8, 3, 1), (9, 3, 6)] {
+        let mut event = entry(seq, &"0".repeat(32));
+        (event["kind"], event["parent"]) = (kind.into(), parent.into());
+        client.push("event", event);
+    }
+    assert_eq!(client.updates(), ["Live", "from 6", "Live", "6", "9"]);
+    assert!(client.sent.is_empty());
+    client.session.unsubscribe(second);
+    client.command("unsubscribe");
+}
+
+#[test]
+fn a_paused_subscription_neither_delays_another_nor_repeats_its_entries() {
+    let (mut client, slow) = following(SubscribeOptions::default());
+    client.session.subscribe("a", SubscribeOptions::default()).unwrap();
+    client.run();
+    client.session.set_paused(slow, true);
+    client.deliver(6);
+    assert_eq!(client.updates(), ["from 6", "6"]);
+    client.session.set_paused(slow, false);
+    client.run();
+    client.finish_unsubscribe();
+    let subscribe = client.command("subscribe");
+    client.grant(&subscribe, 3, 6);
+    [6, 7].into_iter().for_each(|seq| client.deliver(seq));
+    assert_eq!(client.updates(), ["from 6", "from 7", "6", "7", "7"]);
+}
+
+#[test]
+fn h53_a_position_in_an_earlier_room_ends_only_its_own_subscription() {
+    let (mut client, _) = following(SubscribeOptions::default());
+    client
+        .session
+        .subscribe("a", Start::After(Position { epoch: Some(2), seq: 5, chain: None }).into())
+        .unwrap();
+    client.run();
+    client.finish_unsubscribe();
+    let subscribe = client.command("subscribe");
+    client.refuse(&subscribe, ErrorCode::EpochMismatch, json!({}));
+    assert_eq!(client.updates(), ["Deleted", "Some(RoomDeleted)"]);
+    assert_eq!(client.command("subscribe")["since"], json!({"epoch": "3", "seq": "5"}));
+}
+
+#[test]
+fn the_subscriptions_of_a_room_skip_expired_entries_together() {
+    let (mut client, _) = following(SubscribeOptions::default());
+    client.session.subscribe("a", SubscribeOptions::default()).unwrap();
+    client.run();
+    client.reconnect();
+    let subscribe = client.command("subscribe");
+    client.refuse(&subscribe, ErrorCode::PositionGone, json!({"seq": "12"}));
+    let subscribe = client.retried("subscribe");
+    client.grant(&subscribe, 3, 12);
+    assert_eq!(client.updates()[1..], ["Retention { from: 6, to: 11 }", "from 12"].repeat(2));
+    assert!(client.sent.is_empty());
+}

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tigerchat_core::client::{is_keyed, is_repeatable, needs_conditions};
+use tigerchat_core::client::{is_keyed, is_repeatable, needs_conditions, needs_people};
 use tigerchat_core::wire::chat::Key;
 use tokio::task::spawn_blocking;
 use ureq::Agent;
@@ -64,13 +64,14 @@ impl Admin {
 
     fn envelope(&self, method: &str, params: &Json) -> Result<String> {
         let mut params: BTreeMap<String, Json> = params.parse()?;
-        let takes_key = is_keyed(method) || ["room_delete", "revoke"].contains(&method);
+        let takes_key = is_deduplicated(method) || ["room_delete", "revoke"].contains(&method);
         if takes_key && !params.contains_key("key") && !params.contains_key("idempotency_key") {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             let key = Key::new(now.as_millis().try_into().unwrap_or(u64::MAX), random()?);
             params.insert("key".into(), Json::of(&Hex(&key.0).to_string())?);
         }
-        if ["history", "members", "presence", "receipt", "room_info", "rooms"].contains(&method) {
+        let reads = ["blocks", "history", "members", "presence", "receipt", "room_info", "rooms", "users"];
+        if reads.contains(&method) {
             params.entry("consistency".into()).or_insert(Json::of("linearizable")?);
         }
         let members =
@@ -99,16 +100,17 @@ impl Admin {
     }
 
     async fn run(self, method: String, params: Json) -> Result<Json> {
-        let (envelope, has_conditions) =
-            (self.envelope(&method, &params)?, needs_conditions(&method, &params));
-        if has_conditions {
+        let envelope = self.envelope(&method, &params)?;
+        let needs =
+            [("conditions", needs_conditions(&method, &params)), ("people", needs_people(&method, &params))];
+        if needs.iter().any(|(_, is_needed)| *is_needed) {
             let status = self.envelope("status", &Json::from_text("{}")?)?;
             let Status { features, .. } = self.clone().send("status".into(), status, true).await?.parse()?;
-            if !features.iter().any(|name| name == "conditions") {
+            if needs.iter().any(|(name, is_needed)| *is_needed && !features.iter().any(|it| it == name)) {
                 return Err(Failure::from(crate::ErrorCode::Unsupported).into());
             }
         }
-        let may_repeat = is_keyed(&method) || is_repeatable(&method);
+        let may_repeat = is_deduplicated(&method) || is_repeatable(&method);
         self.send(method, envelope, may_repeat).await
     }
 
@@ -158,6 +160,11 @@ impl fmt::Debug for Admin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Admin").field("url", &self.url).field("user", &self.user).finish_non_exhaustive()
     }
+}
+
+/// Whether every server that has this method honors its key.
+fn is_deduplicated(method: &str) -> bool {
+    is_keyed(method) || ["report", "user_delete"].contains(&method)
 }
 
 fn random<const N: usize>() -> Result<[u8; N]> {

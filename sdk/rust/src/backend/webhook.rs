@@ -64,6 +64,9 @@ pub struct WebhookData {
     /// `offline` is incomplete.
     #[serde(default)]
     pub offline_truncated: bool,
+    /// The users whom a message mentions, or whom an edit has added.
+    #[serde(default)]
+    pub mentions: Vec<String>,
 }
 
 /// A webhook of any type.

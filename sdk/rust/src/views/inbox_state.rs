@@ -1,0 +1,132 @@
+//! The user's most recently active rooms, from listings and pushes. It does no IO.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tigerchat_core::client::Output;
+
+use super::view::{Effect, Model, ViewStatus};
+use crate::shared::Event;
+use crate::{Inbox, InboxRoom, Membership, State};
+
+/// A snapshot of an [`InboxView`](super::InboxView).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct InboxValue {
+    /// Whether it has the server's data.
+    pub status: ViewStatus,
+    /// The most recently active first.
+    pub rooms: Vec<Arc<InboxRoom>>,
+    /// The unread messages of all rooms that are neither hidden nor silenced, also of those that are not loaded.
+    pub unread: u64,
+    /// Those of them that mention the user.
+    pub mentions: u64,
+    /// More rooms can be loaded.
+    pub has_more: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct InboxState {
+    /// Another listing is needed.
+    pub(super) is_stale: bool,
+    value: InboxValue,
+    lists_hidden: bool,
+    page_size: usize,
+    /// The number of rooms to list.
+    size: usize,
+    /// The pushes that arrived during the listing in flight. They may be newer than it.
+    pushes: Option<BTreeMap<String, Option<Membership>>>,
+}
+
+impl Model for InboxState {
+    type Value = InboxValue;
+
+    fn value(&self) -> InboxValue {
+        self.value.clone()
+    }
+
+    fn on_event(&mut self, event: Event<'_>) -> Effect {
+        let mut is_changed = false;
+        match event {
+            // A push does not have the state of a hidden room.
+            Event::Output(Output::Inbox(room, state)) if !self.lists_hidden => {
+                is_changed = self.apply(room, *state)
+            }
+            Event::Output(Output::Inbox(..) | Output::State(State::Connected(_))) => self.is_stale = true,
+            _ => return Effect::default(),
+        }
+        Effect { is_changed, wakes: self.is_stale }
+    }
+
+    fn clear(&mut self, status: ViewStatus) {
+        (self.value, self.pushes) = (InboxValue { status, ..InboxValue::default() }, None);
+    }
+}
+
+impl InboxState {
+    pub(super) fn new(page_size: usize, lists_hidden: bool) -> Self {
+        Self { lists_hidden, page_size, size: page_size, ..Self::default() }
+    }
+
+    pub(super) fn grow(&mut self) {
+        if self.value.has_more {
+            (self.size, self.is_stale) = (self.value.rooms.len() + self.page_size, true);
+        }
+    }
+
+    /// Returns the number of rooms to list.
+    pub(super) fn begin_listing(&mut self) -> usize {
+        (self.is_stale, self.pushes) = (false, Some(BTreeMap::new()));
+        self.size
+    }
+
+    pub(super) fn end_listing(&mut self, pages: Vec<Inbox>) {
+        let Some(&Inbox { mut unread, mut mentions, more, .. }) = pages.last() else { return };
+        let (is_partial, pushes) =
+            (pages.iter().any(|page| page.partial), self.pushes.take().unwrap_or_default());
+        let mut old: BTreeMap<_, _> = self.value.rooms.iter().map(|item| (&item.room, item)).collect();
+        let (mut rooms, mut names) = (Vec::new(), BTreeSet::new());
+        for item in pages.into_iter().flat_map(|page| page.rooms) {
+            if names.insert(item.room.clone()) {
+                let unchanged = old.remove(&item.room).filter(|old| ***old == item);
+                rooms.push(unchanged.cloned().unwrap_or_else(|| item.into()));
+            }
+        }
+        // A room is missing if its shard did not answer, or if it moved to a page that was already read.
+        rooms.extend(old.into_values().filter(|old| is_partial || pushes.contains_key(&old.room)).cloned());
+        rooms.sort_by_key(|item| Reverse(item.time));
+        if is_partial {
+            (unread, mentions) = (unread.max(self.value.unread), mentions.max(self.value.mentions));
+        }
+        let has_more = more || rooms.len() > self.size;
+        rooms.truncate(self.size);
+        self.value = InboxValue { status: ViewStatus::Ready, rooms, unread, mentions, has_more };
+        self.is_stale |= is_partial || !pushes.is_empty();
+        pushes.into_iter().for_each(|(room, state)| _ = self.apply(&room, state));
+    }
+
+    /// Returns whether the room was listed.
+    fn apply(&mut self, room: &str, new: Option<Membership>) -> bool {
+        if let Some(pushes) = &mut self.pushes {
+            pushes.insert(room.into(), new);
+        }
+        let InboxValue { rooms, unread, mentions, .. } = &mut self.value;
+        let Some(at) = rooms.iter().position(|item| item.room == room) else {
+            self.is_stale = true;
+            return false;
+        };
+        let old = rooms[at].membership;
+        // A push has neither the title nor the last message, so only a moved marker needs no listing.
+        self.is_stale |= !new.is_some_and(|new| new.head == old.head && new.read > old.read);
+        let [before, after] =
+            [Some(old), new].map(|state| state.filter(|it| !it.silenced).unwrap_or_default());
+        *unread = (*unread + after.unread).saturating_sub(before.unread);
+        *mentions = (*mentions + after.mentions).saturating_sub(before.mentions);
+        match new {
+            Some(new) => Arc::make_mut(&mut rooms[at]).membership = new,
+            None => _ = rooms.remove(at),
+        }
+        true
+    }
+}

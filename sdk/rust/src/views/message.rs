@@ -1,0 +1,176 @@
+//! A timeline's message, and how entries change it.
+
+use std::fmt;
+
+use serde::Deserialize;
+
+use crate::{Edited, Entry, EntryKind, Failure, Json, Reaction, ServerError, Ticket};
+
+/// History lists this many of a message's reactions. With a full list, the counts of others are unknown.
+const REACTIONS_LISTED: usize = 32;
+
+/// A message's key in its timeline. It stays when a pending message is committed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct MessageId {
+    /// With it, `number` is a position. Without it, it is a ticket.
+    epoch: Option<u64>,
+    number: u64,
+}
+
+impl MessageId {
+    pub(super) fn of(ticket: Ticket) -> Self {
+        Self { epoch: None, number: ticket.0 }
+    }
+
+    pub(super) fn ticket(self) -> Option<Ticket> {
+        self.epoch.is_none().then_some(Ticket(self.number))
+    }
+}
+
+impl fmt::Display for MessageId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.epoch {
+            Some(epoch) => write!(f, "{epoch}:{}", self.number),
+            None => write!(f, "own:{}", self.number),
+        }
+    }
+}
+
+/// Whether a message is committed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Delivery {
+    /// It is in the outbox. The error is its last temporary one, such as `slow_mode`.
+    Pending(Option<Box<ServerError>>),
+    /// It is committed.
+    Sent,
+    /// It has left the outbox with this failure.
+    Failed(Failure),
+}
+
+/// A message in its current state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Message {
+    /// The key for a list.
+    pub id: MessageId,
+    /// Whether it is committed.
+    pub delivery: Delivery,
+    /// Empty for a pending message until the client has connected once.
+    pub author: String,
+    /// The user has blocked its author.
+    pub blocked: bool,
+    /// The latest body, or `None` if the message is erased. Any user can publish any JSON.
+    pub body: Option<Json>,
+    /// The latest edit.
+    pub edited: Option<Edited>,
+    /// The most frequent first.
+    pub reactions: Vec<Reaction>,
+    /// The number of replies to it.
+    pub replies: u64,
+    /// The message that it replies to.
+    pub parent: Option<u64>,
+    /// Its position in the room, once it is committed.
+    pub seq: Option<u64>,
+    /// Its number among the replies to its parent.
+    pub thread_seq: Option<u64>,
+    /// The time of its commit, in Unix nanoseconds.
+    pub time: Option<u64>,
+}
+
+impl Message {
+    /// The body if it is a string, or else its member `text`. Never insert it as markup.
+    #[must_use]
+    pub fn text(&self) -> Option<String> {
+        self.body.as_ref()?.text()
+    }
+
+    pub(super) fn pending(ticket: Ticket, author: String, body: Json, parent: Option<u64>) -> Self {
+        Self {
+            id: MessageId::of(ticket),
+            delivery: Delivery::Pending(None),
+            author,
+            blocked: false,
+            body: Some(body),
+            edited: None,
+            reactions: Vec::new(),
+            replies: 0,
+            parent,
+            seq: None,
+            thread_seq: None,
+            time: None,
+        }
+    }
+
+    pub(super) fn committed(id: Option<MessageId>, blocked: bool, entry: Entry) -> Self {
+        let Entry {
+            epoch, seq, time, author, body, edited, mut reactions, replies, parent, thread_seq, ..
+        } = entry;
+        let id = id.unwrap_or(MessageId { epoch: Some(epoch), number: seq });
+        let (delivery, seq, time) = (Delivery::Sent, Some(seq), Some(time));
+        rank(&mut reactions);
+        Self {
+            id,
+            delivery,
+            author,
+            blocked,
+            body,
+            edited,
+            reactions,
+            replies,
+            parent,
+            seq,
+            thread_seq,
+            time,
+        }
+    }
+
+    /// Applies an entry that names this message. Returns false if the message must be read again.
+    pub(super) fn apply(&mut self, entry: &Entry, user: &str) -> bool {
+        match (entry.kind, &entry.body) {
+            (EntryKind::Erasure, _) => (self.body, self.edited, self.reactions) = Default::default(),
+            (EntryKind::Message, _) => self.replies = entry.thread_seq.unwrap_or(self.replies),
+            _ if self.body.is_none() => {}
+            (_, None) => return false,
+            (EntryKind::Edit, Some(body)) => {
+                let edited = self.edited.get_or_insert_default();
+                (edited.seq, edited.time, self.body) = (entry.seq, entry.time, Some(body.clone()));
+            }
+            (EntryKind::Reaction, Some(body)) => {
+                return self.reactions.len() < REACTIONS_LISTED && self.react(body, entry.author == user);
+            }
+            _ => {}
+        }
+        true
+    }
+
+    fn react(&mut self, body: &Json, is_own: bool) -> bool {
+        #[derive(Deserialize)]
+        struct Change {
+            emoji: String,
+            #[serde(default)]
+            remove: bool,
+        }
+        let Ok(Change { emoji, remove }) = body.parse() else { return false };
+        let mut reaction = Reaction::default();
+        match self.reactions.iter().position(|it| essence(&it.emoji).eq(essence(&emoji))) {
+            Some(at) => reaction = self.reactions.remove(at),
+            None => reaction.emoji = emoji,
+        }
+        reaction.count = reaction.count.saturating_add_signed(if remove { -1 } else { 1 });
+        if is_own {
+            reaction.own = !remove;
+        }
+        self.reactions.extend((reaction.count > 0).then_some(reaction));
+        rank(&mut self.reactions);
+        true
+    }
+}
+
+/// Emoji that differ only by variation selectors are one reaction.
+fn essence(emoji: &str) -> impl Iterator<Item = char> {
+    emoji.chars().filter(|it| !matches!(it, '\u{fe0e}' | '\u{fe0f}'))
+}
+
+fn rank(reactions: &mut [Reaction]) {
+    reactions.sort_by(|a, b| b.count.cmp(&a.count).then_with(|| essence(&a.emoji).cmp(essence(&b.emoji))));
+}

@@ -1,0 +1,157 @@
+//! The orders of events that a real server rarely produces. The conformance suite covers the rest.
+
+use std::sync::Arc;
+
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tigerchat_core::client::Output;
+
+use super::inbox_state::InboxState;
+use super::timeline_state::{Side, Stale, TimelineState};
+use super::view::Model;
+use super::{Delivery, MessageId};
+use crate::shared::Event;
+use crate::{ErrorCode, Inbox, Json, Page, QueuedWrite, ServerError, Ticket};
+
+fn parse<T: DeserializeOwned>(value: Value) -> T {
+    serde_json::from_str(&value.to_string()).unwrap()
+}
+
+fn message(seq: u64) -> Value {
+    json!({
+        "seq": seq, "epoch": 3, "op": seq, "shard": 1, "index": 0, "time": 1, "author": "ada", "kind": 1,
+        "key": format!("{seq:032x}"), "chain": "00".repeat(32), "content_type": "", "body": "text",
+    })
+}
+
+/// A reaction to message 5.
+fn reaction(seq: u64, emoji: &str) -> Value {
+    let mut entry = message(seq);
+    (entry["kind"], entry["parent"], entry["body"]) = (json!(4), json!(5), json!({"emoji": emoji}));
+    entry
+}
+
+fn page(head: u64, seq: u64) -> Page {
+    parse(json!({
+        "epoch": 3, "first": 1, "head": head, "chain": "00".repeat(32), "older": true, "newer": false,
+        "messages": [message(seq)],
+    }))
+}
+
+/// A timeline of up to two messages that has message 5.
+fn timeline() -> TimelineState {
+    let mut state = TimelineState::new("a", None, 2, "ada");
+    state.reset(page(5, 5));
+    state
+}
+
+/// Queues the message that has the key of this entry.
+fn queue(state: &mut TimelineState, seq: u64) -> Ticket {
+    let (params, key) =
+        (Json::of(&json!({"room": "a", "body": null})).unwrap(), u128::from(seq).to_be_bytes());
+    assert!(state.on_saved(&QueuedWrite {
+        ticket: Ticket(seq),
+        method: "publish".into(),
+        params,
+        key: Some(key)
+    }));
+    Ticket(seq)
+}
+
+fn positions(state: &TimelineState) -> Vec<u64> {
+    state.value().messages.iter().map(|message| message.seq.unwrap_or(0)).collect()
+}
+
+#[test]
+fn an_own_message_is_listed_once_with_one_id_whether_its_receipt_or_its_entry_comes_first() {
+    for order in [[true, false], [false, true]] {
+        let mut state = timeline();
+        let ticket = queue(&mut state, 6);
+        for is_receipt in order {
+            if is_receipt {
+                state.on_event(Event::Output(&Output::Written(ticket, Ok(parse(message(6))))));
+            } else {
+                state.apply(parse(message(6)));
+            }
+            assert_eq!(
+                (positions(&state), state.value().messages[1].id),
+                (vec![5, 6], MessageId::of(ticket))
+            );
+        }
+    }
+}
+
+#[test]
+fn a_pending_message_shows_why_it_waits() {
+    let (mut state, error) = (timeline(), ServerError::from(ErrorCode::SlowMode));
+    let ticket = queue(&mut state, 6);
+    assert!(state.on_event(Event::Delayed(ticket, &error)).is_changed);
+    assert_eq!(state.value().messages[1].delivery, Delivery::Pending(Some(error.into())));
+}
+
+#[test]
+fn only_the_last_hundred_failed_messages_are_kept() {
+    let mut state = timeline();
+    for seq in 1..=103 {
+        let ticket = queue(&mut state, seq);
+        state.on_event(Event::Output(&Output::Written(ticket, Err(ErrorCode::Forbidden.into()))));
+    }
+    assert!(state.unconfirmed.keys().map(|ticket| ticket.0).eq(4..=103));
+}
+
+#[test]
+fn a_full_window_drops_the_other_end_and_then_appends_nothing() {
+    let mut state = timeline();
+    (6..=7).for_each(|seq| _ = state.apply(parse(message(seq))));
+    assert_eq!(positions(&state), [6, 7]);
+    state.extend(Side::Older, page(7, 5));
+    state.apply(parse(message(8)));
+    assert_eq!((positions(&state), state.value().has_newer), (vec![5, 6], true));
+}
+
+#[test]
+fn an_entry_that_a_page_includes_is_not_applied_again() {
+    let mut state = timeline();
+    state.refresh(page(6, 5));
+    let before = state.value();
+    state.apply(parse(reaction(6, "+")));
+    assert!(Arc::ptr_eq(&before.messages[0], &state.value().messages[0]));
+}
+
+#[test]
+fn variants_of_an_emoji_count_as_one_and_a_full_list_is_read_again() {
+    let mut state = timeline();
+    let emoji =
+        (0..30).map(|it| it.to_string()).chain(["\u{2764}", "\u{2764}\u{fe0f}", "+"].map(String::from));
+    assert!(emoji.zip(6..).all(|(emoji, seq)| state.apply(parse(reaction(seq, &emoji))).is_none()));
+    assert_eq!(state.value().messages[0].reactions[0].count, 2);
+    assert_eq!(state.apply(parse(reaction(39, "-"))), Some(Stale::Message(5)));
+}
+
+/// Rooms with one unread message each.
+fn listing(names: &[&str], partial: bool) -> Vec<Inbox> {
+    let room = |name| json!({"room": name, "kind": "open", "title": "", "time": 1, "head": 2, "unread": 1});
+    let rooms: Vec<_> = names.iter().map(room).collect();
+    vec![parse(json!({"rooms": rooms, "unread": names.len(), "more": false, "partial": partial}))]
+}
+
+#[test]
+fn a_partial_listing_keeps_the_missing_rooms_and_is_repeated() {
+    let mut state = InboxState::new(30, false);
+    state.end_listing(listing(&["a", "b"], false));
+    let before = state.value();
+    state.end_listing(listing(&["a"], true));
+    assert_eq!((state.value(), state.is_stale), (before, true));
+}
+
+#[test]
+fn a_push_outlasts_the_listing_in_flight_and_a_later_marker_needs_none() {
+    let mut state = InboxState::new(30, false);
+    let read = |room: &str| Output::Inbox(room.into(), Some(parse(json!({"head": 2, "read": 2}))));
+    state.begin_listing();
+    state.on_event(Event::Output(&read("a")));
+    state.end_listing(listing(&["a", "b"], false));
+    assert_eq!((state.value().unread, std::mem::take(&mut state.is_stale)), (1, true));
+    state.on_event(Event::Output(&read("b")));
+    assert_eq!((state.value().unread, state.is_stale), (0, false));
+}

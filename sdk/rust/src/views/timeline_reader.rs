@@ -1,0 +1,196 @@
+//! The IO of a timeline: pages and a subscription, applied to its state in turns.
+//!
+//! Invariant: no entry is applied during a read. With the connection's floors, a page is thus never older than the
+//! state.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use tokio::sync::Mutex;
+
+use super::timeline_state::{Side, Stale, TimelineState};
+use super::view::{View, ViewStatus, failure_of};
+use crate::shared::Blocked;
+use crate::{
+    Client, Commands, Discontinuity, Entry, ErrorCode, Failure, HistoryQuery, Page, Pending, Position,
+    Result, Start, SubscribeOptions, Update,
+};
+
+/// The first page waits this long for the user's blocks, whose shard may be unavailable.
+const BLOCKS_WAIT: Duration = Duration::from_secs(2);
+
+#[derive(Debug)]
+pub(super) struct Reader {
+    pub(super) client: Client,
+    pub(super) view: Arc<View<TimelineState>>,
+    pub(super) room: String,
+    pub(super) thread: Option<u64>,
+    pub(super) page_size: u32,
+    /// The right to read or to apply an entry. It holds the failure of each side's last load.
+    pub(super) turn: Mutex<[Option<Failure>; 2]>,
+    /// The number of finished loads of each side.
+    pub(super) loads: [AtomicU64; 2],
+}
+
+impl Reader {
+    pub(super) async fn run(self: Arc<Self>, blocked: Arc<Blocked>) {
+        let mark_blocked = async {
+            let mut changes = Blocked::clone(&blocked);
+            while changes.changed().await.is_ok() {
+                self.mark_blocked(&changes);
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            () = self.view.run(&self.client, || self.follow(&blocked)) => {}
+            () = mark_blocked => {}
+        }
+    }
+
+    fn mark_blocked(&self, blocked: &Blocked) {
+        let users = blocked.borrow().clone().unwrap_or_default();
+        self.view.change(|state| state.set_blocked(users));
+    }
+
+    async fn follow(&self, blocked: &Blocked) -> Result<()> {
+        let cluster = self.client.connected().await?.cluster;
+        let mut connections = self.view.lock().connections;
+        // A thread follows the whole room too, because the edge's filter omits replies to its replies.
+        let mut options = SubscribeOptions::from(Start::After(self.load_newest(blocked).await?));
+        options.presence_counts = true;
+        let mut subscription = self.client.subscribe(&self.room, options).await?;
+        while let Some(update) = subscription.next().await {
+            match update? {
+                // A recovery can also retract a message that was acknowledged, but whose entry has not arrived.
+                Update::Subscribed { .. } if self.client.connected().await?.cluster != cluster => {
+                    return replaced();
+                }
+                Update::Subscribed { .. } => self.view.change(|state| state.status = ViewStatus::Ready),
+                Update::Discontinuity(Discontinuity::Retention { .. }) => break,
+                Update::Discontinuity(_) => return replaced(),
+                Update::Entry(entry) => self.apply(entry).await?,
+                Update::Live => {
+                    self.view.caught_up();
+                    let before = std::mem::replace(&mut connections, self.view.lock().connections);
+                    if before != connections {
+                        // No entry announces retention.
+                        let _turn = self.turn.lock().await;
+                        self.read(HistoryQuery::default().limit(1), |state, page| state.expire(page.first))
+                            .await?;
+                    }
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    async fn load_newest(&self, blocked: &Blocked) -> Result<Position> {
+        let _turn = self.turn.lock().await;
+        let page = self.client.history(&self.room, self.query()).await?;
+        let _ = tokio::time::timeout(BLOCKS_WAIT, blocked.clone().wait_for(Option::is_some)).await;
+        self.mark_blocked(blocked);
+        let head = Position { epoch: Some(page.epoch), seq: page.head, chain: Some(page.chain) };
+        let from = page.from.filter(|_| page.messages.is_empty());
+        self.view.change(|state| state.reset(page));
+        self.extend(Side::Older, from).await?;
+        Ok(head)
+    }
+
+    async fn apply(&self, entry: Entry) -> Result<()> {
+        let _turn = self.turn.lock().await;
+        let only = |seq| HistoryQuery::default().from(seq).limit(1);
+        let seq = match self.view.change(|state| state.apply(entry)) {
+            Some(Stale::ParentOf(seq)) => {
+                self.read(only(seq), |_, page| page.messages.first()?.parent).await?
+            }
+            Some(Stale::Message(seq)) => Some(seq),
+            None => None,
+        };
+        match seq.filter(|seq| self.view.lock().index_of(*seq).is_some()) {
+            Some(seq) => self.read(only(seq).current(), TimelineState::refresh).await,
+            None => Ok(()),
+        }
+    }
+
+    /// It has a task of its own, so that an application that does not await it cannot hold the turn.
+    pub(super) fn load(self: Arc<Self>, side: Side) -> Pending<()> {
+        let finished = self.loads[side as usize].load(Relaxed);
+        let task = tokio::spawn(async move {
+            tokio::select! {
+                () = self.view.dropped() => None,
+                failure = self.load_once(side, finished) => failure,
+            }
+        });
+        Pending::new(async { Ok(task.await.unwrap_or(Some(Failure::Closed)).map_or(Ok(()), Err)?) })
+            .unstored()
+    }
+
+    /// Concurrent loads of a side share one page and its outcome.
+    async fn load_once(&self, side: Side, finished: u64) -> Option<Failure> {
+        if !self.view.lock().has_more(side) {
+            return None;
+        }
+        let (failure, loads) = (&mut self.turn.lock().await[side as usize], &self.loads[side as usize]);
+        if loads.load(Relaxed) == finished {
+            let end = self
+                .view
+                .lock()
+                .end(side)
+                .and_then(|it| if self.thread.is_some() { it.thread_seq } else { it.seq });
+            let result = match end {
+                Some(_) => self.extend(side, end).await,
+                None => self.read(self.query(), TimelineState::reset).await,
+            };
+            *failure = result.err().map(failure_of);
+            loads.fetch_add(1, Relaxed);
+        }
+        failure.clone()
+    }
+
+    /// Reads beyond a position until a page has a message: one may cover only edits and reactions.
+    async fn extend(&self, side: Side, mut position: Option<u64>) -> Result<()> {
+        while let Some(at) = position.filter(|_| self.view.lock().has_more(side)) {
+            let query = if side == Side::Older { self.query().before(at) } else { self.query().from(at + 1) };
+            let next = self.read(query, |state, page| {
+                let end = if side == Side::Older { page.from } else { page.to };
+                let next = end.filter(|_| page.messages.is_empty());
+                state.extend(side, page);
+                next
+            });
+            position = match next.await {
+                Err(error) if error.code() == Some(ErrorCode::PositionGone) => {
+                    let skip_expired = |state: &mut TimelineState, page: Page| match side {
+                        Side::Older => state.start_at(page.first),
+                        Side::Newer => state.reset(page),
+                    };
+                    return self.read(self.query(), skip_expired).await;
+                }
+                next => next?,
+            };
+        }
+        Ok(())
+    }
+
+    fn query(&self) -> HistoryQuery {
+        let query = HistoryQuery::default().current().limit(self.page_size);
+        self.thread.into_iter().fold(query, HistoryQuery::thread)
+    }
+
+    /// Reads a page, and applies it unless it is of another room than the state.
+    async fn read<T>(
+        &self,
+        query: HistoryQuery,
+        apply: impl FnOnce(&mut TimelineState, Page) -> T,
+    ) -> Result<T> {
+        let page = self.client.history(&self.room, query).await?;
+        self.view
+            .change(|state| if state.epoch == Some(page.epoch) { Ok(apply(state, page)) } else { replaced() })
+    }
+}
+
+/// The error after which a timeline drops its messages and starts again.
+fn replaced<T>() -> Result<T> {
+    Err(Failure::from(ErrorCode::EpochMismatch).into())
+}
