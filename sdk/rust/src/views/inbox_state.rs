@@ -51,7 +51,7 @@ impl Model for InboxState {
         match event {
             // A push does not have the state of a hidden room.
             Event::Output(Output::Inbox(room, state)) if !self.lists_hidden => {
-                is_changed = self.apply(room, *state)
+                is_changed = self.apply(room, *state);
             }
             Event::Output(Output::Inbox(..) | Output::State(State::Connected(_))) => self.is_stale = true,
             _ => return Effect::default(),

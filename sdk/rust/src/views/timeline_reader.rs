@@ -40,7 +40,7 @@ impl Reader {
             while changes.changed().await.is_ok() {
                 self.mark_blocked(&changes);
             }
-            std::future::pending().await
+            std::future::pending::<()>().await;
         };
         tokio::select! {
             () = self.view.run(&self.client, || self.follow(&blocked)) => {}

@@ -116,7 +116,7 @@ impl Model for TimelineState {
         match event {
             Event::Output(Output::Save(write)) => effect.is_changed = self.on_saved(write),
             Event::Output(Output::Written(ticket, outcome)) => {
-                effect.is_changed = self.on_written(*ticket, outcome)
+                effect.is_changed = self.on_written(*ticket, outcome);
             }
             Event::Output(Output::Inbox(room, _)) => effect.wakes = *room == self.room,
             Event::Output(Output::State(State::Connected(connected))) => {
