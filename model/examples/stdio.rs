@@ -55,6 +55,7 @@ fn setup(given: &Value) -> Result<Setup, Box<dyn Error>> {
     setup.stateless = serde_json::from_value(given["stateless"].clone())?;
     setup.typed = serde_json::from_value(given["typed"].clone())?;
     setup.restricts_immutable = given["restricts_immutable"] == true;
+    setup.deletes_at_end = true;
     setup.skew = Some(Duration::from_millis(100));
     Ok(setup)
 }

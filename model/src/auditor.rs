@@ -10,6 +10,9 @@ use serde_json::Value;
 use crate::call::{Answer, Call, Login, When};
 use crate::changes::{self, Consumer, Truth};
 use crate::json::{self, Members as _};
+use crate::people::People;
+use crate::people::export::Export;
+use crate::people::reports::REPORTS;
 use crate::refusals::Refusals;
 use crate::shards::{Floors, Shards};
 use crate::state::State;
@@ -44,6 +47,8 @@ pub(crate) struct Auditor {
     pub(crate) positions: BTreeMap<(usize, String), (u64, u64)>,
     /// One for each page of the change stream, the latest last.
     pub(crate) consumers: Vec<Consumer>,
+    /// The export whose last page had `more`.
+    pub(crate) export: Option<Export>,
     signals: BTreeMap<String, (String, String)>,
     /// The keys that were reported as not committed.
     denied_keys: BTreeSet<String>,
@@ -54,7 +59,16 @@ pub(crate) struct Auditor {
 impl Auditor {
     pub(crate) fn new() -> Self {
         let (streams, positions, consumers, signals, denied_keys, firsts) = Default::default();
-        Self { shards: Shards::new(), streams, positions, consumers, signals, denied_keys, firsts }
+        Self {
+            shards: Shards::new(),
+            streams,
+            positions,
+            consumers,
+            export: None,
+            signals,
+            denied_keys,
+            firsts,
+        }
     }
 
     pub(crate) fn judge_round(&mut self, setup: &Setup, seen: &[Seen], when: When) -> Verdict {
@@ -87,6 +101,7 @@ impl Auditor {
                 when,
                 floor: call.floors.of(shard),
                 start,
+                tenant: self.shards.latest(),
             });
             let states = order(start, 0, &own.collect::<Vec<_>>())?;
             self.shards.extend(shard, states);
@@ -106,6 +121,8 @@ impl Auditor {
     fn shard_of(&self, setup: &Setup, call: &Call, answer: &Answer) -> u64 {
         if setup.shares.is_some() || setup.has_tenant_share {
             1
+        } else if call.method == "direct_open" && answer.outcome.is_err() {
+            self.shards.home(self.shards.latest().direct_ids.get(&call.direct_users()).map_or("@", |id| id))
         } else {
             self.shards.home(room_of(call, answer))
         }
@@ -150,6 +167,9 @@ impl Auditor {
             Seen::Sent(call) => {
                 let stream = self.streams.get_mut(&call.client).expect("it has logged in");
                 stream.offered = call.new_token.clone().map(|token| Login { token, ..call.login.clone() });
+                if matches!(call.method, "block" | "unblock") {
+                    self.owe_blocks(call, start);
+                }
             }
             Seen::Answered(call, Answer { outcome: Ok(_), .. }) => {
                 require!(
@@ -164,6 +184,20 @@ impl Auditor {
             }
         }
         Ok(())
+    }
+
+    /// If a call changes a block, each connection that its user has by now must be told.
+    fn owe_blocks(&mut self, call: &Call, start: &Floors) {
+        let (shard, changes) =
+            (self.shards.home(""), |it: &State| it.people.block_changes(call.user(), call.text("user")));
+        let is_change = self
+            .shards
+            .get(shard)
+            .since(start.of(shard))
+            .any(|it| changes(it) != changes(self.shards.latest()));
+        for stream in self.streams.values_mut().filter(|it| it.login.user() == call.user()) {
+            stream.is_owed_blocks |= is_change;
+        }
     }
 
     fn judge_read(
@@ -198,6 +232,11 @@ impl Auditor {
             self.consumers.extend(next.transpose()?);
             return Ok(());
         }
+        if call.method == "user_export" {
+            let page = refusals.judge(outcome)?.expect("no error is allowed");
+            self.export = Export::judge(self.export.take(), (setup, &self.shards, start), call, page)?;
+            return Ok(());
+        }
         let is_latest = call.text("consistency") == "linearizable"
             || outcome.as_ref().is_err_and(|error| DENIALS.contains(&error.text("name")));
         let floor = |shard| match subscription {
@@ -214,7 +253,7 @@ impl Auditor {
         let ranges: Vec<_> = sources.into_iter().map(|(shard, op)| [shard, floor(shard), op]).collect();
         self.shards.judge_some(&State::default(), &ranges, &|state| match call.method {
             "subscribe" => streams::judge_subscription(state, call, outcome),
-            "signal" => judge_signal(state, call, outcome, when),
+            "signal" => judge_signal(state, &self.shards.latest().people, call, outcome, when),
             _ => reads::judge(state, call, outcome, when),
         })?;
         if let (Ok(result), "subscribe") = (outcome, call.method) {
@@ -246,6 +285,9 @@ impl Auditor {
 
 /// The room of a write, which `direct_open` has only in its result.
 fn room_of<'a>(call: &'a Call, answer: &'a Answer) -> &'a str {
+    if call.method == "report" {
+        return REPORTS;
+    }
     answer.outcome.as_ref().ok().and_then(|result| result["room"].as_str()).unwrap_or(call.room())
 }
 
@@ -333,10 +375,22 @@ fn connection_result(stream: &mut Stream, call: &Call, result: &Value) -> Verdic
     Ok(())
 }
 
-fn judge_signal(state: &State, call: &Call, outcome: &Result<Value, Value>, when: When) -> Verdict {
+fn judge_signal(
+    state: &State,
+    latest: &People,
+    call: &Call,
+    outcome: &Result<Value, Value>,
+    when: When,
+) -> Verdict {
     let refusals = state.enter_for(call).map(|room| {
         let mut refusals = Refusals::default();
         room.check_writer(call, when, &mut refusals);
+        // The op of a block's copy is not known.
+        let changes =
+            |people: &People| room.partner(call.user()).map(|it| people.block_changes(it, call.user()));
+        let is_settled = changes(&state.people) == changes(latest);
+        refusals.when(is_settled && latest.stops_in(room, call), "blocked");
+        refusals.perhaps(!is_settled, "blocked");
         refusals.when(call.members["body"].to_string().len() > SIGNAL_MAX, "signal_too_large");
         refusals.perhaps(room.standing(call.user()).stays_reader, "muted");
         refusals

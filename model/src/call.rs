@@ -1,5 +1,6 @@
 //! A command with its sender, and its answer.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use serde_json::{Map, Value};
@@ -77,7 +78,7 @@ pub(crate) struct Call {
     pub(crate) mistake: Option<&'static str>,
 }
 
-pub(crate) const WRITES: [&str; 13] = [
+pub(crate) const WRITES: [&str; 19] = [
     "publish",
     "edit",
     "erase",
@@ -91,11 +92,28 @@ pub(crate) const WRITES: [&str; 13] = [
     "direct_open",
     "member_set",
     "member_remove",
+    "inbox_set",
+    "user_set",
+    "block",
+    "unblock",
+    "report",
+    "user_delete",
 ];
 
 impl Call {
     pub(crate) fn is_write(&self) -> bool {
         WRITES.contains(&self.method)
+    }
+
+    /// Whether it only sets a state. It has no key, so an edge may execute it twice.
+    pub(crate) fn sets_state(&self) -> bool {
+        matches!(self.method, "inbox_set" | "user_set" | "block" | "unblock")
+    }
+
+    /// Whether another call must not be in its round. A revocation would close its connection, and no reply tells the
+    /// op of a first execution, of a block's copy, or of a report's read.
+    pub(crate) fn excludes(&self, other: &Self) -> bool {
+        self.method == "revoke" || (other.is_write() && (self.sets_state() || self.method == "report"))
     }
 
     /// The user that it runs as.
@@ -121,6 +139,15 @@ impl Call {
 
     pub(crate) fn number(&self, name: &str) -> Option<u64> {
         json::number(&self.members[name])
+    }
+
+    pub(crate) fn names(&self, name: &str) -> impl Iterator<Item = &str> {
+        json::names(&self.members[name])
+    }
+
+    /// The users of the room that `direct_open` asks for.
+    pub(crate) fn direct_users(&self) -> BTreeSet<String> {
+        self.names("users").chain((!self.is_admin()).then_some(self.user())).map(str::to_owned).collect()
     }
 
     pub(crate) fn is_set(&self, name: &str) -> bool {

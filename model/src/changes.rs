@@ -70,6 +70,7 @@ pub(crate) fn judge(
     for item in items {
         let name = item.text("room");
         require!(is_shown(name), "the token or the prefix excludes {name}");
+        truth.shards.latest().people.report_in(item).map_or(Ok(()), |report| report.check(&item["event"]))?;
         // The others are rooms of earlier scenes.
         if truth.names().any(|known| known == name) {
             let verdict = check_item(truth, item).and_then(|()| consumer.apply(item));

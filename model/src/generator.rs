@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 
 use crate::auditor::{Auditor, SIGNAL_MAX};
 use crate::call::{Call, Login, Token, WRITES};
+use crate::people::reports::REPORTS;
 use crate::shards::Floors;
 use crate::state::{MESSAGE, Role, Room, State};
 use crate::{Method, Setup};
@@ -29,7 +30,10 @@ fn weight(method: &str) -> u64 {
     match method {
         "connect" => 0,
         "ping" | "status" | "whoami" | "revoke" | "refresh" | "unsubscribe" | "presence" | "changes" => 1,
+        "users" | "blocks" | "user_export" | "user_delete" | "user_deletion" => 1,
         "room_open" | "room_create" | "direct_open" | "room_delete" | "receipt" => 2,
+        "user_set" | "unblock" | "report" => 2,
+        "block" | "inbox_set" => 5,
         "room_info" | "members" | "signal" | "room_update" | "rooms" | "edit" => 5,
         "subscribe" | "read" | "member_remove" | "erase" => 7,
         "react" | "history" => 10,
@@ -46,6 +50,8 @@ fn foreign_member(method: &str) -> Option<(&'static str, Value)> {
         "room_delete" => ("user", json!("bob")),
         "publish" => ("thread", json!(1)),
         "history" => ("last", json!(1)),
+        "block" => ("remove", json!(true)),
+        "inbox_set" => ("muted", json!(true)),
         _ => return None,
     })
 }
@@ -96,6 +102,10 @@ impl Context<'_> {
 
     fn is_stateless(&self) -> bool {
         self.setup.stateless.contains(&self.client)
+    }
+
+    fn is_typed(&self) -> bool {
+        self.is_stateless() || self.setup.typed.contains(&self.client)
     }
 
     fn subscriptions(&self) -> Vec<&String> {
@@ -220,7 +230,7 @@ impl Generator {
         let acts = if login.is_admin() { self.percent(40) } else { self.percent(1) };
         let acts = acts
             && !["ping", "status"].contains(&method)
-            && (!["subscribe", "revoke", "changes"].contains(&method) || self.percent(10));
+            && (!["subscribe", "revoke", "changes", "user_export"].contains(&method) || self.percent(10));
         let (login, acting, members) = (login.clone(), acts.then(|| self.user()), json!({}));
         let mut call = Call { client, login, acting, method, members, floors, ..Call::default() };
         for name in names {
@@ -228,7 +238,7 @@ impl Generator {
                 if *name == "room" { Some(json!(room)) } else { self.member(context, &mut call, name) };
             value.into_iter().for_each(|value| call.members[name] = value);
         }
-        let is_typed = context.is_stateless() || context.setup.typed.contains(&client);
+        let is_typed = context.is_typed();
         if let Some((name, value)) = foreign_member(method).filter(|_| !is_typed && self.percent(3)) {
             call.members[name] = value;
         }
@@ -252,6 +262,9 @@ impl Generator {
             ("publish", 1) => ("body", (0..40).fold(json!(1), |inner, _| json!([inner])), "body_unfit"),
             ("publish", 2) => ("body", "x".repeat(context.body_max).into(), "body_too_large"),
             ("member_set" | "member_remove", 0) => ("user", "two words".into(), "user_name_invalid"),
+            ("block", 0) => ("user", "two words".into(), "user_name_invalid"),
+            ("user_set", 0) => ("name", "two\nlines".into(), "malformed"),
+            ("report", 0) => ("reason", "x".repeat(1025).into(), "malformed"),
             (_, 3) if call.gives("key") => ("key", "short".into(), "key_invalid"),
             _ => return None,
         };
@@ -274,7 +287,7 @@ impl Generator {
 
     /// The same call again, or now and then a new message under its key.
     fn repeat(&mut self, mut call: Call) -> Call {
-        if call.method != "revoke" && self.percent(10) {
+        if call.gives("room") && call.method != "report" && self.percent(10) {
             let key = if call.gives("key") { "key" } else { "idempotency_key" };
             call.members = json!({"room": call.room(), key: call.members[key], "body": self.unique("other")});
             call.method = "publish";
@@ -285,6 +298,8 @@ impl Generator {
     fn room(&mut self, context: Context<'_>) -> String {
         let direct = self.pick_any(context.state().direct_ids.values());
         match self.below(100) {
+            // To a user, it is like a direct room of others.
+            0 if !context.login.is_admin() => REPORTS.into(),
             0..2 => UNKNOWN_DIRECT.into(),
             2..16 if direct.is_some() => direct.cloned().unwrap_or_default(),
             _ => {
@@ -307,6 +322,11 @@ impl Generator {
                 "revoke" if context.setup.skew.is_none() => 0,
                 "revoke" if context.setup.has_full_revocations => 0,
                 "revoke" if context.login.is_admin() => 60,
+                // One that succeeds is planned apart.
+                "user_delete" if context.login.is_admin() => 0,
+                "user_export" if context.login.is_admin() && context.auditor.export.is_some() => 600,
+                "user_export" if context.login.is_admin() => 70,
+                "user_export" | "user_delete" | "user_deletion" => 2,
                 "room_delete" if context.login.is_admin() => 20,
                 "changes" if context.login.is_admin() => 700,
                 "room_create" | "room_open" if is_missing => 500,
@@ -368,8 +388,48 @@ impl Generator {
             "before" if call.method == "rooms" => {
                 self.pick_any(context.state().rooms.values()).and_then(|room| self.time(room, 25))
             }
+            _ => self.of_people(context, room, call, name),
+        }
+    }
+
+    /// The members about users and their inboxes.
+    fn of_people(&mut self, context: Context<'_>, room: &Room, call: &Call, name: &str) -> Option<Value> {
+        let export = context.auditor.export.as_ref();
+        match (call.method, name) {
+            ("user_export", "user") => Some(export.map_or_else(|| self.user(), |it| it.user.clone()).into()),
+            ("user_export", "after") => export.map(|it| json!(it.cursor)),
+            ("user_deletion", "after") => None,
+            // A route has the user in its path.
+            ("user_set", "user") if !context.is_stateless() && self.percent(50) => None,
+            ("user_set", "user") if !call.is_admin() && self.percent(70) => Some(call.user().into()),
+            ("unblock", "user") => {
+                let blocked = self.pick_any(context.state().people.blocked_by(call.user()));
+                Some(blocked.map_or_else(|| self.user(), str::to_owned).into())
+            }
+            ("block", "user") => Some(self.user().into()),
+            ("users", "users") => Some((0..=self.below(5)).map(|_| self.user()).collect()),
+            (_, "mentions") => self.percent(45).then(|| {
+                // Protobuf has no empty list.
+                (0..self.below(5).max(context.is_typed().into())).map(|_| self.user()).collect()
+            }),
+            (_, "name" | "reason") => self.percent(75).then(|| self.pick(&["", "Ada L.", "\"🐯\""]).into()),
+            (_, "avatar") => self.percent(50).then(|| "a".repeat(self.pick(&[0, 20, 300, 512])).into()),
+            ("rooms", "hidden") | (_, "erase") => self.percent(25).then(|| self.percent(80).into()),
+            (_, "hidden" | "silenced" | "markers") => self.percent(70).then(|| self.percent(65).into()),
+            (_, "until_message") => {
+                self.percent(if call.is_set("hidden") { 60 } else { 4 }).then(|| self.percent(90).into())
+            }
             _ => self.of_entries(context, room, call, name),
         }
+    }
+
+    /// The members of a `user_delete`, mostly for a user who has written much. `now` is in Unix milliseconds.
+    pub(crate) fn deletion(&mut self, state: &State, now: u64) -> Value {
+        let authors = state.rooms.values().flat_map(|room| &room.entries).map(|entry| &entry.author);
+        let author = self.pick_any(authors.filter(|it| USERS.iter().any(|user| it.starts_with(user))));
+        let (user, erases) = (author.cloned().unwrap_or_else(|| self.user()), self.percent(85));
+        let key = format!("{:032x}", u128::from(now) << 80 | u128::from(self.random.next_u64()));
+        json!({"user": user, "erase": erases, self.pick(&["key", "idempotency_key"]): key})
     }
 
     /// Most calls continue the latest page, and some an earlier one.
@@ -481,7 +541,7 @@ impl Generator {
                 .percent(30)
                 .then(|| self.pick(&[json!(true), json!(false), json!(false), json!(1), json!(600)])),
             "users" => Some(json!([self.name(USERS[0]), self.name(USERS[1])]))
-                .filter(|_| self.percent(80))
+                .filter(|_| self.percent(65))
                 .or_else(|| Some(json!([self.name(USERS[0])]))),
             "kind" => self
                 .percent(if call.method == "room_create" { 85 } else { 15 })

@@ -13,6 +13,10 @@ pub(crate) fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
+pub(crate) fn names(value: &Value) -> impl Iterator<Item = &str> {
+    items(value).iter().filter_map(Value::as_str)
+}
+
 pub(crate) trait Members {
     /// A number, or zero if it is absent.
     fn number(&self, name: &str) -> u64;

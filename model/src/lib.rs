@@ -11,6 +11,7 @@
 //! | `streams` | subscriptions, signals and the other pushes of a connection |
 //! | `writes`, `reads` | each method's refusals, effect and reply |
 //! | `changes` | the copies that consumers of the change stream build |
+//! | `people` | profiles, blocks, reports, exports and deletions |
 //! | `request` | refusals that depend only on the command and its token |
 //! | `terminal` | the client of the line protocol |
 //! | `shards` | each shard's states, and floors |
@@ -22,6 +23,7 @@ mod call;
 mod changes;
 mod generator;
 mod json;
+mod people;
 mod reads;
 mod refusals;
 mod request;
@@ -68,6 +70,10 @@ pub struct Setup {
     /// The servers may begin at release 2. Until they are upgraded, the calls are those that mean the same in both
     /// releases, so that there are rows to migrate.
     pub upgrades: bool,
+    /// A user is deleted after the last call.
+    pub deletes_at_end: bool,
+    /// A user is deleted before the faults end, if a scene lasts long enough.
+    pub deletes_in_faults: bool,
     /// Each user's first share of rooms, and the largest since. `None` if no user can reach a quota.
     shares: Option<(usize, usize)>,
     /// The tenant's share of rooms depends on other tenants.

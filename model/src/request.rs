@@ -2,6 +2,7 @@
 
 use crate::Setup;
 use crate::call::Call;
+use crate::people::PROFILE;
 use crate::refusals::Refusals;
 
 pub(crate) const POSITIONS: [&str; 4] = ["from", "before", "around", "since_time"];
@@ -33,6 +34,12 @@ fn check_members(call: &Call, setup: &Setup, refusals: &mut Refusals) {
             refusals.when(call.members["immutable"] == false, "malformed");
         }
         "revoke" => refusals.when(call.gives("user") == call.is_set("all"), "malformed"),
+        "user_set" => refusals.when(!PROFILE.iter().any(|name| call.gives(name)), "malformed"),
+        "block" | "unblock" => refusals.when(call.text("user") == call.user(), "malformed"),
+        "inbox_set" => {
+            refusals.when(!call.gives("hidden") && !call.gives("silenced"), "malformed");
+            refusals.when(call.is_set("until_message") && !call.is_set("hidden"), "malformed");
+        }
         "subscribe" => {
             refusals.when(call.gives("last") && (call.gives("since") || call.gives("thread")), "malformed");
         }
@@ -51,6 +58,7 @@ fn has_right(call: &Call) -> bool {
     let may = |right| call.login.may(right, call.room());
     match call.method {
         "subscribe" | "history" | "presence" | "receipt" | "room_info" | "members" | "read" => may("read"),
+        "inbox_set" | "report" => may("read"),
         "publish" | "edit" | "erase" | "react" | "signal" => may("write"),
         "room_open" => may("write") || may("manage"),
         // No pattern of the generator tells direct rooms apart.
@@ -63,7 +71,9 @@ fn has_right(call: &Call) -> bool {
         }
         "room_create" | "room_update" | "room_delete" => may("manage"),
         "changes" => call.is_admin(),
-        "revoke" => call.is_admin() && may("manage"),
+        "user_set" => call.is_admin() || !call.gives("user") || call.text("user") == call.user(),
+        "user_export" => call.is_admin() && may("manage") && may("read"),
+        "revoke" | "user_delete" | "user_deletion" => call.is_admin() && may("manage"),
         _ => true,
     }
 }

@@ -56,6 +56,12 @@ impl Versions {
         self.0[after(floor) - 1..after(op.max(floor))].iter()
     }
 
+    /// The same, and the next one if a read at `op` may have seen its write.
+    fn readable(&self, floor: u64, op: u64) -> impl DoubleEndedIterator<Item = &State> {
+        let next = self.0.get(self.0.partition_point(|state| state.op <= op));
+        next.filter(|next| next.may_be_early).into_iter().chain(self.between(floor, op))
+    }
+
     pub(crate) fn since(&self, floor: u64) -> impl DoubleEndedIterator<Item = &State> {
         self.between(floor, u64::MAX)
     }
@@ -74,7 +80,7 @@ impl Versions {
 #[derive(Debug)]
 pub(crate) struct Shards {
     versions: BTreeMap<u64, Versions>,
-    /// The empty name stands for revocations.
+    /// The empty name stands for revocations, profiles and blocks.
     homes: BTreeMap<String, u64>,
     /// The union of the latest states, if there are several shards.
     union: Option<State>,
@@ -129,7 +135,7 @@ impl Shards {
     ) -> Verdict {
         let Some((&[shard, floor, op], rest)) = ranges.split_first() else { return judge(base) };
         require!(op >= floor, "the answer is older than op {floor}");
-        let mut verdicts = self.get(shard).between(floor, op).rev().map(|state| match rest {
+        let mut verdicts = self.get(shard).readable(floor, op).rev().map(|state| match rest {
             [] if base.rooms.is_empty() => judge(state),
             _ => self.judge_some(&base.clone().with(state), rest, judge),
         });

@@ -6,6 +6,8 @@ use std::rc::Rc;
 use serde_json::Value;
 
 use crate::call::{Call, When};
+use crate::json::Members as _;
+use crate::people::People;
 use crate::refusals::Refusals;
 
 pub(crate) const MESSAGE: u64 = 1;
@@ -29,6 +31,9 @@ pub(crate) struct State {
     pub(crate) keys: Vec<Rc<UsedKey>>,
     /// The time of each user's last revocation in Unix milliseconds. The empty name stands for all.
     pub(crate) revoked: BTreeMap<String, u64>,
+    pub(crate) people: Rc<People>,
+    /// An edge may have executed the last write at an earlier op too.
+    pub(crate) may_be_early: bool,
 }
 
 #[derive(Debug)]
@@ -88,6 +93,14 @@ pub(crate) struct Standing {
     pub(crate) has_read: bool,
     /// The time of the user's last message, and whether the present slow mode applied to it.
     pub(crate) last_message: Option<(u64, bool)>,
+    pub(crate) hidden: Option<Hidden>,
+    pub(crate) is_silenced: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Hidden {
+    Always,
+    UntilMessage,
 }
 
 /// An entry. The reply to a room's creation tells neither time nor chain value.
@@ -128,6 +141,8 @@ pub(crate) struct Room {
     pub(crate) erased: BTreeSet<u64>,
     /// Message, emoji without variation selectors, and user.
     pub(crate) reactions: BTreeSet<(u64, String, String)>,
+    /// Message and user.
+    pub(crate) mentions: BTreeSet<(u64, String)>,
     /// The least and the most entries that retention has removed.
     pub(crate) removed: (u64, u64),
     /// The room has been without members since its last message, which an inbox then need not show.
@@ -144,13 +159,22 @@ impl Entry {
 impl State {
     /// Adds what another shard holds.
     pub(crate) fn with(mut self, other: &Self) -> Self {
-        let Self { rooms, deleted, direct_ids, keys, revoked, .. } = other.clone();
+        let Self { rooms, deleted, direct_ids, keys, revoked, people, .. } = other.clone();
         self.rooms.extend(rooms);
         self.deleted.extend(deleted);
         self.direct_ids.extend(direct_ids);
         self.keys.extend(keys);
         self.revoked.extend(revoked);
+        if people.version > self.people.version {
+            self.people = people;
+        }
         self
+    }
+
+    pub(crate) fn people_mut(&mut self) -> &mut People {
+        let people = Rc::make_mut(&mut self.people);
+        people.version += 1;
+        people
     }
 
     pub(crate) fn room_mut(&mut self, name: &str) -> &mut Room {
@@ -163,11 +187,7 @@ impl State {
             None if name.starts_with('@') && !is_admin => Err("not_member"),
             None => Err("room_unknown"),
             Some(room) if is_admin => Ok(room),
-            Some(room) => match room.standing(user).role {
-                Role::Banned => Err("banned"),
-                Role::None if room.kind != "open" => Err("not_member"),
-                _ => Ok(room),
-            },
+            Some(room) => room.admit(user),
         }
     }
 
@@ -201,6 +221,30 @@ impl Room {
         self.users.iter().filter(|(_, standing)| standing.role.is_member())
     }
 
+    pub(crate) fn admit(&self, user: &str) -> Result<&Self, &'static str> {
+        match self.standing(user).role {
+            Role::Banned => Err("banned"),
+            Role::None if self.kind != "open" => Err("not_member"),
+            _ => Ok(self),
+        }
+    }
+
+    /// The other user of a pair's direct room.
+    pub(crate) fn partner(&self, user: &str) -> Option<&str> {
+        let is_pair = self.kind == "direct" && self.members().count() == 2;
+        self.members().map(|(name, _)| name.as_str()).find(|name| is_pair && *name != user)
+    }
+
+    /// The entries that still have a user's text, whether or not they are retained.
+    pub(crate) fn texts_of(&self, user: &str) -> impl Iterator<Item = &Entry> {
+        let has_text = |entry: &&Entry| match entry.kind {
+            SETTINGS => !entry.body.text("title").is_empty() || !entry.body["meta"].is_null(),
+            kind => [MESSAGE, EDIT, REACTION].contains(&kind),
+        };
+        let own = self.entries.iter().filter(move |it| it.author == user && !self.erased.contains(&it.seq));
+        own.map(|entry| &**entry).filter(has_text)
+    }
+
     /// The entries of one kind that name a message as their parent.
     pub(crate) fn children(&self, parent: u64, kind: u64) -> impl Iterator<Item = &Entry> {
         self.entries.iter().map(|entry| &**entry).filter(move |it| (it.parent, it.kind) == (parent, kind))
@@ -217,6 +261,15 @@ impl Room {
     pub(crate) fn unread(&self, user: &str) -> (u64, u64) {
         let count = self.messages_after_marker(user);
         (count.min(self.head() - self.removed.1), count.min(self.head() - self.removed.0))
+    }
+
+    /// The same for the unread messages that mention them.
+    pub(crate) fn unread_mentions(&self, user: &str) -> (u64, u64) {
+        let marker = self.standing(user).marker;
+        let count = |removed| {
+            self.mentions.iter().filter(|(seq, of)| of == user && *seq > marker.max(removed)).count()
+        };
+        (count(self.removed.1) as u64, count(self.removed.0) as u64)
     }
 
     /// Adds the error for a position that retention has, or may have, removed.

@@ -1,4 +1,4 @@
-//! What one connection is pushed: its subscriptions, signals and changes of its inbox.
+//! What one connection is pushed: its subscriptions, signals, markers, and changes of its inbox and its blocks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,6 +23,9 @@ pub(crate) struct Stream {
     /// Not all rooms are pushed: the token has changed, or this is the line protocol.
     pub(crate) lacks_inbox: bool,
     signals: BTreeSet<String>,
+    /// The highest marker that the client knows of each member, for the subscriptions that ask for them.
+    markers: BTreeMap<String, BTreeMap<String, u64>>,
+    pub(crate) is_owed_blocks: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -76,6 +79,8 @@ impl Stream {
     pub(crate) fn subscribed(&mut self, call: &Call, since: u64, result: &Value) {
         let (epoch, next, thread) = (result.number("epoch"), result.number("next"), call.number("thread"));
         self.subscriptions.insert(call.room().into(), Subscription { epoch, next, thread, since });
+        self.markers.remove(call.room());
+        self.markers.extend(call.is_set("markers").then(|| (call.room().into(), BTreeMap::new())));
     }
 
     /// `signals` has the room and the sender of each signal that may have been accepted, by its body.
@@ -86,6 +91,10 @@ impl Stream {
         push: &Value,
     ) -> Verdict {
         let name = push.text("room");
+        if push.get("blocks_changed").is_some() {
+            self.is_owed_blocks = false;
+            return Ok(());
+        }
         if let Some(change) = push.get("room_changed") {
             return self.judge_change(versions, name, change);
         }
@@ -99,6 +108,12 @@ impl Stream {
             let seq = live.has_between("seq", subscription.next - 1, room.head())?;
             require!(subscription.due(room).is_none_or(|entry| entry.seq > seq), "an entry was skipped");
             subscription.next = seq + 1;
+            // A client now reads `members`.
+            if let Some(known) = self.markers.get_mut(name) {
+                known.extend(room.members().map(|(user, it)| (user.clone(), it.marker)));
+            }
+        } else if let Some(marker) = push.get("marker") {
+            self.judge_marker(versions, (name, room.epoch), marker)?;
         } else if let Some(signal) = push.get("signal") {
             let (body, sent) = (signal["body"].to_string(), (name.into(), signal.text("user").into()));
             require!(signals.get(&body) == Some(&sent), "no such signal was accepted");
@@ -108,6 +123,23 @@ impl Stream {
             return self.judge_end(versions, name, subscription, resync.text("name"));
         }
         self.subscriptions.insert(name.into(), subscription);
+        Ok(())
+    }
+
+    fn judge_marker(&mut self, versions: &Versions, (name, epoch): (&str, u64), marker: &Value) -> Verdict {
+        let (user, seq, login) = (marker.text("user"), marker.number("seq"), &self.login);
+        let known = self.markers.get_mut(name).ok_or(Violation("it has not asked for markers".into()))?;
+        let fits = |state: &State| {
+            let standing = state.rooms.get(name).filter(|it| it.epoch == epoch).map(|it| it.standing(user));
+            standing.is_some_and(|it| it.role.is_member() && it.marker == seq)
+        };
+        let mut later = versions.since(0).skip_while(|state| !fits(state));
+        require!(
+            user != login.user() && later.any(|it| it.enter(name, login.user(), login.is_admin()).is_ok()),
+            "no other member has had this marker before the user's access ended"
+        );
+        let highest = known.entry(user.into()).or_default();
+        *highest = seq.max(*highest);
         Ok(())
     }
 
@@ -161,15 +193,21 @@ impl Stream {
     fn judge_change(&mut self, versions: &Versions, name: &str, change: &Value) -> Verdict {
         let may_read = self.offered.iter().chain([&self.login]).any(|it| it.may("read", name));
         require!(may_read, "the token lacks the right");
-        if change["removed"] == true {
+        if change["removed"] == true && change["hidden"] != true {
             self.inbox.remove(name);
             return Ok(());
         }
         let fits = |state: &State| {
             let standing = state.rooms.get(name).map(|room| room.standing(self.login.user()));
-            standing.is_some_and(|it| change["role"] == it.role.name() && change.number("read") == it.marker)
+            standing.is_some_and(|it| {
+                if change["removed"] == true {
+                    it.hidden.is_some()
+                } else {
+                    change["role"] == it.role.name() && change.number("read") == it.marker
+                }
+            })
         };
-        require!(versions.since(0).any(fits), "the user has never had this role and marker");
+        require!(versions.since(0).any(fits), "the user has never had this state");
         self.inbox.insert(name.into(), change.clone());
         Ok(())
     }
@@ -186,10 +224,15 @@ impl Stream {
                 room.and_then(|room| subscription.due(room)).is_none(),
                 "an entry of {name} has not come"
             );
+            if let Some((room, known)) = room.zip(self.markers.get(name)) {
+                let stale = room.members().find(|(of, it)| *of != user && known.get(*of) != Some(&it.marker));
+                require!(stale.is_none(), "a marker in {name} has not come: {stale:?}");
+            }
         }
         if self.lacks_inbox || self.login.is_admin() {
             return Ok(());
         }
+        require!(!self.is_owed_blocks, "`blocks_changed` has not come");
         let is_member =
             |name: &str| state.rooms.get(name).is_some_and(|it| it.standing(user).role.is_member());
         require!(self.inbox.keys().all(|name| is_member(name)), "a room has not left its inbox");
@@ -197,6 +240,12 @@ impl Stream {
             // Retention causes no push.
             let room = Room { removed: (0, room.removed.1), ..Room::clone(room) };
             match self.inbox.get(name) {
+                last if room.standing(user).hidden.is_some() => {
+                    require!(
+                        last.is_none_or(|it| it["removed"] == true),
+                        "the hidden {name} has not left its inbox"
+                    );
+                }
                 Some(change) => {
                     check_own_state(&room, user, change, When::ANY).map_err(|it| it.within(name))?;
                 }

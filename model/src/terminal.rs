@@ -74,7 +74,7 @@ impl Visit {
             ];
             for (line, method, members) in tries {
                 let call = Call { login: login.clone(), method, members, ..Call::default() };
-                let mut refusals = writes::refusals_in(room, &call, When::ANY);
+                let mut refusals = writes::refusals_in(room, &state.people, &call, When::ANY);
                 refusals.when(!login.may("write", name), "forbidden");
                 writes::SHORTAGES.into_iter().for_each(|name| refusals.perhaps(true, name));
                 script.extend(refusals.is_certain().then_some((line, refusals)));

@@ -11,15 +11,18 @@ use crate::auditor::{Auditor, Seen};
 use crate::call::{Answer, Call, Login, Token, When};
 use crate::generator::{Context, Generator};
 use crate::json::{self, Members as _};
+use crate::people::deletion::Deletion;
 use crate::shards::Floors;
 use crate::terminal::{self, Progress, Visit};
-use crate::{Setup, Verdict, Violation};
+use crate::{Setup, Verdict, Violation, require};
 
 /// The number of clients. A driver knows each by its index.
 pub const CLIENTS: usize = CALLERS + 1;
 /// The client of the line protocol. Its frames are strings, each a line without its end.
 pub const TERMINAL: usize = CALLERS;
 const CALLERS: usize = 5;
+/// The client that deletes users.
+const BACKEND: usize = 3;
 /// Each scene leaves rooms behind. The last one waits until the faults have ended.
 const SCENES: u32 = 4;
 const CONNECT_ID: u64 = 1;
@@ -28,6 +31,11 @@ const MILLISECOND: u64 = 1_000_000;
 const BACKOFF: u64 = 100 * MILLISECOND;
 /// After this long, the edge may have lost its session and sent a write again, whose reply is then a duplicate.
 const RESEND: u64 = 250 * MILLISECOND;
+/// The longest wait for the last pushes before a deletion, and for a deletion once the faults have ended.
+const SETTLING: u64 = 1_000 * MILLISECOND;
+const DELETION_MAX: u64 = 40_000 * MILLISECOND;
+/// The entries from which a scene is worth a deletion during the faults.
+const DELETION_ENTRIES: u64 = 6;
 /// The longest wait for the time of a key.
 const KEY_WAIT_MS: u64 = 2_000;
 /// The logins without faults after which a cluster counts as lacking the features of the model.
@@ -93,6 +101,9 @@ pub struct Workload {
     /// The terminal's visit, while it has a connection, and what was wrong with its answers.
     visit: Option<Visit>,
     verdict: Verdict,
+    deletion: Option<Deletion>,
+    /// When the wait for the last pushes, or for a deletion without faults, began.
+    waits_since: u64,
     steps: VecDeque<(usize, Step)>,
     /// What has happened since the round began, and when that was.
     seen: Vec<Seen>,
@@ -139,6 +150,8 @@ impl Workload {
             clients,
             visit: None,
             verdict: Ok(()),
+            deletion: None,
+            waits_since: 0,
             steps,
             seen,
             began,
@@ -185,7 +198,8 @@ impl Workload {
     #[must_use]
     pub fn has_made_calls(&self) -> bool {
         let awaits_expiry = || self.clients.iter().any(|it| it.login.token.is_short());
-        self.has_given_up() || (self.setup.calls == 0 && self.is_round_over() && !awaits_expiry())
+        let deletes = self.setup.deletes_at_end || self.deletion.is_some();
+        self.has_given_up() || (self.setup.calls == 0 && self.is_round_over() && !awaits_expiry() && !deletes)
     }
 
     fn is_round_over(&self) -> bool {
@@ -205,7 +219,11 @@ impl Workload {
 
     /// Checks that all pushes have come. That may take a while after the last call.
     pub fn check_settled(&self) -> Result<(), Violation> {
-        if self.has_given_up() { Ok(()) } else { self.auditor.check_settled(&self.setup) }
+        if self.has_given_up() || self.deletion.is_some() {
+            Ok(())
+        } else {
+            self.auditor.check_settled(&self.setup)
+        }
     }
 
     /// The methods, members, pushes and errors that have been judged, as in `publish`, `publish.key`, `push.live` and
@@ -220,12 +238,16 @@ impl Workload {
         if self.has_given_up() || (self.scene == SCENES && !self.is_calm) {
             return Ok(());
         }
-        if self.is_round_over() {
+        if self.deletion.is_some() {
+            self.continue_deletion(now)?;
+        } else if self.is_round_over() {
             self.end_round(now)?;
             let is_active = self.setup.calls > 0
                 && matches!(self.clients[0].link, Link::Ready)
                 && !self.clients[0].is_early;
-            if self.setup.has_terminal && is_active && self.generator.percent(3) {
+            if self.is_deletion_due(now) {
+                self.begin_deletion(now);
+            } else if self.setup.has_terminal && is_active && self.generator.percent(3) {
                 self.begin_visit(now);
             } else {
                 self.begin_round(now);
@@ -233,7 +255,9 @@ impl Workload {
         }
         for client in 0..CALLERS {
             match (&self.clients[client].link, &self.clients[client].attempt) {
-                (Link::Closed { until }, _) if *until <= now => {
+                (Link::Closed { until }, _)
+                    if *until <= now && (self.deletion.is_none() || client == BACKEND) =>
+                {
                     self.clients[client].link = Link::Opening;
                     self.steps.push_back((client, Step::Open));
                 }
@@ -304,14 +328,10 @@ impl Workload {
                 &mut self.generator,
                 Context { setup, auditor, client: index, login, now: ms, floors, body_max: *body_max },
             );
-            // A revocation would close the connections of other calls.
-            let is_alone = call.method == "revoke";
-            if !is_alone || self.clients.iter().all(|client| client.attempt.is_none()) {
+            let mut others = self.clients.iter().filter_map(|client| client.attempt.as_ref());
+            if !others.any(|it| it.call.excludes(&call) || call.excludes(&it.call)) {
                 self.clients[index].attempt = Some(Attempt { call, sent: Err(0), follows_unknown: false });
                 self.setup.calls -= 1;
-            }
-            if is_alone {
-                break;
             }
         }
     }
@@ -347,6 +367,7 @@ impl Workload {
         let token = &self.clients[index].login.token;
         let tries_revoked = self.auditor.shards.latest().is_revoked(&token.subject, token.issued)
             && token.issued > 0
+            && self.deletion.is_none()
             && !token.is_short()
             && !self.setup.stateless.contains(&index)
             && self.generator.percent(50);
@@ -355,7 +376,9 @@ impl Workload {
             let mut login = self.login(index, now);
             let may_expire =
                 self.setup.skew.is_some() && self.setup.calls > 0 && !self.setup.stateless.contains(&index);
-            if may_expire && self.generator.percent(10) {
+            if self.deletion.is_some() {
+                login.token.cap = None;
+            } else if may_expire && self.generator.percent(10) {
                 login.token.expires = login.token.issued + 1 + self.generator.below(Token::SHORT);
             }
             self.clients[index].login = login;
@@ -407,13 +430,14 @@ impl Workload {
     }
 
     fn next_scene(&mut self, now: u64) {
+        self.setup.deletes_at_end &= self.setup.calls > 0;
         let revokes_all = |it: &Seen| matches!(it, Seen::Sent(call) if call.is_set("all"));
         // That revocation could void the tokens of any later scene.
         self.scene = if self.seen.iter().any(revokes_all) { SCENES + 1 } else { self.scene + 1 };
         self.generator.begin_scene(self.scene);
         self.setup.has_earlier_rooms = true;
         (self.auditor, self.seen, self.steps) = (Auditor::new(), Vec::new(), VecDeque::new());
-        self.visit = None;
+        (self.visit, self.deletion) = (None, None);
         self.steps.push_back((TERMINAL, Step::Close));
         for (index, client) in self.clients.iter_mut().enumerate() {
             (client.link, client.attempt) = (Link::Closed { until: now + BACKOFF }, None);
@@ -490,6 +514,62 @@ impl Workload {
         }
         let follows_unknown = follows_unknown || now.saturating_sub(self.began) >= RESEND;
         self.seen.push(Seen::Answered(call, Answer { outcome, follows_unknown }));
+    }
+}
+
+/// The deletion of a user.
+impl Workload {
+    fn is_deletion_due(&mut self, now: u64) -> bool {
+        let Client { link, is_early, .. } = &self.clients[BACKEND];
+        let is_possible = matches!(link, Link::Ready) && !is_early && !self.setup.has_full_revocations;
+        if self.setup.calls > 0 {
+            self.waits_since = now;
+            let entries = || self.auditor.shards.latest().rooms.values().map(|room| room.head()).sum::<u64>();
+            return is_possible
+                && self.setup.deletes_in_faults
+                && !self.is_calm
+                && entries() >= DELETION_ENTRIES;
+        }
+        // It must not hide a push that is missing.
+        self.setup.deletes_at_end &= now < self.waits_since + SETTLING;
+        is_possible && self.setup.deletes_at_end && self.check_settled().is_ok()
+    }
+
+    fn begin_deletion(&mut self, now: u64) {
+        let state = self.auditor.shards.latest();
+        self.deletion = Some(Deletion::plan(state, self.generator.deletion(state, now / MILLISECOND)));
+        self.setup.deletes_in_faults = false;
+        // Its token may lack a right.
+        self.hang_up(BACKEND, now, None);
+    }
+
+    fn continue_deletion(&mut self, now: u64) -> Verdict {
+        let seen = std::mem::take(&mut self.seen);
+        let answers = || seen.iter().filter(|it| matches!(it, Seen::Answered(..)));
+        answers().for_each(|it| self.cover(it));
+        let deletion = self.deletion.as_mut().expect("it has begun");
+        if let Some(Seen::Answered(call, answer)) = answers().next() {
+            deletion.judge(&self.setup, call, answer, now)?;
+        }
+        if !self.is_calm {
+            self.waits_since = now;
+        }
+        require!(
+            now < self.waits_since + DELETION_MAX,
+            "a deletion has not ended, or its user is still connected"
+        );
+        let is_connected = |(index, it): (usize, &Client)| {
+            matches!(it.link, Link::Ready)
+                && deletion.has_revoked(&it.login.token)
+                && !self.setup.stateless.contains(&index)
+        };
+        if deletion.is_judged() && !self.clients.iter().enumerate().any(is_connected) {
+            self.next_scene(now);
+        } else if let Client { link: Link::Ready, attempt: attempt @ None, .. } = &mut self.clients[BACKEND] {
+            let call = deletion.next_call(now).map(|call| Call { client: BACKEND, ..call.clone() });
+            *attempt = call.map(|call| Attempt { call, sent: Err(now), follows_unknown: false });
+        }
+        Ok(())
     }
 }
 

@@ -13,8 +13,19 @@ const JUDGED_FROM: usize = 1_000;
 /// The same for the errors in `SELDOM`.
 const SELDOM_FROM: usize = 30_000;
 /// `line` is an event in the line protocol.
-const PUSHES: [&str; 9] =
-    ["event", "line", "live", "resync", "presence", "presence_count", "signal", "room_changed", "going_away"];
+const PUSHES: [&str; 11] = [
+    "event",
+    "line",
+    "live",
+    "resync",
+    "presence",
+    "presence_count",
+    "signal",
+    "room_changed",
+    "going_away",
+    "marker",
+    "blocks_changed",
+];
 /// Higher codes are those of nodes and operators.
 const CLIENT_CODES: Range<u32> = 10_000..16_000;
 /// The errors that fewer than about 1 % of seeds reach.
@@ -60,6 +71,7 @@ const EXCEPTIONS: &[ErrorCode] = &[
     ErrorCode::TooManyMembers,
     ErrorCode::TooManyAnnotations,
     ErrorCode::TooManyRevocations,
+    ErrorCode::TooManyBlocks,
     ErrorCode::MessageLimit,
     ErrorCode::CursorExpired,
     // The model waits for the upgrade.

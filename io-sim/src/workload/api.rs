@@ -41,6 +41,8 @@ const WITH_MODEL: Ppm = 790_000;
 const BINARY: Ppm = 300_000;
 /// The share of runs with a small key table in which one client overfills it.
 const FLOODS: Ppm = 600_000;
+/// The share of runs that delete a user at the end, and of those that try to during the faults.
+const DELETES: Ppm = 300_000;
 /// Most calls come after the faults. This share of the runs with frame faults loses the feeds' frames during the last
 /// ones, so that edges skip ops.
 const WITH_GAP: Ppm = 500_000;
@@ -128,6 +130,7 @@ impl ApiClients {
         (setup.typed, setup.has_terminal) = ((0..TERMINAL).filter(|_| random.chance(BINARY)).collect(), true);
         setup.floods_keys = shape.keys < CALLS && random.chance(FLOODS) && !migrates;
         setup.upgrades = migrates;
+        (setup.deletes_at_end, setup.deletes_in_faults) = (random.chance(DELETES), random.chance(DELETES));
         setup.skew = drawn.clocks.is_none().then_some(Duration::from_millis(1));
         setup.kept = match shape.room_messages {
             _ if shape.room_age_s > 0 || drawn.keeping.is_some() => Some(0),
@@ -237,6 +240,7 @@ impl World<'_> {
                 Step::Send(frame) => {
                     let connection = self.users.users[user].attachment.as_ref().map(|it| it.connection);
                     let (client, bytes) = (user - self.api().first, self.api().encode(user, &frame));
+                    self.note_mentions(self.users.users[user].tenant, &frame);
                     self.observe_client(ClientEvent::Model(ModelEvent::Sent { client, frame }));
                     self.send_input(connection.expect("the workload knows of each close"), bytes);
                 }

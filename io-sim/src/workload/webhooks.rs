@@ -84,6 +84,8 @@ struct Data {
     room: String,
     event: Entry,
     offline: Option<BTreeSet<String>>,
+    #[serde(default)]
+    mentions: BTreeSet<String>,
 }
 
 #[derive(Deserialize)]
@@ -204,7 +206,7 @@ impl World<'_> {
                 delivery.time,
             );
         }
-        let Data { room, event, offline } =
+        let Data { room, event, offline, mentions } =
             serde_json::from_slice(&delivery.data).expect("the data of an event");
         let number = |digits: &str| digits.parse::<u64>().expect("a number");
         let id = |seq: &str| (tenants::qualified(delivery.tenant, &room), number(&event.epoch), number(seq));
@@ -215,9 +217,16 @@ impl World<'_> {
         let (subject, position) =
             ((edge, delivery.tenant, room.clone()), (number(&event.epoch), number(&event.seq)));
         let lists = self.webhooks().offline.lists(&subject, position, &event.author);
+        let bounds =
+            self.webhooks().offline.mentions(&subject, position, (&event.author, event.body.as_ref()));
         let mut report = |event| self.observe_client(ClientEvent::Webhook(event));
         if let Some((named, right)) = offline.zip(lists) {
             report(WebhookEvent::OfflineNamed { entry: id(&event.seq), named, right });
+        }
+        if let Some(right) =
+            bounds.filter(|all| !mentions.is_empty() || all.iter().flatten().any(|it| !it.is_empty()))
+        {
+            report(WebhookEvent::MentionsNamed { entry: id(&event.seq), named: mentions, right });
         }
         match &event.body {
             Some(body) if event.kind == KIND_ERASURE => {

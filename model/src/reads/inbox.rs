@@ -9,16 +9,26 @@ use crate::json::{self, Members as _};
 use crate::state::{MESSAGE, Room, State};
 use crate::{Verdict, require};
 
-/// Checks a room's head with one user's role, mute, marker and unread count.
+/// Checks a room's head with one user's role, mute, marker, counts and inbox settings.
 pub(crate) fn check_own_state(room: &Room, user: &str, item: &Value, when: When) -> Verdict {
     let (standing, (least, most)) = (room.standing(user), room.unread(user));
     item.has("head", room.head())?;
     check_standing(&standing, item, when)?;
     if standing.role.is_member() {
+        item.has("hidden", standing.hidden.map(|_| true))?;
+        item.has("silenced", standing.is_silenced.then_some(true))?;
+        check_mentions(item, room.unread_mentions(user))?;
         item.has_between("unread", least, most).map(drop)
     } else {
-        item.has("unread", Value::Null)
+        ["unread", "mentions"].into_iter().try_for_each(|name| item.has(name, Value::Null))
     }
+}
+
+fn check_mentions(item: &Value, (least, most): (u64, u64)) -> Verdict {
+    if most == 0 || (least == 0 && item["mentions"].is_null()) {
+        return item.has("mentions", Value::Null);
+    }
+    item.has_between("mentions", least.max(1), most).map(drop)
 }
 
 /// The time by which a room is listed. That of a room's creation is not known.
@@ -39,12 +49,19 @@ pub(super) fn check(state: &State, call: &Call, result: &Value, when: When) -> V
     );
     let has_more = result["more"] == true;
     result.has("before", times.last().copied().filter(|_| has_more))?;
-    let (mut unread, mut listed, mut may_have_more) = ((0, 0), 0, false);
+    let (mut unread, mut mentions, mut listed, mut may_have_more) = ((0, 0), (0, 0), 0, false);
     for (name, room) in &state.rooms {
-        if !room.standing(user).role.is_member() || !call.login.may("read", name) {
+        let standing = room.standing(user);
+        if !standing.role.is_member() || !call.login.may("read", name) {
             continue;
         }
-        unread = (unread.0 + room.unread(user).0, unread.1 + room.unread(user).1);
+        if standing.hidden.is_none() && !standing.is_silenced {
+            let add = |sum: (u64, u64), (least, most)| (sum.0 + least, sum.1 + most);
+            (unread, mentions) = (add(unread, room.unread(user)), add(mentions, room.unread_mentions(user)));
+        }
+        if standing.hidden.is_some() != call.is_set("hidden") {
+            continue;
+        }
         match (items.iter().find(|item| item["room"] == **name), time(room, user)) {
             (Some(item), _) => {
                 check_room(room, user, item, when).map_err(|violation| violation.within(name))?;
@@ -60,6 +77,7 @@ pub(super) fn check(state: &State, call: &Call, result: &Value, when: When) -> V
     }
     require!(listed == items.len(), "a listed room is not one of the user's");
     require!(!has_more || may_have_more, "there are no more");
+    check_mentions(result, mentions)?;
     result.has_between("unread", unread.0, unread.1).map(drop)
 }
 

@@ -14,9 +14,15 @@ use crate::state::{Role, Room, Standing, State};
 use crate::{Verdict, require};
 
 pub(crate) fn judge(state: &State, call: &Call, outcome: &Result<Value, Value>, when: When) -> Verdict {
-    if call.method == "rooms" {
+    if ["rooms", "users", "blocks", "user_deletion"].contains(&call.method) {
         let result = Refusals::default().judge(outcome)?;
-        return result.map_or(Ok(()), |result| inbox::check(state, call, result, when));
+        return result.map_or(Ok(()), |result| match call.method {
+            "rooms" => inbox::check(state, call, result, when),
+            "users" => state.people.check_profiles(call, result),
+            "blocks" => state.people.check_blocks(call, result),
+            // A deletion ends its scene.
+            _ => result.has("state", "none"),
+        });
     }
     let (room, mut refusals) = match state.enter_for(call) {
         Ok(room) if call.number("epoch").is_some_and(|epoch| epoch != room.epoch) => {

@@ -1,4 +1,4 @@
-//! Roles, bans, mutes and read markers.
+//! Roles, bans, mutes, read markers and inbox settings.
 
 use serde_json::{Value, json};
 
@@ -6,8 +6,9 @@ use super::{Content, Write};
 use crate::Verdict;
 use crate::call::{Call, When};
 use crate::json::Members as _;
+use crate::people::People;
 use crate::refusals::Refusals;
-use crate::state::{MEMBER, Role, Room, SECOND, Standing};
+use crate::state::{Hidden, MEMBER, Role, Room, SECOND, Standing};
 
 /// The role that a command names.
 fn named_role(call: &Call) -> Option<Role> {
@@ -32,9 +33,10 @@ fn is_own_step(call: &Call, standing: Standing) -> bool {
     is_allowed && !call.is_admin() && call.text("user") == call.user() && !call.gives("muted")
 }
 
-pub(super) fn check_change(room: &Room, call: &Call, when: When, refusals: &mut Refusals) {
+pub(super) fn check_change(room: &Room, people: &People, call: &Call, when: When, refusals: &mut Refusals) {
     let standing = room.standing(call.text("user"));
     let (old, new) = (standing.role, new_role(call, standing));
+    refusals.when(new.is_member() && !old.is_member() && people.stops(call.text("user"), call), "blocked");
     if room.kind == "direct" {
         let mutes_stranger = old == Role::None && call.gives("muted");
         refusals.when(!call.is_admin() || new != old || mutes_stranger, "forbidden");
@@ -68,6 +70,7 @@ pub(super) fn change(room: &mut Room, call: &Call, seq: u64, time: u64) -> Optio
     };
     if role.is_member() && !before.role.is_member() {
         (standing.joined, standing.marker, standing.has_read) = (Some(time), seq, false);
+        standing.hidden.take_if(|_| is_own_step(call, before));
     }
     standing.role = role;
     let mut body = json!({"user": user});
@@ -103,4 +106,13 @@ pub(super) fn mark(room: &mut Room, write: Write<'_>, result: &Value) -> Verdict
     let (least, most) = room.unread(call.user());
     result.has_between("unread", least, most)?;
     result.has("room", call.room())
+}
+
+pub(super) fn set_inbox(room: &mut Room, call: &Call) {
+    let standing = room.standing_mut(call.user());
+    if call.gives("hidden") {
+        let hidden = if call.is_set("until_message") { Hidden::UntilMessage } else { Hidden::Always };
+        standing.hidden = call.is_set("hidden").then_some(hidden);
+    }
+    standing.is_silenced = call.members["silenced"].as_bool().unwrap_or(standing.is_silenced);
 }

@@ -5,8 +5,11 @@ use serde_json::json;
 use super::Content;
 use crate::call::{Call, When};
 use crate::json::Members as _;
+use crate::people::People;
 use crate::refusals::Refusals;
-use crate::state::{EDIT, ERASURE, Entry, MESSAGE, REACTION, Role, Room, SECOND, SETTINGS, plain_emoji};
+use crate::state::{
+    EDIT, ERASURE, Entry, Hidden, MESSAGE, REACTION, Role, Room, SECOND, SETTINGS, plain_emoji,
+};
 
 pub(super) fn check_publish(room: &Room, call: &Call, when: When, refusals: &mut Refusals) {
     room.check_writer(call, when, refusals);
@@ -32,11 +35,24 @@ pub(super) fn publish(room: &mut Room, call: &Call, seq: u64, time: u64) -> Opti
     if follows {
         (standing.marker, standing.has_read) = (seq, true);
     }
+    for standing in room.users.values_mut() {
+        standing.hidden.take_if(|hidden| *hidden == Hidden::UntilMessage);
+    }
     Some((MESSAGE, call.number("parent").unwrap_or(0), call.members["body"].clone()))
 }
 
+/// Replaces the mentions of a message.
+pub(super) fn mention(room: &mut Room, people: &People, call: &Call, seq: u64) {
+    room.mentions.retain(|(message, user)| *message != seq || call.names("mentions").any(|it| it == user));
+    for user in call.names("mentions") {
+        if user != call.user() && room.admit(user).is_ok() && !people.stops(user, call) {
+            room.mentions.insert((seq, user.into()));
+        }
+    }
+}
+
 /// The entry that a command names, if the room has had it.
-fn target<'a>(room: &'a Room, call: &Call, refusals: &mut Refusals) -> Option<&'a Entry> {
+pub(crate) fn target<'a>(room: &'a Room, call: &Call, refusals: &mut Refusals) -> Option<&'a Entry> {
     let seq = call.members.number("seq");
     refusals.when(seq > room.head(), "position_ahead");
     room.check_retained(seq, "position_gone", refusals);
@@ -76,8 +92,8 @@ pub(super) fn check_erasure(room: &Room, call: &Call, when: When, refusals: &mut
     }
 }
 
-pub(super) fn erase(room: &mut Room, call: &Call) -> Option<Content> {
-    let entry = room.entry(call.members.number("seq")).expect("it was checked").clone();
+pub(crate) fn erase(room: &mut Room, seq: u64) -> Option<Content> {
+    let entry = room.entry(seq).expect("it was checked").clone();
     if !room.erased.insert(entry.seq) {
         return None;
     }
@@ -86,6 +102,7 @@ pub(super) fn erase(room: &mut Room, call: &Call) -> Option<Content> {
             let children = room.children(entry.seq, EDIT).chain(room.children(entry.seq, REACTION));
             let children: Vec<u64> = children.map(|child| child.seq).collect();
             room.erased.extend(children);
+            room.mentions.retain(|(message, _)| *message != entry.seq);
             room.reactions.retain(|(message, ..)| *message != entry.seq);
         }
         REACTION if entry.body["remove"] != true => {

@@ -9,8 +9,10 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
+pub(crate) use self::messages::{erase, target};
 use crate::call::{Answer, Call, When};
 use crate::json::Members as _;
+use crate::people::{People, reports};
 use crate::refusals::Refusals;
 use crate::state::{Entry, MESSAGE, Room, State, UsedKey};
 use crate::{Setup, Verdict, request, require};
@@ -39,6 +41,17 @@ pub(crate) struct Write<'a> {
     pub(crate) floor: u64,
     /// The state before all writes that were concurrent with it.
     pub(crate) start: &'a State,
+    /// The same for all shards together.
+    pub(crate) tenant: &'a State,
+}
+
+impl Write<'_> {
+    /// The state at the write's op, still without its effect.
+    pub(crate) fn successor(self, state: &State, result: &Value) -> Verdict<State> {
+        let op = result.has_between("op", state.op.max(self.start.op + 1), u64::MAX)?;
+        let (time, people) = (state.time.max(result.number("time")), self.tenant.people.clone());
+        Ok(State { op, time, people, may_be_early: self.call.sets_state(), ..state.clone() })
+    }
 }
 
 /// Returns the state after the write, or `None` if it was refused or repeated.
@@ -47,6 +60,9 @@ pub(crate) fn judge(state: &State, mut write: Write<'_>) -> Verdict<Option<State
     let early = request::refusals(call, setup);
     if early.is_certain() {
         return early.judge(outcome).map(|_| None);
+    }
+    if call.method == "report" {
+        return reports::judge(state, write);
     }
     let is_same_key = |used: &&Rc<UsedKey>| {
         (used.call.key(), used.call.user(), used.call.room()) == (call.key(), call.user(), call.room())
@@ -84,8 +100,7 @@ pub(crate) fn judge(state: &State, mut write: Write<'_>) -> Verdict<Option<State
     }
     setup.shares.inspect(|shares| quotas::check(state, call, *shares, &mut refusals));
     let Some(result) = refusals.judge(outcome)? else { return Ok(None) };
-    let op = result.has_between("op", state.op.max(write.start.op + 1), u64::MAX)?;
-    let mut next = State { op, time: state.time.max(result.number("time")), ..state.clone() };
+    let mut next = write.successor(state, result)?;
     let head = |state: &State| state.rooms.get(call.room()).map_or(0, |room| room.head());
     apply(&mut next, write, result)?;
     let has_entry = head(&next) > head(state);
@@ -145,10 +160,11 @@ fn judge_repeat(state: &State, used: &UsedKey, write: Write<'_>) -> Verdict {
 }
 
 fn refusals(state: &State, write: Write<'_>) -> Refusals {
-    let call = write.call;
+    let (call, people) = (write.call, &write.tenant.people);
     let room = match call.method {
-        "revoke" | "direct_open" => return Refusals::default(),
-        "room_create" => return rooms::refusals_of_creation(state, call),
+        "revoke" | "user_set" | "block" | "unblock" => return Refusals::default(),
+        "direct_open" => return rooms::refusals_of_direct(state, people, call),
+        "room_create" => return rooms::refusals_of_creation(state, people, call),
         "room_open" if !state.rooms.contains_key(call.room()) && !call.room().starts_with('@') => {
             return Refusals::default();
         }
@@ -164,12 +180,12 @@ fn refusals(state: &State, write: Write<'_>) -> Refusals {
         Ok(room) if call.method == "erase" => {
             let earlier = write.start.rooms.get(call.room()).filter(|it| it.epoch == room.epoch);
             let removed = (earlier.map_or(0, |it| it.removed.0), room.removed.1);
-            refusals_in(&Room { removed, ..room.clone() }, call, write.when)
+            refusals_in(&Room { removed, ..room.clone() }, people, call, write.when)
         }
-        Ok(room) => refusals_in(room, call, write.when),
+        Ok(room) => refusals_in(room, people, call, write.when),
     };
     refusals.perhaps(
-        call.method == "read" && state.rooms.get(call.room()).is_some_and(is_stranger),
+        matches!(call.method, "read" | "inbox_set") && state.rooms.get(call.room()).is_some_and(is_stranger),
         "not_member",
     );
     // These read first, and fail if the room is replaced meanwhile. A marker is read from any replica.
@@ -182,15 +198,17 @@ fn refusals(state: &State, write: Write<'_>) -> Refusals {
     refusals
 }
 
-pub(crate) fn refusals_in(room: &Room, call: &Call, when: When) -> Refusals {
+pub(crate) fn refusals_in(room: &Room, people: &People, call: &Call, when: When) -> Refusals {
     let mut refusals = Refusals::default();
     refusals.when(call.number("expect_seq").is_some_and(|seq| seq != room.head()), "expectation_failed");
+    refusals
+        .when(matches!(call.method, "publish" | "edit" | "react") && people.stops_in(room, call), "blocked");
     match call.method {
         "publish" => messages::check_publish(room, call, when, &mut refusals),
         "edit" | "react" => messages::check_annotation(room, call, when, &mut refusals),
         "erase" => messages::check_erasure(room, call, when, &mut refusals),
-        "read" => members::check_marker(room, call, &mut refusals),
-        "member_set" | "member_remove" => members::check_change(room, call, when, &mut refusals),
+        "read" | "inbox_set" => members::check_marker(room, call, &mut refusals),
+        "member_set" | "member_remove" => members::check_change(room, people, call, when, &mut refusals),
         "room_update" => rooms::check_update(room, call, when, &mut refusals),
         "room_delete" => rooms::check_deletion(room, call, when, &mut refusals),
         _ => {}
@@ -204,22 +222,30 @@ fn apply(state: &mut State, write: Write<'_>, result: &Value) -> Verdict {
         "revoke" => {
             let (earliest, latest) = (write.when.earliest / 1_000_000, write.when.latest / 1_000_000);
             state.revoked.insert(call.text("user").into(), result.has_between("before", earliest, latest)?);
-            return Ok(());
         }
+        "user_set" => state.people_mut().set_profile(call),
+        "block" | "unblock" => state.people_mut().set_block(call),
+        "inbox_set" => members::set_inbox(state.room_mut(call.room()), call),
         "room_open" => return rooms::open(state, call, result),
         "room_create" => return rooms::create(state, call, result),
         "direct_open" => return rooms::open_direct(state, call, result),
         "room_delete" => return rooms::delete(state, call, result),
         "read" => return members::mark(state.room_mut(call.room()), write, result),
-        _ => {}
+        _ => return add_entry(state.room_mut(call.room()), write, result),
     }
-    let room = state.room_mut(call.room());
-    let (seq, time) = (room.head() + 1, result.number("time"));
+    Ok(())
+}
+
+fn add_entry(room: &mut Room, write: Write<'_>, result: &Value) -> Verdict {
+    let (call, seq, time) = (write.call, room.head() + 1, result.number("time"));
+    if call.gives("mentions") {
+        messages::mention(room, &write.tenant.people, call, call.number("seq").unwrap_or(seq));
+    }
     let content = match call.method {
         "publish" => messages::publish(room, call, seq, time),
         "edit" => messages::edit(call),
         "react" => messages::react(room, call),
-        "erase" => messages::erase(room, call),
+        "erase" => erase(room, call.members.number("seq")),
         "room_update" => rooms::update(room, call),
         _ => members::change(room, call, seq, time),
     };

@@ -29,7 +29,8 @@ pub(super) fn check(state: &State, call: &Call, (least, most): (usize, usize), r
 /// The sure share is at least one room.
 pub(super) fn check_tenant(state: &State, call: &Call, has_earlier: bool, refusals: &mut Refusals) {
     let adds_room = opens(call) && !state.rooms.contains_key(call.room());
-    refusals.perhaps(adds_room && (has_earlier || !state.rooms.is_empty()), EXCEEDED);
+    let has_room = has_earlier || !state.rooms.is_empty() || !state.people.reports.is_empty();
+    refusals.perhaps(adds_room && has_room, EXCEEDED);
 }
 
 /// Counts a write that has succeeded.

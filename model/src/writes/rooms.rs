@@ -1,6 +1,6 @@
 //! The creation, settings and deletion of rooms, and their own retention.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use serde_json::{Map, Value, json};
@@ -8,15 +8,33 @@ use serde_json::{Map, Value, json};
 use super::{Content, append};
 use crate::call::{Call, When};
 use crate::json::{self, Members as _};
+use crate::people::People;
 use crate::refusals::Refusals;
 use crate::state::{Role, Room, SETTINGS, Settings, Standing, State};
 use crate::{Setup, Verdict, request, require};
 
-pub(super) fn refusals_of_creation(state: &State, call: &Call) -> Refusals {
+pub(super) fn refusals_of_creation(state: &State, people: &People, call: &Call) -> Refusals {
     let mut refusals = Refusals::default();
     refusals.when(state.rooms.contains_key(call.room()), "room_exists");
     refusals.when(asks_for_retention(call) && call.is_set("immutable"), "room_immutable");
+    refusals.when(listed(call).any(|(user, role)| role.is_member() && people.stops(user, call)), "blocked");
     refusals
+}
+
+pub(super) fn refusals_of_direct(state: &State, people: &People, call: &Call) -> Refusals {
+    let users = call.direct_users();
+    let is_blocked = match state.direct_ids.get(&users).and_then(|id| state.rooms.get(id)) {
+        Some(room) => people.stops_in(room, call),
+        None => users.iter().any(|user| people.stops(user, call)),
+    };
+    if is_blocked { Refusals::only("blocked") } else { Refusals::default() }
+}
+
+fn listed(call: &Call) -> impl Iterator<Item = (&str, Role)> {
+    json::items(&call.members["members"]).iter().map(|item| match item.as_str() {
+        Some(user) => (user, Role::Member),
+        None => (item.text("user"), Role::named(item.text("role")).unwrap_or(Role::Member)),
+    })
 }
 
 fn asks_for_retention(call: &Call) -> bool {
@@ -31,23 +49,17 @@ pub(super) fn open(state: &mut State, call: &Call, result: &Value) -> Verdict {
 }
 
 pub(super) fn create(state: &mut State, call: &Call, result: &Value) -> Verdict {
-    let listed = json::items(&call.members["members"]).iter().map(|item| match item.as_str() {
-        Some(user) => (user, Role::Member),
-        None => (item.text("user"), Role::named(item.text("role")).unwrap_or(Role::Member)),
-    });
-    let roles = listed.chain((!call.is_admin()).then_some((call.user(), Role::Owner))).collect();
+    let roles = listed(call).chain((!call.is_admin()).then_some((call.user(), Role::Owner))).collect();
     let kind = call.members["kind"].as_str().unwrap_or("private");
     result.has("room", call.room())?;
     add(state, call, (kind, roles), result)
 }
 
 pub(super) fn open_direct(state: &mut State, call: &Call, result: &Value) -> Verdict {
-    let listed = json::items(&call.members["users"]).iter().filter_map(Value::as_str);
-    let users: BTreeSet<&str> = listed.chain((!call.is_admin()).then_some(call.user())).collect();
-    let (id, names) = (result.text("room"), users.iter().map(|user| (*user).to_owned()).collect());
-    let is_taken = state.direct_ids.iter().any(|(others, other)| (*others == names) != (other == id));
+    let (id, users) = (result.text("room"), call.direct_users());
+    let is_taken = state.direct_ids.iter().any(|(others, other)| (*others == users) != (other == id));
     require!(id.starts_with('@') && !is_taken, "each set of users has its own id");
-    state.direct_ids.insert(names, id.into());
+    state.direct_ids.insert(users.clone(), id.into());
     match state.rooms.get(id) {
         Some(room) if room.epoch == state.op => {
             let room = state.room_mut(id);
@@ -55,9 +67,7 @@ pub(super) fn open_direct(state: &mut State, call: &Call, result: &Value) -> Ver
             has_position(room, result)
         }
         Some(room) => has_position(room, result),
-        None => {
-            add(state, call, ("direct", users.into_iter().map(|it| (it, Role::Member)).collect()), result)
-        }
+        None => add(state, call, ("direct", users.iter().map(|it| (&**it, Role::Member)).collect()), result),
     }
 }
 

@@ -175,6 +175,16 @@ class Rest(Requests):
         "read": "PUT /rooms/{room}/read-marker",
         "presence": "GET /rooms/{room}/presence",
         "receipt": "GET /rooms/{room}/receipt",
+        "inbox_set": "PATCH /inbox/{room}",
+        "report": "POST /rooms/{room}/messages/{seq}/reports",
+        "user_set": "PATCH /users/{user}",
+        "users": "POST /user-lookups",
+        "blocks": "GET /blocks",
+        "block": "PUT /blocks/{user}",
+        "unblock": "DELETE /blocks/{user}",
+        "user_export": "GET /users/{user}/export",
+        "user_delete": "DELETE /users/{user}",
+        "user_deletion": "GET /users/{user}/deletion",
     }
 
     def request(self, method, members, acting):
@@ -194,7 +204,7 @@ class Rest(Requests):
 class Grpc(Requests):
     def request(self, method, members, acting):
         name = method.title().replace("_", "")
-        request = getattr(pb, f"{name}Request")(**to_fields(members))
+        request = getattr(pb.Command(**{method: to_fields(members)}), method)
         metadata = self.grpc.metadata + [("tigerchat-as", acting)] * bool(acting)
         try:
             return to_json(getattr(self.grpc.chat, name)(request, metadata=metadata, timeout=PATIENCE))

@@ -16,6 +16,8 @@ pub enum WebhookEvent {
     ErasureOffered { entry: EntryId, op: u64 },
     /// An edge began an attempt that names these users as offline. `right` has a list for each state that it may have read.
     OfflineNamed { entry: EntryId, named: BTreeSet<String>, right: Vec<BTreeSet<String>> },
+    /// The same for `mentions`. Each item of `right` has the users that must be named, and those that may be.
+    MentionsNamed { entry: EntryId, named: BTreeSet<String>, right: Vec<[BTreeSet<String>; 2]> },
     /// The shard has stored a cursor, which lies after these retained entries.
     Passed(Vec<EntryId>),
     /// An operator has ordered to skip or to replay an event.

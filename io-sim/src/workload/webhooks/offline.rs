@@ -1,46 +1,79 @@
-//! The users that a webhook's event may name as `offline`.
+//! The users that a webhook's event may name in `offline` and `mentions`.
 //!
-//! They are taken from the member list and the presence of each replica that answers the sender's read, at that moment.
+//! They are taken from the members, presence, inboxes and blocks of each replica that answers the sender's read, at that moment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde_json::Value;
 use tigerchat_core::machine::Machine as _;
+use tigerchat_core::pool::Full;
 use tigerchat_core::types::TenantId;
 use tigerchat_core::wire::chat::AnswerHead;
-use tigerchat_core::wire::codec::Reader;
+use tigerchat_core::wire::codec::{Malformed, Put as _, Reader};
 use tigerchat_core::wire::frame::FrameHeader;
-use tigerchat_core::wire::rooms::{Asker, MemberItem, RoomQuery};
+use tigerchat_core::wire::rooms::{Asker, MemberItem, Role, RoomInfo, RoomQuery};
 
 use crate::world::World;
 use crate::world::network::Place;
 
+/// The kinds of two queries in `docs/reference/people-format.md`.
+const BLOCKS: u8 = 21;
+const RECIPIENTS: u8 = 25;
+
 /// An edge's place and life, and a room.
 type Subject = ((Place, u64), TenantId, String);
 
-/// Each sender's latest read of each room's offline members.
 #[derive(Debug, Default)]
-pub(super) struct OfflineReads(BTreeMap<Subject, Read>);
+pub(super) struct OfflineReads {
+    /// Each sender's latest read of each room's recipients.
+    reads: BTreeMap<Subject, Read>,
+    /// The mentions that were sent with each body, and the messages whose mentions an edit may have replaced.
+    sent: BTreeMap<(TenantId, String), Vec<String>>,
+    replaced: BTreeSet<(String, u64)>,
+}
 
 #[derive(Debug)]
 struct Read {
     /// The shard, and the id of the question.
     id: (u32, u128),
     /// The state behind each answer. It is unknown if the replica executed further ops in the same turn.
-    states: Vec<Option<Absent>>,
+    states: Vec<Option<Audience>>,
 }
 
-/// A room's epoch, and the read markers of its members who are not present.
+/// A room's epoch, and the users that it lists.
 #[derive(Debug)]
-struct Absent(u64, Vec<(String, u64)>);
+struct Audience(u64, Vec<Listener>);
+
+#[derive(Debug)]
+struct Listener {
+    user: String,
+    read: u64,
+    is_absent: bool,
+    is_quiet: bool,
+    blocks: BTreeSet<String>,
+    mentions: Vec<u64>,
+}
+
+impl Audience {
+    fn of(&self, epoch: u64) -> impl Iterator<Item = &Listener> {
+        self.1.iter().filter(move |_| self.0 == epoch)
+    }
+}
+
+impl Listener {
+    fn is_notified_of(&self, author: &str) -> bool {
+        self.user != author && !self.is_quiet && !self.blocks.contains(author)
+    }
+}
 
 impl OfflineReads {
     pub(super) fn on_query(&mut self, edge: (Place, u64), header: &FrameHeader, query: &[u8]) {
-        let Ok(RoomQuery::Offline { tenant, room, .. }) = RoomQuery::decode(Asker::split(query).1) else {
+        let Some((tenant, room)) = room_of(Asker::split(query).1) else {
             return;
         };
         let (subject, id) = ((edge, tenant, room.to_owned()), (header.shard.get(), header.question_id()));
-        if self.0.get(&subject).is_none_or(|read| read.id != id) {
-            self.0.insert(subject, Read { id, states: Vec::new() });
+        if self.reads.get(&subject).is_none_or(|read| read.id != id) {
+            self.reads.insert(subject, Read { id, states: Vec::new() });
         }
     }
 
@@ -51,38 +84,123 @@ impl OfflineReads {
         (epoch, seq): (u64, u64),
         author: &str,
     ) -> Option<Vec<BTreeSet<String>>> {
-        let list = |Absent(of, members): &Absent| {
+        let list = |audience: &Audience| {
             let unread =
-                members.iter().filter(|(user, marker)| *of == epoch && *marker < seq && user != author);
-            unread.map(|(user, _)| user.clone()).collect()
+                audience.of(epoch).filter(|it| it.is_absent && it.read < seq && it.is_notified_of(author));
+            unread.map(|it| it.user.clone()).collect()
         };
-        self.0.get(subject)?.states.iter().map(|state| state.as_ref().map(list)).collect()
+        self.reads.get(subject)?.states.iter().map(|state| state.as_ref().map(list)).collect()
+    }
+
+    /// The same for `mentions`, each as the users that it must and may have. It must have those whose inbox counts the message.
+    pub(super) fn mentions(
+        &self,
+        subject: &Subject,
+        (epoch, seq): (u64, u64),
+        (author, body): (&str, Option<&Value>),
+    ) -> Option<Vec<[BTreeSet<String>; 2]>> {
+        let sent = body.and_then(|body| self.sent.get(&(subject.1, body.to_string())));
+        let is_original = body.is_some() && !self.replaced.contains(&(subject.2.clone(), seq));
+        let bounds = |audience: &Audience| {
+            let least = audience
+                .of(epoch)
+                .filter(|it| is_original && it.mentions.contains(&seq) && it.is_notified_of(author));
+            let is_spared = |user: &str| {
+                user == author || audience.of(epoch).any(|it| it.user == user && !it.is_notified_of(author))
+            };
+            let most = sent.into_iter().flatten().filter(|user| !is_spared(user));
+            [least.map(|it| it.user.clone()).collect(), most.cloned().collect()]
+        };
+        self.reads.get(subject)?.states.iter().map(|state| state.as_ref().map(bounds)).collect()
     }
 }
 
 impl World<'_> {
     pub(super) fn observe_offline_answer(&mut self, place: Place, header: &FrameHeader) {
-        let (mut reads, id) =
+        let (mut offline, id) =
             (std::mem::take(&mut self.webhooks().offline), (header.shard.get(), header.question_id()));
-        for ((_, tenant, room), read) in reads.0.iter_mut().filter(|(_, read)| read.id == id) {
-            read.states.push(self.absent_at(place, header.commit.get(), *tenant, room));
+        for ((_, tenant, room), read) in offline.reads.iter_mut().filter(|(_, read)| read.id == id) {
+            read.states.push(self.audience_at(place, header.commit.get(), *tenant, room));
         }
-        self.webhooks().offline = reads;
+        self.webhooks().offline = offline;
     }
 
-    fn absent_at(&self, place: Place, op: u64, tenant: TenantId, room: &str) -> Option<Absent> {
-        self.view_of(place).filter(|view| view.commit == op && !view.state_lost)?;
+    /// Notes the mentions in a command of the model, whose bodies are unique.
+    pub(crate) fn note_mentions(&mut self, tenant: TenantId, command: &Value) {
+        let members = command.get("edit").unwrap_or(&command["publish"]);
+        if let (Some(webhooks), Some(users)) = (&mut self.users.webhooks, members["mentions"].as_array()) {
+            let text = |value: &Value| value.as_str().map(str::to_owned);
+            webhooks
+                .offline
+                .sent
+                .insert((tenant, members["body"].to_string()), users.iter().filter_map(text).collect());
+            webhooks.offline.replaced.extend(text(&members["room"]).zip(members["seq"].as_u64()));
+        }
+    }
+
+    /// The epoch and the items of a replica's answer.
+    fn ask_as(
+        &self,
+        place: Place,
+        user: &str,
+        encode: &dyn Fn(&mut Vec<u8>) -> Result<(), Full>,
+    ) -> Option<(u64, Vec<u8>)> {
         let (chat, mut query, mut answer) = (self.replica(place)?.machine(), Vec::new(), Vec::new());
-        let members = RoomQuery::Members { tenant, room, after: "", limit: 1_000 };
-        Asker::TRUSTED
+        Asker { user, ..Asker::TRUSTED }
             .encode(&mut query)
-            .and_then(|()| members.encode(&mut query))
+            .and(encode(&mut query))
             .expect("a Vec is never full");
         chat.query(&query, &mut self.blocks_of(self.shard_at(place)), &mut answer).ok()?;
-        let (mut items, present) = (Reader::new(&answer), chat.present(tenant, room));
-        let head = AnswerHead::decode(&mut items).expect("an answer has a head");
-        let members = std::iter::from_fn(|| MemberItem::decode(&mut items).ok());
-        let absent = members.filter(|it| it.role.is_member() && !present.contains(&it.user));
-        Some(Absent(head.epoch, absent.map(|it| (it.user.to_owned(), it.read)).collect()))
+        let mut items = Reader::new(&answer);
+        Some((AnswerHead::decode(&mut items).expect("an answer has a head").epoch, items.rest().into()))
     }
+
+    fn audience_at(&self, place: Place, op: u64, tenant: TenantId, room: &str) -> Option<Audience> {
+        self.view_of(place).filter(|view| view.commit == op && !view.state_lost)?;
+        let members = RoomQuery::Members { tenant, room, after: "", limit: 1_000 };
+        let (epoch, items) = self.ask_as(place, "", &|out| members.encode(out))?;
+        let (mut items, present) =
+            (Reader::new(&items), self.replica(place)?.machine().present(tenant, room));
+        let listener = |MemberItem { user, role, read, .. }: MemberItem<'_>| {
+            let (_, info) = self.ask_as(place, user, &|out| RoomQuery::Info { tenant, room }.encode(out))?;
+            let (_, blocks) = self.ask_as(place, user, &|out| encode_blocks_query(tenant, user, out))?;
+            let ((is_quiet, mentions), mut blocks) =
+                (decode_personal(&info).unwrap_or_default(), Reader::new(&blocks));
+            Some(Listener {
+                user: user.into(),
+                read,
+                is_absent: role.is_member() && !present.contains(&user),
+                is_quiet: is_quiet || role == Role::Banned,
+                blocks: std::iter::from_fn(|| blocks.short_str().ok().map(str::to_owned)).collect(),
+                mentions: if role.is_member() { mentions } else { Vec::new() },
+            })
+        };
+        let listeners = std::iter::from_fn(|| MemberItem::decode(&mut items).ok()).map(listener);
+        Some(Audience(epoch, listeners.collect::<Option<_>>()?))
+    }
+}
+
+/// The room of a sender's read of recipients, in the form of either release.
+fn room_of(query: &[u8]) -> Option<(TenantId, &str)> {
+    if let Ok(RoomQuery::Offline { tenant, room, .. }) = RoomQuery::decode(query) {
+        return Some((tenant, room));
+    }
+    let mut fields = Reader::new(query.strip_prefix(&[RECIPIENTS])?);
+    Some((TenantId(fields.u32().ok()?), fields.short_str().ok()?))
+}
+
+fn encode_blocks_query(tenant: TenantId, user: &str, out: &mut Vec<u8>) -> Result<(), Full> {
+    out.put_u8(BLOCKS)?;
+    out.put_u32(tenant.0)?;
+    out.put_short(user.as_bytes())?;
+    out.put_u32(1_000)?;
+    out.put_long(&[])
+}
+
+/// Whether a room is hidden or silenced, and its unread mentions. An answer without either ends early.
+fn decode_personal(info: &[u8]) -> Result<(bool, Vec<u64>), Malformed> {
+    let mut fields = Reader::new(info);
+    let is_hidden = RoomInfo::decode(&mut fields)?.state.ordinal < fields.u64()?;
+    let (silenced, _blocked, count) = (fields.u8()?, fields.u8()?, fields.u8()?);
+    Ok((is_hidden || silenced > 0, (0..count).map(|_| fields.u64()).collect::<Result<_, _>>()?))
 }

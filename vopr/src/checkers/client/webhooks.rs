@@ -1,6 +1,7 @@
 //! The `webhooks` checker (I57). A receiver gets every retained entry of its tenant, none before the earlier ones of
 //! its room were accepted, and each always under the same id. A cursor passes only accepted entries, and an edge
 //! that knows of an erasure begins no attempt with its text. `offline` is exact for the state that the edge has read.
+//! `mentions` has only users whom the author named and who want notifications, and all of them whose inbox counts it.
 //! A deletion is its room's last entry. A skipped event counts as accepted until it is replayed. A failing room holds back
 //! no other, and a sender keeps a pause that it was asked for.
 
@@ -67,6 +68,11 @@ impl Checker for Webhooks {
                     NAME,
                     format!("entry {entry:?} names {named:?} as offline, instead of one of {right:?}"),
                 )
+            }
+            ClientEvent::Webhook(WebhookEvent::MentionsNamed { entry, named, right })
+                if !right.iter().any(|[least, most]| least.is_subset(named) && named.is_subset(most)) =>
+            {
+                violated(NAME, format!("entry {entry:?} mentions {named:?}, outside all bounds of {right:?}"))
             }
             ClientEvent::Webhook(WebhookEvent::Ordered { entry, is_skip }) => self.ordered(entry, *is_skip),
             ClientEvent::Webhook(WebhookEvent::Early { entry, by }) => {

@@ -1,0 +1,227 @@
+//! A user's deletion, which ends a scene. A backend orders it, waits until it is done, and reads what is left.
+//!
+//! Invariant: no other call is made meanwhile, so every change since the last round is the deletion's.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::rc::Rc;
+
+use serde_json::{Value, json};
+
+use super::export;
+use crate::call::{Answer, Call, Token, When};
+use crate::json::{self, Members as _};
+use crate::refusals::Refusals;
+use crate::state::{ERASURE, MEMBER, REACTION, Role, Room, SECOND, State};
+use crate::writes::{self, SHORTAGES};
+use crate::{Setup, Verdict, reads, require};
+
+const POLL: u64 = SECOND / 4;
+
+#[derive(Debug)]
+pub(crate) struct Deletion {
+    user: String,
+    erases: bool,
+    before: State,
+    /// It lacks the deletion's own entries, and the retention that they cause.
+    after: State,
+    /// The calls that have no answer yet, and when the first may be made.
+    script: VecDeque<Call>,
+    due: u64,
+    /// The time of the revocation in Unix milliseconds.
+    revoked: Option<u64>,
+    /// The room and the body of each new entry.
+    added: BTreeSet<(String, String)>,
+}
+
+fn call(method: &'static str, members: Value) -> Call {
+    Call { method, members, ..Call::default() }
+}
+
+fn read(method: &'static str, mut members: Value) -> Call {
+    members["consistency"] = "linearizable".into();
+    call(method, members)
+}
+
+fn without(mut state: State, user: &str, erases: bool) -> State {
+    let people = state.people_mut();
+    people.profiles.remove(user);
+    people.blocks.remove(user);
+    people.reports.retain(|report| !erases || report.call.user() != user);
+    for room in state.rooms.values_mut().map(Rc::make_mut) {
+        if room.standing(user).role.is_member() {
+            room.standing_mut(user).role = Role::None;
+        }
+        if erases && !room.settings.is_immutable {
+            for seq in room.texts_of(user).map(|entry| entry.seq).collect::<Vec<_>>() {
+                writes::erase(room, seq);
+            }
+        }
+    }
+    state
+}
+
+impl Deletion {
+    /// `order` has the members of `user_delete`.
+    pub(crate) fn plan(state: &State, order: Value) -> Self {
+        let (user, erases, people) = (order.text("user").to_owned(), order["erase"] == true, &state.people);
+        let mut script = VecDeque::from([
+            call("user_delete", order.clone()),
+            call("user_deletion", json!({"user": user})),
+            // A late retry starts nothing.
+            call("user_delete", order),
+            call("user_deletion", json!({"user": user, "after": "api.b"})),
+            call("user_export", json!({"user": user})),
+            read(
+                "users",
+                json!({"users": Vec::from_iter([&user].into_iter().chain(people.profiles.keys()))}),
+            ),
+        ]);
+        let acting = |user: &str, call| Call { acting: Some(user.into()), ..call };
+        script.extend(people.blocks.keys().map(|blocker| acting(blocker, read("blocks", json!({})))));
+        for room in state.rooms.keys() {
+            script.extend(["members", "room_info", "history"].map(|it| read(it, json!({"room": room}))));
+        }
+        // Only a write shows that a block's copy has ended.
+        script.extend(
+            people.blocked_by(&user).map(|it| acting(it, call("direct_open", json!({"users": [user]})))),
+        );
+        let (before, after) = (state.clone(), without(state.clone(), &user, erases));
+        Self { user, erases, before, after, script, due: 0, revoked: None, added: BTreeSet::new() }
+    }
+
+    pub(crate) fn next_call(&self, now: u64) -> Option<&Call> {
+        self.script.front().filter(|_| self.due <= now)
+    }
+
+    pub(crate) fn is_judged(&self) -> bool {
+        self.script.is_empty()
+    }
+
+    pub(crate) fn has_revoked(&self, token: &Token) -> bool {
+        token.subject == self.user && Some(token.issued) < self.revoked
+    }
+
+    /// Judges the answer to the next call.
+    pub(crate) fn judge(&mut self, setup: &Setup, call: &Call, answer: &Answer, now: u64) -> Verdict {
+        self.script.pop_front();
+        self.judge_outcome(setup, call, &answer.outcome, now).map_err(|it| {
+            it.within(format_args!("in the deletion of {}, {call} and got {answer}", self.user))
+        })
+    }
+
+    fn judge_outcome(
+        &mut self,
+        setup: &Setup,
+        call: &Call,
+        outcome: &Result<Value, Value>,
+        now: u64,
+    ) -> Verdict {
+        let mut refusals = Refusals::default();
+        SHORTAGES
+            .into_iter()
+            .for_each(|name| refusals.perhaps(call.is_write() && setup.has_small_tables, name));
+        refusals.perhaps(call.method == "direct_open", "quota_exceeded");
+        refusals.perhaps(call.gives("before"), "position_gone");
+        let Some(result) = refusals.judge(outcome)? else {
+            self.script.retain(|_| self.revoked.is_some());
+            return Ok(());
+        };
+        match call.method {
+            "user_delete" => {
+                result.has_known("duplicate", self.revoked.map(|_| true))?;
+                result.has("before", *self.revoked.get_or_insert(result.number("before")))
+            }
+            "user_deletion"
+                if matches!(result.text("state"), "waiting" | "running") && !call.gives("after") =>
+            {
+                self.script.push_front(call.clone());
+                self.due = now + POLL;
+                result.has_between("percent", 0, 99).and(result.has("erase", self.erases))
+            }
+            "user_deletion" => self.check_result(call, result),
+            "user_export" => self.check_export(call, result),
+            "history" => self.check_history(call, result),
+            "room_info" if result.number("first") == 1 => {
+                let settings = &self.after.rooms[call.room()].settings;
+                result.has("title", &*settings.title).and(result.has("meta", settings.meta.clone()))
+            }
+            "room_info" | "direct_open" => Ok(()),
+            _ => reads::judge(&self.after, call, outcome, When::ANY),
+        }
+    }
+
+    fn check_result(&self, call: &Call, result: &Value) -> Verdict {
+        let (user, rooms) = (&*self.user, &self.before.rooms);
+        result.has("state", "done").and(result.has("erase", self.erases))?;
+        result.has("percent", 100_u64).and(result.has("more", false))?;
+        let memberships = rooms.values().filter(|room| room.standing(user).role.is_member()).count();
+        result.has_between("rooms_left", 0, memberships as u64)?;
+        let texts =
+            |it: &State| it.rooms.values().flat_map(|it| it.texts_of(user)).count() + it.people.reports.len();
+        result.has_between("erased", 0, (texts(&self.before) - texts(&self.after)) as u64)?;
+        let kept: Vec<_> = json::names(&result["kept"]).collect();
+        let is_kept = |name: &str, room: &Room| {
+            let removed = if kept.contains(&name) { room.removed.0 } else { room.removed.1 };
+            self.erases && room.settings.is_immutable && room.texts_of(user).any(|entry| entry.seq > removed)
+        };
+        let expected =
+            rooms.iter().filter(|(name, room)| name.as_str() > call.text("after") && is_kept(name, room));
+        let expected: Vec<_> = expected.map(|(name, _)| name.as_str()).collect();
+        require!(kept == expected, "expected {expected:?} to be kept");
+        Ok(())
+    }
+
+    fn continue_with(&mut self, call: &Call, name: &str, value: Value) {
+        self.script.push_front(call.clone());
+        self.script[0].members[name] = value;
+    }
+
+    fn check_export(&mut self, call: &Call, page: &Value) -> Verdict {
+        if page["more"] == true {
+            self.continue_with(call, "after", page["cursor"].clone());
+        }
+        require!(json::items(&page["blocks"]).is_empty(), "a block is left");
+        json::items(&page["rooms"])
+            .iter()
+            .try_for_each(|it| export::check_room(&self.after, &self.user, it))?;
+        json::items(&page["entries"])
+            .iter()
+            .try_for_each(|it| export::check_text(&self.after, &self.user, it))
+    }
+
+    fn check_history(&mut self, call: &Call, page: &Value) -> Verdict {
+        let (before, after) = (&self.before.rooms[call.room()], &self.after.rooms[call.room()]);
+        let items = json::items(&page["messages"]);
+        for item in items {
+            let Some(entry) = after.entry(item.number("seq")) else {
+                self.check_added(before, item)?;
+                require!(
+                    self.added.insert((call.room().into(), item["body"].to_string())),
+                    "{item} is a repeat"
+                );
+                continue;
+            };
+            // Retention may have removed the user's message before it was found.
+            let may_stay =
+                entry.kind == REACTION && entry.author != self.user && entry.parent < page.number("first");
+            let room = if may_stay && item["erased"] != true { before } else { after };
+            reads::check_entry(room, entry, item, room.erased.contains(&entry.seq))?;
+        }
+        if let Some(oldest) = items.first().filter(|_| page["older"] == true) {
+            self.continue_with(call, "before", oldest.number("seq").into());
+        }
+        Ok(())
+    }
+
+    /// A new entry is the user's departure, or the erasure of one of their texts.
+    fn check_added(&self, room: &Room, item: &Value) -> Verdict {
+        let (user, body) = (&*self.user, &item["body"]);
+        let is_due = match item.number("kind") {
+            MEMBER => room.standing(user).role.is_member() && *body == json!({"user": user, "role": "none"}),
+            ERASURE => self.erases && room.texts_of(user).any(|entry| entry.seq == body.number("erased")),
+            _ => false,
+        };
+        require!(is_due, "entry {} has no cause", item["seq"]);
+        item.has("author", user)
+    }
+}
