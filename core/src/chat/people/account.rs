@@ -14,7 +14,7 @@ use crate::store::history::reader::Blocks;
 use crate::store::rows::Source;
 use crate::wire::chat::MessageEvent;
 use crate::wire::people::{AccountItem, Place, Search, person_id};
-use crate::wire::rooms::{Finding, KIND_EDIT, KIND_REACTION, Role};
+use crate::wire::rooms::{Finding, KIND_EDIT, KIND_REACTION, Role, fingerprint};
 
 const ITEMS_MAX: u32 = 200;
 /// The entries that one answer examines, so that it does not delay commits. A room counts as several.
@@ -64,7 +64,7 @@ pub(super) fn answer(
 fn has_text(entry: &MessageEvent<'_>) -> bool {
     match Finding::of(entry) {
         Finding::Nothing | Finding::Entry { kind: KIND_EDIT | KIND_REACTION, .. } => true,
-        Finding::Entry { texts, .. } => texts != [0; 2],
+        Finding::Entry { texts, .. } => texts.iter().any(|text| ![0, fingerprint("")].contains(text)),
         _ => false,
     }
 }
