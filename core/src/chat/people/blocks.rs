@@ -86,7 +86,7 @@ impl Chat {
         self.change_counts((tenant, user), &|it| it.blocked_by = it.blocked_by.saturating_add_signed(change));
         let counts = self.change_counts(blocker, &|it| {
             it.used = it.used.saturating_add_signed(change);
-            it.version = version.filter(|_| it.used > 0).unwrap_or(0);
+            it.version = version.unwrap_or(0);
         });
         if version.is_some() {
             // An edge that misses the event finds the version with the user's memberships.

@@ -8,7 +8,7 @@ use super::members::user_prefix;
 use super::messages::ERASED;
 use super::{Tag, place_of};
 use crate::chat::tables::{self, RoomId, number};
-use crate::chat::{Chat, NEVER_FULL, StoredName};
+use crate::chat::{Chat, NEVER_FULL, SECOND, StoredName};
 use crate::store::rows::{Bytes, Life, Owner, Source, concat, pack, unpack};
 use crate::types::TenantId;
 use crate::wire::people::{News, PersonEvent, Personal, person_id};
@@ -16,6 +16,8 @@ use crate::wire::rooms::Membership;
 
 /// A value takes no further mention beyond this size.
 const PERSONAL_BYTES: usize = 220;
+/// How long a version outlasts the last block, so that an edge that has missed its end still sees a change.
+const VERSION_KEPT: u64 = 3_600 * SECOND;
 
 /// A tenant, and one of its users. The empty name has the tenant's own counts.
 pub(crate) type Person<'a> = (TenantId, &'a str);
@@ -25,7 +27,7 @@ pub(crate) struct Counts {
     /// The users whom a user has blocked, or the bytes of a tenant's profiles and blocks.
     pub(crate) used: u64,
     pub(crate) blocked_by: u64,
-    /// It changes with the user's blocks on the tenant's first shard, and is zero without any.
+    /// It changes with the user's blocks on the tenant's first shard. Without any, it is zero after a while.
     pub(crate) version: u64,
 }
 
@@ -65,11 +67,11 @@ impl Chat {
         if counts == Counts::default() {
             self.forest.rows.remove(&key);
         } else {
-            self.forest.rows.put(
-                &key,
-                Life::ENDLESS,
-                &pack(&[counts.used, counts.blocked_by, counts.version]),
-            );
+            let life = match (counts.used, counts.blocked_by) {
+                (0, 0) => Life { until_s: self.second_after(VERSION_KEPT), ..Life::default() },
+                _ => Life::ENDLESS,
+            };
+            self.forest.rows.put(&key, life, &pack(&[counts.used, counts.blocked_by, counts.version]));
         }
         counts
     }
