@@ -190,12 +190,16 @@ impl Generator {
         self.early_calls > Some(0)
     }
 
+    pub(crate) fn choose_early(&mut self, context: Context<'_>) -> Call {
+        self.early_calls = self.early_calls.map(|left| left - 1);
+        self.choose_addition(context)
+    }
+
     /// A call that adds members, a thread, an edit or a reaction, under the same rules as in release 2.
-    pub(crate) fn choose_early(
+    pub(crate) fn choose_addition(
         &mut self,
         Context { client, login, now, floors, auditor, .. }: Context<'_>,
     ) -> Call {
-        self.early_calls = self.early_calls.map(|left| left - 1);
         let (name, body) = (self.pick(&ROOMS), json!({"text": self.unique("text")}));
         let room = auditor.shards.latest().rooms.get(&self.name(name));
         let message =
@@ -325,7 +329,7 @@ impl Generator {
                 // One that succeeds is planned apart.
                 "user_delete" if context.login.is_admin() => 0,
                 "user_export" if context.login.is_admin() && context.auditor.export.is_some() => 600,
-                "user_export" if context.login.is_admin() => 70,
+                "user_export" if context.login.is_admin() => 100,
                 "user_export" | "user_delete" | "user_deletion" => 2,
                 "room_delete" if context.login.is_admin() => 20,
                 "changes" if context.login.is_admin() => 700,
@@ -367,7 +371,12 @@ impl Generator {
                 let former = self.pick_any(former.map(|(_, epoch)| *epoch)).filter(|_| self.percent(40));
                 json!(former.unwrap_or(room.epoch.max(1)))
             }),
-            "expect_seq" => self.percent(8).then(|| json!(room.head() + self.below(3) / 2)),
+            "expect_seq" => {
+                // These seldom succeed.
+                let chance =
+                    if ["edit", "room_update", "room_delete"].contains(&call.method) { 25 } else { 8 };
+                self.percent(chance).then(|| json!(room.head() + self.below(4) / 3))
+            }
             "floor" | "floors" if self.percent(if context.is_stateless() { 50 } else { 10 }) => {
                 call.floors
                     .0

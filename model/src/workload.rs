@@ -191,7 +191,7 @@ impl Workload {
 
     /// Makes no further revocation, because a full table would merge it with others and so end more tokens.
     pub fn end_revocations(&mut self) {
-        self.setup.has_full_revocations = true;
+        (self.setup.has_full_revocations, self.setup.deletes_in_faults) = (true, false);
     }
 
     /// Whether all calls have been made and judged, or no more can be.
@@ -205,6 +205,12 @@ impl Workload {
     fn is_round_over(&self) -> bool {
         self.clients.iter().all(|it| it.attempt.is_none())
             && self.visit.as_ref().is_none_or(|it| it.command().is_none())
+    }
+
+    /// Whether a user's deletion has been ordered, and is not judged yet.
+    #[must_use]
+    pub fn is_deleting(&self) -> bool {
+        self.deletion.is_some()
     }
 
     /// The calls that are still to be made.
@@ -323,7 +329,12 @@ impl Workload {
             let (setup, auditor, Client { login, floors, body_max, .. }) =
                 (&self.setup, &self.auditor, client);
             let ms = (now / MILLISECOND).saturating_add_signed(client.offset);
-            let choose = if client.is_early { Generator::choose_early } else { Generator::choose };
+            let choose = match client.is_early {
+                true => Generator::choose_early,
+                // Few calls fit between the faults, and one without a key could end the scene.
+                false if setup.deletes_in_faults && !self.is_calm => Generator::choose_addition,
+                false => Generator::choose,
+            };
             let call = choose(
                 &mut self.generator,
                 Context { setup, auditor, client: index, login, now: ms, floors, body_max: *body_max },

@@ -34,6 +34,8 @@ const POLL: Duration = Duration::from_millis(50);
 const OVERTIME: u32 = 10;
 /// Overtime ends if nothing is executed for this long: too many replicas are down, and only healing helps.
 const STALL_TIMEOUT: Duration = Duration::from_secs(6);
+/// The extension of the fault phase while a user is being deleted, which begins only after a second.
+const DELETION_OVERTIME: Duration = Duration::from_millis(1_500);
 /// The number of remaining calls that users are topped up to meanwhile, at each poll.
 const CALLS_LEFT: u32 = 64;
 
@@ -205,6 +207,8 @@ impl World<'_> {
                 }
             } else if self.now < end && (!self.users.are_done() || self.is_drilling() || self.has_agents()) {
                 self.run_until(self.now.after(POLL).min(end));
+            } else if self.is_deleting_user() && self.now < end.after(DELETION_OVERTIME) {
+                self.run_until(self.now.after(POLL));
             } else {
                 break;
             }

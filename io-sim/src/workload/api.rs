@@ -15,8 +15,8 @@ use tigerchat_core::edge::{
 };
 use tigerchat_core::types::{ConnectionId, Instant, ShardId, TenantId};
 use tigerchat_core::vsr::replica::Replica;
-use tigerchat_core::wire::frame::Command;
-use tigerchat_core::wire::rooms::{Quotas, STRICT_RELEASE};
+use tigerchat_core::wire::frame::{Command, FrameHeader};
+use tigerchat_core::wire::rooms::{Asker, Quotas, STRICT_RELEASE};
 use tigerchat_model::{CLIENTS, Setup, Step, TERMINAL, Violation, Workload};
 
 use super::greed::MODEL_PERCENT;
@@ -29,6 +29,7 @@ use crate::workload::{greed, tenants};
 use crate::world::SHARD;
 use crate::world::clock::wall;
 use crate::world::network::Place;
+use crate::world::process::{Act, TrapAt};
 use crate::world::random::{Ppm, Random};
 use crate::world::{Event, World};
 
@@ -43,6 +44,9 @@ const BINARY: Ppm = 300_000;
 const FLOODS: Ppm = 600_000;
 /// The share of runs that delete a user at the end, and of those that try to during the faults.
 const DELETES: Ppm = 300_000;
+/// The kind of the query for a user's data, and the chance that its edge crashes with one of its next requests.
+const ACCOUNT_QUERY: u8 = 22;
+const DELETER_CRASHES: Ppm = 500_000;
 /// Most calls come after the faults. This share of the runs with frame faults loses the feeds' frames during the last
 /// ones, so that edges skip ops.
 const WITH_GAP: Ppm = 500_000;
@@ -270,6 +274,23 @@ impl World<'_> {
         let mut verdict = Ok(());
         self.drive_model(user, |workload, _, now| verdict = workload.tick(now));
         self.report_verdict(verdict);
+    }
+
+    pub(crate) fn is_deleting_user(&self) -> bool {
+        !self.has_agents() && self.users.api.iter().flat_map(|api| &api.workloads).any(Workload::is_deleting)
+    }
+
+    /// A deletion's work takes milliseconds, so random crashes would miss it.
+    pub(crate) fn aim_at_deleter(&mut self, place: Place, acts: &[Act]) {
+        let reads_account = |act: &Act| {
+            matches!(act, Act::Send { command: Command::Query, bytes, .. }
+                if Asker::split(&bytes[size_of::<FrameHeader>()..]).1.starts_with(&[ACCOUNT_QUERY]))
+        };
+        let may_crash = !self.healed && self.drawn.crashes.is_some() && self.is_deleting_user();
+        if may_crash && acts.iter().any(reads_account) && self.random.chance(DELETER_CRASHES) {
+            let requests = *self.random.pick(&[1, 2]);
+            self.set_trap(place, TrapAt::Sent(Command::Request, requests), false);
+        }
     }
 
     /// Whether each shard of the model's tenants has a replica at the release that the model describes.

@@ -68,6 +68,7 @@ impl World<'_> {
     pub(crate) fn observe_turn_for_clients(&mut self, place: Place, acts: &[Act]) {
         self.observe_served_bodies(place, acts);
         self.observe_webhook_reads(place, acts);
+        self.aim_at_deleter(place, acts);
         let Some((per_second, burst)) = self.users.edge_options.user_rate else { return };
         let process = &mut self.processes[place];
         let (edge, at) = ((place, process.life), process.skew.read(self.now).mono);
