@@ -20,7 +20,9 @@ static FILE: LazyLock<FileDescriptorProto> =
 static METHODS: LazyLock<BTreeMap<&str, Method>> = LazyLock::new(|| {
     let methods =
         FILE.service[0].method.iter().zip(0..).filter(|(rpc, _)| !rpc.client_streaming()).map(|(rpc, at)| {
-            let is_it = |field: &&FieldDescriptorProto| field.type_name() == rpc.input_type();
+            let is_it = |field: &&FieldDescriptorProto| {
+                field.name().replace('_', "").eq_ignore_ascii_case(rpc.name())
+            };
             let field =
                 message("Command").descriptor.field.iter().find(is_it).expect("each call is a command");
             let (request, reply) = (message(rpc.input_type()), message(rpc.output_type()));
