@@ -46,7 +46,7 @@ const FLOODS: Ppm = 600_000;
 const DELETES: Ppm = 300_000;
 /// The kind of the query for a user's data, and the chance that its edge crashes with one of its next requests.
 const ACCOUNT_QUERY: u8 = 22;
-const DELETER_CRASHES: Ppm = 500_000;
+const DELETER_CRASHES: Ppm = 800_000;
 /// Most calls come after the faults. This share of the runs with frame faults loses the feeds' frames during the last
 /// ones, so that edges skip ops.
 const WITH_GAP: Ppm = 500_000;

@@ -209,6 +209,7 @@ class Grpc(Requests):
         try:
             return to_json(getattr(self.grpc.chat, name)(request, metadata=metadata, timeout=PATIENCE))
         except grpc.RpcError as error:
+            assert error.code() != grpc.StatusCode.UNIMPLEMENTED, name
             trailers, message = dict(error.trailing_metadata() or ()), error.details()
         if "tigerchat-code" not in trailers:
             raise ConnectionError(message)

@@ -36,6 +36,8 @@ pub(super) struct OfflineReads {
 struct Read {
     /// The shard, and the id of the question.
     id: (u32, u128),
+    /// The sender has yet to learn of release 3, so it knows no mention, block or inbox setting.
+    is_early: bool,
     /// The state behind each answer. It is unknown if the replica executed further ops in the same turn.
     states: Vec<Option<Audience>>,
 }
@@ -68,12 +70,14 @@ impl Listener {
 
 impl OfflineReads {
     pub(super) fn on_query(&mut self, edge: (Place, u64), header: &FrameHeader, query: &[u8]) {
-        let Some((tenant, room)) = room_of(Asker::split(query).1) else {
+        let query = Asker::split(query).1;
+        let Some((tenant, room)) = room_of(query) else {
             return;
         };
         let (subject, id) = ((edge, tenant, room.to_owned()), (header.shard.get(), header.question_id()));
         if self.reads.get(&subject).is_none_or(|read| read.id != id) {
-            self.reads.insert(subject, Read { id, states: Vec::new() });
+            let is_early = !query.starts_with(&[RECIPIENTS]);
+            self.reads.insert(subject, Read { id, is_early, states: Vec::new() });
         }
     }
 
@@ -84,12 +88,14 @@ impl OfflineReads {
         (epoch, seq): (u64, u64),
         author: &str,
     ) -> Option<Vec<BTreeSet<String>>> {
+        let read = self.reads.get(subject)?;
+        let is_named =
+            |it: &Listener| if read.is_early { it.user != author } else { it.is_notified_of(author) };
         let list = |audience: &Audience| {
-            let unread =
-                audience.of(epoch).filter(|it| it.is_absent && it.read < seq && it.is_notified_of(author));
+            let unread = audience.of(epoch).filter(|it| it.is_absent && it.read < seq && is_named(it));
             unread.map(|it| it.user.clone()).collect()
         };
-        self.reads.get(subject)?.states.iter().map(|state| state.as_ref().map(list)).collect()
+        read.states.iter().map(|state| state.as_ref().map(list)).collect()
     }
 
     /// The same for `mentions`, each as the users that it must and may have. It must have those whose inbox counts the message.
@@ -111,7 +117,13 @@ impl OfflineReads {
             let most = sent.into_iter().flatten().filter(|user| !is_spared(user));
             [least.map(|it| it.user.clone()).collect(), most.cloned().collect()]
         };
-        self.reads.get(subject)?.states.iter().map(|state| state.as_ref().map(bounds)).collect()
+        self.reads
+            .get(subject)
+            .filter(|read| !read.is_early)?
+            .states
+            .iter()
+            .map(|state| state.as_ref().map(bounds))
+            .collect()
     }
 }
 
