@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// blocksTimeout is how long new timelines wait for the first list, whose shard may be down while theirs is not.
+// blocksTimeout is how long new views wait for the first list, whose shard may be down while theirs is not.
 const blocksTimeout = 2 * time.Second
 
-// blockList has the users whose messages the timelines mark. The client's lock guards it.
+// blockList has the users whose messages the views mark. The client's lock guards it.
 type blockList struct {
 	// users is replaced, and never changed.
 	users   map[string]bool
 	changed notifier
-	// settled is nil before the first timeline, and is closed when timelines need no longer wait for the list.
+	// settled is nil before the first view, and is closed when views need no longer wait for the list.
 	settled <-chan struct{}
 }
 
@@ -43,6 +43,9 @@ func (c *Client) followBlocks(settle func()) {
 			c.blocks.users = users
 			for timeline := range c.timelines {
 				timeline.view.change(func() { timeline.state.setBlocked(users) })
+			}
+			for inbox := range c.inboxes {
+				inbox.view.change(func() { inbox.blocked = users })
 			}
 			c.mu.Unlock()
 		}

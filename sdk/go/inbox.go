@@ -20,7 +20,7 @@ const (
 type InboxOptions struct {
 	// PageSize is how many rooms are loaded at first, and added by LoadMore. The default is 30.
 	PageSize int
-	// Hidden lists the hidden rooms in place of the others. It needs [FeaturePeople].
+	// Hidden lists the hidden rooms in place of the others, without last messages. It needs [FeaturePeople].
 	Hidden bool
 }
 
@@ -37,9 +37,10 @@ type InboxSnapshot struct {
 
 // InboxView is the live list of the user's rooms. It is safe for concurrent use.
 type InboxView struct {
-	client *Client
-	view   view
-	list   inboxList
+	client  *Client
+	view    view
+	list    inboxList
+	blocked map[string]bool
 }
 
 // InboxView starts a view, also while offline. options may be nil. Call [InboxView.Close] when done.
@@ -74,12 +75,18 @@ func (i *InboxView) LoadMore() { i.view.change(i.list.grow) }
 func (i *InboxView) Close() error { return i.view.close() }
 
 func (i *InboxView) snapshot() InboxSnapshot {
-	return InboxSnapshot{i.view.status, i.view.err, slices.Clone(i.list.rooms), i.list.unread, i.list.mentions, i.list.hasMore}
+	rooms := slices.Clone(i.list.rooms)
+	for at, item := range rooms {
+		rooms[at].LastBlocked = item.Last != nil && i.blocked[item.Last.Author]
+	}
+	return InboxSnapshot{i.view.status, i.view.err, rooms, i.list.unread, i.list.mentions, i.list.hasMore}
 }
 
 func (i *InboxView) register(isOpen bool) {
 	if isOpen {
 		i.client.inboxes[i] = true
+		i.client.needBlocks()
+		i.blocked = i.client.blocks.users
 	} else {
 		delete(i.client.inboxes, i)
 	}
@@ -101,6 +108,10 @@ func (i *InboxView) follow(ctx context.Context) error {
 		var size int
 		i.view.locked(func() { size = i.list.beginListing() })
 		pages, err := i.readPages(ctx, size)
+		if err == nil {
+			// Otherwise a blocked user's message would first appear unmarked.
+			err = i.client.wait(ctx, i.client.blocks.settled)
+		}
 		if err != nil {
 			return err
 		}
@@ -163,6 +174,10 @@ func (l *inboxList) endListing(pages []InboxPage) {
 	}
 	for _, page := range pages {
 		for _, item := range page.Rooms {
+			if l.isHidden {
+				// No push announces an erasure in a hidden room, so its text would stay.
+				item.Last = nil
+			}
 			listed[item.Room] = item
 		}
 	}

@@ -322,6 +322,8 @@ type InboxRoom struct {
 	Mentions int  `json:"mentions,omitzero"`
 	Hidden   bool `json:"hidden,omitzero"`
 	Silenced bool `json:"silenced,omitzero"`
+	// LastBlocked means that the user has blocked the author of Last. Only an [InboxView] sets it.
+	LastBlocked bool `json:"last_blocked,omitzero"`
 }
 
 // InboxChange is the user's new state in a room of their inbox. One that becomes hidden is Removed and Hidden.

@@ -176,6 +176,20 @@ func TestTheInboxKeepsNewerPushesAndTheRoomsOfASilentShard(t *testing.T) {
 	equal(t, []any{len(l.rooms), l.unread, l.isStale}, []any{2, 7, true})
 }
 
+func TestAHiddenRoomHasNoLastMessage(t *testing.T) {
+	l := inboxList{size: 9, isHidden: true}
+	l.endListing([]InboxPage{{Rooms: []InboxRoom{{Room: "a", Last: &Event{}}}}})
+	equal(t, l.rooms, []InboxRoom{{Room: "a"}})
+}
+
+func TestALastMessageIsMarkedWhileItsAuthorIsBlocked(t *testing.T) {
+	i := InboxView{blocked: map[string]bool{"eve": true}}
+	i.list.rooms = []InboxRoom{{Last: &Event{Author: "eve"}}, {}}
+	before := i.Snapshot().Rooms
+	i.blocked = nil
+	equal(t, []bool{before[0].LastBlocked, before[1].LastBlocked, i.Snapshot().Rooms[0].LastBlocked}, []bool{true, false, false})
+}
+
 func TestASilencedRoomCountsInNoTotal(t *testing.T) {
 	l := inboxList{rooms: []InboxRoom{{Room: "a", Unread: 2, Mentions: 1}}, unread: 12, mentions: 11}
 	for _, unread := range []int{2, 3} {

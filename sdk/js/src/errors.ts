@@ -53,6 +53,8 @@ export type ClientErrorReason =
   | "outcome_unknown"
   /** The application took the entry out of the outbox. It is not committed. */
   | "cancelled"
+  /** No deletion of the user was started, or its result has expired. */
+  | "no_deletion"
   /** Thrown by a token callback to close the client. */
   | "logged_out"
   /** An entry does not match its chain value. */

@@ -201,7 +201,8 @@ export interface InboxRoom extends InboxState {
   kind: RoomKind;
   title: string;
   time: U64;
-  last: RoomEvent | null;
+  /** Only the view `Inbox` sets `blocked`: the user has blocked the author. */
+  last: (RoomEvent & { blocked?: boolean }) | null;
   /** All users of a direct room, sorted, if the server lists "direct_users". */
   users?: string[];
 }

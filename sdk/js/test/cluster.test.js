@@ -193,7 +193,7 @@ test("a user's profile, blocks, messages and reports are exported, and then dele
   const all = (name) => pages.flatMap((page) => page[name]);
   assert.deepEqual([pages.length > 1, pages[0].profile.name, all("blocks"), all("rooms").length, all("entries").length], [true, "Joe", ["eve"], 2, 22]);
 
-  assert.equal((await admin.waitForDeletion("joe")).state, "none");
+  await assert.rejects(admin.waitForDeletion("joe"), { reason: "no_deletion" });
   await admin.userDelete("joe", { erase: true });
   const { state, erased, kept } = await admin.waitForDeletion("joe");
   assert.deepEqual([state, erased, kept, (await admin.users(["joe"])).users], ["done", 21, ["ledger"], [{ user: "joe" }]]);

@@ -73,3 +73,9 @@ test("a backend's call is retried on the next edge with the same key, and later 
   await assert.rejects(admin.history("r"), { code: 10009, message: "no such route (10009)" });
   assert.deepEqual(requests[3].history.floors, { 2: "9" });
 });
+
+test("waiting for an unknown deletion fails", async (t) => {
+  const admin = new Admin({ url: "http://localhost", token: "t" });
+  t.mock.method(admin, "call", async () => ({ state: "none", kept: [] }));
+  await assert.rejects(admin.waitForDeletion("nobody"), { reason: "no_deletion" });
+});

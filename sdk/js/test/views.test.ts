@@ -104,3 +104,59 @@ test("an inbox keeps the rooms of a shard that does not answer, and asks again",
   await next.take("rooms").reply({ rooms: [], unread: 0 });
   assert.deepEqual(inbox.current.rooms, []);
 });
+
+const listing = (names: string[], more?: object) => ({
+  rooms: names.map((room) => ({ room, time: "1", last: { author: room, body: "text" }, ...more })), more: true,
+});
+
+async function openedInbox(t: TestContext, session?: object, hidden?: boolean) {
+  const edge = setUp(t);
+  const socket = await edge.connect(session);
+  const inbox = edge.client.inbox({ pageSize: 1, hidden });
+  const stop = inbox.watch(() => {});
+  await socket.take("rooms").reply(listing(["eve"], { hidden }));
+  return { ...edge, socket, inbox, stop };
+}
+
+test("a hidden room has no last message", async (t) => {
+  const { socket, inbox } = await openedInbox(t, { features: ["people"] }, true);
+  await socket.take("blocks").reply({ users: [] });
+  assert.equal(inbox.current.rooms[0]?.last, null);
+});
+
+test("a last message is marked from the start, and until its author is unblocked", async (t) => {
+  const { socket, inbox } = await openedInbox(t, { features: ["people"] });
+  assert.equal(inbox.current.status, "loading");
+  for (const users of [["eve"], []]) {
+    await socket.take("blocks").reply({ users });
+    assert.equal(inbox.current.rooms[0]?.last?.blocked, users.length > 0 || undefined);
+    await socket.push({ room: undefined, blocks_changed: {} });
+  }
+});
+
+test("loadMore resolves with its page, and not with a listing that began before", async (t) => {
+  const { socket, inbox, advance } = await openedInbox(t);
+  await socket.push({ room_changed: {} });
+  await advance(500);
+  const length = inbox.loadMore().then(() => inbox.current.rooms.length);
+  await socket.take("rooms").reply(listing(["eve"]));
+  await advance(500);
+  await socket.take("rooms").reply(listing(["eve", "bob"]));
+  assert.equal(await length, 2);
+});
+
+test("loadMore fails with its listing", async (t) => {
+  const { socket, inbox, advance } = await openedInbox(t);
+  const failure = assert.rejects(inbox.loadMore(), { reason: "forbidden" });
+  await advance(500);
+  await socket.take("rooms").refuse("forbidden");
+  await failure;
+});
+
+test("loadMore does not wait for a view that has stopped", async (t) => {
+  const { inbox, stop } = await openedInbox(t);
+  const load = inbox.loadMore();
+  stop();
+  await Promise.all([load, inbox.loadMore()]);
+  assert.equal(inbox.current.rooms.length, 1);
+});

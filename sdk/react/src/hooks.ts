@@ -43,7 +43,7 @@ export function useTimeline(room: string, { thread, pageSize, limit }: TimelineO
 export function useInbox({ pageSize, hidden }: InboxOptions = {}) {
   const client = useClient();
   const inbox = useMemo(() => client?.inbox({ pageSize, hidden }), [client, pageSize, hidden]);
-  return { ...useView(inbox, NO_ROOMS), loadMore: useCallback(() => inbox?.loadMore(), [inbox]) };
+  return { ...useView(inbox, NO_ROOMS), loadMore: useCallback(async (): Promise<void> => inbox?.loadMore(), [inbox]) };
 }
 
 /** The users who are subscribed to a room. A large room has only a count. */

@@ -229,7 +229,8 @@ pub trait Commands {
         people::deletion(self, user)
     }
 
-    /// Polls [`Commands::user_deletion`] until the deletion is done, or there is none.
+    /// Polls [`Commands::user_deletion`] until the deletion is done. If there is none, it fails with
+    /// [`Error::NoDeletion`](crate::Error::NoDeletion).
     fn wait_for_deletion(&self, user: &str) -> impl Future<Output = Result<Deletion>> + Send
     where
         Self: Sync,

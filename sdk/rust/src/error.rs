@@ -30,6 +30,9 @@ pub enum Error {
     /// The operating system has no random numbers for keys.
     #[error("cannot get random numbers: {0}")]
     Entropy(getrandom::Error),
+    /// No deletion of the user was started, or its result has expired.
+    #[error("no deletion of this user is known")]
+    NoDeletion,
 }
 
 impl Error {

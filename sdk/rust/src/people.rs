@@ -6,7 +6,7 @@ use serde::Deserialize;
 use tigerchat_core::client::json;
 
 use crate::params::Params;
-use crate::{Commands, Entry, Failure, Json, Result, Role};
+use crate::{Commands, Entry, Error, Failure, Json, Result, Role};
 
 /// The most names in one `users`.
 const NAMES_MAX: usize = 100;
@@ -178,10 +178,42 @@ pub(crate) async fn finished_deletion(commands: &(impl Commands + ?Sized), user:
     let (mut pause, longest) = POLL_PAUSES;
     loop {
         let deletion = deletion(commands, user).await?;
-        if matches!(deletion.state, DeletionState::Done | DeletionState::None) {
-            return Ok(deletion);
+        match deletion.state {
+            DeletionState::Done => return Ok(deletion),
+            DeletionState::None => return Err(Error::NoDeletion),
+            _ => tokio::time::sleep(pause).await,
         }
-        tokio::time::sleep(pause).await;
         pause = longest.min(2 * pause);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::Serialize;
+    use serde::de::DeserializeOwned;
+
+    use crate::{Commands, Error, Pending, Receipt};
+
+    /// Answers every command with this result.
+    struct Replying(&'static str);
+
+    impl Commands for Replying {
+        fn write(&self, method: &str, params: &(impl Serialize + ?Sized)) -> Pending<Receipt> {
+            self.call(method, params)
+        }
+
+        fn call<T: DeserializeOwned + Send + 'static>(
+            &self,
+            _: &str,
+            _: &(impl Serialize + ?Sized),
+        ) -> Pending<T> {
+            Pending::new(std::future::ready(Ok(serde_json::from_str(self.0).unwrap())))
+        }
+    }
+
+    #[tokio::test]
+    async fn waiting_for_an_unknown_deletion_fails() {
+        let outcome = Replying(r#"{"state":"none"}"#).wait_for_deletion("bob").await;
+        assert!(matches!(outcome, Err(Error::NoDeletion)));
     }
 }

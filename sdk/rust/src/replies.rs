@@ -233,6 +233,9 @@ pub struct InboxRoom {
     pub time: u64,
     /// The last message, with its current body.
     pub last: Option<Entry>,
+    /// The user has blocked the author of `last`. Only an [`InboxView`](crate::views::InboxView) sets it.
+    #[serde(skip)]
+    pub last_blocked: bool,
     /// The users of a direct room.
     #[serde(default)]
     pub users: Vec<String>,

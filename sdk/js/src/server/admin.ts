@@ -97,11 +97,12 @@ export class Admin extends Api {
     return deletion;
   }
 
-  /** Resolves when the state is `done`, or `none` if no deletion is known. Only `signal` limits the wait. */
+  /** Resolves when the state is `done`, and fails with `no_deletion` if no deletion is known. Only `signal` limits the wait. */
   async waitForDeletion(user: string, options: CallOptions & { onProgress?: (deletion: Deletion) => void } = {}): Promise<Deletion> {
     for (;; await sleep(DELETION_POLL_MS, undefined, { signal: options.signal })) {
       const deletion = await this.userDeletion(user, options);
-      if (deletion.state === "done" || deletion.state === "none") return deletion;
+      if (deletion.state === "done") return deletion;
+      if (deletion.state === "none") throw new ClientError("no_deletion", "no deletion of this user is known");
       options.onProgress?.(deletion);
     }
   }

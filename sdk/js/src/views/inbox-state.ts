@@ -31,7 +31,8 @@ export class InboxList {
   endListing(pages: Result<"rooms">[], size: number): void {
     const partial = pages.some((page) => page.partial);
     const pushes = this.#pushes!;
-    const listed = new Map(pages.flatMap((page) => page.rooms).map((item) => [item.room, item]));
+    // No push announces an erasure in a hidden room, so its text would stay.
+    const listed = new Map(pages.flatMap((page) => page.rooms).map((item) => [item.room, item.hidden ? { ...item, last: null } : item]));
     for (const old of this.value.rooms) {
       const item = listed.get(old.room);
       // An unchanged room keeps its identity. One is missing if its shard did not answer, or if it moved to a page already read.

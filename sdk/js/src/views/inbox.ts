@@ -1,6 +1,6 @@
 // The IO of an inbox: it lists the rooms again after a reconnect, and after pushes that leave something unknown.
 import type { Client } from "../client.js";
-import type { Result } from "../protocol.js";
+import type { InboxRoom, Result } from "../protocol.js";
 import { InboxList, type InboxValue } from "./inbox-state.js";
 import { checkSizes, View } from "./view.js";
 
@@ -11,7 +11,7 @@ const PAUSE_MS = 500;
 export interface InboxOptions {
   /** The rooms that are loaded at first, and added by `loadMore`. The default is 30. */
   pageSize?: number;
-  /** Lists only the rooms that the user has hidden. */
+  /** Lists only the rooms that the user has hidden, without last messages. */
   hidden?: boolean;
 }
 
@@ -22,6 +22,8 @@ export class Inbox extends View<InboxValue> {
   #size: number;
   #list = new InboxList();
   #wake?: () => void;
+  /** Resolves the calls of `loadMore`. It exists while the view runs. */
+  #loads?: ((outcome?: Promise<void>) => void)[];
 
   constructor(client: Client, { pageSize = 30, hidden }: InboxOptions) {
     super(client);
@@ -30,24 +32,34 @@ export class Inbox extends View<InboxValue> {
     this.#size = this.#pageSize = pageSize;
   }
 
-  /** Extends the list by a page, as soon as there is a connection. */
-  loadMore(): void {
-    if (!this.#list.value.hasMore) return;
+  /** Resolves when another page is in `current`, or the view stops. Offline, it waits as long as any call. */
+  async loadMore(): Promise<void> {
+    if (!this.#loads || !this.#list.value.hasMore) return;
     this.#size = this.#list.value.rooms.length + this.#pageSize;
     this.#list.stale = true;
     this.#wake?.();
+    return new Promise((resolve) => this.#loads!.push(resolve));
   }
 
   protected value(): InboxValue {
-    return this.#list.value;
+    const mark = (item: InboxRoom): InboxRoom =>
+      item.last && this.client.blockList.current.users.has(item.last.author) ? { ...item, last: { ...item.last, blocked: true } } : item;
+    return { ...this.#list.value, rooms: this.#list.value.rooms.map(mark) };
   }
 
   protected override clear(): void {
     this.#list = new InboxList();
+    this.#settle();
   }
 
   protected override listen(): (() => void)[] {
+    this.#loads = [];
     return [
+      () => {
+        this.#settle();
+        this.#loads = undefined;
+      },
+      this.client.blockList.watch(() => this.changed()),
       this.client.on("state", () => (this.#list.stale = true)),
       this.client.on("room_changed", (change) => {
         // A push does not have the state of a hidden room.
@@ -63,16 +75,25 @@ export class Inbox extends View<InboxValue> {
     while (!signal.aborted) {
       const size = this.#size;
       this.#list.beginListing();
-      const pages = await this.#readPages(signal, size);
+      const pages = await this.#readPages(signal, size).catch((error: Error) => {
+        if (!signal.aborted) this.#settle(error);
+        throw error;
+      });
+      if (this.current.status !== "ready") await this.waitForBlocks(signal);
       signal.throwIfAborted();
       this.#list.endListing(pages, size);
       this.ready();
       this.caughtUp();
+      if (size === this.#size) this.#settle();
       await this.pause(signal, PAUSE_MS * pages.length);
       while (!this.#list.stale && !signal.aborted && this.client.state.status !== "closed") {
         await this.pause(signal, undefined, (wake) => void (this.#wake = wake));
       }
     }
+  }
+
+  #settle(error?: Error): void {
+    for (const resolve of this.#loads?.splice(0) ?? []) resolve(error && Promise.reject(error));
   }
 
   async #readPages(signal: AbortSignal, size: number): Promise<Result<"rooms">[]> {

@@ -9,8 +9,6 @@ import { type Side, type Stale, TimelineState } from "./timeline-state.js";
 import { checkSizes, View } from "./view.js";
 
 const PAGE_MAX = 200;
-/** The first page waits this long for the user's blocks, whose shard may be unavailable. */
-const BLOCKS_WAIT_MS = 2000;
 
 export interface TimelineOptions {
   /** Only the replies to this message. */
@@ -124,8 +122,7 @@ export class Timeline extends View<TimelineValue> {
     const since = await this.#inTurn(signal, async () => {
       const page = await this.#page(signal, {}, true);
       const { cluster } = this.#connection;
-      const { blockList } = this.client;
-      if (blockList.current.status === "loading") await this.pause(signal, BLOCKS_WAIT_MS, (wake) => blockList.watch(wake));
+      await this.waitForBlocks(signal);
       this.#marked = undefined;
       this.#state.reset(page);
       if (page.messages.length === 0) await this.#extend(signal, "older", page.from);

@@ -14,6 +14,8 @@ export interface ViewStatus {
 /** A thread may appear, and the next connection may reach a server with other features. */
 const PASSING_ERRORS = ["parent_unknown", "unsupported", "unknown_method"] as const;
 const POSITION_ERRORS = ["epoch_mismatch", "position_ahead", "position_gone", "cluster_replaced"] as const;
+/** The first page waits this long for the user's blocks, whose shard may be unavailable. */
+const BLOCKS_WAIT_MS = 2000;
 
 export function checkSizes(sizes: Record<string, number>): void {
   for (const [name, size] of Object.entries(sizes)) {
@@ -103,6 +105,11 @@ export abstract class View<Value> {
       if (state.status === "closed") throw closedError(state.error);
       if (state.status === "connected") return features.includes("people");
     }
+  }
+
+  protected async waitForBlocks(signal: AbortSignal): Promise<void> {
+    const { blockList } = this.client;
+    if (blockList.current.status === "loading") await this.pause(signal, BLOCKS_WAIT_MS, (wake) => blockList.watch(wake));
   }
 
   protected setStatus(status: ViewStatus): void {

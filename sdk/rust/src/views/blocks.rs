@@ -1,15 +1,18 @@
-//! The list of the user's blocks, which a client keeps current while it has a timeline.
+//! The list of the user's blocks, which a client keeps current while it has a view.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::view::backoff;
+use super::view::{Model, View, backoff};
 use crate::shared::Blocked;
 use crate::{Client, Commands, ListQuery, Result};
 
 const PAGE_MAX: u32 = 1000;
+/// A view's first page waits this long for the list, whose shard may be unavailable.
+const WAIT: Duration = Duration::from_secs(2);
 
 pub(super) fn share(client: &Client) -> Arc<Blocked> {
     let mut inner = client.shared().lock();
@@ -28,6 +31,26 @@ pub(super) fn share(client: &Client) -> Arc<Blocked> {
         }
     });
     blocked
+}
+
+/// Gives a view the list before its first page, so that no message appears unmarked.
+pub(super) async fn mark_first(view: &View<impl Model>, blocked: &Blocked) {
+    let _ = tokio::time::timeout(WAIT, blocked.clone().wait_for(Option::is_some)).await;
+    mark(view, blocked);
+}
+
+/// Gives a view each new list. It never returns.
+pub(super) async fn keep_marking(view: &View<impl Model>, blocked: &Blocked) {
+    let mut changes = blocked.clone();
+    while changes.changed().await.is_ok() {
+        mark(view, &changes);
+    }
+    std::future::pending::<()>().await;
+}
+
+fn mark(view: &View<impl Model>, blocked: &Blocked) {
+    let users = blocked.borrow().clone().unwrap_or_default();
+    view.change(|state| state.set_blocked(users));
 }
 
 async fn follow(client: &Client, list: &watch::Sender<Option<Arc<BTreeSet<String>>>>) {

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use super::blocks;
 use super::inbox_state::{InboxState, InboxValue};
 use super::view::{Model, View};
+use crate::shared::Blocked;
 use crate::{Client, Commands, InboxQuery, Result};
 
 const PAGE_MAX: usize = 100;
@@ -34,7 +36,7 @@ impl InboxOptions {
         Self { page_size: rooms.max(1), ..self }
     }
 
-    /// Lists only the rooms that the user has hidden. It needs the feature `people`.
+    /// Lists only the rooms that the user has hidden, without last messages. It needs the feature `people`.
     pub fn hidden(self) -> Self {
         Self { is_hidden: true, ..self }
     }
@@ -58,7 +60,13 @@ impl Client {
         let (view, changes) = View::register(&mut self.shared().lock(), state);
         let (client, inbox) = (self.clone(), InboxView { view: view.clone(), changes });
         let query = if options.is_hidden { InboxQuery::default().hidden() } else { InboxQuery::default() };
-        tokio::spawn(async move { view.run(&client, || follow(&client, &view, &query)).await });
+        let blocked = blocks::share(self);
+        tokio::spawn(async move {
+            tokio::select! {
+                () = view.run(&client, || follow(&client, &view, &query, &blocked)) => {}
+                () = blocks::keep_marking(&view, &blocked) => {}
+            }
+        });
         inbox
     }
 }
@@ -82,7 +90,14 @@ impl InboxView {
     }
 }
 
-async fn follow(client: &Client, view: &View<InboxState>, first: &InboxQuery) -> Result<()> {
+async fn follow(
+    client: &Client,
+    view: &View<InboxState>,
+    first: &InboxQuery,
+    blocked: &Blocked,
+) -> Result<()> {
+    client.connected().await?;
+    blocks::mark_first(view, blocked).await;
     loop {
         client.connected().await?;
         let mut left = view.lock().begin_listing();

@@ -31,6 +31,7 @@ pub(super) struct InboxState {
     /// Another listing is needed.
     pub(super) is_stale: bool,
     value: InboxValue,
+    blocked: Arc<BTreeSet<String>>,
     lists_hidden: bool,
     page_size: usize,
     /// The number of rooms to list.
@@ -57,6 +58,15 @@ impl Model for InboxState {
             _ => return Effect::default(),
         }
         Effect { is_changed, wakes: self.is_stale }
+    }
+
+    fn set_blocked(&mut self, users: Arc<BTreeSet<String>>) {
+        for item in &mut self.value.rooms {
+            if is_last_from(item, &users) != item.last_blocked {
+                Arc::make_mut(item).last_blocked ^= true;
+            }
+        }
+        self.blocked = users;
     }
 
     fn clear(&mut self, status: ViewStatus) {
@@ -87,7 +97,10 @@ impl InboxState {
             (pages.iter().any(|page| page.partial), self.pushes.take().unwrap_or_default());
         let mut old: BTreeMap<_, _> = self.value.rooms.iter().map(|item| (&item.room, item)).collect();
         let (mut rooms, mut names) = (Vec::new(), BTreeSet::new());
-        for item in pages.into_iter().flat_map(|page| page.rooms) {
+        for mut item in pages.into_iter().flat_map(|page| page.rooms) {
+            // No push announces an erasure in a hidden room, so its text would stay.
+            item.last = item.last.filter(|_| !self.lists_hidden);
+            item.last_blocked = is_last_from(&item, &self.blocked);
             if names.insert(item.room.clone()) {
                 let unchanged = old.remove(&item.room).filter(|old| ***old == item);
                 rooms.push(unchanged.cloned().unwrap_or_else(|| item.into()));
@@ -129,4 +142,8 @@ impl InboxState {
         }
         true
     }
+}
+
+fn is_last_from(item: &InboxRoom, users: &BTreeSet<String>) -> bool {
+    item.last.as_ref().is_some_and(|last| users.contains(&last.author))
 }

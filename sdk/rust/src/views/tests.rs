@@ -155,3 +155,26 @@ fn a_push_outlasts_the_listing_in_flight_and_a_later_marker_needs_none() {
     state.on_event(Event::Output(&read("b")));
     assert_eq!((state.value().unread, state.is_stale), (0, false));
 }
+
+fn listing_with_last() -> Vec<Inbox> {
+    let mut pages = listing(&["a"], false);
+    pages[0].rooms[0].last = Some(parse(message(2)));
+    pages
+}
+
+#[test]
+fn a_hidden_room_has_no_last_message() {
+    let mut state = InboxState::new(30, true);
+    state.end_listing(listing_with_last());
+    assert_eq!(state.value().rooms[0].last, None);
+}
+
+#[test]
+fn a_last_message_is_marked_while_its_author_is_blocked() {
+    let mut state = InboxState::new(30, false);
+    state.set_blocked(Arc::new(["ada".into()].into()));
+    state.end_listing(listing_with_last());
+    assert!(state.value().rooms[0].last_blocked);
+    state.set_blocked(Arc::default());
+    assert!(!state.value().rooms[0].last_blocked);
+}

@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
 
 use tokio::sync::Mutex;
 
+use super::blocks;
 use super::timeline_state::{Side, Stale, TimelineState};
 use super::view::{View, ViewStatus, failure_of};
 use crate::shared::Blocked;
@@ -16,9 +16,6 @@ use crate::{
     Client, Commands, Discontinuity, Entry, ErrorCode, Failure, HistoryQuery, Page, Pending, Position,
     Result, Start, SubscribeOptions, Update,
 };
-
-/// The first page waits this long for the user's blocks, whose shard may be unavailable.
-const BLOCKS_WAIT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(super) struct Reader {
@@ -35,22 +32,10 @@ pub(super) struct Reader {
 
 impl Reader {
     pub(super) async fn run(self: Arc<Self>, blocked: Arc<Blocked>) {
-        let mark_blocked = async {
-            let mut changes = Blocked::clone(&blocked);
-            while changes.changed().await.is_ok() {
-                self.mark_blocked(&changes);
-            }
-            std::future::pending::<()>().await;
-        };
         tokio::select! {
             () = self.view.run(&self.client, || self.follow(&blocked)) => {}
-            () = mark_blocked => {}
+            () = blocks::keep_marking(&self.view, &blocked) => {}
         }
-    }
-
-    fn mark_blocked(&self, blocked: &Blocked) {
-        let users = blocked.borrow().clone().unwrap_or_default();
-        self.view.change(|state| state.set_blocked(users));
     }
 
     async fn follow(&self, blocked: &Blocked) -> Result<()> {
@@ -89,8 +74,7 @@ impl Reader {
     async fn load_newest(&self, blocked: &Blocked) -> Result<Position> {
         let _turn = self.turn.lock().await;
         let page = self.client.history(&self.room, self.query()).await?;
-        let _ = tokio::time::timeout(BLOCKS_WAIT, blocked.clone().wait_for(Option::is_some)).await;
-        self.mark_blocked(blocked);
+        blocks::mark_first(&self.view, blocked).await;
         let head = Position { epoch: Some(page.epoch), seq: page.head, chain: Some(page.chain) };
         let from = page.from.filter(|_| page.messages.is_empty());
         self.view.change(|state| state.reset(page));

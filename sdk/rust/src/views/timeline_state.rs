@@ -138,6 +138,15 @@ impl Model for TimelineState {
         effect
     }
 
+    fn set_blocked(&mut self, users: Arc<BTreeSet<String>>) {
+        for Row { message, .. } in &mut self.rows {
+            if users.contains(&message.author) != message.blocked {
+                Arc::make_mut(message).blocked ^= true;
+            }
+        }
+        self.blocked = users;
+    }
+
     fn clear(&mut self, status: ViewStatus) {
         (self.rows, self.head, self.epoch, self.marked, self.has_older, self.has_newer) = Default::default();
         self.unconfirmed.retain(|_, item| item.place.is_none());
@@ -162,15 +171,6 @@ impl TimelineState {
 
     pub(super) fn index_of(&self, seq: u64) -> Option<usize> {
         self.rows.binary_search_by_key(&seq, |row| row.seq).ok()
-    }
-
-    pub(super) fn set_blocked(&mut self, users: Arc<BTreeSet<String>>) {
-        for Row { message, .. } in &mut self.rows {
-            if users.contains(&message.author) != message.blocked {
-                Arc::make_mut(message).blocked ^= true;
-            }
-        }
-        self.blocked = users;
     }
 
     /// Starts again from the newest page.

@@ -2,6 +2,7 @@
 //!
 //! Invariant: the client is never called under a view's lock, because it calls the view under its own.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -42,6 +43,9 @@ pub(super) trait Model: Send + 'static {
     fn value(&self) -> Self::Value;
 
     fn on_event(&mut self, event: Event<'_>) -> Effect;
+
+    /// Marks the messages of these users, and of no others.
+    fn set_blocked(&mut self, users: Arc<BTreeSet<String>>);
 
     /// Drops what came from the server.
     fn clear(&mut self, status: ViewStatus);
