@@ -107,7 +107,7 @@ registry! {
     LastOwner = 13014, "last_owner", false, "the room would have no owner", "make another member an owner first, or delete the room";
     MessageErased = 13015, "message_erased", false, "the message was erased", "send a new message instead";
     RoomChanged = 13016, "room_changed", true, "a message of the room was erased while this command was on its way; nothing was done", "retry with the same key";
-    Blocked = 13017, "blocked", false, "another user has blocked this user", "leave that user out";
+    Blocked = 13017, "blocked", false, "another user has blocked this user", "do not write to that user, or add them to a room";
     PositionGone = 14001, "position_gone", false, "retention removed this position; first is the oldest retained position", "resubscribe from first";
     EpochMismatch = 14002, "epoch_mismatch", false, "the room was recreated after this cursor was issued", "drop the local copy and resubscribe";
     PositionAhead = 14003, "position_ahead", false, "the position is beyond the head of the room", "resubscribe from the head";

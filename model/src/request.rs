@@ -71,6 +71,7 @@ fn has_right(call: &Call) -> bool {
         }
         "room_create" | "room_update" | "room_delete" => may("manage"),
         "changes" => call.is_admin(),
+        "user_set" | "block" | "unblock" | "blocks" if call.login.token.is_server && !may("write") => false,
         "user_set" => call.is_admin() || !call.gives("user") || call.text("user") == call.user(),
         "user_export" => call.is_admin() && may("manage") && may("read"),
         "revoke" | "user_delete" | "user_deletion" => call.is_admin() && may("manage"),

@@ -72,6 +72,11 @@ impl Deletions {
         self.lists.iter().map(|(_, due)| *due).chain(self.jobs.iter().map(|job| job.due)).min()
     }
 
+    /// The time at which the oldest was asked for.
+    pub(crate) fn oldest(&self) -> Option<u64> {
+        self.jobs.iter().map(|job| job.state.id.get()).min()
+    }
+
     #[inline(never)]
     fn list_at(&mut self, shard: ShardId, at: Instant) {
         match self.lists.iter_mut().find(|(listed, _)| *listed == shard) {
@@ -129,6 +134,12 @@ impl Deleter<'_> {
     #[inline(never)]
     fn keep(&mut self, job: Job, stage: Stage, wait: Duration) {
         self.all.jobs.push(Job { stage, due: self.env.now.mono.after(wait), ..job });
+    }
+
+    /// After a freeze, another edge may have finished the work, and the name may have a new user.
+    fn take_running(&mut self, number: u64) -> Option<Job> {
+        let now = self.env.now.mono;
+        self.all.take(&|job| job.number == number && now < job.due)
     }
 
     /// Gives a deletion up, until the next list shows it again.
@@ -195,7 +206,7 @@ impl Deleter<'_> {
 
     #[cold]
     pub(crate) fn on_page(&mut self, shard: ShardId, number: u64, answer: Option<Answer<'_>>) {
-        let Some(mut job) = self.all.take(&|job| job.number == number) else { return };
+        let Some(mut job) = self.take_running(number) else { return };
         let Some(Answer { head, mut items, .. }) = answer else { return self.leave(&job) };
         let Ok(end) = Place::decode(&mut items) else { return self.leave(&job) };
         let searched = if end.phase > 2 { 99 * u64::from(end.slot.get()) / head.thread[0].max(1) } else { 0 };
@@ -257,6 +268,12 @@ impl Deleter<'_> {
                     Some(Guard { finding: Finding::of(&entry), ..Guard::default() }),
                 )
             }
+            AccountItem::Texts(room) => self.submit(
+                shard,
+                job,
+                Action::Person(Subject { tenant, room, user }, PersonChange::ClearTexts),
+                None,
+            ),
             AccountItem::Profile(_) | AccountItem::Kept(_) => false,
         }
     }
@@ -276,7 +293,7 @@ impl Deleter<'_> {
     /// A write that gets no outcome ends with its stage.
     #[cold]
     pub(crate) fn on_outcome(&mut self, number: u64, outcome: &Outcome, action: &Action<'_>) {
-        let Some(mut job) = self.all.take(&|job| job.number == number) else { return };
+        let Some(mut job) = self.take_running(number) else { return };
         match (job.stage, outcome.error) {
             (Stage::Removing { pending, next }, error) => {
                 let is_new = error.is_none() && !outcome.duplicate;

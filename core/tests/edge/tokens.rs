@@ -150,6 +150,17 @@ fn each_method_needs_its_right_in_its_room() {
 }
 
 #[test]
+fn a_server_token_for_some_rooms_cannot_change_users() {
+    let mut harness = harness();
+    let scoped = token(&harness, "own", json!({"server": true, "cap": {"r": ["read", "write"]}}));
+    let (server, _) = log_in(&mut harness, 2, &scoped);
+    for method in ["user_set", "unblock"] {
+        let reply = call(&mut harness, server, json!({method: {"user": "bob", "name": "x"}}));
+        assert!(reply["error"]["message"].as_str().unwrap().contains("for the pattern `*`"), "{reply}");
+    }
+}
+
+#[test]
 fn a_key_decides_the_tenant_and_the_default_rights() {
     let mut harness = harness();
     let (of_default, token) = (harness.client(0, 1, "ada"), token(&harness, "oidc", json!({})));

@@ -89,6 +89,25 @@ fn no_text_of_an_erased_user_stays_in_a_reply_or_on_a_disk() {
 }
 
 #[test]
+fn a_title_is_erased_although_retention_has_removed_its_entry() {
+    let harness = &mut purges::harness();
+    let ((mut ada, mut bob), mut server) = (team(harness), harness.user(1, "server"));
+    ada.ok(
+        harness,
+        "room_update",
+        json!({"room": "team", "title": SECRET, "meta": 1, "retain_bytes": 1_000}),
+    );
+    server.ok(harness, "room_update", json!({"room": "team", "meta": 2}));
+    bob.send_many(harness, "team", &"x".repeat(200), 40);
+    purges::bury(harness, &mut bob);
+    server.ok(harness, "user_delete", json!({"user": "ada", "erase": true}));
+    assert_eq!(finished(harness, &mut server)["erased"], 0);
+    let info = server.ok(harness, "room_info", json!({"room": "team"}));
+    assert!(info["meta"] == 2 && !info.to_string().contains(SECRET), "{info}");
+    purges::assert_purged_after(harness, TIME_MS);
+}
+
+#[test]
 fn without_erasure_the_profile_leaves_the_disks_and_messages_and_bans_stay() {
     let harness = &mut purges::harness();
     let ((mut ada, _), mut server) = (team(harness), harness.user(1, "server"));

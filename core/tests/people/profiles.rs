@@ -27,7 +27,9 @@ fn only_its_user_and_the_backend_change_a_profile() {
     let harness = &mut harness();
     let (mut ada, mut server) = (harness.user(0, "ada"), harness.user(0, "server"));
     assert_eq!(ada.error(harness, "user_set", json!({"user": "bob", "name": "x"})), "forbidden");
-    for members in [json!({}), json!({"name": "a\nb"}), json!({"name": "n".repeat(129)})] {
+    for members in
+        [json!({}), json!({"name": "\u{202e}a"}), json!({"name": "a\nb"}), json!({"name": "n".repeat(129)})]
+    {
         assert_eq!(ada.error(harness, "user_set", members), "malformed");
     }
     harness.edge(0).reserve_profiles(&[TenantId(1)]);

@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use serde_json::json;
 use tigerchat_client::backend::{Admin, Claims, Right, Signer};
+use tigerchat_client::views::InboxOptions;
 use tigerchat_client::{
-    Client, Commands, Discontinuity, ErrorCode, HistoryQuery, InboxQuery, ListQuery, Mute, PublishOptions,
-    Result, Role, RoomKind, RoomSettings, Start, SubscribeOptions, Subscription, TenantId, Update,
+    Client, Commands, DeletionState, Discontinuity, ErrorCode, HistoryQuery, InboxQuery, InboxSettings,
+    ListQuery, Mute, ProfileChange, PublishOptions, Result, Role, RoomKind, RoomSettings, Start,
+    SubscribeOptions, Subscription, TenantId, Update,
 };
 
 use crate::support::nodes::{Nodes, TIMEOUT};
@@ -146,6 +148,72 @@ fn a_backend_mints_tokens_with_the_key_of_init_and_administers_rooms_over_tls() 
         let mut room = ada.subscribe("team", Start::Now).await?;
         admin.revoke("ada").await?;
         assert_eq!(find(&mut room, |_| None::<()>).await.unwrap_err().code(), Some(ErrorCode::TokenRevoked));
+        Ok(())
+    });
+}
+
+#[test]
+fn profiles_mentions_receipts_blocks_reports_and_deletions_have_typed_results() {
+    let folder = Folder::new("sdk-people");
+    let dev = Dev::start(&folder.0);
+    block_on(async {
+        let (ada, bob) = (connect(&dev, "ada").await?, connect(&dev, "bob").await?);
+        let admin = Admin::new(&format!("http://{}", dev.web), "demo-server:backend")?;
+        ada.user_set(ProfileChange::default().name("Ada L.").meta(&1)).await?;
+        admin.user_set(ProfileChange::default().user("bob").avatar("b.png")).await?;
+        let users = admin.users(&["ada", "bob"].repeat(51)).await?;
+        assert_eq!(
+            (users[100].name.as_deref(), users[101].avatar.as_deref()),
+            (Some("Ada L."), Some("b.png"))
+        );
+
+        let room = &ada.direct_open(&["bob"]).await?.room;
+        let mut options = SubscribeOptions::default();
+        options.markers = true;
+        let unpaused = Client::connect(&format!("ws://{}", dev.web), "demo:ada").await?;
+        let mut receipts = unpaused.subscribe(room, options).await?;
+        find(&mut receipts, |it| (it == Update::Live).then_some(())).await?;
+        let seq = ada.publish_with(room, "look", PublishOptions::default().mentions(&["bob"])).await?.seq;
+        assert_eq!(admin.acting_as("bob").rooms(InboxQuery::default()).await?.mentions, 1);
+        ada.edit_mentioning(room, seq, "never mind", &[]).await?;
+        assert_eq!(admin.acting_as("bob").room_info(room).await?.membership.mentions, 0);
+        assert_eq!(bob.read(room, Some(1)).await?.unread, 1);
+        bob.read(room, Some(seq)).await?;
+        find(&mut receipts, |it| (it == Update::Marker { user: "bob".into(), seq }).then_some(())).await?;
+        let mut hidden = bob.inbox_view(InboxOptions::default().hidden());
+        bob.inbox_set(room, InboxSettings::default().hidden_until_message().silenced(true)).await?;
+        while !hidden.next().await.unwrap().rooms.iter().any(|it| it.membership.hidden) {}
+
+        let mut blocks = bob.blocks_changed();
+        bob.block("ada").await?;
+        blocks.changed().await.unwrap();
+        assert_eq!(bob.blocks(ListQuery::default()).await?.users, ["ada"]);
+        assert_eq!(ada.publish(room, "hi").await.unwrap_err().code(), Some(ErrorCode::Blocked));
+        bob.unblock("ada").await?;
+        let report = bob.report(room, seq, Some("spam")).await?;
+        assert_eq!(admin.acting_as("bob").report(room, seq, None).await?.seq, report.seq + 1);
+
+        ada.room_create("audit", RoomKind::Open, &[], RoomSettings::default().immutable().slow_mode(600))
+            .await?;
+        bob.publish("audit", "kept").await?;
+        let slowed = bob.publish("audit", "too soon");
+        let (ticket, error) = bob.delays().wait_for(|it| !it.is_empty()).await.unwrap()[0].clone();
+        assert_eq!((Some(ticket), error.kind()), (slowed.ticket(), Some(ErrorCode::SlowMode)));
+        assert!(bob.cancel(ticket) && slowed.await.is_err() && bob.delays().borrow().is_empty());
+
+        let (mut export, mut rooms) = (admin.user_export("bob"), Vec::new());
+        while let Some(page) = export.next_page().await? {
+            rooms.extend(page.entries.into_iter().map(|entry| entry.room));
+        }
+        rooms.sort();
+        assert_eq!(rooms, ["@reports", "@reports", "audit"]);
+        assert_eq!(admin.wait_for_deletion("bob").await?.state, DeletionState::None);
+        admin.user_delete("bob", true).await?;
+        let deletion = admin.wait_for_deletion("bob").await?;
+        assert_eq!(
+            (deletion.state, deletion.erased, deletion.kept),
+            (DeletionState::Done, 2, vec!["audit".into()])
+        );
         Ok(())
     });
 }

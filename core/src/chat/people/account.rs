@@ -140,6 +140,14 @@ impl Walk<'_, '_> {
     fn entries(&mut self, id: RoomId, blocks: &mut dyn Blocks) -> Result<bool, Unanswered> {
         let (chat, head) = (self.chat, self.chat.room_row(id).head);
         let keeps = self.search == Search::Erasure && chat.details(id).has(tables::IMMUTABLE);
+        if self.search == Search::Erasure && self.at.next == 0 {
+            let source = &mut Source::new(blocks);
+            let is_setter = chat.set_by(source, id, self.person).contains(&true);
+            source.check()?;
+            if is_setter && !self.put(&AccountItem::Texts(tables::room_name(&chat.forest, id))) {
+                return Ok(false);
+            }
+        }
         self.at.next = self.at.next.get().max(chat.first(id)).into();
         if self.at.next <= head {
             let mut entries = history::ascending(chat, id, (self.at.next.get(), head), self.steps_left);

@@ -6,6 +6,7 @@ mod deletion;
 mod mentions;
 mod profiles;
 mod recipients;
+mod titles;
 
 use alloc::vec::Vec;
 
@@ -42,6 +43,10 @@ impl Chat {
                 return self.begin_deletion(turn, subject, (erases, shards, keep_s), feed);
             }
             PersonChange::Progress(deletion) => self.advance_deletion(subject, deletion),
+            PersonChange::ClearTexts => {
+                self.clear_texts(subject);
+                Ok(())
+            }
         };
         done.map(|()| turn.outcome()).map_err(refused)
     }
@@ -57,6 +62,7 @@ impl Chat {
         match *change {
             PersonChange::Block { user, .. } => self.fetch_block(source, person, user),
             PersonChange::Profile(_) | PersonChange::Delete { .. } => self.fetch_profile(source, person),
+            PersonChange::ClearTexts => self.fetch_setters(source, subject),
             PersonChange::Inbox { .. } | PersonChange::Progress(_) => {}
         }
         self.deletion(source, person);
@@ -96,10 +102,10 @@ pub(super) fn answer(
         }
         PeopleQuery::Profiles { ids } => profiles::list(chat, source, ids, page),
         PeopleQuery::Blocks { tenant, user, after, limit } => {
-            blocks::list(chat, source, (tenant, user), (after, limit), page)
+            blocks::list(chat, source, (tenant, user), (after, limit), page);
         }
         PeopleQuery::Deletion { tenant, user, after } => {
-            deletion::describe(chat, source, (tenant, user), after, page)
+            deletion::describe(chat, source, (tenant, user), after, page);
         }
         PeopleQuery::Deletions => deletion::list(chat, source, page),
         PeopleQuery::Recipients { limit, notices, .. } => {

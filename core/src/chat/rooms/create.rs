@@ -74,6 +74,7 @@ impl Chat {
         Details::at_mut(&mut self.forest, id).kind = kind as u8;
         self.charge_members(id, entry, roles.len());
         self.put_settings(turn, id, settings);
+        self.put_setter(turn, id, entry.user, settings);
         let outcome = self.append(turn, entry, id, feed);
         for (name, role) in roles {
             let mut member = Member::default();

@@ -32,6 +32,7 @@ impl Chat {
         }
         self.check_entry(turn, entry)?;
         self.put_settings(turn, id, settings);
+        self.put_setter(turn, id, entry.user, settings);
         let outcome = self.append(turn, entry, id, feed);
         self.trim_read(id, true);
         Ok(outcome)

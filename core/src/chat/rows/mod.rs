@@ -40,6 +40,8 @@ pub(super) enum Tag {
     Deletion = 15,
     Queued = 16,
     Kept = 17,
+    /// The user who set a room's title or `meta`.
+    Setter = 18,
     /// An emoji with its count.
     Emoji = TEXT,
     /// A piece of a profile's field.

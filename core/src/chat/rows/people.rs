@@ -143,7 +143,7 @@ impl Chat {
         personal
     }
 
-    fn life_in(&self, id: RoomId) -> Life {
+    pub(in crate::chat) fn life_in(&self, id: RoomId) -> Life {
         Life::of(Owner::Room(number(&self.forest, id), self.base(id)))
     }
 

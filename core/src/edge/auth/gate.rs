@@ -17,6 +17,11 @@ pub(crate) fn authorize(auth: &Auth, user: User, command: &mut Command<'_>) -> R
     }
     match &command.request {
         Request::DirectOpen { users } => command.room = direct_room_id(&user.together_with(users)).into(),
+        Request::People(
+            PeopleRequest::SetProfile { .. } | PeopleRequest::Block { .. } | PeopleRequest::Blocks(..),
+        ) if user.is_server() && !user.may_everywhere(Right::Write) => {
+            return forbid("a server token needs the right `write` for the pattern `*` for this method");
+        }
         Request::People(PeopleRequest::SetProfile { user: owner, .. }) if !user.is_admin => {
             if owner.as_ref().is_some_and(|owner| **owner != *user.name) {
                 return forbid("another user's profile needs a server token that acts as itself");

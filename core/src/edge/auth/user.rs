@@ -138,7 +138,7 @@ impl User {
         self.grant.as_ref().map_or(&self.name, |grant| &grant.subject)
     }
 
-    fn is_server(&self) -> bool {
+    pub(super) fn is_server(&self) -> bool {
         self.grant.as_ref().is_some_and(|grant| grant.is_server)
     }
 }

@@ -152,7 +152,7 @@ fn push<F: Fields + ?Sized>(out: &mut F, push: Push<'_>) -> Written<F> {
             out.json("body", |out| out.extend_from_slice(body.trim_ascii()))?;
         }
         Push::RoomChanged { state: Some(state), badge, now } if !badge.is_hidden => {
-            membership(out, state, badge, now)
+            membership(out, state, badge, now);
         }
         Push::RoomChanged { badge, .. } => {
             out.flag("removed", true);

@@ -65,6 +65,12 @@ impl Edge {
         self.shards.upstreams().all(|shard| shard.support.is_strict())
     }
 
+    /// The age in seconds of the oldest deletion of a user that this edge knows to be unfinished, or zero.
+    #[must_use]
+    pub fn deletion_age_s(&self) -> u64 {
+        self.deletions.oldest().map_or(0, |time| self.env.now.wall.0.saturating_sub(time) / 1_000_000_000)
+    }
+
     /// Whether a shard refused this edge because it has reached its edge limit.
     #[must_use]
     pub fn is_refused(&self) -> bool {

@@ -30,6 +30,8 @@ pub enum PersonChange<'a> {
     },
     /// Replaces a deletion that is still at this step. The command's room, if any, has kept entries of the user.
     Progress(Deletion),
+    /// Clears the title and `meta` of the command's room, if the user set them.
+    ClearTexts,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,6 +111,7 @@ impl<'a> PersonChange<'a> {
                 out.put_u32(keep_s)
             }
             Self::Progress(deletion) => out.put_u8(5).and_then(|()| out.put(deletion.as_bytes())),
+            Self::ClearTexts => out.put_u8(6),
         }
     }
 
@@ -130,6 +133,7 @@ impl<'a> PersonChange<'a> {
             3 => Self::Inbox { hiding: optional(fields, hiding)?, is_silenced: optional(fields, flag)? },
             4 => Self::Delete { erases: flag(fields)?, shards: fields.u16()?, keep_s: fields.u32()? },
             5 => Self::Progress(Deletion::decode(fields)?),
+            6 => Self::ClearTexts,
             _ => return Err(Malformed),
         })
     }

@@ -107,6 +107,8 @@ pub(crate) enum AccountItem<'a> {
     Entry(MessageEvent<'a>),
     /// An immutable room with entries that would have been erased. It is the last item.
     Kept(&'a str),
+    /// A room whose title or `meta` is to be erased.
+    Texts(&'a str),
 }
 
 impl<'a> AccountItem<'a> {
@@ -124,6 +126,7 @@ impl<'a> AccountItem<'a> {
                 out.put_u8(2).and(out.put_short(user.as_bytes())).and(out.put_u64(stamp))
             }
             Self::Entry(entry) => out.put_u8(3).and(RoomEvent::Message(entry).encode(out)),
+            Self::Texts(room) => out.put_u8(5).and(out.put_short(room.as_bytes())),
             Self::Kept(room) => out.put_u8(4).and(out.put_short(room.as_bytes())),
         }
     }
@@ -142,6 +145,7 @@ impl<'a> AccountItem<'a> {
                 _ => return Err(Malformed),
             },
             4 => Self::Kept(fields.short_str()?),
+            5 => Self::Texts(fields.short_str()?),
             _ => return Err(Malformed),
         })
     }

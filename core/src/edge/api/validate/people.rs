@@ -59,9 +59,14 @@ pub(crate) fn report<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     Ok(Request::People(PeopleRequest::Report { key: key(members)?, seq, reason }))
 }
 
+/// Includes line separators, and the overrides of direction, which would also affect the text behind a name.
+fn is_control(character: char) -> bool {
+    character.is_control() || ('\u{2028}'..='\u{202e}').contains(&character)
+}
+
 pub(crate) fn user_set<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     let line = |member, most, cause| match members.text(member)? {
-        Some(text) if text.len() > most || text.chars().any(char::is_control) => {
+        Some(text) if text.len() > most || text.chars().any(is_control) => {
             Err(Refusal::of_member(member, cause))
         }
         text => Ok(text),

@@ -22,6 +22,11 @@ pub fn collect_edge(out: &mut Snapshot, edge: &Edge) {
         edge.open_shards().count() as u64,
     );
     add("edge_requests_in_flight", "Unanswered requests to the shard.", stats.requests_in_flight);
+    add(
+        "edge_user_deletion_age_seconds",
+        "Age of the oldest unfinished `user_delete` that the edge knows of.",
+        edge.deletion_age_s(),
+    );
     add("edge_commands_total", "Commands that the shard answered.", stats.commands);
     add("edge_requests_total", "Requests that the shard answered.", stats.requests);
     add("edge_request_nanoseconds_total", "Superseded by edge_request_seconds_total.", stats.request_nanos);

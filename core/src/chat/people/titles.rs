@@ -1,0 +1,63 @@
+//! Who set a room's title and `meta`. Those outlive their entries, so history cannot always tell.
+
+use crate::chat::rows::Tag;
+use crate::chat::rows::people::Person;
+use crate::chat::tables::{self, RoomId, Row as _, SettingsRow, Text};
+use crate::chat::{Chat, Turn};
+use crate::store::rows::Source;
+use crate::wire::people::person_id;
+use crate::wire::rooms::{Settings, Subject};
+
+impl Chat {
+    pub(in crate::chat) fn put_setter(
+        &mut self,
+        turn: Turn,
+        id: RoomId,
+        user: &str,
+        settings: &Settings<'_>,
+    ) {
+        for (field, text) in (0..).zip([settings.title, settings.meta]) {
+            if turn.is_strict() && self.has_rows() && text.is_some_and(|text| !text.is_empty()) {
+                let (key, life) = (self.room_key(Tag::Setter, id, &[field]), self.life_in(id));
+                let setter = person_id(self.room_row(id).tenant, user);
+                self.forest.rows.put(&key, life, &setter);
+            }
+        }
+    }
+
+    /// Whether a user set the title, and the `meta`, of a room that allows erasure.
+    #[inline(never)]
+    pub(super) fn set_by(
+        &self,
+        source: &mut Source<'_>,
+        id: RoomId,
+        (tenant, user): Person<'_>,
+    ) -> [bool; 2] {
+        let row = tables::settings(&self.forest, id).filter(|_| !self.details(id).has(tables::IMMUTABLE));
+        let Some(row) = row else { return [false; 2] };
+        [(0, row.title.get()), (1, row.meta.get())].map(|(field, text)| {
+            let key = self.room_key(Tag::Setter, id, &[field]);
+            !text.is_empty() && self.row(source, &key).is_some_and(|it| *it == person_id(tenant, user))
+        })
+    }
+
+    /// An earlier command of the entry may set a text that is empty now.
+    pub(super) fn fetch_setters(&self, source: &mut Source<'_>, Subject { tenant, room, .. }: Subject<'_>) {
+        let Some(id) = self.rooms.find(&self.forest, tenant, room) else { return };
+        for field in 0..2 {
+            self.row(source, &self.room_key(Tag::Setter, id, &[field]));
+        }
+    }
+
+    pub(super) fn clear_texts(&mut self, Subject { tenant, room, user }: Subject<'_>) {
+        let Some(id) = self.rooms.find(&self.forest, tenant, room) else { return };
+        let [title, meta] = self.set_by(&mut Source::fetched(), id, (tenant, user));
+        if title || meta {
+            let slot = self.details(id).settings.get() - 1;
+            let row = SettingsRow::at_mut(&mut self.forest, slot);
+            row.title = if title { Text::new("") } else { row.title };
+            row.meta = if meta { Text::new("") } else { row.meta };
+            self.forest.note_removal();
+        }
+    }
+}
