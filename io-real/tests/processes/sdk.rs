@@ -207,7 +207,7 @@ fn profiles_mentions_receipts_blocks_reports_and_deletions_have_typed_results() 
         }
         rooms.sort();
         assert_eq!(rooms, ["@reports", "@reports", "audit"]);
-        assert_eq!(admin.wait_for_deletion("bob").await?.state, DeletionState::None);
+        assert!(matches!(admin.wait_for_deletion("bob").await, Err(tigerchat_client::Error::NoDeletion)));
         admin.user_delete("bob", true).await?;
         let deletion = admin.wait_for_deletion("bob").await?;
         assert_eq!(

@@ -1,30 +1,14 @@
 //! Who set a room's title and `meta`. Those outlive their entries, so history cannot always tell.
 
+use crate::chat::Chat;
 use crate::chat::rows::Tag;
 use crate::chat::rows::people::Person;
 use crate::chat::tables::{self, RoomId, Row as _, SettingsRow, Text};
-use crate::chat::{Chat, Turn};
 use crate::store::rows::Source;
 use crate::wire::people::person_id;
-use crate::wire::rooms::{Settings, Subject};
+use crate::wire::rooms::Subject;
 
 impl Chat {
-    pub(in crate::chat) fn put_setter(
-        &mut self,
-        turn: Turn,
-        id: RoomId,
-        user: &str,
-        settings: &Settings<'_>,
-    ) {
-        for (field, text) in (0..).zip([settings.title, settings.meta]) {
-            if turn.is_strict() && self.has_rows() && text.is_some_and(|text| !text.is_empty()) {
-                let (key, life) = (self.room_key(Tag::Setter, id, &[field]), self.life_in(id));
-                let setter = person_id(self.room_row(id).tenant, user);
-                self.forest.rows.put(&key, life, &setter);
-            }
-        }
-    }
-
     /// Whether a user set the title, and the `meta`, of a room that allows erasure.
     #[inline(never)]
     pub(super) fn set_by(

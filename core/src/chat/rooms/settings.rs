@@ -4,10 +4,12 @@ use alloc::vec::Vec;
 
 use zerocopy::FromZeros as _;
 
+use crate::chat::rows::Tag;
 use crate::chat::tables::{self, Details, RoomId, Row as _, SettingsRow, Text};
 use crate::chat::{Chat, Refusal, Turn};
 use crate::errors::ErrorCode;
 use crate::wire::chat::{Outcome, Publish};
+use crate::wire::people::person_id;
 use crate::wire::rooms::{META_MAX, Role, Settings, TITLE_MAX};
 
 impl Chat {
@@ -65,6 +67,17 @@ impl Chat {
         }
         let lacks_row = needs_row(settings) && details.settings.get() == 0;
         if lacks_row && self.settings.is_full() { Err(ErrorCode::TooManyRooms) } else { Ok(()) }
+    }
+
+    /// Notes who sets a text, for that user's deletion.
+    pub(super) fn put_setter(&mut self, turn: Turn, id: RoomId, user: &str, settings: &Settings<'_>) {
+        for (field, text) in (0..).zip([settings.title, settings.meta]) {
+            if turn.is_strict() && self.has_rows() && text.is_some_and(|text| !text.is_empty()) {
+                let (key, life) = (self.room_key(Tag::Setter, id, &[field]), self.life_in(id));
+                let setter = person_id(self.room_row(id).tenant, user);
+                self.forest.rows.put(&key, life, &setter);
+            }
+        }
     }
 
     pub(super) fn put_settings(&mut self, turn: Turn, id: RoomId, settings: &Settings<'_>) {
