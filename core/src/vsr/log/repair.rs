@@ -78,11 +78,17 @@ impl Repair {
         (self.outstanding.len(), self.reads.len())
     }
 
-    /// Abandons all outstanding requests.
-    pub(in crate::vsr) fn restart(&mut self) {
+    /// Abandons all outstanding requests. Failures keep counting, because views that cannot commit without this
+    /// replica may each end before it would give up.
+    pub(in crate::vsr) fn leave_view(&mut self) {
         self.peer_head = 0;
+        self.attempts = 0;
         self.outstanding.clear();
-        (self.attempts, self.failures) = (0, (0, 0));
+    }
+
+    pub(in crate::vsr) fn restart(&mut self) {
+        self.leave_view();
+        self.failures = (0, 0);
     }
 
     /// Records a timeout while `missing` was the first missing op.
@@ -523,7 +529,7 @@ impl<M: Machine> Replica<M> {
         let (timeout, (_, failures)) = (self.peer_timeout(), self.repair.failures);
         let has = |peer| match self.progress.of(peer).and_then(|acked| acked.log) {
             Some((low, durable)) => (low..=durable).contains(&op) && self.is_reachable(peer, timeout),
-            None => failures == 0,
+            None => failures == 0 || self.repair.attempts == 0,
         };
         self.peers().any(has)
     }

@@ -213,6 +213,20 @@ fn h34_state_transfer_starts_after_nine_failed_repairs() {
 }
 
 #[test]
+fn h34_failed_repairs_count_across_views() {
+    let mut one = missing_headers();
+    one.repair.restart();
+    for expected in [false, true] {
+        one.enter_view_change(one.view + 3);
+        flush_superblock(&mut one);
+        (one.status, one.log_view) = (Status::Normal, one.view);
+        (0..5).for_each(|_| one.on_repair_timer(&mut vec![]));
+        receive_position(&mut one, 0, (1, 20), 16);
+        assert_eq!(one.sync.is_some(), expected);
+    }
+}
+
+#[test]
 fn h34_a_silent_peer_delays_state_transfer_until_a_repair_fails() {
     let mut one = missing_headers();
     one.repair.restart();

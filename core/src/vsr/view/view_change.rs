@@ -325,7 +325,7 @@ impl<M: Machine> Replica<M> {
         self.edges.last_seen.clear();
         self.reorder_buffer.clear();
         self.reads.drop_waiting();
-        self.repair.restart();
+        self.repair.leave_view();
         for timer in [Timer::Heartbeat, Timer::PrimarySilent, Timer::Resend, Timer::Lease] {
             self.timers.clear(timer);
         }
