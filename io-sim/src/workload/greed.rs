@@ -30,8 +30,9 @@ const WITH_GREED: Ppm = 150_000;
 const BUDGETS: [u64; 2] = [0, 150_000];
 /// The model's tenants leave rooms for the other workloads, which expect no refusal.
 pub(super) const MODEL_PERCENT: u8 = 15;
-/// More than any share allows.
-const TAKEN_MAX: u32 = 100;
+/// More than any share allows, also after the operator has grown the table of rooms.
+const MESSAGES_MAX: u32 = 100;
+const ROOMS_MAX: u32 = 200;
 const POLL: Duration = Duration::from_millis(20);
 const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -152,7 +153,8 @@ impl World<'_> {
             let (refusal, is_greedy) = (frame["error"]["name"].as_str().map(str::to_owned), name == "greedy");
             let greed = self.greed();
             greed.taken += 1;
-            if refusal.is_some() || !is_greedy || greed.taken == TAKEN_MAX {
+            let most = if method == "publish" { MESSAGES_MAX } else { ROOMS_MAX };
+            if refusal.is_some() || !is_greedy || greed.taken == most {
                 (greed.part, greed.taken) = (greed.part + 1, 0);
                 if !(is_greedy && method == "publish" && greed.has_retention) {
                     self.observe_client(ClientEvent::ShareUsed { tenant, is_greedy, method, refusal });
