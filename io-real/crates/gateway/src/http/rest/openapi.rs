@@ -120,7 +120,7 @@ impl Schemas {
             // These lists are omitted when they are empty.
             let is_omitted = matches!(
                 (message.name(), field.name()),
-                (_, "reactions" | "ops" | "forks")
+                (_, "reactions" | "ops" | "forks" | "mentions")
                     | ("RoomCreateRequest", "members")
                     | ("InboxRoom", "users")
             );
