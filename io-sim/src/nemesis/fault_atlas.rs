@@ -8,7 +8,7 @@
 //! |---|---|---|
 //! | superblock | all | one copy of each pair, while the other durably holds the last write |
 //! | log | victims | unlimited, except for lost writes |
-//! | log, lost write | victims | only in an otherwise intact log, of an entry that two later ones witness |
+//! | log, lost write | victims | only in an otherwise intact log, of an entry that two whole ones witness |
 //! | grid | victims | unlimited |
 //!
 //! A lost write without a witness is indistinguishable from one that was never made. A misdirected write is a
@@ -23,6 +23,7 @@ use tigerchat_core::store::layout::{
 };
 use tigerchat_core::store::sealing::Sealing;
 use tigerchat_core::store::sector::{Found, Place, Stamp, Zone, open};
+use tigerchat_core::store::slot::{SlotFound, examine};
 use tigerchat_core::store::superblock::Superblock;
 use tigerchat_core::types::{Instant, ShardId};
 
@@ -97,6 +98,8 @@ const SHARED: Duration = Duration::from_secs(1);
 struct Slot {
     number: u32,
     stamp: Stamp,
+    /// Only a whole entry is a witness. A torn one was never written.
+    is_whole: bool,
 }
 
 /// Corrupts a disk if the atlas allows it now. Returns whether it did.
@@ -208,13 +211,15 @@ fn entries(disk: &Disk, place: Place<'_>, layout: &Layout) -> Option<Vec<Slot>> 
         return None;
     }
 
-    let mut payload = Vec::new();
+    let (mut payload, mut bytes) = (Vec::new(), vec![0; layout.slot_sectors as usize * SECTOR]);
     let slots = (0..layout.wal_slots).filter_map(|number| {
         let offset = layout.slot_offset(number);
-        let bytes = disk.durable(slot_of(layout, number).start)?;
+        disk.read_durable(slot_of(layout, number).start, &mut bytes);
+        let is_whole =
+            matches!(examine(place, layout, offset, &bytes, &mut payload), SlotFound::Entry { .. });
         payload.clear();
-        match open(place, offset, &bytes, &mut payload) {
-            Found::Valid(stamp) => Some(Slot { number, stamp }),
+        match open(place, offset, &bytes[..SECTOR], &mut payload) {
+            Found::Valid(stamp) => Some(Slot { number, stamp, is_whole }),
             Found::Blank | Found::Corrupt => None,
         }
     });
@@ -225,9 +230,9 @@ fn entries(disk: &Disk, place: Place<'_>, layout: &Layout) -> Option<Vec<Slot>> 
 fn all_witnessed<'a>(slots: &'a [Slot], layout: &Layout) -> Vec<&'a Slot> {
     let newest = slots.iter().map(|slot| slot.stamp.op).max().unwrap_or(0);
     let is_witnessed = |slot: &&Slot| {
-        let witnesses = slots
-            .iter()
-            .filter(|other| other.stamp.view == slot.stamp.view && other.stamp.witness >= slot.stamp.op);
+        let witnesses = slots.iter().filter(|other| {
+            other.is_whole && other.stamp.view == slot.stamp.view && other.stamp.witness >= slot.stamp.op
+        });
         slot.stamp.op + u64::from(layout.wal_slots) / 2 > newest && witnesses.count() >= 2
     };
     slots.iter().filter(is_witnessed).collect()
