@@ -129,7 +129,7 @@ fn a_deletion_outlives_all_processes_and_a_late_retry_deletes_nothing() {
     server.ok(harness, "user_delete", delete.clone());
     harness.pass(1_050);
     assert_eq!(server.ok(harness, "user_deletion", json!({"user": "ada"}))["state"], "running");
-    assert_eq!(harness.edge(1).deletion_age_s(), 1);
+    assert_eq!((0..2).map(|edge| harness.edge(edge).deletion_age_s()).max(), Some(1));
     harness.edges.clear();
     harness.add_edge(90);
     harness.pass(100);

@@ -513,7 +513,6 @@ impl Script {
 
     /// The command of a step and the session it comes from.
     pub(super) fn command(&mut self, step: &Step) -> Option<(u64, Vec<u8>)> {
-        let tenant = |room: usize| TenantId(room as u32 % 2);
         let (session, command) = match *step {
             Step::Open { room, user } => {
                 (1, Command::RoomOpen { tenant: tenant(room), room: ROOMS[room], user: USERS[user] })
@@ -545,9 +544,14 @@ impl Script {
     }
 }
 
+/// Tenant 0 is the system, whose rooms have rules of their own.
+fn tenant(room: usize) -> TenantId {
+    TenantId(1 + room as u32 % 2)
+}
+
 fn encode_publish(input: &Input, key: Key, salt: u8) -> Vec<u8> {
     let publish = Publish {
-        tenant: TenantId(input.room as u32 % 2),
+        tenant: tenant(input.room),
         room: ROOMS[input.room],
         user: USERS[input.user],
         key,

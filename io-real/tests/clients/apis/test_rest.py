@@ -126,7 +126,8 @@ def test_schemathesis_finds_no_response_that_the_document_lacks(serve, tmp_path)
     )
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=2 * PATIENCE)
     assert done.returncode == 0, done.stdout
-    assert re.search(r"Tested: 2[3-9]", done.stdout), done.stdout
+    selected = re.search(r"(\d+) selected / (\d+) total", done.stdout)
+    assert selected and f"Tested: {int(selected[2]) - 1}\n" in done.stdout, done.stdout
 
 
 def until(events, name):

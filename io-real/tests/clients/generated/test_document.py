@@ -20,6 +20,10 @@ WRITES = [
     ("put", MESSAGE + "/reactions/{emoji}", None),
     ("delete", MESSAGE + "/reactions/{emoji}", None),
     ("put", f"{ROOM}/read-marker", {"seq": "2"}),
+    ("patch", "/inbox/{room}", {"silenced": True}),
+    ("post", f"{MESSAGE}/reports", {"reason": "spam"}),
+    ("put", "/blocks/{user}", None),
+    ("delete", "/blocks/{user}", None),
     ("delete", MESSAGE, None),
     ("delete", MEMBER, None),
 ]
@@ -42,12 +46,17 @@ def test_each_operation_answers_as_the_document_says(serve: Callable[..., Node])
     wait_until("the change stream has begun", lambda: server.request("GET", "/changes")[0] == 200)
     for write in WRITES:
         check(ada, *write)
-        for path in ["/inbox", "/me", *(ROOM + read for read in READS)]:
+        for path in ["/inbox", "/me", "/blocks", *(ROOM + read for read in READS)]:
             check(ada, "get", path)
             check(server, "get", path)
         check(server, "get", "/changes")
     check(ada, "get", f"{ROOM}/messages?thread=2")
     check(ada, "get", f"{ROOM}/receipt")
+    check(server, "patch", "/users/{user}", {"name": "Bob"})
+    check(ada, "post", "/user-lookups", {"users": ["ada", "bob"]})
+    check(server, "get", "/users/{user}/export")
+    check(server, "delete", "/users/{user}")
+    check(server, "get", "/users/{user}/deletion")
     check(ada, "delete", ROOM)
     check(server, "get", "/changes")
     check(server, "post", "/revocations", {"user": "bob"})
