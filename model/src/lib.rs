@@ -57,6 +57,8 @@ pub struct Setup {
     pub kept: Option<u64>,
     /// A table may be full, and a key with a time may be forgotten.
     pub has_small_tables: bool,
+    /// Nodes do not drop repeated frames, which alone keeps a signal from arriving twice. Only a simulator turns that off.
+    pub repeats_signals: bool,
     /// The first client publishes in most rounds, so that a small table forgets its keys.
     pub floods_keys: bool,
     /// Only a server token may make a room immutable.

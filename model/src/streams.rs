@@ -22,7 +22,7 @@ pub(crate) struct Stream {
     inbox: BTreeMap<String, Value>,
     /// Not all rooms are pushed: the token has changed, or this is the line protocol.
     pub(crate) lacks_inbox: bool,
-    signals: BTreeSet<String>,
+    pub(crate) signals: BTreeSet<String>,
     /// The highest marker that the client knows of each member, for the subscriptions that ask for them.
     markers: BTreeMap<String, BTreeMap<String, u64>>,
     pub(crate) is_owed_blocks: bool,

@@ -133,7 +133,7 @@ impl ApiClients {
             (Edge::methods().collect(), CALLS / count as u32, true);
         (setup.typed, setup.has_terminal) = ((0..TERMINAL).filter(|_| random.chance(BINARY)).collect(), true);
         setup.floods_keys = shape.keys < CALLS && random.chance(FLOODS) && !migrates;
-        setup.upgrades = migrates;
+        (setup.upgrades, setup.repeats_signals) = (migrates, !drawn.hears_once);
         (setup.deletes_at_end, setup.deletes_in_faults) = (random.chance(DELETES), random.chance(DELETES));
         setup.skew = drawn.clocks.is_none().then_some(Duration::from_millis(1));
         setup.kept = match shape.room_messages {

@@ -112,15 +112,15 @@ impl World<'_> {
         }
     }
 
-    /// Follows the manual if clocks that were set back have stopped the shard's time, and its table of keys is full. No key
-    /// can leave it before its date.
+    /// Follows the manual if clocks that were set back have stopped the shard's time, and later keys may have used up their
+    /// share of its table. No key can leave it before its date.
     pub(crate) fn correct_late_clocks(&mut self) {
         let keys = |it: &Replica<Chat>| (it.machine().usage().keys, it.config().limits.keys);
         let is_full = self
             .primary()
             .and_then(|place| self.replica(place))
             .map(keys)
-            .is_some_and(|(used, all)| used == all);
+            .is_some_and(|(used, all)| 8 * used >= 3 * all);
         if !is_full || self.has_agents() {
             return;
         }
