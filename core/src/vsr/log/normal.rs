@@ -195,7 +195,12 @@ impl<M: Machine> Replica<M> {
     }
 
     fn admits_entries(&self) -> bool {
-        !self.is_membership_unsettled() && !self.leader_transfer.is_active() && self.time_is_known()
+        // Committed entries keep their buffers too, while execution waits for a checkpoint or a block.
+        let has_space = self.pipeline.entries_in_flight() < PIPELINE_MAX;
+        has_space
+            && !self.is_membership_unsettled()
+            && !self.leader_transfer.is_active()
+            && self.time_is_known()
     }
 
     /// Primary: batches queued requests into entries while the pipeline and the log have space.
