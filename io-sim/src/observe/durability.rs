@@ -333,7 +333,23 @@ impl World<'_> {
             let disk = self.superblock(other, &Read::new()).map(|superblock| superblock.view);
             disk.map(|view| (view, self.evidence.bound[other]))
         };
-        was_to_lead && cannot_be_committed(members, (log_view, op), view_of)
+        let primary = self.member(self.shard_at(place), members.primary_of(log_view));
+        let primary_lacks = primary.is_some_and(|primary| self.never_stored(primary, (log_view, op)));
+        was_to_lead && cannot_be_committed(members, (log_view, op), primary_lacks, view_of)
+    }
+
+    /// Whether a disk proves that an op of this log view was never durable on it: nothing can have removed the entry.
+    fn never_stored(&self, place: Place, (log_view, op): (u64, u64)) -> bool {
+        let keeps_log =
+            |it: &Superblock| it.log_view == log_view && it.checkpoint.op() < op && !it.transferring;
+        let layout = self.layout();
+        let slot = u32::try_from(op % u64::from(layout.wal_slots)).expect("few slots");
+        let first = usize::try_from(layout.slot_offset(slot)).expect("small") / SECTOR;
+        let Some(disk) = &self.processes[place].disk else { return false };
+        !self.is_victim(place)
+            && !self.lost.contains(place)
+            && self.superblock(place, &Read::new()).is_some_and(keeps_log)
+            && disk.entry_at(first).is_none_or(|(of, _)| of < op)
     }
 
     /// The newest view in which any sector of an op's log slot was written for that op, or 0. Any sector
@@ -497,11 +513,12 @@ fn durable_superblock(disk: &Disk) -> Option<Superblock> {
 fn cannot_be_committed(
     members: &Members,
     (log_view, op): (u64, u64),
+    primary_lacks: bool,
     claims: impl Fn(ReplicaId) -> Option<(u64, (u64, u64))>,
 ) -> bool {
     let never_will = |id: &ReplicaId| {
         // That view's primary counts its own copy without sending an acknowledgement.
-        *id != members.primary_of(log_view)
+        (primary_lacks || *id != members.primary_of(log_view))
             && claims(*id).is_some_and(|(view, bound)| view > log_view && bound < (log_view, op))
     };
     let quorums = members.quorums();
@@ -558,7 +575,7 @@ mod tests {
     fn an_entry_is_excused_only_where_no_quorum_can_have_it() {
         let members = Members::first(5, 3).unwrap();
         let excused = |claims: [(u64, (u64, u64)); 5]| {
-            cannot_be_committed(&members, (2, 7), |id| Some(claims[usize::from(id.0)]))
+            cannot_be_committed(&members, (2, 7), false, |id| Some(claims[usize::from(id.0)]))
         };
         let (held, never) = ((3, (2, 7)), (3, (2, 6)));
         assert!(
@@ -570,6 +587,16 @@ mod tests {
             !excused([never, never, never, held, (2, (2, 6))]),
             "who is still in that view may yet have it"
         );
+    }
+
+    #[test]
+    fn an_entry_that_only_a_backup_stored_is_excused_once_its_primary_has_left_the_view() {
+        let members = Members::first(3, 2).unwrap();
+        let excused = |primary_lacks, view| {
+            let claims = [(view, (0, 0)), (2, (0, 17)), (3, (0, 22))];
+            cannot_be_committed(&members, (0, 21), primary_lacks, |id| Some(claims[usize::from(id.0)]))
+        };
+        assert_eq!([excused(true, 2), excused(false, 2), excused(true, 0)], [true, false, false]);
     }
 
     #[test]
