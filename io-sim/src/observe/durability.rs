@@ -342,24 +342,25 @@ impl World<'_> {
     fn never_stored(&self, place: Place, (log_view, op): (u64, u64)) -> bool {
         let keeps_log =
             |it: &Superblock| it.log_view == log_view && it.checkpoint.op() < op && !it.transferring;
-        let layout = self.layout();
-        let slot = u32::try_from(op % u64::from(layout.wal_slots)).expect("few slots");
-        let first = usize::try_from(layout.slot_offset(slot)).expect("small") / SECTOR;
         let Some(disk) = &self.processes[place].disk else { return false };
         !self.is_victim(place)
             && !self.lost.contains(place)
             && self.superblock(place, &Read::new()).is_some_and(keeps_log)
-            && disk.entry_at(first).is_none_or(|(of, _)| of < op)
+            && disk.entry_at(self.slot_sectors(op).start).is_none_or(|(of, _)| of < op)
+    }
+
+    fn slot_sectors(&self, op: u64) -> std::ops::Range<usize> {
+        let layout = self.layout();
+        let slot = u32::try_from(op % u64::from(layout.wal_slots)).expect("few slots");
+        let first = usize::try_from(layout.slot_offset(slot)).expect("small") / SECTOR;
+        first..first + layout.slot_sectors as usize
     }
 
     /// The newest view in which any sector of an op's log slot was written for that op, or 0. Any sector
     /// counts, because a torn write may have stored only the second.
     fn view_on_disk(&self, place: Place, op: u64) -> u64 {
-        let layout = self.layout();
-        let slot = u32::try_from(op % u64::from(layout.wal_slots)).expect("few slots");
-        let first = usize::try_from(layout.slot_offset(slot)).expect("small") / SECTOR;
         let Some(disk) = &self.processes[place].disk else { return 0 };
-        let found = (first..first + layout.slot_sectors as usize).filter_map(|at| disk.entry_at(at));
+        let found = self.slot_sectors(op).filter_map(|at| disk.entry_at(at));
         found.filter(|(of, _)| *of == op).map(|(_, view)| view).max().unwrap_or(0)
     }
 
