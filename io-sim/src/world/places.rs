@@ -133,9 +133,13 @@ impl World<'_> {
         self.groups.get_mut(&shard).expect("a shard gets its group with its first replica")
     }
 
-    /// The shards that have replicas.
+    /// The shards that have replicas. A node that was down when it was removed keeps the files of removed shards.
     pub(crate) fn shards(&self) -> Vec<ShardId> {
-        let has_file = |group: &Group| group.places.iter().any(|place| !self.lost.has_no_disk(*place));
+        let is_installed =
+            |place| self.cluster.machines.get(self.host_of(place)).is_none_or(|it| it.is_installed);
+        let has_file = |group: &Group| {
+            group.places.iter().any(|place| !self.lost.has_no_disk(*place) && is_installed(*place))
+        };
         self.groups.iter().filter(|(_, group)| has_file(group)).map(|(shard, _)| *shard).collect()
     }
 
