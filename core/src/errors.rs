@@ -174,6 +174,8 @@ registry! {
     DataMissing = 17030, "data_missing", false, "the cluster has begun, but a data file of this node is missing", "mount the volume; if it is gone, see `tigerctl status`";
     QuorumAnswers = 17031, "quorum_answers", false, "a quorum of the shard answers, so it needs no recovery", "see `tigerctl status`";
     RecoveryImpossible = 17032, "recovery_impossible", false, "a shard cannot be recovered from the nodes that answer", "correct the cause that is named, and repeat the command";
+    RegionNotReady = 17033, "region_not_ready", false, "the region cannot take this step now", "correct the cause that is named, and see `tigerctl region status`";
+    RegionAnswers = 17034, "region_answers", false, "the region that a promotion would give up still answers", "run `tigerctl region switch`, or stop its nodes";
     BackupIncomplete = 17035, "backup_incomplete", false, "the backup lacks some of its cluster's shards, or was not finished", "make a new backup when those shards are back, or restore the others with --partial";
     AuditAltered = 17040, "audit_altered", false, "a line of an audit log was edited, removed, moved or signed by an unknown key", "keep the files as evidence, and compare them with an archived copy";
     AuditTruncated = 17041, "audit_truncated", false, "an audit log lacks lines that another node has witnessed", "keep the files as evidence; if they are a copy, take a newer one";

@@ -1,4 +1,5 @@
-//! The fork of a data file: it becomes the only voter of a new replication group, which continues its log.
+//! The fork of a data file: it becomes the only voter of a new replication group, which continues its log. And the
+//! way back: a file becomes a mirror of such a group.
 //!
 //! Invariant: a fork changes only the superblock and the slots beyond the log's end, and a crash leaves either the old
 //! replica or the new one. The new group has its own replica ids and history id, so the old one has no effect on it.
@@ -7,9 +8,9 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;
 
-use crate::offline::{ReadAt, ReadError, Stopped};
+use crate::offline::{self, ReadAt, ReadError, Stopped};
 use crate::shard::SUFFIX_MAX;
-use crate::shard::lineage::{ForkPlan, HistoryId, Survivor};
+use crate::shard::lineage::{ForkPlan, Survivor};
 use crate::shard::membership::Members;
 use crate::store::layout::SECTOR;
 use crate::store::rotation::{self, DataFile, Failed};
@@ -49,12 +50,14 @@ impl fmt::Display for ForkError {
 
 impl core::error::Error for ForkError {}
 
+fn is_joining(superblock: &Superblock) -> bool {
+    superblock.members.is_unknown() && !superblock.members.is_mirror
+}
+
 fn load(sealing: Sealer, read: &mut ReadAt<'_>) -> Result<Stopped, ForkError> {
     match Stopped::read_sealed(sealing, read).map_err(ForkError::Read)? {
         stopped if stopped.is_state_lost() => Err(ForkError::NoState),
-        stopped if stopped.superblock.members.is_unknown() || stopped.executed() == 0 => {
-            Err(ForkError::Empty)
-        }
+        stopped if is_joining(&stopped.superblock) || stopped.executed() == 0 => Err(ForkError::Empty),
         stopped => Ok(stopped),
     }
 }
@@ -69,10 +72,10 @@ fn suffix(stopped: &Stopped) -> Vec<EntryHeader> {
 /// What a fork of this file would keep. It only reads, and the replica may be running.
 pub fn assess(sealing: Sealer, read: &mut ReadAt<'_>) -> Result<Survivor, ForkError> {
     let stopped = load(sealing, read)?;
-    let (last, Superblock { config, members, .. }) = (suffix(&stopped)[0], &stopped.superblock);
+    let (last, Superblock { config, .. }) = (suffix(&stopped)[0], &stopped.superblock);
     Ok(Survivor {
         replica: config.replica,
-        highest: members.highest,
+        highest: stopped.highest_id(),
         view: last.view.get(),
         head: last.op.get(),
         committed: stopped.proven.min(last.op.get()),
@@ -99,7 +102,7 @@ pub fn apply(
     // A sole voter cannot start while a damaged slot may hold the next op.
     let layout = old.config.layout;
     let (slots, blank) = (u64::from(layout.wal_slots), vec![0; layout.slot_sectors as usize * SECTOR]);
-    let end = stopped.view().op + u64::from(stopped.head_uncertain);
+    let end = stopped.view().op + u64::from(stopped.head_uncertain || old.members.is_mirror);
     for op in head + 1..=end.min(old.checkpoint.op() + slots) {
         file.write(layout.slot_offset((op % slots) as u32), &blank).map_err(|_| ForkError::Write)?;
     }
@@ -107,7 +110,7 @@ pub fn apply(
     let suffix = suffix(&stopped);
     let number = old.members.number.max(suffix[0].config.get() + 1) + 1;
     let mut members = Members::forked(plan.first, plan.replicas, number);
-    members.history = Some(HistoryId::of(&plan.fork.id.0.to_le_bytes()));
+    members.history = Some(plan.fork.history());
     let changed = rotation::change(file, |new| {
         let view = new.view.max(suffix[0].view.get()) + 1;
         (new.config.replica, new.members, new.birth, new.disk) = (plan.first, members, Birth::Born, None);
@@ -116,8 +119,55 @@ pub fn apply(
         // A copy of a file is as good a source as its original, because the loss of later entries is accepted.
         (new.lineage, new.home) = (new.lineage.saturating_add(1), None);
     });
-    changed.map(drop).map_err(|error| match error {
+    changed.map(drop).map_err(failure)
+}
+
+fn failure(error: Failed) -> ForkError {
+    match error {
         Failed::Open(error) => ForkError::Read(ReadError::Open(error)),
         Failed::Disk(_) | Failed::NotKept => ForkError::Write,
-    })
+    }
+}
+
+/// Whether a file is that of a mirror of the log that these forks of its shard have led to.
+fn is_mirror_after(superblock: &Superblock, forks: &[ForkPlan]) -> bool {
+    superblock.members.is_mirror
+        && forks.last().is_none_or(|it| superblock.members.history == Some(it.fork.history()))
+}
+
+/// Makes the file of a stopped replica such a mirror. It keeps the entries that are certainly in that log. If its checkpoint
+/// is not, it starts from op 0, and a state transfer finds most blocks in place. It can be repeated after a crash.
+pub fn make_mirror(file: &mut dyn DataFile, sealing: Sealer, forks: &[ForkPlan]) -> Result<(), ForkError> {
+    let (_, old) =
+        offline::open(&mut |offset, into| file.read(offset, into).is_ok()).map_err(ForkError::Read)?;
+    if is_mirror_after(&old, forks) {
+        return Ok(());
+    }
+    let missed = forks.iter().rev().take_while(|it| Some(it.fork.history()) != old.members.history);
+    let shared = missed.map(|it| it.fork.op).min().unwrap_or(u64::MAX);
+    let (empty, keeps_state) =
+        (Superblock::born(old.config.clone(), Members::unknown()), old.checkpoint.op() <= shared);
+    // A file on which no replica has run has no entries.
+    if old.incarnation > 0 {
+        let stopped = keeps_state
+            .then(|| load(sealing, &mut |offset, into| file.read(offset, into).is_ok()).ok())
+            .flatten();
+        let last = stopped.map_or(0, |it| it.proven.min(it.executed()).min(shared)).max(old.checkpoint.op());
+        let (layout, slots) = (old.config.layout, u64::from(old.config.layout.wal_slots));
+        for op in last + 1..=old.checkpoint.op() + slots {
+            file.write(layout.slot_offset((op % slots) as u32), &[0; SECTOR])
+                .map_err(|_| ForkError::Write)?;
+        }
+    }
+    let changed = rotation::change(file, |new| {
+        if !keeps_state {
+            (new.checkpoint, new.transferring) = (empty.checkpoint, false);
+        }
+        (new.members, new.birth, new.suffix) = (empty.members, Birth::Born, vec![new.checkpoint.header]);
+        (new.commit, new.witness, new.members.is_mirror) = (0, 0, true);
+        // Its old group may have reached views that the forked log has not.
+        (new.view, new.log_view) = (0, 0);
+        new.members.history = forks.last().map(|it| it.fork.history()).or(old.members.history);
+    });
+    changed.map(drop).map_err(failure)
 }

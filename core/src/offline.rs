@@ -217,6 +217,10 @@ impl Stopped {
         self.chat().forest().references()
     }
 
+    pub(crate) fn highest_id(&self) -> crate::types::ReplicaId {
+        self.replica.highest_id()
+    }
+
     #[must_use]
     pub fn sessions(&self) -> Vec<(u64, u64, u64)> {
         self.replica.sessions().iter().map(|one| (one.client, one.session, one.number)).collect()
@@ -224,7 +228,7 @@ impl Stopped {
 }
 
 /// Reads the superblock zone and decodes it.
-fn open(read: &mut ReadAt<'_>) -> Result<(Vec<u8>, Superblock), ReadError> {
+pub(crate) fn open(read: &mut ReadAt<'_>) -> Result<(Vec<u8>, Superblock), ReadError> {
     let mut zone = vec![0; SUPERBLOCK_ZONE];
     if !read(0, &mut zone) {
         return Err(ReadError::Open(OpenError::TooShort));

@@ -234,3 +234,10 @@ groups:
         annotations:
           summary: "The webhook {{ $labels.webhook }} of {{ $labels.tenant }} is {{ $value | humanizeDuration }} behind."
           runbook_url: docs/operating/troubleshooting.md#a-webhook-lags
+      - alert: TigerChatStandbyLags
+        expr: max by (job) (tigerchat_standby_mirrors_behind) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} mirrors in the standby region are missing or over 5 s behind."
+          runbook_url: docs/operating/regions.md#the-standby-lags

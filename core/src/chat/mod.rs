@@ -22,6 +22,8 @@ mod inbox;
 mod inspect;
 mod keys;
 mod long_names;
+#[doc(hidden)]
+pub mod lost;
 mod members;
 mod messages;
 mod names;

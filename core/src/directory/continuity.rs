@@ -66,6 +66,25 @@ impl Directory {
         self.continuity.recoveries.iter().rfind(|it| it.recovery.plan.fork.shard == shard)
     }
 
+    /// The last op that a shard has in common with the lost region, if it has forked since the promotion. With it comes that
+    /// op's timestamp, unless an operator has recovered the shard.
+    #[must_use]
+    pub fn promoted_at(&self, shard: ShardId) -> Option<(u64, Option<u64>)> {
+        let since = self
+            .continuity
+            .recoveries
+            .iter()
+            .filter(|it| it.version > self.regions.promoted)
+            .map(|it| &it.recovery);
+        let first = since.filter(|it| it.plan.fork.shard == shard).min_by_key(|it| it.plan.fork.op)?;
+        Some((first.plan.fork.op, Some(first.generation).filter(|time| *time > 1 << 40)))
+    }
+
+    /// The version that has made a shard's last fork, or zero.
+    pub(super) fn forked_at(&self, shard: ShardId) -> u64 {
+        self.last_recovery(shard).map_or(0, |it| it.version)
+    }
+
     /// The last version that the directory's current group does not store.
     pub(super) fn base_version(&self) -> u64 {
         self.last_recovery(DIRECTORY).map_or(1, |it| it.version)
@@ -128,7 +147,7 @@ impl Directory {
         }
     }
 
-    fn establish(&mut self, shard: ShardId, through: ReplicaId) {
+    pub(super) fn establish(&mut self, shard: ShardId, through: ReplicaId) {
         let known = self.continuity.established.entry(shard).or_insert(through);
         *known = through.max(*known);
     }
@@ -137,6 +156,8 @@ impl Directory {
         let Recovery { plan, nodes, generation } = recovery;
         let is_usable = |(at, node): (usize, &NodeId)| {
             !nodes[..at].contains(node)
+                && self.is_standby(*node) == self.is_standby(nodes[0])
+                && !self.is_lost(*node)
                 && self.nodes.get(node).is_some_and(|it| it.state != NodeState::Removed)
         };
         let is_valid = plan.is_valid()
@@ -149,6 +170,7 @@ impl Directory {
         let replicas = plan.ids().zip(nodes).map(|(id, &node)| Placed { id, node, is_leaving: false });
         let abandoned = core::mem::replace(&mut shard.replicas, replicas.collect());
         shard.highest = plan.ids().last().ok_or(Malformed)?;
+        let abandoned = self.fork_regions(plan.fork.shard, abandoned);
         self.continuity.recoveries.push(Recorded {
             recovery: recovery.clone(),
             version: self.version,

@@ -5,6 +5,7 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::regions::RegionChange;
 use super::state::{Change, Directory, NodeId};
 use crate::types::{ReplicaId, ShardId};
 use crate::wire::codec::{Malformed, Put as _, Reader};
@@ -102,14 +103,19 @@ impl DirectoryLog {
 
 /// Applies a change, and returns the replicas that it drops.
 fn apply(directory: &mut Directory, change: &Change) -> Result<Vec<(NodeId, ShardId, ReplicaId)>, Malformed> {
-    let (shard, only) = match *change {
-        Change::Drop { shard, replica } => (Some(shard), Some(replica)),
-        Change::RemoveShard { shard } => (Some(shard), None),
-        _ => (None, None),
+    let drops = |shard: ShardId, id: ReplicaId| match *change {
+        Change::Drop { shard: of, replica }
+        | Change::Region { change: RegionChange::Mirror { shard: of, replaces: Some(replica), .. } } => {
+            (of, replica) == (shard, id)
+        }
+        Change::RemoveShard { shard: of } => of == shard,
+        _ => false,
     };
-    let entry = shard.and_then(|shard| directory.shards.get(&shard)).into_iter();
-    let all = entry.flat_map(|shard| shard.replicas.iter().map(|placed| (placed.node, shard.id, placed.id)));
-    let dropped = all.filter(|(.., id)| only.is_none_or(|only| only == *id)).collect();
+    let all = directory
+        .shards
+        .values()
+        .flat_map(|shard| directory.placed(shard).map(|placed| (placed.node, shard.id, placed.id)));
+    let dropped = all.filter(|(_, shard, id)| drops(*shard, *id)).collect();
     directory.apply(change).map(|()| dropped)
 }
 

@@ -10,6 +10,7 @@
 //! | `observed` | what nodes report about their replicas |
 //! | `requests` | an operator's requests, as changes |
 //! | `continuity`, `recovery` | which shards have begun, and new groups for those without a quorum |
+//! | `regions` | the standby region and its mirrors |
 //! | [`balancer`] | the next step from the wanted and the observed state |
 //! | [`health`] | the verdict on the cluster, also on one without a directory |
 //! | `steward` | beside each replica: membership, bucket ranges and the directory's log |
@@ -25,6 +26,7 @@ pub mod health;
 mod log;
 mod observed;
 mod recovery;
+mod regions;
 mod requests;
 mod roster;
 mod state;
@@ -35,6 +37,7 @@ mod testing;
 pub use self::log::DirectoryLog;
 pub use self::observed::{Condition, NodeReport, Observed, ReplicaReport, Sighting};
 pub use self::recovery::{Recovery, quorum_answers};
+pub use self::regions::{MirrorReport, RegionChange, RegionRequest, ShardCopy, Standby};
 pub use self::requests::{Founding, Refusal, Request};
 pub use self::roster::{KnownKey, PeerEntry, Roster, TenantKeys};
 pub use self::state::{

@@ -22,6 +22,7 @@ pub struct Recovery {
     pub nodes: Vec<NodeId>,
     /// Of two recoveries of the directory, that with the higher generation wins. It is the time in Unix seconds, so that
     /// it also orders recoveries that did not know of each other.
+    /// In the fork of a promotion, it is the timestamp of the fork's op, in Unix nanoseconds.
     pub generation: u64,
 }
 fields!(Recovery: plan, nodes, generation);
@@ -71,16 +72,33 @@ impl Recovery {
         directory: &Directory,
         observed: &Observed,
         (shard, id): (ShardId, ClusterId),
+        source: (NodeId, &Survivor),
+        unix_seconds: u64,
+    ) -> Result<Self, Refusal> {
+        Self::place(
+            directory,
+            observed,
+            (without_quorum(directory, observed, shard)?, id),
+            source,
+            unix_seconds,
+        )
+    }
+
+    /// The new group is in the source's region.
+    pub(super) fn place(
+        directory: &Directory,
+        observed: &Observed,
+        (entry, id): (&ShardEntry, ClusterId),
         (source, survivor): (NodeId, &Survivor),
         unix_seconds: u64,
     ) -> Result<Self, Refusal> {
-        let entry = without_quorum(directory, observed, shard)?;
+        let (shard, is_near) = (entry.id, |node| directory.is_standby(node) == directory.is_standby(source));
         let mut nodes = alloc::vec![source];
         while nodes.len() < entry.staying().count() {
             let free = directory
                 .nodes
                 .values()
-                .filter(|it| it.state != NodeState::Removed && !nodes.contains(&it.id));
+                .filter(|it| it.state != NodeState::Removed && !nodes.contains(&it.id) && is_near(it.id));
             let Some(best) = free.min_by_key(|it| {
                 let is_new = entry.replicas.iter().all(|placed| placed.node != it.id);
                 let is_down = observed.live(it.id).is_none();
@@ -126,7 +144,9 @@ fn without_quorum<'a>(
 ) -> Result<&'a ShardEntry, Refusal> {
     match directory.shards.get(&shard) {
         None => Err(Refusal::new(ErrorCode::PlacementInvalid, format!("there is no shard {}", shard.0))),
-        Some(entry) if observed.has_quorum(entry) => {
+        Some(entry)
+            if quorum_answers(directory.placed(entry).filter_map(|it| observed.replica(shard, it))) =>
+        {
             Err(Refusal::new(ErrorCode::QuorumAnswers, format!("a quorum of shard {} answers", shard.0)))
         }
         Some(entry) => Ok(entry),

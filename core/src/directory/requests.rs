@@ -9,6 +9,7 @@ use core::time::Duration;
 use super::balancer::place;
 use super::observed::{NodeReport, Observed, Sighting};
 use super::recovery::Recovery;
+use super::regions::RegionRequest;
 use super::roster::{PeerEntry, TenantKeys};
 use super::state::{Change, Directory, NewShard, NodeEntry, NodeId, NodeState, Settings, Sizes, TenantEntry};
 use crate::errors::ErrorCode;
@@ -46,6 +47,10 @@ pub enum Request {
     Configure(Settings),
     /// Recovers a shard that holds rooms.
     Recover(Recovery),
+    Region {
+        name: String,
+        request: RegionRequest,
+    },
     /// Adds or updates an edge-only node or an operator.
     SetPeer(PeerEntry),
     /// Removes one, and also withdraws the keys that configurations give it.
@@ -119,6 +124,9 @@ impl Request {
             Self::RemovePeer { name, keys } => directory.resolve_removal(name, keys),
             Self::SetTenant { id, name, keys } => directory.resolve_tenant(*id, name, keys),
             Self::Recover(recovery) => recovery.resolve(directory, observed),
+            Self::Region { name, request } => {
+                Ok(request.resolve(name, directory, observed)?.map(|change| Change::Region { change }))
+            }
             Self::Configure(settings) => {
                 check_texts([&settings.preferred_zone])?;
                 if !(STEP_PAUSE_MIN..=WAIT_MAX).contains(&settings.step_pause) {
@@ -202,7 +210,7 @@ fn create_tenant(
     Ok(Some(Change::AddTenant { id, name: name.into(), shards, is_dedicated }))
 }
 
-fn add_node(directory: &Directory, node: &NodeEntry) -> Result<Option<Change>, Refusal> {
+pub(super) fn add_node(directory: &Directory, node: &NodeEntry) -> Result<Option<Change>, Refusal> {
     let (node, known) =
         (NodeEntry { state: NodeState::Active, ..node.clone() }, directory.nodes.get(&node.id));
     check_texts([&node.name, &node.zone, &node.address])?;
@@ -221,8 +229,9 @@ fn retire_node(directory: &Directory, node: NodeId) -> Result<Option<Change>, Re
     let Some(entry) = directory.nodes.get(&node) else {
         return invalid(format!("there is no node {}", node.0));
     };
-    let left =
-        directory.nodes.values().filter(|other| other.id != node && other.state == NodeState::Active).count();
+    let near =
+        directory.nodes.values().filter(|other| directory.is_standby(other.id) == directory.is_standby(node));
+    let left = near.filter(|other| other.id != node && other.state == NodeState::Active).count();
     let needed = directory.shards.values().map(|shard| shard.staying().count()).max().unwrap_or(0);
     if entry.state == NodeState::Active && left < needed {
         let cause = format!(

@@ -12,6 +12,7 @@ use core::time::Duration;
 use super::codec::{Field, fields, variants};
 use super::continuity::Continuity;
 use super::recovery::Recovery;
+use super::regions::{RegionChange, Regions};
 use super::roster::{PeerEntry, Roster, TenantKeys};
 use crate::shard::limits::{LIMITS, Limits};
 use crate::shard::map::{DIRECTORY, NODES, SYSTEM, ShardMap, TENANT_SHARDS_MAX, TenantShards, range_of};
@@ -298,6 +299,9 @@ pub enum Change {
         shard: ShardId,
         through: ReplicaId,
     },
+    Region {
+        change: RegionChange,
+    },
 }
 fields!(TenantEntry: id, name, shards, is_dedicated, since, is_ready);
 variants!(Change:
@@ -322,6 +326,7 @@ variants!(Change:
     40 => Begun { id },
     41 => Recover { recovery },
     42 => Established { shard, through },
+    50 => Region { change },
 );
 
 impl Change {
@@ -359,6 +364,7 @@ pub struct Directory {
     pub spreads: bool,
     pub is_complete: bool,
     pub(super) continuity: Continuity,
+    pub(super) regions: Regions,
     is_extended: bool,
     pub roster: Roster,
 }
@@ -399,10 +405,15 @@ impl Directory {
         self.shards.values().filter(|shard| shard.id != DIRECTORY)
     }
 
-    /// The replicas that a node hosts, also those that are leaving.
+    /// A shard's members and mirrors.
+    pub(super) fn placed<'a>(&'a self, shard: &'a ShardEntry) -> impl Iterator<Item = &'a Placed> {
+        shard.replicas.iter().chain(self.mirrors_of(shard.id))
+    }
+
+    /// The replicas that a node hosts, also mirrors and those that are leaving.
     pub fn replicas_on(&self, node: NodeId) -> impl Iterator<Item = (&ShardEntry, &Placed)> {
         let all =
-            self.shards.values().flat_map(|shard| shard.replicas.iter().map(move |placed| (shard, placed)));
+            self.shards.values().flat_map(|shard| self.placed(shard).map(move |placed| (shard, placed)));
         all.filter(move |(_, placed)| placed.node == node)
     }
 
@@ -410,7 +421,9 @@ impl Directory {
     #[must_use]
     pub fn host_of(&self, address: Address) -> Option<NodeId> {
         let Address::Replica { shard, replica } = address else { return None };
-        NodeId::of(address).or_else(|| Some(self.shards.get(&shard)?.replica(replica)?.node))
+        let placed =
+            || self.placed(self.shards.get(&shard)?).find(|it| it.id == replica && !self.is_lost(it.node));
+        NodeId::of(address).or_else(|| Some(placed()?.node))
     }
 
     /// What an edge needs of it.
@@ -423,6 +436,12 @@ impl Directory {
         ShardMap {
             tenants: self.tenants.iter().filter(|tenant| tenant.is_ready).map(placed).collect(),
             replicas: self.data_shards().map(ids).collect(),
+            mirrors: self
+                .data_shards()
+                .map(|it| (it.id, self.running(self.mirrors_of(it.id))))
+                .filter(|(_, ids)| !ids.is_empty())
+                .collect(),
+            is_standby: false,
             is_migrating: self.exists() && !self.spreads && !self.is_complete,
             is_complete: self.is_complete,
             is_extended: self.is_extended,
@@ -474,6 +493,7 @@ impl Directory {
             Change::Configure { settings } => self.settings = settings.clone(),
             Change::Extend | Change::Recover { .. } => self.is_extended = true,
             Change::Begun { .. } | Change::Established { .. } => {}
+            Change::Region { change } => self.apply_region(change)?,
             Change::SetPeer { peer } => self.roster.set_peer(peer),
             Change::RemovePeer { name, keys } => self.roster.remove_peer(name, keys),
             Change::NoteKey { name, key } => self.roster.note(name, None, &[*key]),
@@ -496,7 +516,7 @@ impl Directory {
         require(self.shards.contains_key(&DIRECTORY))
     }
 
-    fn set_node(&mut self, node: &NodeEntry) -> Result<(), Malformed> {
+    pub(super) fn set_node(&mut self, node: &NodeEntry) -> Result<(), Malformed> {
         require(self.nodes.get(&node.id).is_none_or(|old| old.state != NodeState::Removed))?;
         require(self.node_named(&node.name).is_none_or(|other| other.id == node.id))?;
         require(node.state != NodeState::Removed || self.replicas_on(node.id).next().is_none())?;
@@ -505,7 +525,7 @@ impl Directory {
         Ok(())
     }
 
-    fn is_active(&self, node: NodeId) -> bool {
+    pub(super) fn is_active(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|node| node.state == NodeState::Active)
     }
 
@@ -557,7 +577,8 @@ impl Directory {
     }
 
     fn begin_move(&mut self, shard: ShardId, replica: ReplicaId, node: NodeId) -> Result<(), Malformed> {
-        require(self.is_active(node))?;
+        require(self.is_active(node) && !self.is_handing_over(shard))?;
+        require(self.shards.get(&shard).is_some_and(|it| self.is_displaced(it) == self.is_standby(node)))?;
         let shard = self.shards.get_mut(&shard).ok_or(Malformed)?;
         let old = shard.replicas.iter_mut().find(|placed| placed.id == replica && !placed.is_leaving);
         old.ok_or(Malformed)?.is_leaving = true;

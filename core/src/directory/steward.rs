@@ -16,6 +16,7 @@ use zerocopy::IntoBytes as _;
 
 use super::health::{Fact, ReplicaView, Watch};
 use super::observed::{Condition, ReplicaReport};
+use super::regions::MirrorReport;
 use super::state::{Directory, ShardEntry};
 use crate::chat::Chat;
 use crate::io::{Effects, Event};
@@ -146,8 +147,15 @@ impl Steward {
         let (wanted, stored) = (directory.shards.get(&shard), self.stored(replica));
         // A new group for the directory first passes its upgrades, which a member on a lost node would block.
         let upgrades = shard == DIRECTORY && self.base > 1 && replica.machine().release() < HISTORY_RELEASE;
-        if let Some(wanted) = wanted.filter(|_| is_primary && !upgrades) {
-            change_members(now, wanted, replica, effects);
+        if let Some(wanted) = wanted {
+            replica.set_copies(directory.copies(wanted, replica.config().replica));
+        }
+        match wanted.filter(|_| is_primary && !upgrades) {
+            Some(wanted) if directory.is_handing_over(shard) => {
+                replica.decide_handover(directory.is_displaced(wanted))
+            }
+            Some(wanted) => change_members(now, wanted, replica, effects),
+            None => {}
         }
         self.renew_acknowledgements(now.mono, replica);
         self.append.take_if(|(version, _)| !is_primary || stored >= *version);
@@ -155,6 +163,13 @@ impl Steward {
         if replica.machine().release() >= ROOMS_RELEASE {
             self.ranges(directory, replica, &mut commands);
             self.entry(replica, &mut commands);
+        }
+        // Only the change stream's tables say which rooms a lost region has deleted.
+        if commands.is_empty()
+            && !directory.mirrors_of(shard).is_empty()
+            && replica.machine().can_begin_tracking()
+        {
+            encode(Action::TrackChanges, &mut commands);
         }
         let writes = is_primary && !commands.is_empty();
         if writes {
@@ -317,6 +332,14 @@ impl Steward {
 
     fn report(&mut self, now: Instant, directory: &Directory, replica: &Replica<Chat>) -> ReplicaReport {
         let (state, members, config) = (replica.observe(), replica.members(), replica.config());
+        let (shard, id) = (config.shard, config.replica);
+        if let Some(progress) = replica.mirror_progress().filter(|_| state.status != Status::Recovering) {
+            return ReplicaReport { shard, id, ..MirrorReport::encode(progress, directory.version) };
+        }
+        if replica.is_sealed() {
+            // Its group cannot commit again, so it must not keep the shard from being recovered.
+            return ReplicaReport { shard, id, commit: state.commit, ..ReplicaReport::default() };
+        }
         let (reachable, needed) = replica.quorum_heard(REACHABLE_FOR);
         let since = self.leads.filter(|(view, _)| *view == state.view).map_or(now, |(_, since)| since);
         self.leads = (state.is_primary && reachable >= needed).then_some((state.view, since));
@@ -327,8 +350,8 @@ impl Steward {
         let serves = state.status == Status::Normal && !state.state_lost && !state.transferring;
         let is_migrating = config.shard == FIRST_SHARD && self.ranges_through > 0 && !directory.is_complete;
         ReplicaReport {
-            shard: config.shard,
-            id: config.replica,
+            shard,
+            id,
             condition: if serves { Condition::Serving } else { Condition::Starting },
             failed_for: Duration::ZERO,
             view: state.view,

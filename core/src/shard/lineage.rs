@@ -35,6 +35,15 @@ impl HistoryId {
     }
 }
 
+/// The terms on which a shard's mirrors replace its members. The log continues, so it is no fork.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Handover {
+    /// The config number of the members that are replaced.
+    pub(crate) config: u32,
+    /// The first view of the new members. It is far above any that the old ones reach, so edges prefer it.
+    pub(crate) view: u64,
+}
+
 /// What a fork of one data file would keep.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -127,6 +136,10 @@ pub struct Fork {
 }
 
 impl Fork {
+    pub(crate) fn history(&self) -> HistoryId {
+        HistoryId::of(&self.id.0.to_le_bytes())
+    }
+
     #[must_use]
     pub fn new(shard: ShardId, op: u64, id: ClusterId) -> Self {
         Self { shard, op, id }

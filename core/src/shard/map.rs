@@ -61,6 +61,9 @@ pub struct ShardMap {
     pub tenants: BTreeMap<TenantId, TenantShards>,
     /// Each shard's replicas, oldest first.
     pub replicas: BTreeMap<ShardId, Vec<ReplicaId>>,
+    pub(crate) mirrors: BTreeMap<ShardId, Vec<ReplicaId>>,
+    /// The edge is in the standby region, and so sends no webhooks.
+    pub(crate) is_standby: bool,
     /// Tenants that are not listed are on the first shard, as they were before the cluster had a directory.
     pub is_migrating: bool,
     /// The directory has been set up. Until then, an edge of a new cluster is not ready.

@@ -81,6 +81,8 @@ pub struct Members {
     list: Vec<Member>,
     /// The log that these members share. Only a superblock stores it, apart from the encoded members.
     pub(crate) history: Option<HistoryId>,
+    /// In a superblock without members: the file is that of a mirror.
+    pub(crate) is_mirror: bool,
 }
 
 impl Members {
@@ -90,7 +92,14 @@ impl Members {
         let quorums = Quorums::of(replicas, replication_quorum)?;
         let voter = |id| Member { id: ReplicaId(id), role: Role::Voter, address: Vec::new(), disk: None };
         let list = (0..u16::from(replicas)).map(voter).collect();
-        Some(Self { number: 0, highest: ReplicaId(u16::from(replicas) - 1), quorums, list, history: None })
+        Some(Self {
+            number: 0,
+            highest: ReplicaId(u16::from(replicas) - 1),
+            quorums,
+            list,
+            history: None,
+            is_mirror: false,
+        })
     }
 
     /// The configuration after a fork: one voter, and successors with the following ids.
@@ -99,7 +108,24 @@ impl Members {
         let member = |id| Member { id: ReplicaId(id), role: role(id), address: Vec::new(), disk: None };
         let highest = first.0 + u16::from(replicas) - 1;
         let (quorums, list) = (Quorums::of(1, 1).expect("safe"), (first.0..=highest).map(member).collect());
-        Self { number, highest: ReplicaId(highest), quorums, list, history: None }
+        Self { number, highest: ReplicaId(highest), quorums, list, history: None, is_mirror: false }
+    }
+
+    /// The next configuration, with these voters in place of all members.
+    pub(crate) fn handed_to(&self, ids: &[ReplicaId]) -> Option<Self> {
+        let mut next = Self::first(ids.len() as u8, ids.len() as u8 / 2 + 1)?;
+        next.list.iter_mut().zip(ids).for_each(|(member, id)| member.id = *id);
+        Some(Self { number: self.number + 1, highest: next.ids().fold(self.highest, Ord::max), ..next })
+    }
+
+    /// Whether `next` is newer, and has none of these members.
+    pub(crate) fn hands_over_to(&self, next: &Self) -> bool {
+        next.number > self.number && !self.is_unknown() && self.ids().all(|id| next.get(id).is_none())
+    }
+
+    /// The next configuration, with the same members.
+    pub(crate) fn renewed(&self) -> Self {
+        Self { number: self.number + 1, ..self.clone() }
     }
 
     /// The empty configuration of a replica that was formatted to join a shard. It learns the real
@@ -107,7 +133,13 @@ impl Members {
     #[must_use]
     pub fn unknown() -> Self {
         let quorums = Quorums { replicas: 0, replication: 0, view_change: 0, nack: 0 };
-        Self { number: 0, highest: ReplicaId(0), quorums, list: Vec::new(), history: None }
+        Self { number: 0, highest: ReplicaId(0), quorums, list: Vec::new(), history: None, is_mirror: false }
+    }
+
+    /// Whether this is from the superblock of a mirror.
+    #[must_use]
+    pub fn is_mirror(&self) -> bool {
+        self.is_mirror
     }
 
     /// Whether this is [`Self::unknown`].
@@ -297,7 +329,7 @@ impl Members {
         if twice || list.iter().any(|member| member.id > highest) {
             return Err(Malformed);
         }
-        Ok(Self { number, highest, quorums, list, history: None })
+        Ok(Self { number, highest, quorums, list, history: None, is_mirror: false })
     }
 }
 

@@ -437,7 +437,12 @@ impl Superblock {
         out.extend_from_slice(&self.lineage.to_le_bytes());
         out.extend_from_slice(&self.parent.0);
         self.checkpoint.encode(&mut out);
-        out.extend_from_slice(&[u8::from(self.transferring), self.birth as u8, 0, 0]);
+        out.extend_from_slice(&[
+            u8::from(self.transferring),
+            self.birth as u8,
+            self.members.is_mirror.into(),
+            0,
+        ]);
         self.members.encode(&mut out);
         let headers = u32::try_from(self.suffix.len()).expect("bounded above");
         out.extend_from_slice(&headers.to_le_bytes());
@@ -470,11 +475,16 @@ impl Superblock {
         let (log_view, commit, witness) = (reader.u64()?, reader.u64()?, reader.u64()?);
         let (lineage, parent) = (reader.u32()?, Digest(reader.array()?));
         let checkpoint = CheckpointRef::decode(&mut reader, &config.layout)?;
-        let [transferring, birth, 0, 0] = reader.array()? else { return Err(Malformed) };
+        let [transferring, birth, mirror @ (0 | 1), 0] = reader.array()? else { return Err(Malformed) };
         let birth = Birth::from_code(birth).ok_or(Malformed)?;
         let mut members = Members::decode(&mut reader)?;
+        members.is_mirror = mirror == 1;
         let headers = reader.u32()? as usize;
-        if !(1..=SUFFIX_MAX).contains(&headers) || transferring > 1 || log_view > view {
+        if !(1..=SUFFIX_MAX).contains(&headers)
+            || transferring > 1
+            || (members.is_mirror && !members.is_unknown())
+            || log_view > view
+        {
             return Err(Malformed);
         }
         let suffix = (0..headers)

@@ -4,6 +4,7 @@
 
 use super::diagnostics::marks::Mark;
 use super::lifecycle::reconfigure::is_vote;
+use super::mirror::OUTSIDE;
 use super::replica::{Ignored, Replica, ShardConfig, Status};
 use crate::io::{Effect, Effects, Fatal};
 use crate::machine::Machine;
@@ -40,6 +41,11 @@ impl<M: Machine> Replica<M> {
         // (H03).
         if self.reads_disk() {
             return self.ignore(Ignored::NotNow);
+        }
+        if let Address::Replica { replica, .. } = from
+            && (self.is_mirror() || header.config.get() == OUTSIDE)
+        {
+            return self.on_outside_frame(replica, &frame, effects);
         }
         if let Address::Replica { replica, .. } = from
             && self.is_foreign(header)
@@ -100,7 +106,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Whether a frame is new, not a replay, and comes from the sender's current process.
-    fn counts(&mut self, from: Address, frame: &Frame) -> bool {
+    pub(super) fn counts(&mut self, from: Address, frame: &Frame) -> bool {
         let (members, sessions) = (&self.members, &self.sessions);
         let keeps = |other| match other {
             Address::Replica { replica, .. } => members.get(replica).is_some(),

@@ -11,6 +11,7 @@
 //! | `checkpoint` | checkpoints, grid blocks and state transfer |
 //! | [`maintenance`] | scrubbing, key rotation and reclaiming space |
 //! | [`edges`] | sessions, reads and the feed of committed events |
+//! | `mirror` | copies outside the membership, and the handover to them |
 //! | [`diagnostics`] | what a replica reports about itself |
 
 mod checkpoint;
@@ -21,6 +22,7 @@ pub mod edges;
 pub mod lifecycle;
 pub(crate) mod log;
 pub mod maintenance;
+pub(crate) mod mirror;
 mod ping;
 mod protocol_timeouts;
 pub mod replica;

@@ -31,6 +31,7 @@ impl<M: Machine> Replica<M> {
         self.discard_next(effects);
         self.consider_purge();
         self.repeat_for_view(effects);
+        self.probe_sources(effects);
         self.peers().for_each(|peer| self.ping(peer, effects));
         if self.is_primary() {
             // A busy primary sends no heartbeats, so the heartbeat timer would never check this.

@@ -41,6 +41,7 @@ use super::log::repair::Repair;
 use super::log::write_state::WriteState;
 use super::maintenance::key_rotation::Rotation;
 use super::maintenance::scrub::Scrub;
+use super::mirror::{Mirror, Mirroring, OUTSIDE};
 pub use super::protocol_timeouts::ProtocolTimeouts;
 pub use super::status::Status;
 pub use super::timers::Timer;
@@ -240,6 +241,8 @@ pub struct Replica<M> {
     pub(super) reconfiguration: Reconfiguration,
     pub(super) release: Release,
     pub(super) histories: Histories,
+    pub(super) mirror: Option<Box<Mirror>>,
+    pub(super) mirroring: Mirroring,
     pub(super) growth: Option<Growth>,
     pub(super) timeouts: Timeouts,
     pub(super) protocol_timeouts: ProtocolTimeouts,
@@ -328,6 +331,8 @@ impl<M: Machine> Replica<M> {
             timers: Timers::default(),
             aligns_ticks: false,
             histories: Histories::default(),
+            mirror: members.is_mirror.then(Box::default),
+            mirroring: Mirroring::default(),
             status: Status::Recovering,
             view: superblock.durable().view,
             log_view: superblock.durable().log_view,
@@ -440,6 +445,10 @@ impl<M: Machine> Replica<M> {
             self.leader_transfer_turn(effects);
             self.announce(effects);
         }
+        if self.is_mirror() {
+            self.mirror_turn(effects);
+        }
+        self.serve_mirrors(effects);
         self.reads_turn(effects);
         self.queries_turn(effects);
         self.repair_turn(effects);
@@ -670,7 +679,11 @@ impl<M: Machine> Replica<M> {
     }
 
     pub(super) fn primary_of(&self, view: u64) -> ReplicaId {
-        if self.members.is_unknown() { self.me } else { self.members.primary_of(view) }
+        match (self.members.is_unknown(), &self.mirror) {
+            (false, _) => self.members.primary_of(view),
+            (true, None) => self.me,
+            (true, Some(_)) => ReplicaId(u16::MAX),
+        }
     }
 
     pub(super) fn is_primary(&self) -> bool {
@@ -720,7 +733,14 @@ impl<M: Machine> Replica<M> {
         Frame { header, payload: None }
     }
 
-    pub(super) fn send(&self, to: ReplicaId, frame: Frame, effects: &mut Effects) {
+    pub(super) fn send(&self, to: ReplicaId, mut frame: Frame, effects: &mut Effects) {
+        if to == self.me && self.is_mirror() {
+            // It has found no source, and asks again after its timeout.
+            return;
+        }
+        if self.is_outside(to) {
+            frame.header.config = OUTSIDE.into();
+        }
         effects.push(Effect::Send { to: self.peer(to), frame });
     }
 

@@ -33,6 +33,11 @@ impl<M: Machine> Replica<M> {
         }
     }
 
+    /// A mirror that becomes a voter starts over in that role.
+    pub(super) fn enter_as_restarted(&mut self) {
+        self.status = Status::Recovering;
+    }
+
     /// Offline there are no peers, so the log is executed as it is.
     pub(super) fn enter_offline(&mut self) {
         self.status = Status::Normal;

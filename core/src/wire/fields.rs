@@ -56,6 +56,17 @@ macro_rules! integers {
 const PART_BITS: u32 = 20;
 
 impl FrameHeader {
+    /// In a mirror's `follow`: the bytes of its stream that have arrived, and how many more may be sent.
+    pub(crate) fn credit(&self) -> (u64, u64) {
+        assert_command!(self, Follow);
+        (self.a.get(), self.b.get())
+    }
+
+    pub(crate) fn set_credit(&mut self, arrived: u64, window: u64) {
+        assert_command!(self, Follow);
+        (self.a, self.b) = (arrived.into(), window.into());
+    }
+
     /// The newest release that the sending replica runs. It shares its field with the history id.
     pub(crate) fn newest_release(&self) -> u32 {
         self.release.get() & 0xff

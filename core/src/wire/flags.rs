@@ -23,6 +23,16 @@ pub(crate) mod ping {
     pub(crate) const WANTS_PURGE: u16 = 64;
 }
 
+/// Flags of a mirror's `ping` and of the `pong` that answers it, in addition to `ping::WANTS_PURGE`.
+pub(crate) mod mirror {
+    /// The sender has a complete state.
+    pub(crate) const HAS_STATE: u16 = 1;
+    /// The sender gets new commits: from the primary if it is a member, and otherwise from a member.
+    pub(crate) const CURRENT: u16 = 2;
+    /// The sender is a mirror that is receiving a member's checkpoint.
+    pub(crate) const COPYING: u16 = 4;
+}
+
 /// The flag that `follow` and `prepare_ok` share.
 pub(crate) mod audience {
     /// The edge has subscribers, or one that follows the backup has.
@@ -60,6 +70,8 @@ pub(crate) mod prepare {
     /// such a prepare may advance the receiver's head (H14): a replica that is between views can still hold
     /// entries that the view has dropped.
     pub(crate) const OF_THE_VIEW: u16 = 2;
+    /// The entry is committed. A mirror takes no other.
+    pub(crate) const COMMITTED: u16 = 4;
 }
 
 /// Flags of `start_view_change`.

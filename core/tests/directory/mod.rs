@@ -1,5 +1,5 @@
 //! The stored form of the directory's log. `golden-1.log` has every kind of change of release 0.1.1. `golden-roster.log`
-//! continues it with those of the configuration, and `golden-recovery.log` with those of accidents. None is ever edited.
+//! continues it with those of the configuration, and `golden-recovery.log` or `golden-regions.log` continues both. None is ever edited.
 
 mod health;
 
@@ -76,4 +76,23 @@ fn the_golden_recovery_cancels_a_move_and_gives_a_shard_a_new_group() {
     let plan = directory.forks_of(shard)[0];
     assert_eq!((plan.fork.op, plan.fork.id, plan.source), (77, ClusterId(9), Some(ReplicaId(1))));
     assert_eq!([101, 102].map(|id| directory.is_established(shard, ReplicaId(id))), [true, false]);
+}
+
+#[test]
+fn the_golden_regions_hand_a_shard_over_and_back() {
+    let regions = include_bytes!("golden-regions.log");
+    let (mut reader, mut end, mut states) = (Reader::new(regions), 0, Vec::new());
+    while let Ok(entry) = reader.long() {
+        end += 4 + entry.len();
+        let log = round_trip(&[GOLDEN, ROSTER, &regions[..end]].concat());
+        let (directory, shard) = (log.directory(), ShardId(1));
+        let members = directory.region_of(directory.shards[&shard].replicas[0].node).unwrap();
+        let (active, mirrors) = (directory.active_region().unwrap(), directory.mirrors_of(shard).len());
+        let lost = if directory.is_lost(NodeId(10)) { " lost" } else { "" };
+        states.push(format!("{active} {members} {mirrors}{lost}"));
+    }
+    states.dedup();
+    let expected = "main main 0, main main 3, west main 3, west west 3, main west 3, main main 3, main main 3 lost, \
+                    main main 3, main main 0";
+    assert_eq!(states.join(", "), expected);
 }

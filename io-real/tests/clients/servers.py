@@ -154,9 +154,12 @@ class Node(Process):
 class Member(Node):
     """A node of a `Cluster`."""
 
-    def __init__(self, folder, name, first_port, settings):
+    def __init__(self, folder, name, first_port, settings, host="127.0.0.1"):
         self.locate(folder, name, first_port)
-        self.settings = settings
+        self.settings, self.host = settings, host
+
+    def socket_url(self):
+        return f"ws://{self.host}:{self.port}/v1/ws"
 
 
 class Cluster(contextlib.ExitStack):

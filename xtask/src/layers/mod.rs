@@ -42,7 +42,7 @@ const FOLDERS: &[(&str, Order)] = &[("chat", CHAT), ("client", CLIENT), ("edge",
 
 const CHAT: Order = &[
     &["mod"],
-    &["commands", "queries", "prefetch", "shape", "time_reset", "export"],
+    &["commands", "queries", "prefetch", "shape", "time_reset", "export", "lost"],
     &["fetch"],
     &["people"],
     &["tasks", "capacity", "changes", "growth", "guards", "inbox", "rooms"],

@@ -5,6 +5,7 @@
 
 use alloc::vec::Vec;
 
+use crate::chat::names::is_alias;
 use crate::chat::tables::{Name, RevocationRow, Revocations, Row as _, Table};
 use crate::chat::{Chat, Done, NEVER_FULL, Turn};
 use crate::errors::ErrorCode;
@@ -28,7 +29,8 @@ impl Chat {
         if !turn.context.is_admin {
             return Err(turn.refused(ErrorCode::Forbidden));
         }
-        if !user.is_empty() {
+        // An operator who repeats a lost revocation has only the alias of a long name.
+        if !(user.is_empty() || is_alias(user.as_bytes()) && turn.is_strict()) {
             turn.check_user(user).map_err(|error| turn.refused(error))?;
         }
         let (key, now) = ((tenant, Name::of_user(user)), (turn.now / 1_000_000).max(1));

@@ -11,6 +11,7 @@ use super::tables::{self, Changes, DeletionRow, LongNameRow, Row as _};
 use super::{Chat, Done, Turn};
 use crate::errors::ErrorCode;
 use crate::types::TenantId;
+use crate::wire::rooms::STRICT_RELEASE;
 
 /// The tables take at most one in this many of the spare blocks, unless the smallest need more.
 const SHARE: u64 = 2;
@@ -22,6 +23,10 @@ impl Chat {
             let DeletionRow { tenant, name, epoch, .. } = DeletionRow::at(&self.forest, slot);
             (TenantId(tenant.get()), name.get(), epoch.get(), time)
         })
+    }
+
+    pub(crate) fn can_begin_tracking(&self) -> bool {
+        self.release() >= STRICT_RELEASE && !self.changes.are_tracked()
     }
 
     /// Adds the tables, which copies all others. The list of deletions is as long as the table of rooms, if that fits.

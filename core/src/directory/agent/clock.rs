@@ -21,7 +21,15 @@ impl Agent {
         }
         let directory = self.directory();
         let nodes: BTreeSet<NodeId> = if directory.is_complete {
-            directory.nodes.values().filter(|it| it.state != NodeState::Removed).map(|it| it.id).collect()
+            // A region must keep a majority of its references when the other is lost.
+            directory
+                .nodes
+                .values()
+                .filter(|it| {
+                    it.state != NodeState::Removed && directory.is_standby(it.id) == self.is_standby()
+                })
+                .map(|it| it.id)
+                .collect()
         } else {
             self.config.nodes.iter().map(|it| it.id).collect()
         };

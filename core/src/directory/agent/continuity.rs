@@ -5,6 +5,7 @@
 
 use alloc::collections::BTreeSet;
 use alloc::format;
+use alloc::vec::Vec;
 
 use super::gossip::Message;
 use super::{Agent, Output};
@@ -35,7 +36,7 @@ pub enum IfMissing {
 #[derive(Debug, Default)]
 pub(super) struct Continuity {
     /// The position that this node's copy once had.
-    reached: (u64, u64),
+    pub(super) reached: (u64, u64),
     /// The log of a higher generation, while it is being fetched.
     incoming: Option<(u64, DirectoryLog)>,
     /// The log has a new generation, and the old group's replica has not been stopped yet.
@@ -50,6 +51,7 @@ impl Agent {
     /// older copy may not know that a shard has begun.
     pub fn set_reached(&mut self, position: (u64, u64)) {
         self.continuity.reached = position;
+        self.follow_placement();
     }
 
     #[must_use]
@@ -62,10 +64,23 @@ impl Agent {
         // A lost generation may never come back, and the node must still be able to take new replicas.
         let will_catch_up = directory.position().0 == self.continuity.reached.0;
         let is_doubtful = is_behind && (will_catch_up || founds() || fork.is_some());
-        if is_doubtful || directory.is_established(shard, replica) {
+        if is_doubtful
+            || (directory.is_established(shard, replica) && self.as_mirror(shard, replica).is_none())
+        {
             return IfMissing::Report;
         }
         fork.map_or(IfMissing::Format, IfMissing::Fork)
+    }
+
+    /// If a replica's file must be [made a mirror](crate::fork::make_mirror), the forks of its shard. That waits while the
+    /// replica may have become a voter: during a handover, and on a node that has lost a newer directory.
+    #[must_use]
+    pub fn as_mirror(&self, shard: ShardId, replica: ReplicaId) -> Option<Vec<ForkPlan>> {
+        let directory = self.directory();
+        (directory.is_mirror(shard, replica)
+            && !directory.is_handing_over(shard)
+            && directory.position() >= self.continuity.reached)
+            .then(|| directory.forks_of(shard))
     }
 
     /// The directory's group starts empty after a recovery, because every node has its log. Its steward adds the others.
@@ -154,6 +169,11 @@ impl Agent {
     }
 
     pub(super) fn set_abandoned_aside(&mut self, me: NodeId) {
+        for (shard, replica) in self.log.directory().spent_on(me) {
+            if self.continuity.set_aside.insert((shard, replica)) {
+                self.outputs.push_back(Output::Stop { shard, replica, deletes: true });
+            }
+        }
         for (shard, replica) in self.log.directory().abandoned_on(me) {
             if self.continuity.set_aside.insert((shard, replica)) {
                 self.outputs.push_back(match shard {

@@ -27,6 +27,8 @@ const PROCESSES_MAX: usize = 8192;
 #[non_exhaustive]
 pub struct Profile {
     pub name: String,
+    /// It counts for a node that has only an edge. The directory has the regions of the others.
+    pub region: String,
     /// The node must stay able to go back to the previous release.
     pub holds_release: bool,
     /// The names of the configured nodes that have only an edge.

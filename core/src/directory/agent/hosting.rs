@@ -34,6 +34,8 @@ pub(super) struct Hosted {
     is_missing: bool,
     /// Transfers that a drain has ordered, which try the other replicas in turn.
     transfers: usize,
+    /// If it was started as a mirror and is still listed as one, the number of forks that its file has followed.
+    mirrors: Option<usize>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +55,7 @@ impl Hosted {
             restarts: 0,
             is_missing: false,
             transfers: 0,
+            mirrors: None,
         }
     }
 }
@@ -201,9 +204,19 @@ impl Agent {
             self.outputs.push_back(Output::Stop { shard, replica, deletes: true });
         }
         self.dropped = self.log.dropped().len();
-        let wanted: Vec<_> = directory.replicas_on(me).map(|(shard, placed)| (shard.id, placed.id)).collect();
+        // An earlier version could let a mirror take over on the terms of an earlier handover.
+        let is_outdated = directory.standby().is_some() && directory.position() < self.continuity.reached;
+        let placed = directory.replicas_on(me).filter(|_| !directory.is_lost(me) && !is_outdated);
+        let wanted: Vec<_> = placed.map(|(shard, placed)| (shard.id, placed.id)).collect();
+        for (&(shard, id), hosted) in &mut self.hosted {
+            hosted.mirrors.take_if(|_| !directory.is_mirror(shard, id) || directory.is_handing_over(shard));
+        }
+        let must_restart = |key: &(ShardId, ReplicaId)| {
+            self.as_mirror(key.0, key.1).is_some_and(|forks| self.hosted[key].mirrors != Some(forks.len()))
+        };
         // A new node may have formatted a replica of the first shard before it knew of the directory.
-        let unplaced: Vec<_> = self.hosted.keys().copied().filter(|key| !wanted.contains(key)).collect();
+        let unplaced: Vec<_> =
+            self.hosted.keys().copied().filter(|key| !wanted.contains(key) || must_restart(key)).collect();
         for (shard, replica) in unplaced {
             self.hosted.remove(&(shard, replica));
             self.outputs.push_back(Output::Stop { shard, replica, deletes: false });
@@ -222,6 +235,8 @@ impl Agent {
         let config =
             entry.sizes.config(self.config.cluster, shard, replica).expect("the directory has checked them");
         let members = self.first_members(entry, replica);
+        let mirrors = self.as_mirror(shard, replica).map(|forks| forks.len());
+        self.hosted.entry((shard, replica)).and_modify(|hosted| hosted.mirrors = mirrors);
         self.outputs.push_back(Output::Start { config, members });
     }
 

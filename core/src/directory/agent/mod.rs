@@ -69,8 +69,8 @@ pub enum Output {
     Changed(Arc<Directory>),
     /// Replace the cached log durably, or else do not go on to later outputs. See [`DirectoryLog::decode`].
     Store(Vec<u8>),
-    /// Open this replica's data file, or else do what [`Agent::if_missing`] says, formatting with `members`. Report a
-    /// failure, also a later one, with [`Agent::replica_stopped`].
+    /// Open this replica's data file, or else do what [`Agent::if_missing`] says, formatting with `members`. Before it is
+    /// opened, heed [`Agent::as_mirror`]. Report a failure, also a later one, with [`Agent::replica_stopped`].
     Start { config: ShardConfig, members: Members },
     /// Stop the replica if it runs, and with `deletes`, delete its data file if there is one.
     Stop { shard: ShardId, replica: ReplicaId, deletes: bool },
@@ -149,14 +149,23 @@ impl Agent {
     /// The map for this process's edge. `None` in a cluster that has no directory, and is not to have one from its start.
     #[must_use]
     pub fn shard_map(&self) -> Option<ShardMap> {
-        (self.directory().exists() || self.config.shards.is_some()).then(|| self.directory().shard_map())
+        (self.directory().exists() || self.config.shards.is_some())
+            .then(|| ShardMap { is_standby: self.is_standby(), ..self.directory().shard_map() })
+    }
+
+    fn is_standby(&self) -> bool {
+        self.directory().standby().is_some_and(|it| {
+            self.node().map_or(it.name == self.profile.region, |node| it.nodes.contains(&node))
+        })
     }
 
     /// The replicas that the directory places on this node.
     #[must_use]
     pub fn placed_replicas(&self) -> Vec<Address> {
-        let all =
-            self.directory().data_shards().flat_map(|shard| shard.replicas.iter().map(|it| (shard.id, it)));
+        let all = self
+            .directory()
+            .data_shards()
+            .flat_map(|shard| self.directory().placed(shard).map(|it| (shard.id, it)));
         let ours = all.filter(|(_, it)| Some(it.node) == self.node());
         ours.map(|(shard, it)| Address::Replica { shard, replica: it.id }).collect()
     }

@@ -15,7 +15,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 pub use self::forecast::forecast;
-pub(super) use self::replicas::place;
+pub(super) use self::replicas::{mirror_defect, mirror_hosts, place};
 use super::observed::{Observed, Sighting};
 use super::state::{Change, Directory, NodeId, NodeState, ShardEntry};
 use crate::shard::map::DIRECTORY;
@@ -79,8 +79,8 @@ pub fn plan(directory: &Directory, observed: &Observed) -> Plan {
     Plan { next, waits: balancer.waits }
 }
 
-/// A step that only records what has happened, or takes a move back. It needs no pause, and is taken while the balancer is
-/// paused too.
+/// A step that only records what has happened, takes a move back, or concerns the regions. It needs no pause, and is taken
+/// while the balancer is paused too.
 #[must_use]
 pub fn finish(directory: &Directory, observed: &Observed) -> Option<Step> {
     let step = |change, reason| Some(Step { action: Action::Change(change), reason });
@@ -133,7 +133,7 @@ pub fn finish(directory: &Directory, observed: &Observed) -> Option<Step> {
             return step(change, format!("remove node {}, which is empty", node.name));
         }
     }
-    None
+    super::regions::next_step(directory, observed)
 }
 
 struct Balancer<'a> {
@@ -173,7 +173,9 @@ impl Balancer<'_> {
             let (name, silent) =
                 (&node.name, observed.nodes.get(&node.id).map_or(0, |it| it.silent.as_secs()));
             let wait = match observed.live(node.id) {
-                None if directory.replicas_on(node.id).next().is_none() => continue,
+                None if directory.replicas_on(node.id).next().is_none() || directory.is_lost(node.id) => {
+                    continue;
+                }
                 None => {
                     let after = directory.settings.replace_after.as_secs();
                     format!(
@@ -192,6 +194,9 @@ impl Balancer<'_> {
             let (title, newest) =
                 (title(shard.id), shard.replicas.last().map(|placed| self.name(placed.node)));
             let wait = match observed.leader(shard) {
+                None if directory.is_handing_over(shard.id) || directory.is_lost(shard.replicas[0].node) => {
+                    continue;
+                }
                 None if shard.replicas.iter().any(|it| directory.is_established(shard.id, it.id)) => {
                     format!(
                         "{title} has no leader. Start its nodes, or if they are lost run `tigerctl recover`"
@@ -213,6 +218,7 @@ impl Balancer<'_> {
             };
             self.waits.push(wait);
         }
+        self.waits.extend(super::regions::waits(directory, observed));
         let pending = directory.tenants.iter().filter(|tenant| !tenant.is_ready);
         self.waits.extend(pending.map(|tenant| format!("tenant {} waits for its shards", tenant.name)));
         self.waits.extend((!directory.is_complete).then(|| "the directory is being set up".into()));

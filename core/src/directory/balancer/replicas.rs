@@ -30,7 +30,7 @@ type Census = BTreeMap<NodeId, Hosted>;
 fn census(directory: &Directory) -> Census {
     let mut census: Census = directory.nodes.keys().map(|node| (*node, Hosted::default())).collect();
     for shard in directory.shards.values() {
-        for placed in &shard.replicas {
+        for placed in directory.placed(shard) {
             let hosted = census.entry(placed.node).or_default();
             hosted.count += usize::from(!placed.is_leaving && shard.id != DIRECTORY);
             hosted.memory_mib += u64::from(shard.sizes.memory_mib);
@@ -47,7 +47,12 @@ pub(in crate::directory) fn place(
     memory_mib: u32,
 ) -> Result<Vec<NodeId>, Refusal> {
     let (balancer, census) = (Balancer { directory, observed, waits: Vec::new() }, census(directory));
-    let up: Vec<NodeId> = directory.nodes.keys().copied().filter(|node| balancer.is_wanted(*node)).collect();
+    let up: Vec<NodeId> = directory
+        .nodes
+        .keys()
+        .copied()
+        .filter(|node| balancer.is_wanted(*node) && !directory.is_standby(*node))
+        .collect();
     let mut chosen = Vec::new();
     while chosen.len() < replicas {
         let free = up
@@ -68,6 +73,45 @@ pub(in crate::directory) fn place(
         |node: NodeId| directory.data_shards().filter(|shard| shard.replicas[0].node == node).count();
     chosen.sort_by_cached_key(|node| (first_of(*node), *node));
     Ok(chosen)
+}
+
+/// Up to `count` nodes for further mirrors of a shard, of which one replaces `old`.
+pub(in crate::directory) fn mirror_hosts(
+    directory: &Directory,
+    observed: &Observed,
+    shard: &ShardEntry,
+    old: Option<Placed>,
+    count: usize,
+) -> Vec<NodeId> {
+    let (balancer, census) = (Balancer { directory, observed, waits: Vec::new() }, census(directory));
+    let mut nodes: Vec<NodeId> =
+        directory.mirrors_of(shard.id).iter().filter(|it| Some(**it) != old).map(|it| it.node).collect();
+    let kept = nodes.len();
+    for _ in 0..count {
+        let is_free = |node: &NodeId| {
+            let fits = old.is_some_and(|it| it.node == *node)
+                || balancer.has_memory(&census, *node, shard.sizes.memory_mib);
+            fits && balancer.is_wanted(*node)
+                && directory.is_standby(*node) != directory.is_displaced(shard)
+                && !nodes.contains(node)
+        };
+        nodes.extend(balancer.best(census.keys().copied().filter(is_free), &nodes, &census));
+    }
+    nodes.split_off(kept)
+}
+
+/// Whether a mirror should be replaced.
+pub(in crate::directory) fn mirror_defect(
+    directory: &Directory,
+    observed: &Observed,
+    shard: &ShardEntry,
+    mirror: &Placed,
+) -> bool {
+    // A node that has missed a handover still reports the member that this replica was.
+    let is_informed = observed.live(mirror.node).is_none_or(|it| it.report.version >= directory.version);
+    !directory.is_active(mirror.node)
+        || (is_informed
+            && Balancer { directory, observed, waits: Vec::new() }.defect(shard, mirror).is_some())
 }
 
 impl Balancer<'_> {
@@ -96,7 +140,10 @@ impl Balancer<'_> {
     /// Whether a replica can never serve again under its id.
     fn is_lost(&self, shard: &ShardEntry, placed: &Placed) -> bool {
         self.observed.replica(shard.id, placed).is_some_and(|report| report.condition == Condition::Lost)
-            || self.observed.leader(shard).is_some_and(|(_, leader)| leader.excludes(placed.id))
+            || self
+                .observed
+                .leader(shard)
+                .is_some_and(|(_, leader)| leader.excludes(placed.id) && shard.replica(placed.id).is_some())
     }
 
     /// The best node for a replica that replaces `old`, and the nodes of the other replicas.
@@ -106,7 +153,8 @@ impl Balancer<'_> {
         let is_free = |node: &NodeId| {
             // A replica that is lost takes no memory, so its replacement fits on the same node.
             let fits = *node == old.node || self.has_memory(census, *node, shard.sizes.memory_mib);
-            fits && self.is_steady(*node) && !others.contains(node)
+            let is_near = self.directory.is_standby(*node) == self.directory.is_standby(old.node);
+            fits && is_near && self.is_steady(*node) && !others.contains(node)
         };
         let best = |allows_leaving: bool| {
             let is_spent =
@@ -177,8 +225,11 @@ impl Balancer<'_> {
 
     pub(super) fn move_replica(&mut self) -> Option<Step> {
         let (directory, census) = (self.directory, census(self.directory));
-        let led: Vec<&ShardEntry> =
-            directory.shards.values().filter(|shard| self.observed.leader(shard).is_some()).collect();
+        let led: Vec<&ShardEntry> = directory
+            .shards
+            .values()
+            .filter(|shard| self.observed.leader(shard).is_some() && !directory.is_handing_over(shard.id))
+            .collect();
         // A move that cannot progress must not hold up those of other shards.
         let progresses = |shard: &&&ShardEntry| {
             let runs =

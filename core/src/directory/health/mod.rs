@@ -8,11 +8,13 @@
 //! | `view`, `watch` | what a node reports, and how that is read from a replica |
 //! | `facts`, `clocks` | further observations, and what each means |
 //! | `nodes` | whether a node is ready |
+//! | `regions` | whether the standby region could take over |
 //! | `shards` | whether a shard takes writes, and which of its replicas count |
 
 mod clocks;
 mod facts;
 mod nodes;
+mod regions;
 mod shards;
 mod view;
 mod watch;
@@ -131,6 +133,7 @@ pub fn assess(directory: &Directory, nodes: &[Surveyed]) -> Verdict {
     }
     found.extend(shards.iter().filter_map(Shard::weakness));
     found.extend(unfinished(directory));
+    found.extend(regions::unfinished(directory));
     if !nodes.iter().any(Surveyed::may_serve_clients) && found.iter().all(|it| it.state != State::Unavailable)
     {
         // Without a directory and any other problem, the edges may be processes that are not configured as nodes.

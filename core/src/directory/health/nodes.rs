@@ -30,6 +30,11 @@ pub fn unready(directory: &Directory, node: &Surveyed) -> Option<Finding> {
     if view.awaits_directory {
         return Some(Finding::degraded("setting_up", "the node waits for the directory", CHECK_LINKS));
     }
+    if let Some(finding) =
+        node.id.filter(|id| directory.is_standby(*id)).and_then(|_| super::regions::of_standby(directory))
+    {
+        return Some(finding);
+    }
     of_replicas(directory, node, view).or_else(|| {
         if view.is_draining {
             of_edge(Finding::DRAINED, &format!("restart it, or run `tigerctl undrain {name}`"))
@@ -56,6 +61,11 @@ fn of_replicas(directory: &Directory, node: &Surveyed, view: &NodeView) -> Optio
     let problems = directory.replicas_on(node.id?).filter_map(|(shard, placed)| {
         let unopened = ReplicaView { shard: shard.id, ..ReplicaView::default() };
         let replica = view.replica(shard.id, placed.id).unwrap_or(&unopened);
+        if shard.replica(placed.id).is_none()
+            && !matches!(replica.state, ReplicaState::Failed | ReplicaState::Lost)
+        {
+            return Some((replica.state, super::regions::of_mirror(replica)?));
+        }
         let problem =
             of_replica(node, replica, !replica.voters.contains(&placed.id), is_replacing(shard, placed));
         Some((replica.state, problem?))
@@ -66,8 +76,9 @@ fn of_replicas(directory: &Directory, node: &Surveyed, view: &NodeView) -> Optio
 
 /// Whether this replica takes the place of one that may still be a voter, and so raise the quorum.
 fn is_replacing(shard: &ShardEntry, placed: &Placed) -> bool {
-    let precedes =
-        |old: &Placed| old.id < placed.id && (placed.id == shard.highest || old.node == placed.node);
+    let precedes = |old: &Placed| {
+        old.id < placed.id && (Some(placed) == shard.replicas.last() || old.node == placed.node)
+    };
     shard.replicas.iter().any(|old| old.is_leaving && precedes(old))
 }
 
@@ -107,6 +118,9 @@ pub(super) fn problem(directory: &Directory, shards: &[Shard<'_>], node: &Survey
     let name = &node.name;
     if let Some(outsider) = outsider(directory, shards, node) {
         return Some(outsider);
+    }
+    if node.id.is_some_and(|id| directory.is_lost(id)) {
+        return super::regions::of_standby(directory);
     }
     match &node.presence {
         Presence::Unasked => return None,

@@ -55,7 +55,7 @@ impl Watch {
             state,
             detail: replica.transfer().map(|progress| progress.to_string()).unwrap_or_default(),
             view: observed.view,
-            leads: observed.is_primary && reached >= needed,
+            leads: observed.is_primary && reached >= needed && !replica.is_sealed(),
             highest: members.highest,
             voters: members.voters().collect(),
             standbys: members.ids().filter(|id| !members.is_voter(*id)).collect(),
@@ -89,6 +89,8 @@ impl Watch {
         let is_recent = |(at, voted)| voted == votes && now.since(at) <= VIEW_CHANGE_MAX;
         let state = if observed.state_lost || observed.transferring || replica.transfer().is_some() {
             ReplicaState::Fetching
+        } else if replica.is_mirror() && is_normal {
+            if replica.refuses_reads() { ReplicaState::CatchingUp } else { ReplicaState::CaughtUp }
         } else if has_quorum && target.is_none() && self.caught_up.is_some_and(is_recent) {
             return ReplicaState::CaughtUp;
         } else if !has_quorum && !replica.members().is_unknown() {

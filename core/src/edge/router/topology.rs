@@ -20,7 +20,10 @@ impl Edge {
     /// other shards before are asked to reconnect in the next turn.
     pub fn set_shard_map(&mut self, now: Now, map: ShardMap) {
         self.env.now = now;
-        let differs = |old: &ShardMap| (&old.tenants, old.is_migrating) != (&map.tenants, map.is_migrating);
+        let differs = |old: &ShardMap| {
+            (&old.tenants, old.is_migrating, old.is_standby)
+                != (&map.tenants, map.is_migrating, map.is_standby)
+        };
         let is_rerouted = self.env.routing.map().is_none_or(differs);
         if is_rerouted {
             let moves = |user: &User| self.env.routing.shards_of(user.tenant) != map.shards_of(user.tenant);

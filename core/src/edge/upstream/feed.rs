@@ -48,6 +48,10 @@ pub(crate) struct Feed {
     is_choosing: bool,
     /// The replica to follow while it keeps up, and the earliest time to return to it.
     pub(super) preferred: Option<(ReplicaId, Instant)>,
+    /// The cursor when that replica last answered, and the time.
+    preferred_seen: (u64, Instant),
+    /// The shard has mirrors. One that keeps up is still a little behind the other region's feed.
+    pub(super) spans_regions: bool,
 }
 
 /// Evidence that another replica had executed ops beyond the cursor when it was pinged.
@@ -98,6 +102,12 @@ impl Feed {
         self.preferred = Some((replica, now));
     }
 
+    /// Whether the preferred replica fits, and answers.
+    pub(super) fn has_preferred(&self, fits: impl Fn(ReplicaId) -> bool, now: Instant) -> bool {
+        self.preferred.is_some_and(|(it, _)| fits(it))
+            && now.since(self.preferred_seen.1) < self.timeouts.feed_silent
+    }
+
     /// Takes over the preferred replica of the feed that this one replaces.
     pub(crate) fn inherit(&mut self, old: &Self) {
         self.preferred = old.preferred;
@@ -145,11 +155,15 @@ impl Feed {
 
     /// Handles a pong: replica `from` has executed the log up to `executed` and sent it to its followers.
     pub(super) fn on_pong(&mut self, from: ReplicaId, executed: u64, asked: Instant, now: Instant) {
+        let needed = if self.spans_regions { self.preferred_seen.0 } else { self.cursor };
+        if self.preferred.is_some_and(|(it, _)| it == from) {
+            self.preferred_seen = (self.cursor, now);
+        }
         if core::mem::take(&mut self.is_choosing) && from != self.replica {
             return self.switch_to(from, now);
         }
         if from != self.replica {
-            if executed >= self.cursor && self.preferred.is_some_and(|(it, at)| it == from && at <= now) {
+            if executed >= needed && self.preferred.is_some_and(|(it, at)| it == from && at <= now) {
                 return self.switch_to(from, now);
             }
             if executed > self.cursor && self.ahead.is_none_or(|ahead| ahead.op <= self.cursor) {

@@ -101,6 +101,7 @@ impl Upstream {
         upstream.feed.follow_first_to_answer(replicas[0]);
         if let Some(map) = env.routing.map() {
             upstream.support.assume(map);
+            upstream.session.mirrors = map.mirrors.get(&id).cloned().unwrap_or_default();
         }
         upstream
     }
@@ -194,6 +195,7 @@ impl Upstream {
         if map.is_complete {
             self.support.assume(map);
         }
+        self.session.mirrors = map.mirrors.get(&self.id).cloned().unwrap_or_default();
         let known = old.and_then(|old| old.replicas.get(&self.id));
         if let Some(replicas) = map.replicas.get(&self.id).filter(|replicas| Some(*replicas) != known) {
             self.session.on_placement(replicas, env.now.mono);
@@ -232,7 +234,7 @@ impl Upstream {
     fn is_from_before_fork(&self, env: &Env, from: Address) -> bool {
         let session = &self.session;
         env.lineage().forks().iter().any(|fork| fork.shard == self.id)
-            && session.replicas.iter().all(|replica| session.address(*replica) != from)
+            && session.copies().all(|replica| session.address(replica) != from)
     }
 
     fn on_committed(&mut self, env: &Env, frame: &Frame) -> Received {
@@ -263,7 +265,17 @@ impl Upstream {
             && let Some(asked) = header.ping_time()
             && is_its_own
         {
-            if env.local_replicas.contains(&from) && self.feed.preferred.is_none_or(|(it, _)| it != replica) {
+            let is_near = |id| {
+                self.session.mirrors.contains(&id) == env.routing.map().is_some_and(|map| map.is_standby)
+            };
+            let has_regions = !self.session.mirrors.is_empty();
+            if has_regions && !is_near(replica) && !self.session.replicas.contains(&replica) {
+                return;
+            }
+            self.feed.spans_regions = has_regions;
+            let is_better = env.local_replicas.contains(&from)
+                || (has_regions && is_near(replica) && !self.feed.has_preferred(is_near, env.now.mono));
+            if is_better && self.feed.preferred.is_none_or(|(it, _)| it != replica) {
                 self.feed.prefer(replica, env.now.mono);
             }
             self.feed.on_pong(replica, header.commit.get(), asked, env.now.mono);
@@ -273,7 +285,7 @@ impl Upstream {
     /// The replay filter: whether a frame is new and comes from the sender's current incarnation.
     fn is_new(&mut self, env: &Env, from: Address, frame: &Frame) -> bool {
         let (header, now, session) = (&frame.header, env.now.mono, &self.session);
-        let keeps = |other| session.replicas.iter().any(|replica| session.address(*replica) == other);
+        let keeps = |other| session.copies().any(|replica| session.address(replica) == other);
         let asked = || header.ping_time().unwrap_or_default();
         self.windows.admit(from, header, now, keeps)
             || (header.command() == Command::PongClient && self.windows.answers(from, header, asked(), now))
@@ -293,7 +305,7 @@ impl Upstream {
 
     /// Moves the feed away from a replica that has left its shard. Its node stays up, so no link reports that.
     fn leave_removed_replica(&mut self, env: &Env) {
-        if env.routing.map().is_some() && !self.session.replicas.contains(&self.feed.replica) {
+        if env.routing.map().is_some() && self.session.copies().all(|id| id != self.feed.replica) {
             self.feed.follow_first_to_answer(self.session.primary);
             self.feed.switch_to(self.session.primary, env.now.mono);
             self.follow_at = env.now.mono;

@@ -72,6 +72,8 @@ pub(crate) struct Session {
     /// The shard's replicas, as of config number `members`.
     pub(super) replicas: Vec<ReplicaId>,
     members: u32,
+    /// Its mirrors. They serve reads, and answer as members once the shard has been handed over to them.
+    pub(super) mirrors: Vec<ReplicaId>,
     window: usize,
     /// Maximum requests held in any state. Sent requests return to the queue after an eviction.
     held_max: usize,
@@ -192,6 +194,11 @@ impl Session {
 
     pub(crate) fn replicas(&self) -> &[ReplicaId] {
         &self.replicas
+    }
+
+    /// The members, and then the mirrors.
+    pub(super) fn copies(&self) -> impl Iterator<Item = ReplicaId> {
+        self.replicas.iter().chain(self.mirrors.iter().filter(|id| !self.replicas.contains(id))).copied()
     }
 
     pub(crate) fn is_refused(&self) -> bool {
@@ -421,7 +428,7 @@ impl Session {
 
     /// Adopts the directory's list of replicas. Members with higher ids are newer than that list.
     pub(super) fn on_placement(&mut self, placed: &[ReplicaId], now: Instant) {
-        self.replicas.retain(|id| self.members > 0 && Some(id) > placed.last());
+        self.replicas.retain(|id| self.members > 0 && Some(id) > placed.last() && !self.mirrors.contains(id));
         self.replicas.splice(..0, placed.iter().copied());
         self.relay = self.relay.filter(|relay| self.replicas.contains(relay));
         if !self.replicas.contains(&self.primary) {
@@ -627,7 +634,7 @@ impl Session {
         let is_late = |search: &Search| now.since(search.since) >= self.timeouts.cut_off;
         let is_cut_off = self.relay.is_some() || self.search.as_ref().is_some_and(is_late);
         let searching = if self.search.is_some() { SEARCHING } else { 0 };
-        for replica in self.replicas.iter().copied() {
+        for replica in self.copies() {
             let mut frame = self.frame(Command::PingClient);
             frame.header.set_session(self.session);
             frame.header.set_ping_time(now);

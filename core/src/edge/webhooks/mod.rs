@@ -254,7 +254,9 @@ impl Sender<'_> {
         let (state, mut stopped) = (&mut self.webhooks, Vec::new());
         state.hooks.values_mut().for_each(|hook| hook.control.is_retired = true);
         for (place, config) in self.all.configured.iter().enumerate() {
-            if !self.env.routing.shards_of(config.tenant).contains(&self.upstream.id) {
+            if self.env.routing.map().is_some_and(|map| map.is_standby)
+                || !self.env.routing.shards_of(config.tenant).contains(&self.upstream.id)
+            {
                 continue;
             }
             let is_same =

@@ -467,7 +467,15 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    fn serve_block(&mut self, reference: BlockRef, to: ReplicaId, effects: &mut Effects) {
+    /// Whether a block can be sent to a mirror now, and leave the members their share of reads and buffers.
+    pub(in crate::vsr) fn can_spare_block(&self, block: &BlockRef) -> bool {
+        let serving = &self.blocks.serving;
+        serving.len() < SERVED_MAX - ASKED_MAX
+            && serving.iter().all(|(other, _)| other.address != block.address)
+            && self.pool.has_plenty(self.config.layout.grid().block_bytes(), 2)
+    }
+
+    pub(in crate::vsr) fn serve_block(&mut self, reference: BlockRef, to: ReplicaId, effects: &mut Effects) {
         let cached = self.blocks.cache.get(&reference).or_else(|| self.blocks.rows.get(&reference));
         if let Some(payload) = self.machine.forest().under_way(&reference).or(cached) {
             let Some(mut draft) = self.pool.draft(payload.len()) else { return self.ignore(Ignored::NoRoom) };

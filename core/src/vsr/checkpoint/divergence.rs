@@ -74,6 +74,8 @@ impl<M: Machine> Replica<M> {
         }
         self.comparison.ours = [newest, self.comparison.ours[0]];
         self.broadcast(&self.checkpoint_frame(newest, 0), effects);
+        self.send_outside(&self.checkpoint_frame(newest, 0), effects);
+        self.compare_with_sources(effects);
         // Peers may also differ from each other. Compare with their most common state.
         let different = self.comparison.theirs.values().filter(|theirs| newest.differs(**theirs));
         let agree = |theirs: &&State| self.comparison.agree(&self.members, **theirs);

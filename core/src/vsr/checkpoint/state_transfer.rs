@@ -144,6 +144,10 @@ impl Sync {
         *self = Self { writing, ..Self::new(self.from) };
     }
 
+    pub(in crate::vsr) fn target_op(&self) -> Option<u64> {
+        self.target.map(|target| target.op())
+    }
+
     /// Whether work on our own checkpoint must pause.
     pub(in crate::vsr) fn stops_work(&self) -> bool {
         self.stage != Stage::Asking
@@ -184,7 +188,7 @@ impl<M: Machine> Replica<M> {
     }
 
     pub(in crate::vsr) fn start_sync(&mut self, from: ReplicaId, effects: &mut Effects) {
-        if self.sync.is_some() || self.status == Status::Recovering {
+        if self.sync.is_some() || self.status == Status::Recovering || self.must_keep_state() {
             return;
         }
         self.sync = Some(Sync::new(from));
@@ -268,6 +272,10 @@ impl<M: Machine> Replica<M> {
         }
         part.stage = PartStage::Loaded(payload.to_vec());
         sync.unanswered = 0;
+        if let Some(mirror) = &mut self.mirror {
+            mirror.on_block(from, grid.block_bytes(), self.now.mono);
+            self.timers.set(Timer::Repair, self.now.mono.after(mirror.timeout()));
+        }
         if !self.write_block(&reference, payload, |address| Waits::BlockTransferred { address }, effects) {
             // Retry when a buffer is free.
             return self.on_part_written(reference.address, false);
@@ -418,7 +426,13 @@ impl<M: Machine> Replica<M> {
     /// Starts reading the next block from our disk. Returns false if there is none, or no capacity.
     fn begin_part(&mut self, effects: &mut Effects) -> bool {
         let Some(sync) = &self.sync else { return false };
-        let Some(reference) = sync.next().filter(|_| sync.parts.len() < PARTS_MAX) else { return false };
+        let has_space = self.mirror.as_ref().map_or(sync.parts.len() < PARTS_MAX, |mirror| {
+            // A part that is on its way holds no buffer.
+            let reading = sync.parts.iter().filter(|part| matches!(part.stage, PartStage::Reading)).count();
+            reading + sync.writing.len() < 2 * PARTS_MAX
+                && sync.parts.len() * self.config.layout.grid().block_bytes() < mirror.window()
+        });
+        let Some(reference) = sync.next().filter(|_| has_space) else { return false };
         let token = |address| Waits::BlockProbed { address };
         if !self.read_block(&reference, token, effects) {
             return false;

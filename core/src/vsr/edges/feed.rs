@@ -14,7 +14,7 @@ use crate::io::{Effect, Effects};
 use crate::machine::Machine;
 use crate::pool::{Pool, SharedBuffer};
 use crate::types::{Address, EdgeId, Instant};
-use crate::vsr::replica::{Ignored, Replica, Status};
+use crate::vsr::replica::{Ignored, Replica};
 use crate::wire::filter::{EventKeys, is_bitmap, passes_signals};
 use crate::wire::flags::audience::HAS_SUBSCRIBERS;
 use crate::wire::flags::committed::{PARTIAL, RESET};
@@ -261,7 +261,7 @@ impl<M: Machine> Replica<M> {
     }
 
     pub(in crate::vsr) fn on_follow(&mut self, edge: EdgeId, frame: &Frame, effects: &mut Effects) {
-        if self.status == Status::Recovering || self.state_lost {
+        if self.refuses_reads() {
             return self.ignore(Ignored::NotNow);
         }
         let (from, nonce, last_seen) = (frame.header.op.get(), frame.header.follow_id(), self.now.mono);

@@ -32,7 +32,7 @@ use crate::types::{EdgeId, ReplicaId};
 use crate::vsr::checkpoint::block_io::Purpose;
 use crate::vsr::checkpoint::found::Found;
 use crate::vsr::diagnostics::marks::Mark;
-use crate::vsr::replica::{Ignored, Replica, Status};
+use crate::vsr::replica::{Ignored, Replica};
 use crate::wire::chat::AnswerHead;
 use crate::wire::flags::ping::NORMAL;
 use crate::wire::flags::query::LINEARIZABLE;
@@ -53,7 +53,7 @@ const ROUND: u128 = 1 << 127;
 
 impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn on_query(&mut self, edge: EdgeId, frame: &Frame, effects: &mut Effects) {
-        if self.status == Status::Recovering || self.state_lost {
+        if self.refuses_reads() {
             return self.ignore(Ignored::NotNow);
         }
         if frame.header.flags.get() & LINEARIZABLE == 0 {

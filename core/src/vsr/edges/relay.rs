@@ -53,7 +53,7 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn forward(&mut self, edge: EdgeId, frame: &Frame, effects: &mut Effects) -> bool {
         let is_asked = frame.header.flags.get() & PASSED_ON != 0;
         let learns = !self.state_lost && self.sync.is_none() && !self.is_execution_stalled();
-        if !is_asked || !self.is_backup() || !learns {
+        if !is_asked || !self.is_backup() || self.is_mirror() || !learns {
             return false;
         }
         if frame.header.command() == Command::Request {

@@ -34,6 +34,7 @@ impl<M: Machine> Replica<M> {
         (copy.header.payload_digest, copy.payload) = (frame.header.payload_digest, frame.payload.clone());
         if origin.is_some() {
             self.broadcast(&copy, effects);
+            self.send_outside(&copy, effects);
         }
         let followers = self.feed.listeners(frame.body(), now, self.protocol_timeouts.follow_lease);
         for (edge, follow_id) in followers.filter(|(edge, _)| Some(*edge) != origin) {

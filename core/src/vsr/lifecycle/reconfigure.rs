@@ -80,6 +80,10 @@ impl Reconfiguration {
         self.settled = (view, config);
     }
 
+    pub(in crate::vsr) fn logged(&self) -> Option<&Members> {
+        self.logged.as_ref()
+    }
+
     /// The newest config number in the executed log.
     pub(in crate::vsr) fn logged_number(&self) -> u32 {
         self.logged.as_ref().map_or(0, |members| members.number)
@@ -95,7 +99,7 @@ impl Reconfiguration {
 impl<M: Machine> Replica<M> {
     /// Handles an operator's request: a change or, without a payload, a query for the membership.
     pub(in crate::vsr) fn on_reconfigure(&mut self, operator: EdgeId, frame: &Frame, effects: &mut Effects) {
-        if self.members.is_unknown() {
+        if self.members.is_unknown() && !self.is_mirror() {
             return self.ignore(Ignored::NotNow);
         }
         let result = if frame.payload.is_none() {
@@ -162,22 +166,24 @@ impl<M: Machine> Replica<M> {
             self.mark(Mark::ChangeRefused);
             return Err(why);
         }
+        if let Change::Promote { id } = change {
+            next.bind(*id, self.progress.of(*id).and_then(|acked| acked.disk));
+        }
+        self.propose_members(&next)?;
+        self.reconfiguration.leaving = change.leaving().filter(|_| !self.members.covers(&next));
+        Ok(())
+    }
+
+    pub(in crate::vsr) fn propose_members(&mut self, next: &Members) -> Result<(), ErrorCode> {
         if self.reconfiguration.settled != (self.view, self.members.number) {
             self.mark(Mark::ChangeTooEarly);
             self.enqueue_noop();
             return Err(ErrorCode::PrimaryNotSettled);
         }
-        if let Change::Promote { id } = change {
-            next.bind(*id, self.progress.of(*id).and_then(|acked| acked.disk));
-        }
         let mut body = Vec::new();
         next.encode(&mut body);
         self.enqueue(Pending::Reconfigure { body });
-        if !self.is_changing() {
-            return Err(ErrorCode::Overloaded);
-        }
-        self.reconfiguration.leaving = change.leaving().filter(|_| !self.members.covers(&next));
-        Ok(())
+        if self.is_changing() { Ok(()) } else { Err(ErrorCode::Overloaded) }
     }
 
     /// Whether a reconfiguration is in progress: from its request until this replica adopts the new
@@ -246,7 +252,8 @@ impl<M: Machine> Replica<M> {
                 Members::decode(&mut Reader::new(body)).ok().filter(|_| is_change)
             });
             let leaves = |next: &Members| self.members.voters().find(|id| !next.is_voter(*id));
-            let newer = members.filter(|next| next.number > self.members.number);
+            let newer =
+                members.filter(|next| next.number > self.members.number && !self.members.hands_over_to(next));
             self.reconfiguration.leaving = newer.as_ref().and_then(leaves);
             self.reconfiguration.leaving.take_if(|_| newer.is_some_and(|next| self.members.covers(&next)));
             if self.reconfiguration.leaving.is_some() {
@@ -273,8 +280,7 @@ impl<M: Machine> Replica<M> {
     /// Executes a committed change and starts writing it to the superblock.
     pub(in crate::vsr) fn execute_reconfigure(&mut self, body: &[u8]) {
         if let Ok(members) = Members::decode(&mut Reader::new(body)) {
-            self.learn_members(&members);
-            self.reconfiguration.logged = Some(members);
+            self.log_members(members);
         }
     }
 
@@ -283,10 +289,21 @@ impl<M: Machine> Replica<M> {
         self.reconfiguration.logged = None;
         if !bytes.is_empty() {
             let members = Members::decode(&mut Reader::new(bytes))?;
-            self.learn_members(&members);
-            self.reconfiguration.logged = Some(members);
+            self.log_members(members);
         }
         Ok(())
+    }
+
+    fn log_members(&mut self, members: Members) {
+        if !self.is_mirror() && !self.superblock.wanted().members.hands_over_to(&members) {
+            self.learn_members(&members);
+        }
+        self.reconfiguration.logged = Some(members);
+    }
+
+    /// The highest replica id that this replica knows.
+    pub(crate) fn highest_id(&self) -> ReplicaId {
+        self.reconfiguration.logged().filter(|_| self.is_mirror()).unwrap_or(&self.members).highest
     }
 
     /// Every membership in use comes from a committed entry, so it is final even if we lack that entry.
@@ -325,6 +342,9 @@ impl<M: Machine> Replica<M> {
         self.detector.reshape(&self.members);
         self.view_change.restart(&self.members);
         self.rollback_check.reshape(&self.members, self.me);
+        if self.is_mirror() {
+            return self.begin_as_voter(effects);
+        }
         let starts = self.status == Status::Recovering;
         if starts {
             self.finish_recovery(effects);

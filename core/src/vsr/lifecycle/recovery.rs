@@ -170,7 +170,12 @@ impl Reopened {
         let at = |journal: &Journal, op: u64| {
             durable[journal.slot_of(op) as usize].filter(|header| header.op.get() == op)
         };
-        reopened.next_is_damaged = !reopened.extend_up(&at, superblock.log_view);
+        if superblock.members.is_mirror {
+            // It has only committed entries, and has promised none to anyone.
+            reopened.extend_up(&at, None);
+            return reopened;
+        }
+        reopened.next_is_damaged = !reopened.extend_up(&at, Some(superblock.log_view));
         reopened.extend_down(&at);
         reopened.seen_past_head = !reopened.find_lost_writes(superblock, found);
         reopened
@@ -231,7 +236,11 @@ impl Reopened {
 
     /// Appends the entries of `log_view` above the suffix. Returns false if the next slot is corrupt, which
     /// leaves the head uncertain.
-    fn extend_up(&mut self, at: &dyn Fn(&Journal, u64) -> Option<EntryHeader>, log_view: u64) -> bool {
+    fn extend_up(
+        &mut self,
+        at: &dyn Fn(&Journal, u64) -> Option<EntryHeader>,
+        log_view: Option<u64>,
+    ) -> bool {
         let journal = &mut self.journal;
         loop {
             let next = journal.head + 1;
@@ -239,8 +248,9 @@ impl Reopened {
                 return true;
             }
             let head_digest = journal.digest(journal.head);
-            let linked = at(journal, next)
-                .filter(|entry| entry.view.get() == log_view && Some(entry.parent) == head_digest);
+            let linked = at(journal, next).filter(|entry| {
+                log_view.is_none_or(|view| entry.view == view) && Some(entry.parent) == head_digest
+            });
             if let Some(entry) = linked {
                 journal.append(entry, entry.digest());
                 continue;
@@ -611,13 +621,13 @@ impl<M: Machine> Replica<M> {
     /// Whether the disk is recovered but this joining replica does not know the membership yet.
     pub(in crate::vsr) fn waits_for_members(&self) -> bool {
         let read = self.recovery.as_ref().is_some_and(|recovery| recovery.stage == Stage::Done);
-        read && self.superblock.is_settled() && self.members.is_unknown()
+        read && self.superblock.is_settled() && self.members.is_unknown() && !self.is_mirror()
     }
 
     /// Completes recovery once all reads are done and the new incarnation is durable.
     pub(in crate::vsr) fn finish_recovery(&mut self, effects: &mut Effects) {
         let ready = self.recovery.as_ref().is_some_and(|recovery| recovery.stage == Stage::Done);
-        if !ready || !self.superblock.is_settled() || self.members.is_unknown() {
+        if !ready || !self.superblock.is_settled() || self.waits_for_members() {
             return;
         }
         if self.superblock.durable().has_vote_of_another_disk() {
@@ -641,12 +651,15 @@ impl<M: Machine> Replica<M> {
         self.writes.reset(self.journal.base);
         // Also with an uncertain head, since such a replica rejoins without calling `begin`.
         self.set_scrub_timer();
-        if !fresh {
+        if !fresh && !self.is_mirror() {
             self.begin_rollback_check(ours_through);
         }
         self.start_rotation_pass();
         if self.superblock.durable().checkpoint.number > 0 {
             self.begin_wiping();
+        }
+        if self.is_mirror() {
+            return self.begin_mirroring(effects);
         }
         if !certain {
             self.enter(Status::RecoveringHead);

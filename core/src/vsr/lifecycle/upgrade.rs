@@ -10,6 +10,7 @@ use core::time::Duration;
 
 use crate::io::{Effect, Effects, Fatal};
 use crate::machine::Machine;
+use crate::shard::lineage::HISTORY_RELEASE;
 use crate::shard::membership::ByMember;
 use crate::types::{Instant, ReplicaId};
 use crate::vsr::diagnostics::marks::Mark;
@@ -144,7 +145,9 @@ impl<M: Machine> Replica<M> {
         let recent = |id: ReplicaId| {
             id == self.me || self.release.reports.get(id).is_some_and(|report| now.since(report.at) < timeout)
         };
+        // Every binary that has mirrors runs release 3, so a new shard does not wait for them.
         self.members.ids().all(|id| self.runs_release(id, next) && recent(id))
+            && (next <= HISTORY_RELEASE || self.mirrors_run(next))
     }
 
     /// Proposes an upgrade if all members support it. Runs with each round of pings.

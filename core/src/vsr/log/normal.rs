@@ -23,7 +23,7 @@ use crate::wire::entry::{Digest, ENTRY_HEADER, ENTRY_VERSION, EntryHeader, Reque
 use crate::wire::fields::BackupStorage;
 use crate::wire::flags::audience::HAS_SUBSCRIBERS;
 use crate::wire::flags::eviction::SESSION_UNKNOWN;
-use crate::wire::flags::prepare::{ANSWER, OF_THE_VIEW};
+use crate::wire::flags::prepare::{ANSWER, COMMITTED, OF_THE_VIEW};
 use crate::wire::frame::{Command, Frame};
 
 impl<M: Machine> Replica<M> {
@@ -323,7 +323,8 @@ impl<M: Machine> Replica<M> {
         frame.header.payload_digest = slot.digest?;
         frame.header.op = op.into();
         let of_the_view = if self.status == Status::Normal { OF_THE_VIEW } else { 0 };
-        let flags = if answer { ANSWER } else { 0 } | of_the_view;
+        let committed = if op <= self.committed_through() { COMMITTED } else { 0 };
+        let flags = if answer { ANSWER | committed } else { 0 } | of_the_view;
         frame.header.flags = flags.into();
         Some(frame)
     }
@@ -412,7 +413,7 @@ impl<M: Machine> Replica<M> {
         // A replica whose state is lost or being replaced does not count towards a quorum (H36).
         let settled =
             self.superblock.durable().log_view == self.view && self.sync.is_none() && !self.state_lost;
-        if self.status != Status::Normal || !settled {
+        if self.status != Status::Normal || !settled || self.is_mirror() {
             return;
         }
         // A new view may install a log that goes beyond our op limit.
@@ -592,7 +593,13 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Handles an entry at or below the head: stores it if it is missing and its digest matches (H14).
-    fn fill(&mut self, header: EntryHeader, entry: SharedBuffer, answer: bool, effects: &mut Effects) {
+    pub(in crate::vsr) fn fill(
+        &mut self,
+        header: EntryHeader,
+        entry: SharedBuffer,
+        answer: bool,
+        effects: &mut Effects,
+    ) {
         let (op, digest) = (header.op.get(), header.digest());
         let wanted = op <= self.wanted_through();
         let Some(slot) = self.journal.get_mut(op).filter(|slot| slot.digest == Some(digest)) else {

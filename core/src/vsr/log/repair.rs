@@ -270,7 +270,7 @@ impl<M: Machine> Replica<M> {
             }
         }
         let primary = self.primary_of(self.view);
-        if primary != self.me && self.repair.attempts.is_multiple_of(2) {
+        if primary != self.me && !self.is_mirror() && self.repair.attempts.is_multiple_of(2) {
             primary
         } else {
             self.random_peer()
@@ -278,6 +278,10 @@ impl<M: Machine> Replica<M> {
     }
 
     pub(in crate::vsr) fn random_peer(&mut self) -> ReplicaId {
+        if let Some(mirror) = &mut self.mirror {
+            let wanted = self.journal.base + u64::from(self.sync.is_some() && !self.state_lost);
+            return mirror.next_source(wanted, self.now.mono).unwrap_or(self.me);
+        }
         let peers = self.members.list().len() as u64 - 1;
         let at = self.random.next_u64() % peers.max(1);
         self.peers().nth(usize::try_from(at).expect("below 7")).unwrap_or(self.me)
@@ -352,8 +356,13 @@ impl<M: Machine> Replica<M> {
         }
     }
 
+    /// Whether an entry can be sent to a mirror now, and leave a member its share of the reads.
+    pub(in crate::vsr) fn can_spare_read(&self, op: u64) -> bool {
+        self.repair.reads.len() < BUDGET || self.journal.get(op).is_some_and(|slot| slot.entry.is_some())
+    }
+
     /// Sends an entry, reading it first if need be; false when it is not here.
-    fn serve_entry(&mut self, to: ReplicaId, op: u64, effects: &mut Effects) -> bool {
+    pub(in crate::vsr) fn serve_entry(&mut self, to: ReplicaId, op: u64, effects: &mut Effects) -> bool {
         if self.journal.header(op).is_none() {
             return false;
         }

@@ -63,7 +63,7 @@ impl<M: Machine> Replica<M> {
 
     /// The flags of a pong_client.
     pub(in crate::vsr) fn pong_client_flags(&mut self) -> u16 {
-        let is_normal = if self.status == Status::Normal && !self.state_lost { NORMAL } else { 0 };
+        let is_normal = if self.status == Status::Normal && !self.refuses_reads() { NORMAL } else { 0 };
         if self.lacks_quorum() {
             return is_normal | NO_QUORUM;
         }

@@ -39,6 +39,9 @@ impl<M: Machine> Replica<M> {
     /// The retransmission timeout. It follows the acknowledgement that completes a quorum or, without such
     /// samples, the ping round trip.
     pub(in crate::vsr) fn resend_after(&self) -> Duration {
+        if let Some(mirror) = &self.mirror {
+            return mirror.timeout();
+        }
         let acks = self.voting_peers().map(|id| self.detector.ack_bound(id));
         let trips = self.voting_peers().map(|id| self.detector.trip_bound(id));
         let late =

@@ -15,6 +15,7 @@ use core::time::Duration;
 use crate::machine::Machine;
 use crate::types::{Address, Instant};
 use crate::vsr::diagnostics::marks::Mark;
+use crate::vsr::mirror::PROBE_EVERY;
 use crate::vsr::replica::{Replica, Status, Timer};
 use crate::wire::flags::ping::MAY_IDLE;
 use crate::wire::flags::ping_client::SEARCHING;
@@ -160,6 +161,7 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn next_ping(&self) -> Instant {
         match self.idle.period.filter(|period| *period > self.timeouts.ping && self.may_idle()) {
             Some(period) => self.now.mono.next_multiple(period),
+            None if self.is_mirror() => self.next_tick(PROBE_EVERY),
             None => self.next_tick(self.timeouts.ping),
         }
     }

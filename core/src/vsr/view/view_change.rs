@@ -301,7 +301,7 @@ impl<M: Machine> Replica<M> {
     /// Moves to the view of a checkpoint that is being installed, since no older log may be ours
     /// afterwards.
     pub(in crate::vsr) fn follow_to(&mut self, view: u64) {
-        if view <= self.view {
+        if view <= self.view || self.is_mirror() {
             return;
         }
         self.mark(Mark::EnterByCheckpoint);

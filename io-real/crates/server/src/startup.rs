@@ -203,6 +203,7 @@ fn describe(superblock: &Superblock, sealing: &Sealer, io: &str, path: &Path) ->
         Some(_) => "encrypted, with two keys (key rotation in progress)",
     };
     let of = match superblock.members.list().len() {
+        0 if superblock.members.is_mirror() => "the mirrors".into(),
         0 => "a shard to join".into(),
         replicas => replicas.to_string(),
     };

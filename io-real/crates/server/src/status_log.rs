@@ -82,7 +82,10 @@ impl ReplicaLog {
             }
         }
         let state = replica.observe();
-        if state.status == Status::Normal && changed(&mut self.view, &Some(state.view)) {
+        if state.status == Status::Normal
+            && !replica.is_mirror()
+            && changed(&mut self.view, &Some(state.view))
+        {
             let role = if state.is_primary { "the primary" } else { "a backup" };
             info!(view = state.view, primary = state.primary.0, "this replica is {role}");
         }

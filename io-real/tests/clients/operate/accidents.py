@@ -25,15 +25,15 @@ class Fragile(Site):
         self.publish_everywhere("two", 2)
         return self
 
-    def call(self, node, method, **parameters):
+    def call(self, node, method, token=None, **parameters):
         """The first reply that is not a temporary error."""
         replies = []
 
         def is_answered():
-            chat = Chat(f"ws://127.0.0.1:{self[node].port}/v1/ws")
+            chat = Chat(self[node].socket_url())
             with chat.socket:
                 first = parameters if method == "connect" else {}
-                replies.append(chat.call("connect", token=self[node].mint("ada"), **first))
+                replies.append(chat.call("connect", token=token or self[node].mint("ada"), **first))
                 if method != "connect" and "connect" in replies[-1]:
                     replies.append(chat.call(method, **parameters))
             return not replies[-1].get("error", {}).get("temporary")

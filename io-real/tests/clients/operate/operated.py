@@ -27,16 +27,16 @@ def make_key(path):
 class Site(contextlib.ExitStack):
     """Nodes as `init` makes them. Those whose names start with `e` are edges only."""
 
-    def __init__(self, folder, names="abc", settings=(), size="dev", flags=()):
+    def __init__(self, folder, names="abc", settings=(), size="dev", flags=(), host="127.0.0.1"):
         super().__init__()
         first = free_ports(4 * len(names))
         ports = {name: first + 4 * at for at, name in enumerate(names)}
-        hosts = [f"--{'edge' if name[0] == 'e' else 'node'}={name}=127.0.0.1:{port}" for name, port in ports.items()]
+        hosts = [f"--{'edge' if name[0] == 'e' else 'node'}={name}={host}:{port}" for name, port in ports.items()]
         flags = ["--size", size, *flags] if size else flags
         self.id = re.search(r"cluster (\w+)", tigerchat("init", folder, *flags, *hosts))[1]
         settings = {**NO_RATE_LIMITS, **dict(settings)}
         self.folder, self.settings = folder, settings
-        self.nodes = {name: Member(folder, name, port, settings) for name, port in ports.items()}
+        self.nodes = {name: Member(folder, name, port, settings, host) for name, port in ports.items()}
         self.program = folder / "tigerctl"
         self.program.symlink_to(os.path.abspath(BINARY))
 
@@ -125,7 +125,7 @@ class Site(contextlib.ExitStack):
 
     def chat(self, name, user="ada", token=None):
         node = self[name]
-        return Chat(f"ws://127.0.0.1:{node.port}/v1/ws", token or node.mint(user))
+        return Chat(node.socket_url(), token or node.mint(user))
 
     def audit(self, name):
         """The complete lines of a node's audit log."""
@@ -151,7 +151,7 @@ class Client(threading.Thread):
                 names = list(self.site.nodes)
                 self.at += 1
                 with contextlib.suppress(OSError, WebSocketException):
-                    chat = Chat(f"ws://127.0.0.1:{self.site[names[self.at % len(names)]].port}/v1/ws")
+                    chat = Chat(self.site[names[self.at % len(names)]].socket_url())
                     with chat.socket:
                         self.call(chat, "connect", token=self.token)
                         self.connects += 1

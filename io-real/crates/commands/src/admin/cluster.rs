@@ -34,6 +34,7 @@ pub(super) struct Cluster {
     /// The shard that the command is for, and its replicas.
     pub(super) shard: ShardId,
     pub(super) replicas: BTreeMap<ReplicaId, Target>,
+    pub(super) mirrors: BTreeMap<ReplicaId, Target>,
     /// Absent for plain links.
     pub(super) credentials: Option<Arc<Credentials>>,
     /// The nodes and the directory, if the cluster has one.
@@ -70,7 +71,14 @@ impl Cluster {
         let Some(path) = &args.config else {
             let replicas = startup::plain_targets(&args.replicas)?.into_iter().collect();
             let id = parse::parse_cluster(args.cluster.as_deref().expect("required without --config"))?;
-            return Ok(Self { id, shard: FIRST_SHARD, replicas, credentials: None, placement: None });
+            return Ok(Self {
+                id,
+                shard: FIRST_SHARD,
+                replicas,
+                mirrors: BTreeMap::new(),
+                credentials: None,
+                placement: None,
+            });
         };
         let overrides = Overrides::from_process(Vec::new());
         let mut config = Config::load(path, &overrides)?;
@@ -94,7 +102,8 @@ impl Cluster {
         let target = |node: &Node| Some((node.replica?, target(node, FIRST_SHARD, node.replica?)?));
         let (id, replicas) = (config.cluster, config.nodes.iter().filter_map(target).collect());
         let placement = log.directory().exists().then(|| Arc::new((config, log.directory().clone())));
-        Ok(Self { id, shard: FIRST_SHARD, replicas, credentials, placement }.select(FIRST_SHARD)?)
+        Ok(Self { id, shard: FIRST_SHARD, replicas, mirrors: BTreeMap::new(), credentials, placement }
+            .select(FIRST_SHARD)?)
     }
 
     pub(super) fn has_directory(&self) -> bool {
@@ -117,14 +126,19 @@ impl Cluster {
         };
         // A node may answer as the replicas that the directory places on it.
         let trusted = |node: &Node| {
-            let (mut trusted, here) = (node.trusted(), placed.iter().filter(|it| node.id() == Some(it.node)));
+            let (mut trusted, here) = (
+                node.trusted(),
+                placed.iter().chain(directory.mirrors_of(shard)).filter(|it| node.id() == Some(it.node)),
+            );
             trusted.grant.replicas = here.map(|placed| (shard, placed.id)).collect();
             trusted
         };
         let nodes = config.nodes.iter().map(trusted).collect();
         let credentials =
             self.credentials.as_ref().map(|credentials| Arc::new(credentials.with_nodes(nodes)));
-        Ok(Self { shard, replicas: placed.iter().filter_map(host).collect(), credentials, ..self.clone() })
+        let [replicas, mirrors] =
+            [placed, directory.mirrors_of(shard)].map(|all| all.iter().filter_map(host).collect());
+        Ok(Self { shard, replicas, mirrors, credentials, ..self.clone() })
     }
 
     /// A tenant's shards, in the order of their bucket ranges.
@@ -169,7 +183,11 @@ impl Cluster {
 
     pub(super) fn connect(&self, replica: ReplicaId) -> Result<Client, LinkError> {
         let unknown = || io::Error::other(format!("the address of replica {} is not known", replica.0));
-        Client::connect(self.replicas.get(&replica).ok_or_else(unknown)?, self.credentials.as_ref(), IO)
+        Client::connect(
+            self.replicas.get(&replica).or(self.mirrors.get(&replica)).ok_or_else(unknown)?,
+            self.credentials.as_ref(),
+            IO,
+        )
     }
 
     /// Has the replica's node check and record an action, after which it admits the action's frames.

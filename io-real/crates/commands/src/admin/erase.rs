@@ -83,10 +83,21 @@ enum EraseError {
     Admin(#[from] AdminError),
 }
 
+/// The room in which entries are erased, and how.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Target<'a> {
+    pub(super) tenant: TenantId,
+    pub(super) room: &'a str,
+    /// The epoch that it must have.
+    pub(super) epoch: Option<u64>,
+    pub(super) is_range: bool,
+    pub(super) now: bool,
+}
+
 /// The shard's refusal to erase a message.
 #[derive(Debug)]
-struct Refused {
-    error: ErrorCode,
+pub(super) struct Refused {
+    pub(super) error: ErrorCode,
     /// The room's last sequence number.
     head: u64,
 }
@@ -108,8 +119,10 @@ pub(crate) fn run(args: &cli::Erase) -> Result<(), Failure> {
     let mut operator = Operator::of_room(&args.shard, tenant, &args.room)?;
     let (mut session, mut op, mut count) = (None, 0, 0);
     let mut failed = None;
+    let target =
+        Target { tenant, room: &args.room, epoch: None, is_range: args.from.is_some(), now: args.now };
     for seq in first..=last {
-        let error = match operator.erase((tenant, args), seq, &mut session) {
+        let error = match operator.erase(target, seq, &mut session) {
             Ok(Ok(outcome)) => {
                 (op, count) = (outcome.op, count + 1);
                 continue;
@@ -158,9 +171,9 @@ fn range(args: &cli::Erase) -> Result<(u64, u64), EraseError> {
 }
 
 impl Operator {
-    fn erase(
+    pub(super) fn erase(
         &mut self,
-        (tenant, args): (TenantId, &cli::Erase),
+        target: Target<'_>,
         seq: u64,
         session: &mut Option<Session>,
     ) -> Result<Result<Outcome, Refused>, AdminError> {
@@ -169,7 +182,7 @@ impl Operator {
         let salt = entropy();
         let (end, mut last) = (Instant::now() + TIMEOUT, AdminError::NoPrimary);
         while Instant::now() < end {
-            match self.try_erase((tenant, args), seq, (key, salt), session) {
+            match self.try_erase(target, seq, (key, salt), session) {
                 Ok(Err(Refused { error, .. })) if error.entry().temporary => {
                     last = AdminError::Busy(error);
                     if error == ErrorCode::TooManyErasures {
@@ -190,14 +203,14 @@ impl Operator {
     /// Looks up the message and erases it. The outer error means that there was no answer, and a retry is safe.
     fn try_erase(
         &mut self,
-        (tenant, args): (TenantId, &cli::Erase),
+        target: Target<'_>,
         seq: u64,
         (key, salt): (Key, [u8; 16]),
         kept: &mut Option<Session>,
     ) -> Result<Result<Outcome, Refused>, AdminError> {
         // The session is put back only if it answers.
         let mut session = kept.take().map_or_else(|| self.open(), Ok)?;
-        let room = args.room.as_str();
+        let Target { tenant, room, is_range, now, .. } = target;
         let mut query = Vec::new();
         let limit = 1;
         Query::History { tenant, room, from: seq, limit }.encode(&mut query).expect("a Vec is never full");
@@ -216,7 +229,7 @@ impl Operator {
                 // A range takes only messages.
                 let error = match message.kind {
                     KIND_MESSAGE => None,
-                    kind if kind == KIND_ERASURE || args.from.is_some() => Some(ErrorCode::NotErasable),
+                    kind if kind == KIND_ERASURE || is_range => Some(ErrorCode::NotErasable),
                     _ => (self.current()?.release < STRICT_RELEASE).then_some(ErrorCode::Unsupported),
                 };
                 if let Some(error) = error {
@@ -227,11 +240,11 @@ impl Operator {
             }
             _ => return Ok(Err(refused(ErrorCode::PositionAhead))),
         };
-        let (epoch, user) = (head.epoch, OPERATOR);
+        let (epoch, user) = (target.epoch.unwrap_or(head.epoch), OPERATOR);
         let (author, of) = entry.map_or(("", Key([0; 16])), |entry| (entry.author, entry.key));
         // The shard takes an erasure under its author's name for that user's own, and would check their rights.
         let user = if author == user { OTHER_OPERATOR } else { user };
-        let erase = Erase { tenant, room, user, key, epoch, seq, author, of, salt, now: args.now };
+        let erase = Erase { tenant, room, user, key, epoch, seq, author, of, salt, now };
         let mut commands = Vec::new();
         let encoded = match &entry {
             Some(entry) => encode_erasure(erase, entry, &mut commands),
@@ -241,7 +254,7 @@ impl Operator {
         let reply = self.request(&mut session, RequestKind::Commands, &commands)?;
         let outcome = Outcome::decode(&mut Reader::new(reply.body())).map_err(|_| AdminError::Malformed)?;
         *kept = Some(session);
-        if entry.is_none() && outcome.error.is_none() && args.from.is_none() {
+        if entry.is_none() && outcome.error.is_none() && !is_range {
             eprintln!(
                 "note: retention had removed entry {seq}. If it set the room's title or `meta`, clear that with `room_update`"
             );
@@ -249,7 +262,7 @@ impl Operator {
         Ok(outcome.error.map_or(Ok(outcome), |error| Err(refused(error))))
     }
 
-    /// Advances the log until every member confirms that its disk holds nothing that was erased up to `op`.
+    /// Advances the log until every member and mirror confirms that its disk holds nothing that was erased up to `op`.
     fn clear(&mut self, op: u64, mut session: Option<Session>) -> Result<(), EraseError> {
         let began = Instant::now();
         let (mut clean, mut ops) = (Vec::<u16>::new(), 0);
@@ -258,8 +271,12 @@ impl Operator {
             let members = self.current()?.members;
             // If only unreachable replicas remain, the stall timeout ends the wait early.
             let mut any_answered = false;
-            let waiting: Vec<u16> =
-                members.list().iter().map(|member| member.id.0).filter(|id| !clean.contains(id)).collect();
+            let waiting: Vec<u16> = members
+                .ids()
+                .chain(self.cluster.mirrors.keys().copied())
+                .map(|id| id.0)
+                .filter(|id| !clean.contains(id))
+                .collect();
             for &id in &waiting {
                 let Ok(answer) = ask(&self.cluster, ReplicaId(id), None) else { continue };
                 any_answered = true;

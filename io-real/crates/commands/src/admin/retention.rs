@@ -184,11 +184,23 @@ impl Operator {
     pub(super) fn until_answered<T>(
         &mut self,
         refused: impl Fn(ErrorCode) -> AdminError,
+        once: impl FnMut(&mut Self, &mut Session) -> Result<Result<T, ErrorCode>, AdminError>,
+    ) -> Result<T, AdminError> {
+        self.until_answered_in(&mut None, refused, once)
+    }
+
+    /// The same in a session that is kept for as long as it answers.
+    pub(super) fn until_answered_in<T>(
+        &mut self,
+        kept: &mut Option<Session>,
+        refused: impl Fn(ErrorCode) -> AdminError,
         mut once: impl FnMut(&mut Self, &mut Session) -> Result<Result<T, ErrorCode>, AdminError>,
     ) -> Result<T, AdminError> {
         let (end, mut last) = (Instant::now() + TIMEOUT, AdminError::NoPrimary);
         while Instant::now() < end {
-            match self.open().and_then(|mut session| once(self, &mut session)) {
+            let session = kept.take().map_or_else(|| self.open(), Ok);
+            match session.and_then(|mut session| once(self, &mut session).inspect(|_| *kept = Some(session)))
+            {
                 Ok(Ok(done)) => return Ok(done),
                 Ok(Err(error)) if !error.entry().temporary => return Err(refused(error)),
                 Ok(Err(error)) => last = AdminError::Busy(error),

@@ -9,6 +9,7 @@ use tigerchat_runtime::input::parse::At;
 
 use super::audit::AuditCommand;
 use super::placement::{ConfigCommand, Listing, NodeCommand, Rebalance, ShardCommand, TenantCommand};
+use super::region::RegionCommand;
 use super::{Capacity, Erase, Join, Members, One, Replace, Retention, TransferLeader};
 
 /// The name under which the binary runs [`Ctl`].
@@ -83,6 +84,9 @@ pub(crate) enum CtlCommand {
     /// Adds or removes a node, edge or operator of a cluster with many shards, or rotates its key.
     #[command(subcommand)]
     Node(NodeCommand),
+    /// Adds a standby region, shows its lag, and switches or fails over to it.
+    #[command(subcommand)]
+    Region(RegionCommand),
     /// Shows the tenants and nodes that the directory holds, or moves those of the files into it.
     #[command(subcommand)]
     Config(ConfigCommand),

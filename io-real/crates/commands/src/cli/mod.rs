@@ -11,6 +11,7 @@ pub(crate) mod placement;
 pub(crate) mod recover;
 #[cfg(test)]
 mod reference;
+pub(crate) mod region;
 mod token;
 
 use std::path::PathBuf;

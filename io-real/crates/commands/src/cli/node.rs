@@ -47,6 +47,9 @@ pub(crate) struct Init {
     /// The zone of a --node, such as a rack or data center. A shard's replicas are kept in different zones. Repeatable.
     #[arg(long = "zone", value_name = "NODE=ZONE", value_parser = zone)]
     pub zones: Vec<(String, String)>,
+    /// The region of the new nodes. A cluster's first is `main` by default. With --add, a new name makes a standby region.
+    #[arg(long, value_name = "NAME", value_parser = region)]
+    pub region: Option<String>,
     /// Add nodes to the cluster in DIR, which must have the operator's folder.
     #[arg(long, conflicts_with_all = ["size", "timeouts", "cluster", "shards", "replicas"])]
     pub add: bool,
@@ -99,10 +102,16 @@ pub(crate) enum InvalidArgument {
     Assignment,
     #[error("expected NODE=ZONE, each of {}", Kind::NodeName)]
     Zone,
+    #[error("expected {}", Kind::NodeName)]
+    Region,
 }
 
 pub(crate) fn shard_count() -> clap::builder::RangedI64ValueParser<u32> {
     clap::value_parser!(u32).range(1..=i64::from(SHARDS_MAX))
+}
+
+pub(super) fn region(text: &str) -> Result<String, InvalidArgument> {
+    is_node_name(text).then(|| text.into()).ok_or(InvalidArgument::Region)
 }
 
 fn zone(text: &str) -> Result<(String, String), InvalidArgument> {

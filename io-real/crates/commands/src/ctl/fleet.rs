@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tigerchat_core::directory::health::Presence;
-use tigerchat_core::directory::{Directory, DirectoryLog, NodeReport, Observed};
+use tigerchat_core::directory::{Directory, DirectoryLog, NodeId, NodeReport, Observed};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_node::audit::statement::Action;
 use tigerchat_node::config::known_keys::KnownKeys;
@@ -140,13 +140,29 @@ impl Fleet {
     /// Asks every node for its status, and keeps up with the directory.
     pub(crate) fn survey(&mut self) -> Vec<Seen> {
         let nodes = self.ask_all();
-        let newest = nodes.iter().filter_map(|node| Some((node.report.as_ref()?.version, &node.name))).max();
+        let newest =
+            self.current(&nodes).filter_map(|node| Some((node.report.as_ref()?.version, &node.name))).max();
         let Some((_, name)) = newest.filter(|(version, _)| *version > self.directory().version) else {
             return nodes;
         };
         self.follow(name);
         let is_same = nodes.iter().map(|node| &node.name).eq(self.remotes.iter().map(|remote| &remote.name));
         if is_same { nodes } else { self.ask_all() }
+    }
+
+    /// A lost region may still run on a directory of its own.
+    fn current<'a>(&self, nodes: &'a [Seen]) -> impl Iterator<Item = &'a Seen> {
+        nodes.iter().filter(|node| node.replica_id.is_none_or(|id| !self.directory().is_lost(NodeId(id))))
+    }
+
+    /// The node that takes changes. Of several, it is the one that knows the newest version and view.
+    fn coordinator(&mut self) -> Option<String> {
+        let rank =
+            |report: &NodeReport| (report.version, report.replicas.first().map(|replica| replica.view));
+        let nodes = self.survey();
+        let claims =
+            self.current(&nodes).filter(|node| node.status.as_ref().is_some_and(|status| status.coordinates));
+        claims.max_by_key(|node| node.report.as_ref().map(rank)).map(|node| node.name.clone())
     }
 
     fn ask_all(&mut self) -> Vec<Seen> {
@@ -242,7 +258,7 @@ impl Fleet {
 
     /// What the coordinator knows of the nodes, if there is one. Our directory is then at least as new as that.
     pub(crate) fn coordinator_view(&mut self) -> Option<Observed> {
-        let name = coordinator(&self.survey())?;
+        let name = self.coordinator()?;
         let bytes =
             self.remotes.iter_mut().find(|remote| remote.name == name)?.fetch(&Request::Observed).ok()?;
         self.follow(&name);
@@ -262,7 +278,7 @@ impl Fleet {
     pub(crate) fn change(&mut self, action: &Action) -> Result<bool, FleetError> {
         let (mut has_changed, temporary) = (false, format!("{} ", ErrorCode::DirectoryUnavailable.code()));
         self.poll(CHANGE_WITHIN, &mut |fleet| {
-            let Some(name) = coordinator(&fleet.survey()) else {
+            let Some(name) = fleet.coordinator() else {
                 return Ok(Some(numbered(ErrorCode::DirectoryUnavailable, NO_COORDINATOR)));
             };
             match fleet.act(&name, action.clone(), drop) {
@@ -279,11 +295,4 @@ impl Fleet {
         })?;
         Ok(has_changed)
     }
-}
-
-/// The node that takes changes. Of several, it is the one that knows the newest version and view.
-fn coordinator(nodes: &[Seen]) -> Option<String> {
-    let rank = |report: &NodeReport| (report.version, report.replicas.first().map(|replica| replica.view));
-    let claims = nodes.iter().filter(|node| node.status.as_ref().is_some_and(|status| status.coordinates));
-    claims.max_by_key(|node| node.report.as_ref().map(rank)).map(|node| node.name.clone())
 }

@@ -12,6 +12,7 @@ mod manual;
 mod placement;
 mod rebalance;
 mod recover;
+mod region;
 mod replace;
 pub(crate) mod roster;
 mod shards;
@@ -54,6 +55,7 @@ pub(crate) fn run(Ctl { yes, config, command }: Ctl) -> Result<ExitCode, Failure
         Command::Node(NodeCommand::RotateKey(args)) => roster::rotate_key(&mut fleet()?, &config, &args)?,
         Command::Config(ConfigCommand::Show) => roster::show(&mut fleet()?)?,
         Command::Config(ConfigCommand::Import) => roster::import(&mut fleet()?)?,
+        Command::Region(command) => return region::run(&mut fleet()?, &shard, &command, yes),
         Command::Rebalance(args) => rebalance::run(&mut fleet()?, &args)?,
         Command::Backup(args) => backup::run(&mut fleet()?, &args)?,
         Command::Clock(ClockCommand::Confirm) => clock::confirm(&mut fleet()?, yes)?,
@@ -95,6 +97,9 @@ fn question(command: &Command) -> Option<String> {
         Command::Replace(args) => format!("Give up the data file of node {} permanently?", args.node),
         Command::Node(NodeCommand::Remove(args)) => {
             format!("Remove node {} from the cluster permanently?", args.node)
+        }
+        Command::Region(cli::region::RegionCommand::Remove(args)) => {
+            format!("Remove the region {} and its nodes permanently?", args.name)
         }
         Command::Disconnect(args) => {
             format!("Close all connections of {} in tenant {}?", args.user, args.tenant)

@@ -10,20 +10,20 @@ use tigerchat_runtime::error::{Failure, joined};
 
 use super::fleet::{Fleet, FleetError, Seen, primary};
 use super::shards::{NO_COORDINATOR, reported};
-use super::{roster, terminal};
+use super::{region, roster, terminal};
 use crate::cli::placement::{NodeChange, ShardAdd};
 use crate::{admin, audit, cli};
 
 /// How long a cluster may take to become fit for a directory.
 const FIT_WITHIN: Duration = Duration::from_secs(10);
 
-pub(crate) fn add_shards(
+/// Gives the cluster a directory, unless it has one.
+pub(super) fn create_directory(
     fleet: &mut Fleet,
     shard: &cli::Shard,
-    args: &ShardAdd,
+    timeout: Duration,
     is_confirmed: bool,
 ) -> Result<(), Failure> {
-    let timeout = *args.wait.timeout;
     fleet.survey();
     if !fleet.directory().exists() {
         let is_held = || admin::require_current_release(shard).err().map(|error| error.to_string());
@@ -41,6 +41,17 @@ pub(crate) fn add_shards(
         fleet.survey();
         Ok((!fleet.directory().is_complete).then(|| "the directory is being set up".into()))
     })?;
+    Ok(())
+}
+
+pub(crate) fn add_shards(
+    fleet: &mut Fleet,
+    shard: &cli::Shard,
+    args: &ShardAdd,
+    is_confirmed: bool,
+) -> Result<(), Failure> {
+    let timeout = *args.wait.timeout;
+    create_directory(fleet, shard, timeout, is_confirmed)?;
     let (after, has) = (fleet.directory().highest_shard.0, fleet.directory().data_shards().count() as u32);
     let count = args.total.map_or(args.count, |total| total.saturating_sub(has));
     if count > 0 {
@@ -100,6 +111,11 @@ pub(crate) fn add_node(fleet: &mut Fleet, args: &NodeChange) -> Result<(), Failu
     fleet.require_directory()?;
     let (name, node) = (&args.node, roster::wanted(fleet, &args.node)?);
     let Some(id) = node.id() else { return Ok(roster::add_peer(fleet, &node)?) };
+    if !fleet.directory().nodes.contains_key(&id) && node.region() != region::active(fleet) {
+        let cause =
+            format!("node {name} is not in the active region: run `tigerctl region add {}`", node.region());
+        return Err(FleetError::Refused(ErrorCode::PlacementInvalid, cause).into());
+    }
     roster::set(fleet, &node)?;
     println!("node {name} is in the directory with the id {}", id.0);
     if !args.no_wait {

@@ -77,16 +77,21 @@ pub(super) fn wanted(fleet: &Fleet, name: &str) -> Result<Node, FleetError> {
 }
 
 pub(super) fn set(fleet: &mut Fleet, node: &Node) -> Result<(), FleetError> {
+    if node.entry().is_none() {
+        require_extended(fleet)?;
+    }
+    fleet.change(&addition(node)).map(drop)
+}
+
+pub(super) fn addition(node: &Node) -> Action {
     let (name, keys, edge) =
         (node.name.clone(), node.keys.iter().map(ToString::to_string).collect(), node.edge);
-    let action = if let Some(entry) = node.entry() {
+    if let Some(entry) = node.entry() {
         Action::NodeAdd { node: name, id: entry.id.0, zone: entry.zone, address: entry.address, keys, edge }
     } else {
-        require_extended(fleet)?;
         let PeerEntry { address, role, .. } = node.peer().unwrap_or_default();
         Action::PeerAdd { node: name, address, keys, edge, operator: node.operator, role }
-    };
-    fleet.change(&action).map(drop)
+    }
 }
 
 /// Lists an edge or operator, and waits until the nodes trust it.

@@ -14,6 +14,7 @@ use tigerchat_runtime::stdout::printable;
 
 use super::fleet::{Fleet, Seen, primary};
 use super::health::of_cluster;
+use super::region;
 use super::shards::reported;
 use super::terminal::table;
 use crate::cli::ctl;
@@ -36,6 +37,9 @@ pub(crate) fn run(fleet: &mut Fleet, args: &ctl::Status) -> ExitCode {
             value["primary"] = json!(primary);
             value["nodes"] = json!(nodes);
             value["shards"] = json!(directory.exists().then(|| directory.data_shards().count()));
+            if directory.standby().is_some() {
+                value["regions"] = region::to_json(directory, &nodes);
+            }
             println!("{value}");
         } else {
             let clear = if args.watch && std::io::stdout().is_terminal() { "\x1b[H\x1b[2J" } else { "" };
@@ -66,6 +70,7 @@ fn text(health: &Verdict, directory: &Directory, nodes: &[Seen]) -> Vec<String> 
     let mut lines = vec![health.summary.clone()];
     lines.extend(health.problems.iter().skip(1).map(|problem| format!("also: {problem}")));
     lines.extend(health.advice.iter().map(|advice| format!("advice: {advice}")));
+    lines.extend(region::summary(directory, nodes));
     lines.push(String::new());
     lines.extend(if directory.exists() {
         let heading =

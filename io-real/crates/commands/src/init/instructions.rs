@@ -54,13 +54,17 @@ pub(crate) fn print_added(dir: &Path, nodes: &[Node], tables: &str, updated: &[P
 }
 
 /// The same for a cluster with a directory, which tells the other nodes. With `has_edges`, it lists the new edges already.
-pub(crate) fn print_added_to_directory(dir: &Path, nodes: &[Node], has_edges: bool) {
+pub(crate) fn print_added_to_directory(dir: &Path, nodes: &[Node], has_edges: bool, standby: Option<&str>) {
     print_folders(dir, nodes);
     println!(
         "\n1. Copy each new folder to its host, with the tokens file of a running node if you use static tokens. Start it:"
     );
     print_serve(dir, nodes);
     let operator = config_of(dir, OPERATOR);
+    if let Some(region) = standby {
+        println!("2. Add the nodes as the standby region. It then copies every shard:");
+        return println!("     tigerctl region add {region} --config {operator}");
+    }
     for (step, node) in (2..).zip(nodes.iter().filter(|node| node.replica.is_some() || !has_edges)) {
         let effect = if node.replica.is_some() {
             "The balancer then moves replicas to it"

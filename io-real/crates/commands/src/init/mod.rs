@@ -76,6 +76,7 @@ pub(crate) fn run(args: &cli::Init) -> Result<(), InitError> {
     // The ids of removed nodes are never used again.
     let unused = directory.nodes.keys().last().map_or(0, |id| id.0.saturating_add(1));
     let mut new = plan(args, known, existing.as_ref().map_or(0, Config::next_replica).max(unused))?;
+    let standby = assign_region(args, known, &directory, &mut new)?;
     if let Some(Node { name, origin, .. }) = existing.as_ref().and_then(|config| in_the_way(config, &new)) {
         let cause = format!(
             "the removed node {name} had the same name or address: delete [nodes.{name}] from this file"
@@ -94,9 +95,9 @@ pub(crate) fn run(args: &cli::Init) -> Result<(), InitError> {
     if args.add {
         let tables: String = new.iter().map(|node| format!("\n{}", node.to_toml())).collect();
         others.iter().try_for_each(|path| append(path, &tables))?;
-        if shared.has_shards() {
+        if shared.has_shards() || standby.is_some() {
             let has_edges = directory.is_extended() && list_edges(&operator_file, &new);
-            instructions::print_added_to_directory(&args.dir, &new, has_edges);
+            instructions::print_added_to_directory(&args.dir, &new, has_edges, standby);
         } else {
             instructions::print_added(&args.dir, &new, &tables, &others);
         }
@@ -113,6 +114,29 @@ fn adopt_directory(config: &mut Config) -> Arc<Directory> {
     let log = std::cmp::max_by_key(config.read_directory(), fetched, |log| log.directory().position());
     config.adopt(log.directory());
     Arc::clone(log.directory())
+}
+
+/// Returns the region of the new nodes if it is not the active one.
+fn assign_region<'a>(
+    args: &'a cli::Init,
+    known: &[Node],
+    directory: &Directory,
+    new: &mut [Node],
+) -> Result<Option<&'a str>, ConfigError> {
+    let first = known.iter().filter(|node| node.replica.is_some()).min_by_key(|node| node.replica);
+    let (active, given) =
+        (directory.active_region().or(first.and_then(|node| node.region.as_deref())), args.region.as_deref());
+    new.iter_mut()
+        .filter(|node| !node.operator)
+        .for_each(|node| node.region = given.or(active).map(Into::into));
+    let standby = given.filter(|name| args.add && Some(*name) != active.or(first.map(Node::region)));
+    match directory.standby().filter(|it| standby.is_some_and(|name| name != it.name)) {
+        Some(other) => Err(Origin::Flag.error(
+            ErrorCode::ConfigConflict,
+            format!("--region: a cluster has one standby region, and this one has {}", other.name),
+        )),
+        None => Ok(standby),
+    }
 }
 
 /// Lists the new edges in the directory, so that they only need to be started. Returns whether it did.
@@ -153,6 +177,7 @@ fn plan(args: &cli::Init, known: &[Node], first_replica: u16) -> Result<Vec<Node
             name,
             address,
             zone,
+            region: None,
             replica,
             edge: !operator,
             operator,

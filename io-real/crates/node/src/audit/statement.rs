@@ -60,6 +60,10 @@ pub enum Action {
     },
     /// Sends a shard's backup to the operator, who can then read all of its messages.
     BackupFetch,
+    /// Sends the entries of a replica that a promotion has lost.
+    RegionExport {
+        replica: u16,
+    },
     /// Announces the backup that follows on the same connection, by the digest of its checksum file.
     BackupUpload {
         sums_sha256: String,
@@ -125,6 +129,24 @@ pub enum Action {
     KeySwitch,
     /// Succeeds once the directory takes the actions above. It changes nothing, and is not recorded.
     AwaitUpgrade,
+    /// Each of `nodes` is a `node-add`. `active` names the region of the other nodes.
+    RegionAdd {
+        region: String,
+        active: String,
+        nodes: Vec<Self>,
+    },
+    RegionRemove {
+        region: String,
+    },
+    RegionSwitch {
+        region: String,
+    },
+    RegionPromote {
+        region: String,
+    },
+    RegionRejoin {
+        region: String,
+    },
     /// Changes the balancer's settings that are given.
     Rebalance {
         paused: Option<bool>,
@@ -174,6 +196,13 @@ pub enum Action {
         user: String,
         keep_s: u32,
     },
+    /// Repeats a ban, a removal, a mute or a deletion that a promotion has lost.
+    RegionReapply {
+        what: String,
+        tenant: u32,
+        room: String,
+        user: String,
+    },
     Rooms {
         tenant: u32,
     },
@@ -208,7 +237,7 @@ impl Action {
             Self::CreateDirectory | Self::ShardAdd { .. } | Self::ShardRemove { .. } => &["shard"],
             Self::TenantCreate { .. } => &["tenant"],
             Self::TenantKeys { .. } => &["tenant-keys"],
-            Self::AwaitUpgrade => &["node-add", "node-remove", "tenant-keys"],
+            Self::AwaitUpgrade => &["node-add", "node-remove", "region", "tenant-keys"],
             Self::NodeAdd { .. }
             | Self::PeerAdd { .. }
             | Self::NodeKeys { .. }
@@ -216,6 +245,13 @@ impl Action {
             | Self::KeySwitch => &["node-add"],
             Self::NodeRemove { .. } | Self::PeerRemove { .. } => &["node-remove"],
             Self::Recover { .. } => &["recover"],
+            Self::RegionAdd { .. }
+            | Self::RegionRemove { .. }
+            | Self::RegionSwitch { .. }
+            | Self::RegionPromote { .. }
+            | Self::RegionRejoin { .. }
+            | Self::RegionExport { .. }
+            | Self::RegionReapply { .. } => &["region"],
             Self::Rebalance { .. } => &["rebalance"],
             Self::Standby { .. } => &["standby"],
             Self::Promote { .. } => &["promote"],

@@ -106,6 +106,7 @@ impl Config {
         let edges = self.nodes.iter().filter(|node| node.edge && node.replica.is_none());
         let mut profile = Profile::default();
         profile.name.clone_from(&self.node.name);
+        profile.region = self.node.region().into();
         profile.holds_release = self.values.parsed("storage.hold_release");
         profile.edges = edges.map(|node| node.name.clone()).collect();
         profile.keys = self.known_keys(&Directory::default());
@@ -119,7 +120,18 @@ impl Config {
     /// The nodes and tenants that a directory starts with.
     pub fn founding(&self) -> (Vec<NodeEntry>, Vec<(TenantId, String)>) {
         let tenants = self.tenants.iter().map(|tenant| (tenant.id, tenant.name.clone()));
-        (self.nodes.iter().filter_map(Node::entry).collect(), tenants.collect())
+        // A directory begins with the region of the first node. `region add` brings the other.
+        let first = self
+            .nodes
+            .iter()
+            .filter(|node| node.replica.is_some())
+            .min_by_key(|node| node.replica)
+            .map(Node::region);
+        let nodes = self
+            .nodes
+            .iter()
+            .filter(|node| Some(node.region()) == first || Some(self.node.region()) != first);
+        (nodes.filter_map(Node::entry).collect(), tenants.collect())
     }
 
     /// The memory that this node's replicas may take together.

@@ -20,7 +20,7 @@ use super::roles::{self, Role};
 use super::settings::{Kind, is_node_name};
 
 /// The keys of a node's table, with their values and help.
-pub(crate) const FIELDS: [(&str, &str, &str); 6] = [
+pub(crate) const FIELDS: [(&str, &str, &str); 7] = [
     (
         "address",
         "HOST or HOST:PORT",
@@ -42,6 +42,11 @@ pub(crate) const FIELDS: [(&str, &str, &str); 6] = [
         "Its failure domain. The directory keeps a shard's replicas in different zones.",
     ),
     (
+        "region",
+        "1 to 63 of a-z, 0-9, - and _",
+        "Its [region](../operating/regions.md), `main` by default. It cannot change.",
+    ),
+    (
         "keys",
         "a list of public keys of 64 hexadecimal digits",
         "The node's public key, and a second one during a rotation.",
@@ -58,6 +63,7 @@ pub struct Node {
     pub name: String,
     pub address: Option<Endpoint>,
     pub zone: Option<String>,
+    pub region: Option<String>,
     pub replica: Option<ReplicaId>,
     pub edge: bool,
     pub operator: bool,
@@ -108,7 +114,7 @@ impl Node {
             return Err(origin.error(ErrorCode::ConfigValueInvalid, cause));
         };
         let (mut address, mut replica, mut roles, mut keys, mut role) = (None, None, None, None, None);
-        let mut zone = None;
+        let (mut zone, mut region) = (None, None);
         for Entry { name: field, value, origin } in file.entries(table) {
             let Some((_, expected, _)) = FIELDS.iter().find(|(known, ..)| *known == field) else {
                 return Err(unknown(&origin, field, FIELDS.iter().map(|(known, ..)| *known)));
@@ -131,6 +137,9 @@ impl Node {
                         scalar(value).and_then(|id| id.parse().ok()).map(ReplicaId).ok_or_else(invalid)?,
                     );
                 }
+                "region" => {
+                    region = Some(scalar(value).filter(|name| is_node_name(name)).ok_or_else(invalid)?)
+                }
                 "zone" => zone = Some(scalar(value).filter(|zone| is_node_name(zone)).ok_or_else(invalid)?),
                 "roles" => {
                     roles = Some(list(value).filter(|roles| roles.iter().all(is_role)).ok_or_else(invalid)?);
@@ -148,7 +157,8 @@ impl Node {
         let (roles, keys) = (roles.ok_or_else(|| missing("roles"))?, keys.ok_or_else(|| missing("keys"))?);
         let [is_replica, edge, operator] =
             ["replica", "edge", "operator"].map(|role| roles.iter().any(|has| has == role));
-        let node = Self { name: name.into(), address, zone, replica, edge, operator, role, keys, origin };
+        let node =
+            Self { name: name.into(), address, zone, region, replica, edge, operator, role, keys, origin };
         node.check_roles(is_replica).map(|()| node)
     }
 
@@ -234,6 +244,11 @@ impl Node {
         Some(Target { node: self.name.clone(), endpoint: self.address.clone()?, replicas })
     }
 
+    #[must_use]
+    pub fn region(&self) -> &str {
+        self.region.as_deref().unwrap_or("main")
+    }
+
     /// Its table in a configuration file. Names, addresses and keys have no characters that TOML would need escaped.
     pub fn to_toml(&self) -> String {
         let address = self.address.as_ref().map(|address| format!("address = \"{address}\"\n"));
@@ -242,9 +257,10 @@ impl Node {
         let (address, replica) = (address.unwrap_or_default(), replica.unwrap_or_default());
         let role =
             self.role.as_ref().map(|role| format!("operator_role = \"{}\"\n", role.name)).unwrap_or_default();
+        let region = self.region.as_ref().map(|name| format!("region = \"{name}\"\n")).unwrap_or_default();
         let zone = self.zone.as_ref().map(|zone| format!("zone = \"{zone}\"\n")).unwrap_or_default();
         format!(
-            "[nodes.{}]\n{address}{zone}roles = {:?}\n{role}{replica}keys = {keys:?}\n",
+            "[nodes.{}]\n{address}{region}{zone}roles = {:?}\n{role}{replica}keys = {keys:?}\n",
             self.name,
             self.roles()
         )

@@ -11,7 +11,7 @@ use super::table::{Field, Table};
 pub(crate) const SECTION: &str = "operator_roles";
 
 /// The commands that a role can list. Every operator may see the status, placement, members, capacity and retention
-/// rules. Only `admin` has `node-add` and `tenant-keys` built in, because they make the cluster trust a key.
+/// rules. Only `admin` has `node-add`, `region` and `tenant-keys` built in, because they make the cluster trust a key.
 pub(crate) const COMMANDS: &[&str] = &[
     "audit",
     "backup",
@@ -27,6 +27,7 @@ pub(crate) const COMMANDS: &[&str] = &[
     "promote",
     "rebalance",
     "recover",
+    "region",
     "remove",
     "replace",
     "replace-replica",

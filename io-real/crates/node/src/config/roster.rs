@@ -78,7 +78,10 @@ impl Config {
 /// The directory's nodes, edges and operators.
 fn held(directory: &Directory) -> Vec<Node> {
     let nodes = directory.nodes.values().filter(|entry| entry.state != NodeState::Removed);
-    nodes.filter_map(Node::of_entry).chain(directory.roster.peers.values().map(Node::of_peer)).collect()
+    nodes
+        .filter_map(|entry| Node::of_entry(entry, directory))
+        .chain(directory.roster.peers.values().map(Node::of_peer))
+        .collect()
 }
 
 impl Node {
@@ -96,11 +99,12 @@ impl Node {
         }
     }
 
-    fn of_entry(entry: &NodeEntry) -> Option<Self> {
+    fn of_entry(entry: &NodeEntry, directory: &Directory) -> Option<Self> {
         Some(Self {
             name: entry.name.clone(),
             address: Some(entry.address.parse().ok()?),
             zone: Some(entry.zone.clone()).filter(|zone| !zone.is_empty()),
+            region: directory.region_of(entry.id).map(Into::into),
             replica: Some(ReplicaId(entry.id.0)),
             edge: entry.has_edge,
             operator: false,
@@ -115,6 +119,7 @@ impl Node {
             name: peer.name.clone(),
             address: peer.address.parse().ok(),
             zone: None,
+            region: None,
             replica: None,
             edge: peer.is_edge,
             operator: peer.is_operator,

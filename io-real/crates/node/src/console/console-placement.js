@@ -4,7 +4,8 @@ import { count, element, perSecond } from "./console-plot.js";
 
 /** @typedef {(Node | string)[]} Row */
 /** @typedef {{ id: number, node: number, leaving: boolean, condition: string | null }} Replica */
-/** @typedef {{ id: number, leader: number | null, load: number | null, replicas: Replica[] }} Shard */
+/** @typedef {{ current: number, wanted: number, lag_seconds: number | null }} Standby */
+/** @typedef {{ id: number, leader: number | null, load: number | null, replicas: Replica[], standby: Standby | null }} Shard */
 /** @typedef {{ id: number, name: string, zone: string, state: string, up: boolean | null, draining: boolean | null, clients: number | null }} Host */
 /**
  * @typedef {object} Placement
@@ -40,6 +41,13 @@ function replicaCell(placement, { node, leaving, condition }) {
   return element("span", state === "starting" ? "warn" : "bad", `${name} (${state})`);
 }
 
+/** @param {Standby | null} standby */
+function standbyCell(standby) {
+  if (!standby) return "–";
+  const lag = standby.lag_seconds === null ? "no contact" : `${standby.lag_seconds.toFixed(1)} s behind`;
+  return element("span", standby.current < standby.wanted ? "warn" : "", `${standby.current} of ${standby.wanted} mirrors, ${lag}`);
+}
+
 /** @param {Placement} placement @param {Shard} shard */
 function tenantsOf(placement, shard) {
   const tenants = placement.tenants.filter(({ shards }) => shards.includes(shard.id));
@@ -50,6 +58,7 @@ function tenantsOf(placement, shard) {
 
 /** @param {Placement} placement @param {Health} [health] @returns {[string[], Row[]]} */
 export function placedShards(placement, health) {
+  const hasStandby = placement.shards.some(({ standby }) => standby);
   const rows = placement.shards.map((shard) => {
     const surveyed = placement.observes ? null : health?.leaders[shard.id];
     const leader = shard.leader === null ? surveyed : nameOf(placement, shard.leader);
@@ -61,9 +70,10 @@ export function placedShards(placement, health) {
       element("span", "", ...replicas),
       perSecond(shard.load ?? NaN),
       tenantsOf(placement, shard),
+      ...(hasStandby ? [standbyCell(shard.standby)] : []),
     ];
   });
-  return [["shard", "leader", "replicas", "load", "tenants"], rows];
+  return [["shard", "leader", "replicas", "load", "tenants", ...(hasStandby ? ["standby"] : [])], rows];
 }
 
 /** @param {Pick<Host, "state" | "up" | "draining">} node @param {string} [readiness] */

@@ -37,12 +37,7 @@ impl Control {
         }
         match action {
             Action::Drain { over_ms, force } => self.drain(&signed, Duration::from_millis(over_ms), force),
-            Action::Undrain => {
-                let _draining = locked(&self.draining);
-                self.record(&signed)?;
-                let is_done = self.on_loop(|turn| turn.undrain())?;
-                is_done.then_some(Value::Null).ok_or_else(|| Refusal::failed("the node is stopping"))
-            }
+            Action::Undrain => self.undrain(&signed),
             Action::ClockConfirm { step_ms } => {
                 self.record(&signed)?;
                 clock::confirm(step_ms).map(|()| Value::Null).map_err(Refusal::failed)
@@ -75,6 +70,7 @@ impl Control {
             Action::KeySwitch => self.switch_key(&signed),
             Action::AwaitUpgrade => self.await_upgrade(),
             Action::Recover { order, directory } => self.recover(&signed, order, directory.as_deref()),
+            Action::RegionExport { replica } => self.send_lost(&signed, replica, progress),
             Action::CreateDirectory
             | Action::TenantKeys { .. }
             | Action::PeerAdd { .. }
@@ -85,9 +81,21 @@ impl Control {
             | Action::TenantCreate { .. }
             | Action::NodeAdd { .. }
             | Action::NodeRemove { .. }
+            | Action::RegionAdd { .. }
+            | Action::RegionRemove { .. }
+            | Action::RegionSwitch { .. }
+            | Action::RegionPromote { .. }
+            | Action::RegionRejoin { .. }
             | Action::Rebalance { .. } => self.change_directory(&signed),
             _ => self.require_shard(&signed).and_then(|()| self.permit(signed, key)),
         }
+    }
+
+    fn undrain(&self, signed: &SignedStatement) -> Result<Value, Refusal> {
+        let _draining = locked(&self.draining);
+        self.record(signed)?;
+        let is_done = self.on_loop(|turn| turn.undrain())?;
+        is_done.then_some(Value::Null).ok_or_else(|| Refusal::failed("the node is stopping"))
     }
 
     fn check_statement(

@@ -7,9 +7,12 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tigerchat_core::directory::agent::{Agent, Outcome, Proposal};
-use tigerchat_core::directory::{self, Directory, NodeEntry, NodeId, NodeState, Request, Settings};
+use tigerchat_core::directory::{
+    self, Directory, NodeEntry, NodeId, NodeState, RegionRequest, Request, Settings,
+};
 use tigerchat_core::errors::ErrorCode;
-use tigerchat_core::types::{ShardId, TenantId};
+use tigerchat_core::types::{ClusterId, ShardId, TenantId};
+use tigerchat_runtime::crypto::entropy;
 use tigerchat_runtime::crypto::signing::PublicKey;
 
 use super::directory::not_coordinating;
@@ -102,7 +105,12 @@ fn check(agent: &Agent, action: &Action, given: Option<Request>, config: &Config
     }
     let Some(request) = request(agent, action, given)? else { return Ok(()) };
     // The directory may not list all operators and edges.
-    if let Request::AddNode(new) = &request {
+    let added = match &request {
+        Request::AddNode(new) => std::slice::from_ref(new),
+        Request::Region { request: RegionRequest::Add { nodes, .. }, .. } => nodes,
+        _ => &[],
+    };
+    for new in added {
         let has_key = |key: &PublicKey| new.keys.contains(&key.to_bytes());
         let mut others = config.nodes.iter().filter(|node| node.replica.is_none());
         if let Some(other) = others.find(|node| node.name == new.name || node.keys.iter().any(has_key)) {
@@ -126,7 +134,7 @@ fn request(agent: &Agent, action: &Action, given: Option<Request>) -> Result<Opt
         return Ok(given);
     }
     let directory = agent.directory();
-    let highest = directory.highest_shard.0;
+    let (highest, of_region) = (directory.highest_shard.0, |name, request| Request::Region { name, request });
     Ok(Some(match action.clone() {
         Action::ShardAdd { after, count } => match after.saturating_add(count).checked_sub(highest) {
             _ if after > highest => return Err(not_coordinating()),
@@ -152,13 +160,24 @@ fn request(agent: &Agent, action: &Action, given: Option<Request>) -> Result<Opt
             }
             Request::CreateTenant { id, name, shards: shards as usize, is_dedicated: dedicated }
         }
-        Action::NodeAdd { node: name, id, zone, address, keys, edge: has_edge } => {
-            let key = |key: &String| key.parse().map(PublicKey::to_bytes).map_err(invalid);
-            let keys = keys.iter().map(key).collect::<Result<_, _>>()?;
-            let entry =
-                NodeEntry { id: NodeId(id), name, zone, address, keys, has_edge, state: NodeState::Active };
-            Request::AddNode(checked(entry)?)
+        action @ Action::NodeAdd { .. } => Request::AddNode(entry_of(action)?),
+        Action::RegionAdd { region, active, nodes } => {
+            agent.require_extended()?;
+            check_name(&region, "a region's name").and(check_name(&active, "a region's name"))?;
+            of_region(
+                region,
+                RegionRequest::Add {
+                    active,
+                    nodes: nodes.into_iter().map(entry_of).collect::<Result<_, _>>()?,
+                },
+            )
         }
+        Action::RegionRemove { region } => of_region(region, RegionRequest::Remove),
+        Action::RegionSwitch { region } => of_region(region, RegionRequest::Switch),
+        Action::RegionPromote { region } => {
+            of_region(region, RegionRequest::Promote(ClusterId(u128::from_le_bytes(entropy()))))
+        }
+        Action::RegionRejoin { region } => of_region(region, RegionRequest::Rejoin),
         Action::NodeRemove { node } => match directory.node_named(&node) {
             Some(entry) => Request::RetireNode(entry.id),
             None if directory.nodes.values().any(|removed| removed.name == node) => return Ok(None),
@@ -183,7 +202,13 @@ pub(super) fn check_name(name: &str, what: &str) -> Result<(), Refusal> {
 }
 
 /// Every node takes these fields as if they were in its configuration, so they must pass the same checks.
-fn checked(node: NodeEntry) -> Result<NodeEntry, Refusal> {
+fn entry_of(action: Action) -> Result<NodeEntry, Refusal> {
+    let Action::NodeAdd { node: name, id, zone, address, keys, edge: has_edge } = action else {
+        return Err(invalid("expected a node"));
+    };
+    let key = |key: &String| key.parse().map(PublicKey::to_bytes).map_err(invalid);
+    let keys = keys.iter().map(key).collect::<Result<_, _>>()?;
+    let node = NodeEntry { id: NodeId(id), name, zone, address, keys, has_edge, state: NodeState::Active };
     check_name(&node.name, "a node's name")?;
     if !node.zone.is_empty() {
         check_name(&node.zone, "a zone")?;

@@ -1,6 +1,6 @@
 //! The decision whether a node may be drained.
 
-use tigerchat_core::directory::{Condition, NodeReport, ReplicaReport};
+use tigerchat_core::directory::{Condition, MirrorReport, NodeReport, ReplicaReport};
 use tigerchat_core::types::ShardId;
 
 use super::protocol::NodeStatus;
@@ -52,7 +52,7 @@ pub(crate) fn check_shards(own: &NodeStatus, others: &[NodeStatus]) -> Result<()
     let reports: Vec<(bool, NodeReport)> =
         others.iter().filter_map(|other| Some((!other.is_leaving(), other.decode_report()?))).collect();
     let theirs = || reports.iter().flat_map(|(stays, report)| report.replicas.iter().map(|it| (*stays, it)));
-    for &ReplicaReport { shard, id, .. } in &ours {
+    for &ReplicaReport { shard, id, .. } in ours.iter().filter(|it| MirrorReport::of(it).is_none()) {
         let leaders =
             theirs().map(|(_, it)| it).chain(&ours).filter(|it| it.shard == shard && it.leads_for.is_some());
         let leader = leaders.max_by_key(|it| it.view).ok_or(Unsafe::NoLeader(shard))?;

@@ -1,6 +1,7 @@
 //! What an operator's frame does. The command line and the node both derive the action from the frame, so the audit log
 //! shows what the shard receives, and not what a client claims.
 
+use tigerchat_core::chat::lost::RemedyKind;
 use tigerchat_core::shard::map::SYSTEM;
 use tigerchat_core::shard::membership::Change;
 use tigerchat_core::wire::chat::{Command as ChatCommand, Query};
@@ -72,7 +73,15 @@ fn command(commands: &[u8]) -> Option<Action> {
         rooms::Action::Revoke(it, keep_s) => {
             Action::Revoke { tenant: it.tenant.0, user: it.user.into(), keep_s }
         }
-        _ => return None,
+        other => {
+            let (kind, it) = RemedyKind::of(&other)?;
+            Action::RegionReapply {
+                what: kind.name().into(),
+                tenant: it.tenant.0,
+                room: it.room.into(),
+                user: it.user.into(),
+            }
+        }
     })
 }
 

@@ -1,5 +1,6 @@
 //! The requests and the action of `tigerctl recover`.
 
+use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
 use data_encoding::BASE64;
@@ -8,7 +9,7 @@ use tigerchat_core::directory::DirectoryLog;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::shard::lineage::ID_STRIDE;
 use tigerchat_core::shard::map::{DIRECTORY, FIRST_SHARD};
-use tigerchat_core::types::ShardId;
+use tigerchat_core::types::{ReplicaId, ShardId};
 use tigerchat_core::wire::entry::Digest;
 
 use super::protocol::Refusal;
@@ -16,7 +17,7 @@ use super::{Control, locked};
 use crate::audit::statement::SignedStatement;
 use crate::config::replica_ids::ReplicaIds;
 use crate::recovery::order::Order;
-use crate::recovery::{files, single_shard};
+use crate::recovery::{files, lost, single_shard};
 use crate::restart;
 
 /// The time between two replies that keep the operator waiting.
@@ -26,6 +27,24 @@ const OFFER_MAX: usize = 64 << 20;
 
 fn impossible(cause: &str) -> Refusal {
     Refusal::new(ErrorCode::RecoveryImpossible, cause)
+}
+
+type Reading = Box<dyn FnOnce(&dyn Fn(Value)) -> Result<Value, Refusal> + Send>;
+
+/// Reads data files on another thread. What that sends is passed on, and `null` while it sends nothing.
+fn in_background(progress: &mut dyn FnMut(Value) -> bool, read: Reading) -> Result<Value, Refusal> {
+    let (sender, values) = sync_channel(16);
+    let reader = std::thread::spawn(move || read(&|value| drop(sender.send(value))));
+    loop {
+        match values.recv_timeout(KEEP_ALIVE) {
+            Err(RecvTimeoutError::Disconnected) => {
+                return reader.join().map_err(|_| Refusal::failed("reading the data files failed"))?;
+            }
+            value => progress(value.unwrap_or_default())
+                .then_some(())
+                .ok_or_else(|| Refusal::failed("the operator has gone"))?,
+        }
+    }
 }
 
 impl Control {
@@ -44,14 +63,33 @@ impl Control {
         if shard == DIRECTORY {
             return Ok(json!([]));
         }
-        let (done, result) = std::sync::mpsc::sync_channel(1);
-        std::thread::spawn(move || done.send(json!(files::assess(&current.config, shard))).is_ok());
-        loop {
-            match result.recv_timeout(KEEP_ALIVE) {
-                Err(std::sync::mpsc::RecvTimeoutError::Timeout) if progress(Value::Null) => {}
-                result => return result.map_err(|_| Refusal::failed("reading the data files failed")),
-            }
-        }
+        in_background(progress, Box::new(move |_| Ok(json!(files::assess(&current.config, shard)))))
+    }
+
+    /// Sends the lines of [`lost::export`] for one of this node's files, and then its last op.
+    pub(super) fn send_lost(
+        &self,
+        signed: &SignedStatement,
+        replica: u16,
+        progress: &mut dyn FnMut(Value) -> bool,
+    ) -> Result<Value, Refusal> {
+        let (current, shard) = (self.current(), ShardId(signed.statement.shard.unwrap_or_default()));
+        let directory =
+            self.directory()?.filter(|it| current.config.node.id().is_some_and(|id| it.is_lost(id)));
+        let Some(fork) = directory.and_then(|it| it.promoted_at(shard)) else {
+            return Err(self.refuse(
+                signed,
+                Refusal::new(ErrorCode::RegionNotReady, "this node knows of no promotion of that shard"),
+            ));
+        };
+        self.record(signed)?;
+        let path = current.config.replica_file(shard, ReplicaId(replica));
+        in_background(
+            progress,
+            Box::new(move |send| {
+                lost::export(&current.config, &path, fork, send).map(Value::from).map_err(Refusal::failed)
+            }),
+        )
     }
 
     /// Takes a piece of the operator's copy of the directory. It has no effect until an action names its digest.

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use tigerchat_core::directory::{
-    Condition, Directory, NodeEntry, NodeId, NodeReport, NodeState, Observed, Placed, ShardEntry, balancer,
+    Condition, Directory, MirrorReport, NodeEntry, NodeId, NodeReport, NodeState, Observed, Placed,
+    ShardCopy, ShardEntry, balancer,
 };
 use tigerchat_core::shard::map::{DIRECTORY, FIRST_SHARD};
 
@@ -60,6 +61,38 @@ impl Placement {
         for shard in directory.shards.keys().chain((!directory.exists()).then_some(&FIRST_SHARD)) {
             out.add("shard_exists", "1 for each shard of the cluster.", &[("shard", &shard.0)], true);
         }
+        self.collect_mirrors(out);
+    }
+
+    fn collect_mirrors(&self, out: &mut Snapshot) {
+        for (shard, lag) in
+            self.report.replicas.iter().filter_map(|it| Some((it.shard.0, MirrorReport::of(it)?.lag?)))
+        {
+            out.add(
+                "mirror_lag_seconds",
+                "This node's mirror has all that was committed this long ago.",
+                &[("shard", &shard)],
+                lag,
+            );
+        }
+        let mut behind = 0;
+        for shard in self.directory.data_shards().filter(|_| self.coordinates) {
+            let Some(copy) = self.copy_of(shard) else { break };
+            behind += copy.wanted.saturating_sub(copy.current) as u64;
+            let help = "Committed ops that no majority of the mirrors is known to have.";
+            out.add("standby_lag_ops", help, &[("shard", &shard.id.0)], copy.commit - copy.copied);
+        }
+        out.add(
+            "standby_mirrors_behind",
+            "Mirrors that are missing, out of contact or over 5 s behind.",
+            &[],
+            behind,
+        );
+    }
+
+    fn copy_of(&self, shard: &ShardEntry) -> Option<ShardCopy> {
+        (self.directory.standby().is_some() && self.observes() && shard.id != DIRECTORY)
+            .then(|| ShardCopy::of(&self.directory, &self.observed, shard))
     }
 
     /// Whether this node gets the reports of all nodes.
@@ -129,6 +162,7 @@ impl Placement {
             "leader": leader.map(|(node, _)| node.0),
             "load": leader.map(|(_, report)| report.load),
             "replicas": replicas.collect::<Value>(),
+            "standby": self.copy_of(shard).map(|it| json!({"current": it.current, "wanted": it.wanted, "lag_seconds": it.lag.map(|lag| lag.as_secs_f64())})),
         })
     }
 }

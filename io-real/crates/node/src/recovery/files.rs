@@ -22,7 +22,7 @@ use crate::data_file::{is_absent, superblock_of};
 /// How long a replica that has just been stopped may take to release its file.
 const RELEASED_WITHIN: Duration = Duration::from_secs(5);
 
-fn sealer(config: &Config, path: &Path) -> Result<Sealer, Failure> {
+pub(super) fn sealer(config: &Config, path: &Path) -> Result<Sealer, Failure> {
     let superblock = superblock_of(path)?;
     let key = config.master_key_for(Some(superblock.envelope.is_some()))?;
     Ok(keys::sealer(&superblock, key.as_ref()).in_file(path)?)
@@ -75,6 +75,22 @@ pub(crate) fn assess(config: &Config, shard: ShardId) -> Vec<Assessed> {
         .collect()
 }
 
+fn open_when_released(path: &Path) -> Result<OnDisk, Failure> {
+    let began = Instant::now();
+    loop {
+        match disk::open(path, Mode::Buffered) {
+            Err(_) if began.elapsed() < RELEASED_WITHIN => std::thread::sleep(Duration::from_millis(20)),
+            opened => return Ok(OnDisk { file: opened?.0 }),
+        }
+    }
+}
+
+/// See [`fork::make_mirror`].
+pub fn make_mirror(config: &Config, path: &Path, forks: &[ForkPlan]) -> Result<(), Failure> {
+    let mut file = open_when_released(path)?;
+    Ok(fork::make_mirror(&mut file, sealer(config, path)?, forks).in_file(path)?)
+}
+
 /// Forks the plan's source, if it is here, and renames it to `target`. It can be repeated after a crash.
 pub fn fork(config: &Config, plan: &ForkPlan, target: &Path) -> Result<(), Failure> {
     let (shard, upload) = (plan.fork.shard, config.recovered_file(plan.fork.shard));
@@ -84,17 +100,12 @@ pub fn fork(config: &Config, plan: &ForkPlan, target: &Path) -> Result<(), Failu
     };
     let sources = list_with_abandoned(config).into_iter().filter(is_source);
     let Some((source, ..)) = sources.min_by_key(|(path, ..)| is_abandoned(path)) else { return Ok(()) };
-    let (began, sealing) = (Instant::now(), sealer(config, &source)?);
-    let (file, _) = loop {
-        match disk::open(&source, Mode::Buffered) {
-            Err(_) if began.elapsed() < RELEASED_WITHIN => std::thread::sleep(Duration::from_millis(20)),
-            opened => break opened?,
-        }
-    };
+    let (sealing, mut file) = (sealer(config, &source)?, open_when_released(&source)?);
     let old = superblock_of(&source)?;
     let keys = old.envelope.zip(config.master_key_for(Some(old.envelope.is_some()))?);
     let envelope = keys.map(|(envelope, key)| key.rewrap_for(&key, plan.first, &old.config, &envelope));
-    fork::apply(&mut OnDisk { file }, sealing, envelope.transpose()?, plan).in_file(&source)?;
+    fork::apply(&mut file, sealing, envelope.transpose()?, plan).in_file(&source)?;
+    drop(file);
     if source.file_name() != target.file_name() {
         set_aside(target);
         let renamed = disk::platform::rename_no_replace(&source, target);

@@ -7,5 +7,6 @@
 //! | `single_shard` | the list of recoveries that takes the place of a directory |
 
 pub mod files;
+pub(crate) mod lost;
 pub mod order;
 pub mod single_shard;

@@ -19,7 +19,7 @@ use tigerchat_runtime::net::peers::WAITING_MAX;
 use tigerchat_runtime::shard::PAYLOAD_MAX;
 use tracing::{error, info, warn};
 
-use super::files::{Files, Task, Worker};
+use super::files::{Files, Start, Task, Worker};
 use super::loops::Input;
 use super::{Hosting, Store, seats};
 use crate::front::host::Host;
@@ -249,8 +249,9 @@ impl Hosting {
             Output::Start { config, members } => {
                 let if_missing = driver.agent.if_missing(config.shard, config.replica);
                 let may_hold = !driver.agent.directory().is_extended();
+                let as_mirror = driver.agent.as_mirror(config.shard, config.replica);
                 let file = self.reserve((config.shard, config.replica));
-                self.push(Task::Start { file, config, members, if_missing, may_hold });
+                self.push(Task::Start(file, Start { config, members, if_missing, as_mirror, may_hold }));
             }
             Output::SetAside { shard, replica } => self.push(Task::SetAside(shard, replica)),
             Output::Stop { shard, replica, deletes } => {

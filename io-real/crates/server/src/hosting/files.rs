@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use tigerchat_core::directory::agent::IfMissing;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::FileId;
+use tigerchat_core::shard::lineage::ForkPlan;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::superblock::ShardConfig;
 use tigerchat_core::types::{ClusterId, ReplicaId, ShardId};
@@ -33,16 +34,19 @@ const STORE_RETRY: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) enum Task {
     /// It is answered with [`Message::Opened`] or [`Message::Missing`].
-    Start {
-        file: FileId,
-        config: ShardConfig,
-        members: Members,
-        if_missing: IfMissing,
-        /// False once the directory tells edges that no earlier release is left, as after a restore or a recovery.
-        may_hold: bool,
-    },
+    Start(FileId, Start),
     SetAside(ShardId, ReplicaId),
     Delete(ShardId, ReplicaId),
+}
+
+#[derive(Debug)]
+pub(super) struct Start {
+    pub(super) config: ShardConfig,
+    pub(super) members: Members,
+    pub(super) if_missing: IfMissing,
+    pub(super) as_mirror: Option<Vec<ForkPlan>>,
+    /// False once the directory tells edges that no earlier release is left, as after a restore or a recovery.
+    pub(super) may_hold: bool,
 }
 
 #[derive(Debug, Default)]
@@ -138,9 +142,7 @@ impl Worker {
             let Some(task) = queue.tasks.pop_front().filter(|_| !queue.is_ending) else { return };
             drop(queue);
             match task {
-                Task::Start { file, config, members, if_missing, may_hold } => {
-                    self.start(file, &config, members, if_missing, may_hold);
-                }
+                Task::Start(file, start) => self.start(file, start),
                 Task::SetAside(shard, replica) => {
                     recovery::files::set_aside(&self.store.path(shard, replica));
                 }
@@ -149,16 +151,9 @@ impl Worker {
         }
     }
 
-    fn start(
-        &self,
-        file: FileId,
-        config: &ShardConfig,
-        members: Members,
-        if_missing: IfMissing,
-        may_hold: bool,
-    ) {
-        let (shard, replica) = (config.shard.0, config.replica.0);
-        let opened = catch_unwind(AssertUnwindSafe(|| self.open(config, members, if_missing, may_hold)));
+    fn start(&self, file: FileId, start: Start) {
+        let (shard, replica) = (start.config.shard.0, start.config.replica.0);
+        let opened = catch_unwind(AssertUnwindSafe(|| self.open(start)));
         let opened = opened.unwrap_or_else(|_| Err("opening its data file panicked".into()));
         let Some(opened) = opened.transpose() else {
             return self.main.post(&mut vec![Message::Missing(file)]);
@@ -171,13 +166,8 @@ impl Worker {
             .post(&mut vec![Message::Opened(file, opened.map(Box::new).map_err(|error| error.to_string()))]);
     }
 
-    fn open(
-        &self,
-        config: &ShardConfig,
-        members: Members,
-        if_missing: IfMissing,
-        may_hold: bool,
-    ) -> Result<Option<Opened>, Failure> {
+    fn open(&self, start: Start) -> Result<Option<Opened>, Failure> {
+        let Start { ref config, members, if_missing, as_mirror, may_hold } = start;
         let path = &self.store.path(config.shard, config.replica);
         if let (IfMissing::Fork(plan), true) = (&if_missing, data_file::is_absent(path)) {
             self.store.fork(plan, path)?;
@@ -196,6 +186,7 @@ impl Worker {
         if let Some(cause) = self.mismatch(path, &superblock.config, config.shard, config.replica) {
             return Err(numbered(ErrorCode::ConfigConflict, cause).into());
         }
+        as_mirror.iter().try_for_each(|forks| self.store.make_mirror(path, forks))?;
         let key = self.store.key(Some(superblock.envelope.is_some()))?;
         let mut plan = ReplicaPlan { key: key.as_ref(), ..self.store.plan() };
         plan.hold_release &= may_hold;

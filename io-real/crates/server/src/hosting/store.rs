@@ -27,6 +27,9 @@ pub trait Store: Debug + Send {
     fn fork(&self, _plan: &ForkPlan, _target: &Path) -> Result<(), Failure> {
         Ok(())
     }
+    fn make_mirror(&self, _path: &Path, _forks: &[ForkPlan]) -> Result<(), Failure> {
+        Err("this node cannot host mirrors".into())
+    }
     fn profile(&self) -> Profile {
         Profile::default()
     }
@@ -46,6 +49,10 @@ impl Store for Config {
 
     fn fork(&self, plan: &ForkPlan, target: &Path) -> Result<(), Failure> {
         files::fork(self, plan, target)
+    }
+
+    fn make_mirror(&self, path: &Path, forks: &[ForkPlan]) -> Result<(), Failure> {
+        files::make_mirror(self, path, forks)
     }
 
     fn key(&self, is_encrypted: Option<bool>) -> Result<Option<MasterKey>, Failure> {

@@ -3,7 +3,7 @@
 //! Invariant: nothing changes before the operator has seen what may be lost. Each step is derived from the cluster's
 //! state, so the command can be repeated.
 
-mod orders;
+pub(super) mod orders;
 mod survey;
 
 use std::time::{Duration, SystemTime};
@@ -97,7 +97,7 @@ fn choose(
     Ok(Some(Origin::File(source)))
 }
 
-fn describe(fleet: &Fleet, shard: ShardId, from: &str, head: u64, time: u64) {
+pub(super) fn describe(fleet: &Fleet, shard: ShardId, from: &str, head: u64, time: u64) {
     let time = humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + Duration::from_nanos(time));
     let tenants: Vec<&str> = fleet.directory().tenants_on(shard).map(|tenant| tenant.name.as_str()).collect();
     let tenants =

@@ -47,7 +47,7 @@ fn placed(fleet: &Fleet, nodes: &[Seen], shard: ShardId, source: &Source) -> Res
     Ok(Order::new(&plan, nodes.iter().map(|node| directory.nodes[node].name.clone()).collect(), generation))
 }
 
-pub(super) fn recover_directory(fleet: &mut Fleet, node: &str) -> Result<Order, FleetError> {
+pub(in crate::ctl) fn recover_directory(fleet: &mut Fleet, node: &str) -> Result<Order, FleetError> {
     let source = Source { node: node.into(), is_uploaded: false, survivor: Survivor::default() };
     let nodes = fleet.survey();
     let (order, log) = (placed(fleet, &nodes, DIRECTORY, &source)?, fleet.log().bytes().to_vec());

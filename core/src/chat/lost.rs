@@ -1,0 +1,250 @@
+//! What a shard's old group committed after a fork, and which of it the new group must do again.
+//!
+//! Invariant: a remedy only takes away. It names only rooms and entries from before the fork, which both logs share, because
+//! the new log gives later epochs and sequence numbers to others.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde::Deserialize;
+
+use super::tables::{self, DeletionRow, RevocationRow, RoomId, Row as _, records};
+use super::{Chat, SECOND, history};
+use crate::chat::names::is_alias;
+use crate::machine::Unanswered;
+use crate::shard::map::SYSTEM;
+use crate::store::history::reader::Blocks;
+use crate::store::rows::Source;
+use crate::types::TenantId;
+use crate::wire::chat::{JSON, KIND_ERASURE, Key, MessageEvent, Publish};
+use crate::wire::people::PersonChange;
+use crate::wire::rooms::{Action, Change, Context, Guard, Guarded, KIND_MEMBER, Role, RoomCommand, Subject};
+
+/// Receives the findings of [`Chat::lost_since`].
+pub trait LostSink {
+    fn entry(&mut self, entry: &MessageEvent<'_>);
+    fn remedy(&mut self, remedy: Remedy<'_>);
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RemedyKind {
+    /// The number is the entry's sequence.
+    Erase,
+    Ban,
+    Remove,
+    /// The number is its end in Unix seconds.
+    Mute,
+    DeleteRoom,
+    Revoke,
+    /// The number is 1 if the user's entries are erased too.
+    DeleteUser,
+}
+
+impl RemedyKind {
+    pub const ALL: [Self; 7] =
+        [Self::Erase, Self::Ban, Self::Remove, Self::Mute, Self::DeleteRoom, Self::Revoke, Self::DeleteUser];
+
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        ["erase", "ban", "remove", "mute", "delete_room", "revoke", "delete_user"][self as usize]
+    }
+
+    /// The kind and the subject of a command that only [`Remedy::encode`] makes for an operator.
+    #[must_use]
+    pub fn of<'a>(action: &Action<'a>) -> Option<(Self, Subject<'a>)> {
+        let (kind, user) = match *action {
+            Action::Entry(_, Change::Member { user, role: Some(Role::Banned), mute_s: None }) => {
+                (Self::Ban, user)
+            }
+            Action::Entry(_, Change::Member { user, role: None, mute_s: Some(1..) }) => (Self::Mute, user),
+            Action::Entry(entry, Change::Depart) => (Self::Remove, entry.user),
+            Action::Delete(..) => (Self::DeleteRoom, ""),
+            Action::Person(subject, PersonChange::Delete { .. }) => (Self::DeleteUser, subject.user),
+            _ => return None,
+        };
+        Some((kind, Subject { user, ..action.subject() }))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Remedy<'a> {
+    pub kind: RemedyKind,
+    pub subject: Subject<'a>,
+    pub epoch: u64,
+    pub number: u64,
+}
+
+/// What the command of a remedy needs besides.
+#[derive(Clone, Copy, Debug)]
+pub struct Circumstances {
+    /// A new key, which also gives the time, and a random salt.
+    pub key: Key,
+    pub salt: [u8; 16],
+    /// The number of the tenant's shards, and how long a revocation is kept.
+    pub shards: u16,
+    pub keep_s: u32,
+}
+
+impl Remedy<'_> {
+    /// Its command. A room is deleted only if its head is the number. `None` for a mute that has ended, and for an erasure,
+    /// which needs the entry.
+    #[must_use]
+    pub fn encode(&self, Circumstances { key, salt, shards, keep_s }: Circumstances) -> Option<Vec<u8>> {
+        let Self { kind, subject: subject @ Subject { tenant, room, user }, epoch, number } = *self;
+        let seconds = u32::try_from(number.saturating_sub(key.unix_ms() / 1_000)).unwrap_or(u32::MAX);
+        let member = match kind {
+            RemedyKind::Mute if seconds == u32::MAX => r#""muted":true"#.into(),
+            RemedyKind::Mute => format!(r#""muted":{seconds}"#),
+            _ => format!(
+                r#""role":"{}""#,
+                if kind == RemedyKind::Ban { Role::Banned } else { Role::None }.name()
+            ),
+        };
+        let body = format!(r#"{{"user":{},{member}}}"#, serde_json::to_string(user).ok()?);
+        let (content_type, body) = (JSON, body.as_bytes());
+        let entry = Publish {
+            tenant,
+            room,
+            user: "operator",
+            key,
+            kind: KIND_MEMBER,
+            parent: 0,
+            expect_seq: None,
+            salt,
+            content_type,
+            body,
+        };
+        let action = match kind {
+            RemedyKind::Ban => {
+                Action::Entry(entry, Change::Member { user, role: Some(Role::Banned), mute_s: None })
+            }
+            RemedyKind::Mute if seconds > 0 => {
+                Action::Entry(entry, Change::Member { user, role: None, mute_s: Some(seconds) })
+            }
+            // Unlike the role `none`, this leaves a ban in place.
+            RemedyKind::Remove => Action::Entry(Publish { user, ..entry }, Change::Depart),
+            RemedyKind::DeleteRoom => Action::Delete(Subject { user: entry.user, ..subject }, epoch),
+            RemedyKind::Revoke => Action::Revoke(subject, keep_s),
+            RemedyKind::DeleteUser => {
+                Action::Person(subject, PersonChange::Delete { erases: number > 0, shards, keep_s })
+            }
+            RemedyKind::Erase | RemedyKind::Mute => return None,
+        };
+        let head = (kind == RemedyKind::DeleteRoom).then_some(number);
+        let guard = (epoch > 0).then(|| Guard { epoch: Some(epoch), head, ..Guard::default() });
+        let (context, mut bytes) = (Context { is_admin: true, ..Context::default() }, Vec::new());
+        Guarded { terms: None, guard, command: RoomCommand { context, action } }.encode(&mut bytes).ok()?;
+        Some(bytes)
+    }
+}
+
+/// The members of an erasure's body and of a member change's.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Body {
+    erased: String,
+    user: String,
+}
+
+impl Chat {
+    /// Reports the entries after the op `fork`, and the remedies. `time` is that op's timestamp. Without it, deletions and
+    /// revocations count from the first entry that is lost.
+    #[cold]
+    pub fn lost_since(
+        &self,
+        (fork, time): (u64, Option<u64>),
+        blocks: &mut dyn Blocks,
+        sink: &mut dyn LostSink,
+    ) -> Result<(), Unanswered> {
+        let mut first = u64::MAX;
+        for id in self.rooms.iter().filter(|id| self.room_row(*id).tenant != SYSTEM) {
+            first = first.min(self.lost_in_room(id, fork, blocks, sink)?);
+        }
+        let since = time.unwrap_or(first);
+        for &(_, slot) in self.changes.deletions.iter().filter(|(time, _)| *time > since) {
+            let row = DeletionRow::at(&self.forest, slot);
+            let subject = Subject { tenant: TenantId(row.tenant.get()), room: row.name.get(), user: "" };
+            if row.epoch <= fork && subject.tenant != SYSTEM {
+                sink.remedy(Remedy {
+                    kind: RemedyKind::DeleteRoom,
+                    subject,
+                    epoch: row.epoch.get(),
+                    number: 0,
+                });
+            }
+        }
+        let mut source = Source::new(blocks);
+        for (_, row) in RevocationRow::all(&self.forest).filter(|(_, row)| row.before >= since / 1_000_000) {
+            let subject = Subject { tenant: TenantId(row.tenant.get()), room: "", user: row.user.get() };
+            let deletion = self
+                .deletion(&mut source, (subject.tenant, subject.user))
+                .filter(|it| it.id > since && !is_alias(subject.user.as_bytes()));
+            let (kind, number) =
+                deletion.map_or((RemedyKind::Revoke, 0), |it| (RemedyKind::DeleteUser, it.erases.into()));
+            sink.remedy(Remedy { kind, subject, epoch: 0, number });
+        }
+        Ok(source.check()?)
+    }
+
+    /// Returns the time of the room's first lost entry.
+    fn lost_in_room(
+        &self,
+        id: RoomId,
+        fork: u64,
+        blocks: &mut dyn Blocks,
+        sink: &mut dyn LostSink,
+    ) -> Result<u64, Unanswered> {
+        let (room, mut time) = (self.room_row(id), u64::MAX);
+        let mut read = |at, visit: &mut dyn FnMut(&MessageEvent<'_>)| {
+            history::read_one(self, (id, at), blocks, |record| {
+                Ok(records::event(&self.forest, record).inspect(&mut *visit)?.op)
+            })
+        };
+        let mut first = room.head + 1;
+        while first > self.first(id) && read(first - 1, &mut |_| ())? > fork {
+            first -= 1;
+        }
+        let subject = Subject { tenant: room.tenant, room: tables::room_name(&self.forest, id), user: "" };
+        let (remedy, mut users) =
+            (Remedy { kind: RemedyKind::Erase, subject, epoch: room.epoch, number: 0 }, Vec::new());
+        for at in first..=room.head {
+            read(at, &mut |entry| {
+                sink.entry(entry);
+                time = time.min(entry.time);
+                let body = [KIND_ERASURE, KIND_MEMBER]
+                    .contains(&entry.kind)
+                    .then(|| serde_json::from_slice(entry.body).ok());
+                let Body { erased, user } = body.flatten().filter(|_| room.epoch <= fork).unwrap_or_default();
+                // Retention may have removed lost entries, so only those that are known to be shared count.
+                if let Some(number) =
+                    erased.parse().ok().filter(|seq| first > self.first(id) && *seq < first - self.base(id))
+                {
+                    sink.remedy(Remedy { number, ..remedy });
+                }
+                users.extend((!user.is_empty() && !users.contains(&user)).then_some(user));
+            })?;
+        }
+        let mut source = Source::new(blocks);
+        for user in &users {
+            let (row, subject) =
+                (self.standing(&mut source, id, user).unwrap_or_default().row, Subject { user, ..subject });
+            source.check()?;
+            match row.role() {
+                Role::Banned => sink.remedy(Remedy { kind: RemedyKind::Ban, subject, ..remedy }),
+                Role::None => sink.remedy(Remedy { kind: RemedyKind::Remove, subject, ..remedy }),
+                _ => {}
+            }
+            if row.muted_until > self.timestamp {
+                sink.remedy(Remedy {
+                    kind: RemedyKind::Mute,
+                    subject,
+                    number: row.muted_until.get() / SECOND,
+                    ..remedy
+                });
+            }
+        }
+        Ok(time)
+    }
+}

@@ -1,0 +1,44 @@
+//! The findings about a standby region.
+
+use alloc::format;
+use alloc::string::String;
+
+use super::{Finding, ReplicaState, ReplicaView};
+use crate::directory::Directory;
+use crate::directory::balancer::title;
+
+const SEE_STATUS: &str = "see `tigerctl region status`";
+
+/// What keeps all nodes of the standby region from being ready.
+pub(super) fn of_standby(directory: &Directory) -> Option<Finding> {
+    let standby = directory.standby()?;
+    let name = &standby.name;
+    if standby.lost.is_some() {
+        let remedy = format!(
+            "run `tigerctl region rejoin {name}` when it is back, or `tigerctl region remove {name}`"
+        );
+        return Some(Finding::degraded(
+            "region_lost",
+            &format!("a promotion has given up the region {name}"),
+            &remedy,
+        ));
+    }
+    let shard =
+        directory.data_shards().find(|it| directory.mirrors_of(it.id).len() < it.staying().count())?;
+    Some(Finding::degraded("mirror_behind", &format!("{} lacks a mirror", title(shard.id)), SEE_STATUS))
+}
+
+pub(super) fn of_mirror(mirror: &ReplicaView) -> Option<Finding> {
+    let detail = if mirror.detail.is_empty() { String::new() } else { format!(" ({})", mirror.detail) };
+    let text = format!("the mirror of {} is behind or out of contact{detail}", title(mirror.shard));
+    (mirror.state != ReplicaState::CaughtUp).then(|| Finding::degraded("mirror_behind", &text, SEE_STATUS))
+}
+
+pub(super) fn unfinished(directory: &Directory) -> Option<Finding> {
+    let shard = directory
+        .shards
+        .values()
+        .rfind(|it| directory.is_displaced(it) || directory.is_handing_over(it.id))?;
+    let text = format!("{} is moving to the region {}", title(shard.id), directory.active_region()?);
+    Some(Finding::degraded("region_switching", &text, SEE_STATUS))
+}
