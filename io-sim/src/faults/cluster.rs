@@ -26,6 +26,8 @@ pub(crate) const CREATED: [TenantId; 2] = [TenantId(13), TenantId(14)];
 pub(crate) const PACE: u32 = 4;
 /// The share of runs that keep their corruption. No disk is wiped in them, because it might hold the last intact copy.
 const WITH_CORRUPTION: Ppm = 350_000;
+/// The share of accidents that a standby region takes the place of.
+const WITH_STANDBY: Ppm = 250_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NodeSetup {
@@ -59,6 +61,8 @@ pub struct Setup {
     /// The operator restarts or wipes nodes in turn.
     pub(crate) restarts: bool,
     pub(crate) has_accident: bool,
+    /// The last nodes, which are not installed before the run's ordinary end.
+    pub(crate) standby_nodes: usize,
     /// It has the faults that need a directory.
     pub(crate) has_faults: bool,
     pub(crate) has_rivals: bool,
@@ -101,6 +105,16 @@ impl Setup {
         };
         setup.sample_shards(topology, &mut Random::new(seed, "cluster setup", 1));
         setup.sample_nodes(topology, &mut Random::new(seed, "cluster setup", 2));
+        let mut random = Random::new(seed, "cluster setup", 4);
+        if topology.regions.map_or(setup.has_accident && random.chance(WITH_STANDBY), |regions| regions > 1) {
+            (setup.has_accident, setup.standby_nodes) =
+                (true, REPLICAS + usize::from(random.chance(200_000)));
+            setup.nodes.extend((0..setup.standby_nodes).map(|at| NodeSetup {
+                zone: "",
+                has_edge: at != 1,
+                is_late: true,
+            }));
+        }
         // The users' checkers compare ops, so their tenants must have one shard.
         setup.has_users &= setup.first_shards.unwrap_or(1) == 1;
         setup.has_model &= !setup.has_users;
@@ -153,7 +167,7 @@ impl Setup {
         drawn.shape = Shape {
             replicas: REPLICAS as u8,
             replication_quorum: 2,
-            edges: self.edges().len() as u8,
+            edges: self.edges().iter().filter(|place| !self.standby().contains(place)).count() as u8,
             sessions: 24,
             session_lease: ms(2_000),
             ping: ms(300),
@@ -192,7 +206,7 @@ impl Setup {
         }
         let (victim, slow) =
             (self.dies.unwrap_or(random.index(self.nodes.len())), random.index(self.nodes.len()));
-        drawn.damage.take_if(|_| !random.chance(WITH_CORRUPTION));
+        drawn.damage.take_if(|_| !random.chance(WITH_CORRUPTION) || self.standby_nodes > 0);
         drawn.damage.iter_mut().for_each(|damage| damage.victims = vec![victim as u8]);
         drawn.slow_disk.iter_mut().for_each(|disk| disk.replica = slow as u8);
         self.has_accident &= drawn.damage.is_none();
@@ -208,7 +222,7 @@ impl Setup {
     /// The numbers of nodes that can have replicas, and of shards, when all have been added.
     #[must_use]
     pub fn size(&self) -> (u8, u8) {
-        (self.nodes.len() as u8, (self.first_shards.unwrap_or(1) + self.added_shards) as u8)
+        (self.standby().start as u8, (self.first_shards.unwrap_or(1) + self.added_shards) as u8)
     }
 
     /// The number of machines that have only an edge.
@@ -230,6 +244,10 @@ impl Setup {
 
     pub(crate) fn node_id(&self, place: Place) -> Option<NodeId> {
         (place < self.nodes.len()).then_some(NodeId(place as u16))
+    }
+
+    pub(crate) fn standby(&self) -> std::ops::Range<Place> {
+        self.nodes.len() - self.standby_nodes..self.nodes.len()
     }
 
     pub(crate) fn is_late(&self, place: Place) -> bool {

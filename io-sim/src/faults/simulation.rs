@@ -45,6 +45,8 @@ pub struct Simulation {
 pub struct Topology {
     pub nodes: Option<u8>,
     pub shards: Option<u8>,
+    /// With 2, the run ends with a standby region in place of an accident.
+    pub regions: Option<u8>,
     /// Some of the [`PARTS`].
     pub without: BTreeSet<&'static str>,
 }
@@ -92,7 +94,8 @@ impl Simulation {
                 }
                 Some(("nodes", text)) => (&mut topology.nodes, NODES, text),
                 Some(("shards", text)) => (&mut topology.shards, SHARDS, text),
-                _ => return Err(format!("expected nodes=N or shards=N after the plan, not {part}")),
+                Some(("regions", text)) => (&mut topology.regions, 1..=2, text),
+                _ => return Err(format!("expected nodes=N, shards=N or regions=N after the plan, not {part}")),
             };
             let value = text.parse().ok().filter(|value| range.contains(value));
             *number = Some(value.ok_or(format!("{part}: expected {} to {}", range.start(), range.end()))?);
@@ -139,11 +142,14 @@ impl Simulation {
 
 impl fmt::Display for Simulation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some(Topology { nodes, shards, without }) = &self.topology else { return self.recipe.fmt(f) };
+        let Some(Topology { nodes, shards, regions, without }) = &self.topology else {
+            return self.recipe.fmt(f);
+        };
         let plan = self.recipe.plan.name;
         let mut name = if plan == Plan::SWARM.name { CLUSTER_PLAN } else { plan }.to_owned();
         name.extend(nodes.map(|nodes| format!(",nodes={nodes}")));
         name.extend(shards.map(|shards| format!(",shards={shards}")));
+        name.extend(regions.map(|regions| format!(",regions={regions}")));
         f.write_str(&self.recipe.to_string().replacen(plan, &name, 1))?;
         without.iter().try_for_each(|part| writeln!(f, "without {part}"))
     }
@@ -189,7 +195,7 @@ mod tests {
     fn an_invalid_size_is_refused_with_its_line() {
         for (text, complaint) in [
             ("\nworld plan=swarm,nodes=2 seed=1", "line 2: nodes=2: expected 3 to 7"),
-            ("world plan=cluster,zones=2 seed=1", "expected nodes=N or shards=N"),
+            ("world plan=cluster,zones=2 seed=1", "expected nodes=N, shards=N or regions=N"),
             ("world plan=drills,shards=2 seed=1", "shards=2 does not apply"),
             ("world plan=swarm seed=1\nwithout directory.rest", "line 2: unknown knob"),
         ] {

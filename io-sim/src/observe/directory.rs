@@ -25,6 +25,10 @@ pub(crate) struct Seen {
     pub(crate) directory: Arc<Directory>,
     /// The replicas that have taken part in a view.
     pub(crate) served: BTreeSet<(ShardId, ReplicaId)>,
+    /// For each process of a replica, the number of its log's forks, and what has been recorded.
+    pub(crate) copies: BTreeMap<(Place, u64), (usize, super::mirrors::Recorded)>,
+    /// Since when no frame passes between the regions.
+    pub(crate) separated_at: Option<Instant>,
     messages: BTreeSet<NodeMessage>,
     shards: BTreeMap<ShardId, SeenShard>,
 }
@@ -86,6 +90,9 @@ impl Seen {
 
 impl World<'_> {
     pub(crate) fn record_replica(&mut self, place: Place) {
+        if self.cluster.setup.standby_nodes > 0 && self.shard_at(place).0 > 0 {
+            self.record_copy(place);
+        }
         let (node, mut records) = (NodeId(self.host_of(place) as u16), Vec::new());
         for (_, replica) in self.processes[place].node.iter().flat_map(|node| node.replicas()) {
             self.cluster.seen.observe_replica(self.now, node, replica, &mut records);
@@ -158,7 +165,7 @@ impl World<'_> {
                     });
                 }
             }
-            if !machine.is_dead {
+            if !machine.is_dead && (machine.is_installed || !self.cluster.setup.standby().contains(&place)) {
                 snapshot.nodes.insert(NodeId(place as u16), node);
             }
         }

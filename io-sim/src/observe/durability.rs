@@ -216,6 +216,9 @@ impl World<'_> {
     /// Reports the new claims of a frame between replicas. Frames to edges are exempt, because an edge uses
     /// the view only as a hint to find the primary.
     pub(crate) fn check_claim(&mut self, place: Place, to: Address, command: Command, bytes: &[u8]) {
+        if command == Command::Answer {
+            self.record_answer(place);
+        }
         if self.processes[place].disk.is_none() || matches!(to, Address::Edge(_)) || self.is_in_accident() {
             return;
         }

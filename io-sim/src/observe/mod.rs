@@ -6,6 +6,7 @@ pub(crate) mod durability;
 pub mod history;
 pub(crate) mod interner;
 pub(crate) mod leak_check;
+pub mod mirrors;
 pub mod observer;
 pub mod record;
 pub mod situations;

@@ -1,5 +1,6 @@
 //! What a run with a directory records for its checkers, in addition to the observations of its first shard.
 
+use crate::observe::mirrors::MirrorEvent;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -59,6 +60,7 @@ pub enum Fault {
     ClockStep,
     MissingVolume,
     LostQuorum,
+    LostRegion,
     /// The coordinator fails or is cut off just after it has proposed a change.
     AtProposal,
     /// One of the recurring faults that every run has.
@@ -289,6 +291,7 @@ pub enum Record {
     },
     /// The first message of a type between nodes.
     Sent(NodeMessage),
+    Mirror(ShardId, MirrorEvent),
 }
 
 impl fmt::Display for Record {

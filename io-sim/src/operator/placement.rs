@@ -52,7 +52,7 @@ impl World<'_> {
             (Random::new(self.cluster.setup.seed, "cluster operator", 0), Duration::from_millis);
         let settings = &mut self.cluster.operator.settings;
         (settings.step_pause, settings.replace_after) = (STEP_PAUSE, ms(random.within(2_000..=4_000)));
-        let (nodes, time) = (self.cluster.setup.nodes.len(), self.cluster.setup.fault_time);
+        let (nodes, time) = (self.cluster.setup.standby().start, self.cluster.setup.fault_time);
         let mut early = vec![Task::AddShards, Task::CreateTenants];
         early.extend(self.cluster.setup.migrates().then_some(Task::Migrate));
         early.extend((0..nodes).filter(|place| self.cluster.setup.is_late(*place)).map(Task::AddNode));

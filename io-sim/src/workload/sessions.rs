@@ -182,7 +182,7 @@ impl World<'_> {
     /// Returns an output that is for the application.
     pub(crate) fn carry_out_for_session(&mut self, user: usize, output: Output) -> Option<Output> {
         match output {
-            Output::Dial(edge) => self.settle(user, self.edge_places[edge]),
+            Output::Dial(edge) => self.settle(user, self.edge_places[edge % self.edge_places.len()]),
             Output::HangUp => self.disconnect(user),
             Output::Send(text) => {
                 if let Some(home) = &self.users.users[user].attachment {

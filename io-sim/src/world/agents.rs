@@ -207,6 +207,9 @@ impl World<'_> {
         let key = (config.shard, config.replica);
         let place = self.file_on(host, key).unwrap_or_else(|| self.format_file(host, config, members));
         assert!(!self.processes[place].is_up(), "node {host} starts {key:?} twice");
+        if !self.prepare_mirror(place) {
+            return;
+        }
         self.start_place(place);
         self.pass_order(place, &Order::Directory(self.cluster.machines[host].routes.clone()));
     }

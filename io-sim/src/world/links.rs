@@ -314,7 +314,9 @@ impl World<'_> {
                 .filter(|_| place < self.nodes())
                 .map(|shard| (*shard, id_of(place)))
                 .collect(),
-            edge: self.edge_places.contains(&place) || (self.nodes()..self.processes.len()).contains(&place),
+            edge: self.edge_places.contains(&place)
+                || (self.has_agents() && self.cluster.setup.edges().contains(&place))
+                || (self.nodes()..self.processes.len()).contains(&place),
             ..Grant::default()
         });
         let links = Links::new(grants, self.layout().entry_max(), Random::new(seed, "link keys", 0));

@@ -189,6 +189,12 @@ impl Network {
         (self.links[link].slow_until, self.links[link].slowness) = (until, factor);
     }
 
+    /// Adds to the latency of one direction, permanently.
+    pub(crate) fn lengthen(&mut self, from: Place, to: Place, by: Duration) {
+        let link = self.at(from, to);
+        self.links[link].base += by;
+    }
+
     /// Cuts or restores one direction. Cuts nest.
     pub fn set_cut(&mut self, from: Place, to: Place, cut: bool) {
         let (link, cut) = (self.at(from, to), cut && self.hosts[from] != self.hosts[to]);

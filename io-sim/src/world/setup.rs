@@ -66,6 +66,7 @@ impl World<'_> {
             self.cluster.machines.push(Machine::default());
         }
         self.edge_places = setup.edges();
+        self.edge_places.retain(|place| !setup.standby().contains(place));
     }
 
     /// Adds a place with a freshly formatted disk.

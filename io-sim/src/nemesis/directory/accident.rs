@@ -2,7 +2,6 @@
 //!
 //! Invariant: the operator recovers a shard only from what the nodes within reach report and store.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,6 +43,7 @@ impl World<'_> {
         let mut take = || kept.remove(1 + random.index(kept.len() - 1));
         let lost = [take(), take()];
         match random.below(6) {
+            _ if self.cluster.setup.standby_nodes > 0 => self.run_regions(&mut random),
             0 => self.lose_volumes(&[&kept[..], &lost].concat(), &mut random),
             1 if kept.len() == 1 => self.lose_volumes(&lost, &mut random),
             1 => self.lose_volumes(&lost[..1], &mut random),
@@ -53,12 +53,17 @@ impl World<'_> {
         self.enter(Phase::Aftermath);
         self.bring_machines_back();
         self.settle_cluster();
+        if self.cluster.setup.standby_nodes > 0 {
+            // A mirror counts as current while it is up to this far behind.
+            self.run_for(Duration::from_secs(5));
+            self.settle_cluster();
+        }
         if !self.stopped {
             self.record(Record::End(Box::new(self.cluster_snapshot())));
         }
     }
 
-    fn bring_machines_back(&mut self) {
+    pub(super) fn bring_machines_back(&mut self) {
         self.network.heal_all();
         (0..self.hosts())
             .filter(|host| !self.processes[*host].is_up())
@@ -123,14 +128,18 @@ impl World<'_> {
         self.bring_machines_back();
     }
 
+    /// What the operator learns by asking these nodes.
+    pub(super) fn survey(&self, nodes: &[Place]) -> Observed {
+        let sighting = |report| Sighting { silent: Duration::ZERO, up_for: Some(Duration::MAX), report };
+        let answer = |place: &Place| Some((NodeId(*place as u16), sighting(self.agent(*place)?.report())));
+        Observed { nodes: nodes.iter().filter_map(answer).collect(), barred: Vec::new() }
+    }
+
     /// Takes the operator's next step. Returns whether every shard has a leader.
     fn recover_next(&mut self, kept: &[Place], random: &mut Random) -> bool {
         let agents: Option<Vec<_>> = kept.iter().map(|place| Some((*place, self.agent(*place)?))).collect();
         let Some(agents) = agents else { return false };
-        let sighting = |report| Sighting { silent: Duration::ZERO, up_for: Some(Duration::MAX), report };
-        let nodes: BTreeMap<_, _> =
-            agents.iter().map(|(place, it)| (NodeId(*place as u16), sighting(it.report()))).collect();
-        let observed = Observed { nodes, barred: Vec::new() };
+        let observed = self.survey(kept);
         let (newest, agent) =
             *agents.iter().max_by_key(|(_, it)| it.directory().position()).expect("one is kept");
         let (directory, log): (_, DirectoryLog) = (agent.directory().clone(), agent.log().clone());

@@ -4,6 +4,7 @@
 //! before. Every other fault ends with healing.
 
 mod accident;
+mod regions;
 pub(crate) mod wrong_map;
 
 use std::collections::BTreeMap;

@@ -7,6 +7,7 @@ mod delivery;
 mod history;
 mod inbox;
 mod isolation;
+mod mirrors;
 mod moves;
 mod ownership;
 mod placement;
@@ -86,6 +87,7 @@ impl Suite {
                 Box::new(roster::Roster::default()),
                 Box::new(inbox::Inbox::default()),
                 Box::new(history::History::default()),
+                Box::new(mirrors::Mirrors::default()),
                 Box::new(verdict::Verdict::default()),
             ],
         }

@@ -1,0 +1,320 @@
+//! A standby region after a run's ordinary end: it is added, cut off, switched to and promoted, while nodes crash.
+//!
+//! Invariant: the operator takes the steps of `tigerctl region`, from what the nodes within reach report.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tigerchat_core::directory::{NodeId, Recovery, RegionRequest, Request, ShardCopy};
+use tigerchat_core::fork;
+use tigerchat_core::shard::lineage::Survivor;
+use tigerchat_core::shard::map::DIRECTORY;
+use tigerchat_core::store::sealing::Sealing;
+use tigerchat_core::types::ClusterId;
+use tigerchat_core::vsr::replica::Replica;
+
+use crate::disk::offline::Offline;
+use crate::faults::FrameFaults;
+use crate::observe::mirrors::MirrorEvent;
+use crate::observe::record::{Fault, Phase, Record};
+use crate::world::World;
+use crate::world::network::Place;
+use crate::world::random::Random;
+
+const STEP: Duration = Duration::from_millis(100);
+const STEPS_MAX: u64 = 600;
+/// Clients pause after this many. A log here is so short that it can wrap in each round trip between the regions.
+const LOADED_STEPS: u64 = 60;
+/// The most steps of one command that have faults.
+const FAULTY_STEPS: u64 = 40;
+
+#[derive(Clone)]
+struct Region {
+    name: &'static str,
+    nodes: Vec<Place>,
+    /// Also those that have only an edge.
+    machines: Vec<Place>,
+}
+
+impl Region {
+    fn request(&self, request: RegionRequest) -> Request {
+        Request::Region { name: self.name.into(), request }
+    }
+
+    fn links_to(&self, other: &Self) -> Vec<(Place, Place)> {
+        self.machines.iter().flat_map(|from| other.machines.iter().map(|to| (*from, *to))).collect()
+    }
+}
+
+struct Drill<'a, 'w> {
+    world: &'a mut World<'w>,
+    random: &'a mut Random,
+    active: Region,
+    standby: Region,
+    /// The links of the current short partition.
+    cut: Vec<(Place, Place)>,
+    /// The operator cannot reach the standby region.
+    is_lost: bool,
+}
+
+impl World<'_> {
+    pub(super) fn run_regions(&mut self, random: &mut Random) {
+        let machines = Vec::from_iter((0..self.hosts()).filter(|it| self.cluster.machines[*it].is_installed));
+        let nodes = machines.iter().copied().filter(|it| *it < self.nodes()).collect();
+        let (active, nodes) =
+            (Region { name: "main", nodes, machines }, Vec::from_iter(self.cluster.setup.standby()));
+        let standby = Region { name: "west", machines: nodes.clone(), nodes };
+        let delay = Duration::from_millis(*random.pick(&[1, 20, 75, 75, 150]));
+        for (from, to) in [active.links_to(&standby), standby.links_to(&active)].concat() {
+            self.network.lengthen(from, to, delay);
+        }
+        standby.nodes.iter().for_each(|node| self.install(*node));
+        self.edge_places = self.cluster.setup.edges();
+        Drill { world: self, random, active, standby, cut: Vec::new(), is_lost: false }.run();
+    }
+
+    /// Makes a file a mirror if its agent says so. Returns false if the power fails in the middle.
+    pub(crate) fn prepare_mirror(&mut self, place: Place) -> bool {
+        let (host, (shard, replica)) = (self.host_of(place), self.key_at(place));
+        let Some(forks) = self.agent(host).and_then(|agent| agent.as_mirror(shard, replica)) else {
+            return true;
+        };
+        self.read_keys(place);
+        let (left, file) = (
+            if self.random.chance(50_000) { self.random.below(40) } else { u64::MAX },
+            &mut self.processes[place],
+        );
+        let (disk, sealing) =
+            (file.disk.as_mut().expect("it exists"), file.sealing.clone().map(|it| it as Arc<dyn Sealing>));
+        let made = fork::make_mirror(&mut Offline { disk, left, check: &|_, _| () }, sealing, &forks);
+        if let Err(error) = made {
+            assert!(left < u64::MAX, "node {host} cannot make {shard:?} a mirror: {error}");
+            self.crash(host, true);
+            self.start_after(host, STEP);
+        }
+        made.is_ok()
+    }
+}
+
+impl Drill<'_, '_> {
+    fn run(&mut self) {
+        let nodes = self.standby.nodes.iter().map(|node| self.world.cluster.setup.entry(*node)).collect();
+        self.command(&self.standby.request(RegionRequest::Add { active: self.active.name.into(), nodes }));
+        for _ in 0..self.random.within(1..=4) {
+            (0..self.world.hosts()).for_each(|host| self.world.break_connections(host));
+            match self.random.below(8) {
+                _ if self.world.stopped => return,
+                0 => self.fall_behind(),
+                1 => self.add_shard(),
+                2 => self.switch_and_take_back(),
+                3 | 4 => {
+                    std::mem::swap(&mut self.active, &mut self.standby);
+                    self.command(&self.active.request(RegionRequest::Switch));
+                }
+                _ => self.lose_region(),
+            }
+        }
+    }
+
+    fn within_reach(&self) -> Vec<Place> {
+        self.active.nodes.iter().chain(self.standby.nodes.iter().filter(|_| !self.is_lost)).copied().collect()
+    }
+
+    /// Repeats a request until the cluster has settled with it, at first under faults.
+    fn command(&mut self, request: &Request) {
+        self.world.record(Record::Note(format!("the operator wants {request:?}")));
+        let (faulty, mut settled, mut waits) = (self.random.below(FAULTY_STEPS), 0, Vec::new());
+        self.disturb_frames(true);
+        for step in 0..STEPS_MAX {
+            if step == faulty {
+                self.end_faults();
+            }
+            self.world.cluster.phase = if step < LOADED_STEPS { Phase::Accident } else { Phase::Aftermath };
+            self.pass(step < faulty);
+            waits = self.attempt(request);
+            settled = if waits.is_empty() && step >= faulty { settled + 1 } else { 0 };
+            if settled == 5 || self.world.stopped {
+                self.world.cluster.phase = Phase::Accident;
+                return;
+            }
+        }
+        for place in 0..self.world.processes.len() {
+            if let Some(waits) = self.world.replica(place).map(Replica::waits_for) {
+                self.world.record(Record::Note(format!("{:?}: {waits}", self.world.key_at(place))));
+            }
+        }
+        self.world.record(Record::Unsettled { placement: waits, clients: Vec::new() });
+        self.world.stopped = true;
+    }
+
+    fn coordinator(&self) -> Option<Place> {
+        let newest = self
+            .within_reach()
+            .into_iter()
+            .filter_map(|it| Some(self.world.agent(it)?.directory().position()))
+            .max();
+        self.within_reach().into_iter().find(|it| {
+            self.world
+                .agent(*it)
+                .is_some_and(|it| it.coordinates() && Some(it.directory().position()) == newest)
+        })
+    }
+
+    /// Returns what is still to be done.
+    fn attempt(&mut self, request: &Request) -> Vec<String> {
+        let Some(place) = self.coordinator() else {
+            self.recover_directory();
+            return vec!["no node coordinates".into()];
+        };
+        self.world.plan_turn(place, self.world.now);
+        let agent = self.world.agent_mut(place).expect("it runs");
+        match agent.request(request) {
+            Ok(None) => {
+                let plan = tigerchat_core::directory::balancer::plan(agent.directory(), &agent.observed());
+                plan.waits
+                    .into_iter()
+                    .chain(plan.next.map(|step| step.reason))
+                    .filter(|it| !it.contains("transfer"))
+                    .collect()
+            }
+            other => vec![format!("{other:?}")],
+        }
+    }
+
+    /// The first step of a promotion.
+    fn recover_directory(&mut self) {
+        let agents = self.active.nodes.iter().filter_map(|it| Some((*it, self.world.agent(*it)?)));
+        let Some((place, agent)) =
+            agents.max_by_key(|(_, it)| it.directory().position()).filter(|_| self.is_lost)
+        else {
+            return;
+        };
+        let (log, observed) = (agent.log().clone(), self.world.survey(&self.active.nodes));
+        let is_here =
+            self.active.nodes.contains(&log.directory().shards[&DIRECTORY].replicas[0].node.0.into());
+        let (source, time) = ((NodeId(place as u16), &Survivor::default()), self.world.now.0 / 1_000_000);
+        if !is_here
+            && 2 * observed.nodes.len() > self.active.nodes.len()
+            && let Ok(recovery) =
+                Recovery::plan(log.directory(), &observed, (DIRECTORY, ClusterId(time.into())), source, time)
+        {
+            let answer = self.world.agent_mut(place).expect("it runs").recover_directory(&recovery, log);
+            self.world.record(Record::Note(format!("the operator orders {recovery:?}: {answer:?}")));
+            self.world.plan_turn(place, self.world.now);
+        }
+    }
+
+    /// Lets one step pass, and records what `region status` would show.
+    fn pass(&mut self, has_faults: bool) {
+        if has_faults {
+            self.inject();
+        }
+        self.world.run_for(STEP);
+        let (directory, observed) =
+            (self.world.cluster.seen.directory.clone(), self.world.survey(&self.within_reach()));
+        for shard in directory.data_shards().filter(|_| !self.is_lost) {
+            let op = ShardCopy::of(&directory, &observed, shard).copied;
+            self.world.record(Record::Mirror(
+                shard.id,
+                MirrorEvent::Copied { forks: directory.forks_of(shard.id).len(), op },
+            ));
+        }
+    }
+
+    fn inject(&mut self) {
+        let node = *self.random.pick(&self.within_reach());
+        let links = match self.random.below(25) {
+            0..=2 => {
+                self.world.crash(node, self.random.chance(500_000));
+                return self.world.start_after(node, self.random.duration(&(Duration::ZERO..=STEP * 15)));
+            }
+            3 => return self.world.cluster.machines[node].trap = Some(self.random.below(3) as u32),
+            4 => self.active.links_to(&self.standby),
+            5 => self.standby.links_to(&self.active),
+            6 => (0..self.world.hosts()).map(|from| (from, node)).collect(),
+            7..=9 => Vec::new(),
+            _ => return,
+        };
+        self.world.record(Record::Fault { fault: Fault::Partition, what: format!("links {links:?}") });
+        self.world.set_cut(&links, true);
+        self.world.set_cut(&std::mem::replace(&mut self.cut, links), false);
+    }
+
+    fn disturb_frames(&mut self, may: bool) {
+        let (chance, replay_after) = (self.random.below(30_000) as u32, Duration::ZERO..=STEP * 50);
+        let faults = FrameFaults {
+            drop: chance,
+            duplicate: chance,
+            replay: chance,
+            replay_after,
+            corrupt: 0,
+            truncate: 0,
+            reorder: true,
+        };
+        self.world.network.relapse((may && self.random.chance(400_000)).then_some(faults));
+    }
+
+    fn end_faults(&mut self) {
+        self.disturb_frames(false);
+        self.world.set_cut(&std::mem::take(&mut self.cut), false);
+        self.world.cluster.machines.iter_mut().for_each(|machine| machine.trap = None);
+        self.world.run_for(STEP);
+        for node in self.within_reach() {
+            if !self.world.processes[node].is_up() {
+                self.world.start(node);
+            }
+        }
+    }
+
+    fn separate(&mut self, is_cut: bool) {
+        self.world.set_cut(
+            &[self.active.links_to(&self.standby), self.standby.links_to(&self.active)].concat(),
+            is_cut,
+        );
+        self.world.cluster.seen.separated_at = is_cut.then_some(self.world.now);
+    }
+
+    /// Cuts the regions apart for so long that mirrors refuse reads, and most need a state transfer.
+    fn fall_behind(&mut self) {
+        self.separate(true);
+        (0..self.random.within(30..=80)).for_each(|_| self.pass(false));
+        self.separate(false);
+        if self.random.chance(500_000) {
+            self.lose_region();
+        } else {
+            self.command(&self.active.request(RegionRequest::Switch));
+        }
+    }
+
+    fn add_shard(&mut self) {
+        let sizes =
+            self.world.cluster.seen.directory.data_shards().next().expect("shard 1 stays").sizes.clone();
+        self.attempt(&Request::AddShards { count: 1, sizes });
+        self.command(&self.active.request(RegionRequest::Switch));
+    }
+
+    fn switch_and_take_back(&mut self) {
+        self.attempt(&self.standby.request(RegionRequest::Switch));
+        (0..self.random.within(1..=10)).for_each(|_| self.pass(true));
+        self.command(&self.active.request(RegionRequest::Switch));
+    }
+
+    /// The active region is first cut off, so that it commits what the mirrors lack. Sometimes it keeps running.
+    fn lose_region(&mut self) {
+        (0..self.random.below(20)).for_each(|_| self.pass(true));
+        self.world.record(Record::Fault { fault: Fault::LostRegion, what: self.active.name.into() });
+        self.separate(true);
+        (0..self.random.below(15)).for_each(|_| self.pass(false));
+        if self.random.chance(600_000) {
+            self.active.machines.iter().for_each(|place| self.world.crash(*place, true));
+        }
+        std::mem::swap(&mut self.active, &mut self.standby);
+        self.is_lost = true;
+        let promote = RegionRequest::Promote(ClusterId(self.random.u64().into()));
+        self.command(&self.active.request(promote));
+        self.separate(false);
+        self.world.bring_machines_back();
+        self.is_lost = false;
+        self.command(&self.standby.request(RegionRequest::Rejoin));
+    }
+}
