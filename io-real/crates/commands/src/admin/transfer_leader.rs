@@ -244,7 +244,14 @@ mod tests {
             (ReplicaId(me), Target::unnamed(replica_address(me), socket))
         });
         let replicas = replicas.collect();
-        Operator::new(Cluster { id: CLUSTER, shard: SHARD, replicas, credentials: None, placement: None })
+        Operator::new(Cluster {
+            id: CLUSTER,
+            shard: SHARD,
+            replicas,
+            mirrors: Default::default(),
+            credentials: None,
+            placement: None,
+        })
     }
 
     #[test]
