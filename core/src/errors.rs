@@ -177,6 +177,8 @@ registry! {
     RegionNotReady = 17033, "region_not_ready", false, "the region cannot take this step now", "correct the cause that is named, and see `tigerctl region status`";
     RegionAnswers = 17034, "region_answers", false, "the region that a promotion would give up still answers", "run `tigerctl region switch`, or stop its nodes";
     BackupIncomplete = 17035, "backup_incomplete", false, "the backup lacks some of its cluster's shards, or was not finished", "make a new backup when those shards are back, or restore the others with --partial";
+    SplitInProgress = 17036, "split_in_progress", true, "the command cannot run until a split has ended", "wait: `tigerctl rebalance` shows what the split waits for";
+    SplitCancelled = 17037, "split_cancelled", false, "the split was cancelled, and all rooms are where they were", "correct the cause that the message names, and repeat the command";
     AuditAltered = 17040, "audit_altered", false, "a line of an audit log was edited, removed, moved or signed by an unknown key", "keep the files as evidence, and compare them with an archived copy";
     AuditTruncated = 17041, "audit_truncated", false, "an audit log lacks lines that another node has witnessed", "keep the files as evidence; if they are a copy, take a newer one";
     ConfigUnreadable = 18001, "config_unreadable", false, "the configuration file cannot be read, or is not TOML", "correct the path or the line that is named; `tigerchat init` writes a configuration";

@@ -7,6 +7,7 @@ use crate::store::forest::Forest;
 use crate::store::grid::block::BlockRef;
 use crate::store::history::reader::Blocks;
 use crate::store::rows::Missing;
+use crate::types::ShardId;
 use crate::wire::codec::{Malformed, Put};
 
 /// The position of a request's commands in the log.
@@ -46,6 +47,14 @@ pub trait Machine {
     /// Sets the release whose rules apply. It is called before each entry, and the release is part
     /// of the state.
     fn set_release(&mut self, release: u32);
+
+    /// Announces an entry's op, and the shard that has prepared it. It is called before each entry.
+    fn set_origin(&mut self, _shard: ShardId, _op: u64) {}
+
+    /// The last op that a split's new shard shares with this log. `None` before its fence, and zero if it may have nothing.
+    fn fence_of(&self, _shard: ShardId) -> Option<u64> {
+        None
+    }
 
     /// Announces an entry's timestamp and, while that is ahead after a reset, the time by which rules
     /// apply instead. It is called before each entry. Times are Unix nanoseconds.

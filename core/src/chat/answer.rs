@@ -9,6 +9,9 @@ use crate::machine::PutAnswer;
 use crate::pool::Full;
 use crate::wire::chat::{ANSWER_HEAD, AnswerHead, RoomEvent};
 
+/// The offset of the epoch in a head.
+pub(super) const EPOCH_AT: usize = 4;
+
 /// An answer under construction: a head followed by items.
 pub(super) struct Page<'a> {
     pub(super) answer: &'a mut dyn PutAnswer,
@@ -62,7 +65,7 @@ impl Page<'_> {
 
     /// Overwrites the epoch of an answer that is about no room.
     pub(super) fn set_epoch(&mut self, number: u64) {
-        self.answer.patch(self.start + 4, &number.to_le_bytes());
+        self.answer.patch(self.start + EPOCH_AT, &number.to_le_bytes());
     }
 
     /// Like [`Self::finish`], for a page that may continue in both directions.

@@ -65,6 +65,7 @@ fn restore_rows(chat: &mut Chat) -> Result<(), Malformed> {
         require(id < chat.rooms.len() && end <= chat.room_row(id).head + 1)?;
     }
     chat.defer_erasures();
+    chat.load_fence();
     require(chat.clock_lead() <= i64::MAX as u64 && (!chat.has_rows() || chat.release >= STRICT_RELEASE))
 }
 

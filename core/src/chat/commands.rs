@@ -2,6 +2,7 @@
 
 use alloc::vec::Vec;
 
+use super::buckets::Phase;
 use super::keys::entryless;
 use super::{Chat, Done, Turn, name_excess};
 use crate::errors::ErrorCode;
@@ -16,6 +17,9 @@ impl Chat {
         guard: Option<&Guard<'_>>,
         feed: &mut Vec<u8>,
     ) -> Outcome {
+        if self.fence.phase != Phase::None && self.is_fenced_off(action) {
+            return turn.refused(ErrorCode::WrongShard);
+        }
         if let Some(done) = guard.and_then(|guard| self.check_guard(turn, action, guard)) {
             return done.unwrap_or_else(|refused| refused);
         }
@@ -52,6 +56,7 @@ impl Chat {
                 .revoke(turn, subject, keep_s, feed)
                 .inspect(|it| self.remember_final(turn, key(), it.time)),
             Action::Grow(sizes) => self.grow(turn, sizes),
+            Action::Split(tenant, step) => self.take_split_step(turn, tenant, step),
             Action::TrackChanges => self.track_changes(turn),
             Action::Person(subject, ref change) => self
                 .change_person(turn, subject, change, feed)

@@ -7,6 +7,7 @@
 
 mod access;
 mod answer;
+mod buckets;
 mod capacity;
 pub mod chain;
 mod changes;
@@ -53,10 +54,12 @@ use crate::shard::map::SYSTEM;
 use crate::store::forest::Forest;
 use crate::store::history::reader::Blocks;
 use crate::store::layout::Layout;
+use crate::types::ShardId;
 use crate::wire::chat::COMMANDS_MAX;
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::rooms::{Guarded, ROOMS_RELEASE, STRICT_RELEASE};
 
+pub(crate) use self::buckets::{Holding, Phase};
 pub use self::inspect::{RoomView, Usage};
 pub use self::keys::KEY_AHEAD_MS;
 pub use self::messages::erase::erased_seq;
@@ -129,6 +132,15 @@ impl Machine for Chat {
         if release >= STRICT_RELEASE && !self.has_rows() {
             self.forest.enable_rows();
         }
+    }
+
+    fn set_origin(&mut self, shard: ShardId, op: u64) {
+        self.op = op;
+        self.note_origin(shard);
+    }
+
+    fn fence_of(&self, shard: ShardId) -> Option<u64> {
+        (self.fence.to >= shard).then_some(if self.fence.to == shard { self.fence.op } else { 0 })
     }
 
     fn set_time(&mut self, timestamp: u64, reset_time: Option<u64>) {

@@ -1,6 +1,7 @@
 //! The dispatch of each read query, which is answered from this replica's applied state.
 
-use super::answer::{Page, begin, refuse};
+use super::answer::{EPOCH_AT, Page, begin, refuse};
+use super::buckets::Phase;
 use super::history::budget::BLOCKS_MAX;
 use super::history::pages::{self, Counted};
 use super::inbox::read_markers;
@@ -20,8 +21,29 @@ use crate::wire::codec::Malformed;
 use crate::wire::people::PeopleQuery;
 use crate::wire::presence::PresenceQuery;
 use crate::wire::rooms::{Asker, RoomQuery, ShardEvent};
+use crate::wire::splits::listed_tenant;
 
 pub(super) fn query(
+    chat: &Chat,
+    query: &[u8],
+    blocks: &mut dyn Blocks,
+    answer: &mut dyn PutAnswer,
+) -> Result<(), Unanswered> {
+    let split = match chat.fence.phase {
+        Phase::None => Ok(0),
+        Phase::Branched => Err(ErrorCode::Behind),
+        _ => listed_tenant(query).map_or(Ok(0), |tenant| chat.check_tenant(tenant)),
+    };
+    let start = answer.len();
+    let Ok(split) = split.inspect_err(|error| refuse(chat, *error, None, answer)) else { return Ok(()) };
+    dispatch(chat, query, blocks, answer)?;
+    if split > 0 && answer.len() > start {
+        answer.patch(start + EPOCH_AT, &u64::from(split).to_le_bytes());
+    }
+    Ok(())
+}
+
+fn dispatch(
     chat: &Chat,
     query: &[u8],
     blocks: &mut dyn Blocks,
@@ -146,7 +168,8 @@ fn readable(
     // A query without an asker is from a binary that knows no newer error.
     let known = |error| if asker.is_some() { error } else { ErrorCode::Forbidden };
     let missing = || chat.hidden_room(tenant, room, asker.is_some() && !is_admin);
-    let id = chat.rooms.find(&chat.forest, tenant, room).ok_or_else(missing);
+    let id =
+        chat.check_owned(tenant, room).and(chat.rooms.find(&chat.forest, tenant, room).ok_or_else(missing));
     let mut source = Source::new(blocks);
     let id = id.and_then(|id| chat.reader_in(&mut source, id, user, is_admin).map(|_| id).map_err(known));
     source.check()?;

@@ -2,6 +2,7 @@
 
 use alloc::vec::Vec;
 
+use super::buckets::Fence;
 use super::tables::records::Scratch;
 use super::tables::{
     self, Annotations, Changes, Dedup, Details, LongNames, Members, Presence, QuotaUsage, Retention,
@@ -30,7 +31,8 @@ pub struct Chat {
     pub(super) seed: u64,
     /// The release of the last executed op.
     pub(super) release: u32,
-    /// The timestamp of the current op.
+    /// The current op, and its timestamp.
+    pub(super) op: u64,
     pub(super) timestamp: u64,
     /// The shard's time during the current op, if a reset has left it behind the op's timestamp.
     pub(super) reset_time: Option<u64>,
@@ -44,6 +46,7 @@ pub struct Chat {
     pub(super) revocations: Revocations,
     pub(super) long_names: LongNames,
     pub(super) changes: Changes,
+    pub(super) fence: Fence,
     pub(super) settings: Slots,
     pub(super) quotas: QuotaUsage,
     pub(super) stored: StoredBytes,
@@ -68,6 +71,8 @@ impl Chat {
             seed,
             release: FIRST_RELEASE,
             timestamp: 0,
+            op: 0,
+            fence: Fence::default(),
             reset_time: None,
             rooms: Rooms::new(limits.rooms, seed),
             dedup: Dedup::new(&limits, seed),
@@ -188,6 +193,11 @@ pub(super) enum Step {
     /// These have a slot of a table.
     MoveMember(u32),
     MoveAnnotation(u32),
+    /// Removes a room of another shard.
+    Shed(RoomId),
+    /// Counts the removal of a user's unfinished deletion.
+    Unqueue,
+    EndShedding,
 }
 
 /// A command's outcome: `Ok` if executed, `Err` if rejected without effect.

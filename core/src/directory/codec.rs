@@ -1,5 +1,6 @@
 //! The binary encoding of changes and reports: little-endian integers, and a 32-bit length before each list or string.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -136,6 +137,40 @@ impl<T: Field> Field for Vec<T> {
         let mut items = Self::new();
         for _ in 0..reader.u32()? {
             items.push(T::take(reader)?);
+        }
+        Ok(items)
+    }
+}
+
+/// As a list of pairs.
+impl<K: Field + Ord, V: Field> Field for BTreeMap<K, V> {
+    fn put(&self, out: &mut Vec<u8>) {
+        (self.len() as u32).put(out);
+        for (key, value) in self {
+            key.put(out);
+            value.put(out);
+        }
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let mut items = Self::new();
+        for _ in 0..reader.u32()? {
+            items.insert(K::take(reader)?, V::take(reader)?);
+        }
+        Ok(items)
+    }
+}
+
+impl<T: Field + Ord> Field for BTreeSet<T> {
+    fn put(&self, out: &mut Vec<u8>) {
+        (self.len() as u32).put(out);
+        self.iter().for_each(|item| item.put(out));
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let mut items = Self::new();
+        for _ in 0..reader.u32()? {
+            items.insert(T::take(reader)?);
         }
         Ok(items)
     }

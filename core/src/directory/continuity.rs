@@ -6,6 +6,7 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use super::codec::fields;
 use super::recovery::Recovery;
 use super::state::{Change, Directory, NodeId, NodeState, Placed};
 use crate::shard::lineage::{ForkPlan, Lineage};
@@ -21,6 +22,7 @@ pub(super) struct Continuity {
     established: BTreeMap<ShardId, ReplicaId>,
     recoveries: Vec<Recorded>,
 }
+fields!(Continuity: beginning, established, recoveries);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Recorded {
@@ -28,6 +30,7 @@ struct Recorded {
     version: u64,
     abandoned: Vec<Placed>,
 }
+fields!(Recorded: recovery, version, abandoned);
 
 impl Directory {
     /// Orders the copies of the directory. A recovery of the directory outranks any version that the old group made.
@@ -170,6 +173,9 @@ impl Directory {
         let replicas = plan.ids().zip(nodes).map(|(id, &node)| Placed { id, node, is_leaving: false });
         let abandoned = core::mem::replace(&mut shard.replicas, replicas.collect());
         shard.highest = plan.ids().last().ok_or(Malformed)?;
+        if self.is_splitting(plan.fork.shard) {
+            self.cancel_split("its source was recovered");
+        }
         let abandoned = self.fork_regions(plan.fork.shard, abandoned);
         self.continuity.recoveries.push(Recorded {
             recovery: recovery.clone(),

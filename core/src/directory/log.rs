@@ -1,14 +1,19 @@
 //! A node's copy of the directory's log: each change with a 32-bit length before it.
 //!
-//! Invariant: all copies are prefixes of the same bytes, so any node can continue another's copy from its length.
+//! Invariant: all copies with the same number of compactions are prefixes of the same bytes, so any node can continue
+//! another's copy from its length.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::codec::Field as _;
 use super::regions::RegionChange;
+use super::splits::SplitChange;
 use super::state::{Change, Directory, NodeId};
 use crate::types::{ReplicaId, ShardId};
 use crate::wire::codec::{Malformed, Put as _, Reader};
+
+type Dropped = (NodeId, (ShardId, ReplicaId));
 
 #[derive(Clone, Debug, Default)]
 pub struct DirectoryLog {
@@ -18,8 +23,11 @@ pub struct DirectoryLog {
     applied: usize,
     directory: Arc<Directory>,
     /// Every replica that the directory has forgotten, with its node.
-    dropped: Vec<(NodeId, ShardId, ReplicaId)>,
+    dropped: Vec<Dropped>,
     is_stuck: bool,
+    compactions: u64,
+    /// The version that the first entry makes, less one.
+    skipped: u64,
 }
 
 impl DirectoryLog {
@@ -27,7 +35,7 @@ impl DirectoryLog {
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut log = Self::default();
         log.extend(0, bytes);
-        if log.applied == bytes.len() { Ok(log) } else { Err(Malformed) }
+        if log.applied == log.bytes.len() { Ok(log) } else { Err(Malformed) }
     }
 
     /// The complete changes.
@@ -47,19 +55,37 @@ impl DirectoryLog {
         self.is_stuck
     }
 
+    /// How often it has been replaced by a snapshot.
+    #[must_use]
+    pub fn compactions(&self) -> u64 {
+        self.compactions
+    }
+
+    /// Whether the changes take more than `least` bytes, and more than the first entry.
+    pub(super) fn is_worth_compacting(&self, least: usize) -> bool {
+        Reader::new(self.bytes())
+            .long()
+            .is_ok_and(|first| self.applied - first.len() > least.max(first.len()))
+    }
+
     /// The offset at which the next bytes are wanted.
     pub(super) fn end(&self) -> u64 {
         self.bytes.len() as u64
     }
 
-    pub(super) fn dropped(&self) -> &[(NodeId, ShardId, ReplicaId)] {
+    pub(super) fn dropped(&self) -> &[Dropped] {
         &self.dropped
     }
 
-    /// The encoded change that made this version.
+    /// The encoded change that made this version, unless it has been compacted.
     pub(super) fn entry(&self, version: u64) -> Option<&[u8]> {
         let mut reader = Reader::new(self.bytes());
-        core::iter::from_fn(|| reader.long().ok()).nth(usize::try_from(version.checked_sub(1)?).ok()?)
+        core::iter::from_fn(|| reader.long().ok()).nth(
+            usize::try_from(
+                version.checked_sub(self.skipped + 1).filter(|at| *at > 0 || self.compactions == 0)?,
+            )
+            .ok()?,
+        )
     }
 
     /// Adds the committed change that makes `version`, if that is the next one.
@@ -80,10 +106,13 @@ impl DirectoryLog {
     }
 
     fn apply(&mut self) {
-        let (mut reader, mut next) = (Reader::new(&self.bytes[self.applied..]), None);
-        while let Some(entry) = reader.long().ok().filter(|_| !self.is_stuck) {
-            let directory = next.get_or_insert_with(|| Directory::clone(&self.directory));
-            let Ok(dropped) = Change::decode(entry).and_then(|change| apply(directory, &change)) else {
+        while let Some(entry) =
+            Reader::new(&self.bytes[self.applied..]).long().ok().filter(|_| !self.is_stuck)
+        {
+            let directory = Arc::make_mut(&mut self.directory);
+            let Ok((dropped, change)) =
+                Change::decode(entry).and_then(|change| Ok((apply(directory, &change)?, change)))
+            else {
                 // The failed change may have been applied in part.
                 *self = Self {
                     is_stuck: true,
@@ -94,28 +123,46 @@ impl DirectoryLog {
             };
             self.dropped.extend(dropped);
             self.applied += 4 + entry.len();
+            match change {
+                Change::Compact { nodes } => self.compact(&nodes),
+                Change::Snapshot { compactions, dropped, .. } => {
+                    (self.compactions, self.skipped, self.dropped) =
+                        (compactions, self.directory.version - 1, dropped);
+                }
+                _ => {}
+            }
         }
-        if let Some(directory) = next {
-            self.directory = Arc::new(directory);
-        }
+    }
+
+    /// Replaces the applied changes with a snapshot, which is then applied as on any other node.
+    fn compact(&mut self, nodes: &[NodeId]) {
+        let Self { bytes, applied, directory, mut dropped, compactions, .. } = core::mem::take(self);
+        dropped.retain(|(node, _)| !nodes.contains(node));
+        let snapshot = Change::Snapshot {
+            state: directory.to_bytes(),
+            compactions: compactions.saturating_add(1),
+            dropped,
+        };
+        self.bytes.put_long(&snapshot.encode()).expect("a Vec is never full");
+        self.bytes.extend_from_slice(&bytes[applied..]);
     }
 }
 
 /// Applies a change, and returns the replicas that it drops.
-fn apply(directory: &mut Directory, change: &Change) -> Result<Vec<(NodeId, ShardId, ReplicaId)>, Malformed> {
+fn apply(directory: &mut Directory, change: &Change) -> Result<Vec<Dropped>, Malformed> {
     let drops = |shard: ShardId, id: ReplicaId| match *change {
         Change::Drop { shard: of, replica }
         | Change::Region { change: RegionChange::Mirror { shard: of, replaces: Some(replica), .. } } => {
             (of, replica) == (shard, id)
         }
         Change::RemoveShard { shard: of } => of == shard,
+        Change::Split { change: SplitChange::End } => !directory.shards.contains_key(&shard),
         _ => false,
     };
     let all = directory
-        .shards
-        .values()
-        .flat_map(|shard| directory.placed(shard).map(|placed| (placed.node, shard.id, placed.id)));
-    let dropped = all.filter(|(_, shard, id)| drops(*shard, *id)).collect();
+        .hosted_shards()
+        .flat_map(|shard| directory.placed(shard).map(|placed| (placed.node, (shard.id, placed.id))));
+    let dropped = all.filter(|(_, (shard, id))| drops(*shard, *id)).collect();
     directory.apply(change).map(|()| dropped)
 }
 

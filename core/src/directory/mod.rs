@@ -11,6 +11,7 @@
 //! | `requests` | an operator's requests, as changes |
 //! | `continuity`, `recovery` | which shards have begun, and new groups for those without a quorum |
 //! | `regions` | the standby region and its mirrors |
+//! | `splits` | the move of rooms to a new shard |
 //! | [`balancer`] | the next step from the wanted and the observed state |
 //! | [`health`] | the verdict on the cluster, also on one without a directory |
 //! | `steward` | beside each replica: membership, bucket ranges and the directory's log |
@@ -29,6 +30,7 @@ mod recovery;
 mod regions;
 mod requests;
 mod roster;
+mod splits;
 mod state;
 mod steward;
 #[cfg(test)]
@@ -40,6 +42,7 @@ pub use self::recovery::{Recovery, quorum_answers};
 pub use self::regions::{MirrorReport, RegionChange, RegionRequest, ShardCopy, Standby};
 pub use self::requests::{Founding, Refusal, Request};
 pub use self::roster::{KnownKey, PeerEntry, Roster, TenantKeys};
+pub use self::splits::{OpenSplit, SplitChange, SplitPart, SplitStage};
 pub use self::state::{
     Change, Directory, NewShard, NodeEntry, NodeId, NodeState, Placed, Settings, ShardEntry, Sizes,
     TenantEntry,

@@ -6,6 +6,7 @@ use core::time::Duration;
 
 use super::codec::{Field, fields, variants};
 use super::state::{NodeId, Placed};
+use crate::shard::map::DIRECTORY;
 use crate::types::{ReplicaId, ShardId, TenantId};
 use crate::wire::codec::Malformed;
 
@@ -50,7 +51,7 @@ pub struct ReplicaReport {
     pub load: u32,
     /// The version of the directory whose bucket ranges are all in the shard's log. Zero while it accepts any room.
     pub ranges_through: u64,
-    /// While the directory is being set up: tenants that have rooms here, but no range.
+    /// While the directory is being set up: tenants that have rooms here, but no range. During a split: its progress.
     pub strays: Vec<TenantId>,
 }
 fields!(ReplicaReport:
@@ -104,11 +105,26 @@ fields!(Sighting: silent, up_for, report);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observed {
     pub nodes: BTreeMap<NodeId, Sighting>,
-    /// Leader transfers that were ordered recently, and are not to be repeated yet.
+    /// Leader transfers that were ordered recently, and are not to be repeated yet. With the complement of a shard's number, an
+    /// entry says that the node's disk has no space for a file of that shard.
     pub barred: Vec<(ShardId, NodeId)>,
 }
 
+/// The entry of [`Observed::barred`] for a file that does not fit. That of the directory is small, and stands for any.
+pub(super) fn unfit(shard: ShardId, node: NodeId) -> (ShardId, NodeId) {
+    (ShardId(!shard.0), node)
+}
+
 impl Observed {
+    pub(super) fn has_space(&self, shard: ShardId, node: NodeId) -> bool {
+        !self.barred.contains(&unfit(shard, node))
+    }
+
+    /// Whether a node's disk is nearly full.
+    pub(super) fn is_short(&self, node: NodeId) -> bool {
+        !self.has_space(DIRECTORY, node)
+    }
+
     /// The sighting of a node that is up.
     #[must_use]
     pub fn live(&self, node: NodeId) -> Option<&Sighting> {

@@ -7,10 +7,12 @@ use core::fmt;
 use core::time::Duration;
 
 use super::balancer::place;
+use super::codec::Field as _;
 use super::observed::{NodeReport, Observed, Sighting};
 use super::recovery::Recovery;
 use super::regions::RegionRequest;
 use super::roster::{PeerEntry, TenantKeys};
+use super::splits::{self, SplitPart};
 use super::state::{Change, Directory, NewShard, NodeEntry, NodeId, NodeState, Settings, Sizes, TenantEntry};
 use crate::errors::ErrorCode;
 use crate::shard::map::{DIRECTORY, FIRST_SHARD, SYSTEM, TENANT_SHARDS_MAX};
@@ -51,6 +53,13 @@ pub enum Request {
         name: String,
         request: RegionRequest,
     },
+    /// Moves a part of a tenant to a new shard.
+    Split {
+        tenant: TenantId,
+        part: SplitPart,
+        is_dedicated: bool,
+    },
+    CancelSplit(TenantId),
     /// Adds or updates an edge-only node or an operator.
     SetPeer(PeerEntry),
     /// Removes one, and also withdraws the keys that configurations give it.
@@ -109,6 +118,9 @@ impl Request {
             }
             Self::RemoveShard(shard) => match directory.tenants_on(*shard).next() {
                 _ if *shard <= FIRST_SHARD => invalid("the directory and shard 1 cannot be removed"),
+                _ if directory.is_splitting(*shard) => {
+                    Err(Refusal::new(ErrorCode::SplitInProgress, "the shard is part of a split"))
+                }
                 _ if !directory.shards.contains_key(shard) => {
                     invalid(format!("there is no shard {}", shard.0))
                 }
@@ -126,6 +138,13 @@ impl Request {
             Self::Recover(recovery) => recovery.resolve(directory, observed),
             Self::Region { name, request } => {
                 Ok(request.resolve(name, directory, observed)?.map(|change| Change::Region { change }))
+            }
+            &Self::Split { tenant, part, is_dedicated } => {
+                Ok(splits::resolve(directory, observed, (tenant, part, is_dedicated))?
+                    .map(|change| Change::Split { change }))
+            }
+            Self::CancelSplit(tenant) => {
+                Ok(splits::resolve_cancel(directory, *tenant)?.map(|change| Change::Split { change }))
             }
             Self::Configure(settings) => {
                 check_texts([&settings.preferred_zone])?;
@@ -154,7 +173,7 @@ fn new_shards(
     }
     let (mut planned, mut shards) = (directory.clone(), Vec::new());
     for _ in 0..count {
-        let nodes = place(&planned, observed, replicas, sizes.memory_mib)?;
+        let nodes = place(&planned, observed, (replicas, sizes.memory_mib), (false, None))?;
         let replicas = (0..).map(ReplicaId).zip(nodes).collect();
         let id = ShardId(planned.highest_shard.0 + 1);
         let shard = NewShard { id, sizes: Some(sizes.clone()), existing: None, replicas };
@@ -180,13 +199,17 @@ fn create_tenant(
     }
     if let Some(TenantEntry { name, shards, is_dedicated: was, .. }) = directory.tenant(id) {
         let (has, kind) = (shards.len(), if *was { "dedicated" } else { "shared" });
-        let cause =
-            format!("tenant {} ({name}) has {has} {kind} shards, and a tenant's shards cannot change", id.0);
+        let cause = format!(
+            "tenant {} ({name}) has {has} {kind} shards, and only `tigerctl tenant split` changes them",
+            id.0
+        );
         return if (has, *was) == (count, is_dedicated) { Ok(None) } else { invalid(cause) };
     }
     let is_free =
         |shard: ShardId| directory.tenants_on(shard).all(|other| !other.is_dedicated && !is_dedicated);
-    let free = directory.data_shards().filter(|shard| is_free(shard.id));
+    let free = directory
+        .data_shards()
+        .filter(|shard| is_free(shard.id) && directory.open_split().is_none_or(|it| it.split.to != shard.id));
     let mut free: Vec<_> =
         free.map(|shard| (shard.id, observed.leader(shard).map(|(_, report)| report))).collect();
     if free.len() < count {
@@ -243,6 +266,17 @@ fn retire_node(directory: &Directory, node: NodeId) -> Result<Option<Change>, Re
         .then_some(Change::SetNodeState { node, state: NodeState::Retiring }))
 }
 
+/// The first change of a restored cluster whose shards know of splits.
+fn with_splits(restore: &Change, old: &Directory) -> Result<Change, Refusal> {
+    let mut new = Directory::default();
+    new.apply(restore).or_else(|_| invalid("the backup's shards are invalid"))?;
+    (new.tenants, new.splitting.done, new.highest_shard) =
+        (old.tenants.clone(), old.splitting.done.clone(), old.highest_shard);
+    new.tenants.iter_mut().for_each(|it| (it.since, it.is_ready) = (1, false));
+    new.splitting.done.all.iter_mut().for_each(|it| it.forks = 0);
+    Ok(Change::Snapshot { state: new.to_bytes(), compactions: 0, dropped: Vec::new() })
+}
+
 /// What a cluster's directory starts from.
 #[derive(Clone, Debug)]
 pub struct Founding {
@@ -295,6 +329,9 @@ impl Founding {
             replicas: replicas.clone(),
         }));
         let (nodes, restored, keys) = (self.nodes.clone(), old.tenants.clone(), old.restored_keys());
+        if !old.splits().is_empty() || !old.split_failure().is_empty() || old.open_split().is_some() {
+            return with_splits(&Change::Restore { nodes, shards, restored: Vec::new(), keys }, old);
+        }
         Ok(if keys.is_empty() {
             Change::Found { nodes, shards, spreads: true, restored }
         } else {

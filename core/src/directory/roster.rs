@@ -51,6 +51,7 @@ pub struct KnownKey {
     pub node: Option<NodeId>,
     pub key: Key,
 }
+fields!(KnownKey: name, node, key);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -64,6 +65,7 @@ pub struct Roster {
     /// The same for the digests of tenants' keys. An operator can set such a key again.
     pub withdrawn_digests: BTreeSet<(TenantId, Key)>,
 }
+fields!(Roster: peers, tenants, known, withdrawn, withdrawn_digests);
 
 impl Roster {
     pub(super) fn note(&mut self, name: &str, node: Option<NodeId>, keys: &[Key]) {

@@ -1,7 +1,7 @@
 //! The directory's state, and the changes that its log consists of.
 //!
-//! Invariant: a tenant's shards never change, a replica stays on its node, and one that is leaving stays only if its move
-//! is cancelled. So a node with an older version can at worst complete that move, which the balancer then repairs.
+//! Invariant: a replica stays on its node, and one that is leaving stays only if its move is cancelled.
+//! So a node with an older version can at worst complete that move, which the balancer then repairs.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -14,6 +14,7 @@ use super::continuity::Continuity;
 use super::recovery::Recovery;
 use super::regions::{RegionChange, Regions};
 use super::roster::{PeerEntry, Roster, TenantKeys};
+use super::splits::{SplitChange, Splitting};
 use crate::shard::limits::{LIMITS, Limits};
 use crate::shard::map::{DIRECTORY, NODES, SYSTEM, ShardMap, TENANT_SHARDS_MAX, TenantShards, range_of};
 use crate::shard::membership::{MEMBERS_MAX, Members};
@@ -111,6 +112,7 @@ pub struct Placed {
     /// A replica with a higher id replaces it, or the move that placed it was cancelled.
     pub is_leaving: bool,
 }
+fields!(Placed: id, node, is_leaving);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShardEntry {
@@ -123,6 +125,7 @@ pub struct ShardEntry {
     /// In the order of their ids.
     pub replicas: Vec<Placed>,
 }
+fields!(ShardEntry: id, sizes, founders, highest, replicas);
 
 impl ShardEntry {
     /// The replicas that are not leaving. Their number never changes.
@@ -164,7 +167,7 @@ fields!(NewShard: id, sizes, existing, replicas);
 pub struct TenantEntry {
     pub id: TenantId,
     pub name: String,
-    /// In the order of their bucket ranges.
+    /// Before any split, in the order of their bucket ranges.
     pub shards: Vec<ShardId>,
     pub is_dedicated: bool,
     /// The version of the directory that added it.
@@ -174,7 +177,7 @@ pub struct TenantEntry {
 }
 
 impl TenantEntry {
-    /// The buckets that a shard has of this tenant.
+    /// The buckets that a shard has of this tenant, before any split. See [`Directory::buckets_on`].
     #[must_use]
     pub fn range_on(&self, shard: ShardId) -> Option<Range<u16>> {
         self.shards.iter().position(|other| *other == shard).map(|index| range_of(index, self.shards.len()))
@@ -302,6 +305,20 @@ pub enum Change {
     Region {
         change: RegionChange,
     },
+    Split {
+        change: SplitChange,
+    },
+    /// Each node replaces its log with a [`Self::Snapshot`]. These nodes have deleted the files of all dropped replicas.
+    Compact {
+        nodes: Vec<NodeId>,
+    },
+    /// The first entry of a log that was compacted, or restored with splits: the encoded directory, the number of
+    /// compactions, and the dropped replicas whose files may be left.
+    Snapshot {
+        state: Vec<u8>,
+        compactions: u64,
+        dropped: Vec<(NodeId, (ShardId, ReplicaId))>,
+    },
 }
 fields!(TenantEntry: id, name, shards, is_dedicated, since, is_ready);
 variants!(Change:
@@ -327,6 +344,9 @@ variants!(Change:
     41 => Recover { recovery },
     42 => Established { shard, through },
     50 => Region { change },
+    51 => Split { change },
+    52 => Compact { nodes },
+    53 => Snapshot { state, compactions, dropped },
 );
 
 impl Change {
@@ -365,9 +385,14 @@ pub struct Directory {
     pub is_complete: bool,
     pub(super) continuity: Continuity,
     pub(super) regions: Regions,
+    pub(super) splitting: Splitting,
     is_extended: bool,
     pub roster: Roster,
 }
+fields!(Directory:
+    version, nodes, shards, tenants, settings, highest_shard, spreads, is_complete, continuity, regions,
+    splitting, is_extended, roster
+);
 
 pub(super) fn require(holds: bool) -> Result<(), Malformed> {
     if holds { Ok(()) } else { Err(Malformed) }
@@ -405,6 +430,11 @@ impl Directory {
         self.shards.values().filter(|shard| shard.id != DIRECTORY)
     }
 
+    /// All shards, and the new one of a split that is not decided.
+    pub(super) fn hosted_shards(&self) -> impl Iterator<Item = &ShardEntry> {
+        self.shards.values().chain(self.tentative())
+    }
+
     /// A shard's members and mirrors.
     pub(super) fn placed<'a>(&'a self, shard: &'a ShardEntry) -> impl Iterator<Item = &'a Placed> {
         shard.replicas.iter().chain(self.mirrors_of(shard.id))
@@ -413,7 +443,7 @@ impl Directory {
     /// The replicas that a node hosts, also mirrors and those that are leaving.
     pub fn replicas_on(&self, node: NodeId) -> impl Iterator<Item = (&ShardEntry, &Placed)> {
         let all =
-            self.shards.values().flat_map(|shard| self.placed(shard).map(move |placed| (shard, placed)));
+            self.hosted_shards().flat_map(|shard| self.placed(shard).map(move |placed| (shard, placed)));
         all.filter(move |(_, placed)| placed.node == node)
     }
 
@@ -422,7 +452,7 @@ impl Directory {
     pub fn host_of(&self, address: Address) -> Option<NodeId> {
         let Address::Replica { shard, replica } = address else { return None };
         let placed =
-            || self.placed(self.shards.get(&shard)?).find(|it| it.id == replica && !self.is_lost(it.node));
+            || self.placed(self.hosted_shard(shard)?).find(|it| it.id == replica && !self.is_lost(it.node));
         NodeId::of(address).or_else(|| Some(placed()?.node))
     }
 
@@ -441,6 +471,7 @@ impl Directory {
                 .map(|it| (it.id, self.running(self.mirrors_of(it.id))))
                 .filter(|(_, ids)| !ids.is_empty())
                 .collect(),
+            splits: self.splitting.done.clone(),
             is_standby: false,
             is_migrating: self.exists() && !self.spreads && !self.is_complete,
             is_complete: self.is_complete,
@@ -450,7 +481,10 @@ impl Directory {
 
     /// Applies the next change. One that would break an invariant is an error, after which the state is unspecified.
     pub fn apply(&mut self, change: &Change) -> Result<(), Malformed> {
-        require(self.exists() != matches!(change, Change::Found { .. } | Change::Restore { .. }))?;
+        require(
+            self.exists()
+                != matches!(change, Change::Found { .. } | Change::Restore { .. } | Change::Snapshot { .. }),
+        )?;
         self.version += 1;
         match change {
             Change::Found { nodes, shards, spreads, restored } => {
@@ -472,7 +506,9 @@ impl Directory {
             }
             Change::AddShards { shards } => self.add_shards(shards)?,
             Change::RemoveShard { shard } => {
-                require(shard.0 > 1 && self.tenants_on(*shard).next().is_none())?;
+                require(
+                    shard.0 > 1 && !self.is_splitting(*shard) && self.tenants_on(*shard).next().is_none(),
+                )?;
                 self.shards.remove(shard).ok_or(Malformed)?;
             }
             Change::AddTenant { id, name, shards, is_dedicated } => {
@@ -492,7 +528,9 @@ impl Directory {
             }
             Change::Configure { settings } => self.settings = settings.clone(),
             Change::Extend | Change::Recover { .. } => self.is_extended = true,
-            Change::Begun { .. } | Change::Established { .. } => {}
+            Change::Begun { .. } | Change::Established { .. } | Change::Compact { .. } => {}
+            Change::Snapshot { state, .. } => return self.load(state),
+            Change::Split { change } => self.apply_split(change)?,
             Change::Region { change } => self.apply_region(change)?,
             Change::SetPeer { peer } => self.roster.set_peer(peer),
             Change::RemovePeer { name, keys } => self.roster.remove_peer(name, keys),
@@ -500,6 +538,31 @@ impl Directory {
             Change::SetTenant { id, name, keys } => self.set_tenant(*id, name, keys)?,
         }
         self.apply_continuity(change)
+    }
+
+    /// Takes the state of a snapshot, and checks what lookups rely on.
+    fn load(&mut self, state: &[u8]) -> Result<(), Malformed> {
+        *self = Self::from_bytes(state)?;
+        for shard in self.hosted_shards() {
+            shard.sizes.config(ClusterId(0), shard.id, shard.highest)?;
+            require(
+                !shard.replicas.is_empty() && self.placed(shard).all(|it| self.nodes.contains_key(&it.node)),
+            )?;
+        }
+        for TenantEntry { shards, .. } in &self.tenants {
+            require(
+                (1..=TENANT_SHARDS_MAX).contains(&shards.len())
+                    && shards.iter().all(|it| self.shards.contains_key(it)),
+            )?;
+        }
+        require(
+            self.shards.iter().all(|(id, it)| *id == it.id) && self.nodes.iter().all(|(id, it)| *id == it.id),
+        )?;
+        require(
+            self.splitting.done.is_valid()
+                && (1..1 << 62).contains(&self.version)
+                && self.shards.contains_key(&DIRECTORY),
+        )
     }
 
     fn found(

@@ -17,9 +17,11 @@ use zerocopy::IntoBytes as _;
 use super::health::{Fact, ReplicaView, Watch};
 use super::observed::{Condition, ReplicaReport};
 use super::regions::MirrorReport;
+use super::splits::Duties;
 use super::state::{Directory, ShardEntry};
 use crate::chat::Chat;
 use crate::io::{Effects, Event};
+use crate::machine::Machine as _;
 use crate::shard::lineage::HISTORY_RELEASE;
 use crate::shard::map::{DIRECTORY, DIRECTORY_ROOM, FIRST_SHARD, RANGES_ROOM, SYSTEM};
 use crate::shard::membership::Change;
@@ -69,6 +71,8 @@ pub enum Notice {
     Report(ReplicaReport),
     /// What the verdict needs of the same replica.
     Health(ReplicaView, Vec<Fact>),
+    /// The bytes that a copy of a replica's data file would take.
+    Size(ShardId, ReplicaId, u64),
     /// The committed change that makes this version of the directory.
     Entry {
         version: u64,
@@ -96,6 +100,9 @@ pub(crate) struct Steward {
     counted: Instant,
     load: u64,
     watch: Watch,
+    splits: Duties,
+    /// The size that it has last reported for the data file.
+    bytes: u64,
 }
 
 impl Steward {
@@ -144,7 +151,7 @@ impl Steward {
         if core::mem::replace(&mut self.generation, directory.position().0) != self.generation {
             (self.ranges_through, self.append) = (0, None);
         }
-        let (wanted, stored) = (directory.shards.get(&shard), self.stored(replica));
+        let (wanted, stored) = (directory.hosted_shard(shard), self.stored(replica));
         // A new group for the directory first passes its upgrades, which a member on a lost node would block.
         let upgrades = shard == DIRECTORY && self.base > 1 && replica.machine().release() < HISTORY_RELEASE;
         if let Some(wanted) = wanted {
@@ -159,18 +166,7 @@ impl Steward {
         }
         self.renew_acknowledgements(now.mono, replica);
         self.append.take_if(|(version, _)| !is_primary || stored >= *version);
-        let mut commands = Vec::new();
-        if replica.machine().release() >= ROOMS_RELEASE {
-            self.ranges(directory, replica, &mut commands);
-            self.entry(replica, &mut commands);
-        }
-        // Only the change stream's tables say which rooms a lost region has deleted.
-        if commands.is_empty()
-            && !directory.mirrors_of(shard).is_empty()
-            && replica.machine().can_begin_tracking()
-        {
-            encode(Action::TrackChanges, &mut commands);
-        }
+        let commands = self.commands(directory, replica);
         let writes = is_primary && !commands.is_empty();
         if writes {
             self.submit(now, &commands, replica, effects);
@@ -180,15 +176,41 @@ impl Steward {
             self.read(now, directory.version + 1, replica, effects);
         }
         self.attempts = if writes || reads { self.attempts.saturating_add(1) } else { 0 };
+        let progress = self.splits.attend(now.mono, directory, replica);
         let pause = match self.attempts {
-            0 => IDLE,
-            1..=ATTEMPTS => BUSY,
+            0 if !self.splits.are_urgent() => IDLE,
+            0..=ATTEMPTS => BUSY,
             _ => STUCK,
         };
         self.due = now.mono.after(pause);
         let (view, facts) = self.watch.look(now.mono, replica);
         notices.push(Notice::Health(view, facts));
-        notices.push(Notice::Report(self.report(now.mono, directory, replica)));
+        let mut report = self.report(now.mono, directory, replica);
+        report.strays.extend_from_slice(&progress);
+        let (layout, blocks) = (replica.config().layout, replica.machine().forest().free_set().used());
+        let bytes = layout.hot_size() + blocks * layout.grid().block_bytes() as u64;
+        if core::mem::replace(&mut self.bytes, bytes) != bytes {
+            notices.push(Notice::Size(shard, report.id, bytes));
+        }
+        notices.push(Notice::Report(report));
+    }
+
+    /// The commands whose effects the shard lacks.
+    fn commands(&mut self, directory: &Directory, replica: &Replica<Chat>) -> Vec<u8> {
+        let mut commands = Vec::new();
+        Duties::command(directory, replica, &mut |action| encode(action, &mut commands));
+        if commands.is_empty() && replica.machine().release() >= ROOMS_RELEASE {
+            self.ranges(directory, replica, &mut commands);
+            self.entry(replica, &mut commands);
+        }
+        // Only the change stream's tables say which rooms a lost region has deleted.
+        if commands.is_empty()
+            && !directory.mirrors_of(replica.config().shard).is_empty()
+            && replica.machine().can_begin_tracking()
+        {
+            encode(Action::TrackChanges, &mut commands);
+        }
+        commands
     }
 
     /// Takes a frame that the replica has sent to [`Self::address`].
@@ -223,12 +245,13 @@ impl Steward {
             return create(RANGES_ROOM, None, commands);
         }
         let new = directory.tenants.iter().filter(|tenant| tenant.since > self.ranges_through);
-        let missing = new.filter_map(|tenant| Some((tenant, tenant.range_on(shard)?)));
+        let missing =
+            new.filter(|tenant| tenant.shards.contains(&shard) && chat.holding(tenant.id).is_none());
         let mut through = directory.version;
-        for (tenant, range) in missing.filter(|(tenant, _)| chat.range_of(tenant.id).is_none()).take(BATCH) {
+        for tenant in missing.take(BATCH) {
             create(
                 &format!("{RANGES_ROOM}.{}", tenant.id.0),
-                Some(&format!("{}-{}", range.start, range.end - 1)),
+                Some(&format!("{}", directory.buckets_on(tenant.id, shard))),
                 commands,
             );
             through = through.min(tenant.since - 1);

@@ -176,9 +176,10 @@ impl Deleter<'_> {
     fn store(&mut self, mut job: Job) {
         let shards = self.env.routing.shards_of(job.tenant);
         // An edge that has yet to learn the tenant's shards would miss some.
-        if (shards.first(), shards.len()) != (Some(&job.home), job.state.shards.get().into()) {
+        if shards.first() != Some(&job.home) || shards.len() < job.state.shards.get().into() {
             return self.leave(&job);
         }
+        job.state.shards = (shards.len() as u16).into();
         self.all.numbers += 1;
         job.number = self.all.numbers;
         let subject = Subject { tenant: job.tenant, room: &job.kept, user: &job.user };

@@ -130,7 +130,10 @@ impl Shards {
 
     #[cold]
     fn add(&mut self, env: &Env, rooms: &Rooms, id: ShardId) {
-        let shard = Shard::new(Upstream::on_demand(env, id, self.ended.remove(&id).unwrap_or(0))).into();
+        // A new shard has inherited the sessions of its source.
+        let last =
+            self.ended.remove(&id).unwrap_or(env.routing.splits().origin(id).map_or(0, |_| Session::UNKNOWN));
+        let shard = Shard::new(Upstream::on_demand(env, id, last)).into();
         if id == env.config.shard {
             self.configured = shard;
         } else {
@@ -276,8 +279,11 @@ impl Shards {
         since: &Since,
     ) -> Result<Option<Box<PositionCheck>>, Refusal> {
         let Since::Position { seq, origin: Some(origin), .. } = since else { return Ok(None) };
-        let forks = self.forks_since(env, tenant, origin.cluster.unwrap_or(env.cluster()))?;
+        let seen = origin.cluster.unwrap_or(env.cluster());
+        let forks = self.forks_since(env, tenant, seen)?;
+        let inherited =
+            env.routing.splits().ancestry(shard).filter_map(|split| env.lineage().before_split(seen, split));
         let fork = forks.ok_or(ErrorCode::ClusterReplaced)?.get(&shard).copied();
-        Ok(PositionCheck::new(*seq, origin.chain, fork))
+        Ok(PositionCheck::new(*seq, origin.chain, inherited.chain(fork).min()))
     }
 }

@@ -71,7 +71,7 @@ fn has_operator_command(request: &[u8]) -> bool {
     let mut reader = Reader::new(request.get(REQUEST_HEADER..).unwrap_or_default());
     core::iter::from_fn(|| RoomCommand::decode(&mut reader).ok()).any(|command| match command.action {
         _ if is_placement_room(&command.action) => true,
-        Action::Plain(ChatCommand::Retain(_)) | Action::Grow(_) => true,
+        Action::Plain(ChatCommand::Retain(_)) | Action::Grow(_) | Action::Split(..) => true,
         Action::Plain(ChatCommand::Erase(erase)) => erase.now || erase.user != erase.author,
         Action::Moderate(erase) => erase.now,
         Action::Plain(_)

@@ -168,6 +168,14 @@ impl Lineage {
         self.0.last().map_or(base, |fork| fork.id)
     }
 
+    /// The lowest op of the forks since the id `seen` that a split's source had before it.
+    pub(crate) fn before_split(&self, seen: ClusterId, split: &super::splits::Split) -> Option<u64> {
+        let known = self.0.iter().position(|fork| fork.id == seen);
+        let earlier =
+            self.0.iter().enumerate().filter(|(_, fork)| fork.shard == split.from).take(split.forks as usize);
+        earlier.filter(|(at, _)| Some(*at) > known).map(|(_, fork)| fork.op).min()
+    }
+
     /// The lowest fork op of each shard that has forked since clients saw the id `seen`. `None` if they never did.
     #[must_use]
     pub fn since(&self, base: ClusterId, seen: ClusterId) -> Option<BTreeMap<ShardId, u64>> {

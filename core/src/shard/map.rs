@@ -1,18 +1,21 @@
 //! Which shard a room is on.
 //!
-//! Invariant: a room's bucket, and the split of the buckets among a tenant's shards, never change (I59).
+//! Invariant: a room's bucket never changes, and only a [split](super::splits) gives a bucket to another shard (I59).
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use super::splits::Splits;
 use crate::types::{ReplicaId, ShardId, TenantId};
 use crate::wire::entry::Digest;
 
 /// The number of buckets that a tenant's rooms are hashed to.
 pub const BUCKETS: u16 = 4096;
 /// The most shards of one tenant.
-pub const TENANT_SHARDS_MAX: usize = 16;
+pub const TENANT_SHARDS_MAX: usize = 256;
+/// The most shards that a tenant gets if nobody names a number.
+pub const TENANT_SHARDS_DEFAULT: usize = 16;
 
 /// The replication group that holds the directory. It has no tenants.
 pub const DIRECTORY: ShardId = ShardId(0);
@@ -42,7 +45,7 @@ pub fn range_of(index: usize, count: usize) -> Range<u16> {
     bound(index)..bound(index + 1)
 }
 
-/// The one of a tenant's shards that has the room.
+/// The one of a tenant's shards that has the room, before any split. See [`ShardMap::shard_of`].
 ///
 /// # Panics
 /// If `shards` is empty.
@@ -62,6 +65,7 @@ pub struct ShardMap {
     /// Each shard's replicas, oldest first.
     pub replicas: BTreeMap<ShardId, Vec<ReplicaId>>,
     pub(crate) mirrors: BTreeMap<ShardId, Vec<ReplicaId>>,
+    pub(crate) splits: Splits,
     /// The edge is in the standby region, and so sends no webhooks.
     pub(crate) is_standby: bool,
     /// Tenants that are not listed are on the first shard, as they were before the cluster had a directory.
@@ -74,12 +78,22 @@ pub struct ShardMap {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TenantShards {
-    /// In the order of their bucket ranges. The first also holds the tenant's revocations.
+    /// Before any split, in the order of their bucket ranges. The first also holds the tenant's revocations.
     pub shards: Vec<ShardId>,
     pub is_dedicated: bool,
 }
 
 impl ShardMap {
+    /// The shard of a room. `None` if its tenant has no shards.
+    #[must_use]
+    pub fn shard_of(&self, tenant: TenantId, room: &str) -> Option<ShardId> {
+        match self.shards_of(tenant) {
+            [] => None,
+            [_, _, ..] if self.splits.has(tenant) => self.splits.shard_of(tenant, bucket_of(room)),
+            shards => Some(shard_among(shards, room)),
+        }
+    }
+
     /// A tenant's shards. Empty if it has none.
     #[must_use]
     pub fn shards_of(&self, tenant: TenantId) -> &[ShardId] {
@@ -103,7 +117,7 @@ mod tests {
 
     #[test]
     fn h59_every_room_goes_to_the_one_shard_whose_range_has_its_bucket() {
-        for count in 1..=TENANT_SHARDS_MAX {
+        for count in (1..=TENANT_SHARDS_DEFAULT).chain([TENANT_SHARDS_MAX]) {
             let ranges: Vec<Range<u16>> = (0..count).map(|index| range_of(index, count)).collect();
             assert!(ranges.iter().cloned().flatten().eq(0..BUCKETS));
             let shards: Vec<ShardId> = (0..count as u32).map(ShardId).collect();

@@ -7,6 +7,7 @@ pub mod map;
 pub mod membership;
 pub mod quorum;
 pub mod release;
+pub mod splits;
 
 /// The most log entries that can be in flight, whatever the configuration asks for.
 pub const PIPELINE_MAX: usize = 16;

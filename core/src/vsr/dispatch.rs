@@ -42,10 +42,10 @@ impl<M: Machine> Replica<M> {
         if self.reads_disk() {
             return self.ignore(Ignored::NotNow);
         }
-        if let Address::Replica { replica, .. } = from
-            && (self.is_mirror() || header.config.get() == OUTSIDE)
+        if let Address::Replica { shard, replica } = from
+            && (self.is_mirror() || shard != self.config.shard || header.config.get() == OUTSIDE)
         {
-            return self.on_outside_frame(replica, &frame, effects);
+            return self.on_outside_frame((shard, replica), &frame, effects);
         }
         if let Address::Replica { replica, .. } = from
             && self.is_foreign(header)

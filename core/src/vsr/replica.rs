@@ -711,10 +711,6 @@ impl<M: Machine> Replica<M> {
         self.peer_seen_at.get(id).is_some_and(|at| self.now.mono.since(*at) < within)
     }
 
-    pub(super) fn peer(&self, replica: ReplicaId) -> Address {
-        Address::Replica { shard: self.config.shard, replica }
-    }
-
     pub(super) fn peers(&self) -> impl Iterator<Item = ReplicaId> + '_ {
         self.members.ids().filter(|replica| *replica != self.me)
     }

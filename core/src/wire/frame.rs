@@ -157,6 +157,8 @@ pub const NUMBER_MAX: u64 = (1 << 62) - 1;
 
 const KIND_REPLICA: u8 = 1;
 const KIND_EDGE: u8 = 2;
+/// A replica of another shard than the receiver, during a split.
+const KIND_RELATIVE: u8 = 3;
 
 /// Why a frame was dropped before it was processed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -227,7 +229,7 @@ impl FrameHeader {
         // An edge may forward a number chosen by a client. Replicas answer that there is no such
         // op.
         let counted = [header.view, header.op, header.commit];
-        if header.sender_kind == KIND_REPLICA && counted.iter().any(|number| number.get() > NUMBER_MAX) {
+        if header.sender_kind != KIND_EDGE && counted.iter().any(|number| number.get() > NUMBER_MAX) {
             return Err(FrameError::Number);
         }
         if header.from().is_none() || header.to().is_none() {
@@ -252,7 +254,12 @@ impl FrameHeader {
 
     #[must_use]
     pub fn from(&self) -> Option<Address> {
-        unpack(self.sender_kind, self.sender.get(), self.shard.get())
+        match (self.sender_kind, self.sender.get()) {
+            (KIND_RELATIVE, id) if self.receiver_kind == KIND_REPLICA => {
+                unpack(KIND_REPLICA, id & 0xFFFF_FFFF, (id >> 32) as u32)
+            }
+            (kind, id) => unpack(kind, id, self.shard.get()),
+        }
     }
 
     #[must_use]
@@ -279,7 +286,13 @@ impl Frame {
     /// `payload_digest` that is already set is kept, so a broadcast hashes its payload once.
     pub fn seal(&mut self, from: Address, to: Address, incarnation: u64, counter: u64) {
         let header = &mut self.header;
-        let (kind, id, _) = pack(from);
+        let (kind, id) = match (pack(from), to) {
+            ((KIND_REPLICA, id, own), Address::Replica { shard, .. }) if own != shard.0 => {
+                header.shard = shard.0.into();
+                (KIND_RELATIVE, u64::from(own) << 32 | id)
+            }
+            ((kind, id, _), _) => (kind, id),
+        };
         (header.sender_kind, header.sender) = (kind, U64::new(id));
         let (kind, id, _) = pack(to);
         (header.receiver_kind, header.receiver) = (kind, U64::new(id));

@@ -21,4 +21,6 @@ pub mod retention;
 pub mod rooms;
 pub mod shares;
 pub(crate) mod signal;
+#[doc(hidden)]
+pub mod splits;
 pub mod webhooks;

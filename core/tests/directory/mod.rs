@@ -96,3 +96,21 @@ fn the_golden_regions_hand_a_shard_over_and_back() {
                     main main 3, main main 0";
     assert_eq!(states.join(", "), expected);
 }
+
+#[test]
+fn the_golden_splits_are_compacted_to_the_golden_snapshot() {
+    let (regions, recovery) = (include_bytes!("golden-regions.log"), include_bytes!("golden-recovery.log"));
+    let mut log =
+        round_trip(&[GOLDEN, ROSTER, regions, recovery, include_bytes!("golden-splits.log")].concat());
+    let mut directory = (**log.directory()).clone();
+    let buckets = [3, 5, 6].map(|shard| directory.buckets_on(TenantId(2), ShardId(shard)).to_string());
+    assert_eq!(buckets, ["2048-2999,3100-4095", "", "3000-3099"]);
+    assert_eq!((directory.splits()[0].op, directory.open_split().unwrap().split.to), (77, ShardId(7)));
+
+    directory.version += 1;
+    log.append(directory.version, &Change::Compact { nodes: vec![NodeId(1)] }.encode());
+    std::fs::write("tests/directory/golden-snapshot.log", log.bytes()).unwrap();
+    assert_eq!(log.bytes(), include_bytes!("golden-snapshot.log"));
+    let read = round_trip(log.bytes());
+    assert_eq!((&**read.directory(), read.compactions()), (&directory, 1));
+}

@@ -66,6 +66,9 @@ pub struct Setup {
     /// It has the faults that need a directory.
     pub(crate) has_faults: bool,
     pub(crate) has_rivals: bool,
+    /// The most splits that the operator begins during the faults, and whether a resident reads the change stream.
+    pub(crate) splits: usize,
+    pub(crate) has_backend: bool,
     /// Seconds by which all clocks are ahead at the start.
     pub(crate) ahead_s: i64,
     /// The workloads in addition to the residents, and the tenants of their users.
@@ -115,6 +118,8 @@ impl Setup {
                 is_late: true,
             }));
         }
+        let splits = topology.splits.unwrap_or(*random.pick(&[0, 0, 0, 0, 0, 0, 1, 3]));
+        setup.splits = if topology.has("directory.splits") { splits.into() } else { 0 };
         // The users' checkers compare ops, so their tenants must have one shard.
         setup.has_users &= setup.first_shards.unwrap_or(1) == 1;
         setup.has_model &= !setup.has_users;
@@ -179,7 +184,10 @@ impl Setup {
             names: true,
             ..drawn.shape
         };
-        drawn.faulty_for = (drawn.faulty_for * PACE).clamp(ms(1_200), ms(30_000));
+        let least = if self.splits > 0 { 4_000 + 1_500 * self.splits as u64 } else { 1_200 };
+        drawn.faulty_for = (drawn.faulty_for * PACE).clamp(ms(least), ms(30_000));
+        // Its token has the true time.
+        self.has_backend = self.splits > 0 && self.ahead_s == 0 && drawn.clocks.is_none();
         (self.fault_time, drawn.hears_once) = (drawn.faulty_for, true);
         // The balancer changes the members, and replaces a node that stays down.
         (drawn.members, drawn.heirs, drawn.broken) = (None, None, false);

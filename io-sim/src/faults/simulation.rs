@@ -29,6 +29,7 @@ pub const PARTS: &[&str] = &[
     "directory.late-nodes",
     "directory.wrong-time",
     "directory.rivals",
+    "directory.splits",
 ];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,6 +48,8 @@ pub struct Topology {
     pub shards: Option<u8>,
     /// With 2, the run ends with a standby region in place of an accident.
     pub regions: Option<u8>,
+    /// The most splits during the faults.
+    pub splits: Option<u8>,
     /// Some of the [`PARTS`].
     pub without: BTreeSet<&'static str>,
 }
@@ -94,8 +97,13 @@ impl Simulation {
                 }
                 Some(("nodes", text)) => (&mut topology.nodes, NODES, text),
                 Some(("shards", text)) => (&mut topology.shards, SHARDS, text),
+                Some(("splits", text)) => (&mut topology.splits, 0..=4, text),
                 Some(("regions", text)) => (&mut topology.regions, 1..=2, text),
-                _ => return Err(format!("expected nodes=N, shards=N or regions=N after the plan, not {part}")),
+                _ => {
+                    return Err(format!(
+                        "expected nodes=N, shards=N, regions=N or splits=N after the plan, not {part}"
+                    ));
+                }
             };
             let value = text.parse().ok().filter(|value| range.contains(value));
             *number = Some(value.ok_or(format!("{part}: expected {} to {}", range.start(), range.end()))?);
@@ -142,7 +150,7 @@ impl Simulation {
 
 impl fmt::Display for Simulation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some(Topology { nodes, shards, regions, without }) = &self.topology else {
+        let Some(Topology { nodes, shards, regions, splits, without }) = &self.topology else {
             return self.recipe.fmt(f);
         };
         let plan = self.recipe.plan.name;
@@ -150,6 +158,7 @@ impl fmt::Display for Simulation {
         name.extend(nodes.map(|nodes| format!(",nodes={nodes}")));
         name.extend(shards.map(|shards| format!(",shards={shards}")));
         name.extend(regions.map(|regions| format!(",regions={regions}")));
+        name.extend(splits.map(|splits| format!(",splits={splits}")));
         f.write_str(&self.recipe.to_string().replacen(plan, &name, 1))?;
         without.iter().try_for_each(|part| writeln!(f, "without {part}"))
     }
@@ -195,7 +204,7 @@ mod tests {
     fn an_invalid_size_is_refused_with_its_line() {
         for (text, complaint) in [
             ("\nworld plan=swarm,nodes=2 seed=1", "line 2: nodes=2: expected 3 to 7"),
-            ("world plan=cluster,zones=2 seed=1", "expected nodes=N, shards=N or regions=N"),
+            ("world plan=cluster,zones=2 seed=1", "expected nodes=N, shards=N, regions=N or splits=N"),
             ("world plan=drills,shards=2 seed=1", "shards=2 does not apply"),
             ("world plan=swarm seed=1\nwithout directory.rest", "line 2: unknown knob"),
         ] {

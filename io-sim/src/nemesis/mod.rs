@@ -246,7 +246,7 @@ impl World<'_> {
     }
 
     /// Numbers and traces a fault. Returns false if the recipe leaves it out.
-    fn admit_fault(&mut self, label: &str) -> bool {
+    pub(crate) fn admit_fault(&mut self, label: &str) -> bool {
         let Some(number) = self.scheduler.admit() else { return false };
         self.see(|| Sight::Trouble { number, kind: label.to_owned() });
         true

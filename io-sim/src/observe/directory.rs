@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tigerchat_core::chat::Chat;
-use tigerchat_core::directory::{Directory, DirectoryLog, NodeId};
+use tigerchat_core::directory::{Directory, DirectoryLog, NodeId, SplitStage};
 use tigerchat_core::shard::map::SYSTEM;
 use tigerchat_core::types::{Instant, ReplicaId, ShardId, TenantId};
 use tigerchat_core::vsr::replica::{Replica, Status};
@@ -18,6 +18,9 @@ use crate::world::World;
 use crate::world::clock::wall;
 use crate::world::network::Place;
 
+/// How a replica's report begins its progress in a split, once it has had its purge.
+const PURGED: TenantId = TenantId(4);
+
 /// The newest of everything that any machine has had.
 #[derive(Default)]
 pub(crate) struct Seen {
@@ -30,6 +33,10 @@ pub(crate) struct Seen {
     /// Since when no frame passes between the regions.
     pub(crate) separated_at: Option<Instant>,
     messages: BTreeSet<NodeMessage>,
+    /// The new shards of all splits, also of cancelled ones.
+    pub(crate) split_shards: BTreeSet<ShardId>,
+    /// The highest epoch and head of each room.
+    heads: BTreeMap<(TenantId, String), (u64, u64)>,
     shards: BTreeMap<ShardId, SeenShard>,
 }
 
@@ -77,11 +84,18 @@ impl Seen {
             }
         }
         let count = replica.machine().usage().rooms;
-        if !is_newer || std::mem::replace(&mut seen.count, count) == count {
+        if !is_newer || (std::mem::replace(&mut seen.count, count) == count && self.split_shards.is_empty()) {
             return;
         }
         for room in replica.machine().rooms() {
-            if seen.rooms.insert((room.tenant, room.name.into())) && room.tenant != SYSTEM {
+            let (key, head) = ((room.tenant, room.name.to_owned()), (room.epoch, room.head));
+            let is_new = if self.split_shards.is_empty() {
+                seen.rooms.insert(key)
+            } else {
+                // The new shard begins with all rooms of its source.
+                self.heads.get(&key) < Some(&head) && self.heads.insert(key, head) != Some(head)
+            };
+            if is_new && room.tenant != SYSTEM {
                 records.push(Record::Room { shard, tenant: room.tenant, room: room.name.into() });
             }
         }
@@ -113,6 +127,7 @@ impl World<'_> {
             Some(3) => NodeMessage::Transfer,
             Some(4) => NodeMessage::Support,
             Some(7) => NodeMessage::Refetch,
+            Some(8) => NodeMessage::Disk,
             Some(tag) => panic!("the coverage of agents' messages lacks the type {tag}"),
         };
         if self.cluster.seen.messages.insert(message) {
@@ -133,8 +148,37 @@ impl World<'_> {
         }
         let directory = DirectoryLog::decode(log).expect("an agent stores a valid log").directory().clone();
         if directory.position() > self.cluster.seen.directory.position() {
+            let [was, is] = [&self.cluster.seen.directory, &directory]
+                .map(|it| it.open_split().map(|it| (it.split, it.stage)));
+            self.cluster.seen.split_shards.extend(is.map(|(split, _)| split.to));
             (self.cluster.seen.log, self.cluster.seen.directory) = (log.into(), directory);
             self.record(Record::Directory(self.cluster.seen.directory.clone()));
+            match (was, is) {
+                (Some((split, SplitStage::Clearing)), None) => {
+                    [split.from, split.to].into_iter().for_each(|it| self.search_grids(it))
+                }
+                _ if was != is => self.target_split(),
+                _ => {}
+            }
+        }
+    }
+
+    /// The log is left out, because it may have a refused command of an edge that has missed the split.
+    fn search_grids(&mut self, shard: ShardId) {
+        let is_searchable = !self.drawn.shape.sealed && self.drawn.damage.is_none();
+        for place in Vec::from_iter(self.replicas_of(shard).filter(|_| is_searchable)) {
+            let reports = self.agent(self.host_of(place)).map(|it| it.report().replicas).unwrap_or_default();
+            if reports
+                .iter()
+                .any(|it| (it.shard, it.id) == self.key_at(place) && it.strays.first() == Some(&PURGED))
+            {
+                let sectors = self.processes[place]
+                    .disk
+                    .iter()
+                    .flat_map(|disk| disk.versions_from(self.layout().hot_size()));
+                let bodies = sectors.flat_map(|sector| residents::bodies_in(&sector)).collect();
+                self.record(Record::Cleared { shard, bodies });
+            }
         }
     }
 

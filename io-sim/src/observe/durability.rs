@@ -132,7 +132,8 @@ impl World<'_> {
         if newest <= known {
             return;
         }
-        let new = (known + 1..=newest).map(|op| Some(Trace::of(&replica.committed(op)?.0)));
+        let new = (known + 1..=newest)
+            .map(|op| Some(Trace::of(&replica.committed(op).filter(|(it, _)| it.shard == shard.0)?.0)));
         let new: Vec<_> = new.collect();
         self.group_mut(shard).executed.extend(new);
         // A durable entry may be overwritten later. So at each wrap, check the entire log again, and the op
@@ -219,7 +220,11 @@ impl World<'_> {
         if command == Command::Answer {
             self.record_answer(place);
         }
-        if self.processes[place].disk.is_none() || matches!(to, Address::Edge(_)) || self.is_in_accident() {
+        if self.processes[place].disk.is_none()
+            || matches!(to, Address::Edge(_))
+            || self.is_in_accident()
+            || self.is_copying(place)
+        {
             return;
         }
         let claims = self.evidence.claims[place];

@@ -70,7 +70,9 @@ impl World<'_> {
         let (forks, old) = known.unwrap_or((plans.len(), Recorded::default()));
         let is_complete = is_mirror.then_some(!state.transferring && !state.state_lost && state.op > 0);
         let mut events = Vec::from_iter(plans.last().map(|it| MirrorEvent::Forked { forks, op: it.fork.op }));
-        let executed = (old.commit + 1..=state.commit).filter_map(|op| Some((op, replica.committed(op)?.1)));
+        // What a new shard has inherited is checked by the chain of its own entries.
+        let own = |op| replica.committed(op).filter(|(header, _)| header.shard == shard.0);
+        let executed = (old.commit + 1..=state.commit).filter_map(|op| Some((op, own(op)?.1)));
         events.extend(executed.map(|(op, digest)| MirrorEvent::Executed {
             forks,
             op,

@@ -135,6 +135,7 @@ pub enum NodeMessage {
     Transfer,
     Support,
     Refetch,
+    Disk,
 }
 
 /// What a client did or learned.
@@ -190,6 +191,11 @@ pub enum ClientEvent {
     Listed {
         rooms: Vec<ListedRoom>,
         is_partial: bool,
+    },
+    /// A page of the change stream. After one that `is_last`, nothing committed before its call is missing.
+    Changes {
+        entries: Vec<(String, u64)>,
+        is_last: bool,
     },
     /// A write, call or subscription ended with an error that a retry does not cure.
     Failed {
@@ -253,7 +259,7 @@ pub enum Record {
         node: NodeId,
         files: Vec<(ShardId, ReplicaId)>,
     },
-    /// A shard has a new room, other than a system room.
+    /// A shard has a new room, other than a system room. Once a split has begun, also a new entry in one.
     Room {
         shard: ShardId,
         tenant: TenantId,
@@ -292,6 +298,11 @@ pub enum Record {
     /// The first message of a type between nodes.
     Sent(NodeMessage),
     Mirror(ShardId, MirrorEvent),
+    /// A split has ended, and the grid of a replica that has reported its purge has these bodies of residents.
+    Cleared {
+        shard: ShardId,
+        bodies: Vec<String>,
+    },
 }
 
 impl fmt::Display for Record {

@@ -11,4 +11,5 @@ mod rivals;
 mod rolling;
 mod roster;
 pub(crate) mod session;
+pub(crate) mod splits;
 pub mod upgrade;

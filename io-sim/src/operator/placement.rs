@@ -122,7 +122,10 @@ impl World<'_> {
             requests.push(Request::Configure(operator.settings.clone()));
         }
         let wanted = setup.first_shards.unwrap_or(1) + setup.added_shards;
-        let count = wanted.saturating_sub(directory.data_shards().count() as u32);
+        let count = wanted.saturating_sub(
+            directory.data_shards().filter(|it| !self.cluster.seen.split_shards.contains(&it.id)).count()
+                as u32,
+        );
         // Shards that are added earlier to a new cluster go to its configured tenants.
         if operator.adds_shards && count > 0 && (directory.is_complete || setup.migrates()) {
             requests.push(Request::AddShards { count, sizes: agent.config().sizes.clone() });
@@ -154,6 +157,7 @@ impl World<'_> {
             self.cluster.machines[usize::from(node.0)].is_dead && agent.observed().live(node).is_none()
         };
         shard.replicas.iter().any(|placed| is_dead(placed.node))
+            && shard.founders > 0
             && !self.has_started(shard)
             && agent.directory().tenants_on(shard.id).next().is_none()
             && agent.observed().leader(shard).is_none()
@@ -165,6 +169,7 @@ impl World<'_> {
         self.follow_directory();
         self.follow_hold();
         self.run_rivals();
+        self.run_splits();
         if self.cluster.operator.turns.is_multiple_of(STATUS_EVERY) {
             self.record_verdict();
         }

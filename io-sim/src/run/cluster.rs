@@ -97,9 +97,20 @@ impl World<'_> {
             let (placement, clients) = (self.placement_waits(), self.client_waits());
             polls = if placement.is_empty() && clients.is_empty() { polls + 1 } else { 0 };
             if polls == 0 && self.now >= end {
+                self.note_waits();
                 self.record(Record::Unsettled { placement, clients });
                 self.stopped = true;
             }
+        }
+    }
+
+    /// Notes what each replica waits for and reports.
+    pub(crate) fn note_waits(&mut self) {
+        for place in 0..self.processes.len() {
+            let Some(waits) = self.replica(place).map(|it| it.waits_for()) else { continue };
+            let mut reports = self.agent(self.host_of(place)).into_iter().flat_map(|it| it.report().replicas);
+            let report = reports.find(|it| (it.shard, it.id) == self.key_at(place));
+            self.record(Record::Note(format!("{:?}: {waits}; {report:?}", self.key_at(place))));
         }
     }
 

@@ -88,7 +88,7 @@ enum Gap {
 
 /// A token is its tenant's index, a dot and its claims. Signatures belong to the IO layer.
 #[derive(Debug)]
-struct Verifier([Arc<TokenRules>; 2]);
+struct Verifier([Arc<TokenRules>; 3]);
 
 impl TokenVerifier for Verifier {
     fn verify(&self, token: &str) -> Result<(Claims, Arc<TokenRules>), TokenError> {
@@ -98,6 +98,16 @@ impl TokenVerifier for Verifier {
         let (rules, claims) = parts.ok_or(TokenError::Invalid("the token has no known key"))?;
         Ok((Claims::parse(claims.as_bytes())?, rules.clone()))
     }
+}
+
+/// The last tenant is that of the residents' backend.
+pub(crate) fn accept_signed_tokens(edge: &mut Edge) {
+    let rules = [TENANTS[0], TENANTS[1], super::residents::BACKEND.tenant].map(|tenant| {
+        let mut rules = TokenRules::new(tenant, "model");
+        (rules.max_lifetime, rules.server_tokens) = (TOKEN_LIFETIME_MAX, true);
+        Arc::new(rules)
+    });
+    edge.set_token_verifier(Some(Arc::new(Verifier(rules))));
 }
 
 impl ApiClients {
@@ -163,12 +173,7 @@ impl ApiClients {
                 TENANTS.map(|tenant| (tenant, Quotas { tenant_percent: 0, user_percent: self.quota })),
             );
         }
-        let rules = TENANTS.map(|tenant| {
-            let mut rules = TokenRules::new(tenant, "model");
-            (rules.max_lifetime, rules.server_tokens) = (TOKEN_LIFETIME_MAX, true);
-            Arc::new(rules)
-        });
-        edge.set_token_verifier(Some(Arc::new(Verifier(rules))));
+        accept_signed_tokens(edge);
     }
 
     pub(crate) fn are_done(&self) -> bool {

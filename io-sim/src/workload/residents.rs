@@ -23,6 +23,8 @@ use crate::world::{Event, World};
 
 /// The users of every tenant. The first creates the private rooms.
 pub(crate) const NAMES: [&str; 2] = ["ada", "bob"];
+/// In some runs, a further resident only reads the change stream.
+pub(crate) const BACKEND: User = User { tenant: EXISTING[0], name: "backend" };
 const NEVER: Instant = Instant(u64::MAX);
 /// The mean time between two steps of a client.
 const THINK_TIME: Duration = Duration::from_millis(250);
@@ -49,6 +51,12 @@ pub(crate) fn owns(tenant: TenantId) -> bool {
     tenant >= EXISTING[0]
 }
 
+/// The bodies of residents' messages in these bytes.
+pub(crate) fn bodies_in(bytes: &[u8]) -> Vec<String> {
+    let texts = bytes.split(|byte| *byte == b'"').filter(|it| it.starts_with(b"t1") && it.len() < 16);
+    texts.map(|it| format!("\"{}\"", String::from_utf8_lossy(it))).collect()
+}
+
 fn all() -> impl Iterator<Item = User> {
     EXISTING.into_iter().chain(CREATED).flat_map(|tenant| NAMES.map(|name| User { tenant, name }))
 }
@@ -69,7 +77,7 @@ impl Residents {
     /// Adds them to `users`, and after them the user of the probe.
     fn new(setup: &Setup, seed: u64, users: &mut Vec<users::User>) -> Self {
         let (first, mut clients) = (users.len(), Vec::new());
-        for (index, user) in (0..).zip(all()) {
+        for (index, user) in (0..).zip(all().chain(setup.has_backend.then_some(BACKEND))) {
             let app = App::new(user, setup.edges(), Random::new(seed, "cluster client", index));
             clients.push(Client { app, steps: 0, step_at: None, wake_at: NEVER });
             let mut added = users::User::new(users.len() as u32, user.name.into(), Kind::Resident);

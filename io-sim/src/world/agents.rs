@@ -40,6 +40,7 @@ impl World<'_> {
             machine.agent.insert(Agent::new(config, log, process.pool.clone(), process.time(self.now)));
         agent.set_profile(setup.profile(host, self.now));
         agent.set_reached(machine.reached);
+        agent.set_disk(1 << 39, 1 << 40);
         self.record(Record::Note(format!("machine {host} starts")));
         if let Some(replica) = first {
             self.open_replica(

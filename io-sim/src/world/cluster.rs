@@ -131,6 +131,11 @@ impl World<'_> {
         }
     }
 
+    /// Whether a replica is a mirror. It promises nothing yet, and is observed from its first turn as a voter.
+    pub(crate) fn is_copying(&self, place: Place) -> bool {
+        self.replica(place).is_some_and(|it| it.is_mirror())
+    }
+
     /// Whether an accident has begun. It breaks the assumptions of every observation but the [`Record`]s.
     pub(crate) fn is_in_accident(&self) -> bool {
         self.cluster.phase.is_accident()

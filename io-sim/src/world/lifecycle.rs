@@ -90,6 +90,9 @@ impl World<'_> {
         self.users.webhooks.iter().for_each(|webhooks| webhooks.apply(&mut started));
         self.users.api.iter().for_each(|api| api.apply(&mut started));
         self.users.greed.iter().for_each(|greed| greed.apply(&mut started));
+        if self.cluster.setup.has_backend {
+            crate::workload::api::accept_signed_tokens(&mut started);
+        }
         self.users.edge_options.apply(&mut started);
         started
     }

@@ -80,7 +80,7 @@ impl World<'_> {
         if self.has_agents() {
             self.record_replica(place);
         }
-        if self.is_in_accident() {
+        if self.is_in_accident() || self.is_copying(place) {
             return Vec::new();
         }
         let (mut seen, mut reached) = (Vec::new(), Marks::default());

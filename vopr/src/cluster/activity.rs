@@ -37,10 +37,12 @@ pub(crate) enum Count {
     Transfer,
     Support,
     Refetch,
+    Splits,
+    Compactions,
 }
 
 /// In the order of [`Count`]: its name, and its minimum in 100 runs, which is about a third of the usual number.
-const ROWS: [(&str, u64); 26] = [
+const ROWS: [(&str, u64); 28] = [
     ("runs", 0),
     ("acknowledged messages", 7_500),
     ("messages acknowledged during an outage", 1_400),
@@ -67,6 +69,8 @@ const ROWS: [(&str, u64); 26] = [
     ("runs with transfer messages", 20),
     ("runs with support messages", 30),
     ("runs with refetch messages", 3),
+    ("splits", 4),
+    ("compactions of the directory", 5),
 ];
 
 /// The counts of one run, taken from its records.
@@ -87,6 +91,7 @@ impl Activity {
             Record::Directory(directory) => {
                 let removed = directory.nodes.values().filter(|node| node.state == NodeState::Removed);
                 counts[Count::RemovedNodes as usize] = removed.count() as u64;
+                counts[Count::Splits as usize] = directory.splits().len() as u64;
                 counts[Count::Migrations as usize] = u64::from(directory.is_complete && !directory.spreads);
                 &[]
             }
@@ -112,6 +117,7 @@ impl Activity {
             Record::Leader { view: 1.., .. } => &[Count::ViewChanges],
             Record::Step { text, .. } if text.starts_with("move the replica") => &[Count::Moves],
             Record::Step { text, .. } if text.starts_with("transfer the leadership") => &[Count::Transfers],
+            Record::Step { text, .. } if text.starts_with("compact") => &[Count::Compactions],
             Record::Decided { is_committed: false, .. } => &[Count::Superseded],
             Record::Sent(NodeMessage::Clock) => &[Count::Clock],
             Record::Sent(NodeMessage::Heartbeat) => &[Count::Heartbeat],

@@ -1,6 +1,5 @@
 //! The lookup of a command's room, and the checks of who may do what.
 
-mod ranges;
 mod revocations;
 pub(super) mod rights;
 

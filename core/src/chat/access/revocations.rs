@@ -109,7 +109,7 @@ impl Chat {
         if turn.is_strict() { Ok(()) } else { self.check_quota(turn, (Table::Revocations, 1), tenant, "") }
     }
 
-    fn drop_revocations(&mut self, is_dropped: &dyn Fn(&RevocationRow) -> bool) {
+    pub(in crate::chat) fn drop_revocations(&mut self, is_dropped: &dyn Fn(&RevocationRow) -> bool) {
         let Revocations { slots, index } = &mut self.revocations;
         index.retain(|(tenant, _), slot| {
             let is_kept = !is_dropped(RevocationRow::at(&self.forest, *slot));

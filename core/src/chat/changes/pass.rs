@@ -106,7 +106,9 @@ impl Pass<'_, '_> {
                 epoch: epoch.get(),
                 first: time,
             };
-            let counts = *tenant == self.query.tenant.0 && name.get().starts_with(self.query.prefix);
+            let counts = *tenant == self.query.tenant.0
+                && name.get().starts_with(self.query.prefix)
+                && !self.chat.has_moved(self.query.tenant, name.get());
             if step == STEPS_MAX || (counts && !self.put(&item)) {
                 return false;
             }
@@ -153,6 +155,7 @@ impl Pass<'_, '_> {
             && !self.chat.details(id).has(tables::DELETED)
             && ChangeRow::at(&self.chat.forest, id).created <= self.at.until.time
             && tables::room_name(&self.chat.forest, id).starts_with(self.query.prefix)
+            && !self.chat.is_foreign(id)
     }
 
     /// Gives a room's changes. Returns whether they are complete.

@@ -75,6 +75,7 @@ impl Chat {
             (Err(used), _) if used.has(FINAL) && publish.kind == NO_KIND => {
                 repeated(used, publish, 0, conflict(used.number())).map(|it| Outcome { time: it.epoch, ..it })
             }
+            _ if self.has_moved(publish.tenant, publish.room) => Err(turn.refused(ErrorCode::WrongShard)),
             _ => Err(turn.refused(ErrorCode::RoomDeleted)),
         })
     }

@@ -127,7 +127,9 @@ impl Walk<'_, '_> {
             let id = self.at.slot.get();
             self.steps_left = self.steps_left.saturating_sub(ROOM_STEPS);
             if self.steps_left == 0
-                || (self.chat.room_row(id).tenant == self.person.0 && !self.entries(id, blocks)?)
+                || (self.chat.room_row(id).tenant == self.person.0
+                    && !self.chat.is_foreign(id)
+                    && !self.entries(id, blocks)?)
             {
                 return Ok(());
             }

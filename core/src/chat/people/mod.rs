@@ -17,6 +17,7 @@ use crate::machine::{PutAnswer, Unanswered};
 use crate::store::history::reader::Blocks;
 use crate::store::rows::Source;
 use crate::types::TenantId;
+use crate::wire::chat::Outcome;
 use crate::wire::people::{PeopleQuery, PersonChange};
 use crate::wire::rooms::Subject;
 
@@ -43,12 +44,17 @@ impl Chat {
                 return self.begin_deletion(turn, subject, (erases, shards, keep_s), feed);
             }
             PersonChange::Progress(deletion) => self.advance_deletion(subject, deletion),
+            PersonChange::ClearTexts if self.has_moved(subject.tenant, subject.room) => {
+                Err(ErrorCode::WrongShard)
+            }
             PersonChange::ClearTexts => {
                 self.clear_texts(subject);
                 Ok(())
             }
         };
-        done.map(|()| turn.outcome()).map_err(refused)
+        // An edge that has missed a split does not copy a block to all shards.
+        let epoch = self.check_tenant(subject.tenant).unwrap_or(0).into();
+        done.map(|()| Outcome { epoch, ..turn.outcome() }).map_err(refused)
     }
 
     #[cold]
@@ -88,9 +94,12 @@ pub(super) fn answer(
 ) -> Result<(), Unanswered> {
     let room = match query {
         _ if !chat.has_rows() || !chat.is_extended() => Err(ErrorCode::UpgradePending),
-        PeopleQuery::Recipients { tenant, room, .. } => {
-            chat.rooms.find(&chat.forest, tenant, room).map(Some).ok_or(ErrorCode::RoomUnknown)
-        }
+        PeopleQuery::Recipients { tenant, room, .. } => chat.check_owned(tenant, room).and(
+            chat.rooms
+                .find(&chat.forest, tenant, room)
+                .map(Some)
+                .ok_or_else(|| chat.missing_room(tenant, room)),
+        ),
         _ => Ok(None),
     };
     let Ok(id) = room.inspect_err(|error| refuse(chat, *error, None, answer)) else { return Ok(()) };

@@ -6,7 +6,7 @@
 use alloc::vec::Vec;
 
 use crate::chat::rows::Note;
-use crate::chat::tables::{self, DeletionRow, Details, Origin, Row as _, SettingsRow, Text};
+use crate::chat::tables::{self, DeletionRow, Details, Origin, Room, RoomId, Row as _, SettingsRow, Text};
 use crate::chat::{Chat, Done, NEVER_FULL, Turn, presence};
 use crate::errors::ErrorCode;
 use crate::store::rows::Source;
@@ -28,6 +28,19 @@ impl Chat {
             return Err(refused(ErrorCode::EpochMismatch));
         }
         ShardEvent::Deleted { tenant, room: name, epoch }.encode(feed).expect(NEVER_FULL);
+        self.remove_room(id, name, feed);
+        let (time, epoch, tenant) = (turn.time.into(), epoch.into(), tenant.0.into());
+        self.changes.note_deletion(
+            &mut self.forest,
+            id,
+            &DeletionRow { time, epoch, tenant, name: Text::new(name) },
+        );
+        Ok(outcome)
+    }
+
+    #[inline(never)]
+    pub(in crate::chat) fn remove_room(&mut self, id: RoomId, name: &str, feed: &mut Vec<u8>) {
+        let room @ Room { tenant, .. } = self.room_row(id);
         self.presence.clear(&mut self.forest, id, |forest, user| {
             presence::depart(forest, (&mut self.quotas, &mut self.long_names), (id, user), feed);
         });
@@ -53,12 +66,5 @@ impl Chat {
         }
         Origin::clear(&mut self.forest, id);
         *Details::at_mut(&mut self.forest, id) = Details::deleted(room.head);
-        let (time, epoch, tenant) = (turn.time.into(), epoch.into(), tenant.0.into());
-        self.changes.note_deletion(
-            &mut self.forest,
-            id,
-            &DeletionRow { time, epoch, tenant, name: Text::new(name) },
-        );
-        Ok(outcome)
     }
 }

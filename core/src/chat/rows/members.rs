@@ -317,11 +317,17 @@ impl Chat {
             &from.to_be_bytes(),
             &mut |room, value| {
                 let (room, member) = (place_of(room), self.decode_member(value));
-                found.extend((member.is_listed() && self.is_current(room)).then_some((room.0, member)));
+                found.extend(
+                    (member.is_listed() && self.is_current(room) && !self.is_foreign(room.0))
+                        .then_some((room.0, member)),
+                );
                 found.len() < limit
             },
         );
-        for (slot, id, _) in self.members.of_user(&self.forest, (tenant, user), 0).filter(|row| row.1 >= from)
+        for (slot, id, _) in self
+            .members
+            .of_user(&self.forest, (tenant, user), 0)
+            .filter(|row| row.1 >= from && !self.is_foreign(row.1))
         {
             found.insert(found.partition_point(|(other, _)| *other < id), (id, self.table_member(slot)));
         }

@@ -62,10 +62,13 @@ pub(super) enum Note {
     Trimming = 5,
     /// The number of users' deletions that are unfinished.
     Deletions = 6,
+    /// The last split, and the task that follows it.
+    Fence = 7,
+    Shedding = 8,
 }
 
 /// The notes that exist at most once, and so always have a place.
-const SINGLE_NOTES: usize = 4;
+const SINGLE_NOTES: usize = 6;
 /// The classes by which rows are counted.
 pub(super) const THREADS: u8 = 1;
 pub(super) const ANNOTATIONS: u8 = 2;

@@ -32,6 +32,7 @@ impl Chat {
             && (others
                 || (can_write
                     && (has(Note::Erasing)
+                        || self.fence.is_shedding
                         || self.forest.scarce_erasures().is_some()
                         || self.row_space(Claim::Bulk(self.forest.rows.budget() / 4)).is_none())))
     }
@@ -54,6 +55,10 @@ impl Chat {
         } else {
             self.plan_announcing(&mut source, &mut steps);
             self.plan_trimming(timestamp, &mut source, &mut steps);
+            // It comes last, because other steps may be for the same rooms.
+            if self.fence.is_shedding {
+                self.plan_shedding(space / 2, &mut source, &mut steps);
+            }
         }
         source.check()?;
         Ok(steps)
@@ -72,6 +77,9 @@ impl Chat {
                 Step::Announce(id, user) => {
                     self.announce_member(*id, core::str::from_utf8(user).unwrap_or_default(), feed);
                 }
+                Step::Shed(id) => self.shed(*id),
+                Step::Unqueue => self.add_to_note(Note::Deletions, -1),
+                Step::EndShedding => self.end_shedding(),
                 Step::MoveMember(slot) => self.move_member(*slot),
                 Step::MoveAnnotation(slot) => self.move_annotation(*slot),
             }

@@ -1,7 +1,8 @@
 //! An agent's part in keeping one history: when a missing file may be formatted, and which copy of the log to follow.
 //!
 //! Invariant: two copies of the log are joined only if they have the same beginning and generation. A copy of a lower
-//! generation may have changes that a recovery gave up, so it is fetched again from its start.
+//! generation may have changes that a recovery gave up, so it is fetched again from its start. So is one that has missed a
+//! compaction.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -22,6 +23,13 @@ use crate::types::{Address, Instant, ReplicaId, ShardId};
 use crate::vsr::lifecycle::history::REPORTED;
 use crate::wire::frame::{FrameHeader, NUMBER_MAX};
 
+/// A log's generation, and its number of compactions.
+type Edition = (u64, u64);
+
+fn edition(log: &DirectoryLog) -> Edition {
+    (log.directory().position().0, log.compactions())
+}
+
 /// What a driver does for [`Output::Start`] if the replica has no data file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -37,8 +45,8 @@ pub enum IfMissing {
 pub(super) struct Continuity {
     /// The position that this node's copy once had.
     pub(super) reached: (u64, u64),
-    /// The log of a higher generation, while it is being fetched.
-    incoming: Option<(u64, DirectoryLog)>,
+    /// The log of a later edition, while it is being fetched.
+    incoming: Option<(Edition, DirectoryLog)>,
     /// The log has a new generation, and the old group's replica has not been stopped yet.
     pub(super) is_switching: bool,
     /// When the last frame from another beginning came.
@@ -77,9 +85,7 @@ impl Agent {
     #[must_use]
     pub fn as_mirror(&self, shard: ShardId, replica: ReplicaId) -> Option<Vec<ForkPlan>> {
         let directory = self.directory();
-        (directory.is_mirror(shard, replica)
-            && !directory.is_handing_over(shard)
-            && directory.position() >= self.continuity.reached)
+        (directory.starts_as_mirror(shard, replica) && directory.position() >= self.continuity.reached)
             .then(|| directory.forks_of(shard))
     }
 
@@ -111,13 +117,14 @@ impl Agent {
     }
 
     fn switch_to(&mut self, log: DirectoryLog) {
-        (self.log, self.version, self.dropped) = (log, 0, 0);
+        (self.log, self.version, self.dropped) = (log, 0, (0, 0));
         (self.continuity.incoming, self.continuity.is_switching) = (None, true);
     }
 
     pub(super) fn stamp(&self, header: &mut FrameHeader) {
         let directory = self.directory();
         (header.op, header.view) = (directory.continuity.beginning.into(), directory.position().0.into());
+        header.commit = self.log.compactions().into();
     }
 
     /// Handles a message from another beginning or generation. Returns false for one of ours.
@@ -127,7 +134,8 @@ impl Agent {
         header: &FrameHeader,
         message: &Message,
     ) -> bool {
-        let (node, ours, theirs) = (NodeId::of(from), self.directory().position().0, header.view.get());
+        let (node, ours, theirs) =
+            (NodeId::of(from), edition(&self.log), (header.view.get(), header.commit.get()));
         if self.directory().is_foreign(header.op.get()) {
             if let Some(NodeId(id)) = node.filter(|_| !self.has_met_other_beginning()) {
                 let text = format!(
@@ -140,7 +148,7 @@ impl Agent {
         }
         match message {
             _ if theirs == ours => return false,
-            _ if theirs > ours && node.is_some() => self.fetch_generation(from, theirs, message),
+            _ if theirs > ours && node.is_some() => self.fetch_edition(from, theirs, message),
             _ if theirs > ours || self.node().is_none() => {}
             Message::Heartbeat { .. } => {
                 self.send(from, &Message::Heartbeat { log_end: self.log.end(), report: None });
@@ -151,16 +159,16 @@ impl Agent {
         true
     }
 
-    fn fetch_generation(&mut self, from: Address, generation: u64, message: &Message) {
+    fn fetch_edition(&mut self, from: Address, theirs: Edition, message: &Message) {
         let incoming = &mut self.continuity.incoming;
-        incoming.take_if(|(wanted, _)| *wanted != generation);
-        let (_, log) = incoming.get_or_insert_with(|| (generation, DirectoryLog::default()));
+        incoming.take_if(|(wanted, _)| *wanted != theirs);
+        let (_, log) = incoming.get_or_insert_with(|| (theirs, DirectoryLog::default()));
         match message {
             Message::Log { offset, bytes } if *offset == log.end() => log.extend(*offset, bytes),
             Message::Heartbeat { .. } => {}
             _ => return,
         }
-        if log.directory().position().0 == generation {
+        if edition(log) == theirs {
             let log = core::mem::take(log);
             return self.switch_to(log);
         }

@@ -17,7 +17,7 @@ use crate::directory::requests::{Founding, Refusal, Request};
 use crate::directory::state::{Change, NodeId};
 use crate::directory::steward::Order;
 use crate::errors::ErrorCode;
-use crate::shard::map::{DIRECTORY, FIRST_SHARD, TENANT_SHARDS_MAX};
+use crate::shard::map::{DIRECTORY, FIRST_SHARD, TENANT_SHARDS_DEFAULT};
 use crate::types::{Instant, ShardId};
 use crate::wire::chat::BODY_MAX;
 
@@ -162,7 +162,7 @@ impl Agent {
         }
         let (directory, observed) = (self.directory().clone(), self.observed());
         let recorded = self.record_beginning(&observed).or_else(|| balancer::finish(&directory, &observed));
-        if let Some(step) = recorded.or_else(|| self.set_up(&observed)) {
+        if let Some(step) = recorded.or_else(|| self.set_up(&observed)).or_else(|| self.compact(&observed)) {
             return self.take(step);
         }
         // A new coordinator may not have heard from every node yet, or know of its predecessor's last step.
@@ -173,6 +173,27 @@ impl Agent {
             self.coordinator.next_step = self.now.after(directory.settings.step_pause);
             self.take(step);
         }
+    }
+
+    /// It waits until nobody needs the last change to learn its [`Outcome`].
+    fn compact(&self, observed: &Observed) -> Option<Step> {
+        let (directory, is_quiet) =
+            (self.directory(), self.now.since(self.coordinator.proposed.1) >= PROPOSAL_TIMEOUT);
+        if !is_quiet || !directory.is_extended() || !self.log.is_worth_compacting(self.config.chunk) {
+            return None;
+        }
+        // Only a removed node is missing from the reports.
+        let is_level = |node: &NodeId| {
+            observed
+                .nodes
+                .get(node)
+                .is_none_or(|it| it.up_for.is_some() && it.report.version == directory.version)
+        };
+        let nodes = directory.nodes.keys().copied().filter(is_level).collect();
+        Some(Step {
+            action: Action::Change(Change::Compact { nodes }),
+            reason: "compact the directory's log".into(),
+        })
     }
 
     /// The next step in listing the tenants that the cluster had, or was configured with, before it had a directory.
@@ -202,7 +223,7 @@ impl Agent {
         if !strays.is_empty() && !strays.contains(&id) {
             return None;
         }
-        shards.truncate(if directory.spreads && strays.is_empty() { TENANT_SHARDS_MAX } else { 1 });
+        shards.truncate(if directory.spreads && strays.is_empty() { TENANT_SHARDS_DEFAULT } else { 1 });
         shards.iter().try_for_each(|shard| refuses_others(shard).map(drop))?;
         let name = self
             .config

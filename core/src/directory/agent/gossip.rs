@@ -9,6 +9,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::disks::{Disk, bar_unfit};
 use super::{Agent, Output};
 use crate::directory::codec::{Field, variants};
 use crate::directory::observed::{NodeReport, Observed, SILENT, Sighting};
@@ -21,6 +22,8 @@ use crate::wire::frame::{Command, Frame, FrameHeader};
 /// The interval of heartbeats, and the shortest when there is news.
 const HEARTBEAT: Duration = Duration::from_millis(250);
 const EXPEDITED: Duration = Duration::from_millis(20);
+/// One in this many heartbeats comes with the disk's space.
+const DISK_EVERY: usize = 4;
 
 #[derive(Debug)]
 pub(super) enum Message {
@@ -41,9 +44,12 @@ pub(super) enum Message {
         name: String,
         holds_release: bool,
     },
-    /// Asks a node of a higher generation for its log.
+    /// Asks a node of a later edition for its log.
     Refetch {
         offset: u64,
+    },
+    Disk {
+        disk: Disk,
     },
 }
 variants!(Message:
@@ -52,6 +58,7 @@ variants!(Message:
     3 => Transfer { shard, view, to },
     4 => Support { name, holds_release },
     7 => Refetch { offset },
+    8 => Disk { disk },
 );
 
 #[derive(Debug)]
@@ -76,6 +83,7 @@ struct Peer {
     /// The incarnation and counter of that report's frame.
     frame: (u64, u64),
     report: NodeReport,
+    disk: Disk,
 }
 
 impl Gossip {
@@ -129,6 +137,7 @@ impl Agent {
                 self.log.extend(offset, &bytes);
                 self.send(from, &Message::Heartbeat { log_end: self.log.end(), report: None });
             }
+            (Message::Disk { disk }, Some(node)) => self.record_disk(node, disk),
             (Message::Transfer { shard, view, to }, Some(_)) => {
                 self.outputs.push_back(Output::Order(Order::Transfer { shard, view, to }));
             }
@@ -151,6 +160,12 @@ impl Agent {
         }
     }
 
+    fn record_disk(&mut self, node: NodeId, disk: Disk) {
+        if let Some(peer) = self.gossip.peers.get_mut(&node) {
+            peer.disk = disk;
+        }
+    }
+
     fn record(&mut self, node: NodeId, frame: (u64, u64), report: NodeReport) {
         let Some(peer) = self.gossip.peers.get_mut(&node) else { return };
         let (is_up, is_same_process) = (self.now.since(peer.at) < SILENT, frame.0 == peer.frame.0);
@@ -158,9 +173,10 @@ impl Agent {
             return;
         }
         let up_since = peer.up_since.filter(|_| is_up && is_same_process).or(Some(self.now));
-        *peer = Peer { at: self.now, up_since, frame, report };
-        // Setting up takes several steps that each wait for a report.
-        self.coordinator.may_have_changed |= !self.directory().is_complete;
+        (peer.at, peer.up_since, peer.frame, peer.report) = (self.now, up_since, frame, report);
+        // Setting up and splitting take several steps that each wait for a report.
+        self.coordinator.may_have_changed |=
+            !self.directory().is_complete || self.directory().open_split().is_some();
     }
 
     pub(super) fn send(&mut self, to: Address, message: &Message) {
@@ -206,10 +222,35 @@ impl Agent {
             self.gossip.counter += 1;
             self.record(me, (self.gossip.incarnation, self.gossip.counter), report);
         }
+        if self.disk.1 > 0 && self.gossip.rounds.is_multiple_of(DISK_EVERY) {
+            let files = self.hosted.iter().map(|((shard, _), it)| (*shard, it.bytes)).collect();
+            let disk = Disk { free: self.disk.0, total: self.disk.1, files };
+            for node in directory_nodes {
+                if Some(node) == me {
+                    self.record_disk(node, disk.clone());
+                } else {
+                    self.send(node.address(), &Message::Disk { disk: disk.clone() });
+                }
+            }
+        }
         if self.log.is_stuck() && !core::mem::replace(&mut self.gossip.has_noted_stuck, true) {
             let text =
                 format!("cannot apply version {} of the directory: upgrade this node", directory.version + 1);
             self.outputs.push_back(Output::Note { text, is_problem: true });
+        }
+    }
+
+    /// Sends the change that made this version to all nodes, which would otherwise get it with their next heartbeat.
+    pub(super) fn push_version(&mut self) {
+        let directory = self.directory().clone();
+        let Some(start) = self.log.entry(directory.version).map(|it| self.log.bytes().len() - it.len() - 4)
+        else {
+            return;
+        };
+        for node in directory.nodes.values().filter(|it| it.state != NodeState::Removed) {
+            if Some(node.id) != self.node() {
+                self.compare_logs(node.id.address(), start as u64);
+            }
         }
     }
 
@@ -222,6 +263,15 @@ impl Agent {
             Sighting { silent, up_for, report: peer.report.clone() }
         };
         let nodes = self.gossip.peers.iter().map(|(node, peer)| (*node, sighting(peer))).collect();
-        Observed { nodes, barred: self.coordinator.barred(self.now) }
+        let disks: Vec<_> = self
+            .gossip
+            .peers
+            .iter()
+            .map(|(node, it)| (*node, &it.disk))
+            .filter(|(_, it)| it.total > 0)
+            .collect();
+        let mut barred = self.coordinator.barred(self.now);
+        bar_unfit(self.directory(), &disks, &mut barred);
+        Observed { nodes, barred }
     }
 }

@@ -36,6 +36,8 @@ pub(super) struct Hosted {
     transfers: usize,
     /// If it was started as a mirror and is still listed as one, the number of forks that its file has followed.
     mirrors: Option<usize>,
+    /// The size of its data file.
+    pub(super) bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +58,7 @@ impl Hosted {
             is_missing: false,
             transfers: 0,
             mirrors: None,
+            bytes: 0,
         }
     }
 }
@@ -186,7 +189,14 @@ impl Agent {
             (hosted.failing_since, hosted.restarts) = (None, 0);
         }
         let summary = |it: &ReplicaReport| {
-            (it.condition, it.leads_for.is_some(), it.config, it.ranges_through, it.strays.len())
+            (
+                it.condition,
+                it.leads_for.is_some(),
+                it.config,
+                it.ranges_through,
+                it.strays.len(),
+                it.strays.first().copied(),
+            )
         };
         if hosted.report.as_ref().is_none_or(|(old, _)| summary(old) != summary(&report)) {
             self.gossip.expedite();
@@ -198,18 +208,18 @@ impl Agent {
     pub(super) fn follow_placement(&mut self) {
         let directory = self.directory().clone();
         let Some(me) = self.node().filter(|_| directory.exists()) else { return };
-        for &(_, shard, replica) in self.log.dropped()[self.dropped..].iter().filter(|(node, ..)| *node == me)
-        {
+        let done = if self.dropped.0 == self.log.compactions() { self.dropped.1 } else { 0 };
+        for &(_, (shard, replica)) in self.log.dropped()[done..].iter().filter(|(node, ..)| *node == me) {
             self.hosted.remove(&(shard, replica));
             self.outputs.push_back(Output::Stop { shard, replica, deletes: true });
         }
-        self.dropped = self.log.dropped().len();
+        self.dropped = (self.log.compactions(), self.log.dropped().len());
         // An earlier version could let a mirror take over on the terms of an earlier handover.
         let is_outdated = directory.standby().is_some() && directory.position() < self.continuity.reached;
         let placed = directory.replicas_on(me).filter(|_| !directory.is_lost(me) && !is_outdated);
         let wanted: Vec<_> = placed.map(|(shard, placed)| (shard.id, placed.id)).collect();
         for (&(shard, id), hosted) in &mut self.hosted {
-            hosted.mirrors.take_if(|_| !directory.is_mirror(shard, id) || directory.is_handing_over(shard));
+            hosted.mirrors.take_if(|_| !directory.starts_as_mirror(shard, id));
         }
         let must_restart = |key: &(ShardId, ReplicaId)| {
             self.as_mirror(key.0, key.1).is_some_and(|forks| self.hosted[key].mirrors != Some(forks.len()))
@@ -231,7 +241,7 @@ impl Agent {
     }
 
     fn start(&mut self, (shard, replica): (ShardId, ReplicaId)) {
-        let Some(entry) = self.log.directory().shards.get(&shard) else { return };
+        let Some(entry) = self.log.directory().hosted_shard(shard) else { return };
         let config =
             entry.sizes.config(self.config.cluster, shard, replica).expect("the directory has checked them");
         let members = self.first_members(entry, replica);

@@ -9,6 +9,7 @@ mod clock;
 mod continuity;
 mod coordinator;
 mod copies;
+mod disks;
 mod extension;
 mod gossip;
 mod hosting;
@@ -53,7 +54,7 @@ pub struct AgentConfig {
     pub first: Option<(ReplicaId, Sizes)>,
     /// The memory that this node's replicas may take together.
     pub memory_mib: u64,
-    /// The most bytes of the log in one frame.
+    /// The most bytes of the log in one frame. Fewer bytes of changes are not compacted.
     pub chunk: usize,
 }
 
@@ -88,9 +89,11 @@ pub struct Agent {
     pool: Pool,
     now: Instant,
     log: DirectoryLog,
-    /// The version, and the number of dropped replicas, that have been acted on.
+    /// The version that has been acted on, and its numbers of compactions and of dropped replicas.
     version: u64,
-    dropped: usize,
+    dropped: (u64, usize),
+    /// The free and the total bytes of its disk.
+    disk: (u64, u64),
     hosted: BTreeMap<(ShardId, ReplicaId), Hosted>,
     is_draining: bool,
     clients: u64,
@@ -114,7 +117,8 @@ impl Agent {
             now: now.mono,
             version: log.directory().version,
             log,
-            dropped: 0,
+            dropped: (0, 0),
+            disk: (0, 0),
             is_draining: false,
             clients: 0,
             gossip: Gossip::new(now),
@@ -184,6 +188,11 @@ impl Agent {
         }
     }
 
+    /// The bytes of the disk with the data files. Until they are given, the balancer assumes that any file fits.
+    pub fn set_disk(&mut self, free: u64, total: u64) {
+        self.disk = (free, total);
+    }
+
     /// The number of its edge's connections. A node is removed only when it has none.
     pub fn set_clients(&mut self, clients: u64) {
         self.clients = clients;
@@ -194,6 +203,9 @@ impl Agent {
         self.advance(now.mono);
         match notice {
             Notice::Report(report) => self.on_report(report),
+            Notice::Size(shard, id, bytes) => {
+                self.hosted.get_mut(&(shard, id)).into_iter().for_each(|it| it.bytes = bytes)
+            }
             Notice::Health(view, facts) => self.on_health(view, facts),
             Notice::Entry { .. } if self.continuity.is_switching => {}
             Notice::Entry { version, entry } => self.log.append(version, &entry),
@@ -208,6 +220,9 @@ impl Agent {
             self.outputs.push_back(Output::Store(self.log.bytes().into()));
             self.announce();
             self.gossip.expedite();
+            if self.directory().open_split().is_some() && self.coordinates() {
+                self.push_version();
+            }
         }
         if self.now >= self.deadline() {
             self.supervise_replicas();

@@ -1,8 +1,8 @@
 //! The balancer: a pure function from the directory and the nodes' reports to the next step.
 //!
 //! Invariant: each step that is not a repair lowers a measure that no other such step raises, so an undisturbed cluster
-//! reaches a state without steps (I62, H58). In order of priority, the measures are: replicas on retiring nodes, replicas
-//! that share a zone, the spread of replicas, misplaced leaders, the spread of leaders, and the load of the busiest node.
+//! reaches a state without steps (I62, H58). In order of priority, the measures are: replicas on retiring or full nodes,
+//! replicas that share a zone, the spread of replicas, misplaced leaders, the spread of leaders, and the highest load.
 
 mod forecast;
 mod leaders;
@@ -79,8 +79,8 @@ pub fn plan(directory: &Directory, observed: &Observed) -> Plan {
     Plan { next, waits: balancer.waits }
 }
 
-/// A step that only records what has happened, takes a move back, or concerns the regions. It needs no pause, and is taken
-/// while the balancer is paused too.
+/// A step that only records what has happened, takes a move back, or concerns a split or the regions. It needs no pause, and
+/// is taken while the balancer is paused too.
 #[must_use]
 pub fn finish(directory: &Directory, observed: &Observed) -> Option<Step> {
     let step = |change, reason| Some(Step { action: Action::Change(change), reason });
@@ -133,7 +133,9 @@ pub fn finish(directory: &Directory, observed: &Observed) -> Option<Step> {
             return step(change, format!("remove node {}, which is empty", node.name));
         }
     }
-    super::regions::next_step(directory, observed)
+    super::splits::next(directory, observed)
+        .and_then(Result::ok)
+        .or_else(|| super::regions::next_step(directory, observed))
 }
 
 struct Balancer<'a> {
@@ -219,6 +221,7 @@ impl Balancer<'_> {
             self.waits.push(wait);
         }
         self.waits.extend(super::regions::waits(directory, observed));
+        self.waits.extend(super::splits::next(directory, observed).and_then(Result::err));
         let pending = directory.tenants.iter().filter(|tenant| !tenant.is_ready);
         self.waits.extend(pending.map(|tenant| format!("tenant {} waits for its shards", tenant.name)));
         self.waits.extend((!directory.is_complete).then(|| "the directory is being set up".into()));

@@ -13,6 +13,7 @@ use crate::directory::state::{Change, Directory, NodeId, NodeState, Placed, Shar
 use crate::errors::ErrorCode;
 use crate::shard::map::DIRECTORY;
 use crate::shard::membership::MEMBERS_MAX;
+use crate::types::ShardId;
 
 /// Moves in progress from which no further repair starts, and no further move of another kind.
 const REPAIRS_MAX: usize = 4;
@@ -29,7 +30,7 @@ type Census = BTreeMap<NodeId, Hosted>;
 
 fn census(directory: &Directory) -> Census {
     let mut census: Census = directory.nodes.keys().map(|node| (*node, Hosted::default())).collect();
-    for shard in directory.shards.values() {
+    for shard in directory.hosted_shards() {
         for placed in directory.placed(shard) {
             let hosted = census.entry(placed.node).or_default();
             hosted.count += usize::from(!placed.is_leaving && shard.id != DIRECTORY);
@@ -39,19 +40,19 @@ fn census(directory: &Directory) -> Census {
     census
 }
 
-/// The nodes for the replicas of a new shard. The first becomes its leader.
+/// The nodes for the replicas of a new shard. The first becomes its leader. Those of a split need space for a `copy`.
 pub(in crate::directory) fn place(
     directory: &Directory,
     observed: &Observed,
-    replicas: usize,
-    memory_mib: u32,
+    (replicas, memory_mib): (usize, u32),
+    (is_standby, copy): (bool, Option<ShardId>),
 ) -> Result<Vec<NodeId>, Refusal> {
     let (balancer, census) = (Balancer { directory, observed, waits: Vec::new() }, census(directory));
     let up: Vec<NodeId> = directory
         .nodes
         .keys()
         .copied()
-        .filter(|node| balancer.is_wanted(*node) && !directory.is_standby(*node))
+        .filter(|node| balancer.is_wanted(*node) && directory.is_standby(*node) == is_standby)
         .collect();
     let mut chosen = Vec::new();
     while chosen.len() < replicas {
@@ -59,7 +60,15 @@ pub(in crate::directory) fn place(
             .iter()
             .copied()
             .filter(|node| !chosen.contains(node) && balancer.has_memory(&census, *node, memory_mib));
-        let Some(node) = balancer.best(free, &chosen, &census) else {
+        let fits = |node: &NodeId| copy.is_none_or(|shard| observed.has_space(shard, *node));
+        let Some(node) = balancer.best(free.clone().filter(fits), &chosen, &census) else {
+            if let Some(full) = free.clone().next() {
+                let cause = format!(
+                    "the disk of node {} has no space for a copy of the shard's file: enlarge it, or add a node",
+                    balancer.name(full)
+                );
+                return Err(Refusal::new(ErrorCode::PlacementImpossible, cause));
+            }
             let (up, fit) = (up.len(), chosen.len());
             let cause = format!(
                 "a new shard needs {replicas} nodes that are up and have {memory_mib} MiB left in their memory budget: {up} are up, \
@@ -89,8 +98,7 @@ pub(in crate::directory) fn mirror_hosts(
     let kept = nodes.len();
     for _ in 0..count {
         let is_free = |node: &NodeId| {
-            let fits = old.is_some_and(|it| it.node == *node)
-                || balancer.has_memory(&census, *node, shard.sizes.memory_mib);
+            let fits = old.is_some_and(|it| it.node == *node) || balancer.fits(&census, *node, shard);
             fits && balancer.is_wanted(*node)
                 && directory.is_standby(*node) != directory.is_displaced(shard)
                 && !nodes.contains(node)
@@ -121,6 +129,10 @@ impl Balancer<'_> {
             .is_some_and(|it| census[&node].memory_mib + u64::from(memory_mib) <= it.report.memory_mib)
     }
 
+    fn fits(&self, census: &Census, node: NodeId, shard: &ShardEntry) -> bool {
+        self.has_memory(census, node, shard.sizes.memory_mib) && self.observed.has_space(shard.id, node)
+    }
+
     /// How many of `others` are in the node's zone. A node without a zone shares none.
     fn neighbours(&self, node: NodeId, others: &[NodeId]) -> usize {
         let zone = |node: &NodeId| &self.directory.nodes[node].zone;
@@ -134,7 +146,9 @@ impl Balancer<'_> {
         others: &[NodeId],
         census: &Census,
     ) -> Option<NodeId> {
-        nodes.min_by_key(|node| (self.neighbours(*node, others), census[node].count, *node))
+        nodes.min_by_key(|node| {
+            (self.observed.is_short(*node), self.neighbours(*node, others), census[node].count, *node)
+        })
     }
 
     /// Whether a replica can never serve again under its id.
@@ -152,7 +166,7 @@ impl Balancer<'_> {
             shard.staying().filter(|placed| placed.id != old.id).map(|placed| placed.node).collect();
         let is_free = |node: &NodeId| {
             // A replica that is lost takes no memory, so its replacement fits on the same node.
-            let fits = *node == old.node || self.has_memory(census, *node, shard.sizes.memory_mib);
+            let fits = *node == old.node || self.fits(census, *node, shard);
             let is_near = self.directory.is_standby(*node) == self.directory.is_standby(old.node);
             fits && is_near && self.is_steady(*node) && !others.contains(node)
         };
@@ -246,7 +260,9 @@ impl Balancer<'_> {
             (it.directory.nodes[&placed.node].state == NodeState::Retiring)
                 .then(|| "the node is being removed".into())
         };
-        self.evict(&healthy, &census, retires).or_else(|| self.spread(&healthy, &census))
+        self.evict(&healthy, &census, retires)
+            .or_else(|| self.relieve(&healthy, &census))
+            .or_else(|| self.spread(&healthy, &census))
     }
 
     /// Moves the first replica for which there is a cause and a node.
@@ -266,6 +282,21 @@ impl Balancer<'_> {
                 self.waits.push(format!(
                     "no node can take the replica of {title} on node {name} ({cause}): add a node"
                 ));
+            }
+        }
+        None
+    }
+
+    /// Moves one replica at a time off a disk that is nearly full, unless more of its shard would then share a zone.
+    fn relieve(&self, shards: &[&ShardEntry], census: &Census) -> Option<Step> {
+        for shard in shards.iter().filter(|shard| shard.id != DIRECTORY) {
+            for placed in shard.replicas.iter().filter(|it| self.observed.is_short(it.node)) {
+                if self.directory.replicas_on(placed.node).all(|(_, it)| !it.is_leaving)
+                    && let Some((to, others)) = self.target(shard, placed, census)
+                    && self.neighbours(to, &others) <= self.neighbours(placed.node, &others)
+                {
+                    return Some(self.step(shard, placed, to, "its disk is nearly full"));
+                }
             }
         }
         None

@@ -58,7 +58,10 @@ fn of_replicas(directory: &Directory, node: &Surveyed, view: &NodeView) -> Optio
             .iter()
             .find_map(|it| of_replica(node, it, it.successors.contains(&it.id), false));
     }
-    let problems = directory.replicas_on(node.id?).filter_map(|(shard, placed)| {
+    // No client needs the copies of a split yet.
+    let needed =
+        directory.replicas_on(node.id?).filter(|(shard, _)| directory.shards.contains_key(&shard.id));
+    let problems = needed.filter_map(|(shard, placed)| {
         let unopened = ReplicaView { shard: shard.id, ..ReplicaView::default() };
         let replica = view.replica(shard.id, placed.id).unwrap_or(&unopened);
         if shard.replica(placed.id).is_none()

@@ -18,8 +18,8 @@ use alloc::vec::Vec;
 
 pub use self::requests::RegionRequest;
 pub use self::status::{MirrorReport, ShardCopy};
-pub(super) use self::steps::{next_step, waits};
-use super::codec::variants;
+pub(super) use self::steps::{later_view, next_step, waits};
+use super::codec::{fields, variants};
 use super::state::{Directory, NodeEntry, NodeId, NodeState, Placed, ShardEntry, require};
 use crate::shard::lineage::Handover;
 use crate::shard::map::DIRECTORY;
@@ -37,6 +37,7 @@ pub struct Standby {
     /// A promotion has given it up, and the ids of its forks derive from this one. It runs no replica until it rejoins.
     pub lost: Option<ClusterId>,
 }
+fields!(Standby: name, nodes, lost);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Regions {
@@ -48,6 +49,7 @@ pub(super) struct Regions {
     /// In the order of their shards.
     shards: Vec<Mirrored>,
 }
+fields!(Regions: active, standby, promoted, shards);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Mirrored {
@@ -60,6 +62,8 @@ struct Mirrored {
     /// The former mirrors of a shard that has forked from one of them.
     spent: Vec<Placed>,
 }
+fields!(Mirrored: shard, mirrors, pending, done, spent);
+fields!(Handover: config, view);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -146,7 +150,7 @@ impl Directory {
     /// A shard's mirrors. Those in a lost region do not run.
     #[must_use]
     pub fn mirrors_of(&self, shard: ShardId) -> &[Placed] {
-        self.regions.of(shard).filter(|_| self.shards.contains_key(&shard)).map_or(&[], |it| &it.mirrors)
+        self.regions.of(shard).filter(|_| self.hosted_shard(shard).is_some()).map_or(&[], |it| &it.mirrors)
     }
 
     #[must_use]
@@ -159,6 +163,11 @@ impl Directory {
         self.pending_handover(shard).is_some()
     }
 
+    /// Whether a replica is certain not to be a voter.
+    pub(super) fn starts_as_mirror(&self, shard: ShardId, replica: ReplicaId) -> bool {
+        (self.is_mirror(shard, replica) && !self.is_handing_over(shard)) || self.is_copying(shard)
+    }
+
     fn pending_handover(&self, shard: ShardId) -> Option<Handover> {
         self.regions.of(shard)?.pending
     }
@@ -169,9 +178,19 @@ impl Directory {
 
     /// What one of a shard's replicas needs to know of the others.
     pub(super) fn copies(&self, shard: &ShardEntry, replica: ReplicaId) -> Copies {
-        let Some(it) = self.regions.of(shard.id) else { return Copies::default() };
-        let handover = it.pending.or(shard.replica(replica).and(it.done));
-        Copies { members: self.running(&shard.replicas), mirrors: self.running(&it.mirrors), handover }
+        let mut copies = Copies::default();
+        if let Some(it) = self.regions.of(shard.id) {
+            copies.handover = it.pending.or(shard.replica(replica).and(it.done));
+            (copies.members, copies.mirrors) = (self.running(&shard.replicas), self.running(&it.mirrors));
+        }
+        self.relate(shard, replica, &mut copies);
+        copies
+    }
+
+    pub(super) fn add_mirrors(&mut self, shard: ShardId, mirrors: Vec<Placed>) {
+        if !mirrors.is_empty() {
+            self.regions.of_mut(shard).mirrors = mirrors;
+        }
     }
 
     /// A node's former mirrors of forked shards that have all their voters again.
@@ -210,6 +229,9 @@ impl Directory {
 
     pub(super) fn apply_region(&mut self, change: &RegionChange) -> Result<(), Malformed> {
         require(self.standby().is_some() || matches!(change, RegionChange::Add { .. }))?;
+        if !matches!(change, RegionChange::Mirror { .. }) {
+            self.cancel_split("the regions have changed");
+        }
         match change {
             RegionChange::Add { active, name, nodes } => self.add_region((active, name), nodes)?,
             RegionChange::Remove => {

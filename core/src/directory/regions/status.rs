@@ -53,6 +53,11 @@ impl MirrorReport {
         }
     }
 
+    /// Whether it would reach a fence without a noticeable pause.
+    pub(in crate::directory) fn is_close(&self) -> bool {
+        self.is_current() && self.lag < Some(LAG_MAX / 4)
+    }
+
     /// Whether it is close enough to serve reads.
     #[must_use]
     pub fn is_current(&self) -> bool {

@@ -18,6 +18,11 @@ use crate::wire::entry::Digest;
 /// The first view after a handover is a multiple of this.
 const VIEW_STRIDE: u64 = 1_000_000;
 
+/// A view that a group in this one will not reach.
+pub(in crate::directory) fn later_view(view: u64) -> u64 {
+    (view + VIEW_STRIDE / 2).next_multiple_of(VIEW_STRIDE)
+}
+
 /// A step, or what the shard waits for.
 type Next = Result<Step, String>;
 
@@ -120,7 +125,7 @@ impl Planner<'_> {
         else {
             return self.wait("can be handed over when it has a leader and moves no replica");
         };
-        let view = (leader.view + VIEW_STRIDE / 2).next_multiple_of(VIEW_STRIDE);
+        let view = later_view(leader.view);
         Ok(self.step(
             RegionChange::BeginHandover { shard: shard.id, config: leader.config, view },
             "begin the handover of",

@@ -12,11 +12,17 @@ pub(crate) struct Floors {
     first: u64,
     /// Sorted by shard.
     others: Vec<(ShardId, u64)>,
+    /// They do not say what the client has seen of a shard without one. A connection's first read there is linearizable.
+    pub(crate) is_bare: bool,
 }
 
 impl Floors {
     pub(crate) fn of(&self, shard: ShardId) -> u64 {
         if shard == FIRST_SHARD { self.first } else { self.find(shard).map_or(0, |at| self.others[at].1) }
+    }
+
+    pub(crate) fn is_unknown(&self, shard: ShardId) -> bool {
+        self.is_bare && self.of(shard) == 0
     }
 
     pub(crate) fn at(&self, shard: ShardId) -> ShardOp {

@@ -76,6 +76,13 @@ impl Polls {
         }
     }
 
+    /// Ends a tenant's polls with what they have, because its shards have changed.
+    pub(crate) fn interrupt(&mut self, tenant: TenantId, now: Instant) {
+        for (_, poll) in self.all.range_mut((tenant, 0)..=(tenant, u64::MAX)) {
+            (poll.is_interrupted, poll.due, self.due) = (true, now, Some(now));
+        }
+    }
+
     /// Drops a connection's polls and their reads.
     pub(crate) fn forget(&mut self, shards: &mut Shards, connection: ConnectionId) {
         for poll in self.all.values().filter(|poll| poll.to.connection == connection) {

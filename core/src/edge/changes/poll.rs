@@ -35,6 +35,7 @@ pub(crate) struct Poll {
     pub(super) id: PollId,
     pub(crate) to: ReplyTo,
     pub(super) due: Instant,
+    pub(super) is_interrupted: bool,
     prefix: Box<str>,
     limit: u32,
     waits_until: Instant,
@@ -86,12 +87,20 @@ impl Poll {
             After::Start | After::Now => &[],
         };
         let is_of = |part: &CursorPart, shard: ShardId| part.shard == env.routing.floor_name(shard);
-        if !given.iter().all(|part| shards.iter().any(|shard| is_of(part, *shard))) {
+        let splits = env.routing.splits();
+        if !given
+            .iter()
+            .all(|part| shards.iter().any(|shard| is_of(part, *shard)) || splits.last(id.0, part.shard) > 0)
+        {
             return Err(Refusal::because(ErrorCode::Behind, "this edge does not know all shards yet"));
         }
         let part = |&shard: &ShardId| {
-            let (op, position) =
-                given.iter().find(|it| is_of(it, shard)).map(|it| (it.op, it.position)).unwrap_or_default();
+            // A cursor that is older than a split has a position from before the fence, which holds on both sides.
+            let find = |shard| given.iter().find(|it| is_of(it, shard));
+            let (op, position) = find(shard)
+                .or_else(|| splits.ancestry(shard).find_map(|it| find(it.from)))
+                .map(|it| (it.op, it.position))
+                .unwrap_or_default();
             let position = (range.after != After::Now).then_some(position);
             Part { shard, op, position, state: State::Unread, news: 0, pauses: 0 }
         };
@@ -104,6 +113,7 @@ impl Poll {
             id,
             to,
             due: now,
+            is_interrupted: false,
             prefix,
             limit,
             waits_until,
@@ -129,6 +139,10 @@ impl Poll {
     /// Decides what to do. If it waits, it is due later.
     pub(crate) fn next(&mut self, env: &Env, may_wait: bool) -> Next {
         let now = env.now.mono;
+        if self.is_interrupted {
+            self.parts.iter_mut().for_each(|part| part.state = State::Unread);
+            return Next::Reply;
+        }
         let state = self.current().state;
         match state {
             State::Reading | State::Paused if now < self.due => return Next::Wait,

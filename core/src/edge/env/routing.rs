@@ -3,8 +3,10 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use crate::edge::api::Floors;
 use crate::errors::ErrorCode;
-use crate::shard::map::{FIRST_SHARD, ShardMap, shard_among};
+use crate::shard::map::{FIRST_SHARD, ShardMap};
+use crate::shard::splits::Splits;
 use crate::types::{ShardId, TenantId};
 use crate::wire::rooms::Quotas;
 use crate::wire::shares::Terms;
@@ -42,8 +44,24 @@ impl Routing {
 
     /// The shard of a room.
     pub(crate) fn route(&self, tenant: TenantId, room: &str) -> Result<ShardId, ErrorCode> {
-        let shards = Some(self.shards_of(tenant)).filter(|shards| !shards.is_empty());
-        shards.map(|shards| shard_among(shards, room)).ok_or(ErrorCode::TenantUnplaced)
+        self.map
+            .as_ref()
+            .map_or(Some(self.configured), |map| map.shard_of(tenant, room))
+            .ok_or(ErrorCode::TenantUnplaced)
+    }
+
+    pub(crate) fn splits(&self) -> &Splits {
+        static NONE: Splits = Splits { all: Vec::new(), starts: Vec::new() };
+        self.map.as_ref().map_or(&NONE, |map| &map.splits)
+    }
+
+    /// Whether a client may have seen more of a room than its floor for that room's shard says. A bare floor may be the op
+    /// of any shard, and an unknown shard may come from a split that this edge has missed.
+    pub(crate) fn doubts(&self, tenant: TenantId, floors: &Floors) -> bool {
+        let is_unknown = |(shard, _): &(ShardId, u64)| {
+            !self.shards_of(tenant).contains(shard) && self.splits().last(tenant, *shard) == 0
+        };
+        (floors.is_bare && self.splits().has(tenant)) || floors.others().iter().any(is_unknown)
     }
 
     /// The shard that has a tenant's revocations.

@@ -48,7 +48,12 @@ impl Fanout<'_> {
             let query = Query::History { tenant: room.tenant, room: &room.name, from, limit };
             let read =
                 NewRead::new(Purpose::Subscription { room: at }, Question::Chat(query), floor).by(&user);
-            if self.upstream.ask(self.env, NewRead { connection: Some(connection), ..read }).is_err() {
+            let (linearizable, awaits_room) = (client.floors.is_unknown(self.upstream.id), true);
+            if self
+                .upstream
+                .ask(self.env, NewRead { connection: Some(connection), linearizable, awaits_room, ..read })
+                .is_err()
+            {
                 self.upstream.reads.wait(connection, self.connections);
                 return false;
             }

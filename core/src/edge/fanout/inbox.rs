@@ -348,6 +348,33 @@ impl Inboxes {
         }
     }
 
+    /// The rooms of a user, and those about which one of their connections is owed a push.
+    pub(crate) fn rooms_of(&self, connection: ConnectionId, user: &User) -> Vec<Name> {
+        let inbox = self.tenants.get(&user.tenant).and_then(|it| it.users.get(&user.name));
+        let mut rooms: Vec<Name> = inbox.map(|it| it.rooms.keys().cloned().collect()).unwrap_or_default();
+        for room in self.owed.get(&connection).into_iter().flatten().filter(|it| !it.is_empty()) {
+            rooms.push(room.clone());
+        }
+        rooms
+    }
+
+    /// Forgets a room that has moved to another shard, without a push.
+    pub(crate) fn give_up(&mut self, connection: ConnectionId, user: &User, room: &str) {
+        if let Some(owed) = self.owed.get_mut(&connection) {
+            owed.remove(room);
+        }
+        if let Some(tenant) = self.tenants.get_mut(&user.tenant) {
+            tenant.put(&user.name, room, None, u64::MAX);
+        }
+    }
+
+    /// Makes the first load from the new shard push a room, even if the user has left it. No page has this state.
+    pub(crate) fn take_over(&mut self, user: &User, room: &str) {
+        let tenant = self.tenants.entry(user.tenant).or_default();
+        tenant.users.entry(user.name.clone()).or_default();
+        tenant.put(&user.name, room, Some(Membership { role: Role::Member, ..Membership::default() }), 0);
+    }
+
     /// Requests one waiting page of memberships. Returns false if it requested none.
     pub(crate) fn load_next(&mut self, env: &mut Env, upstream: &mut Upstream) -> bool {
         let Some(((tenant, user), from)) = self.to_load.pop_first() else { return false };

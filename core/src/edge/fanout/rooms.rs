@@ -70,6 +70,13 @@ impl Rooms {
         rooms.map(|room| FilterKey::room(room.tenant, &room.name))
     }
 
+    /// The indexes of a tenant's rooms on a shard.
+    pub(crate) fn on(&self, shard: ShardId, tenant: TenantId) -> Vec<usize> {
+        (0..self.list.len())
+            .filter(|at| self.get(*at).is_some_and(|it| (it.shard, it.tenant) == (shard, tenant)))
+            .collect()
+    }
+
     pub(crate) fn subscriptions(&self) -> u64 {
         self.subscriptions
     }

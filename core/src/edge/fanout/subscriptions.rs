@@ -1,4 +1,4 @@
-//! The start and end of a subscription.
+//! The start and end of a subscription, and its move to another shard.
 
 use alloc::boxed::Box;
 
@@ -112,6 +112,30 @@ impl Fanout<'_> {
             let moved = self.connections.subscription(moved, room);
             moved.expect("a subscriber has a subscription").slot = slot;
         }
+    }
+
+    /// Drops the reads for a room that has moved to another shard.
+    pub(crate) fn give_up_room(&mut self, room: usize) {
+        self.presence.to_load.remove(&room);
+        self.upstream
+            .reads
+            .forget(|_, it| it == Purpose::Roster { room } || it == Purpose::Subscription { room });
+    }
+
+    /// Continues its subscriptions here, from history. Both logs have the ops up to `fence`.
+    pub(crate) fn take_over_room(&mut self, at: usize, fence: u64) {
+        let Some(room) = self.rooms.get_mut(at) else { return };
+        room.shard = self.upstream.id;
+        self.upstream.interest.want(FilterKey::room(room.tenant, &room.name));
+        for &connection in &room.subscribers {
+            let subscription = self.connections.subscription(connection, at).expect("it is a subscriber");
+            (subscription.shard, subscription.asked) = (room.shard, false);
+            if subscription.is_open() {
+                subscription.state = SubscriptionState::CatchingUp;
+            }
+            self.connections.touch(connection);
+        }
+        room.presence.branch(fence);
     }
 
     /// Ends an open subscription with a `resync` push, which has this error and first sequence.

@@ -43,6 +43,11 @@ impl BlockCopies {
         (*pending == 0).then(|| self.waiting.remove(at).first)
     }
 
+    /// Makes all fail, because a tenant has a new shard that may lack its copy.
+    pub(crate) fn interrupt(&mut self) {
+        self.waiting.iter_mut().for_each(|it| it.first.2.error = Some(ErrorCode::WrongShard));
+    }
+
     /// Drops the commands of closed connections. After a fork, their copies never end.
     pub(crate) fn sweep(&mut self, connections: &Connections) {
         self.waiting.retain(|it| connections.contains_key(&it.first.0.connection));

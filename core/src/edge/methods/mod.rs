@@ -244,8 +244,17 @@ impl<'a> Call<'a> {
 
     /// A read for the user. Its floor applies only to it, so an unreachable one does not block later reads.
     fn read(&self, purpose: Purpose, question: Question<'a>, read: &Consistency) -> NewRead<'a> {
-        let floor = read.floors.of(self.env.routing.floor_name(self.upstream.id)).max(self.floor().1);
-        NewRead { linearizable: read.linearizable, ..NewRead::new(purpose, question, floor).by(self.user) }
+        let (own, shard) = (&self.connections[&self.to.connection].floors, self.upstream.id);
+        let is_doubtful = self.env.routing.doubts(self.user.tenant, &read.floors);
+        let floor = own.of(shard).max(if is_doubtful {
+            0
+        } else {
+            read.floors.of(self.env.routing.floor_name(shard))
+        });
+        NewRead {
+            linearizable: read.linearizable || is_doubtful || own.is_unknown(shard),
+            ..NewRead::new(purpose, question, floor).by(self.user)
+        }
     }
 
     /// A read after which the command continues with `step`.

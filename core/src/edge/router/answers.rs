@@ -28,8 +28,15 @@ impl Edge {
     }
 
     pub(super) fn on_answer(&mut self, shard: ShardId, frame: &Frame) {
+        let Some((at, answer)) = self.shards.get_mut(shard).upstream.find_read(&mut self.env, frame) else {
+            return;
+        };
+        let awaits_split = self.awaits_split(shard, at, &answer);
         let Shard { upstream, inboxes, .. } = self.shards.get_mut(shard);
-        let Some((at, answer)) = upstream.find_read(&mut self.env, frame) else { return };
+        if let Err(error) = awaits_split {
+            let read = upstream.reads.remove(at);
+            return self.end_read(shard, read, Err(error));
+        }
         let Read { connection, purpose, .. } = *upstream.reads.get(at);
         let is_for_client = connection.is_some() || matches!(purpose, Purpose::Changes(_));
         let is_short = is_for_client && self.env.is_short_for(frame.body().len());
@@ -48,7 +55,13 @@ impl Edge {
         };
         let epoch = self.fanout(shard).expected_epoch(connection, purpose);
         let reads = &mut self.shards.get_mut(shard).upstream.reads;
-        if let Some(read) = reads.settle(&self.env, at, &answer, (floor, is_early || is_short), epoch) {
+        if let Some(read) = reads.settle(
+            &self.env,
+            at,
+            &answer,
+            (floor, is_early || is_short || awaits_split == Ok(true)),
+            epoch,
+        ) {
             self.end_read(shard, read, Ok(answer));
         }
     }

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::Edge;
 use crate::chat::is_long_name;
-use crate::edge::api::{FEATURES, Login, Push, Refusal, Reply, ReplyTo, Right, Served};
+use crate::edge::api::{FEATURES, Floors, Login, Push, Refusal, Reply, ReplyTo, Right, Served};
 use crate::edge::auth::User;
 use crate::edge::codec::Format;
 use crate::edge::connections::{Connection, Rejection};
@@ -98,6 +98,11 @@ impl Edge {
         // A guest of the demo may have subscribed before.
         self.end_forbidden_subscriptions(to.connection, &user);
         let mut client = self.connections.get_mut(&to.connection).ok_or(ErrorCode::NotConnected)?;
+        if self.env.routing.doubts(user.tenant, &login.floors) {
+            client.floors = Floors::default();
+            client.floors.is_bare = true;
+            return Ok(());
+        }
         for &shard in self.env.routing.shards_of(user.tenant) {
             client.floors.raise(shard, login.floors.of(self.env.routing.floor_name(shard)));
         }
@@ -223,7 +228,7 @@ impl Edge {
 }
 
 /// The user whose memberships the edge follows for a connection.
-fn inbox_user(client: &Connection) -> Option<&User> {
+pub(super) fn inbox_user(client: &Connection) -> Option<&User> {
     let Format { transport, encoding, .. } = client.format();
     client.user().filter(|user| transport != Transport::Http && !encoding.is_stream() && !user.is_admin)
 }

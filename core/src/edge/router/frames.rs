@@ -88,6 +88,13 @@ impl Edge {
         let Waiter { connection, id, what } = waiter;
         let action = || RoomCommand::decode(&mut command.clone()).expect("this edge encoded it").action;
         match what {
+            Waiting::Copy | Waiting::Reply(Method::Block | Method::Unblock)
+                if outcome.epoch
+                    > self.env.routing.splits().last(action().subject().tenant, shard).into() =>
+            {
+                // The tenant has a shard that this edge does not know.
+                return self.give_up(alloc::vec![waiter], ErrorCode::OutcomeUnknown);
+            }
             Waiting::Copy => return self.end_copy(id, outcome.error),
             Waiting::Deletion => return self.deleter().on_outcome(id, outcome, &action()),
             Waiting::Reply(Method::Block | Method::Unblock) | Waiting::Nobody

@@ -6,6 +6,7 @@
 //! | `clients` | the opening, login and closing of a connection |
 //! | `frames`, `answers` | a shard's outcomes and feed, and its answers to reads |
 //! | `changes`, `people` | commands that use several shards |
+//! | `splits` | rooms that move to another shard |
 //! | `turn` | timers, and the end of a turn |
 //! | `settings`, `topology`, `status` | the IO layer's calls between turns |
 
@@ -18,6 +19,7 @@ mod lines;
 mod people;
 mod settings;
 mod signals;
+mod splits;
 mod status;
 #[cfg(test)]
 mod tests;

@@ -13,11 +13,12 @@ use crate::errors::ErrorCode;
 use crate::io::{CloseCode, Transport};
 use crate::shard::lineage::Lineage;
 use crate::shard::map::ShardMap;
+use crate::shard::splits::Split;
 use crate::types::{Address, ClusterId, ConnectionId, Now, ShardId};
 
 impl Edge {
     /// Makes the edge serve the shards of a directory, or updates what it knows of them. Clients of a tenant that had
-    /// other shards before are asked to reconnect in the next turn.
+    /// other shards before, except through splits, are asked to reconnect in the next turn.
     pub fn set_shard_map(&mut self, now: Now, map: ShardMap) {
         self.env.now = now;
         let differs = |old: &ShardMap| {
@@ -25,14 +26,30 @@ impl Edge {
                 != (&map.tenants, map.is_migrating, map.is_standby)
         };
         let is_rerouted = self.env.routing.map().is_none_or(differs);
+        let (routing, known) = (&self.env.routing, self.env.routing.splits());
+        // An edge without a map may have had a tenant on the wrong shard.
+        let is_followed = |it: &&Split| routing.map().is_some_and(|old| old.tenants.contains_key(&it.tenant));
+        let splits: Vec<Split> = map
+            .splits
+            .all
+            .strip_prefix(&known.all[..])
+            .unwrap_or_default()
+            .iter()
+            .filter(is_followed)
+            .copied()
+            .collect();
         if is_rerouted {
-            let moves = |user: &User| self.env.routing.shards_of(user.tenant) != map.shards_of(user.tenant);
+            let moves = |user: &User| {
+                routing.shards_of(user.tenant) != map.shards_of(user.tenant)
+                    && splits.iter().all(|it| it.tenant != user.tenant)
+            };
             for connection in self.connections.select(&|client| client.user().is_some_and(moves)) {
                 self.close_with(connection, ErrorCode::GoingAway, CloseCode::GOING_AWAY);
             }
         }
         let old = self.env.routing.replace_map(map);
         self.shards.iter_mut().for_each(|shard| shard.upstream.on_map(&self.env, old.as_ref()));
+        splits.into_iter().for_each(|split| self.follow_split(split));
         if is_rerouted {
             self.place_webhooks();
             self.shards.open_needed(&self.env, &self.rooms, self.signals.copies_events());

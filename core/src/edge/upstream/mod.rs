@@ -208,7 +208,10 @@ impl Upstream {
         let is_ours = header.cluster.get() == env.config.cluster.0
             && header.from() == Some(from)
             && header.to() == Some(Address::Edge(env.config.edge));
-        if !is_ours || self.is_from_before_fork(env, from) || !self.is_new(env, from, frame) {
+        if !is_ours
+            || self.is_from_before_fork(env, from, header.history_bits())
+            || !self.is_new(env, from, frame)
+        {
             env.stats.ignored += 1;
             return Received::Nothing;
         }
@@ -230,11 +233,14 @@ impl Upstream {
         Received::Nothing
     }
 
-    /// Whether a sender may belong to a group that the shard had before a fork.
-    fn is_from_before_fork(&self, env: &Env, from: Address) -> bool {
+    /// Whether a sender may belong to a group that the shard had before a fork. The members of a lost region keep their ids
+    /// as mirrors, so only the history tells whether they have learned of it.
+    fn is_from_before_fork(&self, env: &Env, from: Address, history: u32) -> bool {
         let session = &self.session;
-        env.lineage().forks().iter().any(|fork| fork.shard == self.id)
-            && session.copies().all(|replica| session.address(replica) != from)
+        env.lineage().forks().iter().rfind(|fork| fork.shard == self.id).is_some_and(|fork| {
+            session.copies().all(|replica| session.address(replica) != from)
+                || (!session.mirrors.is_empty() && history != fork.history().bits())
+        })
     }
 
     fn on_committed(&mut self, env: &Env, frame: &Frame) -> Received {

@@ -32,6 +32,7 @@ use crate::wire::frame::{Command, Frame};
 use crate::wire::people::PeopleQuery;
 use crate::wire::presence::PresenceQuery;
 use crate::wire::rooms::{Asker, RoomQuery};
+use crate::wire::splits::listed_tenant;
 
 /// Read slots reserved for subscriptions, so that history requests cannot starve subscribers that are catching
 /// up.
@@ -139,6 +140,8 @@ pub(crate) struct Read {
     pub(crate) purpose: Purpose,
     pub(crate) held: Option<Box<Held>>,
     payer: Option<(TenantId, u64)>,
+    /// For a list of a whole tenant, the last split of the shard that the edge knew at its start.
+    pub(crate) split: Option<(TenantId, u32)>,
     /// Counts the reads that were started.
     number: u64,
     floor: u64,
@@ -355,6 +358,11 @@ impl Upstream {
             confirmation: if is_confirmed { Confirmation::Given } else { Confirmation::Missing },
             is_in_window: purpose.is_windowed(),
             has_overtaken: false,
+            split: match (question, purpose) {
+                (Question::Chat(_) | Question::Presence(_), _) | (_, Purpose::Webhook(..)) => None,
+                _ => listed_tenant(draft.bytes())
+                    .map(|tenant| (tenant, env.routing.splits().last(tenant, self.id))),
+            },
             query: draft.seal(),
             replica: if linearizable { self.session.primary } else { replica.unwrap_or(self.feed.replica) },
             asked: now,

@@ -117,8 +117,13 @@ impl Sender<'_> {
                 (.., Ok(PeopleQuery::Recipients { room, notices, .. })) => (room, Some(Notice::all(notices))),
                 _ => unreachable!("this edge encoded it"),
             };
-        // A deleted room has neither entries nor members.
-        let answer = answer.filter(|it| matches!(it.head.error, None | Some(ErrorCode::RoomUnknown)));
+        // A deleted room has neither entries nor members. The entries of a moved one are sent from its new shard.
+        let answer = answer.filter(|it| {
+            matches!(
+                (it.head.error, &notices),
+                (None | Some(ErrorCode::RoomUnknown), _) | (Some(ErrorCode::WrongShard), None)
+            )
+        });
         let Some(mut answer) = answer else { return backlog.retry_at(name.into(), now.after(PAUSE)) };
         let Answer { head, commit, .. } = answer;
         if let Some(notices) = notices {
@@ -176,7 +181,9 @@ impl Sender<'_> {
             (data, (entry.place.0, entry.place.1.into()))
         };
         self.all.tickets += 1;
-        let shard = self.upstream.id;
+        // An event keeps its id when its room moves.
+        let earlier = self.env.routing.splits().ancestry(self.upstream.id).take_while(|split| op <= split.op);
+        let shard = earlier.last().map_or(self.upstream.id, |split| split.from);
         let cluster = cluster_at(self.env.lineage(), shard, op).unwrap_or(self.env.config.cluster).0;
         self.all.offered.push_back(Delivery {
             ticket: self.all.tickets,

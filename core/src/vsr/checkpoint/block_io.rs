@@ -531,7 +531,7 @@ impl<M: Machine> Replica<M> {
 
     fn offer_checkpoint(&mut self, to: ReplicaId, effects: &mut Effects) {
         let checkpoint = self.superblock.durable().checkpoint;
-        if checkpoint.number == 0 || self.state_lost {
+        if checkpoint.number == 0 || self.state_lost || checkpoint.op() > self.shared_with(to) {
             return self.ignore(Ignored::NotNow);
         }
         let mut encoded = Vec::new();

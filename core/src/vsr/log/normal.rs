@@ -284,6 +284,7 @@ impl<M: Machine> Replica<M> {
     fn next_header(&mut self, body: &[u8], upgrade: u32) -> EntryHeader {
         let head = *self.journal.header(self.journal.head).expect("the head is known");
         let mut header = head;
+        header.shard = self.config.shard.0.into();
         header.parent = self.journal.digest(self.journal.head).expect("the head is known");
         header.body = Digest::of(body);
         header.view = self.view.into();
@@ -520,7 +521,8 @@ impl<M: Machine> Replica<M> {
         }
         let Some(entry) = &frame.payload else { return self.ignore(Ignored::Malformed) };
         let Some((header, _)) = EntryHeader::split(entry) else { return self.ignore(Ignored::Malformed) };
-        let ours = header.cluster.get() == self.config.cluster.0 && header.shard.get() == self.config.shard.0;
+        // Entries from before a split have the lower number of its source.
+        let ours = header.cluster.get() == self.config.cluster.0 && header.shard.get() <= self.config.shard.0;
         let is_of_view = header.op == frame.header.op && header.view.get() <= self.view;
         if !ours || !is_of_view || !header.leaves_room() {
             return self.ignore(Ignored::Malformed);

@@ -17,6 +17,8 @@ use crate::vsr::replica::Replica;
 const WAIT_SHARE: u32 = 3;
 /// How often in that time the primary looks for expired messages. Each check scans all rooms.
 const CHECKS: u32 = 16;
+/// What replaces the configured time while a split waits.
+const HURRIED: Duration = Duration::from_secs(3);
 /// The session field of a no-op entry that cuts expired messages, and of one that also requests a purge.
 const EXPIRE: u64 = 1;
 const PURGE: u64 = 2;
@@ -28,6 +30,8 @@ pub(in crate::vsr) struct Purging {
     /// The op of the latest purge that is known to have reached all of this file.
     confirmed: u64,
     next_check: Instant,
+    /// A split waits until every replica has had a purge that covers this op.
+    awaited: Option<u64>,
     /// Primary: a peer has asked for a purge.
     pub(in crate::vsr) is_asked: bool,
 }
@@ -50,7 +54,20 @@ impl<M: Machine> Replica<M> {
     }
 
     pub(in crate::vsr) fn asks_for_purge(&self) -> bool {
-        self.checkpointing.purging.needed_since.is_some_and(|it| self.has_waited(self.now.mono.since(it)))
+        let Purging { needed_since, awaited, confirmed, .. } = self.checkpointing.purging;
+        let waited = needed_since.map(|it| self.now.mono.since(it));
+        waited.is_some_and(|it| {
+            self.has_waited(it) || (awaited > Some(confirmed) && it >= HURRIED / WAIT_SHARE)
+        })
+    }
+
+    /// Hurries the purges up to an op, or ends that. Returns whether this file has had one.
+    pub(crate) fn await_purge(&mut self, op: Option<u64>) -> bool {
+        let purging = &mut self.checkpointing.purging;
+        if core::mem::replace(&mut purging.awaited, op) != op {
+            purging.next_check = self.now.mono;
+        }
+        op.is_some_and(|op| purging.confirmed >= op)
     }
 
     /// Runs with each round of pings.
@@ -76,13 +93,18 @@ impl<M: Machine> Replica<M> {
     }
 
     fn propose_purge(&mut self, is_purging: bool) {
-        let (time, purging) = (self.protocol_timeouts.purge, &mut self.checkpointing.purging);
+        let awaited = self.checkpointing.purging.awaited;
+        let is_awaited =
+            awaited.is_some_and(|op| self.machine.forest().latest_purge().0 < op || self.asks_for_purge());
+        let (time, purging) =
+            (awaited.map_or(self.protocol_timeouts.purge, |_| HURRIED), &mut self.checkpointing.purging);
         let is_queued = |pending: &Pending| matches!(pending, Pending::Maintain { .. });
         if time.is_zero() || self.now.mono < purging.next_check || self.pipeline.queued().any(is_queued) {
             return;
         }
         purging.next_check = self.now.mono.after(time / CHECKS);
-        let is_due = purging.is_asked || self.unpurged_for().is_some_and(|age| self.has_waited(age));
+        let is_due =
+            is_awaited || purging.is_asked || self.unpurged_for().is_some_and(|age| self.has_waited(age));
         if is_due && !is_purging {
             self.enqueue(Pending::Maintain { order: PURGE });
         } else if self.machine.has_expired(self.now.wall.0.max(self.shard_time())) {

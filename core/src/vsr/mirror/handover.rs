@@ -41,7 +41,9 @@ impl<M: Machine> Replica<M> {
             return true;
         }
         let copies = &self.mirroring.copies;
-        let Some((handover, members)) = copies.handover.zip(self.reconfiguration.logged()) else {
+        let Some(handover) = copies.handover else { return false };
+        let logged = self.reconfiguration.logged().filter(|it| it.number > handover.config).cloned();
+        let Some(mut members) = logged.or_else(|| self.founding_members(handover.config)) else {
             return false;
         };
         let last = if copies.members.contains(&self.me) { u32::MAX } else { handover.config + 1 };
@@ -50,7 +52,7 @@ impl<M: Machine> Replica<M> {
         }
         let head = self.journal.head;
         if self.has_complete_state() && self.commit_min().min(self.writes.durable_op()) == head {
-            let (mut members, suffix) = (members.clone(), self.journal.suffix(SUFFIX_MAX));
+            let suffix = self.journal.suffix(SUFFIX_MAX);
             members.history = self.history_id();
             self.superblock.change(|it| {
                 (it.log_view, it.view) = (suffix[0].view.get(), suffix[0].view.get().max(handover.view));

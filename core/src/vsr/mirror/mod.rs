@@ -9,8 +9,10 @@
 //! | `pull`, `window`, `backlog` | the mirror's end of a stream of entries |
 //! | `serve` | the other end, on a member or on another mirror |
 //! | `handover` | the entry that makes the mirrors the members |
+//! | `branch` | the mirrors that become a new shard |
 
 mod backlog;
+mod branch;
 mod handover;
 mod pull;
 mod serve;
@@ -20,13 +22,15 @@ mod window;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+pub(crate) use self::branch::RELATIVE;
 pub(in crate::vsr) use self::pull::Mirror;
 pub(crate) use self::pull::MirrorProgress;
 use self::serve::Follower;
 use crate::io::Effects;
 use crate::machine::Machine;
 use crate::shard::lineage::Handover;
-use crate::types::ReplicaId;
+use crate::store::superblock::ShardConfig;
+use crate::types::{ReplicaId, ShardId};
 use crate::vsr::replica::{Ignored, Replica, Status, Timer};
 use crate::wire::frame::{Command, Frame};
 
@@ -39,13 +43,18 @@ pub(in crate::vsr) const PROBE_EVERY: Duration = Duration::from_millis(200);
 /// A copy counts as unreachable after this long without a position.
 const SILENT: Duration = Duration::from_secs(1);
 
-/// What the directory says about a shard's copies. It is empty in a cluster with one region.
+/// What the directory says about a shard's copies. It is empty without a standby region or a split.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Copies {
     pub(crate) members: Vec<ReplicaId>,
     pub(crate) mirrors: Vec<ReplicaId>,
     /// The handover in progress, or else the one that has made this replica a member.
     pub(crate) handover: Option<Handover>,
+    /// The first members of a shard that a split has created, if `handover` is for them.
+    pub(crate) founders: Vec<ReplicaId>,
+    /// During a split, the other shard, and its replicas in this region with the bit [`RELATIVE`].
+    pub(crate) other: ShardId,
+    pub(crate) relatives: Vec<ReplicaId>,
 }
 
 impl Copies {
@@ -54,7 +63,7 @@ impl Copies {
     }
 
     fn has(&self, id: ReplicaId) -> bool {
-        self.all().any(|other| other == id)
+        self.all().any(|other| other == id) || self.relatives.contains(&id)
     }
 }
 
@@ -63,6 +72,8 @@ impl Copies {
 pub(in crate::vsr) struct Mirroring {
     copies: Copies,
     followers: Vec<Follower>,
+    /// The digest of the sizes in the frames of a split's other shard.
+    other_sizes: u16,
 }
 
 impl<M: Machine> Replica<M> {
@@ -78,9 +89,10 @@ impl<M: Machine> Replica<M> {
         }
         self.mirroring.followers.retain(|it| copies.has(it.id));
         if let Some(mirror) = &mut self.mirror {
-            mirror.sources.keep(&copies, self.me);
+            mirror.sources.keep(&copies, (self.config.shard, self.me));
             self.timers.set_if_earlier(Timer::Ping, self.now.mono);
         }
+        self.mirroring.other_sizes = ShardConfig { shard: copies.other, ..self.config.clone() }.sizes();
         self.mirroring.copies = copies;
     }
 
@@ -88,7 +100,7 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn is_outside(&self, id: ReplicaId) -> bool {
         let Copies { members, mirrors, .. } = &self.mirroring.copies;
         let others = if mirrors.contains(&self.me) { members } else { mirrors };
-        self.is_mirror() || (others.contains(&id) && self.members.get(id).is_none())
+        self.is_mirror() || self.is_relative(id) || (others.contains(&id) && self.members.get(id).is_none())
     }
 
     /// Sends a frame to the copies that a broadcast does not reach.
@@ -100,11 +112,19 @@ impl<M: Machine> Replica<M> {
 
     /// Handles a frame of which the sender or the receiver is a mirror. Only a signal could do harm if it were replayed.
     #[inline(never)]
-    pub(in crate::vsr) fn on_outside_frame(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
+    pub(in crate::vsr) fn on_outside_frame(
+        &mut self,
+        (shard, id): (ShardId, ReplicaId),
+        frame: &Frame,
+        effects: &mut Effects,
+    ) {
         let header = &frame.header;
-        if !self.mirroring.copies.has(from) || self.is_foreign(header) || header.sizes.get() != self.sizes {
+        let sizes = if shard == self.config.shard { self.sizes } else { self.mirroring.other_sizes };
+        let Some(from) =
+            self.copy_at(shard, id).filter(|_| !self.is_foreign(header) && header.sizes.get() == sizes)
+        else {
             return self.ignore(Ignored::Stranger);
-        }
+        };
         if self.status == Status::Recovering {
             return self.ignore(Ignored::NotNow);
         }

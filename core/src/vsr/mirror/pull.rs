@@ -122,7 +122,10 @@ impl<M: Machine> Replica<M> {
     /// Whether this replica has no state that it may show to an edge.
     pub(crate) fn refuses_reads(&self) -> bool {
         let is_stale = |it: MirrorProgress| it.lag.is_none_or(|lag| lag > LAG_MAX);
-        self.status == Status::Recovering || self.state_lost || self.mirror_progress().is_some_and(is_stale)
+        self.status == Status::Recovering
+            || self.state_lost
+            || self.has_inherited_state()
+            || self.mirror_progress().is_some_and(is_stale)
     }
 
     /// Whether a state transfer must wait. Once the members are lost, a mirror keeps what it has for the fork.
@@ -151,7 +154,10 @@ impl<M: Machine> Replica<M> {
         let mut probe = self.copy_position(Command::Ping);
         probe.header.set_probe(nonce);
         probe.header.view = self.mirroring.copies.handover.map_or(0, |it| it.view).into();
-        self.send_outside(&probe, effects);
+        self.mirror
+            .iter()
+            .flat_map(|it| &it.sources.all)
+            .for_each(|it| self.send(it.id, probe.clone(), effects));
         self.note_stall();
         self.choose_source(effects);
         self.grant_credit(effects);

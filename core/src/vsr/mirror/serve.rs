@@ -17,7 +17,7 @@ use crate::wire::codec::Reader;
 use crate::wire::flags::block::OFFER;
 use crate::wire::flags::mirror::{CURRENT, HAS_STATE};
 use crate::wire::flags::ping::WANTS_PURGE;
-use crate::wire::frame::{Command, Frame};
+use crate::wire::frame::{Command, Frame, FrameHeader};
 
 /// The most blocks that one mirror may wait for.
 const BLOCKS_MAX: usize = 8192;
@@ -111,7 +111,21 @@ impl<M: Machine> Replica<M> {
         let lag = self.mirror_progress().and_then(|it| it.lag).unwrap_or(Duration::ZERO);
         pong.header.view = (lag.as_millis() as u64).into();
         pong.header.set_probe(header.probe());
+        if self.is_relative(from) {
+            self.limit_position(from, &mut pong.header);
+        }
         self.send(from, pong, effects);
+    }
+
+    /// Hides what a split's new shard may not have. It begins with a checkpoint, because its log has another root.
+    fn limit_position(&self, to: ReplicaId, pong: &mut FrameHeader) {
+        let last = self.shared_with(to);
+        pong.op = pong.op.get().min(last).into();
+        pong.set_lowest_linked_op(pong.lowest_linked_op().max(2));
+        if self.machine.fence_of(self.mirroring.copies.other).is_some() {
+            pong.commit = last.into();
+            pong.flags &= !(CURRENT | if pong.checkpoint_op() > last { HAS_STATE } else { 0 });
+        }
     }
 
     pub(super) fn on_credit(&mut self, from: ReplicaId, frame: &Frame) {
@@ -150,7 +164,7 @@ impl<M: Machine> Replica<M> {
     #[inline(never)]
     fn serve_mirror(&mut self, at: usize, effects: &mut Effects) {
         let mut it = core::mem::take(&mut self.mirroring.followers[at]);
-        while it.next <= self.committed_through()
+        while it.next <= self.committed_through().min(self.shared_with(it.id))
             && it.sent < it.granted
             && self.now.mono.since(it.renewed) < SILENT
             && let Some(size) = self.journal.header(it.next).map(|header| header.size.get() as usize)

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{Copies, SILENT};
-use crate::types::{Instant, ReplicaId};
+use crate::types::{Instant, ReplicaId, ShardId};
 use crate::wire::flags::mirror::{COPYING, CURRENT, HAS_STATE};
 use crate::wire::frame::FrameHeader;
 
@@ -15,6 +15,8 @@ use crate::wire::frame::FrameHeader;
 pub(super) struct Source {
     pub(super) id: ReplicaId,
     is_mirror: bool,
+    /// It belongs to the source of the split that creates this shard.
+    is_parent: bool,
     /// When its last position was asked for, and when it came.
     asked: Instant,
     heard: Option<Instant>,
@@ -53,13 +55,15 @@ pub(super) struct Sources {
 }
 
 impl Sources {
-    pub(super) fn keep(&mut self, copies: &Copies, me: ReplicaId) {
+    pub(super) fn keep(&mut self, copies: &Copies, (shard, me): (ShardId, ReplicaId)) {
         let source = |id| Source {
             id,
             is_mirror: copies.mirrors.contains(&id),
+            is_parent: copies.relatives.contains(&id),
             ..self.get(id).cloned().unwrap_or_default()
         };
-        self.all = copies.all().filter(|id| *id != me).map(source).collect();
+        let parents = copies.relatives.iter().copied().filter(|_| copies.other < shard);
+        self.all = parents.chain(copies.all()).filter(|id| *id != me).map(source).collect();
         self.me = me;
     }
 
@@ -90,7 +94,8 @@ impl Sources {
         it.trip = it.heard.map_or(Duration::MAX, |_| it.trip).min(now.since(asked));
         (it.asked, it.heard, it.flags) = (asked, Some(now), pong.flags.get());
         (it.low, it.head, it.checkpoint) = (pong.lowest_linked_op(), pong.op.get(), pong.checkpoint_op());
-        self.commit = self.commit.max(pong.commit.get());
+        // A parent that has yet to execute the fence may know of later commits.
+        self.commit = self.commit.max(if it.is_parent { it.head } else { pong.commit.get() });
         if it.has(CURRENT) {
             it.goal.get_or_insert((pong.commit.get(), asked.before(age)));
         }
@@ -113,7 +118,7 @@ impl Sources {
         let usable = self.reachable(now).filter(|it| it.low <= next && (it.head >= next || it.has(CURRENT)));
         let rank = |it: &&Source| {
             let distance = if it.is_mirror { 2 * u8::from(it.id > self.me) } else { 1 };
-            (distance, Some(it.id) != current)
+            (!it.is_parent, distance, Some(it.id) != current)
         };
         let chosen = if failures > 1 {
             usable.clone().nth(failures.checked_rem(usable.count())?)
@@ -123,13 +128,13 @@ impl Sources {
         chosen.map(|it| it.id)
     }
 
-    /// A copy with a checkpoint at `op` or later: another mirror if there is one, except at every other `attempt`.
+    /// A copy with a checkpoint at `op` or later: one in this region if there is one, except at every other `attempt`.
     pub(super) fn for_blocks(&self, op: u64, attempt: usize, now: Instant) -> Option<ReplicaId> {
         let usable = self.reachable(now).filter(|it| it.has(HAS_STATE) && it.checkpoint >= op);
         let near = usable
             .clone()
-            .filter(|it| it.is_mirror && attempt.is_multiple_of(2))
-            .max_by_key(|it| it.checkpoint);
+            .filter(|it| (it.is_mirror || it.is_parent) && attempt.is_multiple_of(2))
+            .max_by_key(|it| (it.is_parent, it.checkpoint));
         near.or_else(|| usable.clone().nth((attempt / 2).checked_rem(usable.count())?)).map(|it| it.id)
     }
 

@@ -67,6 +67,6 @@ pub(in crate::vsr) fn decode_suffix(frame: &Frame) -> Option<(u128, u128, Vec<En
     });
     let ours = headers
         .iter()
-        .all(|header| (header.cluster, header.shard) == (frame.header.cluster, frame.header.shard));
+        .all(|header| header.cluster == frame.header.cluster && header.shard <= frame.header.shard);
     (linked && ours && headers[0].op == frame.header.op).then_some((present, nack, headers))
 }

@@ -8,6 +8,7 @@ use core::time::Duration;
 use crate::clock::{AHEAD_MAX, ClockState, Standing};
 use crate::machine::Machine;
 use crate::types::Now;
+use crate::types::ShardId;
 use crate::vsr::replica::Replica;
 use crate::wire::entry::{EntryHeader, RESET_RELEASE};
 
@@ -65,8 +66,9 @@ impl<M: Machine> Replica<M> {
         header.set_reset_time((time < earliest).then_some(time));
     }
 
-    /// Gives the state machine the times of the entry that it is about to execute.
+    /// Gives the state machine the origin and the times of the entry that it is about to execute.
     pub(in crate::vsr) fn pass_time(&mut self, header: &EntryHeader) {
+        self.machine.set_origin(ShardId(header.shard.get()), header.op.get());
         self.machine.set_time(header.timestamp.get(), header.reset_time());
         let before = self.applied.header().shard_time();
         if let Some(time) = header.reset_time().filter(|time| *time < before) {

@@ -13,6 +13,7 @@ use crate::types::TenantId;
 use crate::wire::chat::{Command, Erase, KIND_MESSAGE, Publish};
 use crate::wire::codec::{Malformed, Put, Reader};
 use crate::wire::people::PersonChange;
+use crate::wire::splits::SplitStep;
 
 /// The command kind under which all of these are encoded.
 const EXTENDED: u8 = 7;
@@ -68,6 +69,9 @@ pub enum Action<'a> {
     /// Changes the user's profile, blocks or inbox, or deletes them.
     #[doc(hidden)]
     Person(Subject<'a>, PersonChange<'a>),
+    /// A step in a split of this tenant.
+    #[doc(hidden)]
+    Split(TenantId, SplitStep<'a>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -188,6 +192,7 @@ impl<'a> Action<'a> {
             | Self::Person(subject, _) => {
                 Command::RoomOpen { tenant: subject.tenant, room: subject.room, user: subject.user }
             }
+            Self::Split(tenant, _) => Command::RoomOpen { tenant, room: "", user: "" },
             Self::Grow(_) | Self::TrackChanges => {
                 Command::RoomOpen { tenant: TenantId(0), room: "", user: "" }
             }
@@ -228,6 +233,7 @@ impl<'a> Action<'a> {
             Self::Read(_, marker) => out.put_u8(4).and_then(|()| marker.encode(out)),
             Self::Revoke(_, keep_s) => out.put_u8(5).and_then(|()| out.put_u32(*keep_s)),
             Self::Grow(capacity) => out.put_u8(6).and_then(|()| capacity.encode(out)),
+            Self::Split(_, step) => out.put_u8(9).and_then(|()| step.encode(out)),
             Self::TrackChanges => out.put_u8(7),
             Self::Person(_, change) => out.put_u8(8).and_then(|()| change.encode(out)),
         }
@@ -246,6 +252,7 @@ impl<'a> Action<'a> {
             (6, _) => Self::Grow(Capacity::decode(fields)?),
             (7, _) => Self::TrackChanges,
             (8, _) => Self::Person(subject, PersonChange::decode(fields)?),
+            (9, _) => Self::Split(subject.tenant, SplitStep::decode(fields)?),
             _ => return Err(Malformed),
         };
         if action.carrier() == carrier { Ok(action) } else { Err(Malformed) }

@@ -12,7 +12,7 @@ use tigerchat_core::chat::RoomView;
 use tigerchat_core::chat::export::Verified;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::offline::{FileBlocks, Stopped};
-use tigerchat_core::shard::map::{bucket_of, shard_among};
+use tigerchat_core::shard::map::bucket_of;
 use tigerchat_core::store::sealing::Sealer;
 use tigerchat_core::types::TenantId;
 use tigerchat_node::config::{Config, Overrides};
@@ -118,8 +118,11 @@ fn file_of_room(config: &Config, args: &Export) -> Result<PathBuf, ExportError> 
             .map(|id| config.data_file(id))
             .ok_or_else(|| ExportError::Elsewhere(hosts.collect()));
     }
-    let tenant = directory.tenant(TenantId(args.tenant)).ok_or(ExportError::NoTenant(args.tenant))?;
-    let shard = &directory.shards[&shard_among(&tenant.shards, &args.room)];
+    let (tenant, bucket) = (TenantId(args.tenant), bucket_of(&args.room));
+    let shard = directory
+        .data_shards()
+        .find(|it| directory.buckets_on(tenant, it.id).contains(bucket))
+        .ok_or(ExportError::NoTenant(args.tenant))?;
     let ours = shard.replicas.iter().rev().filter(|placed| Some(placed.node) == config.node.id());
     let hosts = shard.staying().map(|placed| directory.nodes[&placed.node].name.clone());
     let file = ours.map(|placed| config.replica_file(shard.id, placed.id)).find(|path| path.exists());
@@ -139,7 +142,7 @@ fn room<'a>(stopped: &'a Stopped, args: &Export) -> Result<RoomView<'a>, ExportE
     }
     let tenant = TenantId(args.tenant);
     stopped.chat().room(tenant, &args.room).ok_or_else(|| {
-        if stopped.chat().range_of(tenant).is_some_and(|range| !range.contains(&bucket_of(&args.room))) {
+        if stopped.chat().buckets_of(tenant).is_some_and(|it| !it.contains(bucket_of(&args.room))) {
             return ExportError::OtherShard(args.room.clone());
         }
         let rooms = stopped.chat().rooms().filter(|room| room.tenant == tenant);

@@ -10,7 +10,7 @@ pub(crate) mod wrong_map;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tigerchat_core::directory::{NodeId, ShardEntry};
+use tigerchat_core::directory::{NodeId, ShardEntry, SplitStage};
 use tigerchat_core::shard::map::{NODES, TenantShards};
 use tigerchat_core::types::{Instant, ReplicaId, ShardId, TenantId};
 
@@ -193,11 +193,17 @@ impl World<'_> {
 
     /// Whether all replicas that format a shard have taken part in a view.
     pub(crate) fn has_started(&self, shard: &ShardEntry) -> bool {
-        (0..shard.founders).all(|id| self.cluster.seen.served.contains(&(shard.id, ReplicaId(id.into()))))
+        let has_served = |id| self.cluster.seen.served.contains(&(shard.id, id));
+        (0..shard.founders).all(|id| has_served(ReplicaId(id.into())))
+            && (!self.cluster.seen.split_shards.contains(&shard.id)
+                || shard.replicas.iter().all(|it| has_served(it.id)))
     }
 
     fn may_destroy(&self, shard: ShardId) -> bool {
         let directory = &self.cluster.seen.directory;
+        if directory.open_split().is_some_and(|it| (it.split.to, it.stage) == (shard, SplitStage::Copying)) {
+            return true;
+        }
         let Some(shard) = directory.shards.get(&shard).filter(|_| directory.is_complete) else {
             return false;
         };

@@ -5,18 +5,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tigerchat_core::directory::{NodeId, Recovery, RegionRequest, Request, ShardCopy};
+use tigerchat_core::directory::{NodeId, Recovery, RegionRequest, Request, ShardCopy, SplitStage};
 use tigerchat_core::fork;
 use tigerchat_core::shard::lineage::Survivor;
 use tigerchat_core::shard::map::DIRECTORY;
 use tigerchat_core::store::sealing::Sealing;
 use tigerchat_core::types::ClusterId;
-use tigerchat_core::vsr::replica::Replica;
 
 use crate::disk::offline::Offline;
 use crate::faults::FrameFaults;
 use crate::observe::mirrors::MirrorEvent;
 use crate::observe::record::{Fault, Phase, Record};
+use crate::operator::splits;
 use crate::world::World;
 use crate::world::network::Place;
 use crate::world::random::Random;
@@ -59,6 +59,10 @@ struct Drill<'a, 'w> {
 
 impl World<'_> {
     pub(super) fn run_regions(&mut self, random: &mut Random) {
+        // A node that has died before it showed its release keeps the directory in the old format.
+        if !self.cluster.seen.directory.is_extended() {
+            return;
+        }
         let machines = Vec::from_iter((0..self.hosts()).filter(|it| self.cluster.machines[*it].is_installed));
         let nodes = machines.iter().copied().filter(|it| *it < self.nodes()).collect();
         let (active, nodes) =
@@ -102,16 +106,17 @@ impl Drill<'_, '_> {
         self.command(&self.standby.request(RegionRequest::Add { active: self.active.name.into(), nodes }));
         for _ in 0..self.random.within(1..=4) {
             (0..self.world.hosts()).for_each(|host| self.world.break_connections(host));
-            match self.random.below(8) {
+            match self.random.below(11) {
                 _ if self.world.stopped => return,
                 0 => self.fall_behind(),
                 1 => self.add_shard(),
                 2 => self.switch_and_take_back(),
+                8.. => self.split(),
                 3 | 4 => {
                     std::mem::swap(&mut self.active, &mut self.standby);
                     self.command(&self.active.request(RegionRequest::Switch));
                 }
-                _ => self.lose_region(),
+                _ => self.lose_region(20),
             }
         }
     }
@@ -138,11 +143,7 @@ impl Drill<'_, '_> {
                 return;
             }
         }
-        for place in 0..self.world.processes.len() {
-            if let Some(waits) = self.world.replica(place).map(Replica::waits_for) {
-                self.world.record(Record::Note(format!("{:?}: {waits}", self.world.key_at(place))));
-            }
-        }
+        self.world.note_waits();
         self.world.record(Record::Unsettled { placement: waits, clients: Vec::new() });
         self.world.stopped = true;
     }
@@ -280,7 +281,7 @@ impl Drill<'_, '_> {
         (0..self.random.within(30..=80)).for_each(|_| self.pass(false));
         self.separate(false);
         if self.random.chance(500_000) {
-            self.lose_region();
+            self.lose_region(20);
         } else {
             self.command(&self.active.request(RegionRequest::Switch));
         }
@@ -293,6 +294,29 @@ impl Drill<'_, '_> {
         self.command(&self.active.request(RegionRequest::Switch));
     }
 
+    /// In half of them the active region is lost, at any stage.
+    fn split(&mut self) {
+        if let Some(request) = splits::choose(&self.world.cluster.seen.directory, self.random) {
+            self.attempt(&request);
+        }
+        if self.random.chance(500_000) {
+            return self.command(&self.active.request(RegionRequest::Switch));
+        }
+        let stage = Some(*self.random.pick(&[
+            SplitStage::Copying,
+            SplitStage::Fencing,
+            SplitStage::Decided,
+            SplitStage::Clearing,
+        ]));
+        for _ in 0..LOADED_STEPS {
+            if self.world.cluster.seen.directory.open_split().map(|it| it.stage) >= stage {
+                break;
+            }
+            self.pass(false);
+        }
+        self.lose_region(3);
+    }
+
     fn switch_and_take_back(&mut self) {
         self.attempt(&self.standby.request(RegionRequest::Switch));
         (0..self.random.within(1..=10)).for_each(|_| self.pass(true));
@@ -300,8 +324,8 @@ impl Drill<'_, '_> {
     }
 
     /// The active region is first cut off, so that it commits what the mirrors lack. Sometimes it keeps running.
-    fn lose_region(&mut self) {
-        (0..self.random.below(20)).for_each(|_| self.pass(true));
+    fn lose_region(&mut self, within_steps: u64) {
+        (0..self.random.below(within_steps)).for_each(|_| self.pass(true));
         self.world.record(Record::Fault { fault: Fault::LostRegion, what: self.active.name.into() });
         self.separate(true);
         (0..self.random.below(15)).for_each(|_| self.pass(false));

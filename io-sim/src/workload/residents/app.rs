@@ -11,8 +11,9 @@ use tigerchat_core::client::{
 };
 use tigerchat_core::types::{Instant, ShardId};
 
-use super::{NAMES, token};
+use super::{BACKEND, NAMES, token};
 use crate::observe::record::{ClientEvent, Entry, ListedRoom, Standing, User};
+use crate::world::clock::wall;
 use crate::world::network::Place;
 use crate::world::random::Random;
 
@@ -37,6 +38,7 @@ enum Pending {
         body: String,
     },
     List,
+    Changes,
 }
 
 /// A room that the user may enter.
@@ -63,6 +65,8 @@ pub(super) struct App {
     alone: BTreeSet<String>,
     created: u32,
     published: u32,
+    /// The backend's cursor.
+    after: Value,
 }
 
 impl App {
@@ -85,6 +89,7 @@ impl App {
             alone: BTreeSet::new(),
             created: 0,
             published: 0,
+            after: "start".into(),
         }
     }
 
@@ -98,6 +103,12 @@ impl App {
 
     /// Takes a random step. Returns 1, or 0 if too much is unanswered.
     pub(super) fn step(&mut self, now: Instant) -> u32 {
+        if self.user == BACKEND {
+            let params =
+                json!({"limit": self.random.pick(&[1, 3, 500]), "wait_ms": self.random.pick(&[0, 50])});
+            self.read_changes(now, params);
+            return 1;
+        }
         if self.pending.len() >= PENDING_MAX || (self.rooms.is_empty() && self.pending.len() >= 2) {
             return 0;
         }
@@ -123,7 +134,7 @@ impl App {
     /// reveal a gap to the edge, so a subscriber that misses this one stays behind.
     pub(super) fn finish(&mut self, now: Instant) {
         self.is_finishing = true;
-        for number in 0..LAST_ROOMS {
+        for number in 0..if self.user == BACKEND { 0 } else { LAST_ROOMS } {
             let room = format!("last-{}{number}", self.user.name);
             self.call(now, "room_open", &json!({"room": room}), Pending::OpenLast(room));
         }
@@ -140,9 +151,36 @@ impl App {
 
     /// Lists its rooms, unless it is waiting for a list.
     pub(super) fn list(&mut self, now: Instant) {
+        if self.user == BACKEND {
+            self.read_changes(now, json!({}));
+        }
         if self.pending.values().all(|(_, pending)| *pending != Pending::List) {
             self.events.push(ClientEvent::Listing);
             self.call(now, "rooms", &json!({}), Pending::List);
+        }
+    }
+
+    fn read_changes(&mut self, now: Instant, mut params: Value) {
+        if self.pending.values().all(|(_, pending)| *pending != Pending::Changes) {
+            params["after"] = self.after.clone();
+            self.call(now, "changes", &params, Pending::Changes);
+        }
+    }
+
+    fn on_changes(&mut self, now: Instant, page: &Value) {
+        let entry =
+            |it: &Value| Some((it["room"].as_str()?.to_owned(), it["event"]["seq"].as_str()?.parse().ok()?));
+        let entries = page["items"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(|it| entry(it).unwrap_or((it.to_string(), 0)))
+            .collect();
+        self.events
+            .push(ClientEvent::Changes { entries, is_last: page["more"] != true && page["partial"] != true });
+        self.after = page["cursor"].clone();
+        if self.is_finishing && page["more"] == true {
+            self.read_changes(now, json!({}));
         }
     }
 
@@ -192,6 +230,11 @@ impl App {
 
     pub(super) fn on_output(&mut self, now: Instant, output: Output) {
         match output {
+            Output::NeedToken if self.user == BACKEND => {
+                let claims =
+                    json!({"sub": BACKEND.name, "server": true, "exp": wall(now).0 / 1_000_000_000 + 3_000});
+                self.session.on_token(now, Ok(format!("2.{claims}")));
+            }
             Output::NeedToken => self.session.on_token(now, Ok(token(self.user))),
             Output::Written(ticket, result) => match (self.resolve(ticket), result) {
                 (Pending::Publish { room, body }, Ok(receipt)) => {
@@ -211,6 +254,7 @@ impl App {
                     self.rooms.insert(room.clone(), Room::default());
                     self.toggle_subscription(now, &room);
                 }
+                (Pending::Changes, Ok(page)) => self.on_changes(now, &page.parse().expect("it is JSON")),
                 (_, Ok(answer)) => self.on_list(now, &answer.parse().expect("it is JSON")),
                 (_, Err(Failure::TimedOut)) => {}
                 (_, Err(failure)) if failure.server_error().is_some_and(|error| error.temporary) => {}

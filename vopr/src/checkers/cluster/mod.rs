@@ -1,6 +1,7 @@
 //! The checkers of the directory and of the residents.
 //!
-//! Invariant: they read only the run's records. Of the directory they use its fields, and none of its methods.
+//! Invariant: they read only the run's records. Of the directory they use its fields and its list of splits, and nothing
+//! that it computes.
 
 mod changes;
 mod delivery;
@@ -12,11 +13,13 @@ mod moves;
 mod ownership;
 mod placement;
 mod roster;
+mod splits;
 #[cfg(test)]
 mod tests;
 mod time;
 mod verdict;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -47,17 +50,33 @@ struct Run {
     phase: Phase,
     /// The newest version.
     directory: Arc<Directory>,
+    /// The shards with which each tenant began.
+    first_shards: BTreeMap<TenantId, Vec<ShardId>>,
 }
 
 impl Run {
-    /// The shard of a room. A tenant that is not listed is on shard 1 until the directory is complete, and then on none.
-    fn owner(&self, tenant: TenantId, room: &str) -> Option<ShardId> {
-        let Some(entry) = self.directory.tenants.iter().find(|entry| entry.id == tenant) else {
-            return (!self.directory.is_complete).then_some(ShardId(1));
+    /// The shards that a room has been on, oldest first. A tenant that is not listed is on shard 1 until the directory is
+    /// complete, and then on none.
+    fn owners(&self, tenant: TenantId, room: &str) -> Vec<ShardId> {
+        let Some(shards) = self.first_shards.get(&tenant) else {
+            return Vec::from_iter((!self.directory.is_complete).then_some(ShardId(1)));
         };
-        let (hash, count) = (Sha256::digest(room), entry.shards.len());
+        let (hash, count) = (Sha256::digest(room), shards.len());
         let bucket = usize::from(hash[0]) << 4 | usize::from(hash[1]) >> 4;
-        (0..count).find(|index| bucket < (index + 1) * BUCKETS / count).map(|index| entry.shards[index])
+        let mut owners = Vec::from_iter(
+            (0..count).find(|index| bucket < (index + 1) * BUCKETS / count).map(|index| shards[index]),
+        );
+        for split in self.directory.splits().iter().filter(|it| it.tenant == tenant) {
+            if owners.last() == Some(&split.from) && (split.span.0..=split.span.1).contains(&(bucket as u16))
+            {
+                owners.push(split.to);
+            }
+        }
+        owners
+    }
+
+    fn owner(&self, tenant: TenantId, room: &str) -> Option<ShardId> {
+        self.owners(tenant, room).pop()
     }
 }
 
@@ -75,7 +94,12 @@ pub(crate) struct Suite {
 impl Suite {
     pub(crate) fn new() -> Self {
         Self {
-            run: Run { now: Instant(0), phase: Phase::Faults, directory: Arc::default() },
+            run: Run {
+                now: Instant(0),
+                phase: Phase::Faults,
+                directory: Arc::default(),
+                first_shards: BTreeMap::new(),
+            },
             checkers: vec![
                 Box::new(ownership::Ownership::default()),
                 Box::new(changes::Changes::default()),
@@ -88,6 +112,7 @@ impl Suite {
                 Box::new(inbox::Inbox::default()),
                 Box::new(history::History::default()),
                 Box::new(mirrors::Mirrors::default()),
+                Box::new(splits::Splits::default()),
                 Box::new(verdict::Verdict::default()),
             ],
         }
@@ -97,7 +122,14 @@ impl Suite {
         self.run.now = now;
         match record {
             Record::Phase(phase) => self.run.phase = *phase,
-            Record::Directory(directory) => self.run.directory = directory.clone(),
+            Record::Directory(directory) => {
+                self.run.directory = directory.clone();
+                let whole = directory
+                    .tenants
+                    .iter()
+                    .filter(|tenant| directory.splits().iter().all(|it| it.tenant != tenant.id));
+                self.run.first_shards.extend(whole.map(|tenant| (tenant.id, tenant.shards.clone())));
+            }
             _ => {}
         }
         let is_ordinary = !self.run.phase.is_accident();

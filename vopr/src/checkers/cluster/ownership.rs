@@ -1,9 +1,10 @@
-//! The `cluster-ownership` checker (I59): a room exists on exactly one shard, the one that has its bucket, and every
-//! cached log of the directory is a prefix of the longest.
+//! The `cluster-ownership` checker (I59): only the shard that has a room's bucket creates or extends it, and every cached
+//! log of the directory is a prefix of the longest with as many compactions.
 
 use std::collections::BTreeMap;
 
 use io_sim::cluster::record::{ClientEvent, Record};
+use tigerchat_core::directory::DirectoryLog;
 use tigerchat_core::types::{ShardId, TenantId};
 
 use super::{Checker, Run, require};
@@ -11,7 +12,7 @@ use super::{Checker, Run, require};
 #[derive(Debug, Default)]
 pub(super) struct Ownership {
     rooms: BTreeMap<(TenantId, String), ShardId>,
-    longest: Vec<u8>,
+    longest: BTreeMap<u64, Vec<u8>>,
 }
 
 fn check_owner(run: &Run, tenant: TenantId, room: &str, shard: ShardId) -> Result<(), String> {
@@ -20,6 +21,11 @@ fn check_owner(run: &Run, tenant: TenantId, room: &str, shard: ShardId) -> Resul
         let owner = owner.map_or("no shard".into(), |owner| format!("shard {}", owner.0));
         format!("{room} of tenant {} is on shard {}, but belongs to {owner}", tenant.0, shard.0)
     })
+}
+
+/// The same for what may be from before a split.
+fn check_any_owner(run: &Run, tenant: TenantId, room: &str, shard: ShardId) -> Result<(), String> {
+    if run.owners(tenant, room).contains(&shard) { Ok(()) } else { check_owner(run, tenant, room, shard) }
 }
 
 impl Checker for Ownership {
@@ -33,23 +39,27 @@ impl Checker for Ownership {
                 self.rooms.insert((*tenant, room.clone()), *shard);
                 check_owner(run, *tenant, room, *shard)
             }
-            // No version may give an existing room another owner.
+            // Only a split may give an existing room another owner.
             Record::Directory(_) => self
                 .rooms
                 .iter()
-                .try_for_each(|((tenant, room), shard)| check_owner(run, *tenant, room, *shard)),
+                .try_for_each(|((tenant, room), shard)| check_any_owner(run, *tenant, room, *shard)),
             Record::Client(user, ClientEvent::Received { room, shard, .. }) => {
-                check_owner(run, user.tenant, room, *shard)
+                check_any_owner(run, user.tenant, room, *shard)
             }
             Record::Cached { machine, log } => {
-                let differs = log.iter().zip(&self.longest).position(|(ours, theirs)| ours != theirs);
+                let longest = self
+                    .longest
+                    .entry(DirectoryLog::decode(log).map_or(0, |it| it.compactions()))
+                    .or_default();
+                let differs = log.iter().zip(&*longest).position(|(ours, theirs)| ours != theirs);
                 if let Some(offset) = differs {
                     return Err(format!(
                         "the directory's log on machine {machine} differs from another at byte {offset}"
                     ));
                 }
-                if log.len() > self.longest.len() {
-                    self.longest.clone_from(log);
+                if log.len() > longest.len() {
+                    longest.clone_from(log);
                 }
                 Ok(())
             }

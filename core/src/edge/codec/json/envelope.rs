@@ -219,6 +219,7 @@ impl<'a> Arguments<'a> for Members<'a> {
             floors.raise(ShardId(shard), whole_number(op.get()).ok_or(wrong)?);
         }
         floors.raise(FIRST_SHARD, self.number("floor")?.unwrap_or(0));
+        floors.is_bare = floors.of(FIRST_SHARD) > 0 && self.given("floors").is_none();
         Ok(floors)
     }
 

@@ -89,6 +89,11 @@ impl RoomPresence {
         self.roster.floor
     }
 
+    /// Prepares for a new shard. The start of its feed reloads the roster, and its session gets the reports.
+    pub(super) fn branch(&mut self, fence: u64) {
+        self.roster.branch(fence);
+    }
+
     pub(super) fn is_loading(&self) -> bool {
         matches!(self.load, Load::Running { .. })
     }

@@ -141,6 +141,14 @@ impl Roster {
         }
     }
 
+    /// Forgets the numbers of the ops from `fence` on, which belong to another log.
+    pub(super) fn branch(&mut self, fence: u64) {
+        let last = fence.saturating_sub(1);
+        self.floor = self.floor.min(last);
+        self.entries.values_mut().for_each(|it| it.stamp.op = it.stamp.op.min(last));
+        self.log.values_mut().for_each(|it| it.op = it.op.min(last));
+    }
+
     /// Forgets the departures that are too old or too many.
     pub(super) fn prune(&mut self, now: Instant) {
         while let Some(&(version, at)) = self.departures.front()

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 use std::time::Instant;
 
 use tigerchat_core::directory::{Directory, Placed};
@@ -141,7 +142,29 @@ impl Cluster {
         Ok(Self { shard, replicas, mirrors, credentials, ..self.clone() })
     }
 
-    /// A tenant's shards, in the order of their bucket ranges.
+    pub(super) fn shard_of(&self, tenant: TenantId, room: &str) -> Result<ShardId, AdminError> {
+        let Some((_, directory)) = self.placement.as_deref() else { return Ok(FIRST_SHARD) };
+        directory.shard_map().shard_of(tenant, room).ok_or(AdminError::Unplaced(tenant.0))
+    }
+
+    /// Waits until no split has a second copy of this shard's rooms.
+    pub(super) fn await_split(&mut self) {
+        for round in 0_u64.. {
+            self.refresh();
+            let open = self.placement.as_deref().and_then(|(_, directory)| directory.open_split());
+            if open.is_none_or(|it| ![it.split.from, it.split.to].contains(&self.shard)) {
+                return;
+            }
+            if round == 0 {
+                println!(
+                    "waiting for a split, which has further copies: `tigerctl rebalance` shows its progress"
+                );
+            }
+            std::thread::sleep(Duration::from_millis(500));
+        }
+    }
+
+    /// A tenant's shards. The first has its revocations.
     pub(super) fn shards_of(&self, tenant: TenantId) -> Result<Vec<ShardId>, AdminError> {
         let Some((_, directory)) = self.placement.as_deref() else { return Ok(vec![FIRST_SHARD]) };
         let shards = directory.shard_map().shards_of(tenant).to_vec();

@@ -152,6 +152,7 @@ pub(crate) fn run(args: &cli::Erase) -> Result<(), Failure> {
     // Even if the rest of a range failed, the erased part must leave the disks.
     if args.now {
         operator.clear(op, session)?;
+        operator.cluster.await_split();
     } else {
         println!(
             "the bytes on disk are overwritten as the shard continues (docs/operating/erasure.md); --now does it at once"

@@ -22,7 +22,7 @@ use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use tigerchat_core::errors::ErrorCode;
-use tigerchat_core::shard::map::{FIRST_SHARD, shard_among};
+use tigerchat_core::shard::map::FIRST_SHARD;
 use tigerchat_core::shard::membership::{ADDRESS_MAX, Change, Member, Members};
 use tigerchat_core::types::{Address, ReplicaId, ShardId, TenantId};
 use tigerchat_core::wire::codec::Reader;
@@ -182,7 +182,7 @@ impl Operator {
     /// On the shard that has a room.
     fn of_room(args: &cli::Shard, tenant: TenantId, room: &str) -> Result<Self, Failure> {
         let cluster = Cluster::new(args)?;
-        Ok(Self::new(cluster.select(shard_among(&cluster.shards_of(tenant)?, room))?))
+        Ok(Self::new(cluster.select(cluster.shard_of(tenant, room)?)?))
     }
 
     /// For a change of members, which the balancer would undo.

@@ -50,7 +50,7 @@ pub(crate) struct ShardRemove {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TenantCommand {
-    /// Adds a tenant, and waits until all edges serve it. A tenant's shards never change.
+    /// Adds a tenant, and waits until all edges serve it.
     ///
     /// It takes the id and the public keys from `[tenants.NAME]` in this configuration. Without that table and --id, it
     /// chooses an id, makes a signing key beside the configuration, and adds the table.
@@ -59,16 +59,45 @@ pub(crate) enum TenantCommand {
     ///
     /// Keys that the table no longer has are withdrawn, after a question.
     Update(TenantUpdate),
+    /// Moves some of a tenant's rooms to a new shard while they are in use, and waits until each file has only its own.
+    ///
+    /// The new shard begins as a copy of the old one's whole file. A cluster with one shard first gets a directory, which
+    /// cannot be undone.
+    Split(TenantSplit),
     /// Lists the tenants with their shards and bucket ranges.
     List(TenantList),
+}
+
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("part").required(true))]
+pub(crate) struct TenantSplit {
+    /// The tenant's name or id.
+    pub name: String,
+    /// Move half of the tenant's buckets on this shard.
+    #[arg(long, value_name = "NUMBER", group = "part")]
+    pub shard: Option<u32>,
+    /// Move all of them.
+    #[arg(long, conflicts_with_all = ["room", "cancel"])]
+    pub all: bool,
+    /// Move the bucket of this room, which has one in 4,096 of the tenant's rooms.
+    #[arg(long, value_name = "NAME", group = "part")]
+    pub room: Option<String>,
+    /// Keep other tenants off its shards from now on. It must share none after the split.
+    #[arg(long, conflicts_with = "cancel")]
+    pub dedicated: bool,
+    /// Call off the tenant's split, if its rooms have not moved yet.
+    #[arg(long, group = "part")]
+    pub cancel: bool,
+    #[command(flatten)]
+    pub wait: Timeout,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct TenantCreate {
     /// The tenant's name.
     pub name: String,
-    /// The number of its shards, 1 to 16. It gets those with the fewest tenants [default: all shared shards, up to 16].
-    #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u32).range(1..=16))]
+    /// The number of its shards, 1 to 256. It gets those with the fewest tenants [default: all shared shards, up to 16].
+    #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u32).range(1..=256))]
     pub shards: Option<u32>,
     /// Take shards that have no tenant, and keep others off them.
     #[arg(long, requires = "shards")]

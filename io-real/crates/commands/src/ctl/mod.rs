@@ -16,6 +16,7 @@ mod region;
 mod replace;
 pub(crate) mod roster;
 mod shards;
+mod split;
 mod status;
 mod tenants;
 mod terminal;
@@ -49,6 +50,7 @@ pub(crate) fn run(Ctl { yes, config, command }: Ctl) -> Result<ExitCode, Failure
         Command::Shard(ShardCommand::Remove(args)) => placement::remove_shard(&mut fleet()?, args.shard)?,
         Command::Tenant(TenantCommand::Create(args)) => tenants::create(&mut fleet()?, &config, &args)?,
         Command::Tenant(TenantCommand::Update(args)) => tenants::update(&mut fleet()?, &args, yes)?,
+        Command::Tenant(TenantCommand::Split(args)) => split::run(&mut fleet()?, &shard, &args, yes)?,
         Command::Tenant(TenantCommand::List(args)) => shards::list_tenants(&mut fleet()?, args.json)?,
         Command::Node(NodeCommand::Add(args)) => placement::add_node(&mut fleet()?, &args)?,
         Command::Node(NodeCommand::Remove(args)) => placement::remove_node(&mut fleet()?, &args)?,

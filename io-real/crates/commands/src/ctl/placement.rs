@@ -29,9 +29,7 @@ pub(super) fn create_directory(
         let is_held = || admin::require_current_release(shard).err().map(|error| error.to_string());
         fleet.wait_until(FIT_WITHIN.min(timeout), |nodes| unfit(nodes).or_else(is_held))?;
         if !is_confirmed && stdin().is_terminal() {
-            terminal::confirm(
-                "Give the cluster a directory? That is permanent, and its tenants stay on shard 1.",
-            )?;
+            terminal::confirm("Give the cluster a directory? That is permanent.")?;
         }
         if fleet.change(&Action::CreateDirectory)? {
             println!("created the directory: the existing rooms stay on shard 1");

@@ -146,17 +146,21 @@ pub(crate) fn list_tenants(fleet: &mut Fleet, as_json: bool) -> Result<(), Fleet
     fleet.require_directory()?;
     let mut rows = Vec::new();
     for tenant @ TenantEntry { id, name, is_dedicated, is_ready, .. } in &fleet.directory().tenants {
-        let ranges = tenant.shards.iter().filter_map(|shard| Some((shard.0, tenant.range_on(*shard)?)));
+        let owned = Vec::from_iter(
+            tenant.shards.iter().map(|shard| (shard.0, fleet.directory().buckets_on(*id, *shard))),
+        );
+        let ranges =
+            owned.iter().flat_map(|(shard, buckets)| buckets.ranges().iter().map(move |it| (shard, it)));
         if as_json {
-            let shards: Value =
-                ranges.map(|(shard, it)| json!({"shard": shard, "first_bucket": it.start, "last_bucket": it.end - 1})).collect();
+            let shards: Value = ranges
+                .map(|(shard, it)| json!({"shard": shard, "first_bucket": it.0, "last_bucket": it.1}))
+                .collect();
             println!(
                 "{}",
                 json!({"tenant": name, "id": id.0, "dedicated": is_dedicated, "ready": is_ready, "shards": shards})
             );
         } else {
-            let shards: Value =
-                ranges.map(|(shard, it)| format!("{shard}:{}-{}", it.start, it.end - 1)).collect();
+            let shards: Value = ranges.map(|(shard, it)| format!("{shard}:{}-{}", it.0, it.1)).collect();
             let (kind, state) = (
                 if *is_dedicated { "dedicated" } else { "shared" },
                 if *is_ready { "ready" } else { "waiting" },

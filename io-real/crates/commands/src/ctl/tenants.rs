@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use tigerchat_core::errors::ErrorCode;
-use tigerchat_core::shard::map::TENANT_SHARDS_MAX;
+use tigerchat_core::shard::map::TENANT_SHARDS_DEFAULT;
 use tigerchat_core::types::TenantId;
 use tigerchat_node::audit::statement::Action;
 use tigerchat_node::config::settings::{Kind, is_node_name};
@@ -63,7 +63,7 @@ pub(crate) fn create(fleet: &mut Fleet, path: &Path, args: &TenantCreate) -> Res
     Ok(())
 }
 
-fn find(config: &Config, name: &str) -> Option<Tenant> {
+pub(super) fn find(config: &Config, name: &str) -> Option<Tenant> {
     config.listed_tenants().iter().find(|tenant| tenant.name == name).cloned()
 }
 
@@ -111,7 +111,7 @@ fn give_shards(fleet: &mut Fleet, id: TenantId, args: &TenantCreate) -> Result<(
     let (shards, dedicated) = match (args.shards, directory.tenant(id)) {
         (Some(shards), _) => (shards, args.dedicated),
         (None, Some(tenant)) => (tenant.shards.len() as u32, tenant.is_dedicated),
-        (None, None) => (shared.clamp(1, TENANT_SHARDS_MAX) as u32, false),
+        (None, None) => (shared.clamp(1, TENANT_SHARDS_DEFAULT) as u32, false),
     };
     fleet.change(&Action::TenantCreate { tenant: id.0, name: args.name.clone(), shards, dedicated })?;
     Ok(())

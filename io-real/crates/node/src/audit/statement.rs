@@ -90,6 +90,18 @@ pub enum Action {
         shards: u32,
         dedicated: bool,
     },
+    /// Moves a bucket, or else half or all of the tenant's buckets on a shard, unless a shard above `after` has.
+    TenantSplit {
+        tenant: u32,
+        after: u32,
+        shard: u32,
+        bucket: Option<u16>,
+        all: bool,
+        dedicated: bool,
+    },
+    TenantSplitCancel {
+        tenant: u32,
+    },
     NodeAdd {
         node: String,
         id: u16,
@@ -235,9 +247,11 @@ impl Action {
             Self::BackupFetch => &["backup-fetch"],
             Self::BackupUpload { .. } => &["recover"],
             Self::CreateDirectory | Self::ShardAdd { .. } | Self::ShardRemove { .. } => &["shard"],
-            Self::TenantCreate { .. } => &["tenant"],
+            Self::TenantCreate { .. } | Self::TenantSplit { .. } | Self::TenantSplitCancel { .. } => {
+                &["tenant"]
+            }
             Self::TenantKeys { .. } => &["tenant-keys"],
-            Self::AwaitUpgrade => &["node-add", "node-remove", "region", "tenant-keys"],
+            Self::AwaitUpgrade => &["node-add", "node-remove", "region", "tenant", "tenant-keys"],
             Self::NodeAdd { .. }
             | Self::PeerAdd { .. }
             | Self::NodeKeys { .. }

@@ -82,6 +82,8 @@ impl Control {
             | Action::NodeAdd { .. }
             | Action::NodeRemove { .. }
             | Action::RegionAdd { .. }
+            | Action::TenantSplit { .. }
+            | Action::TenantSplitCancel { .. }
             | Action::RegionRemove { .. }
             | Action::RegionSwitch { .. }
             | Action::RegionPromote { .. }

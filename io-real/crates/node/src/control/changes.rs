@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tigerchat_core::directory::agent::{Agent, Outcome, Proposal};
 use tigerchat_core::directory::{
-    self, Directory, NodeEntry, NodeId, NodeState, RegionRequest, Request, Settings,
+    self, Directory, NodeEntry, NodeId, NodeState, RegionRequest, Request, Settings, SplitPart,
 };
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::{ClusterId, ShardId, TenantId};
@@ -149,17 +149,20 @@ fn request(agent: &Agent, action: &Action, given: Option<Request>) -> Result<Opt
         Action::Recover { order, .. } => Request::Recover(order.recovery(directory)?),
         Action::ShardRemove { shard } => Request::RemoveShard(ShardId(shard)),
         Action::TenantCreate { tenant, name, shards, dedicated } => {
-            check_name(&name, "a tenant's name")?;
-            let id = TenantId(tenant);
-            // A tenant that no configuration named when the directory was created has its id as its name.
-            let clashes = |other: &&directory::TenantEntry| {
-                (other.name == name) != (other.id == id) && other.name != other.id.0.to_string()
-            };
-            if let Some(other) = directory.tenants.iter().find(clashes) {
-                return Err(invalid(format!("tenant {} exists with the id {}", other.name, other.id.0)));
-            }
+            let id = check_tenant(directory, tenant, &name)?;
             Request::CreateTenant { id, name, shards: shards as usize, is_dedicated: dedicated }
         }
+        Action::TenantSplit { after, .. } if after > highest => return Err(not_coordinating()),
+        Action::TenantSplit { after, .. } if after < highest => return Ok(None),
+        Action::TenantSplit { tenant, shard, bucket, all, dedicated, .. } => {
+            let part = if all { SplitPart::All(ShardId(shard)) } else { SplitPart::Half(ShardId(shard)) };
+            Request::Split {
+                tenant: TenantId(tenant),
+                part: bucket.map_or(part, SplitPart::Bucket),
+                is_dedicated: dedicated,
+            }
+        }
+        Action::TenantSplitCancel { tenant } => Request::CancelSplit(TenantId(tenant)),
         action @ Action::NodeAdd { .. } => Request::AddNode(entry_of(action)?),
         Action::RegionAdd { region, active, nodes } => {
             agent.require_extended()?;
@@ -195,6 +198,19 @@ fn request(agent: &Agent, action: &Action, given: Option<Request>) -> Result<Opt
         }
         _ => return Err(Refusal::failed("expected an action on the directory")),
     }))
+}
+
+fn check_tenant(directory: &Directory, tenant: u32, name: &str) -> Result<TenantId, Refusal> {
+    check_name(name, "a tenant's name")?;
+    let id = TenantId(tenant);
+    // A tenant that no configuration named when the directory was created has its id as its name.
+    let clashes = |other: &&directory::TenantEntry| {
+        (other.name == name) != (other.id == id) && other.name != other.id.0.to_string()
+    };
+    if let Some(other) = directory.tenants.iter().find(clashes) {
+        return Err(invalid(format!("tenant {} exists with the id {}", other.name, other.id.0)));
+    }
+    Ok(id)
 }
 
 pub(super) fn check_name(name: &str, what: &str) -> Result<(), Refusal> {

@@ -84,10 +84,11 @@ impl Remote {
         Ok(bytes.filter(|_| is_complete).ok_or(Rejection::Malformed)?)
     }
 
-    /// `known`, continued with what the node has beyond it.
+    /// The node's copy of the directory, or `known` if that is newer. It is fetched whole, because it may have been compacted.
     pub fn directory(&mut self, known: &DirectoryLog) -> Result<DirectoryLog, LinkError> {
-        let rest = self.fetch(&Request::Directory { from: known.bytes().len() })?;
-        DirectoryLog::decode(&[known.bytes(), &rest].concat()).map_err(|_| Rejection::Malformed.into())
+        let log = DirectoryLog::decode(&self.fetch(&Request::Directory { from: 0 })?)
+            .map_err(|_| Rejection::Malformed)?;
+        Ok(if known.directory().supersedes(log.directory()) { known.clone() } else { log })
     }
 
     /// Signs an action and sends it.

@@ -69,6 +69,13 @@ pub struct NewFile {
 }
 
 impl NewFile {
+    /// Deletes what a crash has left of one.
+    pub fn remove_leftover(path: &Path) -> io::Result<()> {
+        let mut name = path.as_os_str().to_owned();
+        name.push(PARTIAL);
+        fs::remove_file(name)
+    }
+
     /// Fails with `AlreadyExists` if `path` exists, and with `ResourceBusy` if another process is creating it.
     pub fn create(path: &Path) -> io::Result<Self> {
         match path.symlink_metadata() {

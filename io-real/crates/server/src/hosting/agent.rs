@@ -5,6 +5,7 @@
 use std::fmt;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tigerchat_core::directory::agent::{Agent, AgentConfig, Output};
 use tigerchat_core::directory::{Directory, DirectoryLog, NodeId, Notice};
@@ -28,6 +29,8 @@ use crate::reactor::LoopError;
 
 /// Buffers of each size for the agent's frames.
 const FRAMES: usize = 2 * WAITING_MAX;
+
+const MEASURE_EVERY: Duration = Duration::from_secs(2);
 
 /// It must not block.
 pub type OnChange = Box<dyn Fn(&Arc<Directory>) + Send>;
@@ -68,6 +71,8 @@ pub(super) struct Driver {
     has_news: bool,
     is_retired: bool,
     steps: u64,
+    /// When to measure the disk. `None` while that is in progress, and on a node without replicas.
+    measure_at: Option<Instant>,
 }
 
 impl fmt::Debug for Driver {
@@ -117,6 +122,7 @@ impl Hosting {
             has_news: true,
             is_retired: false,
             steps: 0,
+            measure_at: needs_cache.then_some(Instant(0)),
         });
         // The links need the cached directory before the first frame arrives.
         self.tick(false, node, outside);
@@ -212,6 +218,17 @@ impl Hosting {
         }
         let Some(driver) = &mut self.driver else { return };
         driver.is_retired = driver.agent.is_retired();
+        if let Some(files) = driver.files.as_ref().filter(|_| driver.agent.directory().exists())
+            && driver.measure_at.take_if(|at| *at <= outside.now.mono).is_some()
+        {
+            files.push(Task::Measure);
+        }
+    }
+
+    pub(super) fn on_disk(&mut self, free: u64, total: u64, now: Now) {
+        let Some(driver) = &mut self.driver else { return };
+        driver.agent.set_disk(free, total);
+        driver.measure_at = Some(now.mono.after(MEASURE_EVERY));
     }
 
     fn carry_out(&mut self, output: Output, node: &mut Node, outside: &mut Outside) {

@@ -37,6 +37,8 @@ pub(super) enum Task {
     Start(FileId, Start),
     SetAside(ShardId, ReplicaId),
     Delete(ShardId, ReplicaId),
+    /// It is answered with [`Message::Disk`].
+    Measure,
 }
 
 #[derive(Debug)]
@@ -147,8 +149,16 @@ impl Worker {
                     recovery::files::set_aside(&self.store.path(shard, replica));
                 }
                 Task::Delete(shard, replica) => self.delete(shard, replica),
+                Task::Measure => self.measure(),
             }
         }
+    }
+
+    fn measure(&self) {
+        let path = self.store.path(ShardId(0), ReplicaId(0));
+        let disk = path.parent().and_then(|folder| rustix::fs::statvfs(folder).ok());
+        let (free, total) = disk.map_or((0, 0), |it| (it.f_bavail * it.f_frsize, it.f_blocks * it.f_frsize));
+        self.main.post(&mut vec![Message::Disk(free, total)]);
     }
 
     fn start(&self, file: FileId, start: Start) {
@@ -215,7 +225,9 @@ impl Worker {
             return warn!("not deleting a data file: {cause}");
         }
         let file = path.display();
-        match std::fs::remove_file(path).and_then(|()| disk::flush_folder_of(path)) {
+        let removed =
+            std::fs::remove_file(path).or_else(|error| disk::NewFile::remove_leftover(path).or(Err(error)));
+        match removed.and_then(|()| disk::flush_folder_of(path)) {
             Ok(()) => info!(%file, "deleted the data file of a replica that has left its shard"),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => {

@@ -61,6 +61,8 @@ enum Message {
     Opened(FileId, Result<Box<Opened>, String>),
     /// The replica has no data file, and may not get an empty one.
     Missing(FileId),
+    /// The free and the total bytes of the disk with the data files.
+    Disk(u64, u64),
     Stopped(FileId, Option<Fatal>),
     /// A loop has no leader transfer in progress any more.
     Left,
@@ -233,6 +235,7 @@ impl Hosting {
                         agent.explain_failure(shard, replica, cause);
                     }
                 }
+                Message::Disk(free, total) => self.on_disk(free, total, outside.now),
                 Message::Missing(file) => self.on_missing(file, node, outside),
                 Message::Stopped(file, why) => self.on_stopped(file, why, node, outside)?,
                 Message::Left => self.leaving = self.leaving.saturating_sub(1),

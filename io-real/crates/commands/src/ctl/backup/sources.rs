@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tigerchat_core::directory::{Directory, Observed, ShardEntry};
+use tigerchat_core::directory::{Directory, Observed, ShardEntry, SplitStage};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::shard::map::FIRST_SHARD;
 use tigerchat_core::types::ShardId;
@@ -19,6 +19,8 @@ use crate::ctl::terminal::Progress;
 
 /// How long to wait for the leader of a shard that has enough nodes to choose one.
 const LEADER_WITHIN: Duration = Duration::from_secs(10);
+/// How long it waits for the end of a split.
+const SPLIT_WITHIN: Duration = Duration::from_secs(3600);
 
 /// A replica. The order of the fields is that of their weight: the greatest is tried first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -58,6 +60,11 @@ pub(super) fn copy_all(
     preferred: Option<&str>,
     copy: &CopyShard<'_>,
 ) -> Result<Outcome, FleetError> {
+    fleet.survey();
+    if let Some(to) = fleet.directory().open_split().map(|it| it.split.to) {
+        crate::ctl::split::await_end(fleet, to, SPLIT_WITHIN)?;
+    }
+    let splits = fleet.directory().splits().len();
     let (mut pending, mut outcome) = (plan(fleet, preferred), Outcome::default());
     let (progress, has_directory) = (Mutex::new(Progress::new()), fleet.directory().exists());
     let show = |text: &str| progress.lock().expect("nothing panics with the lock").show(text);
@@ -96,6 +103,13 @@ pub(super) fn copy_all(
         return Err(FleetError::Refused(ErrorCode::ControlFailed, cause));
     }
     fleet.survey();
+    let directory = fleet.directory();
+    if directory.splits().len() > splits
+        || directory.open_split().is_some_and(|it| it.stage == SplitStage::Decided)
+    {
+        let cause = "rooms have moved during the backup, so its parts do not fit together: repeat it";
+        return Err(FleetError::Refused(ErrorCode::SplitInProgress, cause.into()));
+    }
     for shard in fleet.directory().data_shards().filter(|shard| !outcome.taken.contains_key(&shard.id)) {
         outcome.missing.entry(shard.id).or_insert_with(|| "it was added during the backup".into());
     }

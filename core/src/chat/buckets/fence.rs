@@ -1,0 +1,180 @@
+//! A shard's part in a split. See `docs/internals/splits.md`.
+//!
+//! Invariant: from the fence on, the source refuses the moving rooms, and the new shard refuses everything. Each goes on
+//! only when the directory has decided, and the directory decides once. So a bucket never has two writers (I59).
+
+use alloc::string::ToString;
+
+use super::Holding;
+use crate::chat::rows::Note;
+use crate::chat::state::{Chat, Done, Turn};
+use crate::chat::tables::{self, RoomId, Row as _, SettingsRow, Text};
+use crate::errors::ErrorCode;
+use crate::shard::map::{RANGES_ROOM, SYSTEM, bucket_of};
+use crate::store::rows::{pack, unpack};
+use crate::types::{ShardId, TenantId};
+use crate::wire::chat::Command;
+use crate::wire::people::PersonChange;
+use crate::wire::rooms::{Action, Subject};
+use crate::wire::splits::SplitStep;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Phase {
+    #[default]
+    None,
+    Fenced,
+    /// This is the new shard, and it has no buckets yet.
+    Branched,
+    Cancelled,
+    Settled,
+}
+
+/// The last split in a shard's log. It is a copy of two notes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Fence {
+    pub(crate) phase: Phase,
+    pub(crate) to: ShardId,
+    /// Zero unless the log has the fence, and it was not cancelled.
+    pub(crate) op: u64,
+    tenant: TenantId,
+    span: (u16, u16),
+    /// The op at which shedding last ended.
+    pub(crate) shed_at: u64,
+    pub(crate) is_shedding: bool,
+}
+
+impl Chat {
+    pub(crate) fn fence(&self) -> &Fence {
+        &self.fence
+    }
+
+    pub(in crate::chat) fn load_fence(&mut self) {
+        use Phase::{Branched, Cancelled, Fenced, Settled};
+        let [phase, to, op, tenant, first, last, shed_at] =
+            unpack(&mut self.forest.rows.note(&[Note::Fence as u8]).unwrap_or_default());
+        self.fence = Fence {
+            phase: [Fenced, Branched, Cancelled, Settled]
+                .into_iter()
+                .find(|it| *it as u64 == phase)
+                .unwrap_or_default(),
+            to: ShardId(to as u32),
+            op,
+            tenant: TenantId(tenant as u32),
+            span: (first as u16, last as u16),
+            shed_at,
+            is_shedding: self.forest.rows.note(&[Note::Shedding as u8]).is_some(),
+        };
+    }
+
+    #[inline(never)]
+    pub(super) fn store_fence(&mut self) {
+        let Fence { phase, to, op, tenant, span, shed_at, .. } = self.fence;
+        let fields = [phase as u64, to.0.into(), op, tenant.0.into(), span.0.into(), span.1.into(), shed_at];
+        self.forest.rows.put_note(&[Note::Fence as u8], &pack(&fields));
+        self.load_fence();
+    }
+
+    /// Both shards have the same state at the fence. The next entry's header tells them apart.
+    pub(in crate::chat) fn note_origin(&mut self, shard: ShardId) {
+        if (self.fence.phase, self.fence.to) == (Phase::Fenced, shard) {
+            self.fence.phase = Phase::Branched;
+            self.store_fence();
+        }
+    }
+
+    #[cold]
+    pub(in crate::chat) fn take_split_step(
+        &mut self,
+        turn: Turn,
+        tenant: TenantId,
+        step: SplitStep<'_>,
+    ) -> Done {
+        let old = self.fence;
+        match step {
+            _ if !turn.is_strict() => return Err(turn.refused(ErrorCode::UpgradePending)),
+            SplitStep::Fence { to, span }
+                if to > old.to && !matches!(old.phase, Phase::Fenced | Phase::Branched) =>
+            {
+                self.fence = Fence { phase: Phase::Fenced, to, op: turn.op, tenant, span, ..old };
+            }
+            SplitStep::Cancel { to }
+                if old.phase != Phase::Branched
+                    && if old.phase == Phase::Fenced { to == old.to } else { to > old.to } =>
+            {
+                self.fence = Fence { phase: Phase::Cancelled, to, op: 0, ..old };
+            }
+            SplitStep::Settle { holding, is_new } if self.settle(tenant, holding, is_new).is_some() => {}
+            _ => return Err(turn.refused(ErrorCode::ExpectationFailed)),
+        }
+        self.store_fence();
+        Ok(turn.outcome())
+    }
+
+    /// It needs no fence, because a shard may have been recovered from a file that is older than the split.
+    fn settle(&mut self, tenant: TenantId, title: &str, is_new: bool) -> Option<()> {
+        let (own, old) = (self.room_of_ranges(tenant)?, self.holding(tenant)?);
+        let new = Holding::parse(title).filter(|new| new.split > old.split)?;
+        let nothing = Holding { split: new.split, ..Holding::default() }.to_string();
+        for id in (0..self.rooms.len()).filter(|_| is_new) {
+            if self.room_row(id).tenant == SYSTEM
+                && tables::room_name(&self.forest, id).starts_with(RANGES_ROOM)
+            {
+                self.retitle(id, &nothing);
+            }
+        }
+        self.retitle(own, title);
+        self.drop_revocations(&|row| if row.tenant == tenant.0 { !new.is_home } else { is_new });
+        let to = ShardId(new.split);
+        if to >= self.fence.to {
+            self.fence = Fence {
+                phase: Phase::Settled,
+                to,
+                op: if to == self.fence.to { self.fence.op } else { 0 },
+                ..self.fence
+            };
+        }
+        self.forest.rows.put_note(&[Note::Shedding as u8], &pack(&[0, is_new.into()]));
+        Some(())
+    }
+
+    fn retitle(&mut self, id: RoomId, title: &str) {
+        if let Some(slot) = self.details(id).settings.get().checked_sub(1) {
+            SettingsRow::at_mut(&mut self.forest, slot).title = Text::new(title);
+        }
+    }
+
+    /// Checks that a room's name may be read. It is `Behind` while nobody knows which shard will have it.
+    #[inline(never)]
+    pub(in crate::chat) fn check_owned(&self, tenant: TenantId, room: &str) -> Result<(), ErrorCode> {
+        let Fence { phase, span: (first, last), is_shedding, .. } = self.fence;
+        if (phase, tenant) == (Phase::Fenced, self.fence.tenant) && (first..=last).contains(&bucket_of(room))
+        {
+            return Err(ErrorCode::Behind);
+        }
+        if is_shedding { self.check_range(tenant, room) } else { Ok(()) }
+    }
+
+    /// The same for what concerns a whole tenant. Returns the number of its last split here.
+    #[inline(never)]
+    pub(in crate::chat) fn check_tenant(&self, tenant: TenantId) -> Result<u32, ErrorCode> {
+        match (self.fence.phase != Phase::None).then(|| self.holding(tenant)).flatten() {
+            _ if (self.fence.phase, self.fence.tenant) == (Phase::Fenced, tenant) => Err(ErrorCode::Behind),
+            Some(holding) if holding.buckets.0.is_empty() => Err(ErrorCode::WrongShard),
+            holding => Ok(holding.map_or(0, |it| it.split)),
+        }
+    }
+
+    /// Whether a split keeps a command from being executed here.
+    #[inline(never)]
+    pub(in crate::chat) fn is_fenced_off(&self, action: &Action<'_>) -> bool {
+        let Subject { tenant, room, .. } = action.subject();
+        match action {
+            // Each shard has its own presence.
+            Action::Split(..) | Action::Plain(Command::Enter { .. } | Command::Leave { .. }) => false,
+            _ if self.fence.phase == Phase::Branched => true,
+            Action::Person(_, PersonChange::Progress(_)) => self.check_tenant(tenant).is_err(),
+            _ if room.is_empty() => self.check_tenant(tenant).is_err(),
+            _ => self.check_owned(tenant, room).is_err(),
+        }
+    }
+}

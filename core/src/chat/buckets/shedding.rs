@@ -1,0 +1,135 @@
+//! The task that removes what a split has given to the other shard: first the rooms, and then the rows of users.
+//!
+//! Invariant: no edge and no change stream learns of it. A purge then takes the text off the disk.
+
+use alloc::vec::Vec;
+
+use crate::chat::rows::{Note, Tag, place_of};
+use crate::chat::state::{Chat, Step};
+use crate::chat::tables::{self, ChangeRow, RoomId, Row as _};
+use crate::shard::map::{DIRECTORY_ROOM, RANGES_ROOM, SYSTEM};
+use crate::store::rows::{Bytes, Source, concat, pack, unpack};
+use crate::types::TenantId;
+use crate::wire::webhooks::webhook_of;
+
+/// What one op examines at most: slots, the rooms among them that it removes, and rows.
+const SLOTS_MAX: u32 = 1024;
+const ROOMS_MAX: usize = 16;
+const ROWS_MAX: u64 = 256;
+/// The most bytes that the removal of one of these rows writes.
+const TOMBSTONE_BYTES: u64 = 320;
+/// The rows whose keys begin with a tenant, in order, and whether only its first shard has them.
+const TAGS: [(Tag, bool); 6] = [
+    (Tag::Block, false),
+    (Tag::Counts, false),
+    (Tag::Deletion, true),
+    (Tag::Queued, true),
+    (Tag::Kept, true),
+    (Tag::Profile, true),
+];
+
+impl Chat {
+    /// The note has the next slot, whether this is the new shard, and then the next key.
+    pub(in crate::chat) fn plan_shedding(&self, space: u64, source: &mut Source<'_>, steps: &mut Vec<Step>) {
+        let Some(mut cursor) = self.forest.rows.note(&[Note::Shedding as u8]) else { return };
+        let [slot, is_new] = unpack(&mut cursor);
+        let (mut id, most) = (slot as RoomId, steps.len() + ROOMS_MAX);
+        let end = self.rooms.len().min(id.saturating_add(SLOTS_MAX));
+        while id < end && steps.len() < most {
+            if self.is_to_shed(id, is_new > 0) {
+                self.disk_census(source, id);
+                steps.push(Step::Shed(id));
+            }
+            id += 1;
+        }
+        let next = if id < self.rooms.len() {
+            Some(concat(&[cursor]))
+        } else {
+            self.plan_rows(cursor, (space / TOMBSTONE_BYTES).min(ROWS_MAX), source, steps)
+        };
+        let is_done = next.is_none();
+        steps.push(Step::Note(
+            concat(&[&[Note::Shedding as u8]]),
+            next.map(|next| concat(&[&pack(&[id.into(), is_new]), &next])),
+        ));
+        if is_done {
+            steps.push(Step::EndShedding);
+        }
+    }
+
+    fn has_left(&self, tenant: TenantId) -> bool {
+        self.holding(tenant).is_some_and(|it| it.buckets.0.is_empty())
+    }
+
+    fn is_to_shed(&self, id: RoomId, is_new: bool) -> bool {
+        let name = tables::room_name(&self.forest, id);
+        match self.room_row(id).tenant {
+            _ if self.details(id).has(tables::DELETED) => false,
+            SYSTEM => webhook_of(name)
+                .map_or(is_new && name.starts_with(DIRECTORY_ROOM), |(tenant, _)| self.has_left(tenant)),
+            _ => self.is_foreign(id),
+        }
+    }
+
+    /// Goes through one tenant's rows with one tag. Returns the key at which to continue.
+    fn plan_rows(
+        &self,
+        cursor: &[u8],
+        mut left: u64,
+        source: &mut Source<'_>,
+        steps: &mut Vec<Step>,
+    ) -> Option<Bytes> {
+        let (tag, is_of_home) = TAGS.into_iter().find(|(tag, _)| cursor.first() <= Some(&(*tag as u8)))?;
+        let (prefix, mut next) = ([tag as u8], concat(&[&[tag as u8 + 1]]));
+        source.scan(
+            &self.forest,
+            &prefix,
+            cursor.strip_prefix(&prefix).unwrap_or_default(),
+            &mut |rest, _| {
+                let tenant = place_of(rest).0;
+                if self
+                    .holding(TenantId(tenant))
+                    .is_none_or(|it| if is_of_home { it.is_home } else { !it.buckets.0.is_empty() })
+                {
+                    next =
+                        concat(&[&((u64::from(prefix[0]) << 32 | u64::from(tenant)) + 1).to_be_bytes()[3..]]);
+                    return false;
+                }
+                if left == 0 {
+                    next = concat(&[&prefix, rest]);
+                    return false;
+                }
+                left -= 1;
+                steps.push(Step::Remove(concat(&[&prefix, rest])));
+                if matches!(tag, Tag::Queued) {
+                    steps.push(Step::Unqueue);
+                }
+                true
+            },
+        );
+        Some(next)
+    }
+
+    pub(in crate::chat) fn shed(&mut self, id: RoomId) {
+        let name = alloc::string::String::from(tables::room_name(&self.forest, id));
+        self.remove_room(id, &name, &mut Vec::new());
+        if let Some(anchor) =
+            self.rooms.find(&self.forest, SYSTEM, RANGES_ROOM).filter(|_| self.changes.are_tracked())
+        {
+            // The room may have had the time of the shard's last change, which cursors rely on.
+            ChangeRow::clear(&mut self.forest, id);
+            self.changes.stamp(&mut self.forest, anchor, self.changes.latest, |row| &mut row.cut);
+        }
+    }
+
+    pub(in crate::chat) fn end_shedding(&mut self) {
+        let mut policies = core::mem::take(&mut self.retention.tenants);
+        policies.retain(|(tenant, _)| !self.has_left(*tenant));
+        self.retention.tenants = policies;
+        self.retention.write_tenants(&mut self.forest);
+        self.forest.rows.drop_removed_text();
+        self.forest.note_removal();
+        self.fence.shed_at = self.op;
+        self.store_fence();
+    }
+}

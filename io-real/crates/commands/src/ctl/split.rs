@@ -1,0 +1,165 @@
+//! `tigerctl tenant split`. It makes one change of the directory, and waits while the coordinator carries it out.
+
+use std::time::Duration;
+
+use tigerchat_core::chat::is_room_id;
+use tigerchat_core::directory::{Directory, SplitStage, balancer};
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::shard::map::bucket_of;
+use tigerchat_core::types::{ShardId, TenantId};
+
+use super::fleet::{Fleet, FleetError, Seen};
+use super::shards::reported;
+use super::{placement, roster};
+use crate::cli::{self, placement::TenantSplit};
+use tigerchat_core::directory::health::Presence;
+use tigerchat_node::audit::statement::Action;
+use tigerchat_runtime::error::Failure;
+
+fn invalid(cause: String) -> FleetError {
+    FleetError::Refused(ErrorCode::PlacementInvalid, cause)
+}
+
+/// Before a cluster has a directory, only the configuration knows its tenants.
+fn find(fleet: &Fleet, name: &str) -> Result<TenantId, FleetError> {
+    let listed = fleet.directory().tenants.iter().find(|it| it.name == name).map(|it| it.id);
+    let known = listed
+        .or_else(|| super::tenants::find(&fleet.config, name).map(|it| it.id))
+        .or(name.parse().ok().map(TenantId));
+    known.ok_or_else(|| invalid(format!("expected the name or id of a tenant, found {name:?}")))
+}
+
+pub(super) fn run(
+    fleet: &mut Fleet,
+    cluster: &cli::Shard,
+    args: &TenantSplit,
+    is_confirmed: bool,
+) -> Result<(), Failure> {
+    fleet.survey();
+    let (tenant, timeout) = (find(fleet, &args.name)?, *args.wait.timeout);
+    if args.cancel {
+        return Ok(cancel(fleet, tenant, timeout)?);
+    }
+    if let Some(room) = args.room.as_ref().filter(|room| !is_room_id(room)) {
+        return Err(FleetError::Refused(
+            ErrorCode::RoomNameInvalid,
+            format!("expected a room's name, found {room:?}"),
+        )
+        .into());
+    }
+    if let Some(shard) = args.shard.filter(|shard| *shard != 1 && !fleet.directory().exists()) {
+        return Err(invalid(format!("the cluster has only shard 1, and no shard {shard}")).into());
+    }
+    placement::create_directory(fleet, cluster, timeout, is_confirmed)?;
+    roster::require_extended(fleet)?;
+    let (after, earlier) = (fleet.directory().highest_shard.0, open_of(fleet.directory(), tenant));
+    let (shard, bucket) = (args.shard.unwrap_or(0), args.room.as_deref().map(bucket_of));
+    let has_begun = fleet.change(&Action::TenantSplit {
+        tenant: tenant.0,
+        after,
+        shard,
+        bucket,
+        all: args.all,
+        dedicated: args.dedicated,
+    })?;
+    let to = match earlier.or(open_of(fleet.directory(), tenant)) {
+        _ if has_begun => ShardId(after + 1),
+        Some(to) => to,
+        None if fleet.directory().highest_shard.0 > after => {
+            return Err(
+                invalid("the shards have changed meanwhile: check `tigerctl tenant list`".into()).into()
+            );
+        }
+        None => {
+            println!(
+                "nothing to do: {}",
+                if args.all {
+                    "the tenant has left that shard"
+                } else {
+                    "the room's bucket is alone on its shard"
+                }
+            );
+            return Ok(());
+        }
+    };
+    await_end(fleet, to, timeout)?;
+    Ok(report(fleet, to)?)
+}
+
+fn open_of(directory: &Directory, tenant: TenantId) -> Option<ShardId> {
+    directory.open_split().filter(|it| it.split.tenant == tenant).map(|it| it.split.to)
+}
+
+fn cancel(fleet: &mut Fleet, tenant: TenantId, timeout: Duration) -> Result<(), FleetError> {
+    fleet.require_directory()?;
+    let Some(to) = open_of(fleet.directory(), tenant) else {
+        println!("the tenant has no split in progress");
+        return Ok(());
+    };
+    fleet.change(&Action::TenantSplitCancel { tenant: tenant.0 })?;
+    await_end(fleet, to, timeout)?;
+    if fleet.directory().shards.contains_key(&to) {
+        return Err(invalid("the split has ended meanwhile, and the rooms have moved".into()));
+    }
+    println!("the split is cancelled: all rooms are where they were, and the nodes delete the copies");
+    Ok(())
+}
+
+/// Waits until the split that creates a shard has ended.
+pub(super) fn await_end(fleet: &mut Fleet, to: ShardId, timeout: Duration) -> Result<(), FleetError> {
+    fleet
+        .poll(timeout, &mut |fleet| {
+            let nodes = fleet.survey();
+            Ok(obstacle(fleet.directory(), &nodes, to))
+        })
+        .map(drop)
+}
+
+fn obstacle(directory: &Directory, nodes: &[Seen], to: ShardId) -> Option<String> {
+    if directory.highest_shard < to {
+        return Some("the nodes do not know of the split yet".into());
+    }
+    let step = match directory.open_split().filter(|it| it.split.to == to)?.stage {
+        SplitStage::Copying => "step 1 of 3, copying",
+        SplitStage::Fencing | SplitStage::Decided => "step 2 of 3, moving",
+        SplitStage::Clearing => "step 3 of 3, clearing",
+        _ => "cancelling",
+    };
+    for node in nodes {
+        let Some(Presence::Up(view)) = &node.presence else { continue };
+        if let Some(copy) = view.replicas.iter().find(|it| it.shard == to && !it.detail.is_empty()) {
+            return Some(format!("{step}: node {}: {}", node.name, copy.detail));
+        }
+    }
+    let plan = balancer::plan(directory, &reported(directory, nodes));
+    let wait = plan.waits.iter().find(|it| it.starts_with("the split"));
+    Some(format!("{step}: {}", wait.map_or("the split waits for the coordinator", String::as_str)))
+}
+
+fn report(fleet: &mut Fleet, to: ShardId) -> Result<(), FleetError> {
+    let (nodes, directory) = (fleet.survey(), fleet.directory());
+    let Some(split) = directory.splits().iter().find(|it| it.to == to) else {
+        return Err(FleetError::Refused(
+            ErrorCode::SplitCancelled,
+            format!("the split was cancelled, because {}", directory.split_failure()),
+        ));
+    };
+    println!(
+        "the buckets {} have moved from shard {} to shard {}",
+        directory.buckets_on(split.tenant, to),
+        split.from.0,
+        to.0
+    );
+    let observed = reported(directory, &nodes);
+    for node in directory.nodes.values() {
+        let mut ours =
+            directory.replicas_on(node.id).filter(|(shard, _)| [split.from, to].contains(&shard.id));
+        if ours.any(|(shard, it)| observed.replica(shard.id, it).is_none_or(|it| !it.failed_for.is_zero())) {
+            eprintln!(
+                "warning: a replica on node {} is down, and keeps the other shard's messages until its first purge",
+                node.name
+            );
+        }
+    }
+    Ok(())
+}
