@@ -212,7 +212,11 @@ fn encode_blocks_query(tenant: TenantId, user: &str, out: &mut Vec<u8>) -> Resul
 /// Whether a room is hidden or silenced, and its unread mentions. An answer without either ends early.
 fn decode_personal(info: &[u8]) -> Result<(bool, Vec<u64>), Malformed> {
     let mut fields = Reader::new(info);
-    let is_hidden = RoomInfo::decode(&mut fields)?.state.ordinal < fields.u64()?;
+    let state = RoomInfo::decode(&mut fields)?.state;
+    let is_hidden = state.ordinal < fields.u64()?;
     let (silenced, _blocked, count) = (fields.u8()?, fields.u8()?, fields.u8()?);
-    Ok((is_hidden || silenced > 0, (0..count).map(|_| fields.u64()).collect::<Result<_, _>>()?))
+    let mut mentions: Vec<u64> = (0..count).map(|_| fields.u64()).collect::<Result<_, _>>()?;
+    // The inbox does not count those of expired messages.
+    mentions.retain(|seq| *seq >= state.first);
+    Ok((is_hidden || silenced > 0, mentions))
 }
