@@ -23,3 +23,14 @@ def assert_received(cluster, driver, room, first=1):
     driver.wait_for_entry(room, history[-1]["seq"])
     assert essence(driver.all("event", room=room)) == essence(history)
     assert driver.all("discontinuity", room=room) + driver.all("ended", room=room) == []
+
+
+def copy_of(driver, room):
+    """The entries that an application holds if it drops those that are retracted."""
+    entries = []
+    for line in driver.lines:
+        if line.get("room") == room and line["type"] == "event":
+            entries.append(line)
+        elif line.get("room") == room and line.get("reason") == "retracted":
+            entries = [entry for entry in entries if int(entry["seq"]) < int(line["first"])]
+    return entries

@@ -1,21 +1,10 @@
 """One of two shards loses its latest entries, and is recovered while the edges stay up."""
 
-from checks import assert_received, assert_stored, essence, messages
+from checks import assert_received, assert_stored, copy_of, essence, messages
 from cluster import Cluster, wait_until
 from proxy import Proxy
 
 PIPELINE = 8
-
-
-def copy_of(driver, room):
-    """The entries that an application holds if it drops those that are retracted."""
-    entries = []
-    for line in driver.lines:
-        if line.get("room") == room and line["type"] == "event":
-            entries.append(line)
-        elif line.get("room") == room and line.get("reason") == "retracted":
-            entries = [entry for entry in entries if int(entry["seq"]) < int(line["first"])]
-    return essence(entries)
 
 
 def test_recovered_shard(launch, user, tmp_path):
@@ -67,7 +56,7 @@ def test_recovered_shard(launch, user, tmp_path):
         for driver, first in [(client, 1), (later, 2)]:
             (gap,) = driver.all("discontinuity")
             assert (gap["room"], gap["reason"], int(gap["first"])) == (busy, "retracted", 2)
-            assert copy_of(driver, busy) == essence(cluster.history(busy, first))
+            assert essence(copy_of(driver, busy)) == essence(cluster.history(busy, first))
         for room, bodies in sent.items():
             assert_stored(cluster, client, room, user, bodies)
         for room in (other, quiet):

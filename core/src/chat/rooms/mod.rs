@@ -44,7 +44,7 @@ pub(super) fn changed(chat: &Chat, tenant: TenantId, (since, from): (u64, u32), 
         // The time of the last message is kept while a room has members. Retention has a bound for all rooms.
         let is_exact = details.last_message.get() == room.head && details.has_members();
         let latest = || if is_exact { details.last_time.get() } else { chat.latest_time(*id) };
-        room.tenant == tenant && !is_empty && latest() >= since
+        room.tenant == tenant && !is_empty && latest() >= since && !chat.is_foreign(*id)
     };
     let name = |id: RoomId| tables::room_name(&chat.forest, id).as_bytes();
     let next = (from..end).filter(has_changed).find(|id| !page.put_with(|out| out.put_short(name(*id))));

@@ -2,13 +2,12 @@
 
 import subprocess
 
-from test_audit_copies import check_receipt, save_receipt
-from test_backups import restored_site
-
 from accidents import Fragile
 from operated import Load
 from receiver import Receiver
 from servers import PATIENCE
+from test_audit_copies import check_receipt, save_receipt
+from test_backups import restored_site
 
 # The first two are in the lower half of the buckets.
 ROOMS = ["one", "two", "three", "lobby2"]

@@ -82,8 +82,10 @@ class Loss:
         site, path = self.site, self.site.folder / "lost.jsonl"
         printed = site.region("rejoin", "main", "--out", path)
         entries = [line for line in map(json.loads, path.read_text().splitlines()) if "seq" in line]
-        assert len(entries) == sum(map(int, re.findall(r"lost (\d+) entries", printed))) == 8
+        assert len(entries) == sum(map(int, re.findall(r"lost (\d+) entries", printed)))
         assert all(entry["op"] > self.forks[entry["shard"]] for entry in entries)
+        self.lost, entries = entries, [it for it in entries if not it["room"].startswith("sdk")]
+        assert len(entries) == 8
         assert {it.get("body") for it in entries if it["kind"] == 1} == {'"lost"', None, '"lost again"'}
         assert printed.count("left out") == 1 and "delete_room used of tenant 1: left out" in printed, printed
         assert self.bodies("a", "team") == [None, "new", "newer"] and self.bodies("a", "used") == ["secret", "new"]

@@ -22,9 +22,9 @@ LIBC = ctypes.CDLL(None, use_errno=True)
 
 
 class Regions(Fragile):
-    def __init__(self, folder, link=None, **options):
+    def __init__(self, folder, link=None, settings=(), **options):
         self.link, self.hosts = link, link.hosts if link else ["127.0.0.1"] * 2
-        super().__init__(folder, host=self.hosts[0], settings={"tls.plaintext": "always"}, **options)
+        super().__init__(folder, host=self.hosts[0], settings={"tls.plaintext": "always", **dict(settings)}, **options)
 
     def spawn(self, name):
         with self.link.inside(name in WEST) if self.link else contextlib.nullcontext():
