@@ -2,8 +2,8 @@
 
 use alloc::vec::Vec;
 
-use super::buckets::Phase;
 use super::keys::entryless;
+use super::state::Phase;
 use super::{Chat, Done, Turn, name_excess};
 use crate::errors::ErrorCode;
 use crate::wire::chat::{CONTENT_TYPE_MAX, Command, JSON, Outcome, Publish, ROOM_NAME_MAX};

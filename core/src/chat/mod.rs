@@ -15,6 +15,7 @@ mod checkpoint;
 mod commands;
 mod entries;
 pub mod export;
+mod fence;
 mod fetch;
 mod growth;
 mod guards;
@@ -59,7 +60,7 @@ use crate::wire::chat::COMMANDS_MAX;
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::rooms::{Guarded, ROOMS_RELEASE, STRICT_RELEASE};
 
-pub(crate) use self::buckets::{Holding, Phase};
+pub(crate) use self::buckets::Holding;
 pub use self::inspect::{RoomView, Usage};
 pub use self::keys::KEY_AHEAD_MS;
 pub use self::messages::erase::erased_seq;
@@ -71,6 +72,7 @@ pub use self::names::{
 };
 pub use self::shape::{forest_shape, shape_is_sane};
 pub use self::state::Chat;
+pub(crate) use self::state::Phase;
 pub(crate) use self::tables::records::name_excess;
 pub use crate::shard::limits::{LIMITS, Limits};
 

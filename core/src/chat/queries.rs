@@ -1,13 +1,13 @@
 //! The dispatch of each read query, which is answered from this replica's applied state.
 
 use super::answer::{EPOCH_AT, Page, begin, refuse};
-use super::buckets::Phase;
 use super::history::budget::BLOCKS_MAX;
 use super::history::pages::{self, Counted};
 use super::inbox::read_markers;
 use super::keys::search;
 use super::members::listing;
 use super::rows::Note;
+use super::state::Phase;
 use super::tables::{RevocationRow, RoomId, Row as _};
 use super::{Chat, changes, history, inbox, people, presence, rooms};
 use crate::errors::ErrorCode;

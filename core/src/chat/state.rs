@@ -2,7 +2,6 @@
 
 use alloc::vec::Vec;
 
-use super::buckets::Fence;
 use super::tables::records::Scratch;
 use super::tables::{
     self, Annotations, Changes, Dedup, Details, LongNames, Members, Presence, QuotaUsage, Retention,
@@ -13,7 +12,7 @@ use crate::errors::ErrorCode;
 use crate::shard::limits::Limits;
 use crate::store::forest::Forest;
 use crate::store::rows::{Bytes, Map};
-use crate::types::{FIRST_RELEASE, TenantId};
+use crate::types::{FIRST_RELEASE, ShardId, TenantId};
 use crate::wire::chat::Outcome;
 use crate::wire::entry::Digest;
 use crate::wire::people::REPORTS;
@@ -285,4 +284,29 @@ impl Refusal {
     pub(super) fn outcome(self, turn: Turn) -> Outcome {
         Outcome { seq: self.1, ..turn.refused(self.0) }
     }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Phase {
+    #[default]
+    None,
+    Fenced,
+    /// This is the new shard, and it has no buckets yet.
+    Branched,
+    Cancelled,
+    Settled,
+}
+
+/// The last split in a shard's log. It is a copy of two notes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Fence {
+    pub(crate) phase: Phase,
+    pub(crate) to: ShardId,
+    /// Zero unless the log has the fence, and it was not cancelled.
+    pub(crate) op: u64,
+    pub(super) tenant: TenantId,
+    pub(super) span: (u16, u16),
+    /// The op at which shedding last ended.
+    pub(crate) shed_at: u64,
+    pub(crate) is_shedding: bool,
 }

@@ -32,6 +32,11 @@ struct Recorded {
 }
 fields!(Recorded: recovery, version, abandoned);
 
+/// A number above those that a lost region may have given out after `highest`.
+fn past_lost(highest: u32) -> u32 {
+    highest.checked_add(500).and_then(|it| it.checked_next_multiple_of(1000)).unwrap_or(highest)
+}
+
 impl Directory {
     /// Orders the copies of the directory. A recovery of the directory outranks any version that the old group made.
     #[must_use]
@@ -70,9 +75,12 @@ impl Directory {
     }
 
     /// The last op that a shard has in common with the lost region, if it has forked since the promotion. With it comes that
-    /// op's timestamp, unless an operator has recovered the shard.
+    /// op's timestamp, unless an operator has recovered the shard. Of an unknown shard, everything is lost.
     #[must_use]
     pub fn promoted_at(&self, shard: ShardId) -> Option<(u64, Option<u64>)> {
+        if !self.shards.contains_key(&shard) {
+            return Some((0, None));
+        }
         let since = self
             .continuity
             .recoveries
@@ -81,6 +89,14 @@ impl Directory {
             .map(|it| &it.recovery);
         let first = since.filter(|it| it.plan.fork.shard == shard).min_by_key(|it| it.plan.fork.op)?;
         Some((first.plan.fork.op, Some(first.generation).filter(|time| *time > 1 << 40)))
+    }
+
+    /// Tenant ids up to this one may have been used in a region that was lost.
+    #[must_use]
+    pub fn doubtful_tenant_ids(&self) -> Option<u32> {
+        let recovery = self.active_region().and(self.last_recovery(DIRECTORY))?;
+        let earlier = self.tenants.iter().filter(|it| it.since <= recovery.version);
+        Some(past_lost(earlier.map(|it| it.id.0).max().unwrap_or(0)))
     }
 
     /// The version that has made a shard's last fork, or zero.
@@ -173,6 +189,10 @@ impl Directory {
         let replicas = plan.ids().zip(nodes).map(|(id, &node)| Placed { id, node, is_leaving: false });
         let abandoned = core::mem::replace(&mut shard.replicas, replicas.collect());
         shard.highest = plan.ids().last().ok_or(Malformed)?;
+        // A new shard would otherwise adopt the files of one that only the other region knows.
+        if plan.fork.shard == DIRECTORY && self.standby().is_some() {
+            self.highest_shard.0 = past_lost(self.highest_shard.0);
+        }
         if self.is_splitting(plan.fork.shard) {
             self.cancel_split("its source was recovered");
         }

@@ -186,7 +186,7 @@ mod tests {
         let log = log_with_a_move();
         assert_eq!(
             (log.directory().version, log.dropped()),
-            (3, &[(NodeId(0), ShardId(1), ReplicaId(0))][..])
+            (3, &[(NodeId(0), (ShardId(1), ReplicaId(0)))][..])
         );
         for size in [1, 7, 4096] {
             let mut copy = DirectoryLog::default();

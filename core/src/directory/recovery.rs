@@ -10,8 +10,9 @@ use super::observed::{Condition, Observed, ReplicaReport};
 use super::requests::Refusal;
 use super::state::{Change, Directory, NodeId, NodeState, ShardEntry};
 use crate::errors::ErrorCode;
-use crate::shard::lineage::{Fork, ForkPlan, Survivor};
-use crate::types::{ClusterId, ShardId};
+use crate::shard::lineage::{Fork, ForkPlan, ID_STRIDE, Survivor};
+use crate::shard::map::DIRECTORY;
+use crate::types::{ClusterId, ReplicaId, ShardId};
 use crate::wire::codec::{Malformed, Reader};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,10 +109,14 @@ impl Recovery {
             };
             nodes.push(best.id);
         }
+        // A promotion whose node has failed is repeated on another, which may not know of the first attempt's ids.
+        let rank = directory.nodes.range(..source).filter(|(node, _)| is_near(**node)).count() as u16;
+        let skipped =
+            if shard == DIRECTORY && directory.standby().is_some() { rank % 8 * ID_STRIDE } else { 0 };
         let plan = ForkPlan::new(
             (shard, id),
             survivor,
-            entry.highest,
+            ReplicaId(entry.highest.0.saturating_add(skipped)),
             nodes.len() as u8,
             &directory.forks_of(shard),
         );

@@ -226,7 +226,10 @@ fn create_tenant(
         return Err(Refusal::new(ErrorCode::DirectoryUnavailable, cause));
     }
     free.sort_by_cached_key(|(shard, report)| {
-        (directory.tenants_on(*shard).count(), report.map(|it| it.load), *shard)
+        // A split was made to relieve its rooms.
+        let is_split_off = directory.tenants_on(*shard).next().is_some()
+            && directory.splitting.done.origin(*shard).is_some();
+        (is_split_off, directory.tenants_on(*shard).count(), report.map(|it| it.load), *shard)
     });
     let mut shards: Vec<ShardId> = free.iter().take(count).map(|(shard, _)| *shard).collect();
     shards.sort_unstable();
@@ -258,7 +261,8 @@ fn retire_node(directory: &Directory, node: NodeId) -> Result<Option<Change>, Re
     let needed = directory.shards.values().map(|shard| shard.staying().count()).max().unwrap_or(0);
     if entry.state == NodeState::Active && left < needed {
         let cause = format!(
-            "a shard's {needed} replicas need {needed} nodes, and {left} would be left: add a node first"
+            "a shard's {needed} replicas need {needed} nodes, and {left} would be left{}: add a node first",
+            directory.in_region(directory.is_standby(node))
         );
         return Err(Refusal::new(ErrorCode::PlacementImpossible, cause));
     }

@@ -159,7 +159,7 @@ impl Steward {
         }
         match wanted.filter(|_| is_primary && !upgrades) {
             Some(wanted) if directory.is_handing_over(shard) => {
-                replica.decide_handover(directory.is_displaced(wanted))
+                replica.decide_handover(directory.is_displaced(wanted));
             }
             Some(wanted) => change_members(now, wanted, replica, effects),
             None => {}

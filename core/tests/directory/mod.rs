@@ -109,7 +109,6 @@ fn the_golden_splits_are_compacted_to_the_golden_snapshot() {
 
     directory.version += 1;
     log.append(directory.version, &Change::Compact { nodes: vec![NodeId(1)] }.encode());
-    std::fs::write("tests/directory/golden-snapshot.log", log.bytes()).unwrap();
     assert_eq!(log.bytes(), include_bytes!("golden-snapshot.log"));
     let read = round_trip(log.bytes());
     assert_eq!((&**read.directory(), read.compactions()), (&directory, 1));

@@ -155,7 +155,7 @@ impl World<'_> {
             self.record(Record::Directory(self.cluster.seen.directory.clone()));
             match (was, is) {
                 (Some((split, SplitStage::Clearing)), None) => {
-                    [split.from, split.to].into_iter().for_each(|it| self.search_grids(it))
+                    [split.from, split.to].into_iter().for_each(|it| self.search_grids(it));
                 }
                 _ if was != is => self.target_split(),
                 _ => {}

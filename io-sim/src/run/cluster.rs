@@ -142,6 +142,7 @@ impl World<'_> {
             .chain(requests)
             .chain(unnoticed.map(|node| format!("the dead node {} counts as live", node.name)))
             .chain(self.extension_wait(directory))
+            .chain(agent.is_compaction_due().then(|| "compact the directory's log".into()))
             .collect()
     }
 }

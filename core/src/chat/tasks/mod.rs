@@ -7,6 +7,7 @@
 mod announcing;
 mod erasing;
 mod migration;
+mod shedding;
 
 use alloc::vec::Vec;
 

@@ -175,11 +175,17 @@ impl Agent {
         }
     }
 
+    /// Whether the coordinator has yet to compact the directory's log.
+    #[must_use]
+    pub fn is_compaction_due(&self) -> bool {
+        self.directory().is_extended() && self.log.is_worth_compacting(self.config.chunk)
+    }
+
     /// It waits until nobody needs the last change to learn its [`Outcome`].
     fn compact(&self, observed: &Observed) -> Option<Step> {
         let (directory, is_quiet) =
             (self.directory(), self.now.since(self.coordinator.proposed.1) >= PROPOSAL_TIMEOUT);
-        if !is_quiet || !directory.is_extended() || !self.log.is_worth_compacting(self.config.chunk) {
+        if !is_quiet || !self.is_compaction_due() {
             return None;
         }
         // Only a removed node is missing from the reports.

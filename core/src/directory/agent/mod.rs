@@ -204,7 +204,7 @@ impl Agent {
         match notice {
             Notice::Report(report) => self.on_report(report),
             Notice::Size(shard, id, bytes) => {
-                self.hosted.get_mut(&(shard, id)).into_iter().for_each(|it| it.bytes = bytes)
+                self.hosted.get_mut(&(shard, id)).into_iter().for_each(|it| it.bytes = bytes);
             }
             Notice::Health(view, facts) => self.on_health(view, facts),
             Notice::Entry { .. } if self.continuity.is_switching => {}

@@ -69,9 +69,9 @@ pub(in crate::directory) fn place(
                 );
                 return Err(Refusal::new(ErrorCode::PlacementImpossible, cause));
             }
-            let (up, fit) = (up.len(), chosen.len());
+            let (up, fit, region) = (up.len(), chosen.len(), directory.in_region(is_standby));
             let cause = format!(
-                "a new shard needs {replicas} nodes that are up and have {memory_mib} MiB left in their memory budget: {up} are up, \
+                "a new shard needs {replicas} nodes{region} that are up and have {memory_mib} MiB left in their memory budget: {up} are up, \
                  and {fit} of those have the memory"
             );
             return Err(Refusal::new(ErrorCode::PlacementImpossible, cause));

@@ -175,7 +175,7 @@ fn h59_tenants_get_the_emptiest_shards_and_keep_them() {
     assert_eq!(shards, [[1, 2], [3, 4], [1, 5]]);
     for (request, error) in [
         (tenant(3, 1, false), ErrorCode::PlacementInvalid),
-        (tenant(4, 17, false), ErrorCode::PlacementInvalid),
+        (tenant(4, 257, false), ErrorCode::PlacementInvalid),
         (tenant(4, 4, false), ErrorCode::PlacementImpossible),
         (tenant(4, 1, true), ErrorCode::PlacementImpossible),
         (Request::RemoveShard(ShardId(5)), ErrorCode::PlacementInvalid),

@@ -114,7 +114,10 @@ pub fn assess(directory: &Directory, nodes: &[Surveyed]) -> Verdict {
     let mut found = Vec::from_iter(all_silent(nodes));
     found.extend(shards.iter().filter_map(Shard::outage));
     if shards.iter().any(Shard::is_leaderless) {
-        let remedy = "if those are lost permanently, the last resort is `tigerctl recover`";
+        let promotion = regions::promotion(directory, nodes);
+        let remedy = promotion
+            .as_deref()
+            .unwrap_or("if those are lost permanently, the last resort is `tigerctl recover`");
         found.push(Finding::degraded(
             "no_leader",
             "a leader needs a majority of its shard's replicas",
@@ -134,6 +137,10 @@ pub fn assess(directory: &Directory, nodes: &[Surveyed]) -> Verdict {
     found.extend(shards.iter().filter_map(Shard::weakness));
     found.extend(unfinished(directory));
     found.extend(regions::unfinished(directory));
+    found.extend(directory.open_split().map(|it| {
+        let text = format!("shard {} is being split into shard {}", it.split.from.0, it.split.to.0);
+        Finding::new(State::Healthy, "splitting", &text, "`tigerctl rebalance --wait` shows its progress")
+    }));
     if !nodes.iter().any(Surveyed::may_serve_clients) && found.iter().all(|it| it.state != State::Unavailable)
     {
         // Without a directory and any other problem, the edges may be processes that are not configured as nodes.

@@ -3,7 +3,7 @@
 use alloc::format;
 use alloc::string::String;
 
-use super::{Finding, ReplicaState, ReplicaView};
+use super::{Finding, ReplicaState, ReplicaView, Surveyed};
 use crate::directory::Directory;
 use crate::directory::balancer::title;
 
@@ -26,6 +26,15 @@ pub(super) fn of_standby(directory: &Directory) -> Option<Finding> {
     let shard =
         directory.data_shards().find(|it| directory.mirrors_of(it.id).len() < it.staying().count())?;
     Some(Finding::degraded("mirror_behind", &format!("{} lacks a mirror", title(shard.id)), SEE_STATUS))
+}
+
+/// The remedy, if only the standby region answers.
+pub(super) fn promotion(directory: &Directory, nodes: &[Surveyed]) -> Option<String> {
+    let standby = directory.standby().filter(|it| it.lost.is_none())?;
+    let mut up =
+        nodes.iter().filter(|it| it.view().is_some()).filter_map(|it| directory.node_named(&it.name));
+    up.all(|it| directory.is_standby(it.id))
+        .then(|| format!("if the active region is lost, run `tigerctl region promote {}`", standby.name))
 }
 
 pub(super) fn of_mirror(mirror: &ReplicaView) -> Option<Finding> {

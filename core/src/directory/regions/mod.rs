@@ -135,6 +135,12 @@ impl Directory {
             .or(self.active_region())
     }
 
+    /// Names a region in a message, if there are two.
+    pub(super) fn in_region(&self, is_standby: bool) -> String {
+        let name = self.standby().map(|it| if is_standby { &it.name } else { &self.regions.active });
+        name.map(|name| alloc::format!(" in the region {name}")).unwrap_or_default()
+    }
+
     /// Whether a node is in a region that a promotion has given up.
     #[must_use]
     pub fn is_lost(&self, node: NodeId) -> bool {
@@ -243,7 +249,7 @@ impl Directory {
                 }
             }
             RegionChange::Mirror { shard, replaces, nodes } => {
-                self.place_mirrors(*shard, *replaces, nodes)?
+                self.place_mirrors(*shard, *replaces, nodes)?;
             }
             RegionChange::Switch => {
                 require(self.standby().is_some_and(|it| it.lost.is_none()))?;

@@ -75,6 +75,8 @@ pub struct ShardCopy {
     pub current: usize,
     /// The highest commit number that any replica reports.
     pub commit: u64,
+    /// A leader is among them, so no later op is committed.
+    pub is_led: bool,
     /// The op through which it is copied, and how long ago that was everything.
     pub copied: u64,
     pub lag: Option<Duration>,
@@ -98,6 +100,7 @@ impl ShardCopy {
             wanted,
             current: reports().filter(MirrorReport::is_current).count(),
             commit: reports().map(|it| it.op).chain(members).max().unwrap_or(0),
+            is_led: observed.leader(shard).is_some(),
             copied: reports()
                 .map(|it| it.op)
                 .filter(|op| holds_for_majority(&|it| it.op >= *op))

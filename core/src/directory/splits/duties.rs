@@ -90,7 +90,7 @@ impl Duties {
             (SplitStage::Cancelling, _) => submit(Action::Split(tenant, SplitStep::Cancel { to })),
             (SplitStage::Fencing, Some(it)) if !replica.is_branch_ready(it.terms.view) => {}
             (SplitStage::Fencing | SplitStage::Decided, _) => {
-                submit(Action::Split(tenant, SplitStep::Fence { to, span }))
+                submit(Action::Split(tenant, SplitStep::Fence { to, span }));
             }
             _ => {}
         }

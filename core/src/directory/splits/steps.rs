@@ -100,6 +100,9 @@ impl Planner<'_> {
             }
         }
         match (behind, observed.leader(source)) {
+            (Some(placed), _) if observed.live(placed.node).is_none() => {
+                Err(format!("node {}, which is down", self.name(placed)))
+            }
             (Some(placed), _) => Err(format!("the copy on node {}", self.name(placed))),
             (_, None) => Err("a leader of its source".into()),
             (_, Some((_, leader))) => Ok(SplitChange::Fence {

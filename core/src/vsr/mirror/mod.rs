@@ -141,7 +141,7 @@ impl<M: Machine> Replica<M> {
             (Command::Block, _, true) => self.on_block(from, frame, effects),
             (Command::Checkpoint, _, true) => self.on_source_checkpoint(from, header, effects),
             (Command::Signal, ..) if self.counts(self.peer(from), frame) => {
-                self.on_signal(None, frame, effects)
+                self.on_signal(None, frame, effects);
             }
             _ => self.ignore(Ignored::NotNow),
         }

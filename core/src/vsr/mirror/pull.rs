@@ -288,7 +288,7 @@ impl<M: Machine> Replica<M> {
         let Some(mirror) = &mut self.mirror else { return false };
         match &self.sync {
             Some(sync) => {
-                sync.target_op().into_iter().for_each(|target| mirror.backlog.start_at(op.max(target + 1)))
+                sync.target_op().into_iter().for_each(|target| mirror.backlog.start_at(op.max(target + 1)));
             }
             None => mirror.backlog.start_at(op),
         }

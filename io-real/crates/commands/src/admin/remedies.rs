@@ -4,10 +4,10 @@ use serde_json::Value;
 use tigerchat_core::chat::lost::{Circumstances, Remedy, RemedyKind};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::{ShardId, TenantId};
-use tigerchat_core::wire::chat::{AnswerHead, Key, Outcome, Query, RoomEvent};
+use tigerchat_core::wire::chat::{AnswerHead, Key, MessageEvent, Outcome, Query, RoomEvent};
 use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::entry::RequestKind;
-use tigerchat_core::wire::rooms::Subject;
+use tigerchat_core::wire::rooms::{KIND_MEMBER, Subject};
 use tigerchat_runtime::clock::system_time;
 use tigerchat_runtime::crypto::entropy;
 use tigerchat_runtime::error::Failure;
@@ -42,12 +42,7 @@ pub(crate) fn apply(
     for line in lines {
         let remedy = parse(line).ok_or(AdminError::Malformed)?;
         let Subject { tenant, room, user } = remedy.subject;
-        let refusal = if remedy.kind == RemedyKind::Erase {
-            let target = Target { tenant, room, epoch: Some(remedy.epoch), is_range: false, now: false };
-            operator.erase(target, remedy.number, &mut session)?.err().map(|it| it.error)
-        } else {
-            operator.reapply(remedy, fork, &mut session)?
-        };
+        let result = operator.decide(remedy, fork, &mut session)?;
         let what = match (remedy.kind, user) {
             (RemedyKind::Erase, _) => format!("entry {} of room {room}", remedy.number),
             (RemedyKind::DeleteRoom, _) => room.into(),
@@ -55,13 +50,6 @@ pub(crate) fn apply(
             _ if user.starts_with(char::is_control) => "a user with a long name".into(),
             _ if room.is_empty() => user.into(),
             _ => format!("{user} in room {room}"),
-        };
-        let result = match refusal {
-            None => "done".into(),
-            Some(ErrorCode::ExpectationFailed) => {
-                "left out, because it has new entries: delete it yourself if you want to".into()
-            }
-            Some(error) => format!("left out: {} {}", error.code(), error.entry().message),
         };
         println!(
             "{}",
@@ -71,11 +59,67 @@ pub(crate) fn apply(
     Ok(())
 }
 
+/// What a room has got since the fork.
+#[derive(Default)]
+struct Newer {
+    head: u64,
+    /// The last sequence from before the fork.
+    shared: u64,
+    /// Somebody else has since set what the remedy would.
+    is_overruled: bool,
+}
+
+fn overrules(entry: &MessageEvent<'_>, Remedy { kind, subject, .. }: Remedy<'_>) -> bool {
+    let setting = if kind == RemedyKind::Mute { "muted" } else { "role" };
+    entry.kind == KIND_MEMBER
+        && entry.author != subject.user
+        && serde_json::from_slice::<Value>(entry.body)
+            .is_ok_and(|it| it["user"] == subject.user && it.get(setting).is_some())
+}
+
 impl Operator {
+    /// Returns the result in words.
+    fn decide(
+        &mut self,
+        remedy: Remedy<'_>,
+        fork: u64,
+        session: &mut Option<Session>,
+    ) -> Result<String, AdminError> {
+        let Subject { tenant, room, .. } = remedy.subject;
+        let target = Target { tenant, room, epoch: Some(remedy.epoch), is_range: false, now: false };
+        let Newer { head, shared, is_overruled } = if remedy.kind == RemedyKind::Erase || room.is_empty() {
+            Newer::default()
+        } else {
+            self.until_answered_in(session, AdminError::Refused, |it, session| {
+                it.newer(session, remedy, fork).map(Ok)
+            })?
+        };
+        let refusal = match remedy.kind {
+            _ if is_overruled => return Ok("left out, because it has been set again since".into()),
+            RemedyKind::Erase => self.erase(target, remedy.number, session)?.err().map(|it| it.error),
+            RemedyKind::DeleteRoom if head > shared => {
+                let mut erased = 0;
+                for seq in 1..=shared {
+                    erased += u64::from(self.erase(target, seq, session)?.is_ok());
+                }
+                return Ok(format!(
+                    "kept for its new entries, with {erased} of {shared} older ones erased: check its members and bans"
+                ));
+            }
+            RemedyKind::DeleteRoom => self.reapply(Remedy { number: head, ..remedy }, session)?,
+            _ => self.reapply(remedy, session)?,
+        };
+        Ok(match refusal {
+            None => "done".into(),
+            Some(error @ ErrorCode::ExpectationFailed) => return Err(AdminError::Refused(error)),
+            Some(ErrorCode::EpochMismatch) => "left out, because the room has been deleted since".into(),
+            Some(error) => format!("left out: {} {}", error.code(), error.entry().message),
+        })
+    }
+
     fn reapply(
         &mut self,
-        mut remedy: Remedy<'_>,
-        fork: u64,
+        remedy: Remedy<'_>,
         session: &mut Option<Session>,
     ) -> Result<Option<ErrorCode>, AdminError> {
         let shards = self.cluster.shards_of(remedy.subject.tenant).map_or(1, |it| it.len() as u16);
@@ -86,12 +130,6 @@ impl Operator {
             keep_s: KEEP_S,
         };
         self.until_answered_in(session, AdminError::Refused, |operator, session| {
-            if remedy.kind == RemedyKind::DeleteRoom {
-                remedy.number = operator.entry_at(session, remedy.subject, 1)?.0;
-                if operator.entry_at(session, remedy.subject, remedy.number)?.1 > fork {
-                    return Ok(Ok(Some(ErrorCode::ExpectationFailed)));
-                }
-            }
             let Some(command) = remedy.encode(given) else { return Ok(Ok(None)) };
             let reply = operator.request(session, RequestKind::Commands, &command)?;
             let error =
@@ -100,23 +138,43 @@ impl Operator {
         })
     }
 
-    /// A room's head, and the op of one of its entries, or zero.
-    fn entry_at(
+    fn newer(&mut self, session: &mut Session, remedy: Remedy<'_>, fork: u64) -> Result<Newer, AdminError> {
+        let head = self.page(session, remedy.subject, (1, 1), &mut |_| ())?;
+        let (mut shared, mut most) = (0, head);
+        while shared < most {
+            let (middle, mut op) = ((shared + most).div_ceil(2), 0);
+            self.page(session, remedy.subject, (middle, 1), &mut |it| op = it.op)?;
+            if op <= fork { shared = middle } else { most = middle - 1 }
+        }
+        let (mut read, mut is_overruled) = (shared, false);
+        while read < head && !is_overruled && !remedy.subject.user.is_empty() {
+            read += 1;
+            self.page(session, remedy.subject, (read, 100), &mut |it| {
+                read = it.seq;
+                is_overruled |= overrules(it, remedy);
+            })?;
+        }
+        Ok(Newer { head, shared, is_overruled })
+    }
+
+    /// Visits some of a room's entries, and returns its head.
+    fn page(
         &mut self,
         session: &mut Session,
         Subject { tenant, room, .. }: Subject<'_>,
-        from: u64,
-    ) -> Result<(u64, u64), AdminError> {
+        (from, limit): (u64, u8),
+        visit: &mut dyn FnMut(&MessageEvent<'_>),
+    ) -> Result<u64, AdminError> {
         let mut query = Vec::new();
-        Query::History { tenant, room, from, limit: 1 }
+        Query::History { tenant, room, from, limit: limit.into() }
             .encode(&mut query)
             .map_err(|_| AdminError::Malformed)?;
         let answer = self.read_room(session, &query)?;
         let mut reader = Reader::new(answer.body());
         let head = AnswerHead::decode(&mut reader).map_err(|_| AdminError::Malformed)?.head;
-        Ok((
-            head,
-            if let Ok(RoomEvent::Message(entry)) = RoomEvent::decode(&mut reader) { entry.op } else { 0 },
-        ))
+        while let Ok(RoomEvent::Message(entry)) = RoomEvent::decode(&mut reader) {
+            visit(&entry);
+        }
+        Ok(head)
     }
 }

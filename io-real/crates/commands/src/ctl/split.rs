@@ -91,7 +91,9 @@ fn open_of(directory: &Directory, tenant: TenantId) -> Option<ShardId> {
 }
 
 fn cancel(fleet: &mut Fleet, tenant: TenantId, timeout: Duration) -> Result<(), FleetError> {
-    fleet.require_directory()?;
+    if fleet.survey().iter().all(|it| it.status.is_none()) {
+        fleet.require_directory()?;
+    }
     let Some(to) = open_of(fleet.directory(), tenant) else {
         println!("the tenant has no split in progress");
         return Ok(());

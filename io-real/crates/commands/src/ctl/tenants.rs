@@ -89,7 +89,9 @@ fn choose_id(
     let used: Vec<_> =
         held.chain(fleet.config.tenants.iter().map(|it| (it.id.0, &it.name))).chain(of_nodes).collect();
     let known = used.iter().find(|(_, other)| *other == name).map(|(id, _)| *id);
-    let next = || used.iter().map(|(id, _)| *id).max()?.checked_add(1);
+    let next = || {
+        used.iter().map(|(id, _)| *id).chain(fleet.directory().doubtful_tenant_ids()).max()?.checked_add(1)
+    };
     let id = id.or(listed.map(|it| it.id.0)).or(known).or_else(next);
     let id = id.ok_or_else(|| conflict("the highest id is in use: give --id".into()))?;
     for (node, in_force) in nodes.iter().filter(|_| fleet.directory().tenant(TenantId(id)).is_none()) {

@@ -138,7 +138,7 @@ impl Node {
                     );
                 }
                 "region" => {
-                    region = Some(scalar(value).filter(|name| is_node_name(name)).ok_or_else(invalid)?)
+                    region = Some(scalar(value).filter(|name| is_node_name(name)).ok_or_else(invalid)?);
                 }
                 "zone" => zone = Some(scalar(value).filter(|zone| is_node_name(zone)).ok_or_else(invalid)?),
                 "roles" => {

@@ -167,13 +167,8 @@ fn request(agent: &Agent, action: &Action, given: Option<Request>) -> Result<Opt
         Action::RegionAdd { region, active, nodes } => {
             agent.require_extended()?;
             check_name(&region, "a region's name").and(check_name(&active, "a region's name"))?;
-            of_region(
-                region,
-                RegionRequest::Add {
-                    active,
-                    nodes: nodes.into_iter().map(entry_of).collect::<Result<_, _>>()?,
-                },
-            )
+            let nodes = nodes.into_iter().map(entry_of).collect::<Result<_, _>>()?;
+            of_region(region, RegionRequest::Add { active, nodes })
         }
         Action::RegionRemove { region } => of_region(region, RegionRequest::Remove),
         Action::RegionSwitch { region } => of_region(region, RegionRequest::Switch),

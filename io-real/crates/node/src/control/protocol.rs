@@ -44,6 +44,8 @@ pub enum Request {
     Recoveries,
     /// Gives what each of the node's data files of a shard has, after any number of empty `Progress` replies.
     Survivors { shard: u32 },
+    /// Gives the shards of the node's data files.
+    StoredShards,
     /// Sends a piece of the log from which the directory is to be recovered, in Base64.
     OfferDirectory { offset: usize, piece: String },
     /// Records an action, and carries it out or permits its frames.

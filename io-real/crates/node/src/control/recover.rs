@@ -66,6 +66,10 @@ impl Control {
         in_background(progress, Box::new(move |_| Ok(json!(files::assess(&current.config, shard)))))
     }
 
+    pub(super) fn stored_shards(&self) -> Value {
+        files::list(&self.current().config).iter().map(|(_, shard, _)| shard.0).collect()
+    }
+
     /// Sends the lines of [`lost::export`] for one of this node's files, and then its last op.
     pub(super) fn send_lost(
         &self,

@@ -136,6 +136,7 @@ impl Control {
             Request::Survivors { shard } => {
                 authorize(caller, &["recover"]).and_then(|()| self.survivors(ShardId(shard), progress))
             }
+            Request::StoredShards => authorize(caller, &["recover"]).map(|()| self.stored_shards()),
             Request::OfferDirectory { offset, piece } => {
                 authorize(caller, &["recover"]).and_then(|()| self.take_offer(offset, &piece))
             }

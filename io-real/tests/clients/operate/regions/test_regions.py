@@ -13,7 +13,8 @@ LONG = "l" * 100
 
 def await_copy(site, commits):
     wait_until(
-        "all is copied", lambda: all(it["copied"] >= commits.get(it["shard"], 0) for it in site.copies()["shards"])
+        "all is copied",
+        lambda: all((it["copied"] or 0) >= commits.get(it["shard"], 0) for it in site.copies()["shards"]),
     )
 
 
@@ -36,7 +37,7 @@ class Loss:
         self.commits = {}
         self.revoked = [site["a"].mint(user) for user in ("eve", LONG, "gone")]
         for room in ("team", "old", "used", "again"):
-            self.ok("a", "room_create", room=room, members=["bob", "cy", "dee"])
+            self.ok("a", "room_create", room=room, members=["bob", "cy", "dee", "flo"])
             self.ok("a", "publish", room=room, body="secret")
         self.ok("a", "user_set", user="gone", name="Gone")
         await_copy(site, self.commits)
@@ -58,6 +59,8 @@ class Loss:
         self.ok("a", "member_set", room="team", user="bob", role="banned")
         self.ok("a", "member_remove", room="team", user="cy")
         self.ok("a", "member_set", room="team", user="dee", muted=3600)
+        for role in ("reader", "banned"):
+            self.ok("a", "member_set", room="team", user="flo", role=role)
         for room in ("old", "used", "again"):
             self.ok("a", "room_delete", room=room)
         self.ok("a", "room_open", room="again")
@@ -77,24 +80,27 @@ class Loss:
         # The second takes the place of the message that was lost and erased.
         for room, body in [("team", "new"), ("team", "newer"), ("used", "new")]:
             self.ok("x", "publish", room=room, body=body)
+        self.ok("x", "member_set", room="team", user="flo", role="moderator")
 
     def rejoin(self):
         site, path = self.site, self.site.folder / "lost.jsonl"
         printed = site.region("rejoin", "main", "--out", path)
         entries = [line for line in map(json.loads, path.read_text().splitlines()) if "seq" in line]
-        assert len(entries) == sum(map(int, re.findall(r"lost (\d+) entries", printed)))
+        assert len(entries) == sum(map(int, re.findall(r"lost (\d+) entr", printed)))
         assert all(entry["op"] > self.forks[entry["shard"]] for entry in entries)
         self.lost, entries = entries, [it for it in entries if not it["room"].startswith("sdk")]
-        assert len(entries) == 8
+        assert len(entries) == 10
         assert {it.get("body") for it in entries if it["kind"] == 1} == {'"lost"', None, '"lost again"'}
-        assert printed.count("left out") == 1 and "delete_room used of tenant 1: left out" in printed, printed
-        assert self.bodies("a", "team") == [None, "new", "newer"] and self.bodies("a", "used") == ["secret", "new"]
+        assert printed.count("left out") == 1 and "ban flo in room team of tenant 1: left out" in printed, printed
+        assert "delete_room used of tenant 1: kept" in printed and "role reader of flo" in printed, printed
+        assert self.bodies("a", "team") == [None, "new", "newer"] and self.bodies("a", "used") == [None, "new"]
         for room in ("old", "again"):
             assert site.call("x", "room_info", self.token, room=room)["error"]["name"] == "room_unknown"
         for user, error in [("bob", "banned"), ("cy", "not_member"), ("dee", "muted")]:
             assert site.call("x", "publish", site["x"].mint(user), room="team", body="x")["error"]["name"] == error
         assert {site.call("x", "connect", token)["error"]["name"] for token in self.revoked} == {"token_revoked"}
         assert "Gone" not in str(self.ok("x", "users", users=["gone"]))
+        return printed
 
 
 def test_a_standby_takes_over_with_and_without_loss(tmp_path):
@@ -109,12 +115,15 @@ def test_a_standby_takes_over_with_and_without_loss(tmp_path):
         loss = Loss(site)
         site.kill(WEST)
         loss.during()
+        site.ctl("shard", "add")
         site.kill(MAIN)
         site.resume(WEST)
         wait_until("the mirrors are open", lambda: all(it["op"] for it in site.copies()["shards"][0]["mirrors"]))
+        assert "region promote west" in site.ctl("status", code=1)
         loss.promote()
+        assert "added shard 1001" in site.ctl("shard", "add")
         site.resume(MAIN)
-        loss.rejoin()
+        assert loss.rejoin().count("was added during the cut") == 3
         site.heals()
 
         site.ctl("--yes", "region", "remove", "main")

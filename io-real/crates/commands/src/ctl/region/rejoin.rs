@@ -9,13 +9,16 @@ use std::path::Path;
 
 use serde_json::Value;
 use tigerchat_core::directory::{Directory, NodeId};
+use tigerchat_core::shard::map::DIRECTORY;
 use tigerchat_core::types::ShardId;
+use tigerchat_core::wire::rooms::KIND_MEMBER;
 use tigerchat_node::audit::statement::Action;
 use tigerchat_node::control::protocol::Request;
 use tigerchat_node::recovery::order::Assessed;
 use tigerchat_runtime::clock::system_time;
 use tigerchat_runtime::disk;
 use tigerchat_runtime::error::{Failure, cannot};
+use tigerchat_runtime::stdout::printable;
 
 use super::{invalid, not_ready};
 use crate::cli::region::Rejoin;
@@ -41,8 +44,8 @@ pub(super) fn run(fleet: &mut Fleet, cluster: &cli::Shard, args: &Rejoin) -> Res
     if fleet.directory().standby().is_some_and(|it| it.lost.is_some()) {
         let up = await_stop(fleet, args)?;
         let directory = fleet.directory().clone();
-        let sources =
-            directory.data_shards().map(|shard| source(fleet, &directory, &up, (shard.id, args.partial)));
+        let shards = old_shards(fleet, &up)?;
+        let sources = shards.into_iter().map(|shard| source(fleet, &directory, &up, (shard, args.partial)));
         let sources: Vec<Source> = sources.filter_map(Result::transpose).collect::<Result<_, _>>()?;
         let path = &args
             .out
@@ -52,7 +55,9 @@ pub(super) fn run(fleet: &mut Fleet, cluster: &cli::Shard, args: &Rejoin) -> Res
             BufWriter::new(disk::private_file().create_new(true).open(path).map_err(cannot("create", path))?);
         for source in &sources {
             let remedies = export(fleet, source, (&mut file, path))?;
-            admin::remedies::apply(cluster, (source.shard, source.fork), &remedies)?;
+            if directory.shards.contains_key(&source.shard) {
+                admin::remedies::apply(cluster, (source.shard, source.fork), &remedies)?;
+            }
         }
         println!("the lost entries are in {}, which erasures do not reach", path.display());
         fleet.change(&Action::RegionRejoin { region: name.clone() })?;
@@ -90,6 +95,19 @@ fn await_stop(fleet: &mut Fleet, args: &Rejoin) -> Result<Vec<String>, FleetErro
     Ok(up)
 }
 
+/// The directory's shards, and then those that only the old region knows.
+fn old_shards(fleet: &mut Fleet, up: &[String]) -> Result<Vec<ShardId>, FleetError> {
+    let mut shards = Vec::from_iter(fleet.directory().data_shards().map(|it| it.id));
+    for remote in fleet.remotes.iter_mut().filter(|it| up.contains(&it.name)) {
+        let stored: Vec<u32> =
+            remote.ask(&Request::StoredShards).map_err(|error| FleetError::call(remote, error))?;
+        for shard in stored.into_iter().map(ShardId) {
+            shards.extend((shard != DIRECTORY && !shards.contains(&shard)).then_some(shard));
+        }
+    }
+    Ok(shards)
+}
+
 fn source(
     fleet: &mut Fleet,
     directory: &Directory,
@@ -102,10 +120,16 @@ fn source(
             .ask(&Request::Survivors { shard: shard.0 })
             .map_err(|error| FleetError::call(remote, error))?;
         let current = files.iter().filter(|it| !it.is_uploaded && !it.file.ends_with("abandoned"));
+        for it in current.clone().filter(|_| !directory.shards.contains_key(&shard)) {
+            println!(
+                "shard {} was added during the cut, and is lost: afterwards, delete {} on node {}",
+                shard.0, it.file, remote.name
+            );
+        }
         found.extend(current.filter_map(|it| Some((it.survivor().ok()?, at))));
     }
     let (all, forks) = (directory.mirrors_of(shard).len(), directory.forks_of(shard));
-    if 2 * found.len() <= all && !is_partial {
+    if 2 * found.len() <= all && directory.shards.contains_key(&shard) && !is_partial {
         let cause = format!(
             "{} of the {all} old files of shard {} can be read, so lost erasures and bans could be missed",
             found.len(),
@@ -129,16 +153,31 @@ fn export(
 ) -> Result<Vec<Value>, Failure> {
     let (Source { shard, fork, remote, replica }, mut written) = (*source, Ok(()));
     let (remote, mut entries, mut remedies) = (&mut fleet.remotes[remote], 0, Vec::new());
+    let mut roles = Vec::new();
     let last = remote.act_on(Some(shard), Action::RegionExport { replica }, |mut line| {
         if line.is_object() && written.is_ok() {
             line["shard"] = shard.0.into();
             written = writeln!(file, "{line}");
+            roles.extend(possible_demotion(&line));
             if line.get("reapply").is_some() { remedies.push(line) } else { entries += 1_u64 }
         }
     });
     let last: u64 = last.map_err(|error| FleetError::call(remote, error))?;
     let synced = written.and_then(|()| file.flush()).and_then(|()| file.get_ref().sync_all());
     synced.and_then(|()| disk::flush_folder_of(path)).map_err(cannot("write", path))?;
-    println!("shard {} lost {entries} entries in {} ops after op {fork}", shard.0, last.saturating_sub(fork));
+    let noun = if entries == 1 { "entry" } else { "entries" };
+    println!("shard {} lost {entries} {noun} in {} ops after op {fork}", shard.0, last.saturating_sub(fork));
+    for role in roles {
+        println!("  {}: not repeated, so set it again if it was a demotion", printable(&role));
+    }
     Ok(remedies)
+}
+
+/// Describes an entry that gives another user a role. The role before it is unknown, so repeating it could grant rights.
+fn possible_demotion(line: &Value) -> Option<String> {
+    let body: Value =
+        serde_json::from_str(line["body"].as_str().filter(|_| line["kind"] == KIND_MEMBER)?).ok()?;
+    let (user, role, room) = (body["user"].as_str()?, body["role"].as_str()?, line["room"].as_str()?);
+    (line["author"] != user && ["reader", "member", "moderator"].contains(&role))
+        .then(|| format!("role {role} of {user} in room {room} of tenant {}", line["tenant"]))
 }

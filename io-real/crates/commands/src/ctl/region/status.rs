@@ -19,6 +19,13 @@ fn seconds(lag: Option<Duration>) -> String {
     lag.map_or("unknown".into(), |lag| format!("{:.1} s", lag.as_secs_f64()))
 }
 
+/// `copied` and `lag_ops`, as far as the nodes that answer can tell.
+fn progress(it: &ShardCopy) -> [Option<u64>; 2] {
+    let copied =
+        (2 * it.mirrors.iter().filter(|(_, it)| it.is_some()).count() > it.wanted).then_some(it.copied);
+    [copied, copied.filter(|_| it.is_led).map(|copied| it.commit - copied)]
+}
+
 fn state(report: Option<MirrorReport>) -> &'static str {
     match report {
         None => "absent",
@@ -36,9 +43,9 @@ pub(in crate::ctl) fn summary(directory: &Directory, nodes: &[Seen]) -> Option<S
     Some(match standby.lost {
         Some(_) => format!("regions: {active} is active, and {} is lost until it rejoins", standby.name),
         None => format!(
-            "regions: {active} is active, and {} is its standby, with a lag of {}",
+            "regions: {active} is active, and {} is its standby, with {}",
             standby.name,
-            seconds(lag)
+            lag.map_or("an unknown lag".into(), |_| format!("a lag of {}", seconds(lag)))
         ),
     })
 }
@@ -47,8 +54,8 @@ pub(in crate::ctl) fn to_json(directory: &Directory, nodes: &[Seen]) -> Value {
     let mirror = |(placed, report): &(Placed, Option<MirrorReport>)| json!({"replica": placed.id.0, "node": directory.nodes[&placed.node].name, "state": state(*report), "op": report.map(|it| it.op)});
     let shards = copies(directory, nodes).into_iter().map(|(shard, it)| {
         json!({
-            "shard": shard.id.0, "region": directory.region_of(shard.replicas[0].node), "commit": it.commit, "copied": it.copied,
-            "lag_ops": it.commit - it.copied, "lag_seconds": it.lag.map(|lag| lag.as_secs_f64()),
+            "shard": shard.id.0, "region": directory.region_of(shard.replicas[0].node), "commit": it.commit, "copied": progress(&it)[0],
+            "lag_ops": progress(&it)[1], "lag_seconds": it.lag.map(|lag| lag.as_secs_f64()),
             "mirrors": it.mirrors.iter().map(mirror).collect::<Value>(),
         })
     });
@@ -68,8 +75,8 @@ pub(super) fn run(fleet: &mut Fleet, is_json: bool) -> Result<ExitCode, FleetErr
             .mirrors
             .iter()
             .map(|(placed, report)| format!("{}:{}", directory.nodes[&placed.node].name, state(*report)));
-        let [id, commit, copied, behind] =
-            [shard.id.0.into(), it.commit, it.copied, it.commit - it.copied].map(|it| it.to_string());
+        let (id, commit) = (shard.id.0.to_string(), it.commit.to_string());
+        let [copied, behind] = progress(it).map(|it| it.map_or("unknown".into(), |it| it.to_string()));
         let region = directory.region_of(shard.replicas[0].node).unwrap_or_default().into();
         vec![id, region, commit, copied, behind, seconds(it.lag), Vec::from_iter(mirrors).join(" ")]
     };

@@ -2,21 +2,12 @@
 //!
 //! Invariant: once the system room `buckets` exists, a room is created, changed and read only within its tenant's buckets
 //! (I59). A tenant without any listed may add rooms only if it has some, as while a directory takes over an existing shard.
-//!
-//! | module | job |
-//! |---|---|
-//! | `fence` | the steps of a split |
-//! | `shedding` | the removal of what belongs to the other shard afterwards |
-
-mod fence;
-mod shedding;
 
 use alloc::format;
 use core::fmt;
 use core::ops::RangeInclusive;
 
-pub(crate) use self::fence::{Fence, Phase};
-use super::state::Chat;
+use super::state::{Chat, Fence, Phase};
 use super::tables::{self, RoomId};
 use crate::errors::ErrorCode;
 use crate::shard::map::{RANGES_ROOM, SYSTEM, bucket_of};
@@ -35,7 +26,7 @@ pub(crate) struct Holding {
 }
 
 impl Holding {
-    fn parse(title: &str) -> Option<Self> {
+    pub(super) fn parse(title: &str) -> Option<Self> {
         let (buckets, rest) = title.split_once(' ').unwrap_or((title, "0 1"));
         let (split, home) = rest.split_once(' ')?;
         Some(Self { buckets: Buckets::parse(buckets)?, split: split.parse().ok()?, is_home: home == "1" })
@@ -56,7 +47,7 @@ impl Chat {
     }
 
     #[inline(never)]
-    fn room_of_ranges(&self, tenant: TenantId) -> Option<RoomId> {
+    pub(super) fn room_of_ranges(&self, tenant: TenantId) -> Option<RoomId> {
         self.rooms.find(&self.forest, SYSTEM, &format!("{RANGES_ROOM}.{}", tenant.0))
     }
 
@@ -75,7 +66,7 @@ impl Chat {
     #[must_use]
     pub fn range_of(&self, tenant: TenantId) -> Option<RangeInclusive<u16>> {
         let Buckets(ranges) = self.buckets_of(tenant)?;
-        Some(ranges.first()?.0..=ranges.last()?.1)
+        ranges.last().map(|last| ranges[0].0..=last.1)
     }
 
     /// The tenants that have rooms here, but no range.
@@ -95,6 +86,27 @@ impl Chat {
             None => self.quotas.tenants_with_rooms().any(|other| other == tenant),
         };
         if tenant == SYSTEM || !self.has_ranges() || is_ours() { Ok(()) } else { Err(ErrorCode::WrongShard) }
+    }
+
+    /// Checks that a room's name may be read. It is `Behind` while nobody knows which shard will have it.
+    #[inline(never)]
+    pub(super) fn check_owned(&self, tenant: TenantId, room: &str) -> Result<(), ErrorCode> {
+        let Fence { phase, span: (first, last), is_shedding, .. } = self.fence;
+        if (phase, tenant) == (Phase::Fenced, self.fence.tenant) && (first..=last).contains(&bucket_of(room))
+        {
+            return Err(ErrorCode::Behind);
+        }
+        if is_shedding { self.check_range(tenant, room) } else { Ok(()) }
+    }
+
+    /// The same for what concerns a whole tenant. Returns the number of its last split here.
+    #[inline(never)]
+    pub(super) fn check_tenant(&self, tenant: TenantId) -> Result<u32, ErrorCode> {
+        match (self.fence.phase != Phase::None).then(|| self.holding(tenant)).flatten() {
+            _ if (self.fence.phase, self.fence.tenant) == (Phase::Fenced, tenant) => Err(ErrorCode::Behind),
+            Some(holding) if holding.buckets.0.is_empty() => Err(ErrorCode::WrongShard),
+            holding => Ok(holding.map_or(0, |it| it.split)),
+        }
     }
 
     /// Whether a split has given this name to another shard.

@@ -2,10 +2,11 @@
 
 import signal
 
+from test_splits import ROOMS, Backend, shards_with, split
+
 from accidents import Fragile
 from operated import Load
 from servers import wait_until
-from test_splits import ROOMS, Backend, shards_with, split
 
 
 def begin(site, *flags):

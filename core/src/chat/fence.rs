@@ -5,12 +5,12 @@
 
 use alloc::string::ToString;
 
-use super::Holding;
-use crate::chat::rows::Note;
-use crate::chat::state::{Chat, Done, Turn};
-use crate::chat::tables::{self, RoomId, Row as _, SettingsRow, Text};
+use super::buckets::Holding;
+use super::rows::Note;
+use super::state::{Chat, Done, Fence, Phase, Turn};
+use super::tables::{self, RoomId, Row as _, SettingsRow, Text};
 use crate::errors::ErrorCode;
-use crate::shard::map::{RANGES_ROOM, SYSTEM, bucket_of};
+use crate::shard::map::{RANGES_ROOM, SYSTEM};
 use crate::store::rows::{pack, unpack};
 use crate::types::{ShardId, TenantId};
 use crate::wire::chat::Command;
@@ -18,37 +18,12 @@ use crate::wire::people::PersonChange;
 use crate::wire::rooms::{Action, Subject};
 use crate::wire::splits::SplitStep;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Phase {
-    #[default]
-    None,
-    Fenced,
-    /// This is the new shard, and it has no buckets yet.
-    Branched,
-    Cancelled,
-    Settled,
-}
-
-/// The last split in a shard's log. It is a copy of two notes.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Fence {
-    pub(crate) phase: Phase,
-    pub(crate) to: ShardId,
-    /// Zero unless the log has the fence, and it was not cancelled.
-    pub(crate) op: u64,
-    tenant: TenantId,
-    span: (u16, u16),
-    /// The op at which shedding last ended.
-    pub(crate) shed_at: u64,
-    pub(crate) is_shedding: bool,
-}
-
 impl Chat {
     pub(crate) fn fence(&self) -> &Fence {
         &self.fence
     }
 
-    pub(in crate::chat) fn load_fence(&mut self) {
+    pub(super) fn load_fence(&mut self) {
         use Phase::{Branched, Cancelled, Fenced, Settled};
         let [phase, to, op, tenant, first, last, shed_at] =
             unpack(&mut self.forest.rows.note(&[Note::Fence as u8]).unwrap_or_default());
@@ -75,7 +50,7 @@ impl Chat {
     }
 
     /// Both shards have the same state at the fence. The next entry's header tells them apart.
-    pub(in crate::chat) fn note_origin(&mut self, shard: ShardId) {
+    pub(super) fn note_origin(&mut self, shard: ShardId) {
         if (self.fence.phase, self.fence.to) == (Phase::Fenced, shard) {
             self.fence.phase = Phase::Branched;
             self.store_fence();
@@ -83,12 +58,7 @@ impl Chat {
     }
 
     #[cold]
-    pub(in crate::chat) fn take_split_step(
-        &mut self,
-        turn: Turn,
-        tenant: TenantId,
-        step: SplitStep<'_>,
-    ) -> Done {
+    pub(super) fn take_split_step(&mut self, turn: Turn, tenant: TenantId, step: SplitStep<'_>) -> Done {
         let old = self.fence;
         match step {
             _ if !turn.is_strict() => return Err(turn.refused(ErrorCode::UpgradePending)),
@@ -143,30 +113,9 @@ impl Chat {
         }
     }
 
-    /// Checks that a room's name may be read. It is `Behind` while nobody knows which shard will have it.
-    #[inline(never)]
-    pub(in crate::chat) fn check_owned(&self, tenant: TenantId, room: &str) -> Result<(), ErrorCode> {
-        let Fence { phase, span: (first, last), is_shedding, .. } = self.fence;
-        if (phase, tenant) == (Phase::Fenced, self.fence.tenant) && (first..=last).contains(&bucket_of(room))
-        {
-            return Err(ErrorCode::Behind);
-        }
-        if is_shedding { self.check_range(tenant, room) } else { Ok(()) }
-    }
-
-    /// The same for what concerns a whole tenant. Returns the number of its last split here.
-    #[inline(never)]
-    pub(in crate::chat) fn check_tenant(&self, tenant: TenantId) -> Result<u32, ErrorCode> {
-        match (self.fence.phase != Phase::None).then(|| self.holding(tenant)).flatten() {
-            _ if (self.fence.phase, self.fence.tenant) == (Phase::Fenced, tenant) => Err(ErrorCode::Behind),
-            Some(holding) if holding.buckets.0.is_empty() => Err(ErrorCode::WrongShard),
-            holding => Ok(holding.map_or(0, |it| it.split)),
-        }
-    }
-
     /// Whether a split keeps a command from being executed here.
     #[inline(never)]
-    pub(in crate::chat) fn is_fenced_off(&self, action: &Action<'_>) -> bool {
+    pub(super) fn is_fenced_off(&self, action: &Action<'_>) -> bool {
         let Subject { tenant, room, .. } = action.subject();
         match action {
             // Each shard has its own presence.

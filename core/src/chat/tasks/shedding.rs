@@ -30,7 +30,7 @@ const TAGS: [(Tag, bool); 6] = [
 
 impl Chat {
     /// The note has the next slot, whether this is the new shard, and then the next key.
-    pub(in crate::chat) fn plan_shedding(&self, space: u64, source: &mut Source<'_>, steps: &mut Vec<Step>) {
+    pub(super) fn plan_shedding(&self, space: u64, source: &mut Source<'_>, steps: &mut Vec<Step>) {
         let Some(mut cursor) = self.forest.rows.note(&[Note::Shedding as u8]) else { return };
         let [slot, is_new] = unpack(&mut cursor);
         let (mut id, most) = (slot as RoomId, steps.len() + ROOMS_MAX);
@@ -110,7 +110,7 @@ impl Chat {
         Some(next)
     }
 
-    pub(in crate::chat) fn shed(&mut self, id: RoomId) {
+    pub(super) fn shed(&mut self, id: RoomId) {
         let name = alloc::string::String::from(tables::room_name(&self.forest, id));
         self.remove_room(id, &name, &mut Vec::new());
         if let Some(anchor) =
@@ -122,7 +122,7 @@ impl Chat {
         }
     }
 
-    pub(in crate::chat) fn end_shedding(&mut self) {
+    pub(super) fn end_shedding(&mut self) {
         let mut policies = core::mem::take(&mut self.retention.tenants);
         policies.retain(|(tenant, _)| !self.has_left(*tenant));
         self.retention.tenants = policies;
