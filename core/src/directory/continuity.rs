@@ -33,7 +33,7 @@ struct Recorded {
 fields!(Recorded: recovery, version, abandoned);
 
 /// A number above those that a lost region may have given out after `highest`.
-fn past_lost(highest: u32) -> u32 {
+pub(super) fn past_lost(highest: u32) -> u32 {
     highest.checked_add(500).and_then(|it| it.checked_next_multiple_of(1000)).unwrap_or(highest)
 }
 
@@ -94,8 +94,8 @@ impl Directory {
     /// Tenant ids up to this one may have been used in a region that was lost.
     #[must_use]
     pub fn doubtful_tenant_ids(&self) -> Option<u32> {
-        let recovery = self.active_region().and(self.last_recovery(DIRECTORY))?;
-        let earlier = self.tenants.iter().filter(|it| it.since <= recovery.version);
+        let promoted = Some(self.regions.promoted).filter(|it| *it > 0)?;
+        let earlier = self.tenants.iter().filter(|it| it.since <= promoted);
         Some(past_lost(earlier.map(|it| it.id.0).max().unwrap_or(0)))
     }
 
@@ -190,7 +190,7 @@ impl Directory {
         let abandoned = core::mem::replace(&mut shard.replicas, replicas.collect());
         shard.highest = plan.ids().last().ok_or(Malformed)?;
         // A new shard would otherwise adopt the files of one that only the other region knows.
-        if plan.fork.shard == DIRECTORY && self.standby().is_some() {
+        if plan.fork.shard == DIRECTORY && self.is_standby(nodes[0]) {
             self.highest_shard.0 = past_lost(self.highest_shard.0);
         }
         if self.is_splitting(plan.fork.shard) {

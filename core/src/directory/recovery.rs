@@ -112,7 +112,7 @@ impl Recovery {
         // A promotion whose node has failed is repeated on another, which may not know of the first attempt's ids.
         let rank = directory.nodes.range(..source).filter(|(node, _)| is_near(**node)).count() as u16;
         let skipped =
-            if shard == DIRECTORY && directory.standby().is_some() { rank % 8 * ID_STRIDE } else { 0 };
+            if shard == DIRECTORY && directory.is_standby(source) { rank % 8 * ID_STRIDE } else { 0 };
         let plan = ForkPlan::new(
             (shard, id),
             survivor,
