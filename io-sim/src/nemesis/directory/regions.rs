@@ -279,6 +279,9 @@ impl Drill<'_, '_> {
     fn fall_behind(&mut self) {
         self.separate(true);
         (0..self.random.within(30..=80)).for_each(|_| self.pass(false));
+        // Clients of the standby are waiting for their writes, and read again only when they reconnect.
+        (0..self.world.hosts()).for_each(|host| self.world.break_connections(host));
+        (0..5).for_each(|_| self.pass(false));
         self.separate(false);
         if self.random.chance(500_000) {
             self.lose_region(20);

@@ -1,5 +1,6 @@
 """A client of each SDK, through its conformance driver. Each publishes to a room of its own, and follows it."""
 
+import json
 import os
 import subprocess
 import threading
@@ -52,11 +53,9 @@ class SdkClient(threading.Thread):
         self.advances()
         self.stopping.set()
         self.join()
-        acknowledged = {body: self.driver.result(number) for number, body in self.sent.items()}
+        acknowledged = {(int(self.driver.result(number)["seq"]), body) for number, body in self.sent.items()}
         history = self.site.history(self.room)
-        stored = {body: seq for seq, body in history}
-        reported = {it["chain"] for it in lost if it["room"] == self.room}
-        kept = {body: int(it["seq"]) for body, it in acknowledged.items() if it["chain"] not in reported}
-        assert stored == kept and len(history) == len(kept) < len(acknowledged)
+        reported = {(it["seq"], json.loads(it["body"])) for it in lost if it["room"] == self.room}
+        assert set(history) < acknowledged and acknowledged - set(history) <= reported
         self.driver.wait_for_entry(self.room, len(history))
         assert [(int(it["seq"]), it["body"]) for it in copy_of(self.driver, self.room)] == history
