@@ -163,12 +163,18 @@ def test_removing_a_node_cancels_the_moves_that_its_disk_cannot_take(tmp_path):
         before = placement()
         site.add_node("d")
         site.stop("d")
-        mount(site, site["d"].folder / "data", "1m")
+        mount(site, data := site["d"].folder / "data", "1m")
+        # The balancer avoids a small disk, but cannot foresee that a file's name is taken.
+        for name in ("replica-3", "shard-0-replica-3", "shard-2-replica-3"):
+            (data / f"{name}.tigerchat").mkdir()
         site.spawn("d")
-        site.ctl("rebalance", "--resume")
-        summary_becomes(site, "degraded: node d is not ready, because .* has failed .*(space|free)")
+        site.ctl("wait")
+        site.ctl("rebalance", "--resume", "--wait")
+        assert placement() == before
+        resize(data, 16 << 30)
+        summary_becomes(site, "degraded: node d is not ready, because .* has failed .*replica-3")
         plan = site.rows("rebalance")[0]
-        assert re.search("node d.*(space|free)", " ".join(plan["waits"])), plan
+        assert re.search("node d.*replica-3", " ".join(plan["waits"])), plan
         assert all(site[name].admin("/readyz") for name in "abc")
 
         site.ctl("node", "remove", "d", "--yes", "--timeout", f"{PATIENCE}s")
