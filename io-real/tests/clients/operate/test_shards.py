@@ -64,7 +64,7 @@ def test_refusals_name_their_cause(site):
         "shard remove 1": "cannot be removed",
         "shard remove 2": "has the tenant default",
         "shard remove 9": "there is no shard 9",
-        "tenant create default --shards 1": "cannot change",
+        "tenant create default --shards 1": "tenant split",
         "tenant create default --shards 3 --id 4": "has the id 1",
         "tenant update nobody": "[tenants.nobody]",
         "tenant create other --shards 3 --id 1": "exists with the id 1",
