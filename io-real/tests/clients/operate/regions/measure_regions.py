@@ -27,7 +27,10 @@ def bench(site, *flags):
 
 
 def result(process):
-    return json.loads(process.communicate()[0])
+    """The rate and the median latency of each window."""
+    lines = process.communicate()[0].splitlines()
+    assert process.returncode == 0
+    return [(round(it["acks_per_second"]), it["p50_ns"]) for it in map(json.loads, lines) if "acks" in it]
 
 
 def timed(site, *arguments):
