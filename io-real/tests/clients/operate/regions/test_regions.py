@@ -127,6 +127,8 @@ def test_a_standby_takes_over_with_and_without_loss(tmp_path):
         site.heals()
 
         site.ctl("--yes", "region", "remove", "main")
+        site.ctl("tenant", "create", "late", "--shards", 1)
+        assert {row["tenant"]: row["id"] for row in site.rows("tenant", "list")}["late"] == 1001
         site.publish_everywhere("three", 3, "x")
         site.expect("one", "two", "three")
         recorded = {action["command"] for name in MAIN + WEST for action in site.actions(name)}
