@@ -91,6 +91,7 @@ registry! {
     WrongShard = 12007, "wrong_shard", true, "the room belongs to another shard than the one that the edge chose; nothing was done", "retry after a pause; if it persists, the operator should check that the edge reaches the other nodes";
     TenantUnplaced = 12008, "tenant_unplaced", true, "the tenant has no shards yet", "retry after a pause; if it persists, the operator should run `tigerctl tenant create`";
     ClockUncertain = 12009, "clock_uncertain", true, "the server's time is in doubt, or has just been corrected", "retry with the same key after a pause; operators: see `tigerctl status`";
+    StampAhead = 12010, "stamp_ahead", true, "the other region's clock is more than a minute ahead of this one's", "correct the clocks, and retry";
     RoomUnknown = 13001, "room_unknown", false, "no room of that name exists", "open the room first";
     KeyConflict = 13002, "key_conflict", false, "the idempotency key was already used with different content; seq is the original message", "use a new key for a new message";
     KeyTooOld = 13003, "key_too_old", false, "the idempotency key is older than the shard's deduplication window; a key must begin with the time (UUIDv7), so a random UUIDv4 does not work", "check the history first; if the message is not there, send it with a new key";
@@ -108,6 +109,8 @@ registry! {
     MessageErased = 13015, "message_erased", false, "the message was erased", "send a new message instead";
     RoomChanged = 13016, "room_changed", true, "a message of the room was erased while this command was on its way; nothing was done", "retry with the same key";
     Blocked = 13017, "blocked", false, "another user has blocked this user", "do not write to that user, or add them to a room";
+    NotHome = 13018, "not_home", false, "only a global room's home region changes its members and settings, or deletes it", "send the command to the region in `home`";
+    RegionDetached = 13019, "region_detached", false, "the region has been detached from this global room", "use another of the room's regions";
     PositionGone = 14001, "position_gone", false, "retention removed this position; first is the oldest retained position", "resubscribe from first";
     EpochMismatch = 14002, "epoch_mismatch", false, "the room was recreated after this cursor was issued", "drop the local copy and resubscribe";
     PositionAhead = 14003, "position_ahead", false, "the position is beyond the head of the room", "resubscribe from the head";
@@ -120,12 +123,16 @@ registry! {
     PositionRetracted = 14010, "position_retracted", false, "a recovery of the room's shard has retracted the entries from seq on", "drop those entries, and resubscribe after the one before seq";
     PositionDiverged = 14011, "position_diverged", false, "the room's history does not match this position, or can no longer be compared with it", "drop the local copy and resubscribe";
     CursorExpired = 14012, "cursor_expired", false, "the shard no longer lists all rooms that were deleted after this cursor of the change stream", "rebuild your copy from `start`";
+    ImportReplayed = 14013, "import_replayed", false, "the room has already passed the entries of this batch", "continue with the next batch";
+    ImportMisplaced = 14014, "import_misplaced", false, "the batch does not begin at the room's position in the other region's copy", "ask for the position, and export from there";
     KeyInvalid = 15001, "key_invalid", false, "an idempotency key must be a UUIDv7 (32 hexadecimal digits) or a ULID (26 characters)", "generate a valid key";
     BodyMissing = 15002, "body_missing", false, "the command needs a body", "add a body";
     ParentUnknown = 15003, "parent_unknown", false, "the parent message does not exist, or retention removed it", "check the thread's parent";
     KindUnknown = 15004, "kind_unknown", false, "this release does not support that message kind", "use a newer server";
     ContentTypeInvalid = 15005, "content_type_invalid", false, "a content type must be at most 64 bytes", "use a shorter one";
     BodyUnfit = 15006, "body_unfit", false, "the body is JSON that some common parsers cannot read", "simplify the body, or send such a value as a string";
+    BatchInvalid = 15007, "batch_invalid", false, "the batch is damaged, or is for another room or region", "pass the whole `batch` of an `export` to the region that it names";
+    RegionInvalid = 15008, "region_invalid", false, "the room cannot have these regions", "compare them with the cluster's configuration, and with `room_info`";
     HostRefused = 16001, "host_refused", false, "the Host or Origin header names another site", "open the address that the server printed";
     ConfigChanged = 16002, "config_changed", false, "the membership has changed since this request was made", "check the members, then decide again";
     ChangeInFlight = 16003, "change_in_flight", true, "another membership change or leader transfer is in progress", "retry when it has finished";

@@ -7,6 +7,7 @@ mod edge;
 mod explore;
 mod flows;
 mod forest;
+mod global;
 mod lifecycle;
 mod people;
 mod released_paths;

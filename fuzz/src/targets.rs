@@ -113,6 +113,12 @@ pub fn chat_event(bytes: &[u8]) {
         let before = again.len();
         event.encode(&mut again).expect(NEVER_FULL);
         assert_eq!(again.len() - before, event.size());
+        // The origin of an entry in a global room follows, and counts toward the length.
+        let end = bytes.len() - reader.rest().len();
+        if end > again.len() && matches!(event, RoomEvent::Message(_)) {
+            again[before..][..4].copy_from_slice(&bytes[before..][..4]);
+            again.extend_from_slice(&bytes[again.len()..end]);
+        }
         assert_eq!(again[before..], bytes[before..again.len()], "an event is canonically encoded");
     }
     again.clear();

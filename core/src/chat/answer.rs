@@ -7,7 +7,8 @@ use super::{Chat, NEVER_FULL};
 use crate::errors::ErrorCode;
 use crate::machine::PutAnswer;
 use crate::pool::Full;
-use crate::wire::chat::{ANSWER_HEAD, AnswerHead, RoomEvent};
+use crate::wire::chat::{ANSWER_HEAD, AnswerHead};
+use crate::wire::global::Entry;
 
 /// The offset of the epoch in a head.
 pub(super) const EPOCH_AT: usize = 4;
@@ -41,7 +42,7 @@ impl Page<'_> {
     }
 
     /// Appends an event. Returns false if it does not fit.
-    pub(super) fn put_event(&mut self, event: &RoomEvent<'_>) -> bool {
+    pub(super) fn put_event(&mut self, event: &Entry<'_>) -> bool {
         let fits = self.answer.remaining() >= event.size();
         if fits {
             let mut out: &mut dyn PutAnswer = &mut *self.answer;

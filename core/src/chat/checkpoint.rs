@@ -10,8 +10,9 @@ use zerocopy::IntoBytes as _;
 use super::names::is_stored_name;
 use super::rows::{Note, place_of};
 use super::tables::{
-    self, AnnotationRow, AuthorRow, Counters, Details, KeyRow, MemberRow, Origin, PersonRow, RevocationRow,
-    RoomId, Row as _, SettingsRow, StayRow, Table, TenantRow, ThreadRow, lane, number, require,
+    self, AnnotationRow, AuthorRow, Counters, Details, GlobalRow, KeyRow, MemberRow, Origin, PersonRow,
+    RevocationRow, RoomId, Row as _, SettingsRow, StayRow, Table, TenantRow, ThreadRow, lane, number,
+    require,
 };
 use super::{Chat, is_room_id, is_room_name};
 use crate::store::history::record::SEQ_MAX;
@@ -229,6 +230,13 @@ fn check_rooms(chat: &Chat) -> Result<(), Malformed> {
         require(slot.is_none_or(|slot| slot < chat.forest.slots(SettingsRow::TABLE)))?;
         require(slot.is_none_or(|slot| SettingsRow::at(&chat.forest, slot).room.get() == id + 1))?;
         require(slot.is_some() || !details.has(tables::BY_BYTES))?;
+    }
+    if chat.forest.slots(GlobalRow::TABLE) > 0 {
+        for (id, row) in GlobalRow::all(&chat.forest) {
+            let head = chat.room_row(room_of_row(chat, id + 1)?).head;
+            require(chat.has_rows() && row.room != 0 && row.roles.is_valid() && row.wanted_cut <= head)?;
+            require(row.confirmed.iter().all(|seq| *seq <= head - chat.base(id)))?;
+        }
     }
     for (id, origin) in Origin::all(&chat.forest) {
         room_of_row(chat, id + 1)?;

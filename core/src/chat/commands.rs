@@ -7,6 +7,7 @@ use super::state::Phase;
 use super::{Chat, Done, Turn, name_excess};
 use crate::errors::ErrorCode;
 use crate::wire::chat::{CONTENT_TYPE_MAX, Command, JSON, Outcome, Publish, ROOM_NAME_MAX};
+use crate::wire::global::RegionChange;
 use crate::wire::rooms::{Action, Change, Finding, Guard, Role, Subject};
 
 impl Chat {
@@ -44,10 +45,11 @@ impl Chat {
             Action::Plain(Command::Leave { .. }) => self.leave_room(turn, action.subject(), feed),
             Action::Moderate(ref erase) => self.erase(turn, erase, (Role::Moderator, finding()), feed),
             _ if !self.is_extended() => Err(turn.refused(ErrorCode::UpgradePending)),
-            _ if action.is_about_people() && !turn.is_strict() => {
-                Err(turn.refused(ErrorCode::UpgradePending))
+            _ if action.needs_strict() && !turn.is_strict() => Err(turn.refused(ErrorCode::UpgradePending)),
+            Action::Entry(ref entry, ref change) => {
+                self.change(turn, entry, (change, guard.and_then(|it| it.regions)), feed)
             }
-            Action::Entry(ref entry, ref change) => self.change(turn, entry, change, feed),
+            Action::Global(subject, change) => self.change_copy(turn, subject, change, feed),
             Action::Delete(subject, epoch) => self
                 .delete(turn, subject, epoch, feed)
                 .inspect(|it| self.remember_final(turn, key(), it.epoch)),
@@ -72,12 +74,19 @@ impl Chat {
         }
         done.unwrap_or_else(|refused| match refused.error {
             Some(ErrorCode::QuotaExceeded) if turn.is_strict() => self.name_share(turn, action, refused),
+            Some(ErrorCode::NotHome) => self.name_home(action.subject(), refused),
             _ => refused,
         })
     }
 
     /// Executes a change that has an entry in its room. As for a publish, a retry gets the first result.
-    fn change(&mut self, turn: Turn, entry: &Publish<'_>, change: &Change<'_>, feed: &mut Vec<u8>) -> Done {
+    fn change(
+        &mut self,
+        turn: Turn,
+        entry: &Publish<'_>,
+        (change, regions): (&Change<'_>, Option<&RegionChange>),
+        feed: &mut Vec<u8>,
+    ) -> Done {
         turn.check_names(entry.room, entry.user)?;
         let (kind, has_parent) =
             (change.kind(), matches!(change, Change::Edit { .. } | Change::React { .. }));
@@ -91,13 +100,18 @@ impl Chat {
         if let Some(first) = self.first_result(turn, id, entry) {
             return first;
         }
+        let roles =
+            self.check_regions(id, entry, (change, regions)).map_err(|refusal| refusal.outcome(turn))?;
         let done = match (*change, id) {
             (Change::Create { kind, settings, members }, _) => {
-                self.create(turn, entry, id, (kind, &settings, members), feed)
+                self.create(turn, entry, (id, roles), (kind, &settings, members), feed)
             }
             (Change::Report, _) => self.add_report(turn, entry, id, feed),
             (_, None) => Err(self.absent_room(turn, entry.tenant, entry.room).into()),
-            (Change::Update(settings), Some(id)) => self.update(turn, entry, id, &settings, feed),
+            (Change::Update(settings), Some(id)) => match regions {
+                Some(regions) => self.update_regions(turn, entry, id, regions, feed),
+                None => self.update(turn, entry, id, &settings, feed),
+            },
             (Change::Member { user, role, mute_s }, Some(id)) => {
                 self.set_member(turn, entry, id, (user, role, mute_s), feed)
             }
@@ -107,6 +121,10 @@ impl Chat {
                 self.react(turn, entry, id, (epoch, head), (emoji, is_on), feed)
             }
         };
+        if done.is_ok_and(|it| !it.duplicate) && (roles.is_some() || id.is_some_and(|id| self.is_global(id)))
+        {
+            self.record_facts(entry, change);
+        }
         done.map_err(|refusal| refusal.outcome(turn))
     }
 

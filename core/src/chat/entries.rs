@@ -5,16 +5,37 @@
 
 use alloc::vec::Vec;
 
+use super::erasure_body::erased_seq;
 use super::keys::FirstResult;
 use super::rows::Claim;
 use super::rows::members::Member;
+use super::tables::records::{self, global_excess};
 use super::tables::{self, Details, HAS_NOT_READ, RoomId, Row as _, number};
-use super::{Chat, NEVER_FULL, Turn, chain, name_excess};
+use super::{Chat, NEVER_FULL, Turn, chain};
 use crate::errors::ErrorCode;
 use crate::store::rows::Source;
-use crate::wire::chat::{KIND_ERASURE, KIND_MESSAGE, MessageEvent, Outcome, Publish, RoomEvent, Thread};
+use crate::wire::chat::{KIND_ERASURE, KIND_MESSAGE, MessageEvent, Outcome, Publish, Thread};
 use crate::wire::entry::Digest;
+use crate::wire::global::{Entry, EntryId, Provenance};
 use crate::wire::rooms::{Membership, RoomKind, ShardEvent};
+
+/// The bytes that are charged for the rows of an entry in a global room.
+const GLOBAL_ROWS: usize = 120;
+
+/// How an entry differs from its command.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Stored<'a> {
+    pub(super) body: Option<&'a [u8]>,
+    pub(super) import: Option<&'a Import>,
+}
+
+/// What an entry brings from another region.
+pub(super) struct Import {
+    pub(super) origin: Provenance,
+    /// `None` for an entry that an import makes this region write.
+    pub(super) target: Option<EntryId>,
+    pub(super) erased: Option<Digest>,
+}
 
 impl Chat {
     /// The checks that every new entry must pass.
@@ -30,7 +51,8 @@ impl Chat {
     /// The same for an entry that takes access away. In a full file it shares the reserve of erasures.
     pub(super) fn check_restriction(&self, turn: Turn, entry: &Publish<'_>) -> Result<(), ErrorCode> {
         self.check_key(turn, entry).and(turn.check_reserve()).and(self.check_row_space(Claim::Reserve))?;
-        let fits = self.forest.admits_erasure(entry.body.len() + name_excess(entry.user, entry.content_type));
+        let fits =
+            self.forest.admits_erasure(entry.body.len() + global_excess(entry.user, entry.content_type));
         if fits { Ok(()) } else { Err(ErrorCode::Overloaded) }
     }
 
@@ -42,21 +64,24 @@ impl Chat {
         id: RoomId,
         feed: &mut Vec<u8>,
     ) -> Outcome {
-        self.append_as(turn, publish, None, id, feed)
+        self.append_as(turn, publish, Stored::default(), id, feed)
     }
 
-    /// Like [`Self::append`], for an entry that may get another body than its command has.
+    /// Like [`Self::append`], for an entry that differs from its command.
     pub(super) fn append_as(
         &mut self,
         turn: Turn,
         publish: &Publish<'_>,
-        stored: Option<&[u8]>,
+        Stored { body: stored, import }: Stored<'_>,
         id: RoomId,
         feed: &mut Vec<u8>,
     ) -> Outcome {
         self.cut_off(id);
         let (room, base) = (self.room_row(id), self.base(id));
         let position = room.head + 1;
+        let origin = self
+            .is_global(id)
+            .then(|| import.map_or_else(|| self.next_origin(turn, id, &publish.salt), |it| it.origin));
         let mut message = MessageEvent {
             tenant: publish.tenant,
             room: publish.room,
@@ -74,32 +99,40 @@ impl Chat {
             content_type: publish.content_type,
             body: stored.unwrap_or(publish.body),
             thread: Thread::default(),
-            erased: None,
+            erased: import.and_then(|it| it.erased),
         };
-        let body = chain::salted(&publish.salt, message.body);
+        let body = message.erased.unwrap_or_else(|| chain::salted(&publish.salt, message.body));
         message.chain = chain::link(room.chain, &message, &body);
         message.thread.seq = self.add_reply(turn, id, &message);
 
         tables::put_head(&mut self.forest, id, position, &message.chain);
         self.changes.stamp(&mut self.forest, id, turn.time, |row| &mut row.entry);
-        let others = self.count_entry(id, &message, feed);
-        RoomEvent::Message(message).encode(feed).expect(NEVER_FULL);
+        let others = self.count_entry(id, &message, import.is_none(), feed);
+        if let Some(origin) = &origin {
+            let named = if message.kind == KIND_ERASURE {
+                erased_seq(message.body).unwrap_or(0)
+            } else {
+                message.parent
+            };
+            self.index_entry(id, &message, (origin.id, import.and_then(|it| it.target)), named);
+        }
+        let entry =
+            Entry { message, origin: origin.as_ref().and_then(|it| records::named(&self.forest, id, it)) };
+        entry.encode(feed).expect(NEVER_FULL);
         let place = (number(&self.forest, id), position);
-        let record = self.scratch.record(place, &message, others);
-        let size = record.size();
+        let record = self.scratch.record(place, &entry, others);
+        let size = record.size() + origin.map_or(0, |_| GLOBAL_ROWS);
         self.forest.append(&record);
         self.charge_entry(id, publish, size);
         self.mark(id, position, turn.now);
         self.cut_off(id);
         self.threads.sweep(&mut self.forest, &mut self.quotas);
 
-        let asked = stored.map_or(body, |_| chain::salted(&publish.salt, publish.body));
-        self.remember(
-            turn,
-            publish,
-            &asked,
-            FirstResult { room: id, position, chain: message.chain, flags: 0 },
-        );
+        if import.is_none() {
+            let asked = stored.map_or(body, |_| chain::salted(&publish.salt, publish.body));
+            let first = FirstResult { room: id, position, chain: message.chain, flags: 0 };
+            self.remember(turn, publish, &asked, first);
+        }
         Outcome { seq: message.seq, epoch: message.epoch, chain: message.chain, ..turn.outcome() }
     }
 
@@ -122,7 +155,13 @@ impl Chat {
 
     /// Counts an entry whose position has just become the room's head. Returns the room's number of entries that
     /// are not messages.
-    fn count_entry(&mut self, id: RoomId, entry: &MessageEvent<'_>, feed: &mut Vec<u8>) -> u64 {
+    fn count_entry(
+        &mut self,
+        id: RoomId,
+        entry: &MessageEvent<'_>,
+        is_local: bool,
+        feed: &mut Vec<u8>,
+    ) -> u64 {
         if !self.is_extended() {
             return 0;
         }
@@ -147,7 +186,7 @@ impl Chat {
             self.trim_bytes(id, position, entry.body.len() as u64);
         }
         if has_members || before.kind() != RoomKind::Open {
-            let author = self.count_own(id, entry, position);
+            let author = self.count_own(id, entry, position, is_local);
             let (tenant, room, state) = (entry.tenant, entry.room, self.membership(id, author.as_ref()));
             // The entry has no retention mark yet, so it would count as expired in a room whose others are.
             let state = Membership { first: state.first.min(entry.seq), ..state };
@@ -159,11 +198,18 @@ impl Chat {
     }
 
     /// Returns the author's row. One's own message is never unread, and the marker follows it if nothing else is.
-    fn count_own(&mut self, id: RoomId, entry: &MessageEvent<'_>, position: u64) -> Option<Member> {
+    fn count_own(
+        &mut self,
+        id: RoomId,
+        entry: &MessageEvent<'_>,
+        position: u64,
+        is_local: bool,
+    ) -> Option<Member> {
         let mut member = self.standing(&mut Source::fetched(), id, entry.author)?;
         let through = member.through;
         self.count_erasures(&mut Source::fetched(), (id, entry.author), &mut member);
-        let (row, time) = (&mut member.row, self.reset_time.unwrap_or(entry.time));
+        let row = &mut member.row;
+        let time = if is_local { self.reset_time.unwrap_or(entry.time) } else { row.last_time.get() };
         if entry.kind == KIND_MESSAGE {
             (row.own, row.last_own, row.last_time) = (row.own + 1, position.into(), time.into());
             row.seen += u64::from(row.role().is_member());

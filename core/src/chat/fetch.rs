@@ -3,6 +3,8 @@
 //! Invariant: their keys follow from the entry and the state before it. Whatever an earlier command of the entry makes
 //! necessary is either fetched regardless, or so new that it is in no block (I68).
 
+mod global;
+
 use super::Chat;
 use super::keys::entryless;
 use super::messages::erase::{BODY_MAX, entry_of};
@@ -15,6 +17,7 @@ use crate::store::history::reader::{Blocks, NoBlocks};
 use crate::store::rows::{Map, Source};
 use crate::wire::chat::{Command, Erase};
 use crate::wire::codec::Reader;
+use crate::wire::global::GlobalChange;
 use crate::wire::rooms::{
     Action, Change, DIRECT, Finding, Guarded, RoomKind, Subject, fingerprint, plain_emoji,
 };
@@ -92,6 +95,9 @@ impl Chat {
                 action,
                 guard.map_or(Finding::Nothing, |guard| guard.finding),
             );
+        }
+        if let Action::Global(subject, GlobalChange::Import(batch)) = *action {
+            self.prefetched.has_new_room |= self.fetch_import(&mut source, (id, subject), batch);
         }
         self.drawn(&mut source, action);
         let keyed = match action.carrier() {
@@ -177,6 +183,9 @@ impl Chat {
     }
 
     fn fetch_messages(&self, source: &mut Source<'_>, id: RoomId, action: &Action<'_>, finding: Finding) {
+        if self.is_global(id) {
+            self.fetch_named(source, id, action);
+        }
         let (seq, reaction) = match (*action, action.carrier(), finding) {
             (Action::Entry(entry, Change::React { emoji, .. }), ..) => {
                 (entry.parent, Some((entry.user, fingerprint(&plain_emoji(emoji)))))

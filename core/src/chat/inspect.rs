@@ -48,6 +48,9 @@ fn with_disk(in_table: u32, on_disk: u64) -> u32 {
     u32::try_from(on_disk.saturating_add(in_table.into())).unwrap_or(u32::MAX)
 }
 
+/// An entry's id, its region, and whether it is superseded.
+type OriginView<'a> = ([u8; 16], &'a str, bool);
+
 impl Chat {
     #[must_use]
     pub fn usage(&self) -> Usage {
@@ -129,6 +132,18 @@ impl Chat {
         blocks: &mut dyn Blocks,
         sink: &mut dyn FnMut(MessageEvent<'_>, Option<Digest>),
     ) -> Result<(), Unanswered> {
+        self.messages_with_origins(tenant, name, blocks, &mut |message, _| sink(message, message.erased))
+    }
+
+    /// Like [`Self::messages`], with the origin of each entry of a global room.
+    #[doc(hidden)]
+    pub fn messages_with_origins(
+        &self,
+        tenant: TenantId,
+        name: &str,
+        blocks: &mut dyn Blocks,
+        sink: &mut dyn FnMut(MessageEvent<'_>, Option<OriginView<'_>>),
+    ) -> Result<(), Unanswered> {
         let Some(id) = self.rooms.find(&self.forest, tenant, name) else { return Ok(()) };
         let (mut from, head) = (self.first(id), self.room_row(id).head);
         while from <= head {
@@ -137,8 +152,11 @@ impl Chat {
                 &mut history::ascending(self, id, (from, head), u32::MAX),
                 blocks,
                 |record| {
-                    let message = records::event(&self.forest, record)?;
-                    sink(message, message.erased);
+                    let entry = records::entry(&self.forest, record)?;
+                    sink(
+                        entry.message,
+                        entry.origin.map(|(it, region)| (it.id.to_bytes(), region, it.is_superseded())),
+                    );
                     from = record.seq + 1;
                     Ok(true)
                 },

@@ -14,9 +14,11 @@ mod changes;
 mod checkpoint;
 mod commands;
 mod entries;
+mod erasure_body;
 pub mod export;
 mod fence;
 mod fetch;
+mod global;
 mod growth;
 mod guards;
 mod history;
@@ -58,12 +60,12 @@ use crate::store::layout::Layout;
 use crate::types::ShardId;
 use crate::wire::chat::COMMANDS_MAX;
 use crate::wire::codec::{Malformed, Reader};
-use crate::wire::rooms::{Guarded, ROOMS_RELEASE, STRICT_RELEASE};
+use crate::wire::rooms::{Action, Guarded, ROOMS_RELEASE, STRICT_RELEASE};
 
 pub(crate) use self::buckets::Holding;
+pub use self::erasure_body::erased_seq;
 pub use self::inspect::{RoomView, Usage};
 pub use self::keys::KEY_AHEAD_MS;
-pub use self::messages::erase::erased_seq;
 pub(crate) use self::names::{
     StoredName, check_path_segment, explain_user_name, is_long_name, matches_pattern,
 };
@@ -73,7 +75,7 @@ pub use self::names::{
 pub use self::shape::{forest_shape, shape_is_sane};
 pub use self::state::Chat;
 pub(crate) use self::state::Phase;
-pub(crate) use self::tables::records::name_excess;
+pub(crate) use self::tables::records::{global_excess, name_excess};
 pub use crate::shard::limits::{LIMITS, Limits};
 
 impl Chat {
@@ -188,8 +190,11 @@ impl Machine for Chat {
                 let (context, terms) = (command.context, terms.filter(|_| release >= STRICT_RELEASE));
                 let turn =
                     Turn { op: at.op, index, time, now, session, release, context, terms, excess: None };
-                self.execute(turn, &command.action, guard.as_ref(), feed).encode(reply).expect(NEVER_FULL);
-                count += 1;
+                let outcome = self.execute(turn, &command.action, guard.as_ref(), feed);
+                outcome.encode(reply).expect(NEVER_FULL);
+                // Each imported entry has its own index.
+                count +=
+                    1 + if matches!(command.action, Action::Global(..)) { outcome.seq as u32 } else { 0 };
             }
         }
         self.commands += u64::from(count);

@@ -9,7 +9,7 @@ use super::members::listing;
 use super::rows::Note;
 use super::state::Phase;
 use super::tables::{RevocationRow, RoomId, Row as _};
-use super::{Chat, changes, history, inbox, people, presence, rooms};
+use super::{Chat, changes, global, history, inbox, people, presence, rooms};
 use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};
 use crate::store::history::reader::Blocks;
@@ -18,6 +18,7 @@ use crate::types::TenantId;
 use crate::wire::changes::ChangesQuery;
 use crate::wire::chat::Query;
 use crate::wire::codec::Malformed;
+use crate::wire::global::{GlobalQuery, Order};
 use crate::wire::people::PeopleQuery;
 use crate::wire::presence::PresenceQuery;
 use crate::wire::rooms::{Asker, RoomQuery, ShardEvent};
@@ -65,7 +66,16 @@ fn dispatch(
     if let Ok(query) = PeopleQuery::decode(query) {
         return people::answer(chat, query, blocks, answer);
     }
-    let (query, presence_page) = (Query::decode(query).ok(), PresenceQuery::decode(query).ok());
+    let presence_page = PresenceQuery::decode(query).ok();
+    let (query, order) = match GlobalQuery::decode(query) {
+        Ok(GlobalQuery::Export { tenant, room, ends, after, clock })
+            if asker.is_some_and(|it| it.is_admin) =>
+        {
+            return global::export(chat, (tenant, room), (ends, after, clock), blocks, answer);
+        }
+        Ok(GlobalQuery::Page(page, order)) => (Some(Query::Page(page)), order),
+        _ => (Query::decode(query).ok(), Order::Arrival),
+    };
     let room = match (query, &presence_page) {
         (Some(Query::Retention { tenant, room: "" }), _) => {
             retention(chat, tenant, None, answer);
@@ -86,10 +96,10 @@ fn dispatch(
             return history::from_sequence(chat, id, (from, limit), blocks, answer);
         }
         (Some(Query::Page(page)), Some(Asker { user, wants_annotations: true, .. })) => {
-            return chat.annotated_page((id, user), &page, blocks, answer);
+            return chat.annotated_page((id, user, order), &page, blocks, answer);
         }
         (Some(Query::Page(page)), _) => {
-            return pages::answer(chat, (id, BLOCKS_MAX, Counted::Entries), &page, blocks, answer);
+            return pages::answer(chat, (id, BLOCKS_MAX, Counted::Entries, order), &page, blocks, answer);
         }
         (Some(Query::Retention { tenant, .. }), _) => retention(chat, tenant, Some(id), answer),
         (Some(Query::Presence { .. }) | None, _) => presence::list(chat, id, presence_page.as_ref(), answer),
@@ -124,6 +134,8 @@ fn room_query(
         return read_markers::marker(chat, (id, user), seq, blocks, answer);
     }
     let Some(page) = begin(chat, None, id, answer) else { return Ok(()) };
+    let described = id.filter(|id| matches!(query, RoomQuery::Info { .. }) && chat.is_global(*id));
+    let copy = described.map(|id| chat.describe_copy(id, blocks)).transpose()?;
     let source = &mut Source::new(blocks);
     match (query, id) {
         (RoomQuery::FindKey { key, since, until, .. }, Some(id)) => {
@@ -144,7 +156,7 @@ fn room_query(
         (RoomQuery::Members { after, limit, .. }, Some(id)) => {
             listing::members(chat, source, id, (after, limit), page);
         }
-        (RoomQuery::Info { .. }, Some(id)) => rooms::info(chat, source, id, user, page),
+        (RoomQuery::Info { .. }, Some(id)) => rooms::info(chat, source, id, (user, copy), page),
         (RoomQuery::Memberships { tenant, from }, _) => {
             listing::memberships(chat, source, (tenant, user), (from, wants_annotations), page);
         }

@@ -48,7 +48,7 @@ pub use self::auth::{
 };
 pub use self::codec::{Encoding, Record};
 pub use self::compat::loads;
-pub use self::config::{EdgeConfig, EdgeLimits, EdgeTimeouts, TokenEntry};
+pub use self::config::{EdgeConfig, EdgeLimits, EdgeTimeouts, InvalidRegions, Regions, TokenEntry};
 pub use self::connections::{ConnectionInfo, ConnectionMap, Rate, RateLimits};
 pub use self::env::{EdgeStats, EdgeTimer};
 pub use self::fanout::{Bus, PRESENCE_COUNTS_ABOVE, SIGNALS_PER_SECOND};

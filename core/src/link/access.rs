@@ -80,6 +80,7 @@ fn has_operator_command(request: &[u8]) -> bool {
         | Action::Read(..)
         | Action::Revoke(..)
         | Action::Person(..)
+        | Action::Global(..)
         | Action::TrackChanges => false,
     })
 }

@@ -5,8 +5,8 @@
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
-use super::chat::{MessageEvent, RoomEvent};
 use super::codec::{Malformed, Put, Reader};
+use super::global::Entry;
 use crate::pool::Full;
 use crate::types::TenantId;
 
@@ -60,6 +60,8 @@ pub(crate) enum Scope {
     Deletions,
     /// The first unread entry of each room.
     FirstEntries,
+    /// The head of each global room that has changed. Even the first pass gives the deletions.
+    Global,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,7 +88,7 @@ impl<'a> ChangesQuery<'a> {
     pub(crate) fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut fields = Reader::new(bytes.strip_prefix(&[CHANGES]).ok_or(Malformed)?);
         let (tenant, prefix, limit) = (TenantId(fields.u32()?), fields.short_str()?, fields.u32()?);
-        let scopes = [Scope::All, Scope::Deletions, Scope::FirstEntries];
+        let scopes = [Scope::All, Scope::Deletions, Scope::FirstEntries, Scope::Global];
         let scope = *scopes.get(usize::from(fields.u8()?)).ok_or(Malformed)?;
         let after = (!fields.is_empty()).then(|| Position::decode(&mut fields)).transpose()?;
         fields.finish().map(|()| Self { tenant, prefix, limit, scope, after })
@@ -95,7 +97,12 @@ impl<'a> ChangesQuery<'a> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ChangeItem<'a> {
-    Entry(MessageEvent<'a>),
+    Entry(Entry<'a>),
+    Head {
+        room: &'a str,
+        epoch: u64,
+        head: u64,
+    },
     /// `first` is the oldest sequence that is left, or the time of a deletion.
     Removal {
         kind: Removal,
@@ -118,33 +125,37 @@ impl<'a> ChangeItem<'a> {
     /// The name and the epoch of its room.
     pub(crate) fn room(&self) -> (&'a str, u64) {
         match *self {
-            Self::Entry(MessageEvent { room, epoch, .. }) | Self::Removal { room, epoch, .. } => {
-                (room, epoch)
-            }
+            Self::Entry(entry) => (entry.room, entry.epoch),
+            Self::Head { room, epoch, .. } | Self::Removal { room, epoch, .. } => (room, epoch),
         }
     }
 
     pub(crate) fn encode(&self, out: &mut impl Put) -> Result<(), Full> {
-        match *self {
-            Self::Entry(entry) => out.put_u8(0).and_then(|()| RoomEvent::Message(entry).encode(out)),
-            Self::Removal { kind, room, epoch, first } => {
-                out.put_u8(kind as u8)?;
-                out.put_short(room.as_bytes())?;
-                out.put_u64(epoch)?;
-                out.put_u64(first)
-            }
-        }
+        let (kind, number) = match *self {
+            Self::Entry(entry) => return out.put_u8(0).and_then(|()| entry.encode(out)),
+            Self::Removal { kind, first, .. } => (kind as u8, first),
+            Self::Head { head, .. } => (4, head),
+        };
+        let (room, epoch) = self.room();
+        out.put_u8(kind)?;
+        out.put_short(room.as_bytes())?;
+        out.put_u64(epoch)?;
+        out.put_u64(number)
     }
 
     pub(crate) fn decode(fields: &mut Reader<'a>) -> Result<Self, Malformed> {
         let kind = match fields.u8()? {
-            0 => {
-                let RoomEvent::Message(entry) = RoomEvent::decode(fields)? else { return Err(Malformed) };
-                return Ok(Self::Entry(entry));
-            }
+            0 => return Entry::decode(fields).map(Self::Entry),
             1 => Removal::Gap,
             2 => Removal::Trimmed,
             3 => Removal::Deleted,
+            4 => {
+                return Ok(Self::Head {
+                    room: fields.short_str()?,
+                    epoch: fields.u64()?,
+                    head: fields.u64()?,
+                });
+            }
             _ => return Err(Malformed),
         };
         Ok(Self::Removal { kind, room: fields.short_str()?, epoch: fields.u64()?, first: fields.u64()? })

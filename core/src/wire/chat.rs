@@ -402,6 +402,27 @@ impl<'a> MessageEvent<'a> {
             + self.thread.size()
     }
 
+    /// Encodes its event, without the length.
+    pub(super) fn encode_fields(&self, out: &mut impl Put) -> Result<(), Full> {
+        out.put_u8(if self.erased.is_some() { EVENT_ERASED } else { EVENT_MESSAGE })?;
+        out.put_u32(self.tenant.0)?;
+        out.put_short(self.room.as_bytes())?;
+        out.put_short(self.author.as_bytes())?;
+        out.put_short(self.content_type.as_bytes())?;
+        out.put_u64(self.epoch)?;
+        out.put_u64(self.seq)?;
+        out.put_u64(self.op)?;
+        out.put_u32(self.index)?;
+        out.put_u64(self.time)?;
+        out.put(&self.key.0)?;
+        out.put_u8(self.kind)?;
+        out.put_u64(self.parent)?;
+        out.put(&self.chain.0)?;
+        out.put(&self.salt)?;
+        out.put_long(self.content())?;
+        self.thread.encode(out)
+    }
+
     /// The encoded body field: the body, or its digest if it was erased.
     fn content(&self) -> &[u8] {
         self.erased.as_ref().map_or(self.body, |digest| &digest.0)
@@ -421,25 +442,7 @@ impl<'a> RoomEvent<'a> {
     pub fn encode(&self, out: &mut impl Put) -> Result<(), Full> {
         out.put_u32(u32::try_from(self.size() - 4).map_err(|_| Full)?)?;
         match *self {
-            Self::Message(message) => {
-                out.put_u8(if message.erased.is_some() { EVENT_ERASED } else { EVENT_MESSAGE })?;
-                out.put_u32(message.tenant.0)?;
-                out.put_short(message.room.as_bytes())?;
-                out.put_short(message.author.as_bytes())?;
-                out.put_short(message.content_type.as_bytes())?;
-                out.put_u64(message.epoch)?;
-                out.put_u64(message.seq)?;
-                out.put_u64(message.op)?;
-                out.put_u32(message.index)?;
-                out.put_u64(message.time)?;
-                out.put(&message.key.0)?;
-                out.put_u8(message.kind)?;
-                out.put_u64(message.parent)?;
-                out.put(&message.chain.0)?;
-                out.put(&message.salt)?;
-                out.put_long(message.content())?;
-                message.thread.encode(out)
-            }
+            Self::Message(message) => message.encode_fields(out),
             Self::Presence { tenant, room, user, present } => {
                 out.put_u8(EVENT_PRESENCE)?;
                 out.put_u32(tenant.0)?;
@@ -456,8 +459,12 @@ impl<'a> RoomEvent<'a> {
         }
     }
 
-    /// Decodes the next event.
+    /// Decodes the next event. That of an entry in a global room also has its origin, which is left out.
     pub fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        Self::decode_with_trailer(reader).map(|(event, _)| event)
+    }
+
+    pub(crate) fn decode_with_trailer(reader: &mut Reader<'a>) -> Result<(Self, &'a [u8]), Malformed> {
         let mut fields = Reader::new(reader.long()?);
         let kind = fields.u8()?;
         let tenant = TenantId(fields.u32()?);
@@ -504,8 +511,9 @@ impl<'a> RoomEvent<'a> {
             EVENT_OPENED => Self::Opened { tenant, room, epoch: fields.u64()? },
             _ => return Err(Malformed),
         };
-        fields.finish()?;
-        Ok(event)
+        let has_origin =
+            matches!(event, Self::Message(_)) && fields.rest().len() > size_of::<super::global::Provenance>();
+        if fields.is_empty() || has_origin { Ok((event, fields.rest())) } else { Err(Malformed) }
     }
 }
 

@@ -11,6 +11,7 @@ pub mod fields;
 pub(crate) mod filter;
 pub mod flags;
 pub mod frame;
+pub(crate) mod global;
 pub(crate) mod hex;
 pub mod page;
 pub(crate) mod people;

@@ -29,7 +29,7 @@ pub(crate) fn harness() -> Harness {
 }
 
 /// The number of disks that hold a text.
-fn holders(harness: &Harness, text: &str) -> usize {
+pub(crate) fn holders(harness: &Harness, text: &str) -> usize {
     let holds = |disk: &[u8]| String::from_utf8_lossy(disk).contains(text);
     harness.cluster.io.iter().filter(|io| holds(&io.disk)).count()
 }

@@ -44,6 +44,7 @@ const CHAT: Order = &[
     &["mod"],
     &["commands", "queries", "prefetch", "shape", "time_reset", "export", "lost"],
     &["fetch"],
+    &["global"],
     &["people"],
     &["tasks"],
     &["capacity", "changes", "growth", "guards", "inbox", "rooms"],
@@ -59,7 +60,7 @@ const CHAT: Order = &[
     &["buckets"],
     &["state"],
     &["tables"],
-    &["chain", "names"],
+    &["chain", "erasure_body", "names"],
 ];
 
 const CLIENT: Order = &[

@@ -1,5 +1,6 @@
 //! The lookup of a command's room, and the checks of who may do what.
 
+mod regions;
 mod revocations;
 pub(super) mod rights;
 

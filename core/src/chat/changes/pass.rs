@@ -97,6 +97,11 @@ impl Pass<'_, '_> {
         let (Chat { changes, forest, .. }, until) = (self.chat, self.at.until.time.get());
         let after =
             deletions_after(&self.at).filter(|_| self.query.scope != Scope::FirstEntries).unwrap_or(until);
+        let after = if self.query.scope == Scope::Global {
+            self.at.since.time.max(self.at.next).get()
+        } else {
+            after
+        };
         let later = changes.deletions.range(changes.deletions.partition_point(|(time, _)| *time <= after)..);
         for (step, &(time, slot)) in later.take_while(|(time, _)| *time <= until).enumerate() {
             let DeletionRow { epoch, tenant, name, .. } = DeletionRow::at(forest, slot);
@@ -161,6 +166,14 @@ impl Pass<'_, '_> {
     /// Gives a room's changes. Returns whether they are complete.
     fn room(&mut self, id: RoomId, blocks: &mut dyn Blocks) -> Result<bool, Unanswered> {
         let (chat, row, first) = (self.chat, self.chat.room_row(id), self.chat.first(id));
+        if self.query.scope == Scope::Global {
+            let is_news =
+                self.is_before_tracking() || ChangeRow::at(&chat.forest, id).entry > self.at.since.time;
+            let (room, head) = (tables::room_name(&chat.forest, id), row.head - chat.base(id));
+            return Ok(!is_news
+                || !chat.is_global(id)
+                || self.put(&ChangeItem::Head { room, epoch: row.epoch, head }));
+        }
         let is_begun = self.at.next > 0;
         let next = if is_begun { self.at.next.get() } else { self.first_unread(id, blocks)? };
         if self.query.scope == Scope::FirstEntries {
@@ -180,7 +193,7 @@ impl Pass<'_, '_> {
             let mut entries = history::ascending(chat, id, (self.at.next.get(), row.head), wanted);
             history::read(chat, &mut entries, blocks, |record| {
                 is_past = self.at.until.time < record.time;
-                let is_put = !is_past && self.put(&ChangeItem::Entry(records::event(&chat.forest, record)?));
+                let is_put = !is_past && self.put(&ChangeItem::Entry(records::entry(&chat.forest, record)?));
                 self.at.next += u64::from(is_put);
                 Ok(is_put)
             })?;
@@ -194,7 +207,7 @@ impl Pass<'_, '_> {
         self.at.next = at.into();
         if at <= chat.room_row(id).head {
             history::read(chat, &mut history::ascending(chat, id, (at, at), 1), blocks, |record| {
-                fits = self.put(&ChangeItem::Entry(records::event(&chat.forest, record)?));
+                fits = self.put(&ChangeItem::Entry(records::entry(&chat.forest, record)?));
                 Ok(fits)
             })?;
         }

@@ -14,7 +14,7 @@ use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};
 use crate::store::history::reader::{self, Blocks, Direction, Ended, Seek, Sought};
 use crate::store::history::record::Record;
-use crate::wire::chat::{MessageEvent, RoomEvent};
+use crate::wire::chat::MessageEvent;
 use crate::wire::codec::Malformed;
 use crate::wire::entry::Digest;
 
@@ -46,7 +46,7 @@ pub(super) fn from_sequence(
     let Some(mut page) = begin(chat, None, Some(id), answer) else { return Ok(()) };
     let (mut budget, mut next) = (ReadBudget::new(blocks, BLOCKS_MAX), from);
     let result = read(chat, &mut ascending(chat, id, (from, head), limit), &mut budget, |record| {
-        let fits = page.put_event(&RoomEvent::Message(records::event(&chat.forest, record)?));
+        let fits = page.put_event(&records::entry(&chat.forest, record)?);
         next += u64::from(fits);
         Ok(fits)
     });

@@ -12,6 +12,8 @@
 //! | a room's messages | the same |
 //! | a thread's messages | one per message |
 
+mod merged;
+
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -24,8 +26,8 @@ use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};
 use crate::store::history::reader::{self, Blocks, Direction, Seek};
 use crate::store::history::record::Record;
-use crate::wire::chat::{MessageEvent, RoomEvent};
 use crate::wire::codec::{Malformed, Reader};
+use crate::wire::global::{Entry, Order};
 use crate::wire::page::{PageQuery, Span};
 
 /// Maximum number of replies looked up for one page of a thread.
@@ -67,7 +69,7 @@ type Refused<T> = Result<Result<T, ErrorCode>, Unanswered>;
 /// Answers from at most `most` blocks.
 pub(crate) fn answer(
     chat: &Chat,
-    (id, most, counted): (RoomId, u32, Counted),
+    (id, most, counted, order): (RoomId, u32, Counted, Order),
     query: &PageQuery<'_>,
     blocks: &mut dyn Blocks,
     answer: &mut dyn PutAnswer,
@@ -81,6 +83,9 @@ pub(crate) fn answer(
             return Ok(());
         }
     };
+    if order != Order::Arrival && chat.is_global(id) {
+        return timeline.answer_merged(chat, (query, order), &mut budget, answer);
+    }
     let range = timeline.range(chat, query, &mut budget)?;
     let Some(mut page) = begin(chat, range.as_ref().err().copied(), Some(id), answer) else { return Ok(()) };
     if timeline.parent > 0 {
@@ -303,21 +308,21 @@ impl Timeline {
             self.read(chat, entries, budget, &mut |record| {
                 let is_counted = self.counted == Counted::Entries || records::is_message(record);
                 let mut event = event(chat, record, &threads)?;
-                event.body = if is_counted { event.body } else { &[] };
+                event.message.body = if is_counted { event.body } else { &[] };
                 let is_left_out = !is_counted && count > 0;
                 let is_put = left > 0
                     && if is_left_out { fits(&event, page, reserved) } else { put(event, page, reserved) };
                 if is_put {
                     last.clear();
                     if is_left_out {
-                        RoomEvent::Message(event).encode(&mut last).expect(NEVER_FULL);
+                        event.encode(&mut last).expect(NEVER_FULL);
                     }
                 }
                 (count, left) = (count + u32::from(is_put), left - u32::from(is_put && is_counted));
                 Ok(is_put)
             })?;
             if left == 0 || count - before < step || count >= COVERED_MAX {
-                if let Ok(last) = RoomEvent::decode(&mut Reader::new(&last)) {
+                if let Ok(last) = Entry::decode(&mut Reader::new(&last)) {
                     page.put_event(&last);
                 }
                 return Ok(count.into());
@@ -369,24 +374,26 @@ fn event<'a>(
     chat: &'a Chat,
     record: &Record<'a>,
     threads: &[(u64, Summary)],
-) -> Result<MessageEvent<'a>, Malformed> {
-    let mut event = records::event(&chat.forest, record)?;
+) -> Result<Entry<'a>, Malformed> {
+    let mut event = records::entry(&chat.forest, record)?;
     let (id, base) = (room_of(&chat.forest, record.room).ok_or(Malformed)?, record.seq - event.seq);
     if let Some((_, thread)) = chat.threads.find(&chat.forest, id, record.seq) {
-        (event.thread.replies, event.thread.last_reply) = (thread.count.get(), thread.last.get() - base);
+        (event.message.thread.replies, event.message.thread.last_reply) =
+            (thread.count.get(), thread.last.get() - base);
     } else if let Ok(at) = threads.binary_search_by_key(&record.seq, |(position, _)| *position) {
         let Summary { replies, last_reply, .. } = threads[at].1;
-        (event.thread.replies, event.thread.last_reply) = (replies, last_reply.saturating_sub(base));
+        (event.message.thread.replies, event.message.thread.last_reply) =
+            (replies, last_reply.saturating_sub(base));
     }
     Ok(event)
 }
 
 /// Whether at least `reserved` bytes would remain free after a message.
-fn fits(event: &MessageEvent<'_>, page: &Page<'_>, reserved: usize) -> bool {
+fn fits(event: &Entry<'_>, page: &Page<'_>, reserved: usize) -> bool {
     page.answer.remaining() >= reserved + event.size()
 }
 
 /// Appends a message if it fits, or is the page's first.
-fn put(event: MessageEvent<'_>, page: &mut Page<'_>, reserved: usize) -> bool {
-    (page.count == 0 || fits(&event, page, reserved)) && page.put_event(&RoomEvent::Message(event))
+fn put(event: Entry<'_>, page: &mut Page<'_>, reserved: usize) -> bool {
+    (page.count == 0 || fits(&event, page, reserved)) && page.put_event(&event)
 }

@@ -17,7 +17,7 @@ use crate::pool::Full;
 use crate::store::history::reader::Blocks;
 use crate::store::rows::Source;
 use crate::types::TenantId;
-use crate::wire::chat::{KIND_MESSAGE, RoomEvent};
+use crate::wire::chat::KIND_MESSAGE;
 use crate::wire::codec::Put as _;
 use crate::wire::rooms::{InboxItem, RoomKind};
 
@@ -123,9 +123,9 @@ fn last_message(
     out: &mut Vec<u8>,
 ) -> Result<(), Unanswered> {
     history::read_one(chat, (id, last.position), blocks, |record| {
-        let message = records::event(&chat.forest, record)?;
+        let message = records::entry(&chat.forest, record)?;
         if message.kind == KIND_MESSAGE {
-            RoomEvent::Message(message).encode(out).expect(NEVER_FULL);
+            message.encode(out).expect(NEVER_FULL);
         }
         Ok(())
     })?;

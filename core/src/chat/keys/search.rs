@@ -5,7 +5,7 @@ use crate::chat::tables::{Counters, RoomId, Row as _, number};
 use crate::chat::{Chat, history};
 use crate::machine::Unanswered;
 use crate::store::history::reader::{Blocks, Seek};
-use crate::wire::chat::{Key, RoomEvent};
+use crate::wire::chat::Key;
 
 pub(crate) fn find_key(
     chat: &Chat,
@@ -23,7 +23,7 @@ pub(crate) fn find_key(
     let is_cut_short = history::scan(chat, id, (from, head), blocks, |_, entry| {
         next = entry.time + 1;
         if entry.key == key && entry.author == user {
-            page.put_event(&RoomEvent::Message(entry));
+            page.put_event(&entry.into());
         }
         page.count == 0 && entry.time < until
     })?;

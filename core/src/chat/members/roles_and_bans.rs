@@ -4,6 +4,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use crate::chat::access::rights::Actor;
+use crate::chat::entries::Stored;
 use crate::chat::rows::members::ROSTER_STEP;
 use crate::chat::tables::records::as_reader;
 use crate::chat::tables::{self, HAS_NOT_READ, MemberRow, RoomId, STAYS_READER};
@@ -46,6 +47,9 @@ impl Chat {
         let needs_no_rank = (new <= old && new != Role::Banned) || (old, new) == (Role::None, first);
         let is_own = needs_no_rank && user == entry.user && !mutes && !turn.context.is_admin;
         self.check_role_change(turn, id, actor, RoleChange { old, new, is_own, only_adds, mutes })?;
+        if !(only_adds && old.is_member()) {
+            self.require_home(id)?;
+        }
         let joins = new.is_member() && !old.is_member();
         if joins {
             self.may_add(turn, entry, user)?;
@@ -77,7 +81,7 @@ impl Chat {
             self.check_new_member(turn, id)?;
         }
         let body = as_reader(entry.body).filter(|_| only_adds && new == Role::Reader);
-        let outcome = self.append_as(turn, entry, body.as_deref(), id, feed);
+        let outcome = self.append_as(turn, entry, Stored { body: body.as_deref(), import: None }, id, feed);
         let mut member = self.member(&mut Source::fetched(), id, user).unwrap_or_default();
         self.put_role(turn, id, &mut member.row, new);
         member.row.set(STAYS_READER, stays_reader);
@@ -106,7 +110,9 @@ impl Chat {
         feed: &mut Vec<u8>,
     ) -> Result<Outcome, Refusal> {
         let (source, user) = (&mut Source::fetched(), entry.user);
-        if self.standing(source, id, user).is_none_or(|member| !member.row.role().is_member()) {
+        if self.require_home(id).is_err()
+            || self.standing(source, id, user).is_none_or(|member| !member.row.role().is_member())
+        {
             return Ok(self.keep_unchanged(turn, id, entry)?);
         }
         self.check_restriction(turn, entry)?;

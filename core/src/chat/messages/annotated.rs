@@ -16,6 +16,7 @@ use crate::store::history::record::Record;
 use crate::store::rows::Source;
 use crate::wire::chat::{AnswerHead, KIND_MESSAGE, MessageEvent, RoomEvent};
 use crate::wire::codec::Reader;
+use crate::wire::global::Order;
 use crate::wire::page::PageQuery;
 use crate::wire::rooms::Annotation;
 
@@ -29,7 +30,7 @@ impl Chat {
     /// and is halved until they fit.
     pub(in crate::chat) fn annotated_page(
         &self,
-        (id, user): (RoomId, &str),
+        (id, user, order): (RoomId, &str, Order),
         query: &PageQuery<'_>,
         blocks: &mut dyn Blocks,
         answer: &mut dyn PutAnswer,
@@ -40,7 +41,7 @@ impl Chat {
             let most = BLOCKS_MAX - FOR_EDITS as u32;
             pages::answer(
                 self,
-                (id, most, Counted::Messages),
+                (id, most, Counted::Messages, order),
                 &PageQuery { limit, ..*query },
                 blocks,
                 &mut page,

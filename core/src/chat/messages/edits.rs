@@ -48,6 +48,9 @@ impl Chat {
         message: MessageId,
         summary: &Summary,
     ) -> Option<u64> {
+        if summary.shows(EDITED) && self.is_global(message.0) {
+            return self.winning_edit(source, message).map(|(_, position)| position);
+        }
         let mut latest = Some(summary.last_edit).filter(|_| summary.shows(EDITED));
         if latest.take_if(|position| *position == 0).is_some() {
             source.scan(

@@ -8,24 +8,20 @@
 
 use alloc::vec::Vec;
 
+pub(crate) use crate::chat::erasure_body::BODY_MAX;
+use crate::chat::erasure_body::encode_body;
 use crate::chat::rows::messages::{EDITED, ERASED, MENTIONS, MessageId, REACTED, REACTED_EARLIER, part_key};
 use crate::chat::rows::{Claim, Note, key_of};
 use crate::chat::tables::{
     self, AnnotationRow, Counters, EDITS, RoomId, Row as _, SettingsRow, Text, number,
 };
-use crate::chat::{Chat, Done, NEVER_FULL, Turn, name_excess};
+use crate::chat::{Chat, Done, NEVER_FULL, Turn};
 use crate::errors::ErrorCode;
 use crate::store::forest::Admits;
 use crate::store::history::Key as HistoryKey;
 use crate::store::rows::{Source, pack};
 use crate::wire::chat::{Erase, JSON, KIND_ERASURE, Key, Outcome, Publish};
 use crate::wire::rooms::{Finding, KIND_EDIT, KIND_REACTION, KIND_ROOM, Role, ShardEvent, fingerprint};
-
-const BEGINS: &[u8] = b"{\"erased\":\"";
-const ENDS: &[u8] = b"\"}";
-const DIGITS: usize = 20;
-/// Maximum size of an erasure entry's body, in bytes.
-pub(crate) const BODY_MAX: usize = BEGINS.len() + DIGITS + ENDS.len();
 
 impl Chat {
     /// Erases an entry for a user with at least this role. Without a role, only an operator may name another
@@ -80,8 +76,7 @@ impl Chat {
         if turn.is_strict() && is_of_client && is_erased {
             return self.keep_unchanged(turn, id, &entry).map_err(refused);
         }
-        let needs_task =
-            is_message && flags & ERASED == 0 && flags & (EDITED | REACTED | REACTED_EARLIER | MENTIONS) != 0;
+        let needs_task = is_message && has_parts(flags);
         turn.check_reserve().map_err(refused)?;
         self.reserve_erasure((id, position), erase.user, needs_task).map_err(refused)?;
         let (tag, author) = (tables::name_tag(erase.room), (erase.tenant, erase.author));
@@ -111,9 +106,11 @@ impl Chat {
         id: RoomId,
         feed: &mut Vec<u8>,
     ) -> Outcome {
-        self.log_erasure(id, self.base(id) + erase.seq, erase.author);
+        self.log_erasure(id, self.base(id) + erase.seq, fingerprint(erase.author));
         let outcome = self.append(turn, entry, id, feed);
-        ShardEvent::erasure(erase, self.membership(id, None)).encode(feed).expect(NEVER_FULL);
+        ShardEvent::erasure(entry, (erase.seq, fingerprint(erase.author)), self.membership(id, None))
+            .encode(feed)
+            .expect(NEVER_FULL);
         outcome
     }
 
@@ -125,7 +122,7 @@ impl Chat {
     }
 
     /// The last check of an erasure. If it passes, the entry has joined the forest's pending erasures.
-    fn reserve_erasure(
+    pub(super) fn reserve_erasure(
         &mut self,
         (id, position): MessageId,
         user: &str,
@@ -135,7 +132,7 @@ impl Chat {
             return Err(ErrorCode::StorageFull);
         }
         let edits = self.table_edits(id, position).count();
-        let fits = self.forest.admits_erasure(name_excess(user, JSON))
+        let fits = self.forest.admits_erasure(self.record_excess(id, user, JSON))
             && self.check_row_space(Claim::Reserve).is_ok()
             && (!needs_task || self.has_task_space(1))
             && (edits == 0 || self.forest.can_erase(1 + edits))
@@ -145,7 +142,7 @@ impl Chat {
     }
 
     /// Marks a message as erased, and leaves its parts to a [task](crate::chat::tasks).
-    fn erase_rows(&mut self, turn: Turn, message: MessageId, flags: u64, needs_task: bool) {
+    pub(super) fn erase_rows(&mut self, turn: Turn, message: MessageId, flags: u64, needs_task: bool) {
         self.change_summary(message, &mut |summary| summary.flags |= ERASED);
         if flags & REACTED != 0 {
             // Older versions of rows have the emoji that were taken back.
@@ -183,6 +180,9 @@ impl Chat {
     /// Removes what the tables and rows hold of an entry that is no message: its edit, its reaction, or its title and `meta`.
     fn erase_copies(&mut self, message: MessageId, position: u64, author: &str, finding: Finding) {
         let (id, Finding::Entry { kind, texts, .. }) = (message.0, finding) else { return };
+        if self.is_global(id) {
+            return self.retract((id, position));
+        }
         if kind == KIND_REACTION {
             self.remove_reaction(message, author, texts[0]);
             self.forest.rows.drop_removed_text();
@@ -207,42 +207,14 @@ impl Chat {
     }
 }
 
+/// Whether the erasure of a message whose summary has these flags needs a task.
+pub(super) fn has_parts(flags: u64) -> bool {
+    flags & ERASED == 0 && flags & (EDITED | REACTED | REACTED_EARLIER | MENTIONS) != 0
+}
+
 /// The entry that announces an erasure.
 pub(in crate::chat) fn entry_of<'a>(erase: &Erase<'a>, buffer: &'a mut [u8; BODY_MAX]) -> Publish<'a> {
     let (Erase { tenant, room, user, key, salt, .. }, body) = (*erase, encode_body(erase.seq, buffer));
     let (kind, parent, expect_seq, content_type) = (KIND_ERASURE, 0, None, JSON);
     Publish { tenant, room, user, key, kind, parent, expect_seq, salt, content_type, body }
-}
-
-/// The body of an erasure entry, which names the erased message: `{"erased":"7"}`.
-fn encode_body(seq: u64, buffer: &mut [u8; BODY_MAX]) -> &[u8] {
-    let powers = (0..=seq.checked_ilog10().unwrap_or(0)).rev();
-    let digits = powers.map(|power| b'0' + (seq / 10_u64.pow(power) % 10) as u8);
-    let len = BEGINS.len() + digits.clone().count() + ENDS.len();
-    let bytes = BEGINS.iter().copied().chain(digits).chain(ENDS.iter().copied());
-    buffer.iter_mut().zip(bytes).for_each(|(slot, byte)| *slot = byte);
-    &buffer[..len]
-}
-
-/// Parses the sequence of the erased message from an erasure entry's body. Returns `None` for any other body.
-#[must_use]
-pub fn erased_seq(body: &[u8]) -> Option<u64> {
-    let digits = body.strip_prefix(BEGINS)?.strip_suffix(ENDS)?;
-    core::str::from_utf8(digits).ok()?.parse().ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_an_erasure_body_parses_to_a_sequence() {
-        for seq in [0, 1, 7, 10, 431, u64::MAX] {
-            assert_eq!(erased_seq(encode_body(seq, &mut [0; _])), Some(seq));
-        }
-        assert_eq!(encode_body(7, &mut [0; _]), br#"{"erased":"7"}"#);
-        for other in [&b""[..], b"{}", br#"{"erased":7}"#, br#"{"erased":"x"}"#, br#"{"erased":"7"} "#] {
-            assert_eq!(erased_seq(other), None);
-        }
-    }
 }

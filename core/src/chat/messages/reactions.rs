@@ -3,9 +3,10 @@
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
+use super::merging::SHARED_REACTIONS_MAX;
 use crate::chat::rows::messages::{MessageId, REACTED, REACTED_EARLIER, Summary};
 use crate::chat::rows::{Tag, key_of};
-use crate::chat::tables::{AnnotationRow, EDITS, RoomId, Row as _, Text};
+use crate::chat::tables::{self, AnnotationRow, EDITS, RoomId, Row as _, Text};
 use crate::chat::{Chat, Refusal, StoredName, Turn};
 use crate::errors::ErrorCode;
 use crate::store::rows::{Map, Source, concat, pack, unpack};
@@ -53,7 +54,10 @@ impl Chat {
         self.check_entry(turn, entry)?;
         if !is_on {
             self.remove_reaction(message, entry.user, compared);
-        } else if in_table.len() + on_disk.len() >= OWN_REACTIONS_MAX {
+        } else if in_table.len() + on_disk.len()
+            >= tables::global(&self.forest, id)
+                .map_or(OWN_REACTIONS_MAX, |it| SHARED_REACTIONS_MAX / it.roles.count())
+        {
             return Err(ErrorCode::MessageLimit.into());
         } else if self.has_rows() {
             self.set_reaction(message, entry.user, compared, Some(emoji.as_bytes()));

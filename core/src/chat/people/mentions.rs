@@ -28,7 +28,11 @@ fn entry_of<'a>(action: &'a Action<'_>) -> Option<&'a Publish<'a>> {
 impl Chat {
     /// The users whom a message mentions, each with the sequence of the entry that added them.
     #[inline(never)]
-    pub(super) fn mentioned(&self, source: &mut Source<'_>, message: MessageId) -> Vec<(String, u64)> {
+    pub(in crate::chat) fn mentioned(
+        &self,
+        source: &mut Source<'_>,
+        message: MessageId,
+    ) -> Vec<(String, u64)> {
         let mut found = Vec::new();
         if self.summary(source, message).shows(MENTIONS) {
             source.scan(

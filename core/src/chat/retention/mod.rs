@@ -47,7 +47,8 @@ impl Chat {
         let (policy, end) = (self.policy(id), self.room_row(id).head + 1);
         let by_count = policy.most().map_or(0, |most| end.saturating_sub(most.into()));
         let by_age = policy.oldest_s().map_or(0, |age| self.first_since(id, age, end, clock));
-        cut.max(by_count).max(by_age)
+        let wanted = by_count.max(by_age);
+        if wanted > cut { cut.max(wanted.min(tables::held_from(&self.forest, id))) } else { cut }
     }
 
     pub(super) fn policy(&self, id: RoomId) -> Policy {

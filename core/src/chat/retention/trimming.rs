@@ -10,7 +10,7 @@ use crate::chat::rows::members::ROSTER_STEP;
 use crate::chat::rows::{Note, key_of, place_of};
 use crate::chat::state::Step;
 use crate::chat::tables::{
-    self, CHUNKS, Chunk, Details, HAS_NOT_READ, Hash, MemberRow, RoomId, Row as _, SettingsRow,
+    self, CHUNKS, Chunk, Details, GlobalRow, HAS_NOT_READ, Hash, MemberRow, RoomId, Row as _, SettingsRow,
 };
 use crate::store::rows::{Source, concat, pack, unpack};
 
@@ -68,7 +68,21 @@ impl Chat {
             }
         }
         if has_dropped {
-            self.cut(id, first);
+            if self.is_global(id) {
+                GlobalRow::at_mut(&mut self.forest, id).wanted_cut = first.into();
+            }
+            self.cut(id, first.min(tables::held_from(&self.forest, id)));
+        }
+    }
+
+    /// Cuts what a global room has kept only for its peers.
+    pub(in crate::chat) fn release_hold(&mut self, id: RoomId) {
+        self.cut_off(id);
+        if self.details(id).has(tables::BY_BYTES) {
+            self.cut(
+                id,
+                GlobalRow::at(&self.forest, id).wanted_cut.get().min(tables::held_from(&self.forest, id)),
+            );
         }
     }
 

@@ -3,15 +3,17 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use crate::chat::rows::global::unique_number;
 use crate::chat::rows::members::Member;
 use crate::chat::rows::{Claim, MEMBER_BYTES};
-use crate::chat::tables::{self, Details, Name, Origin, Room, RoomId, Row as _, Table, Text};
+use crate::chat::tables::{self, Details, GlobalRow, Name, Origin, Room, RoomId, Row as _, Table, Text};
 use crate::chat::{Chat, Done, NEVER_FULL, Refusal, Turn, is_room_name};
 use crate::errors::ErrorCode;
 use crate::store::rows::Source;
 use crate::types::TenantId;
 use crate::wire::chat::{Outcome, Publish, RoomEvent};
 use crate::wire::entry::Digest;
+use crate::wire::global::Roles;
 use crate::wire::people::REPORTS;
 use crate::wire::rooms::{MemberList, Role, RoomKind, Settings, Subject};
 
@@ -35,7 +37,7 @@ impl Chat {
         &mut self,
         turn: Turn,
         entry: &Publish<'_>,
-        existing: Option<RoomId>,
+        (existing, regions): (Option<RoomId>, Option<Roles>),
         (kind, settings, members): (RoomKind, &Settings<'_>, MemberList<'_>),
         feed: &mut Vec<u8>,
     ) -> Result<Outcome, Refusal> {
@@ -67,11 +69,15 @@ impl Chat {
         self.check_new_room(turn, (tenant, entry.room), creator)?;
         self.check_members_of(turn, (tenant, creator), roles.len() as u32)?;
         self.check_entry(turn, entry)?;
-        self.check_row_space(Claim::Bulk(
-            roles.keys().map(|name| MEMBER_BYTES + 2 * name.len() as u64).sum(),
-        ))?;
+        let bytes: u64 = roles.keys().map(|name| MEMBER_BYTES + 2 * name.len() as u64).sum();
+        self.check_row_space(Claim::Bulk(if regions.is_some() { 2 * bytes } else { bytes }))?;
+        regions.map_or(Ok(()), |_| self.add_global_table())?;
         let id = self.insert_room(turn, Subject { tenant, room: entry.room, user }, feed);
         Details::at_mut(&mut self.forest, id).kind = kind as u8;
+        if let Some(roles) = regions {
+            GlobalRow { room: unique_number(turn, &entry.salt), roles, ..GlobalRow::default() }
+                .put(&mut self.forest, id);
+        }
         self.charge_members(id, entry, roles.len());
         self.put_settings(turn, id, settings);
         self.put_setter(turn, id, entry.user, settings);
@@ -90,8 +96,22 @@ impl Chat {
         Ok(outcome)
     }
 
+    /// Adds the table of global rooms unless the shard has it, which copies all others.
+    #[cold]
+    pub(in crate::chat) fn add_global_table(&mut self) -> Result<(), ErrorCode> {
+        // Tables are numbered without gaps.
+        if !self.stored.are_counted() {
+            self.start_counting();
+        }
+        let mut shapes: Vec<_> = self.forest.tables().collect();
+        shapes.push(GlobalRow::shape(self.limits.rooms));
+        let has_it = self.forest.slots(GlobalRow::TABLE) > 0
+            || (self.stored.are_counted() && self.forest.grow(self.forest.rooms(), &shapes, 1));
+        if has_it { Ok(()) } else { Err(ErrorCode::StorageFull) }
+    }
+
     /// Checks that `creator` may add a room.
-    pub(super) fn check_new_room(
+    pub(in crate::chat) fn check_new_room(
         &self,
         turn: Turn,
         (tenant, room): (TenantId, &str),
@@ -118,7 +138,12 @@ impl Chat {
     }
 
     /// Adds an empty open room in the lowest free slot.
-    pub(super) fn insert_room(&mut self, turn: Turn, subject: Subject<'_>, feed: &mut Vec<u8>) -> RoomId {
+    pub(in crate::chat) fn insert_room(
+        &mut self,
+        turn: Turn,
+        subject: Subject<'_>,
+        feed: &mut Vec<u8>,
+    ) -> RoomId {
         let (Subject { tenant, room: name, user }, epoch) = (subject, turn.op);
         RoomEvent::Opened { tenant, room: name, epoch }.encode(feed).expect(NEVER_FULL);
         let id = self.rooms.add(tenant, name);

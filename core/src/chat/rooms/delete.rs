@@ -5,6 +5,7 @@
 
 use alloc::vec::Vec;
 
+use crate::chat::rows::Claim;
 use crate::chat::rows::Note;
 use crate::chat::tables::{self, DeletionRow, Details, Origin, Room, RoomId, Row as _, SettingsRow, Text};
 use crate::chat::{Chat, Done, NEVER_FULL, Turn, presence};
@@ -27,6 +28,24 @@ impl Chat {
         if room.epoch != epoch {
             return Err(refused(ErrorCode::EpochMismatch));
         }
+        // A detached copy is nobody else's concern.
+        if let Some(&row) = tables::global(&self.forest, id).filter(|it| !it.roles.is_detached(it.roles.own))
+        {
+            self.require_home(id).and(self.check_row_space(Claim::Reserve)).map_err(refused)?;
+            self.put_ended(tenant, name, row.room);
+        }
+        self.delete_unchecked(turn, id, name, feed);
+        Ok(outcome)
+    }
+
+    pub(in crate::chat) fn delete_unchecked(
+        &mut self,
+        turn: Turn,
+        id: RoomId,
+        name: &str,
+        feed: &mut Vec<u8>,
+    ) {
+        let Room { tenant, epoch, .. } = self.room_row(id);
         ShardEvent::Deleted { tenant, room: name, epoch }.encode(feed).expect(NEVER_FULL);
         self.remove_room(id, name, feed);
         let (time, epoch, tenant) = (turn.time.into(), epoch.into(), tenant.0.into());
@@ -35,7 +54,6 @@ impl Chat {
             id,
             &DeletionRow { time, epoch, tenant, name: Text::new(name) },
         );
-        Ok(outcome)
     }
 
     #[inline(never)]
@@ -63,6 +81,9 @@ impl Chat {
         self.rooms.remove(tenant, name, id);
         if !self.details(id).has(tables::RENAMED) {
             tables::blank_name(&mut self.forest, id);
+        }
+        if self.is_global(id) {
+            tables::GlobalRow::clear(&mut self.forest, id);
         }
         Origin::clear(&mut self.forest, id);
         *Details::at_mut(&mut self.forest, id) = Details::deleted(room.head);

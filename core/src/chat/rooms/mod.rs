@@ -5,19 +5,28 @@ mod delete;
 mod reports;
 mod settings;
 
+use zerocopy::IntoBytes as _;
+
 use super::Chat;
 use super::answer::Page;
 use super::tables::{self, RoomId};
 use crate::store::rows::Source;
 use crate::types::TenantId;
 use crate::wire::codec::Put as _;
+use crate::wire::global::CopyInfo;
 use crate::wire::people::Personal;
 use crate::wire::rooms::{RoomInfo, Settings};
 
 /// The room slots that one answer examines, so that it does not delay commits.
 const SLOTS_MAX: u32 = 4096;
 
-pub(super) fn info(chat: &Chat, source: &mut Source<'_>, id: RoomId, user: &str, mut page: Page<'_>) {
+pub(super) fn info(
+    chat: &Chat,
+    source: &mut Source<'_>,
+    id: RoomId,
+    (user, copy): (&str, Option<CopyInfo>),
+    mut page: Page<'_>,
+) {
     let (details, row) = (chat.details(id), tables::settings(&chat.forest, id));
     let settings = Settings {
         title: row.map(|row| row.title.get()),
@@ -30,8 +39,11 @@ pub(super) fn info(chat: &Chat, source: &mut Source<'_>, id: RoomId, user: &str,
     let state = chat.membership(id, chat.member(source, id, user).as_ref());
     page.put_with(|out| RoomInfo { kind: details.kind(), settings, state }.encode(out));
     let personal = chat.shown_personal(source, (id, user), &state);
-    if personal != Personal::default() {
+    if personal != Personal::default() || copy.is_some() {
         page.put_with(|out| personal.encode(out));
+    }
+    if let Some(copy) = copy {
+        page.put([copy.as_bytes(), &[]]);
     }
     page.finish(false);
 }

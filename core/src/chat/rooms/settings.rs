@@ -28,6 +28,7 @@ impl Chat {
             *settings == Settings { title, meta, slow_s: settings.slow_s, ..Settings::default() };
         let role = if is_moderation { Role::Moderator } else { Role::Owner };
         self.require_role(turn, id, entry.user, role)?;
+        self.require_home(id)?;
         self.check_settings(Some(id), settings)?;
         if turn.is_strict() && self.has_settings(id, settings) {
             return Ok(self.keep_unchanged(turn, id, entry)?);
@@ -50,7 +51,7 @@ impl Chat {
             && (!wanted.is_immutable || details.has(tables::IMMUTABLE))
     }
 
-    pub(super) fn check_settings(
+    pub(in crate::chat) fn check_settings(
         &self,
         id: Option<RoomId>,
         settings: &Settings<'_>,
@@ -70,7 +71,13 @@ impl Chat {
     }
 
     /// Notes who sets a text, for that user's deletion.
-    pub(super) fn put_setter(&mut self, turn: Turn, id: RoomId, user: &str, settings: &Settings<'_>) {
+    pub(in crate::chat) fn put_setter(
+        &mut self,
+        turn: Turn,
+        id: RoomId,
+        user: &str,
+        settings: &Settings<'_>,
+    ) {
         for (field, text) in (0..).zip([settings.title, settings.meta]) {
             if turn.is_strict() && self.has_rows() && text.is_some_and(|text| !text.is_empty()) {
                 let (key, life) = (self.room_key(Tag::Setter, id, &[field]), self.life_in(id));
@@ -80,7 +87,7 @@ impl Chat {
         }
     }
 
-    pub(super) fn put_settings(&mut self, turn: Turn, id: RoomId, settings: &Settings<'_>) {
+    pub(in crate::chat) fn put_settings(&mut self, turn: Turn, id: RoomId, settings: &Settings<'_>) {
         if needs_row(settings) && tables::settings(&self.forest, id).is_none() {
             let slot = self.settings.take();
             SettingsRow::at_mut(&mut self.forest, slot).room = (id + 1).into();

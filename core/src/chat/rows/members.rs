@@ -336,14 +336,14 @@ impl Chat {
         found
     }
 
-    /// Records that the room's next entry erases a message.
-    pub(in crate::chat) fn log_erasure(&mut self, id: RoomId, message: u64, author: &str) {
+    /// Records that the room's next entry erases a message. `author` is a fingerprint.
+    pub(in crate::chat) fn log_erasure(&mut self, id: RoomId, message: u64, author: u64) {
         let position = self.room_row(id).head + 1;
         let life = Life { until_s: self.second_after(ERASURES_KEPT), ..self.life_of((id, position)) };
         self.forest.rows.put(
             &key_of(Tag::Erasure as u8, (id, position), &[]),
             life,
-            &pack(&[message, fingerprint(author)]),
+            &pack(&[message, author]),
         );
     }
 

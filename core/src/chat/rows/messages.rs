@@ -12,7 +12,7 @@ use crate::wire::rooms::{KIND_EDIT, KIND_REACTION};
 /// A room's slot and a message's position.
 pub(crate) type MessageId = (RoomId, u64);
 
-/// The kind of part that lists one user's reactions. The others have the kind of their entry.
+/// The kind of part that lists one user's reactions. Edits and reactions have the kind of their entry.
 const OWN: u8 = 0;
 
 /// The flags of a [`Summary`].
@@ -52,7 +52,9 @@ pub(crate) fn part_key(message: MessageId, kind: u8, position: u64) -> Bytes {
 
 /// The position of a part's entry, from its key after the message.
 pub(crate) fn part_position(key: &[u8]) -> Option<u64> {
-    key.split_first().filter(|(kind, _)| **kind != OWN).map(|(_, position)| !number_of(position))
+    key.split_first()
+        .filter(|(kind, _)| matches!(**kind, KIND_EDIT | KIND_REACTION))
+        .map(|(_, position)| !number_of(position))
 }
 
 fn own_key(message: MessageId, user: &str) -> Bytes {

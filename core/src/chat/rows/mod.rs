@@ -2,6 +2,7 @@
 //!
 //! Invariant: a fact is in a table of release 2 or in a row, never in both. Readers look at the table first.
 
+pub(super) mod global;
 pub(super) mod members;
 pub(super) mod messages;
 pub(super) mod people;
@@ -42,6 +43,15 @@ pub(super) enum Tag {
     Kept = 17,
     /// The user who set a room's title or `meta`.
     Setter = 18,
+    /// An entry of a global room by its id and by its position, and the last stamp of a run.
+    Merged = 19,
+    Trace = 20,
+    Run = 21,
+    /// What such an entry has set, and the last entry that has set a member or a setting.
+    Fact = 22,
+    Version = 23,
+    /// A global room that was deleted.
+    Ended = 24,
     /// An emoji with its count.
     Emoji = TEXT,
     /// A piece of a profile's field.

@@ -10,6 +10,7 @@
 mod annotations;
 mod changes;
 mod counters;
+mod global;
 mod index;
 mod key_row;
 mod keys;
@@ -31,8 +32,9 @@ use zerocopy::little_endian::U16;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 pub(super) use self::{
-    annotations::*, changes::*, counters::*, index::*, key_row::*, keys::*, long_names::*, members::*,
-    presence::*, quotas::*, retention::*, revocations::*, rooms::*, sizes::*, stored_bytes::*, threads::*,
+    annotations::*, changes::*, counters::*, global::*, index::*, key_row::*, keys::*, long_names::*,
+    members::*, presence::*, quotas::*, retention::*, revocations::*, rooms::*, sizes::*, stored_bytes::*,
+    threads::*,
 };
 use super::names::StoredName;
 use crate::store::forest::Forest;
@@ -72,6 +74,7 @@ tables! {
     DeletionRow = 18,
     HorizonRow = 19,
     BytesRow = 20,
+    GlobalRow = 21,
 }
 
 /// A row that is read and changed in place.

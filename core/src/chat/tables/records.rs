@@ -6,6 +6,8 @@
 
 use alloc::vec::Vec;
 
+use zerocopy::{FromBytes as _, IntoBytes as _};
+
 use super::room_of;
 use crate::chat::names::is_long_name;
 use crate::shard::limits::Limits;
@@ -16,6 +18,7 @@ use crate::wire::chat::{
 };
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::entry::Digest;
+use crate::wire::global::{Entry, Provenance};
 
 /// Maximum bytes of record metadata: op, index, key, kind, author, content type, and a reply's thread number.
 const METADATA_MAX: usize = 8 + 4 + 16 + 1 + 1 + SHORT_NAME_MAX + 1 + CONTENT_TYPE_MAX + 8;
@@ -37,6 +40,12 @@ pub(crate) fn name_excess(author: &str, content_type: &str) -> usize {
     (author.len() + content_type.len()).saturating_sub(SHORT_NAME_MAX + COUNTED_CONTENT_TYPE_MAX)
 }
 
+/// The same in a global room, whose records also have the origin.
+pub(crate) fn global_excess(author: &str, content_type: &str) -> usize {
+    (author.len() + content_type.len() + size_of::<Provenance>())
+        .saturating_sub(SHORT_NAME_MAX + COUNTED_CONTENT_TYPE_MAX)
+}
+
 /// Preallocated buffers for encoding records.
 pub(crate) struct Scratch {
     meta: Vec<u8>,
@@ -56,7 +65,7 @@ impl Scratch {
     pub(crate) fn record(
         &mut self,
         (room, seq): (u32, u64),
-        message: &MessageEvent<'_>,
+        Entry { message, origin }: &Entry<'_>,
         others: u64,
     ) -> Record<'_> {
         let Self { meta, content } = self;
@@ -75,16 +84,23 @@ impl Scratch {
         if others > 0 {
             meta.extend_from_slice(&others.to_le_bytes());
         }
+        if let Some((provenance, _)) = origin {
+            meta.extend_from_slice(provenance.as_bytes());
+        }
         content.clear();
-        content.extend_from_slice(&message.salt);
-        content.extend_from_slice(message.body);
+        if let Some(digest) = &message.erased {
+            content.extend_from_slice(&digest.0);
+        } else {
+            content.extend_from_slice(&message.salt);
+            content.extend_from_slice(message.body);
+        }
         Record {
             room,
             seq,
             time: message.time,
             parent: message.parent,
             chain: message.chain,
-            state: State::Whole,
+            state: if message.erased.is_some() { State::Erased } else { State::Whole },
             meta,
             content,
         }
@@ -105,17 +121,31 @@ pub(crate) fn others(record: &Record<'_>) -> u64 {
     let mut read = || {
         meta.take(8 + 4 + 16 + 1)?;
         meta.short().and(meta.short())?;
+        take_provenance(&mut meta);
         meta.take(if record.parent == 0 { 0 } else { 8 })?;
         meta.u64()
     };
     read().unwrap_or(0)
 }
 
+/// Removes the origin from the end of what follows the names. The numbers before it are shorter than it is.
+fn take_provenance<'a>(meta: &mut Reader<'a>) -> Option<&'a Provenance> {
+    let (numbers, provenance) = Provenance::ref_from_suffix(meta.rest()).ok()?;
+    *meta = Reader::new(numbers);
+    Some(provenance)
+}
+
 /// Decodes a history record into a message.
 pub(crate) fn event<'a>(forest: &'a Forest, record: &Record<'a>) -> Result<MessageEvent<'a>, Malformed> {
+    entry(forest, record).map(|entry| entry.message)
+}
+
+/// The same with its origin.
+pub(crate) fn entry<'a>(forest: &'a Forest, record: &Record<'a>) -> Result<Entry<'a>, Malformed> {
     let mut meta = Reader::new(record.meta);
     let (op, index, key, kind) = (meta.u64()?, meta.u32()?, Key(meta.array()?), meta.u8()?);
     let (author, content_type) = (meta.short_str()?, meta.short_str()?);
+    let provenance = take_provenance(&mut meta);
     // A record written before threads existed may have a parent but no thread number.
     let thread_seq = if record.parent == 0 || meta.is_empty() { 0 } else { meta.u64()? };
     if !meta.is_empty() && meta.u64()? == 0 {
@@ -135,7 +165,7 @@ pub(crate) fn event<'a>(forest: &'a Forest, record: &Record<'a>) -> Result<Messa
     };
     let id = room_of(forest, record.room).ok_or(Malformed)?;
     let room = super::room(forest, id);
-    Ok(MessageEvent {
+    let message = MessageEvent {
         tenant: room.tenant,
         room: super::room_name(forest, id),
         epoch: room.epoch,
@@ -153,7 +183,17 @@ pub(crate) fn event<'a>(forest: &'a Forest, record: &Record<'a>) -> Result<Messa
         body,
         thread: Thread { seq: thread_seq, ..Thread::default() },
         erased,
-    })
+    };
+    Ok(Entry { message, origin: provenance.and_then(|it| named(forest, id, it)) })
+}
+
+/// An origin with the name of its region.
+pub(crate) fn named<'a>(
+    forest: &'a Forest,
+    id: u32,
+    origin: &'a Provenance,
+) -> Option<(&'a Provenance, &'a str)> {
+    Some((origin, super::global(forest, id)?.roles.name(origin.id.region())))
 }
 
 /// The entry for a user who returns as a reader. The edge writes that of a new member, because it cannot know.

@@ -8,9 +8,9 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::{
-    AnnotationRow, AuthorRow, BytesRow, Counters, DeletionRow, Details, KeyRow, LongNameRow, Mark, MemberRow,
-    NAMES, Origin, PersonRow, ROOM, ROOM_WITH_NAME, ROOMS, RULES, RevocationRow, Row as _, SettingsRow,
-    StayRow, TenantRow, ThreadRow, change_shapes, has_changes,
+    AnnotationRow, AuthorRow, BytesRow, Counters, DeletionRow, Details, GlobalRow, KeyRow, LongNameRow, Mark,
+    MemberRow, NAMES, Origin, PersonRow, ROOM, ROOM_WITH_NAME, ROOMS, RULES, RevocationRow, Row as _,
+    SettingsRow, StayRow, TenantRow, ThreadRow, change_shapes, has_changes,
 };
 use crate::shard::limits::{Limits, MARKS};
 use crate::store::forest::Forest;
@@ -70,6 +70,7 @@ pub(crate) fn extended_shapes(
     if forest.slots(BytesRow::TABLE) > 0 {
         add_bytes_shape(&mut shapes, rooms);
     }
+    shapes.extend((forest.slots(GlobalRow::TABLE) > 0).then(|| GlobalRow::shape(rooms)));
     shapes
 }
 

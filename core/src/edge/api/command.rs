@@ -14,6 +14,7 @@ use super::table::{Method, Scope};
 use crate::types::ClusterId;
 use crate::wire::chat::Key;
 use crate::wire::entry::Digest;
+use crate::wire::global::{Order, PeerPosition, Region, RegionChange};
 use crate::wire::page::Span;
 use crate::wire::people::{Hiding, Place};
 use crate::wire::rooms::{Role, RoomKind, Settings};
@@ -111,6 +112,16 @@ pub(crate) enum Request<'a> {
     Read { seq: Option<u64> },
     Changes(Box<ChangeRange<'a>>),
     People(PeopleRequest<'a>),
+    Global(GlobalRequest),
+}
+
+/// The requests about a global room's regions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum GlobalRequest {
+    Update(Box<RegionChange>, Option<Key>),
+    Export { to: Region, after: PeerPosition },
+    Import(Vec<u8>),
+    Confirm { to: Region, position: PeerPosition },
 }
 
 /// Encoded names, each once.
@@ -160,6 +171,7 @@ pub(crate) struct ChangeRange<'a> {
     pub(crate) prefix: Cow<'a, str>,
     pub(crate) limit: u32,
     pub(crate) wait: Duration,
+    pub(crate) is_global: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -220,6 +232,7 @@ pub(crate) struct HistoryRange {
     pub(crate) limit: u32,
     /// Only messages, with their latest edits and their reactions.
     pub(crate) is_current: bool,
+    pub(crate) order: Order,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -255,6 +268,8 @@ pub(crate) struct NewRoom<'a> {
     pub(crate) kind: RoomKind,
     pub(crate) settings: NewSettings<'a>,
     pub(crate) members: BTreeMap<Cow<'a, str>, Role>,
+    /// Sorted. Empty unless it is global.
+    pub(crate) regions: Vec<Region>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

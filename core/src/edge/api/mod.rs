@@ -7,6 +7,7 @@ mod body;
 mod command;
 mod cursor;
 mod floors;
+mod opaque;
 mod output;
 mod refusal;
 mod table;
@@ -15,14 +16,16 @@ mod validate;
 pub(crate) use self::arguments::{Arguments, Given, ListedMember, NOT_A_CHAIN, ReadPosition};
 pub(crate) use self::body::{Text, check_portable, unquote};
 pub(crate) use self::command::{
-    After, ChangeRange, Command, Conditions, Consistency, HistoryRange, InboxRange, Login, MemberChange,
-    Mentions, NamePage, NewMessage, NewRoom, NewSettings, PAGE_MAX, PeopleRequest, Reaction, Request, Since,
+    After, ChangeRange, Command, Conditions, Consistency, GlobalRequest, HistoryRange, InboxRange, Login,
+    MemberChange, Mentions, NamePage, NewMessage, NewRoom, NewSettings, PAGE_MAX, PeopleRequest, Reaction,
+    Request, Since,
 };
 pub(crate) use self::cursor::{Cursor, CursorPart};
 pub(crate) use self::floors::Floors;
+pub(crate) use self::opaque::to_text;
 pub(crate) use self::output::{
-    ChangePage, FEATURES, Forks, HistoryPage, InboxPage, InboxRoom, Notice, Output, PeopleReply, Push,
-    Receipt, Replacement, Reply, ReplyTo, SessionInfo, ShardOp,
+    ChangePage, Detail, FEATURES, Forks, HistoryPage, InboxPage, InboxRoom, Notice, Output, PeopleReply,
+    Push, Receipt, RelayReply, Reply, ReplyTo, SessionInfo, ShardOp,
 };
 pub(crate) use self::refusal::{Place, Refusal, Served};
 pub(crate) use self::table::{Access, Method, Right, Scope};

@@ -7,24 +7,26 @@ use alloc::vec::Vec;
 use super::floors::Floors;
 use super::refusal::Refusal;
 use super::table::Method;
-use crate::edge::config::EdgeLimits;
+use crate::edge::config::{EdgeLimits, Regions};
 use crate::errors::ErrorCode;
 use crate::types::{ClusterId, ConnectionId, ReplicaId, ShardId, TenantId};
 use crate::wire::changes::ChangeItem;
 use crate::wire::chat::{AnswerHead, MessageEvent, Outcome};
+use crate::wire::global::{CopyInfo, Entry, Region};
 use crate::wire::people::{AccountItem, Badge, Deletion, Place, Profile};
 use crate::wire::receipt::Attestation;
 use crate::wire::rooms::{Annotation, InboxItem, MemberItem, Membership, RoomInfo};
 
 /// What `connect` announces unless a shard of the tenant is known to run an earlier release.
-pub(crate) const FEATURES: &[&str] = &["conditions", "erase_entries", "direct_users", "changes", "people"];
+pub(crate) const FEATURES: &[&str] =
+    &["conditions", "erase_entries", "direct_users", "changes", "people", "global"];
 
 #[derive(Clone, Copy)]
 pub(crate) enum Output<'a> {
     /// The result of the command with this id.
     Reply(u64, Method, &'a Reply<'a>),
     /// The id is zero if it concerns no command.
-    Error(u64, &'a Refusal, Option<&'a Replacement>),
+    Error(u64, &'a Refusal, Option<&'a Detail>),
     /// News about a room, or about the connection if the name is empty.
     Push(&'a str, Push<'a>),
     Notice(Notice<'a>),
@@ -57,6 +59,7 @@ pub(crate) enum Reply<'a> {
         replicas: u64,
         commit: u64,
         cluster: ClusterId,
+        regions: Option<Regions>,
         features: &'static [&'static str],
     },
     Subscribed {
@@ -108,6 +111,7 @@ pub(crate) enum Reply<'a> {
     },
     RoomInfo {
         info: RoomInfo<'a>,
+        copy: Option<&'a CopyInfo>,
         badge: Badge,
         head: &'a AnswerHead,
         now: u64,
@@ -117,6 +121,7 @@ pub(crate) enum Reply<'a> {
     Changes(&'a ChangePage<'a>),
     Receipt(Receipt<'a>),
     People(PeopleReply<'a>, ShardOp),
+    Relay(RelayReply),
 }
 
 #[derive(Clone, Copy)]
@@ -130,7 +135,7 @@ pub(crate) enum PeopleReply<'a> {
 
 #[derive(Clone, Copy)]
 pub(crate) enum Push<'a> {
-    Event(ShardId, &'a MessageEvent<'a>),
+    Event(ShardId, &'a Entry<'a>),
     Live { seq: u64 },
     Resync { error: ErrorCode, first: u64 },
     Presence { user: &'a str, present: bool },
@@ -156,10 +161,19 @@ pub(crate) enum Notice<'a> {
 /// The lowest op at which each shard has forked.
 pub(crate) type Forks = BTreeMap<ShardId, u64>;
 
-/// The cluster's current id, and the forks since the client's id unless that is another cluster's.
-pub(crate) struct Replacement {
-    pub(crate) cluster: ClusterId,
-    pub(crate) forks: Option<Forks>,
+/// What an error has beyond its refusal.
+pub(crate) enum Detail {
+    /// The cluster's current id, and the forks since the client's id unless that is another cluster's.
+    Replaced {
+        cluster: ClusterId,
+        forks: Option<Forks>,
+    },
+    Home(Region),
+}
+
+pub(crate) enum RelayReply {
+    Exported { batch: Option<String>, position: Option<String>, more: bool, lag: u64, is_gap: bool },
+    Imported { position: String, count: u64, at: ShardOp },
 }
 
 pub(crate) struct SessionInfo<'a> {
@@ -168,6 +182,7 @@ pub(crate) struct SessionInfo<'a> {
     pub(crate) expires: Option<u64>,
     pub(crate) cluster: ClusterId,
     pub(crate) recoveries: u64,
+    pub(crate) regions: Option<Regions>,
     pub(crate) time_ms: u64,
     pub(crate) limits: EdgeLimits,
     pub(crate) features: &'static [&'static str],
@@ -178,7 +193,7 @@ pub(crate) struct HistoryPage<'a> {
     /// The thread's parent, or zero for the whole room.
     pub(crate) thread: u64,
     /// In ascending order.
-    pub(crate) messages: &'a [MessageEvent<'a>],
+    pub(crate) messages: &'a [Entry<'a>],
     /// With these, the page shows only messages, in their current state.
     pub(crate) annotations: Option<&'a [Annotation<'a>]>,
     pub(crate) at: ShardOp,
@@ -216,7 +231,7 @@ pub(crate) struct InboxRoom<'a> {
     pub(crate) shard: ShardId,
     pub(crate) item: InboxItem<'a>,
     pub(crate) badge: Badge,
-    pub(crate) last: Option<(MessageEvent<'a>, Annotation<'a>)>,
+    pub(crate) last: Option<(Entry<'a>, Annotation<'a>)>,
     /// Those of a direct room, if the shard has named them.
     pub(crate) users: Vec<&'a str>,
 }

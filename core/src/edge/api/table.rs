@@ -40,6 +40,8 @@ pub(crate) enum Access {
     Backend,
     /// The same, with `manage` in every room.
     Server,
+    /// One with the claim `relay`, and `manage` in the room.
+    Relay,
 }
 
 pub(crate) struct Row {
@@ -84,16 +86,16 @@ methods! {
     Signal       signal        Room       Write         [room body]
     Presence     presence      Room       Read          [room floor floors consistency after limit]
     History      history       Room       Read          [room thread from before around since_time until_time
-                                                         limit current floor floors consistency epoch]
+                                                         limit current floor floors consistency epoch order after]
     Receipt      receipt       Room       Read          [room seq floor floors consistency epoch]
     Edit         edit          Room       Write         [room key idempotency_key seq body epoch expect_seq mentions]
     Erase        erase         Room       Write         [room key idempotency_key seq epoch expect_seq]
     React        react         Room       Write         [room key idempotency_key seq emoji remove epoch expect_seq]
     RoomOpen     room_open     Room       WriteOrManage [room]
     RoomCreate   room_create   Room       Manage        [room key idempotency_key kind members title meta
-                                                         slow_mode retain_bytes retain_until_read immutable]
+                                                         slow_mode retain_bytes retain_until_read immutable regions]
     RoomUpdate   room_update   Room       Manage        [room key idempotency_key title meta slow_mode
-                                                         retain_bytes retain_until_read immutable kind epoch expect_seq]
+                                                         retain_bytes retain_until_read immutable kind epoch expect_seq detach home]
     RoomDelete   room_delete   Room       Manage        [room key idempotency_key epoch expect_seq]
     RoomInfo     room_info     Room       Read          [room floor floors consistency epoch]
     DirectOpen   direct_open   Direct     Write         [users]
@@ -102,7 +104,7 @@ methods! {
     Members      members       Room       Read          [room after limit floor floors consistency]
     Rooms        rooms         Tenant     Any           [before limit floor floors consistency hidden]
     Read         read          Room       Read          [room seq epoch]
-    Changes      changes       Tenant     Backend       [after prefix limit wait_ms]
+    Changes      changes       Tenant     Backend       [after prefix limit wait_ms global]
     InboxSet     inbox_set     Room       Read          [room hidden until_message silenced epoch]
     Report       report        Room       Read          [room key idempotency_key seq reason epoch]
     UserSet      user_set      Tenant     Any           [user name avatar meta]
@@ -113,6 +115,9 @@ methods! {
     UserExport   user_export   Tenant     Server        [user after]
     UserDelete   user_delete   Tenant     Server        [user erase key idempotency_key]
     UserDeletion user_deletion Tenant     Server        [user after]
+    Export       export        Room       Relay         [room to after]
+    Import       import        Room       Relay         [room batch]
+    Confirm      confirm       Room       Relay         [room to position]
 }
 
 impl Method {
@@ -132,14 +137,15 @@ impl Method {
             "retain_bytes",
             "retain_until_read",
             "immutable",
+            "regions",
             "epoch",
             "expect_seq",
         ];
         match self {
             Self::RoomOpen => OF_NEW_ROOM,
             Self::DirectOpen => &OF_NEW_ROOM[2..],
-            Self::RoomCreate => &["users", "epoch", "expect_seq"],
-            Self::RoomUpdate => &["members", "users"],
+            Self::RoomCreate => &["users", "home", "epoch", "expect_seq"],
+            Self::RoomUpdate => &["members", "users", "regions"],
             Self::MemberSet => &["members", "users", "remove", "hidden", "silenced"],
             Self::MemberRemove => &["members", "users", "role", "muted"],
             Self::Members => &["user", "role", "muted", "epoch"],
@@ -152,7 +158,7 @@ impl Method {
             Self::Revoke => &["room", "users", "before", "epoch", "expect_seq"],
             Self::Read => &["expect_seq"],
             Self::Subscribe => &["epoch", "seq", "from", "before", "around", "since_time", "until_time"],
-            Self::History => &["since", "last", "after", "parent"],
+            Self::History => &["since", "last", "parent"],
             Self::InboxSet => &["muted", "user", "expect_seq"],
             Self::UserSet | Self::UserDelete => &["room", "users"],
             Self::Block | Self::Unblock => &["room", "users", "remove"],

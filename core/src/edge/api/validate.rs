@@ -2,12 +2,14 @@
 //!
 //! Invariant: the order of the checks is part of the protocol, because it decides which mistake is reported.
 
+mod global;
 mod people;
 
 use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
 use core::time::Duration;
 
+pub(super) use self::global::{confirm, export, import};
 use self::people::mentions;
 pub(super) use self::people::{
     block, blocks, inbox_set, report, unblock, user_delete, user_deletion, user_export, user_set, users,
@@ -15,8 +17,8 @@ pub(super) use self::people::{
 use super::arguments::Arguments;
 use super::body::check_portable;
 use super::command::{
-    After, ChangeRange, Consistency, HistoryRange, InboxRange, Login, MemberChange, NamePage, NewMessage,
-    NewRoom, NewSettings, Origin, PAGE_MAX, Reaction, Request, Since,
+    After, ChangeRange, Consistency, GlobalRequest, HistoryRange, InboxRange, Login, MemberChange, NamePage,
+    NewMessage, NewRoom, NewSettings, Origin, PAGE_MAX, Reaction, Request, Since,
 };
 use super::cursor::Cursor;
 use super::refusal::Refusal;
@@ -24,6 +26,7 @@ use crate::chat::{check_new_user_name, check_path_segment, explain_user_name, is
 use crate::errors::ErrorCode;
 use crate::types::ClusterId;
 use crate::wire::chat::{JSON, Key, USER_NAME_MAX};
+use crate::wire::global::Order;
 use crate::wire::page::Span;
 use crate::wire::rooms::{DIRECT, EMOJI_MAX, META_MAX, Role, RoomKind, Settings, TITLE_MAX};
 
@@ -124,11 +127,25 @@ pub(super) fn history<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     let (from, before, around) =
         (members.number("from")?, members.number("before")?, members.number("around")?);
     let (since, until) = (members.number("since_time")?, members.number("until_time")?);
-    let ways = [from, before, around, since.or(until)];
+    // Released clients may send any other `order`, which has always been ignored.
+    let is_merged = members.text("order").is_ok_and(|order| order.as_deref() == Some("merged"));
+    let after = members.number("after")?.filter(|after| is_merged || *after > 0);
+    let order = match (is_merged, after) {
+        (false, Some(_)) => {
+            return Err(Refusal::of_member(
+                "after",
+                "does not apply to this method, unless `order` is merged",
+            ));
+        }
+        (false, None) => Order::Arrival,
+        (true, None) => Order::Merged,
+        (true, Some(_)) => Order::MergedAfter,
+    };
+    let ways = [from, before, around, since.or(until), after];
     if ways.iter().flatten().count() > 1 {
         return Err(ErrorCode::PositionConflict.into());
     }
-    let span = match (from, before, around, since, until) {
+    let span = match (from.or(after.map(|it| it.saturating_add(1))), before, around, since, until) {
         (Some(at), ..) => span_from(at),
         (_, Some(at), ..) => Span::Before(at),
         (_, _, Some(at), ..) => Span::Around(at),
@@ -144,7 +161,7 @@ pub(super) fn history<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     let thread = thread_of(members.number("thread")?)?;
     let limit = members.count("limit", PAGE_MAX)?.unwrap_or(HISTORY_PAGE);
     let is_current = members.flag("current")? == Some(true);
-    Ok(Request::History(HistoryRange { thread, span, limit, is_current }, consistency(members)?))
+    Ok(Request::History(HistoryRange { thread, span, limit, is_current, order }, consistency(members)?))
 }
 
 /// A thread's parent is a message's sequence, and so cannot be zero.
@@ -206,7 +223,12 @@ pub(super) fn room_create<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     let wrong =
         Refusal::of_member("members", "must list at most 200 names, or objects with `user` and `role`");
     let items = members.members("members").filter(|items| items.len() <= MEMBERS_MAX).ok_or(wrong)?;
-    let mut room = NewRoom { kind, settings: settings(members, true)?, members: BTreeMap::new() };
+    let mut room = NewRoom {
+        kind,
+        settings: settings(members, true)?,
+        members: BTreeMap::new(),
+        regions: global::regions(members)?,
+    };
     for (index, item) in (0..).zip(items) {
         let (user, name) = item.ok_or(wrong)?;
         let user =
@@ -218,6 +240,12 @@ pub(super) fn room_create<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
 
 pub(super) fn room_update<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     let settings = settings(members, false)?;
+    if let Some(change) = global::region_change(members)? {
+        if settings != NewSettings::default() {
+            return Err(Refusal::malformed("`detach` and `home` cannot be combined with other settings"));
+        }
+        return Ok(Request::Global(GlobalRequest::Update(change.into(), key(members)?)));
+    }
     if settings == NewSettings::default() {
         return Err(Refusal::malformed("give a setting to change"));
     }
@@ -339,7 +367,9 @@ pub(super) fn changes<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     }
     let limit = members.count("limit", CHANGES_PAGE.1)?.unwrap_or(CHANGES_PAGE.0).max(1);
     let wait = Duration::from_millis(members.count("wait_ms", WAIT_MS_MAX)?.unwrap_or(0).into());
-    Ok(Request::Changes(ChangeRange { after, prefix, limit, wait }.into()))
+    Ok(Request::Changes(
+        ChangeRange { after, prefix, limit, wait, is_global: members.flag("global")? == Some(true) }.into(),
+    ))
 }
 
 fn body<'a>(members: &dyn Arguments<'a>) -> Result<&'a str, Refusal> {

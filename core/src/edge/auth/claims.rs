@@ -315,7 +315,8 @@ impl Claims {
         let (issued, states_issue) = (self.issued(rules, now).unwrap_or(earliest), self.issued.is_some());
         let validity = Some(Validity { issued, states_issue, expires: self.expires });
         let cap = self.cap.or(default_cap);
-        Ok(Grant { subject, is_server: self.is_server, cap, validity, key: self.key })
+        let is_relay = self.is_server && find(&self.json, "relay").is_some_and(|json| json.get() == "true");
+        Ok(Grant { subject, is_server: self.is_server, is_relay, cap, validity, key: self.key })
     }
 }
 

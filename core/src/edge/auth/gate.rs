@@ -5,7 +5,7 @@
 use super::Auth;
 use super::user::User;
 use crate::chat::direct_room_id;
-use crate::edge::api::{Access, Command, PeopleRequest, Refusal, Request, Right};
+use crate::edge::api::{Access, Command, GlobalRequest, Method, PeopleRequest, Refusal, Request, Right};
 use crate::errors::ErrorCode;
 use crate::wire::rooms::Role;
 
@@ -32,6 +32,9 @@ pub(crate) fn authorize(auth: &Auth, user: User, command: &mut Command<'_>) -> R
                 );
             }
         }
+        Request::Global(GlobalRequest::Update(change, _)) if change.home.is_set() && !user.is_admin => {
+            return forbid("only a server token that acts as itself may name a new home");
+        }
         Request::People(PeopleRequest::Export { .. })
             if user.is_admin && !user.may_everywhere(Right::Read) =>
         {
@@ -44,11 +47,17 @@ pub(crate) fn authorize(auth: &Auth, user: User, command: &mut Command<'_>) -> R
         Access::Backend if user.is_admin => return Ok(user),
         Access::Backend => return forbid("`changes` needs a server token that acts as itself"),
         Access::Server => return require_server(user),
+        Access::Relay if !user.is_relay() => {
+            return forbid("this method needs a server token with the claim `relay` that acts as itself");
+        }
+        Access::Relay if command.method == Method::Export && user.may(&command.room, Right::Manage) => {
+            Right::Read
+        }
         Access::Read => Right::Read,
         Access::WriteOrManage if user.may(&command.room, Right::Manage) => Right::Manage,
         Access::Write | Access::WriteOrManage => Right::Write,
         Access::ManageOthers if joins_or_leaves(&user, &command.request) => Right::Read,
-        Access::Manage | Access::ManageOthers => Right::Manage,
+        Access::Manage | Access::ManageOthers | Access::Relay => Right::Manage,
     };
     match right {
         _ if user.may(&command.room, right) => Ok(user),

@@ -28,6 +28,7 @@ use crate::wire::entry::Digest;
 
 const DEMO: &[u8] = b"demo:";
 const DEMO_SERVER: &[u8] = b"demo-server:";
+const DEMO_RELAY: &[u8] = b"demo-relay:";
 /// Maximum bytes of a signed token.
 pub const SIGNED_TOKEN_MAX: usize = 16 * 1024;
 
@@ -95,10 +96,12 @@ impl Auth {
     }
 
     pub(crate) fn identify(&self, env: &Env, time: TrueTime, token: &[u8]) -> Result<User, Refusal> {
-        let (of_user, of_server) = (token.strip_prefix(DEMO), token.strip_prefix(DEMO_SERVER));
-        if let Some(name) = of_user.or(of_server).filter(|_| env.config.demo) {
+        let [of_user, of_server, of_relay] = [DEMO, DEMO_SERVER, DEMO_RELAY].map(|it| token.strip_prefix(it));
+        if let Some(name) = of_user.or(of_server).or(of_relay).filter(|_| env.config.demo) {
             let name = core::str::from_utf8(name).map_err(|_| "the user name is not UTF-8");
-            let user = name.and_then(if of_server.is_some() { User::demo_server } else { User::demo });
+            let user = name.and_then(|name| {
+                if of_user.is_some() { User::demo(name) } else { User::demo_server(name, of_relay.is_some()) }
+            });
             return user.map_err(|cause| Refusal::because(ErrorCode::Unauthenticated, cause));
         }
         let (digest, tokens) = (Digest::of(token).0, &env.config.tokens);

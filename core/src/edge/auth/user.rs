@@ -36,6 +36,7 @@ pub(crate) struct Grant {
     /// The token's own user, also while it acts as another.
     pub(super) subject: Arc<str>,
     pub(super) is_server: bool,
+    pub(super) is_relay: bool,
     /// Absent for all rights.
     pub(super) cap: Option<Arc<Cap>>,
     pub(super) validity: Option<Validity>,
@@ -67,9 +68,15 @@ impl User {
         check_new_user_name(name).map(|()| Self::new(DEMO_TENANT, name))
     }
 
-    pub(super) fn demo_server(name: &str) -> Result<Self, &'static str> {
-        let grant =
-            Grant { subject: Self::demo(name)?.name, is_server: true, cap: None, validity: None, key: None };
+    pub(super) fn demo_server(name: &str, is_relay: bool) -> Result<Self, &'static str> {
+        let grant = Grant {
+            subject: Self::demo(name)?.name,
+            is_server: true,
+            is_relay,
+            cap: None,
+            validity: None,
+            key: None,
+        };
         Ok(Self::with_grant(DEMO_TENANT, grant))
     }
 
@@ -136,6 +143,10 @@ impl User {
 
     pub(super) fn subject(&self) -> &str {
         self.grant.as_ref().map_or(&self.name, |grant| &grant.subject)
+    }
+
+    pub(super) fn is_relay(&self) -> bool {
+        self.is_admin && self.grant.as_ref().is_some_and(|grant| grant.is_relay)
     }
 
     pub(super) fn is_server(&self) -> bool {

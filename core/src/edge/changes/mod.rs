@@ -14,6 +14,7 @@ use super::shards::Shards;
 use super::upstream::Purpose;
 use crate::errors::ErrorCode;
 use crate::types::{ConnectionId, Instant, ShardId, TenantId};
+use crate::wire::changes::Scope;
 
 /// The polls of one tenant on one edge. Each is told of every entry of the tenant.
 const POLLS_MAX: usize = 64;
@@ -65,12 +66,18 @@ impl Polls {
     }
 
     /// Takes the news from the feed that an op has changed a room.
-    pub(crate) fn note(&mut self, (tenant, room): (TenantId, &str), shard: ShardId, op: u64, now: Instant) {
+    pub(crate) fn note(
+        &mut self,
+        (tenant, room, may_be_global): (TenantId, &str, bool),
+        shard: ShardId,
+        op: u64,
+        now: Instant,
+    ) {
         if self.all.is_empty() {
             return;
         }
         for (_, poll) in self.all.range_mut((tenant, 0)..=(tenant, u64::MAX)) {
-            if poll.note(room, shard, op) {
+            if (may_be_global || poll.scope == Scope::All) && poll.note(room, shard, op) {
                 (poll.due, self.due) = (now, Some(now));
             }
         }

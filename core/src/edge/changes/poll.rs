@@ -36,6 +36,7 @@ pub(crate) struct Poll {
     pub(crate) to: ReplyTo,
     pub(super) due: Instant,
     pub(super) is_interrupted: bool,
+    pub(super) scope: Scope,
     prefix: Box<str>,
     limit: u32,
     waits_until: Instant,
@@ -114,6 +115,7 @@ impl Poll {
             to,
             due: now,
             is_interrupted: false,
+            scope: if range.is_global { Scope::Global } else { Scope::All },
             prefix,
             limit,
             waits_until,
@@ -181,7 +183,7 @@ impl Poll {
         }
         let (after, tenant, limit) = (self.current().position, self.id.0, self.limit - self.count);
         let question =
-            Question::Changes(ChangesQuery { tenant, prefix: &self.prefix, limit, scope: Scope::All, after });
+            Question::Changes(ChangesQuery { tenant, prefix: &self.prefix, limit, scope: self.scope, after });
         let asked = upstream.ask(
             env,
             NewRead { linearizable: true, ..NewRead::new(Purpose::Changes(self.id), question, 0) }.trusted(),

@@ -8,15 +8,22 @@ use super::{fields, json};
 use crate::edge::api::{InboxPage, InboxRoom};
 use crate::types::ShardId;
 use crate::wire::chat::MessageEvent;
+use crate::wire::global::{Entry, RegionChange};
 use crate::wire::rooms::{Change, MemberList, Role, RoomKind, Settings};
 
 /// The body of a room's first entry, in `most` bytes if that is possible. It then lists only the first members.
-fn creation_body(kind: RoomKind, settings: &Settings<'_>, members: MemberList<'_>, most: usize) -> Vec<u8> {
+fn creation_body(
+    kind: RoomKind,
+    settings: &Settings<'_>,
+    (members, regions): (MemberList<'_>, Option<&RegionChange>),
+    most: usize,
+) -> Vec<u8> {
     let all = members.iter().count();
     let listing = |count: usize| {
         document(|out| {
             out.text("kind", kind.name());
             let Ok(()) = fields::settings(out, settings);
+            fields::global::region_change(out, regions);
             out.object("members", |out| {
                 members.iter().take(count).for_each(|(user, role)| json::entry(out, user, role.name()));
             });
@@ -31,13 +38,14 @@ fn creation_body(kind: RoomKind, settings: &Settings<'_>, members: MemberList<'_
 
 /// The body of a change's entry. It depends only on the request, so a retry has the same content. An edit has the
 /// client's own.
-pub(crate) fn change_body(change: &Change<'_>, most: usize) -> Vec<u8> {
+pub(crate) fn change_body(change: &Change<'_>, regions: Option<&RegionChange>, most: usize) -> Vec<u8> {
     if let Change::Create { kind, settings, members } = *change {
-        return creation_body(kind, &settings, members, most);
+        return creation_body(kind, &settings, (members, regions), most);
     }
     document(|out| match *change {
         Change::Update(settings) => {
             let Ok(()) = fields::settings(out, &settings);
+            fields::global::region_change(out, regions);
         }
         Change::Member { user, role, mute_s } => {
             out.text("user", user);
@@ -69,11 +77,11 @@ pub(crate) fn report_body(entry: &MessageEvent<'_>, reason: &str) -> Vec<u8> {
     })
 }
 
-pub(crate) fn event(shard: ShardId, message: &MessageEvent<'_>) -> Vec<u8> {
+pub(crate) fn event(shard: ShardId, message: &Entry<'_>) -> Vec<u8> {
     document(|out| fields::event(out, shard, message))
 }
 
-pub(crate) fn bus_event(out: &mut Vec<u8>, shard: ShardId, message: &MessageEvent<'_>) {
+pub(crate) fn bus_event(out: &mut Vec<u8>, shard: ShardId, message: &Entry<'_>) {
     let Ok(()) = json::object(out, |out| {
         out.number("tenant", message.tenant.0.into());
         out.text("room", message.room);

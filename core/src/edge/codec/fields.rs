@@ -2,6 +2,7 @@
 //!
 //! Invariant: the order here is that of the JSON members, and each name is a field of the schema.
 
+pub(super) mod global;
 mod people;
 
 use alloc::format;
@@ -10,13 +11,14 @@ use core::time::Duration;
 
 use super::text;
 use crate::edge::api::{
-    ChangePage, HistoryPage, InboxPage, InboxRoom, Output, Place, Push, Receipt, Refusal, Replacement, Reply,
+    ChangePage, Detail, HistoryPage, InboxPage, InboxRoom, Output, Place, Push, Receipt, Refusal, Reply,
     SessionInfo, ShardOp,
 };
 use crate::io::CloseCode;
 use crate::types::ShardId;
 use crate::wire::changes::{ChangeItem, Removal};
 use crate::wire::chat::{AnswerHead, JSON, KIND_MESSAGE, MessageEvent, Outcome};
+use crate::wire::global::{CopyInfo, Entry};
 use crate::wire::people::Badge;
 use crate::wire::rooms::{Annotation, MemberItem, Membership, RoomInfo, Settings};
 
@@ -90,14 +92,14 @@ pub(super) fn name(output: &Output<'_>) -> &'static str {
 pub(super) fn content<F: Fields + ?Sized>(out: &mut F, output: &Output<'_>) -> Written<F> {
     match *output {
         Output::Reply(_, _, it) => reply(out, it)?,
-        Output::Error(_, refusal, replacement) => error(out, refusal, replacement),
+        Output::Error(_, refusal, detail) => error(out, refusal, detail),
         Output::Push(_, it) => push(out, it)?,
         Output::Notice(_) => {}
     }
     Ok(())
 }
 
-fn error<F: Fields + ?Sized>(out: &mut F, refusal: &Refusal, replacement: Option<&Replacement>) {
+fn error<F: Fields + ?Sized>(out: &mut F, refusal: &Refusal, detail: Option<&Detail>) {
     let entry = refusal.error.entry();
     out.number("code", entry.code.into());
     out.text("name", entry.name);
@@ -120,7 +122,10 @@ fn error<F: Fields + ?Sized>(out: &mut F, refusal: &Refusal, replacement: Option
         out.flag("committed", false);
     }
     refusal.member.into_iter().for_each(|member| out.text("member", member));
-    let Some(Replacement { cluster, forks }) = replacement else { return };
+    if let Some(Detail::Home(region)) = detail {
+        out.text("home", region.name());
+    }
+    let Some(Detail::Replaced { cluster, forks }) = detail else { return };
     out.id("cluster", &cluster.0.to_be_bytes());
     if let Some(forks) = forks {
         out.objects("forks", forks, |out, (shard, op)| {
@@ -180,21 +185,16 @@ fn reply<F: Fields + ?Sized>(out: &mut F, reply: &Reply<'_>) -> Written<F> {
             out.text("user", user);
             expires.into_iter().for_each(|time| out.big("expires_at", time));
         }
-        Reply::Status { view, primary, replicas, commit, cluster, features } => {
+        Reply::Status { view, primary, replicas, commit, cluster, features, ref regions } => {
             out.big("view", view);
             out.number("primary", primary.0.into());
             out.number("replicas", replicas);
             out.big("commit", commit);
             out.id("cluster", &cluster.0.to_be_bytes());
             texts(out, "features", features);
+            global::configured(out, regions.as_ref());
         }
-        Reply::Subscribed { head, next, at, .. } => {
-            out.big("epoch", head.epoch);
-            op(out, at);
-            out.big("head", head.head);
-            out.big("first", head.first);
-            out.big("next", next);
-        }
+        Reply::Subscribed { head, next, at, .. } => subscribed(out, head, next, at),
         Reply::Commit(shard, outcome) => commit(out, shard, outcome),
         Reply::RoomHead(shard, outcome) => room_head(out, shard, outcome),
         Reply::Created { room, epoch, head, at } => {
@@ -232,11 +232,14 @@ fn reply<F: Fields + ?Sized>(out: &mut F, reply: &Reply<'_>) -> Written<F> {
             out.number("count", count);
             op(out, at);
         }
-        Reply::RoomInfo { info, badge, head, now, at } => room_info(out, (info, badge), (head, at), now)?,
+        Reply::RoomInfo { info, copy, badge, head, now, at } => {
+            room_info(out, (info, badge, copy), (head, at), now)?
+        }
         Reply::Inbox(page, at) => inbox(out, page, at)?,
         Reply::Changes(page) => changes(out, page)?,
         Reply::Receipt(ref it) => receipt(out, it),
         Reply::People(it, at) => people::reply(out, it, at)?,
+        Reply::Relay(ref it) => global::reply(out, it),
     }
     Ok(())
 }
@@ -271,6 +274,15 @@ fn session<F: Fields + ?Sized>(out: &mut F, info: &SessionInfo<'_>) {
         out.number("rooms", info.limits.subscriptions.into());
     });
     texts(out, "features", info.features);
+    global::configured(out, info.regions.as_ref());
+}
+
+fn subscribed<F: Fields + ?Sized>(out: &mut F, head: &AnswerHead, next: u64, at: ShardOp) {
+    out.big("epoch", head.epoch);
+    op(out, at);
+    out.big("head", head.head);
+    out.big("first", head.first);
+    out.big("next", next);
 }
 
 fn room_head<F: Fields + ?Sized>(out: &mut F, shard: ShardId, outcome: &Outcome) {
@@ -290,11 +302,7 @@ fn commit<F: Fields + ?Sized>(out: &mut F, shard: ShardId, outcome: &Outcome) {
     out.flag("duplicate", outcome.duplicate);
 }
 
-pub(super) fn event<F: Fields + ?Sized>(
-    out: &mut F,
-    shard: ShardId,
-    message: &MessageEvent<'_>,
-) -> Written<F> {
+pub(super) fn event<F: Fields + ?Sized>(out: &mut F, shard: ShardId, message: &Entry<'_>) -> Written<F> {
     out.big("seq", message.seq);
     out.big("epoch", message.epoch);
     op(out, ShardOp(shard, message.op));
@@ -312,6 +320,9 @@ pub(super) fn event<F: Fields + ?Sized>(
     if message.thread.replies > 0 {
         out.big("replies", message.thread.replies);
         out.big("last_reply", message.thread.last_reply);
+    }
+    if let Some((origin, region)) = message.origin {
+        global::origin(out, origin, region);
     }
     out.bytes("chain", &message.chain.0);
     if let Some(digest) = &message.erased {
@@ -342,12 +353,12 @@ fn body(out: &mut Vec<u8>, message: &MessageEvent<'_>) {
 fn current<F: Fields + ?Sized>(
     out: &mut F,
     shard: ShardId,
-    message: &MessageEvent<'_>,
+    message: &Entry<'_>,
     annotation: Option<&Annotation<'_>>,
 ) -> Written<F> {
     let Some(Annotation { edit, reactions, .. }) = annotation else { return event(out, shard, message) };
-    let MessageEvent { content_type, body, .. } = edit.unwrap_or(*message);
-    event(out, shard, &MessageEvent { content_type, body, ..*message })?;
+    let MessageEvent { content_type, body, .. } = edit.unwrap_or(**message);
+    event(out, shard, &Entry { message: MessageEvent { content_type, body, ..**message }, ..*message })?;
     if let Some(edit) = edit {
         out.object("edited", |out| {
             out.big("seq", edit.seq);
@@ -442,7 +453,7 @@ pub(super) fn settings<F: Fields + ?Sized>(out: &mut F, settings: &Settings<'_>)
 
 fn room_info<F: Fields + ?Sized>(
     out: &mut F,
-    (info, badge): (RoomInfo<'_>, Badge),
+    (info, badge, copy): (RoomInfo<'_>, Badge, Option<&CopyInfo>),
     (head, at): (&AnswerHead, ShardOp),
     now: u64,
 ) -> Written<F> {
@@ -455,6 +466,7 @@ fn room_info<F: Fields + ?Sized>(
     out.big("first", head.first);
     membership(out, &info.state, badge, now);
     op(out, at);
+    copy.inspect(|copy| global::copy(out, copy, now));
     Ok(())
 }
 
@@ -508,6 +520,7 @@ fn change<F: Fields + ?Sized>(out: &mut F, shard: ShardId, item: &ChangeItem<'_>
     out.big("epoch", epoch);
     match item {
         ChangeItem::Entry(entry) => out.object("event", |out| event(out, shard, entry))?,
+        ChangeItem::Head { head, .. } => out.big("head", *head),
         ChangeItem::Removal { kind: Removal::Deleted, .. } => out.flag("deleted", true),
         ChangeItem::Removal { kind, first, .. } => {
             out.object(if *kind == Removal::Gap { "gap" } else { "trimmed" }, |out| out.big("first", *first));

@@ -174,7 +174,7 @@ fn event_with(encoding: Encoding, body: &[u8]) -> String {
         content_type: JSON,
         body,
     };
-    record(encoding, Output::Push("r", Push::Event(FIRST_SHARD, &message))).1
+    record(encoding, Output::Push("r", Push::Event(FIRST_SHARD, &message.into()))).1
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! An edge's settings.
 
 mod limits;
+mod regions;
 mod timeouts;
 
 use alloc::string::String;
@@ -8,6 +9,7 @@ use alloc::vec::Vec;
 
 pub use self::limits::EdgeLimits;
 pub(crate) use self::limits::{GATHER, QUERY, READS_MAX};
+pub use self::regions::{InvalidRegions, Regions};
 pub use self::timeouts::EdgeTimeouts;
 use crate::types::{ClusterId, EdgeId, ReplicaId, ShardId, TenantId};
 

@@ -143,6 +143,7 @@ impl Connections {
             expires: user.expires(),
             cluster: env.cluster(),
             recoveries: env.lineage().forks().len() as u64,
+            regions: env.regions.clone(),
             time_ms: env.unix_ms(),
             limits: EdgeLimits { ping: client.ping, ..env.config.limits },
             features,

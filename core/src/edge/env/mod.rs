@@ -12,7 +12,7 @@ use rand_chacha::rand_core::SeedableRng as _;
 pub(crate) use self::clock::TrueTime;
 use self::routing::Routing;
 use super::codec::Encoder;
-use super::config::{EdgeConfig, EdgeTimeouts, GATHER};
+use super::config::{EdgeConfig, EdgeTimeouts, GATHER, Regions};
 use crate::errors::REGISTRY;
 use crate::io::EdgeEffects;
 use crate::metrics::Histogram;
@@ -55,6 +55,7 @@ pub(crate) struct Env {
     pub(crate) config: EdgeConfig,
     pub(crate) timeouts: EdgeTimeouts,
     pub(crate) routing: Routing,
+    pub(crate) regions: Option<Regions>,
     /// The replicas on this edge's node, whose feeds need no network.
     pub(crate) local_replicas: Vec<Address>,
     pub(crate) pool: Pool,
@@ -84,6 +85,7 @@ impl Env {
             now,
             routing: Routing::new(config.shard),
             local_replicas: Vec::new(),
+            regions: None,
             encoder: Encoder::new(config.cluster),
             config,
             timeouts,

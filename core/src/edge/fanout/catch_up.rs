@@ -109,7 +109,10 @@ impl Fanout<'_> {
         let Some(answer) = answer else { return self.on_page_timeout(connection, at) };
         let Answer { ref head, commit, .. } = answer;
         let Some(subscription) = self.connections.subscription(connection, at) else { return };
-        match (subscription.check_position(head, || answer.entries().next()), subscription.state) {
+        match (
+            subscription.check_position(head, || answer.entries().next().map(|it| it.message)),
+            subscription.state,
+        ) {
             (Err(refusal), SubscriptionState::Opening { id, .. }) => {
                 self.unsubscribe(connection, at);
                 return self.connections.refuse(self.env, connection, id, refusal);

@@ -13,8 +13,9 @@ use crate::edge::codec::Format;
 use crate::edge::connections::share;
 use crate::edge::cursors::SubscriptionState;
 use crate::pool::SharedBuffer;
-use crate::wire::chat::{KIND_ERASURE, KIND_MESSAGE, MessageEvent, RoomEvent};
+use crate::wire::chat::{KIND_ERASURE, KIND_MESSAGE};
 use crate::wire::codec::Reader;
+use crate::wire::global::Entry;
 use crate::wire::rooms::ShardEvent;
 
 /// The largest encoded burst: a buffer of the class for the largest message.
@@ -22,15 +23,16 @@ const BYTES_MAX: usize = 20 * 1024;
 /// A little more than JSON adds to the names and body of an ordinary message. A burst that turns out too long is delivered
 /// message by message.
 const ENVELOPE: usize = 400;
+const ORIGIN: usize = 150;
 
 impl Fanout<'_> {
     /// Delivers `first` and the rest of its burst, which it takes from `events`. Returns the burst, if there is one.
     pub(crate) fn deliver_from<'a>(
         &mut self,
-        first: MessageEvent<'a>,
+        first: Entry<'a>,
         events: &mut Reader<'a>,
         op: u64,
-    ) -> Vec<MessageEvent<'a>> {
+    ) -> Vec<Entry<'a>> {
         let Some(at) = self.rooms.find_on(self.upstream.id, first.tenant, first.room) else {
             return Vec::new();
         };
@@ -47,7 +49,7 @@ impl Fanout<'_> {
     }
 
     /// Delivers a burst to the subscribers that take all of it. Returns whether no other is live.
-    fn deliver_burst(&mut self, at: usize, burst: &[MessageEvent<'_>], op: u64) -> bool {
+    fn deliver_burst(&mut self, at: usize, burst: &[Entry<'_>], op: u64) -> bool {
         let mut encoded: [Option<Option<SharedBuffer>>; Format::SHARED] = Default::default();
         let (budget, shard, mut is_done) =
             (self.env.config.limits.send_queue as usize, self.upstream.id, true);
@@ -83,7 +85,7 @@ impl Fanout<'_> {
     }
 
     /// Delivers a live message to every subscriber whose cursor is at it. It is encoded once per encoding.
-    fn deliver(&mut self, at: usize, message: &MessageEvent<'_>, op: u64) {
+    fn deliver(&mut self, at: usize, message: &Entry<'_>, op: u64) {
         let room = self.rooms.get(at).expect("it has subscribers");
         let shard = self.upstream.id;
         let mut encoded: [Option<SharedBuffer>; Format::SHARED] = Default::default();
@@ -123,7 +125,7 @@ impl Fanout<'_> {
 
 /// Whether a subscriber of this thread gets an entry. An edge cannot tell which thread an edited message is in, so
 /// it passes on what refers to the parent or any later message.
-pub(super) fn concerns(thread: u64, entry: &MessageEvent<'_>) -> bool {
+pub(super) fn concerns(thread: u64, entry: &Entry<'_>) -> bool {
     match entry.kind {
         _ if thread == 0 => true,
         KIND_MESSAGE => entry.parent == thread,
@@ -134,11 +136,13 @@ pub(super) fn concerns(thread: u64, entry: &MessageEvent<'_>) -> bool {
 
 /// `first` and the messages that follow it in its room, of about `most` bytes together. Empty if none follows, so that a
 /// single message needs no allocation.
-fn take_burst<'a>(first: MessageEvent<'a>, events: &mut Reader<'a>, most: usize) -> Vec<MessageEvent<'a>> {
-    let size = |it: &MessageEvent<'_>| ENVELOPE + it.room.len() + it.author.len() + it.body.len();
+fn take_burst<'a>(first: Entry<'a>, events: &mut Reader<'a>, most: usize) -> Vec<Entry<'a>> {
+    let size = |it: &Entry<'_>| {
+        ENVELOPE + it.origin.map_or(0, |_| ORIGIN) + it.room.len() + it.author.len() + it.body.len()
+    };
     let (mut burst, mut bytes, mut rest) = (Vec::new(), size(&first), events.clone());
     while !ShardEvent::is_next(&rest)
-        && let Ok(RoomEvent::Message(next)) = RoomEvent::decode(&mut rest)
+        && let Ok(next) = Entry::decode(&mut rest)
         && (next.tenant, next.room, next.epoch) == (first.tenant, first.room, first.epoch)
         && next.seq == burst.last().unwrap_or(&first).seq + 1
         && bytes + size(&next) <= most

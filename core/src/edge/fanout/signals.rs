@@ -25,8 +25,8 @@ use crate::edge::upstream::Upstream;
 use crate::errors::ErrorCode;
 use crate::io::Transport;
 use crate::types::{Instant, Now, ShardId, TenantId};
-use crate::wire::chat::RoomEvent;
 use crate::wire::codec::Reader;
+use crate::wire::global::Entry;
 use crate::wire::rooms::{Membership, Role};
 use crate::wire::signal::{BATCH_MAX, BatchHead, Signal};
 
@@ -175,8 +175,8 @@ impl Signals {
         let (mut reader, out) = (Reader::new(events), &mut self.scratch);
         while !reader.is_empty() {
             // An event of another kind is skipped whole.
-            let (event, Ok(_)) = (RoomEvent::decode(&mut reader.clone()), reader.long()) else { return };
-            let Ok(RoomEvent::Message(message)) = event else { continue };
+            let (event, Ok(_)) = (Entry::decode(&mut reader.clone()), reader.long()) else { return };
+            let Ok(message) = event else { continue };
             out.clear();
             documents::bus_event(out, shard, &message);
             bus.send_event(message.tenant, message.room, out);

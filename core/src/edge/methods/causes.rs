@@ -1,7 +1,7 @@
 //! The causes of a shard's refusals. An outcome has only a code, so the cause follows from the refused action.
 
 use super::messages;
-use crate::chat::name_excess;
+use crate::chat::global_excess;
 use crate::edge::api::Refusal;
 use crate::errors::ErrorCode;
 use crate::wire::chat::{Command as ChatCommand, JSON, Outcome, Publish};
@@ -19,6 +19,16 @@ pub(crate) fn refusal_of_write(error: ErrorCode, outcome: &Outcome, action: &Act
         (ErrorCode::ParentUnknown, _) => {
             return Refusal { cause: messages::explain_parent(seq), ..error.into() };
         }
+        (ErrorCode::RegionInvalid, _) => {
+            return Refusal { cause: super::global::explain_regions(seq), ..error.into() };
+        }
+        (ErrorCode::RoomExists, Action::Global(..)) => {
+            Some("this region has another room of that name, which is never merged")
+        }
+        (ErrorCode::RoomDeleted, Action::Global(..)) => None,
+        (ErrorCode::BodyTooLarge, Action::Global(..)) => {
+            Some("an entry is larger than this region's limit for bodies")
+        }
         (ErrorCode::RoomChanged, Action::Plain(_)) => {
             Some("the parent was written while this reply was on its way; nothing was done")
         }
@@ -28,8 +38,8 @@ pub(crate) fn refusal_of_write(error: ErrorCode, outcome: &Outcome, action: &Act
             Some("the message has reached its limit of edits")
         }
         (ErrorCode::MessageLimit, _) => Some("the user has reached their limit of reactions to this message"),
-        (ErrorCode::BodyTooLarge, _) if name_excess(action.subject().user, JSON) > 0 => Some(
-            "the body is too large for this author: the bytes of a user name beyond 104 count toward its limit",
+        (ErrorCode::BodyTooLarge, _) if global_excess(action.subject().user, JSON) > 0 => Some(
+            "the body is too large for this author: the bytes of a user name beyond 104 count toward its limit, and in a global room those beyond 80",
         ),
         (ErrorCode::QuotaExceeded, _) => {
             Some(Excess::of(outcome).map_or_else(|| exceeded_quota(action), exceeded_share))
@@ -62,6 +72,7 @@ fn exceeded_share(excess: Excess) -> &'static str {
 fn exceeded_quota(action: &Action<'_>) -> &'static str {
     match action {
         Action::Person(..) => "the tenant has used up its share of profiles and blocks",
+        Action::Global(..) => "the tenant has used up its share of stored bytes or of rooms",
         Action::Revoke(..) => "the tenant has used up its share of revocations",
         Action::Entry(_, Change::Edit { .. } | Change::React { .. }) => {
             "the tenant or the user has used up their share of edits and reactions"

@@ -9,22 +9,38 @@ use super::Call;
 use crate::edge::api::{Consistency, HistoryPage, HistoryRange, PAGE_MAX, Refusal, Reply, Served};
 use crate::edge::upstream::{Answer, Purpose, Question};
 use crate::errors::ErrorCode;
-use crate::wire::chat::{Query, RoomEvent};
+use crate::wire::chat::Query;
+use crate::wire::global::{Entry, GlobalQuery, Order};
 use crate::wire::page::PageQuery;
 use crate::wire::rooms::Annotation;
 
 impl Call<'_> {
     pub(crate) fn history(&mut self, range: HistoryRange, read: &Consistency) -> Served {
-        let (HistoryRange { thread, span, limit, is_current }, to) = (range, self.to);
+        let (HistoryRange { thread, span, limit, is_current, order }, to) = (range, self.to);
         let query =
             PageQuery { tenant: self.user.tenant, room: self.room, thread, span, limit: limit.max(1) };
-        let purpose = Purpose::History { to, thread, is_current, epoch: self.conditions.epoch };
-        let mut read = self.read(purpose, Question::Chat(Query::Page(query)), read);
+        // An earlier release has no global rooms, and does not know the query.
+        let is_merged = order != Order::Arrival && !self.upstream.support.is_lenient();
+        if is_merged && !self.upstream.support.is_strict() {
+            return Err(ErrorCode::UpgradePending.into());
+        }
+        let question = if is_merged {
+            Question::Global(GlobalQuery::Page(query, order))
+        } else {
+            Question::Chat(Query::Page(query))
+        };
+        let purpose = Purpose::History { to, thread, is_current, is_merged, epoch: self.conditions.epoch };
+        let mut read = self.read(purpose, question, read);
         read.asker.iter_mut().for_each(|asker| asker.wants_annotations = is_current);
         self.ask(read)
     }
 
-    pub(crate) fn send_history(&mut self, thread: u64, is_current: bool, answer: Answer<'_>) -> Served {
+    pub(crate) fn send_history(
+        &mut self,
+        thread: u64,
+        [is_current, is_merged]: [bool; 2],
+        answer: Answer<'_>,
+    ) -> Served {
         if let Err(refusal @ Refusal { error: ErrorCode::EpochMismatch, .. }) = self.check_answer(&answer) {
             return Err(refusal);
         }
@@ -37,11 +53,15 @@ impl Call<'_> {
         }
         let mut messages = Vec::with_capacity(head.count.min(PAGE_MAX) as usize);
         while messages.len() < head.count as usize
-            && let Ok(RoomEvent::Message(message)) = RoomEvent::decode(&mut items)
+            && let Ok(message) = Entry::decode(&mut items)
         {
             messages.push(message);
         }
-        messages.sort_unstable_by_key(|message| message.seq);
+        messages.sort_unstable_by_key(|it| {
+            it.origin
+                .filter(|_| is_merged)
+                .map_or(it.seq.into(), |(origin, _)| u128::from_be_bytes(origin.id.to_bytes()))
+        });
         let annotations: Vec<_> = core::iter::from_fn(|| Annotation::decode(&mut items).ok()).collect();
         let (annotations, at) = (is_current.then_some(&*annotations), self.floor());
         self.reply(&Reply::History(HistoryPage { head, thread, messages: &messages, annotations, at }))

@@ -17,8 +17,9 @@ use crate::edge::shards::Shards;
 use crate::edge::upstream::{Answer, Purpose, Question, Step};
 use crate::errors::ErrorCode;
 use crate::types::{ConnectionId, Instant, ShardId};
-use crate::wire::chat::{AnswerHead, RoomEvent};
+use crate::wire::chat::AnswerHead;
 use crate::wire::codec::{Malformed, Reader};
+use crate::wire::global::Entry;
 use crate::wire::people::Personal;
 use crate::wire::rooms::{Action, Annotation, Guard, InboxItem, Marker, RoomKind, RoomQuery};
 
@@ -94,8 +95,8 @@ fn decode_room<'a>(
     reader: &mut Reader<'a>,
 ) -> Result<InboxRoom<'a>, Malformed> {
     let item = InboxItem::decode(reader)?;
-    let last = match item.has_last.then(|| RoomEvent::decode(reader)).transpose()? {
-        Some(RoomEvent::Message(message)) => Some((message, Annotation::decode(reader)?)),
+    let last = match item.has_last.then(|| Entry::decode(reader)).transpose()? {
+        Some(message) => Some((message, Annotation::decode(reader)?)),
         _ => None,
     };
     let count = if head.older && item.kind == RoomKind::Direct { reader.u8()? } else { 0 };

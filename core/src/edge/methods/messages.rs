@@ -87,7 +87,11 @@ impl Call<'_> {
 
     pub(super) fn entry_read<'a>(&self, answer: &Answer<'a>) -> Result<MessageEvent<'a>, Refusal> {
         self.check_answer(answer)?;
-        answer.entries().next().ok_or(Refusal::at(ErrorCode::PositionAhead, answer.head.head))
+        answer
+            .entries()
+            .next()
+            .map(|it| it.message)
+            .ok_or(Refusal::at(ErrorCode::PositionAhead, answer.head.head))
     }
 
     /// The entry that was read, if it is a message that has not been erased.

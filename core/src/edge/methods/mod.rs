@@ -6,6 +6,7 @@
 
 mod block_copies;
 mod causes;
+mod global;
 mod history;
 mod inbox;
 mod key_search;
@@ -77,6 +78,7 @@ impl<'a> Call<'a> {
             (Step::Receipt(signatures), None) => self.add_signature(signatures, answer),
             (Step::Members { limit }, None) => self.list_members(limit, answer),
             (Step::Info, None) => self.describe_room(answer),
+            (Step::Batch, None) => self.send_batch(answer),
             (Step::Inbox, None) => self.list_rooms(answer),
             (Step::Profiles(users), None) => self.list_profiles(&users, answer),
             (Step::Blocks, None) => self.list_blocks(answer),
@@ -188,8 +190,11 @@ impl<'a> Call<'a> {
             // The command has the members twice: in its own list, and in the body.
             let list: usize = members.iter().map(|(user, _)| user.len() + 2).sum();
             most = most.min((limits.request as usize).saturating_sub(list + CREATION_FIELDS));
+            if guard.regions.is_some() {
+                most = most.min(self.global_body_max(members)?);
+            }
         }
-        let body = documents::change_body(&change, most);
+        let body = documents::change_body(&change, guard.regions, most);
         self.submit_entry(key, (parent, &body), change, guard)
     }
 
@@ -295,7 +300,8 @@ pub(crate) fn reply_to_write<'a>(
         Method::RoomCreate | Method::DirectOpen => Reply::Created { room: room(), epoch, head: seq, at },
         Method::RoomDelete => Reply::Deleted { room: room(), epoch, at, duplicate },
         Method::Read => Reply::Marker { room: room(), seq, unread: time, at },
-        Method::UserSet | Method::Block | Method::Unblock | Method::InboxSet => {
+        Method::Import => global::imported(room(), outcome, at),
+        Method::Confirm | Method::UserSet | Method::Block | Method::Unblock | Method::InboxSet => {
             Reply::People(PeopleReply::Applied { index: outcome.index }, at)
         }
         Method::Revoke | Method::UserDelete => Reply::Revoked { before_ms: time / 1_000_000, at, duplicate },

@@ -3,12 +3,15 @@
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
+use zerocopy::FromBytes as _;
+
 use super::Call;
 use crate::chat::{check_path_segment, is_room_name};
 use crate::edge::api::{Consistency, NewRoom, NewSettings, Refusal, Reply, Served};
 use crate::edge::upstream::{Answer, Question, Step, Waiting};
 use crate::errors::ErrorCode;
 use crate::wire::chat::{Command as ChatCommand, Key};
+use crate::wire::global::CopyInfo;
 use crate::wire::people::Personal;
 use crate::wire::rooms::{
     Action, Change, Finding, Guard, MemberList, Role, RoomInfo, RoomKind, RoomQuery, Settings, Subject,
@@ -52,7 +55,8 @@ impl Call<'_> {
         let all = owner.into_iter().chain(others.map(|(name, role)| (&**name, *role)));
         let members = MemberList::encode(all, &mut list).map_err(|_| ErrorCode::UserNameInvalid)?;
         let change = Change::Create { kind: room.kind, settings: room.settings.get(), members };
-        self.submit_change(key, 0, change, self.guard())
+        let regions = (!room.regions.is_empty()).then(|| self.regions_of_new(&room.regions)).transpose()?;
+        self.submit_change(key, 0, change, Guard { regions: regions.as_ref(), ..self.guard() })
     }
 
     pub(crate) fn open_direct(&mut self, users: &[Cow<'_, str>]) -> Served {
@@ -90,6 +94,14 @@ impl Call<'_> {
     pub(super) fn describe_room(&mut self, Answer { head, mut items, .. }: Answer<'_>) -> Served {
         let info = RoomInfo::decode(&mut items).map_err(|_| ErrorCode::Internal)?;
         let badge = Personal::decode(&mut items).unwrap_or_default().badge(&info.state);
-        self.reply(&Reply::RoomInfo { info, badge, head: &head, now: self.env.now.wall.0, at: self.floor() })
+        let copy = CopyInfo::ref_from_bytes(items.rest()).ok().filter(|it| it.roles.is_valid());
+        self.reply(&Reply::RoomInfo {
+            info,
+            copy,
+            badge,
+            head: &head,
+            now: self.env.now.wall.0,
+            at: self.floor(),
+        })
     }
 }

@@ -23,6 +23,14 @@ impl Call<'_> {
         let ((view, primary), replicas) = (session.leader(), session.replicas().len() as u64);
         // A filtered feed reports the ops that it leaves out only now and then.
         let commit = feed.cursor().max(if interest.is_filtered() { self.upstream.acknowledged() } else { 0 });
-        self.reply(&Reply::Status { view, primary, replicas, commit, cluster: self.env.cluster(), features })
+        self.reply(&Reply::Status {
+            view,
+            primary,
+            replicas,
+            commit,
+            cluster: self.env.cluster(),
+            features,
+            regions: self.env.regions.clone(),
+        })
     }
 }

@@ -91,11 +91,14 @@ impl Edge {
                     Call { conditions, ..self.call(shard, to, &user, &room) }.resume(step, answer)
                 }
             },
-            (_, Purpose::History { thread, is_current, epoch, .. }) => {
+            (_, Purpose::History { thread, is_current, is_merged, epoch, .. }) => {
                 let (user, conditions) =
                     (self.connections.user(connection)?, Conditions { epoch, head: None });
-                Call { conditions, ..self.call(shard, to, &user, "") }
-                    .send_history(thread, is_current, answer)
+                Call { conditions, ..self.call(shard, to, &user, "") }.send_history(
+                    thread,
+                    [is_current, is_merged],
+                    answer,
+                )
             }
             _ => self.fanout(shard).list_presence(to, &read.query, answer),
         });

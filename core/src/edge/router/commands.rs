@@ -79,6 +79,7 @@ impl Edge {
             Request::Publish(message, mentions) => call.publish(message, mentions.as_deref()),
             Request::Edit { key, seq, body, mentions } => call.edit(key, seq, body, mentions),
             Request::People(request) => call.people(&request),
+            Request::Global(request) => call.global(&request),
             Request::Erase { key, seq } => call.erase(key, seq),
             Request::React(reaction, key) => call.react(reaction, key),
             Request::History(range, read) => call.history(range, &read),

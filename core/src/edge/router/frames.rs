@@ -3,8 +3,10 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use zerocopy::FromBytes as _;
+
 use super::Edge;
-use crate::edge::api::{Method, Refusal, ReplyTo, Served};
+use crate::edge::api::{Detail, Method, Output, Refusal, ReplyTo, Served};
 use crate::edge::connections::Client;
 use crate::edge::methods::{refusal_of_write, reply_to_write};
 use crate::edge::shards::Shard;
@@ -16,6 +18,7 @@ use crate::wire::chat::{Command as ChatCommand, Outcome, Publish, RoomEvent};
 use crate::wire::codec::Reader;
 use crate::wire::entry::REQUEST_HEADER;
 use crate::wire::frame::Frame;
+use crate::wire::global::{Entry, Region};
 use crate::wire::people::PersonEvent;
 use crate::wire::rooms::{Action, RoomCommand, ShardEvent};
 
@@ -124,6 +127,16 @@ impl Edge {
                 (ErrorCode::KeyTooOld, Action::Plain(ChatCommand::Publish(publish))) if may_search => {
                     self.search_key(shard, ReplyTo { connection, id, method: Method::Publish }, &publish)
                 }
+                (ErrorCode::NotHome, _) => {
+                    let home =
+                        Region::read_from_prefix(&outcome.chain.0).ok().map(|(it, _)| Detail::Home(it));
+                    self.connections.send(
+                        &mut self.env,
+                        connection,
+                        &Output::Error(id, &error.into(), home.as_ref()),
+                    );
+                    Ok(())
+                }
                 (ErrorCode::SlowMode, _) => Err(Refusal::after(error, Duration::from_millis(outcome.seq))),
                 (_, action) => Err(refusal_of_write(error, outcome, &action)),
             },
@@ -186,21 +199,22 @@ impl Edge {
                 self.on_shard_event(shard, event, op);
                 continue;
             }
-            match RoomEvent::decode(&mut reader) {
-                Ok(RoomEvent::Message(message)) => {
+            match RoomEvent::decode_with_trailer(&mut reader) {
+                Ok((RoomEvent::Message(message), origin)) => {
+                    let message = Entry::new(message, origin);
                     let burst = self.fanout(shard).deliver_from(message, &mut reader, op);
                     let webhooks = &mut self.shards.get_mut(shard).webhooks;
                     let now = self.env.now.mono;
-                    self.polls.note((message.tenant, message.room), shard, op, now);
+                    self.polls.note((message.tenant, message.room, message.origin.is_some()), shard, op, now);
                     webhooks.note(&message, shard, now);
                     burst.iter().skip(1).for_each(|message| webhooks.note(message, shard, now));
                 }
-                Ok(RoomEvent::Presence { tenant, room, user, present }) => {
+                Ok((RoomEvent::Presence { tenant, room, user, present }, _)) => {
                     if let Some(at) = self.rooms.find_on(shard, tenant, room) {
                         self.fanout(shard).presence_changed(at, user, present, op);
                     }
                 }
-                Ok(RoomEvent::Opened { .. }) => {}
+                Ok((RoomEvent::Opened { .. }, _)) => {}
                 Err(_) => {
                     self.env.stats.ignored += 1;
                     return;
@@ -218,7 +232,7 @@ impl Edge {
         let Shard { upstream, inboxes, webhooks, .. } = self.shards.get_mut(shard);
         if let ShardEvent::Deleted { tenant, room, .. } = event {
             webhooks.note_deletion(tenant, room, op);
-            self.polls.note((tenant, room), shard, op, self.env.now.mono);
+            self.polls.note((tenant, room, true), shard, op, self.env.now.mono);
         }
         inboxes.apply(&mut upstream.interest, &event, op);
         if let ShardEvent::Member { .. } = event {

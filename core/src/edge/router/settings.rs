@@ -12,7 +12,7 @@ use crate::clock::ClockState;
 use crate::edge::api::Refusal;
 use crate::edge::auth::{TokenVerifier, User};
 use crate::edge::codec::Encoding;
-use crate::edge::config::{EdgeLimits, TokenEntry};
+use crate::edge::config::{EdgeLimits, Regions, TokenEntry};
 use crate::edge::connections::{Rate, RateLimits};
 use crate::edge::fanout::Bus;
 use crate::edge::webhooks::{Delivery, DeliveryOutcome, Refused, Webhook};
@@ -86,6 +86,11 @@ impl Edge {
     /// Names the tenants in which only a server token may change a profile.
     pub fn reserve_profiles(&mut self, tenants: &[TenantId]) {
         self.auth.reserve_profiles(tenants);
+    }
+
+    /// Names the cluster and its peers. Without that, it can neither create global rooms nor exchange their entries.
+    pub fn set_regions(&mut self, regions: Option<Regions>) {
+        self.env.regions = regions;
     }
 
     /// Sets or removes the external bus. Signals that come through the replicas are accepted either way.

@@ -6,7 +6,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::Edge;
-use crate::edge::api::{Forks, Output, Refusal, Replacement};
+use crate::edge::api::{Detail, Forks, Output, Refusal};
 use crate::edge::auth::User;
 use crate::edge::codec::{Encoding, Format};
 use crate::errors::ErrorCode;
@@ -109,7 +109,7 @@ impl Edge {
     pub(super) fn send_replaced(&mut self, to: ConnectionId, id: u64, forks: Option<Forks>) {
         let error = ErrorCode::ClusterReplaced;
         let refusal = if forks.is_some() { Refusal::recovered(error) } else { error.into() };
-        let replacement = Replacement { cluster: self.env.cluster(), forks };
+        let replacement = Detail::Replaced { cluster: self.env.cluster(), forks };
         self.connections.send(&mut self.env, to, &Output::Error(id, &refusal, Some(&replacement)));
     }
 }

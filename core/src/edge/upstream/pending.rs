@@ -59,6 +59,7 @@ pub(crate) enum Purpose {
         to: ReplyTo,
         thread: u64,
         is_current: bool,
+        is_merged: bool,
         epoch: Option<u64>,
     },
     /// A command that is [`Held`], or else `presence`.
@@ -136,6 +137,7 @@ pub(crate) enum Step {
     Receipt(Signatures),
     Members { limit: u32 },
     Info,
+    Batch,
     Inbox,
     Report { key: Option<Key>, reason: Box<str> },
     Profiles(Box<[u8]>),

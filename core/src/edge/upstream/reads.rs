@@ -25,10 +25,11 @@ use crate::io::EdgeEffect;
 use crate::pool::SharedBuffer;
 use crate::types::{ConnectionId, Instant, ReplicaId, TenantId};
 use crate::wire::changes::ChangesQuery;
-use crate::wire::chat::{AnswerHead, MessageEvent, Query, RoomEvent};
+use crate::wire::chat::{AnswerHead, Query};
 use crate::wire::codec::Reader;
 use crate::wire::flags::query::LINEARIZABLE;
 use crate::wire::frame::{Command, Frame};
+use crate::wire::global::{Entry, GlobalQuery};
 use crate::wire::people::PeopleQuery;
 use crate::wire::presence::PresenceQuery;
 use crate::wire::rooms::{Asker, RoomQuery};
@@ -54,6 +55,7 @@ pub(crate) enum Question<'a> {
     Rooms(RoomQuery<'a>),
     Changes(ChangesQuery<'a>),
     People(PeopleQuery<'a>),
+    Global(GlobalQuery<'a>),
 }
 
 #[derive(Debug)]
@@ -113,12 +115,9 @@ pub(crate) struct Answer<'a> {
 
 impl<'a> Answer<'a> {
     /// The items, if they are a room's entries.
-    pub(crate) fn entries(&self) -> impl Iterator<Item = MessageEvent<'a>> {
+    pub(crate) fn entries(&self) -> impl Iterator<Item = Entry<'a>> {
         let mut items = self.items.clone();
-        core::iter::from_fn(move || match RoomEvent::decode(&mut items) {
-            Ok(RoomEvent::Message(entry)) => Some(entry),
-            _ => None,
-        })
+        core::iter::from_fn(move || Entry::decode(&mut items).ok())
     }
 }
 
@@ -330,6 +329,7 @@ impl Upstream {
                 Question::Rooms(RoomQuery::Members { after, .. })
                 | Question::Presence(PresenceQuery { after, .. }) => after.len(),
                 Question::People(query) => query.text_size(),
+                Question::Global(query) => size_of_val(&query),
                 _ => 0,
             };
         let size = QUERY_FIELDS + texts;
@@ -341,6 +341,7 @@ impl Upstream {
             Question::Rooms(query) => query.encode(&mut draft),
             Question::Changes(query) => query.encode(&mut draft),
             Question::People(query) => query.encode(&mut draft),
+            Question::Global(query) => query.encode(&mut draft),
         });
         // Only the room name can make a query too long.
         encoded.map_err(|_| ErrorCode::RoomNameInvalid)?;

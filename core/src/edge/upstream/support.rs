@@ -177,7 +177,7 @@ impl Upstream {
         };
         let is_ready =
             self.support.has_rooms() || (!needs_rooms && (self.support.is_loaded() || !user.is_admin));
-        if !is_ready || (!self.support.is_strict && (guard.is_some() || action.is_about_people())) {
+        if !is_ready || (!self.support.is_strict && (guard.is_some() || action.needs_strict())) {
             return Err(ErrorCode::UpgradePending);
         }
         Ok(Guarded { terms: self.terms(env, user.tenant), guard, command: RoomCommand { context, action } })

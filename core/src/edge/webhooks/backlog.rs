@@ -14,7 +14,8 @@ use super::Webhook;
 use super::room::{Room, Task, Turn};
 use super::stream::{Deletions, Scan};
 use crate::types::{Instant, ShardId};
-use crate::wire::chat::{KIND_ERASURE, MessageEvent};
+use crate::wire::chat::KIND_ERASURE;
+use crate::wire::global;
 use crate::wire::webhooks::{Event, KIND_DELETION, Ledger, Row};
 
 /// Rooms of one webhook that may have a read or a delivery in flight, and how many of them may be retrying.
@@ -94,7 +95,7 @@ impl Backlog {
     }
 
     /// Takes an entry of any tenant from the feed.
-    pub(super) fn note(&mut self, entry: &MessageEvent<'_>, config: &Webhook, shard: ShardId, now: Instant) {
+    pub(super) fn note(&mut self, entry: &global::Entry<'_>, config: &Webhook, shard: ShardId, now: Instant) {
         // The first scan covers the former. The feed repeats the latter if it restarts within an op.
         if entry.op <= self.start.1 || self.seen >= Some(entry.time) {
             return;
@@ -164,7 +165,7 @@ impl Backlog {
     pub(super) fn add_page<'a>(
         &mut self,
         name: &str,
-        entries: impl Iterator<Item = MessageEvent<'a>>,
+        entries: impl Iterator<Item = global::Entry<'a>>,
         (is_last, at): (bool, (u64, Instant)),
         config: (&Webhook, ShardId),
     ) {

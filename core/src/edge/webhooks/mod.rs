@@ -34,7 +34,7 @@ use self::throttle::Throttle;
 use super::env::Env;
 use super::upstream::{Answer, Upstream, WebhookRead};
 use crate::types::{Instant, Now, ShardId, TenantId};
-use crate::wire::chat::MessageEvent;
+use crate::wire::global;
 use crate::wire::webhooks::{EVENT_TYPES, Event};
 
 /// The type of the event for each kind of entry, from kind 1 on.
@@ -177,7 +177,7 @@ impl ShardWebhooks {
     }
 
     /// Takes an entry from the feed.
-    pub(crate) fn note(&mut self, entry: &MessageEvent<'_>, shard: ShardId, now: Instant) {
+    pub(crate) fn note(&mut self, entry: &global::Entry<'_>, shard: ShardId, now: Instant) {
         for Hook { config, control, backlog, .. } in self.hooks.values_mut() {
             let Some(backlog) = backlog else { continue };
             control.note(entry, backlog, now);

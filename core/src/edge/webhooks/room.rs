@@ -12,6 +12,7 @@ use super::Webhook;
 use crate::edge::codec::documents;
 use crate::types::{Instant, ShardId};
 use crate::wire::chat::{KIND_MESSAGE, MessageEvent, Thread};
+use crate::wire::global;
 use crate::wire::people::{Notice, Recipient};
 use crate::wire::rooms::KIND_EDIT;
 use crate::wire::webhooks::{Event, Failure, KIND_DELETION};
@@ -184,7 +185,7 @@ impl Room {
     /// Queues an entry as it was after an op. Returns the bytes that it has queued.
     pub(super) fn push(
         &mut self,
-        entry: &MessageEvent<'_>,
+        entry: &global::Entry<'_>,
         (config, shard): (&Webhook, ShardId),
         at: (u64, Instant),
     ) -> usize {
@@ -201,8 +202,9 @@ impl Room {
         }
         // A page also has the number of replies so far, which is not part of the event.
         let thread = Thread { seq: entry.thread.seq, ..Default::default() };
-        let json = documents::event(shard, &MessageEvent { thread, ..*entry });
-        let (MessageEvent { time, epoch, seq, kind, .. }, bytes) = (*entry, json.len());
+        let json =
+            documents::event(shard, &global::Entry { message: MessageEvent { thread, ..**entry }, ..*entry });
+        let (MessageEvent { time, epoch, seq, kind, .. }, bytes) = (**entry, json.len());
         let (place, author) = ((entry.op, entry.index), entry.author.into());
         let message = (kind == KIND_MESSAGE).then_some(seq).or((kind == KIND_EDIT).then_some(entry.parent));
         let (event, is_erased) = (Event { time, epoch, seq, kind }, entry.erased.is_some());

@@ -4,6 +4,7 @@
 //! all blocks that can be fetched together, and discards the result at the end.
 
 use alloc::vec::Vec;
+use core::ops::Bound;
 
 use super::row::{self, Body, Bytes, Life, Owner, concat};
 use super::run::{Cursor, Entry, Run, is_past};
@@ -14,6 +15,9 @@ use crate::store::history::reader::Blocks;
 
 /// Among fetched rows, a key that begins with this stands for a range that is complete.
 const COVERED: u8 = 0xff;
+/// The rows in memory that a descending scan takes at once.
+const WINDOW: usize = 128;
+const DEAD_BLOCKS_MAX: usize = 32;
 
 /// Why a read has no result yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,6 +115,41 @@ impl<'a> Source<'a> {
 
     /// Passes the rows with a prefix to `sink` in key order, from the one that continues with `from`.
     pub(crate) fn scan(&mut self, forest: &Forest, prefix: &[u8], from: &[u8], sink: &mut Sink<'_>) {
+        self.scan_until(forest, prefix, (from, None), sink);
+    }
+
+    /// Like [`Self::scan`], in descending order from the row before `before`. It reads upward, in windows of about a block,
+    /// and gives up after [`DEAD_BLOCKS_MAX`] of those without a living row.
+    pub(crate) fn scan_back(&mut self, forest: &Forest, prefix: &[u8], before: &[u8], sink: &mut Sink<'_>) {
+        let (rows, mut end, mut dead) = (&forest.rows, concat(&[prefix, before]), 0);
+        while end.len() > prefix.len() && dead < DEAD_BLOCKS_MAX && self.missing.is_none() {
+            let blocks = rows.trees[tree_of(prefix)].runs.iter().map(Run::live);
+            let blocks = blocks.filter_map(|all| all[..all.partition_point(|it| it.first < end)].last());
+            let of_blocks = blocks.map(|it| &*it.first).fold(prefix, Ord::max);
+            let bounds = (Bound::Included(prefix), Bound::Excluded(&*end));
+            let of_maps = [&rows.active.rows, &rows.frozen.table.rows]
+                .map(|map| map.range::<[u8], _>(bounds).nth_back(WINDOW));
+            let start = of_maps.into_iter().flatten().map(|(key, _)| &**key).fold(of_blocks, Ord::max);
+            let mut found = Vec::new();
+            self.scan_until(forest, prefix, (&start[prefix.len()..], Some(&end)), &mut |key, value| {
+                found.push((concat(&[key]), concat(&[value])));
+                true
+            });
+            if !found.iter().rev().all(|(key, value)| sink(key, value)) {
+                return;
+            }
+            (end, dead) = (concat(&[start]), dead + usize::from(found.is_empty() && start == of_blocks));
+        }
+    }
+
+    /// `end` is a whole key, before which the scan ends.
+    fn scan_until(
+        &mut self,
+        forest: &Forest,
+        prefix: &[u8],
+        (from, end): (&[u8], Option<&[u8]>),
+        sink: &mut Sink<'_>,
+    ) {
         let (rows, from) = (&forest.rows, concat(&[prefix, from]));
         let (older, runs) = match self.blocks {
             Some(_) => (&rows.frozen.table.rows, &rows.trees[tree_of(prefix)].runs[..]),
@@ -121,7 +160,9 @@ impl<'a> Source<'a> {
         while self.refill(forest, runs, &mut cursors, (prefix, &from)) {
             let heads = maps.iter_mut().filter_map(|map| map.peek().copied());
             let lowest = heads.chain(cursors.iter().filter_map(Cursor::row)).min_by_key(|(key, _)| *key);
-            let Some((key, stored)) = lowest else { return };
+            let Some((key, stored)) = lowest.filter(|(key, _)| end.is_none_or(|end| *key < end)) else {
+                return;
+            };
             if let Some((rest, value)) = key.strip_prefix(prefix).zip(alive(forest, stored)) {
                 if let Some(fetched) = &mut self.fetched {
                     insert(fetched, key, &[stored]);

@@ -93,6 +93,12 @@ proptest! {
             let expected = model.range(from.clone()..vec![from[0] + 1]).map(|(key, it)| (key.clone(), it.1.clone()));
             let expected: Vec<_> = expected.collect();
             prop_assert!(scan(&one, &mut disk, &from) == expected && scan(&twin, &mut twin_disk, &from) == expected);
+            let (prefix, mut back) = (&from[..1], Vec::new());
+            Source::new(&mut disk).scan_back(&one, prefix, &from[1..], &mut |key, _| {
+                back.push([prefix, key].concat());
+                true
+            });
+            prop_assert!(model.range(prefix.to_vec()..from.clone()).map(|it| it.0).rev().eq(&back));
             disk.complete(&mut one);
             prop_assert_eq!(one.newest(), twin.newest());
             one.freeze(now, &[]);

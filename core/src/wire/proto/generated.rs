@@ -7,7 +7,7 @@ pub struct Command {
     pub acting_as: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(
         oneof = "command::Method",
-        tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42"
+        tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45"
     )]
     pub method: ::core::option::Option<command::Method>,
 }
@@ -91,6 +91,12 @@ pub mod command {
         UserDelete(super::UserDeleteRequest),
         #[prost(message, tag = "42")]
         UserDeletion(super::UserDeletionRequest),
+        #[prost(message, tag = "43")]
+        Export(super::ExportRequest),
+        #[prost(message, tag = "44")]
+        Import(super::ImportRequest),
+        #[prost(message, tag = "45")]
+        Confirm(super::ConfirmRequest),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -99,7 +105,7 @@ pub struct Frame {
     pub id: u64,
     #[prost(
         oneof = "frame::Content",
-        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42"
+        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45"
     )]
     pub content: ::core::option::Option<frame::Content>,
 }
@@ -187,6 +193,12 @@ pub mod frame {
         UserDelete(super::Revocation),
         #[prost(message, tag = "42")]
         UserDeletion(super::DeletionStatus),
+        #[prost(message, tag = "43")]
+        Export(super::Batch),
+        #[prost(message, tag = "44")]
+        Import(super::Imported),
+        #[prost(message, tag = "45")]
+        Confirm(super::Applied),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -262,6 +274,8 @@ pub struct RoomCreateRequest {
     pub retain_until_read: ::core::option::Option<bool>,
     #[prost(bool, optional, tag = "11")]
     pub immutable: ::core::option::Option<bool>,
+    #[prost(string, repeated, tag = "12")]
+    pub regions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NewMember {
@@ -312,6 +326,10 @@ pub struct RoomUpdateRequest {
     pub epoch: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "15")]
     pub expect_seq: ::core::option::Option<u64>,
+    #[prost(string, optional, tag = "16")]
+    pub detach: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "17")]
+    pub home: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RoomDeleteRequest {
@@ -471,6 +489,10 @@ pub struct HistoryRequest {
     pub consistency: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint64, optional, tag = "14")]
     pub epoch: ::core::option::Option<u64>,
+    #[prost(string, optional, tag = "15")]
+    pub order: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, optional, tag = "16")]
+    pub after: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadRequest {
@@ -517,6 +539,8 @@ pub struct ChangesRequest {
     pub limit: ::core::option::Option<u32>,
     #[prost(uint32, optional, tag = "4")]
     pub wait_ms: ::core::option::Option<u32>,
+    #[prost(bool, optional, tag = "5")]
+    pub global: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SubscribeRequest {
@@ -671,6 +695,8 @@ pub struct Error {
     pub cluster: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(message, repeated, tag = "11")]
     pub forks: ::prost::alloc::vec::Vec<ShardOp>,
+    #[prost(string, optional, tag = "12")]
+    pub home: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Session {
@@ -692,6 +718,10 @@ pub struct Session {
     pub recoveries: ::core::option::Option<u32>,
     #[prost(string, repeated, tag = "9")]
     pub features: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "10")]
+    pub region: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "11")]
+    pub peers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Limits {
@@ -727,6 +757,10 @@ pub struct ShardStatus {
     pub cluster: ::prost::alloc::string::String,
     #[prost(string, repeated, tag = "6")]
     pub features: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "7")]
+    pub region: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "8")]
+    pub peers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Revocation {
@@ -797,7 +831,7 @@ pub struct DeletedRoom {
     #[prost(bool, tag = "6")]
     pub duplicate: bool,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RoomDetails {
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
@@ -839,6 +873,14 @@ pub struct RoomDetails {
     pub hidden: ::core::option::Option<bool>,
     #[prost(bool, optional, tag = "20")]
     pub silenced: ::core::option::Option<bool>,
+    #[prost(string, optional, tag = "21")]
+    pub region: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "22")]
+    pub home: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "23")]
+    pub peers: ::prost::alloc::vec::Vec<Peer>,
+    #[prost(bool, optional, tag = "24")]
+    pub detached: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MemberPage {
@@ -1194,6 +1236,8 @@ pub struct Event {
     pub edited: ::core::option::Option<Edited>,
     #[prost(message, repeated, tag = "21")]
     pub reactions: ::prost::alloc::vec::Vec<Reaction>,
+    #[prost(message, optional, tag = "22")]
+    pub origin: ::core::option::Option<Origin>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Edited {
@@ -1310,11 +1354,86 @@ pub struct Change {
     pub trimmed: ::core::option::Option<Removal>,
     #[prost(bool, optional, tag = "6")]
     pub deleted: ::core::option::Option<bool>,
+    #[prost(uint64, optional, tag = "7")]
+    pub head: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Removal {
     #[prost(uint64, tag = "1")]
     pub first: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Origin {
+    #[prost(string, tag = "1")]
+    pub region: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub seq: u64,
+    #[prost(uint64, tag = "3")]
+    pub stamp: u64,
+    #[prost(string, tag = "4")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(bool, optional, tag = "5")]
+    pub superseded: ::core::option::Option<bool>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Peer {
+    #[prost(string, tag = "1")]
+    pub region: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub lag: u32,
+    #[prost(uint32, tag = "3")]
+    pub lag_ms: u32,
+    #[prost(bool, optional, tag = "4")]
+    pub detached: ::core::option::Option<bool>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExportRequest {
+    #[prost(string, tag = "1")]
+    pub room: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub to: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "3")]
+    pub after: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Batch {
+    #[prost(string, optional, tag = "1")]
+    pub batch: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "2")]
+    pub position: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, tag = "3")]
+    pub more: bool,
+    #[prost(uint32, tag = "4")]
+    pub lag: u32,
+    #[prost(bool, optional, tag = "5")]
+    pub gap: ::core::option::Option<bool>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImportRequest {
+    #[prost(string, tag = "1")]
+    pub room: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub batch: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Imported {
+    #[prost(string, tag = "1")]
+    pub position: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub imported: u32,
+    #[prost(uint64, tag = "3")]
+    pub op: u64,
+    #[prost(uint32, tag = "4")]
+    pub shard: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmRequest {
+    #[prost(string, tag = "1")]
+    pub room: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub to: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub position: ::prost::alloc::string::String,
 }
 source!(Command: id acting_as; method command::Method,
     publish Publish
@@ -1354,7 +1473,10 @@ source!(Command: id acting_as; method command::Method,
     report Report
     user_export UserExport
     user_delete UserDelete
-    user_deletion UserDeletion);
+    user_deletion UserDeletion
+    export Export
+    import Import
+    confirm Confirm);
 target!(Frame: id; content frame::Content,
     error Error
     push Push
@@ -1395,7 +1517,10 @@ target!(Frame: id; content frame::Content,
     report Report
     user_export UserExport
     user_delete UserDelete
-    user_deletion UserDeletion);
+    user_deletion UserDeletion
+    export Export
+    import Import
+    confirm Confirm);
 source!(ConnectRequest: token floors cluster);
 source!(RefreshRequest: token);
 source!(PingRequest:);
@@ -1404,11 +1529,11 @@ source!(StatusRequest:);
 source!(RevokeRequest: user all key idempotency_key);
 source!(RoomsRequest: before limit floors consistency hidden);
 source!(RoomOpenRequest: room);
-source!(RoomCreateRequest: room key idempotency_key kind members title meta slow_mode retain_bytes retain_until_read immutable);
+source!(RoomCreateRequest: room key idempotency_key kind members title meta slow_mode retain_bytes retain_until_read immutable regions);
 source!(NewMember: user role);
 source!(DirectOpenRequest: users);
 source!(RoomInfoRequest: room floors consistency epoch);
-source!(RoomUpdateRequest: room key idempotency_key title meta slow_mode retain_bytes retain_until_read immutable kind epoch expect_seq);
+source!(RoomUpdateRequest: room key idempotency_key title meta slow_mode retain_bytes retain_until_read immutable kind epoch expect_seq detach home);
 source!(RoomDeleteRequest: room key idempotency_key epoch expect_seq);
 source!(MembersRequest: room after limit floors consistency);
 source!(MemberSetRequest: room key idempotency_key user role muted epoch expect_seq);
@@ -1417,11 +1542,11 @@ source!(PublishRequest: room key idempotency_key body parent expect_seq epoch me
 source!(EditRequest: room key idempotency_key seq body epoch expect_seq mentions);
 source!(EraseRequest: room key idempotency_key seq epoch expect_seq);
 source!(ReactRequest: room key idempotency_key seq emoji remove epoch expect_seq);
-source!(HistoryRequest: room thread from before around since_time until_time limit current floors consistency epoch);
+source!(HistoryRequest: room thread from before around since_time until_time limit current floors consistency epoch order after);
 source!(ReadRequest: room seq epoch);
 source!(PresenceRequest: room after limit floors consistency);
 source!(ReceiptRequest: room seq floors consistency epoch);
-source!(ChangesRequest: after prefix limit wait_ms);
+source!(ChangesRequest: after prefix limit wait_ms global);
 source!(SubscribeRequest: room since last presence thread markers);
 source!(Position: epoch seq chain cluster);
 source!(UnsubscribeRequest: room);
@@ -1436,17 +1561,17 @@ source!(UserExportRequest: user after);
 source!(UserDeleteRequest: user key idempotency_key erase);
 source!(UserDeletionRequest: user after);
 target!(Empty:);
-target!(Error: code name temporary message action retry_after_ms seq member committed cluster forks);
-target!(Session: session user cluster ping_ms server_time expires_at limits recoveries features);
+target!(Error: code name temporary message action retry_after_ms seq member committed cluster forks home);
+target!(Session: session user cluster ping_ms server_time expires_at limits recoveries features region peers);
 target!(Limits: frame body inflight questions rooms);
 target!(Identity: user expires_at);
-target!(ShardStatus: view primary replicas commit cluster features);
+target!(ShardStatus: view primary replicas commit cluster features region peers);
 target!(Revocation: before op shard duplicate);
 target!(Commit: seq epoch op shard index time chain duplicate);
 target!(RoomHead: epoch head chain op shard);
 target!(CreatedRoom: room epoch head op shard);
 target!(DeletedRoom: room epoch op shard duplicate);
-target!(RoomDetails: kind title meta slow_mode retain_bytes retain_until_read immutable epoch first head role muted muted_until read unread op shard mentions hidden silenced);
+target!(RoomDetails: kind title meta slow_mode retain_bytes retain_until_read immutable epoch first head role muted muted_until read unread op shard mentions hidden silenced region home peers detached);
 target!(MemberPage: members more count op shard);
 target!(Member: user role muted muted_until read);
 target!(Inbox: rooms unread more before op shard partial ops mentions);
@@ -1477,7 +1602,7 @@ target!(Push: room; kind push::Kind,
     going_away GoingAway
     marker Marker
     blocks_changed BlocksChanged);
-target!(Event: seq epoch op shard index time author key kind chain salt content_type body parent thread_seq replies last_reply erased content edited reactions);
+target!(Event: seq epoch op shard index time author key kind chain salt content_type body parent thread_seq replies last_reply erased content edited reactions origin);
 target!(Edited: seq time);
 target!(Reaction: emoji count own);
 target!(Live: seq);
@@ -1489,5 +1614,12 @@ target!(RoomChange: removed head role muted muted_until read unread mentions hid
 target!(Marker: user seq);
 target!(GoingAway: code delay_ms jitter_ms);
 target!(ChangePage: items cursor more partial);
-target!(Change: room epoch event gap trimmed deleted);
+target!(Change: room epoch event gap trimmed deleted head);
 target!(Removal: first);
+target!(Origin: region seq stamp id superseded);
+target!(Peer: region lag lag_ms detached);
+source!(ExportRequest: room to after);
+target!(Batch: batch position more lag gap);
+source!(ImportRequest: room batch);
+target!(Imported: position imported op shard);
+source!(ConfirmRequest: room to position);

@@ -12,6 +12,7 @@ use crate::pool::Full;
 use crate::types::TenantId;
 use crate::wire::chat::{Command, Erase, KIND_MESSAGE, Publish};
 use crate::wire::codec::{Malformed, Put, Reader};
+use crate::wire::global::GlobalChange;
 use crate::wire::people::PersonChange;
 use crate::wire::splits::SplitStep;
 
@@ -72,6 +73,9 @@ pub enum Action<'a> {
     /// A step in a split of this tenant.
     #[doc(hidden)]
     Split(TenantId, SplitStep<'a>),
+    /// A relay's command for a global room.
+    #[doc(hidden)]
+    Global(Subject<'a>, GlobalChange<'a>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -189,6 +193,7 @@ impl<'a> Action<'a> {
             Self::Delete(subject, _)
             | Self::Read(subject, _)
             | Self::Revoke(subject, _)
+            | Self::Global(subject, _)
             | Self::Person(subject, _) => {
                 Command::RoomOpen { tenant: subject.tenant, room: subject.room, user: subject.user }
             }
@@ -214,8 +219,8 @@ impl<'a> Action<'a> {
     }
 
     /// Whether it needs release 3 even without a guard.
-    pub(crate) fn is_about_people(&self) -> bool {
-        matches!(self, Self::Person(..) | Self::Entry(_, Change::Report | Change::Depart))
+    pub(crate) fn needs_strict(&self) -> bool {
+        matches!(self, Self::Person(..) | Self::Global(..) | Self::Entry(_, Change::Report | Change::Depart))
     }
 
     /// Whether it is a message without a parent, which fills no table that has a quota.
@@ -235,6 +240,7 @@ impl<'a> Action<'a> {
             Self::Grow(capacity) => out.put_u8(6).and_then(|()| capacity.encode(out)),
             Self::Split(_, step) => out.put_u8(9).and_then(|()| step.encode(out)),
             Self::TrackChanges => out.put_u8(7),
+            Self::Global(_, change) => out.put_u8(10).and_then(|()| change.encode(out)),
             Self::Person(_, change) => out.put_u8(8).and_then(|()| change.encode(out)),
         }
     }
@@ -253,6 +259,7 @@ impl<'a> Action<'a> {
             (7, _) => Self::TrackChanges,
             (8, _) => Self::Person(subject, PersonChange::decode(fields)?),
             (9, _) => Self::Split(subject.tenant, SplitStep::decode(fields)?),
+            (10, _) => Self::Global(subject, GlobalChange::decode(fields)?),
             _ => return Err(Malformed),
         };
         if action.carrier() == carrier { Ok(action) } else { Err(Malformed) }

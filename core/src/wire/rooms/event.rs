@@ -1,10 +1,10 @@
 //! The feed events about members, deletions and revocations. They occur only once these features are used, because
 //! an edge of release 0.1.0 stops reading an op at the first one.
 
-use super::{Length, Role, fingerprint, flag};
+use super::{Length, Role, flag};
 use crate::pool::Full;
 use crate::types::TenantId;
-use crate::wire::chat::Erase;
+use crate::wire::chat::Publish;
 use crate::wire::codec::{Malformed, Put, Reader};
 
 /// A user's state in a room.
@@ -84,9 +84,9 @@ pub(crate) const DELETED: u8 = 7;
 pub(crate) const REVOKED: u8 = 8;
 
 impl<'a> ShardEvent<'a> {
-    pub(crate) fn erasure(erase: &Erase<'a>, counts: Membership) -> Self {
-        let state = Membership { read: erase.seq, seen: fingerprint(erase.author), ..counts };
-        Self::Activity { tenant: erase.tenant, room: erase.room, author: "", state }
+    pub(crate) fn erasure(entry: &Publish<'a>, (seq, author): (u64, u64), counts: Membership) -> Self {
+        let state = Membership { read: seq, seen: author, ..counts };
+        Self::Activity { tenant: entry.tenant, room: entry.room, author: "", state }
     }
 
     pub fn encode(&self, out: &mut impl Put) -> Result<(), Full> {

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use zerocopy::{FromBytes as _, IntoBytes as _};
 
 use super::{KIND_REACTION, KIND_ROOM, Length, RoomCommand, RoomKind, flag, optional, put_optional};
 use crate::errors::ErrorCode;
@@ -15,6 +16,7 @@ use crate::pool::Full;
 use crate::wire::chat::{Command, Erase, KIND_MESSAGE, Key, MessageEvent};
 use crate::wire::codec::{Malformed, Put, Reader};
 use crate::wire::entry::Digest;
+use crate::wire::global::RegionChange;
 use crate::wire::shares::Terms;
 
 /// The first release that executes guards, and whose rules of chat leave no way around a restriction.
@@ -24,8 +26,9 @@ pub(super) const GUARD: u8 = 8;
 /// The command kind of [`Terms`], which a command or its guard follows, and the bytes that they add.
 const TERMS: u8 = 9;
 const TERMS_BYTES: usize = 4 + 1 + 4;
-/// Precedes a guard's mentions, in the place of its finding.
+/// These precede a guard's mentions and regions, in the place of its finding.
 const MENTIONS: u8 = 0x80;
+const REGIONS: u8 = 0x81;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Guard<'a> {
@@ -38,6 +41,7 @@ pub(crate) struct Guard<'a> {
     pub(crate) finding: Finding,
     /// The encoded [names](crate::wire::people::names) of the users whom a message or an edit mentions.
     pub(crate) mentions: Option<&'a [u8]>,
+    pub(crate) regions: Option<&'a RegionChange>,
 }
 
 /// What the edge has read of the entry that a command names.
@@ -88,19 +92,28 @@ pub fn encode_erasure(erase: Erase<'_>, entry: &MessageEvent<'_>, out: &mut Vec<
     Guarded { terms: None, guard, command: Command::Erase(erase).into() }.encode(out)
 }
 
+/// The texts in the body of a reaction or of a change of settings.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Texts<'a> {
+    pub(crate) emoji: Option<Cow<'a, str>>,
+    remove: bool,
+    pub(crate) title: Option<Cow<'a, str>>,
+    #[serde(borrow)]
+    pub(crate) meta: Option<&'a RawValue>,
+}
+
+impl<'a> Texts<'a> {
+    #[inline(never)]
+    pub(crate) fn of(body: &'a [u8]) -> Self {
+        serde_json::from_slice(body).unwrap_or_default()
+    }
+}
+
 impl Finding {
     /// What the shard must know to erase an entry.
     pub(crate) fn of(entry: &MessageEvent<'_>) -> Self {
-        #[derive(Default, Deserialize)]
-        #[serde(default)]
-        struct Texts<'a> {
-            emoji: Option<Cow<'a, str>>,
-            remove: bool,
-            title: Option<Cow<'a, str>>,
-            #[serde(borrow)]
-            meta: Option<&'a RawValue>,
-        }
-        let body = || serde_json::from_slice::<Texts<'_>>(entry.body).unwrap_or_default();
+        let body = || Texts::of(entry.body);
         let texts = match entry.kind {
             _ if entry.erased.is_some() => return Self::Erased,
             KIND_MESSAGE => return Self::Nothing,
@@ -129,6 +142,10 @@ impl<'a> Guard<'a> {
             out.put_u8(MENTIONS)?;
             out.put_long(names)?;
         }
+        if let Some(change) = self.regions {
+            out.put_u8(REGIONS)?;
+            out.put_long(change.as_bytes())?;
+        }
         match self.finding {
             Finding::Nothing => out.put_u8(0),
             Finding::Refusal(error, seq) => {
@@ -152,8 +169,10 @@ impl<'a> Guard<'a> {
         let (epoch, head) = (optional(fields, Reader::u64)?, optional(fields, Reader::u64)?);
         let kind = optional(fields, |fields| RoomKind::from_code(fields.u8()?))?;
         let key = optional(fields, |fields| fields.array().map(Key))?;
-        let mentions =
-            fields.rest().starts_with(&[MENTIONS]).then(|| fields.u8().and(fields.long())).transpose()?;
+        let mut part =
+            |mark| fields.rest().starts_with(&[mark]).then(|| fields.u8().and(fields.long())).transpose();
+        let (mentions, regions) = (part(MENTIONS)?, part(REGIONS)?);
+        let regions = regions.map(RegionChange::ref_from_bytes).transpose().map_err(|_| Malformed)?;
         let finding = match fields.u8()? {
             0 => Finding::Nothing,
             1 => Finding::Refusal(ErrorCode::from_code(fields.u32()?).ok_or(Malformed)?, fields.u64()?),
@@ -166,7 +185,7 @@ impl<'a> Guard<'a> {
             4 => Finding::Parent { is_message: flag(fields)?, epoch: fields.u64()? },
             _ => return Err(Malformed),
         };
-        Ok(Self { epoch, head, kind, key, finding, mentions })
+        Ok(Self { epoch, head, kind, key, finding, mentions, regions })
     }
 }
 

@@ -10,7 +10,7 @@ pub use self::command::{
     Action, Change, Context, Marker, MemberList, Quotas, RoomCommand, Settings, Subject,
 };
 pub use self::event::{Membership, ShardEvent};
-pub(crate) use self::guard::{Finding, Guard, Guarded, UnfitParent, fingerprint, plain_emoji};
+pub(crate) use self::guard::{Finding, Guard, Guarded, Texts, UnfitParent, fingerprint, plain_emoji};
 pub use self::guard::{STRICT_RELEASE, encode_erasure};
 pub use self::query::{Annotation, Asker, InboxItem, MemberItem, RoomInfo, RoomQuery};
 use super::chat::Key;

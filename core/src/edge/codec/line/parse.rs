@@ -9,6 +9,7 @@ use crate::edge::api::{
 };
 use crate::errors::ErrorCode;
 use crate::types::ShardId;
+use crate::wire::global::Order;
 use crate::wire::page::Span;
 
 /// Content type of a body published through the line protocol.
@@ -161,6 +162,7 @@ fn history<'a>(parent: Option<u64>, rest: &str) -> Result<Request<'a>, Refusal> 
         return Err(ErrorCode::Malformed.into());
     }
     let span = span.unwrap_or(Span::Newest);
-    let range = HistoryRange { thread, span, limit: limit.min(PAGE_MAX), is_current: false };
+    let range =
+        HistoryRange { thread, span, limit: limit.min(PAGE_MAX), is_current: false, order: Order::Arrival };
     Ok(Request::History(range, Consistency::default()))
 }

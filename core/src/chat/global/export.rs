@@ -1,0 +1,277 @@
+//! The query `export`, which makes the next batch for a peer.
+//!
+//! Invariant: a batch continues at the peer's place only if this copy has the same chain value there. Otherwise this copy has
+//! lost entries, and is read again from its start.
+
+use alloc::vec::Vec;
+
+use serde_json::value::RawValue;
+use zerocopy::IntoBytes as _;
+use zerocopy::little_endian::U64;
+
+use crate::chat::answer::{begin, refuse};
+use crate::chat::history;
+use crate::chat::history::budget::{BLOCKS_MAX, BlockBudget, or_partial};
+use crate::chat::rows::global::{decode_fact, ended_key};
+use crate::chat::rows::{Tag, key_of, number_of};
+use crate::chat::state::{Chat, NEVER_FULL};
+use crate::chat::tables::{self, GlobalRow, RoomId, Row as _, records};
+use crate::errors::ErrorCode;
+use crate::machine::{PutAnswer, Unanswered};
+use crate::store::history::reader::Blocks;
+use crate::store::rows::{Source, concat};
+use crate::types::TenantId;
+use crate::wire::chat::KIND_MESSAGE;
+use crate::wire::codec::Reader;
+use crate::wire::entry::Digest;
+use crate::wire::global::{
+    Batch, BatchHead, Entry, EntryId, Fact, Field, IS_ERASED, IS_UNANNOUNCED, Intent, Item, ItemHead,
+    PeerPosition, Place, Provenance, Region,
+};
+use crate::wire::rooms::{KIND_EDIT, Texts};
+
+/// The limits of a batch. Its first item may exceed the bytes.
+const ITEMS_MAX: u32 = 256;
+const BYTES_MAX: usize = 32 * 1024;
+const DELETIONS_MAX: usize = 256;
+/// The tag of the place after the items of state.
+const AFTER_STATE: U64 = U64::MAX_VALUE;
+
+/// The items of a batch.
+struct Items {
+    bytes: Vec<u8>,
+    most: usize,
+    end: Place,
+    has_more: bool,
+    is_gap: bool,
+}
+
+impl Items {
+    /// Returns false if it does not fit.
+    #[inline(never)]
+    fn put(&mut self, item: &Item<'_>) -> bool {
+        let before = self.bytes.len();
+        item.encode(&mut self.bytes).expect(NEVER_FULL);
+        self.has_more |= before > 0 && self.bytes.len() > self.most;
+        if self.has_more {
+            self.bytes.truncate(before);
+        } else {
+            self.end = item.head.place;
+        }
+        !self.has_more
+    }
+}
+
+fn tag_of(chain: &Digest) -> U64 {
+    U64::from_bytes(*chain.0.first_chunk().expect("32 bytes"))
+}
+
+#[cold]
+pub(crate) fn export(
+    chat: &Chat,
+    (tenant, name): (TenantId, &str),
+    (ends, after, clock): ([Region; 2], PeerPosition, u64),
+    blocks: &mut dyn Blocks,
+    answer: &mut dyn PutAnswer,
+) -> Result<(), Unanswered> {
+    let id = chat.rooms.find(&chat.forest, tenant, name);
+    let copy = id.and_then(|id| {
+        tables::global(&chat.forest, id).and_then(|row| Some((id, row, row.roles.find_peer(&ends[1])?)))
+    });
+    let (mut head, mut intent, mut lag) =
+        (BatchHead { to: 1, clock: clock.into(), ..BatchHead::default() }, Intent::End, 0);
+    head.roles.regions[..2].copy_from_slice(&ends);
+    let mut items = Items {
+        bytes: Vec::new(),
+        most: BYTES_MAX.min(answer.remaining() / 2),
+        end: after.place,
+        has_more: false,
+        is_gap: false,
+    };
+    if let Some((id, row, to)) = copy {
+        head = BatchHead {
+            roles: row.roles,
+            to: to as u8,
+            room_kind: chat.details(id).kind,
+            after: PeerPosition { room: row.room, ..after },
+            ..head
+        };
+        if row.roles.is_linked(to) {
+            intent = if after.room == row.room { Intent::Entries } else { Intent::Probe };
+            lag = chat.room_row(id).head - chat.base(id) - row.confirmed[to].get();
+        }
+        if intent == Intent::Entries {
+            chat.fill(id, &mut items, blocks)?;
+        }
+    }
+    if intent != Intent::Entries {
+        let mut source = Source::new(blocks);
+        source.scan(&chat.forest, &ended_key(tenant, name, &[]), &[], &mut |room, _| {
+            items.bytes.extend_from_slice(room);
+            items.bytes.len() < DELETIONS_MAX * room.len()
+        });
+        source.check()?;
+    }
+    let bytes = if intent == Intent::Entries && items.bytes.is_empty() {
+        Vec::new()
+    } else {
+        Batch { intent, head: &head, rest: &items.bytes }.to_bytes()
+    };
+    let position = if intent == Intent::Entries {
+        PeerPosition { place: items.end, ..after }
+    } else {
+        PeerPosition::default()
+    };
+    let missing = copy
+        .is_none()
+        .then(|| chat.missing_room(tenant, name))
+        .filter(|it| *it != ErrorCode::RoomUnknown || items.bytes.is_empty());
+    let is_too_large =
+        crate::wire::chat::ANSWER_HEAD + size_of_val(&position) + bytes.len() > answer.remaining();
+    if let Some(error) =
+        chat.check_owned(tenant, name).err().or(missing).or(is_too_large.then_some(ErrorCode::BodyTooLarge))
+    {
+        refuse(chat, error, None, answer);
+    } else if let Some(mut page) = begin(chat, None, None, answer) {
+        page.put([position.as_bytes(), &bytes]);
+        page.set_numbers([lag, 0]);
+        page.finish_both(items.has_more || intent == Intent::Probe, items.is_gap);
+    }
+    Ok(())
+}
+
+impl Chat {
+    /// Adds what follows the end of `items`.
+    fn fill(&self, id: RoomId, items: &mut Items, blocks: &mut dyn Blocks) -> Result<(), Unanswered> {
+        let (Place { seq, tag }, base, first, room) =
+            (items.end, self.base(id), self.first(id), self.room_row(id));
+        let (at, has_state) =
+            (base.saturating_add(seq.get()), first > base + 1 || GlobalRow::at(&self.forest, id).has_gap > 0);
+        let is_valid = match at {
+            _ if at < first => at + 1 == first && (seq > 0 || tag == AFTER_STATE),
+            _ if at >= room.head => at == room.head && tag == tag_of(&room.chain),
+            _ => tag == history::read_one(self, (id, at), blocks, |record| Ok(tag_of(&record.chain)))?,
+        };
+        if is_valid || !has_state {
+            return self.put_entries(id, if is_valid { at + 1 } else { first }, items, blocks);
+        }
+        let cursor = if seq == 0 { tag.get().wrapping_add(1) } else { 0 };
+        items.is_gap = at < first - 1 && cursor <= 1;
+        let mut source = Source::new(blocks);
+        self.put_state(&mut source, (id, cursor), items);
+        let place = Place { seq: (first - 1 - base).into(), tag: AFTER_STATE };
+        items.put(&Item { head: ItemHead { place, ..ItemHead::default() }, ..Item::default() });
+        items.has_more = true;
+        Ok(source.check()?)
+    }
+
+    /// Adds the members and settings from a hash on.
+    fn put_state(&self, source: &mut Source<'_>, (id, from): (RoomId, u64), items: &mut Items) {
+        let settings = tables::settings(&self.forest, id);
+        source.scan(
+            &self.forest,
+            &concat(&[&[Tag::Version as u8], &id.to_be_bytes()]),
+            &from.to_be_bytes(),
+            &mut |key, value| {
+                let mut facts = Vec::new();
+                if let Some(fact) = key
+                    .get(8..)
+                    .zip(value.get(size_of::<EntryId>()..))
+                    .and_then(|(key, value)| decode_fact(key, value))
+                {
+                    put_fact(
+                        fact,
+                        [settings.map(|it| it.title.get()), settings.map(|it| it.meta.get()), None],
+                        &mut facts,
+                    );
+                }
+                let (place, origin) = (
+                    Place { seq: U64::ZERO, tag: number_of(key).into() },
+                    Provenance::new(EntryId::of(value), 0, false),
+                );
+                items.put(&Item {
+                    head: ItemHead { place, origin, ..ItemHead::default() },
+                    facts: &facts,
+                    ..Item::default()
+                })
+            },
+        );
+    }
+
+    fn put_entries(
+        &self,
+        id: RoomId,
+        from: u64,
+        items: &mut Items,
+        blocks: &mut dyn Blocks,
+    ) -> Result<(), Unanswered> {
+        let (head, mut events) = (self.room_row(id).head, Vec::new());
+        if from > head {
+            return Ok(());
+        }
+        let mut budget = BlockBudget::new(blocks, BLOCKS_MAX - 1);
+        let read = history::read(
+            self,
+            &mut history::ascending(self, id, (from, head), ITEMS_MAX),
+            &mut budget,
+            |record| {
+                records::entry(&self.forest, record)?.encode(&mut events).expect(NEVER_FULL);
+                Ok(events.len() < 2 * items.most)
+            },
+        );
+        or_partial(read, budget.is_exhausted)?;
+        let (mut events, mut source) = (Reader::new(&events), Source::new(blocks));
+        while let (false, Ok(entry)) = (items.has_more, Entry::decode(&mut events)) {
+            self.put_entry(&mut source, id, &entry, items);
+        }
+        items.has_more = self.base(id) + items.end.seq.get() < head;
+        Ok(source.check()?)
+    }
+
+    fn put_entry(&self, source: &mut Source<'_>, id: RoomId, entry: &Entry<'_>, items: &mut Items) {
+        let (own, mut facts) = ((id, self.base(id) + entry.seq), Vec::new());
+        if matches!(entry.kind, KIND_MESSAGE | KIND_EDIT) {
+            let message = if entry.kind == KIND_EDIT { (id, self.base(id) + entry.parent) } else { own };
+            for (user, _) in self.mentioned(source, message).iter().filter(|(_, added)| *added <= entry.seq) {
+                put_fact(Fact { text: user, ..Fact::of(Field::Mention, 0) }, [None; 3], &mut facts);
+            }
+        } else {
+            let Texts { title, meta, emoji, .. } = Texts::of(entry.body);
+            source.scan(&self.forest, &key_of(Tag::Fact as u8, own, &[]), &[], &mut |key, value| {
+                let texts = [title.as_deref(), meta.map(RawValue::get), emoji.as_deref()];
+                decode_fact(key, value).map(|fact| put_fact(fact, texts, &mut facts)).is_some()
+            });
+        }
+        let trace = self.trace(source, own);
+        let is_unannounced = trace
+            .as_ref()
+            .is_some_and(|it| it.was_erased && !it.is_announced && !self.is_of_erased(source, id, it));
+        let head = ItemHead {
+            place: Place { seq: entry.seq.into(), tag: tag_of(&entry.chain) },
+            origin: entry.origin.map(|(origin, _)| *origin).unwrap_or_default(),
+            target: trace.map(|it| it.target).unwrap_or_default(),
+            kind: entry.kind,
+            flags: entry.erased.map_or(0, |_| IS_ERASED) | if is_unannounced { IS_UNANNOUNCED } else { 0 },
+            salt: entry.salt,
+        };
+        let content = entry.erased.as_ref().map_or(entry.body, |digest| &digest.0);
+        items.put(&Item {
+            head,
+            author: entry.author,
+            content_type: entry.content_type,
+            content,
+            facts: &facts,
+        });
+    }
+}
+
+/// Encodes a fact with the title, `meta` or emoji that its row lacks.
+fn put_fact(fact: Fact<'_>, [title, meta, emoji]: [Option<&str>; 3], out: &mut Vec<u8>) {
+    let text = match fact.field {
+        Field::Title => title,
+        Field::Meta => meta,
+        Field::Reaction => emoji,
+        _ => None,
+    };
+    Fact { text: text.unwrap_or(fact.text), ..fact }.encode(out).expect(NEVER_FULL);
+}

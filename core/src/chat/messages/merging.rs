@@ -1,0 +1,118 @@
+//! Reactions and erasures in a global room.
+//!
+//! Invariant: their result depends only on the set of entries, and not on the order in which those arrive.
+
+use zerocopy::IntoBytes as _;
+
+use super::erase::has_parts;
+use crate::chat::rows::global::{Trace, latest_key, ranked_key};
+use crate::chat::rows::messages::{ERASED, MessageId, part_key};
+use crate::chat::state::{Chat, Turn};
+use crate::chat::tables::{self, Row as _, SettingsRow, Text};
+use crate::errors::ErrorCode;
+use crate::store::rows::Source;
+use crate::wire::chat::KIND_MESSAGE;
+use crate::wire::global::{EntryId, Fact, Field};
+use crate::wire::rooms::{KIND_EDIT, KIND_REACTION, KIND_ROOM};
+
+/// The reactions of one user to one message that all regions may add together, and those that fit their row. Only a region
+/// that has lost entries can exceed its part.
+pub(super) const SHARED_REACTIONS_MAX: usize = 24;
+const STORED_REACTIONS_MAX: usize = 29;
+
+impl Chat {
+    /// Applies a reaction if it is the last of its user and emoji. Returns whether that has changed the message.
+    #[cold]
+    pub(in crate::chat) fn merge_reaction(
+        &mut self,
+        message: MessageId,
+        (user, entry): (&str, EntryId),
+        fact: &Fact<'_>,
+    ) -> bool {
+        let source = &mut Source::fetched();
+        if entry < self.setter_of(source, &latest_key(message, user, fact.number)) {
+            return false;
+        }
+        self.note_latest(message, (user, entry), fact.number);
+        let (own, is_on) = (self.own_emoji(source, message, user), fact.code > 0 && !fact.text.is_empty());
+        let changes =
+            is_on != own.contains(&fact.number.to_be_bytes()) && (!is_on || own.len() < STORED_REACTIONS_MAX);
+        if changes {
+            self.set_reaction(message, user, fact.number, is_on.then_some(fact.text.as_bytes()));
+        }
+        changes
+    }
+
+    pub(in crate::chat) fn note_latest(
+        &mut self,
+        message: MessageId,
+        (user, entry): (&str, EntryId),
+        emoji: u64,
+    ) {
+        let life = self.life_of(message);
+        self.forest.rows.put(&latest_key(message, user, emoji), life, entry.as_bytes());
+    }
+
+    /// Whether an entry's content is gone, also if it went with its message.
+    pub(in crate::chat) fn has_lost_content(&self, source: &mut Source<'_>, id: u32, trace: &Trace) -> bool {
+        trace.was_erased || trace.is_announced || self.is_of_erased(source, id, trace)
+    }
+
+    pub(in crate::chat) fn is_of_erased(&self, source: &mut Source<'_>, id: u32, trace: &Trace) -> bool {
+        trace.is_part() && self.summary(source, (id, trace.parent)).flags & ERASED != 0
+    }
+
+    /// Erases an entry that a user has erased in another region.
+    #[cold]
+    pub(in crate::chat) fn erase_merged(
+        &mut self,
+        turn: Turn,
+        entry: MessageId,
+        trace: &Trace,
+        user: &str,
+    ) -> Result<(), ErrorCode> {
+        let ((id, position), flags) = (entry, self.summary(&mut Source::fetched(), entry).flags);
+        self.reserve_erasure(entry, user, has_parts(flags))?;
+        if trace.kind == KIND_MESSAGE {
+            self.erase_rows(turn, entry, flags, has_parts(flags));
+        }
+        self.retract(entry);
+        let (tag, tenant) = (tables::name_tag(tables::room_name(&self.forest, id)), self.room_row(id).tenant);
+        self.dedup.erase(&mut self.forest, (id, tag, position), (tenant, trace.author()), trace.key);
+        Ok(())
+    }
+
+    /// Removes the edit, reaction, title or `meta` that an erased entry has set, unless a later entry has replaced it.
+    #[cold]
+    pub(super) fn retract(&mut self, entry: MessageId) {
+        let (source, (id, position)) = (&mut Source::fetched(), entry);
+        let Some(trace) = self.trace(source, entry) else { return };
+        let message = (id, trace.parent);
+        match (trace.kind, self.details(id).settings.get().checked_sub(1)) {
+            (KIND_EDIT, _) => {
+                self.forest.rows.remove(&part_key(message, KIND_EDIT, position));
+                self.forest.rows.remove(&ranked_key(message, Some(trace.id)));
+            }
+            (KIND_REACTION, _) => {
+                let emoji = self.emoji_of(source, entry);
+                if self.setter_of(source, &latest_key(message, trace.author(), emoji)) == trace.id {
+                    self.set_reaction(message, trace.author(), emoji, None);
+                }
+                self.forest.rows.drop_removed_text();
+            }
+            (KIND_ROOM, Some(slot)) => {
+                let [has_title, has_meta] = [Field::Title, Field::Meta].map(|field| {
+                    self.setter_of(source, &self.version_key(id, &Fact::of(field, 0))) == trace.id
+                });
+                let row = SettingsRow::at_mut(&mut self.forest, slot);
+                if has_title {
+                    row.title = Text::new("");
+                }
+                if has_meta {
+                    row.meta = Text::new("");
+                }
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,296 @@
+//! The rows of a global room, which map the ids of its entries to their positions and decide between concurrent changes.
+//!
+//! Invariant: a copy has a prefix of each *run*, the entries that one region wrote without having lost any in between. A run's
+//! last stamp therefore tells whether an entry was here before it expired.
+
+use zerocopy::IntoBytes as _;
+use zerocopy::little_endian::U64;
+
+use super::messages::MessageId;
+use super::people::person_key;
+use super::{Tag, key_of};
+use crate::chat::names::{StoredName, is_long_name};
+use crate::chat::state::{Chat, SECOND, Turn};
+use crate::chat::tables::{self, GlobalRow, RoomId, Row as _};
+use crate::store::rows::{Bytes, Life, Source, concat, pack, unpack};
+use crate::types::TenantId;
+use crate::wire::chat::{KIND_ERASURE, KIND_MESSAGE, Key, MessageEvent};
+use crate::wire::entry::Digest;
+use crate::wire::global::{EntryId, Fact, Field, Provenance};
+use crate::wire::rooms::{KIND_EDIT, KIND_REACTION, fingerprint};
+
+/// How long a run and a deleted room are remembered, which bounds the age of a backup that a peer may restore.
+const REMEMBERED: u64 = 400 * 86_400 * SECOND;
+/// The kinds of part that rank a message's edits, and that name a user's last reaction with an emoji.
+const RANKED: u8 = 0x80;
+const LATEST: u8 = 0x81;
+
+/// What execution needs to know of an entry, since it cannot read history.
+#[derive(Clone, Debug)]
+pub(crate) struct Trace {
+    pub(crate) id: EntryId,
+    /// Its parent, or the entry that it erases. `parent` is the position of the former, or zero.
+    pub(crate) target: EntryId,
+    pub(crate) parent: u64,
+    pub(crate) kind: u8,
+    /// It has arrived erased, and an entry has announced its erasure.
+    pub(crate) was_erased: bool,
+    pub(crate) is_announced: bool,
+    pub(crate) key: Key,
+    /// The stored name, and the fingerprint of a long one.
+    author: Bytes,
+    long_author: u64,
+}
+
+impl Trace {
+    pub(crate) fn author(&self) -> &str {
+        core::str::from_utf8(&self.author).unwrap_or_default()
+    }
+
+    pub(crate) fn author_fingerprint(&self) -> u64 {
+        if self.long_author > 0 { self.long_author } else { fingerprint(self.author()) }
+    }
+
+    pub(crate) fn is_part(&self) -> bool {
+        matches!(self.kind, KIND_EDIT | KIND_REACTION)
+    }
+}
+
+/// The key of an edit among those of its message, or their prefix. The last in the merged order is the first.
+pub(crate) fn ranked_key(message: MessageId, edit: Option<EntryId>) -> Bytes {
+    let mut key = key_of(Tag::Part as u8, message, &[RANKED]);
+    edit.inspect(|id| key.extend_from_slice(&id.to_bytes().map(|byte| !byte)));
+    key
+}
+
+#[inline(never)]
+pub(crate) fn latest_key(message: MessageId, user: &str, emoji: u64) -> Bytes {
+    key_of(
+        Tag::Part as u8,
+        message,
+        &concat(&[&[LATEST], &emoji.to_be_bytes(), StoredName::of(user).as_bytes()]),
+    )
+}
+
+/// The key of a deleted room with this id, or the prefix of all that had its name.
+pub(crate) fn ended_key(tenant: TenantId, name: &str, room: &[u8]) -> Bytes {
+    person_key(Tag::Ended, (tenant, name), room)
+}
+
+/// A fact from the end of its row's key, and from the end of its value. Only a member's has its text.
+pub(crate) fn decode_fact<'a>(key: &'a [u8], mut value: &[u8]) -> Option<Fact<'a>> {
+    let ((field, user), [number, code]) = (key.split_first()?, unpack(&mut value));
+    Some(Fact {
+        field: Field::from_code(*field)?,
+        code: code as u8,
+        number,
+        text: core::str::from_utf8(user).ok()?,
+    })
+}
+
+/// A number that is never zero, and that a region which has lost entries does not get a second time.
+pub(crate) fn unique_number(turn: Turn, salt: &[u8]) -> U64 {
+    let Digest(digest) = Digest::of(&concat(&[salt, &pack(&[turn.time, turn.op])]));
+    U64::from_bytes(*digest.first_chunk().expect("32 bytes")) | 1
+}
+
+impl Chat {
+    pub(in crate::chat) fn is_global(&self, id: RoomId) -> bool {
+        tables::global(&self.forest, id).is_some()
+    }
+
+    /// The origin of this region's next entry. No edge keeps its session across a restore or a fork, so a new one begins a new run.
+    #[cold]
+    pub(in crate::chat) fn next_origin(&mut self, turn: Turn, id: RoomId, salt: &[u8]) -> Provenance {
+        let seq = self.room_row(id).head + 1 - self.base(id);
+        let row = GlobalRow::at_mut(&mut self.forest, id);
+        if row.run_since <= turn.session {
+            (row.run, row.run_since) = (unique_number(turn, salt).to_bytes(), turn.op.into());
+            row.run[0] = row.roles.own;
+        }
+        let stamp = turn.now.max(row.highest.get().saturating_add(1));
+        Provenance::new(EntryId { run: row.run, ..EntryId::at(stamp) }, seq, false)
+    }
+
+    /// The prefix of the merged order of a room, or of the thread whose parent has this position.
+    pub(in crate::chat) fn merged_key(&self, id: RoomId, parent: u64, entry: &[u8]) -> Bytes {
+        key_of(Tag::Merged as u8, (id, parent.max(self.base(id))), &concat(&[&[u8::from(parent > 0)], entry]))
+    }
+
+    #[inline(never)]
+    pub(in crate::chat) fn position_of(
+        &self,
+        source: &mut Source<'_>,
+        id: RoomId,
+        entry: EntryId,
+    ) -> Option<u64> {
+        let row =
+            (entry.stamp() > 0).then(|| self.row(source, &self.merged_key(id, 0, entry.as_bytes())))??;
+        Some(unpack::<1>(&mut &row[..])[0])
+    }
+
+    #[inline(never)]
+    pub(in crate::chat) fn trace(&self, source: &mut Source<'_>, entry: MessageId) -> Option<Trace> {
+        let row = self.row(source, &key_of(Tag::Trace as u8, entry, &[]))?;
+        let mut rest = &row[..];
+        let [kind, flags, parent, long_author] = unpack(&mut rest);
+        let mut next =
+            |is_there: bool| is_there.then(|| rest.split_off(..size_of::<EntryId>()).map(EntryId::of))?;
+        let id = next(true)?;
+        let (target, key) =
+            (next(flags & 4 != 0).unwrap_or_default(), Key(next(flags & 8 != 0).unwrap_or(id).to_bytes()));
+        let (kind, was_erased, is_announced) = (kind as u8, flags & 1 != 0, flags & 2 != 0);
+        Some(Trace {
+            id,
+            target,
+            parent,
+            kind,
+            was_erased,
+            is_announced,
+            key,
+            author: concat(&[rest]),
+            long_author,
+        })
+    }
+
+    /// Stores an entry's rows by position and by id. They last as long as the room's newest entry.
+    #[inline(never)]
+    pub(in crate::chat) fn put_trace(&mut self, (id, position): MessageId, trace: &Trace) {
+        let target = if trace.target.stamp() > 0 { trace.target.as_bytes() } else { &[] };
+        let key = if trace.key.0 == trace.id.to_bytes() { &[] } else { &trace.key.0[..] };
+        let bits = [!key.is_empty(), !target.is_empty(), trace.is_announced, trace.was_erased];
+        let flags = bits.into_iter().fold(0, |flags, bit| flags << 1 | u64::from(bit));
+        let numbers = pack(&[trace.kind.into(), flags, trace.parent, trace.long_author]);
+        let (life, by_id) =
+            (self.life_of((id, self.room_row(id).head)), self.merged_key(id, 0, trace.id.as_bytes()));
+        let value = concat(&[&numbers, trace.id.as_bytes(), target, key, &trace.author]);
+        self.forest.rows.put(&key_of(Tag::Trace as u8, (id, position), &[]), life, &value);
+        self.forest.rows.put(&by_id, life, &pack(&[position, trace.kind.into()]));
+    }
+
+    /// Writes the rows of the entry that has just become the head. Only an import gives `target`.
+    #[cold]
+    pub(in crate::chat) fn index_entry(
+        &mut self,
+        id: RoomId,
+        entry: &MessageEvent<'_>,
+        (own, target): (EntryId, Option<EntryId>),
+        named: u64,
+    ) {
+        let (source, base, kind) = (&mut Source::fetched(), self.base(id), entry.kind);
+        let (position, parent) = (base + entry.seq, if entry.parent > 0 { base + entry.parent } else { 0 });
+        let other = (named > 0).then(|| self.trace(source, (id, base + named))).flatten();
+        let is_in_order = target.is_none() || self.last_of_run(source, id, own) < own.stamp();
+        let trace = Trace {
+            id: own,
+            target: target.or(other.as_ref().map(|it| it.id)).unwrap_or_default(),
+            parent,
+            kind,
+            was_erased: entry.erased.is_some(),
+            is_announced: false,
+            key: entry.key,
+            author: concat(&[StoredName::of(entry.author).as_bytes()]),
+            long_author: if is_long_name(entry.author) { fingerprint(entry.author) } else { 0 },
+        };
+        self.put_trace((id, position), &trace);
+        let (life, value) = (self.life_of((id, position)), pack(&[position, kind.into()]));
+        match other {
+            Some(_) if kind == KIND_MESSAGE => {
+                let key = self.merged_key(id, parent, own.as_bytes());
+                self.forest.rows.put(&key, life, &value);
+            }
+            // A message's erasure must find it as long as one of its parts is left.
+            Some(it) => self.put_trace(
+                (id, base + named),
+                &Trace { is_announced: it.is_announced || kind == KIND_ERASURE, ..it },
+            ),
+            None => {}
+        }
+        if kind == KIND_EDIT && entry.erased.is_none() {
+            self.forest.rows.put(&ranked_key((id, parent), Some(own)), life, &value);
+        }
+        if is_in_order {
+            let (key, until_s) = (self.room_key(Tag::Run, id, &own.run), self.second_after(REMEMBERED));
+            self.forest.rows.put(&key, Life { until_s, ..life }, &pack(&[own.stamp()]));
+        }
+        self.raise_stamp(id, own);
+    }
+
+    pub(in crate::chat) fn raise_stamp(&mut self, id: RoomId, entry: EntryId) {
+        let row = GlobalRow::at_mut(&mut self.forest, id);
+        row.highest = row.highest.max(entry.stamp().into());
+    }
+
+    /// The last stamp that the copy has had of an entry's run.
+    #[inline(never)]
+    pub(in crate::chat) fn last_of_run(&self, source: &mut Source<'_>, id: RoomId, entry: EntryId) -> u64 {
+        unpack::<1>(&mut &self.row(source, &self.room_key(Tag::Run, id, &entry.run)).unwrap_or_default()[..])
+            [0]
+    }
+
+    /// The id and position of the edit that gives a message's body.
+    #[inline(never)]
+    pub(in crate::chat) fn winning_edit(
+        &self,
+        source: &mut Source<'_>,
+        message: MessageId,
+    ) -> Option<(EntryId, u64)> {
+        let mut found = None;
+        source.scan(&self.forest, &ranked_key(message, None), &[], &mut |key, mut value| {
+            found = Some((
+                EntryId::of(&EntryId::of(key).to_bytes().map(|byte| !byte)),
+                unpack::<1>(&mut value)[0],
+            ));
+            false
+        });
+        found
+    }
+
+    /// The entry that has last set the value with a key of [`latest_key`] or [`Self::version_key`].
+    #[inline(never)]
+    pub(in crate::chat) fn setter_of(&self, source: &mut Source<'_>, key: &[u8]) -> EntryId {
+        EntryId::of(&self.row(source, key).unwrap_or_default())
+    }
+
+    /// It has a hash in place of a position, which is neither zero nor the maximum, so that a number can be a cursor.
+    #[inline(never)]
+    pub(in crate::chat) fn version_key(&self, id: RoomId, fact: &Fact<'_>) -> Bytes {
+        let rest = concat(&[&[fact.field as u8], fact.user().as_bytes()]);
+        let Digest(hash) = Digest::of(&concat(&[GlobalRow::at(&self.forest, id).room.as_bytes(), &rest]));
+        key_of(Tag::Version as u8, (id, super::number_of(&hash) >> 1 | 1), &rest)
+    }
+
+    /// Stores a member or a setting with the entry that has set it.
+    #[inline(never)]
+    pub(in crate::chat) fn put_version(&mut self, id: RoomId, fact: &Fact<'_>, entry: EntryId) {
+        let (key, life) = (self.version_key(id, fact), self.life_in(id));
+        self.forest.rows.put(
+            &key,
+            life,
+            &concat(&[entry.as_bytes(), &pack(&[fact.number, fact.code.into()])]),
+        );
+    }
+
+    /// Stores a fact of the room's newest entry.
+    #[inline(never)]
+    pub(in crate::chat) fn put_fact(&mut self, id: RoomId, fact: &Fact<'_>) {
+        let entry = (id, self.room_row(id).head);
+        let (key, life) = (
+            key_of(Tag::Fact as u8, entry, &concat(&[&[fact.field as u8], fact.user().as_bytes()])),
+            self.life_of(entry),
+        );
+        self.forest.rows.put(&key, life, &pack(&[fact.number, fact.code.into()]));
+    }
+
+    /// The fingerprint of a reaction's emoji.
+    pub(in crate::chat) fn emoji_of(&self, source: &mut Source<'_>, entry: MessageId) -> u64 {
+        let row = self.row(source, &key_of(Tag::Fact as u8, entry, &[Field::Reaction as u8]));
+        unpack::<1>(&mut &row.unwrap_or_default()[..])[0]
+    }
+
+    /// Remembers a deletion, so that no peer brings the room back.
+    pub(in crate::chat) fn put_ended(&mut self, tenant: TenantId, name: &str, room: U64) {
+        let life = Life { until_s: self.second_after(REMEMBERED), ..Life::default() };
+        self.forest.rows.put(&ended_key(tenant, name, room.as_bytes()), life, &[]);
+    }
+}

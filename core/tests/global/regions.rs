@@ -1,0 +1,119 @@
+//! The home, deletion, and the detachment of a region.
+
+use serde_json::json;
+use tigerchat_core::chat::Limits;
+
+use super::{AP, EU, NAMES, Region, US, assert_converged, carry, create, heal, regions, world};
+use crate::rooms::harness_with;
+use crate::support::users::{column, number};
+
+#[test]
+fn a_room_needs_this_region_and_some_of_its_peers() {
+    let [eu] = &mut regions();
+    for (members, error) in [
+        (json!({"regions": ["eu"]}), "malformed"),
+        (json!({"regions": ["eu", "eu"]}), "malformed"),
+        (json!({"regions": ["us", "ap"]}), "region_invalid"),
+        (json!({"regions": ["eu", "usa"]}), "region_invalid"),
+        (json!({"regions": ["eu", "us"], "retain_until_read": true}), "region_invalid"),
+    ] {
+        assert_eq!(eu.error("ada", "room_create", members), error);
+    }
+    assert_eq!(eu.error("ada", "room_info", json!({})), "room_unknown");
+}
+
+#[test]
+fn other_regions_name_the_home() {
+    let [_, us] = &mut world();
+    for (method, members) in [
+        ("member_set", json!({"user": "cy"})),
+        ("member_remove", json!({"user": "bob"})),
+        ("room_update", json!({"title": "Mine"})),
+        ("room_update", json!({"detach": "eu"})),
+        ("room_delete", json!({})),
+    ] {
+        let error = us.call("ada", method, members).unwrap_err();
+        assert_eq!([&error["name"], &error["home"]], ["not_home", "eu"], "{method}");
+    }
+    assert_eq!(us.ok("bob", "member_set", json!({"user": "bob"}))["duplicate"], true);
+}
+
+#[test]
+fn a_ban_arrives_even_if_its_entry_was_erased_and_nothing_follows_it() {
+    let all = &mut world::<2>();
+    all[US].ok("bob", "subscribe", json!({}));
+    all[EU].ok("ada", "member_set", json!({"user": "bob", "role": "banned"}));
+    all[EU].send("ada", "not for bob");
+    all[EU].ok("ada", "erase", json!({"seq": 2}));
+    all[US].send("bob", "in time");
+    assert_converged(all);
+    assert_eq!(all[US].error("bob", "publish", json!({"body": 0})), "banned");
+    let Region { users, harness, .. } = &mut all[US];
+    assert_eq!(column(&users.get_mut("bob").unwrap().pushes(harness, "event"), "kind"), json!([1, 5]));
+    assert_eq!(all[EU].messages().len(), 2);
+}
+
+#[test]
+fn a_deletion_travels_and_the_name_can_be_used_again() {
+    let all = &mut world::<3>();
+    all[US].send("bob", "too late");
+    all[EU].ok("ada", "room_delete", json!({}));
+    assert_eq!(carry(all, US, EU).unwrap_err()["name"], "room_deleted");
+    carry(all, EU, AP).unwrap();
+    assert_eq!(all[AP].error("ada", "room_info", json!({})), "room_unknown");
+    create(all);
+    all[EU].send("ada", "again");
+    assert_converged(all);
+    assert_eq!(all[US].bodies(), json!(["again"]));
+}
+
+#[test]
+fn retention_waits_for_each_peer_until_it_is_detached() {
+    for (room_messages, retain_bytes) in [(3, 0), (Limits::tiny().room_messages, 100)] {
+        let all = &mut NAMES
+            .map(|name| Region::new(name, harness_with(Limits { room_messages, ..Limits::tiny() })));
+        all[EU].ok("ada", "room_create", json!({"regions": NAMES, "retain_bytes": retain_bytes}));
+        for _ in 0..9 {
+            all[EU].send("ada", &"x".repeat(30));
+        }
+        carry(all, EU, US).unwrap();
+        let info = all[EU].info("ada");
+        assert_eq!([&info["first"], &info["peers"][0]["lag"]], [&json!("1"), &json!(10)]);
+        assert!(info["peers"][0]["lag_ms"].as_u64().unwrap() >= 9);
+        assert_eq!(info["peers"][1], json!({"region": "us", "lag": 0, "lag_ms": 0}));
+        all[EU].ok("ada", "room_update", json!({"detach": "ap"}));
+        assert_eq!(number(&all[EU].info("ada")["first"]), 9);
+
+        // The peer still has what has expired here.
+        carry(all, US, EU).unwrap();
+        assert_eq!(all[EU].info("ada")["head"], "11");
+    }
+}
+
+#[test]
+fn a_dead_home_is_replaced_and_learns_that_when_it_returns() {
+    let all = &mut world::<3>();
+    all[EU].ok("ada", "member_set", json!({"user": "cy", "role": "reader"}));
+    carry(all, EU, AP).unwrap();
+    for wrong in [
+        json!({"home": "us"}),
+        json!({"detach": "us"}),
+        json!({"detach": "sa"}),
+        json!({"detach": "eu", "home": "eu"}),
+    ] {
+        assert_eq!(all[US].error("server", "room_update", wrong), "region_invalid");
+    }
+    all[US].harness.pass(500);
+    all[US].ok("server", "room_update", json!({"detach": "eu"}));
+    assert_eq!(all[US].error("ada", "room_update", json!({"home": "us"})), "forbidden");
+    all[US].ok("server", "room_update", json!({"home": "us"}));
+    all[US].ok("ada", "member_set", json!({"user": "cy", "role": "moderator"}));
+    assert_eq!(carry(all, EU, US).unwrap_err()["name"], "region_detached");
+    heal(all);
+    assert_eq!(all[EU].info("ada")["detached"], true);
+    assert_eq!(all[EU].error("ada", "publish", json!({"body": 0})), "region_detached");
+    all[EU].ok("ada", "room_delete", json!({}));
+    heal(all);
+    assert_eq!(all[US].shared_state(), all[AP].shared_state());
+    assert_eq!(["role", "home"].map(|it| all[AP].info("cy")[it].take()), ["moderator", "us"]);
+}
