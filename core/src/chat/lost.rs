@@ -18,6 +18,8 @@ use crate::store::history::reader::Blocks;
 use crate::store::rows::Source;
 use crate::types::TenantId;
 use crate::wire::chat::{JSON, KIND_ERASURE, Key, MessageEvent, Publish};
+use crate::wire::codec::Reader;
+use crate::wire::global::Entry;
 use crate::wire::people::PersonChange;
 use crate::wire::rooms::{Action, Change, Context, Guard, Guarded, KIND_MEMBER, Role, RoomCommand, Subject};
 
@@ -138,6 +140,12 @@ impl Remedy<'_> {
         Guarded { terms: None, guard, command: RoomCommand { context, action } }.encode(&mut bytes).ok()?;
         Some(bytes)
     }
+}
+
+/// The next entry of a page, and whether it was imported. Such an entry may be a lost one that a peer has given back.
+pub fn next_entry<'a>(page: &mut Reader<'a>) -> Option<(MessageEvent<'a>, bool)> {
+    let Entry { message, origin } = Entry::decode(page).ok()?;
+    Some((message, origin.is_some_and(|(it, _)| it.id.to_bytes() == message.key.0)))
 }
 
 /// The members of an erasure's body and of a member change's.

@@ -105,12 +105,7 @@ pub(crate) fn export(
         }
     }
     if intent != Intent::Entries {
-        let mut source = Source::new(blocks);
-        source.scan(&chat.forest, &ended_key(tenant, name, &[]), &[], &mut |room, _| {
-            items.bytes.extend_from_slice(room);
-            items.bytes.len() < DELETIONS_MAX * room.len()
-        });
-        source.check()?;
+        items.bytes = chat.deleted_rooms(tenant, name, blocks)?;
     }
     let bytes = if intent == Intent::Entries && items.bytes.is_empty() {
         Vec::new()
@@ -141,6 +136,21 @@ pub(crate) fn export(
 }
 
 impl Chat {
+    /// The ids of the deleted rooms that had a name.
+    fn deleted_rooms(
+        &self,
+        tenant: TenantId,
+        name: &str,
+        blocks: &mut dyn Blocks,
+    ) -> Result<Vec<u8>, Unanswered> {
+        let (mut source, mut ids) = (Source::new(blocks), Vec::new());
+        source.scan(&self.forest, &ended_key(tenant, name, &[]), &[], &mut |room, _| {
+            ids.extend_from_slice(room);
+            ids.len() < DELETIONS_MAX * room.len()
+        });
+        Ok(source.check().map(|()| ids)?)
+    }
+
     /// Adds what follows the end of `items`.
     fn fill(&self, id: RoomId, items: &mut Items, blocks: &mut dyn Blocks) -> Result<(), Unanswered> {
         let (Place { seq, tag }, base, first, room) =
