@@ -86,7 +86,7 @@ impl Chat {
         for fact in item.facts() {
             match (fact.field, target) {
                 (Field::Reaction, Some(message)) => {
-                    self.fetch_reaction(source, (id, message), item.author, fact.number)
+                    self.fetch_reaction(source, (id, message), item.author, fact.number);
                 }
                 (Field::Reaction | Field::Mention, _) => {}
                 _ => drop(self.setter_of(source, &self.version_key(id, &fact))),

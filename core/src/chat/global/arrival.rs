@@ -289,7 +289,7 @@ impl Chat {
         match (message, erased) {
             (Some(message), None) => self.add_part(message, (entry.kind, position), &entry.key.0, entry.user),
             (None, Some(_)) => {
-                self.put_summary((id, position), Summary { flags: ERASED, ..Summary::default() })
+                self.put_summary((id, position), Summary { flags: ERASED, ..Summary::default() });
             }
             // The log may have its text.
             (Some(_), Some(_)) => self.forest.note_removal(),

@@ -196,6 +196,7 @@ pub(crate) struct HistoryPage<'a> {
     pub(crate) messages: &'a [Entry<'a>],
     /// With these, the page shows only messages, in their current state.
     pub(crate) annotations: Option<&'a [Annotation<'a>]>,
+    pub(crate) is_merged: bool,
     pub(crate) at: ShardOp,
 }
 

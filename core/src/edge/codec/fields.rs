@@ -233,7 +233,7 @@ fn reply<F: Fields + ?Sized>(out: &mut F, reply: &Reply<'_>) -> Written<F> {
             op(out, at);
         }
         Reply::RoomInfo { info, copy, badge, head, now, at } => {
-            room_info(out, (info, badge, copy), (head, at), now)?
+            room_info(out, (info, badge, copy), (head, at), now)?;
         }
         Reply::Inbox(page, at) => inbox(out, page, at)?,
         Reply::Changes(page) => changes(out, page)?,
@@ -376,7 +376,7 @@ fn current<F: Fields + ?Sized>(
 }
 
 fn history<F: Fields + ?Sized>(out: &mut F, page: &HistoryPage<'_>) -> Written<F> {
-    let HistoryPage { head, thread, messages, annotations, at } = *page;
+    let HistoryPage { head, thread, messages, annotations, is_merged, at } = *page;
     out.big("epoch", head.epoch);
     op(out, at);
     out.big("first", head.first);
@@ -394,7 +394,7 @@ fn history<F: Fields + ?Sized>(out: &mut F, page: &HistoryPage<'_>) -> Written<F
     if let (Some(_), Some(first), Some(last)) = (annotations, messages.first(), messages.last()) {
         out.big("from", page.position(first));
         out.big("to", page.position(last));
-        out.big("to_time", last.time);
+        out.big("to_time", last.origin.filter(|_| is_merged).map_or(last.time, |(it, _)| it.id.stamp()));
     }
     out.list("messages", |out| {
         let mut shown = messages.iter().filter(|it| annotations.is_none() || it.kind == KIND_MESSAGE);

@@ -64,6 +64,13 @@ impl Call<'_> {
         });
         let annotations: Vec<_> = core::iter::from_fn(|| Annotation::decode(&mut items).ok()).collect();
         let (annotations, at) = (is_current.then_some(&*annotations), self.floor());
-        self.reply(&Reply::History(HistoryPage { head, thread, messages: &messages, annotations, at }))
+        self.reply(&Reply::History(HistoryPage {
+            head,
+            thread,
+            messages: &messages,
+            annotations,
+            is_merged,
+            at,
+        }))
     }
 }

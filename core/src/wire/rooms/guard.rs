@@ -255,6 +255,7 @@ mod tests {
     fn every_guard_survives_encoding_and_hides_no_command() {
         let command = RoomCommand::from(Command::RoomOpen { tenant: TenantId(1), room: "r", user: "ada" });
         let all = Guard {
+            regions: None,
             epoch: Some(1),
             head: Some(0),
             kind: Some(RoomKind::Direct),
