@@ -32,8 +32,8 @@ struct Recorded {
 }
 fields!(Recorded: recovery, version, abandoned);
 
-/// A number above those that a lost region may have given out after `highest`.
-pub(super) fn past_lost(highest: u32) -> u32 {
+/// A number above those that lost changes may have given out after `highest`.
+fn past_lost(highest: u32) -> u32 {
     highest.checked_add(500).and_then(|it| it.checked_next_multiple_of(1000)).unwrap_or(highest)
 }
 
@@ -91,12 +91,14 @@ impl Directory {
         Some((first.plan.fork.op, Some(first.generation).filter(|time| *time > 1 << 40)))
     }
 
-    /// Tenant ids up to this one may have been used in a region that was lost.
+    /// Tenant ids up to this one may have been given out by changes that a recovery of the directory has lost.
     #[must_use]
     pub fn doubtful_tenant_ids(&self) -> Option<u32> {
-        let promoted = Some(self.regions.promoted).filter(|it| *it > 0)?;
-        let earlier = self.tenants.iter().filter(|it| it.since <= promoted);
-        Some(past_lost(earlier.map(|it| it.id.0).max().unwrap_or(0)))
+        let own = self.continuity.recoveries.iter().filter(|it| it.recovery.plan.fork.shard == DIRECTORY);
+        own.fold(None, |skipped, recovery| {
+            let earlier = self.tenants.iter().filter(|it| it.since <= recovery.version);
+            Some(past_lost(earlier.map(|it| it.id.0).fold(skipped.unwrap_or(0), u32::max)))
+        })
     }
 
     /// The version that has made a shard's last fork, or zero.
@@ -189,8 +191,8 @@ impl Directory {
         let replicas = plan.ids().zip(nodes).map(|(id, &node)| Placed { id, node, is_leaving: false });
         let abandoned = core::mem::replace(&mut shard.replicas, replicas.collect());
         shard.highest = plan.ids().last().ok_or(Malformed)?;
-        // A new shard would otherwise adopt the files of one that only the other region knows.
-        if plan.fork.shard == DIRECTORY && self.is_standby(nodes[0]) {
+        // A new shard would otherwise adopt the files of one that only the old group knew.
+        if plan.fork.shard == DIRECTORY {
             self.highest_shard.0 = past_lost(self.highest_shard.0);
         }
         if self.is_splitting(plan.fork.shard) {
@@ -203,5 +205,26 @@ impl Directory {
             abandoned,
         });
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::directory::Observed;
+    use crate::directory::testing::cluster;
+    use crate::shard::lineage::Survivor;
+    use crate::types::ClusterId;
+
+    #[test]
+    fn each_recovery_of_the_directory_skips_shard_numbers_and_tenant_ids() {
+        let (mut directory, _) = cluster(&["", "", ""], 2);
+        let skipped = [ShardId(2), DIRECTORY, DIRECTORY].map(|shard| {
+            let source = (NodeId(0), &Survivor::default());
+            let recovery = Recovery::plan(&directory, &Observed::default(), (shard, ClusterId(9)), source, 1);
+            directory.apply(&Change::Recover { recovery: recovery.unwrap() }).unwrap();
+            (directory.highest_shard.0, directory.doubtful_tenant_ids())
+        });
+        assert_eq!(skipped, [(2, None), (1000, Some(1000)), (2000, Some(2000))]);
     }
 }

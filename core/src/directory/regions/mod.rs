@@ -20,7 +20,6 @@ pub use self::requests::RegionRequest;
 pub use self::status::{MirrorReport, ShardCopy};
 pub(super) use self::steps::{later_view, next_step, waits};
 use super::codec::{fields, variants};
-use super::continuity::past_lost;
 use super::state::{Directory, NodeEntry, NodeId, NodeState, Placed, ShardEntry, require};
 use crate::shard::lineage::Handover;
 use crate::shard::map::DIRECTORY;
@@ -278,9 +277,6 @@ impl Directory {
             RegionChange::Promote { name, id } => {
                 if *name != self.regions.active {
                     self.exchange_regions();
-                } else if self.forked_at(DIRECTORY) > 0 {
-                    // During a switch, the directory's recovery looked like one that loses nothing.
-                    self.highest_shard.0 = past_lost(self.highest_shard.0);
                 }
                 require(*name == self.regions.active)?;
                 self.regions.promoted = self.version;

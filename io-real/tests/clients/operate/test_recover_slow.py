@@ -80,3 +80,21 @@ def test_removed_nodes_that_return_with_their_old_quorum_serve_no_clients(tmp_pa
                 Rest(node, node.mint("ada"))("GET", f"/rooms/{site.rooms[1]}/messages")
         site.heals()
         site.publish_everywhere("three", 3)
+
+
+def test_new_shards_and_tenants_do_not_adopt_the_data_of_those_that_the_directory_has_lost(tmp_path):
+    with Fragile(tmp_path / "cluster", shards=1) as site:
+        site.begin().ctl("backup", "--to", tmp_path / "backup")
+        site.ctl("shard", "add")
+        site.ctl("tenant", "create", "lost", "--shards", 1)
+        site.kill("abc")
+        for pattern in ("*directory*", "shard-0-*"):
+            for path in list(site.folder.rglob(pattern)):
+                path.unlink()
+        site.resume("abc")
+        site.ctl("recover", "--from", tmp_path / "backup", "--yes")
+        site.heals()
+        assert site.files("a", "shard-2-*")
+        assert "added shard 1001" in site.ctl("shard", "add")
+        site.ctl("tenant", "create", "late", "--shards", 1)
+        assert {row["tenant"]: row["id"] for row in site.rows("tenant", "list")} == {"default": 1, "late": 1001}
