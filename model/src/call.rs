@@ -13,6 +13,7 @@ use crate::shards::Floors;
 pub(crate) struct Token {
     pub(crate) subject: String,
     pub(crate) is_server: bool,
+    pub(crate) is_relay: bool,
     /// Rights by room pattern, or `None` for all.
     pub(crate) cap: Option<Map<String, Value>>,
     /// Unix milliseconds.

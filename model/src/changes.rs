@@ -15,6 +15,8 @@ use crate::{Verdict, Violation, reads, require};
 pub(crate) struct Consumer {
     pub(crate) cursor: String,
     pub(crate) prefix: String,
+    /// It gets only the heads of global rooms.
+    pub(crate) is_global: bool,
     rooms: BTreeMap<String, Copied>,
     deleted: BTreeSet<(String, u64)>,
     /// The rooms of which it may have missed something: its filters hid them, or they changed while it asked for `now`.
@@ -63,6 +65,7 @@ pub(crate) fn judge(
         cursor => consumers.iter().rfind(|it| it.cursor == cursor).expect("it was chosen there").clone(),
     };
     (consumer.cursor, consumer.prefix) = (page.text("cursor").into(), call.text("prefix").into());
+    consumer.is_global = call.is_set("global");
     let is_shown = |name: &str| name.starts_with(call.text("prefix")) && call.login.may("read", name);
     consumer.incomplete.extend(truth.names().filter(|name| !is_shown(name)).cloned());
     let items = json::items(&page["items"]);
@@ -70,6 +73,10 @@ pub(crate) fn judge(
     for item in items {
         let name = item.text("room");
         require!(is_shown(name), "the token or the prefix excludes {name}");
+        require!(
+            item["deleted"] == true || item.get("head").is_some() == consumer.is_global,
+            "{item} is of the other stream"
+        );
         truth.shards.latest().people.report_in(item).map_or(Ok(()), |report| report.check(&item["event"]))?;
         // The others are rooms of earlier scenes.
         if truth.names().any(|known| known == name) {
@@ -101,6 +108,10 @@ fn check_item(truth: Truth<'_>, item: &Value) -> Verdict {
         .last_of(name, epoch)
         .filter(|_| before.is_some() || epoch > truth.start.of(shard));
     let room = room.ok_or_else(|| Violation(format!("epoch {epoch} does not exist")))?;
+    if item.get("head").is_some() {
+        require!(room.regions.is_some(), "it is not global");
+        return item.has_between("head", before.map_or(1, |room| room.head()), room.head()).map(drop);
+    }
     let Some(event) = item.get("event") else {
         return item
             .get("gap")
@@ -146,6 +157,8 @@ impl Consumer {
         if let Some(event) = item.get("event") {
             copy.head += 1;
             event.has("seq", copy.head)?;
+        } else if item.get("head").is_some() {
+            copy.head = item.has_between("head", copy.head, u64::MAX)?;
         } else if let Some(gap) = item.get("gap") {
             // A gap may be repeated.
             let least = copy.head + 1 + u64::from(copy.first <= copy.head);
@@ -172,7 +185,11 @@ impl Consumer {
             return Ok(());
         };
         let (first, head) = copy.map_or((1, 0), |copy| (copy.first, copy.head));
-        require!(head >= room.head(), "entry {} of {name} is missing", head + 1);
+        let is_listed = !self.is_global || room.regions.is_some();
+        require!(head >= room.head() || !is_listed, "entry {} of {name} is missing", head + 1);
+        if self.is_global {
+            return Ok(());
+        }
         let shown = truth.firsts.get(&(name.into(), room.epoch)).filter(|(_, op)| *op <= start);
         require!(
             first > room.removed.0 && shown.is_none_or(|it| first >= it.0),

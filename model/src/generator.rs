@@ -9,7 +9,9 @@ use serde_json::{Map, Value, json};
 
 use crate::auditor::{Auditor, SIGNAL_MAX};
 use crate::call::{Call, Login, Token, WRITES};
+use crate::global::RELAY_METHODS;
 use crate::people::reports::REPORTS;
+use crate::request::SETTINGS;
 use crate::shards::Floors;
 use crate::state::{MESSAGE, Role, Room, State};
 use crate::{Method, Setup};
@@ -21,6 +23,7 @@ const ROLES: [&str; 8] =
 const EMOJIS: [&str; 4] = ["\u{2764}", "\u{2764}\u{fe0f}", "👍", "👍🏽"];
 /// The id of a direct room that does not exist.
 const UNKNOWN_DIRECT: &str = "@00000000000000000000000000000000";
+const UNKNOWN_REGION: &str = "moon";
 const EARLY_CALLS: u32 = 80;
 const DAY_MS: u64 = 86_400_000;
 /// The methods that a request of its own cannot have.
@@ -33,6 +36,8 @@ fn weight(method: &str) -> u64 {
         "users" | "blocks" | "user_export" | "user_delete" | "user_deletion" => 1,
         "room_open" | "room_create" | "direct_open" | "room_delete" | "receipt" => 2,
         "user_set" | "unblock" | "report" => 2,
+        "import" | "confirm" => 1,
+        "export" => 5,
         "block" | "inbox_set" => 5,
         "room_info" | "members" | "signal" | "room_update" | "rooms" | "edit" => 5,
         "subscribe" | "read" | "member_remove" | "erase" => 7,
@@ -168,7 +173,14 @@ impl Generator {
         let cap = (client == 2 || self.percent(10)).then(|| self.cap());
         let margin = if setup.skew.is_some() { 0 } else { 10 * DAY_MS };
         let (issued, expires) = (issued - margin, issued + margin + DAY_MS / 2);
-        let token = Token { subject, is_server: client >= 3, cap, issued, expires };
+        let token = Token {
+            subject,
+            is_server: client >= 3,
+            is_relay: client >= 3 && self.percent(80),
+            cap,
+            issued,
+            expires,
+        };
         Login { token, acting: (client == 4).then(|| self.name(USERS[3])) }
     }
 
@@ -242,6 +254,7 @@ impl Generator {
                 if *name == "room" { Some(json!(room)) } else { self.member(context, &mut call, name) };
             value.into_iter().for_each(|value| call.members[name] = value);
         }
+        self.adapt_to_regions(context, &mut call);
         let is_typed = context.is_typed();
         if let Some((name, value)) = foreign_member(method).filter(|_| !is_typed && self.percent(3)) {
             call.members[name] = value;
@@ -253,6 +266,24 @@ impl Generator {
             self.keyed.push(call.clone());
         }
         call
+    }
+
+    /// Makes the combinations of members that global rooms need.
+    fn adapt_to_regions(&mut self, context: Context<'_>, call: &mut Call) {
+        if call.gives("detach") || call.gives("home") {
+            let keeps_settings = self.percent(10);
+            let members = call.members.as_object_mut().expect("it has one");
+            members.retain(|name, _| name != "kind" && (keeps_settings || !SETTINGS.contains(&&**name)));
+        } else if call.gives("regions") && self.percent(4) {
+            call.members["members"] = (0..49).map(|at| format!("{at:~<255}")).collect();
+        } else if call.method == "react" && self.percent(60) {
+            // Reactions pile up on one message, towards their limit.
+            let room = context.state().rooms.get(call.room()).filter(|room| room.regions.is_some());
+            if let Some((seq, ..)) = room.and_then(|room| room.reactions.first()) {
+                call.members["seq"] = json!(seq);
+                call.members["emoji"] = format!(":{}:", self.below(20)).into();
+            }
+        }
     }
 
     /// Perhaps puts a mistake into a call, and returns its error.
@@ -331,6 +362,13 @@ impl Generator {
                 "user_export" if context.login.is_admin() && context.auditor.export.is_some() => 600,
                 "user_export" if context.login.is_admin() => 100,
                 "user_export" | "user_delete" | "user_deletion" => 2,
+                name if RELAY_METHODS.contains(&name) => {
+                    if context.login.is_admin() {
+                        30
+                    } else {
+                        1
+                    }
+                }
                 "room_delete" if context.login.is_admin() => 20,
                 "changes" if context.login.is_admin() => 700,
                 "room_create" | "room_open" if is_missing => 500,
@@ -397,6 +435,39 @@ impl Generator {
             "before" if call.method == "rooms" => {
                 self.pick_any(context.state().rooms.values()).and_then(|room| self.time(room, 25))
             }
+            _ => self.of_global_rooms(context, room, call, name),
+        }
+    }
+
+    fn of_global_rooms(
+        &mut self,
+        context: Context<'_>,
+        room: &Room,
+        call: &Call,
+        name: &str,
+    ) -> Option<Value> {
+        let (configured, is_global) = (context.setup.regions.as_ref(), room.regions.is_some());
+        match (call.method, name) {
+            (_, "regions") => self.percent(if configured.is_some() { 45 } else { 2 }).then(|| {
+                let mut names = Vec::from_iter(configured.filter(|_| self.percent(95)).map(|it| &it.own));
+                names.extend(configured.iter().flat_map(|it| it.peers.keys()).filter(|_| self.percent(50)));
+                let unknown = (names.is_empty() || self.percent(5)).then_some(UNKNOWN_REGION);
+                names.into_iter().map(String::as_str).chain(unknown).collect()
+            }),
+            (_, "detach") if !self.percent(if is_global { 40 } else { 2 }) => None,
+            (_, "home") if !self.percent(if is_global { 8 } else { 1 }) => None,
+            (_, "to" | "detach" | "home") => {
+                let regions = room.regions.as_ref().filter(|_| self.percent(85)).or(configured);
+                let peer = self.pick_any(regions.iter().flat_map(|it| it.peers.keys()));
+                Some(peer.map_or(UNKNOWN_REGION, String::as_str).into())
+            }
+            ("export", "after") if self.percent(90) => None,
+            ("export", "after") | (_, "batch" | "position") => Some(self.pick(&["AAAA", "no base64"]).into()),
+            (_, "order") => self.percent(50).then(|| self.pick(&["merged", "merged", "arrival"]).into()),
+            ("history", "after") => {
+                let chance = if call.text("order") == "merged" { 25 } else { 2 };
+                self.percent(chance).then(|| self.position(room, call).into())
+            }
             _ => self.of_people(context, room, call, name),
         }
     }
@@ -455,6 +526,10 @@ impl Generator {
                 None => self.percent(25).then(|| self.pick(&["api.", "api.a", "@"]).into()),
             },
             "limit" => self.percent(50).then(|| json!(1 + self.below(5))),
+            "global" => {
+                let consumer = consumers.iter().rfind(|it| it.cursor == call.text("after"));
+                consumer.map_or_else(|| self.percent(25), |it| it.is_global).then_some(true.into())
+            }
             "wait_ms" => self.percent(30).then(|| json!(self.below(30))),
             other => panic!("the generator does not know the member {other} of changes"),
         }
@@ -479,6 +554,10 @@ impl Generator {
             1..9 => self.message(room),
             _ => room.head().saturating_sub(self.below(10)).max(1),
         }
+    }
+
+    fn position(&mut self, room: &Room, call: &Call) -> u64 {
+        if call.gives("thread") { 1 + self.below(3) } else { self.seq(room) }
     }
 
     fn message(&mut self, room: &Room) -> u64 {
@@ -510,9 +589,7 @@ impl Generator {
                 let parents = room.entries.iter().filter(|it| it.kind == MESSAGE && it.parent > 0);
                 self.pick_any(parents.map(|reply| reply.parent)).unwrap_or_else(|| self.message(room)).into()
             }),
-            "from" | "before" | "around" => self
-                .percent(14)
-                .then(|| if call.gives("thread") { 1 + self.below(3) } else { self.seq(room) }.into()),
+            "from" | "before" | "around" => self.percent(14).then(|| self.position(room, call).into()),
             "since_time" | "until_time" => self.time(room, 14),
             "current" => self.percent(60).then(|| self.percent(90).into()),
             "emoji" => Some(self.pick(&EMOJIS).into()),

@@ -12,6 +12,7 @@
 //! | `writes`, `reads` | each method's refusals, effect and reply |
 //! | `changes` | the copies that consumers of the change stream build |
 //! | `people` | profiles, blocks, reports, exports and deletions |
+//! | `global` | global rooms, without their peers |
 //! | `request` | refusals that depend only on the command and its token |
 //! | `terminal` | the client of the line protocol |
 //! | `shards` | each shard's states, and floors |
@@ -22,6 +23,7 @@ mod auditor;
 mod call;
 mod changes;
 mod generator;
+mod global;
 mod json;
 mod people;
 mod reads;
@@ -83,6 +85,8 @@ pub struct Setup {
     /// Earlier scenes may have left rooms in that share.
     has_earlier_rooms: bool,
     has_full_revocations: bool,
+    /// As the logins have announced them.
+    regions: Option<global::Regions>,
 }
 
 /// A reply, refusal or push that the model does not allow.

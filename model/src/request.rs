@@ -1,17 +1,18 @@
 //! The refusals that depend only on a command and its token, and so come before those of any room.
 
-use crate::Setup;
 use crate::call::Call;
 use crate::people::PROFILE;
 use crate::refusals::Refusals;
+use crate::{Setup, global};
 
-pub(crate) const POSITIONS: [&str; 4] = ["from", "before", "around", "since_time"];
+pub(crate) const POSITIONS: [&str; 5] = ["from", "after", "before", "around", "since_time"];
 pub(crate) const SETTINGS: [&str; 6] =
     ["title", "meta", "slow_mode", "retain_bytes", "retain_until_read", "immutable"];
 
 pub(crate) fn refusals(call: &Call, setup: &Setup) -> Refusals {
     let mut refusals = Refusals::default();
     check_members(call, setup, &mut refusals);
+    global::check_request(call, setup, &mut refusals);
     call.mistake.into_iter().for_each(|error| refusals.when(true, error));
     let is_of_connection = ["refresh", "subscribe", "unsubscribe"].contains(&call.method);
     refusals.when(call.acting.is_some() && is_of_connection, "malformed");
@@ -30,7 +31,8 @@ fn check_members(call: &Call, setup: &Setup, refusals: &mut Refusals) {
     match call.method {
         "room_create" => refusals.when(call.room().starts_with('@'), "room_name_invalid"),
         "room_update" => {
-            refusals.when(!SETTINGS.iter().any(|name| call.gives(name)), "malformed");
+            refusals
+                .when(!SETTINGS.iter().chain(&["detach", "home"]).any(|name| call.gives(name)), "malformed");
             refusals.when(call.members["immutable"] == false, "malformed");
         }
         "revoke" => refusals.when(call.gives("user") == call.is_set("all"), "malformed"),
@@ -44,6 +46,7 @@ fn check_members(call: &Call, setup: &Setup, refusals: &mut Refusals) {
             refusals.when(call.gives("last") && (call.gives("since") || call.gives("thread")), "malformed");
         }
         "history" => {
+            refusals.when(call.gives("after") && call.text("order") != "merged", "malformed");
             let ends_alone = call.gives("until_time") && !call.gives("since_time");
             let ways = POSITIONS.iter().filter(|name| call.gives(name)).count() + usize::from(ends_alone);
             refusals.when(ways > 1, "position_conflict");
@@ -70,6 +73,8 @@ fn has_right(call: &Call) -> bool {
             may(if joins_or_leaves { "read" } else { "manage" })
         }
         "room_create" | "room_update" | "room_delete" => may("manage"),
+        "export" if !may("read") => false,
+        "export" | "import" | "confirm" => call.is_admin() && call.login.token.is_relay && may("manage"),
         "changes" => call.is_admin(),
         "user_set" | "block" | "unblock" | "blocks" if call.login.token.is_server && !may("write") => false,
         "user_set" => call.is_admin() || !call.gives("user") || call.text("user") == call.user(),

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use serde_json::Value;
 
 use crate::call::{Call, When};
+use crate::global::Regions;
 use crate::json::Members as _;
 use crate::people::People;
 use crate::refusals::Refusals;
@@ -26,6 +27,8 @@ pub(crate) struct State {
     pub(crate) rooms: BTreeMap<String, Rc<Room>>,
     /// The names and epochs of deleted rooms.
     pub(crate) deleted: BTreeSet<(String, u64)>,
+    /// The names of those that were global.
+    pub(crate) ended_global: BTreeSet<String>,
     pub(crate) direct_ids: BTreeMap<BTreeSet<String>, String>,
     /// Each key's first use, the latest last.
     pub(crate) keys: Vec<Rc<UsedKey>>,
@@ -136,6 +139,7 @@ pub(crate) struct Room {
     /// Who opened or created it in its first round. It counts against one of them. The empty name is a backend's.
     pub(crate) creators: BTreeSet<String>,
     pub(crate) settings: Settings,
+    pub(crate) regions: Option<Regions>,
     pub(crate) users: BTreeMap<String, Standing>,
     pub(crate) entries: Vec<Rc<Entry>>,
     pub(crate) erased: BTreeSet<u64>,
@@ -159,9 +163,10 @@ impl Entry {
 impl State {
     /// Adds what another shard holds.
     pub(crate) fn with(mut self, other: &Self) -> Self {
-        let Self { rooms, deleted, direct_ids, keys, revoked, people, .. } = other.clone();
+        let Self { rooms, deleted, ended_global, direct_ids, keys, revoked, people, .. } = other.clone();
         self.rooms.extend(rooms);
         self.deleted.extend(deleted);
+        self.ended_global.extend(ended_global);
         self.direct_ids.extend(direct_ids);
         self.keys.extend(keys);
         self.revoked.extend(revoked);
@@ -248,6 +253,11 @@ impl Room {
     /// The entries of one kind that name a message as their parent.
     pub(crate) fn children(&self, parent: u64, kind: u64) -> impl Iterator<Item = &Entry> {
         self.entries.iter().map(|entry| &**entry).filter(move |it| (it.parent, it.kind) == (parent, kind))
+    }
+
+    /// A user's reactions to a message.
+    pub(crate) fn emojis_of(&self, user: &str, seq: u64) -> impl Iterator<Item = &str> {
+        self.reactions.iter().filter(move |(message, _, by)| *message == seq && by == user).map(|it| &*it.1)
     }
 
     /// The messages of others after a user's marker that are not erased, whether or not they are retained.

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use crate::auditor::{Auditor, Seen};
 use crate::call::{Answer, Call, Login, Token, When};
 use crate::generator::{Context, Generator};
+use crate::global::Regions;
 use crate::json::{self, Members as _};
 use crate::people::deletion::Deletion;
 use crate::shards::Floors;
@@ -349,7 +350,7 @@ impl Workload {
 
     fn token(&self, token: &Token) -> String {
         let (issued, expires) = (token.issued as f64 / 1e3 + 1e-4, token.expires as f64 / 1e3 + 1e-4);
-        let claims = json!({"sub": token.subject, "iat": issued, "exp": expires, "server": token.is_server, "cap": token.cap});
+        let claims = json!({"sub": token.subject, "iat": issued, "exp": expires, "server": token.is_server, "relay": token.is_relay, "cap": token.cap});
         (self.sign)(&claims)
     }
 
@@ -487,6 +488,7 @@ impl Workload {
         }
         let client = &mut self.clients[index];
         client.is_early = is_early;
+        self.setup.regions = Regions::of_session(session).or(self.setup.regions.take());
         client.body_max = session["limits"].number("body") as usize;
         client.offset = session.number("server_time") as i64 - (now / MILLISECOND) as i64;
         (client.link, client.cluster) = (Link::Ready, session["cluster"].as_str().map(str::to_owned));

@@ -10,7 +10,7 @@ use crate::call::Call;
 use crate::json::{self, Members as _};
 use crate::refusals::Refusals;
 use crate::state::{EDIT, Entry, MESSAGE, Room, plain_emoji};
-use crate::{Verdict, require};
+use crate::{Verdict, global, require};
 
 /// A page may end early for its size, but each of its directions has space for this many bytes. An entry takes its
 /// author, its body and the overhead.
@@ -32,8 +32,8 @@ pub(super) fn judge(room: &Room, call: &Call, outcome: &Result<Value, Value>) ->
     };
     let (last, mut refusals) = (entries.len() as u64, Refusals::default());
     let removed = |up_to: u64| entries.iter().filter(|entry| entry.seq <= up_to).count() as u64;
-    if let Some(at) = ["from", "before", "around"].into_iter().find_map(|name| call.number(name)) {
-        refusals.when(at > last + u64::from(!call.gives("around")), "position_ahead");
+    if let Some(at) = ["from", "before", "around", "after"].into_iter().find_map(|name| call.number(name)) {
+        refusals.when(at > last + u64::from(!call.gives("around") && !call.gives("after")), "position_ahead");
         refusals.when(at <= removed(room.removed.0), "position_gone");
         refusals.perhaps(at <= removed(room.removed.1), "position_gone");
     }
@@ -61,7 +61,13 @@ impl Timeline<'_> {
     /// The position that a page grows from, and the items that it takes before it and from it on.
     fn anchor(&self, call: &Call) -> (u64, u64, u64) {
         let (limit, at) = (call.number("limit").unwrap_or(50), |name| call.number(name));
-        match (at("from"), at("before"), at("around"), at("since_time"), at("until_time")) {
+        match (
+            at("from").or(at("after").map(|it| it + 1)),
+            at("before"),
+            at("around"),
+            at("since_time"),
+            at("until_time"),
+        ) {
             (Some(from), ..) => (from, 0, limit),
             (_, Some(before), ..) => (before, limit, 0),
             (_, _, Some(around), ..) => (around, limit / 2, limit - limit / 2),
@@ -138,6 +144,7 @@ pub(crate) fn check_entry(room: &Room, entry: &Entry, item: &Value, is_erased: b
         item.has("op", entry.op)?;
         item.has("author", entry.author_that(|it| item["author"] == it))?;
         item.has("kind", entry.kind)?;
+        global::check_origin(room, entry, item)?;
         item.has_known("time", entry.time)?;
         item.has_known("key", entry.key.as_deref())?;
         item.has_known("chain", entry.chain.as_deref())?;

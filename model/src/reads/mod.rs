@@ -11,7 +11,7 @@ use crate::call::{Call, When};
 use crate::json::{self, Members as _};
 use crate::refusals::Refusals;
 use crate::state::{Role, Room, Standing, State};
-use crate::{Verdict, require};
+use crate::{Verdict, global, require};
 
 pub(crate) fn judge(state: &State, call: &Call, outcome: &Result<Value, Value>, when: When) -> Verdict {
     if ["rooms", "users", "blocks", "user_deletion"].contains(&call.method) {
@@ -29,11 +29,15 @@ pub(crate) fn judge(state: &State, call: &Call, outcome: &Result<Value, Value>, 
             return Refusals::only("epoch_mismatch").judge(outcome).map(drop);
         }
         Ok(room) => (room, Refusals::default()),
+        Err(_) if call.method == "export" && outcome.is_ok() && state.ended_global.contains(call.room()) => {
+            return outcome.iter().try_for_each(|result| global::check_announcement(result, false));
+        }
         Err(refusals) => return refusals.judge(outcome).map(drop),
     };
     let receipt = call.number("seq").unwrap_or(room.head());
     match call.method {
         "history" => return history::judge(room, call, outcome),
+        "export" => return global::judge_export(room, call, outcome),
         "receipt" => {
             refusals.when(!(1..=room.head()).contains(&receipt), "position_ahead");
             room.check_retained(receipt, "position_gone", &mut refusals);
@@ -65,6 +69,7 @@ pub(crate) fn check_extent(room: &Room, result: &Value) -> Verdict<u64> {
 fn check_info(room: &Room, call: &Call, result: &Value, when: When) -> Verdict {
     let settings = &room.settings;
     check_extent(room, result)?;
+    global::check_info(room, result)?;
     result.has("kind", &*room.kind)?;
     result.has("title", &*settings.title)?;
     result.has("meta", settings.meta.clone())?;

@@ -4,6 +4,7 @@ use serde_json::json;
 
 use super::Content;
 use crate::call::{Call, When};
+use crate::global;
 use crate::json::Members as _;
 use crate::people::People;
 use crate::refusals::Refusals;
@@ -63,6 +64,9 @@ pub(super) fn check_annotation(room: &Room, call: &Call, when: When, refusals: &
     room.check_writer(call, when, refusals);
     refusals.when(call.method == "edit" && room.settings.is_immutable, "room_immutable");
     let Some(entry) = target(room, call, refusals) else { return };
+    if call.method == "react" {
+        global::check_reaction(room, call, refusals);
+    }
     refusals.when(entry.kind != MESSAGE, "not_erasable");
     refusals.when(room.erased.contains(&entry.seq), "message_erased");
     refusals.when(call.method == "edit" && entry.author != call.user(), "forbidden");
@@ -97,6 +101,8 @@ pub(crate) fn erase(room: &mut Room, seq: u64) -> Option<Content> {
     if !room.erased.insert(entry.seq) {
         return None;
     }
+    let emoji = |it: &Entry| plain_emoji(it.body.text("emoji"));
+    let replaces = |it: &Entry| it.seq > seq && it.author == entry.author && emoji(it) == emoji(&entry);
     match entry.kind {
         MESSAGE => {
             let children = room.children(entry.seq, EDIT).chain(room.children(entry.seq, REACTION));
@@ -105,14 +111,20 @@ pub(crate) fn erase(room: &mut Room, seq: u64) -> Option<Content> {
             room.mentions.retain(|(message, _)| *message != entry.seq);
             room.reactions.retain(|(message, ..)| *message != entry.seq);
         }
+        // In a global room, only the entry that decides has an effect to take back.
+        REACTION if room.regions.is_some() && room.children(entry.parent, REACTION).any(replaces) => {}
         REACTION if entry.body["remove"] != true => {
             room.reactions.remove(&(entry.parent, plain_emoji(entry.body.text("emoji")), entry.author));
         }
         SETTINGS => {
-            if entry.body["title"] == *room.settings.title {
+            let later = room.entries[seq as usize..]
+                .iter()
+                .filter(|it| it.kind == SETTINGS && room.regions.is_some());
+            let is_last = |name| later.clone().all(|it| it.body.get(name).is_none());
+            if entry.body["title"] == *room.settings.title && is_last("title") {
                 room.settings.title.clear();
             }
-            if entry.body["meta"] == room.settings.meta {
+            if entry.body["meta"] == room.settings.meta && is_last("meta") {
                 room.settings.meta.take();
             }
         }

@@ -227,7 +227,7 @@ fn apply(state: &mut State, write: Write<'_>, result: &Value) -> Verdict {
         "block" | "unblock" => state.people_mut().set_block(call),
         "inbox_set" => members::set_inbox(state.room_mut(call.room()), call),
         "room_open" => return rooms::open(state, call, result),
-        "room_create" => return rooms::create(state, call, result),
+        "room_create" => return rooms::create(state, write.setup, call, result),
         "direct_open" => return rooms::open_direct(state, call, result),
         "room_delete" => return rooms::delete(state, call, result),
         "read" => return members::mark(state.room_mut(call.room()), write, result),

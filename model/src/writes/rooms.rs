@@ -1,12 +1,13 @@
 //! The creation, settings and deletion of rooms, and their own retention.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use serde_json::{Map, Value, json};
 
 use super::{Content, append};
 use crate::call::{Call, When};
+use crate::global::{self, Regions};
 use crate::json::{self, Members as _};
 use crate::people::People;
 use crate::refusals::Refusals;
@@ -16,6 +17,7 @@ use crate::{Setup, Verdict, request, require};
 pub(super) fn refusals_of_creation(state: &State, people: &People, call: &Call) -> Refusals {
     let mut refusals = Refusals::default();
     refusals.when(state.rooms.contains_key(call.room()), "room_exists");
+    refusals.when(call.gives("regions") && call.is_set("retain_until_read"), "region_invalid");
     refusals.when(asks_for_retention(call) && call.is_set("immutable"), "room_immutable");
     refusals.when(listed(call).any(|(user, role)| role.is_member() && people.stops(user, call)), "blocked");
     refusals
@@ -48,11 +50,11 @@ pub(super) fn open(state: &mut State, call: &Call, result: &Value) -> Verdict {
     has_position(room, result)
 }
 
-pub(super) fn create(state: &mut State, call: &Call, result: &Value) -> Verdict {
+pub(super) fn create(state: &mut State, setup: &Setup, call: &Call, result: &Value) -> Verdict {
     let roles = listed(call).chain((!call.is_admin()).then_some((call.user(), Role::Owner))).collect();
     let kind = call.members["kind"].as_str().unwrap_or("private");
     result.has("room", call.room())?;
-    add(state, call, (kind, roles), result)
+    add(state, call, (kind, roles), Regions::of_creation(setup, call), result)
 }
 
 pub(super) fn open_direct(state: &mut State, call: &Call, result: &Value) -> Verdict {
@@ -67,7 +69,9 @@ pub(super) fn open_direct(state: &mut State, call: &Call, result: &Value) -> Ver
             has_position(room, result)
         }
         Some(room) => has_position(room, result),
-        None => add(state, call, ("direct", users.iter().map(|it| (&**it, Role::Member)).collect()), result),
+        None => {
+            add(state, call, ("direct", users.iter().map(|it| (&**it, Role::Member)).collect()), None, result)
+        }
     }
 }
 
@@ -75,10 +79,15 @@ fn add(
     state: &mut State,
     call: &Call,
     (kind, roles): (&str, BTreeMap<&str, Role>),
+    regions: Option<Regions>,
     result: &Value,
 ) -> Verdict {
-    let mut room = Room { epoch: state.op, kind: kind.into(), ..Room::default() };
+    let mut room = Room { epoch: state.op, kind: kind.into(), regions, ..Room::default() };
     let mut body = set(&mut room.settings, call);
+    if let Some(Regions { own, .. }) = &room.regions {
+        body["regions"] = json!(BTreeSet::from_iter(call.names("regions")));
+        body["home"] = json!(own);
+    }
     body["kind"] = kind.into();
     body["members"] = roles.iter().map(|(user, role)| (*user, role.name())).collect();
     append(&mut room, call, (SETTINGS, 0, body), result);
@@ -94,7 +103,7 @@ fn has_position(room: &Room, result: &Value) -> Verdict {
 }
 
 pub(super) fn check_update(room: &Room, call: &Call, when: When, refusals: &mut Refusals) {
-    let is_moderation = request::SETTINGS.iter().all(|name| match *name {
+    let is_moderation = request::SETTINGS.iter().chain(&["detach", "home"]).all(|name| match *name {
         "slow_mode" => true,
         "title" => call.text(name).is_empty(),
         _ => call.members[name].is_null(),
@@ -103,16 +112,21 @@ pub(super) fn check_update(room: &Room, call: &Call, when: When, refusals: &mut 
     let is_immutable = room.settings.is_immutable || call.is_set("immutable");
     refusals.when(asks_for_retention(call) && is_immutable, "room_immutable");
     refusals.when(call.gives("kind") && call.text("kind") != room.kind, "malformed");
+    global::check_update(room, call, refusals);
 }
 
 pub(super) fn update(room: &mut Room, call: &Call) -> Option<Content> {
     let before = room.settings.clone();
-    let body = set(&mut room.settings, call);
+    let mut body = set(&mut room.settings, call);
+    let detaches = call.members["detach"].as_str().is_some_and(|peer| {
+        body["detach"] = peer.into();
+        global::detach(room, peer)
+    });
     if room.settings.slow_mode != before.slow_mode {
         let last_messages = room.users.values_mut().filter_map(|it| it.last_message.as_mut());
         last_messages.for_each(|(_, was_slowed)| *was_slowed = false);
     }
-    (room.settings != before).then_some((SETTINGS, 0, body))
+    (detaches || room.settings != before).then_some((SETTINGS, 0, body))
 }
 
 /// Changes the settings that a command mentions, and returns them as its entry has them.
@@ -143,6 +157,7 @@ pub(super) fn check_deletion(room: &Room, call: &Call, when: When, refusals: &mu
 
 pub(super) fn delete(state: &mut State, call: &Call, result: &Value) -> Verdict {
     let room = state.rooms.remove(call.room()).expect("it was checked");
+    state.ended_global.extend(room.regions.as_ref().map(|_| call.room().into()));
     state.deleted.insert((call.room().into(), room.epoch));
     result.has("room", call.room()).and(result.has("epoch", room.epoch))
 }
@@ -152,7 +167,9 @@ pub(super) fn retain(room: &mut Room, setup: &Setup, trims: bool) {
     let Settings { retain_bytes, retain_until_read, is_immutable, .. } = room.settings;
     let bytes = || room.entries.iter().map(|entry| entry.body.to_string().len() as u64).sum::<u64>();
     let kept = if retain_bytes > 0 && bytes() > retain_bytes { Some(0) } else { setup.kept };
-    if let Some(kept) = kept.filter(|_| !is_immutable) {
+    if let Some(kept) =
+        kept.filter(|_| !is_immutable && !room.regions.as_ref().is_some_and(Regions::holds_retention))
+    {
         room.removed.1 = room.removed.1.max(room.head().saturating_sub(kept));
     }
     let read = room.members().map(|(_, it)| if it.has_read { it.marker } else { 0 }).min();

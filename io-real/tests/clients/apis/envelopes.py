@@ -185,6 +185,9 @@ class Rest(Requests):
         "user_export": "GET /users/{user}/export",
         "user_delete": "DELETE /users/{user}",
         "user_deletion": "GET /users/{user}/deletion",
+        "export": "GET /rooms/{room}/peers/{to}/export",
+        "import": "POST /rooms/{room}/imports",
+        "confirm": "PUT /rooms/{room}/peers/{to}/position",
     }
 
     def request(self, method, members, acting):

@@ -8,6 +8,7 @@ import random
 import subprocess
 import time
 
+import relaying
 from envelopes import METHODS, Binary, Grpc, Json, Rest
 from issuers import Key
 from servers import NO_RATE_LIMITS, PATIENCE, ROOT
@@ -21,7 +22,7 @@ def judge(start_cluster, seed, calls, shards=0):
     """Makes calls on a new cluster, which loses a primary halfway. Returns what was judged."""
     key = Key("HS256")
     table = '[tenants.default.keys.model]\nalgorithm = "HS256"\nkey_file = "model"\nserver_tokens = true\n'
-    settings = NO_RATE_LIMITS | {"edge.joins_per_minute": 0}
+    settings = NO_RATE_LIMITS | {"edge.joins_per_minute": 0} | relaying.settings("eu", "us", "ap", "sa", "af")
     flags = [f"--shards={shards}"] if shards else []
     cluster = start_cluster(settings, lambda node: node.configure(table, model=key.public), flags)
     with Driver(cluster, key, seed, calls) as driver:

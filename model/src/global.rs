@@ -1,0 +1,124 @@
+//! Global rooms, as far as one cluster shows them. No peer ever answers, so nothing is imported or confirmed, and the
+//! merged order is that of arrival.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+use crate::call::Call;
+use crate::json::{self, Members as _};
+use crate::refusals::Refusals;
+use crate::request::SETTINGS;
+use crate::state::{Entry, Room, plain_emoji};
+use crate::{Setup, Verdict, require};
+
+pub(crate) const RELAY_METHODS: [&str; 3] = ["export", "import", "confirm"];
+const NAMES_MAX: usize = 12 * 1024;
+const REACTIONS_MAX: usize = 24;
+const INVALID: &str = "region_invalid";
+
+/// The regions of a cluster or of a room.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Regions {
+    pub(crate) own: String,
+    /// Whether each is detached.
+    pub(crate) peers: BTreeMap<String, bool>,
+}
+
+impl Regions {
+    pub(crate) fn of_session(session: &Value) -> Option<Self> {
+        let peers = json::names(&session["peers"]).map(|peer| (peer.into(), false)).collect();
+        Some(Self { own: session["region"].as_str()?.into(), peers })
+    }
+
+    /// Those that a `room_create` names, if they are valid.
+    pub(crate) fn of_creation(setup: &Setup, call: &Call) -> Option<Self> {
+        let (mut regions, named) = (setup.regions.clone()?, BTreeSet::from_iter(call.names("regions")));
+        regions.peers.retain(|peer, _| named.contains(&**peer));
+        let count = call.names("regions").count();
+        (named.contains(&*regions.own) && regions.peers.len() + 1 == count && (2..=4).contains(&count))
+            .then_some(regions)
+    }
+
+    /// Whether a peer lacks all entries, so that none expires.
+    pub(crate) fn holds_retention(&self) -> bool {
+        self.peers.values().any(|is_detached| !is_detached)
+    }
+}
+
+pub(crate) fn check_request(call: &Call, setup: &Setup, refusals: &mut Refusals) {
+    if call.gives("regions") {
+        refusals.when(!(2..=4).contains(&call.names("regions").count()), "malformed");
+        refusals.when(Regions::of_creation(setup, call).is_none(), INVALID);
+        refusals.when(call.names("members").map(str::len).sum::<usize>() > NAMES_MAX, "malformed");
+    }
+    let changes_regions = call.gives("detach") || call.gives("home");
+    refusals.when(changes_regions && SETTINGS.iter().any(|name| call.gives(name)), "malformed");
+    refusals.when(call.gives("home") && !call.is_admin(), "forbidden");
+    let is_peer = setup.regions.as_ref().is_some_and(|it| it.peers.contains_key(call.text("to")));
+    refusals.when(call.gives("to") && !is_peer, INVALID);
+    // Only a peer can make a valid batch or position.
+    refusals.when(call.gives("batch"), "batch_invalid");
+    refusals.when(call.gives("to") && (call.gives("after") || call.gives("position")), "malformed");
+}
+
+/// The reactions that a user may add to a message.
+pub(crate) fn check_reaction(room: &Room, call: &Call, refusals: &mut Refusals) {
+    let Some(regions) = room.regions.as_ref().filter(|_| !call.is_set("remove")) else { return };
+    let own = Vec::from_iter(room.emojis_of(call.user(), call.members.number("seq")));
+    let is_full = own.len() >= REACTIONS_MAX / (regions.peers.len() + 1);
+    refusals.when(is_full && !own.contains(&&*plain_emoji(call.text("emoji"))), "message_limit");
+}
+
+pub(crate) fn check_update(room: &Room, call: &Call, refusals: &mut Refusals) {
+    let is_peer = room.regions.as_ref().is_some_and(|it| it.peers.contains_key(call.text("detach")));
+    refusals.when(call.gives("detach") && !is_peer, INVALID);
+    // The home is this region, which is not detached.
+    refusals.when(call.gives("home"), INVALID);
+    refusals.when(room.regions.is_some() && call.is_set("retain_until_read"), INVALID);
+}
+
+/// Returns whether the peer was still attached.
+pub(crate) fn detach(room: &mut Room, peer: &str) -> bool {
+    room.regions.as_mut().and_then(|it| it.peers.insert(peer.into(), true)) == Some(false)
+}
+
+pub(crate) fn judge_export(room: &Room, call: &Call, outcome: &Result<Value, Value>) -> Verdict {
+    let Some(&is_detached) = room.regions.as_ref().and_then(|it| it.peers.get(call.text("to"))) else {
+        return Refusals::only("room_unknown").judge(outcome).map(drop);
+    };
+    let Some(result) = Refusals::default().judge(outcome)? else { return Ok(()) };
+    check_announcement(result, !is_detached)?;
+    result.has_known("lag", (!is_detached).then_some(room.head()))
+}
+
+/// Checks a batch without entries.
+pub(crate) fn check_announcement(result: &Value, has_more: bool) -> Verdict {
+    require!(!result.text("batch").is_empty(), "the batch is missing");
+    result.has("position", Value::Null).and(result.has("more", has_more))
+}
+
+pub(crate) fn check_info(room: &Room, result: &Value) -> Verdict {
+    let own = room.regions.as_ref().map(|it| &*it.own);
+    result.has("region", own).and(result.has("home", own)).and(result.has("detached", Value::Null))?;
+    let listed = json::items(&result["peers"]);
+    let mut found =
+        Vec::from_iter(listed.iter().map(|it| (it.text("region").to_owned(), it["detached"] == true)));
+    found.sort();
+    let expected = Vec::from_iter(room.regions.iter().flat_map(|it| it.peers.clone()));
+    require!(found == expected, "expected the peers {expected:?}");
+    listed.iter().filter(|it| it["detached"] != true).try_for_each(|it| it.has("lag", room.head()))
+}
+
+pub(crate) fn check_origin(room: &Room, entry: &Entry, item: &Value) -> Verdict {
+    let (Some(regions), origin) = (&room.regions, &item["origin"]) else {
+        return item.has("origin", Value::Null);
+    };
+    origin.has("region", &*regions.own)?;
+    origin.has("seq", entry.seq)?;
+    // Times rise, so no stamp has to be raised.
+    origin.has("stamp", item.number("time"))?;
+    let id = origin.text("id");
+    require!(id.len() == 32 && u128::from_str_radix(id, 16).is_ok(), "the id is not 32 hexadecimal digits");
+    origin.has("superseded", Value::Null)
+}
