@@ -25,9 +25,9 @@ pub(crate) fn run(args: &cli::Token, path: &Path) -> Result<(), Failure> {
     check_new_user_name(user).map_err(|cause| Origin::Flag.error(ErrorCode::UserNameInvalid, cause))?;
     let config = Config::load(path, &Overrides::from_process(Vec::new()))?;
     let tenant = config.tenant(signed.tenant.as_deref().unwrap_or(tenants::DEFAULT))?;
+    let is_server = signed.server || signed.relay;
     let is_fit = |key: &&TenantKey| {
-        signed.key.as_ref().is_none_or(|name| *name == key.name)
-            && (key.rules.server_tokens || !signed.server)
+        signed.key.as_ref().is_none_or(|name| *name == key.name) && (key.rules.server_tokens || !is_server)
     };
     for key in tenant.keys.iter().filter(is_fit) {
         let KeySource::File { path, algorithm, kid } = &key.source else { continue };
@@ -50,7 +50,7 @@ pub(crate) fn run(args: &cli::Token, path: &Path) -> Result<(), Failure> {
          operator's configuration, or see docs/operating/tenants.md",
         tenant.name,
         signed.key.as_deref().unwrap_or("NAME"),
-        if signed.server { ", with server_tokens = true" } else { "" }
+        if is_server { ", with server_tokens = true" } else { "" }
     );
     Err(tenant.origin.error(ErrorCode::TokenKeyInvalid, cause).into())
 }
@@ -87,8 +87,11 @@ fn claims(user: &str, signed: &Signed, rules: &TokenRules) -> Result<Value, Conf
     if !signed.cap.is_empty() {
         claims[cap] = json!(patterns(&signed.cap)?);
     }
-    if signed.server {
+    if signed.server || signed.relay {
         claims[server] = json!(true);
+    }
+    if signed.relay {
+        claims["relay"] = json!(true);
     }
     Ok(claims)
 }

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tigerchat_core::edge::{Edge, EdgeLimits, PRESENCE_COUNTS_ABOVE, Rate, RateLimits, SIGNALS_PER_SECOND};
+use tigerchat_core::edge::{
+    Edge, EdgeLimits, PRESENCE_COUNTS_ABOVE, Rate, RateLimits, Regions, SIGNALS_PER_SECOND,
+};
 use tigerchat_core::store::superblock::ShardConfig;
 use tigerchat_core::types::TenantId;
 use tigerchat_core::wire::rooms::Quotas;
@@ -39,6 +41,7 @@ pub struct EdgeOptions {
     pub(crate) quotas: Vec<(TenantId, Quotas)>,
     pub(crate) fair_shares: Vec<(TenantId, Quotas)>,
     pub webhooks: Vec<webhooks::Target>,
+    pub regions: Option<Regions>,
 }
 
 impl EdgeOptions {
@@ -77,6 +80,7 @@ impl EdgeOptions {
             quotas: Vec::new(),
             fair_shares: Vec::new(),
             webhooks: Vec::new(),
+            regions: None,
             gateway: Settings::new(&limits, capacity),
         })
     }
@@ -105,5 +109,6 @@ impl EdgeOptions {
         edge.set_fair_shares(&self.fair_shares);
         edge.restrict_immutable(self.restricts_immutable);
         edge.reserve_profiles(&self.reserved_profiles);
+        edge.set_regions(self.regions.clone());
     }
 }

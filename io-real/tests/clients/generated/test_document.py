@@ -1,9 +1,12 @@
 """Generated clients refuse a response that lacks a required member, so each shape is compared with the document."""
 
 from collections.abc import Callable
+from pathlib import Path
+from typing import Any
 
 import jsonschema_rs
 
+from relaying import caller, settings
 from servers import Node, wait_until
 from transports import Rest
 
@@ -30,18 +33,20 @@ WRITES = [
 READS = ["", "/members", "/messages", "/messages?current=true", "/presence"]
 
 
-def test_each_operation_answers_as_the_document_says(serve: Callable[..., Node]) -> None:
-    node, used = serve(), set()
-    ada, server = Rest(node, node.mint("ada")), Rest(node, node.mint("backend", "--server"))
+def test_each_operation_answers_as_the_document_says(serve: Callable[..., Node], tmp_path: Path) -> None:
+    node, used = serve(settings("eu", "us")), set()
+    ada, server = Rest(node, node.mint("ada")), Rest(node, node.mint("backend", "--relay"))
     document = ada("GET", "/openapi.json")
 
-    def check(client: Rest, verb: str, path: str, body: object = None) -> None:
-        status, _, reply = client.request(verb.upper(), path.format(room="team", seq=2, user="bob", emoji="x"), body)
+    def check(client: Rest, verb: str, path: str, body: object = None, room: str = "team") -> Any:
+        target = path.format(room=room, seq=2, user="bob", emoji="x", to="us")
+        status, _, reply = client.request(verb.upper(), target, body)
         assert status < 300, reply
         operation = document["paths"]["/v1" + path.split("?")[0]][verb]
         schema = operation["responses"][str(status)]["content"]["application/json"]["schema"]
         jsonschema_rs.validate(schema | {"components": document["components"]}, reply)
         used.add(operation["operationId"])
+        return reply
 
     wait_until("the change stream has begun", lambda: server.request("GET", "/changes")[0] == 200)
     for write in WRITES:
@@ -60,5 +65,16 @@ def test_each_operation_answers_as_the_document_says(serve: Callable[..., Node])
     check(ada, "delete", ROOM)
     check(server, "get", "/changes")
     check(server, "post", "/revocations", {"user": "bob"})
+    with Node(tmp_path / "us", settings("us", "eu")) as peer:
+        us = caller(peer)
+        us("room_create", room="world", regions=["eu", "us"])
+        position = None
+        while batch := us("export", room="world", to="eu", after=position).get("batch"):
+            position = check(server, "post", f"{ROOM}/imports", {"batch": batch}, "world")["position"]
+        batch = check(server, "get", ROOM + "/peers/{to}/export", room="world")["batch"]
+        position = us("import", room="world", batch=batch)["position"]
+    check(server, "put", ROOM + "/peers/{to}/position", {"position": position}, "world")
+    for path in [ROOM, f"{ROOM}/messages?order=merged", "/changes?global=true"]:
+        check(server, "get", path, room="world")
     operations = {operation["operationId"] for path in document["paths"].values() for operation in path.values()}
     assert operations - used == {"events", "set_events_cookie", "clear_events_cookie"}

@@ -1,10 +1,10 @@
 //! Repeats the erasures, bans and revocations that a promotion has lost.
 
 use serde_json::Value;
-use tigerchat_core::chat::lost::{Circumstances, Remedy, RemedyKind};
+use tigerchat_core::chat::lost::{Circumstances, Remedy, RemedyKind, next_entry};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::{ShardId, TenantId};
-use tigerchat_core::wire::chat::{AnswerHead, Key, MessageEvent, Outcome, Query, RoomEvent};
+use tigerchat_core::wire::chat::{AnswerHead, Key, MessageEvent, Outcome, Query};
 use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::entry::RequestKind;
 use tigerchat_core::wire::rooms::{KIND_MEMBER, Subject};
@@ -113,6 +113,7 @@ impl Operator {
             None => "done".into(),
             Some(error @ ErrorCode::ExpectationFailed) => return Err(AdminError::Refused(error)),
             Some(ErrorCode::EpochMismatch) => "left out, because the room has been deleted since".into(),
+            Some(ErrorCode::NotHome) => "left out, because its home region decides".into(),
             Some(error) => format!("left out: {} {}", error.code(), error.entry().message),
         })
     }
@@ -139,31 +140,31 @@ impl Operator {
     }
 
     fn newer(&mut self, session: &mut Session, remedy: Remedy<'_>, fork: u64) -> Result<Newer, AdminError> {
-        let head = self.page(session, remedy.subject, (1, 1), &mut |_| ())?;
+        let head = self.page(session, remedy.subject, (1, 1), &mut |_, _| ())?;
         let (mut shared, mut most) = (0, head);
         while shared < most {
             let (middle, mut op) = ((shared + most).div_ceil(2), 0);
-            self.page(session, remedy.subject, (middle, 1), &mut |it| op = it.op)?;
+            self.page(session, remedy.subject, (middle, 1), &mut |it, _| op = it.op)?;
             if op <= fork { shared = middle } else { most = middle - 1 }
         }
         let (mut read, mut is_overruled) = (shared, false);
         while read < head && !is_overruled && !remedy.subject.user.is_empty() {
             read += 1;
-            self.page(session, remedy.subject, (read, 100), &mut |it| {
+            self.page(session, remedy.subject, (read, 100), &mut |it, is_imported| {
                 read = it.seq;
-                is_overruled |= overrules(it, remedy);
+                is_overruled |= !is_imported && overrules(it, remedy);
             })?;
         }
         Ok(Newer { head, shared, is_overruled })
     }
 
-    /// Visits some of a room's entries, and returns its head.
+    /// Visits some of a room's entries, each with whether it was imported, and returns its head.
     fn page(
         &mut self,
         session: &mut Session,
         Subject { tenant, room, .. }: Subject<'_>,
         (from, limit): (u64, u8),
-        visit: &mut dyn FnMut(&MessageEvent<'_>),
+        visit: &mut dyn FnMut(&MessageEvent<'_>, bool),
     ) -> Result<u64, AdminError> {
         let mut query = Vec::new();
         Query::History { tenant, room, from, limit: limit.into() }
@@ -172,8 +173,8 @@ impl Operator {
         let answer = self.read_room(session, &query)?;
         let mut reader = Reader::new(answer.body());
         let head = AnswerHead::decode(&mut reader).map_err(|_| AdminError::Malformed)?.head;
-        while let Ok(RoomEvent::Message(entry)) = RoomEvent::decode(&mut reader) {
-            visit(&entry);
+        while let Some((entry, is_imported)) = next_entry(&mut reader) {
+            visit(&entry, is_imported);
         }
         Ok(head)
     }

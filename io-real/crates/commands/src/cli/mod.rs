@@ -183,6 +183,12 @@ pub struct Backend {
     /// The file with the webhook's secret. It is created if needed.
     #[arg(long, value_name = "FILE", default_value = "webhook.secret")]
     pub(crate) webhook_secret: PathBuf,
+    /// This cluster's name in global rooms.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) global_region: Option<String>,
+    /// A region that it may share rooms with; repeat it for more.
+    #[arg(long, value_name = "NAME", requires = "global_region")]
+    pub(crate) global_peer: Vec<String>,
 }
 
 fn private_url(text: &str) -> Result<Url, &'static str> {

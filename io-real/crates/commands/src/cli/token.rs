@@ -33,6 +33,9 @@ pub(crate) struct Signed {
     /// Make a server token, which may act as any user of the tenant and administer its rooms.
     #[arg(long, requires = "config")]
     pub server: bool,
+    /// Make a server token for a relay, which may also import and export global rooms.
+    #[arg(long, requires = "config")]
+    pub relay: bool,
     /// The name of the tenant's key to sign with [default: the first that can sign].
     #[arg(long, value_name = "NAME", requires = "config")]
     pub key: Option<String>,

@@ -1,11 +1,12 @@
-//! The key for signed tokens and the webhook of a development cluster.
+//! The key for signed tokens, the webhook and the regions of a development cluster.
 
 use std::sync::Arc;
 
-use tigerchat_core::edge::TokenRules;
+use tigerchat_core::edge::{Regions, TokenRules};
+use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::TenantId;
 use tigerchat_node::config::tenants::DEFAULT;
-use tigerchat_node::config::webhooks;
+use tigerchat_node::config::{Origin, webhooks};
 use tigerchat_node::edge_options::EdgeOptions;
 use tigerchat_runtime::crypto::jwt::{Keyring, key_file};
 use tigerchat_runtime::crypto::signing::Signer;
@@ -26,6 +27,11 @@ pub(super) fn configure(options: &mut EdgeOptions, flags: &cli::Backend) -> Resu
     }
     if let Some(url) = &flags.webhook {
         options.webhooks.push(webhooks::for_development(url.clone(), &flags.webhook_secret)?);
+    }
+    if let Some(own) = &flags.global_region {
+        let invalid =
+            |error| Origin::Flag.error(ErrorCode::ConfigValueInvalid, format!("global rooms: {error}"));
+        options.regions = Some(Regions::new(own, &flags.global_peer).map_err(invalid)?);
     }
     Ok(())
 }

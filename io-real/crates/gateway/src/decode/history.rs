@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use tigerchat_core::chat::is_room_id;
 
 /// The query parameters whose numbers are JSON strings in the command.
-const NUMBERS: [&str; 8] =
-    ["thread", "from", "before", "around", "since_time", "until_time", "floor", "epoch"];
+const NUMBERS: [&str; 9] =
+    ["thread", "from", "before", "after", "around", "since_time", "until_time", "floor", "epoch"];
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Invalid {
@@ -25,9 +25,12 @@ pub fn command(room: &str, query: &str) -> Result<String, Invalid> {
         let invalid = |expected| Invalid::Parameter { name: name.to_string(), expected };
         let json = match (&*name, &*value) {
             ("limit", _) => value.parse::<u32>().map_err(|_| invalid("a number of messages"))?.to_string(),
-            ("consistency", "local" | "linearizable") => format!("\"{value}\""),
+            ("consistency", "local" | "linearizable") | ("order", "arrival" | "merged") => {
+                format!("\"{value}\"")
+            }
             ("current", "true" | "false") => value.to_string(),
             ("current", _) => return Err(invalid("true or false")),
+            ("order", _) => return Err(invalid("arrival or merged")),
             ("as", _) => serde_json::to_string(&value).expect("a string"),
             ("consistency", _) => return Err(invalid("local or linearizable")),
             (name, _) if NUMBERS.contains(&name) => {
@@ -59,9 +62,16 @@ mod tests {
     fn an_invalid_value_is_refused_by_name() {
         assert_eq!(command("a\"b", ""), Err(Invalid::Room));
         assert!(command("@50a1624a20175c33c9e2890958e3222e", "").is_ok());
-        for wrong in
-            ["from=x", "from=-1", "limit=99999999999", "consistency=a\"", "from", "before=+", "floor="]
-        {
+        for wrong in [
+            "from=x",
+            "from=-1",
+            "limit=99999999999",
+            "consistency=a\"",
+            "from",
+            "before=+",
+            "floor=",
+            "order=x",
+        ] {
             let Err(Invalid::Parameter { name, .. }) = command("a", wrong) else {
                 panic!("{wrong} was taken")
             };

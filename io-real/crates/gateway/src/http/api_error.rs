@@ -69,11 +69,13 @@ impl ApiError {
             E::PositionAhead => (404, Code::OutOfRange),
             E::MethodNotAllowed => (405, Code::Unimplemented),
             E::RequestTimeout => (408, Code::DeadlineExceeded),
-            E::RoomExists | E::KeyConflict => (409, Code::AlreadyExists),
-            E::ExpectationFailed => (409, Code::Aborted),
+            E::RoomExists | E::KeyConflict | E::ImportReplayed => (409, Code::AlreadyExists),
+            E::ExpectationFailed | E::ImportMisplaced => (409, Code::Aborted),
             E::KeyTooOld
             | E::NotErasable
             | E::LastOwner
+            | E::NotHome
+            | E::RegionDetached
             | E::MessageErased
             | E::EpochMismatch
             | E::PositionRetracted

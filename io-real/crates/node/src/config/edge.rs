@@ -1,9 +1,10 @@
-//! The sections `[edge]`, `[tls]`, `[http]` and `[limits]`, as the options of an edge.
+//! The sections `[edge]`, `[tls]`, `[http]`, `[limits]` and `[global_rooms]`, as the options of an edge.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use tigerchat_core::edge::{EdgeLimits, Rate, RateLimits};
+use tigerchat_core::edge::{EdgeLimits, Rate, RateLimits, Regions};
+use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::ReplicaId;
 use tigerchat_gateway::http::origin::Origins;
 use tigerchat_gateway::settings::Settings;
@@ -89,6 +90,7 @@ impl Config {
                 &[]
             }),
             webhooks: base.webhooks,
+            regions: self.regions.clone(),
             gateway,
         })
     }
@@ -132,6 +134,23 @@ impl Config {
         limits.unauthenticated = cap("limits.unauthenticated");
         limits.address_unauthenticated = cap("limits.address_unauthenticated");
         limits
+    }
+
+    pub(super) fn read_regions(&self) -> Result<Option<Regions>, ConfigError> {
+        let (values, [own_key, peers_key]) = (&self.values, ["global_rooms.region", "global_rooms.peers"]);
+        let mut peers = Vec::new();
+        for peer in items(values.get(peers_key).unwrap_or_default()) {
+            peers.push(peer.to_owned());
+        }
+        match values.get(own_key) {
+            None if peers.is_empty() => Ok(None),
+            None => Err(values.conflict(&[peers_key], format!("{peers_key} needs {own_key}"))),
+            Some(own) => Regions::new(own, &peers).map(Some).map_err(|error| {
+                values
+                    .origin(own_key)
+                    .error(ErrorCode::ConfigValueInvalid, format!("[global_rooms]: {error}"))
+            }),
+        }
     }
 
     fn duration(&self, key: &str) -> Duration {

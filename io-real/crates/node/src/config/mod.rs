@@ -37,6 +37,7 @@ pub mod webhooks;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use tigerchat_core::edge::Regions;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::layout::SECTOR;
@@ -88,6 +89,7 @@ pub struct Config {
     /// The tenants of the file that other nodes contradict. [`Self::adopt`] leaves them out.
     pub disputed: Vec<TenantId>,
     listed: Arc<Listed>,
+    regions: Option<Regions>,
 }
 
 /// What the file itself lists.
@@ -135,6 +137,7 @@ impl Config {
             recoveries: Vec::new(),
             digest,
             placed: 0,
+            regions: None,
             withdrawn: Vec::new(),
         };
         if config.nodes.iter().all(|node| node.replica.is_none())
@@ -146,6 +149,7 @@ impl Config {
         config.read_assigned()?;
         config.founders()?;
         config.check_edge()?;
+        config.regions = config.read_regions()?;
         config.check_redis()?;
         config.check_sizes()?;
         config.check_addresses()?;

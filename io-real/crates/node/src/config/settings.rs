@@ -50,6 +50,8 @@ pub enum Kind {
     Origins,
     Networks,
     PathPrefix,
+    Region,
+    Regions,
 }
 
 /// The most shards that a cluster starts with.
@@ -148,6 +150,8 @@ const GENERAL: &[Setting] = &[
     setting("limits.address_unauthenticated", Kind::Integer(0, 1_000_000), Value("1000"), "The same from one address."),
     setting("limits.idle_http_connections", Kind::Integer(1, 1_000_000), Value("4096"), "Connections in a handshake or between two requests. A further one displaces the oldest of the address that has most."),
     setting("limits.handshake_timeout", Kind::Duration(Duration::from_millis(100), Duration::from_secs(600)), Value("10s"), "The time for the TLS handshake and the first request head together, and for each request body."),
+    setting("global_rooms.region", Kind::Region, Derived("off"), "This cluster's name in [global rooms](../clients/global-rooms.md), the same on every node. Rooms store it, so keep it."),
+    setting("global_rooms.peers", Kind::Regions, Derived("none"), "The regions that it may share rooms with."),
     setting("redis.address", Kind::Endpoint, Derived("off"), "A [Redis server](../operating/redis.md) that carries signals between edges."),
     setting("redis.tls", BOOLEAN, Value("false"), "Whether it is reached with TLS."),
     setting("redis.ca_file", Kind::Path, Derived("the system's authorities"), "PEM certificates to trust for it."),
@@ -187,8 +191,9 @@ impl Setting {
 
     /// Whether SIGHUP applies a change.
     pub(crate) fn reloads(&self) -> bool {
-        let is_of_edge =
-            ["edge.", "tls.", "http.", "limits."].iter().any(|section| self.key.starts_with(section));
+        let is_of_edge = ["edge.", "tls.", "http.", "limits.", "global_rooms."]
+            .iter()
+            .any(|section| self.key.starts_with(section));
         (is_of_edge && !matches!(self.key, "edge.loops" | "http.http3"))
             || matches!(self.key, "node.key_file" | "log.level")
     }
@@ -214,6 +219,8 @@ impl Kind {
             Self::Age => text != "default" && text.parse::<Age>().is_ok(),
             Self::Origins => items(text).all(|item| item.parse::<Pattern>().is_ok()),
             Self::Networks => items(text).all(|item| parse_network(item).is_some()),
+            // `Config::read_regions` checks them together.
+            Self::Region | Self::Regions => true,
             Self::PathPrefix => {
                 text.starts_with('/')
                     && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "/-._~".contains(letter))
@@ -223,7 +230,7 @@ impl Kind {
 
     /// Whether the file may give it as an array.
     pub(crate) fn is_list(self) -> bool {
-        matches!(self, Self::Origins | Self::Networks)
+        matches!(self, Self::Origins | Self::Networks | Self::Regions)
     }
 }
 
@@ -261,6 +268,8 @@ impl fmt::Display for Kind {
             Self::Age => f.write_str("an age such as 90d, or forever"),
             Self::Origins => f.write_str("a list of origins such as `https://app.example.com`, or `*`"),
             Self::Networks => f.write_str("a list of addresses or networks such as `10.0.0.0/8`"),
+            Self::Region => f.write_str("1 to 30 of a-z, 0-9 and -"),
+            Self::Regions => f.write_str("a list of regions"),
             Self::PathPrefix => f.write_str("a path such as `/chat`"),
         }
     }

@@ -197,5 +197,7 @@ fn is_misspelt_variable(name: &str) -> bool {
     let mut words = name.split('_').skip(1);
     let names_section =
         words.next().is_some_and(|word| sections().any(|section| section.eq_ignore_ascii_case(word)));
-    names_section && name != NODE_KEY && !words.any(|word| matches!(word, "SERVICE" | "PORT"))
+    (names_section || name.starts_with("TIGERCHAT_GLOBAL_ROOMS_"))
+        && name != NODE_KEY
+        && !words.any(|word| matches!(word, "SERVICE" | "PORT"))
 }

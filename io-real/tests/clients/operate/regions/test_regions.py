@@ -118,7 +118,7 @@ def test_a_standby_takes_over_with_and_without_loss(tmp_path):
         site.ctl("shard", "add")
         site.kill(MAIN)
         site.resume(WEST)
-        wait_until("the mirrors are open", lambda: all(it["op"] for it in site.copies()["shards"][0]["mirrors"]))
+        site.await_mirrors()
         assert "region promote west" in site.ctl("status", code=1)
         loss.promote()
         assert "added shard 1001" in site.ctl("shard", "add")

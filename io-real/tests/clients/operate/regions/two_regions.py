@@ -14,7 +14,7 @@ import time
 
 from accidents import Fragile
 from operated import tigerchat
-from servers import PATIENCE, Member, free_ports
+from servers import PATIENCE, Member, free_ports, wait_until
 
 MAIN, WEST = "abc", "xyz"
 CLONE_NEWNET, TUNSETIFF, TUN_WITHOUT_HEADER = 0x40000000, 0x400454CA, 0x1001
@@ -42,6 +42,9 @@ class Regions(Fragile):
 
     def region(self, *arguments, **options):
         return self.ctl("region", *arguments, "--timeout", f"{PATIENCE}s", **options)
+
+    def await_mirrors(self):
+        wait_until("the mirrors are open", lambda: all(it["op"] for it in self.copies()["shards"][0]["mirrors"]))
 
     def copies(self):
         return json.loads(subprocess.run(self.command("region", "status", "--json"), stdout=subprocess.PIPE).stdout)

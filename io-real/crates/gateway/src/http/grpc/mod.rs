@@ -177,6 +177,7 @@ fn status(error: ApiError) -> Status {
         ("seq", "tigerchat-seq"),
         ("committed", "tigerchat-committed"),
         ("cluster", "tigerchat-cluster"),
+        ("home", "tigerchat-home"),
         ("forks", "tigerchat-forks"),
         ("retry_after_ms", "grpc-retry-pushback-ms"),
     ] {

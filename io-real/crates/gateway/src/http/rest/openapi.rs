@@ -103,8 +103,13 @@ impl Schemas {
 
     fn reference(&mut self, message: Message, direction: Direction) -> Value {
         let definition = described(self.object(message, direction, |_| true), message.comment());
-        // OpenAPI Generator makes a Go function `NewMember` for the schema `Member`.
-        let name = if message.name() == "NewMember" { "InitialMember" } else { message.name() };
+        let name = match message.name() {
+            // OpenAPI Generator makes a Go function `NewMember` for the schema `Member`.
+            "NewMember" => "InitialMember",
+            // `Batch` is that of messages.
+            "Batch" => "RelayBatch",
+            name => name,
+        };
         self.0.insert(name, definition);
         json!({ "$ref": format!("#/components/schemas/{name}") })
     }
@@ -120,7 +125,7 @@ impl Schemas {
             // These lists are omitted when they are empty.
             let is_omitted = matches!(
                 (message.name(), field.name()),
-                (_, "reactions" | "ops" | "forks" | "mentions")
+                (_, "reactions" | "ops" | "forks" | "mentions" | "regions" | "peers")
                     | ("RoomCreateRequest", "members")
                     | ("InboxRoom", "users")
             );
@@ -143,6 +148,7 @@ impl Schemas {
             ("room", _, Direction::Request) => json!({ "$ref": "#/components/schemas/RoomName" }),
             ("role", _, Direction::Request) => one_of(&["owner", "moderator", "member", "reader", "banned"]),
             ("kind", _, Direction::Request) => one_of(&["private", "open"]),
+            ("order", ..) => one_of(&["arrival", "merged"]),
             ("consistency", ..) => one_of(&["local", "linearizable"]),
             (name, Type::Message, _) => {
                 let reference = self.reference(schema::message(field.type_name()), direction);
@@ -177,6 +183,7 @@ mod tests {
         for path in [batch::PATH, super::super::events::PATH, super::super::cookie::PATH] {
             assert!(document["paths"][path].is_object(), "{path}");
         }
+        assert!(document["components"]["schemas"]["Batch"]["properties"]["messages"].is_object());
         let publish = &document["paths"]["/v1/rooms/{room}/messages"]["post"];
         assert_eq!(publish["requestBody"]["content"][JSON]["schema"]["required"], json!(["body"]));
     }

@@ -6,7 +6,7 @@ use serde_json::Value;
 const POSITIONS: [&str; 6] = ["after", "before", "from", "around", "since_time", "until_time"];
 
 /// The header's value, if `command` has pages and another follows `result`. History continues towards newer entries after a
-/// request with `from` or `since_time`, and otherwise towards older ones.
+/// request with `from`, `after` or `since_time`, and otherwise towards older ones.
 pub(super) fn next(command: &str, query: &str, result: &str) -> Option<String> {
     if !matches!(
         command,
@@ -44,19 +44,24 @@ fn history<'a>(
     let end =
         |covered: &str, message: Option<&Value>| number(&page[covered]).or_else(|| number(&message?[place]));
     let (since, until) = (parameter("since_time"), parameter("until_time"));
-    if since.is_none() && parameter("from").is_none_or(|from| from.parse() == Ok(0_u64)) {
+    if since.or(parameter("after")).is_none()
+        && parameter("from").is_none_or(|from| from.parse() == Ok(0_u64))
+    {
         return (page["older"] == true)
             .then_some(vec![("before", end("from", messages.first())?.to_string())]);
     }
+    let is_merged = parameter("order") == Some("merged");
     let next = match until {
         // A position cannot be combined with a time.
-        Some(until) => vec![
-            (
-                "since_time",
-                (number(&page["to_time"]).or_else(|| number(&messages.last()?["time"]))? + 1).to_string(),
-            ),
-            ("until_time", until.into()),
-        ],
+        Some(until) => {
+            let last = messages.last().unwrap_or(&Value::Null);
+            let stamp = number(&last["origin"]["stamp"]).filter(|_| is_merged);
+            let time = number(&page["to_time"]).or(stamp).or(number(&last["time"]))?;
+            // Entries of different regions can have the same stamp.
+            let repeats = is_merged && since?.parse() != Ok(time);
+            vec![("since_time", (time + u64::from(!repeats)).to_string()), ("until_time", until.into())]
+        }
+        None if is_merged => vec![("after", end("to", messages.last())?.to_string())],
         None => vec![("from", (end("to", messages.last())? + 1).to_string())],
     };
     (page["newer"] == true).then_some(next)
@@ -74,6 +79,9 @@ mod tests {
             ("from=0", "before=4"),
             ("around=6&thread=1", "before=2&thread=1"),
             ("from=4", "from=10"),
+            ("since_time=5&until_time=99&order=merged", "since_time=70&until_time=99&order=merged"),
+            ("since_time=70&until_time=99&order=merged", "since_time=71&until_time=99&order=merged"),
+            ("after=4&order=merged", "after=9&order=merged"),
             ("since_time=5", "from=10"),
             ("since_time=5&until_time=99", "since_time=71&until_time=99"),
         ] {

@@ -62,6 +62,9 @@ pub(super) static ROUTES: &[Route] = &[
     route(Method::DELETE, "/v1/users/{user}", "user_delete"),
     route(Method::GET, "/v1/users/{user}/deletion", "user_deletion"),
     route(Method::GET, "/v1/users/{user}/export", "user_export"),
+    route(Method::GET, "/v1/rooms/{room}/peers/{to}/export", "export"),
+    route(Method::POST, "/v1/rooms/{room}/imports", "import"),
+    route(Method::PUT, "/v1/rooms/{room}/peers/{to}/position", "confirm"),
 ];
 
 impl Route {
