@@ -101,7 +101,32 @@ def request(port, method, path, body=None, headers=()):
         return response.status, response.read()
 
 
-class Cluster(contextlib.AbstractContextManager):
+class Access:
+    """Calls without an SDK. A subclass has `rpc_port` and `backend_token`."""
+
+    def reply(self, method, bearer=None, **params):
+        """The first reply that is not a temporary error."""
+        headers = {"Authorization": f"Bearer {bearer or self.backend_token()}"}
+        # In the proxy's form, so that an entry which it sends again still matches its chain value.
+        body = json.dumps({"id": 1, method: params}, separators=(",", ":"), ensure_ascii=False).encode()
+
+        def attempt():
+            reply = json.loads(request(self.rpc_port(), "POST", "/v1/rpc", body, headers)[1])
+            return not reply.get("error", {}).get("temporary") and reply
+
+        return wait_until(f"{method} is answered", attempt)
+
+    def call(self, method, **params):
+        reply = self.reply(method, **params)
+        assert method in reply, reply
+        return reply[method]
+
+    def publish(self, room, *bodies):
+        for body in bodies:
+            self.call("publish", room=room, key=new_key(), body=body)
+
+
+class Cluster(Access, contextlib.AbstractContextManager):
     """Three nodes with a replica and an edge each, and further nodes with only an edge."""
 
     def __init__(self, folder, edges=("d", "e"), shards=None):
@@ -168,27 +193,11 @@ class Cluster(contextlib.AbstractContextManager):
         self.settle()
         return int(self.call("history", room=room, limit=1, consistency="linearizable")["first"])
 
-    def reply(self, method, bearer=None, **params):
-        """The first reply that is not a temporary error."""
-        headers = {"Authorization": f"Bearer {bearer or token('backend', server=True)}"}
-        # In the proxy's form, so that an entry which it sends again still matches its chain value.
-        body = json.dumps({"id": 1, method: params}, separators=(",", ":"), ensure_ascii=False).encode()
+    def rpc_port(self):
+        return next(node.port for node in self.replicas if node.is_running())
 
-        def attempt():
-            node = next(node for node in self.replicas if node.is_running())
-            reply = json.loads(request(node.port, "POST", "/v1/rpc", body, headers)[1])
-            return not reply.get("error", {}).get("temporary") and reply
-
-        return wait_until(f"{method} is answered", attempt)
-
-    def call(self, method, **params):
-        reply = self.reply(method, **params)
-        assert method in reply, reply
-        return reply[method]
-
-    def publish(self, room, *bodies):
-        for body in bodies:
-            self.call("publish", room=room, key=new_key(), body=body)
+    def backend_token(self):
+        return token("backend", server=True)
 
     def flood(self, room, texts, user="backend"):
         """Publishes many bodies quickly. They are JSON texts, and are stored exactly so."""

@@ -159,3 +159,15 @@ def event_of(message):
 def refusal(command_id, code, name, **members):
     error = {"code": code, "name": name, "temporary": "retry_after_ms" in members, "message": name, "action": ""}
     return {"id": command_id, "error": error | members}
+
+
+def without_feature(name):
+    """A hook for frames that takes a feature out of the reply to `connect`."""
+
+    def on_frame(link, message):
+        if session := message.get("connect"):
+            session["features"] = [feature for feature in session["features"] if feature != name]
+            link.send(message)
+            return True
+
+    return on_frame

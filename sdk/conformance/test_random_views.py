@@ -1,15 +1,13 @@
 """Timelines and an inbox after random operations and faults. A seed fixes the choices, but not the timing."""
 
-import os
 import random
 
 import pytest
 
 from cluster import new_key, token
 from proxy import event_of
-from views import Inbox, Timeline
+from views import SEEDS, Inbox, Timeline
 
-SEEDS = [int(seed) for seed in os.environ.get("SEEDS", "3").split("-")]
 ROUNDS, STEPS = 3, 70
 KEYLESS = {"read", "inbox_set", "block", "unblock"}
 INBOX_CHANGES = [{name: value} for name in ("hidden", "silenced") for value in (True, False)]
@@ -100,7 +98,7 @@ class Run:
             view.assert_current()
 
 
-@pytest.mark.parametrize("seed", range(SEEDS[0], SEEDS[-1] + 1))
+@pytest.mark.parametrize("seed", SEEDS)
 def test_random_operations(cluster, proxy, launch, device, user, seed):
     run = Run(seed, cluster, proxy, launch(), device, user)
     for number in range(ROUNDS):

@@ -66,6 +66,9 @@ def test_minted_tokens(cluster, launch, room, user, algorithm):
     assert cluster.reply("publish", bearer=reader, room=room, body=1)["error"]["name"] == "forbidden"
     assert cluster.reply("history", bearer=mint(user="zoë" + "e" * 251), room=room)["error"]["name"] == "not_member"
     assert cluster.call("history", bearer=mint(user="zoë", server=True), room=room)["head"] == "1"
+    for relay, refusal in [(False, "forbidden"), (True, "room_unknown")]:
+        reply = cluster.reply("export", mint(user="zoë", server=True, relay=relay), room=room, to="us")
+        assert reply["error"]["name"] == refusal
 
 
 def test_admin(cluster, launch, user):

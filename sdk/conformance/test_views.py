@@ -3,6 +3,7 @@
 import pytest
 
 from cluster import new_key, token, wait_until
+from proxy import without_feature
 from views import Inbox, Timeline, numbers
 
 
@@ -134,13 +135,7 @@ def test_timeline_after_retention(cluster, proxy, client, device, room, missed):
 
 
 def test_server_without_people(proxy, launch, device, room):
-    def drop_the_feature(link, message):
-        if session := message.get("connect"):
-            session["features"] = [feature for feature in session["features"] if feature != "people"]
-            link.send(message)
-            return True
-
-    proxy.on_frame = drop_the_feature
+    proxy.on_frame = without_feature("people")
     driver = launch()
     driver.send("connect", edges=proxy.urls)
     assert driver.error(driver.start("publish", room=room, body="refused", mentions=["bob"]))[1] == "unsupported"

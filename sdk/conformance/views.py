@@ -1,8 +1,12 @@
 """A driver's timelines and inboxes, and their comparison with the server's state."""
 
+import os
 import time
 
 from cluster import DEADLINE
+
+SEED_BOUNDS = [int(seed) for seed in os.environ.get("SEEDS", "3").split("-")]
+SEEDS = range(SEED_BOUNDS[0], SEED_BOUNDS[-1] + 1)
 
 
 def eventually(check):
@@ -25,6 +29,8 @@ def message_essence(message):
     reactions = sorted((r["emoji"], int(r["count"]), bool(r.get("own"))) for r in message.get("reactions") or [])
     flags = {name: bool(message.get(name)) for name in ("edited", "erased", "blocked")}
     rest = {name: message.get(name) for name in ("status", "author", "body")}
+    if origin := message.get("origin"):
+        rest["origin"] = origin["region"], origin["id"], numbers(origin, "seq", "stamp")
     return numbers(message, "seq", "parent", "replies") | flags | rest | {"reactions": reactions}
 
 
@@ -68,7 +74,7 @@ class View:
 class Timeline(View):
     def __init__(self, driver, device, room, **options):
         super().__init__(driver, device, "timeline", room=room, **options)
-        self.query = {"room": room} | {name: options[name] for name in options.keys() & {"thread"}}
+        self.query = {"room": room, "order": "merged"} | {name: options[name] for name in options.keys() & {"thread"}}
         self.limit = options.get("limit", 1000)
 
     def send(self, body, **options):

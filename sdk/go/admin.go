@@ -93,7 +93,7 @@ func (t httpTransport) attempt(ctx context.Context, call *call) (json.RawMessage
 	var status struct {
 		Features []string `json:"features"`
 	}
-	if call.members.hasConditions(call.method) || call.members.needsPeople(call.method) {
+	if call.members.hasConditions(call.method) || call.members.feature(call.method) != "" {
 		// HTTP has no connect that would list the features. If this fails, nothing was sent, so a deletion may be retried.
 		call.hasFeature = true
 		raw, err := t.send(ctx, edge, "status", params{})

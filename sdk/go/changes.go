@@ -16,6 +16,8 @@ type ChangesQuery struct {
 	Prefix string `json:"prefix,omitzero"`
 	// Limit is the most items of a page: 500 by default, and at most 1,000.
 	Limit int `json:"limit,omitzero"`
+	// Global lists the heads of global rooms in place of entries. It needs [FeatureGlobal].
+	Global bool `json:"global,omitzero"`
 }
 
 // ChangePage is a page of the change stream.
@@ -29,7 +31,7 @@ type ChangePage struct {
 	Partial bool `json:"partial"`
 }
 
-// Change is an item of the change stream. It has one of Event, Gap, Trimmed and Deleted.
+// Change is an item of the change stream. It has one of Event, Gap, Trimmed, Deleted and Head.
 type Change struct {
 	Room  string `json:"room"`
 	Epoch uint64 `json:"epoch,string"`
@@ -39,6 +41,8 @@ type Change struct {
 	// Trimmed means that retention has removed entries that were read.
 	Trimmed *Removal `json:"trimmed,omitzero"`
 	Deleted bool     `json:"deleted,omitzero"`
+	// Head is the room's last entry, with [ChangesQuery.Global].
+	Head uint64 `json:"head,string,omitzero"`
 }
 
 // Removal asks a consumer to drop a room's entries before First.

@@ -96,6 +96,8 @@ const (
 	ErrTenantUnplaced Code = 12008
 	// ErrClockUncertain: the server's time is in doubt, or has just been corrected.
 	ErrClockUncertain Code = 12009
+	// ErrStampAhead: the other region's clock is more than a minute ahead of this one's.
+	ErrStampAhead Code = 12010
 	// ErrRoomUnknown: no room of that name exists.
 	ErrRoomUnknown Code = 13001
 	// ErrKeyConflict: the idempotency key was already used with different content; seq is the original message.
@@ -130,6 +132,10 @@ const (
 	ErrRoomChanged Code = 13016
 	// ErrBlocked: another user has blocked this user.
 	ErrBlocked Code = 13017
+	// ErrNotHome: only a global room's home region changes its members and settings, or deletes it.
+	ErrNotHome Code = 13018
+	// ErrRegionDetached: the region has been detached from this global room.
+	ErrRegionDetached Code = 13019
 	// ErrPositionGone: retention removed this position; first is the oldest retained position.
 	ErrPositionGone Code = 14001
 	// ErrEpochMismatch: the room was recreated after this cursor was issued.
@@ -154,6 +160,10 @@ const (
 	ErrPositionDiverged Code = 14011
 	// ErrCursorExpired: the shard no longer lists all rooms that were deleted after this cursor of the change stream.
 	ErrCursorExpired Code = 14012
+	// ErrImportReplayed: the room has already passed the entries of this batch.
+	ErrImportReplayed Code = 14013
+	// ErrImportMisplaced: the batch does not begin at the room's position in the other region's copy.
+	ErrImportMisplaced Code = 14014
 	// ErrKeyInvalid: an idempotency key must be a UUIDv7 (32 hexadecimal digits) or a ULID (26 characters).
 	ErrKeyInvalid Code = 15001
 	// ErrBodyMissing: the command needs a body.
@@ -166,6 +176,10 @@ const (
 	ErrContentTypeInvalid Code = 15005
 	// ErrBodyUnfit: the body is JSON that some common parsers cannot read.
 	ErrBodyUnfit Code = 15006
+	// ErrBatchInvalid: the batch is damaged, or is for another room or region.
+	ErrBatchInvalid Code = 15007
+	// ErrRegionInvalid: the room cannot have these regions.
+	ErrRegionInvalid Code = 15008
 )
 
 var registry = map[Code]registryEntry{
@@ -215,6 +229,7 @@ var registry = map[Code]registryEntry{
 	ErrWrongShard:           {"wrong_shard", true, "the room belongs to another shard than the one that the edge chose; nothing was done"},
 	ErrTenantUnplaced:       {"tenant_unplaced", true, "the tenant has no shards yet"},
 	ErrClockUncertain:       {"clock_uncertain", true, "the server's time is in doubt, or has just been corrected"},
+	ErrStampAhead:           {"stamp_ahead", true, "the other region's clock is more than a minute ahead of this one's"},
 	ErrRoomUnknown:          {"room_unknown", false, "no room of that name exists"},
 	ErrKeyConflict:          {"key_conflict", false, "the idempotency key was already used with different content; seq is the original message"},
 	ErrKeyTooOld:            {"key_too_old", false, "the idempotency key is older than the shard's deduplication window; a key must begin with the time (UUIDv7), so a random UUIDv4 does not work"},
@@ -232,6 +247,8 @@ var registry = map[Code]registryEntry{
 	ErrMessageErased:        {"message_erased", false, "the message was erased"},
 	ErrRoomChanged:          {"room_changed", true, "a message of the room was erased while this command was on its way; nothing was done"},
 	ErrBlocked:              {"blocked", false, "another user has blocked this user"},
+	ErrNotHome:              {"not_home", false, "only a global room's home region changes its members and settings, or deletes it"},
+	ErrRegionDetached:       {"region_detached", false, "the region has been detached from this global room"},
 	ErrPositionGone:         {"position_gone", false, "retention removed this position; first is the oldest retained position"},
 	ErrEpochMismatch:        {"epoch_mismatch", false, "the room was recreated after this cursor was issued"},
 	ErrPositionAhead:        {"position_ahead", false, "the position is beyond the head of the room"},
@@ -244,10 +261,14 @@ var registry = map[Code]registryEntry{
 	ErrPositionRetracted:    {"position_retracted", false, "a recovery of the room's shard has retracted the entries from seq on"},
 	ErrPositionDiverged:     {"position_diverged", false, "the room's history does not match this position, or can no longer be compared with it"},
 	ErrCursorExpired:        {"cursor_expired", false, "the shard no longer lists all rooms that were deleted after this cursor of the change stream"},
+	ErrImportReplayed:       {"import_replayed", false, "the room has already passed the entries of this batch"},
+	ErrImportMisplaced:      {"import_misplaced", false, "the batch does not begin at the room's position in the other region's copy"},
 	ErrKeyInvalid:           {"key_invalid", false, "an idempotency key must be a UUIDv7 (32 hexadecimal digits) or a ULID (26 characters)"},
 	ErrBodyMissing:          {"body_missing", false, "the command needs a body"},
 	ErrParentUnknown:        {"parent_unknown", false, "the parent message does not exist, or retention removed it"},
 	ErrKindUnknown:          {"kind_unknown", false, "this release does not support that message kind"},
 	ErrContentTypeInvalid:   {"content_type_invalid", false, "a content type must be at most 64 bytes"},
 	ErrBodyUnfit:            {"body_unfit", false, "the body is JSON that some common parsers cannot read"},
+	ErrBatchInvalid:         {"batch_invalid", false, "the batch is damaged, or is for another room or region"},
+	ErrRegionInvalid:        {"region_invalid", false, "the room cannot have these regions"},
 }

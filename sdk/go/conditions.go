@@ -20,6 +20,8 @@ const (
 	// FeaturePeople means that the server has profiles, mentions, read receipts, blocks, reports, hidden and silenced
 	// rooms, and the export and deletion of users. Without it, these fail with [ErrUnsupported].
 	FeaturePeople = "people"
+	// FeatureGlobal means that the server has global rooms. Without it, their options fail with [ErrUnsupported].
+	FeatureGlobal = "global"
 )
 
 var conditionalMethods = map[string]bool{
@@ -73,8 +75,8 @@ func conditionsUnsupported(method string) *Error {
 		FeatureConditions, method)
 }
 
-func peopleUnsupported(method string) *Error {
-	return ErrUnsupported.because("the server lacks the feature %q, which this %s needs: upgrade it", FeaturePeople, method)
+func featureUnsupported(feature, method string) *Error {
+	return ErrUnsupported.because("the server lacks the feature %q, which this %s needs: upgrade it", feature, method)
 }
 
 // call is a command across its attempts.
@@ -95,9 +97,9 @@ type call struct {
 func (c *call) prepare(features []string) (params, error) {
 	hasFeature := slices.Contains(features, FeatureConditions)
 	c.hasFeature = hasFeature
-	switch {
-	case c.members.needsPeople(c.method) && !slices.Contains(features, FeaturePeople):
-		return nil, peopleUnsupported(c.method)
+	switch needed := c.members.feature(c.method); {
+	case needed != "" && !slices.Contains(features, needed):
+		return nil, featureUnsupported(needed, c.method)
 	case !hasFeature && c.doubt != nil:
 		return nil, c.doubt
 	case !hasFeature && c.members.hasConditions(c.method):
@@ -115,6 +117,17 @@ func (p params) has(name string) bool { return p[name] != nil && string(p[name])
 // hasConditions reports whether the command needs the feature. Every edge checks the expect_seq of a publish.
 func (p params) hasConditions(method string) bool {
 	return conditionalMethods[method] && (p.has("epoch") || method != "publish" && p.has("expect_seq"))
+}
+
+// feature returns the one that the command needs apart from its conditions, or "".
+func (p params) feature(method string) string {
+	switch {
+	case p.needsPeople(method):
+		return FeaturePeople
+	case p.has("regions"), p.has("detach"), p.has("home"), string(p["global"]) == "true":
+		return FeatureGlobal
+	}
+	return ""
 }
 
 func (p params) needsPeople(method string) bool {
@@ -137,7 +150,7 @@ type target struct {
 }
 
 func (p params) target(method string) target {
-	t := target{needsFeature: p.hasConditions(method) || p.needsPeople(method) || method == "room_delete" || method == "revoke"}
+	t := target{needsFeature: p.hasConditions(method) || p.feature(method) != "" || method == "room_delete" || method == "revoke"}
 	// The edge refuses members that do not decode.
 	var epoch json.Number
 	json.Unmarshal(p["room"], &t.room)

@@ -114,6 +114,9 @@ func (s *Subscription) onEvent(event *Event) {
 		// The application may change what it receives.
 		event = new(*event)
 		event.Body = bytes.Clone(event.Body)
+		if event.Origin != nil {
+			event.Origin = new(*event.Origin)
+		}
 	}
 	s.enqueue(event)
 }

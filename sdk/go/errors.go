@@ -75,6 +75,8 @@ type Error struct {
 	Committed *bool `json:"committed"`
 	// Replacement is nil unless a login was refused with [ErrClusterReplaced].
 	*Replacement
+	// Home is the region that can execute a command refused with [ErrNotHome].
+	Home string `json:"home,omitzero"`
 }
 
 // Replacement describes the cluster that has taken the place of the one that a client knew.

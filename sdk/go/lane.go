@@ -123,7 +123,7 @@ func (p *Pending) sendOn(conn *conn) (<-chan reply, error) {
 	}
 	switch {
 	case message.Mentions != nil && !conn.has(FeaturePeople):
-		return nil, peopleUnsupported("publish")
+		return nil, featureUnsupported(FeaturePeople, "publish")
 	case !message.isMarker():
 		return conn.start(context.Background(), conn.publishSlots, "publish", to, message.wire())
 	case message.Read == 0:

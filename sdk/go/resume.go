@@ -56,7 +56,7 @@ func (c *conn) reconcile(room string) {
 	}
 	for _, s := range c.client.subscriptions[room] {
 		if s.options.Markers && !c.has(FeaturePeople) {
-			s.end(peopleUnsupported("subscribe"))
+			s.end(featureUnsupported(FeaturePeople, "subscribe"))
 		}
 	}
 	wire := c.rooms[room]

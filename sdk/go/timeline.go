@@ -26,7 +26,7 @@ type TimelineOptions struct {
 type TimelineSnapshot struct {
 	Status ViewStatus
 	Err    error
-	// Messages has the oldest first. Pending messages and the last 100 failed ones come last.
+	// Messages has the oldest first, in the merged order. Pending messages and the last 100 failed ones come last.
 	Messages []*TimelineMessage
 	// HasNewer means that older pages have pushed the newest messages beyond the limit.
 	HasOlder, HasNewer bool
@@ -124,12 +124,12 @@ func (t *Timeline) Retry(ctx context.Context, id string) (newID string, err erro
 	return newID, err
 }
 
-// MarkRead moves the room's read marker to the newest committed message in the list, and returns when that is in the
+// MarkRead moves the room's read marker to the highest Seq of the listed messages, and returns when that is in the
 // outbox. A repeat for the same message does nothing, so you can call it for each snapshot.
 func (t *Timeline) MarkRead(ctx context.Context) error {
 	marker := Message{Room: t.room}
 	var last *Pending
-	t.view.locked(func() { marker.Read, marker.KnownEpoch, last = t.state.end(newer).Seq, t.state.epoch, t.marker })
+	t.view.locked(func() { marker.Read, marker.KnownEpoch, last = t.state.highestSeq(), t.state.epoch, t.marker })
 	if marker.Read == 0 || last != nil && last.includes(marker) {
 		return context.Cause(t.view.ctx)
 	}
@@ -209,7 +209,8 @@ func (t *Timeline) follow(ctx context.Context) error {
 				conn, err = current, l.inTurn(ctx, l.expire)
 			}
 		}
-		if err != nil {
+		var needsReload bool
+		if t.view.locked(func() { needsReload = t.state.needsReload() }); err != nil || needsReload {
 			return err
 		}
 	}
@@ -284,7 +285,7 @@ func (l *loader) read(ctx context.Context, query HistoryQuery, use func(HistoryP
 }
 
 func (l *loader) newestPage() HistoryQuery {
-	return HistoryQuery{Current: true, Thread: l.options.Thread, Limit: l.options.PageSize}
+	return HistoryQuery{Order: OrderMerged, Current: true, Thread: l.options.Thread, Limit: l.options.PageSize}
 }
 
 // begin loads the newest messages, and returns the position to subscribe at.
@@ -307,6 +308,8 @@ func (l *loader) begin() (Position, error) {
 
 // extend reads beyond position until a page has a message: one may cover only edits and reactions.
 func (l *loader) extend(ctx context.Context, side side, position uint64) error {
+	var isGlobal bool
+	l.view.locked(func() { isGlobal = l.state.isGlobal() })
 	for {
 		var hasMore bool
 		if l.view.locked(func() { hasMore = l.state.more[side] }); !hasMore {
@@ -319,16 +322,16 @@ func (l *loader) extend(ctx context.Context, side side, position uint64) error {
 			side, use = older, l.state.reset
 		case side == older:
 			query.Before = position
+		case isGlobal:
+			query.After = position
 		default:
+			// An earlier server refuses After.
 			query.From = position + 1
 		}
 		page, err := l.read(ctx, query, use)
 		switch isGone := position != 0 && errors.Is(err, ErrPositionGone); {
 		case isGone && side == older:
-			_, err = l.read(ctx, HistoryQuery{Limit: 1}, func(page HistoryPage) {
-				l.state.expire(page.First)
-				l.state.more[older] = false
-			})
+			_, err = l.read(ctx, HistoryQuery{Limit: 1}, func(page HistoryPage) { l.state.startAt(page.First) })
 			return err
 		case isGone:
 			position = 0

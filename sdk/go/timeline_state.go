@@ -47,6 +47,8 @@ type TimelineMessage struct {
 	// Seq, ThreadSeq and Time are zero until the message is committed.
 	Seq, ThreadSeq uint64
 	Time           UnixNano
+	// Origin is set in a global room, once the message's entry has arrived.
+	Origin *Origin
 }
 
 // Text returns the body if that is a string, or else its member "text" if that is one, or else "".
@@ -74,6 +76,15 @@ type row struct {
 	asOf    uint64
 }
 
+// compare is the merged order.
+func (r row) compare(other row) int {
+	a, b := r.message, other.message
+	if a.Origin != nil && b.Origin != nil {
+		return cmp.Compare(a.Origin.ID, b.Origin.ID)
+	}
+	return cmp.Compare(a.Seq, b.Seq)
+}
+
 // unconfirmed is one of the user's messages whose entry has not arrived.
 type unconfirmed struct {
 	outboxChange
@@ -87,7 +98,8 @@ type stale struct{ message, parentOf uint64 }
 // no IO.
 //
 // Invariant: a row includes the effect of every entry up to its asOf or the last applied entry, whichever is later. So a
-// page must be at least as new as the last applied entry.
+// page must be at least as new as the last applied entry. The rows are a range of the merged order, which in a global
+// room is not that of their Seq.
 type timelineState struct {
 	thread  uint64
 	limit   int
@@ -134,7 +146,28 @@ func (s *timelineState) end(side side) *TimelineMessage {
 	return s.rows[len(s.rows)-1].message
 }
 
+func (s *timelineState) isGlobal() bool { return len(s.rows) > 0 && s.rows[0].message.Origin != nil }
+
+// needsReload reports whether retention has emptied the window but not the room, so that a new message has no known place.
+func (s *timelineState) needsReload() bool { return len(s.rows) == 0 && s.more[older] }
+
+func (s *timelineState) highestSeq() (seq uint64) {
+	for _, row := range s.rows {
+		seq = max(seq, row.message.Seq)
+	}
+	return seq
+}
+
+// reaches reports whether a message of the window has arrived no later than this entry.
+func (s *timelineState) reaches(seq uint64) bool {
+	return slices.ContainsFunc(s.rows, func(r row) bool { return r.message.Seq <= seq })
+}
+
 func (s *timelineState) search(seq uint64) (at int, found bool) {
+	if seq != 0 && s.isGlobal() {
+		at = slices.IndexFunc(s.rows, func(r row) bool { return r.message.Seq == seq })
+		return at, at >= 0
+	}
 	return slices.BinarySearchFunc(s.rows, seq, func(r row, seq uint64) int { return cmp.Compare(r.message.Seq, seq) })
 }
 
@@ -195,8 +228,28 @@ func (s *timelineState) refresh(page HistoryPage) {
 
 // expire drops what retention has removed.
 func (s *timelineState) expire(first uint64) {
-	if at, found := s.search(first); at > 0 || found {
-		s.rows, s.more[older] = slices.Delete(s.rows, 0, at), false
+	if s.reaches(first) {
+		s.startAt(first)
+	}
+}
+
+// startAt is like expire, when retention is known to have reached the window.
+func (s *timelineState) startAt(first uint64) {
+	// Retention follows the order of arrival, so late messages before the window may be left.
+	s.more[older] = s.more[older] && s.isGlobal()
+	s.rows = slices.DeleteFunc(s.rows, func(r row) bool { return r.message.Seq < first })
+}
+
+// insert adds a row, unless the window has it or it belongs to a page that is not loaded.
+func (s *timelineState) insert(added row) {
+	at, found := slices.BinarySearchFunc(s.rows, added, row.compare)
+	if found || at == 0 && s.more[older] || at == len(s.rows) && s.more[newer] {
+		return
+	}
+	if s.rows = slices.Insert(s.rows, at, added); s.more[newer] {
+		s.trim(newer)
+	} else {
+		s.trim(older)
 	}
 }
 
@@ -215,17 +268,15 @@ func (s *timelineState) trim(side side) {
 
 // apply takes the room's next entry.
 func (s *timelineState) apply(event *Event) stale {
-	if event.Kind == KindMessage && event.Seq > s.head && s.includes(event.Parent) {
-		if row := s.confirm(event, event.Seq); !s.more[newer] {
-			s.rows = append(s.rows, row)
-			s.trim(older)
-		}
+	// A page that reaches the head lacks the late messages that belong before it.
+	if event.Kind == KindMessage && (event.Seq > s.head || event.Origin != nil) && s.includes(event.Parent) {
+		s.insert(s.confirm(event, event.Seq))
 	}
 	s.advance(event.Seq)
 	erased := event.erasedSeq()
 	at, found := s.search(cmp.Or(erased, event.Parent))
 	if !found {
-		if at > 0 {
+		if erased != 0 && s.reaches(erased) {
 			return stale{parentOf: erased}
 		}
 		return stale{}
@@ -237,7 +288,7 @@ func (s *timelineState) apply(event *Event) stale {
 		message.Erased, message.Body, message.Edited, message.Reactions = true, nil, nil, nil
 	case event.Kind == KindMessage:
 		edit(&row.message).Replies = event.ThreadSeq
-	case row.message.Erased:
+	case row.message.Erased, event.Origin != nil && event.Origin.Superseded:
 	case event.Erased, event.Kind == KindReaction && len(row.message.Reactions) >= reactionsListed:
 		return stale{message: row.message.Seq}
 	case event.Kind == KindEdit:
@@ -303,6 +354,7 @@ func (s *timelineState) toRow(id string, event *Event, asOf uint64) row {
 		ID: id, Status: MessageSent, Author: event.Author, Blocked: s.blocked[event.Author],
 		Body: event.Body, Erased: event.Erased, Edited: event.Edited, Reactions: ranked(event.Reactions),
 		Replies: event.Replies, Parent: event.Parent, Seq: event.Seq, ThreadSeq: event.ThreadSeq, Time: event.Time,
+		Origin: event.Origin,
 	}}
 }
 

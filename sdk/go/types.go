@@ -90,6 +90,8 @@ type Event struct {
 	Body    json.RawMessage `json:"body,omitzero"`
 	Erased  bool            `json:"erased,omitzero"`
 	Content string          `json:"content,omitzero"`
+	// Origin is set only in a global room.
+	Origin *Origin `json:"origin,omitzero"`
 
 	// Replies and LastReply are set only in history.
 	Replies   uint64 `json:"replies,string,omitzero"`
@@ -151,6 +153,10 @@ type RoomSettings struct {
 	RetainUntilRead *bool           `json:"retain_until_read,omitzero"`
 	// Immutable cannot be turned off again.
 	Immutable bool `json:"immutable,omitzero"`
+	// Detach removes a region from a global room permanently, and Home replaces a detached home. Only [API.UpdateRoom]
+	// takes them.
+	Detach string `json:"detach,omitzero"`
+	Home   string `json:"home,omitzero"`
 }
 
 // NewRoom describes a room to create. It is private by default.
@@ -158,6 +164,8 @@ type NewRoom struct {
 	RoomSettings
 	Kind    RoomKind    `json:"kind,omitzero"`
 	Members []NewMember `json:"members,omitzero"`
+	// Regions makes it a global room of this cluster's region and some of its peers. It needs [FeatureGlobal].
+	Regions []string `json:"regions,omitempty"`
 }
 
 // NewMember is a first member of a room. The default role is [RoleMember].
@@ -211,6 +219,11 @@ type RoomInfo struct {
 	Mentions int  `json:"mentions,omitzero"`
 	Hidden   bool `json:"hidden,omitzero"`
 	Silenced bool `json:"silenced,omitzero"`
+	// The rest is for a global room. Region is this cluster's, and Detached means that it has been removed from the room.
+	Region   string `json:"region,omitzero"`
+	Home     string `json:"home,omitzero"`
+	Peers    []Peer `json:"peers,omitzero"`
+	Detached bool   `json:"detached,omitzero"`
 }
 
 // HistoryQuery selects a page of history. Give at most one position, or both times; without any, the page has the
@@ -228,6 +241,9 @@ type HistoryQuery struct {
 	// Current returns only messages, each with its latest body and its reactions.
 	Current     bool        `json:"current,omitzero"`
 	Consistency Consistency `json:"consistency,omitzero"`
+	Order       Order       `json:"order,omitzero"`
+	// After is a position for [OrderMerged]: the page follows this entry. It needs [FeatureGlobal].
+	After uint64 `json:"after,string,omitzero"`
 }
 
 // HistoryPage is an ascending range of a room. It may be shorter than the limit even if there is more.
@@ -368,6 +384,10 @@ type ClusterStatus struct {
 	Replicas int    `json:"replicas"`
 	Commit   uint64 `json:"commit,string"`
 	Cluster  string `json:"cluster"`
+	// Region is the cluster's name in global rooms, and Peers are the regions that it can share them with. The pointer
+	// keeps the type comparable.
+	Region string    `json:"region,omitzero"`
+	Peers  *[]string `json:"peers,omitzero"`
 }
 
 // Session is what an edge announces when the client connects.

@@ -41,6 +41,15 @@ func TestTheWindowIsBoundedAtBothEnds(t *testing.T) {
 	equal(t, fmt.Sprint(ids(s.messages()), s.more), "[3:1 3:2][false true]")
 }
 
+func TestRetentionLeavesTheLateMessagesInAndBeforeTheWindow(t *testing.T) {
+	late, local := Event{Epoch: 3, Seq: 7, Origin: &Origin{ID: "1"}}, Event{Epoch: 3, Seq: 2, Origin: &Origin{ID: "2"}}
+	s := stateOf(9, HistoryPage{Epoch: 3, First: 1, Head: 9, Older: true, Messages: []Event{late, local}})
+	s.expire(3)
+	equal(t, fmt.Sprint(ids(s.messages()), s.more), "[3:7][true false]")
+	s.expire(8)
+	equal(t, s.needsReload(), true)
+}
+
 func TestAnEntryChangesNeitherANewerPageNorAnEarlierSnapshot(t *testing.T) {
 	s := stateOf(9, pageOf(1, 2, 3))
 	s.apply(reaction(3, 1, "in the page"))

@@ -25,6 +25,7 @@ pub fn is_repeatable(method: &str) -> bool {
     let reads = [
         "blocks",
         "changes",
+        "export",
         "history",
         "members",
         "ping",
@@ -38,7 +39,18 @@ pub fn is_repeatable(method: &str) -> bool {
         "users",
         "whoami",
     ];
-    let writes = ["block", "direct_open", "inbox_set", "read", "revoke", "room_open", "unblock", "user_set"];
+    let writes = [
+        "block",
+        "confirm",
+        "direct_open",
+        "import",
+        "inbox_set",
+        "read",
+        "revoke",
+        "room_open",
+        "unblock",
+        "user_set",
+    ];
     reads.contains(&method) || writes.contains(&method)
 }
 

@@ -33,6 +33,10 @@ pub(super) struct Target {
     pub(super) seq: Option<Json>,
     mentions: Option<Json>,
     hidden: Option<Json>,
+    regions: Option<IgnoredAny>,
+    detach: Option<IgnoredAny>,
+    home: Option<IgnoredAny>,
+    global: Option<Json>,
     #[serde(deserialize_with = "json::optional_number")]
     pub(super) epoch: Option<u64>,
     #[serde(deserialize_with = "json::optional_number")]
@@ -66,6 +70,11 @@ impl Target {
         }
     }
 
+    pub(super) fn needs_global(&self) -> bool {
+        self.regions.or(self.detach).or(self.home).is_some()
+            || self.global.as_ref().is_some_and(|global| global.as_str() == "true")
+    }
+
     pub(super) fn position(&self) -> Option<u64> {
         self.seq.as_ref()?.as_str().trim_matches('"').parse().ok()
     }
@@ -81,6 +90,12 @@ pub fn needs_conditions(method: &str, params: &Json) -> bool {
 #[must_use]
 pub fn needs_people(method: &str, params: &Json) -> bool {
     Target::of(params).needs_people(method)
+}
+
+/// Whether a command has a member that a server without the feature `global` would ignore.
+#[must_use]
+pub fn needs_global(params: &Json) -> bool {
+    Target::of(params).needs_global()
 }
 
 /// An object of parameters as it is sent, with the session's key if there is one.

@@ -262,6 +262,7 @@ impl Connection {
         cx.cluster.adopt(&cluster);
         cx.has_conditions = features.iter().any(|name| name == conditions::FEATURE);
         cx.has_people = features.iter().any(|name| name == "people");
+        cx.has_global = features.iter().any(|name| name == "global");
         cx.emit(Output::State(State::Connected(Connected {
             edge: self.edge,
             user,

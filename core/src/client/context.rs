@@ -50,6 +50,8 @@ pub(super) struct Context {
     pub(super) has_conditions: bool,
     /// The edge has listed the feature `people`.
     pub(super) has_people: bool,
+    /// The edge has listed the feature `global`.
+    pub(super) has_global: bool,
     pub(super) epochs: Epochs,
     /// The newest entry of each room that the application can know of.
     pub(super) heads: Recent,
@@ -78,6 +80,7 @@ impl Context {
             limits: Limits::default(),
             has_conditions: false,
             has_people: false,
+            has_global: false,
             epochs: Epochs::default(),
             heads: Recent::default(),
             floors: BTreeMap::new(),
@@ -103,6 +106,7 @@ impl Context {
     pub(super) fn lacks_feature(&self, method: &str, target: &Target) -> bool {
         (!self.has_conditions && target.needs_conditions(method))
             || (!self.has_people && target.needs_people(method))
+            || (!self.has_global && target.needs_global())
     }
 
     pub(super) fn send(&mut self, purpose: Purpose, method: &str, params: impl core::fmt::Display) {

@@ -1,5 +1,6 @@
 //! An entry of a room, as pushes and pages of history carry it.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -68,6 +69,8 @@ pub struct Entry {
     /// The most frequent reactions. Only pages of the current state have them.
     #[serde(default)]
     pub reactions: Vec<Reaction>,
+    /// Only in a global room.
+    pub origin: Option<Box<Origin>>,
 }
 
 impl Entry {
@@ -141,6 +144,25 @@ impl From<EntryKind> for u8 {
             EntryKind::Other(other) => other,
         }
     }
+}
+
+/// Where an entry of a global room was written.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct Origin {
+    pub region: String,
+    /// The entry's position in that region's copy.
+    #[serde(deserialize_with = "json::number")]
+    pub seq: u64,
+    /// That region's time in Unix nanoseconds, raised above the stamps of all entries that its copy had.
+    #[serde(deserialize_with = "json::number")]
+    pub stamp: u64,
+    /// The same in all regions. Sorting by it gives the merged order.
+    #[serde(deserialize_with = "json::hex")]
+    pub id: [u8; 16],
+    /// The entry has changed nothing in this copy. Do not apply it.
+    #[serde(default)]
+    pub superseded: bool,
 }
 
 /// The entry that last edited a message.

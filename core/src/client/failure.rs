@@ -30,6 +30,8 @@ pub struct ServerError {
     pub member: Option<String>,
     /// `Some(false)` if the key was never committed, and never will be.
     pub committed: Option<bool>,
+    /// With error 13018, the region that can execute the command.
+    pub home: Option<String>,
     /// With error 14008, the cluster's id and the recoveries that led to it.
     pub(super) cluster: Option<String>,
     pub(super) forks: Vec<Fork>,
@@ -56,7 +58,7 @@ impl ServerError {
         use ErrorCode::{KeyTooOld, RateLimited, RoomChanged, SlowMode, TooManyInFlight, UpgradePending};
         match self.kind() {
             Some(RateLimited | RoomChanged | SlowMode | TooManyInFlight | UpgradePending) => false,
-            Some(ErrorCode::ClockUncertain) => false,
+            Some(ErrorCode::ClockUncertain | ErrorCode::StampAhead) => false,
             Some(KeyTooOld) => self.committed != Some(false),
             _ => self.temporary,
         }

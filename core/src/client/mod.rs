@@ -26,10 +26,10 @@ mod tests;
 
 pub use self::calls::is_repeatable;
 pub use self::chain::verify_chain;
-pub use self::conditions::{needs_conditions, needs_people};
+pub use self::conditions::{needs_conditions, needs_global, needs_people};
 pub use self::config::{Backoff, Config};
 pub use self::cursor::{Start, SubscribeOptions};
-pub use self::entry::{Edited, Entry, EntryKind, Position, Reaction};
+pub use self::entry::{Edited, Entry, EntryKind, Origin, Position, Reaction};
 pub use self::failure::{Failure, ServerError};
 pub use self::frames::{Limits, Membership, Receipt, Role};
 pub use self::json::Json;

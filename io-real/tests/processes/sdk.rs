@@ -217,3 +217,29 @@ fn profiles_mentions_receipts_blocks_reports_and_deletions_have_typed_results() 
         Ok(())
     });
 }
+
+#[test]
+fn a_backend_carries_a_global_room() {
+    let folders = ["sdk-global-eu", "sdk-global-us"].map(Folder::new);
+    let eu = Dev::start_with(&folders[0].0, &["--global-region", "eu", "--global-peer", "us"]);
+    let us = Dev::start_with(&folders[1].0, &["--global-region", "us", "--global-peer", "eu"]);
+    block_on(async {
+        let eu = Admin::new(&format!("http://{}", eu.web), "demo-relay:relay")?;
+        let us = Client::builder([format!("ws://{}", us.web)]).token("demo-relay:relay").connect().await?;
+        assert_eq!(eu.status().await?.peers, ["us"]);
+        eu.room_create("r", RoomKind::Open, &[], RoomSettings::default().regions(&["eu", "us"])).await?;
+        eu.publish("r", "Hello").await?;
+        assert_eq!(eu.changes("start").global().next_page().await?.items[0].head, Some(2));
+        let start = us.import("r", &eu.export("r", "us", None).await?.batch.unwrap()).await?;
+        let batch = eu.export("r", "us", Some(&start.position)).await?;
+        let done = us.import("r", &batch.batch.unwrap()).await?;
+        assert_eq!((batch.lag, done.imported, Some(&done.position)), (2, 2, batch.position.as_ref()));
+        eu.confirm("r", "us", &done.position).await?;
+        assert_eq!(eu.room_info("r").await?.peers[0].lag, 0);
+
+        us.room_update("r", RoomSettings::default().detach("eu").home("us")).await?;
+        let info = us.room_info("r").await?;
+        assert_eq!((info.home.as_deref(), info.peers[0].detached), (Some("us"), true));
+        Ok(())
+    });
+}

@@ -49,6 +49,8 @@ type Claims struct {
 	Server bool
 	// Tenant, Issuer, Audience and KeyID are needed only if the server's configuration of the key asks for them.
 	Tenant, Issuer, Audience, KeyID string
+	// Relay lets a server token carry global rooms, and so write as any user in every region.
+	Relay bool
 }
 
 // Signer mints tokens with one key. It is safe for concurrent use.
@@ -126,6 +128,9 @@ func (s *Signer) Mint(claims Claims) (string, error) {
 	}
 	if claims.Server {
 		payload["server"] = true
+	}
+	if claims.Relay {
+		payload["relay"] = true
 	}
 	for name, value := range map[string]string{"tenant": claims.Tenant, "iss": claims.Issuer, "aud": claims.Audience} {
 		if value != "" {

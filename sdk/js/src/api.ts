@@ -1,7 +1,7 @@
 import { ClientError } from "./errors.js";
 import type {
   Committed, Conditions, HistoryOptions, HistoryPage, InboxChange, MemberChange, Mentions, Method, NewRoom, PageOptions, Params,
-  ProfileChange, ReadOptions, Result, RoomSettings, U64Like,
+  ProfileChange, ReadOptions, Result, RoomUpdate, U64Like,
 } from "./protocol.js";
 
 export interface CallOptions {
@@ -70,7 +70,7 @@ export abstract class Api {
     return this.call("room_create", { ...settings, room });
   }
 
-  roomUpdate(room: string, settings: RoomSettings & Conditions): Promise<Committed> {
+  roomUpdate(room: string, settings: RoomUpdate): Promise<Committed> {
     return this.call("room_update", { ...settings, room });
   }
 
@@ -81,7 +81,7 @@ export abstract class Api {
 
   /** A statement of an entry's chain value, by default the newest, that a majority of the replicas has signed. */
   signedReceipt(room: string, seq?: U64Like): Promise<Result<"receipt">> {
-    return this.call("receipt", seq === undefined ? { room } : { room, seq });
+    return this.call("receipt", { room, seq });
   }
 
   roomInfo(room: string, options?: ReadOptions): Promise<Result<"room_info">> {

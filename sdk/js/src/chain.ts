@@ -34,9 +34,7 @@ const utf8 = (text: string): Bytes => new TextEncoder().encode(text);
 const fromHex = (hex = ""): Bytes => Uint8Array.from(hex.match(/../g) ?? [], (pair) => parseInt(pair, 16));
 
 function littleEndian(value: string | number, size: number): Bytes {
-  const view = new DataView(new ArrayBuffer(8));
-  view.setBigUint64(0, BigInt(value), true);
-  return new Uint8Array(view.buffer, 0, size);
+  return new Uint8Array(size).map((_, at) => Number((BigInt(value) >> BigInt(8 * at)) & 0xffn));
 }
 
 async function sha256(parts: Bytes[]): Promise<Bytes> {
@@ -50,8 +48,8 @@ async function sha256(parts: Bytes[]): Promise<Bytes> {
 }
 
 /** The hashes that the event's content may have. A body that is not JSON is either text, or other bytes in hexadecimal. */
-function contentHashes(event: RoomEvent): Promise<Bytes[]> {
-  if (event.erased) return Promise.resolve([fromHex(event.content)]);
+async function contentHashes(event: RoomEvent): Promise<Bytes[]> {
+  if (event.erased) return [fromHex(event.content)];
   const { body } = event;
   const bodies = [];
   if (event.content_type === "application/json") {

@@ -190,12 +190,13 @@ export class Client extends Api {
     await this.call("signal", { room, body });
   }
 
-  /** With `verify`, a page of a whole room without `current` is verified from its second entry on. */
+  /** With `verify`, in a page of a whole room without `current`, each entry is verified whose predecessor is in the page. */
   override async history(room: string, options: HistoryOptions = {}): Promise<HistoryPage> {
     const page = await super.history(room, options);
     const tenant = this.#tenant;
     if (tenant !== undefined && !options.current && options.thread === undefined) {
-      await Promise.all(page.messages.map((event, index) => verifyEvent(tenant, room, event, page.messages[index - 1]?.chain)));
+      const chains = new Map(page.messages.map((event) => [Number(event.seq), event.chain]));
+      await Promise.all(page.messages.map((event) => verifyEvent(tenant, room, event, chains.get(Number(event.seq) - 1))));
     }
     return page;
   }

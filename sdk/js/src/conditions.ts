@@ -5,13 +5,9 @@ import type { Conditions, U64 } from "./protocol.js";
 const CONDITIONAL = new Set(["publish", "edit", "erase", "react", "read", "room_update", "room_delete", "member_set", "member_remove", "report", "inbox_set"]);
 
 /** The conditions in `params` that need the feature. Every edge checks the `expect_seq` of a publish. */
-function conditionsOf(method: string, { epoch, expect_seq }: Conditions): unknown[] {
+export function conditionsOf(method: string, { epoch, expect_seq }: Conditions): unknown[] {
   if (!CONDITIONAL.has(method)) return [];
   return (method === "publish" ? [epoch] : [epoch, expect_seq]).filter((value) => value !== undefined && value !== null);
-}
-
-export function hasConditions(method: string, params: object): boolean {
-  return conditionsOf(method, params).length > 0;
 }
 
 /** Throws for a condition such as NaN, which JSON would turn into an absent one. */

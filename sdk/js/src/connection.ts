@@ -52,7 +52,7 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
   readonly heads = new Heads();
   readonly #options: ConnectionOptions;
   readonly #urls: string[];
-  readonly #stopTicks: () => void;
+  readonly #ticker: ReturnType<typeof setInterval>;
   readonly #stopWake: () => void;
   #edge: number;
   /** The link, also during its handshake. */
@@ -79,8 +79,7 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
     this.#options = options;
     this.#urls = endpoints(options.url, "ws");
     this.#edge = Math.floor(Math.random() * this.#urls.length);
-    const ticker = setInterval(() => this.#tick(), TICK_MS);
-    this.#stopTicks = () => clearInterval(ticker);
+    this.#ticker = setInterval(() => this.#tick(), TICK_MS);
     this.#stopWake = onWake(() => this.#wake());
     // Deferred, so that the caller can add listeners first.
     queueMicrotask(() => this.#attempt());
@@ -93,7 +92,7 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
 
   close(error?: TigerChatError): void {
     if (this.state.status === "closed") return;
-    this.#stopTicks();
+    clearInterval(this.#ticker);
     this.#stopWake();
     clearTimeout(this.#retryTimer);
     this.link = undefined;
@@ -185,18 +184,16 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
   }
 
   #onReplaced({ cluster, forks }: WireError): void {
+    // This edge has yet to learn of the recovery.
+    if (!forks && this.#formerClusters.has(cluster)) return;
+    this.epochs.clear();
+    this.heads.clear();
     if (forks) {
-      this.epochs.clear();
-      this.heads.clear();
       this.#formerClusters.add(this.cluster);
       this.cluster = cluster;
       for (const { shard, op } of forks) if (BigInt(this.#floors[shard] ?? 0) > BigInt(op)) this.#floors[shard] = op;
       return;
     }
-    // This edge has yet to learn of the recovery.
-    if (this.#formerClusters.has(cluster)) return;
-    this.epochs.clear();
-    this.heads.clear();
     this.#formerClusters.clear();
     this.cluster = undefined;
     this.#floors = {};

@@ -11,6 +11,8 @@ export interface WireError {
   seq?: string;
   member?: string;
   committed?: boolean;
+  /** With `not_home`: the region that can execute the command. */
+  home?: string;
   /** With `cluster_replaced`: the cluster's id and, after a recovery, the last op that each recovered shard has certainly kept. */
   cluster?: string;
   forks?: { shard: number; op: string }[];

@@ -1,12 +1,15 @@
 // The members that need a feature. An edge without it would ignore them, so no command that has one is sent there.
-import { hasConditions } from "./conditions.js";
+import { conditionsOf } from "./conditions.js";
 import { refusal, type ServerError } from "./errors.js";
 import type { Feature } from "./protocol.js";
 
 export function featuresFor(method: string, params: object): Feature[] {
-  const { mentions, markers, hidden } = params as { mentions?: string[]; markers?: boolean; hidden?: boolean };
-  const needsPeople = method === "edit" ? mentions : mentions?.length || markers || (method === "rooms" && hidden);
-  return [...(hasConditions(method, params) ? ["conditions"] : []), ...(needsPeople ? ["people"] : [])];
+  const { mentions, markers, hidden, regions, detach, home, global } = params as { mentions?: string[]; [member: string]: unknown };
+  const features: Feature[] = [];
+  if (conditionsOf(method, params).length > 0) features.push("conditions");
+  if (method === "edit" ? mentions : mentions?.length || markers || (method === "rooms" && hidden)) features.push("people");
+  if (regions || detach || home || global) features.push("global");
+  return features;
 }
 
 /** The refusal of a command that needs more than the `listed` features. */

@@ -13,12 +13,25 @@ export type Role = "banned" | "reader" | "member" | "moderator" | "owner";
 export const Kind = { message: 1, erasure: 2, edit: 3, reaction: 4, member: 5, room: 6 } as const;
 
 /** What a server can do beyond the first release. A newer server may list others. */
-export type Feature = "conditions" | "erase_entries" | "direct_users" | "changes" | "people" | (string & {});
+export type Feature = "conditions" | "erase_entries" | "direct_users" | "changes" | "people" | "global" | (string & {});
 
 /** A position in a shard's log. */
 export interface Op {
   op: U64;
   shard: number;
+}
+
+/** Where an entry of a global room was written. */
+export interface Origin {
+  region: string;
+  /** The entry's position in that region's copy. */
+  seq: U64;
+  /** That region's time in Unix nanoseconds, raised above the stamps of all entries that its copy had. */
+  stamp: U64;
+  /** The same in all regions. Sorting by it gives the merged order. */
+  id: string;
+  /** The entry has changed nothing in this copy. Do not apply it. */
+  superseded?: boolean;
 }
 
 /** An entry of a room: a message, or a change. */
@@ -43,6 +56,8 @@ export interface RoomEvent extends Op {
   /** The message that this entry replies to, edits or reacts to. */
   parent?: U64;
   thread_seq?: U64;
+  /** In a global room only. */
+  origin?: Origin;
   /** In history only. */
   replies?: U64;
   last_reply?: U64;
@@ -70,7 +85,13 @@ export interface Identity {
   expires_at?: U64;
 }
 
-export interface Session extends Identity {
+/** A cluster's name in global rooms, and the regions that it can share them with. */
+interface Regions {
+  region?: string;
+  peers?: string[];
+}
+
+export interface Session extends Identity, Regions {
   session: U64;
   cluster: string;
   /** How often a shard of the cluster has been recovered. */
@@ -92,6 +113,10 @@ export interface HistoryOptions extends ReadOptions {
   thread?: U64Like;
   /** Only messages, each with its latest body and its reactions. */
   current?: boolean;
+  /** `merged` is the same in all regions of a global room. In any other room it equals `arrival`, the default. */
+  order?: "arrival" | "merged";
+  /** In the merged order, the entries that follow this one. It needs the feature "global". */
+  after?: U64Like;
   from?: U64Like;
   before?: U64Like;
   around?: U64Like;
@@ -126,6 +151,15 @@ export interface NewRoom extends RoomSettings {
   /** `private` by default. */
   kind?: "open" | "private";
   members?: (string | { user: string; role?: Role })[];
+  /** Makes it a global room of this cluster's region and some of its peers. Without the feature "global", the call fails with `unsupported`. */
+  regions?: readonly string[];
+}
+
+export interface RoomUpdate extends RoomSettings, Conditions {
+  /** Removes a region from a global room permanently. */
+  detach?: string;
+  /** The new home of a global room whose home is detached. */
+  home?: string;
 }
 
 /** Save it as JSON, and check it with `tigerchat verify`. */
@@ -154,6 +188,23 @@ export interface RoomInfo extends Op, InboxFlags {
   role: Role | "none";
   read?: U64;
   unread?: number;
+  /** In a global room: this cluster's region. */
+  region?: string;
+  /** In a global room: the region that changes its members and settings. */
+  home?: string;
+  peers?: Peer[];
+  /** This region has been removed from the global room. */
+  detached?: boolean;
+}
+
+/** Another region of a global room. */
+export interface Peer {
+  region: string;
+  /** The entries of this copy that it is not known to have. */
+  lag: number;
+  /** The age of the oldest of them. */
+  lag_ms: number;
+  detached?: boolean;
 }
 
 /** With neither member, the user is added, and keeps an existing role or ban. */
@@ -253,6 +304,8 @@ export interface ChangesQuery {
   after?: string;
   /** Only the rooms whose names begin with this. */
   prefix?: string;
+  /** Lists the heads of global rooms in place of entries. */
+  global?: boolean;
   /** The most items of a page: 500 by default, and at most 1,000. */
   limit?: number;
 }
@@ -267,6 +320,8 @@ export interface Change {
   /** Retention has removed the entries before `first`, which were read. */
   trimmed?: { first: U64 };
   deleted?: true;
+  /** With `global`: the room's last entry. */
+  head?: U64;
 }
 
 export interface ChangePage {
@@ -326,7 +381,7 @@ type Empty = Record<string, never>;
 export interface Methods {
   ping: [Empty, Empty];
   whoami: [Empty, Identity];
-  status: [Empty, { view?: U64; primary?: number; replicas: number; commit?: U64; cluster?: string; features?: Feature[] }];
+  status: [Empty, Regions & { view?: U64; primary?: number; replicas: number; commit?: U64; cluster?: string; features?: Feature[] }];
   revoke: [({ user: string } | { all: true }) & { key?: string; idempotency_key?: string }, Op & Repeatable & { before: U64 }];
   publish: [Keyed & PublishOptions & { body: unknown; idempotency_key?: string }, Committed];
   edit: [Write & Mentions & { seq: U64Like; body: unknown }, Committed];
@@ -337,7 +392,7 @@ export interface Methods {
   signal: [InRoom & { body: unknown }, Empty];
   room_open: [InRoom, Opened & { chain: string }];
   room_create: [Keyed & NewRoom, Opened & InRoom];
-  room_update: [Write & RoomSettings, Committed];
+  room_update: [Keyed & RoomUpdate, Committed];
   room_delete: [Write & { idempotency_key?: string }, Op & InRoom & Repeatable & { epoch: U64 }];
   changes: [ChangesQuery & { wait_ms?: number }, ChangePage];
   receipt: [InRoom & ReadOptions & { seq?: U64Like }, SignedReceipt];
@@ -362,6 +417,9 @@ export interface Methods {
   user_export: [{ user: string; after?: string }, ExportPage];
   user_delete: [{ user: string; erase?: boolean; key?: string; idempotency_key?: string }, Op & Repeatable & { before: U64 }];
   user_deletion: [{ user: string; after?: string }, Deletion];
+  export: [InRoom & { to: string; after?: string }, { batch?: string; position?: string; more: boolean; lag: number; gap?: boolean }];
+  import: [InRoom & { batch: string }, Op & { position: string; imported: number }];
+  confirm: [InRoom & { to: string; position: string }, Applied];
 }
 
 export type Method = keyof Methods;

@@ -18,7 +18,7 @@ async function answer(id, work) {
   try {
     report("result", { id, result: await work() });
   } catch (error) {
-    report("error", { id, code: codeOf(error), name: error.reason, message: error.message });
+    report("error", { id, code: codeOf(error), name: error.reason, home: error.details?.home, message: error.message });
   }
 }
 

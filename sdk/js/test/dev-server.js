@@ -5,10 +5,11 @@ import { once } from "node:events";
 import { createInterface } from "node:readline";
 import { setTimeout as delay } from "node:timers/promises";
 
-export async function startDev() {
+/** @param {string[]} more Further flags. */
+export async function startDev(...more) {
   const binary = process.env.TIGERCHAT;
   if (!binary) throw new Error("set TIGERCHAT to the path of the tigerchat binary");
-  const flags = ["dev", "--ephemeral", "--port", "0", "--line-port", "0", "--log-level", "error"];
+  const flags = ["dev", "--ephemeral", "--port", "0", "--line-port", "0", "--log-level", "error", ...more];
   const child = spawn(binary, flags, { stdio: ["ignore", "pipe", "inherit"] });
   const exited = once(child, "exit");
   let url = "";

@@ -6,11 +6,12 @@ import { createElement as h, type ReactElement, StrictMode } from "react";
 import { hydrateRoot } from "react-dom/client";
 import { renderToString } from "react-dom/server";
 import { Client, nodeSocket, type OpenSocket } from "tigerchat/node";
+import { Admin } from "tigerchat/server";
 import { ChatProvider, useBlocks, useConnectionState, useInbox, usePresence, useProfiles, useReadReceipts, useTimeline, useTyping } from "tigerchat-react";
 import { startDev } from "../../js/test/dev-server.js";
 
 let dev: Awaited<ReturnType<typeof startDev>>;
-before(async () => (dev = await startDev()));
+before(async () => (dev = await startDev("--global-region=eu", "--global-peer=us")));
 after(() => dev?.stop());
 
 function hydrate(app: ReactElement) {
@@ -80,4 +81,21 @@ test("a hydrated screen follows profiles, receipts and blocks", async (t) => {
   await Promise.all([shows("Cy,Dee|true|dee"), cy.userSet({ name: "Cy" }), dee.read("c", 2), cy.block("dee")]);
   root.unmount();
   assert.deepEqual(errors, []);
+});
+
+test("a late message of a global room appears in the past", async (t) => {
+  const peer = await startDev("--global-region=us", "--global-peer=eu");
+  t.after(peer.stop);
+  const token = "demo-relay:relay";
+  const [eu, us] = [new Admin({ url: dev.url, token }), new Admin({ url: peer.url, token })];
+  const carry = async (after?: string) => (await eu.import("world", (await us.export("world", "eu", after)).batch!)).position;
+  await us.roomCreate("world", { kind: "open", regions: ["eu", "us"] });
+  const position = await carry(await carry());
+  await us.publish("world", "first");
+  await eu.publish("world", "second");
+  const World = () => useTimeline("world").messages.map(({ text, origin }) => `${text} in ${origin?.region}`).join();
+  const { root, shows } = hydrate(h(ChatProvider, { url: dev.url, token: "demo:ada", socket: nodeSocket() }, h(World)));
+  t.after(() => root.unmount());
+  await shows("second in eu");
+  await Promise.all([shows("first in us,second in eu"), carry(position)]);
 });

@@ -13,7 +13,7 @@ use tigerchat_client::views::{
     TimelineValue, ViewStatus,
 };
 use tigerchat_client::{
-    Client, Commands, Discontinuity, Error, Failure, FileStore, InboxRoom, Json, Pending, Position,
+    Client, Commands, Discontinuity, Error, Failure, FileStore, Hex, InboxRoom, Json, Pending, Position,
     PublishOptions, Receipt, Start, State, Subscription, TenantId, Ticket, Update, is_keyed,
 };
 use tokio::sync::{mpsc, oneshot, watch};
@@ -44,6 +44,7 @@ struct Line {
     ttl: f64,
     cap: BTreeMap<String, Vec<String>>,
     server: bool,
+    relay: bool,
     url: String,
     #[serde(rename = "as")]
     acting: Option<String>,
@@ -331,10 +332,13 @@ fn message_json(message: &Message) -> Value {
     };
     let reactions: Vec<_> =
         reactions.iter().map(|it| json!({"emoji": it.emoji, "count": it.count, "own": it.own})).collect();
+    let origin = message.origin.as_ref().map(
+        |it| json!({"region": it.region, "seq": it.seq, "stamp": it.stamp, "id": Hex(&it.id).to_string()}),
+    );
     json!({
         "id": id.to_string(), "status": status, "code": error.map(|error| error.code), "seq": seq, "author": author,
         "body": body, "parent": parent, "edited": edited.is_some(), "erased": body.is_none(), "replies": replies,
-        "reactions": reactions, "blocked": blocked,
+        "reactions": reactions, "blocked": blocked, "origin": origin,
     })
 }
 
@@ -373,6 +377,9 @@ fn mint(line: &Line) -> Outcome<String> {
             all.into_iter().filter(|(name, _)| names.iter().any(|it| it == name)).map(|(_, right)| right);
         claims = claims.allow(pattern, &rights.collect::<Vec<_>>());
     }
+    if line.relay {
+        claims = claims.relay();
+    }
     Ok(signer.mint(&if line.server { claims.server() } else { claims })?)
 }
 
@@ -385,7 +392,8 @@ fn report(id: &Value, result: Result<Value, Error>) {
         Ok(result) => json!({"type": "result", "id": id, "result": result}),
         Err(error) => {
             let (code, name) = error.code().map_or((0, ""), |code| (code.code(), code.entry().name));
-            json!({"type": "error", "id": id, "code": code, "name": name, "message": error.to_string()})
+            let home = error.server_error().and_then(|error| error.home.as_ref());
+            json!({"type": "error", "id": id, "code": code, "name": name, "home": home, "message": error.to_string()})
         }
     });
 }

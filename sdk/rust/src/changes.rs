@@ -27,6 +27,11 @@ impl<'a, C: Commands + ?Sized> Changes<'a, C> {
         Self { params: self.params.with("prefix", prefix), ..self }
     }
 
+    /// Lists the heads of global rooms in place of entries. It needs the feature `global`.
+    pub fn global(self) -> Self {
+        Self { params: self.params.with("global", &true), ..self }
+    }
+
     /// The most items of a page: 500 by default, and at most 1,000.
     pub fn limit(self, limit: u32) -> Self {
         Self { params: self.params.with("limit", &limit), ..self }
@@ -57,7 +62,7 @@ pub struct ChangePage {
     pub partial: bool,
 }
 
-/// An item of the change stream. It has one of `event`, `gap`, `trimmed` and `deleted`.
+/// An item of the change stream. It has one of `event`, `gap`, `trimmed`, `deleted` and `head`.
 #[derive(Clone, Debug, Deserialize)]
 #[non_exhaustive]
 pub struct ChangeItem {
@@ -75,6 +80,9 @@ pub struct ChangeItem {
     /// The room is gone.
     #[serde(default)]
     pub deleted: bool,
+    /// With [`Changes::global`], the room's last entry.
+    #[serde(default, deserialize_with = "json::optional_number")]
+    pub head: Option<u64>,
 }
 
 /// Asks a consumer to drop a room's oldest entries.

@@ -7,9 +7,9 @@ use serde_json::json;
 use crate::params::Params;
 use crate::replies::Empty;
 use crate::{
-    Blocks, Changes, Conditional, DeletedRoom, Deletion, DirectRoom, Export, HistoryQuery, Identity, Inbox,
-    InboxQuery, InboxSettings, ListQuery, Marker, Members, Mute, OpenedRoom, Page, Pending, Presence,
-    Profile, ProfileChange, PublishOptions, Receipt, Result, Revocation, Role, RoomInfo, RoomKind,
+    Batch, Blocks, Changes, Conditional, DeletedRoom, Deletion, DirectRoom, Export, HistoryQuery, Identity,
+    Imported, Inbox, InboxQuery, InboxSettings, ListQuery, Marker, Members, Mute, OpenedRoom, Page, Pending,
+    Presence, Profile, ProfileChange, PublishOptions, Receipt, Result, Revocation, Role, RoomInfo, RoomKind,
     RoomSettings, Status, people,
 };
 
@@ -251,6 +251,22 @@ pub trait Commands {
     /// Follows the tenant's change stream after a stored cursor, `"start"` or `"now"`. It needs a server token.
     fn changes(&self, after: &str) -> Changes<'_, Self> {
         Changes::new(self, after)
+    }
+
+    /// With a relay's token, reads a global room's entries after the position of the region `to`. Without a position,
+    /// the batch only asks that region for it.
+    fn export(&self, room: &str, to: &str, after: Option<&str>) -> Pending<Batch> {
+        self.call("export", &Params::room(room).with("to", to).with("after", &after))
+    }
+
+    /// With a relay's token, adds another region's batch. After a lost reply, it can fail with `import_replayed`.
+    fn import(&self, room: &str, batch: &str) -> Pending<Imported> {
+        self.call("import", &Params::room(room).with("batch", batch))
+    }
+
+    /// With a relay's token, stores how far the region `to` has imported a room, which frees retention.
+    fn confirm(&self, room: &str, to: &str, position: &str) -> Pending<()> {
+        Empty::discard(self.call("confirm", &Params::room(room).with("to", to).with("position", position)))
     }
 
     /// The user that the token names.

@@ -12,6 +12,7 @@ mod conditions;
 mod driver;
 mod edge;
 mod error;
+mod global;
 mod params;
 mod pending;
 mod people;
@@ -25,8 +26,8 @@ pub mod views;
 pub use tigerchat_core::client::json::Hex;
 pub use tigerchat_core::client::{
     Backoff, Cause, Connected, Discontinuity, Edited, Entry, EntryKind, Failure, Json, Limits, Membership,
-    Position, QueuedWrite, Reaction, Receipt, Role, ServerError, Start, State, SubscribeOptions, Ticket,
-    Update, is_keyed, verify_chain,
+    Origin, Position, QueuedWrite, Reaction, Receipt, Role, ServerError, Start, State, SubscribeOptions,
+    Ticket, Update, is_keyed, verify_chain,
 };
 pub use tigerchat_core::errors::ErrorCode;
 pub use tigerchat_core::types::TenantId;
@@ -37,6 +38,7 @@ pub use crate::client::Client;
 pub use crate::commands::Commands;
 pub use crate::conditions::Conditional;
 pub use crate::error::{Error, Result};
+pub use crate::global::{Batch, Imported, Peer};
 pub use crate::params::{
     HistoryQuery, InboxQuery, InboxSettings, ListQuery, Mute, ProfileChange, PublishOptions, RoomSettings,
 };

@@ -94,6 +94,16 @@ impl HistoryQuery {
         Self(self.0.with("before", &seq))
     }
 
+    /// The entries that follow this one in the merged order. It needs the feature `global`.
+    pub fn after(self, seq: u64) -> Self {
+        Self(self.merged().0.with("after", &seq))
+    }
+
+    /// In the order that is the same in all regions of a global room. In any other room it is the ordinary one.
+    pub fn merged(self) -> Self {
+        Self(self.0.with("order", "merged"))
+    }
+
     /// The entries on both sides of this one.
     pub fn around(self, seq: u64) -> Self {
         Self(self.0.with("around", &seq))
@@ -213,6 +223,22 @@ impl RoomSettings {
     /// Forbids edits, erasure, retention and deletion. It cannot be turned off.
     pub fn immutable(self) -> Self {
         Self(self.0.with("immutable", &true))
+    }
+
+    /// In `room_create`, makes a global room of this cluster's region and some of its peers. It needs the feature
+    /// `global`.
+    pub fn regions(self, regions: &[&str]) -> Self {
+        Self(self.0.with("regions", regions))
+    }
+
+    /// In `room_update`, removes a region from a global room permanently.
+    pub fn detach(self, region: &str) -> Self {
+        Self(self.0.with("detach", region))
+    }
+
+    /// In `room_update`, names the new home of a global room whose home is detached.
+    pub fn home(self, region: &str) -> Self {
+        Self(self.0.with("home", region))
     }
 }
 

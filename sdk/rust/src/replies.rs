@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use tigerchat_core::client::json;
 
-use crate::{Entry, Json, Membership, Pending, Role};
+use crate::{Entry, Json, Membership, Peer, Pending, Role};
 
 /// A result without members.
 #[derive(Deserialize)]
@@ -159,6 +159,16 @@ pub struct RoomInfo {
     /// The room's oldest retained entry.
     #[serde(deserialize_with = "json::number")]
     pub first: u64,
+    /// In a global room, this cluster's region.
+    pub region: Option<String>,
+    /// In a global room, the region that changes its members and settings.
+    pub home: Option<String>,
+    /// A global room's other regions.
+    #[serde(default)]
+    pub peers: Vec<Peer>,
+    /// This region has been removed from the global room.
+    #[serde(default)]
+    pub detached: bool,
     /// The room's head, and the caller's state in it.
     #[serde(flatten)]
     pub membership: Membership,
@@ -296,4 +306,9 @@ pub struct Status {
     /// As in [`Connected::features`](crate::Connected::features).
     #[serde(default)]
     pub features: Vec<String>,
+    /// The cluster's name in global rooms, if it has one.
+    pub region: Option<String>,
+    /// The regions that it can share them with.
+    #[serde(default)]
+    pub peers: Vec<String>,
 }

@@ -25,13 +25,19 @@ func TestMain(m *testing.M) {
 	if os.Getenv("TIGERCHAT") == "" {
 		log.Fatal("set TIGERCHAT to the absolute path of a tigerchat binary")
 	}
-	server := exec.Command(os.Getenv("TIGERCHAT"), "dev", "--ephemeral", "--port", "0", "--line-port", "0")
+	var stop func()
+	edge, lineAddress, stop = startDev("eu", "us")
+	defer stop()
+	m.Run()
+}
+
+func startDev(region, peer string) (edge, lineAddress string, stop func()) {
+	server := exec.Command(os.Getenv("TIGERCHAT"), "dev", "--ephemeral", "--port", "0", "--line-port", "0",
+		"--global-region", region, "--global-peer", peer)
 	output := must(server.StdoutPipe())
 	if err := server.Start(); err != nil {
 		log.Fatal(err)
 	}
-	defer server.Wait()
-	defer server.Process.Signal(os.Interrupt)
 	for lines := bufio.NewScanner(output); lineAddress == "" && lines.Scan(); {
 		if found := regexp.MustCompile(`open +(http\S+)`).FindStringSubmatch(lines.Text()); found != nil {
 			edge = found[1]
@@ -40,7 +46,7 @@ func TestMain(m *testing.M) {
 			lineAddress = "127.0.0.1:" + found[1]
 		}
 	}
-	m.Run()
+	return edge, lineAddress, func() { server.Process.Signal(os.Interrupt); server.Wait() }
 }
 
 func must[T any](value T, err error) T {

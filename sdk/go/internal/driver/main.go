@@ -27,6 +27,7 @@ type command struct {
 	ID, Target     json.RawMessage
 	Edges          []string
 	Verify, Server bool
+	Relay          bool
 	Since          *tigerchat.Position
 	Last, Limit    int
 	Body, Params   json.RawMessage
@@ -227,7 +228,7 @@ func mint(c command) (string, error) {
 		return "", err
 	}
 	lifetime := time.Duration(c.TTL * float64(time.Second))
-	return signer.Mint(backend.Claims{User: c.User, Lifetime: lifetime, Cap: c.Cap, Server: c.Server})
+	return signer.Mint(backend.Claims{User: c.User, Lifetime: lifetime, Cap: c.Cap, Server: c.Server, Relay: c.Relay})
 }
 
 func code(err error) (code tigerchat.Code) {
@@ -251,7 +252,11 @@ func (d *driver) answerCancel(c command, err error) {
 
 func (d *driver) answer(c command, result any, err error) {
 	if err != nil {
-		d.emit(object{"type": "error", "id": c.ID, "code": code(err), "name": code(err).Name(), "message": err.Error()})
+		line := object{"type": "error", "id": c.ID, "code": code(err), "name": code(err).Name(), "message": err.Error()}
+		if refusal, ok := errors.AsType[*tigerchat.Error](err); ok {
+			line["home"] = refusal.Home
+		}
+		d.emit(line)
 	} else {
 		d.emit(object{"type": "result", "id": c.ID, "result": result})
 	}

@@ -97,7 +97,7 @@ func timelineValue(s tigerchat.TimelineSnapshot) object {
 		messages = append(messages, object{
 			"id": m.ID, "status": m.Status, "code": code(m.Err), "seq": m.Seq, "author": m.Author, "body": m.Body,
 			"parent": m.Parent, "edited": m.Edited != nil, "erased": m.Erased, "replies": m.Replies,
-			"reactions": m.Reactions, "blocked": m.Blocked,
+			"reactions": m.Reactions, "blocked": m.Blocked, "origin": m.Origin,
 		})
 	}
 	return object{"status": s.Status, "code": code(s.Err), "messages": messages, "has_older": s.HasOlder, "has_newer": s.HasNewer}

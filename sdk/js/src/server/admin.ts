@@ -107,6 +107,21 @@ export class Admin extends Api {
     }
   }
 
+  /** With a relay's token: a global room's entries after the position of the region `to`. Without one, the batch only asks that region for it. */
+  export(room: string, to: string, after?: string): Promise<Result<"export">> {
+    return this.call("export", { room, to, after });
+  }
+
+  /** With a relay's token: adds another region's batch. After a lost reply, it can fail with `import_replayed`. */
+  import(room: string, batch: string): Promise<Result<"import">> {
+    return this.call("import", { room, batch });
+  }
+
+  /** With a relay's token: stores how far the region `to` has imported a room, which frees retention. */
+  confirm(room: string, to: string, position: string): Promise<Result<"confirm">> {
+    return this.call("confirm", { room, to, position });
+  }
+
   async call<M extends Method>(method: M, params: Params<M>, options: CallOptions = {}): Promise<Result<M>> {
     const { signal } = options;
     const as = actingUser(options) ?? this.#user;

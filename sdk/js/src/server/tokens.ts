@@ -15,6 +15,8 @@ export interface TokenOptions {
   cap?: Record<string, Right[]>;
   /** Makes a server token. */
   server?: boolean;
+  /** Lets a server token carry global rooms, and so write as any user in every region. */
+  relay?: boolean;
   tenant?: string;
   issuer?: string;
   audience?: string;
@@ -28,12 +30,12 @@ const KEY_TYPES = { EdDSA: "ed25519", ES256: "ec", RS256: "rsa" };
 
 /** Makes a signed token (JWT). */
 export function mintToken(options: TokenOptions): string {
-  const { user, key, algorithm = "EdDSA", ttl = 3600, cap, server, tenant, issuer, audience, kid } = options;
+  const { user, key, algorithm = "EdDSA", ttl = 3600, cap, server, relay, tenant, issuer, audience, kid } = options;
   if (typeof user !== "string" || !/^\S+$/.test(user) || Buffer.byteLength(user) > 255) throw invalid("user must be 1 to 255 bytes without spaces");
   if (!(ttl > 0 && Number.isFinite(ttl))) throw invalid("ttl must be a positive number of seconds");
   // With a fraction, a token that is made right after a revocation is valid at once.
   const iat = Date.now() / 1000;
-  const claims = { sub: user, iat, exp: iat + ttl, cap, server, tenant, iss: issuer, aud: audience };
+  const claims = { sub: user, iat, exp: iat + ttl, cap, server, relay, tenant, iss: issuer, aud: audience };
   const signed = [{ typ: "JWT", alg: algorithm, kid }, claims].map((part) => Buffer.from(JSON.stringify(part)).toString("base64url")).join(".");
   const signature =
     algorithm === "HS256"

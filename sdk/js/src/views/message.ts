@@ -1,7 +1,7 @@
 // A timeline's message, and how entries change it.
 import { emojiKey } from "../emoji.js";
 import type { TigerChatError } from "../errors.js";
-import type { Json, RoomEvent, U64 } from "../protocol.js";
+import type { Json, Origin, RoomEvent, U64 } from "../protocol.js";
 
 export interface Reaction {
   emoji: string;
@@ -32,6 +32,8 @@ export interface Message {
   /** Unix nanoseconds. */
   time?: U64;
   edited?: { seq: U64; time: U64 };
+  /** In a global room, once its entry has arrived. */
+  origin?: Origin;
   /** Why it has failed, or why it is still pending. */
   error?: TigerChatError;
 }
@@ -42,10 +44,10 @@ export function withBody(body: unknown): Pick<Message, "body" | "text"> {
 }
 
 export function toMessage(id: string, event: RoomEvent, blocked: ReadonlySet<string>): Message {
-  const { author, parent, seq, thread_seq, time, edited, erased = false } = event;
+  const { author, parent, seq, thread_seq, time, edited, origin, erased = false } = event;
   const reactions = ranked((event.reactions ?? []).map(({ emoji, count, own = false }) => ({ emoji, count, own })));
   const replies = Number(event.replies ?? 0);
-  return { id, status: "sent", author, ...withBody(event.body), erased, blocked: blocked.has(author), reactions, replies, parent, seq, thread_seq, time, edited };
+  return { id, status: "sent", author, ...withBody(event.body), erased, blocked: blocked.has(author), reactions, replies, parent, seq, thread_seq, time, edited, origin };
 }
 
 export function withReaction(reactions: readonly Reaction[], event: RoomEvent, user: string): Reaction[] {

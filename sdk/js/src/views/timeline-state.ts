@@ -1,7 +1,8 @@
 // A window of a room's or thread's current messages, followed by the user's unconfirmed ones. It does no IO.
 //
 // Invariant: a row includes the effect of every entry up to its `asOf` or the last applied entry, whichever is later. So a
-// page must be at least as new as the last applied entry.
+// page must be at least as new as the last applied entry. The rows are a range of the merged order, which in a global room is
+// not that of their `seq`.
 import { erasedSeq } from "../cursor.js";
 import type { TigerChatError } from "../errors.js";
 import type { OutboxChange } from "../outbox/outbox.js";
@@ -14,8 +15,6 @@ const REACTIONS_LISTED = 32;
 const FAILED_MAX = 100;
 
 export type Side = "older" | "newer";
-/** What must be read again after an entry: a message, or the message that an erased entry belonged to. */
-export type Stale = { message: U64 } | { parentOf: U64 };
 
 interface Row {
   seq: number;
@@ -42,7 +41,12 @@ export class TimelineState {
   }
 
   get messages(): Message[] {
-    return this.#rows.map((row) => row.message).concat([...this.#unconfirmed.values()].map((item) => item.message));
+    return [...this.#rows, ...this.#unconfirmed.values()].map((item) => item.message);
+  }
+
+  /** Zero if the window is empty. */
+  get highestSeq(): number {
+    return this.#rows.reduce((seq, row) => Math.max(seq, row.seq), 0);
   }
 
   /** The committed message at one end of the window. */
@@ -91,7 +95,7 @@ export class TimelineState {
   /** Adds a page that adjoins the window. Beyond the limit, messages leave at the other end. */
   extend(side: Side, page: HistoryPage): void {
     const rows = page.messages.map((event) => this.#toRow(event, page.head));
-    this.#rows = side === "older" ? rows.concat(this.#rows) : this.#rows.concat(rows);
+    this.#rows = side === "older" ? [...rows, ...this.#rows] : [...this.#rows, ...rows];
     this.more[side] = page[side];
     if (side === "newer" && !page.newer) this.#advance(Number(page.head));
     this.expire(page.first);
@@ -102,35 +106,34 @@ export class TimelineState {
   refresh(page: HistoryPage): void {
     for (const event of page.messages) {
       const row = this.#find(event.seq);
-      if (row) Object.assign(row, { asOf: Number(page.head), message: toMessage(row.message.id, event, this.#blocked) });
+      if (!row) continue;
+      row.asOf = Number(page.head);
+      row.message = toMessage(row.message.id, event, this.#blocked);
     }
   }
 
-  /** Drops what retention has removed. */
-  expire(first: U64): void {
-    if (!this.#rows[0] || this.#rows[0].seq > Number(first)) return;
+  /** Drops what retention has removed. With `isReached`, it is known to have reached the window. */
+  expire(first: U64, isReached = this.#rows.some((row) => row.seq <= Number(first))): void {
+    // Retention follows the order of arrival, so in a global room late messages before the window may be left.
+    if (isReached && !this.end("older")?.origin) this.more.older = false;
     this.#rows = this.#rows.filter((row) => row.seq >= Number(first));
-    this.more.older = false;
   }
 
-  /** Applies the room's next entry. */
-  apply(event: RoomEvent): Stale | undefined {
+  /** Applies the room's next entry. Returns a message that must be read again, or an erased entry whose parent may have to be. */
+  apply(event: RoomEvent): U64 | undefined {
     const seq = Number(event.seq);
-    if (event.kind === Kind.message && seq > this.#head && this.#includes(event.parent)) {
-      const row = this.#toRow(event, event.seq);
-      if (!this.more.newer) this.#rows.push(row);
-      this.#trim("older");
-    }
+    // A page that reaches the head lacks the late messages that belong before it.
+    if (event.kind === Kind.message && (seq > this.#head || event.origin) && this.#includes(event.parent)) this.#insert(event);
     this.#advance(seq);
     const erased = erasedSeq(event);
     const row = this.#find(erased ?? event.parent);
-    if (!row) return erased && Number(erased) > (this.#rows[0]?.seq ?? Infinity) ? { parentOf: erased } : undefined;
+    if (!row) return erased && this.#rows.some((row) => row.seq <= Number(erased)) ? erased : undefined;
     if (seq <= row.asOf) return;
     const { message } = row;
     if (erased) row.message = { ...message, ...withBody(undefined), erased: true, edited: undefined, reactions: [] };
     else if (event.kind === Kind.message) row.message = { ...message, replies: Number(event.thread_seq) };
-    else if (message.erased) return;
-    else if (event.erased || (event.kind === Kind.reaction && message.reactions.length >= REACTIONS_LISTED)) return { message: message.seq! };
+    else if (message.erased || event.origin?.superseded) return;
+    else if (event.erased || (event.kind === Kind.reaction && message.reactions.length >= REACTIONS_LISTED)) return message.seq;
     else if (event.kind === Kind.edit) row.message = { ...message, ...withBody(event.body), edited: { seq: event.seq, time: event.time } };
     else if (event.kind === Kind.reaction) row.message = { ...message, reactions: withReaction(message.reactions, event, this.#user) };
   }
@@ -192,6 +195,15 @@ export class TimelineState {
     return { seq: Number(event.seq), asOf: Number(asOf), key: event.key, message: toMessage(id, event, this.#blocked) };
   }
 
+  /** Adds a message, unless the window has it or it belongs to a page that is not loaded. */
+  #insert(event: RoomEvent): void {
+    const row = this.#toRow(event, event.seq);
+    const at = this.#rows.findLastIndex(({ message }) => !message.origin || !event.origin || message.origin.id <= event.origin.id) + 1;
+    if (this.#rows[at - 1]?.seq === row.seq || (at === 0 && this.more.older) || (at === this.#rows.length && this.more.newer)) return;
+    this.#rows.splice(at, 0, row);
+    this.#trim(this.more.newer ? "newer" : "older");
+  }
+
   #trim(side: Side): void {
     const excess = this.#rows.length - this.#limit;
     if (excess <= 0) return;
@@ -200,13 +212,7 @@ export class TimelineState {
   }
 
   #find(position: U64 | undefined): Row | undefined {
-    const seq = Number(position ?? 0);
-    for (let low = 0, high = this.#rows.length; low < high; ) {
-      const middle = (low + high) >> 1;
-      const row = this.#rows[middle]!;
-      if (row.seq === seq) return row;
-      if (row.seq < seq) low = middle + 1;
-      else high = middle;
-    }
+    const seq = Number(position);
+    if (seq) return this.#rows.findLast((row) => row.seq === seq);
   }
 }

@@ -5,7 +5,7 @@ import { ClientError, isError, refusal } from "../errors.js";
 import type { OutboxEntry } from "../outbox/store.js";
 import type { HistoryOptions, HistoryPage, Mentions, PublishOptions, U64, U64Like } from "../protocol.js";
 import type { Message } from "./message.js";
-import { type Side, type Stale, TimelineState } from "./timeline-state.js";
+import { type Side, TimelineState } from "./timeline-state.js";
 import { checkSizes, View } from "./view.js";
 
 const PAGE_MAX = 200;
@@ -20,7 +20,7 @@ export interface TimelineOptions {
 }
 
 export interface TimelineValue {
-  /** Oldest first. Pending and failed messages come last. */
+  /** Oldest first, in the merged order. Pending and failed messages come last. */
   messages: readonly Message[];
   hasOlder: boolean;
   /** Older pages have pushed the newest messages beyond `limit`. */
@@ -37,7 +37,7 @@ export class Timeline extends View<TimelineValue> {
   readonly #loading: { [S in Side]?: Promise<void> } = {};
   #signal?: AbortSignal;
   #turn: Promise<unknown> = Promise.resolve();
-  #marked?: string;
+  #marked?: number;
 
   constructor(client: Client, connection: Connection, room: string, { thread, pageSize = 50, limit = 1000 }: TimelineOptions) {
     super(client, room);
@@ -65,14 +65,13 @@ export class Timeline extends View<TimelineValue> {
     if (entry?.method === "publish") await this.#publish(entry.params.body, entry.params);
   }
 
-  /** Moves the room's read marker to the newest committed message in `messages`. */
+  /** Moves the room's read marker to the highest `seq` in `messages`. */
   async markRead(): Promise<void> {
-    const { epoch } = this.#state;
-    const seq = this.#state.end("newer")?.seq;
-    if (seq === undefined || seq === this.#marked) return;
+    const { epoch, highestSeq: seq } = this.#state;
+    if (!seq || seq === this.#marked) return;
     this.#marked = seq;
     try {
-      await this.client.read(this.room, seq, this.client.features.includes("conditions") ? { epoch } : {});
+      await this.client.read(this.room, String(seq), this.client.features.includes("conditions") ? { epoch } : {});
     } catch (error) {
       this.#marked = undefined;
       throw error;
@@ -138,12 +137,14 @@ export class Timeline extends View<TimelineValue> {
       // After a deletion or a restore, the loop throws.
       if (update.type === "discontinuity" && "first" in update) return;
       if (update.type === "event") await this.#inTurn(signal, () => this.#repair(signal, this.#state.apply(update.event)));
-      if (update.type !== "live") continue;
-      this.caughtUp();
-      if (link === this.#connection.link) continue;
-      link = this.#connection.link;
-      // No entry announces retention.
-      await this.#inTurn(signal, async () => this.#state.expire((await this.#read(signal, { limit: 1 })).first));
+      if (update.type === "live") this.caughtUp();
+      if (update.type === "live" && link !== this.#connection.link) {
+        link = this.#connection.link;
+        // No entry announces retention.
+        await this.#inTurn(signal, async () => this.#state.expire((await this.#read(signal, { limit: 1 })).first));
+      }
+      // Retention has emptied the window but not the room, so a new message would have no known place.
+      if (!this.#state.end("older") && this.#state.more.older) return;
     }
   }
 
@@ -175,7 +176,7 @@ export class Timeline extends View<TimelineValue> {
   }
 
   #page(signal: AbortSignal, position: HistoryOptions, anyEpoch = false): Promise<HistoryPage> {
-    return this.#read(signal, { ...position, current: true, thread: this.#thread, limit: this.#pageSize }, anyEpoch);
+    return this.#read(signal, { ...position, order: "merged", current: true, thread: this.#thread, limit: this.#pageSize }, anyEpoch);
   }
 
   async #load(side: Side): Promise<void> {
@@ -191,10 +192,12 @@ export class Timeline extends View<TimelineValue> {
 
   /** Reads beyond `position` until a page has a message: one may cover only edits and reactions. */
   async #extend(signal: AbortSignal, side: Side, position: U64 | undefined): Promise<void> {
+    // An earlier server refuses `after`.
+    const isGlobal = this.#state.end("older")?.origin;
     try {
       while (this.#state.more[side]) {
         if (position === undefined) return this.#state.reset(await this.#page(signal, {}));
-        const page = await this.#page(signal, side === "older" ? { before: position } : { from: String(BigInt(position) + 1n) });
+        const page = await this.#page(signal, side === "older" ? { before: position } : isGlobal ? { after: position } : { from: String(BigInt(position) + 1n) });
         this.#state.extend(side, page);
         if (page.messages.length > 0) return;
         position = side === "older" ? page.from : page.to;
@@ -203,14 +206,13 @@ export class Timeline extends View<TimelineValue> {
       if (!isError(error, "position_gone")) throw error;
       const page = await this.#page(signal, {});
       if (side === "newer") return this.#state.reset(page);
-      this.#state.expire(page.first);
-      this.#state.more.older = false;
+      this.#state.expire(page.first, true);
     }
   }
 
-  async #repair(signal: AbortSignal, stale: Stale | undefined): Promise<void> {
+  async #repair(signal: AbortSignal, stale: U64 | undefined): Promise<void> {
     if (!stale) return;
-    const seq = "message" in stale ? stale.message : (await this.#read(signal, { from: stale.parentOf, limit: 1 })).messages[0]?.parent;
+    const seq = this.#state.has(stale) ? stale : (await this.#read(signal, { from: stale, limit: 1 })).messages[0]?.parent;
     if (seq && this.#state.has(seq)) this.#state.refresh(await this.#read(signal, { from: seq, limit: 1, current: true }));
   }
 }

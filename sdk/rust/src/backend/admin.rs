@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tigerchat_core::client::{is_keyed, is_repeatable, needs_conditions, needs_people};
+use tigerchat_core::client::{is_keyed, is_repeatable, needs_conditions, needs_global, needs_people};
 use tigerchat_core::wire::chat::Key;
 use tokio::task::spawn_blocking;
 use ureq::Agent;
@@ -101,8 +101,11 @@ impl Admin {
 
     async fn run(self, method: String, params: Json) -> Result<Json> {
         let envelope = self.envelope(&method, &params)?;
-        let needs =
-            [("conditions", needs_conditions(&method, &params)), ("people", needs_people(&method, &params))];
+        let needs = [
+            ("conditions", needs_conditions(&method, &params)),
+            ("people", needs_people(&method, &params)),
+            ("global", needs_global(&params)),
+        ];
         if needs.iter().any(|(_, is_needed)| *is_needed) {
             let status = self.envelope("status", &Json::from_text("{}")?)?;
             let Status { features, .. } = self.clone().send("status".into(), status, true).await?.parse()?;

@@ -76,6 +76,11 @@ impl Claims {
         self.with("server", true.into())
     }
 
+    /// Lets a server token carry global rooms, and so write as any user in every region.
+    pub fn relay(self) -> Self {
+        self.with("relay", true.into())
+    }
+
     /// The audience that is configured for the key.
     pub fn audience(self, audience: &str) -> Self {
         self.with("aud", audience.into())

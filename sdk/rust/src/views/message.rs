@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Deserialize;
 
-use crate::{Edited, Entry, EntryKind, Failure, Json, Reaction, ServerError, Ticket};
+use crate::{Edited, Entry, EntryKind, Failure, Json, Origin, Reaction, ServerError, Ticket};
 
 /// History lists this many of a message's reactions. With a full list, the counts of others are unknown.
 const REACTIONS_LISTED: usize = 32;
@@ -75,6 +75,8 @@ pub struct Message {
     pub thread_seq: Option<u64>,
     /// The time of its commit, in Unix nanoseconds.
     pub time: Option<u64>,
+    /// In a global room, where it was written. An own message has it once its entry has arrived.
+    pub origin: Option<Box<Origin>>,
 }
 
 impl Message {
@@ -98,6 +100,7 @@ impl Message {
             seq: None,
             thread_seq: None,
             time: None,
+            origin: None,
         }
     }
 
@@ -121,6 +124,7 @@ impl Message {
             seq,
             thread_seq,
             time,
+            origin: entry.origin,
         }
     }
 
@@ -130,6 +134,7 @@ impl Message {
             (EntryKind::Erasure, _) => (self.body, self.edited, self.reactions) = Default::default(),
             (EntryKind::Message, _) => self.replies = entry.thread_seq.unwrap_or(self.replies),
             _ if self.body.is_none() => {}
+            _ if entry.origin.as_ref().is_some_and(|origin| origin.superseded) => {}
             (_, None) => return false,
             (EntryKind::Edit, Some(body)) => {
                 let edited = self.edited.get_or_insert_default();

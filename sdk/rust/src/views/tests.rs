@@ -110,6 +110,20 @@ fn a_full_window_drops_the_other_end_and_then_appends_nothing() {
 }
 
 #[test]
+fn retention_leaves_the_late_messages_in_and_before_the_window() {
+    let (mut state, mut page) = (timeline(), page(9, 7));
+    page.messages.push(parse(message(2)));
+    for (rank, entry) in page.messages.iter_mut().enumerate() {
+        entry.origin = parse(json!({"region": "eu", "seq": 1, "stamp": rank, "id": format!("{rank:032x}")}));
+    }
+    state.reset(page);
+    state.expire(3);
+    assert_eq!((positions(&state), state.value().has_older), (vec![7], true));
+    state.expire(8);
+    assert!(state.needs_reload());
+}
+
+#[test]
 fn an_entry_that_a_page_includes_is_not_applied_again() {
     let mut state = timeline();
     state.refresh(page(6, 5));

@@ -137,13 +137,13 @@ impl Timeline {
         self.reader.clone().load(Side::Newer)
     }
 
-    /// Moves the room's read marker to the newest committed message in the list, as [`Commands::read`] does. It sends
+    /// Moves the room's read marker to the highest `seq` in the list, as [`Commands::read`] does. It sends
     /// nothing if it has done so before. Threads have no marker of their own.
     pub fn mark_read(&self) -> Pending<()> {
         let (Reader { client, room, .. }, view) = (&*self.reader, self.reader.view.clone());
         let place = {
             let state = &mut *view.lock();
-            let seq = state.end(Side::Newer).and_then(|message| message.seq);
+            let seq = state.highest_seq();
             state.epoch.zip(seq.filter(|seq| std::mem::replace(&mut state.marked, *seq) != *seq))
         };
         let Some((epoch, seq)) = place else { return Pending::new(async { Ok(()) }).unstored() };

@@ -67,6 +67,9 @@ impl Reader {
                 }
                 _ => {}
             }
+            if self.view.lock().needs_reload() {
+                break;
+            }
         }
         Ok(())
     }
@@ -135,8 +138,14 @@ impl Reader {
 
     /// Reads beyond a position until a page has a message: one may cover only edits and reactions.
     async fn extend(&self, side: Side, mut position: Option<u64>) -> Result<()> {
+        let is_global = self.view.lock().is_global();
         while let Some(at) = position.filter(|_| self.view.lock().has_more(side)) {
-            let query = if side == Side::Older { self.query().before(at) } else { self.query().from(at + 1) };
+            let query = match side {
+                Side::Older => self.query().before(at),
+                Side::Newer if is_global => self.query().after(at),
+                // An earlier server refuses `after`.
+                Side::Newer => self.query().from(at + 1),
+            };
             let next = self.read(query, |state, page| {
                 let end = if side == Side::Older { page.from } else { page.to };
                 let next = end.filter(|_| page.messages.is_empty());
@@ -158,7 +167,7 @@ impl Reader {
     }
 
     fn query(&self) -> HistoryQuery {
-        let query = HistoryQuery::default().current().limit(self.page_size);
+        let query = HistoryQuery::default().merged().current().limit(self.page_size);
         self.thread.into_iter().fold(query, HistoryQuery::thread)
     }
 

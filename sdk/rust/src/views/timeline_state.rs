@@ -1,7 +1,8 @@
 //! A window of a room's or thread's current messages, followed by the user's unconfirmed ones. It does no IO.
 //!
 //! Invariant: a row includes the effect of every entry up to its `as_of` or the last applied entry, whichever is
-//! later. So a page must be at least as new as the last applied entry.
+//! later. So a page must be at least as new as the last applied entry. The rows are a range of the merged order, which
+//! in a global room is not that of their `seq`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -22,7 +23,7 @@ const FAILED_MAX: usize = 100;
 pub struct TimelineValue {
     /// Whether it has the server's data.
     pub status: ViewStatus,
-    /// Oldest first. Pending and failed messages come last.
+    /// Oldest first, in the merged order. Pending and failed messages come last.
     pub messages: Vec<Arc<Message>>,
     /// Older messages can be loaded.
     pub has_older: bool,
@@ -49,6 +50,13 @@ struct Row {
     seq: u64,
     as_of: u64,
     message: Arc<Message>,
+}
+
+impl Row {
+    /// Its place in the merged order.
+    fn rank(&self) -> (Option<[u8; 16]>, u64) {
+        (self.message.origin.as_ref().map(|origin| origin.id), self.seq)
+    }
 }
 
 /// The members of a `publish` that a retry repeats.
@@ -170,7 +178,23 @@ impl TimelineState {
     }
 
     pub(super) fn index_of(&self, seq: u64) -> Option<usize> {
+        if self.is_global() {
+            return self.rows.iter().rposition(|row| row.seq == seq);
+        }
         self.rows.binary_search_by_key(&seq, |row| row.seq).ok()
+    }
+
+    pub(super) fn highest_seq(&self) -> Option<u64> {
+        self.rows.iter().map(|row| row.seq).max()
+    }
+
+    pub(super) fn is_global(&self) -> bool {
+        self.rows.front().is_some_and(|row| row.message.origin.is_some())
+    }
+
+    /// Whether retention has emptied the window but not the room, so that a new message has no known place.
+    pub(super) fn needs_reload(&self) -> bool {
+        self.rows.is_empty() && self.has_older
     }
 
     /// Starts again from the newest page.
@@ -189,10 +213,10 @@ impl TimelineState {
         if side == Side::Older {
             rows.into_iter().rev().for_each(|row| self.rows.push_front(row));
             self.has_older = page.older;
-            self.has_newer |= self.rows.len() > self.limit;
-            self.rows.truncate(self.limit);
+            self.trim(Side::Newer);
         } else {
-            rows.into_iter().for_each(|row| self.append(row));
+            self.rows.extend(rows);
+            self.trim(Side::Older);
             self.has_newer = page.newer;
             self.advance(if page.newer { 0 } else { page.head });
         }
@@ -210,25 +234,26 @@ impl TimelineState {
 
     /// Drops what retention has removed.
     pub(super) fn expire(&mut self, first: u64) {
-        if self.rows.front().is_some_and(|row| row.seq <= first) {
+        if self.rows.iter().any(|row| row.seq <= first) {
             self.start_at(first);
         }
     }
 
-    /// Like [`Self::expire`], when no message before the window is left.
+    /// Like [`Self::expire`], when retention is known to have reached the window.
     pub(super) fn start_at(&mut self, first: u64) {
+        // Retention follows the order of arrival, so late messages before the window may be left.
+        self.has_older &= self.is_global();
         self.rows.retain(|row| row.seq >= first);
-        self.has_older = false;
     }
 
     /// Applies the room's next entry.
     pub(super) fn apply(&mut self, entry: Entry) -> Option<Stale> {
         let (seq, stale) = (entry.seq, self.apply_to_target(&entry));
-        if entry.kind == EntryKind::Message && seq > self.head && self.includes(entry.parent) {
+        // A page that reaches the head lacks the late messages that belong before it.
+        let may_be_new = seq > self.head || entry.origin.is_some();
+        if entry.kind == EntryKind::Message && may_be_new && self.includes(entry.parent) {
             let row = self.confirm(entry, seq);
-            if !self.has_newer {
-                self.append(row);
-            }
+            self.insert(row);
         }
         self.advance(seq);
         stale
@@ -237,8 +262,9 @@ impl TimelineState {
     fn apply_to_target(&mut self, entry: &Entry) -> Option<Stale> {
         let erased = entry.erased_seq();
         let Some(at) = self.index_of(erased.or(entry.parent)?) else {
-            let oldest = self.rows.front()?.seq;
-            return erased.filter(|erased| *erased > oldest).map(Stale::ParentOf);
+            return erased
+                .filter(|erased| self.rows.iter().any(|row| row.seq < *erased))
+                .map(Stale::ParentOf);
         };
         let row = &mut self.rows[at];
         let is_current = entry.seq <= row.as_of || Arc::make_mut(&mut row.message).apply(entry, &self.user);
@@ -300,12 +326,25 @@ impl TimelineState {
         self.thread.is_none() || parent == self.thread
     }
 
-    fn append(&mut self, row: Row) {
-        if self.rows.len() >= self.limit {
-            self.rows.pop_front();
-            self.has_older = true;
+    /// Adds a row, unless the window has it or it belongs to a page that is not loaded.
+    fn insert(&mut self, row: Row) {
+        let Err(at) = self.rows.binary_search_by_key(&row.rank(), Row::rank) else { return };
+        if (at == 0 && self.has_older) || (at == self.rows.len() && self.has_newer) {
+            return;
         }
-        self.rows.push_back(row);
+        self.rows.insert(at, row);
+        self.trim(if self.has_newer { Side::Newer } else { Side::Older });
+    }
+
+    fn trim(&mut self, side: Side) {
+        let excess = self.rows.len().saturating_sub(self.limit);
+        if side == Side::Older {
+            self.rows.drain(..excess);
+            self.has_older |= excess > 0;
+        } else {
+            self.rows.truncate(self.limit);
+            self.has_newer |= excess > 0;
+        }
     }
 
     /// An acknowledged message stays until its entry has arrived, so that it never disappears in between.
