@@ -23,7 +23,8 @@ WORKDIR /source
 COPY --from=source /source .
 RUN triple="$(rustc --print host-tuple)" \
     && cargo build --locked --release --config .cargo/static.toml --package io-real --target "$triple" \
-    && install -D "target/$triple/release/tigerchat" /image/usr/local/bin/tigerchat \
+    && cargo build --locked --release --config .cargo/static.toml --manifest-path services/Cargo.toml --target "$triple" \
+    && install -D -t /image/usr/local/bin "target/$triple/release/tigerchat" "services/target/$triple/release/tigerchat-relay" \
     && ln -s tigerchat /image/usr/local/bin/tigerctl
 
 FROM settings

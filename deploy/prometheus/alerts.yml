@@ -241,3 +241,34 @@ groups:
         annotations:
           summary: "{{ $value }} mirrors in the standby region are missing or over 5 s behind."
           runbook_url: docs/operating/regions.md#the-standby-lags
+  # Relays belong to the job of their cluster. A direction works while any of its relays does.
+  - name: tigerchat-relay
+    rules:
+      - alert: TigerChatRelayDown
+        expr: max by (job, tenant, source, destination) (tigerchat_relay_up or 0 * last_over_time(tigerchat_relay_up[1d])) == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "No relay carries entries from {{ $labels.source }} to {{ $labels.destination }} for {{ $labels.tenant }}."
+          runbook_url: docs/operating/relay.md#a-direction-is-down
+      - alert: TigerChatRelayLags
+        expr: min by (job, tenant, source, destination) (tigerchat_relay_lag_seconds and tigerchat_relay_up == 1) > 60
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A room is {{ $value | humanizeDuration }} behind from {{ $labels.source }} to {{ $labels.destination }} for {{ $labels.tenant }}."
+          runbook_url: docs/operating/relay.md#a-room-lags-or-is-blocked
+      - alert: TigerChatRelayBlocked
+        expr: min by (job, tenant, source, destination) (tigerchat_relay_rooms_blocked and tigerchat_relay_up == 1) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} rooms are blocked from {{ $labels.source }} to {{ $labels.destination }} for {{ $labels.tenant }}."
+          runbook_url: docs/operating/relay.md#a-room-lags-or-is-blocked
+      # `increase` would miss a gap that a new relay finds before its first scrape.
+      - alert: TigerChatRelayGap
+        expr: max by (job, tenant, source, destination) (tigerchat_relay_gaps_total unless tigerchat_relay_gaps_total == tigerchat_relay_gaps_total offset 1h) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Lost entries had expired before they could be carried from {{ $labels.source }} to {{ $labels.destination }} for {{ $labels.tenant }}."
+          runbook_url: docs/operating/relay.md#a-region-has-lost-entries

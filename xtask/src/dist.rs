@@ -1,4 +1,4 @@
-//! The release archive: the static binary, the deployment files and the manual.
+//! The release archive: the static binaries, the deployment files and the manual.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,21 +14,35 @@ use crate::repository::{Outcome, root};
 const INCLUDED: [&str; 7] =
     ["CHANGELOG.md", "LICENSE-APACHE", "LICENSE-MIT", "README.md", "deploy", "docs", "proto/tigerchat.proto"];
 
+/// A binary of the archive.
+struct Program {
+    name: &'static str,
+    manifest: &'static str,
+}
+
+const SERVER: Program = Program { name: "tigerchat", manifest: "io-real/Cargo.toml" };
+const RELAY: Program = Program { name: "tigerchat-relay", manifest: "services/relay/Cargo.toml" };
+const USAGE: &str =
+    "usage: cargo xtask dist [--target TRIPLE] [--binary STATIC-SERVER] [--relay STATIC-RELAY]";
+
 pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from);
     let target = std::path::absolute(target)?;
-    let (mut triple, mut binary) = (output(Command::new("rustc").args(["--print", "host-tuple"]))?, None);
+    let mut triple = output(Command::new("rustc").args(["--print", "host-tuple"]))?;
+    let (mut server, mut relay) = (None, None);
     for option in arguments.chunks(2) {
         match option {
-            [flag, path] if flag == "--binary" => binary = Some(PathBuf::from(path)),
+            [flag, path] if flag == "--binary" => server = Some(PathBuf::from(path)),
+            [flag, path] if flag == "--relay" => relay = Some(PathBuf::from(path)),
             [flag, name] if flag == "--target" => triple.clone_from(name),
-            _ => return Err("usage: cargo xtask dist [--target TRIPLE] [--binary STATIC-BINARY]".into()),
+            _ => return Err(USAGE.into()),
         }
     }
-    let binary = binary.map_or_else(|| build(&target, &triple), Ok)?;
+    let server = server.map_or_else(|| build(&SERVER, &target, &triple), Ok)?;
+    let relay = relay.map_or_else(|| build(&RELAY, &target, &triple), Ok)?;
     let name = format!("tigerchat-{}-{triple}", env!("CARGO_PKG_VERSION"));
     let staging = tempfile::tempdir()?;
-    stage(&binary, &triple, &staging.path().join(&name))?;
+    stage(&[(SERVER, server), (RELAY, relay)], &triple, &staging.path().join(&name))?;
 
     let (folder, file) = (target.join("dist"), format!("{name}.tar.gz"));
     fs::create_dir_all(&folder)?;
@@ -52,25 +66,30 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
     Ok(true)
 }
 
-fn build(target: &Path, triple: &str) -> Outcome<PathBuf> {
+fn build(program: &Program, target: &Path, triple: &str) -> Outcome<PathBuf> {
     let mut cargo = cargo();
-    cargo.args(["build", "--locked", "--release", "--package", "io-real", "--target", triple]);
+    cargo.args(["build", "--locked", "--release", "--manifest-path", program.manifest, "--target", triple]);
     // The variable would replace the file's flags.
     cargo.args(["--config", ".cargo/static.toml"]).env_remove("RUSTFLAGS");
     cargo.env("CARGO_TARGET_DIR", target);
     output(cargo.current_dir(root()))?;
-    Ok(target.join(triple).join("release/tigerchat"))
+    Ok(target.join(triple).join("release").join(program.name))
 }
 
-fn stage(binary: &Path, triple: &str, folder: &Path) -> Outcome<()> {
-    let staged = folder.join("bin/tigerchat");
-    copy(binary, &staged)?;
-    // `ldd` takes every binary of another architecture for a static one.
-    if output(Command::new("readelf").arg("--dynamic").arg(&staged))?.contains("(NEEDED)") {
-        return Err(format!("{} needs shared libraries: expected a static binary", binary.display()).into());
+fn stage(binaries: &[(Program, PathBuf)], triple: &str, folder: &Path) -> Outcome<()> {
+    let mut crates = BTreeSet::new();
+    for (program, binary) in binaries {
+        copy(binary, &folder.join("bin").join(program.name))?;
+        // `ldd` takes every binary of another architecture for a static one.
+        if output(Command::new("readelf").arg("--dynamic").arg(binary))?.contains("(NEEDED)") {
+            return Err(
+                format!("{} needs shared libraries: expected a static binary", binary.display()).into()
+            );
+        }
+        crates.extend(dependencies(program, triple)?);
     }
-    manuals(&staged, triple, &folder.join("share"))?;
-    fs::write(folder.join("DEPENDENCIES.txt"), dependencies(triple)?)?;
+    manuals(&folder.join("bin/tigerchat"), triple, &folder.join("share"))?;
+    fs::write(folder.join("DEPENDENCIES.txt"), String::from_iter(crates))?;
     symlink("tigerchat", folder.join("bin/tigerctl"))?;
     let names =
         output(Command::new("git").args(["ls-files", "-z", "--"]).args(INCLUDED).current_dir(root()))?;
@@ -82,16 +101,17 @@ fn cargo() -> Command {
 }
 
 /// One line for each crate in the binary: its name, version and license.
-fn dependencies(triple: &str) -> Outcome<String> {
+fn dependencies(program: &Program, triple: &str) -> Outcome<Vec<String>> {
     let mut cargo = cargo();
-    cargo.args(["tree", "--locked", "--package=io-real", "--edges=normal,no-proc-macro", "--prefix=none"]);
+    cargo.args(["tree", "--locked", "--edges=normal,no-proc-macro", "--prefix=none"]);
+    cargo.args(["--manifest-path", program.manifest]);
     let tree = output(cargo.args(["--format={p}|{l}|", "--target", triple]).current_dir(root()))?;
     let row = |line: &str| {
         let mut columns = line.split('|');
         // A crate of the workspace is followed by its path.
         Some(format!("{} {}\n", columns.next()?.split(" (").next()?, columns.next()?))
     };
-    Ok(tree.lines().filter_map(row).collect::<BTreeSet<_>>().into_iter().collect())
+    Ok(tree.lines().filter_map(row).collect())
 }
 
 /// The binary, under the emulator that cargo's variable names for its architecture, if any.

@@ -68,6 +68,15 @@ serviceMonitor:
   interval: 15s
   labels: {}
 
+# Relays for global rooms. See docs/operating/relay.md.
+relay:
+  # For each tenant, a Secret with the files of `tigerchat-relay init`. Its Deployment gets the same name.
+  secrets: []
+  replicas: 2
+  resources:
+    requests: { cpu: 100m, memory: 64Mi }
+    limits: { memory: 256Mi }
+
 # A pod for `tigerctl`, with the operator's keys, a shell and tar.
 operator:
   enabled: false
