@@ -61,7 +61,7 @@ impl Region {
             harness.pass(1);
             match user.call(harness, method, members.clone()) {
                 Err(error) if error["name"] == "too_many_erasures" || error["name"] == "overloaded" => {
-                    harness.pass(20)
+                    harness.pass(20);
                 }
                 result => return result,
             }
