@@ -7,6 +7,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::codec::fields;
+use super::recovery::PROMOTED;
 use super::recovery::Recovery;
 use super::state::{Change, Directory, NodeId, NodeState, Placed};
 use crate::shard::lineage::{ForkPlan, Lineage};
@@ -41,7 +42,12 @@ impl Directory {
     /// Orders the copies of the directory. A recovery of the directory outranks any version that the old group made.
     #[must_use]
     pub fn position(&self) -> (u64, u64) {
-        (self.last_recovery(DIRECTORY).map_or(0, |it| it.recovery.generation), self.version)
+        let Some(last) = self.last_recovery(DIRECTORY) else { return (0, self.version) };
+        // An attempt to promote may survive on one node, which failed before any other had it. Even if it is the later
+        // one, it must not replace the attempt that has begun to serve.
+        let has_forked = self.regions.promoted >= last.version
+            && self.continuity.recoveries.last().is_some_and(|it| it.version > last.version);
+        (last.recovery.generation + if has_forked { PROMOTED } else { 0 }, self.version)
     }
 
     /// Whether a node that has `other` should take this copy instead.

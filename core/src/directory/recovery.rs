@@ -15,6 +15,9 @@ use crate::shard::map::DIRECTORY;
 use crate::types::{ClusterId, ReplicaId, ShardId};
 use crate::wire::codec::{Malformed, Reader};
 
+/// What each promotion adds to the directory's generation, once it has forked a shard.
+pub(super) const PROMOTED: u64 = 1 << 32;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Recovery {
@@ -22,7 +25,7 @@ pub struct Recovery {
     /// The node of each new replica. The first has the file that is forked.
     pub nodes: Vec<NodeId>,
     /// Of two recoveries of the directory, that with the higher generation wins. It is the time in Unix seconds, so that
-    /// it also orders recoveries that did not know of each other.
+    /// it also orders recoveries that did not know of each other, plus 2^32 for each earlier promotion.
     /// In the fork of a promotion, it is the timestamp of the fork's op, in Unix nanoseconds.
     pub generation: u64,
 }
@@ -122,7 +125,9 @@ impl Recovery {
         );
         let plan =
             plan.ok_or_else(|| Refusal::new(ErrorCode::RecoveryImpossible, "no replica ids are left"))?;
-        Ok(Self { plan, nodes, generation: unix_seconds.max(directory.position().0 + 1) })
+        let (promotions, time) = (directory.position().0 / PROMOTED, directory.position().0 % PROMOTED);
+        let rank = if shard == DIRECTORY { promotions * PROMOTED } else { 0 };
+        Ok(Self { plan, nodes, generation: rank + unix_seconds.max(time + 1) })
     }
 
     /// The change for this recovery, or `None` if the directory has it.
