@@ -19,9 +19,10 @@ const SHARE: u64 = 2;
 impl Chat {
     /// The deletions that the shard lists, oldest first: each room's tenant, name and epoch, and the time.
     pub fn deletions(&self) -> impl Iterator<Item = (TenantId, &str, u64, u64)> {
-        self.changes.deletions.iter().map(|&(time, slot)| {
+        self.changes.deletions.iter().filter_map(|&(time, slot)| {
             let DeletionRow { tenant, name, epoch, .. } = DeletionRow::at(&self.forest, slot);
-            (TenantId(tenant.get()), name.get(), epoch.get(), time)
+            Some((TenantId(tenant.get()), name.get(), epoch.get(), time))
+                .filter(|it| !self.has_moved(it.0, it.1))
         })
     }
 
