@@ -103,8 +103,7 @@ impl Auditor {
                 start,
                 tenant: self.shards.latest(),
             });
-            let mut own = Vec::from_iter(own);
-            own.sort_by_key(likely_place);
+            let own = Vec::from_iter(own);
             let states = order(start, 0, &own)?;
             self.shards.extend(shard, states);
         }
@@ -323,13 +322,6 @@ fn sources(result: &Value, used: &Floors) -> Verdict<Vec<(u64, u64)>> {
     let is_complete = used.0.keys().all(|shard| sources.iter().any(|(it, _)| it == shard));
     require!(is_complete || result["partial"] == true, "a shard is missing, but the list is not `partial`");
     Ok(sources)
-}
-
-/// Two orders may fit all answers, and the first is taken. The result of `read` has no index, so it is tried after a write
-/// that began its op, and before one that did not.
-fn likely_place(write: &Write<'_>) -> u8 {
-    let index = write.answer.outcome.as_ref().ok().and_then(|result| json::number(&result["index"]));
-    if write.call.method == "read" { 1 } else { 2 * u8::from(index > Some(0)) }
 }
 
 /// Finds an order in which each write gets its answer, and returns the states on the way. `index` is that of the last

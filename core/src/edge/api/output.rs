@@ -89,6 +89,7 @@ pub(crate) enum Reply<'a> {
         room: &'a str,
         seq: u64,
         unread: u64,
+        index: u32,
         at: ShardOp,
     },
     Revoked {

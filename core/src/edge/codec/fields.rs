@@ -209,11 +209,12 @@ fn reply<F: Fields + ?Sized>(out: &mut F, reply: &Reply<'_>) -> Written<F> {
             op(out, at);
             out.flag("duplicate", duplicate);
         }
-        Reply::Marker { room, seq, unread, at } => {
+        Reply::Marker { room, seq, unread, index, at } => {
             out.text("room", room);
             out.big("seq", seq);
             out.number("unread", unread);
             op(out, at);
+            out.number("index", index.into());
         }
         Reply::Revoked { before_ms, at, duplicate } => {
             out.big("before", before_ms);

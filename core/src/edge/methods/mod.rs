@@ -299,7 +299,7 @@ pub(crate) fn reply_to_write<'a>(
         Method::RoomOpen => Reply::RoomHead(shard, outcome),
         Method::RoomCreate | Method::DirectOpen => Reply::Created { room: room(), epoch, head: seq, at },
         Method::RoomDelete => Reply::Deleted { room: room(), epoch, at, duplicate },
-        Method::Read => Reply::Marker { room: room(), seq, unread: time, at },
+        Method::Read => Reply::Marker { room: room(), seq, unread: time, index: outcome.index, at },
         Method::Import => global::imported(room(), outcome, at),
         Method::Confirm | Method::UserSet | Method::Block | Method::Unblock | Method::InboxSet => {
             Reply::People(PeopleReply::Applied { index: outcome.index }, at)

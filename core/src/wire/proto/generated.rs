@@ -981,6 +981,8 @@ pub struct ReadMarker {
     pub op: u64,
     #[prost(uint32, tag = "5")]
     pub shard: u32,
+    #[prost(uint32, tag = "6")]
+    pub index: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PresencePage {
@@ -1577,7 +1579,7 @@ target!(Member: user role muted muted_until read);
 target!(Inbox: rooms unread more before op shard partial ops mentions);
 target!(ShardOp: op shard);
 target!(InboxRoom: room kind title time head role muted muted_until read unread last users mentions hidden silenced);
-target!(ReadMarker: room seq unread op shard);
+target!(ReadMarker: room seq unread op shard index);
 target!(PresencePage: users more count);
 target!(Page: messages epoch first head chain older newer thread from to op shard to_time);
 target!(Thread: parent first head);
