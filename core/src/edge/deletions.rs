@@ -250,7 +250,8 @@ impl Deleter<'_> {
                 let change = PersonChange::Block { user: blocked, is_on: false, stamp: stamp + 1 };
                 self.submit(shard, job, Action::Person(Subject { tenant, room: "", user }, change), None)
             }
-            AccountItem::Entry(entry @ MessageEvent { room, epoch, seq, author, key: of, .. }) => {
+            AccountItem::Entry(entry) => {
+                let MessageEvent { room, epoch, seq, author, key: of, .. } = *entry;
                 let erase = Erase {
                     tenant,
                     room,

@@ -117,3 +117,17 @@ fn a_dead_home_is_replaced_and_learns_that_when_it_returns() {
     assert_eq!(all[US].shared_state(), all[AP].shared_state());
     assert_eq!(["role", "home"].map(|it| all[AP].info("cy")[it].take()), ["moderator", "us"]);
 }
+
+#[test]
+fn an_erased_title_goes_also_where_its_entry_has_expired() {
+    let all = &mut [(EU, 100), (US, 1)].map(|(at, room_messages)| {
+        Region::new(NAMES[at], harness_with(Limits { room_messages, ..Limits::tiny() }))
+    });
+    create(all);
+    all[EU].send("ada", "later");
+    heal(all);
+    assert_eq!(["first", "title"].map(|it| all[US].info("ada")[it].take()), ["2", "Wörld"]);
+    all[EU].ok("ada", "erase", json!({"seq": 1}));
+    heal(all);
+    assert_eq!(all[US].info("ada")["title"], "");
+}

@@ -9,7 +9,7 @@ use crate::chat::state::Chat;
 use crate::chat::tables::RoomId;
 use crate::store::rows::Source;
 use crate::wire::chat::Command;
-use crate::wire::global::{Batch, Fact, Field, IS_UNANNOUNCED, Item};
+use crate::wire::global::{Batch, Field, IS_UNANNOUNCED, Item};
 use crate::wire::rooms::{Action, KIND_EDIT, KIND_REACTION, KIND_ROOM, Subject};
 
 /// The latest edits of a message that are fetched, because earlier commands of the entry may erase some.
@@ -37,8 +37,8 @@ impl Chat {
             let emoji = self.emoji_of(source, entry);
             self.fetch_reaction(source, (id, trace.parent), trace.author(), emoji);
         }
-        for field in [Field::Title, Field::Meta].into_iter().filter(|_| trace.kind == KIND_ROOM) {
-            self.setter_of(source, &self.version_key(id, &Fact::of(field, 0)));
+        if trace.kind == KIND_ROOM {
+            self.text_setters(source, id);
         }
     }
 
@@ -62,6 +62,7 @@ impl Chat {
         let (id, mut names_new) = (id.filter(|id| self.is_global(*id)), false);
         if let Some(id) = id {
             self.disk_census(source, id);
+            self.text_setters(source, id);
         }
         for item in batch.items() {
             let target = id.and_then(|id| self.fetch_item(source, id, &item));
@@ -98,6 +99,7 @@ impl Chat {
         }
         self.fetch_target(source, (id, target?));
         if item.head.kind == KIND_EDIT {
+            self.setter_of(source, &latest_key((id, target?), "", 0));
             source.cover(&self.forest, &ranked_key((id, target?), None), &[], EDITS_FETCHED);
         }
         target

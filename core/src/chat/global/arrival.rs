@@ -9,7 +9,7 @@ use super::facts::as_settings;
 use crate::chat::chain;
 use crate::chat::entries::{Import, Stored};
 use crate::chat::erasure_body::{BODY_MAX, encode_body};
-use crate::chat::rows::global::Trace;
+use crate::chat::rows::global::{Trace, latest_key};
 use crate::chat::rows::messages::{ERASED, MENTIONS, Summary};
 use crate::chat::rows::{Claim, MEMBER_BYTES};
 use crate::chat::state::{Chat, NEVER_FULL, SECOND, Turn};
@@ -151,6 +151,9 @@ impl Chat {
             _ => is_unseen,
         };
         if !is_new {
+            if kind == KIND_ERASURE {
+                self.retract_texts(id, item.head.target);
+            }
             self.forest.note_removal();
             return Ok(false);
         }
@@ -276,12 +279,18 @@ impl Chat {
         let mut is_superseded = flags & ERASED != 0 || winner.is_some_and(|(winner, _)| item.id() < winner);
 
         let (action, list) = (arrival.action(entry.parent), mention_list(item));
-        let has_mentions = erased.is_none()
-            && !is_superseded
-            && (!list.is_empty() || (entry.kind == KIND_EDIT && flags & MENTIONS != 0));
+        // Erasing an edit leaves its mentions.
+        let edited = message.filter(|it| {
+            entry.kind == KIND_EDIT
+                && flags & ERASED == 0
+                && self.setter_of(source, &latest_key(*it, "", 0)) < item.id()
+        });
+        let has_mentions = (edited.is_some() || (message.is_none() && erased.is_none()))
+            && (!list.is_empty() || flags & MENTIONS != 0);
         if has_mentions {
             self.check_mentions(turn, &action, &list)?;
         }
+        edited.inspect(|message| self.note_latest(*message, ("", item.id()), 0));
         let reaction = item.facts().find(|fact| fact.field == Field::Reaction);
         if let Some((message, fact)) = message.zip(reaction).filter(|_| !is_superseded) {
             is_superseded = !self.merge_reaction(message, (entry.user, item.id()), &fact);

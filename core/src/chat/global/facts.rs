@@ -82,7 +82,10 @@ impl Chat {
                 self.put_fact(id, &Fact { code: is_on.into(), ..Fact::of(Field::Reaction, emoji) });
                 self.note_latest((id, self.base(id) + entry.parent), (entry.user, self.newest_id(id)), emoji);
             }
-            Change::Edit { .. } | Change::Report => {}
+            Change::Edit { .. } => {
+                self.note_latest((id, self.base(id) + entry.parent), ("", self.newest_id(id)), 0)
+            }
+            Change::Report => {}
         }
     }
 

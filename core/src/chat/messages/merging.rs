@@ -43,6 +43,7 @@ impl Chat {
         changes
     }
 
+    /// Notes the last reaction of a user with an emoji or, without either, the last edit, which gives the mentions.
     pub(in crate::chat) fn note_latest(
         &mut self,
         message: MessageId,
@@ -88,31 +89,39 @@ impl Chat {
         let (source, (id, position)) = (&mut Source::fetched(), entry);
         let Some(trace) = self.trace(source, entry) else { return };
         let message = (id, trace.parent);
-        match (trace.kind, self.details(id).settings.get().checked_sub(1)) {
-            (KIND_EDIT, _) => {
+        match trace.kind {
+            KIND_EDIT => {
                 self.forest.rows.remove(&part_key(message, KIND_EDIT, position));
                 self.forest.rows.remove(&ranked_key(message, Some(trace.id)));
             }
-            (KIND_REACTION, _) => {
+            KIND_REACTION => {
                 let emoji = self.emoji_of(source, entry);
                 if self.setter_of(source, &latest_key(message, trace.author(), emoji)) == trace.id {
                     self.set_reaction(message, trace.author(), emoji, None);
                 }
                 self.forest.rows.drop_removed_text();
             }
-            (KIND_ROOM, Some(slot)) => {
-                let [has_title, has_meta] = [Field::Title, Field::Meta].map(|field| {
-                    self.setter_of(source, &self.version_key(id, &Fact::of(field, 0))) == trace.id
-                });
-                let row = SettingsRow::at_mut(&mut self.forest, slot);
-                if has_title {
-                    row.title = Text::new("");
-                }
-                if has_meta {
-                    row.meta = Text::new("");
-                }
-            }
+            KIND_ROOM => self.retract_texts(id, trace.id),
             _ => {}
+        }
+    }
+
+    /// The entries that have set a room's title and `meta`.
+    #[inline(never)]
+    pub(in crate::chat) fn text_setters(&self, source: &mut Source<'_>, id: u32) -> [EntryId; 2] {
+        [Field::Title, Field::Meta]
+            .map(|field| self.setter_of(source, &self.version_key(id, &Fact::of(field, 0))))
+    }
+
+    /// Clears the title and `meta` that an entry has set. They outlive it, so it may have expired.
+    pub(in crate::chat) fn retract_texts(&mut self, id: u32, entry: EntryId) {
+        let Some(slot) = self.details(id).settings.get().checked_sub(1) else { return };
+        let [of_title, of_meta] = self.text_setters(&mut Source::fetched(), id);
+        if of_title == entry {
+            SettingsRow::at_mut(&mut self.forest, slot).title = Text::new("");
+        }
+        if of_meta == entry {
+            SettingsRow::at_mut(&mut self.forest, slot).meta = Text::new("");
         }
     }
 }

@@ -154,7 +154,7 @@ impl Walk<'_, '_> {
         if self.at.next <= head {
             let mut entries = history::ascending(chat, id, (self.at.next.get(), head), self.steps_left);
             history::read(chat, &mut entries, blocks, |record| {
-                let entry = records::event(&chat.forest, record)?;
+                let entry = records::entry(&chat.forest, record)?;
                 let is_found = entry.author == self.person.1 && has_text(&entry);
                 if is_found
                     && !self.put(&if keeps {

@@ -7,8 +7,8 @@ use zerocopy::IntoBytes as _;
 use super::{Place, Profile, decode_profile};
 use crate::pool::Full;
 use crate::types::TenantId;
-use crate::wire::chat::{MessageEvent, RoomEvent};
 use crate::wire::codec::{Malformed, Put, Reader};
+use crate::wire::global::Entry;
 use crate::wire::rooms::Role;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,7 +104,7 @@ pub(crate) enum AccountItem<'a> {
         user: &'a str,
         stamp: u64,
     },
-    Entry(MessageEvent<'a>),
+    Entry(Entry<'a>),
     /// An immutable room with entries that would have been erased. It is the last item.
     Kept(&'a str),
     /// A room whose title or `meta` is to be erased.
@@ -125,7 +125,7 @@ impl<'a> AccountItem<'a> {
             Self::Block { user, stamp } => {
                 out.put_u8(2).and(out.put_short(user.as_bytes())).and(out.put_u64(stamp))
             }
-            Self::Entry(entry) => out.put_u8(3).and(RoomEvent::Message(entry).encode(out)),
+            Self::Entry(entry) => out.put_u8(3).and(entry.encode(out)),
             Self::Texts(room) => out.put_u8(5).and(out.put_short(room.as_bytes())),
             Self::Kept(room) => out.put_u8(4).and(out.put_short(room.as_bytes())),
         }
@@ -140,10 +140,7 @@ impl<'a> AccountItem<'a> {
                 Self::Room { room, role, epoch: fields.u64()?, read: fields.u64()? }
             }
             2 => Self::Block { user: fields.short_str()?, stamp: fields.u64()? },
-            3 => match RoomEvent::decode(fields)? {
-                RoomEvent::Message(entry) => Self::Entry(entry),
-                _ => return Err(Malformed),
-            },
+            3 => Self::Entry(Entry::decode(fields)?),
             4 => Self::Kept(fields.short_str()?),
             5 => Self::Texts(fields.short_str()?),
             _ => return Err(Malformed),

@@ -145,7 +145,9 @@ impl Timeline {
                 Ok(false)
             });
             read.inspect_err(|_| {
-                half.entries[nth + 1..].iter().for_each(|it| cursor(it.0).expect(&chat.forest.view(), budget));
+                half.entries[nth + 1..]
+                    .iter()
+                    .for_each(|it| cursor(it.0).expect(&chat.forest.view(), budget));
             })?;
             if !is_put {
                 return Ok(true);

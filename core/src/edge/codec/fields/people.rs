@@ -88,7 +88,7 @@ fn export<F: Fields + ?Sized>(
             }),
             ("blocks", AccountItem::Block { user, .. }) => out.text(ITEM, user),
             ("entries", AccountItem::Entry(entry)) => {
-                out.object(ITEM, |out| change(out, shard, &ChangeItem::Entry(entry.into())))?;
+                out.object(ITEM, |out| change(out, shard, &ChangeItem::Entry(entry)))?;
             }
             _ => {}
         }
