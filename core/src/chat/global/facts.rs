@@ -83,7 +83,7 @@ impl Chat {
                 self.note_latest((id, self.base(id) + entry.parent), (entry.user, self.newest_id(id)), emoji);
             }
             Change::Edit { .. } => {
-                self.note_latest((id, self.base(id) + entry.parent), ("", self.newest_id(id)), 0)
+                self.note_latest((id, self.base(id) + entry.parent), ("", self.newest_id(id)), 0);
             }
             Change::Report => {}
         }
