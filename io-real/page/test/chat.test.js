@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { button, message, open, openUsers, pending, picture, profile, send, site, state, texts, type, useTool } from "./browser.js";
+import { startSite } from "./site.js";
 
 test("two windows have their own names, see each other type, and get text as text", async (t) => {
   const context = await profile(t);
@@ -145,4 +146,24 @@ test("a refused message and a refused name are explained, and can be corrected",
   assert.equal(await (await open(context, "", "names")).locator("#name").inputValue(), "Zoë-of-the-North");
   await page.goto(`${site.url}#100%`);
   await page.getByText("13006").waitFor();
+});
+
+test("a global room opens outside its home, and shows a late message in the past", async (t) => {
+  async function region(name, peer) {
+    const { url, rpc, stop } = await startSite(`--global-region=${name}`, `--global-peer=${peer}`);
+    t.after(stop);
+    return { url, call: (method, params) => rpc("relay", method, { room: "world", ...params }, "demo-relay") };
+  }
+  const page = await (await profile(t)).newPage();
+  const [eu, us] = await Promise.all([region("eu", "us"), region("us", "eu")]);
+  const carry = async (after) => (await us.call("import", { batch: (await eu.call("export", { to: "us", after })).batch })).position;
+  await eu.call("room_create", { kind: "open", regions: ["eu", "us"] });
+  const position = await carry(await carry());
+  await eu.call("publish", { body: "first" });
+  await page.goto(`${us.url}?name=ada#world`);
+  await page.locator("#people [data-here]").first().waitFor({ state: "attached" });
+  await send(page, "second");
+  await carry(position);
+  await message(page, "first").waitFor();
+  assert.deepEqual(await texts(page), ["first", "second"]);
 });

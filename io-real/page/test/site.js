@@ -7,8 +7,8 @@ import { startServer } from "./server.js";
 
 const PAGE = readFileSync(new URL("../index.html", import.meta.url));
 
-export async function startSite() {
-  let server = await startServer();
+export async function startSite(...flags) {
+  let server = await startServer(0, flags);
   const sockets = new Set();
   const target = () => ({ host: "127.0.0.1", port: new URL(server.url).port });
 
@@ -40,7 +40,7 @@ export async function startSite() {
     /** Replaces the cluster with a new, empty one. */
     async replace() {
       const old = server;
-      server = await startServer();
+      server = await startServer(0, flags);
       await old.stop();
     },
     async stop() {

@@ -76,7 +76,7 @@ export class Conversation {
   async reach(seq: string): Promise<void> {
     do {
       const { messages, hasOlder, hasNewer } = this.timeline.current;
-      if (!hasOlder || hasNewer || Number(messages[0]?.seq) <= Number(seq)) return;
+      if (!hasOlder || hasNewer || messages.some((message) => message.seq === seq)) return;
       await this.loadOlder();
     } while (!this.olderFailed && !this.#closed.signal.aborted);
   }
@@ -121,7 +121,12 @@ export class Conversation {
       await client.roomOpen(room);
       return client.roomInfo(room);
     });
-    if (info.role === "none") await client.memberSet(room, user);
+    try {
+      if (info.role === "none") await client.memberSet(room, user);
+    } catch (error) {
+      // Only a global room's home adds members, but an open room works without joining.
+      if (!isError(error, "not_home")) throw error;
+    }
     return info;
   }
 
@@ -139,7 +144,7 @@ export class Conversation {
     if (error && !isError(error, "room_unknown")) return this.#fail(error);
     for (const message of messages.filter(({ seq, author }) => Number(seq) > this.#announced && author !== user)) {
       const { seq, author, parent, erased, blocked } = message;
-      this.#announced = Number(seq);
+      this.#announced = Math.max(this.#announced, Number(seq));
       if (!erased && !blocked) this.#host.announce(`${people.get(author).name}${parent ? ", in a thread" : ""}: ${textOf(message)}`);
     }
     this.#host.changed();
