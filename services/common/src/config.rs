@@ -28,7 +28,11 @@ pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T> {
 /// Serde's message in the manual's terms, and without the value.
 fn reworded(message: &str) -> String {
     match message.rsplit_once(", expected ") {
-        Some((found, expected)) if !found.starts_with("unknown field") => {
+        Some((found, expected))
+            if ["invalid type", "invalid value", "unknown variant"]
+                .iter()
+                .any(|it| found.starts_with(it)) =>
+        {
             format!("expected {}", expected.replace("a sequence", "a list, in square brackets"))
         }
         _ => message.replacen(" field ", " setting ", 1),

@@ -53,7 +53,8 @@ impl Config {
 
     pub(crate) fn new(file: File, folder: &Path) -> Result<Self> {
         let File { region, tenant, both_directions, listen, log, mut regions } = file;
-        regions.keys().chain([&region]).try_for_each(|name| check_name(name))?;
+        check_name(&region).map_err(|error| error.at("region"))?;
+        regions.keys().try_for_each(|name| check_name(name)).map_err(|error| error.at("[regions.NAME]"))?;
         let tenant = tenant.unwrap_or_else(|| TENANT.into());
         if tenant.is_empty() || !tenant.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it)) {
             return Err(Code::ConfigValueInvalid.error("tenant: expected the name of a tenant"));

@@ -64,7 +64,7 @@ test("with the link cut, each region takes writes and shows its lag", async () =
   for (const [at, text] of APART.entries()) await send(at % 2 ? "eu" : "us", text);
   await button(message("eu", HELLO), "Erase").click();
   await message("eu", "Erased").waitFor();
-  for (const region of ["eu", "us"]) await side(region).getByText(/Lag: \d+ entries/).waitFor();
+  for (const region of ["eu", "us"]) await side(region).getByText(/Lag: \d+ entries, [1-9]/).waitFor();
   assert.deepEqual(await texts(), [["Erased", APART[1]], [HELLO, APART[0], APART[2]]]);
   assert.equal(await page.getByText("only here").count(), 3);
   await picture("cut");
