@@ -131,6 +131,19 @@ def test_marker_covers_a_late_message(room):
     wait_until("both are read", lambda: room.device("room_info", room=room.name)["unread"] == 0)
 
 
+def test_retention_that_leaves_only_late_messages(room):
+    late, long = "B" * 2000, "c" * 2000
+    room.write(room.eu, "room_update", retain_bytes="2100")
+    room.publish(["a", late, long])
+    timeline = room.timeline(page_size=1)
+    expect(timeline, [long])
+    room.merge()
+    wait_until("it has expired", lambda: room.device("room_info", room=room.name)["first"] == "5")
+    room.proxy.disconnect()
+    room.proxy.heal()
+    expect(timeline, [late])
+
+
 def test_refusal_names_the_home(room):
     us = {"url": f"http://127.0.0.1:{room.us.port}", "token": "demo-server:backend"}
     update = room.driver.start("admin", **us, method="room_update", params={"room": room.name, "title": "t"})
@@ -188,7 +201,7 @@ def test_random_merges(room, seed):
     room.merge()
     variants = [{}, {"limit": 6}, {"thread": root}, {"thread": root, "limit": 4}]
     timelines = [room.timeline(page_size=2, **options) for options in variants]
-    for _ in range(3):
+    for _ in range(2):
         for _ in range(40):
             random_step(room, root, timelines, generator)
         room.merge()

@@ -66,7 +66,8 @@ def test_minted_tokens(cluster, launch, room, user, algorithm):
     assert cluster.reply("publish", bearer=reader, room=room, body=1)["error"]["name"] == "forbidden"
     assert cluster.reply("history", bearer=mint(user="zoë" + "e" * 251), room=room)["error"]["name"] == "not_member"
     assert cluster.call("history", bearer=mint(user="zoë", server=True), room=room)["head"] == "1"
-    for relay, refusal in [(False, "forbidden"), (True, "room_unknown")]:
+    # Only a relay gets far enough to learn that this cluster has no regions.
+    for relay, refusal in [(False, "forbidden"), (True, "region_invalid")]:
         reply = cluster.reply("export", mint(user="zoë", server=True, relay=relay), room=room, to="us")
         assert reply["error"]["name"] == refusal
 

@@ -40,6 +40,7 @@ test("retention leaves the late messages in and before a timeline's window", asy
   timeline.watch(() => {});
   await settle();
   await socket.take("history").reply(page("1", "7", "2"));
+  socket.take("subscribe");
   const loaded = timeline.loadOlder();
   await settle();
   await socket.take("history").reply(page("3", "8"));
