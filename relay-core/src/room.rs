@@ -74,8 +74,10 @@ pub(crate) struct Room {
     has_news: bool,
     /// The end of the last batch that was sent. Without it, the destination must be asked.
     sent: Option<String>,
-    /// Another relay has sent the last batch, so the destination's position is not certain.
-    is_overtaken: bool,
+    /// The destination must be asked before a confirmation, as when another relay has sent the last batch.
+    is_doubtful: bool,
+    /// The destination has reported `sent` since the last confirmation.
+    is_fresh: bool,
     must_export_back: bool,
     has_ended: bool,
     /// An export, or the step that decides on the next one, is in flight.
@@ -120,7 +122,7 @@ impl Room {
     }
 
     fn may_confirm(&self) -> bool {
-        !self.is_confirming && (self.unconfirmed.is_some() || (self.is_overtaken && !self.is_reading))
+        !self.is_confirming && (self.unconfirmed.is_some() || (self.is_doubtful && !self.is_reading))
     }
 
     pub(crate) fn next_due(&self) -> Option<Duration> {
@@ -137,9 +139,10 @@ impl Room {
         if self.may_confirm() && self.confirm_at <= now {
             if let Some(position) = self.unconfirmed.take() {
                 (self.is_confirming, self.confirm_at) = (true, now + CONFIRM_EVERY);
+                self.is_fresh = false;
                 return Call::Confirm(position);
             }
-            (self.sent, self.is_overtaken, self.confirm_at) = (None, false, now + CONFIRM_EVERY);
+            (self.sent, self.is_doubtful, self.confirm_at) = (None, false, now + CONFIRM_EVERY);
         }
         (self.is_reading, self.has_news) = (true, false);
         if self.must_export_back { Call::ExportBack } else { Call::Export(self.sent.clone()) }
@@ -158,7 +161,7 @@ impl Room {
             Call::ImportBack => self.restart(now, next_id),
             Call::Probe => {
                 (self.sent, self.is_reading, self.has_news) = (reply.position.clone(), false, true);
-                self.is_overtaken = false;
+                (self.is_doubtful, self.is_fresh) = (false, true);
             }
             Call::Announce => self.end(),
             Call::Confirm(_) => self.is_confirming = false,
@@ -168,7 +171,7 @@ impl Room {
                     self.restart(now, next_id);
                     self.sent.clone_from(&reply.position);
                 }
-                (self.unconfirmed, self.is_overtaken) = (reply.position.clone(), false);
+                (self.unconfirmed, self.is_doubtful, self.is_fresh) = (reply.position.clone(), false, true);
             }
         }
         None
@@ -183,8 +186,9 @@ impl Room {
             (self.sent, self.imports) = (Some(position.clone()), self.imports + 1);
             return Some(Call::Import(position, (!reply.more).then_some(now)));
         }
-        if self.imports == 0 && !self.is_overtaken {
-            self.unconfirmed = (reply.lag > 0).then_some(position);
+        if self.imports == 0 && !self.is_doubtful {
+            self.unconfirmed = (reply.lag > 0 && self.is_fresh).then_some(position);
+            self.is_doubtful = reply.lag > 0 && !self.is_fresh;
         }
         None
     }
@@ -195,7 +199,7 @@ impl Room {
     }
 
     fn end(&mut self) {
-        (self.sent, self.unconfirmed, self.is_overtaken) = (None, None, false);
+        (self.sent, self.unconfirmed, self.is_doubtful) = (None, None, false);
         (self.is_reading, self.has_ended) = (false, !self.has_news);
     }
 
@@ -205,7 +209,7 @@ impl Room {
             (Call::Export(_), ROOM_UNKNOWN) => self.end(),
             (Call::Import(_, exported_at), IMPORT_REPLAYED) => {
                 self.end_import(*exported_at);
-                self.is_overtaken = true;
+                self.is_doubtful = true;
             }
             (Call::Import(..), IMPORT_MISPLACED) | (Call::Confirm(_) | Call::ExportBack, ROOM_UNKNOWN) => {
                 self.restart(now, next_id);

@@ -107,7 +107,7 @@ impl Chat {
 
         tables::put_head(&mut self.forest, id, position, &message.chain);
         self.changes.stamp(&mut self.forest, id, turn.time, |row| &mut row.entry);
-        let others = self.count_entry(id, &message, import.is_none(), feed);
+
         if let Some(origin) = &origin {
             let named = if message.kind == KIND_ERASURE {
                 erased_seq(message.body).unwrap_or(0)
@@ -116,6 +116,8 @@ impl Chat {
             };
             self.index_entry(id, &message, (origin.id, import.and_then(|it| it.target)), named);
         }
+        // This may cut the entry that it names.
+        let others = self.count_entry(id, &message, import.is_none(), feed);
         let entry =
             Entry { message, origin: origin.as_ref().and_then(|it| records::named(&self.forest, id, it)) };
         entry.encode(feed).expect(NEVER_FULL);

@@ -29,7 +29,6 @@ fn other_regions_name_the_home() {
         ("member_set", json!({"user": "cy"})),
         ("member_remove", json!({"user": "bob"})),
         ("room_update", json!({"title": "Mine"})),
-        ("room_update", json!({"detach": "eu"})),
         ("room_delete", json!({})),
     ] {
         let error = us.call("ada", method, members).unwrap_err();
@@ -81,7 +80,8 @@ fn retention_waits_for_each_peer_until_it_is_detached() {
         assert_eq!([&info["first"], &info["peers"][0]["lag"]], [&json!("1"), &json!(10)]);
         assert!(info["peers"][0]["lag_ms"].as_u64().unwrap() >= 9);
         assert_eq!(info["peers"][1], json!({"region": "us", "lag": 0, "lag_ms": 0}));
-        all[EU].ok("ada", "room_update", json!({"detach": "ap"}));
+        assert_eq!(all[EU].error("ada", "room_update", json!({"detach": "ap"})), "forbidden");
+        all[EU].ok("server", "room_update", json!({"detach": "ap"}));
         assert_eq!(number(&all[EU].info("ada")["first"]), 9);
 
         // The peer still has what has expired here.
@@ -130,4 +130,18 @@ fn an_erased_title_goes_also_where_its_entry_has_expired() {
     all[EU].ok("ada", "erase", json!({"seq": 1}));
     heal(all);
     assert_eq!(all[US].info("ada")["title"], "");
+}
+
+#[test]
+fn a_replaced_home_cannot_delete_the_room_through_a_region_that_still_obeys_it() {
+    let all = &mut world::<3>();
+    all[US].ok("server", "room_update", json!({"detach": "eu", "home": "us"}));
+    all[US].send("bob", "kept");
+    all[EU].ok("ada", "room_delete", json!({}));
+    carry(all, EU, AP).unwrap();
+    carry(all, AP, US).unwrap();
+    assert_eq!(all[AP].error("ada", "room_info", json!({})), "room_unknown");
+    heal(all);
+    assert_eq!(all[AP].bodies(), json!(["kept"]));
+    assert_eq!(all[US].shared_state(), all[AP].shared_state());
 }

@@ -144,9 +144,9 @@ impl Chat {
         blocks: &mut dyn Blocks,
     ) -> Result<Vec<u8>, Unanswered> {
         let (mut source, mut ids) = (Source::new(blocks), Vec::new());
-        source.scan(&self.forest, &ended_key(tenant, name, &[]), &[], &mut |room, _| {
-            ids.extend_from_slice(room);
-            ids.len() < DELETIONS_MAX * room.len()
+        source.scan(&self.forest, &ended_key(tenant, name, &[]), &[], &mut |room, home| {
+            ids.extend_from_slice(&concat(&[room, home]));
+            ids.len() < DELETIONS_MAX * (room.len() + 1)
         });
         Ok(source.check().map(|()| ids)?)
     }

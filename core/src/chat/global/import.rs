@@ -132,9 +132,15 @@ impl Chat {
         else {
             return Ok(false);
         };
-        if batch.deletes(room) {
+        let deleter = batch.deleter(room);
+        if deleter.is_some_and(|home| roles.is_detached(home)) {
+            // The peer has obeyed a home that was replaced, and needs the whole room again.
+            self.cut_off(id);
+            GlobalRow::at_mut(&mut self.forest, id).confirmed[peer].set(0);
+            self.notify_relays(turn, id);
+        } else if let Some(home) = deleter {
             self.check_row_space(Claim::Reserve)?;
-            self.put_ended(subject.tenant, subject.room, room);
+            self.put_ended(subject.tenant, subject.room, room, home);
             self.delete_unchecked(turn, id, subject.room, feed);
             return Ok(true);
         }
@@ -153,7 +159,7 @@ impl Chat {
     ) -> Result<Place, ErrorCode> {
         if self
             .row(&mut Source::fetched(), &ended_key(subject.tenant, subject.room, head.after.room.as_bytes()))
-            .is_some()
+            .is_some_and(|home| home.first().is_none_or(|home| !head.roles.is_detached(*home)))
         {
             return Err(ErrorCode::RoomDeleted);
         }
@@ -183,8 +189,8 @@ impl Chat {
         self.check_new_room(turn, (subject.tenant, subject.room), "")?;
         self.check_arrival(turn, None, first)?;
         self.add_global_table()?;
-        let (id, roles) =
-            (self.insert_room(turn, subject, feed), Roles { own: head.to, detached: 0, ..head.roles });
+        let (id, roles) = (self.insert_room(turn, subject, feed), Roles { own: head.to, ..head.roles });
+        self.forest.rows.remove(&ended_key(subject.tenant, subject.room, head.after.room.as_bytes()));
         Details::at_mut(&mut self.forest, id).kind = head.room_kind;
         GlobalRow { room: head.after.room, roles, ..GlobalRow::default() }.put(&mut self.forest, id);
         self.notify_relays(turn, id);

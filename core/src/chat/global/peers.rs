@@ -14,7 +14,7 @@ use crate::wire::chat::{Outcome, Publish};
 use crate::wire::global::{
     CopyInfo, Fact, Field, PeerPosition, REGIONS_MAX, Region, RegionChange, Roles, UnfitRegions,
 };
-use crate::wire::rooms::{Change, Role, RoomKind, Settings, Subject};
+use crate::wire::rooms::{Change, RoomKind, Settings, Subject};
 
 impl From<UnfitRegions> for Refusal {
     fn from(cause: UnfitRegions) -> Self {
@@ -65,11 +65,11 @@ impl Chat {
         change: &RegionChange,
         feed: &mut Vec<u8>,
     ) -> Result<Outcome, Refusal> {
-        self.require_role(turn, id, entry.user, Role::Owner)?;
-        let old = tables::global(&self.forest, id).ok_or(UnfitRegions::NotGlobal)?.roles;
         if !turn.context.is_admin {
-            self.require_home(id)?;
+            return Err(ErrorCode::Forbidden.into());
         }
+        let old = tables::global(&self.forest, id).ok_or(UnfitRegions::NotGlobal)?.roles;
+
         let find = |region: &Region| {
             region.is_set().then(|| old.find(region).ok_or(UnfitRegions::Unknown)).transpose()
         };

@@ -53,7 +53,8 @@ impl Chat {
         // author.
         let base = self.base(id);
         let (first, head) = (self.first(id) - base, room.head - base);
-        if erase.seq == 0 || erase.seq < first && erase.epoch == 0 {
+        // In a global room its id is gone, so the erasure would not reach the other regions.
+        if erase.seq == 0 || erase.seq < first && (erase.epoch == 0 || is_of_client && self.is_global(id)) {
             return Err(Outcome { seq: first, ..refused(ErrorCode::PositionGone) });
         }
         if erase.seq > head {

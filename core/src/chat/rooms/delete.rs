@@ -32,7 +32,7 @@ impl Chat {
         if let Some(&row) = tables::global(&self.forest, id).filter(|it| !it.roles.is_detached(it.roles.own))
         {
             self.require_home(id).and(self.check_row_space(Claim::Reserve)).map_err(refused)?;
-            self.put_ended(tenant, name, row.room);
+            self.put_ended(tenant, name, row.room, row.roles.own);
         }
         self.delete_unchecked(turn, id, name, feed);
         Ok(outcome)

@@ -288,9 +288,9 @@ impl Chat {
         unpack::<1>(&mut &row.unwrap_or_default()[..])[0]
     }
 
-    /// Remembers a deletion, so that no peer brings the room back.
-    pub(in crate::chat) fn put_ended(&mut self, tenant: TenantId, name: &str, room: U64) {
+    /// Remembers a deletion and the region that made it, so that no peer brings the room back.
+    pub(in crate::chat) fn put_ended(&mut self, tenant: TenantId, name: &str, room: U64, home: u8) {
         let life = Life { until_s: self.second_after(REMEMBERED), ..Life::default() };
-        self.forest.rows.put(&ended_key(tenant, name, room.as_bytes()), life, &[]);
+        self.forest.rows.put(&ended_key(tenant, name, room.as_bytes()), life, &[home]);
     }
 }

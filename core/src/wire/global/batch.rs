@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
-use super::{EntryId, Provenance, Roles};
+use super::{EntryId, Provenance, REGIONS_MAX, Roles};
 use crate::pool::Full;
 use crate::wire::codec::{Malformed, Put, Reader};
 
@@ -62,7 +62,7 @@ pub(crate) struct BatchHead {
 pub(crate) struct Batch<'a> {
     pub(crate) intent: Intent,
     pub(crate) head: &'a BatchHead,
-    /// The items of `Entries`. The others have the ids of the deleted rooms of this name.
+    /// The items of `Entries`. The others have the ids of the deleted rooms of this name, each with its last home.
     pub(crate) rest: &'a [u8],
 }
 
@@ -94,8 +94,13 @@ impl<'a> Batch<'a> {
         core::iter::from_fn(move || Item::decode(&mut items).ok())
     }
 
-    pub(crate) fn deletes(&self, room: U64) -> bool {
-        self.intent != Intent::Entries && self.rest.as_chunks().0.contains(&room.to_bytes())
+    /// The region that has deleted a room, if the source knows of one.
+    pub(crate) fn deleter(&self, room: U64) -> Option<u8> {
+        let deletions = self.rest.as_chunks::<9>().0.iter().filter(|_| self.intent != Intent::Entries);
+        deletions
+            .filter(|it| it.starts_with(room.as_bytes()))
+            .map(|it| it[8])
+            .find(|at| usize::from(*at) < REGIONS_MAX)
     }
 }
 
