@@ -46,6 +46,8 @@ pub struct Coverage {
     #[serde(skip)]
     pub(crate) clusters: Clusters,
     #[serde(skip)]
+    pub(crate) global: crate::global::Totals,
+    #[serde(skip)]
     pub(crate) model: ModelCoverage,
 }
 
@@ -65,6 +67,7 @@ impl Coverage {
         self.situations.merge(&other.situations);
         self.model.merge(&other.model);
         self.clusters.merge(&other.clusters);
+        self.global.merge(&other.global);
     }
 
     /// The coverage failures of a swarm of `seeds` seeds: faults that never hit a message type, and messages

@@ -14,6 +14,7 @@ pub mod checkers;
 pub mod cluster;
 pub mod coverage;
 pub mod distribution;
+pub mod global;
 pub mod junit;
 mod loss;
 pub mod marks;

@@ -82,7 +82,15 @@ const EXCEPTIONS: &[ErrorCode] = &[
     // These need an outage or a clock error that no size of swarm is known to guarantee.
     ErrorCode::OutcomeUnknown,
     ErrorCode::KeyFromFuture,
+    // These need a second cluster.
+    ErrorCode::NotHome,
+    ErrorCode::RegionDetached,
+    ErrorCode::StampAhead,
+    ErrorCode::ImportReplayed,
+    ErrorCode::ImportMisplaced,
 ];
+/// The methods and members that succeed only with a second cluster. Global runs use them.
+const BETWEEN_REGIONS: [&str; 4] = ["import", "confirm", "export.after", "room_update.home"];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ModelCoverage(BTreeSet<String>);
@@ -98,6 +106,7 @@ impl ModelCoverage {
             members.iter().map(move |member| format!("{method}.{member}")).chain([method.to_owned()])
         };
         let methods = Edge::methods().filter(|(method, _)| *method != "connect").flat_map(of_method);
+        let methods = methods.filter(|name| !BETWEEN_REGIONS.iter().any(|it| name.starts_with(it)));
         let pushes = PUSHES.iter().map(|push| format!("push.{push}"));
         let errors = REGISTRY.iter().filter_map(|entry| ErrorCode::from_code(entry.code));
         let errors =

@@ -13,6 +13,7 @@ use crate::boundaries::Boundaries;
 use crate::cluster::{self, activity::Clusters};
 use crate::coverage::{self, Coverage};
 use crate::distribution::Distribution;
+use crate::global;
 use crate::marks::Reached;
 use crate::situations::Situations;
 use crate::stats::{Floors, Stats, Work};
@@ -77,6 +78,7 @@ impl Report {
         if [Plan::SWARM.name, cluster::PLAN].contains(&&*args.plan) {
             below.extend(harvest.coverage.clusters.below());
         }
+        below.extend(harvest.coverage.global.below());
         let seconds = elapsed.as_secs_f64();
         let cpu = harvest.cpu.filter(|_| seeds > 0);
         // Other plans enable only some faults, so they cannot reach full coverage.
@@ -125,9 +127,10 @@ impl Report {
             attacks: &'a Attacks,
             situations: &'a Situations,
             clusters: &'a Clusters,
+            global: &'a global::Totals,
         }
-        let Coverage { attacks, situations, clusters, .. } = &self.coverage;
-        let json = Json { report: self, attacks, situations, clusters };
+        let Coverage { attacks, situations, clusters, global, .. } = &self.coverage;
+        let json = Json { report: self, attacks, situations, clusters, global };
         serde_json::to_string(&json).expect("a report always serializes")
     }
 }
@@ -162,6 +165,8 @@ fn describe_failures(args: &Args, harvest: &Harvest) -> Vec<Told> {
         events: failure.map(|failure| failure.events.clone()).unwrap_or_default(),
         replay: if cluster::is_checker(checker) && args.plan == Plan::SWARM.name {
             Args { plan: cluster::PLAN.into(), ..args.clone() }.replay(seed)
+        } else if checker.starts_with(global::PREFIX) {
+            Args { plan: Plan::GLOBAL.name.into(), ..args.clone() }.replay(seed)
         } else {
             args.replay(seed)
         },
@@ -248,6 +253,9 @@ impl Report {
         }
         if self.coverage.clusters.runs() > 0 {
             write!(f, "\n{}", self.coverage.clusters)?;
+        }
+        if self.coverage.global.runs > 0 {
+            write!(f, "\n{}", self.coverage.global)?;
         }
         if !self.stories.is_empty() {
             write!(f, "\n{}", self.stories)?;

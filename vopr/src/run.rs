@@ -35,6 +35,7 @@ use crate::cluster::{
     activity::{Activity, Count},
 };
 use crate::coverage::{Coverage, name_of};
+use crate::global;
 use crate::loss::Losses;
 use crate::marks::Reached;
 use crate::model_coverage::ModelCoverage;
@@ -70,6 +71,7 @@ struct Attempt {
     effort: Effort,
     model: ModelCoverage,
     activity: Activity,
+    global: global::Totals,
     /// The number of log slots.
     slots: u64,
     verdict: Result<(), Violation>,
@@ -198,17 +200,22 @@ fn attempt(
             effort.observe(seen);
             judge.observe(seen)
         };
-        let mut activity = Activity::default();
+        let (mut activity, mut global) = (Activity::default(), global::Activity::default());
         let mut clients = |at, event: &ClientEvent| {
-            if let ClientEvent::Cluster(_, record) = event {
-                activity.observe(record);
+            match event {
+                ClientEvent::Cluster(_, record) => activity.observe(record),
+                ClientEvent::Global(region, event) => global.observe(*region, event),
+                _ => {}
             }
             follower.borrow_mut()(Event::Client(at, event));
             model.observe(event);
             judge.observe_client(event)
         };
         let (report, findings) = run.run(&mut observer, Some(&mut clients), watch);
-        let verdict = judge.finish(report.end.as_ref()).and_then(|()| simulator_checks(&report));
+        // The final state of a run with global rooms is among its events.
+        let verdict =
+            if run.recipe.plan == Plan::GLOBAL { judge.verdict() } else { judge.finish(report.end.as_ref()) };
+        let verdict = verdict.and_then(|()| simulator_checks(&report));
         let verdict = verdict.map_err(|violation| losses.explain(violation, &findings.lost_ops));
         Attempt {
             report,
@@ -218,6 +225,7 @@ fn attempt(
             effort,
             model,
             activity,
+            global: global.totals,
             slots,
             verdict,
         }
@@ -319,6 +327,7 @@ fn fill(result: &mut SeedResult, attempt: &Attempt) {
     result.coverage.situations = Situations::of_run(attempt.findings.situations.iter().copied());
     result.coverage.model.clone_from(&attempt.model);
     result.coverage.clusters = attempt.activity.table();
+    result.coverage.global.clone_from(&attempt.global);
     result.boundaries = Boundaries::new(attempt.report.struck.clone());
     result.marks = Reached::by_one(attempt.report.marks);
     result.stories = Stories::of_one(attempt.report.story);

@@ -1,5 +1,6 @@
 //! One-line descriptions of observations.
 
+use io_sim::observe::global::{GlobalEvent, REGIONS};
 use io_sim::observe::history::clients::ClientEvent;
 use io_sim::observe::history::{Observation, SeenMessage, What};
 use io_sim::observe::record::Record;
@@ -22,6 +23,9 @@ impl Event<'_> {
             Self::Observation(seen) => tell(seen),
             Self::Client(at, ClientEvent::Cluster(_, Record::Shard(shard, what))) => {
                 format!("{:>12.6} s  shard {}: {}", seconds(at), shard.0, told(what))
+            }
+            Self::Client(at, ClientEvent::Global(region, GlobalEvent::Replica(what))) => {
+                format!("{:>12.6} s  {}: {}", seconds(at), REGIONS[*region], told(what))
             }
             Self::Client(at, event) => format!("{:>12.6} s  {event}", seconds(at)),
         }

@@ -16,6 +16,8 @@ use crate::hazards::tests;
 use crate::repository::{Outcome, files, root, verdict};
 
 const TABLE: &str = "docs/internals/invariants.md";
+/// A page with further rows.
+const GLOBAL_ROWS: &str = "docs/internals/testing/global-runs.md";
 const TESTS: &str = "tests:";
 const TESTS_ONLY: &str = "tests only:";
 /// An assertion in `core` may stop any bug before a checker sees it. `cargo xtask bugs --unasserted` removes them.
@@ -28,7 +30,7 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
         return Err("invariants takes no argument".into());
     }
     let root = root();
-    let table = fs::read_to_string(root.join(TABLE))?;
+    let table = fs::read_to_string(root.join(TABLE))? + &fs::read_to_string(root.join(GLOBAL_ROWS))?;
     Ok(verdict("invariants", &check(&table, &Sources::of(&root)?)))
 }
 

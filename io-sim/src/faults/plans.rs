@@ -130,6 +130,11 @@ impl Plan {
     /// The faults of the swarm plan, while the log wraps dozens of times.
     pub const LONG: Self = Self { name: "long", long: true, drills: 0, ..Self::SWARM };
 
+    /// Three clusters with global rooms. These are the faults within each.
+    pub const GLOBAL: Self =
+        Self { name: "global", crashes: 800_000, power: 600_000, hand_overs: 200_000, ..Self::CALM };
+
+    /// The plans for one cluster.
     pub const ALL: [Self; 10] = [
         Self::SWARM,
         Self::SAFETY,
@@ -146,6 +151,6 @@ impl Plan {
     /// The plan of that name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|plan| plan.name == name)
+        Self::ALL.into_iter().chain([Self::GLOBAL]).find(|plan| plan.name == name)
     }
 }

@@ -86,7 +86,10 @@ impl Simulation {
             None if name == CLUSTER_PLAN => Self::cluster(seed),
             None => {
                 let known = Plan::ALL.map(|plan| plan.name).join(", ");
-                return Err(format!("unknown plan {name}; expected one of: {known}, {CLUSTER_PLAN}"));
+                return Err(format!(
+                    "unknown plan {name}; expected one of: {known}, {CLUSTER_PLAN}, {}",
+                    Plan::GLOBAL.name
+                ));
             }
         };
         for part in parts {
@@ -94,6 +97,9 @@ impl Simulation {
             let (number, range, text) = match part.split_once('=') {
                 _ if name == Plan::DRILLS.name => {
                     return Err(format!("each drill has its own cluster, so {part} does not apply"));
+                }
+                _ if name == Plan::GLOBAL.name => {
+                    return Err(format!("its regions have no directory, so {part} does not apply to {name}"));
                 }
                 Some(("nodes", text)) => (&mut topology.nodes, NODES, text),
                 Some(("shards", text)) => (&mut topology.shards, SHARDS, text),

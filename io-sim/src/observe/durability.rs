@@ -25,7 +25,7 @@ use crate::disk::{Disk, Left};
 use crate::observe::history::What;
 
 use crate::world::network::Place;
-use crate::world::{CLUSTER, SHARD, World};
+use crate::world::{SHARD, World};
 
 /// What replicas have claimed so far, by place.
 #[derive(Debug, Default)]
@@ -437,7 +437,7 @@ impl World<'_> {
         disk.read_now(offset, &mut bytes).ok()?;
         read(disk, usize::try_from(offset).expect("small") / SECTOR, &mut bytes);
         let log = sector::Place {
-            cluster: CLUSTER,
+            cluster: self.config.cluster,
             shard: process.shard,
             zone: Zone::Wal,
             sealing: process.sealing(),

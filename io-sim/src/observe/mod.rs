@@ -3,6 +3,7 @@
 pub(crate) mod directory;
 pub(crate) mod disk_audit;
 pub(crate) mod durability;
+pub mod global;
 pub mod history;
 pub(crate) mod interner;
 pub(crate) mod leak_check;

@@ -14,7 +14,7 @@ use tigerchat_core::store::history::reader::Blocks;
 use tigerchat_core::store::layout::Layout;
 use tigerchat_core::store::sealing::Sealing;
 use tigerchat_core::store::sector::{Place, Zone};
-use tigerchat_core::types::{Address, EdgeId, ReplicaId, ShardId, TenantId};
+use tigerchat_core::types::{Address, ClusterId, EdgeId, ReplicaId, ShardId, TenantId};
 use tigerchat_core::vsr::diagnostics::load::LOADS;
 use tigerchat_core::vsr::diagnostics::marks::Marks;
 use tigerchat_core::vsr::replica::{Replica, ReplicaInfo, Status};
@@ -181,6 +181,7 @@ fn position(view: &ReplicaInfo) -> (u64, u64, u64, u64, u64, u64) {
 /// A block source that reads each block from the first disk with an intact copy.
 #[derive(Debug)]
 pub struct DiskBlocks<'a> {
+    pub(crate) cluster: ClusterId,
     pub(crate) shard: ShardId,
     layout: Layout,
     disks: Vec<(&'a Disk, Option<&'a dyn Sealing>)>,
@@ -197,6 +198,7 @@ impl<'a> DiskBlocks<'a> {
     pub fn new(layout: Layout, disks: Vec<(&'a Disk, Option<&'a dyn Sealing>)>) -> Self {
         let image = vec![0; layout.grid().block_bytes()];
         Self {
+            cluster: CLUSTER,
             shard: SHARD,
             layout,
             disks,
@@ -222,7 +224,7 @@ impl Blocks for DiskBlocks<'_> {
             let mut payload = Vec::new();
             let is_intact = self.disks.iter().any(|(disk, sealing)| {
                 let place =
-                    Place { cluster: CLUSTER, shard: self.shard, zone: Zone::Grid, sealing: *sealing };
+                    Place { cluster: self.cluster, shard: self.shard, zone: Zone::Grid, sealing: *sealing };
                 disk.peek(grid.offset_of(reference.address), image);
                 block::open(place, &grid, reference, image, &mut payload).is_ok()
             });
@@ -233,9 +235,9 @@ impl Blocks for DiskBlocks<'_> {
 }
 
 /// A block source that prefers the blocks that a replica's forest is still writing.
-struct AllBlocks<'a, 'b> {
-    forest: &'a Forest,
-    disks: &'a mut DiskBlocks<'b>,
+pub(crate) struct AllBlocks<'a, 'b> {
+    pub(crate) forest: &'a Forest,
+    pub(crate) disks: &'a mut DiskBlocks<'b>,
 }
 
 impl Blocks for AllBlocks<'_, '_> {

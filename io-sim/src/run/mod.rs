@@ -68,6 +68,9 @@ impl Simulation {
         clients: Option<&'a mut ClientObserver<'a>>,
         emit: Option<Tell<'a>>,
     ) -> (RunReport, Findings) {
+        if self.recipe.plan == Plan::GLOBAL {
+            return (crate::global::run(&self.recipe, clients), Findings::default());
+        }
         let (recipe, (drawn, cluster)) = (&self.recipe, self.configure());
         let mut world = World::with_cluster(drawn, cluster, recipe.dice, observer);
         world.client_observer = clients;
@@ -145,7 +148,7 @@ fn check_at_rest(world: &mut World<'_>, healed: Instant) {
     world.await_presence();
 }
 
-fn close(mut world: World<'_>, end: Option<Final>) -> RunReport {
+pub(crate) fn close(mut world: World<'_>, end: Option<Final>) -> RunReport {
     let virtual_time = world.now.since(Instant(0));
     world.close();
     RunReport {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tigerchat_core::edge::{
-    Claims, Edge, Encoding, TOKEN_LIFETIME_MAX, TokenError, TokenRules, TokenVerifier,
+    Claims, Edge, Encoding, Regions, TOKEN_LIFETIME_MAX, TokenError, TokenRules, TokenVerifier,
 };
 use tigerchat_core::types::{ConnectionId, Instant, ShardId, TenantId};
 use tigerchat_core::vsr::replica::Replica;
@@ -38,6 +38,8 @@ pub(crate) const TENANTS: [TenantId; 2] = [TenantId(4), TenantId(5)];
 const WITH_BOTH: Ppm = 200_000;
 /// The share of the runs that could have it.
 const WITH_MODEL: Ppm = 790_000;
+/// The share of runs whose edges have peers, so that the model creates global rooms. No relay connects.
+const WITH_REGIONS: Ppm = 200_000;
 /// The share of clients that speak Protobuf.
 const BINARY: Ppm = 300_000;
 /// The share of runs with a small key table in which one client overfills it.
@@ -72,6 +74,7 @@ pub(crate) struct ApiClients {
     binary: Vec<usize>,
     /// Each user's percentage of the tables, or zero.
     pub(crate) quota: u8,
+    has_regions: bool,
     /// An op, and where each history started after it, by room and epoch.
     firsts: (u64, BTreeMap<(String, u64), u64>),
     fewest_voters: usize,
@@ -116,9 +119,13 @@ impl ApiClients {
         let mut random = Random::new(seed, "model", 0);
         let fits = drawn.drill.is_none() && drawn.work.users > 0 && drawn.shape.spare_blocks == 0;
         let quota = *Random::new(seed, "quota", 0).pick(&USER_QUOTAS);
+        let has_regions = Random::new(seed, "model regions", 0).chance(WITH_REGIONS);
         let migrates = drawn.rolling.is_some() && quota == 0;
-        (fits && random.chance(WITH_MODEL))
-            .then(|| Self { quota, ..Self::new(drawn, random, users, migrates) })
+        (fits && random.chance(WITH_MODEL)).then(|| Self {
+            quota,
+            has_regions,
+            ..Self::new(drawn, random, users, migrates)
+        })
     }
 
     pub(crate) fn slow_down(&mut self, factor: u32) {
@@ -161,6 +168,7 @@ impl ApiClients {
             gap: if random.chance(WITH_GAP) && drawn.frames.is_some() { Gap::Planned } else { Gap::None },
             binary: setup.typed,
             quota: 0,
+            has_regions: false,
             firsts: Default::default(),
             fewest_voters: usize::MAX,
             migrates,
@@ -172,6 +180,10 @@ impl ApiClients {
             edge.set_quotas(
                 TENANTS.map(|tenant| (tenant, Quotas { tenant_percent: 0, user_percent: self.quota })),
             );
+        }
+        if self.has_regions {
+            let peers = ["us", "ap", "sa", "af"].map(String::from);
+            edge.set_regions(Some(Regions::new("eu", &peers).expect("the names are valid")));
         }
         accept_signed_tokens(edge);
     }

@@ -38,6 +38,7 @@ impl World<'_> {
             self.report_shares(place);
             self.check_firsts(place);
             self.inspect_session_rooms(place);
+            self.inspect_copies(place);
         }
         self.inspect_control_rooms(place);
     }

@@ -580,6 +580,9 @@ impl World<'_> {
 
     /// Handles input from a connection.
     pub(crate) fn on_input(&mut self, user: usize, connection: ConnectionId, input: Input<'_>) {
+        if let Some(region) = &mut self.region {
+            return region.receive(connection, &input);
+        }
         if let (Kind::Prober, Input::Bytes(bytes)) = (self.users.users[user].kind, &input) {
             return self.on_probe_output(bytes);
         }

@@ -16,7 +16,7 @@ use crate::observe::record::{Fault, Record};
 use crate::workload::api::receipts::HashKey;
 use crate::world::network::Place;
 use crate::world::process::{self, Role, Trap, TrapAt};
-use crate::world::setup::{admit_residents, edge_config, edge_timeouts};
+use crate::world::setup::{admit_relays, admit_residents, edge_config, edge_timeouts};
 use crate::world::{Event, World};
 
 /// The restart delay after a disk failure.
@@ -77,6 +77,10 @@ impl World<'_> {
         if self.has_agents() {
             admit_residents(&mut config);
         }
+        if self.region.is_some() {
+            config.cluster = self.config.cluster;
+            admit_relays(&mut config);
+        }
         let (process, mut timeouts) = (&self.processes[place], edge_timeouts());
         timeouts.batch = self.pacing.timeouts.batch;
         let mut started =
@@ -93,6 +97,7 @@ impl World<'_> {
         if self.cluster.setup.has_backend {
             crate::workload::api::accept_signed_tokens(&mut started);
         }
+        self.region.iter().for_each(|region| region.configure(&mut started));
         self.users.edge_options.apply(&mut started);
         started
     }

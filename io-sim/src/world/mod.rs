@@ -42,6 +42,7 @@ use crate::disk::{DiskCounts, Done, Step, Ticket};
 use crate::drills::Drill;
 use crate::faults::Drawn;
 use crate::faults::cluster::Setup;
+use crate::global::region::Region;
 use crate::nemesis::Trouble;
 use crate::nemesis::crash_points::{CrashPoints, Point, Struck, Zone};
 use crate::nemesis::disk_rollback::Snapshot;
@@ -54,6 +55,7 @@ use crate::nemesis::staged::stale_ack::StaleAck;
 use crate::nemesis::staged::stale_primary::StalePrimary;
 use crate::nemesis::torn_writes::TornWrites;
 use crate::observe::durability::Evidence;
+use crate::observe::global::GlobalEvent;
 use crate::observe::history::clients::ClientObserver;
 use crate::observe::history::{Final, Observation, What};
 use crate::observe::observer::{DiskBlocks, EdgeWatch, Watch, final_of};
@@ -191,6 +193,8 @@ pub struct World<'a> {
     /// The places that clients dial.
     pub(crate) edge_places: Vec<Place>,
     pub(crate) cluster: Cluster,
+    /// Present if this is one region of a run with global rooms.
+    pub(crate) region: Option<Region>,
     seed: u64,
     ledger: Arc<Ledger>,
     pub(crate) upgrade: UpgradeWatch,
@@ -272,6 +276,7 @@ impl<'a> World<'a> {
             groups: [(SHARD, Group::new(config.clone()))].into(),
             edge_places: Vec::new(),
             cluster: Cluster::new(setup.unwrap_or_default(), seed),
+            region: None,
             seed,
             ledger: Ledger::new(seed),
             upgrade: UpgradeWatch::default(),
@@ -354,6 +359,9 @@ impl<'a> World<'a> {
     pub fn observe(&mut self, what: What) {
         if self.stopped || self.is_in_accident() {
             return;
+        }
+        if let Some(region) = &mut self.region {
+            return region.events.push(GlobalEvent::Replica(what));
         }
         self.situations.observe(&what);
         let seen = Observation { at: self.now, what };
@@ -478,7 +486,7 @@ impl<'a> World<'a> {
             Some((process.disk.as_ref()?, process.sealing()))
         };
         let mut blocks = DiskBlocks::new(self.layout(), self.replicas_of(shard).filter_map(disk).collect());
-        blocks.shard = shard;
+        (blocks.cluster, blocks.shard) = (self.config.cluster, shard);
         blocks
     }
 

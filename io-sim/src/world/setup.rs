@@ -184,6 +184,11 @@ pub(super) fn admit_residents(config: &mut EdgeConfig) {
         EdgeLimits { inflight: 64, questions: 16, subscriptions: 32, send_queue: 65_536, ..config.limits };
 }
 
+/// A relay's batches need frames of the production size.
+pub(super) fn admit_relays(config: &mut EdgeConfig) {
+    config.limits = EdgeLimits { frame: 65_536, questions: 16, send_queue: 262_144, ..config.limits };
+}
+
 /// The defaults, except that a run cannot wait a minute for space in the presence table.
 pub(crate) fn edge_timeouts() -> EdgeTimeouts {
     let mut timeouts = EdgeTimeouts::default();

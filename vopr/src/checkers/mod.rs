@@ -5,6 +5,7 @@
 
 pub mod client;
 pub(crate) mod cluster;
+mod global;
 pub mod ledger;
 mod model;
 pub mod replication;
@@ -79,6 +80,7 @@ pub struct Suite {
     checkers: Vec<Box<dyn Checker>>,
     shards: shards::Shards,
     cluster: cluster::Suite,
+    global: global::Suite,
     involved: Involved,
 }
 
@@ -130,6 +132,7 @@ impl Suite {
             ],
             shards: shards::Shards::new(setup),
             cluster: cluster::Suite::new(),
+            global: global::Suite::default(),
             involved: Involved::default(),
         }
     }
@@ -143,6 +146,9 @@ impl Suite {
     pub fn observe_client(&mut self, event: &ClientEvent) -> Result<(), Violation> {
         if let ClientEvent::Cluster(at, record) = event {
             return self.shards.check(*at, record).and_then(|()| self.cluster.check(*at, record));
+        }
+        if let ClientEvent::Global(region, event) = event {
+            return self.global.check(*region, event);
         }
         self.involved.observe_client(event);
         let verdict = self.checkers.iter_mut().try_for_each(|checker| checker.observe_client(event));

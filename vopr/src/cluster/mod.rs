@@ -2,7 +2,7 @@
 
 pub(crate) mod activity;
 
-use io_sim::Simulation;
+use io_sim::{Plan, Simulation};
 
 use crate::run::{follow_simulation, run_simulation};
 use crate::swarm::SeedResult;
@@ -37,12 +37,15 @@ pub fn run_seed(seed: u64, twice: bool) -> SeedResult {
     run_simulation(&Simulation::cluster(seed), twice)
 }
 
-/// Marks the failure of a run with a directory as such.
+/// Marks the failure of a run with a directory, or with global rooms, as such.
 pub(crate) fn named_for(run: &Simulation, mut result: SeedResult) -> SeedResult {
-    if let Some(failure) =
-        result.failure.as_mut().filter(|it| run.topology.is_some() && !is_checker(&it.checker))
-    {
-        failure.checker.insert_str(0, PREFIX);
+    let prefix = match run.topology {
+        Some(_) => PREFIX,
+        None if run.recipe.plan == Plan::GLOBAL => crate::global::PREFIX,
+        None => return result,
+    };
+    if let Some(failure) = result.failure.as_mut().filter(|it| !it.checker.starts_with(prefix)) {
+        failure.checker.insert_str(0, prefix);
     }
     result
 }

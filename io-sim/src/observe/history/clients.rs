@@ -15,6 +15,7 @@ use super::sessions::SessionEvent;
 use super::teams::TeamEvent;
 use super::webhooks::WebhookEvent;
 use super::{CallId, UserId};
+use crate::observe::global::{GlobalEvent, REGIONS};
 use crate::observe::record::Record;
 use crate::world::World;
 
@@ -88,6 +89,8 @@ pub enum ClientEvent {
     IdleFailover { detection: Duration },
     /// A record of a run with a directory, and its time.
     Cluster(Instant, Record),
+    /// A region of a run with global rooms, and what happened there.
+    Global(usize, GlobalEvent),
 }
 
 /// A frame of one of the reference model's clients, or a result of the model.
@@ -123,6 +126,7 @@ impl fmt::Display for ClientEvent {
             Self::Webhook(event) => write!(f, "webhooks: {event:?}"),
             Self::Session(event) => write!(f, "sessions: {event:?}"),
             Self::Cluster(_, record) => record.fmt(f),
+            Self::Global(region, event) => write!(f, "{}: {event}", REGIONS[*region]),
             Self::Idled { changed_view: false } => f.write_str("the idle shard keeps its view"),
             Self::Idled { changed_view: true } => f.write_str("the idle shard has changed its view"),
             Self::IdleFailover { detection } => {

@@ -80,7 +80,7 @@ impl Run {
     }
 }
 
-fn require(holds: bool, violation: impl FnOnce() -> String) -> Result<(), String> {
+pub(super) fn require(holds: bool, violation: impl FnOnce() -> String) -> Result<(), String> {
     if holds { Ok(()) } else { Err(violation()) }
 }
 

@@ -1,0 +1,177 @@
+//! What the checkers of global rooms know: every copy, and each entry as it was first written.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use io_sim::observe::global::{Entry, Fault, GlobalEvent, Id, REGIONS, kind};
+use serde_json::Value;
+
+#[derive(Debug, Default)]
+pub(super) struct Run {
+    pub(super) regions: [Region; REGIONS.len()],
+    pub(super) originals: BTreeMap<Id, Original>,
+    pub(super) dead: Option<usize>,
+    /// The rooms whose deletion was requested.
+    pub(super) condemned: BTreeSet<Id>,
+    /// The entries that have expired in some copy.
+    expired: BTreeSet<Id>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Region {
+    pub(super) state: State,
+    backups: Vec<State>,
+    pub(super) is_restored: bool,
+    /// What it has ever had, and what has ever expired there, also before a restore.
+    pub(super) ever_had: BTreeSet<Id>,
+    pub(super) ever_expired: BTreeSet<Id>,
+}
+
+/// What a restore brings back.
+#[derive(Clone, Debug, Default)]
+pub(super) struct State {
+    pub(super) copies: BTreeMap<String, RoomCopy>,
+    pub(super) deleted: BTreeSet<Id>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct RoomCopy {
+    name: String,
+    /// The id of the entry that created the room, which tells rooms of one name apart.
+    pub(super) room: Option<Id>,
+    pub(super) epoch: u64,
+    pub(super) first: u64,
+    /// Both include the entries that have expired.
+    pub(super) entries: BTreeMap<u64, Entry>,
+    pub(super) seqs: BTreeMap<Id, u64>,
+}
+
+#[derive(Debug)]
+pub(super) struct Original {
+    pub(super) entry: Entry,
+    pub(super) body: Value,
+    pub(super) room: Option<Id>,
+    /// Its parent, or the entry that it erases.
+    pub(super) target: Option<Id>,
+    /// What its region had when it was written, in ascending order.
+    pub(super) before: Vec<Id>,
+}
+
+/// A 64-bit number of the JSON protocol.
+pub(super) fn number(value: &Value) -> Option<u64> {
+    value.as_str()?.parse().ok()
+}
+
+pub(super) fn id_of(event: &Value) -> Id {
+    Id(event["origin"]["id"].as_str().and_then(|it| u128::from_str_radix(it, 16).ok()).unwrap_or_default())
+}
+
+pub(super) fn body_of(entry: &Entry) -> Value {
+    entry.body.as_ref().and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default()
+}
+
+impl RoomCopy {
+    /// An entry, unless it has expired.
+    pub(super) fn get(&self, id: Id) -> Option<&Entry> {
+        self.seqs.get(&id).filter(|seq| **seq >= self.first).map(|seq| &self.entries[seq])
+    }
+
+    /// The retained entries in the merged order.
+    pub(super) fn merged(&self) -> impl DoubleEndedIterator<Item = &Entry> {
+        self.seqs.keys().filter_map(|id| self.get(*id))
+    }
+
+    pub(super) fn target_of(&self, entry: &Entry) -> Option<Id> {
+        let seq = if entry.kind == kind::ERASURE { number(&body_of(entry)["erased"])? } else { entry.parent };
+        self.entries.get(&seq).map(|it| it.id)
+    }
+}
+
+impl fmt::Display for RoomCopy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)
+    }
+}
+
+impl Original {
+    /// The entry without which an edit, a reaction or an erasure is dropped.
+    pub(super) fn needs(&self) -> Option<Id> {
+        self.target.filter(|_| self.entry.kind != kind::MESSAGE)
+    }
+}
+
+impl Run {
+    pub(super) fn copy(&self, region: usize, room: &str) -> &RoomCopy {
+        &self.regions[region].state.copies[room]
+    }
+
+    pub(super) fn survivors(&self) -> impl Iterator<Item = usize> {
+        (0..REGIONS.len()).filter(|it| Some(*it) != self.dead)
+    }
+
+    /// Whether a copy lacks an entry, although it retains the entry's target and could still get it after any restore.
+    pub(super) fn misses(&self, region: usize, copy: &RoomCopy, id: Id) -> bool {
+        !copy.seqs.contains_key(&id)
+            && !self.is_gone(region, id)
+            && self.originals[&id].needs().is_none_or(|it| copy.get(it).is_some())
+    }
+
+    /// Whether a region may get an entry's successors from a peer that no longer has it, or has dropped it with its target.
+    pub(super) fn may_be_late(&self, region: usize, id: Id) -> bool {
+        let mut targets = std::iter::successors(self.originals[&id].needs(), |it| self.originals[it].needs());
+        self.is_gone(region, id) || targets.any(|it| self.expired.contains(&it))
+    }
+
+    /// Retention waits neither for a dead region, nor for one that later loses the entry.
+    fn is_gone(&self, region: usize, id: Id) -> bool {
+        (self.regions[region].is_restored || self.dead == Some(region)) && self.expired.contains(&id)
+    }
+
+    /// Whether a copy may have been sent the members and settings in place of entries.
+    pub(super) fn may_have_gap(&self) -> bool {
+        !self.expired.is_empty() && self.regions.iter().any(|it| it.is_restored)
+    }
+
+    pub(super) fn apply(&mut self, at: usize, event: &GlobalEvent) {
+        let region = &mut self.regions[at];
+        let copies = &mut region.state.copies;
+        match event {
+            GlobalEvent::Created { room, epoch } => {
+                let name = format!("{room} in {}", REGIONS[at]);
+                copies
+                    .insert(room.clone(), RoomCopy { name, epoch: *epoch, first: 1, ..RoomCopy::default() });
+            }
+            GlobalEvent::Appended { room, entry } | GlobalEvent::Rewritten { room, entry } => {
+                let copy = copies.get_mut(room).expect("it was created");
+                let original = self.originals.entry(entry.id).or_insert_with(|| Original {
+                    entry: entry.clone(),
+                    body: body_of(entry),
+                    room: copy.room.or(body_of(entry).get("members").map(|_| entry.id)),
+                    target: copy.target_of(entry),
+                    before: copy.seqs.keys().copied().collect(),
+                });
+                copy.room = copy.room.or(original.room);
+                copy.seqs.insert(entry.id, entry.seq);
+                copy.entries.insert(entry.seq, entry.clone());
+                region.ever_had.insert(entry.id);
+            }
+            GlobalEvent::Trimmed { room, first } => {
+                let copy = copies.get_mut(room).expect("it was created");
+                let expired = copy.entries.range(copy.first..*first).map(|(_, it)| it.id);
+                self.expired.extend(expired.clone());
+                region.ever_expired.extend(expired);
+                copy.first = *first;
+            }
+            GlobalEvent::DeletionRequested { room } => self.condemned.extend(copies[room].room),
+            GlobalEvent::Deleted { room } => {
+                region.state.deleted.extend(copies.remove(room).and_then(|it| it.room))
+            }
+            GlobalEvent::BackedUp => region.backups.push(region.state.clone()),
+            GlobalEvent::Restored { backup } => {
+                (region.state, region.is_restored) = (region.backups[*backup].clone(), true);
+            }
+            GlobalEvent::Fault(Fault::Death) => self.dead = Some(at),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! The runs with global rooms that a swarm has, what they did, and the required minimums.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use io_sim::Plan;
+use io_sim::observe::global::{Entry, Fault, GlobalEvent, Id, REGIONS, kind};
+use io_sim::observe::history::What;
+use serde::ser::{Serialize, Serializer};
+
+use crate::run::run_seed;
+use crate::swarm::SeedResult;
+
+/// In the `swarm` plan, one seed in this many also has such a run. It is never one that has a cluster run.
+const SHARE: u64 = 20;
+/// The name of every check that fails in such a run begins with this.
+pub(crate) const PREFIX: &str = "global-";
+/// From this many runs on, a missed minimum fails the swarm.
+const JUDGED_FROM: u64 = 100;
+
+/// Each count with its minimum in 100 runs, which is about a third of the usual number.
+const ROWS: &[(&str, u64)] = &[
+    ("imported messages", 2_000),
+    ("imported replies", 520),
+    ("imported edits", 1_000),
+    ("imported reactions", 730),
+    ("imported erasures", 820),
+    ("imported changes of members", 640),
+    ("imported settings", 430),
+    ("entries that arrived erased", 260),
+    ("superseded entries", 210),
+    ("entries regained after a restore", 610),
+    ("expiries", 310),
+    ("expelled subscribers", 150),
+    ("deleted copies", 16),
+    ("detachments", 11),
+    ("new homes", 6),
+    ("partitions", 170),
+    ("crashes of relays", 160),
+    ("crashes of replicas", 140),
+    ("checkpoints", 850),
+    ("restores", 25),
+    ("replayed imports", 2_600),
+    ("imports from a clock far ahead", 80),
+    ("compared messages", 2_100),
+    ("compared mentions", 440),
+];
+
+/// Adds the run with global rooms that the seed has in the `swarm` plan, if any.
+#[must_use]
+pub fn add_to(mut ordinary: SeedResult, twice: bool) -> SeedResult {
+    if ordinary.seed % SHARE == 1 {
+        let global = run_seed(&Plan::GLOBAL, ordinary.seed, twice);
+        ordinary.coverage.global.merge(&global.coverage.global);
+        ordinary.failure = ordinary.failure.or(global.failure);
+    }
+    ordinary
+}
+
+/// The counts of one run, taken from its events.
+#[derive(Debug, Default)]
+pub(crate) struct Activity {
+    pub(crate) totals: Totals,
+    held: [BTreeSet<Id>; REGIONS.len()],
+}
+
+impl Activity {
+    pub(crate) fn observe(&mut self, region: usize, event: &GlobalEvent) {
+        self.totals.runs = 1;
+        let row = match event {
+            GlobalEvent::Appended { entry, .. } => return self.observe_entry(region, entry),
+            GlobalEvent::Trimmed { .. } => "expiries",
+            GlobalEvent::Expelled { .. } => "expelled subscribers",
+            GlobalEvent::Deleted { .. } => "deleted copies",
+            GlobalEvent::Acknowledged { request, .. } if request["home"].is_string() => "new homes",
+            GlobalEvent::Acknowledged { request, .. } if request["detach"].is_string() => "detachments",
+            GlobalEvent::Fault(Fault::Partition { .. }) => "partitions",
+            GlobalEvent::Fault(Fault::RelayCrash { .. }) => "crashes of relays",
+            GlobalEvent::Replica(What::Crashed { .. }) => "crashes of replicas",
+            GlobalEvent::Replica(What::Checkpointed { .. }) => "checkpoints",
+            GlobalEvent::Restored { .. } => "restores",
+            GlobalEvent::Refused { error, .. } if error == "import_replayed" => "replayed imports",
+            GlobalEvent::Refused { error, .. } if error == "stamp_ahead" => "imports from a clock far ahead",
+            GlobalEvent::End(audits) => {
+                for audit in audits {
+                    self.totals.add("compared messages", audit.current.len() as u64);
+                    self.totals.add("compared mentions", audit.info["mentions"].as_u64().unwrap_or(0));
+                }
+                return;
+            }
+            _ => return,
+        };
+        self.totals.add(row, 1);
+    }
+
+    fn observe_entry(&mut self, region: usize, entry: &Entry) {
+        let row = match entry.kind {
+            kind::MESSAGE if entry.parent == 0 => "imported messages",
+            kind::MESSAGE => "imported replies",
+            kind::EDIT => "imported edits",
+            kind::REACTION => "imported reactions",
+            kind::ERASURE => "imported erasures",
+            kind::MEMBER => "imported changes of members",
+            _ => "imported settings",
+        };
+        self.totals.add(row, self.held.iter().any(|it| it.contains(&entry.id)).into());
+        self.totals.add("entries regained after a restore", (!self.held[region].insert(entry.id)).into());
+        self.totals.add("entries that arrived erased", entry.body.is_none().into());
+        self.totals.add("superseded entries", entry.is_superseded.into());
+    }
+}
+
+/// The sums over the runs of a swarm.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Totals {
+    pub(crate) runs: u64,
+    sums: BTreeMap<&'static str, u64>,
+}
+
+impl Totals {
+    fn add(&mut self, row: &'static str, count: u64) {
+        *self.sums.entry(row).or_default() += count;
+    }
+
+    pub(crate) fn merge(&mut self, other: &Self) {
+        self.runs += other.runs;
+        other.sums.iter().for_each(|(row, count)| self.add(row, *count));
+    }
+
+    /// Each row with its sum and its minimum.
+    fn rows(&self) -> impl Iterator<Item = (&'static str, u64, u64)> {
+        ROWS.iter()
+            .map(|(name, least)| (*name, self.sums.get(name).copied().unwrap_or(0), least * self.runs / 100))
+    }
+
+    /// One message for each minimum that the runs missed.
+    pub(crate) fn below(&self) -> impl Iterator<Item = String> {
+        let missed = self.rows().filter(|(_, sum, least)| self.runs >= JUDGED_FROM && sum < least);
+        missed.map(|(name, sum, least)| {
+            format!("{} global runs had {sum} {name}, expected at least {least}", self.runs)
+        })
+    }
+}
+
+impl fmt::Display for Totals {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{:<40}{:>9}", format!("in {} global runs", self.runs), "total")?;
+        self.rows().try_for_each(|(name, sum, _)| writeln!(f, "{name:<40}{sum:>9}"))
+    }
+}
+
+impl Serialize for Totals {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let rows = self.rows().map(|(name, sum, _)| (name.replace(' ', "_"), sum));
+        serializer.collect_map([("runs".into(), self.runs)].into_iter().chain(rows))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn h60_some_seeds_also_have_a_reproducible_run_with_global_rooms() {
+        let runs = [20, 21].map(|seed| add_to(SeedResult { seed, ..SeedResult::default() }, true));
+        assert_eq!(runs.each_ref().map(|run| run.coverage.global.runs), [0, 1]);
+        assert_eq!((&runs[1].failure, runs[1].digest), (&None, None));
+        assert!(runs[1].coverage.global.sums["imported messages"] > 0);
+    }
+
+    #[test]
+    fn enough_idle_runs_miss_every_minimum() {
+        let missed = |runs| Totals { runs, ..Totals::default() }.below().count();
+        assert_eq!([missed(JUDGED_FROM - 1), missed(JUDGED_FROM)], [0, ROWS.len()]);
+    }
+}
