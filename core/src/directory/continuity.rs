@@ -33,6 +33,15 @@ struct Recorded {
 }
 fields!(Recorded: recovery, version, abandoned);
 
+impl Recorded {
+    /// Whether changes of the directory may have been lost. None is in the move of a switch, which the old group commits
+    /// with its last version as the fork's id. An operator's id is random.
+    fn loses_changes(&self) -> bool {
+        let fork = self.recovery.plan.fork;
+        fork.shard == DIRECTORY && fork.id.0.wrapping_add(1) != u128::from(self.version)
+    }
+}
+
 /// A number above those that lost changes may have given out after `highest`.
 fn past_lost(highest: u32) -> u32 {
     highest.checked_add(500).and_then(|it| it.checked_next_multiple_of(1000)).unwrap_or(highest)
@@ -100,7 +109,7 @@ impl Directory {
     /// Tenant ids up to this one may have been given out by changes that a recovery of the directory has lost.
     #[must_use]
     pub fn doubtful_tenant_ids(&self) -> Option<u32> {
-        let own = self.continuity.recoveries.iter().filter(|it| it.recovery.plan.fork.shard == DIRECTORY);
+        let own = self.continuity.recoveries.iter().filter(|it| it.loses_changes());
         own.fold(None, |skipped, recovery| {
             let earlier = self.tenants.iter().filter(|it| it.since <= recovery.version);
             Some(past_lost(earlier.map(|it| it.id.0).fold(skipped.unwrap_or(0), u32::max)))
@@ -197,19 +206,16 @@ impl Directory {
         let replicas = plan.ids().zip(nodes).map(|(id, &node)| Placed { id, node, is_leaving: false });
         let abandoned = core::mem::replace(&mut shard.replicas, replicas.collect());
         shard.highest = plan.ids().last().ok_or(Malformed)?;
-        // A new shard would otherwise adopt the files of one that only the old group knew.
-        if plan.fork.shard == DIRECTORY {
-            self.highest_shard.0 = past_lost(self.highest_shard.0);
-        }
         if self.is_splitting(plan.fork.shard) {
             self.cancel_split("its source was recovered");
         }
         let abandoned = self.fork_regions(plan.fork.shard, abandoned);
-        self.continuity.recoveries.push(Recorded {
-            recovery: recovery.clone(),
-            version: self.version,
-            abandoned,
-        });
+        let recorded = Recorded { recovery: recovery.clone(), version: self.version, abandoned };
+        // A new shard would otherwise adopt the files of one that only the old group knew.
+        if recorded.loses_changes() {
+            self.highest_shard.0 = past_lost(self.highest_shard.0);
+        }
+        self.continuity.recoveries.push(recorded);
         Ok(())
     }
 }

@@ -172,6 +172,7 @@ impl Planner<'_> {
     }
 
     /// Every node has the directory's log, so its group needs no mirrors. The old group commits the start of a new one.
+    /// The version as the fork's id marks it as a recovery that loses nothing.
     fn move_directory(&self) -> Next {
         let is_fit = |node: &&NodeId| {
             self.directory.is_active(**node)
