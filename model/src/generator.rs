@@ -454,7 +454,7 @@ impl Generator {
                 let unknown = (names.is_empty() || self.percent(5)).then_some(UNKNOWN_REGION);
                 names.into_iter().map(String::as_str).chain(unknown).collect()
             }),
-            (_, "detach") if !self.percent(if is_global { 40 } else { 2 }) => None,
+            (_, "detach") if !self.percent(if is_global && call.is_admin() { 70 } else { 4 }) => None,
             (_, "home") if !self.percent(if is_global { 8 } else { 1 }) => None,
             (_, "to" | "detach" | "home") => {
                 let regions = room.regions.as_ref().filter(|_| self.percent(85)).or(configured);

@@ -54,7 +54,7 @@ pub(crate) fn check_request(call: &Call, setup: &Setup, refusals: &mut Refusals)
     }
     let changes_regions = call.gives("detach") || call.gives("home");
     refusals.when(changes_regions && SETTINGS.iter().any(|name| call.gives(name)), "malformed");
-    refusals.when(call.gives("home") && !call.is_admin(), "forbidden");
+    refusals.when(changes_regions && !call.is_admin(), "forbidden");
     let is_peer = setup.regions.as_ref().is_some_and(|it| it.peers.contains_key(call.text("to")));
     refusals.when(call.gives("to") && !is_peer, INVALID);
     // Only a peer can make a valid batch or position.

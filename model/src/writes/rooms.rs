@@ -103,7 +103,7 @@ fn has_position(room: &Room, result: &Value) -> Verdict {
 }
 
 pub(super) fn check_update(room: &Room, call: &Call, when: When, refusals: &mut Refusals) {
-    let is_moderation = request::SETTINGS.iter().chain(&["detach", "home"]).all(|name| match *name {
+    let is_moderation = request::SETTINGS.iter().all(|name| match *name {
         "slow_mode" => true,
         "title" => call.text(name).is_empty(),
         _ => call.members[name].is_null(),
