@@ -56,6 +56,10 @@ impl<M: Machine> Replica<M> {
             members.history = self.history_id();
             self.superblock.change(|it| {
                 (it.log_view, it.view) = (suffix[0].view.get(), suffix[0].view.get().max(handover.view));
+                if members.list().len() == 1 {
+                    // A lone replica never changes views.
+                    it.log_view = it.view;
+                }
                 (it.members, it.suffix, it.commit, it.witness, it.disk) = (members, suffix, head, head, None);
             });
         }

@@ -35,3 +35,20 @@ def test_regions_that_are_far_apart(tmp_path):
         site.heals()
         site.publish_everywhere("three", 3)
         site.expect("one", "two", "three")
+
+
+def test_shards_of_one_replica_split_and_switch(tmp_path):
+    with Regions(tmp_path, names="a", shards=2) as site:
+        site.start().install_west()
+        site.call("a", "room_open", room="one")
+        site.region("add", "west")
+        steps = [
+            ("tenant", "split", "default", "--room", "one"),
+            ("region", "switch", "west"),
+            ("region", "switch", "main"),
+        ]
+        for seq, step in enumerate(steps, 1):
+            site.ctl(*step)
+            assert site.call("a", "publish", room="one", body=seq, idempotency_key=str(seq))["publish"]["seq"] == str(
+                seq
+            )
