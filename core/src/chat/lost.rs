@@ -1,7 +1,8 @@
 //! What a shard's old group committed after a fork, and which of it the new group must do again.
 //!
 //! Invariant: a remedy only takes away. It names only rooms and entries from before the fork, which both logs share, because
-//! the new log gives later epochs and sequence numbers to others.
+//! the new log gives later epochs and sequence numbers to others. Peers return the later entries of a global room, so those
+//! are named by their ids.
 
 use alloc::format;
 use alloc::string::String;
@@ -9,6 +10,7 @@ use alloc::vec::Vec;
 
 use serde::Deserialize;
 
+use super::rows::global::ended_key;
 use super::tables::{self, DeletionRow, RevocationRow, RoomId, Row as _, records};
 use super::{Chat, SECOND, history};
 use crate::chat::names::is_alias;
@@ -76,6 +78,9 @@ pub struct Remedy<'a> {
     pub subject: Subject<'a>,
     pub epoch: u64,
     pub number: u64,
+    /// The id of a lost entry, which gives the epoch and an erasure's number once a peer has returned it. It is zero for a
+    /// global room whose entries went with its deletion.
+    pub returned: Option<Key>,
 }
 
 /// What the command of a remedy needs besides.
@@ -94,7 +99,7 @@ impl Remedy<'_> {
     /// which needs the entry.
     #[must_use]
     pub fn encode(&self, Circumstances { key, salt, shards, keep_s }: Circumstances) -> Option<Vec<u8>> {
-        let Self { kind, subject: subject @ Subject { tenant, room, user }, epoch, number } = *self;
+        let Self { kind, subject: subject @ Subject { tenant, room, user }, epoch, number, .. } = *self;
         let seconds = u32::try_from(number.saturating_sub(key.unix_ms() / 1_000)).unwrap_or(u32::MAX);
         let member = match kind {
             RemedyKind::Mute if seconds == u32::MAX => r#""muted":true"#.into(),
@@ -171,19 +176,25 @@ impl Chat {
             first = first.min(self.lost_in_room(id, fork, blocks, sink)?);
         }
         let since = time.unwrap_or(first);
+        let mut source = Source::new(blocks);
         for &(_, slot) in self.changes.deletions.iter().filter(|(time, _)| *time > since) {
             let row = DeletionRow::at(&self.forest, slot);
             let subject = Subject { tenant: TenantId(row.tenant.get()), room: row.name.get(), user: "" };
-            if row.epoch <= fork && subject.tenant != SYSTEM {
+            let mut returned = None;
+            source.scan(&self.forest, &ended_key(subject.tenant, subject.room, &[]), &[], &mut |_, _| {
+                returned = (row.epoch > fork).then_some(Key([0; 16]));
+                false
+            });
+            if (row.epoch <= fork || returned.is_some()) && subject.tenant != SYSTEM {
                 sink.remedy(Remedy {
                     kind: RemedyKind::DeleteRoom,
                     subject,
                     epoch: row.epoch.get(),
                     number: 0,
+                    returned,
                 });
             }
         }
-        let mut source = Source::new(blocks);
         for (_, row) in RevocationRow::all(&self.forest).filter(|(_, row)| row.before >= since / 1_000_000) {
             let subject = Subject { tenant: TenantId(row.tenant.get()), room: "", user: row.user.get() };
             let deletion = self
@@ -191,7 +202,7 @@ impl Chat {
                 .filter(|it| it.id > since && !is_alias(subject.user.as_bytes()));
             let (kind, number) =
                 deletion.map_or((RemedyKind::Revoke, 0), |it| (RemedyKind::DeleteUser, it.erases.into()));
-            sink.remedy(Remedy { kind, subject, epoch: 0, number });
+            sink.remedy(Remedy { kind, subject, epoch: 0, number, returned: None });
         }
         Ok(source.check()?)
     }
@@ -215,8 +226,11 @@ impl Chat {
             first -= 1;
         }
         let subject = Subject { tenant: room.tenant, room: tables::room_name(&self.forest, id), user: "" };
-        let (remedy, mut users) =
-            (Remedy { kind: RemedyKind::Erase, subject, epoch: room.epoch, number: 0 }, Vec::new());
+        let (remedy, mut users) = (
+            Remedy { kind: RemedyKind::Erase, subject, epoch: room.epoch, number: 0, returned: None },
+            Vec::new(),
+        );
+        let mut lost_targets = Vec::new();
         for at in first..=room.head {
             read(at, &mut |entry| {
                 sink.entry(entry);
@@ -224,20 +238,40 @@ impl Chat {
                 let body = [KIND_ERASURE, KIND_MEMBER]
                     .contains(&entry.kind)
                     .then(|| serde_json::from_slice(entry.body).ok());
-                let Body { erased, user } = body.flatten().filter(|_| room.epoch <= fork).unwrap_or_default();
+                let Body { erased, user } =
+                    body.flatten().filter(|_| room.epoch <= fork || self.is_global(id)).unwrap_or_default();
                 // Retention may have removed lost entries, so only those that are known to be shared count.
                 if let Some(number) =
                     erased.parse().ok().filter(|seq| first > self.first(id) && *seq < first - self.base(id))
                 {
                     sink.remedy(Remedy { number, ..remedy });
+                } else if self.is_global(id) {
+                    lost_targets.extend(erased.parse::<u64>());
                 }
                 users.extend((!user.is_empty() && !users.contains(&user)).then_some(user));
             })?;
         }
         let mut source = Source::new(blocks);
-        for user in &users {
+        let mut id_at = |position| self.trace(&mut source, (id, position)).map(|it| Key(it.id.to_bytes()));
+        for number in lost_targets {
+            id_at(self.base(id) + number)
+                .inspect(|it| sink.remedy(Remedy { number, returned: Some(*it), ..remedy }));
+        }
+        let returned = id_at(first).filter(|_| room.epoch > fork);
+        self.lost_restrictions(&mut source, (id, &users), Remedy { returned, ..remedy }, sink).map(|()| time)
+    }
+
+    /// Reports what restricts these users now.
+    fn lost_restrictions(
+        &self,
+        source: &mut Source<'_>,
+        (id, users): (RoomId, &[String]),
+        remedy: Remedy<'_>,
+        sink: &mut dyn LostSink,
+    ) -> Result<(), Unanswered> {
+        for user in users {
             let (row, subject) =
-                (self.standing(&mut source, id, user).unwrap_or_default().row, Subject { user, ..subject });
+                (self.standing(source, id, user).unwrap_or_default().row, Subject { user, ..remedy.subject });
             source.check()?;
             match row.role() {
                 Role::Banned => sink.remedy(Remedy { kind: RemedyKind::Ban, subject, ..remedy }),
@@ -253,6 +287,6 @@ impl Chat {
                 });
             }
         }
-        Ok(time)
+        Ok(source.check()?)
     }
 }

@@ -26,7 +26,14 @@ fn parse(line: &Value) -> Option<Remedy<'_>> {
         room: line["room"].as_str()?,
         user: line["user"].as_str()?,
     };
-    Some(Remedy { kind, subject, epoch: line["epoch"].as_u64()?, number: line["number"].as_u64()? })
+    let id = line["id"].as_str().map(|id| u128::from_str_radix(id, 16)).transpose().ok()?;
+    Some(Remedy {
+        returned: id.map(|id| Key(id.to_be_bytes())),
+        kind,
+        subject,
+        epoch: line["epoch"].as_u64()?,
+        number: line["number"].as_u64()?,
+    })
 }
 
 /// Prints each one's result. One that the shard refuses is no failure: its room may be gone, or have become immutable.
@@ -39,11 +46,21 @@ pub(crate) fn apply(
         return Ok(());
     }
     let (mut operator, mut session) = (Operator::new(Cluster::new(cluster)?.select(shard)?), None);
+    let mut returned = Returned::default();
     for line in lines {
-        let remedy = parse(line).ok_or(AdminError::Malformed)?;
+        let mut remedy = parse(line).ok_or(AdminError::Malformed)?;
         let Subject { tenant, room, user } = remedy.subject;
-        let result = operator.decide(remedy, fork, &mut session)?;
+        if remedy.returned.is_some() && returned.room != (tenant.0, room) {
+            returned = operator.until_answered_in(&mut session, AdminError::Refused, |it, session| {
+                it.returned(session, remedy, fork).map(Ok)
+            })?;
+        }
+        let result = match returned.locate(&mut remedy) {
+            Ok(()) => operator.decide(remedy, fork, &mut session)?,
+            Err(advice) => advice,
+        };
         let what = match (remedy.kind, user) {
+            (RemedyKind::Erase, _) if remedy.returned.is_some() => format!("a lost entry of room {room}"),
             (RemedyKind::Erase, _) => format!("entry {} of room {room}", remedy.number),
             (RemedyKind::DeleteRoom, _) => room.into(),
             (_, "") => "all users".into(),
@@ -57,6 +74,40 @@ pub(crate) fn apply(
         );
     }
     Ok(())
+}
+
+/// The ids and sequences of the entries that a global room has imported since the fork.
+#[derive(Default)]
+struct Returned<'a> {
+    room: (u32, &'a str),
+    epoch: u64,
+    entries: Vec<(Key, u64)>,
+}
+
+impl Returned<'_> {
+    /// Gives a remedy the numbers that its entry has now, or tells the operator what is left to do.
+    fn locate(&self, remedy: &mut Remedy<'_>) -> Result<(), String> {
+        let Some(id) = remedy.returned else { return Ok(()) };
+        match self.entries.iter().find(|it| it.0 == id) {
+            Some(&(_, seq)) if remedy.kind == RemedyKind::Erase => {
+                (remedy.epoch, remedy.number) = (self.epoch, seq)
+            }
+            Some(_) => remedy.epoch = self.epoch,
+            None if remedy.kind == RemedyKind::DeleteRoom => {
+                return Err(
+                    "NOT DONE: this global room began after the fork. Delete it if a peer has returned it"
+                        .into(),
+                );
+            }
+            None => {
+                return Err(format!(
+                    "NOT DONE: repeat it if a peer returns the entry whose origin.id is {:032x}",
+                    u128::from_be_bytes(id.0)
+                ));
+            }
+        }
+        Ok(())
+    }
 }
 
 /// What a room has got since the fork.
@@ -156,6 +207,25 @@ impl Operator {
             })?;
         }
         Ok(Newer { head, shared, is_overruled })
+    }
+
+    fn returned<'a>(
+        &mut self,
+        session: &mut Session,
+        remedy: Remedy<'a>,
+        fork: u64,
+    ) -> Result<Returned<'a>, AdminError> {
+        let Newer { head, shared: mut read, .. } = self.newer(session, remedy, fork)?;
+        let mut found =
+            Returned { room: (remedy.subject.tenant.0, remedy.subject.room), ..Returned::default() };
+        while read < head {
+            read += 1;
+            self.page(session, remedy.subject, (read, 100), &mut |it, is_imported| {
+                (read, found.epoch) = (it.seq, it.epoch);
+                found.entries.extend(is_imported.then_some((it.key, it.seq)));
+            })?;
+        }
+        Ok(found)
     }
 
     /// Visits some of a room's entries, each with whether it was imported, and returns its head.

@@ -31,10 +31,11 @@ impl LostSink for Lines<'_> {
         self.0(line);
     }
 
-    fn remedy(&mut self, Remedy { kind, subject, epoch, number }: Remedy<'_>) {
+    fn remedy(&mut self, Remedy { kind, subject, epoch, number, returned }: Remedy<'_>) {
         self.0(json!({
             "reapply": kind.name(), "tenant": subject.tenant.0, "room": subject.room, "user": subject.user, "epoch": epoch,
             "number": number,
+            "id": returned.map(|id| HEXLOWER.encode(&id.0)),
         }));
     }
 }

@@ -30,6 +30,13 @@ def test_rejoin_repeats_lost_erasures_and_leaves_members_to_the_home(tmp_path):
             home("member_set", room=room, user="bob", role="banned")
             carry(us, eu, room)
             eu("erase", room=room, seq=2)
+        for room in ("new", "gone", "late"):
+            eu("room_create", room=room, regions=["eu", "us"])
+            seq = eu("publish", room=room, body="secret")["seq"]
+            carry(eu, us, room)
+            eu("erase", room=room, seq=seq)
+        eu("member_set", room="new", user="bob", role="banned")
+        eu("room_delete", room="gone")
         site.kill(MAIN)
         site.resume(WEST)
         site.await_mirrors()
@@ -37,10 +44,15 @@ def test_rejoin_repeats_lost_erasures_and_leaves_members_to_the_home(tmp_path):
         eu = caller(site["x"])
         # This brings back the role that the lost ban has replaced.
         carry(us, eu, "ours")
+        carry(us, eu, "new")
         site.resume(MAIN)
         printed = site.region("rejoin", "main", "--out", tmp_path / "lost.jsonl")
         assert "ban bob in room ours of tenant 1: done" in printed, printed
         assert "ban bob in room theirs of tenant 1: left out, because its home" in printed, printed
+        assert "ban bob in room new of tenant 1: done" in printed, printed
+        assert [body for _, body in merged(eu, "new")] == [None]
+        assert "delete_room gone of tenant 1: NOT DONE" in printed, printed
+        assert us("history", room="late")["messages"][1]["origin"]["id"] in printed, printed
 
         for room, *_ in rooms:
             carry(us, eu, room)
