@@ -11,6 +11,8 @@ pub struct Error {
     pub code: u32,
     name: String,
     pub message: String,
+    #[serde(default)]
+    pub(crate) temporary: bool,
 }
 
 impl Error {
@@ -38,7 +40,7 @@ macro_rules! codes {
                 let name = match self {
                     $(Self::$variant => $name,)*
                 };
-                Error { code: self as u32, name: name.into(), message: message.to_string() }
+                Error { code: self as u32, name: name.into(), message: message.to_string(), temporary: false }
             }
         }
 

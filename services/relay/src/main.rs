@@ -3,6 +3,7 @@
 mod check;
 mod config;
 mod demo;
+mod detach;
 mod direction;
 mod init;
 mod login;
@@ -30,6 +31,15 @@ enum Command {
     },
     /// Carries entries until it is stopped. SIGHUP reloads the configuration
     Run(File),
+    /// Removes a dead region from all global rooms, permanently. This region becomes the home of its rooms
+    Detach {
+        region: String,
+        #[command(flatten)]
+        file: File,
+        /// Do it. Without this, the rooms are only counted
+        #[arg(long)]
+        yes: bool,
+    },
     /// Runs two regions and a relay on loopback, with a page that can cut their link
     Demo(demo::Arguments),
 }
@@ -48,6 +58,7 @@ fn main() -> ExitCode {
             Command::Init(arguments) => init::run(&arguments),
             Command::Check { file, offline } => check::run(&file.config, offline).await,
             Command::Run(file) => run::run(&file.config).await,
+            Command::Detach { region, file, yes } => detach::run(&file.config, &region, yes).await,
             Command::Demo(arguments) => demo::run(&arguments).await,
         }
     })

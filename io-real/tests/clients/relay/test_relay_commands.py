@@ -228,3 +228,26 @@ def test_a_relay_moves_to_the_next_address_when_an_edge_stops(pair, config):
         relay.logs("12004")
     assert re.search("us at .*19011 .*refused.*\nus at .*: ok", check(config))
     us.resume("e")
+
+
+def test_detach_takes_a_region_out_of_all_rooms(tmp_path):
+    with Region(tmp_path / "eu", "eu", ["us", "ap"]) as eu:
+        eu.start()
+        with Region(tmp_path / "us", "us", ["eu"]) as us:
+            config = init(tmp_path / "relay", eu, [eu, us.start()], "--both-directions")
+            with Relay(config):
+                carries(us, eu, "theirs")
+        for room, peer in [("ours", "us"), ("other", "ap"), ("gone", "us")]:
+            eu.ok("room_create", room=room, regions=["eu", peer])
+        eu.ok("room_delete", room="gone")
+        assert "is in 2 rooms, and the home of 1" in command("detach", "us", "--config", config)
+        assert eu.ok("room_info", room="theirs")["home"] == "us"
+        assert "from 2 rooms" in command("detach", "us", "--config", config, "--yes")
+        assert "from 0 rooms" in command("detach", "us", "--config", config, "--yes")
+        infos = [eu.ok("room_info", room=room) for room in ("ours", "theirs", "other")]
+        assert [(it["home"], "detached" in it["peers"][0]) for it in infos] == [
+            ("eu", True),
+            ("eu", True),
+            ("eu", False),
+        ]
+        assert "no peer usa" in command("detach", "usa", "--config", config, code=1)

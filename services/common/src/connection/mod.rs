@@ -21,6 +21,7 @@ use crate::credentials::unix_time;
 use crate::{Code, Error, Result};
 
 const CALL_ID: u64 = 1;
+const RETRIES_MAX: u32 = 8;
 const PROBE_ID: u64 = 2;
 const PING_ID: u64 = 3;
 const REFRESH_ID: u64 = 4;
@@ -43,7 +44,7 @@ impl<'a> Connection<'a> {
     pub async fn open(cluster: &'a Cluster, url: &'a Url) -> Result<Self> {
         let socket = in_time(dial(cluster, url)).await?;
         let mut this = Self { cluster, url, socket, session: Session::default() };
-        let reply = this.exchange(json!({"connect": {"token": cluster.credentials.token()?}})).await?;
+        let (reply, _) = this.exchange(json!({"connect": {"token": cluster.credentials.token()?}})).await?;
         this.session = reply.connect.ok_or_else(malformed)?;
         this.session.clock_offset_ms =
             this.session.server_time.ok_or_else(malformed)?.saturating_sub(now_ms());
@@ -55,23 +56,39 @@ impl<'a> Connection<'a> {
         self.exchange(command).await.map(drop)
     }
 
+    /// Returns the result of a method that is safe to repeat. It is sent again a few times after a temporary error.
+    pub async fn ask(&mut self, method: &str, members: Value) -> Result<Value> {
+        let mut failures = 0;
+        loop {
+            match self.exchange(json!({method: members})).await {
+                Ok((_, text)) => {
+                    return Ok(serde_json::from_str::<Value>(&text).map_err(|_| malformed())?[method].take());
+                }
+                Err(error) if !error.temporary || failures == RETRIES_MAX => return Err(error),
+                Err(_) => failures += 1,
+            }
+            tokio::time::sleep(pause(failures)).await;
+        }
+    }
+
     /// Fails if the token lacks the right to this command. It waits only for the edge, because a shard may be down.
     pub async fn probe(&mut self, command: Value) -> Result<()> {
         self.socket.feed(message(PROBE_ID, command)).await?;
         self.call(json!({"ping": {}})).await
     }
 
-    async fn exchange(&mut self, command: Value) -> Result<Frame> {
+    async fn exchange(&mut self, command: Value) -> Result<(Frame, Utf8Bytes)> {
         in_time(async {
             self.socket.send(message(CALL_ID, command)).await?;
             loop {
-                match receive(&mut self.socket).await?.0 {
+                let (frame, text) = receive(&mut self.socket).await?;
+                match frame {
                     Frame { id, error: Some(error), .. }
                         if id == Some(CALL_ID) || error.is(Code::Forbidden) =>
                     {
                         return Err(error);
                     }
-                    frame if frame.id == Some(CALL_ID) => return Ok(frame),
+                    frame if frame.id == Some(CALL_ID) => return Ok((frame, text)),
                     _ => {}
                 }
             }
