@@ -85,9 +85,9 @@ impl World<'_> {
 
     /// Runs until nothing is left to do, or records what is left and stops the run.
     pub(crate) fn settle_cluster(&mut self) {
-        // An operation on a stuck disk completes only when its stall was to end.
+        // An operation on a stuck disk completes only when its stall was to end. Its primary may then still abdicate for it.
         let stalls = self.processes.iter().filter_map(|process| Some(process.disk.as_ref()?.stalled_until));
-        self.run_until(stalls.fold(self.now, Instant::max));
+        self.run_until(stalls.map(|end| end.after(self.drawn.shape.unfit)).fold(self.now, Instant::max));
         let (end, mut polls) = (self.now.after(SETTLE_MAX), 0);
         while polls < SETTLED_POLLS && !self.stopped {
             self.run_for(POLL);
