@@ -78,6 +78,13 @@ def test_grpc_carries_a_room_with_the_largest_bodies(eu, us):
     assert (room, 6) in [(it.room, it.head) for it in us.grpc.call("Changes", **{"global": True}).items]
 
 
+def test_a_long_name_counts_toward_the_body(eu, us, room):
+    path, body = f"/rooms/{room}/messages", "x" * (16_384 - len('""') - 20)
+    assert refusal(eu.rest, "POST", path, {"body": body, "as": "a" * 101}) == (413, "body_too_large")
+    eu.rest("POST", path, {"body": body, "as": "a" * 100})
+    assert carry(eu.call, us.call, room) == 1
+
+
 def test_only_a_relay_that_acts_as_itself_may_carry(eu, us, room):
     [batch] = batches(eu, us, room, "hello")
     position = eu.call("import", room=room, batch=us.call("export", room=room, to="eu")["batch"])["position"]

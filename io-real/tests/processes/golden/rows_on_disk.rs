@@ -11,14 +11,20 @@ use crate::support::Folder;
 use crate::support::nodes::{Nodes, TIMEOUT};
 use crate::support::websocket::Client;
 
-/// Runs `serve` on a file, which brings fair shares and a server token.
-pub(super) fn serve(file: &str, cluster: &str) -> (Nodes, Client) {
-    let mut nodes = Nodes::init(&["a"], &format!("--cluster {cluster}"));
+/// A node that is configured to use the file.
+pub(super) fn node_on(file: &str, cluster: &str) -> Nodes {
+    let nodes = Nodes::init(&["a"], &format!("--cluster {cluster}"));
     nodes.edit(
         &["a"],
         r#"master_key_file = "master.key""#,
         &format!("data_file = {file:?}\nencrypt = false"),
     );
+    nodes
+}
+
+/// Runs `serve` on a file, which brings fair shares and a server token.
+pub(super) fn serve(file: &str, cluster: &str) -> (Nodes, Client) {
+    let mut nodes = node_on(file, cluster);
     nodes.start_all(&["a"]);
     let token = nodes.operate("token backend --server").unwrap();
     let backend = Client::connect(nodes.port("a", 1), token.trim(), TIMEOUT).unwrap();
