@@ -74,7 +74,7 @@ pub(crate) struct ApiClients {
     binary: Vec<usize>,
     /// Each user's percentage of the tables, or zero.
     pub(crate) quota: u8,
-    has_regions: bool,
+    pub(crate) has_regions: bool,
     /// An op, and where each history started after it, by room and epoch.
     firsts: (u64, BTreeMap<(String, u64), u64>),
     fewest_voters: usize,

@@ -81,6 +81,10 @@ impl World<'_> {
             config.cluster = self.config.cluster;
             admit_relays(&mut config);
         }
+        if self.users.api.as_ref().is_some_and(|api| api.has_regions) {
+            // The model exceeds the limit on the names of a global room's first members.
+            config.limits.frame = 16_384;
+        }
         let (process, mut timeouts) = (&self.processes[place], edge_timeouts());
         timeouts.batch = self.pacing.timeouts.batch;
         let mut started =

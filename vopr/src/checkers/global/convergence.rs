@@ -18,7 +18,9 @@ pub(super) fn check(run: &Run, _: usize, event: &GlobalEvent) -> Result<(), Stri
     let GlobalEvent::End(audits) = event else { return Ok(()) };
     for audit in audits {
         let copy = run.copy(audit.region, &audit.room);
-        let is_deleted = |room| run.survivors().any(|it| run.regions[it].state.deleted.contains(&room));
+        let is_deleted = |room| {
+            !run.may_return(room) && run.survivors().any(|it| run.regions[it].state.deleted.contains(&room))
+        };
         require(!copy.room.is_some_and(is_deleted), || format!("{copy} has outlived its deletion"))?;
         let messages = copy.merged().filter(|it| it.kind == kind::MESSAGE).map(|it| it.id);
         require(messages.eq(audit.current.iter().map(id_of)), || {

@@ -11,8 +11,8 @@ pub(super) struct Run {
     pub(super) regions: [Region; REGIONS.len()],
     pub(super) originals: BTreeMap<Id, Original>,
     pub(super) dead: Option<usize>,
-    /// The rooms whose deletion was requested.
-    pub(super) condemned: BTreeSet<Id>,
+    /// The rooms whose deletion was requested, each with the region that was asked.
+    pub(super) condemned: BTreeMap<Id, usize>,
     /// The entries that have expired in some copy.
     expired: BTreeSet<Id>,
 }
@@ -122,14 +122,24 @@ impl Run {
         self.is_gone(region, id) || targets.any(|it| self.expired.contains(&it))
     }
 
+    /// Whether a room was deleted by the dead region. A region that has detached that one brings the room back.
+    pub(super) fn may_return(&self, room: Id) -> bool {
+        self.condemned.get(&room).is_some_and(|it| Some(*it) == self.dead)
+    }
+
+    fn has_lost_entries(&self, region: usize) -> bool {
+        let Region { is_restored, state, .. } = &self.regions[region];
+        *is_restored || state.deleted.iter().any(|it| self.may_return(*it))
+    }
+
     /// Retention waits neither for a dead region, nor for one that later loses the entry.
-    fn is_gone(&self, region: usize, id: Id) -> bool {
-        (self.regions[region].is_restored || self.dead == Some(region)) && self.expired.contains(&id)
+    pub(super) fn is_gone(&self, region: usize, id: Id) -> bool {
+        (self.has_lost_entries(region) || self.dead == Some(region)) && self.expired.contains(&id)
     }
 
     /// Whether a copy may have been sent the members and settings in place of entries.
     pub(super) fn may_have_gap(&self) -> bool {
-        !self.expired.is_empty() && self.regions.iter().any(|it| it.is_restored)
+        !self.expired.is_empty() && (0..REGIONS.len()).any(|it| self.has_lost_entries(it))
     }
 
     pub(super) fn apply(&mut self, at: usize, event: &GlobalEvent) {
@@ -162,7 +172,9 @@ impl Run {
                 region.ever_expired.extend(expired);
                 copy.first = *first;
             }
-            GlobalEvent::DeletionRequested { room } => self.condemned.extend(copies[room].room),
+            GlobalEvent::DeletionRequested { room } => {
+                self.condemned.extend(copies[room].room.map(|it| (it, at)))
+            }
             GlobalEvent::Deleted { room } => {
                 region.state.deleted.extend(copies.remove(room).and_then(|it| it.room))
             }

@@ -23,7 +23,7 @@ pub(super) fn check(run: &Run, region: usize, event: &GlobalEvent) -> Result<(),
         }
         GlobalEvent::Deleted { room } => {
             let copy = run.copy(region, room);
-            require(copy.room.is_none_or(|it| run.condemned.contains(&it)), || {
+            require(copy.room.is_none_or(|it| run.condemned.contains_key(&it)), || {
                 format!("{copy} is deleted without a request")
             })
         }

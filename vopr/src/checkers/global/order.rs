@@ -21,7 +21,12 @@ pub(super) fn check(run: &Run, region: usize, event: &GlobalEvent) -> Result<(),
     }
 }
 
-fn check_place(run: &Run, region: usize, copy: &RoomCopy, &Entry { id, .. }: &Entry) -> Result<(), String> {
+fn check_place(
+    run: &Run,
+    region: usize,
+    copy: &RoomCopy,
+    &Entry { id, seq, .. }: &Entry,
+) -> Result<(), String> {
     let mut later = copy.seqs.range(id..).map(|(it, _)| it);
     let Some(original) = run.originals.get(&id) else {
         return later.next().map_or(Ok(()), |it| Err(format!("{copy} writes {id:?} after it has {it:?}")));
@@ -29,6 +34,10 @@ fn check_place(run: &Run, region: usize, copy: &RoomCopy, &Entry { id, .. }: &En
     let effect = later.find(|it| run.originals[it].before.binary_search(&id).is_ok());
     if let Some(effect) = effect.filter(|_| !run.may_be_late(region, id)) {
         return Err(format!("{copy} gets {id:?} after {effect:?}, whose region had it"));
+    }
+    // A copy that is detached can add an entry and expire it before it is inspected.
+    if run.dead == Some(region) && copy.entries.len() as u64 + 1 < seq {
+        return Ok(());
     }
     match original.before.iter().find(|it| run.misses(region, copy, **it) && !run.may_be_late(region, **it)) {
         Some(cause) => {
