@@ -83,9 +83,18 @@ pub(crate) fn detach(room: &mut Room, peer: &str) -> bool {
     room.regions.as_mut().and_then(|it| it.peers.insert(peer.into(), true)) == Some(false)
 }
 
-pub(crate) fn judge_export(room: &Room, call: &Call, outcome: &Result<Value, Value>) -> Verdict {
+/// `has_ended` means that an earlier room of this name was global, so that its deletion is announced.
+pub(crate) fn judge_export(
+    room: &Room,
+    has_ended: bool,
+    call: &Call,
+    outcome: &Result<Value, Value>,
+) -> Verdict {
     let Some(&is_detached) = room.regions.as_ref().and_then(|it| it.peers.get(call.text("to"))) else {
-        return Refusals::only("room_unknown").judge(outcome).map(drop);
+        return match outcome {
+            Ok(result) if has_ended => check_announcement(result, false),
+            _ => Refusals::only("room_unknown").judge(outcome).map(drop),
+        };
     };
     let Some(result) = Refusals::default().judge(outcome)? else { return Ok(()) };
     check_announcement(result, !is_detached)?;

@@ -14,7 +14,7 @@ use super::tables::{self, Details, HAS_NOT_READ, RoomId, Row as _, number};
 use super::{Chat, NEVER_FULL, Turn, chain};
 use crate::errors::ErrorCode;
 use crate::store::rows::Source;
-use crate::wire::chat::{KIND_ERASURE, KIND_MESSAGE, MessageEvent, Outcome, Publish, Thread};
+use crate::wire::chat::{KIND_ERASURE, KIND_MESSAGE, Key, MessageEvent, Outcome, Publish, Thread};
 use crate::wire::entry::Digest;
 use crate::wire::global::{Entry, EntryId, Provenance};
 use crate::wire::rooms::{Membership, RoomKind, ShardEvent};
@@ -136,6 +136,34 @@ impl Chat {
             self.remember(turn, publish, &asked, first);
         }
         Outcome { seq: message.seq, epoch: message.epoch, chain: message.chain, ..turn.outcome() }
+    }
+
+    /// Takes a room's next position with an empty record, which the caller cuts at once.
+    #[cold]
+    pub(super) fn skip_position(&mut self, id: RoomId) {
+        let room = self.room_row(id);
+        let message = MessageEvent {
+            tenant: room.tenant,
+            room: "",
+            epoch: room.epoch,
+            seq: 1,
+            op: room.epoch,
+            index: 0,
+            time: self.timestamp,
+            author: "",
+            key: Key([0; 16]),
+            kind: KIND_MESSAGE,
+            parent: 0,
+            chain: room.chain,
+            salt: [0; 16],
+            content_type: "",
+            body: &[],
+            thread: Thread::default(),
+            erased: None,
+        };
+        tables::put_head(&mut self.forest, id, room.head + 1, &room.chain);
+        let (place, entry) = ((number(&self.forest, id), room.head + 1), Entry { message, origin: None });
+        self.forest.append(&self.scratch.record(place, &entry, 0));
     }
 
     /// Adds a message to its parent's thread and returns its reply number, or zero if it is not a reply.

@@ -3,7 +3,9 @@
 use serde_json::json;
 use tigerchat_core::chat::Limits;
 
-use super::{AP, EU, NAMES, Region, US, assert_converged, carry, create, heal, regions, world};
+use super::{
+    AP, EU, NAMES, Region, US, assert_converged, carry, create, export, heal, import, regions, world,
+};
 use crate::rooms::harness_with;
 use crate::support::users::{column, number};
 
@@ -144,4 +146,66 @@ fn a_replaced_home_cannot_delete_the_room_through_a_region_that_still_obeys_it()
     heal(all);
     assert_eq!(all[AP].bodies(), json!(["kept"]));
     assert_eq!(all[US].shared_state(), all[AP].shared_state());
+}
+
+#[test]
+fn a_mute_by_a_restored_home_leaves_the_ban_that_it_has_lost() {
+    let all = &mut world::<2>();
+    let backup = all[EU].backup();
+    all[EU].ok("ada", "member_set", json!({"user": "bob", "role": "banned"}));
+    heal(all);
+    all[EU].restore(&backup);
+    all[EU].ok("ada", "member_set", json!({"user": "bob", "muted": true}));
+    heal(all);
+    for region in all {
+        let page = region.ok("server", "members", json!({}));
+        let bob = page["members"].as_array().unwrap().iter().find(|it| it["user"] == "bob").unwrap();
+        assert_eq!(json!([bob["role"], bob["muted"]]), json!(["banned", true]));
+    }
+}
+
+/// `us` has lost the room. In `eu` its first entry has expired, and it has a member whom `ap` does not know.
+fn after_loss() -> [Region; 3] {
+    let mut all = [(EU, 1), (US, 100), (AP, 100)].map(|(at, room_messages)| {
+        Region::new(NAMES[at], harness_with(Limits { room_messages, ..Limits::tiny() }))
+    });
+    let backup = all[US].backup();
+    create(&mut all);
+    all[EU].send("ada", "later");
+    heal(&mut all);
+    all[US].restore(&backup);
+    all[EU].ok("ada", "member_set", json!({"user": "cy", "role": "moderator"}));
+    all
+}
+
+fn import_state(all: &mut [Region]) {
+    let state = export(all, EU, US).unwrap();
+    assert_eq!(import(&mut all[US], &state).unwrap()["imported"], 0);
+    assert_eq!(all[US].info("cy")["role"], "moderator");
+}
+
+#[test]
+fn the_members_of_a_copy_without_entries_end_with_it() {
+    let all = &mut after_loss();
+    import_state(all);
+    all[EU].ok("ada", "room_delete", json!({}));
+    carry(all, EU, US).unwrap();
+    all[US].ok("dee", "room_create", json!({"kind": "private"}));
+    assert_eq!(all[US].error("cy", "history", json!({})), "not_member");
+    // The skipped position survives a checkpoint and a restart.
+    assert_eq!((0..80).map(|_| all[US].send("dee", "new")).max(), Some(81));
+    let disks = all[US].backup();
+    all[US].restore(&disks);
+    assert_eq!(all[US].ok("dee", "members", json!({}))["count"], 1);
+}
+
+#[test]
+fn state_from_a_region_that_is_then_detached_reaches_the_others() {
+    let all = &mut after_loss();
+    carry(all, AP, US).unwrap();
+    carry(all, US, AP).unwrap();
+    import_state(all);
+    all[US].ok("server", "room_update", json!({"detach": "eu", "home": "us"}));
+    carry(all, US, AP).unwrap();
+    assert_eq!(all[AP].info("cy")["role"], "moderator");
 }

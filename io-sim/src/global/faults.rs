@@ -90,7 +90,7 @@ impl Run<'_> {
                     self.record(region, GlobalEvent::BackedUp);
                 }
             }
-            Step::Restore(region) if self.backups[region].is_empty() => {}
+            Step::Restore(region) if self.backups[region].is_empty() || self.recreator == Some(region) => {}
             Step::Restore(region) => self.restore(region),
             Step::Death => {
                 let dead = if self.random.chance(400_000) {
@@ -98,6 +98,7 @@ impl Run<'_> {
                 } else {
                     self.random.index(REGIONS.len())
                 };
+                let dead = (dead + usize::from(self.recreator == Some(dead))) % REGIONS.len();
                 self.dead = Some(dead);
                 self.record(dead, GlobalEvent::Fault(Fault::Death));
                 for other in self.survivors() {

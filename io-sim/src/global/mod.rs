@@ -48,6 +48,8 @@ struct Run<'a> {
     dead: Option<usize>,
     /// The region that was asked to delete a room.
     deleter: Option<usize>,
+    /// The same, if it creates the room again.
+    recreator: Option<usize>,
     wan: Wan,
     relays: Vec<Relay>,
     clients: BTreeMap<ClientId, Client>,
@@ -126,6 +128,7 @@ impl<'a> Run<'a> {
             backups: Default::default(),
             dead: None,
             deleter: None,
+            recreator: None,
             wan: Wan::default(),
             relays: Relay::all(),
             clients: BTreeMap::new(),

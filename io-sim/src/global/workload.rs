@@ -1,7 +1,7 @@
 //! What the users and the operator do in global rooms.
 //!
 //! Invariant: no two rooms of one name are created independently, because those would never merge. A room is created again
-//! only by the cluster that has just deleted it.
+//! only by the cluster that has just deleted it, and that one then neither dies nor is restored.
 
 use serde_json::{Value, json};
 
@@ -54,7 +54,8 @@ impl Run<'_> {
     }
 
     pub(super) fn note_write(&mut self, region: usize, method: &str, room: &str) {
-        if method == "room_delete" && self.random.chance(800_000) {
+        if method == "room_delete" && self.random.chance(600_000) {
+            self.recreator = Some(region);
             self.room(room).creator = Some(region);
         }
     }

@@ -24,12 +24,13 @@ pub(crate) fn judge(state: &State, call: &Call, outcome: &Result<Value, Value>, 
             _ => result.has("state", "none"),
         });
     }
+    let has_ended = state.ended_global.contains(call.room());
     let (room, mut refusals) = match state.enter_for(call) {
         Ok(room) if call.number("epoch").is_some_and(|epoch| epoch != room.epoch) => {
             return Refusals::only("epoch_mismatch").judge(outcome).map(drop);
         }
         Ok(room) => (room, Refusals::default()),
-        Err(_) if call.method == "export" && outcome.is_ok() && state.ended_global.contains(call.room()) => {
+        Err(_) if call.method == "export" && outcome.is_ok() && has_ended => {
             return outcome.iter().try_for_each(|result| global::check_announcement(result, false));
         }
         Err(refusals) => return refusals.judge(outcome).map(drop),
@@ -37,7 +38,7 @@ pub(crate) fn judge(state: &State, call: &Call, outcome: &Result<Value, Value>, 
     let receipt = call.number("seq").unwrap_or(room.head());
     match call.method {
         "history" => return history::judge(room, call, outcome),
-        "export" => return global::judge_export(room, call, outcome),
+        "export" => return global::judge_export(room, has_ended, call, outcome),
         "receipt" => {
             refusals.when(!(1..=room.head()).contains(&receipt), "position_ahead");
             room.check_retained(receipt, "position_gone", &mut refusals);

@@ -92,7 +92,7 @@ impl Chat {
                 (Field::Reaction | Field::Mention, _) => {}
                 _ => drop(self.setter_of(source, &self.version_key(id, &fact))),
             }
-            if fact.field == Field::Member {
+            if !fact.user().is_empty() {
                 self.fetch_member(source, id, fact.text);
                 self.personal(source, id, fact.text);
             }

@@ -112,8 +112,7 @@ impl Chat {
             if self.check_settings(id, &as_settings(&fact)) == Err(ErrorCode::TooManyRooms) {
                 return Err(ErrorCode::TooManyRooms);
             }
-            bytes +=
-                if fact.field == Field::Member { 2 * (MEMBER_BYTES + 2 * fact.text.len() as u64) } else { 0 };
+            bytes += if fact.user().is_empty() { 0 } else { 2 * (MEMBER_BYTES + 2 * fact.text.len() as u64) };
         }
         self.check_row_space(if bytes > 0 { Claim::Bulk(bytes) } else { Claim::Ordinary })
     }

@@ -34,8 +34,8 @@ use crate::wire::rooms::{KIND_EDIT, Texts};
 const ITEMS_MAX: u32 = 256;
 const BYTES_MAX: usize = 32 * 1024;
 const DELETIONS_MAX: usize = 256;
-/// The tag of the place after the items of state.
-const AFTER_STATE: U64 = U64::MAX_VALUE;
+/// What stands for a chain value in the place after the items of state.
+const AFTER_STATE: Digest = Digest([u8::MAX; 32]);
 
 /// The items of a batch.
 struct Items {
@@ -62,8 +62,12 @@ impl Items {
     }
 }
 
-fn tag_of(chain: &Digest) -> U64 {
-    U64::from_bytes(*chain.0.first_chunk().expect("32 bytes"))
+/// A copy may have members or settings whose entries only a detached region had. Its tags then change, so that the
+/// other peers read its state again.
+fn tag_of(row: &GlobalRow, chain: &Digest) -> U64 {
+    let mut tag = *chain.0.first_chunk().expect("32 bytes");
+    tag[0] = if row.has_gap > 0 { !row.roles.detached } else { u8::MAX };
+    U64::from_bytes(tag)
 }
 
 #[cold]
@@ -155,21 +159,21 @@ impl Chat {
     fn fill(&self, id: RoomId, items: &mut Items, blocks: &mut dyn Blocks) -> Result<(), Unanswered> {
         let (Place { seq, tag }, base, first, room) =
             (items.end, self.base(id), self.first(id), self.room_row(id));
-        let (at, has_state) =
-            (base.saturating_add(seq.get()), first > base + 1 || GlobalRow::at(&self.forest, id).has_gap > 0);
+        let (at, row) = (base.saturating_add(seq.get()), GlobalRow::at(&self.forest, id));
+        let (has_state, after_state) = (first > base + 1 || row.has_gap > 0, tag_of(row, &AFTER_STATE));
         let is_valid = match at {
-            _ if at < first => at + 1 == first && (seq > 0 || tag == AFTER_STATE),
-            _ if at >= room.head => at == room.head && tag == tag_of(&room.chain),
-            _ => tag == history::read_one(self, (id, at), blocks, |record| Ok(tag_of(&record.chain)))?,
+            _ if at < first => at + 1 == first && after_state == if seq > 0 { tag | !0xff } else { tag },
+            _ if at >= room.head => at == room.head && tag == tag_of(row, &room.chain),
+            _ => tag == history::read_one(self, (id, at), blocks, |record| Ok(tag_of(row, &record.chain)))?,
         };
         if is_valid || !has_state {
             return self.put_entries(id, if is_valid { at + 1 } else { first }, items, blocks);
         }
-        let cursor = if seq == 0 { tag.get().wrapping_add(1) } else { 0 };
+        let cursor = if seq == 0 && tag >> 63 == 0 { tag.get() + 1 } else { 0 };
         items.is_gap = at < first - 1 && cursor <= 1;
         let mut source = Source::new(blocks);
         self.put_state(&mut source, (id, cursor), items);
-        let place = Place { seq: (first - 1 - base).into(), tag: AFTER_STATE };
+        let place = Place { seq: (first - 1 - base).into(), tag: after_state };
         items.put(&Item { head: ItemHead { place, ..ItemHead::default() }, ..Item::default() });
         items.has_more = true;
         Ok(source.check()?)
@@ -257,7 +261,10 @@ impl Chat {
             .as_ref()
             .is_some_and(|it| it.was_erased && !it.is_announced && !self.is_of_erased(source, id, it));
         let head = ItemHead {
-            place: Place { seq: entry.seq.into(), tag: tag_of(&entry.chain) },
+            place: Place {
+                seq: entry.seq.into(),
+                tag: tag_of(GlobalRow::at(&self.forest, id), &entry.chain),
+            },
             origin: entry.origin.map(|(origin, _)| *origin).unwrap_or_default(),
             target: trace.map(|it| it.target).unwrap_or_default(),
             kind: entry.kind,

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use crate::chat::names::is_user_name;
 use crate::chat::state::{Chat, Turn};
-use crate::chat::tables::{self, GlobalRow, HAS_NOT_READ, RoomId, Row as _, STAYS_READER};
+use crate::chat::tables::{self, GlobalRow, RoomId, Row as _, STAYS_READER};
 use crate::store::rows::Source;
 use crate::wire::chat::{KIND_MESSAGE, Publish};
 use crate::wire::global::{EntryId, Fact, Field, Item, KIND_STATE};
@@ -21,7 +21,7 @@ pub(super) fn is_valid(fact: &Fact<'_>, kind: u8, regions: usize) -> bool {
     match (fact.field, kind) {
         (Field::Mention, _) => matches!(kind, KIND_MESSAGE | KIND_EDIT) && is_user_name(fact.text),
         (Field::Reaction, _) => kind == KIND_REACTION && fact.text.len() <= EMOJI_MAX,
-        (Field::Member, KIND_STATE | KIND_ROOM | KIND_MEMBER) => {
+        (Field::Member | Field::Mute, KIND_STATE | KIND_ROOM | KIND_MEMBER) => {
             is_user_name(fact.text) && Role::from_code(fact.code & !STAYS_READER).is_ok()
         }
         (Field::Title, KIND_STATE | KIND_ROOM) => fact.text.len() <= TITLE_MAX,
@@ -45,19 +45,6 @@ pub(super) fn as_settings<'a>(fact: &Fact<'a>) -> Settings<'a> {
 }
 
 impl Chat {
-    /// The id of the entry that this region has just appended.
-    fn newest_id(&self, id: RoomId) -> EntryId {
-        let row = GlobalRow::at(&self.forest, id);
-        EntryId { run: row.run, ..EntryId::at(row.highest.get()) }
-    }
-
-    /// Stores a member or a setting that this entry has set.
-    #[inline(never)]
-    pub(super) fn record_fact(&mut self, id: RoomId, fact: &Fact<'_>) {
-        self.put_fact(id, fact);
-        self.put_version(id, fact, self.newest_id(id));
-    }
-
     /// Stores what a change has done, so that it can be exported.
     #[cold]
     pub(in crate::chat) fn record_facts(&mut self, entry: &Publish<'_>, change: &Change<'_>) {
@@ -72,11 +59,10 @@ impl Chat {
                 members
                     .iter()
                     .filter(|(_, role)| *role != Role::None)
-                    .for_each(|(user, _)| self.record_member(id, user));
+                    .for_each(|(user, _)| self.record_member(id, user, true, None));
             }
             Change::Update(settings) => self.record_settings(id, &settings),
-            Change::Member { user, .. } => self.record_member(id, user),
-            Change::Depart => self.record_member(id, entry.user),
+            Change::Depart => self.record_member(id, entry.user, true, None),
             Change::React { emoji, is_on, .. } => {
                 let emoji = fingerprint(&plain_emoji(emoji));
                 self.put_fact(id, &Fact { code: is_on.into(), ..Fact::of(Field::Reaction, emoji) });
@@ -85,22 +71,9 @@ impl Chat {
             Change::Edit { .. } => {
                 self.note_latest((id, self.base(id) + entry.parent), ("", self.newest_id(id)), 0);
             }
-            Change::Report => {}
+            // Only `set_member` knows what it has changed.
+            Change::Member { .. } | Change::Report => {}
         }
-    }
-
-    #[inline(never)]
-    fn record_member(&mut self, id: RoomId, user: &str) {
-        let row = self.standing(&mut Source::fetched(), id, user).unwrap_or_default().row;
-        self.record_fact(
-            id,
-            &Fact {
-                field: Field::Member,
-                code: row.role & !HAS_NOT_READ,
-                number: row.muted_until.get(),
-                text: user,
-            },
-        );
     }
 
     #[inline(never)]
@@ -132,7 +105,7 @@ impl Chat {
                 continue;
             }
             match fact.field {
-                Field::Member => self.apply_member(turn, id, &fact, feed),
+                Field::Member | Field::Mute => self.apply_member(turn, id, &fact, feed),
                 Field::Home => GlobalRow::at_mut(&mut self.forest, id).roles.home = fact.number as u8,
                 Field::Detached => {
                     self.detach(turn, id, fact.number as u8);
@@ -151,10 +124,13 @@ impl Chat {
     fn apply_member(&mut self, turn: Turn, id: RoomId, fact: &Fact<'_>, feed: &mut Vec<u8>) {
         let mut member = self.member(&mut Source::fetched(), id, fact.text).unwrap_or_default();
         let role = Role::from_code(fact.code & !STAYS_READER).expect("it was checked");
-        let joins = role.is_member() && !member.row.role().is_member();
-        self.put_role(turn, id, &mut member.row, role);
-        member.row.set(STAYS_READER, fact.code & STAYS_READER != 0);
-        member.row.muted_until.set(fact.number);
+        let joins = fact.field == Field::Member && role.is_member() && !member.row.role().is_member();
+        if fact.field == Field::Mute {
+            member.row.muted_until.set(fact.number);
+        } else {
+            self.put_role(turn, id, &mut member.row, role);
+            member.row.set(STAYS_READER, fact.code & STAYS_READER != 0);
+        }
         self.store_member(id, fact.text, &member);
         self.announce_member(id, fact.text, feed);
         if joins {

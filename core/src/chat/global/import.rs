@@ -32,7 +32,8 @@ fn is_valid(item: &Item<'_>, regions: usize) -> bool {
         KIND_STATE => 0..=1,
         KIND_MESSAGE | KIND_EDIT => 0..=MENTIONS_MAX,
         KIND_ERASURE => 0..=0,
-        KIND_REACTION | KIND_MEMBER => 1..=1,
+        KIND_REACTION => 1..=1,
+        KIND_MEMBER => 1..=2,
         KIND_ROOM => 0..=FACTS_MAX,
         _ => return false,
     };
@@ -139,7 +140,7 @@ impl Chat {
             GlobalRow::at_mut(&mut self.forest, id).confirmed[peer].set(0);
             self.notify_relays(turn, id);
         } else if let Some(home) = deleter {
-            self.check_row_space(Claim::Reserve)?;
+            self.check_row_space(Claim::Reserve).and(self.check_removal(id))?;
             self.put_ended(subject.tenant, subject.room, room, home);
             self.delete_unchecked(turn, id, subject.room, feed);
             return Ok(true);

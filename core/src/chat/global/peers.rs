@@ -32,9 +32,7 @@ impl Chat {
     ) -> Result<Option<Roles>, Refusal> {
         let id = id.filter(|id| self.is_global(*id));
         match (*change, regions, id) {
-            (Change::Create { settings, .. }, Some(_), _) | (Change::Update(settings), _, Some(_))
-                if settings.retain_until_read == Some(true) =>
-            {
+            (Change::Create { settings, .. }, Some(_), _) if settings.retain_until_read == Some(true) => {
                 Err(UnfitRegions::UntilRead.into())
             }
             (Change::Create { kind, .. }, Some(&RegionChange { regions, home, .. }), _) => {

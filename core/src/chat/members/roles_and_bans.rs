@@ -92,6 +92,9 @@ impl Chat {
         {
             self.remove_table_member(id, slot);
         }
+        if self.is_global(id) {
+            self.record_member(id, user, role.is_some() || (new, stays_reader) != (old, was_reader), mute);
+        }
         self.trim_read(id, joins);
         self.announce_member(id, user, feed);
         if joins {

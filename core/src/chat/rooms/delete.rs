@@ -28,6 +28,7 @@ impl Chat {
         if room.epoch != epoch {
             return Err(refused(ErrorCode::EpochMismatch));
         }
+        self.check_removal(id).map_err(refused)?;
         // A detached copy is nobody else's concern.
         if let Some(&row) = tables::global(&self.forest, id).filter(|it| !it.roles.is_detached(it.roles.own))
         {
@@ -36,6 +37,19 @@ impl Chat {
         }
         self.delete_unchecked(turn, id, name, feed);
         Ok(outcome)
+    }
+
+    /// A room's rows end when the base of its slot moves. A copy that has imported only state needs a record for that.
+    fn has_only_state(&self, id: RoomId) -> bool {
+        self.is_global(id) && self.room_row(id).head == self.base(id)
+    }
+
+    pub(in crate::chat) fn check_removal(&self, id: RoomId) -> Result<(), ErrorCode> {
+        if self.has_only_state(id) && !self.forest.admits_erasure(0) {
+            Err(ErrorCode::StorageFull)
+        } else {
+            Ok(())
+        }
     }
 
     pub(in crate::chat) fn delete_unchecked(
@@ -58,6 +72,9 @@ impl Chat {
 
     #[inline(never)]
     pub(in crate::chat) fn remove_room(&mut self, id: RoomId, name: &str, feed: &mut Vec<u8>) {
+        if self.has_only_state(id) {
+            self.skip_position(id);
+        }
         let room @ Room { tenant, .. } = self.room_row(id);
         self.presence.clear(&mut self.forest, id, |forest, user| {
             presence::depart(forest, (&mut self.quotas, &mut self.long_names), (id, user), feed);

@@ -9,6 +9,7 @@ use crate::chat::tables::{self, Details, RoomId, Row as _, SettingsRow, Text};
 use crate::chat::{Chat, Refusal, Turn};
 use crate::errors::ErrorCode;
 use crate::wire::chat::{Outcome, Publish};
+use crate::wire::global::UnfitRegions;
 use crate::wire::people::person_id;
 use crate::wire::rooms::{META_MAX, Role, Settings, TITLE_MAX};
 
@@ -29,6 +30,9 @@ impl Chat {
         let role = if is_moderation { Role::Moderator } else { Role::Owner };
         self.require_role(turn, id, entry.user, role)?;
         self.require_home(id)?;
+        if settings.retain_until_read == Some(true) && self.is_global(id) {
+            return Err(UnfitRegions::UntilRead.into());
+        }
         self.check_settings(Some(id), settings)?;
         if turn.is_strict() && self.has_settings(id, settings) {
             return Ok(self.keep_unchanged(turn, id, entry)?);

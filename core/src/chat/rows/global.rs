@@ -11,7 +11,7 @@ use super::people::person_key;
 use super::{Tag, key_of};
 use crate::chat::names::{StoredName, is_long_name};
 use crate::chat::state::{Chat, SECOND, Turn};
-use crate::chat::tables::{self, GlobalRow, RoomId, Row as _};
+use crate::chat::tables::{self, GlobalRow, HAS_NOT_READ, RoomId, Row as _};
 use crate::store::rows::{Bytes, Life, Source, concat, pack, unpack};
 use crate::types::TenantId;
 use crate::wire::chat::{KIND_ERASURE, KIND_MESSAGE, Key, MessageEvent};
@@ -280,6 +280,36 @@ impl Chat {
             self.life_of(entry),
         );
         self.forest.rows.put(&key, life, &pack(&[fact.number, fact.code.into()]));
+    }
+
+    /// The id of the entry that this region has just appended.
+    pub(in crate::chat) fn newest_id(&self, id: RoomId) -> EntryId {
+        let row = GlobalRow::at(&self.forest, id);
+        EntryId { run: row.run, ..EntryId::at(row.highest.get()) }
+    }
+
+    /// Stores a member or a setting that this entry has set.
+    #[inline(never)]
+    pub(in crate::chat) fn record_fact(&mut self, id: RoomId, fact: &Fact<'_>) {
+        self.put_fact(id, fact);
+        self.put_version(id, fact, self.newest_id(id));
+    }
+
+    /// A role and a mute are separate facts, so that a change of one does not undo a concurrent change of the other.
+    #[cold]
+    pub(in crate::chat) fn record_member(
+        &mut self,
+        id: RoomId,
+        user: &str,
+        sets_role: bool,
+        mute: Option<u64>,
+    ) {
+        if sets_role {
+            let code =
+                self.standing(&mut Source::fetched(), id, user).unwrap_or_default().row.role & !HAS_NOT_READ;
+            self.record_fact(id, &Fact { code, text: user, ..Fact::of(Field::Member, 0) });
+        }
+        mute.inspect(|until| self.record_fact(id, &Fact { text: user, ..Fact::of(Field::Mute, *until) }));
     }
 
     /// The fingerprint of a reaction's emoji.

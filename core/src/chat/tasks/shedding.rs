@@ -111,6 +111,10 @@ impl Chat {
     }
 
     pub(super) fn shed(&mut self, id: RoomId) {
+        if self.check_removal(id).is_err() {
+            // It keeps its slot, but is no longer served.
+            return;
+        }
         let name = alloc::string::String::from(tables::room_name(&self.forest, id));
         self.remove_room(id, &name, &mut Vec::new());
         if let Some(anchor) =

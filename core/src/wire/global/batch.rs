@@ -158,7 +158,7 @@ impl<'a> Item<'a> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Field {
-    /// `text` is the user, `code` their role with its flags, and `number` the end of their mute.
+    /// `text` is the user, and `code` their role with its flags.
     Member,
     Title,
     Meta,
@@ -171,14 +171,17 @@ pub(crate) enum Field {
     /// `number` is the fingerprint of the emoji in `text`, and `code` is 1 if it is added.
     Reaction,
     Mention,
+    /// `text` is the user, and `number` the end of their mute.
+    Mute,
 }
 
 impl Field {
     pub(crate) fn from_code(code: u8) -> Option<Self> {
         use Field::{
-            Detached, Home, Immutable, Member, Mention, Meta, Reaction, RetainBytes, SlowMode, Title,
+            Detached, Home, Immutable, Member, Mention, Meta, Mute, Reaction, RetainBytes, SlowMode, Title,
         };
-        let all = [Member, Title, Meta, SlowMode, RetainBytes, Immutable, Home, Detached, Reaction, Mention];
+        let all =
+            [Member, Title, Meta, SlowMode, RetainBytes, Immutable, Home, Detached, Reaction, Mention, Mute];
         all.get(usize::from(code)).copied()
     }
 }
@@ -202,7 +205,7 @@ impl<'a> Fact<'a> {
 
     /// The user whom it is about, or the empty name.
     pub(crate) fn user(&self) -> &'a str {
-        if self.field == Field::Member { self.text } else { "" }
+        if matches!(self.field, Field::Member | Field::Mute) { self.text } else { "" }
     }
 
     #[inline(never)]
