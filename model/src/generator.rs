@@ -86,6 +86,7 @@ pub(crate) struct Context<'a> {
     pub(crate) floors: &'a Floors,
     /// The limit of a body that `connect` has announced.
     pub(crate) body_max: usize,
+    pub(crate) frame_max: usize,
 }
 
 impl Context<'_> {
@@ -274,7 +275,7 @@ impl Generator {
             let keeps_settings = self.percent(10);
             let members = call.members.as_object_mut().expect("it has one");
             members.retain(|name, _| name != "kind" && (keeps_settings || !SETTINGS.contains(&&**name)));
-        } else if call.gives("regions") && self.percent(4) {
+        } else if call.gives("regions") && self.percent(4) && context.frame_max >= 16 * 1024 {
             call.members["members"] = (0..49).map(|at| format!("{at:~<255}")).collect();
         } else if call.method == "react" && self.percent(60) {
             // Reactions pile up on one message, towards their limit.

@@ -75,6 +75,7 @@ struct Client {
     login: Login,
     floors: Floors,
     body_max: usize,
+    frame_max: usize,
     /// Its edge had the features of release 2 at the login.
     is_early: bool,
     cluster: Option<String>,
@@ -132,6 +133,7 @@ impl Workload {
                 login,
                 floors: Floors::default(),
                 body_max: 0,
+                frame_max: 0,
                 is_early: false,
                 cluster: None,
                 offset: 0,
@@ -327,7 +329,7 @@ impl Workload {
                 }
                 continue;
             }
-            let (setup, auditor, Client { login, floors, body_max, .. }) =
+            let (setup, auditor, &Client { ref login, ref floors, body_max, frame_max, .. }) =
                 (&self.setup, &self.auditor, client);
             let ms = (now / MILLISECOND).saturating_add_signed(client.offset);
             let choose = match client.is_early {
@@ -338,7 +340,7 @@ impl Workload {
             };
             let call = choose(
                 &mut self.generator,
-                Context { setup, auditor, client: index, login, now: ms, floors, body_max: *body_max },
+                Context { setup, auditor, client: index, login, now: ms, floors, body_max, frame_max },
             );
             let mut others = self.clients.iter().filter_map(|client| client.attempt.as_ref());
             if !others.any(|it| it.call.excludes(&call) || call.excludes(&it.call)) {
@@ -490,6 +492,7 @@ impl Workload {
         client.is_early = is_early;
         self.setup.regions = Regions::of_session(session).or(self.setup.regions.take());
         client.body_max = session["limits"].number("body") as usize;
+        client.frame_max = session["limits"].number("frame") as usize;
         client.offset = session.number("server_time") as i64 - (now / MILLISECOND) as i64;
         (client.link, client.cluster) = (Link::Ready, session["cluster"].as_str().map(str::to_owned));
         self.seen.push(Seen::Connected(index, client.login.clone()));
