@@ -122,9 +122,7 @@ fn a_dead_home_is_replaced_and_learns_that_when_it_returns() {
 
 #[test]
 fn an_erased_title_goes_also_where_its_entry_has_expired() {
-    let all = &mut [(EU, 100), (US, 1)].map(|(at, room_messages)| {
-        Region::new(NAMES[at], harness_with(Limits { room_messages, ..Limits::tiny() }))
-    });
+    let all = &mut keeping([100, 1]);
     create(all);
     all[EU].send("ada", "later");
     heal(all);
@@ -166,9 +164,7 @@ fn a_mute_by_a_restored_home_leaves_the_ban_that_it_has_lost() {
 
 /// `us` has lost the room. In `eu` its first entry has expired, and it has a member whom `ap` does not know.
 fn after_loss() -> [Region; 3] {
-    let mut all = [(EU, 1), (US, 100), (AP, 100)].map(|(at, room_messages)| {
-        Region::new(NAMES[at], harness_with(Limits { room_messages, ..Limits::tiny() }))
-    });
+    let mut all = keeping([1, 100, 100]);
     let backup = all[US].backup();
     create(&mut all);
     all[EU].send("ada", "later");
@@ -208,4 +204,24 @@ fn state_from_a_region_that_is_then_detached_reaches_the_others() {
     all[US].ok("server", "room_update", json!({"detach": "eu", "home": "us"}));
     carry(all, US, AP).unwrap();
     assert_eq!(all[AP].info("cy")["role"], "moderator");
+}
+
+#[test]
+fn a_title_that_a_detached_region_has_erased_goes_through_a_copy_that_lacks_its_entry() {
+    let all = &mut keeping([100, 1, 100]);
+    create(all);
+    all[EU].send("ada", "later");
+    heal(all);
+    all[AP].ok("ada", "erase", json!({"seq": 1}));
+    carry(all, AP, US).unwrap();
+    all[US].ok("server", "room_update", json!({"detach": "ap"}));
+    carry(all, US, EU).unwrap();
+    assert_eq!(all[EU].info("ada")["title"], "");
+}
+
+/// Regions that keep these numbers of entries in a room.
+fn keeping<const N: usize>(counts: [u32; N]) -> [Region; N] {
+    std::array::from_fn(|at| {
+        Region::new(NAMES[at], harness_with(Limits { room_messages: counts[at], ..Limits::tiny() }))
+    })
 }

@@ -150,8 +150,10 @@ impl Chat {
             _ => is_unseen,
         };
         if !is_new {
-            if kind == KIND_ERASURE {
+            if kind == KIND_ERASURE && self.text_setters(source, id).contains(&item.head.target) {
                 self.retract_texts(id, item.head.target);
+                // No entry of this copy tells the other peers.
+                GlobalRow::at_mut(&mut self.forest, id).has_gap |= u8::from(target.is_none());
             }
             self.forest.note_removal();
             return Ok(false);
