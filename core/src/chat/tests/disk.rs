@@ -84,9 +84,9 @@ pub(super) fn assert_written(chat: &Chat) {
             .used_slots(table)
             .for_each(|slot| fresh.slot_mut(table, slot).copy_from_slice(chat.forest.slot(table, slot)));
     }
+    // The counters that have a copy in memory are overwritten below.
+    *Counters::at_mut(&mut fresh, 0) = *Counters::at(&chat.forest, 0);
     Counters::at_mut(&mut fresh, 0).set_release(chat.release);
-    Counters::at_mut(&mut fresh, 0).set_frozen_until(Counters::at(&chat.forest, 0).frozen_until());
-    Counters::at_mut(&mut fresh, 0).hurry = Counters::at(&chat.forest, 0).hurry;
     for id in 0..chat.rooms.len() {
         let name = tables::room_name_bytes(&chat.forest, id).expect("a room has a name");
         tables::put_room(&mut fresh, id, &tables::room(&chat.forest, id), name);

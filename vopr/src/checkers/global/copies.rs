@@ -173,10 +173,10 @@ impl Run {
                 copy.first = *first;
             }
             GlobalEvent::DeletionRequested { room } => {
-                self.condemned.extend(copies[room].room.map(|it| (it, at)))
+                self.condemned.extend(copies[room].room.map(|it| (it, at)));
             }
             GlobalEvent::Deleted { room } => {
-                region.state.deleted.extend(copies.remove(room).and_then(|it| it.room))
+                region.state.deleted.extend(copies.remove(room).and_then(|it| it.room));
             }
             GlobalEvent::BackedUp => region.backups.push(region.state.clone()),
             GlobalEvent::Restored { backup } => {

@@ -90,7 +90,7 @@ impl Returned<'_> {
         let Some(id) = remedy.returned else { return Ok(()) };
         match self.entries.iter().find(|it| it.0 == id) {
             Some(&(_, seq)) if remedy.kind == RemedyKind::Erase => {
-                (remedy.epoch, remedy.number) = (self.epoch, seq)
+                (remedy.epoch, remedy.number) = (self.epoch, seq);
             }
             Some(_) => remedy.epoch = self.epoch,
             None if remedy.kind == RemedyKind::DeleteRoom => {
