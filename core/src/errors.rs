@@ -82,6 +82,7 @@ registry! {
     TooManyRevocations = 11019, "too_many_revocations", false, "the shard has reached its limit of revocations", "ask the operator to raise it with `tigerchat capacity`";
     SignalTooLarge = 11020, "signal_too_large", false, "the body of a signal is larger than 1024 bytes", "send a smaller body, or publish it";
     TooManyBlocks = 11021, "too_many_blocks", false, "the user has blocked 5000 users", "unblock one first";
+    TooManyDevices = 11022, "too_many_devices", false, "the user has 10 devices", "remove one first";
     NoLeader = 12001, "no_leader", true, "the shard has no reachable primary right now", "retry with the same key";
     OutcomeUnknown = 12002, "outcome_unknown", true, "the command may or may not have been committed", "retry with the same key";
     Behind = 12003, "behind", true, "no reachable replica has caught up with your position", "retry after a pause";
@@ -111,6 +112,10 @@ registry! {
     Blocked = 13017, "blocked", false, "another user has blocked this user", "do not write to that user, or add them to a room";
     NotHome = 13018, "not_home", false, "only a global room's home region changes its members and settings, or deletes it", "send the command to the region in `home`";
     RegionDetached = 13019, "region_detached", false, "the region has been detached from this global room", "use another of the room's regions";
+    RoomEncrypted = 13020, "room_encrypted", false, "the room is end-to-end encrypted, and takes no plain text", "use a client with encryption, which gives `basis`";
+    BasisStale = 13021, "basis_stale", false, "`basis` is not the room's latest fence", "read the room up to `seq`, and encrypt again";
+    NotEncrypted = 13022, "not_encrypted", false, "the room is not end-to-end encrypted", "use a room that was created with `encrypted`";
+    DeviceUnknown = 13023, "device_unknown", false, "the user has no such device", "list the devices again";
     PositionGone = 14001, "position_gone", false, "retention removed this position; first is the oldest retained position", "resubscribe from first";
     EpochMismatch = 14002, "epoch_mismatch", false, "the room was recreated after this cursor was issued", "drop the local copy and resubscribe";
     PositionAhead = 14003, "position_ahead", false, "the position is beyond the head of the room", "resubscribe from the head";

@@ -123,7 +123,7 @@ impl Auditor {
         if setup.shares.is_some() || setup.has_tenant_share {
             1
         } else if call.method == "direct_open" && answer.outcome.is_err() {
-            self.shards.home(self.shards.latest().direct_ids.get(&call.direct_users()).map_or("@", |id| id))
+            self.shards.home(self.shards.latest().direct_ids.get(&call.direct_room()).map_or("@", |id| id))
         } else {
             self.shards.home(room_of(call, answer))
         }

@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde_json::{Map, Value};
 
+use crate::encryption::DEVICE_WRITES;
 use crate::json::{self, Members as _};
 use crate::shards::Floors;
 
@@ -79,7 +80,7 @@ pub(crate) struct Call {
     pub(crate) mistake: Option<&'static str>,
 }
 
-pub(crate) const WRITES: [&str; 19] = [
+pub(crate) const WRITES: [&str; 23] = [
     "publish",
     "edit",
     "erase",
@@ -99,6 +100,10 @@ pub(crate) const WRITES: [&str; 19] = [
     "unblock",
     "report",
     "user_delete",
+    "handshake",
+    "device_set",
+    "device_remove",
+    "key_package_claim",
 ];
 
 impl Call {
@@ -109,6 +114,7 @@ impl Call {
     /// Whether it only sets a state. It has no key, so an edge may execute it twice.
     pub(crate) fn sets_state(&self) -> bool {
         matches!(self.method, "inbox_set" | "user_set" | "block" | "unblock")
+            || DEVICE_WRITES.contains(&self.method)
     }
 
     /// Whether another call must not be in its round. A revocation would close its connection, and no reply tells the
@@ -149,6 +155,10 @@ impl Call {
     /// The users of the room that `direct_open` asks for.
     pub(crate) fn direct_users(&self) -> BTreeSet<String> {
         self.names("users").chain((!self.is_admin()).then_some(self.user())).map(str::to_owned).collect()
+    }
+
+    pub(crate) fn direct_room(&self) -> (BTreeSet<String>, bool) {
+        (self.direct_users(), self.is_set("encrypted"))
     }
 
     pub(crate) fn is_set(&self, name: &str) -> bool {

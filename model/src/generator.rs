@@ -14,7 +14,7 @@ use crate::people::reports::REPORTS;
 use crate::request::SETTINGS;
 use crate::shards::Floors;
 use crate::state::{MESSAGE, Role, Room, State};
-use crate::{Method, Setup};
+use crate::{Method, Setup, encryption};
 
 const USERS: [&str; 5] = ["ada", "bob", "cy", "dee", "eve"];
 const ROOMS: [&str; 4] = ["api.a", "api.a", "api.b", "api.c"];
@@ -37,6 +37,9 @@ fn weight(method: &str) -> u64 {
         "room_open" | "room_create" | "direct_open" | "room_delete" | "receipt" => 2,
         "user_set" | "unblock" | "report" => 2,
         "import" | "confirm" => 1,
+        "device_remove" => 1,
+        "devices" | "key_package_claim" | "handshake" => 2,
+        "device_set" => 3,
         "export" => 5,
         "block" | "inbox_set" => 5,
         "room_info" | "members" | "signal" | "room_update" | "rooms" | "edit" => 5,
@@ -375,6 +378,7 @@ impl Generator {
                 "room_create" | "room_open" if is_missing => 500,
                 "publish" if context.floods() => 150,
                 "room_update" if state.rooms.get(room).is_some_and(|room| context.may_expire(room)) => 400,
+                "handshake" if state.rooms.get(room).is_some_and(|it| it.is_encrypted) => 70,
                 "subscribe" if is_subscribed => 1,
                 "signal" if !is_subscribed => 1,
                 _ => 10,
@@ -469,8 +473,47 @@ impl Generator {
                 let chance = if call.text("order") == "merged" { 25 } else { 2 };
                 self.percent(chance).then(|| self.position(room, call).into())
             }
+            _ => self.of_encryption(context, room, call, name),
+        }
+    }
+
+    fn of_encryption(&mut self, context: Context<'_>, room: &Room, call: &Call, name: &str) -> Option<Value> {
+        let mut devices =
+            context.state().people.devices.of(call.members["user"].as_str().unwrap_or(call.user()));
+        match name {
+            "encrypted" => self
+                .percent(if call.text("kind") == "open" || call.gives("regions") { 2 } else { 35 })
+                .then_some(true.into()),
+            "basis" => (call.method == "handshake" || self.percent(if room.is_encrypted { 95 } else { 1 }))
+                .then(|| json!(if self.percent(90) { encryption::basis(room) } else { self.seq(room) })),
+            "fence" | "replace" => self.percent(60).then(|| self.percent(70).into()),
+            "user" if call.method == "device_remove" && self.percent(60) => {
+                context.is_stateless().then(|| call.user().into())
+            }
+            "device" => {
+                let known = self.pick_any(devices.map(|(id, _)| id.to_owned())).filter(|_| self.percent(80));
+                Some(known.unwrap_or_else(|| format!("{:032x}", self.below(16))).into())
+            }
+            "version" => {
+                let stored =
+                    devices.find(|(id, _)| *id == call.text("device")).map_or(0, |(_, it)| it.version);
+                Some(json!((stored + self.pick(&[0, 1, 1, 1, 1, 2])).max(1)))
+            }
+            "data" => Some(self.base64(12)),
+            "certificate" => self.percent(90).then(|| self.base64(24)),
+            "last_resort" => self.percent(60).then(|| self.base64(480)),
+            "key_packages" => {
+                self.percent(70).then(|| (0..=self.below(3)).map(|_| self.base64(240)).collect())
+            }
             _ => self.of_people(context, room, call, name),
         }
+    }
+
+    /// Unique bytes, often exactly `most`.
+    fn base64(&mut self, most: usize) -> Value {
+        self.serial += 1;
+        let width = self.pick(&[12, most / 3 * 4]);
+        format!("{:A<width$}", self.serial).into()
     }
 
     /// The members about users and their inboxes.
@@ -488,7 +531,7 @@ impl Generator {
                 Some(blocked.map_or_else(|| self.user(), str::to_owned).into())
             }
             ("block", "user") => Some(self.user().into()),
-            ("users", "users") => Some((0..=self.below(5)).map(|_| self.user()).collect()),
+            ("users" | "devices", "users") => Some((0..=self.below(5)).map(|_| self.user()).collect()),
             (_, "mentions") => self.percent(45).then(|| {
                 // Protobuf has no empty list.
                 (0..self.below(5).max(context.is_typed().into())).map(|_| self.user()).collect()

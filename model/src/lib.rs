@@ -13,6 +13,7 @@
 //! | `changes` | the copies that consumers of the change stream build |
 //! | `people` | profiles, blocks, reports, exports and deletions |
 //! | `global` | global rooms, without their peers |
+//! | `encryption` | fences, handshakes, devices and key packages |
 //! | `request` | refusals that depend only on the command and its token |
 //! | `terminal` | the client of the line protocol |
 //! | `shards` | each shard's states, and floors |
@@ -22,6 +23,7 @@
 mod auditor;
 mod call;
 mod changes;
+mod encryption;
 mod generator;
 mod global;
 mod json;

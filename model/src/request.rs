@@ -3,7 +3,7 @@
 use crate::call::Call;
 use crate::people::PROFILE;
 use crate::refusals::Refusals;
-use crate::{Setup, global};
+use crate::{Setup, encryption, global};
 
 pub(crate) const POSITIONS: [&str; 5] = ["from", "after", "before", "around", "since_time"];
 pub(crate) const SETTINGS: [&str; 6] =
@@ -13,6 +13,7 @@ pub(crate) fn refusals(call: &Call, setup: &Setup) -> Refusals {
     let mut refusals = Refusals::default();
     check_members(call, setup, &mut refusals);
     global::check_request(call, setup, &mut refusals);
+    encryption::check_request(call, &mut refusals);
     call.mistake.into_iter().for_each(|error| refusals.when(true, error));
     let is_of_connection = ["refresh", "subscribe", "unsubscribe"].contains(&call.method);
     refusals.when(call.acting.is_some() && is_of_connection, "malformed");
@@ -61,7 +62,7 @@ fn has_right(call: &Call) -> bool {
     let may = |right| call.login.may(right, call.room());
     match call.method {
         "subscribe" | "history" | "presence" | "receipt" | "room_info" | "members" | "read" => may("read"),
-        "inbox_set" | "report" => may("read"),
+        "inbox_set" | "report" | "handshake" => may("read"),
         "publish" | "edit" | "erase" | "react" | "signal" => may("write"),
         "room_open" => may("write") || may("manage"),
         // No pattern of the generator tells direct rooms apart.
@@ -76,7 +77,14 @@ fn has_right(call: &Call) -> bool {
         "export" if !may("read") => false,
         "export" | "import" | "confirm" => call.is_admin() && call.login.token.is_relay && may("manage"),
         "changes" => call.is_admin(),
-        "user_set" | "block" | "unblock" | "blocks" if call.login.token.is_server && !may("write") => false,
+        "device_remove" if call.gives("user") && call.text("user") != call.user() => {
+            call.is_admin() && may("manage")
+        }
+        "user_set" | "block" | "unblock" | "blocks" | "device_set" | "device_remove"
+            if call.login.token.is_server && !may("write") =>
+        {
+            false
+        }
         "user_set" => call.is_admin() || !call.gives("user") || call.text("user") == call.user(),
         "user_export" => call.is_admin() && may("manage") && may("read"),
         "revoke" | "user_delete" | "user_deletion" => call.is_admin() && may("manage"),

@@ -17,6 +17,7 @@ pub(crate) const EDIT: u64 = 3;
 pub(crate) const REACTION: u64 = 4;
 pub(crate) const MEMBER: u64 = 5;
 pub(crate) const SETTINGS: u64 = 6;
+pub(crate) const HANDSHAKE: u64 = 7;
 pub(crate) const SECOND: u64 = 1_000_000_000;
 
 #[derive(Clone, Debug, Default)]
@@ -29,7 +30,8 @@ pub(crate) struct State {
     pub(crate) deleted: BTreeSet<(String, u64)>,
     /// The names of those that were global.
     pub(crate) ended_global: BTreeSet<String>,
-    pub(crate) direct_ids: BTreeMap<BTreeSet<String>, String>,
+    /// By their users, and by whether they are encrypted.
+    pub(crate) direct_ids: BTreeMap<(BTreeSet<String>, bool), String>,
     /// Each key's first use, the latest last.
     pub(crate) keys: Vec<Rc<UsedKey>>,
     /// The time of each user's last revocation in Unix milliseconds. The empty name stands for all.
@@ -136,6 +138,7 @@ pub(crate) struct Settings {
 pub(crate) struct Room {
     pub(crate) epoch: u64,
     pub(crate) kind: String,
+    pub(crate) is_encrypted: bool,
     /// Who opened or created it in its first round. It counts against one of them. The empty name is a backend's.
     pub(crate) creators: BTreeSet<String>,
     pub(crate) settings: Settings,

@@ -24,7 +24,7 @@ const (
 var keyedMethods = map[string]bool{
 	"publish": true, "erase": true, "edit": true, "react": true,
 	"room_create": true, "room_update": true, "room_delete": true, "member_set": true, "member_remove": true,
-	"revoke": true, "report": true, "user_delete": true,
+	"revoke": true, "report": true, "user_delete": true, "handshake": true,
 }
 
 // params are the members of a command.

@@ -22,14 +22,17 @@ const (
 	FeaturePeople = "people"
 	// FeatureGlobal means that the server has global rooms. Without it, their options fail with [ErrUnsupported].
 	FeatureGlobal = "global"
+	// FeatureEncryption means end-to-end encrypted rooms, and devices.
+	FeatureEncryption = "encryption"
 )
 
 var conditionalMethods = map[string]bool{
 	"publish": true, "edit": true, "erase": true, "react": true, "read": true,
 	"room_update": true, "room_delete": true, "member_set": true, "member_remove": true, "inbox_set": true, "report": true,
+	"handshake": true,
 }
 
-var epochOnlyMethods = map[string]bool{"read": true, "inbox_set": true, "report": true}
+var epochOnlyMethods = map[string]bool{"read": true, "inbox_set": true, "report": true, "handshake": true}
 
 // Features returns what the server of the current or last connection can do. It is empty before the first connection,
 // and for an older server.
@@ -126,6 +129,8 @@ func (p params) feature(method string) string {
 		return FeaturePeople
 	case p.has("regions"), p.has("detach"), p.has("home"), string(p["global"]) == "true":
 		return FeatureGlobal
+	case p.has("basis"), string(p["encrypted"]) == "true":
+		return FeatureEncryption
 	}
 	return ""
 }

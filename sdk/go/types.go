@@ -29,6 +29,8 @@ const (
 	KindReaction
 	KindMember
 	KindRoom
+	// KindHandshake is a step in which the devices of an encrypted room agree on keys.
+	KindHandshake
 )
 
 // RoomKind decides who may enter a room.
@@ -166,6 +168,8 @@ type NewRoom struct {
 	Members []NewMember `json:"members,omitzero"`
 	// Regions makes it a global room of this cluster's region and some of its peers. It needs [FeatureGlobal].
 	Regions []string `json:"regions,omitempty"`
+	// Encrypted makes a private room end-to-end encrypted. This package cannot read or write its messages.
+	Encrypted bool `json:"encrypted,omitzero"`
 }
 
 // NewMember is a first member of a room. The default role is [RoleMember].
@@ -220,10 +224,13 @@ type RoomInfo struct {
 	Hidden   bool `json:"hidden,omitzero"`
 	Silenced bool `json:"silenced,omitzero"`
 	// The rest is for a global room. Region is this cluster's, and Detached means that it has been removed from the room.
-	Region   string `json:"region,omitzero"`
-	Home     string `json:"home,omitzero"`
-	Peers    []Peer `json:"peers,omitzero"`
-	Detached bool   `json:"detached,omitzero"`
+	Region    string `json:"region,omitzero"`
+	Home      string `json:"home,omitzero"`
+	Peers     []Peer `json:"peers,omitzero"`
+	Detached  bool   `json:"detached,omitzero"`
+	Encrypted bool   `json:"encrypted,omitzero"`
+	// Basis is the latest fence of an encrypted room.
+	Basis uint64 `json:"basis,string,omitzero"`
 }
 
 // HistoryQuery selects a page of history. Give at most one position, or both times; without any, the page has the
@@ -340,6 +347,7 @@ type InboxRoom struct {
 	Silenced bool `json:"silenced,omitzero"`
 	// LastBlocked means that the user has blocked the author of Last. Only an [InboxView] sets it.
 	LastBlocked bool `json:"last_blocked,omitzero"`
+	Encrypted   bool `json:"encrypted,omitzero"`
 }
 
 // InboxChange is the user's new state in a room of their inbox. One that becomes hidden is Removed and Hidden.

@@ -72,6 +72,7 @@ const EXCEPTIONS: &[ErrorCode] = &[
     ErrorCode::TooManyAnnotations,
     ErrorCode::TooManyRevocations,
     ErrorCode::TooManyBlocks,
+    ErrorCode::TooManyDevices,
     ErrorCode::MessageLimit,
     ErrorCode::CursorExpired,
     // The model waits for the upgrade.

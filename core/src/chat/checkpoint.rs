@@ -221,7 +221,8 @@ fn room_of_row(chat: &Chat, stored: u32) -> Result<RoomId, Malformed> {
 fn check_rooms(chat: &Chat) -> Result<(), Malformed> {
     for (id, details) in Details::all(&chat.forest) {
         require(id < chat.rooms.len() && (chat.has_rows() || details.flags < tables::HAS_MEMBER_ROWS))?;
-        RoomKind::from_code(details.kind)?;
+        RoomKind::from_code(details.kind & !tables::ENCRYPTED)?;
+        require(chat.has_rows() || !details.is_encrypted())?;
         let (head, base) = (chat.room_row(id).head, details.base.get());
         require(base < chat.forest.first(number(&chat.forest, id)) && details.others.get() <= head - base)?;
         require(details.last_message.get().max(details.last_erasure.get()) <= head)?;

@@ -7,7 +7,6 @@ use super::state::Phase;
 use super::{Chat, Done, Turn, name_excess};
 use crate::errors::ErrorCode;
 use crate::wire::chat::{CONTENT_TYPE_MAX, Command, JSON, Outcome, Publish, ROOM_NAME_MAX};
-use crate::wire::global::RegionChange;
 use crate::wire::rooms::{Action, Change, Finding, Guard, Role, Subject};
 
 impl Chat {
@@ -46,9 +45,7 @@ impl Chat {
             Action::Moderate(ref erase) => self.erase(turn, erase, (Role::Moderator, finding()), feed),
             _ if !self.is_extended() => Err(turn.refused(ErrorCode::UpgradePending)),
             _ if action.needs_strict() && !turn.is_strict() => Err(turn.refused(ErrorCode::UpgradePending)),
-            Action::Entry(ref entry, ref change) => {
-                self.change(turn, entry, (change, guard.and_then(|it| it.regions)), feed)
-            }
+            Action::Entry(ref entry, ref change) => self.change(turn, entry, (change, guard), feed),
             Action::Global(subject, change) => self.change_copy(turn, subject, change, feed),
             Action::Delete(subject, epoch) => self
                 .delete(turn, subject, epoch, feed)
@@ -84,7 +81,7 @@ impl Chat {
         &mut self,
         turn: Turn,
         entry: &Publish<'_>,
-        (change, regions): (&Change<'_>, Option<&RegionChange>),
+        (change, guard): (&Change<'_>, Option<&Guard<'_>>),
         feed: &mut Vec<u8>,
     ) -> Done {
         turn.check_names(entry.room, entry.user)?;
@@ -100,11 +97,12 @@ impl Chat {
         if let Some(first) = self.first_result(turn, id, entry) {
             return first;
         }
+        let (regions, basis) = guard.map_or((None, None), |it| (it.regions, it.basis));
         let roles =
             self.check_regions(id, entry, (change, regions)).map_err(|refusal| refusal.outcome(turn))?;
         let done = match (*change, id) {
             (Change::Create { kind, settings, members }, _) => {
-                self.create(turn, entry, (id, roles), (kind, &settings, members), feed)
+                self.create(turn, entry, (id, roles, basis.is_some()), (kind, &settings, members), feed)
             }
             (Change::Report, _) => self.add_report(turn, entry, id, feed),
             (_, None) => Err(self.absent_room(turn, entry.tenant, entry.room).into()),
@@ -116,7 +114,12 @@ impl Chat {
                 self.set_member(turn, entry, id, (user, role, mute_s), feed)
             }
             (Change::Depart, Some(id)) => self.remove_deleted(turn, entry, id, feed),
-            (Change::Edit { epoch, head }, Some(id)) => self.edit(turn, entry, id, (epoch, head), feed),
+            (Change::Edit { epoch, head }, Some(id)) => {
+                self.edit(turn, entry, id, ((epoch, head), basis), feed)
+            }
+            (Change::Handshake { is_fence }, Some(id)) => {
+                self.add_handshake(turn, entry, id, (basis, is_fence), feed)
+            }
             (Change::React { epoch, head, emoji, is_on }, Some(id)) => {
                 self.react(turn, entry, id, (epoch, head), (emoji, is_on), feed)
             }

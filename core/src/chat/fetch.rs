@@ -89,6 +89,9 @@ impl Chat {
             if self.has_members(id) {
                 self.fetch_members(&mut source, (id, user), action);
             }
+            if self.details(id).is_encrypted() {
+                self.fetch_basis(&mut source, id, action);
+            }
             self.fetch_messages(
                 &mut source,
                 id,

@@ -35,7 +35,14 @@ pub fn is_room_id(id: &str) -> bool {
 /// by a line feed.
 #[must_use]
 pub fn direct_room_id(users: &BTreeSet<&str>) -> String {
-    let names: Vec<u8> = users.iter().flat_map(|user| user.bytes().chain(*b"\n")).collect();
+    direct_id(users, false)
+}
+
+/// For an encrypted room, an empty line follows the names.
+#[inline(never)]
+pub(crate) fn direct_id(users: &BTreeSet<&str>, is_encrypted: bool) -> String {
+    let mut names: Vec<u8> = users.iter().flat_map(|user| user.bytes().chain(*b"\n")).collect();
+    names.extend(is_encrypted.then_some(b'\n'));
     let digest = u128::from_be_bytes(*Digest::of(&names).0.first_chunk().expect("32 bytes"));
     alloc::format!("{DIRECT}{digest:032x}")
 }

@@ -25,6 +25,7 @@ pub fn is_repeatable(method: &str) -> bool {
     let reads = [
         "blocks",
         "changes",
+        "devices",
         "export",
         "history",
         "members",
@@ -42,9 +43,12 @@ pub fn is_repeatable(method: &str) -> bool {
     let writes = [
         "block",
         "confirm",
+        "device_remove",
+        "device_set",
         "direct_open",
         "import",
         "inbox_set",
+        "key_package_claim",
         "read",
         "revoke",
         "room_open",
@@ -144,7 +148,7 @@ impl Call {
         }
         let takes_key = match &*self.method {
             "room_delete" | "revoke" => cx.has_conditions,
-            method => ["report", "user_delete"].contains(&method),
+            method => ["handshake", "report", "user_delete"].contains(&method),
         };
         if self.key.is_none() && takes_key {
             self.key = Some(cx.new_key(false).0);

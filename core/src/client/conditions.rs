@@ -37,6 +37,8 @@ pub(super) struct Target {
     detach: Option<IgnoredAny>,
     home: Option<IgnoredAny>,
     global: Option<Json>,
+    encrypted: Option<Json>,
+    basis: Option<IgnoredAny>,
     #[serde(deserialize_with = "json::optional_number")]
     pub(super) epoch: Option<u64>,
     #[serde(deserialize_with = "json::optional_number")]
@@ -75,6 +77,10 @@ impl Target {
             || self.global.as_ref().is_some_and(|global| global.as_str() == "true")
     }
 
+    pub(super) fn needs_encryption(&self) -> bool {
+        self.basis.is_some() || self.encrypted.as_ref().is_some_and(|it| it.as_str() == "true")
+    }
+
     pub(super) fn position(&self) -> Option<u64> {
         self.seq.as_ref()?.as_str().trim_matches('"').parse().ok()
     }
@@ -96,6 +102,12 @@ pub fn needs_people(method: &str, params: &Json) -> bool {
 #[must_use]
 pub fn needs_global(params: &Json) -> bool {
     Target::of(params).needs_global()
+}
+
+/// Whether a command has a member that a server without the feature `encryption` would ignore.
+#[must_use]
+pub fn needs_encryption(params: &Json) -> bool {
+    Target::of(params).needs_encryption()
 }
 
 /// An object of parameters as it is sent, with the session's key if there is one.

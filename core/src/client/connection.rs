@@ -263,6 +263,7 @@ impl Connection {
         cx.has_conditions = features.iter().any(|name| name == conditions::FEATURE);
         cx.has_people = features.iter().any(|name| name == "people");
         cx.has_global = features.iter().any(|name| name == "global");
+        cx.has_encryption = features.iter().any(|name| name == "encryption");
         cx.emit(Output::State(State::Connected(Connected {
             edge: self.edge,
             user,

@@ -52,6 +52,7 @@ pub(super) struct Context {
     pub(super) has_people: bool,
     /// The edge has listed the feature `global`.
     pub(super) has_global: bool,
+    pub(super) has_encryption: bool,
     pub(super) epochs: Epochs,
     /// The newest entry of each room that the application can know of.
     pub(super) heads: Recent,
@@ -81,6 +82,7 @@ impl Context {
             has_conditions: false,
             has_people: false,
             has_global: false,
+            has_encryption: false,
             epochs: Epochs::default(),
             heads: Recent::default(),
             floors: BTreeMap::new(),
@@ -107,6 +109,7 @@ impl Context {
         (!self.has_conditions && target.needs_conditions(method))
             || (!self.has_people && target.needs_people(method))
             || (!self.has_global && target.needs_global())
+            || (!self.has_encryption && target.needs_encryption())
     }
 
     pub(super) fn send(&mut self, purpose: Purpose, method: &str, params: impl core::fmt::Display) {

@@ -114,6 +114,8 @@ pub enum EntryKind {
     Member,
     /// The creation of the room, or a change of its settings.
     Settings,
+    /// A step in which the devices of an encrypted room agree on keys.
+    Handshake,
     /// A kind of a newer server.
     Other(u8),
 }
@@ -127,6 +129,7 @@ impl From<u8> for EntryKind {
             4 => Self::Reaction,
             5 => Self::Member,
             6 => Self::Settings,
+            7 => Self::Handshake,
             other => Self::Other(other),
         }
     }
@@ -141,6 +144,7 @@ impl From<EntryKind> for u8 {
             EntryKind::Reaction => 4,
             EntryKind::Member => 5,
             EntryKind::Settings => 6,
+            EntryKind::Handshake => 7,
             EntryKind::Other(other) => other,
         }
     }

@@ -110,15 +110,15 @@ impl Session {
         self.connection.user.as_deref()
     }
 
-    /// Calls a method that is not [`is_keyed`], and retries it where that is harmless. [`Output::Answered`] reports
-    /// its outcome. A `read` is also saved, and is still sent after a timeout or a restart.
+    /// Calls a method that is not [`is_keyed`] or has its own key, and retries it where that is harmless.
+    /// [`Output::Answered`] reports its outcome. A `read` is also saved, and is still sent after a timeout or a restart.
     pub fn call(&mut self, now: Instant, method: &str, params: Json) -> Result<Ticket, Failure> {
         let is_name =
             !method.is_empty() && method.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
         if !is_name || ["id", "as"].contains(&method) {
             return Err(ErrorCode::UnknownMethod.into());
         }
-        if is_keyed(method) || RESERVED.contains(&method) {
+        if (is_keyed(method) && !Target::of(&params).has_own_key()) || RESERVED.contains(&method) {
             return Err(Failure::Invalid("the client sends this method itself"));
         }
         let ticket = self.next_ticket()?;

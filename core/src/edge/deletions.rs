@@ -232,7 +232,7 @@ impl Deleter<'_> {
             AccountItem::Room { room, epoch, .. } => {
                 let body = &documents::change_body(
                     &Change::Member { user, role: Some(Role::None), mute_s: None },
-                    None,
+                    &Guard::default(),
                     0,
                 );
                 let (key, kind, parent, expect_seq, content_type) =

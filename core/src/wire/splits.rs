@@ -48,7 +48,7 @@ impl<'a> SplitStep<'a> {
 /// The tenant of a query that names no room. The epoch in its answer is the number of the shard's last split of that tenant.
 #[inline(never)]
 pub(crate) fn listed_tenant(query: &[u8]) -> Option<TenantId> {
-    use PeopleQuery::{Account, Blocks, Deletion, Profiles};
+    use PeopleQuery::{Account, Blocks, Deletion, Devices, Package, Profiles};
     use RoomQuery::{Changed, Inbox, InboxOf, Memberships};
     let (_, query) = Asker::split(query);
     if let Ok(
@@ -58,8 +58,12 @@ pub(crate) fn listed_tenant(query: &[u8]) -> Option<TenantId> {
         return Some(tenant);
     }
     match PeopleQuery::decode(query) {
-        Ok(Account { tenant, .. } | Blocks { tenant, .. } | Deletion { tenant, .. }) => Some(tenant),
-        Ok(Profiles { ids }) => ids.first_chunk().map(|tenant| TenantId(u32::from_be_bytes(*tenant))),
+        Ok(
+            Account { tenant, .. } | Blocks { tenant, .. } | Deletion { tenant, .. } | Package { tenant, .. },
+        ) => Some(tenant),
+        Ok(Profiles { ids } | Devices { ids }) => {
+            ids.first_chunk().map(|tenant| TenantId(u32::from_be_bytes(*tenant)))
+        }
         _ => ChangesQuery::decode(query).ok().map(|query| query.tenant),
     }
 }

@@ -2,6 +2,7 @@
 
 mod accounts;
 mod blocks;
+mod devices;
 mod inbox;
 mod profiles;
 mod reports;
@@ -28,6 +29,8 @@ fn a_shard_of_an_earlier_release_refuses_them_for_the_time_being() {
         ("block", json!({"user": "bob"})),
         ("inbox_set", json!({"room": "team", "hidden": true})),
         ("report", json!({"room": "team", "seq": 1})),
+        ("room_create", json!({"room": "secret", "encrypted": true})),
+        ("devices", json!({"users": ["bob"]})),
     ] {
         assert_eq!(ada.error(harness, method, members), "upgrade_pending", "{method}");
     }

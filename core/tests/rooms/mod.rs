@@ -5,6 +5,7 @@ mod annotations;
 mod capacity;
 mod causes;
 pub(crate) mod changes;
+mod encrypted;
 mod erased_entries;
 mod erased_reactions;
 mod exactly_once;

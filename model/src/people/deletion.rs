@@ -45,6 +45,7 @@ fn read(method: &'static str, mut members: Value) -> Call {
 fn without(mut state: State, user: &str, erases: bool) -> State {
     let people = state.people_mut();
     people.profiles.remove(user);
+    people.devices.remove_all(user);
     people.blocks.remove(user);
     people.reports.retain(|report| !erases || report.call.user() != user);
     for room in state.rooms.values_mut().map(Rc::make_mut) {
@@ -71,6 +72,7 @@ impl Deletion {
             call("user_delete", order),
             call("user_deletion", json!({"user": user, "after": "api.b"})),
             call("user_export", json!({"user": user})),
+            read("devices", json!({"users": [user]})),
             read(
                 "users",
                 json!({"users": Vec::from_iter([&user].into_iter().chain(people.profiles.keys()))}),

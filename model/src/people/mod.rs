@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use self::reports::Report;
 use crate::call::Call;
+use crate::encryption::Devices;
 use crate::json::{self, Members as _};
 use crate::state::Room;
 use crate::{Verdict, require};
@@ -28,6 +29,7 @@ pub(crate) struct People {
     /// How often each block has begun or ended, by the blocker and the blocked user.
     blocks: BTreeMap<String, BTreeMap<String, u64>>,
     pub(crate) reports: Vec<Rc<Report>>,
+    pub(crate) devices: Devices,
 }
 
 impl People {

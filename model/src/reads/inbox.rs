@@ -83,6 +83,7 @@ pub(super) fn check(state: &State, call: &Call, result: &Value, when: When) -> V
 
 fn check_room(room: &Room, user: &str, item: &Value, when: When) -> Verdict {
     item.has("kind", &*room.kind)?;
+    item.has("encrypted", room.is_encrypted.then_some(true))?;
     item.has("title", &*room.settings.title)?;
     item.has_known("time", time(room, user))?;
     let users: Vec<&str> = room.members().map(|(name, _)| name.as_str()).collect();

@@ -11,14 +11,15 @@ use crate::call::{Call, When};
 use crate::json::{self, Members as _};
 use crate::refusals::Refusals;
 use crate::state::{Role, Room, Standing, State};
-use crate::{Verdict, global, require};
+use crate::{Verdict, encryption, global, require};
 
 pub(crate) fn judge(state: &State, call: &Call, outcome: &Result<Value, Value>, when: When) -> Verdict {
-    if ["rooms", "users", "blocks", "user_deletion"].contains(&call.method) {
+    if ["rooms", "users", "blocks", "devices", "user_deletion"].contains(&call.method) {
         let result = Refusals::default().judge(outcome)?;
         return result.map_or(Ok(()), |result| match call.method {
             "rooms" => inbox::check(state, call, result, when),
             "users" => state.people.check_profiles(call, result),
+            "devices" => state.people.devices.check_list(call, result),
             "blocks" => state.people.check_blocks(call, result),
             // A deletion ends its scene.
             _ => result.has("state", "none"),
@@ -71,6 +72,7 @@ fn check_info(room: &Room, call: &Call, result: &Value, when: When) -> Verdict {
     let settings = &room.settings;
     check_extent(room, result)?;
     global::check_info(room, result)?;
+    encryption::check_info(room, call.user(), result)?;
     result.has("kind", &*room.kind)?;
     result.has("title", &*settings.title)?;
     result.has("meta", settings.meta.clone())?;

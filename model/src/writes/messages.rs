@@ -9,7 +9,7 @@ use crate::json::Members as _;
 use crate::people::People;
 use crate::refusals::Refusals;
 use crate::state::{
-    EDIT, ERASURE, Entry, Hidden, MESSAGE, REACTION, Role, Room, SECOND, SETTINGS, plain_emoji,
+    EDIT, ERASURE, Entry, HANDSHAKE, Hidden, MESSAGE, REACTION, Role, Room, SECOND, SETTINGS, plain_emoji,
 };
 
 pub(super) fn check_publish(room: &Room, call: &Call, when: When, refusals: &mut Refusals) {
@@ -89,7 +89,7 @@ pub(super) fn react(room: &mut Room, call: &Call) -> Option<Content> {
 pub(super) fn check_erasure(room: &Room, call: &Call, when: When, refusals: &mut Refusals) {
     refusals.when(room.settings.is_immutable, "room_immutable");
     let Some(entry) = target(room, call, refusals) else { return };
-    refusals.when(entry.kind == ERASURE, "not_erasable");
+    refusals.when([ERASURE, HANDSHAKE].contains(&entry.kind), "not_erasable");
     if entry.author != call.user() || ![MESSAGE, EDIT, REACTION].contains(&entry.kind) {
         refusals.when(!call.login.may("manage", call.room()), "forbidden");
         room.check_rank(call, Role::Moderator, when, refusals);

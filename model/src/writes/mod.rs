@@ -11,10 +11,11 @@ use serde_json::Value;
 
 pub(crate) use self::messages::{erase, target};
 use crate::call::{Answer, Call, When};
+use crate::encryption::{self, DEVICE_WRITES};
 use crate::json::Members as _;
 use crate::people::{People, reports};
 use crate::refusals::Refusals;
-use crate::state::{Entry, MESSAGE, Room, State, UsedKey};
+use crate::state::{Entry, HANDSHAKE, MESSAGE, Room, State, UsedKey};
 use crate::{Setup, Verdict, request, require};
 
 /// The errors of a shard with small tables. They have no effect, and any write may get them.
@@ -163,6 +164,7 @@ fn refusals(state: &State, write: Write<'_>) -> Refusals {
     let (call, people) = (write.call, &write.tenant.people);
     let room = match call.method {
         "revoke" | "user_set" | "block" | "unblock" => return Refusals::default(),
+        name if DEVICE_WRITES.contains(&name) => return people.devices.refusals(call),
         "direct_open" => return rooms::refusals_of_direct(state, people, call),
         "room_create" => return rooms::refusals_of_creation(state, people, call),
         "room_open" if !state.rooms.contains_key(call.room()) && !call.room().starts_with('@') => {
@@ -203,6 +205,7 @@ pub(crate) fn refusals_in(room: &Room, people: &People, call: &Call, when: When)
     refusals.when(call.number("expect_seq").is_some_and(|seq| seq != room.head()), "expectation_failed");
     refusals
         .when(matches!(call.method, "publish" | "edit" | "react") && people.stops_in(room, call), "blocked");
+    encryption::check_basis(room, call, &mut refusals);
     match call.method {
         "publish" => messages::check_publish(room, call, when, &mut refusals),
         "edit" | "react" => messages::check_annotation(room, call, when, &mut refusals),
@@ -225,6 +228,7 @@ fn apply(state: &mut State, write: Write<'_>, result: &Value) -> Verdict {
         }
         "user_set" => state.people_mut().set_profile(call),
         "block" | "unblock" => state.people_mut().set_block(call),
+        name if DEVICE_WRITES.contains(&name) => return state.people_mut().devices.apply(call, result),
         "inbox_set" => members::set_inbox(state.room_mut(call.room()), call),
         "room_open" => return rooms::open(state, call, result),
         "room_create" => return rooms::create(state, write.setup, call, result),
@@ -244,6 +248,7 @@ fn add_entry(room: &mut Room, write: Write<'_>, result: &Value) -> Verdict {
     let content = match call.method {
         "publish" => messages::publish(room, call, seq, time),
         "edit" => messages::edit(call),
+        "handshake" => Some((HANDSHAKE, 0, encryption::handshake_body(call))),
         "react" => messages::react(room, call),
         "erase" => erase(room, call.members.number("seq")),
         "room_update" => rooms::update(room, call),

@@ -25,7 +25,7 @@ pub(super) fn refusals_of_creation(state: &State, people: &People, call: &Call) 
 
 pub(super) fn refusals_of_direct(state: &State, people: &People, call: &Call) -> Refusals {
     let users = call.direct_users();
-    let is_blocked = match state.direct_ids.get(&users).and_then(|id| state.rooms.get(id)) {
+    let is_blocked = match state.direct_ids.get(&call.direct_room()).and_then(|id| state.rooms.get(id)) {
         Some(room) => people.stops_in(room, call),
         None => users.iter().any(|user| people.stops(user, call)),
     };
@@ -59,9 +59,10 @@ pub(super) fn create(state: &mut State, setup: &Setup, call: &Call, result: &Val
 
 pub(super) fn open_direct(state: &mut State, call: &Call, result: &Value) -> Verdict {
     let (id, users) = (result.text("room"), call.direct_users());
-    let is_taken = state.direct_ids.iter().any(|(others, other)| (*others == users) != (other == id));
+    let is_taken =
+        state.direct_ids.iter().any(|(others, other)| (*others == call.direct_room()) != (other == id));
     require!(id.starts_with('@') && !is_taken, "each set of users has its own id");
-    state.direct_ids.insert(users.clone(), id.into());
+    state.direct_ids.insert(call.direct_room(), id.into());
     match state.rooms.get(id) {
         Some(room) if room.epoch == state.op => {
             let room = state.room_mut(id);
@@ -87,6 +88,9 @@ fn add(
     if let Some(Regions { own, .. }) = &room.regions {
         body["regions"] = json!(BTreeSet::from_iter(call.names("regions")));
         body["home"] = json!(own);
+    }
+    if call.is_set("encrypted") {
+        (room.is_encrypted, body["encrypted"]) = (true, true.into());
     }
     body["kind"] = kind.into();
     body["members"] = roles.iter().map(|(user, role)| (*user, role.name())).collect();

@@ -6,14 +6,16 @@ export type U64 = string;
 export type U64Like = string | number;
 export type Json = null | boolean | number | string | Json[] | { [member: string]: Json };
 
+/** Why a device cannot read an entry of an encrypted room. */
+export type Unreadable = "before_join" | "missed_keys" | "invalid";
 export type RoomKind = "open" | "private" | "direct";
 export type Role = "banned" | "reader" | "member" | "moderator" | "owner";
 
 /** The kinds of a room's entries. Skip those that you do not know. */
-export const Kind = { message: 1, erasure: 2, edit: 3, reaction: 4, member: 5, room: 6 } as const;
+export const Kind = { message: 1, erasure: 2, edit: 3, reaction: 4, member: 5, room: 6, handshake: 7 } as const;
 
 /** What a server can do beyond the first release. A newer server may list others. */
-export type Feature = "conditions" | "erase_entries" | "direct_users" | "changes" | "people" | "global" | (string & {});
+export type Feature = "conditions" | "erase_entries" | "direct_users" | "changes" | "people" | "global" | "encryption" | (string & {});
 
 /** A position in a shard's log. */
 export interface Op {
@@ -66,6 +68,8 @@ export interface RoomEvent extends Op {
   reactions?: { emoji: string; count: number; own?: boolean }[];
   /** Set by the SDK if it has computed the same chain value from this entry and the one before it. */
   verified?: true;
+  /** Set by `tigerchat-e2ee`, in place of `body`. */
+  unreadable?: Unreadable;
 }
 
 /** Where an entry was committed. */
@@ -153,6 +157,8 @@ export interface NewRoom extends RoomSettings {
   members?: (string | { user: string; role?: Role })[];
   /** Makes it a global room of this cluster's region and some of its peers. Without the feature "global", the call fails with `unsupported`. */
   regions?: readonly string[];
+  /** Only `tigerchat-e2ee` can then write and read its messages. */
+  encrypted?: boolean;
 }
 
 export interface RoomUpdate extends RoomSettings, Conditions {
@@ -193,6 +199,10 @@ export interface RoomInfo extends Op, InboxFlags {
   /** In a global room: the region that changes its members and settings. */
   home?: string;
   peers?: Peer[];
+  encrypted?: true;
+  /** In an encrypted room: its latest fence, and a time before which the user was never a member. */
+  basis?: U64;
+  first_joined?: U64;
   /** This region has been removed from the global room. */
   detached?: boolean;
 }
@@ -256,6 +266,7 @@ export interface InboxRoom extends InboxState {
   last: (RoomEvent & { blocked?: boolean }) | null;
   /** All users of a direct room, sorted, if the server lists "direct_users". */
   users?: string[];
+  encrypted?: true;
 }
 
 export type RoomChange = { room: string } & ((InboxState & { removed?: undefined }) | { removed: true; hidden?: boolean });
@@ -371,6 +382,16 @@ export interface Deletion extends Op {
   more: boolean;
 }
 
+/** A device as the server lists it. */
+export interface ListedDevice {
+  device: string;
+  certificate: string;
+  time: U64;
+  version: number;
+  key_packages: number;
+  last_resort: boolean;
+}
+
 interface Applied extends Op {
   index: number;
 }
@@ -383,8 +404,8 @@ export interface Methods {
   whoami: [Empty, Identity];
   status: [Empty, Regions & { view?: U64; primary?: number; replicas: number; commit?: U64; cluster?: string; features?: Feature[] }];
   revoke: [({ user: string } | { all: true }) & { key?: string; idempotency_key?: string }, Op & Repeatable & { before: U64 }];
-  publish: [Keyed & PublishOptions & { body: unknown; idempotency_key?: string }, Committed];
-  edit: [Write & Mentions & { seq: U64Like; body: unknown }, Committed];
+  publish: [Keyed & PublishOptions & { body: unknown; idempotency_key?: string; basis?: U64Like }, Committed];
+  edit: [Write & Mentions & { seq: U64Like; body: unknown; basis?: U64Like }, Committed];
   react: [Write & { seq: U64Like; emoji: string; remove?: boolean }, Committed];
   erase: [Write & { seq: U64Like }, Committed];
   history: [InRoom & HistoryOptions, HistoryPage];
@@ -397,7 +418,7 @@ export interface Methods {
   changes: [ChangesQuery & { wait_ms?: number }, ChangePage];
   receipt: [InRoom & ReadOptions & { seq?: U64Like }, SignedReceipt];
   room_info: [InRoom & ReadOptions, RoomInfo];
-  direct_open: [{ users: string[] }, Opened & InRoom];
+  direct_open: [{ users: string[]; encrypted?: boolean }, Opened & InRoom];
   member_set: [Write & MemberChange & { user: string }, Committed];
   member_remove: [Write & { user: string }, Committed];
   members: [InRoom & PageOptions, Op & { members: Member[]; more: boolean; count: number }];
@@ -420,6 +441,11 @@ export interface Methods {
   export: [InRoom & { to: string; after?: string }, { batch?: string; position?: string; more: boolean; lag: number; gap?: boolean }];
   import: [InRoom & { batch: string }, Op & { position: string; imported: number }];
   confirm: [InRoom & { to: string; position: string }, Applied];
+  handshake: [Keyed & { basis: U64Like; data: string; fence?: boolean; epoch?: U64Like; idempotency_key?: string }, Committed];
+  device_set: [{ device: string; version: number; certificate?: string; last_resort?: string; key_packages?: string[]; replace?: boolean }, Applied];
+  device_remove: [{ device: string; user?: string }, Applied];
+  devices: [ReadOptions & { users: readonly string[] }, Op & { users: { user: string; devices: ListedDevice[] }[]; more: boolean }];
+  key_package_claim: [{ user: string; device: string }, Op & { key_package?: string; last_resort?: boolean }];
 }
 
 export type Method = keyof Methods;

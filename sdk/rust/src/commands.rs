@@ -4,6 +4,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
+use crate::devices::{ClaimedPackage, DevicePage, DeviceUpdate};
 use crate::params::Params;
 use crate::replies::Empty;
 use crate::{
@@ -267,6 +268,34 @@ pub trait Commands {
     /// With a relay's token, stores how far the region `to` has imported a room, which frees retention.
     fn confirm(&self, room: &str, to: &str, position: &str) -> Pending<()> {
         Empty::discard(self.call("confirm", &Params::room(room).with("to", to).with("position", position)))
+    }
+
+    /// Adds a handshake, in base64, to an encrypted room. Applications use `tigerchat-e2ee` instead.
+    fn handshake(&self, room: &str, basis: u64, data: &str, is_fence: bool) -> Pending<Receipt> {
+        self.call(
+            "handshake",
+            &Params::room(room).with("basis", &basis).with("data", data).with("fence", &is_fence),
+        )
+    }
+
+    /// Adds one of the user's devices, or uploads key packages for it.
+    fn device_set(&self, update: DeviceUpdate) -> Pending<()> {
+        Empty::discard(self.call("device_set", &update.0))
+    }
+
+    /// Removes a device. Another user's needs a server token.
+    fn device_remove(&self, user: &str, device: &str) -> Pending<()> {
+        Empty::discard(self.call("device_remove", &Params::user(user).with("device", device)))
+    }
+
+    /// The devices of 1 to 100 users.
+    fn devices(&self, users: &[&str]) -> Pending<DevicePage> {
+        self.call("devices", &Params::default().with("users", users))
+    }
+
+    /// Takes one of a device's key packages.
+    fn key_package_claim(&self, user: &str, device: &str) -> Pending<ClaimedPackage> {
+        self.call("key_package_claim", &Params::user(user).with("device", device))
     }
 
     /// The user that the token names.

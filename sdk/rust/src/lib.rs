@@ -9,6 +9,7 @@ mod changes;
 mod client;
 mod commands;
 mod conditions;
+mod devices;
 mod driver;
 mod edge;
 mod error;
@@ -37,6 +38,7 @@ pub use crate::changes::{ChangeItem, ChangePage, Changes, Removal};
 pub use crate::client::Client;
 pub use crate::commands::Commands;
 pub use crate::conditions::Conditional;
+pub use crate::devices::{ClaimedPackage, Device, DevicePage, DeviceUpdate, UserDevices};
 pub use crate::error::{Error, Result};
 pub use crate::global::{Batch, Imported, Peer};
 pub use crate::params::{

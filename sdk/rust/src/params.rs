@@ -56,6 +56,11 @@ impl PublishOptions {
         Self(self.0.with("parent", &seq))
     }
 
+    /// In an encrypted room, its latest fence. The body is sent as it is.
+    pub fn basis(self, seq: u64) -> Self {
+        Self(self.0.with("basis", &seq))
+    }
+
     /// Notifies up to 50 users. It needs the feature `people`.
     pub fn mentions(self, users: &[&str]) -> Self {
         Self(self.0.with("mentions", users))
@@ -229,6 +234,11 @@ impl RoomSettings {
     /// `global`.
     pub fn regions(self, regions: &[&str]) -> Self {
         Self(self.0.with("regions", regions))
+    }
+
+    /// In `room_create`, makes a room that only `tigerchat-e2ee` can write and read.
+    pub fn encrypted(self) -> Self {
+        Self(self.0.with("encrypted", &true))
     }
 
     /// In `room_update`, removes a region from a global room permanently.

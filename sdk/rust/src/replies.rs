@@ -172,6 +172,12 @@ pub struct RoomInfo {
     /// The room's head, and the caller's state in it.
     #[serde(flatten)]
     pub membership: Membership,
+    /// It is end-to-end encrypted.
+    #[serde(default)]
+    pub encrypted: bool,
+    /// In an encrypted room, its latest fence.
+    #[serde(default, deserialize_with = "json::optional_number")]
+    pub basis: Option<u64>,
 }
 
 /// A page of a room's members.
@@ -252,6 +258,9 @@ pub struct InboxRoom {
     /// The room's head, and the user's state in it.
     #[serde(flatten)]
     pub membership: Membership,
+    /// It is end-to-end encrypted.
+    #[serde(default)]
+    pub encrypted: bool,
 }
 
 /// The result of `read`.

@@ -72,7 +72,7 @@ impl Chat {
                 self.note_latest((id, self.base(id) + entry.parent), ("", self.newest_id(id)), 0);
             }
             // Only `set_member` knows what it has changed.
-            Change::Member { .. } | Change::Report => {}
+            Change::Member { .. } | Change::Report | Change::Handshake { .. } => {}
         }
     }
 

@@ -69,6 +69,7 @@ pub(super) fn answer(
         if patterns.is_some() {
             put_users(chat, &mut source, id, &mut rest).expect(NEVER_FULL);
             chat.shown_personal(&mut source, (id, user), &state).encode(&mut rest).expect(NEVER_FULL);
+            rest.push(chat.details(id).is_encrypted().into());
         }
         shown.push((time, id, state, last, rest));
     }

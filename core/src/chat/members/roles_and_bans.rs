@@ -8,7 +8,7 @@ use crate::chat::entries::Stored;
 use crate::chat::rows::members::ROSTER_STEP;
 use crate::chat::tables::records::as_reader;
 use crate::chat::tables::{self, HAS_NOT_READ, MemberRow, RoomId, STAYS_READER};
-use crate::chat::{Chat, Refusal, SECOND, Turn, direct_room_id};
+use crate::chat::{Chat, Refusal, SECOND, Turn, direct_id};
 use crate::errors::ErrorCode;
 use crate::store::rows::Source;
 use crate::wire::chat::{Outcome, Publish};
@@ -82,6 +82,7 @@ impl Chat {
         }
         let body = as_reader(entry.body).filter(|_| only_adds && new == Role::Reader);
         let outcome = self.append_as(turn, entry, Stored { body: body.as_deref(), import: None }, id, feed);
+        self.fence_member(id, (user, old.is_member()), &outcome);
         let mut member = self.member(&mut Source::fetched(), id, user).unwrap_or_default();
         self.put_role(turn, id, &mut member.row, new);
         member.row.set(STAYS_READER, stays_reader);
@@ -120,6 +121,7 @@ impl Chat {
         }
         self.check_restriction(turn, entry)?;
         let outcome = self.append(turn, entry, id, feed);
+        self.fence_member(id, (user, true), &outcome);
         let mut member = self.member(source, id, user).unwrap_or_default();
         self.put_role(turn, id, &mut member.row, Role::None);
         self.store_member(id, user, &member);
@@ -169,7 +171,7 @@ impl Chat {
         let rows = self.roster(&mut Source::fetched(), id, ("", ROSTER_STEP), &|_, role| role != Role::None);
         let mut users = BTreeSet::new();
         rows.iter().all(|(user, row)| users.insert(&**user) && row.role() == Role::Member)
-            && direct_room_id(&users) == tables::room_name(&self.forest, id)
+            && direct_id(&users, self.details(id).is_encrypted()) == tables::room_name(&self.forest, id)
     }
 
     /// Sets a role. A new member has nothing unread.

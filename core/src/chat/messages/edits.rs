@@ -22,7 +22,7 @@ impl Chat {
         turn: Turn,
         entry: &Publish<'_>,
         id: RoomId,
-        read_at: (u64, u64),
+        (read_at, basis): ((u64, u64), Option<u64>),
         feed: &mut Vec<u8>,
     ) -> Result<Outcome, Refusal> {
         self.writer(turn, id, entry.user)?;
@@ -30,6 +30,7 @@ impl Chat {
         let message = self.target(id, entry.parent, read_at)?;
         if self.has_rows() {
             self.check_entry(turn, entry)?;
+            self.check_basis(id, basis)?;
             self.add_part((id, message), (KIND_EDIT, self.room_row(id).head + 1), &entry.key.0, entry.user);
             return Ok(self.append(turn, entry, id, feed));
         }

@@ -21,7 +21,9 @@ use crate::store::forest::Admits;
 use crate::store::history::Key as HistoryKey;
 use crate::store::rows::{Source, pack};
 use crate::wire::chat::{Erase, JSON, KIND_ERASURE, Key, Outcome, Publish};
-use crate::wire::rooms::{Finding, KIND_EDIT, KIND_REACTION, KIND_ROOM, Role, ShardEvent, fingerprint};
+use crate::wire::rooms::{
+    Finding, KIND_EDIT, KIND_HANDSHAKE, KIND_REACTION, KIND_ROOM, Role, ShardEvent, fingerprint,
+};
 
 impl Chat {
     /// Erases an entry for a user with at least this role. Without a role, only an operator may name another
@@ -66,6 +68,7 @@ impl Chat {
         let position = base + erase.seq;
         let key = HistoryKey { room: number(&self.forest, id), seq: position };
         let (message, is_message) = match finding {
+            Finding::Entry { kind: KIND_HANDSHAKE, .. } => return Err(refused(ErrorCode::NotErasable)),
             Finding::Entry { parent, .. } => ((id, base.saturating_add(parent)), false),
             _ => ((id, position), true),
         };

@@ -6,6 +6,7 @@ pub(super) mod annotated;
 mod edits;
 pub(super) mod erase;
 
+mod handshakes;
 mod merging;
 mod publish;
 mod reactions;

@@ -54,6 +54,7 @@ impl Chat {
         if details.others.get() > 0 && publish.content_type.len() > COUNTED_CONTENT_TYPE_MAX {
             return Err(refused(ErrorCode::ContentTypeInvalid));
         }
+        self.check_basis(id, guard.and_then(|it| it.basis)).map_err(|refusal| refusal.outcome(turn))?;
         self.check_copy(id, publish).map_err(refused)?;
         self.pass_slow_mode(turn, id, publish.user, actor).map_err(|refusal| refusal.outcome(turn))?;
         Ok(self.append(turn, publish, id, feed))

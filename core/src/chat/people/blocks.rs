@@ -1,6 +1,6 @@
 //! Changes and lists of blocks. The rules for members, rooms and mentions enforce them.
 //!
-//! Invariant: in the direct room of a pair, a user's own row says whether the other has blocked them.
+//! Invariant: in the direct rooms of a pair, a user's own row says whether the other has blocked them.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -9,7 +9,7 @@ use crate::chat::answer::Page;
 use crate::chat::rows::people::{Person, person_key};
 use crate::chat::rows::{Claim, Note, Tag};
 use crate::chat::tables::RoomId;
-use crate::chat::{Chat, NEVER_FULL, SECOND, Turn, direct_room_id};
+use crate::chat::{Chat, NEVER_FULL, SECOND, Turn, direct_id};
 use crate::errors::ErrorCode;
 use crate::store::rows::{Life, Source, concat, pack, unpack};
 use crate::wire::people::{News, PersonEvent};
@@ -22,10 +22,11 @@ const ENDS_KEPT: u64 = 3_600 * SECOND;
 
 impl Chat {
     #[inline(never)]
-    fn pair_room(&self, (tenant, blocker): Person<'_>, user: &str) -> Option<RoomId> {
+    fn pair_rooms(&self, (tenant, blocker): Person<'_>, user: &str) -> [Option<RoomId>; 2] {
         let mut users = BTreeSet::new();
         users.extend([blocker, user]);
-        self.rooms.find(&self.forest, tenant, &direct_room_id(&users))
+        [false, true]
+            .map(|is_encrypted| self.rooms.find(&self.forest, tenant, &direct_id(&users, is_encrypted)))
     }
 
     pub(super) fn fetch_block(&self, source: &mut Source<'_>, blocker: Person<'_>, user: &str) {
@@ -33,7 +34,7 @@ impl Chat {
         for name in [blocker.1, user, ""] {
             self.counts(source, (blocker.0, name));
         }
-        if let Some(id) = self.pair_room(blocker, user) {
+        for id in self.pair_rooms(blocker, user).into_iter().flatten() {
             self.personal(source, id, user);
         }
     }
@@ -94,7 +95,7 @@ impl Chat {
             let news = News::Blocks(counts.version);
             PersonEvent { tenant, room: "", user: blocker.1, news }.encode(feed).expect(NEVER_FULL);
         }
-        if let Some(id) = self.pair_room(blocker, user) {
+        for id in self.pair_rooms(blocker, user).into_iter().flatten() {
             self.change_personal((id, user), feed, &|personal| personal.is_blocked = is_on);
         }
     }

@@ -45,9 +45,10 @@ impl Chat {
         (erases, shards, keep_s): (bool, u16, u32),
         feed: &mut Vec<u8>,
     ) -> Done {
-        self.check_row_space(Claim::Reserve).map_err(|error| turn.refused(error))?;
+        self.check_device_removals().map_err(|error| turn.refused(error))?;
         let (person, outcome) = ((subject.tenant, subject.user), self.revoke(turn, subject, keep_s, feed)?);
         self.put_profile(person, [Some(""); 3]);
+        self.remove_devices(person);
         match self.deletion(&mut Source::fetched(), person).filter(|earlier| !earlier.is_done()) {
             Some(earlier) if earlier.erases >= erases.into() => return Ok(outcome),
             Some(earlier) => self.forest.rows.remove(&queue_key(person, &earlier)),

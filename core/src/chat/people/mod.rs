@@ -1,8 +1,9 @@
-//! Profiles, blocks, mentions, and the export and deletion of users. See `docs/internals/decisions/0036-people.md`.
+//! Profiles, devices, blocks, mentions, and the export and deletion of users. See `docs/internals/decisions/0036-people.md`.
 
 mod account;
 mod blocks;
 mod deletion;
+mod devices;
 mod mentions;
 mod profiles;
 mod recipients;
@@ -43,6 +44,10 @@ impl Chat {
             PersonChange::Delete { erases, shards, keep_s } => {
                 return self.begin_deletion(turn, subject, (erases, shards, keep_s), feed);
             }
+            PersonChange::Device(ref id, ref change) => {
+                let place = self.change_device(turn, person, id, change).map_err(refused)?;
+                return Ok(Outcome { seq: place.into(), ..turn.outcome() });
+            }
             PersonChange::Progress(deletion) => self.advance_deletion(subject, deletion),
             PersonChange::ClearTexts if self.has_moved(subject.tenant, subject.room) => {
                 Err(ErrorCode::WrongShard)
@@ -67,7 +72,12 @@ impl Chat {
         let person = (subject.tenant, subject.user);
         match *change {
             PersonChange::Block { user, .. } => self.fetch_block(source, person, user),
-            PersonChange::Profile(_) | PersonChange::Delete { .. } => self.fetch_profile(source, person),
+            PersonChange::Profile(_) => self.fetch_profile(source, person),
+            PersonChange::Device(..) => self.fetch_devices(source, person),
+            PersonChange::Delete { .. } => {
+                self.fetch_profile(source, person);
+                self.fetch_devices(source, person);
+            }
             PersonChange::ClearTexts => self.fetch_setters(source, subject),
             PersonChange::Inbox { .. } | PersonChange::Progress(_) => {}
         }
@@ -115,6 +125,10 @@ pub(super) fn answer(
         }
         PeopleQuery::Deletion { tenant, user, after } => {
             deletion::describe(chat, source, (tenant, user), after, page);
+        }
+        PeopleQuery::Devices { ids } => devices::list(chat, source, ids, page),
+        PeopleQuery::Package { tenant, user, place, device } => {
+            devices::package(chat, source, (tenant, user), (device, place as u8), page);
         }
         PeopleQuery::Deletions => deletion::list(chat, source, page),
         PeopleQuery::Recipients { limit, notices, .. } => {

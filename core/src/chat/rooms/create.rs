@@ -37,7 +37,7 @@ impl Chat {
         &mut self,
         turn: Turn,
         entry: &Publish<'_>,
-        (existing, regions): (Option<RoomId>, Option<Roles>),
+        (existing, regions, is_encrypted): (Option<RoomId>, Option<Roles>, bool),
         (kind, settings, members): (RoomKind, &Settings<'_>, MemberList<'_>),
         feed: &mut Vec<u8>,
     ) -> Result<Outcome, Refusal> {
@@ -73,7 +73,8 @@ impl Chat {
         self.check_row_space(Claim::Bulk(if regions.is_some() { 2 * bytes } else { bytes }))?;
         regions.map_or(Ok(()), |_| self.add_global_table())?;
         let id = self.insert_room(turn, Subject { tenant, room: entry.room, user }, feed);
-        Details::at_mut(&mut self.forest, id).kind = kind as u8;
+        Details::at_mut(&mut self.forest, id).kind =
+            kind as u8 | if is_encrypted { tables::ENCRYPTED } else { 0 };
         if let Some(roles) = regions {
             GlobalRow { room: unique_number(turn, &entry.salt), roles, ..GlobalRow::default() }
                 .put(&mut self.forest, id);

@@ -39,11 +39,13 @@ pub(super) fn info(
     let state = chat.membership(id, chat.member(source, id, user).as_ref());
     page.put_with(|out| RoomInfo { kind: details.kind(), settings, state }.encode(out));
     let personal = chat.shown_personal(source, (id, user), &state);
-    if personal != Personal::default() || copy.is_some() {
+    if personal != Personal::default() || copy.is_some() || details.is_encrypted() {
         page.put_with(|out| personal.encode(out));
     }
     if let Some(copy) = copy {
         page.put([copy.as_bytes(), &[]]);
+    } else if details.is_encrypted() {
+        page.put([chat.encryption(source, id, user).as_bytes(), &[]]);
     }
     page.finish(false);
 }

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a fact is in a table of release 2 or in a row, never in both. Readers look at the table first.
 
+mod fences;
 pub(super) mod global;
 pub(super) mod members;
 pub(super) mod messages;
@@ -52,6 +53,11 @@ pub(super) enum Tag {
     Version = 23,
     /// A global room that was deleted.
     Ended = 24,
+    /// An encrypted room's latest fence, and the time at which each user first joined it.
+    Basis = 25,
+    /// A user's device, and a piece of one of its key packages.
+    Device = 26,
+    Package = 27,
     /// An emoji with its count.
     Emoji = TEXT,
     /// A piece of a profile's field.

@@ -93,6 +93,7 @@ impl Chat {
             | Change::Create { .. }
             | Change::Edit { .. }
             | Change::Report
+            | Change::Handshake { .. }
             | Change::Depart => false,
         }
     }

@@ -255,6 +255,9 @@ pub(crate) const HAS_MEMBER_ROWS: u8 = 32;
 pub(crate) const HAS_THREADS: u8 = 64;
 pub(crate) const HAS_PARTS: u8 = 128;
 
+/// It is added to the kind of an end-to-end encrypted room.
+pub(crate) const ENCRYPTED: u8 = 128;
+
 /// A room's second row. All zeros is an open room that has only messages.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
@@ -296,7 +299,11 @@ impl Details {
     }
 
     pub(crate) fn kind(&self) -> RoomKind {
-        RoomKind::from_code(self.kind).unwrap_or(RoomKind::Private)
+        RoomKind::from_code(self.kind & !ENCRYPTED).unwrap_or(RoomKind::Private)
+    }
+
+    pub(crate) fn is_encrypted(&self) -> bool {
+        self.kind & ENCRYPTED != 0
     }
 }
 

@@ -19,12 +19,14 @@ const ROWS_MAX: u64 = 256;
 /// The most bytes that the removal of one of these rows writes.
 const TOMBSTONE_BYTES: u64 = 320;
 /// The rows whose keys begin with a tenant, in order, and whether only its first shard has them.
-const TAGS: [(Tag, bool); 6] = [
+const TAGS: [(Tag, bool); 8] = [
     (Tag::Block, false),
     (Tag::Counts, false),
     (Tag::Deletion, true),
     (Tag::Queued, true),
     (Tag::Kept, true),
+    (Tag::Device, true),
+    (Tag::Package, true),
     (Tag::Profile, true),
 ];
 

@@ -16,6 +16,7 @@ use crate::wire::chat::Key;
 use crate::wire::entry::Digest;
 use crate::wire::global::{Order, PeerPosition, Region, RegionChange};
 use crate::wire::page::Span;
+use crate::wire::people::devices::DeviceId;
 use crate::wire::people::{Hiding, Place};
 use crate::wire::rooms::{Role, RoomKind, Settings};
 
@@ -38,6 +39,7 @@ pub(crate) struct Command<'a> {
 pub(crate) struct Conditions {
     pub(crate) epoch: Option<u64>,
     pub(crate) head: Option<u64>,
+    pub(crate) basis: Option<u64>,
 }
 
 impl<'a> Command<'a> {
@@ -62,6 +64,9 @@ impl<'a> Command<'a> {
         let mut conditions = Conditions::default();
         if row.takes_epoch {
             conditions.epoch = members.number("epoch")?;
+            if matches!(method, Method::Publish | Method::Edit | Method::Handshake) {
+                conditions.basis = members.number("basis")?;
+            }
             if method != Method::Publish && row.members.contains(&"expect_seq") {
                 conditions.head = members.number("expect_seq")?;
             }
@@ -105,7 +110,7 @@ pub(crate) enum Request<'a> {
     RoomUpdate { settings: NewSettings<'a>, kind: Option<RoomKind>, key: Option<Key> },
     RoomDelete(Option<Key>),
     RoomInfo(Consistency),
-    DirectOpen { users: Vec<Cow<'a, str>> },
+    DirectOpen { users: Vec<Cow<'a, str>>, is_encrypted: bool },
     Member(MemberChange<'a>, Option<Key>),
     Members(NamePage<'a>, Consistency),
     Rooms(InboxRange, Consistency),
@@ -113,6 +118,33 @@ pub(crate) enum Request<'a> {
     Changes(Box<ChangeRange<'a>>),
     People(PeopleRequest<'a>),
     Global(GlobalRequest),
+    Encryption(EncryptionRequest<'a>),
+}
+
+/// The requests that need the feature `encryption`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum EncryptionRequest<'a> {
+    Handshake {
+        key: Option<Key>,
+        data: Cow<'a, str>,
+        is_fence: bool,
+    },
+    SetDevice {
+        device: DeviceId,
+        version: u32,
+        replaces: bool,
+        fields: Vec<u8>,
+    },
+    RemoveDevice {
+        user: Option<Cow<'a, str>>,
+        device: DeviceId,
+    },
+    Claim {
+        user: Cow<'a, str>,
+        device: DeviceId,
+    },
+    /// With the encoded names.
+    Devices(Box<[u8]>, Consistency),
 }
 
 /// The requests about a global room's regions.
@@ -270,6 +302,7 @@ pub(crate) struct NewRoom<'a> {
     pub(crate) members: BTreeMap<Cow<'a, str>, Role>,
     /// Sorted. Empty unless it is global.
     pub(crate) regions: Vec<Region>,
+    pub(crate) is_encrypted: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -16,9 +16,9 @@ mod validate;
 pub(crate) use self::arguments::{Arguments, Given, ListedMember, NOT_A_CHAIN, ReadPosition};
 pub(crate) use self::body::{Text, check_portable, unquote};
 pub(crate) use self::command::{
-    After, ChangeRange, Command, Conditions, Consistency, GlobalRequest, HistoryRange, InboxRange, Login,
-    MemberChange, Mentions, NamePage, NewMessage, NewRoom, NewSettings, PAGE_MAX, PeopleRequest, Reaction,
-    Request, Since,
+    After, ChangeRange, Command, Conditions, Consistency, EncryptionRequest, GlobalRequest, HistoryRange,
+    InboxRange, Login, MemberChange, Mentions, NamePage, NewMessage, NewRoom, NewSettings, PAGE_MAX,
+    PeopleRequest, Reaction, Request, Since,
 };
 pub(crate) use self::cursor::{Cursor, CursorPart};
 pub(crate) use self::floors::Floors;

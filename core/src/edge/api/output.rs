@@ -15,11 +15,11 @@ use crate::wire::chat::{AnswerHead, MessageEvent, Outcome};
 use crate::wire::global::{CopyInfo, Entry, Region};
 use crate::wire::people::{AccountItem, Badge, Deletion, Place, Profile};
 use crate::wire::receipt::Attestation;
-use crate::wire::rooms::{Annotation, InboxItem, MemberItem, Membership, RoomInfo};
+use crate::wire::rooms::{Annotation, Encryption, InboxItem, MemberItem, Membership, RoomInfo};
 
 /// What `connect` announces unless a shard of the tenant is known to run an earlier release.
 pub(crate) const FEATURES: &[&str] =
-    &["conditions", "erase_entries", "direct_users", "changes", "people", "global"];
+    &["conditions", "erase_entries", "direct_users", "changes", "people", "global", "encryption"];
 
 #[derive(Clone, Copy)]
 pub(crate) enum Output<'a> {
@@ -113,6 +113,7 @@ pub(crate) enum Reply<'a> {
     RoomInfo {
         info: RoomInfo<'a>,
         copy: Option<&'a CopyInfo>,
+        encryption: Option<Encryption>,
         badge: Badge,
         head: &'a AnswerHead,
         now: u64,
@@ -127,11 +128,37 @@ pub(crate) enum Reply<'a> {
 
 #[derive(Clone, Copy)]
 pub(crate) enum PeopleReply<'a> {
-    Applied { index: u32 },
-    Profiles { users: &'a [(&'a str, Profile<'a>)], more: bool },
-    Blocks { users: &'a [&'a str], more: bool },
-    Export { user: &'a str, items: &'a [AccountItem<'a>], next: Option<Place> },
-    Deletion { state: Option<Deletion>, kept: &'a [&'a str], more: bool },
+    Applied {
+        index: u32,
+    },
+    /// The encoded names, and an item for each of the first.
+    Devices {
+        users: &'a [u8],
+        items: &'a [u8],
+        more: bool,
+    },
+    Package {
+        bytes: &'a [u8],
+        is_last_resort: bool,
+    },
+    Profiles {
+        users: &'a [(&'a str, Profile<'a>)],
+        more: bool,
+    },
+    Blocks {
+        users: &'a [&'a str],
+        more: bool,
+    },
+    Export {
+        user: &'a str,
+        items: &'a [AccountItem<'a>],
+        next: Option<Place>,
+    },
+    Deletion {
+        state: Option<Deletion>,
+        kept: &'a [&'a str],
+        more: bool,
+    },
 }
 
 #[derive(Clone, Copy)]
@@ -236,6 +263,7 @@ pub(crate) struct InboxRoom<'a> {
     pub(crate) last: Option<(Entry<'a>, Annotation<'a>)>,
     /// Those of a direct room, if the shard has named them.
     pub(crate) users: Vec<&'a str>,
+    pub(crate) is_encrypted: bool,
 }
 
 pub(crate) struct Receipt<'a> {

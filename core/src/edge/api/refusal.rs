@@ -112,13 +112,6 @@ impl Refusal {
         Self::after(ErrorCode::RateLimited, wait)
     }
 
-    pub(crate) fn too_many_joins(wait: Duration) -> Self {
-        Self {
-            cause: Some("the user has asked to join or leave this room too often"),
-            ..Self::rate_limited(wait)
-        }
-    }
-
     pub(crate) fn after(error: ErrorCode, wait: Duration) -> Self {
         Self { retry_after: Some(wait), ..error.into() }
     }

@@ -74,7 +74,7 @@ macro_rules! methods {
 
 methods! {
     // method    name          scope      access        members
-    Publish      publish       Room       Write         [room key body parent expect_seq epoch idempotency_key mentions]
+    Publish      publish       Room       Write         [room key body parent expect_seq epoch idempotency_key mentions basis]
     Connect      connect       Connection Any           [token floor floors cluster]
     Refresh      refresh       Connection Any           [token]
     Ping         ping          Connection Any           []
@@ -88,17 +88,17 @@ methods! {
     History      history       Room       Read          [room thread from before around since_time until_time
                                                          limit current floor floors consistency epoch order after]
     Receipt      receipt       Room       Read          [room seq floor floors consistency epoch]
-    Edit         edit          Room       Write         [room key idempotency_key seq body epoch expect_seq mentions]
+    Edit         edit          Room       Write         [room key idempotency_key seq body epoch expect_seq mentions basis]
     Erase        erase         Room       Write         [room key idempotency_key seq epoch expect_seq]
     React        react         Room       Write         [room key idempotency_key seq emoji remove epoch expect_seq]
     RoomOpen     room_open     Room       WriteOrManage [room]
     RoomCreate   room_create   Room       Manage        [room key idempotency_key kind members title meta
-                                                         slow_mode retain_bytes retain_until_read immutable regions]
+                                                         slow_mode retain_bytes retain_until_read immutable regions encrypted]
     RoomUpdate   room_update   Room       Manage        [room key idempotency_key title meta slow_mode
                                                          retain_bytes retain_until_read immutable kind epoch expect_seq detach home]
     RoomDelete   room_delete   Room       Manage        [room key idempotency_key epoch expect_seq]
     RoomInfo     room_info     Room       Read          [room floor floors consistency epoch]
-    DirectOpen   direct_open   Direct     Write         [users]
+    DirectOpen   direct_open   Direct     Write         [users encrypted]
     MemberSet    member_set    Room       ManageOthers  [room key idempotency_key user role muted epoch expect_seq]
     MemberRemove member_remove Room       ManageOthers  [room key idempotency_key user epoch expect_seq]
     Members      members       Room       Read          [room after limit floor floors consistency]
@@ -118,6 +118,11 @@ methods! {
     Export       export        Room       Relay         [room to after]
     Import       import        Room       Relay         [room batch]
     Confirm      confirm       Room       Relay         [room to position]
+    Handshake    handshake     Room       Read          [room key idempotency_key basis data fence epoch]
+    DeviceSet    device_set    Tenant     Any           [device version certificate last_resort key_packages replace]
+    DeviceRemove device_remove Tenant     Any           [user device]
+    Devices      devices       Tenant     Any           [users floor floors consistency]
+    KeyPackageClaim key_package_claim Tenant Any        [user device]
 }
 
 impl Method {
@@ -128,6 +133,7 @@ impl Method {
     /// The members of other methods that are refused, because ignoring them would do something else than was asked.
     pub(crate) fn foreign_members(self) -> &'static [&'static str] {
         const OF_NEW_ROOM: &[&str] = &[
+            "encrypted",
             "users",
             "kind",
             "members",
@@ -143,9 +149,9 @@ impl Method {
         ];
         match self {
             Self::RoomOpen => OF_NEW_ROOM,
-            Self::DirectOpen => &OF_NEW_ROOM[2..],
+            Self::DirectOpen => &OF_NEW_ROOM[3..],
             Self::RoomCreate => &["users", "home", "epoch", "expect_seq"],
-            Self::RoomUpdate => &["members", "users", "regions"],
+            Self::RoomUpdate => &["members", "users", "regions", "encrypted"],
             Self::MemberSet => &["members", "users", "remove", "hidden", "silenced"],
             Self::MemberRemove => &["members", "users", "role", "muted"],
             Self::Members => &["user", "role", "muted", "epoch"],
@@ -156,13 +162,13 @@ impl Method {
             Self::RoomDelete => &["seq", "user"],
             Self::Publish => &["thread", "users"],
             Self::Revoke => &["room", "users", "before", "epoch", "expect_seq"],
-            Self::Read => &["expect_seq"],
+            Self::Read | Self::Handshake => &["expect_seq"],
             Self::Subscribe => &["epoch", "seq", "from", "before", "around", "since_time", "until_time"],
             Self::History => &["since", "last", "parent"],
             Self::InboxSet => &["muted", "user", "expect_seq"],
             Self::UserSet | Self::UserDelete => &["room", "users"],
             Self::Block | Self::Unblock => &["room", "users", "remove"],
-            Self::Blocks => &["user"],
+            Self::Blocks | Self::DeviceSet => &["user"],
             Self::UserExport => &["room", "users", "cursor"],
             _ => &[],
         }

@@ -2,6 +2,7 @@
 //!
 //! Invariant: the order of the checks is part of the protocol, because it decides which mistake is reported.
 
+mod encryption;
 mod global;
 mod people;
 
@@ -9,6 +10,7 @@ use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
 use core::time::Duration;
 
+pub(super) use self::encryption::{device_remove, device_set, devices, handshake, key_package_claim};
 pub(super) use self::global::{confirm, export, import};
 use self::people::mentions;
 pub(super) use self::people::{
@@ -228,7 +230,11 @@ pub(super) fn room_create<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
         settings: settings(members, true)?,
         members: BTreeMap::new(),
         regions: global::regions(members)?,
+        is_encrypted: members.flag("encrypted")? == Some(true),
     };
+    if room.is_encrypted && (kind == RoomKind::Open || !room.regions.is_empty()) {
+        return Err(Refusal::of_member("encrypted", "needs a private room without `regions`"));
+    }
     for (index, item) in (0..).zip(items) {
         let (user, name) = item.ok_or(wrong)?;
         let user =
@@ -304,7 +310,7 @@ pub(super) fn direct_open<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
         check_new_user_name(user)
             .map_err(|cause| Refusal::because(ErrorCode::UserNameInvalid, cause).in_item("users", index))?;
     }
-    Ok(Request::DirectOpen { users })
+    Ok(Request::DirectOpen { users, is_encrypted: members.flag("encrypted")? == Some(true) })
 }
 
 pub(super) fn member_set<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {

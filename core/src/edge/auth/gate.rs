@@ -4,8 +4,10 @@
 
 use super::Auth;
 use super::user::User;
-use crate::chat::direct_room_id;
-use crate::edge::api::{Access, Command, GlobalRequest, Method, PeopleRequest, Refusal, Request, Right};
+use crate::chat::direct_id;
+use crate::edge::api::{
+    Access, Command, EncryptionRequest, GlobalRequest, Method, PeopleRequest, Refusal, Request, Right,
+};
 use crate::errors::ErrorCode;
 use crate::wire::rooms::Role;
 
@@ -16,10 +18,20 @@ pub(crate) fn authorize(auth: &Auth, user: User, command: &mut Command<'_>) -> R
         return forbid("only a server token that acts as itself may make a room immutable");
     }
     match &command.request {
-        Request::DirectOpen { users } => command.room = direct_room_id(&user.together_with(users)).into(),
+        Request::DirectOpen { users, is_encrypted } => {
+            command.room = direct_id(&user.together_with(users), *is_encrypted).into();
+        }
+        Request::Encryption(EncryptionRequest::RemoveDevice { user: Some(owner), .. })
+            if **owner != *user.name =>
+        {
+            return require_server(user);
+        }
         Request::People(
             PeopleRequest::SetProfile { .. } | PeopleRequest::Block { .. } | PeopleRequest::Blocks(..),
-        ) if user.is_server() && !user.may_everywhere(Right::Write) => {
+        )
+        | Request::Encryption(EncryptionRequest::SetDevice { .. } | EncryptionRequest::RemoveDevice { .. })
+            if user.is_server() && !user.may_everywhere(Right::Write) =>
+        {
             return forbid("a server token needs the right `write` for the pattern `*` for this method");
         }
         Request::People(PeopleRequest::SetProfile { user: owner, .. }) if !user.is_admin => {

@@ -8,22 +8,23 @@ use super::{fields, json};
 use crate::edge::api::{InboxPage, InboxRoom};
 use crate::types::ShardId;
 use crate::wire::chat::MessageEvent;
-use crate::wire::global::{Entry, RegionChange};
-use crate::wire::rooms::{Change, MemberList, Role, RoomKind, Settings};
+use crate::wire::global::Entry;
+use crate::wire::rooms::{Change, Guard, MemberList, Role, RoomKind, Settings};
 
 /// The body of a room's first entry, in `most` bytes if that is possible. It then lists only the first members.
 fn creation_body(
     kind: RoomKind,
     settings: &Settings<'_>,
-    (members, regions): (MemberList<'_>, Option<&RegionChange>),
+    (members, guard): (MemberList<'_>, &Guard<'_>),
     most: usize,
 ) -> Vec<u8> {
     let all = members.iter().count();
     let listing = |count: usize| {
         document(|out| {
             out.text("kind", kind.name());
+            guard.basis.inspect(|_| out.flag("encrypted", true));
             let Ok(()) = fields::settings(out, settings);
-            fields::global::region_change(out, regions);
+            fields::global::region_change(out, guard.regions);
             out.object("members", |out| {
                 members.iter().take(count).for_each(|(user, role)| json::entry(out, user, role.name()));
             });
@@ -38,14 +39,14 @@ fn creation_body(
 
 /// The body of a change's entry. It depends only on the request, so a retry has the same content. An edit has the
 /// client's own.
-pub(crate) fn change_body(change: &Change<'_>, regions: Option<&RegionChange>, most: usize) -> Vec<u8> {
+pub(crate) fn change_body(change: &Change<'_>, guard: &Guard<'_>, most: usize) -> Vec<u8> {
     if let Change::Create { kind, settings, members } = *change {
-        return creation_body(kind, &settings, (members, regions), most);
+        return creation_body(kind, &settings, (members, guard), most);
     }
     document(|out| match *change {
         Change::Update(settings) => {
             let Ok(()) = fields::settings(out, &settings);
-            fields::global::region_change(out, regions);
+            fields::global::region_change(out, guard.regions);
         }
         Change::Member { user, role, mute_s } => {
             out.text("user", user);
@@ -63,7 +64,19 @@ pub(crate) fn change_body(change: &Change<'_>, regions: Option<&RegionChange>, m
                 out.flag("remove", true);
             }
         }
-        Change::Create { .. } | Change::Edit { .. } | Change::Report | Change::Depart => {}
+        Change::Create { .. }
+        | Change::Edit { .. }
+        | Change::Report
+        | Change::Depart
+        | Change::Handshake { .. } => {}
+    })
+}
+
+pub(crate) fn handshake_body(basis: u64, is_fence: bool, data: &str) -> Vec<u8> {
+    document(|out| {
+        out.big("basis", basis);
+        out.flag("fence", is_fence);
+        out.text("data", data);
     })
 }
 

@@ -20,7 +20,7 @@ use crate::wire::changes::{ChangeItem, Removal};
 use crate::wire::chat::{AnswerHead, JSON, KIND_MESSAGE, MessageEvent, Outcome};
 use crate::wire::global::{CopyInfo, Entry};
 use crate::wire::people::Badge;
-use crate::wire::rooms::{Annotation, MemberItem, Membership, RoomInfo, Settings};
+use crate::wire::rooms::{Annotation, Encryption, MemberItem, Membership, RoomInfo, Settings};
 
 /// The pause before a retry, unless the refusal has its own.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -233,8 +233,8 @@ fn reply<F: Fields + ?Sized>(out: &mut F, reply: &Reply<'_>) -> Written<F> {
             out.number("count", count);
             op(out, at);
         }
-        Reply::RoomInfo { info, copy, badge, head, now, at } => {
-            room_info(out, (info, badge, copy), (head, at), now)?;
+        Reply::RoomInfo { info, copy, encryption, badge, head, now, at } => {
+            room_info(out, (info, badge, copy, encryption), (head, at), now)?;
         }
         Reply::Inbox(page, at) => inbox(out, page, at)?,
         Reply::Changes(page) => changes(out, page)?,
@@ -454,7 +454,7 @@ pub(super) fn settings<F: Fields + ?Sized>(out: &mut F, settings: &Settings<'_>)
 
 fn room_info<F: Fields + ?Sized>(
     out: &mut F,
-    (info, badge, copy): (RoomInfo<'_>, Badge, Option<&CopyInfo>),
+    (info, badge, copy, encryption): (RoomInfo<'_>, Badge, Option<&CopyInfo>, Option<Encryption>),
     (head, at): (&AnswerHead, ShardOp),
     now: u64,
 ) -> Written<F> {
@@ -468,6 +468,11 @@ fn room_info<F: Fields + ?Sized>(
     membership(out, &info.state, badge, now);
     op(out, at);
     copy.inspect(|copy| global::copy(out, copy, now));
+    if let Some(it) = encryption {
+        out.flag("encrypted", true);
+        out.big("basis", it.basis.get());
+        out.big("first_joined", it.first_joined.get());
+    }
     Ok(())
 }
 
@@ -500,6 +505,9 @@ pub(super) fn inbox_room<F: Fields + ?Sized>(out: &mut F, room: &InboxRoom<'_>, 
         None => out.null("last"),
     }
     texts(out, "users", &room.users);
+    if room.is_encrypted {
+        out.flag("encrypted", true);
+    }
     Ok(())
 }
 

@@ -23,7 +23,7 @@ pub(crate) use self::connection::{Connection, share};
 use self::drain::Drain;
 pub(crate) use self::lines::LineState;
 pub use self::map::ConnectionMap;
-pub(crate) use self::rate::{Buckets, RateLimiter};
+pub(crate) use self::rate::{Buckets, Limited, RateLimiter};
 pub use self::rate::{Rate, RateLimits};
 use self::shares::Logins;
 use self::timers::Timers;

@@ -50,6 +50,10 @@ pub struct RateLimits {
     pub user_commands: Option<Rate>,
     /// One user's own joins and leaves in one room. They add entries, although they need only the right to read.
     pub user_joins: Option<Rate>,
+    /// One user's handshakes in one room, for the same reason.
+    pub user_handshakes: Option<Rate>,
+    /// One user's claims of key packages.
+    pub user_claims: Option<Rate>,
     /// Commands of all users of one tenant.
     pub tenant_commands: Option<Rate>,
     /// Commands from one address, including failed logins and malformed commands.
@@ -60,6 +64,14 @@ pub struct RateLimits {
     pub unauthenticated: Option<u32>,
     /// The same for one address.
     pub address_unauthenticated: Option<u32>,
+}
+
+/// The commands that have limits of their own.
+#[derive(Clone, Copy)]
+pub(crate) enum Limited {
+    Join,
+    Handshake,
+    Claim,
 }
 
 /// An IPv4 address or an IPv6 /64.
@@ -137,7 +149,8 @@ impl Buckets {
 pub(crate) struct RateLimiter {
     pub(super) limits: RateLimits,
     users: Buckets,
-    joins: Buckets,
+    /// By [`Limited`].
+    kinds: [Buckets; 3],
     tenants: Buckets,
     sources: Buckets,
     connections: Buckets,
@@ -147,7 +160,11 @@ impl RateLimiter {
     pub(crate) fn configure(&mut self, limits: RateLimits, seed: u64) {
         self.limits = limits;
         self.users.configure(limits.user_commands, seed);
-        self.joins.configure(limits.user_joins, seed);
+        for (buckets, rate) in
+            self.kinds.iter_mut().zip([limits.user_joins, limits.user_handshakes, limits.user_claims])
+        {
+            buckets.configure(rate, seed);
+        }
         self.tenants.configure(limits.tenant_commands, seed);
         self.sources.configure(limits.address_commands, seed);
         self.connections.configure(limits.address_connections, seed);
@@ -166,13 +183,13 @@ impl RateLimiter {
         self.sources.take(payer.source.map(|source| source.0), now);
     }
 
-    /// Charges a join or a leave. The error is how long it must wait.
-    pub(crate) fn take_join(&mut self, bucket: u64, now: Instant) -> Result<(), Duration> {
-        let wait = self.joins.wait(Some(bucket), now);
+    /// Charges a command that has a limit of its own. The error is how long it must wait.
+    pub(crate) fn take(&mut self, kind: Limited, bucket: u64, now: Instant) -> Result<(), Duration> {
+        let wait = self.kinds[kind as usize].wait(Some(bucket), now);
         if !wait.is_zero() {
             return Err(wait);
         }
-        self.joins.take(Some(bucket), now);
+        self.kinds[kind as usize].take(Some(bucket), now);
         Ok(())
     }
 

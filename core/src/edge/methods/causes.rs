@@ -5,7 +5,7 @@ use crate::chat::global_excess;
 use crate::edge::api::Refusal;
 use crate::errors::ErrorCode;
 use crate::wire::chat::{Command as ChatCommand, JSON, Outcome, Publish};
-use crate::wire::people::REPORTS;
+use crate::wire::people::{PersonChange, REPORTS};
 use crate::wire::rooms::{Action, Change, DIRECT};
 use crate::wire::shares::Excess;
 
@@ -71,6 +71,9 @@ fn exceeded_share(excess: Excess) -> &'static str {
 /// For an outcome that does not name the share.
 fn exceeded_quota(action: &Action<'_>) -> &'static str {
     match action {
+        Action::Person(_, PersonChange::Device(..)) => {
+            "the tenant has used up its share of devices and key packages"
+        }
         Action::Person(..) => "the tenant has used up its share of profiles and blocks",
         Action::Global(..) => "the tenant has used up its share of stored bytes or of rooms",
         Action::Revoke(..) => "the tenant has used up its share of revocations",

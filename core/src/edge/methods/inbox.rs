@@ -103,7 +103,7 @@ fn decode_room<'a>(
     let users = (0..count).map(|_| reader.short_str()).collect::<Result<_, _>>()?;
     let badge =
         head.older.then(|| Personal::decode(reader)).transpose()?.unwrap_or_default().badge(&item.state);
-    Ok(InboxRoom { shard, item, badge, last, users })
+    Ok(InboxRoom { shard, item, badge, last, users, is_encrypted: head.older && reader.u8()? > 0 })
 }
 
 /// The commands that wait for pages, oldest first.

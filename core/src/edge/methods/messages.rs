@@ -7,7 +7,9 @@ use crate::errors::ErrorCode;
 use crate::wire::chat::{
     Command as ChatCommand, Erase, KIND_ERASURE, KIND_MESSAGE, Key, MessageEvent, Publish,
 };
-use crate::wire::rooms::{Action, Change, Finding, Guard, KIND_EDIT, KIND_REACTION, Subject, UnfitParent};
+use crate::wire::rooms::{
+    Action, Change, Finding, Guard, KIND_EDIT, KIND_HANDSHAKE, KIND_REACTION, Subject, UnfitParent,
+};
 
 pub(super) const AUTHOR_ONLY: &str = "only its author may edit a message";
 pub(super) const MODERATORS_ONLY: &str =
@@ -73,7 +75,8 @@ impl Call<'_> {
     /// The shard checks the user's role.
     fn check_erasable(&self, entry: &MessageEvent<'_>, is_own: bool) -> Result<Finding, Refusal> {
         let (support, may_manage) = (&self.upstream.support, self.user.may(self.room, Right::Manage));
-        let is_erasable = entry.kind == KIND_MESSAGE || (support.is_strict() && entry.kind != KIND_ERASURE);
+        let is_erasable = entry.kind == KIND_MESSAGE
+            || (support.is_strict() && !matches!(entry.kind, KIND_ERASURE | KIND_HANDSHAKE));
         match (is_own, is_erasable) {
             (true, false) => Err(ErrorCode::NotErasable.into()),
             (false, false) if support.is_strict() && may_manage => Err(ErrorCode::NotErasable.into()),

@@ -6,6 +6,7 @@
 
 mod block_copies;
 mod causes;
+mod encryption;
 mod global;
 mod history;
 mod inbox;
@@ -81,6 +82,8 @@ impl<'a> Call<'a> {
             (Step::Batch, None) => self.send_batch(answer),
             (Step::Inbox, None) => self.list_rooms(answer),
             (Step::Profiles(users), None) => self.list_profiles(&users, answer),
+            (Step::Devices(users), None) => self.list_devices(&users, answer),
+            (Step::Package, None) => self.send_package(answer),
             (Step::Blocks, None) => self.list_blocks(answer),
             (Step::Deletion, None) => self.describe_deletion(answer),
             (Step::Signal(_) | Step::Report { .. } | Step::Export { .. }, None) => {
@@ -128,7 +131,8 @@ impl<'a> Call<'a> {
 
     /// The client's conditions.
     fn guard(&self) -> Guard<'static> {
-        Guard { epoch: self.conditions.epoch, head: self.conditions.head, ..Guard::default() }
+        let Conditions { epoch, head, basis } = self.conditions;
+        Guard { epoch, head, basis, ..Guard::default() }
     }
 
     fn subject(&self) -> Subject<'a> {
@@ -194,7 +198,7 @@ impl<'a> Call<'a> {
                 most = most.min(self.global_body_max(members)?);
             }
         }
-        let body = documents::change_body(&change, guard.regions, most);
+        let body = documents::change_body(&change, &guard, most);
         self.submit_entry(key, (parent, &body), change, guard)
     }
 
@@ -301,9 +305,13 @@ pub(crate) fn reply_to_write<'a>(
         Method::RoomDelete => Reply::Deleted { room: room(), epoch, at, duplicate },
         Method::Read => Reply::Marker { room: room(), seq, unread: time, index: outcome.index, at },
         Method::Import => global::imported(room(), outcome, at),
-        Method::Confirm | Method::UserSet | Method::Block | Method::Unblock | Method::InboxSet => {
-            Reply::People(PeopleReply::Applied { index: outcome.index }, at)
-        }
+        Method::Confirm
+        | Method::UserSet
+        | Method::Block
+        | Method::Unblock
+        | Method::InboxSet
+        | Method::DeviceSet
+        | Method::DeviceRemove => Reply::People(PeopleReply::Applied { index: outcome.index }, at),
         Method::Revoke | Method::UserDelete => Reply::Revoked { before_ms: time / 1_000_000, at, duplicate },
         _ => Reply::Commit(shard, outcome),
     }

@@ -51,11 +51,9 @@ impl Call<'_> {
                 return self.look_up(Step::Report { key, reason: (**reason).into() }, seq, 1);
             }
             PeopleRequest::Profiles(ref users, ref read) => {
-                let mut ids = Vec::new();
-                names(users).for_each(|user| ids.extend_from_slice(&person_id(tenant, user)));
                 return self.ask_about(
                     Step::Profiles(users.clone()),
-                    PeopleQuery::Profiles { ids: &ids },
+                    PeopleQuery::Profiles { ids: &self.ids_of(users) },
                     read,
                 );
             }
@@ -79,12 +77,19 @@ impl Call<'_> {
     }
 
     #[inline(never)]
-    fn ask_about(&mut self, step: Step, query: PeopleQuery<'_>, read: &Consistency) -> Served {
+    pub(super) fn ids_of(&self, users: &[u8]) -> Vec<u8> {
+        let mut ids = Vec::new();
+        names(users).for_each(|user| ids.extend_from_slice(&person_id(self.user.tenant, user)));
+        ids
+    }
+
+    #[inline(never)]
+    pub(super) fn ask_about(&mut self, step: Step, query: PeopleQuery<'_>, read: &Consistency) -> Served {
         self.ask(self.read_before(step, Question::People(query), read))
     }
 
     #[inline(never)]
-    fn tell(&mut self, reply: PeopleReply<'_>) -> Served {
+    pub(super) fn tell(&mut self, reply: PeopleReply<'_>) -> Served {
         self.reply(&Reply::People(reply, self.floor()))
     }
 

@@ -14,7 +14,8 @@ use crate::wire::chat::{Command as ChatCommand, Key};
 use crate::wire::global::CopyInfo;
 use crate::wire::people::Personal;
 use crate::wire::rooms::{
-    Action, Change, Finding, Guard, MemberList, Role, RoomInfo, RoomKind, RoomQuery, Settings, Subject,
+    Action, Change, Encryption, Finding, Guard, MemberList, Role, RoomInfo, RoomKind, RoomQuery, Settings,
+    Subject,
 };
 
 impl Call<'_> {
@@ -56,15 +57,20 @@ impl Call<'_> {
         let members = MemberList::encode(all, &mut list).map_err(|_| ErrorCode::UserNameInvalid)?;
         let change = Change::Create { kind: room.kind, settings: room.settings.get(), members };
         let regions = (!room.regions.is_empty()).then(|| self.regions_of_new(&room.regions)).transpose()?;
-        self.submit_change(key, 0, change, Guard { regions: regions.as_ref(), ..self.guard() })
+        self.submit_change(
+            key,
+            0,
+            change,
+            Guard { regions: regions.as_ref(), basis: room.is_encrypted.then_some(0), ..self.guard() },
+        )
     }
 
-    pub(crate) fn open_direct(&mut self, users: &[Cow<'_, str>]) -> Served {
+    pub(crate) fn open_direct(&mut self, users: &[Cow<'_, str>], is_encrypted: bool) -> Served {
         let (users, mut list) = (self.user.together_with(users), Vec::new());
         let members = MemberList::encode(users.iter().map(|name| (*name, Role::Member)), &mut list);
         let members = members.map_err(|_| ErrorCode::UserNameInvalid)?;
         let change = Change::Create { kind: RoomKind::Direct, settings: Settings::default(), members };
-        self.submit_change(None, 0, change, self.guard())
+        self.submit_change(None, 0, change, Guard { basis: is_encrypted.then_some(0), ..self.guard() })
     }
 
     pub(crate) fn update_room(
@@ -98,6 +104,7 @@ impl Call<'_> {
         self.reply(&Reply::RoomInfo {
             info,
             copy,
+            encryption: Encryption::read_from_bytes(items.rest()).ok(),
             badge,
             head: &head,
             now: self.env.now.wall.0,

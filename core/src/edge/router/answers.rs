@@ -93,7 +93,7 @@ impl Edge {
             },
             (_, Purpose::History { thread, is_current, is_merged, epoch, .. }) => {
                 let (user, conditions) =
-                    (self.connections.user(connection)?, Conditions { epoch, head: None });
+                    (self.connections.user(connection)?, Conditions { epoch, ..Conditions::default() });
                 Call { conditions, ..self.call(shard, to, &user, "") }.send_history(
                     thread,
                     [is_current, is_merged],

@@ -10,7 +10,7 @@ use crate::edge::api::{
 };
 use crate::edge::auth::{User, gate};
 use crate::edge::codec::Format;
-use crate::edge::connections::Connections;
+use crate::edge::connections::{Connections, Limited};
 use crate::edge::fanout::NewSubscription;
 use crate::edge::methods::Call;
 use crate::edge::upstream::Waiting;
@@ -71,9 +71,7 @@ impl Edge {
         }
         let (user, shard) = self.admit(connection, &mut command)?;
         let (user, room) = (&user, &*command.room);
-        if !user.is_admin && gate::joins_or_leaves(user, &command.request) {
-            self.rates.take_join(user.bucket_in(room), self.env.now.mono).map_err(Refusal::too_many_joins)?;
-        }
+        self.take_own_rate(user, &command)?;
         let mut call = Call { conditions: command.conditions, ..self.call(shard, to, user, room) };
         match command.request {
             Request::Publish(message, mentions) => call.publish(message, mentions.as_deref()),
@@ -89,7 +87,8 @@ impl Edge {
             Request::RoomUpdate { settings, kind, key } => call.update_room(&settings, kind, key),
             Request::RoomDelete(key) => call.delete_room(key),
             Request::RoomInfo(read) => call.room_info(&read),
-            Request::DirectOpen { users } => call.open_direct(&users),
+            Request::DirectOpen { users, is_encrypted } => call.open_direct(&users, is_encrypted),
+            Request::Encryption(request) => call.encryption(&request),
             Request::Member(change, key) => call.set_member(change, key),
             Request::Members(page, read) => call.member_page(page, &read),
             Request::Presence { page, read } => call.presence(page, &read),
@@ -121,6 +120,20 @@ impl Edge {
             Request::Whoami => self.reply(to, &Reply::Identity { user: &user.name, expires: user.expires() }),
             Request::Connect(_) | Request::Ping => unreachable!("they need no user"),
         }
+    }
+
+    fn take_own_rate(&mut self, user: &User, command: &Command<'_>) -> Served {
+        let (kind, cause) = match command.method {
+            _ if user.is_admin => return Ok(()),
+            Method::Handshake => (Limited::Handshake, "the user has sent too many handshakes to this room"),
+            Method::KeyPackageClaim => (Limited::Claim, "the user has claimed too many key packages"),
+            _ if gate::joins_or_leaves(user, &command.request) => {
+                (Limited::Join, "the user has asked to join or leave this room too often")
+            }
+            _ => return Ok(()),
+        };
+        let taken = self.rates.take(kind, user.bucket_in(&command.room), self.env.now.mono);
+        taken.map_err(|wait| Refusal { cause: Some(cause), ..Refusal::rate_limited(wait) })
     }
 
     /// Passes a command through the gate. Returns the user that it runs as, and its shard, which is opened if the
@@ -188,7 +201,7 @@ fn has_long_name(user: &User, request: &Request<'_>) -> bool {
     is_long_name(&user.name)
         || match request {
             Request::RoomCreate(room, _) => room.members.keys().any(|name| is_long_name(name)),
-            Request::DirectOpen { users } => users.iter().any(|name| is_long_name(name)),
+            Request::DirectOpen { users, .. } => users.iter().any(|name| is_long_name(name)),
             Request::Member(change, _) => is_long_name(&change.user),
             Request::Revoke { user, .. } => user.as_deref().is_some_and(is_long_name),
             _ => false,

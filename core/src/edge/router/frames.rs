@@ -116,6 +116,9 @@ impl Edge {
                 return client.touch();
             }
             (Waiting::Join, None) => return self.finish_join(shard, connection, action().subject().room),
+            (Waiting::Reply(method @ Method::KeyPackageClaim), None) => {
+                self.read_package(shard, ReplyTo { connection, id, method }, &action(), outcome.seq)
+            }
             (Waiting::Reply(method), None) => {
                 let reply = reply_to_write(method, shard, outcome, || action().subject().room);
                 self.reply(ReplyTo { connection, id, method }, &reply)
@@ -127,21 +130,28 @@ impl Edge {
                 (ErrorCode::KeyTooOld, Action::Plain(ChatCommand::Publish(publish))) if may_search => {
                     self.search_key(shard, ReplyTo { connection, id, method: Method::Publish }, &publish)
                 }
-                (ErrorCode::NotHome, _) => {
-                    let home =
-                        Region::read_from_prefix(&outcome.chain.0).ok().map(|(it, _)| Detail::Home(it));
-                    self.connections.send(
-                        &mut self.env,
-                        connection,
-                        &Output::Error(id, &error.into(), home.as_ref()),
-                    );
-                    Ok(())
-                }
+                (ErrorCode::NotHome, _) => self.refuse_with_home(waiter, outcome),
                 (ErrorCode::SlowMode, _) => Err(Refusal::after(error, Duration::from_millis(outcome.seq))),
                 (_, action) => Err(refusal_of_write(error, outcome, &action)),
             },
         };
         self.conclude(connection, id, served);
+    }
+
+    fn refuse_with_home(&mut self, Waiter { connection, id, .. }: Waiter, outcome: &Outcome) -> Served {
+        let home = Region::read_from_prefix(&outcome.chain.0).ok().map(|(it, _)| Detail::Home(it));
+        self.connections.send(
+            &mut self.env,
+            connection,
+            &Output::Error(id, &ErrorCode::NotHome.into(), home.as_ref()),
+        );
+        Ok(())
+    }
+
+    #[cold]
+    fn read_package(&mut self, shard: ShardId, to: ReplyTo, claim: &Action<'_>, place: u64) -> Served {
+        let user = self.connections.user(to.connection)?;
+        self.call(shard, to, &user, "").read_package(claim, place as u32)
     }
 
     fn search_key(&mut self, shard: ShardId, to: ReplyTo, publish: &Publish<'_>) -> Served {

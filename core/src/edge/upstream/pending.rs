@@ -141,6 +141,8 @@ pub(crate) enum Step {
     Inbox,
     Report { key: Option<Key>, reason: Box<str> },
     Profiles(Box<[u8]>),
+    Devices(Box<[u8]>),
+    Package,
     Blocks,
     Export { user: Box<str>, reads: u32 },
     Deletion,

@@ -3,6 +3,7 @@
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, Unaligned};
 
+use super::devices::{DeviceChange, DeviceId};
 use crate::pool::Full;
 use crate::wire::codec::{Malformed, Put, Reader};
 use crate::wire::rooms::{flag, long_str, optional, put_optional};
@@ -32,6 +33,7 @@ pub enum PersonChange<'a> {
     Progress(Deletion),
     /// Clears the title and `meta` of the command's room, if the user set them.
     ClearTexts,
+    Device(DeviceId, DeviceChange<'a>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,6 +114,7 @@ impl<'a> PersonChange<'a> {
             }
             Self::Progress(deletion) => out.put_u8(5).and_then(|()| out.put(deletion.as_bytes())),
             Self::ClearTexts => out.put_u8(6),
+            Self::Device(id, change) => out.put_u8(7).and(out.put(&id)).and(change.encode(out)),
         }
     }
 
@@ -134,6 +137,7 @@ impl<'a> PersonChange<'a> {
             4 => Self::Delete { erases: flag(fields)?, shards: fields.u16()?, keep_s: fields.u32()? },
             5 => Self::Progress(Deletion::decode(fields)?),
             6 => Self::ClearTexts,
+            7 => Self::Device(fields.array()?, DeviceChange::decode(fields)?),
             _ => return Err(Malformed),
         })
     }

@@ -2,6 +2,7 @@
 //! Layouts are in `docs/reference/people-format.md`.
 
 mod command;
+pub(crate) mod devices;
 mod query;
 
 use alloc::vec::Vec;

@@ -26,6 +26,10 @@ pub(crate) enum PeopleQuery<'a> {
     /// The [`Recipient`]s of up to 64 [`Notice`]s. The head's thread fields are the number of the room's rows, and that
     /// of the last notices that were left out.
     Recipients { tenant: TenantId, room: &'a str, limit: u32, notices: &'a [u8] },
+    /// The rows of the devices of each [`PersonId`](super::PersonId), as far as they fit.
+    Devices { ids: &'a [u8] },
+    /// A device's key package at this place, or else its last-resort one. The head has `older` for that.
+    Package { tenant: TenantId, user: &'a str, place: u32, device: &'a [u8] },
 }
 
 /// What a user's data is searched for.
@@ -48,6 +52,8 @@ impl<'a> PeopleQuery<'a> {
             Self::Deletion { tenant, user, after } => (23, tenant, user, 0, after.as_bytes()),
             Self::Deletions => (24, TenantId(0), "", 0, &[]),
             Self::Recipients { tenant, room, limit, notices } => (25, tenant, room, limit, notices),
+            Self::Devices { ids } => (29, TenantId(0), "", 0, ids),
+            Self::Package { tenant, user, place, device } => (30, tenant, user, place, device),
         }
     }
 
@@ -85,6 +91,8 @@ impl<'a> PeopleQuery<'a> {
             23 => Self::Deletion { tenant, user: name, after: after()? },
             24 => Self::Deletions,
             25 => Self::Recipients { tenant, room: name, limit: number, notices: bytes },
+            29 => Self::Devices { ids: bytes },
+            30 => Self::Package { tenant, user: name, place: number, device: bytes },
             _ => return Err(Malformed),
         })
     }

@@ -50,7 +50,9 @@ fn print_field(message: &dyn Source, name: &str) -> Option<String> {
     if JSON_FIELDS.contains(&name) {
         return Some(member(name, json_field(message, name)?));
     }
-    if matches!(name, "mentions" | "regions") && matches!(message.field(name), Some(Value::Names([]))) {
+    if matches!(name, "mentions" | "regions" | "key_packages")
+        && matches!(message.field(name), Some(Value::Names([])))
+    {
         return None;
     }
     // An absent message is null, and an absent scalar is left out.

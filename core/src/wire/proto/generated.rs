@@ -7,7 +7,7 @@ pub struct Command {
     pub acting_as: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(
         oneof = "command::Method",
-        tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45"
+        tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50"
     )]
     pub method: ::core::option::Option<command::Method>,
 }
@@ -97,6 +97,16 @@ pub mod command {
         Import(super::ImportRequest),
         #[prost(message, tag = "45")]
         Confirm(super::ConfirmRequest),
+        #[prost(message, tag = "46")]
+        Handshake(super::HandshakeRequest),
+        #[prost(message, tag = "47")]
+        DeviceSet(super::DeviceSetRequest),
+        #[prost(message, tag = "48")]
+        DeviceRemove(super::DeviceRemoveRequest),
+        #[prost(message, tag = "49")]
+        Devices(super::UsersRequest),
+        #[prost(message, tag = "50")]
+        KeyPackageClaim(super::KeyPackageClaimRequest),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -105,7 +115,7 @@ pub struct Frame {
     pub id: u64,
     #[prost(
         oneof = "frame::Content",
-        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45"
+        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50"
     )]
     pub content: ::core::option::Option<frame::Content>,
 }
@@ -199,6 +209,16 @@ pub mod frame {
         Import(super::Imported),
         #[prost(message, tag = "45")]
         Confirm(super::Applied),
+        #[prost(message, tag = "46")]
+        Handshake(super::Commit),
+        #[prost(message, tag = "47")]
+        DeviceSet(super::Applied),
+        #[prost(message, tag = "48")]
+        DeviceRemove(super::Applied),
+        #[prost(message, tag = "49")]
+        Devices(super::DevicePage),
+        #[prost(message, tag = "50")]
+        KeyPackageClaim(super::ClaimedPackage),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -276,6 +296,8 @@ pub struct RoomCreateRequest {
     pub immutable: ::core::option::Option<bool>,
     #[prost(string, repeated, tag = "12")]
     pub regions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, optional, tag = "13")]
+    pub encrypted: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NewMember {
@@ -288,6 +310,8 @@ pub struct NewMember {
 pub struct DirectOpenRequest {
     #[prost(string, repeated, tag = "1")]
     pub users: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, optional, tag = "2")]
+    pub encrypted: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RoomInfoRequest {
@@ -409,6 +433,8 @@ pub struct PublishRequest {
     pub epoch: ::core::option::Option<u64>,
     #[prost(string, repeated, tag = "7")]
     pub mentions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, optional, tag = "8")]
+    pub basis: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EditRequest {
@@ -428,6 +454,8 @@ pub struct EditRequest {
     pub expect_seq: ::core::option::Option<u64>,
     #[prost(string, repeated, tag = "7")]
     pub mentions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, optional, tag = "8")]
+    pub basis: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EraseRequest {
@@ -881,6 +909,12 @@ pub struct RoomDetails {
     pub peers: ::prost::alloc::vec::Vec<Peer>,
     #[prost(bool, optional, tag = "24")]
     pub detached: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "25")]
+    pub encrypted: ::core::option::Option<bool>,
+    #[prost(uint64, optional, tag = "26")]
+    pub basis: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "27")]
+    pub first_joined: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MemberPage {
@@ -968,6 +1002,8 @@ pub struct InboxRoom {
     pub hidden: ::core::option::Option<bool>,
     #[prost(bool, optional, tag = "15")]
     pub silenced: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "16")]
+    pub encrypted: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadMarker {
@@ -1437,6 +1473,96 @@ pub struct ConfirmRequest {
     #[prost(string, tag = "3")]
     pub position: ::prost::alloc::string::String,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HandshakeRequest {
+    #[prost(string, tag = "1")]
+    pub room: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "2")]
+    pub key: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "3")]
+    pub idempotency_key: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "4")]
+    pub basis: u64,
+    #[prost(string, tag = "5")]
+    pub data: ::prost::alloc::string::String,
+    #[prost(bool, optional, tag = "6")]
+    pub fence: ::core::option::Option<bool>,
+    #[prost(uint64, optional, tag = "14")]
+    pub epoch: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeviceSetRequest {
+    #[prost(string, tag = "1")]
+    pub device: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub version: u32,
+    #[prost(string, optional, tag = "3")]
+    pub certificate: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "4")]
+    pub last_resort: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "5")]
+    pub key_packages: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, optional, tag = "6")]
+    pub replace: ::core::option::Option<bool>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeviceRemoveRequest {
+    #[prost(string, optional, tag = "1")]
+    pub user: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, tag = "2")]
+    pub device: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyPackageClaimRequest {
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub device: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DevicePage {
+    #[prost(message, repeated, tag = "1")]
+    pub users: ::prost::alloc::vec::Vec<UserDevices>,
+    #[prost(bool, tag = "2")]
+    pub more: bool,
+    #[prost(uint64, tag = "3")]
+    pub op: u64,
+    #[prost(uint32, tag = "4")]
+    pub shard: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UserDevices {
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub devices: ::prost::alloc::vec::Vec<Device>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Device {
+    #[prost(string, tag = "1")]
+    pub device: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub certificate: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub time: u64,
+    #[prost(uint32, tag = "4")]
+    pub version: u32,
+    #[prost(uint32, tag = "5")]
+    pub key_packages: u32,
+    #[prost(bool, tag = "6")]
+    pub last_resort: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClaimedPackage {
+    #[prost(string, optional, tag = "1")]
+    pub key_package: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, optional, tag = "2")]
+    pub last_resort: ::core::option::Option<bool>,
+    #[prost(uint64, tag = "3")]
+    pub op: u64,
+    #[prost(uint32, tag = "4")]
+    pub shard: u32,
+}
 source!(Command: id acting_as; method command::Method,
     publish Publish
     connect Connect
@@ -1478,7 +1604,12 @@ source!(Command: id acting_as; method command::Method,
     user_deletion UserDeletion
     export Export
     import Import
-    confirm Confirm);
+    confirm Confirm
+    handshake Handshake
+    device_set DeviceSet
+    device_remove DeviceRemove
+    devices Devices
+    key_package_claim KeyPackageClaim);
 target!(Frame: id; content frame::Content,
     error Error
     push Push
@@ -1522,7 +1653,12 @@ target!(Frame: id; content frame::Content,
     user_deletion UserDeletion
     export Export
     import Import
-    confirm Confirm);
+    confirm Confirm
+    handshake Handshake
+    device_set DeviceSet
+    device_remove DeviceRemove
+    devices Devices
+    key_package_claim KeyPackageClaim);
 source!(ConnectRequest: token floors cluster);
 source!(RefreshRequest: token);
 source!(PingRequest:);
@@ -1531,17 +1667,17 @@ source!(StatusRequest:);
 source!(RevokeRequest: user all key idempotency_key);
 source!(RoomsRequest: before limit floors consistency hidden);
 source!(RoomOpenRequest: room);
-source!(RoomCreateRequest: room key idempotency_key kind members title meta slow_mode retain_bytes retain_until_read immutable regions);
+source!(RoomCreateRequest: room key idempotency_key kind members title meta slow_mode retain_bytes retain_until_read immutable regions encrypted);
 source!(NewMember: user role);
-source!(DirectOpenRequest: users);
+source!(DirectOpenRequest: users encrypted);
 source!(RoomInfoRequest: room floors consistency epoch);
 source!(RoomUpdateRequest: room key idempotency_key title meta slow_mode retain_bytes retain_until_read immutable kind epoch expect_seq detach home);
 source!(RoomDeleteRequest: room key idempotency_key epoch expect_seq);
 source!(MembersRequest: room after limit floors consistency);
 source!(MemberSetRequest: room key idempotency_key user role muted epoch expect_seq);
 source!(MemberRemoveRequest: room key idempotency_key user epoch expect_seq);
-source!(PublishRequest: room key idempotency_key body parent expect_seq epoch mentions);
-source!(EditRequest: room key idempotency_key seq body epoch expect_seq mentions);
+source!(PublishRequest: room key idempotency_key body parent expect_seq epoch mentions basis);
+source!(EditRequest: room key idempotency_key seq body epoch expect_seq mentions basis);
 source!(EraseRequest: room key idempotency_key seq epoch expect_seq);
 source!(ReactRequest: room key idempotency_key seq emoji remove epoch expect_seq);
 source!(HistoryRequest: room thread from before around since_time until_time limit current floors consistency epoch order after);
@@ -1573,12 +1709,12 @@ target!(Commit: seq epoch op shard index time chain duplicate);
 target!(RoomHead: epoch head chain op shard);
 target!(CreatedRoom: room epoch head op shard);
 target!(DeletedRoom: room epoch op shard duplicate);
-target!(RoomDetails: kind title meta slow_mode retain_bytes retain_until_read immutable epoch first head role muted muted_until read unread op shard mentions hidden silenced region home peers detached);
+target!(RoomDetails: kind title meta slow_mode retain_bytes retain_until_read immutable epoch first head role muted muted_until read unread op shard mentions hidden silenced region home peers detached encrypted basis first_joined);
 target!(MemberPage: members more count op shard);
 target!(Member: user role muted muted_until read);
 target!(Inbox: rooms unread more before op shard partial ops mentions);
 target!(ShardOp: op shard);
-target!(InboxRoom: room kind title time head role muted muted_until read unread last users mentions hidden silenced);
+target!(InboxRoom: room kind title time head role muted muted_until read unread last users mentions hidden silenced encrypted);
 target!(ReadMarker: room seq unread op shard index);
 target!(PresencePage: users more count);
 target!(Page: messages epoch first head chain older newer thread from to op shard to_time);
@@ -1625,3 +1761,11 @@ target!(Batch: batch position more lag gap);
 source!(ImportRequest: room batch);
 target!(Imported: position imported op shard);
 source!(ConfirmRequest: room to position);
+source!(HandshakeRequest: room key idempotency_key basis data fence epoch);
+source!(DeviceSetRequest: device version certificate last_resort key_packages replace);
+source!(DeviceRemoveRequest: user device);
+source!(KeyPackageClaimRequest: user device);
+target!(DevicePage: users more op shard);
+target!(UserDevices: user devices);
+target!(Device: device certificate time version key_packages last_resort);
+target!(ClaimedPackage: key_package last_resort op shard);

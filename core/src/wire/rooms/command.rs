@@ -5,8 +5,8 @@
 use alloc::vec::Vec;
 
 use super::{
-    Capacity, Guarded, KIND_EDIT, KIND_MEMBER, KIND_REACTION, KIND_ROOM, Length, Role, RoomKind, flag,
-    long_str, optional, put_optional,
+    Capacity, Guarded, KIND_EDIT, KIND_HANDSHAKE, KIND_MEMBER, KIND_REACTION, KIND_ROOM, Length, Role,
+    RoomKind, flag, long_str, optional, put_optional,
 };
 use crate::pool::Full;
 use crate::types::TenantId;
@@ -110,6 +110,10 @@ pub enum Change<'a> {
     Report,
     /// Ends the membership of the entry's user, who is being deleted.
     Depart,
+    /// Adds a handshake to an encrypted room.
+    Handshake {
+        is_fence: bool,
+    },
 }
 
 /// The settings of a room that a command changes.
@@ -220,7 +224,12 @@ impl<'a> Action<'a> {
 
     /// Whether it needs release 3 even without a guard.
     pub(crate) fn needs_strict(&self) -> bool {
-        matches!(self, Self::Person(..) | Self::Global(..) | Self::Entry(_, Change::Report | Change::Depart))
+        matches!(
+            self,
+            Self::Person(..)
+                | Self::Global(..)
+                | Self::Entry(_, Change::Report | Change::Depart | Change::Handshake { .. })
+        )
     }
 
     /// Whether it is a message without a parent, which fills no table that has a quota.
@@ -323,6 +332,7 @@ impl<'a> Change<'a> {
             Self::Create { .. } | Self::Update(_) => KIND_ROOM,
             Self::Member { .. } | Self::Depart => KIND_MEMBER,
             Self::Report => KIND_MESSAGE,
+            Self::Handshake { .. } => KIND_HANDSHAKE,
             Self::Edit { .. } => KIND_EDIT,
             Self::React { .. } => KIND_REACTION,
         }
@@ -356,6 +366,7 @@ impl<'a> Change<'a> {
             }
             Self::Report => out.put_u8(6),
             Self::Depart => out.put_u8(7),
+            Self::Handshake { is_fence } => out.put(&[8, is_fence.into()]),
         }
     }
 
@@ -381,6 +392,7 @@ impl<'a> Change<'a> {
             },
             6 => Self::Report,
             7 => Self::Depart,
+            8 => Self::Handshake { is_fence: flag(fields)? },
             _ => return Err(Malformed),
         })
     }
@@ -422,6 +434,7 @@ impl Marker {
 mod tests {
     use super::*;
     use crate::wire::chat::Key;
+    use crate::wire::people::devices::{DeviceChange, DeviceUpdate};
     use crate::wire::people::{Deletion, Hiding};
 
     #[test]
@@ -453,6 +466,15 @@ mod tests {
             Action::TrackChanges,
             Action::Entry(entry, Change::Report),
             Action::Entry(entry, Change::Depart),
+            Action::Entry(entry, Change::Handshake { is_fence: true }),
+            Action::Person(subject, PersonChange::Device([3; 16], DeviceChange::Claim)),
+            Action::Person(
+                subject,
+                PersonChange::Device(
+                    [3; 16],
+                    DeviceChange::Set(DeviceUpdate { version: 2, replaces: true, fields: b"ab" }),
+                ),
+            ),
             Action::Person(subject, PersonChange::Profile([Some("é"), None, Some("")])),
             Action::Person(subject, PersonChange::Block { user: "b", is_on: true, stamp: 5 }),
             Action::Person(

@@ -26,9 +26,10 @@ pub(super) const GUARD: u8 = 8;
 /// The command kind of [`Terms`], which a command or its guard follows, and the bytes that they add.
 const TERMS: u8 = 9;
 const TERMS_BYTES: usize = 4 + 1 + 4;
-/// These precede a guard's mentions and regions, in the place of its finding.
+/// These precede a guard's mentions, regions and basis, in the place of its finding.
 const MENTIONS: u8 = 0x80;
 const REGIONS: u8 = 0x81;
+const BASIS: u8 = 0x82;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Guard<'a> {
@@ -42,6 +43,8 @@ pub(crate) struct Guard<'a> {
     /// The encoded [names](crate::wire::people::names) of the users whom a message or an edit mentions.
     pub(crate) mentions: Option<&'a [u8]>,
     pub(crate) regions: Option<&'a RegionChange>,
+    /// The fence that must be the latest of an encrypted room. A creation that has one makes such a room.
+    pub(crate) basis: Option<u64>,
 }
 
 /// What the edge has read of the entry that a command names.
@@ -146,6 +149,10 @@ impl<'a> Guard<'a> {
             out.put_u8(REGIONS)?;
             out.put_long(change.as_bytes())?;
         }
+        if let Some(basis) = self.basis {
+            out.put_u8(BASIS)?;
+            out.put_u64(basis)?;
+        }
         match self.finding {
             Finding::Nothing => out.put_u8(0),
             Finding::Refusal(error, seq) => {
@@ -173,6 +180,7 @@ impl<'a> Guard<'a> {
             |mark| fields.rest().starts_with(&[mark]).then(|| fields.u8().and(fields.long())).transpose();
         let (mentions, regions) = (part(MENTIONS)?, part(REGIONS)?);
         let regions = regions.map(RegionChange::ref_from_bytes).transpose().map_err(|_| Malformed)?;
+        let basis = fields.rest().starts_with(&[BASIS]).then(|| fields.u8().and(fields.u64())).transpose()?;
         let finding = match fields.u8()? {
             0 => Finding::Nothing,
             1 => Finding::Refusal(ErrorCode::from_code(fields.u32()?).ok_or(Malformed)?, fields.u64()?),
@@ -185,7 +193,7 @@ impl<'a> Guard<'a> {
             4 => Finding::Parent { is_message: flag(fields)?, epoch: fields.u64()? },
             _ => return Err(Malformed),
         };
-        Ok(Self { epoch, head, kind, key, finding, mentions, regions })
+        Ok(Self { epoch, head, kind, key, finding, mentions, regions, basis })
     }
 }
 
@@ -256,6 +264,7 @@ mod tests {
         let command = RoomCommand::from(Command::RoomOpen { tenant: TenantId(1), room: "r", user: "ada" });
         let all = Guard {
             regions: None,
+            basis: Some(4),
             epoch: Some(1),
             head: Some(0),
             kind: Some(RoomKind::Direct),

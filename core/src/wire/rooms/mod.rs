@@ -12,6 +12,7 @@ pub use self::command::{
 pub use self::event::{Membership, ShardEvent};
 pub(crate) use self::guard::{Finding, Guard, Guarded, Texts, UnfitParent, fingerprint, plain_emoji};
 pub use self::guard::{STRICT_RELEASE, encode_erasure};
+pub(crate) use self::query::Encryption;
 pub use self::query::{Annotation, Asker, InboxItem, MemberItem, RoomInfo, RoomQuery};
 use super::chat::Key;
 use super::codec::{Malformed, Put, Reader};
@@ -29,6 +30,8 @@ pub const KIND_REACTION: u8 = 4;
 pub const KIND_MEMBER: u8 = 5;
 /// Kind of an entry that creates a room or changes its settings.
 pub const KIND_ROOM: u8 = 6;
+/// Kind of an entry with which the devices of an encrypted room agree on keys.
+pub const KIND_HANDSHAKE: u8 = 7;
 
 /// Maximum length of a title, in bytes.
 pub const TITLE_MAX: usize = 256;

@@ -2,6 +2,9 @@
 
 use alloc::vec::Vec;
 
+use zerocopy::little_endian::U64;
+use zerocopy::{FromBytes, Immutable, IntoBytes, Unaligned};
+
 use super::{Membership, Role, RoomKind, Settings, flag, long_str, optional, put_optional};
 use crate::pool::Full;
 use crate::types::TenantId;
@@ -55,8 +58,8 @@ pub enum RoomQuery<'a> {
     /// head's first thread field is the number of unread messages in all of the user's rooms.
     Inbox { tenant: TenantId, before: u64, limit: u32 },
     /// Like `Inbox`, for the rooms that match one of a token's patterns, which spaces separate. The item of a direct
-    /// room goes on with the number and the names of its users. Each ends with the user's own settings and mentions, and
-    /// the head has `older` to say so. Its second thread field is the number of mentions.
+    /// room goes on with the number and the names of its users. Each ends with the user's own settings and mentions and
+    /// with whether it is encrypted, and the head has `older` to say so. Its second thread field is the number of mentions.
     InboxOf { tenant: TenantId, before: u64, limit: u32, patterns: &'a str, is_hidden: bool },
     /// The name and [`Membership`] of each room in which the user has a role or is muted, from cursor `from`.
     /// The head's thread fields are the next cursor and the version of the user's blocks. For an asker who wants
@@ -210,6 +213,15 @@ impl<'a> RoomInfo<'a> {
         let (kind, settings) = (RoomKind::from_code(fields.u8()?)?, Settings::decode(fields)?);
         Ok(Self { kind, settings, state: Membership::decode(fields)? })
     }
+}
+
+/// The end of the answer that describes an encrypted room.
+#[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, Unaligned)]
+#[repr(C)]
+pub(crate) struct Encryption {
+    pub(crate) basis: U64,
+    /// The time at which the user first joined, or zero if that was at the creation.
+    pub(crate) first_joined: U64,
 }
 
 /// One room of an inbox. If `has_last`, its last message follows as an event, and then that message's

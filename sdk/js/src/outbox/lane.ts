@@ -163,7 +163,7 @@ export class Lane {
     if (item.cancelling && key === undefined) return;
     // Another tab has finished the entry with the refused key, or so long ago that its key is forgotten.
     if (key === undefined || key === item.entry.key) {
-      return this.#context.finish(item, item.refused ?? new ClientError("outcome_unknown", "another tab has sent or cancelled this, and its outcome is forgotten"));
+      return this.#context.finish(item, item.refused ?? new ClientError("outcome_unknown", "another tab has sent or cancelled this"));
     }
     item.entry.key = key;
     item.refused = undefined;

@@ -1,7 +1,7 @@
 // A timeline's message, and how entries change it.
 import { emojiKey } from "../emoji.js";
 import type { TigerChatError } from "../errors.js";
-import type { Json, Origin, RoomEvent, U64 } from "../protocol.js";
+import type { Json, Origin, RoomEvent, U64, Unreadable } from "../protocol.js";
 
 export interface Reaction {
   emoji: string;
@@ -21,6 +21,8 @@ export interface Message {
   /** The body if it is a string, or else its `text` if that is one, or else empty. */
   text: string;
   erased: boolean;
+  /** In an encrypted room, why it has no body. */
+  unreadable?: Unreadable;
   /** The user has blocked its author. */
   blocked: boolean;
   /** The most frequent first. */

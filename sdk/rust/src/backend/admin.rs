@@ -7,7 +7,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tigerchat_core::client::{is_keyed, is_repeatable, needs_conditions, needs_global, needs_people};
+use tigerchat_core::client::{
+    is_keyed, is_repeatable, needs_conditions, needs_encryption, needs_global, needs_people,
+};
 use tigerchat_core::wire::chat::Key;
 use tokio::task::spawn_blocking;
 use ureq::Agent;
@@ -105,6 +107,7 @@ impl Admin {
             ("conditions", needs_conditions(&method, &params)),
             ("people", needs_people(&method, &params)),
             ("global", needs_global(&params)),
+            ("encryption", needs_encryption(&params)),
         ];
         if needs.iter().any(|(_, is_needed)| *is_needed) {
             let status = self.envelope("status", &Json::from_text("{}")?)?;
@@ -167,7 +170,7 @@ impl fmt::Debug for Admin {
 
 /// Whether every server that has this method honors its key.
 fn is_deduplicated(method: &str) -> bool {
-    is_keyed(method) || ["report", "user_delete"].contains(&method)
+    is_keyed(method) || ["handshake", "report", "user_delete"].contains(&method)
 }
 
 fn random<const N: usize>() -> Result<[u8; N]> {

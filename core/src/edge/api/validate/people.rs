@@ -35,7 +35,7 @@ pub(super) fn mentions(members: &dyn Arguments<'_>) -> Result<Mentions, Refusal>
 }
 
 #[inline(never)]
-fn user<'a>(members: &dyn Arguments<'a>) -> Result<Cow<'a, str>, Refusal> {
+pub(super) fn user<'a>(members: &dyn Arguments<'a>) -> Result<Cow<'a, str>, Refusal> {
     known_user(members.required_text("user")?)
 }
 
@@ -85,10 +85,15 @@ pub(crate) fn user_set<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     }))
 }
 
-pub(crate) fn users<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
+#[inline(never)]
+pub(super) fn user_list(members: &dyn Arguments<'_>) -> Result<Box<[u8]>, Refusal> {
     let users = members.names("users").flatten().filter(|users| (1..=PROFILES_MAX).contains(&users.len()));
     let users = users.ok_or(Refusal::of_member("users", "must be a list of 1 to 100 user names"))?;
-    Ok(Request::People(PeopleRequest::Profiles(encoded("users", users, false)?, consistency(members)?)))
+    encoded("users", users, false)
+}
+
+pub(crate) fn users<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
+    Ok(Request::People(PeopleRequest::Profiles(user_list(members)?, consistency(members)?)))
 }
 
 pub(crate) fn block<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {

@@ -1,13 +1,14 @@
 //! The fields of the replies about users.
 
-use data_encoding::BASE64URL_NOPAD;
+use data_encoding::{BASE64, BASE64URL_NOPAD};
 use zerocopy::IntoBytes as _;
 
 use super::{Fields, ITEM, Written, change, op};
 use crate::edge::api::{PeopleReply, ShardOp};
 use crate::types::ShardId;
 use crate::wire::changes::ChangeItem;
-use crate::wire::people::{AccountItem, Badge, Deletion, Profile};
+use crate::wire::people::devices::{Device, fields};
+use crate::wire::people::{AccountItem, Badge, Deletion, Profile, names};
 
 #[inline(never)]
 pub(super) fn badge<F: Fields + ?Sized>(out: &mut F, badge: Badge) {
@@ -39,6 +40,18 @@ pub(super) fn reply<F: Fields + ?Sized>(out: &mut F, reply: PeopleReply<'_>, at:
             out.list("users", |out| users.iter().try_for_each(|(user, it)| profile(out, ITEM, user, it)))?;
             more
         }
+        PeopleReply::Package { bytes, is_last_resort } => {
+            if !bytes.is_empty() {
+                out.text("key_package", &BASE64.encode(bytes));
+                out.flag("last_resort", is_last_resort);
+            }
+            op(out, at);
+            return Ok(());
+        }
+        PeopleReply::Devices { users, items, more } => {
+            out.objects("users", names(users).zip(fields(items)), devices);
+            more
+        }
         PeopleReply::Blocks { users, more } => {
             out.list("users", |out| users.iter().for_each(|user| out.text(ITEM, user)));
             more
@@ -66,6 +79,18 @@ fn profile<F: Fields + ?Sized>(
         texts.iter().filter(|(_, text)| !text.is_empty()).for_each(|(field, text)| out.text(field, text));
         if meta.is_empty() { Ok(()) } else { out.json("meta", |out| out.extend_from_slice(meta.as_bytes())) }
     })
+}
+
+fn devices<F: Fields + ?Sized>(out: &mut F, (user, item): (&str, &[u8])) {
+    out.text("user", user);
+    out.objects("devices", Device::all(item), |out, (device, certificate)| {
+        out.id("device", &device.id);
+        out.text("certificate", &BASE64.encode(certificate));
+        out.big("time", device.added.get());
+        out.number("version", device.version.get().into());
+        out.number("key_packages", device.count.into());
+        out.flag("last_resort", device.has_last_resort > 0);
+    });
 }
 
 fn export<F: Fields + ?Sized>(

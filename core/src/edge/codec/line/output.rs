@@ -14,7 +14,7 @@ use crate::edge::codec::text::{millis, number, print, text};
 use crate::errors::ErrorCode;
 use crate::types::ShardId;
 use crate::wire::chat::{JSON, KIND_ERASURE, MessageEvent};
-use crate::wire::rooms::{KIND_EDIT, KIND_MEMBER, KIND_REACTION, KIND_ROOM};
+use crate::wire::rooms::{KIND_EDIT, KIND_HANDSHAKE, KIND_MEMBER, KIND_REACTION, KIND_ROOM};
 
 const HELP: &[&str] = &[
     "login TOKEN [FLOOR] log in; FLOOR is the number that `floor` printed on another connection",
@@ -193,6 +193,7 @@ fn message(out: &mut Vec<u8>, message: &MessageEvent<'_>, is_timed: bool) {
         KIND_REACTION => (" reacted to #", Some(message.parent)),
         KIND_MEMBER => (" changed a member", None),
         KIND_ROOM => (" changed the room", None),
+        KIND_HANDSHAKE => return text(out, " sent a handshake"),
         _ => ("", None),
     };
     text(out, what);

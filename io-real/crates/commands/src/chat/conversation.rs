@@ -238,6 +238,14 @@ impl<'a> Conversation<'a> {
             }
             result => result?,
         };
+        if self.client.connected().await?.features.iter().any(|it| it == "encryption")
+            && self.client.room_info(name).await?.encrypted
+        {
+            return Err(Failure::Invalid(
+                "the room is end-to-end encrypted, and this program cannot read it (13020)",
+            )
+            .into());
+        }
         self.room = Room { name: name.into(), subscription: Some(subscription), ..Room::default() };
         self.screen.entered(name);
         Ok(())

@@ -189,6 +189,9 @@ pub struct Backend {
     /// A region that it may share rooms with; repeat it for more.
     #[arg(long, value_name = "NAME", requires = "global_region")]
     pub(crate) global_peer: Vec<String>,
+    /// The folder of the built package `tigerchat-e2ee`, which gives the demo page encrypted rooms.
+    #[arg(long, value_name = "FOLDER")]
+    pub(crate) encryption: Option<PathBuf>,
 }
 
 fn private_url(text: &str) -> Result<Url, &'static str> {

@@ -3,6 +3,7 @@
 
 mod backend;
 mod controls;
+mod encryption;
 mod monitoring;
 mod replicas;
 mod shards;
@@ -11,7 +12,7 @@ use std::fs::Permissions;
 use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -66,6 +67,10 @@ pub enum DevError {
         "{0}. The folder holds an incomplete development cluster: remove it, or choose another one with --dir"
     )]
     Incomplete(InFile<DataFileError>),
+    #[error(
+        "cannot read {0}: {1}. --encryption needs the folder of the package tigerchat-e2ee, after `npm run build`"
+    )]
+    NoPackage(PathBuf, std::io::Error),
 }
 
 pub(crate) fn run(args: &cli::Dev) -> Result<(), Failure> {
@@ -168,7 +173,8 @@ impl Dev {
         (options.gateway.page, options.gateway.checks_host) = (Some(PAGE), true);
         let report = SharedReport::default();
         let monitoring = monitoring::routes(Arc::clone(replicas), Arc::clone(&report));
-        options.gateway.extra_routes = Some(controls::routes(Arc::clone(replicas)).merge(monitoring));
+        let routes = controls::routes(Arc::clone(replicas)).merge(monitoring);
+        options.gateway.extra_routes = Some(encryption::add_routes(routes, backend.encryption.as_deref())?);
         let id = startup::random_edge_id();
         let plan = EdgePlan {
             cluster,

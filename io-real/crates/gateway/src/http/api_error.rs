@@ -64,17 +64,19 @@ impl ApiError {
             | E::Blocked
             | E::RoomImmutable
             | E::HostRefused => (403, Code::PermissionDenied),
-            E::RoomUnknown | E::ParentUnknown => (404, Code::NotFound),
+            E::RoomUnknown | E::ParentUnknown | E::DeviceUnknown => (404, Code::NotFound),
             E::RouteUnknown => (404, Code::Unimplemented),
             E::PositionAhead => (404, Code::OutOfRange),
             E::MethodNotAllowed => (405, Code::Unimplemented),
             E::RequestTimeout => (408, Code::DeadlineExceeded),
             E::RoomExists | E::KeyConflict | E::ImportReplayed => (409, Code::AlreadyExists),
-            E::ExpectationFailed | E::ImportMisplaced => (409, Code::Aborted),
+            E::ExpectationFailed | E::ImportMisplaced | E::BasisStale => (409, Code::Aborted),
             E::KeyTooOld
             | E::NotErasable
             | E::LastOwner
             | E::NotHome
+            | E::RoomEncrypted
+            | E::NotEncrypted
             | E::RegionDetached
             | E::MessageErased
             | E::EpochMismatch

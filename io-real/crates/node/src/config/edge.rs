@@ -128,6 +128,8 @@ impl Config {
         let mut limits = RateLimits::default();
         limits.user_commands = rate("user_commands");
         limits.user_joins = Rate::per_minute(self.values.parsed("edge.joins_per_minute"));
+        limits.user_handshakes = Rate::per_minute(self.values.parsed("edge.handshakes_per_minute"));
+        limits.user_claims = Rate::per_minute(self.values.parsed("edge.claims_per_minute"));
         limits.tenant_commands = rate("tenant_commands");
         limits.address_commands = rate("address_commands");
         limits.address_connections = rate("address_connections");

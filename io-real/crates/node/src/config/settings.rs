@@ -122,6 +122,8 @@ const GENERAL: &[Setting] = &[
     setting("edge.presence_counts_above", Kind::Integer(0, TABLE_MAX), Value("1000"), "The number of present users above which subscribers that ask for it get counts in place of names."),
     setting("edge.immutable_rooms", Kind::Choice(&["server", "owner"]), Value("owner"), "Who may make a room immutable, after which nobody can erase its messages. `init` writes `server`: only a server token."),
     setting("edge.joins_per_minute", Kind::Integer(0, 1_000_000), Value("0"), "How often a user may join or leave one room, or 0 for no limit. Each adds an entry. `init` writes 6."),
+    setting("edge.handshakes_per_minute", Kind::Integer(0, 1_000_000), Value("120"), "A user's handshakes in one encrypted room, or 0 for no limit."),
+    setting("edge.claims_per_minute", Kind::Integer(0, 1_000_000), Value("1200"), "A user's claims of key packages, or 0 for no limit."),
     setting("edge.fair_shares", BOOLEAN, Value("false"), "Give tenants and users [shares](../operating/tenants.md#quotas) of connections, presence and stored bytes, and make each tenant sure of some. `init` writes `true`."),
     setting("edge.shutdown_over", Kind::Duration(Duration::ZERO, Duration::from_secs(3_600)), Value("10s"), "The time over which a stopping edge disconnects its clients, at 1,000 a second or faster."),
     setting("edge.wait_for_keys", Kind::Duration(Duration::ZERO, Duration::from_secs(86_400)), Value("3s"), "How long a starting edge is not ready while it lacks the keys of a `jwks_url`."),

@@ -127,6 +127,7 @@ impl Schemas {
                 (message.name(), field.name()),
                 (_, "reactions" | "ops" | "forks" | "mentions" | "regions" | "peers")
                     | ("RoomCreateRequest", "members")
+                    | ("DeviceSetRequest", "key_packages")
                     | ("InboxRoom", "users")
             );
             if !field.proto3_optional() && !is_omitted && (is_list || field.r#type() != Type::Message) {

@@ -65,6 +65,11 @@ pub(super) static ROUTES: &[Route] = &[
     route(Method::GET, "/v1/rooms/{room}/peers/{to}/export", "export"),
     route(Method::POST, "/v1/rooms/{room}/imports", "import"),
     route(Method::PUT, "/v1/rooms/{room}/peers/{to}/position", "confirm"),
+    creating("/v1/rooms/{room}/handshakes", "handshake"),
+    route(Method::PATCH, "/v1/devices/{device}", "device_set"),
+    route(Method::DELETE, "/v1/users/{user}/devices/{device}", "device_remove"),
+    route(Method::POST, "/v1/users/{user}/devices/{device}/claims", "key_package_claim"),
+    route(Method::POST, "/v1/device-lookups", "devices"),
 ];
 
 impl Route {

@@ -1,0 +1,29 @@
+//! The handshakes of encrypted rooms. The shard does not interpret them.
+
+use alloc::vec::Vec;
+
+use crate::chat::tables::RoomId;
+use crate::chat::{Chat, Refusal, Turn};
+use crate::wire::chat::{Outcome, Publish};
+
+impl Chat {
+    /// Readers and muted members may send one, because they need keys too.
+    #[cold]
+    pub(in crate::chat) fn add_handshake(
+        &mut self,
+        turn: Turn,
+        entry: &Publish<'_>,
+        id: RoomId,
+        (basis, is_fence): (Option<u64>, bool),
+        feed: &mut Vec<u8>,
+    ) -> Result<Outcome, Refusal> {
+        self.reader(id, entry.user, turn.context.is_admin)?;
+        self.check_entry(turn, entry)?;
+        self.check_basis(id, basis.or(Some(0)))?;
+        let outcome = self.append(turn, entry, id, feed);
+        if is_fence {
+            self.put_fence(id, outcome.seq);
+        }
+        Ok(outcome)
+    }
+}

@@ -1,0 +1,245 @@
+//! Users' devices, with their certificates and key packages.
+//!
+//! Invariant: a one-time package is claimed at most once. Its rows stay for the edge to read, until they expire or their
+//! place is used again, so a user's rows are bounded and no removal visits them.
+
+use alloc::vec::Vec;
+
+use zerocopy::{FromBytes as _, IntoBytes as _};
+
+use crate::chat::answer::Page;
+use crate::chat::rows::people::{Person, person_key};
+use crate::chat::rows::{Claim, Tag};
+use crate::chat::{Chat, SECOND, Turn};
+use crate::errors::ErrorCode;
+use crate::store::rows::{Bytes, Life, Source, concat};
+use crate::types::TenantId;
+use crate::wire::codec::Put as _;
+use crate::wire::people::devices::{
+    CERTIFICATE_MAX, Device, DeviceChange, DeviceId, DeviceUpdate, LAST_RESORT, PACKAGE_MAX, UPLOAD_MAX,
+    fields, push_field,
+};
+use crate::wire::people::{PersonId, person_id};
+
+const DEVICES_MAX: usize = 10;
+const PACKAGES_MAX: u8 = 32;
+const PACKAGE_KEPT: u64 = 90 * 86_400 * SECOND;
+/// A package ends with its first piece that is shorter than this.
+const PIECE: usize = 240;
+/// What counts against the tenant's share for a device, and for each of its one-time packages.
+const CHARGE: i64 = 1024;
+/// The most that the removal of a device writes.
+const REMOVAL_BYTES: u64 = 256;
+/// The name under which those bytes are counted. No user can have it.
+const ACCOUNT: &str = " ";
+
+/// The row in each of a user's slots. It is empty for a free one.
+type Slots = [Bytes; DEVICES_MAX];
+
+fn slot_of(slots: &Slots, id: &[u8]) -> Option<usize> {
+    slots.iter().position(|row| row.starts_with(id))
+}
+
+fn charge(row: &[u8]) -> i64 {
+    Device::read_from_prefix(row).map_or(0, |(device, _)| CHARGE * (1 + i64::from(device.count)))
+}
+
+impl Chat {
+    #[inline(never)]
+    fn devices(&self, source: &mut Source<'_>, id: &PersonId) -> Slots {
+        let mut slots = Slots::default();
+        source.scan(&self.forest, &concat(&[&[Tag::Device as u8], id]), &[], &mut |slot, row| {
+            slot.first()
+                .and_then(|slot| slots.get_mut(usize::from(*slot)))
+                .map(|it| *it = concat(&[row]))
+                .is_some()
+        });
+        slots
+    }
+
+    pub(super) fn fetch_devices(&self, source: &mut Source<'_>, (tenant, user): Person<'_>) {
+        self.devices(source, &person_id(tenant, user));
+        self.counts(source, (tenant, ACCOUNT));
+    }
+
+    /// Returns the place of a package that was claimed.
+    #[cold]
+    pub(super) fn change_device(
+        &mut self,
+        turn: Turn,
+        person: Person<'_>,
+        id: &DeviceId,
+        change: &DeviceChange<'_>,
+    ) -> Result<u8, ErrorCode> {
+        let slots = self.devices(&mut Source::fetched(), &person_id(person.0, person.1));
+        let slot = match (slot_of(&slots, id), change) {
+            (Some(slot), _) => slot,
+            (None, DeviceChange::Remove) => return Ok(0),
+            (None, DeviceChange::Set(DeviceUpdate { version: 1, .. })) => {
+                slots.iter().position(|row| row.is_empty()).ok_or(ErrorCode::TooManyDevices)?
+            }
+            (None, _) => return Err(ErrorCode::DeviceUnknown),
+        };
+        let new = Device { id: *id, added: turn.time.into(), ..Device::default() };
+        let (mut device, mut certificate) = Device::read_from_prefix(&slots[slot]).unwrap_or((new, &[]));
+        let claimed = device.first;
+        match change {
+            DeviceChange::Remove => {
+                return self
+                    .check_row_space(Claim::Reserve)
+                    .map(|()| self.put_device(person, (&slots, slot), &[]))
+                    .and(Ok(0));
+            }
+            DeviceChange::Set(update) if update.version <= device.version.get() => return Ok(0),
+            DeviceChange::Set(update) => {
+                self.check_update(turn, person.0, update, &device)?;
+                certificate = fields(update.fields).next().filter(|it| !it.is_empty()).unwrap_or(certificate);
+                self.put_packages((person, slot as u8), update, &mut device);
+            }
+            // A full file must not keep a device out of a room.
+            DeviceChange::Claim if device.count == 0 || self.forest.is_full() => return Ok(LAST_RESORT),
+            DeviceChange::Claim => {
+                self.check_row_space(Claim::Ordinary).map(|()| drop_oldest(&mut device, 1))?
+            }
+        }
+        self.put_device(person, (&slots, slot), &concat(&[device.as_bytes(), certificate]));
+        Ok(claimed)
+    }
+
+    /// One-time packages get half of the share of devices, so that they never keep a device from being added.
+    fn check_update(
+        &self,
+        turn: Turn,
+        tenant: TenantId,
+        update: &DeviceUpdate<'_>,
+        device: &Device,
+    ) -> Result<(), ErrorCode> {
+        let mut count = 0;
+        for field in fields(update.fields) {
+            if field.len() > if count == 0 { CERTIFICATE_MAX } else { PACKAGE_MAX } || count == 2 + UPLOAD_MAX
+            {
+                return Err(ErrorCode::Malformed);
+            }
+            count += 1;
+        }
+        let (used, share) =
+            (self.counts(&mut Source::fetched(), (tenant, ACCOUNT)).used, self.tenant_bytes(turn) / 4);
+        if self.forest.is_full() {
+            Err(ErrorCode::StorageFull)
+        } else if (count > 2 && used >= share / 2) || (device.version == 0 && used >= share) {
+            Err(ErrorCode::QuotaExceeded)
+        } else {
+            self.check_row_space(Claim::Bulk(update.fields.len() as u64 * 5 / 4))
+        }
+    }
+
+    fn put_packages(
+        &mut self,
+        (person, slot): (Person<'_>, u8),
+        update: &DeviceUpdate<'_>,
+        device: &mut Device,
+    ) {
+        device.version = update.version.into();
+        drop_oldest(device, if update.replaces { device.count } else { 0 });
+        for (index, package) in fields(update.fields).skip(1).enumerate().filter(|(_, it)| !it.is_empty()) {
+            let (place, life) = if index == 0 {
+                device.has_last_resort = 1;
+                (LAST_RESORT, Life::ENDLESS)
+            } else {
+                drop_oldest(device, (device.count >= PACKAGES_MAX).into());
+                device.count += 1;
+                (
+                    (device.first + device.count - 1) % LAST_RESORT,
+                    Life { until_s: self.second_after(PACKAGE_KEPT), ..Life::default() },
+                )
+            };
+            let mut pieces = package.chunks(PIECE);
+            for number in 0..=(package.len() / PIECE) as u8 {
+                self.forest.rows.put(
+                    &person_key(Tag::Package, person, &[slot, place, number]),
+                    life,
+                    pieces.next().unwrap_or_default(),
+                );
+            }
+        }
+    }
+
+    /// An empty row removes the device.
+    #[inline(never)]
+    fn put_device(&mut self, person: Person<'_>, (slots, slot): (&Slots, usize), row: &[u8]) {
+        let (change, key) =
+            (charge(row) - charge(&slots[slot]), person_key(Tag::Device, person, &[slot as u8]));
+        self.change_counts((person.0, ACCOUNT), &|counts| {
+            counts.used = counts.used.saturating_add_signed(change)
+        });
+        if !row.is_empty() {
+            return self.forest.rows.put(&key, Life::ENDLESS, row);
+        }
+        self.forest.rows.remove(&key);
+        for number in 0..=(PACKAGE_MAX / PIECE) as u8 {
+            self.forest.rows.remove(&person_key(Tag::Package, person, &[slot as u8, LAST_RESORT, number]));
+        }
+    }
+
+    /// Checks that the interval has space to remove all devices of a user.
+    pub(super) fn check_device_removals(&self) -> Result<(), ErrorCode> {
+        self.check_row_space(Claim::Reserve)?;
+        let fits = self.row_space(Claim::Reserve) >= Some(DEVICES_MAX as u64 * REMOVAL_BYTES);
+        if fits { Ok(()) } else { Err(ErrorCode::Overloaded) }
+    }
+
+    #[cold]
+    pub(super) fn remove_devices(&mut self, person: Person<'_>) {
+        let slots = self.devices(&mut Source::fetched(), &person_id(person.0, person.1));
+        for slot in (0..DEVICES_MAX).filter(|slot| !slots[*slot].is_empty()) {
+            self.put_device(person, (&slots, slot), &[]);
+        }
+    }
+}
+
+fn drop_oldest(device: &mut Device, count: u8) {
+    (device.first, device.count) = (device.first.wrapping_add(count) % LAST_RESORT, device.count - count);
+}
+
+#[cold]
+pub(super) fn list(chat: &Chat, source: &mut Source<'_>, ids: &[u8], mut page: Page<'_>) {
+    let has_all = ids.as_chunks().0.iter().all(|id| {
+        let mut item = Vec::new();
+        chat.devices(source, id)
+            .iter()
+            .filter(|row| !row.is_empty())
+            .for_each(|row| push_field(&mut item, row));
+        page.put_with(|out| out.put_long(&item))
+    });
+    page.finish(!has_all);
+}
+
+/// The answer has no item if the device is gone, and an empty one if it has no package.
+#[cold]
+pub(super) fn package(
+    chat: &Chat,
+    source: &mut Source<'_>,
+    person: Person<'_>,
+    (id, mut place): (&[u8], u8),
+    mut page: Page<'_>,
+) {
+    if let Some(slot) = slot_of(&chat.devices(source, &person_id(person.0, person.1)), id) {
+        let mut package = Vec::new();
+        loop {
+            source.scan(
+                &chat.forest,
+                &person_key(Tag::Package, person, &[slot as u8, place]),
+                &[],
+                &mut |_, piece| {
+                    package.extend_from_slice(piece);
+                    piece.len() == PIECE
+                },
+            );
+            if !package.is_empty() || core::mem::replace(&mut place, LAST_RESORT) == LAST_RESORT {
+                break;
+            }
+        }
+        page.put([&package, &[]]);
+    }
+    page.finish_both(false, place == LAST_RESORT);
+}

@@ -1,0 +1,86 @@
+//! Devices and key packages.
+
+use serde_json::{Value, json};
+
+use crate::rooms::{harness, restart_from_checkpoint, team};
+use crate::support::gateway::Harness;
+use crate::support::users::User;
+
+fn id(number: u32) -> String {
+    format!("{number:032x}")
+}
+
+fn new_device(number: u32) -> Value {
+    json!({"device": id(number), "version": 1, "certificate": "Y2VydA=="})
+}
+
+fn devices(harness: &mut Harness, asker: &mut User) -> Value {
+    asker.ok(harness, "devices", json!({"users": ["ada"], "consistency": "linearizable"}))["users"][0]["devices"].take()
+}
+
+#[test]
+fn each_of_the_newest_packages_is_claimed_once_and_then_the_last_resort() {
+    let harness = &mut harness();
+    let (mut ada, mut bob) = team(harness);
+    let claim = json!({"user": "ada", "device": id(1)});
+    ada.ok(harness, "device_set", new_device(1));
+    assert_eq!(bob.ok(harness, "key_package_claim", claim.clone())["key_package"], Value::Null);
+    // The later packages take the places of longer ones.
+    let package = |number: usize| {
+        format!("{number:A<width$}", width = if number.is_multiple_of(8) { 1_200 - number * 10 } else { 4 })
+    };
+    for batch in 0..9 {
+        let packages = Vec::from_iter((8 * batch..8 * batch + 8).map(package));
+        let update = json!({"device": id(1), "version": batch + 2, "key_packages": packages, "last_resort": "A".repeat(320)});
+        (0..2).for_each(|_| drop(ada.ok(harness, "device_set", update.clone())));
+    }
+    restart_from_checkpoint(harness);
+    assert_eq!(devices(harness, &mut bob)[0]["key_packages"], 32);
+    for number in 40..74 {
+        let claimed = bob.ok(harness, "key_package_claim", claim.clone());
+        assert_eq!(claimed["key_package"], if number < 72 { package(number) } else { "A".repeat(320) });
+        assert_eq!(claimed["last_resort"], number >= 72);
+    }
+}
+
+#[test]
+fn a_user_has_ten_devices_and_a_removed_one_is_not_brought_back_by_an_upload() {
+    let harness = &mut harness();
+    let (mut ada, mut bob) = team(harness);
+    (0..10).for_each(|number| drop(ada.ok(harness, "device_set", new_device(number))));
+    ada.ok(
+        harness,
+        "device_set",
+        json!({"device": id(3), "version": 2, "last_resort": "AAAA", "key_packages": ["BBBB"]}),
+    );
+    assert_eq!(ada.error(harness, "device_set", new_device(10)), "too_many_devices");
+    assert_eq!(bob.error(harness, "device_remove", json!({"user": "ada", "device": id(3)})), "forbidden");
+    ada.ok(harness, "device_remove", json!({"device": id(3)}));
+    assert_eq!(ada.error(harness, "device_set", json!({"device": id(3), "version": 3})), "device_unknown");
+    ada.ok(harness, "device_set", new_device(10));
+    assert_eq!(
+        bob.ok(harness, "key_package_claim", json!({"user": "ada", "device": id(10)}))["key_package"],
+        Value::Null
+    );
+}
+
+#[test]
+fn a_malformed_update_changes_nothing() {
+    let harness = &mut harness();
+    let (mut ada, _) = team(harness);
+    for (name, value) in [
+        ("device", json!("12")),
+        ("version", json!(0)),
+        ("certificate", Value::Null),
+        ("certificate", json!("A".repeat(268))),
+        ("last_resort", json!("no base64")),
+        ("key_packages", json!(["A".repeat(1_204)])),
+        ("key_packages", json!(vec!["AAAA"; 9])),
+        ("user", json!("bob")),
+    ] {
+        let mut update = new_device(1);
+        update[name] = value;
+        assert_eq!(ada.error(harness, "device_set", update), "malformed", "{name}");
+    }
+    assert_eq!(devices(harness, &mut ada), json!([]));
+}
