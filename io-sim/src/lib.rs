@@ -16,6 +16,7 @@
 pub mod cluster;
 pub mod disk;
 pub mod drills;
+mod encrypted;
 pub mod faults;
 mod global;
 pub mod nemesis;

@@ -48,6 +48,8 @@ pub struct Coverage {
     #[serde(skip)]
     pub(crate) global: crate::global::Totals,
     #[serde(skip)]
+    pub(crate) encrypted: crate::encrypted::Totals,
+    #[serde(skip)]
     pub(crate) model: ModelCoverage,
 }
 
@@ -68,6 +70,7 @@ impl Coverage {
         self.model.merge(&other.model);
         self.clusters.merge(&other.clusters);
         self.global.merge(&other.global);
+        self.encrypted.merge(&other.encrypted);
     }
 
     /// The coverage failures of a swarm of `seeds` seeds: faults that never hit a message type, and messages

@@ -1,22 +1,19 @@
 //! The runs with global rooms that a swarm has, what they did, and the required minimums.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
+use std::collections::BTreeSet;
 
 use io_sim::Plan;
 use io_sim::observe::global::{Entry, Fault, GlobalEvent, Id, REGIONS, kind};
 use io_sim::observe::history::What;
-use serde::ser::{Serialize, Serializer};
 
 use crate::run::run_seed;
 use crate::swarm::SeedResult;
+use crate::totals::{self, Counted};
 
 /// In the `swarm` plan, one seed in this many also has such a run. It is never one that has a cluster run.
 const SHARE: u64 = 20;
 /// The name of every check that fails in such a run begins with this.
 pub(crate) const PREFIX: &str = "global-";
-/// From this many runs on, a missed minimum fails the swarm.
-const JUDGED_FROM: u64 = 100;
 
 /// Each count with its minimum in 100 runs, which is about a third of the usual number.
 const ROWS: &[(&str, u64)] = &[
@@ -110,55 +107,20 @@ impl Activity {
     }
 }
 
-/// The sums over the runs of a swarm.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Totals {
-    pub(crate) runs: u64,
-    sums: BTreeMap<&'static str, u64>,
+pub(crate) struct Global;
+
+impl Counted for Global {
+    const PLAN: &str = Plan::GLOBAL.name;
+    const ROWS: &[(&str, u64)] = ROWS;
 }
 
-impl Totals {
-    fn add(&mut self, row: &'static str, count: u64) {
-        *self.sums.entry(row).or_default() += count;
-    }
-
-    pub(crate) fn merge(&mut self, other: &Self) {
-        self.runs += other.runs;
-        other.sums.iter().for_each(|(row, count)| self.add(row, *count));
-    }
-
-    /// Each row with its sum and its minimum.
-    fn rows(&self) -> impl Iterator<Item = (&'static str, u64, u64)> {
-        ROWS.iter()
-            .map(|(name, least)| (*name, self.sums.get(name).copied().unwrap_or(0), least * self.runs / 100))
-    }
-
-    /// One message for each minimum that the runs missed.
-    pub(crate) fn below(&self) -> impl Iterator<Item = String> {
-        let missed = self.rows().filter(|(_, sum, least)| self.runs >= JUDGED_FROM && sum < least);
-        missed.map(|(name, sum, least)| {
-            format!("{} global runs had {sum} {name}, expected at least {least}", self.runs)
-        })
-    }
-}
-
-impl fmt::Display for Totals {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{:<40}{:>9}", format!("in {} global runs", self.runs), "total")?;
-        self.rows().try_for_each(|(name, sum, _)| writeln!(f, "{name:<40}{sum:>9}"))
-    }
-}
-
-impl Serialize for Totals {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let rows = self.rows().map(|(name, sum, _)| (name.replace(' ', "_"), sum));
-        serializer.collect_map([("runs".into(), self.runs)].into_iter().chain(rows))
-    }
-}
+pub(crate) type Totals = totals::Totals<Global>;
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::totals::JUDGED_FROM;
 
     #[test]
     fn h60_some_seeds_also_have_a_reproducible_run_with_global_rooms() {

@@ -18,7 +18,7 @@ use vopr::stats::Floors;
 use vopr::swarm::{self, Failure, Harvest, Orders, SeedResult};
 use vopr::tell::Event;
 use vopr::trace::{Heading, Recorder};
-use vopr::{cluster, global, junit};
+use vopr::{cluster, encrypted, global, junit};
 
 /// Runs make many small allocations and access tens of megabytes at random. mimalloc is fast at the former
 /// and uses huge pages.
@@ -71,9 +71,11 @@ fn run(cli: &Cli) -> bool {
             let problem = "--trace and --shrink need a single run: pass --seed S or --scenario FILE";
             Cli::command().error(clap::error::ErrorKind::MissingRequiredArgument, problem).exit()
         }
-        (None, None) if args.plan == Plan::SWARM.name => {
-            many(cli, &|seed| global::add_to(cluster::add_to(run_simulation(&of(seed), twice), twice), twice))
-        }
+        (None, None) if args.plan == Plan::SWARM.name => many(cli, &|seed| {
+            [cluster::add_to, global::add_to, encrypted::add_to]
+                .iter()
+                .fold(run_simulation(&of(seed), twice), |result, add_to| add_to(result, twice))
+        }),
         (None, None) => many(cli, &|seed| run_simulation(&of(seed), twice)),
     }
 }

@@ -13,12 +13,12 @@ use crate::boundaries::Boundaries;
 use crate::cluster::{self, activity::Clusters};
 use crate::coverage::{self, Coverage};
 use crate::distribution::Distribution;
-use crate::global;
 use crate::marks::Reached;
 use crate::situations::Situations;
 use crate::stats::{Floors, Stats, Work};
 use crate::stories::Stories;
 use crate::swarm::{Failure, Harvest};
+use crate::{encrypted, global};
 
 /// The number of failures printed in full. The others are listed by seed.
 const PRINTED_MAX: usize = 10;
@@ -78,7 +78,7 @@ impl Report {
         if [Plan::SWARM.name, cluster::PLAN].contains(&&*args.plan) {
             below.extend(harvest.coverage.clusters.below());
         }
-        below.extend(harvest.coverage.global.below());
+        below.extend(harvest.coverage.global.below().chain(harvest.coverage.encrypted.below()));
         let seconds = elapsed.as_secs_f64();
         let cpu = harvest.cpu.filter(|_| seeds > 0);
         // Other plans enable only some faults, so they cannot reach full coverage.
@@ -128,9 +128,10 @@ impl Report {
             situations: &'a Situations,
             clusters: &'a Clusters,
             global: &'a global::Totals,
+            encrypted: &'a encrypted::Totals,
         }
-        let Coverage { attacks, situations, clusters, global, .. } = &self.coverage;
-        let json = Json { report: self, attacks, situations, clusters, global };
+        let Coverage { attacks, situations, clusters, global, encrypted, .. } = &self.coverage;
+        let json = Json { report: self, attacks, situations, clusters, global, encrypted };
         serde_json::to_string(&json).expect("a report always serializes")
     }
 }
@@ -165,6 +166,8 @@ fn describe_failures(args: &Args, harvest: &Harvest) -> Vec<Told> {
         events: failure.map(|failure| failure.events.clone()).unwrap_or_default(),
         replay: if cluster::is_checker(checker) && args.plan == Plan::SWARM.name {
             Args { plan: cluster::PLAN.into(), ..args.clone() }.replay(seed)
+        } else if checker.starts_with(encrypted::PREFIX) {
+            Args { plan: Plan::ENCRYPTED.name.into(), ..args.clone() }.replay(seed)
         } else if checker.starts_with(global::PREFIX) {
             Args { plan: Plan::GLOBAL.name.into(), ..args.clone() }.replay(seed)
         } else {
@@ -253,6 +256,9 @@ impl Report {
         }
         if self.coverage.clusters.runs() > 0 {
             write!(f, "\n{}", self.coverage.clusters)?;
+        }
+        if self.coverage.encrypted.runs > 0 {
+            write!(f, "\n{}", self.coverage.encrypted)?;
         }
         if self.coverage.global.runs > 0 {
             write!(f, "\n{}", self.coverage.global)?;

@@ -17,7 +17,7 @@ use std::panic::{self, AssertUnwindSafe};
 use std::time::Duration;
 
 use io_sim::faults::Drawn;
-use io_sim::observe::history::clients::ClientEvent;
+use io_sim::observe::history::clients::{ClientEvent, EncryptedEvent};
 use io_sim::observe::history::{Observation, Violation};
 use io_sim::observe::trace::Tell;
 use io_sim::{Findings, Plan, Recipe, RunReport, Simulation, TENANT};
@@ -35,7 +35,6 @@ use crate::cluster::{
     activity::{Activity, Count},
 };
 use crate::coverage::{Coverage, name_of};
-use crate::global;
 use crate::loss::Losses;
 use crate::marks::Reached;
 use crate::model_coverage::ModelCoverage;
@@ -44,6 +43,7 @@ use crate::stats::Stats;
 use crate::stories::Stories;
 use crate::swarm::{Failure, SeedResult};
 use crate::tell::Event;
+use crate::{encrypted, global};
 
 /// The number of events printed with a failure.
 const EVENTS: usize = 24;
@@ -72,6 +72,7 @@ struct Attempt {
     model: ModelCoverage,
     activity: Activity,
     global: global::Totals,
+    encrypted: encrypted::Totals,
     /// The number of log slots.
     slots: u64,
     verdict: Result<(), Violation>,
@@ -201,10 +202,14 @@ fn attempt(
             judge.observe(seen)
         };
         let (mut activity, mut global) = (Activity::default(), global::Activity::default());
+        let mut encrypted = encrypted::Totals::default();
         let mut clients = |at, event: &ClientEvent| {
             match event {
                 ClientEvent::Cluster(_, record) => activity.observe(record),
                 ClientEvent::Global(region, event) => global.observe(*region, event),
+                ClientEvent::Encrypted(EncryptedEvent::End(counts, _)) => {
+                    (encrypted.runs, encrypted.sums) = (1, counts.clone())
+                }
                 _ => {}
             }
             follower.borrow_mut()(Event::Client(at, event));
@@ -212,9 +217,12 @@ fn attempt(
             judge.observe_client(event)
         };
         let (report, findings) = run.run(&mut observer, Some(&mut clients), watch);
-        // The final state of a run with global rooms is among its events.
-        let verdict =
-            if run.recipe.plan == Plan::GLOBAL { judge.verdict() } else { judge.finish(report.end.as_ref()) };
+        // The final state of a run with global or encrypted rooms is among its events.
+        let verdict = if [Plan::GLOBAL, Plan::ENCRYPTED].contains(&run.recipe.plan) {
+            judge.verdict()
+        } else {
+            judge.finish(report.end.as_ref())
+        };
         let verdict = verdict.and_then(|()| simulator_checks(&report));
         let verdict = verdict.map_err(|violation| losses.explain(violation, &findings.lost_ops));
         Attempt {
@@ -226,6 +234,7 @@ fn attempt(
             model,
             activity,
             global: global.totals,
+            encrypted,
             slots,
             verdict,
         }
@@ -328,6 +337,7 @@ fn fill(result: &mut SeedResult, attempt: &Attempt) {
     result.coverage.model.clone_from(&attempt.model);
     result.coverage.clusters = attempt.activity.table();
     result.coverage.global.clone_from(&attempt.global);
+    result.coverage.encrypted.clone_from(&attempt.encrypted);
     result.boundaries = Boundaries::new(attempt.report.struck.clone());
     result.marks = Reached::by_one(attempt.report.marks);
     result.stories = Stories::of_one(attempt.report.story);

@@ -15,9 +15,10 @@ use std::path::Path;
 use crate::hazards::tests;
 use crate::repository::{Outcome, files, root, verdict};
 
+/// The pages with rows of the table.
+const PAGES: [&str; 3] =
+    [TABLE, "docs/internals/testing/global-runs.md", "docs/internals/testing/encrypted-runs.md"];
 const TABLE: &str = "docs/internals/invariants.md";
-/// A page with further rows.
-const GLOBAL_ROWS: &str = "docs/internals/testing/global-runs.md";
 const TESTS: &str = "tests:";
 const TESTS_ONLY: &str = "tests only:";
 /// An assertion in `core` may stop any bug before a checker sees it. `cargo xtask bugs --unasserted` removes them.
@@ -30,7 +31,8 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
         return Err("invariants takes no argument".into());
     }
     let root = root();
-    let table = fs::read_to_string(root.join(TABLE))? + &fs::read_to_string(root.join(GLOBAL_ROWS))?;
+    let table =
+        PAGES.iter().map(|page| fs::read_to_string(root.join(page))).collect::<Result<String, _>>()?;
     Ok(verdict("invariants", &check(&table, &Sources::of(&root)?)))
 }
 
@@ -77,7 +79,7 @@ impl Sources {
             return self.bugs.push(Bug { file: file.to_owned(), invariants, expected });
         }
         self.tests.extend(tests(text).map(str::to_owned));
-        if file.starts_with("vopr/src/") {
+        if file.starts_with("vopr/src/") || file.starts_with("e2ee-core/scenarios/") {
             for (checker, cited) in citations(text) {
                 self.checkers.entry(checker).or_default().extend(cited);
             }

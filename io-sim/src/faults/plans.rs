@@ -134,6 +134,9 @@ impl Plan {
     pub const GLOBAL: Self =
         Self { name: "global", crashes: 800_000, power: 600_000, hand_overs: 200_000, ..Self::CALM };
 
+    /// One cluster with an encrypted room and its devices.
+    pub const ENCRYPTED: Self = Self { name: "encrypted", ..Self::GLOBAL };
+
     /// The plans for one cluster.
     pub const ALL: [Self; 10] = [
         Self::SWARM,
@@ -151,6 +154,6 @@ impl Plan {
     /// The plan of that name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().chain([Self::GLOBAL]).find(|plan| plan.name == name)
+        Self::ALL.into_iter().chain([Self::GLOBAL, Self::ENCRYPTED]).find(|plan| plan.name == name)
     }
 }

@@ -87,8 +87,9 @@ impl Simulation {
             None => {
                 let known = Plan::ALL.map(|plan| plan.name).join(", ");
                 return Err(format!(
-                    "unknown plan {name}; expected one of: {known}, {CLUSTER_PLAN}, {}",
-                    Plan::GLOBAL.name
+                    "unknown plan {name}; expected one of: {known}, {CLUSTER_PLAN}, {}, {}",
+                    Plan::GLOBAL.name,
+                    Plan::ENCRYPTED.name
                 ));
             }
         };
@@ -98,7 +99,7 @@ impl Simulation {
                 _ if name == Plan::DRILLS.name => {
                     return Err(format!("each drill has its own cluster, so {part} does not apply"));
                 }
-                _ if name == Plan::GLOBAL.name => {
+                _ if name == Plan::GLOBAL.name || name == Plan::ENCRYPTED.name => {
                     return Err(format!("its regions have no directory, so {part} does not apply to {name}"));
                 }
                 Some(("nodes", text)) => (&mut topology.nodes, NODES, text),

@@ -15,7 +15,7 @@ use super::region::Copies;
 use crate::world::{SHARD, World};
 
 #[derive(Debug)]
-pub(super) struct Backup {
+pub(crate) struct Backup {
     superblock: Superblock,
     blocks: BTreeMap<BlockRef, Vec<u8>>,
     log: Vec<Vec<u8>>,
@@ -24,7 +24,7 @@ pub(super) struct Backup {
 
 impl World<'_> {
     /// `None` unless the primary's file has all that is committed.
-    pub(super) fn back_up(&self) -> Option<Backup> {
+    pub(crate) fn back_up(&self) -> Option<Backup> {
         let (place, copies) = (self.primary()?, &self.region.as_ref()?.copies);
         self.view_of(place).filter(|it| it.commit == copies.op && it.commit > 0)?;
         let disk = self.processes[place].disk.as_ref()?;
@@ -40,7 +40,7 @@ impl World<'_> {
     }
 
     /// Writes the files of a cluster that has not started yet.
-    pub(super) fn restore(&mut self, backup: &Backup) {
+    pub(crate) fn restore(&mut self, backup: &Backup) {
         self.region().copies.clone_from(&backup.copies);
         let grid = self.layout().grid();
         let mut image = vec![0; grid.block_bytes()];

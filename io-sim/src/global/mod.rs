@@ -9,7 +9,7 @@ mod clients;
 mod faults;
 pub(crate) mod region;
 mod relays;
-mod site;
+pub(crate) mod site;
 mod wan;
 mod workload;
 

@@ -21,9 +21,11 @@ use crate::world::{SHARD, World};
 #[derive(Debug, Default)]
 pub(crate) struct Region {
     pub(super) index: usize,
+    /// It has no peers, and its rooms are not inspected.
+    pub(crate) is_alone: bool,
     pub(crate) events: Vec<GlobalEvent>,
     /// The frames that have reached clients. `None` is the end of a connection.
-    pub(super) output: Vec<(ConnectionId, Option<String>)>,
+    pub(crate) output: Vec<(ConnectionId, Option<String>)>,
     pub(super) partial: BTreeMap<ConnectionId, Vec<u8>>,
     pub(super) copies: Copies,
 }
@@ -100,7 +102,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 impl World<'_> {
-    pub(super) fn region(&mut self) -> &mut Region {
+    pub(crate) fn region(&mut self) -> &mut Region {
         self.region.as_mut().expect("the run has global rooms")
     }
 
@@ -108,7 +110,7 @@ impl World<'_> {
     pub(crate) fn inspect_copies(&mut self, place: Place) {
         let Some(info) = self.watches[place].last().filter(|it| !it.state_lost) else { return };
         let Some(mut region) = self.region.take_if(|it| it.copies.op < info.commit) else { return };
-        let Region { copies, events, .. } = &mut region;
+        let Region { copies, events, is_alone, .. } = &mut region;
         let chat = self.replica(place).expect("it has had a turn").machine();
         copies.op = info.commit;
         copies.rooms.retain(|name, copy| {
@@ -117,7 +119,7 @@ impl World<'_> {
             exists
         });
         let mut blocks = AllBlocks { forest: chat.forest(), disks: &mut self.blocks_of(SHARD) };
-        for view in chat.rooms().filter(|it| it.tenant == TENANT) {
+        for view in chat.rooms().filter(|it| it.tenant == TENANT && !*is_alone) {
             let (room, epoch, before) = (|| view.name.to_owned(), view.epoch, events.len());
             let copy = copies.rooms.entry(room()).or_insert_with(|| {
                 events.push(GlobalEvent::Created { room: room(), epoch });

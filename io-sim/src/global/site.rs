@@ -20,8 +20,8 @@ use crate::world::{SHARD, World};
 const BUFFERS: [(usize, usize); 4] = [(512, 1024), (4096, 256), (16_384, 64), (131_072, 32)];
 
 #[derive(Debug)]
-pub(super) struct Site {
-    pub(super) world: World<'static>,
+pub(crate) struct Site {
+    pub(crate) world: World<'static>,
     /// The time of the run at which the world's own time is zero.
     begun: Instant,
     /// How far its wall clocks are ahead.
@@ -31,7 +31,7 @@ pub(super) struct Site {
 
 impl Site {
     /// A cluster with a new id, whose processes are about to start.
-    pub(super) fn new(drawn: Drawn, index: usize, now: Instant, random: &mut Random) -> Self {
+    pub(crate) fn new(drawn: Drawn, index: usize, now: Instant, random: &mut Random) -> Self {
         // A region queues its observations instead. The closure has no size, so nothing is leaked.
         let observer = Box::leak(Box::new(|_: &Observation| ControlFlow::Continue(())));
         let mut world = World::new(drawn, random.u64(), observer);
@@ -57,12 +57,12 @@ impl Site {
         self.ahead += step;
     }
 
-    pub(super) fn run_until(&mut self, now: Instant) {
+    pub(crate) fn run_until(&mut self, now: Instant) {
         self.world.run_until(Instant(now.0 - self.begun.0));
     }
 
     /// Ends its processes, and adds its totals to the run's.
-    pub(super) fn close(self, total: &mut RunReport) {
+    pub(crate) fn close(self, total: &mut RunReport) {
         let report = crate::run::close(self.world, None);
         total.crashes += report.crashes;
         total.troubles += report.troubles;

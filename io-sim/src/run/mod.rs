@@ -68,6 +68,9 @@ impl Simulation {
         clients: Option<&'a mut ClientObserver<'a>>,
         emit: Option<Tell<'a>>,
     ) -> (RunReport, Findings) {
+        if self.recipe.plan == Plan::ENCRYPTED {
+            return (crate::encrypted::run(&self.recipe, clients), Findings::default());
+        }
         if self.recipe.plan == Plan::GLOBAL {
             return (crate::global::run(&self.recipe, clients), Findings::default());
         }

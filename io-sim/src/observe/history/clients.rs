@@ -2,6 +2,7 @@
 //!
 //! They go to an observer of their own, in order with the other observations.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -22,18 +23,55 @@ use crate::world::World;
 /// Receives each [`ClientEvent`] with its virtual time. Returning `Break` stops the run.
 pub type ClientObserver<'a> = dyn FnMut(Instant, &ClientEvent) -> ControlFlow<()> + 'a;
 
+/// Something that happened in a run with an encrypted room.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum EncryptedEvent {
+    /// A frame on the connection with this number.
+    Sent(u64, String),
+    Received(u64, String),
+    /// What the scenario has counted, and what its checkers have found.
+    End(BTreeMap<&'static str, u64>, Option<tigerchat_e2ee_scenarios::Violation>),
+}
+
+impl fmt::Display for EncryptedEvent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Sent(connection, frame) => write!(f, "{connection} -> {frame}"),
+            Self::Received(connection, frame) => write!(f, "{connection} <- {frame}"),
+            Self::End(counts, _) => write!(f, "the scenario has ended: {counts:?}"),
+        }
+    }
+}
+
 /// Something that happened on the way to or from a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ClientEvent {
     /// A user's identity, reported before its first call.
-    Identified { user: UserId, tenant: TenantId, name: String },
+    Identified {
+        user: UserId,
+        tenant: TenantId,
+        name: String,
+    },
     /// One attempt of a publish was written to a connection.
-    PublishSent { user: UserId, connection: ConnectionId, call: CallId },
+    PublishSent {
+        user: UserId,
+        connection: ConnectionId,
+        call: CallId,
+    },
     /// One attempt of a call got a temporary error.
-    Deferred { user: UserId, call: CallId, error: ErrorCode },
+    Deferred {
+        user: UserId,
+        call: CallId,
+        error: ErrorCode,
+    },
     /// A `key_conflict` error named `seq` as the key's first use. It follows the call's `Refused`.
-    Conflict { user: UserId, call: CallId, seq: u64 },
+    Conflict {
+        user: UserId,
+        call: CallId,
+        seq: u64,
+    },
     /// A replica of an idle shard reports that its disk is purged, or is `late` after this time. `holds` has the messages
     /// whose bodies are on that disk, and `firsts` each room's first retained sequence.
     Purged {
@@ -43,18 +81,47 @@ pub enum ClientEvent {
         firsts: Vec<(String, u64)>,
     },
     /// The highest op that a user has seen rose. Reported only in runs with erasures.
-    FloorRaised { user: UserId, op: u64 },
+    FloorRaised {
+        user: UserId,
+        op: u64,
+    },
     /// The room's head in the reply to a `subscribe`. It follows `Subscribed`. If `tracks_presence`, the user
     /// maintains a list of the room's users for as long as the subscription lasts.
-    SubscriptionOpened { user: UserId, room: String, head: u64, tracks_presence: bool },
+    SubscriptionOpened {
+        user: UserId,
+        room: String,
+        head: u64,
+        tracks_presence: bool,
+    },
     /// A subscriber requested a page of a room's users.
-    PresenceRequested { user: UserId, call: CallId, room: String },
+    PresenceRequested {
+        user: UserId,
+        call: CallId,
+        room: String,
+    },
     /// The reply to that request: the users whose names follow `after`. With `more`, it ends at its last name.
-    PresenceListed { user: UserId, call: CallId, room: String, after: String, names: Vec<String>, more: bool },
+    PresenceListed {
+        user: UserId,
+        call: CallId,
+        room: String,
+        after: String,
+        names: Vec<String>,
+        more: bool,
+    },
     /// A subscriber was sent the number of a room's users. While `counts_only`, it gets no other presence.
-    PresenceCounted { user: UserId, room: String, users: usize, counts_only: bool },
+    PresenceCounted {
+        user: UserId,
+        room: String,
+        users: usize,
+        counts_only: bool,
+    },
     /// A presence push reached a user that tracks presence.
-    PresencePushed { user: UserId, room: String, name: String, present: bool },
+    PresencePushed {
+        user: UserId,
+        room: String,
+        name: String,
+        present: bool,
+    },
     /// An edge with a limit on each user's commands read one attempt of a call. `edge` is its place and life,
     /// and `at` is on its monotonic clock.
     CommandRead {
@@ -67,12 +134,26 @@ pub enum ClientEvent {
         burst: u32,
     },
     /// An answer to such an attempt reached the user.
-    CommandAnswered { user: UserId, connection: ConnectionId, call: CallId, rate_limited: bool },
+    CommandAnswered {
+        user: UserId,
+        connection: ConnectionId,
+        call: CallId,
+        rate_limited: bool,
+    },
     /// An edge closed a connection. A `healthy` one was intact, and its user always read at full speed.
-    Closed { user: UserId, code: CloseCode, healthy: bool },
+    Closed {
+        user: UserId,
+        code: CloseCode,
+        healthy: bool,
+    },
     /// A replica sent an edge the body of a message that some call tries to erase, in its feed or else in a
     /// page. It precedes the other observations of the replica's turn.
-    BodyServed { replica: ReplicaId, room: String, seq: u64, in_feed: bool },
+    BodyServed {
+        replica: ReplicaId,
+        room: String,
+        seq: u64,
+        in_feed: bool,
+    },
     /// Something happened in a room with members.
     Team(TeamEvent),
     /// Something happened to an application on top of the client session, or in one of its rooms.
@@ -80,17 +161,27 @@ pub enum ClientEvent {
     /// Something happened in the workload of the reference model.
     Model(ModelEvent),
     /// A greedy user has repeated a call until it was refused, or a modest one has made it once.
-    ShareUsed { tenant: TenantId, is_greedy: bool, method: &'static str, refusal: Option<String> },
+    ShareUsed {
+        tenant: TenantId,
+        is_greedy: bool,
+        method: &'static str,
+        refusal: Option<String>,
+    },
     /// Something happened at the receiver of the webhooks.
     Webhook(WebhookEvent),
     /// A shard without faults has been left in idle mode for a while.
-    Idled { changed_view: bool },
+    Idled {
+        changed_view: bool,
+    },
     /// Then its primary was cut off and a user published. A backup left the view this much later, or never did.
-    IdleFailover { detection: Duration },
+    IdleFailover {
+        detection: Duration,
+    },
     /// A record of a run with a directory, and its time.
     Cluster(Instant, Record),
     /// A region of a run with global rooms, and what happened there.
     Global(usize, GlobalEvent),
+    Encrypted(EncryptedEvent),
 }
 
 /// A frame of one of the reference model's clients, or a result of the model.
@@ -127,6 +218,7 @@ impl fmt::Display for ClientEvent {
             Self::Session(event) => write!(f, "sessions: {event:?}"),
             Self::Cluster(_, record) => record.fmt(f),
             Self::Global(region, event) => write!(f, "{}: {event}", REGIONS[*region]),
+            Self::Encrypted(event) => event.fmt(f),
             Self::Idled { changed_view: false } => f.write_str("the idle shard keeps its view"),
             Self::Idled { changed_view: true } => f.write_str("the idle shard has changed its view"),
             Self::IdleFailover { detection } => {
@@ -166,9 +258,7 @@ impl fmt::Display for ClientEvent {
                 let next = if *counts_only { "counts" } else { "changes" };
                 write!(f, "user {} is notified that {room} has {users} users; {next} follow", user.0)
             }
-            Self::CommandRead { user, call, .. } => {
-                write!(f, "an edge reads call {} of user {}", call.0, user.0)
-            }
+            Self::CommandRead { user, call, .. } => write!(f, "user {}: call {} is read", user.0, call.0),
             Self::CommandAnswered { user, call, rate_limited, .. } => {
                 let fate = if *rate_limited { "over" } else { "within" };
                 write!(f, "user {}: call {} was {fate} the rate limit", user.0, call.0)

@@ -1,0 +1,87 @@
+//! The `encrypted-exclusion` checker (I85): a thief with the store of a removed device and with the whole log reads nothing
+//! that was sent after the removal.
+
+use std::collections::BTreeMap;
+
+use tigerchat_e2ee_core::crypto::{Crypto, Group as _};
+use tigerchat_e2ee_core::envelope::{Payload, digest, hex};
+
+use super::{Ledger, Verdict, number_of, require};
+use crate::backend::Log;
+use crate::host::Store;
+use crate::link::{bytes, number};
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Exclusion {
+    /// The entries that removed the user, and that added them again.
+    Between(u64, u64),
+    /// The first draft after the device's revocation.
+    FromDraft(usize),
+}
+
+pub(super) struct Theft {
+    /// A user or a device.
+    owner: String,
+    store: Store,
+    exclusion: Option<Exclusion>,
+}
+
+impl Ledger {
+    pub(crate) fn steal(&mut self, owner: &str, store: &Store) {
+        self.thefts.push(Theft { owner: owner.into(), store: store.clone(), exclusion: None });
+    }
+
+    pub(crate) fn exclude(&mut self, owner: &str, exclusion: Exclusion) {
+        self.thefts
+            .iter_mut()
+            .filter(|it| it.owner == owner && it.exclusion.is_none())
+            .for_each(|it| it.exclusion = Some(exclusion));
+    }
+
+    pub(crate) fn readmit(&mut self, user: &str, seq: u64) {
+        for theft in self.thefts.iter_mut().filter(|it| it.owner == user) {
+            if let Some(Exclusion::Between(_, end @ u64::MAX)) = &mut theft.exclusion {
+                *end = seq;
+            }
+        }
+    }
+
+    /// A restore can undo a removal.
+    pub(super) fn check_exclusions(&self, crypto: &mut impl Crypto, log: &Log) -> Verdict {
+        self.thefts.iter().filter(|_| !self.was_restored).try_for_each(|it| it.check(crypto, log))
+    }
+}
+
+impl Theft {
+    /// The thief keeps every epoch that it can reach.
+    fn check(&self, crypto: &mut impl Crypto, log: &Log) -> Verdict {
+        let (mut groups, mut parts) = (self.store.groups(crypto), BTreeMap::<Vec<u8>, Vec<u8>>::new());
+        for (seq, entry) in log {
+            let (data, message) = (bytes(&entry["body"]["data"]), bytes(&entry["body"]["mls"]));
+            if let Some(payload) =
+                Payload::assemble(&data, number(&entry["body"]["basis"]), &|it| parts.get(it).cloned())
+            {
+                let followed = groups.iter().find_map(|it| it.follow(&payload.commit).ok());
+                let package = |name: &Vec<u8>| self.store.json(&format!("package/{}", hex(name)));
+                let joined = crypto
+                    .recipients(&payload.welcome)
+                    .iter()
+                    .find_map(|it| crypto.join_group(&payload.welcome, package(it)["private"].as_str()?));
+                groups.extend(followed.or(joined).map(|it| it.content));
+            }
+            parts.insert(digest(&data).into(), data);
+            let read = groups
+                .iter_mut()
+                .find_map(|it| number_of(str::from_utf8(&it.decrypt(&message).ok()?.content).ok()?));
+            let is_leak = match self.exclusion.zip(read) {
+                Some((Exclusion::Between(from, to), _)) => (from..to).contains(seq),
+                Some((Exclusion::FromDraft(first), draft)) => draft >= first,
+                None => false,
+            };
+            require("encrypted-exclusion", !is_leak, || {
+                format!("{} can read entry {seq} in spite of {:?}", self.owner, self.exclusion)
+            })?;
+        }
+        Ok(())
+    }
+}

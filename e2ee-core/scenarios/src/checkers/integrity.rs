@@ -1,0 +1,24 @@
+//! The `encrypted-integrity` checker (I87): a text is shown only as its author has sent it, and nothing blocks the room.
+
+use tigerchat_e2ee_core::Text;
+
+use super::{Ledger, Verdict, number_of, require};
+
+const NAME: &str = "encrypted-integrity";
+
+pub(crate) fn check_progress(holds: bool, what: impl FnOnce() -> String) -> Verdict {
+    require(NAME, holds, what)
+}
+
+impl Ledger {
+    pub(super) fn check_authentic(&self, text: &Text) -> Verdict {
+        let Some(body) = &text.body else { return Ok(()) };
+        let is_authentic = number_of(body).and_then(|at| self.drafts.get(at)).is_some_and(|it| {
+            let is_in_place = self.has_losses || it.seq.is_none_or(|seq| seq == text.seq);
+            is_in_place
+                && (&it.author, it.draft.parent, it.draft.is_edit)
+                    == (&text.author, text.parent, text.message != text.seq)
+        });
+        require(NAME, is_authentic, || format!("nobody has sent {text:?}"))
+    }
+}

@@ -1,0 +1,167 @@
+//! An application with its device, its store and its connection.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use serde_json::{Value, json};
+use tigerchat_e2ee_core::crypto::Crypto;
+use tigerchat_e2ee_core::{Call, Cause, Command, Device, Input, Options, Output, Records, Text, Write};
+
+use crate::link::{Arrival, Link, Network, number};
+
+#[derive(Clone, Default)]
+pub(crate) struct Store {
+    pub(crate) records: Records,
+    pub(crate) texts: BTreeMap<u64, Text>,
+}
+
+impl Store {
+    pub(crate) fn apply(&mut self, write: Write) {
+        match write {
+            Write::Put { key, value } => drop(self.records.insert(key, value)),
+            Write::Delete { prefix } => self.records.retain(|key, _| !key.starts_with(&prefix)),
+            Write::Text { text } => drop(self.texts.insert(text.seq, text)),
+            Write::Erase { seq, .. } => self.texts.retain(|_, it| it.seq != seq && it.message != seq),
+            Write::Drop { from, to, .. } => self.texts.retain(|seq, _| !(from..=to).contains(seq)),
+        }
+    }
+
+    /// The groups that a thief of the store would have.
+    pub(crate) fn groups<C: Crypto>(&self, crypto: &mut C) -> Vec<C::Group> {
+        let under = |slot| {
+            self.records
+                .iter()
+                .filter_map(|(key, it)| Some((key.split_once(slot)?.1.into(), it.clone())))
+                .collect()
+        };
+        ["/group0/", "/group1/"].map(under).into_iter().filter_map(|it| crypto.load_group(it)).collect()
+    }
+
+    pub(crate) fn json(&self, key: &str) -> Value {
+        self.records.get(key).and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default()
+    }
+}
+
+pub(crate) struct Host<C: Crypto> {
+    pub(crate) user: String,
+    pub(crate) id: String,
+    pub(crate) options: Options,
+    pub(crate) store: Store,
+    pub(crate) backup: Option<Store>,
+    pub(crate) device: Option<Device<C>>,
+    /// The commands without an outcome. They are repeated after a crash, as by another tab.
+    pub(crate) commands: BTreeMap<String, Command>,
+    pub(crate) is_ready: bool,
+    /// It must read the drafts from this number on.
+    pub(crate) reads_from: usize,
+    pub(crate) was_restored: bool,
+    pub(crate) is_revoked: bool,
+    pub(crate) has_stopped: bool,
+    pub(crate) link: Link,
+    in_flight: BTreeSet<u64>,
+    inputs: Vec<Input>,
+    asleep: Range<u64>,
+}
+
+impl<C: Crypto> Host<C> {
+    pub(crate) fn new(user: &str, options: Options) -> Self {
+        Self {
+            user: user.into(),
+            id: String::new(),
+            options,
+            store: Store::default(),
+            backup: None,
+            device: None,
+            commands: [(String::new(), Command::Describe)].into(),
+            is_ready: false,
+            reads_from: usize::MAX,
+            was_restored: false,
+            is_revoked: false,
+            has_stopped: false,
+            link: Link::default(),
+            in_flight: BTreeSet::new(),
+            inputs: Vec::new(),
+            asleep: 0..0,
+        }
+    }
+
+    pub(crate) fn is_live(&self) -> bool {
+        self.is_ready && !self.is_revoked
+    }
+
+    pub(crate) fn command(&mut self, id: String, command: Command) {
+        self.inputs.push(Input::Command(id.clone(), command.clone()));
+        self.commands.insert(id, command);
+    }
+
+    pub(crate) fn crash(&mut self, network: &mut dyn Network, until: u64) {
+        self.link.close(network, until);
+        (self.device, self.in_flight) = Default::default();
+    }
+
+    /// Runs the device if it has input or a timer. `clock` is the time that it is told.
+    pub(crate) fn step(
+        &mut self,
+        network: &mut dyn Network,
+        (now, clock): (u64, u64),
+        crypto: impl Fn() -> C,
+    ) -> Option<Output> {
+        while let Some(arrival) = self.link.receive(network, now, &format!("demo:{}", self.user)) {
+            match arrival {
+                Arrival::Connected if self.device.is_none() => {
+                    let device =
+                        Device::open(crypto(), &self.user, self.options.clone(), self.store.records.clone());
+                    self.id = self.device.insert(device.expect("its store is valid")).id().into();
+                    self.inputs =
+                        self.commands.iter().map(|(id, it)| Input::Command(id.clone(), it.clone())).collect();
+                    self.asleep = 0..0;
+                }
+                Arrival::Connected => {
+                    self.inputs.push(Input::Connected);
+                    self.inputs.extend(
+                        std::mem::take(&mut self.in_flight)
+                            .into_iter()
+                            .map(|id| Input::Reply(id, Err(Cause::Unanswered.into()))),
+                    );
+                }
+                Arrival::Frame(frame) => self.on_frame(&frame),
+            }
+        }
+        let device = self
+            .device
+            .as_mut()
+            .filter(|_| self.link.is_open && (!self.inputs.is_empty() || !self.asleep.contains(&clock)))?;
+        self.inputs.drain(..).for_each(|input| device.handle(clock, input));
+        let output = device.poll(clock);
+        self.asleep = clock..output.wake_at;
+        Some(output)
+    }
+
+    fn on_frame(&mut self, frame: &Value) {
+        let (id, push) = (number(&frame["id"]), &frame["push"]);
+        let room = || push["room"].as_str().unwrap_or_default().to_owned();
+        if self.in_flight.remove(&id) {
+            let (name, result) = frame
+                .as_object()
+                .into_iter()
+                .flatten()
+                .find(|(name, _)| *name != "id")
+                .expect("it is a reply");
+            let outcome = if name == "error" {
+                Err(serde_json::from_value(result.clone()).expect("it is an error"))
+            } else {
+                Ok(result.clone())
+            };
+            self.inputs.push(Input::Reply(id, outcome));
+        } else if push["event"].is_object() {
+            self.inputs.push(Input::Entry(room(), push["event"].clone()));
+        } else if push["room_changed"].is_object() {
+            self.inputs.push(Input::Changed(room(), push["room_changed"].get("head").map(number)));
+        }
+    }
+
+    pub(crate) fn call(&mut self, network: &mut dyn Network, call: &Call) {
+        self.in_flight.insert(call.id);
+        self.link.send(network, &json!({"id": call.id, call.method: call.params}));
+    }
+}

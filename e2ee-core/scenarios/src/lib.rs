@@ -1,0 +1,20 @@
+//! Random scenarios for an encrypted room, and their checkers. See `docs/internals/testing/encrypted-runs.md`.
+//!
+//! Invariant: it does no IO, and works with any cryptography. The simulator runs it with [`ModelCrypto`] against a simulated
+//! cluster, and the tests of `tigerchat-e2ee` with OpenMLS against a real server.
+
+#![forbid(unsafe_code)]
+
+mod actions;
+mod backend;
+mod checkers;
+mod host;
+mod hostile;
+mod link;
+mod model;
+mod scenario;
+
+pub use self::checkers::Violation;
+pub use self::link::Network;
+pub use self::model::ModelCrypto;
+pub use self::scenario::{Scenario, Suite};

@@ -1,0 +1,67 @@
+//! A client's connection, which logs in and reconnects.
+
+use serde_json::{Value, json};
+
+const LOGIN: u64 = 1 << 40;
+const REDIAL_MS: u64 = 40;
+
+/// WebSocket connections to a cluster that takes demo tokens.
+pub trait Network {
+    fn open(&mut self) -> u64;
+    fn send(&mut self, connection: u64, frame: String);
+    /// The next frame, or `Some(None)` if the connection has ended.
+    fn receive(&mut self, connection: u64) -> Option<Option<String>>;
+    fn close(&mut self, connection: u64);
+}
+
+pub(crate) enum Arrival {
+    Connected,
+    Frame(Value),
+}
+
+#[derive(Default)]
+pub(crate) struct Link {
+    connection: Option<u64>,
+    pub(crate) is_open: bool,
+    dials_at: u64,
+}
+
+impl Link {
+    pub(crate) fn receive(&mut self, network: &mut dyn Network, now: u64, token: &str) -> Option<Arrival> {
+        if self.connection.is_none() && now >= self.dials_at {
+            self.connection = Some(network.open());
+            self.send(network, &json!({"id": LOGIN, "connect": {"token": token}}));
+        }
+        let frame = network
+            .receive(self.connection?)?
+            .map(|it| serde_json::from_str::<Value>(&it).expect("it is JSON"));
+        match frame {
+            Some(frame) if frame == json!({}) => self.send(network, &frame),
+            Some(frame) if frame["connect"].is_object() => {
+                self.is_open = true;
+                return Some(Arrival::Connected);
+            }
+            Some(frame) if frame["id"] != LOGIN => return Some(Arrival::Frame(frame)),
+            _ => self.close(network, now + REDIAL_MS),
+        }
+        None
+    }
+
+    pub(crate) fn send(&self, network: &mut dyn Network, frame: &Value) {
+        self.connection.inspect(|it| network.send(*it, frame.to_string()));
+    }
+
+    pub(crate) fn close(&mut self, network: &mut dyn Network, until: u64) {
+        self.connection.inspect(|it| network.close(*it));
+        *self = Self { dials_at: until, ..Self::default() };
+    }
+}
+
+/// A number in either of its forms, or zero.
+pub(crate) fn number(value: &Value) -> u64 {
+    value.as_u64().or_else(|| value.as_str()?.parse().ok()).unwrap_or(0)
+}
+
+pub(crate) fn bytes(value: &Value) -> Vec<u8> {
+    data_encoding::BASE64.decode(value.as_str().unwrap_or_default().as_bytes()).unwrap_or_default()
+}

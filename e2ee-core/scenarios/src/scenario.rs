@@ -1,0 +1,333 @@
+//! The course of a scenario: random actions, and then a calm round in which every device writes to every other.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
+use serde_json::{Value, json};
+use tigerchat_e2ee_core::crypto::Crypto;
+use tigerchat_e2ee_core::{Cause, Command, Event, Failure, Options, Output, Write};
+
+use crate::backend::{Backend, Log};
+use crate::checkers::{Exclusion, Ledger, Verdict, integrity};
+use crate::host::Host;
+use crate::link::{Network, number};
+
+pub(crate) const USERS: [&str; 4] = ["ada", "bob", "cy", "eve"];
+const ACTIONS: u32 = 120;
+const ACTION_MS: u64 = 80;
+/// Devices are told a faster time, so that their pauses fit into a run.
+const SPEED: u64 = 8;
+const CALM_PHASE_MS: u64 = 40_000;
+
+/// The cryptography under test.
+pub trait Suite {
+    type Crypto: Crypto;
+    /// Small enough that some commits need several handshakes.
+    const PART_BYTES: usize;
+
+    fn crypto(&self) -> Self::Crypto;
+
+    /// Names the key of a message, if that can be told from outside. Otherwise its reuse shows as an unreadable message.
+    fn generation(&self, _message: &[u8]) -> Option<String> {
+        None
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    Creation,
+    Actions,
+    /// All users become members, and all commands end.
+    Healing,
+    Joining,
+    Greeting,
+    Reading,
+    Audit,
+}
+
+pub struct Scenario<S: Suite> {
+    pub(crate) suite: S,
+    pub(crate) users: [String; 4],
+    pub(crate) hosts: Vec<Host<S::Crypto>>,
+    pub(crate) backend: Backend,
+    pub(crate) ledger: Ledger,
+    /// The number of the first draft that each member must read.
+    pub(crate) members: BTreeMap<String, usize>,
+    pub(crate) is_changing_members: bool,
+    pub(crate) recovery_keys: BTreeMap<String, String>,
+    pub(crate) is_hostile: bool,
+    pub(crate) now: u64,
+    /// How far the devices' clocks have jumped.
+    pub(crate) leap: u64,
+    counts: BTreeMap<&'static str, u64>,
+    random: ChaCha8Rng,
+    phase: Phase,
+    /// The time of the next action, or the deadline of a calm phase.
+    due: u64,
+    actions_left: u32,
+    serial: u64,
+    earlier_log: Log,
+}
+
+impl<S: Suite> fmt::Debug for Scenario<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Scenario").field("phase", &self.phase).finish_non_exhaustive()
+    }
+}
+
+impl<S: Suite> Scenario<S> {
+    /// Its names have the seed, so several can share a cluster.
+    pub fn new(suite: S, seed: u64) -> Self {
+        let users = USERS.map(|it| format!("{it}{seed}"));
+        let mut it = Self {
+            suite,
+            members: users.iter().map(|it| (it.clone(), 0)).collect(),
+            users,
+            hosts: Vec::new(),
+            backend: Backend::default(),
+            ledger: Ledger::default(),
+            is_changing_members: false,
+            recovery_keys: BTreeMap::new(),
+            is_hostile: seed % 2 == 1,
+            now: 0,
+            leap: 0,
+            counts: BTreeMap::new(),
+            random: ChaCha8Rng::seed_from_u64(seed),
+            phase: Phase::Creation,
+            due: u64::MAX,
+            actions_left: ACTIONS,
+            serial: 0,
+            earlier_log: Log::new(),
+        };
+        it.backend.room = format!("room{seed}");
+        it.ledger.has_losses = seed.is_multiple_of(5);
+        let retain_bytes = if it.ledger.has_losses { 10 * S::PART_BYTES } else { 0 };
+        it.backend.write(
+            None,
+            "room_create",
+            json!({"encrypted": true, "members": it.users, "retain_bytes": retain_bytes}),
+        );
+        it.users.clone().iter().for_each(|user| it.add_host(user, Options::default()));
+        it
+    }
+
+    /// The share of its actions that it has taken, in percent. Faults of the cluster must end at 100.
+    #[must_use]
+    pub fn progress(&self) -> u32 {
+        100 - (100 * self.actions_left).div_ceil(ACTIONS)
+    }
+
+    #[must_use]
+    pub fn counts(&self) -> &BTreeMap<&'static str, u64> {
+        &self.counts
+    }
+
+    /// The cluster has been replaced by a backup that has the room.
+    pub fn on_restore(&mut self) {
+        self.count("restores of the cluster");
+        self.backend.reread();
+        (self.ledger.has_losses, self.ledger.was_restored) = (true, true);
+    }
+
+    /// Returns whether it has ended. `now` is in milliseconds.
+    pub fn tick(&mut self, network: &mut dyn Network, now: u64) -> Verdict<bool> {
+        self.now = now;
+        if let Some((write, reply)) = self.backend.step(network, now) {
+            self.on_written(&write, &reply);
+        }
+        for at in 0..self.hosts.len() {
+            let (host, clock) = (&mut self.hosts[at], now * SPEED + self.leap);
+            if let Some(output) = (!host.has_stopped)
+                .then(|| host.step(network, (now, clock), || self.suite.crypto()))
+                .flatten()
+            {
+                self.on_output(network, at, output)?;
+            }
+        }
+        if self.phase != Phase::Actions {
+            return self.advance();
+        } else if self.actions_left == 0 {
+            (self.phase, self.due) = (Phase::Healing, now + CALM_PHASE_MS);
+            self.backend.write(None, "room_update", json!({"retain_bytes": 0}));
+            self.users.iter().for_each(|user| self.backend.write(None, "member_set", json!({"user": user})));
+        } else if now >= self.due {
+            (self.actions_left, self.due) = (self.actions_left - 1, now + self.below(ACTION_MS));
+            self.act(network);
+        }
+        Ok(false)
+    }
+
+    /// Begins the next phase once all is done.
+    fn advance(&mut self) -> Verdict<bool> {
+        let busy = self
+            .hosts
+            .iter()
+            .find(|it| !it.commands.is_empty() && !it.is_revoked && (it.is_ready || !it.options.link));
+        if busy.is_some() || !self.backend.is_idle {
+            let waiting = || busy.map(|it| format!("{} {} waits for {:?}", it.user, it.id, it.commands));
+            return integrity::check_progress(self.now < self.due, || {
+                format!("{:?}: {:?}", self.phase, waiting())
+            })
+            .and(Ok(false));
+        }
+        let live = Vec::from_iter((0..self.hosts.len()).filter(|at| self.hosts[*at].is_live()));
+        self.due = self.now + CALM_PHASE_MS;
+        self.phase = match self.phase {
+            Phase::Creation | Phase::Actions => {
+                self.due = self.now;
+                Phase::Actions
+            }
+            Phase::Healing => {
+                live.into_iter().for_each(|at| self.send(at, 0, false));
+                Phase::Joining
+            }
+            Phase::Joining => {
+                self.ledger.calm_from = self.ledger.drafts.len();
+                live.into_iter().for_each(|at| self.send(at, 0, false));
+                Phase::Greeting
+            }
+            Phase::Greeting => {
+                live.into_iter()
+                    .for_each(|at| self.command(at, Command::Sync(self.backend.room.clone(), None)));
+                Phase::Reading
+            }
+            Phase::Reading => {
+                self.earlier_log = self.backend.reread();
+                Phase::Audit
+            }
+            Phase::Audit => {
+                let logs = (&self.earlier_log, &self.backend.log);
+                self.counts.insert(
+                    "deliveries that were required",
+                    self.ledger.finish(&self.suite, &self.hosts, &self.members, logs)?,
+                );
+                return Ok(true);
+            }
+        };
+        Ok(false)
+    }
+
+    /// The host may crash before or after it has stored the writes.
+    fn on_output(&mut self, network: &mut dyn Network, at: usize, output: Output) -> Verdict {
+        let crashes = self.phase == Phase::Actions && !output.writes.is_empty() && self.below(60) == 0;
+        if !crashes || self.below(2) == 0 {
+            self.hosts[at].has_stopped = output.events.iter().any(|it| matches!(it, Event::Stopped { .. }));
+            for write in output.writes {
+                if let Write::Text { text } = &write {
+                    self.count(if text.body.is_some() { "texts read" } else { "unreadable entries" });
+                    self.ledger.on_text(&self.hosts[at], text)?;
+                }
+                self.hosts[at].store.apply(write);
+            }
+        }
+        if crashes {
+            self.count("crashes of devices");
+            self.hosts[at].crash(network, self.now);
+            return Ok(());
+        }
+        self.ledger.on_position(&self.hosts[at], &self.backend.room)?;
+        for call in &output.calls {
+            self.ledger.on_call(&self.suite, &self.hosts[at], call)?;
+            self.hosts[at].call(network, call);
+        }
+        output.events.into_iter().try_for_each(|event| self.on_event(at, event))
+    }
+
+    fn on_event(&mut self, at: usize, event: Event) -> Verdict {
+        match event {
+            Event::Done { id, outcome } => return self.on_done(at, &id, outcome),
+            Event::Approval { room, readers } => self.command(at, Command::Approve(room, readers, true)),
+            Event::LinkCode { code } if self.phase == Phase::Actions => {
+                self.command(self.first_device(at), Command::Link(code))
+            }
+            Event::Ignored { .. } => self.count("ignored handshakes"),
+            Event::Rejoining { .. } => self.count("rejoins"),
+            Event::Stopped { error } => {
+                return integrity::check_progress(self.hosts[at].is_revoked, || {
+                    format!("a device has stopped: {error}")
+                });
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn on_done(&mut self, at: usize, id: &str, outcome: Result<Value, Failure>) -> Verdict {
+        let (host, next) = (&mut self.hosts[at], self.ledger.drafts.len());
+        match (host.commands.remove(id), outcome) {
+            (Some(Command::Describe), Ok(description)) => {
+                (host.is_ready, host.reads_from) = (self.phase <= Phase::Healing, next);
+                self.recovery_keys.insert(
+                    host.user.clone(),
+                    description["recovery_key"].as_str().expect("it has one").into(),
+                );
+            }
+            (Some(Command::Send(draft)), Ok(position)) => {
+                self.ledger.on_sent(&draft, number(&position["seq"]))
+            }
+            (Some(Command::Revoke(device)), Ok(_)) => {
+                self.ledger.exclude(&device, Exclusion::FromDraft(next));
+                self.count("revocations");
+            }
+            (Some(Command::Link(_)), Ok(_)) => self.count("links"),
+            (Some(Command::Export(_)), Ok(Value::String(archive))) if self.phase == Phase::Actions => {
+                let newest = self
+                    .hosts
+                    .iter()
+                    .rposition(|it| it.user == self.hosts[at].user && it.is_live())
+                    .unwrap_or(at);
+                self.command(newest, Command::Import(archive, None));
+                self.count("archives");
+            }
+            (Some(command), Err(error)) if !host.is_revoked => {
+                let is_of_race = ["not_member", "parent_unknown", "message_erased", "position_gone"]
+                    .contains(&&*error.name);
+                let is_of_restore = self.ledger.was_restored && error.code < Cause::LinkRequired as u32;
+                integrity::check_progress(
+                    self.phase <= Phase::Healing && (is_of_race || is_of_restore),
+                    || format!("{command:?} has failed: {error}"),
+                )?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn on_written(&mut self, write: &Value, reply: &Value) {
+        if let Some(user) = write["member_set"]["user"].as_str() {
+            self.is_changing_members = false;
+            self.members.entry(user.into()).or_insert(self.ledger.drafts.len());
+            self.ledger.readmit(user, number(&reply["member_set"]["seq"]));
+        } else if let Some(user) = write["member_remove"]["user"].as_str() {
+            self.is_changing_members = false;
+            self.ledger.exclude(user, Exclusion::Between(number(&reply["member_remove"]["seq"]), u64::MAX));
+            self.count("removals");
+        } else if write["as"].is_string() && reply["error"].is_null() {
+            self.count("hostile entries");
+        }
+    }
+
+    /// A user's first device is never revoked.
+    pub(crate) fn first_device(&self, at: usize) -> usize {
+        self.users.iter().position(|it| *it == self.hosts[at].user).expect("it is a user's")
+    }
+
+    pub(crate) fn command(&mut self, at: usize, command: Command) {
+        self.serial += 1;
+        self.hosts[at].command(format!("{:08}", self.serial), command);
+    }
+
+    pub(crate) fn count(&mut self, what: &'static str) {
+        *self.counts.entry(what).or_default() += 1;
+    }
+
+    pub(crate) fn below(&mut self, bound: u64) -> u64 {
+        self.random.next_u64() % bound
+    }
+
+    pub(crate) fn pick<T>(&mut self, mut items: Vec<T>) -> Option<T> {
+        (!items.is_empty()).then(|| items.swap_remove(self.below(items.len() as u64) as usize))
+    }
+}

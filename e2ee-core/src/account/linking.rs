@@ -1,0 +1,84 @@
+//! How a new device gets its user's identity.
+
+use data_encoding::BASE64;
+use serde_json::{Value, json};
+
+use super::Account;
+use crate::api::Event;
+use crate::context::Context;
+use crate::crypto::{Crypto, Key};
+use crate::envelope::hex;
+use crate::failure::Cause;
+use crate::identity::{Credential, GRANT, device_id, from_code, identity_key, statement, to_code};
+use crate::json::Members as _;
+
+pub(crate) const RECOVERY_KEY: &str = "recovery key";
+const LINK: &str = "link";
+
+impl Account {
+    /// Issues the device's credential, or returns false while it waits to be linked.
+    pub(super) fn find_identity(
+        &mut self,
+        cx: &mut Context<impl Crypto>,
+        listed: &[Value],
+    ) -> Result<bool, Cause> {
+        let user = cx.keys.user.clone();
+        let others = Vec::from_iter(listed.iter().filter_map(|it| cx.credential_of(&user, it, &|_| false)));
+        let secret = if let Some(code) = &cx.options.recovery_key {
+            let is_theirs = |secret: &Key| {
+                let identity = identity_key(&cx.crypto, secret);
+                others.is_empty()
+                    || others.iter().filter_map(|it| Credential::parse(it)).any(|it| *it.identity == identity)
+            };
+            from_code(RECOVERY_KEY, &user, code).filter(is_theirs).ok_or(Cause::RecoveryKeyInvalid)?
+        } else if others.is_empty() || cx.options.new_identity {
+            self.stored.removals =
+                listed.iter().map(|it| it.text("device").into()).filter(|it| *it != cx.keys.device).collect();
+            cx.crypto.random()
+        } else if cx.options.link {
+            let Some(secret) = self.take_grant(cx, listed) else { return Ok(false) };
+            secret
+        } else {
+            return Err(Cause::LinkRequired);
+        };
+        let credential =
+            Credential::issue(&cx.crypto, &secret, &user, &cx.crypto.signature_key(&cx.keys.seed));
+        cx.pin(&user, std::slice::from_ref(&credential), true);
+        (cx.keys.secret, cx.keys.credential) = (secret, credential);
+        Ok(true)
+    }
+
+    /// The server cannot forge a grant, because it never sees the key in the code.
+    fn take_grant(&mut self, cx: &mut Context<impl Crypto>, listed: &[Value]) -> Option<Key> {
+        let (seed, id) = (
+            cx.crypto.derive(&cx.keys.seed, "tigerchat 1 link"),
+            device_id(&cx.crypto.signature_key(&cx.keys.seed)),
+        );
+        let Some(own) = listed.iter().find(|it| it["device"] == *cx.keys.device) else {
+            if !std::mem::replace(&mut self.has_shown_code, true) {
+                cx.emit(Event::LinkCode {
+                    code: to_code(LINK, &cx.keys.user, &[&id[..], &cx.crypto.encryption_key(&seed)].concat()),
+                });
+            }
+            return None;
+        };
+        cx.crypto
+            .decrypt(
+                &seed,
+                &statement(LINK, &cx.keys.user, &id),
+                own.bytes("certificate").strip_prefix(&[GRANT])?,
+            )?
+            .try_into()
+            .ok()
+    }
+}
+
+/// The members of the `device_set` that passes the identity to the device with this code.
+pub(crate) fn grant(cx: &mut Context<impl Crypto>, code: &str) -> Option<Value> {
+    let bytes: [u8; 48] = from_code(LINK, &cx.keys.user, code)?;
+    let (id, key) = bytes.split_last_chunk()?;
+    let encrypted = cx.crypto.encrypt(key, &statement(LINK, &cx.keys.user, id), &cx.keys.secret)?;
+    Some(
+        json!({"device": hex(id), "version": 1, "certificate": BASE64.encode(&[&[GRANT], &encrypted[..]].concat())}),
+    )
+}

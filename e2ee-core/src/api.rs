@@ -1,0 +1,231 @@
+//! What a device and its host exchange. The JSON forms are those of the WebAssembly package.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::failure::Failure;
+
+/// A new device of a user who has others needs `recovery_key`, `link` or `new_identity`.
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Options {
+    pub recovery_key: Option<String>,
+    /// Reports [`Event::LinkCode`], and waits for another device.
+    pub link: bool,
+    /// Removes the user's other devices. Peers see a changed identity.
+    pub new_identity: bool,
+    /// Holds sending until [`Command::Approve`] has answered each [`Event::Approval`].
+    pub approval: bool,
+    /// The bytes of a handshake, for a server whose limit for bodies is below the default.
+    pub part_bytes: Option<usize>,
+}
+
+impl fmt::Debug for Options {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Options").finish_non_exhaustive()
+    }
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Input {
+    /// The host has a new connection. It must precede all that arrives on it.
+    Connected,
+    /// The answer to the call with this id. A lost connection is a temporary failure.
+    Reply(u64, Result<Value, Failure>),
+    /// An entry from a subscription to a room, which saves a read.
+    Entry(String, Value),
+    /// A push `room_changed`, with the room's head unless the room has left the inbox.
+    Changed(String, Option<u64>),
+    /// A command with a unique id. It ends with [`Event::Done`], and may be repeated.
+    Command(String, Command),
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Command {
+    /// Once the device is registered, gives its `device` id, the `recovery_key`, the `pending` drafts and the pinned `rooms`.
+    Describe,
+    /// Gives the position of the entry.
+    Send(Draft),
+    /// Takes back the draft of this command, unless it may have been sent. Gives whether it did.
+    Cancel(String),
+    /// Reads a room up to the entry with this sequence and time, or else to its head.
+    Sync(String, Option<(u64, String)>),
+    /// Answers the [`Event::Approval`] of a room.
+    Approve(String, Vec<Reader>, bool),
+    /// Gives a user's `devices`, and the `safety_number`.
+    Devices(String),
+    /// Admits the device that shows this code.
+    Link(String),
+    Revoke(String),
+    /// Gives an archive in base64.
+    Export(Vec<Text>),
+    /// Takes an archive, and its recovery key unless that is the current one. Gives the number of texts that still exist.
+    Import(String, Option<String>),
+}
+
+/// A message or an edit that is to be sent. Without a body, it only brings the room's group up to date.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Draft {
+    pub room: String,
+    /// JSON.
+    pub body: Option<String>,
+    /// The message that it replies to or edits, or zero.
+    pub parent: u64,
+    pub is_edit: bool,
+    /// The server sees these.
+    pub mentions: Option<Vec<String>>,
+}
+
+/// The host must store `writes` durably, in one transaction, before it acts on the rest. If that fails, it must drop the device.
+#[derive(Debug, Default, Serialize)]
+#[non_exhaustive]
+pub struct Output {
+    pub writes: Vec<Write>,
+    pub calls: Vec<Call>,
+    pub events: Vec<Event>,
+    /// The latest time for the next poll.
+    pub wake_at: u64,
+}
+
+/// A command of the client protocol.
+#[derive(Clone, Debug, Serialize)]
+pub struct Call {
+    pub id: u64,
+    pub method: &'static str,
+    pub params: Value,
+}
+
+/// A change to the store, which has records by key, and texts by room and sequence.
+#[derive(Clone, Debug, Serialize)]
+#[serde(tag = "type", rename_all = "snake_case")]
+pub enum Write {
+    Put {
+        key: String,
+        value: String,
+    },
+    /// Removes the records whose keys begin so. Keys are ASCII.
+    Delete {
+        prefix: String,
+    },
+    Text {
+        text: Text,
+    },
+    /// Removes the texts whose `seq` or `message` is this one.
+    Erase {
+        room: String,
+        seq: u64,
+    },
+    /// Removes the texts in this range, with both ends.
+    Drop {
+        room: String,
+        from: u64,
+        to: u64,
+    },
+}
+
+/// A message or an edit as this device has read it. It can be decrypted only once, so the store has the only copy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Text {
+    pub room: String,
+    pub seq: u64,
+    /// For an edit its message, and otherwise `seq`.
+    pub message: u64,
+    pub parent: u64,
+    pub author: String,
+    /// Unix nanoseconds. It tells the entry from one that had its sequence before a restore.
+    pub time: String,
+    /// JSON, unless it is unreadable.
+    pub body: Option<String>,
+    pub unreadable: Option<Unreadable>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Unreadable {
+    /// It precedes this device's time in the room. The store has nothing for such an entry.
+    BeforeJoin,
+    /// This device had lost or missed the keys.
+    MissedKeys,
+    /// It is garbage, or was replayed, moved or reattributed.
+    Invalid,
+}
+
+/// A user with one of their identity keys.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Reader {
+    pub user: String,
+    pub identity: String,
+    /// This device has known the user under another key.
+    pub changed: bool,
+}
+
+#[derive(Clone, Debug, Serialize)]
+#[serde(tag = "type", rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Event {
+    Done {
+        id: String,
+        outcome: Result<Value, Failure>,
+    },
+    /// A draft is in the store.
+    Queued {
+        id: String,
+        draft: Draft,
+    },
+    /// The server has refused a draft temporarily.
+    Waiting {
+        id: String,
+        error: Failure,
+    },
+    LinkCode {
+        code: String,
+    },
+    /// The store treats the room as encrypted from now on.
+    Pinned {
+        room: String,
+    },
+    /// Someone new can read a room, or is about to.
+    Reader {
+        room: String,
+        reader: Reader,
+    },
+    IdentityChanged {
+        user: String,
+    },
+    Approval {
+        room: String,
+        readers: Vec<Reader>,
+    },
+    /// A member has no usable device, and cannot read what is sent now.
+    Unreachable {
+        room: String,
+        user: String,
+    },
+    /// A handshake was invalid, and is ignored.
+    Ignored {
+        room: String,
+        author: String,
+    },
+    /// The device lacks the room's current keys, perhaps because of this user's handshake.
+    Rejoining {
+        room: String,
+        author: Option<String>,
+    },
+    /// Entries that were unreadable may now have texts.
+    Imported,
+    /// The device does nothing any more.
+    Stopped {
+        error: Failure,
+    },
+}

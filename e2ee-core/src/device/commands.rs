@@ -1,0 +1,186 @@
+//! The application's commands.
+
+use data_encoding::HEXLOWER;
+use serde_json::{Value, json};
+
+use super::Device;
+use crate::account::linking::{RECOVERY_KEY, grant};
+use crate::api::{Call, Command, Event};
+use crate::archive;
+use crate::calls::Lane;
+use crate::crypto::Crypto;
+use crate::envelope::hex;
+use crate::failure::{Cause, Failure};
+use crate::identity::{Credential, from_code, revocation, revoked_by, safety_number, to_code};
+use crate::json::Members as _;
+use crate::room::Room;
+
+pub(super) enum Awaited {
+    /// The device's registration, or for an import the end of another one.
+    Turn(Command),
+    /// The user's devices, among which this one must be.
+    Revocation(String),
+    /// The handshakes that tell all rooms of a new or revoked device, and then this command if there is one.
+    Announcements(Option<Command>),
+    Import,
+}
+
+impl<C: Crypto> Device<C> {
+    pub(super) fn on_command(&mut self, id: String, command: Command) {
+        if let Some((_, outcome)) = self.cx.outcomes.values().find(|it| it.0 == id) {
+            return self.cx.done(id, outcome.clone());
+        }
+        let is_importing = self.awaited.iter().any(|(_, it)| matches!(it, Awaited::Import));
+        let cx = &mut self.cx;
+        match command {
+            _ if self.awaited.iter().any(|it| it.0 == id) => {}
+            _ if cx.keys.registered == 0 => self.awaited.push((id, Awaited::Turn(command))),
+            Command::Import(..) if is_importing => self.awaited.push((id, Awaited::Turn(command))),
+            // What is sent from then on must be readable here, even if the application exits at once.
+            Command::Describe if self.account.stored.is_new => {
+                self.awaited.push((id, Awaited::Announcements(Some(command))))
+            }
+            Command::Describe if !cx.is_listed => self.awaited.push((id, Awaited::Turn(command))),
+            Command::Describe => self.describe(id),
+            Command::Send(draft) => self.with_room(&draft.room.clone(), |room, cx| room.queue(cx, id, draft)),
+            Command::Cancel(draft) => {
+                let is_cancelled = self.rooms.values_mut().any(|room| room.cancel(cx, &draft));
+                cx.done_once(id, Ok(is_cancelled.into()));
+            }
+            Command::Sync(room, until) => self.with_room(&room, |room, cx| room.sync(cx, id, until)),
+            Command::Approve(room, readers, is_approved) => {
+                cx.done(id, Ok(Value::Null));
+                self.with_room(&room, |room, cx| room.on_approval(cx, &readers, is_approved));
+            }
+            Command::Devices(other) => {
+                cx.calls.read(Lane::Command(id), "devices", json!({"users": [other, cx.keys.user]}))
+            }
+            Command::Link(code) => match grant(cx, &code) {
+                Some(params) => cx.calls.write(Lane::Command(id), "device_set", params),
+                None => cx.done(id, Err(Cause::LinkCodeInvalid.into())),
+            },
+            Command::Revoke(device) => {
+                cx.calls.read(Lane::Command(id.clone()), "devices", json!({"users": [cx.keys.user]}));
+                self.awaited.push((id, Awaited::Revocation(device)));
+            }
+            Command::Export(texts) => {
+                let archive = archive::encode(&mut cx.crypto, &cx.keys.secret, &cx.keys.user, texts);
+                cx.done(id, Ok(archive.into()));
+            }
+            Command::Import(archive, code) => match self.import(&archive, code.as_deref()) {
+                Ok(()) => self.awaited.push((id, Awaited::Import)),
+                Err(cause) => self.cx.done(id, Err(cause.into())),
+            },
+        }
+    }
+
+    fn describe(&mut self, id: String) {
+        let keys = &self.cx.keys;
+        let description = json!({
+            "device": keys.device,
+            "recovery_key": to_code(RECOVERY_KEY, &keys.user, &keys.secret),
+            "pending": Vec::from_iter(self.rooms.values().flat_map(Room::pending)),
+            "rooms": Vec::from_iter(self.rooms.iter().filter(|(_, room)| room.is_pinned()).map(|(name, _)| name)),
+        });
+        self.cx.done(id, Ok(description));
+    }
+
+    fn import(&mut self, archive: &str, code: Option<&str>) -> Result<(), Cause> {
+        let keys = &self.cx.keys;
+        let secret = code
+            .map_or(Some(keys.secret), |code| from_code(RECOVERY_KEY, &keys.user, code))
+            .ok_or(Cause::RecoveryKeyInvalid)?;
+        for text in
+            archive::decode(&self.cx.crypto, &secret, &keys.user, archive).ok_or(Cause::ArchiveInvalid)?
+        {
+            self.with_room(&text.room.clone(), |room, cx| room.import(cx, text));
+        }
+        Ok(())
+    }
+
+    pub(super) fn continue_command(&mut self, id: String, call: &Call, outcome: Result<Value, Failure>) {
+        let awaited = self.awaited.iter().position(|it| it.0 == id).map(|at| self.awaited.remove(at).1);
+        let outcome = match (outcome, awaited) {
+            (Ok(reply), Some(Awaited::Revocation(device))) => {
+                match self.revoke(device, reply["users"][0].list("devices")) {
+                    Some(()) => return self.awaited.push((id, Awaited::Announcements(None))),
+                    None => Err(Cause::DeviceUnknown.into()),
+                }
+            }
+            (Ok(reply), _) if call.method == "devices" => {
+                Ok(self.describe_devices(call.params.list("users"), &reply))
+            }
+            (outcome, _) => outcome.map(|_| call.params["device"].clone()),
+        };
+        self.cx.done(id, outcome);
+    }
+
+    fn revoke(&mut self, device: String, listed: &[Value]) -> Option<()> {
+        let (crypto, keys) = (&self.cx.crypto, &self.cx.keys);
+        let signed = revocation(
+            crypto,
+            &keys.secret,
+            &keys.user,
+            &HEXLOWER.decode(device.as_bytes()).ok()?.try_into().ok()?,
+        );
+        let subject = revoked_by(crypto, &keys.user, &signed).filter(|_| device != keys.device)?;
+        if !self.cx.revoked.contains_key(&subject) {
+            listed.iter().find(|it| it["device"] == *device)?;
+            self.cx.revoked.insert(subject, ());
+            self.account.stored.removals.push(device);
+            self.account.stored.revocations.push(signed);
+            self.restart_listing();
+        }
+        Some(())
+    }
+
+    /// The number is made of the pins, so a server that shows other keys later causes an event.
+    fn describe_devices(&mut self, users: &[Value], reply: &Value) -> Value {
+        let [(other, theirs, devices), (user, own, _)] = [0, 1].map(|at| {
+            let (user, mut credentials, mut devices) =
+                (users[at].as_str().unwrap_or_default(), Vec::new(), Vec::new());
+            for listed in reply["users"][at].list("devices") {
+                let credential = self.cx.credential_of(user, listed, &|_| false);
+                let identity = credential.as_deref().and_then(Credential::parse).map(|it| hex(it.identity));
+                devices
+                    .push(json!({"device": listed["device"], "time": listed["time"], "identity": identity}));
+                credentials.extend(credential);
+            }
+            credentials.extend((user == self.cx.keys.user).then(|| self.cx.keys.credential.clone()));
+            self.cx.pin(user, &credentials, true);
+            (user, self.cx.pinned(user).identities, devices)
+        });
+        self.rooms.values_mut().for_each(Room::doubt_devices);
+        json!({"devices": devices, "safety_number": (!theirs.is_empty()).then(|| safety_number([(other, &theirs), (user, &own)]))})
+    }
+
+    pub(super) fn poll_commands(&mut self) {
+        for (id, awaited) in std::mem::take(&mut self.awaited) {
+            let stored = &self.account.stored;
+            let is_announced = || {
+                !stored.is_new
+                    && stored.revocations.is_empty()
+                    && self.rooms.values().all(Room::has_announced)
+            };
+            match awaited {
+                Awaited::Turn(command) => self.resume(id, command),
+                Awaited::Announcements(Some(command)) if is_announced() => self.resume(id, command),
+                Awaited::Announcements(None) if is_announced() => self.cx.done(id, Ok(Value::Null)),
+                Awaited::Import if !self.rooms.values().any(Room::is_importing) => {
+                    let count: u64 = self.rooms.values_mut().map(Room::take_imported).sum();
+                    self.cx.emit(Event::Imported);
+                    self.cx.done(id, Ok(count.into()));
+                }
+                awaited => self.awaited.push((id, awaited)),
+            }
+        }
+    }
+
+    fn resume(&mut self, id: String, command: Command) {
+        self.on_command(id.clone(), command);
+        // The rooms have been polled already.
+        if !matches!(self.awaited.last(), Some((last, Awaited::Turn(_))) if *last == id) {
+            self.cx.out.wake_at = self.cx.now;
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Numbered errors: the server's, and those of this layer.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// An error in the form of the client protocol.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Failure {
+    pub code: u32,
+    pub name: String,
+    pub message: String,
+    pub temporary: bool,
+    pub retry_after_ms: u64,
+}
+
+macro_rules! causes {
+    ($($cause:ident = $code:literal, $name:literal, $message:literal;)*) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub enum Cause {
+            $(#[doc = $message] $cause = $code),*
+        }
+
+        impl From<Cause> for Failure {
+            fn from(cause: Cause) -> Self {
+                let (name, message) = match cause {
+                    $(Cause::$cause => ($name, $message)),*
+                };
+                let temporary = cause == Cause::Unanswered;
+                Self { code: cause as u32, name: name.into(), message: message.into(), temporary, retry_after_ms: 0 }
+            }
+        }
+    };
+}
+
+causes! {
+    NotMember = 13009, "not_member", "only a member can send to an encrypted room";
+    NotEncrypted = 13022, "not_encrypted", "the room is not end-to-end encrypted";
+    DeviceUnknown = 13023, "device_unknown", "the user has no other device with this id";
+    RoomDeleted = 14009, "room_deleted", "the room was deleted, and another has its name";
+    LinkRequired = 20001, "link_required", "the user has other devices: link this one, give the recovery key, or start a new identity";
+    RecoveryKeyInvalid = 20002, "recovery_key_invalid", "the recovery key is mistyped, or is not this user's";
+    LinkCodeInvalid = 20003, "link_code_invalid", "the link code is mistyped, or is of another user's device";
+    ArchiveInvalid = 20004, "archive_invalid", "the archive is damaged, or was made with another recovery key";
+    DeviceRemoved = 20005, "device_removed", "this device was removed, and its store is now empty";
+    NotApproved = 20006, "not_approved", "the application has refused one of the room's readers";
+    TextInvalid = 20007, "text_invalid", "an encrypted body must be JSON of at most 11,264 bytes";
+    RoomTooLarge = 20008, "room_too_large", "the room's members have more than 500 devices";
+    OutboxFull = 20009, "outbox_full", "1,000 messages are waiting for this room";
+    StoreInvalid = 20010, "store_invalid", "the store is damaged, or was written by a later release";
+    StoreOfOtherUser = 20011, "store_of_other_user", "the store belongs to another user: give each user their own";
+    Cancelled = 20012, "cancelled", "the message was cancelled";
+    Unanswered = 20013, "unanswered", "the server has not answered";
+    ServerTooOld = 20014, "server_too_old", "the server lacks the feature `encryption`";
+    CryptoFailed = 20015, "crypto_failed", "the MLS library has refused to create a group";
+    ArgumentInvalid = 20016, "argument_invalid", "an argument or an option has the wrong type";
+}
+
+impl Failure {
+    #[must_use]
+    pub fn is(&self, cause: Cause) -> bool {
+        self.code == cause as u32
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({})", self.message, self.code)
+    }
+}
+
+impl std::error::Error for Failure {}

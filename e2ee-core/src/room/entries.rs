@@ -1,0 +1,115 @@
+//! The effect of each entry on a room's state.
+//!
+//! Invariant: no entry stops the cursor.
+
+use serde_json::Value;
+
+use super::{Room, Standing};
+use crate::BODY_MAX;
+use crate::api::{Text, Unreadable, Write};
+use crate::context::Context;
+use crate::crypto::{Crypto, Group as _, Rejection, Signed};
+use crate::envelope::{EDIT, ERASURE, HANDSHAKE, MEMBER, MESSAGE, binding};
+use crate::identity::Credential;
+use crate::json::Members as _;
+
+pub(super) fn is_body(text: &str) -> bool {
+    text.len() <= BODY_MAX && serde_json::from_str::<Value>(text).is_ok()
+}
+
+pub(super) fn is_by_author<T>(signed: &Signed<T>, entry: &Value) -> bool {
+    Credential::parse(&signed.sender).is_some_and(|it| it.user == entry.text("author"))
+}
+
+/// Whether an MLS message was made by the entry's author, for this very entry.
+pub(super) fn is_bound<T>(signed: &Signed<T>, entry: &Value) -> bool {
+    let expected = binding(
+        entry.number("kind"),
+        entry.number("parent"),
+        entry["body"].number("basis"),
+        entry.text("key"),
+    );
+    is_by_author(signed, entry) && signed.binding == expected
+}
+
+impl<C: Crypto> Room<C> {
+    /// Does nothing unless it is the next entry.
+    pub(super) fn process(&mut self, cx: &mut Context<C>, entry: &Value) {
+        let seq = entry.number("seq");
+        if seq != self.state.seq + 1 {
+            return;
+        }
+        (self.state.seq, self.state.time) = (seq, entry.number("time"));
+        match entry.number("kind") {
+            MESSAGE | EDIT => self.on_text(cx, entry),
+            ERASURE => cx
+                .out
+                .writes
+                .push(Write::Erase { room: self.name.clone(), seq: entry["body"].number("erased") }),
+            MEMBER => self.pass_fence(cx, seq),
+            HANDSHAKE => self.on_handshake(cx, entry),
+            _ => {}
+        }
+    }
+
+    fn on_text(&mut self, cx: &mut Context<C>, entry: &Value) {
+        self.state.has_traffic = true;
+        let own = self.take_sent(cx, entry);
+        if entry["erased"] == true {
+            // It may be from this device, before its store was restored. Its key would then be used again.
+            if own.is_none() && entry["author"] == *cx.keys.user {
+                self.state.allowance = 0;
+            }
+            return;
+        }
+        let body = own.map_or_else(|| self.decrypt(cx, entry), Ok);
+        if body != Err(Unreadable::BeforeJoin) {
+            let (seq, parent, unreadable) =
+                (entry.number("seq"), entry.number("parent"), body.as_ref().err().copied());
+            let message = if entry["kind"] == EDIT { parent } else { seq };
+            let (room, author, time) =
+                (self.name.clone(), entry.text("author").into(), entry.text("time").into());
+            cx.out.writes.push(Write::Text {
+                text: Text { room, seq, message, parent, author, time, body: body.ok(), unreadable },
+            });
+        }
+    }
+
+    fn decrypt(&mut self, cx: &mut Context<C>, entry: &Value) -> Result<String, Unreadable> {
+        let message = entry["body"].bytes("mls");
+        if message.is_empty() || (self.is_current() && entry["body"].number("basis") != self.state.basis) {
+            return Err(Unreadable::Invalid);
+        }
+        match (self.group(&mut cx.crypto).map(|it| it.decrypt(&message)), self.state.standing) {
+            (Some(Ok(signed)), _) if is_bound(&signed, entry) => {
+                String::from_utf8(signed.content).ok().filter(|it| is_body(it)).ok_or(Unreadable::Invalid)
+            }
+            (Some(Err(Rejection::NotForUs)), _) if entry["author"] == *cx.keys.user => {
+                self.state.allowance = 0;
+                Err(Unreadable::MissedKeys)
+            }
+            (Some(Ok(_)), _) | (Some(_), Standing::Current) | (_, Standing::NoGroup) => {
+                Err(Unreadable::Invalid)
+            }
+            (_, standing) => {
+                if standing == Standing::Current {
+                    self.miss_commit(cx, None);
+                }
+                self.state.must_ask |= !self.has_asked(cx);
+                Err(if standing == Standing::Outside {
+                    Unreadable::BeforeJoin
+                } else {
+                    Unreadable::MissedKeys
+                })
+            }
+        }
+    }
+
+    /// Nothing that was prepared for an earlier basis can be committed any more.
+    pub(super) fn pass_fence(&mut self, cx: &mut Context<C>, seq: u64) {
+        self.state.basis = seq;
+        self.parts.remove_all(&|_| true);
+        self.drop_handshake(cx);
+        self.drop_plan(cx);
+    }
+}

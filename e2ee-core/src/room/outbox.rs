@@ -1,0 +1,186 @@
+//! The drafts of a room, which are sent one at a time.
+//!
+//! Invariant: a ciphertext is stored with the group's new state before it is sent. The same bytes are retried until the
+//! server has committed or refused them, and only then is the draft encrypted again.
+
+use data_encoding::BASE64;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::Room;
+use super::entries::is_body;
+use crate::api::{Draft, Event};
+use crate::context::Context;
+use crate::crypto::{Crypto, Group as _};
+use crate::envelope::{EDIT, MESSAGE, binding, entry_key};
+use crate::failure::{Cause, Failure};
+use crate::json::Members as _;
+
+const DRAFTS_MAX: usize = 1_000;
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Item {
+    id: String,
+    pub(super) draft: Draft,
+    /// The epoch of the room that it is for, or zero for whichever has the name.
+    pub(super) epoch: u64,
+    /// The members of its command, once it is encrypted.
+    pub(super) call: Option<Value>,
+}
+
+impl Item {
+    pub(super) fn kind(&self) -> u64 {
+        if self.draft.is_edit { EDIT } else { MESSAGE }
+    }
+
+    /// It is not random, so that a restored store recognizes what has been sent since.
+    fn key(&self, basis: u64) -> String {
+        format!("{} {basis}", self.id)
+    }
+
+    fn queued(&self) -> Event {
+        Event::Queued { id: self.id.clone(), draft: self.draft.clone() }
+    }
+}
+
+fn position_of(entry: &Value) -> Value {
+    let mut position = json!({"duplicate": false});
+    for name in ["seq", "epoch", "op", "shard", "index", "time", "chain"] {
+        position[name] = entry[name].clone();
+    }
+    position
+}
+
+impl<C: Crypto> Room<C> {
+    pub(crate) fn pending(&self) -> impl Iterator<Item = Event> {
+        self.outbox.values().map(Item::queued)
+    }
+
+    pub(crate) fn queue(&mut self, cx: &mut Context<C>, id: String, draft: Draft) {
+        if let Some(item) = self.outbox.values().find(|it| it.id == id) {
+            cx.emit(item.queued());
+        } else if !draft.body.as_deref().is_none_or(is_body) {
+            cx.done(id, Err(Cause::TextInvalid.into()));
+        } else if self.outbox.len() >= DRAFTS_MAX {
+            cx.done(id, Err(Cause::OutboxFull.into()));
+        } else {
+            let epoch = if self.state.is_out || draft.body.is_none() { 0 } else { self.state.epoch };
+            if epoch == 0 {
+                self.refresh(cx);
+            }
+            let item = Item { id, draft, epoch, call: None };
+            cx.emit(item.queued());
+            self.outbox.push(item);
+        }
+    }
+
+    pub(crate) fn cancel(&mut self, cx: &mut Context<C>, id: &str) -> bool {
+        let before = self.outbox.len();
+        self.fail_drafts(cx, &Cause::Cancelled.into(), &|it| it.id == id && it.call.is_none());
+        self.outbox.len() < before
+    }
+
+    pub(super) fn encrypt(&mut self, cx: &mut Context<C>) {
+        cx.out.wake_at = cx.now;
+        let Some(item) = self.outbox.first() else { return };
+        let (Draft { body, parent, is_edit, mentions, .. }, basis, epoch) =
+            (item.draft.clone(), self.state.basis, self.state.epoch);
+        let Some(body) = body else { return self.finish_draft(cx, Ok(Value::Null)) };
+        let key = item.key(basis);
+        let binding = binding(item.kind(), parent, basis, &entry_key(&key));
+        let Some(message) =
+            self.group(&mut cx.crypto).and_then(|it| it.encrypt(&cx.keys.seed, &binding, body.as_bytes()))
+        else {
+            return self.miss_commit(cx, None);
+        };
+        self.state.allowance -= 1;
+        let body = json!({"basis": basis.to_string(), "mls": BASE64.encode(&message)});
+        let mut call =
+            json!({"room": self.name, "epoch": epoch, "idempotency_key": key, "basis": basis, "body": body});
+        if is_edit || parent > 0 {
+            call[if is_edit { "seq" } else { "parent" }] = parent.into();
+        }
+        mentions.into_iter().for_each(|users| call["mentions"] = users.into());
+        let item = self.outbox.first_mut().expect("it was just read");
+        (item.epoch, item.call) = (epoch, Some(call));
+        self.poll_ciphertext(cx);
+    }
+
+    /// Sends or ends the first draft if it is encrypted. Returns whether it still is.
+    pub(super) fn poll_ciphertext(&mut self, cx: &mut Context<C>) -> bool {
+        let Some(Item { draft, call: Some(call), .. }) = self.outbox.first() else { return false };
+        match &self.writing.reply {
+            // Its entry has expired, or is out of reach.
+            Some(reply) if self.state.is_out || reply.number("seq") <= self.state.seq => {
+                self.finish_draft(cx, Ok(position_of(reply)));
+                return false;
+            }
+            // The log comes first, because the server forgets keys after a day.
+            None if (self.state.is_out || self.is_caught_up(cx))
+                && cx.calls.count(&self.writing_lane()) == 0 =>
+            {
+                cx.calls.write(
+                    self.writing_lane(),
+                    if draft.is_edit { "edit" } else { "publish" },
+                    call.clone(),
+                );
+            }
+            _ => {}
+        }
+        true
+    }
+
+    pub(crate) fn on_delay(&self, cx: &mut Context<C>, error: &Failure) {
+        if let Some(item) = self.outbox.first().filter(|_| !error.is(Cause::Unanswered)) {
+            cx.emit(Event::Waiting { id: item.id.clone(), error: error.clone() });
+        }
+    }
+
+    /// If the entry is that of a draft, ends the draft and returns its body. A sender cannot decrypt its own message.
+    pub(super) fn take_sent(&mut self, cx: &mut Context<C>, entry: &Value) -> Option<String> {
+        let basis = if entry["erased"] == true { self.state.basis } else { entry["body"].number("basis") };
+        let is_it = |it: &Item| {
+            let keys = [it.key(basis), it.key(it.call.as_ref().map_or(basis, |call| call.number("basis")))];
+            (it.kind(), it.draft.parent) == (entry.number("kind"), entry.number("parent"))
+                && keys.iter().any(|key| entry["key"] == entry_key(key))
+        };
+        let item = (entry["author"] == *cx.keys.user).then(|| self.outbox.take(&is_it))??;
+        if item.call.as_ref().is_none_or(|call| call["body"] != entry["body"]) {
+            // The store was restored, and does not know which key was used.
+            self.state.allowance = 0;
+        }
+        if item.call.is_some() {
+            self.end_write(cx);
+        }
+        cx.done_once(item.id, Ok(position_of(entry)));
+        item.draft.body
+    }
+
+    pub(super) fn discard_ciphertext(&mut self, cx: &mut Context<C>) {
+        if let Some(item) = self.outbox.first_mut() {
+            item.call = None;
+        }
+        self.end_write(cx);
+    }
+
+    pub(super) fn finish_draft(&mut self, cx: &mut Context<C>, outcome: Result<Value, Failure>) {
+        if let Some(item) = self.outbox.take(&|_| true) {
+            cx.done_once(item.id, outcome);
+        }
+        self.end_write(cx);
+    }
+
+    pub(super) fn fail_drafts(
+        &mut self,
+        cx: &mut Context<C>,
+        error: &Failure,
+        matches: &dyn Fn(&Item) -> bool,
+    ) {
+        while let Some(item) = self.outbox.take(matches) {
+            if item.call.is_some() {
+                self.end_write(cx);
+            }
+            cx.done_once(item.id, Err(error.clone()));
+        }
+    }
+}

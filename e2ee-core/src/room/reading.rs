@@ -1,0 +1,255 @@
+//! The reading of a room's log, across retention, deletion, loss of access and restores of the cluster.
+
+use serde_json::{Value, json};
+
+use super::{Room, Standing, State};
+use crate::api::{Call, Event, Write};
+use crate::calls::Lane;
+use crate::context::Context;
+use crate::crypto::Crypto;
+use crate::failure::{Cause, Failure};
+use crate::json::Members as _;
+use crate::{HOUR, SECOND};
+
+const PAGE: u32 = 200;
+/// In nanoseconds, how far the room's shard may be behind the one that has registered the device.
+const CLOCK_MARGIN: u64 = HOUR * 1_000_000;
+/// A subscription usually brings an entry within this time of the inbox's push.
+const PUSH_WAIT: u64 = SECOND / 20;
+
+#[derive(Default)]
+pub(super) struct Reading {
+    /// `room_info` has been read, and nothing since has given cause to read it again.
+    is_described: bool,
+    described_at: u64,
+    /// The highest sequence and the latest fence that are known to exist.
+    head: u64,
+    fence: u64,
+    due: u64,
+    /// The commands that wait, with their sequence unless that is the head of the next description.
+    waiting: Vec<(String, Option<u64>)>,
+}
+
+impl Reading {
+    pub(super) fn restart(&mut self) {
+        self.is_described = false;
+        self.waiting.iter_mut().for_each(|it| it.1 = None);
+    }
+}
+
+impl<C: Crypto> Room<C> {
+    pub(super) fn reading_lane(&self) -> Lane {
+        Lane::Reading(self.name.clone())
+    }
+
+    fn is_located(&self, cx: &Context<C>) -> bool {
+        self.reading.is_described && self.state.cluster == cx.cluster
+    }
+
+    pub(super) fn is_caught_up(&self, cx: &Context<C>) -> bool {
+        self.is_located(cx) && self.state.seq >= self.reading.head
+    }
+
+    pub(crate) fn is_read(&self) -> bool {
+        self.state.is_out || (self.reading.is_described && self.state.seq >= self.reading.head)
+    }
+
+    /// Has the room described again. A read that is in flight may be older than the cause.
+    pub(super) fn refresh(&mut self, cx: &mut Context<C>) {
+        let lane = self.reading_lane();
+        cx.calls.forget(&|it| *it == lane);
+        self.reading.restart();
+        self.wake();
+    }
+
+    pub(super) fn wake(&mut self) {
+        if self.state.is_out {
+            self.state.is_out = false;
+        }
+    }
+
+    pub(super) fn expect(&mut self, seq: u64) {
+        self.reading.head = self.reading.head.max(seq);
+    }
+
+    pub(crate) fn on_changed(&mut self, cx: &mut Context<C>, head: Option<u64>) {
+        let Some(head) = head else { return self.refresh(cx) };
+        if self.is_caught_up(cx) {
+            self.reading.due = cx.now + PUSH_WAIT;
+        }
+        self.wake();
+        self.expect(head);
+    }
+
+    pub(crate) fn on_entry(&mut self, cx: &mut Context<C>, entry: &Value) {
+        if entry.number("epoch") == self.state.epoch {
+            self.expect(entry.number("seq"));
+            // An erasure must not overtake the page that an import is compared with.
+            if self.is_located(cx) && !self.is_importing() {
+                self.process(cx, entry);
+            }
+        }
+    }
+
+    pub(crate) fn sync(&mut self, cx: &mut Context<C>, id: String, until: Option<(u64, String)>) {
+        // A later entry that is not ahead is of another room with this name.
+        let fits = |(seq, time): &(u64, String)| {
+            *seq > self.state.seq || time.parse().is_ok_and(|it: u64| it <= self.state.time)
+        };
+        let seq = until.filter(fits).map(|(seq, _)| seq);
+        match seq {
+            Some(seq) => self.on_changed(cx, Some(seq)),
+            None => self.refresh(cx),
+        }
+        self.reading.waiting.push((id, seq));
+    }
+
+    pub(super) fn poll_reading(&mut self, cx: &mut Context<C>) {
+        if self.state.is_out {
+            return;
+        }
+        if self.is_located(cx) {
+            for (id, _) in
+                self.reading.waiting.extract_if(.., |(_, seq)| seq.is_some_and(|it| it <= self.state.seq))
+            {
+                cx.done(id, Ok(json!({"seq": self.state.seq})));
+            }
+        }
+        // No entry announces retention.
+        let is_old = cx.is_due(self.reading.described_at + HOUR);
+        let is_urgent = !self.reading.waiting.is_empty() || !self.outbox.is_empty();
+        if (self.is_caught_up(cx) && !is_old && !self.is_importing())
+            || (!is_urgent && (cx.calls.is_busy() || !cx.is_due(self.reading.due)))
+            || cx.calls.count(&self.reading_lane()) > 0
+        {
+            return;
+        }
+        let mut params = json!({"room": self.name, "epoch": self.state.epoch, "limit": PAGE});
+        if is_old || !self.reading.is_described {
+            (self.reading.is_described, self.reading.head) = (false, 0);
+            return cx.calls.read(self.reading_lane(), "room_info", json!({"room": self.name}));
+        } else if !self.is_located(cx) {
+            (params["since_time"], params["limit"]) = (self.state.time.to_string().into(), 1.into());
+        } else {
+            params["from"] =
+                self.next_import().filter(|_| self.is_caught_up(cx)).unwrap_or(self.state.seq + 1).into();
+        }
+        cx.calls.read(self.reading_lane(), "history", params);
+    }
+
+    pub(crate) fn on_read(&mut self, cx: &mut Context<C>, call: &Call, outcome: Result<Value, Failure>) {
+        let reply = match outcome {
+            Ok(reply) if call.method == "history" => reply,
+            Ok(reply) if reply["encrypted"] == true => return self.on_description(cx, &reply),
+            Ok(_) => return self.leave(cx, &Cause::NotEncrypted.into()),
+            Err(error) if error.name.starts_with("position_") || error.name == "epoch_mismatch" => {
+                return self.refresh(cx);
+            }
+            Err(error) => return self.leave(cx, &error),
+        };
+        self.expect(reply.number("head"));
+        if !self.is_located(cx) {
+            self.locate(cx, &reply);
+        } else if reply.list("messages").is_empty() {
+            // The expected entry was of an earlier room, or was lost in a restore.
+            self.refresh(cx);
+        } else {
+            reply.list("messages").iter().for_each(|entry| self.process(cx, entry));
+            self.compare_import(cx, reply.list("messages"));
+        }
+        self.expire(cx, reply.number("first"));
+    }
+
+    fn on_description(&mut self, cx: &mut Context<C>, info: &Value) {
+        let (epoch, head) = (info.number("epoch"), info.number("head"));
+        if epoch != self.state.epoch {
+            if self.is_pinned() {
+                self.drop_texts(cx, 1);
+                self.fail_drafts(cx, &Cause::RoomDeleted.into(), &|it| it.epoch != 0);
+            }
+            self.forget_group(cx);
+            self.readers.clear();
+            let time = info.number("first_joined").max(cx.keys.registered.saturating_sub(CLOCK_MARGIN));
+            let State { must_ask, revocations, .. } = std::mem::take(&mut *self.state);
+            *self.state =
+                State { epoch, time, basis: 1, first: 1, must_ask, revocations, ..State::default() };
+            cx.emit(Event::Pinned { room: self.name.clone() });
+        }
+        (self.reading.is_described, self.reading.described_at, self.reading.fence) =
+            (true, cx.now, info.number("basis"));
+        self.reading.waiting.iter_mut().for_each(|it| it.1 = it.1.or(Some(head)));
+        self.expect(self.reading.waiting.iter().filter_map(|it| it.1).fold(head, u64::max));
+        self.expire(cx, info.number("first"));
+        self.end_import_at(head);
+        if self.is_located(cx) && self.state.seq + 1 < info.number("first") {
+            // A restored store may have sent some of what has expired.
+            self.state.allowance = 0;
+            if self.reading.fence != self.state.basis {
+                self.miss_commit(cx, None);
+            }
+            self.skip_to(cx, info.number("first") - 1);
+        }
+    }
+
+    /// Finds the cursor by its time: at first, and in a cluster that may have lost its latest entries.
+    fn locate(&mut self, cx: &mut Context<C>, page: &Value) {
+        let entry = &page["messages"][0];
+        let next = if entry.is_null() { page.number("head") + 1 } else { entry.number("seq") };
+        let is_intact = (next, entry.number("time")) == (self.state.seq, self.state.time);
+        if std::mem::replace(&mut self.state.cluster, cx.cluster.clone()).is_empty() {
+            if next > 1 {
+                self.state.standing = Standing::Outside;
+                // Its Welcome may have expired.
+                self.state.must_ask |= next == page.number("first");
+            }
+        } else if is_intact {
+            return self.state.first = self.state.first.min(page.number("first"));
+        } else {
+            self.miss_commit(cx, None);
+            self.forget_group(cx);
+            self.drop_texts(cx, next);
+            self.state.first = self.state.first.min(page.number("first"));
+            if next <= self.state.seq {
+                self.discard_ciphertext(cx);
+            }
+        }
+        self.skip_to(cx, next.saturating_sub(1));
+    }
+
+    /// The basis is right once the rest has been read.
+    fn skip_to(&mut self, cx: &mut Context<C>, seq: u64) {
+        self.state.seq = seq;
+        if self.reading.fence != self.state.basis {
+            self.pass_fence(cx, if self.reading.fence <= seq { self.reading.fence } else { 0 });
+        }
+    }
+
+    fn expire(&mut self, cx: &mut Context<C>, first: u64) {
+        if first > self.state.first {
+            self.state.first = first;
+            cx.out.writes.push(Write::Drop { room: self.name.clone(), from: 1, to: first - 1 });
+        }
+        self.expire_import(first);
+    }
+
+    fn forget_group(&mut self, cx: &mut Context<C>) {
+        self.pass_fence(cx, 0);
+        self.slots.iter_mut().for_each(|it| it.set(None));
+    }
+
+    /// The texts go, because no erasure would reach them. The group stays, because the user may return before it changes.
+    fn leave(&mut self, cx: &mut Context<C>, error: &Failure) {
+        if ["not_member", "banned", "room_unknown", "room_deleted", "not_encrypted"].contains(&&*error.name)
+            && self.is_pinned()
+        {
+            self.drop_texts(cx, 1);
+        }
+        (self.state.is_out, self.state.revocations) = (true, Vec::new());
+        std::mem::take(&mut self.reading)
+            .waiting
+            .into_iter()
+            .for_each(|(id, _)| cx.done(id, Err(error.clone())));
+        self.expire_import(u64::MAX);
+        self.give_up(cx, error);
+    }
+}

@@ -1,0 +1,60 @@
+//! The runs with an encrypted room that a swarm has, and the required minimums. Their checkers are in the scenarios' crate.
+
+use io_sim::Plan;
+
+use crate::run::run_seed;
+use crate::swarm::SeedResult;
+use crate::totals::{self, Counted};
+
+/// In the `swarm` plan, one seed in this many also has such a run.
+const SHARE: u64 = 20;
+pub(crate) const PREFIX: &str = "encrypted-";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Encrypted;
+
+impl Counted for Encrypted {
+    const PLAN: &str = Plan::ENCRYPTED.name;
+    const ROWS: &[(&str, u64)] = &[
+        ("drafts", 2_500),
+        ("texts read", 8_000),
+        ("deliveries that were required", 3_000),
+        ("unreadable entries", 100),
+        ("removals", 50),
+        ("links", 20),
+        ("revocations", 10),
+        ("archives", 40),
+        ("rejoins", 100),
+        ("hostile entries", 100),
+        ("ignored handshakes", 100),
+        ("crashes of devices", 200),
+        ("damaged stores", 40),
+        ("restores of the cluster", 1),
+    ];
+}
+
+pub(crate) type Totals = totals::Totals<Encrypted>;
+
+/// Adds the run with an encrypted room that the seed has in the `swarm` plan, if any.
+#[must_use]
+pub fn add_to(mut ordinary: SeedResult, twice: bool) -> SeedResult {
+    if ordinary.seed % SHARE == 11 {
+        let run = run_seed(&Plan::ENCRYPTED, ordinary.seed, twice);
+        ordinary.coverage.encrypted.merge(&run.coverage.encrypted);
+        ordinary.failure = ordinary.failure.or(run.failure);
+    }
+    ordinary
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn some_seeds_also_have_a_reproducible_run_with_an_encrypted_room() {
+        let runs = [10, 11].map(|seed| add_to(SeedResult { seed, ..SeedResult::default() }, true));
+        assert_eq!(runs.each_ref().map(|run| run.coverage.encrypted.runs), [0, 1]);
+        assert_eq!(runs[1].failure, None);
+        assert!(runs[1].coverage.encrypted.sums["deliveries that were required"] > 0);
+    }
+}
