@@ -1,8 +1,8 @@
 // The SDK's views as hooks. Creating a view has no effect, so a render may be repeated or discarded.
 import { useCallback, useMemo, useSyncExternalStore } from "react";
 import {
-  ClientError, type ConnectionState, type InboxOptions, type InboxValue, type Mentions, type Presence, Profiles, type ProfilesValue,
-  ReadReceipts, type ReadReceiptsValue, type TimelineOptions, type TimelineValue, type View, type ViewStatus,
+  ClientError, type ConnectionState, type Inbox, type InboxOptions, type InboxValue, type Mentions, type Presence, Profiles, type ProfilesValue,
+  ReadReceipts, type ReadReceiptsValue, type Timeline, type TimelineOptions, type TimelineValue, type View, type ViewStatus,
 } from "tigerchat";
 import { useClient } from "./provider.js";
 
@@ -15,19 +15,30 @@ const NO_BLOCKS: { users: ReadonlySet<string> } & ViewStatus = { status: "loadin
 const NO_PROFILES: ProfilesValue & ViewStatus = { status: "loading", profiles: new Map() };
 const NO_MARKERS: ReadReceiptsValue & ViewStatus = { status: "loading", markers: new Map() };
 
+type Public<T> = Pick<T, keyof T>;
+
+export interface EncryptionOption {
+  /** The result of `encryption()` from `tigerchat-e2ee`. While it is given as `undefined`, the hook is loading and sends nothing. */
+  encryption?: { timeline(room: string, options: TimelineOptions): Public<Timeline>; inbox(options: InboxOptions): Public<Inbox> };
+}
+
+function useSource(options: EncryptionOption): EncryptionOption["encryption"] {
+  return { encryption: useClient(), ...options }.encryption;
+}
+
 /** `initial` is the value on a server, during hydration, and until there is a client. */
-function useView<Value>(view: View<Value> | undefined, initial: Value & ViewStatus): Value & ViewStatus {
+function useView<Value>(view: Public<View<Value>> | undefined, initial: Value & ViewStatus): Value & ViewStatus {
   const subscribe = useCallback((notify: () => void) => view?.watch(notify) ?? (() => {}), [view]);
   return useSyncExternalStore(subscribe, () => view?.current ?? initial, () => initial);
 }
 
 /** The current messages of a room or thread, and the methods of its timeline. */
-export function useTimeline(room: string, { thread, pageSize, limit }: TimelineOptions = {}) {
-  const client = useClient();
+export function useTimeline(room: string, { thread, pageSize, limit, ...rest }: TimelineOptions & EncryptionOption = {}) {
+  const client = useSource(rest);
   const timeline = useMemo(() => client?.timeline(room, { thread, pageSize, limit }), [client, room, thread, pageSize, limit]);
   const actions = useMemo(() => ({
     send: async (body: unknown, options?: Mentions): Promise<string> => {
-      if (!timeline) throw new ClientError("closed", "the provider has no client yet: wait until useClient() returns one");
+      if (!timeline) throw new ClientError("closed", "the hook has no client yet");
       return timeline.send(body, options);
     },
     cancel: async (id: string): Promise<boolean> => timeline?.cancel(id) ?? false,
@@ -40,8 +51,8 @@ export function useTimeline(room: string, { thread, pageSize, limit }: TimelineO
 }
 
 /** The user's rooms, the most recently active first. */
-export function useInbox({ pageSize, hidden }: InboxOptions = {}) {
-  const client = useClient();
+export function useInbox({ pageSize, hidden, ...rest }: InboxOptions & EncryptionOption = {}) {
+  const client = useSource(rest);
   const inbox = useMemo(() => client?.inbox({ pageSize, hidden }), [client, pageSize, hidden]);
   return { ...useView(inbox, NO_ROOMS), loadMore: useCallback(async (): Promise<void> => inbox?.loadMore(), [inbox]) };
 }

@@ -1,14 +1,20 @@
 // The room that is open: the SDK's views of it, its settings and its people.
 import { isError, Kind, type Member, type Message, ReadReceipts, type RoomInfo, type Timeline, type Typing, type Update } from "tigerchat";
+import type { EncryptedTimeline, Encryption } from "tigerchat-e2ee";
 import type { Host } from "./host.js";
 import type { Session } from "./session.js";
 import { textOf } from "./text.js";
 
 const MEMBERS_SHOWN = 200;
 
+export type AnyTimeline = Timeline | EncryptedTimeline;
+
 export class Conversation {
   readonly room: string;
-  readonly timeline: Timeline;
+  readonly isEncrypted: boolean;
+  /** An encrypted room without it shows and takes nothing. */
+  readonly encryption?: Encryption;
+  readonly timeline: AnyTimeline;
   readonly typing: Typing;
   readonly receipts: ReadReceipts;
   info?: RoomInfo;
@@ -22,7 +28,7 @@ export class Conversation {
   /** Why the room cannot be shown. */
   error?: Error;
   /** The open thread. */
-  thread?: { seq: string; timeline: Timeline; stop: () => void };
+  thread?: { seq: string; timeline: AnyTimeline; stop: () => void };
   readonly #session: Session;
   readonly #host: Host;
   readonly #closed = new AbortController();
@@ -30,11 +36,13 @@ export class Conversation {
   #announced = Infinity;
   #detailRequests = 0;
 
-  constructor(session: Session, room: string, host: Host) {
-    const { client } = (this.#session = session);
+  constructor(session: Session, room: string, host: Host, isEncrypted?: boolean) {
+    const { client, device } = (this.#session = session);
     this.room = room;
     this.#host = host;
-    this.timeline = client.timeline(room);
+    this.isEncrypted = device.isEncrypted(room, isEncrypted ?? session.listing(room)?.encrypted);
+    if (this.isEncrypted) this.encryption = device.encryption;
+    this.timeline = (this.encryption ?? client).timeline(room);
     this.typing = client.typing(room);
     this.receipts = new ReadReceipts(client, room);
     // It starts before the room is entered, so that pending messages show while offline.
@@ -46,8 +54,12 @@ export class Conversation {
     return this.info?.role === "owner" || this.info?.role === "moderator";
   }
 
+  get isLocked(): boolean {
+    return this.isEncrypted && !this.encryption;
+  }
+
   get messages(): readonly Message[] {
-    return this.error ? [] : this.timeline.current.messages;
+    return this.error || this.isLocked ? [] : this.timeline.current.messages;
   }
 
   close(): void {
@@ -60,7 +72,7 @@ export class Conversation {
     this.thread?.stop();
     this.thread = undefined;
     if (!seq) return;
-    const timeline = this.#session.client.timeline(this.room, { thread: seq });
+    const timeline = (this.encryption ?? this.#session.client).timeline(this.room, { thread: seq });
     this.thread = { seq, timeline, stop: timeline.watch(() => this.#host.changed()) };
   }
 
@@ -139,7 +151,7 @@ export class Conversation {
   }
 
   #onTimeline(): void {
-    const { error, messages } = this.timeline.current;
+    const [{ error }, { messages }] = [this.timeline.current, this];
     const { user, people } = this.#session;
     if (error && !isError(error, "room_unknown")) return this.#fail(error);
     for (const message of messages.filter(({ seq, author }) => Number(seq) > this.#announced && author !== user)) {

@@ -1,5 +1,6 @@
 import { browserStore, Client, ClientError, type Inbox, type InboxRoom, isError, type RoomChange } from "tigerchat";
 import { Conversation } from "./conversation.js";
+import { Device } from "./device.js";
 import type { Host } from "./host.js";
 import { keepName } from "./identity.js";
 import { People } from "./people.js";
@@ -22,6 +23,7 @@ export class Session {
   readonly inbox: Inbox;
   readonly hidden: Inbox;
   readonly people: People;
+  readonly device: Device;
   conversation: Conversation;
   readonly #host: Host;
 
@@ -47,6 +49,7 @@ export class Session {
     this.hidden = this.client.inbox({ pageSize: ROOMS_SHOWN, hidden: true });
     for (const view of [this.inbox, this.hidden, this.client.blockList]) view.watch(() => host.changed());
     this.people = new People(this.client, host);
+    this.device = new Device(this.client, this.#host);
     this.conversation = new Conversation(this, room, this.#host);
     this.client.on("outbox", (change) => {
       if (change.type !== "failed" || change.entry.method !== "publish") return;
@@ -59,9 +62,9 @@ export class Session {
     });
   }
 
-  open(room: string): void {
+  open(room: string, isEncrypted?: boolean): void {
     this.conversation.close();
-    this.conversation = new Conversation(this, room, this.#host);
+    this.conversation = new Conversation(this, room, this.#host, isEncrypted);
     this.#host.changed();
   }
 
@@ -83,7 +86,8 @@ export class Session {
 
   /** Opens the room again after an outage or a restore. */
   #recover(): void {
-    const { error, room } = this.conversation;
+    const { error, room, info, isEncrypted, encryption } = this.conversation;
+    if (isEncrypted ? encryption !== this.device.encryption : info?.encrypted) return this.open(room, true);
     const isPassing = isError(error, "cluster_replaced") || (error instanceof ClientError && error.reason === "timeout");
     if (isPassing && this.client.state.status !== "closed") this.open(room);
   }

@@ -1,6 +1,11 @@
 import type { Message } from "tigerchat";
 
 const MENTIONS_MAX = 50;
+const UNREADABLE = {
+  before_join: "This message was sent before this device joined.",
+  missed_keys: "This device has missed the keys for this message.",
+  invalid: "This message is not validly encrypted.",
+};
 /** No match is longer than a valid name. */
 export const MENTION = /(?<!\S)@[\p{L}\p{N}_.-]{0,60}[\p{L}\p{N}]/gu;
 
@@ -9,6 +14,6 @@ export function mentionsIn(text: string): string[] {
 }
 
 /** A body without text is shown as JSON. */
-export function textOf({ text, body }: Message): string {
-  return text || (JSON.stringify(body) ?? "");
+export function textOf({ text, body, unreadable }: Message): string {
+  return unreadable ? UNREADABLE[unreadable] : text || (JSON.stringify(body) ?? "");
 }

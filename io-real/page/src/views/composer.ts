@@ -134,7 +134,8 @@ export class Composer {
   async #saveEdit(target: Target, message: Message, text: string): Promise<void> {
     try {
       const mentions = mentionsIn(`${textOf(message)} ${text}`).length > 0 ? mentionsIn(text) : undefined;
-      await this.#app.session.client.edit(target.room, message.seq!, { text }, { mentions });
+      const { conversation, client } = this.#app.session;
+      await (conversation.encryption ?? client).edit(target.room, message.seq!, { text }, { mentions });
     } catch (error) {
       if (!this.#editing && keyOf(target) === keyOf(this.#target!)) this.edit(message, text);
       throw error;

@@ -66,11 +66,15 @@ export function askForRoom(app: App, layout: Layout): void {
   const isPrivate = h("input", { type: "checkbox" });
   const [membersField, members] = namesField(app, "Members", false);
   membersField.hidden = true;
+  const isEncrypted = h("input", { type: "checkbox" });
+  membersField.append(h("label", { class: "choice" }, isEncrypted, "Encrypt it end to end"));
   isPrivate.onchange = () => (membersField.hidden = !isPrivate.checked);
   const submit = async (): Promise<string> => {
-    const { client, user } = app.session;
+    const { client, user, device } = app.session;
     const room = name.value.replace(/^#/, "");
-    await (isPrivate.checked ? client.roomCreate(room, { members: members().filter((other) => other !== user) }) : client.roomOpen(room));
+    const settings = { members: members().filter((other) => other !== user) };
+    if (!isPrivate.checked) await client.roomOpen(room);
+    else await (isEncrypted.checked ? device.require().createRoom(room, settings) : client.roomCreate(room, settings));
     return room;
   };
   const fields = [nameField, h("label", { class: "choice" }, isPrivate, "Create it as a private room"), membersField];
@@ -107,11 +111,12 @@ export async function showProof({ session: { client, conversation } }: App, seq:
   const { messages } = await client.history(conversation.room, { before: Number(seq) + 1, limit: 2 });
   const entry = messages.at(-1);
   if (!entry) return inform("This message has expired.");
-  const { op, time, key, chain, verified } = entry;
+  const { op, time, key, chain, verified, body } = entry;
   const verdict = verified
     ? "This page has computed the same chain value from the original message and the entry before it."
     : "This entry was not checked. That needs the entry before it, and a page on HTTPS or localhost.";
-  const facts = { Committed: dateOf(time).toLocaleString(), "Log position": op, Key: key, Chain: chain };
+  const stored = conversation.isEncrypted && { "The server stores": JSON.stringify(body) ?? "Only a digest" };
+  const facts = { Committed: dateOf(time).toLocaleString(), "Log position": op, Key: key, Chain: chain, ...stored };
   const list = h("dl", {}, ...Object.entries(facts).flatMap(([term, value]) => [h("dt", {}, term), h("dd", {}, value)]));
   const close = h("div", { class: "buttons" }, h("button", { class: "pill" }, "Close"));
   open({ "aria-label": `Entry ${seq}` }, h("form", { method: "dialog" }, h("h2", {}, `Entry ${seq}`), h("p", {}, verdict), list, close));

@@ -17,7 +17,7 @@ export function mountHeader(app: App): void {
     const { kind, label } = describeRoom(app.session);
     const { members, presentCount, info } = conversation;
     setText(byId("title"), label);
-    setText(byId("subtitle"), !info ? "" : KINDS[kind] + (kind !== "direct" && members.length > 0 ? ` · ${plural(members.length, "member")}` : ""));
+    setText(byId("subtitle"), !info ? "" : (conversation.isEncrypted ? "End-to-end encrypted" : KINDS[kind]) + (kind !== "direct" && members.length > 0 ? ` · ${plural(members.length, "member")}` : ""));
     syncRows(byId("room-icon"), [{ key: kind + label, build: () => roomIcon(kind, label) }]);
     setText(byId("count"), String(presentCount));
     byId("show-people").ariaLabel = `People: ${presentCount} here now`;

@@ -1,7 +1,8 @@
-import { emojiKey, type Message, type Timeline } from "tigerchat";
+import { emojiKey, type Message } from "tigerchat";
 import type { App } from "../app.js";
 import { button, type Child, h, type Row } from "../dom.js";
 import { icon, type IconName } from "../icons.js";
+import type { AnyTimeline } from "../model/conversation.js";
 import { textOf } from "../model/text.js";
 import type { Composer } from "./composer.js";
 import { askForReport, confirm, pickEmoji, showProof } from "./dialogs.js";
@@ -53,7 +54,7 @@ function build(context: MessageContext, message: Message, continues: boolean, is
     ),
     h("div", { class: "content" },
       earlierThreadLink(context, message),
-      h("span", { class: cover ? "text erased" : isEmoji ? "text emoji" : "text", dir: "auto" }, ...richText(text)),
+      h("span", { class: cover || message.unreadable ? "text erased" : isEmoji ? "text emoji" : "text", dir: "auto" }, ...richText(text)),
       edited && h("span", { class: "aside" }, "(edited)"),
       isChanging && h("span", { class: "aside" }, "Saving…"),
       reactionChips(context, message),
@@ -141,7 +142,7 @@ function outgoingRow(app: App, message: Message): Row {
 }
 
 /** A button for the next page, if there is one. */
-export function pageRows(app: App, timeline: () => Timeline, side: "Older" | "Newer"): Row[] {
+export function pageRows(app: App, timeline: () => AnyTimeline, side: "Older" | "Newer"): Row[] {
   const build = (): HTMLElement => button({ class: "pill" }, () => app.attempt(timeline()[`load${side}`]()), `${side} messages`);
   return timeline().current[`has${side}`] ? [{ key: side, build }] : [];
 }

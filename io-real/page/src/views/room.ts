@@ -4,6 +4,7 @@ import type { App } from "../app.js";
 import { button, byId, h, type Row, setText } from "../dom.js";
 import type { Conversation } from "../model/conversation.js";
 import { Composer } from "./composer.js";
+import { lockedRow, mountEncryption } from "./encryption.js";
 import type { Layout } from "./layout.js";
 import { Log } from "./log.js";
 import { type MessageContext, messageRow, pageRows } from "./message.js";
@@ -19,6 +20,7 @@ export function mountRoom(app: App, layout: Layout): void {
   const log = new Log(byId("log"), () => onPosition());
   const composer = new Composer(app, byId("compose"), "text", toLatest);
   let shown: Conversation | undefined;
+  mountEncryption(app);
   byId("latest").onclick = () => {
     toLatest();
     log.element.focus();
@@ -51,7 +53,8 @@ export function mountRoom(app: App, layout: Layout): void {
     const loaded = new Set(conversation.messages.map(({ seq }) => seq));
     const messages = conversation.messages.filter(({ seq, parent }) => !parent || (seq ? !loaded.has(parent) : parent !== conversation.thread?.seq));
     const pages = (side: "Older" | "Newer"): Row[] => (conversation.error ? [] : pageRows(app, () => app.session.conversation.timeline, side));
-    log.show([pages("Older")[0] ?? startRow(app), ...timelineRows(context, conversation, messages), ...pages("Newer")]);
+    log.show([conversation.isLocked ? lockedRow(app) : (pages("Older")[0] ?? startRow(app)), ...timelineRows(context, conversation, messages), ...pages("Newer")]);
+    byId("compose").inert = conversation.isLocked;
     composer.show({ room, label: `Message ${kind === "open" ? "#" : ""}${label}`, messages });
     setText(byId("typing"), typingText(conversation.typing.current.users.map((user) => people.get(user).name)));
     onPosition();

@@ -1,0 +1,231 @@
+import {
+  type Client, ClientError, type Committed, type HistoryOptions, type HistoryPage, type InboxOptions, Kind, type MemberChange, type Mentions, type NewRoom,
+  type Result, type SubscribeOptions, type Subscription, type TimelineOptions, type U64, type U64Like,
+} from "tigerchat";
+import { storeFailed } from "./host.js";
+import type { EncryptionEvents } from "./messages.js";
+import { type Approve, type Description, Port } from "./port.js";
+import { indexedDbStore } from "./stores/indexed-db.js";
+import type { Store, Text } from "./stores/store.js";
+import { Texts, toDraft } from "./texts.js";
+import { EncryptedInbox } from "./views/inbox.js";
+import { EncryptedTimeline } from "./views/timeline.js";
+
+/** The bytes that are converted to base64 at once. It is a multiple of 3. */
+const CHUNK = 24_576;
+
+/** A new device of a user who has others needs `recoveryKey`, `onLinkCode` or `newIdentity`. A device that has an identity ignores them. */
+export interface EncryptionOptions {
+  /** In a browser, the default is IndexedDB under the user's name. */
+  store?: Store;
+  recoveryKey?: string;
+  /** Receives the code for `linkDevice` on another device, for which `encryption` then waits. */
+  onLinkCode?: (code: string) => void;
+  /** Removes the user's other devices. Peers see a changed identity. */
+  newIdentity?: boolean;
+  /** Is asked before anything is encrypted for a room's new readers. Unless it gives `true`, the waiting messages fail. */
+  approve?: Approve;
+  /** Closes it, also while it waits to be linked. */
+  signal?: AbortSignal;
+  /** The URL of `tigerchat-e2ee/device.wasm`, for a bundler that does not find it. */
+  wasm?: URL | string;
+}
+
+export interface Device {
+  device: string;
+  /** When it was added, in Unix nanoseconds. */
+  time: U64;
+  /** The key that has certified it. A device without one gets no keys. */
+  identity: string | null;
+}
+
+function closed(): ClientError {
+  return new ClientError("closed", "the encryption layer is closed");
+}
+
+/** Opens this device, and registers it if it is new. It runs until it or the client is closed. */
+export async function encryption(client: Client, options: EncryptionOptions = {}): Promise<Encryption> {
+  const { user } = await client.call("whoami", {}, { signal: options.signal });
+  const { store = indexedDbStore(user), recoveryKey, onLinkCode, newIdentity, approve, signal, wasm } = options;
+  const settings = { recovery_key: recoveryKey, link: Boolean(onLinkCode), new_identity: newIdentity, approval: Boolean(approve) };
+  const port = new Port({ client, store, wasm, options: settings }, approve);
+  port.listen((event) => event.type === "link_code" && onLinkCode?.(event.code));
+  port.signal.addEventListener("abort", client.on("state", (state) => state.status === "closed" && void port.close(state.error ?? closed())));
+  signal?.addEventListener("abort", () => void port.close(closed()), { signal: port.signal });
+  try {
+    return new Encryption(client, port, store, await port.run("describe"));
+  } catch (error) {
+    await port.close(closed());
+    throw error;
+  }
+}
+
+/** A user's device. Its methods never send or show plain text, whatever the server says of a room. */
+export class Encryption {
+  /** This device's id. */
+  readonly device: string;
+  readonly #recoveryKey: string;
+  readonly #client: Client;
+  readonly #port: Port;
+  readonly #store: Store;
+  readonly #texts: Texts;
+
+  constructor(client: Client, port: Port, store: Store, description: Description) {
+    this.device = description.device;
+    this.#recoveryKey = description.recovery_key;
+    this.#client = client;
+    this.#port = port;
+    this.#store = store;
+    this.#texts = new Texts(port, store);
+  }
+
+  /** The secret that admits a new device and opens archives. The user should keep it apart from their devices. */
+  get recoveryKey(): string {
+    return this.#recoveryKey;
+  }
+
+  /** Adds a listener, and returns a function that removes it. */
+  on<Name extends keyof EncryptionEvents>(name: Name, listener: (event: EncryptionEvents[Name]) => void): () => void {
+    return this.#port.listen((event) => event.type === name && listener(event as never));
+  }
+
+  /** Whether this device has ever known a room of this name as encrypted. */
+  isEncrypted(room: string): boolean {
+    return this.#port.pinned.has(room);
+  }
+
+  async createRoom(room: string, settings: Omit<NewRoom, "kind" | "regions" | "encrypted"> = {}): Promise<Result<"room_create">> {
+    const created = await this.#client.roomCreate(room, { ...settings, encrypted: true });
+    await this.sync(room);
+    return created;
+  }
+
+  /** The encrypted direct room of the caller and these users. It has another id than their plain one. */
+  async openDirect(users: string[]): Promise<Result<"direct_open">> {
+    const opened = await this.#client.call("direct_open", { users, encrypted: true });
+    await this.sync(opened.room);
+    return opened;
+  }
+
+  /** Adds a member, and gives their devices the keys. After `client.memberSet`, the next sender does that. */
+  async addMember(room: string, user: string, change?: MemberChange): Promise<Committed> {
+    const committed = await this.#client.memberSet(room, user, change);
+    await this.#port.run({ send: { room } });
+    return committed;
+  }
+
+  /** The next sender replaces the keys before it encrypts. */
+  removeMember(room: string, user: string): Promise<Committed> {
+    return this.#client.memberRemove(room, user);
+  }
+
+  /** Resolves when the message is committed, however long that takes. It survives a restart. The server sees `parent` and `mentions`. */
+  async publish(room: string, body: unknown, options: Mentions & { parent?: U64Like } = {}): Promise<Committed> {
+    return this.#port.run({ send: toDraft(room, body, options) });
+  }
+
+  async edit(room: string, seq: U64Like, body: unknown, { mentions }: Mentions = {}): Promise<Committed> {
+    return this.#port.run({ send: { ...toDraft(room, body, { parent: seq, mentions }), is_edit: true } });
+  }
+
+  /** Resolves when the text has left this device's store too. */
+  async erase(room: string, seq: U64Like): Promise<Committed> {
+    const committed = await this.#client.erase(room, seq);
+    await this.sync(room);
+    return committed;
+  }
+
+  /** Resolves when the store has all of a room's messages, erasures and expiries so far. The device also does that by itself. */
+  async sync(room: string): Promise<void> {
+    await this.#port.run({ sync: [room, null] });
+  }
+
+  /** Like `client.history`, with decrypted bodies. */
+  async history(room: string, options?: HistoryOptions): Promise<HistoryPage> {
+    const page = await this.#client.history(room, options);
+    return { ...page, messages: await this.#texts.decrypt(room, page.messages) };
+  }
+
+  /** The messages and edits in the store, oldest first. It needs no connection. */
+  async localHistory(room: string, { from = 1, to = Number.MAX_SAFE_INTEGER }: { from?: U64Like; to?: U64Like } = {}): Promise<Text[]> {
+    this.#port.signal.throwIfAborted();
+    return this.#store.texts(room, Number(from), Number(to)).catch(storeFailed);
+  }
+
+  /** Like `client.subscribe`, with decrypted bodies and without handshakes. */
+  async subscribe(room: string, options?: SubscribeOptions): Promise<Subscription> {
+    const [port, texts, subscription] = [this.#port, this.#texts, await this.#client.subscribe(room, options)];
+    const stop = this.on("closed", () => subscription.close());
+    return {
+      room,
+      get position() {
+        return subscription.position;
+      },
+      close() {
+        stop();
+        subscription.close();
+      },
+      async *[Symbol.asyncIterator]() {
+        try {
+          for await (const update of subscription) {
+            if (update.type === "event") port.offer(room, update.event);
+            if (update.type !== "event") yield update;
+            else if (update.event.kind !== Kind.handshake) yield { ...update, event: (await texts.decrypt(room, [update.event]))[0]! };
+          }
+          port.signal.throwIfAborted();
+        } catch (error) {
+          if ((error as ClientError).reason !== "closed") throw error;
+        } finally {
+          stop();
+        }
+      },
+    };
+  }
+
+  timeline(room: string, options: TimelineOptions = {}): EncryptedTimeline {
+    return new EncryptedTimeline(this.#port, this.#texts, this.#client, room, options);
+  }
+
+  inbox(options: InboxOptions = {}): EncryptedInbox {
+    return new EncryptedInbox(this.#port, this.#texts, this.#client.inbox(options));
+  }
+
+  async devices(user: string = this.#client.user!): Promise<Device[]> {
+    return (await this.#port.run<{ devices: Device[] }>({ devices: user })).devices;
+  }
+
+  /** Sixty digits that are the same on both users' devices unless someone stands between them. `null` if the user has never had a device. */
+  async safetyNumber(user: string): Promise<string | null> {
+    return (await this.#port.run<{ safety_number: string | null }>({ devices: user })).safety_number;
+  }
+
+  /** Gives the user's identity to the device that shows this code, and resolves with its id. */
+  linkDevice(code: string): Promise<string> {
+    return this.#port.run({ link: code });
+  }
+
+  /** Removes another of the user's devices. Nothing that is sent after this has resolved is encrypted for it. */
+  async revokeDevice(device: string): Promise<void> {
+    await this.#port.run({ revoke: device });
+  }
+
+  /** The store's texts, encrypted under the recovery key. */
+  async exportArchive(rooms: Iterable<string> = this.#port.pinned): Promise<Uint8Array> {
+    const texts = await Promise.all([...rooms].map((room) => this.localHistory(room)));
+    const binary = atob(await this.#port.run({ export: texts.flat() }));
+    return new Uint8Array(binary.length).map((_, index) => binary.charCodeAt(index));
+  }
+
+  /** Stores an archive's texts, but not those that are erased or expired by now. Resolves with their number. */
+  async importArchive(archive: Uint8Array, recoveryKey?: string): Promise<number> {
+    if (!(archive instanceof Uint8Array)) throw new ClientError("invalid_argument", "an archive must be a Uint8Array");
+    let text = "";
+    for (let at = 0; at < archive.length; at += CHUNK) text += btoa(String.fromCharCode(...archive.subarray(at, at + CHUNK)));
+    return this.#port.run({ import: [text, recoveryKey ?? null] });
+  }
+
+  /** Releases the store. Pending messages stay in it, and their promises reject. */
+  close(): Promise<void> {
+    return this.#port.close(closed());
+  }
+}

@@ -1,0 +1,119 @@
+// The IO of the WebAssembly device: its store, its calls and its timer.
+//
+// Invariant: nothing of an output leaves before its writes are durable.
+import { fetchModule } from "#fetch-module";
+import { type Client, ClientError, type Method, type WireError } from "tigerchat";
+import init, { Device } from "../wasm/device.js";
+import { toError, toFailure } from "./errors.js";
+import type { Event, Input, Output } from "./messages.js";
+import type { Store } from "./stores/store.js";
+
+export interface HostSetup {
+  client: Client;
+  store: Store;
+  options: { recovery_key?: string; link: boolean; new_identity?: boolean; approval: boolean };
+  wasm?: URL | string;
+}
+
+let loaded: Promise<unknown> | undefined;
+
+function load(url: URL | string = new URL("../wasm/device_bg.wasm", import.meta.url)): Promise<unknown> {
+  return (loaded ??= init({ module_or_path: fetchModule(url) }).catch((cause: unknown) => {
+    loaded = undefined;
+    throw new ClientError("invalid_argument", "the WebAssembly module cannot be loaded; the option `wasm` gives its URL", cause);
+  }));
+}
+
+export function storeFailed(cause: unknown): never {
+  throw new ClientError("store_failed", "the encryption store has failed", cause);
+}
+
+/** The device throws its failures as JSON. Anything else is a bug in it. */
+function failureOf(thrown: unknown): WireError {
+  if (typeof thrown !== "string") throw thrown;
+  return JSON.parse(thrown) as WireError;
+}
+
+export class Host {
+  readonly #setup: HostSetup;
+  readonly #onEvents: (events: Event[]) => void;
+  readonly #inputs: Input[] = [];
+  /** The calls in flight. One that outlived its connection could reach a restored cluster. */
+  readonly #calls = new Set<AbortController>();
+  #wake?: () => void;
+
+  constructor(setup: HostSetup, onEvents: (events: Event[]) => void) {
+    this.#setup = setup;
+    this.#onEvents = onEvents;
+  }
+
+  push(input: Input): void {
+    this.#inputs.push(input);
+    this.#wake?.();
+  }
+
+  /** Runs the device until the signal is aborted, or the store fails. */
+  async run(signal: AbortSignal): Promise<void> {
+    const { client, store } = this.#setup;
+    const device = await this.#open();
+    const abortCalls = (): void => this.#calls.forEach((call) => call.abort());
+    const stops = [
+      abortCalls,
+      client.on("state", ({ status }) => (status === "connected" ? this.push("connected") : abortCalls())),
+      client.on("room_changed", (change) => this.push({ changed: [change.room, change.removed ? null : Number(change.head)] })),
+    ];
+    signal.addEventListener("abort", () => this.#wake?.());
+    try {
+      while (!signal.aborted) {
+        const refusals = this.#inputs.splice(0).flatMap((input) => this.#handle(device, input));
+        const { writes, calls, events, wake_at } = JSON.parse(device.poll(Date.now())) as Output;
+        if (writes.length > 0) await store.apply(writes).catch(storeFailed);
+        for (const call of calls) void this.#call(call);
+        if (refusals.length + events.length > 0) this.#onEvents([...refusals, ...events]);
+        if (this.#inputs.length === 0 && !signal.aborted) await this.#sleep(wake_at - Date.now());
+      }
+    } finally {
+      for (const stop of stops) stop();
+      device.free();
+    }
+  }
+
+  async #open(): Promise<Device> {
+    const { client, store, options, wasm } = this.#setup;
+    const [records] = await Promise.all([store.records().catch(storeFailed), load(wasm)]);
+    try {
+      return new Device(client.user!, JSON.stringify(options), JSON.stringify(records));
+    } catch (thrown) {
+      throw toError(failureOf(thrown));
+    }
+  }
+
+  #handle(device: Device, input: Input): Event[] {
+    try {
+      device.handle(Date.now(), JSON.stringify(input));
+      return [];
+    } catch (thrown) {
+      const outcome = { Err: failureOf(thrown) };
+      if (typeof input === "object" && "command" in input) return [{ type: "done", id: input.command[0], outcome }];
+      return typeof input === "object" && "reply" in input ? this.#handle(device, { reply: [input.reply[0], outcome] }) : [];
+    }
+  }
+
+  async #call({ id, method, params }: Output["calls"][number]): Promise<void> {
+    const [{ client }, call] = [this.#setup, new AbortController()];
+    if (client.state.status !== "connected") call.abort();
+    this.#calls.add(call);
+    try {
+      this.push({ reply: [id, { Ok: await client.call(method as Method, params, { signal: call.signal }) }] });
+    } catch (error) {
+      this.push({ reply: [id, { Err: toFailure(error) }] });
+    }
+    this.#calls.delete(call);
+  }
+
+  async #sleep(ms: number): Promise<void> {
+    let timer: ReturnType<typeof setTimeout> | undefined;
+    await new Promise<void>((resolve) => (timer = setTimeout((this.#wake = resolve), Math.max(ms, 0))));
+    clearTimeout(timer);
+  }
+}

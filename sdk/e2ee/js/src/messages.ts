@@ -1,0 +1,78 @@
+// What the WebAssembly device takes and gives. `e2ee-core/src/api.rs` describes each.
+import type { RoomEvent, TigerChatError, U64, WireError } from "tigerchat";
+import type { Text, Write } from "./stores/store.js";
+
+export type Outcome = { Ok: unknown } | { Err: WireError };
+
+export interface Draft {
+  room: string;
+  body?: string | null;
+  parent?: number;
+  is_edit?: boolean;
+  mentions?: readonly string[] | null;
+}
+
+/** A user with one of their identity keys. */
+export interface Reader {
+  user: string;
+  identity: string;
+  /** This device has known the user under another key. */
+  changed: boolean;
+}
+
+export type Command =
+  | "describe"
+  | { send: Draft }
+  | { cancel: string }
+  | { sync: [room: string, until: [seq: number, time: U64] | null] }
+  | { approve: [room: string, readers: Reader[], isApproved: boolean] }
+  | { devices: string }
+  | { link: string }
+  | { revoke: string }
+  | { export: Text[] }
+  | { import: [archive: string, recoveryKey: string | null] };
+
+export type Input =
+  | "connected"
+  | { reply: [id: number, outcome: Outcome] }
+  | { entry: [room: string, entry: RoomEvent] }
+  | { changed: [room: string, head: number | null] }
+  | { command: [id: string, command: Command] };
+
+interface Notices {
+  /** Someone new can read a room, or is about to. */
+  reader: { room: string; reader: Reader };
+  /** The user's safety number has changed. */
+  identity_changed: { user: string };
+  /** A member has no usable device, and cannot read what is sent now. */
+  unreachable: { room: string; user: string };
+  /** A member has sent an invalid handshake. */
+  ignored: { room: string; author: string };
+  /** This device lacks a room's current keys, perhaps because of this author's handshake, and asks for them. */
+  rejoining: { room: string; author: string | null };
+}
+
+export interface EncryptionEvents extends Notices {
+  /** It was closed or removed, or its store has failed. */
+  closed: { error: TigerChatError };
+}
+
+interface Events extends Notices {
+  done: { id: string; outcome: Outcome };
+  queued: { id: string; draft: Draft };
+  waiting: { id: string; error: WireError };
+  link_code: { code: string };
+  pinned: { room: string };
+  approval: { room: string; readers: Reader[] };
+  stopped: { error: WireError };
+  imported: object;
+}
+
+export type Event = { [Type in keyof Events]: { type: Type } & Events[Type] }[keyof Events];
+
+export interface Output {
+  writes: Write[];
+  calls: { id: number; method: string; params: object }[];
+  events: Event[];
+  wake_at: number;
+}

@@ -1,0 +1,3 @@
+export function fetchModule(url: URL | string): Promise<Response | BufferSource> {
+  return fetch(url);
+}

@@ -1,0 +1,130 @@
+// A tab's way to the device. The tab that holds the store's Web Lock runs it, and the others send it their commands.
+//
+// Invariant: a command is repeated to each new leader until it is done. The device executes it once.
+import type { RoomEvent, TigerChatError } from "tigerchat";
+import { notify, toError } from "./errors.js";
+import { Host, type HostSetup } from "./host.js";
+import type { Command, Draft, Event, Input, Outcome, Reader } from "./messages.js";
+
+type Broadcast = { input: Input } | { events: Event[] } | "leading";
+export type PortEvent = Event | { type: "closed"; error: TigerChatError };
+export type Approve = (room: string, readers: Reader[]) => boolean | Promise<boolean>;
+
+export interface Description {
+  device: string;
+  recovery_key: string;
+  pending: { id: string; draft: Draft }[];
+  rooms: string[];
+}
+
+export class Port {
+  /** The drafts in the outbox, and the rooms that the store knows to be encrypted. */
+  readonly pending = new Map<string, Draft>();
+  readonly pinned = new Set<string>();
+  /** Its reason is the error that has closed the port. */
+  readonly signal: AbortSignal;
+  readonly #closing = new AbortController();
+  readonly #listeners = new Set<(event: PortEvent) => void>();
+  readonly #commands = new Map<string, { command: Command; resolve: (result: never) => void; reject: (error: unknown) => void }>();
+  readonly #channel: BroadcastChannel | undefined;
+  readonly #approve: Approve | undefined;
+  readonly #released: Promise<void>;
+  #host?: Host;
+
+  constructor(setup: HostSetup, approve?: Approve) {
+    const [{ store }, { signal }] = [setup, this.#closing];
+    this.signal = signal;
+    this.#approve = approve;
+    this.#channel = store.name === undefined ? undefined : new BroadcastChannel(store.name);
+    this.#channel?.addEventListener("message", ({ data }: MessageEvent<Broadcast>) => this.#onBroadcast(data));
+    const lead = (): Promise<void> => this.#lead(setup);
+    this.#released = (store.name === undefined ? lead() : navigator.locks.request(store.name, { signal }, lead))
+      .catch((error: TigerChatError) => void this.close(error))
+      .then(() => {
+        this.#channel?.close();
+        // A store that fails to close has lost nothing.
+        return store.close().catch(() => {});
+      });
+  }
+
+  listen(listener: (event: PortEvent) => void): () => void {
+    this.#listeners.add(listener);
+    return () => void this.#listeners.delete(listener);
+  }
+
+  run<T>(command: Command, id: string = crypto.randomUUID()): Promise<T> {
+    return new Promise((resolve, reject) => {
+      this.signal.throwIfAborted();
+      this.#send({ command: [id, command] });
+      this.#commands.set(id, { command, resolve, reject });
+    });
+  }
+
+  /** Saves the device a read. Another tab's connection may be to a cluster that has been replaced. */
+  offer(room: string, entry: RoomEvent): void {
+    this.#host?.push({ entry: [room, entry] });
+  }
+
+  /** Resolves when the store is released. */
+  close(error: TigerChatError): Promise<void> {
+    if (!this.signal.aborted) {
+      this.#closing.abort(error);
+      for (const { reject } of this.#commands.values()) reject(error);
+      notify(this.#listeners, { type: "closed", error });
+    }
+    return this.#released;
+  }
+
+  #lead(setup: HostSetup): Promise<void> {
+    this.#host = new Host(setup, (events) => {
+      this.#channel?.postMessage({ events });
+      this.#onBroadcast({ events });
+    });
+    this.#channel?.postMessage("leading");
+    this.#onBroadcast("leading");
+    return this.#host.run(this.signal);
+  }
+
+  #send(input: Input): void {
+    if (this.#host) this.#host.push(input);
+    else this.#channel?.postMessage({ input });
+  }
+
+  #onBroadcast(message: Broadcast): void {
+    if (this.signal.aborted) return;
+    if (message === "leading") {
+      // The last leader may have ended a draft without telling anyone.
+      for (const [id, send] of this.pending) this.#send({ command: [id, { send }] });
+      for (const [id, { command }] of this.#commands) this.#send({ command: [id, command] });
+    } else if ("input" in message) this.#host?.push(message.input);
+    else for (const event of message.events) this.#onEvent(event);
+  }
+
+  #onEvent(event: Event): void {
+    if (event.type === "queued") this.pending.set(event.id, event.draft);
+    if (event.type === "pinned") this.pinned.add(event.room);
+    if (event.type === "done") this.#onDone(event.id, event.outcome);
+    if (event.type === "approval" && this.#host) void this.#ask(event.room, event.readers);
+    if (event.type === "stopped") void this.close(toError(event.error));
+    notify(this.#listeners, event);
+  }
+
+  #onDone(id: string, outcome: Outcome): void {
+    const waiting = this.#commands.get(id);
+    this.#commands.delete(id);
+    this.pending.delete(id);
+    if ("Err" in outcome) return waiting?.reject(toError(outcome.Err));
+    if (waiting?.command === "describe") {
+      const { pending, rooms } = outcome.Ok as Description;
+      for (const item of pending) this.pending.set(item.id, item.draft);
+      for (const room of rooms) this.pinned.add(room);
+    }
+    waiting?.resolve(outcome.Ok as never);
+  }
+
+  /** A callback that throws has refused. */
+  async #ask(room: string, readers: Reader[]): Promise<void> {
+    const answer = await new Promise((resolve) => resolve(this.#approve?.(room, structuredClone(readers)))).catch(() => false);
+    this.#send({ command: [crypto.randomUUID(), { approve: [room, readers, answer === true] }] });
+  }
+}

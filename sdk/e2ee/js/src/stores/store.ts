@@ -1,0 +1,40 @@
+import type { U64, Unreadable } from "tigerchat";
+
+/** A message or an edit as this device has read it. It can be decrypted only once, so the store has the only copy. */
+export interface Text {
+  room: string;
+  seq: number;
+  /** For an edit its message, and otherwise `seq`. */
+  message: number;
+  parent: number;
+  author: string;
+  time: U64;
+  /** JSON, unless it is unreadable. */
+  body: string | null;
+  unreadable: Unreadable | null;
+}
+
+export type Write =
+  | { type: "put"; key: string; value: string }
+  /** Removes the records whose keys begin so. Keys are ASCII. */
+  | { type: "delete"; prefix: string }
+  | { type: "text"; text: Text }
+  /** Removes the texts whose `seq` or `message` is this one. */
+  | { type: "erase"; room: string; seq: number }
+  /** Removes the texts in this range, with both ends. */
+  | { type: "drop"; room: string; from: number; to: number };
+
+/** A device's keys and texts. It must have a `name`, or refuse a second user by itself. */
+export interface Store {
+  /** Tabs whose stores have the same name elect one that runs the device. */
+  readonly name?: string;
+  records(): Promise<Record<string, string>>;
+  /** Applies the writes in order, in one durable transaction. */
+  apply(writes: Write[]): Promise<void>;
+  /** A room's texts in a range with both ends, in order. */
+  texts(room: string, from: number, to: number): Promise<Text[]>;
+  close(): Promise<void>;
+}
+
+/** It follows every key that begins with the text before it. */
+export const AFTER_ASCII = "\x7f";

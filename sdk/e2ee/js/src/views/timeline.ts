@@ -1,0 +1,148 @@
+import type { Client, Committed, Json, Mentions, Message, Timeline, TimelineOptions, TimelineValue, ViewStatus } from "tigerchat";
+import { toError } from "../errors.js";
+import type { Draft, Outcome } from "../messages.js";
+import type { Port, PortEvent } from "../port.js";
+import { type Content, type Texts, toDraft } from "../texts.js";
+import { DecryptedView } from "./decrypted.js";
+
+const FAILED_MAX = 100;
+
+function withText(content: Content): Content & { text: string } {
+  const text = typeof content.body === "object" ? (content.body as { text?: Json } | null)?.text : content.body;
+  return { ...content, text: typeof text === "string" ? text : "" };
+}
+
+/** The current messages of an encrypted room or of one of its threads, with the methods of a `Timeline`. */
+export class EncryptedTimeline extends DecryptedView<TimelineValue> {
+  readonly room: string;
+  readonly #client: Client;
+  readonly #texts: Texts;
+  readonly #timeline: Timeline;
+  readonly #thread: number | undefined;
+  /** The drafts whose entries are not shown yet. */
+  readonly #own = new Map<string, { draft: Draft; message: Message }>();
+  /** The decrypted form of each of the source's messages, by its time. */
+  #rows = new Map<string | undefined, { source?: Message; message: Message }>();
+
+  constructor(port: Port, texts: Texts, client: Client, room: string, options: TimelineOptions) {
+    const timeline = client.timeline(room, options);
+    super(port, timeline);
+    this.room = room;
+    this.#client = client;
+    this.#texts = texts;
+    this.#timeline = timeline;
+    this.#thread = options.thread === undefined ? undefined : Number(options.thread);
+  }
+
+  /** Resolves with the message's id when it is in the store. Its outcome shows in `messages`. */
+  async send(body: unknown, { mentions }: Mentions = {}): Promise<string> {
+    return this.#queue(toDraft(this.room, body, { parent: this.#thread, mentions }));
+  }
+
+  /** Removes a failed message, or a pending one that is not encrypted yet. Returns whether it did. */
+  async cancel(id: string): Promise<boolean> {
+    return this.#takeFailed(id) ? true : this.port.run({ cancel: id });
+  }
+
+  async retry(id: string): Promise<void> {
+    const draft = this.#takeFailed(id);
+    if (draft) await this.#queue(draft);
+  }
+
+  markRead(): Promise<void> {
+    return this.#timeline.markRead();
+  }
+
+  async loadOlder(): Promise<void> {
+    await this.#timeline.loadOlder();
+    await this.update();
+  }
+
+  async loadNewer(): Promise<void> {
+    await this.#timeline.loadNewer();
+    await this.update();
+  }
+
+  protected override start(signal: AbortSignal): void {
+    super.start(signal);
+    for (const [id, { message }] of this.#own) if (message.status !== "failed") this.#own.delete(id);
+    for (const [id, draft] of this.port.pending) this.#add(id, draft);
+    // Without the subscription, the device reads the entries itself.
+    this.#offerEntries(signal).catch(() => {});
+  }
+
+  protected override onEvent(event: PortEvent): void {
+    if (event.type === "imported") for (const row of this.#rows.values()) row.source = undefined;
+    if (event.type === "queued") this.#add(event.id, event.draft);
+    if ("id" in event && this.#own.has(event.id)) {
+      if (event.type === "done") this.#finish(event.id, event.outcome);
+      if (event.type === "waiting") this.#change(event.id, { error: toError(event.error) });
+      this.changed();
+    }
+    super.onEvent(event);
+  }
+
+  protected async decrypt({ messages }: TimelineValue): Promise<Partial<TimelineValue>> {
+    const committed = messages.filter(({ status }) => status === "sent");
+    const changed = committed.filter((source) => this.#rows.get(source.time)?.source !== source);
+    for (const [index, content] of (await this.#texts.read(this.room, changed)).entries()) {
+      const source = changed[index]!;
+      const before = this.#rows.get(source.time) ?? [...this.#own.values()].find(({ message }) => message.time === source.time);
+      this.#rows.set(source.time, { source, message: { ...source, ...withText(content), id: before?.message.id ?? source.id } });
+    }
+    this.#rows = new Map(committed.map(({ time }) => [time, this.#rows.get(time)!]));
+    return { messages: [...this.#rows.values()].map((row) => row.message) };
+  }
+
+  /** An acknowledged message stays until the timeline has reached it, so that it never disappears in between. */
+  protected override complete(value: TimelineValue & ViewStatus): TimelineValue & ViewStatus {
+    const latest = BigInt(value.messages.at(-1)?.time ?? 0);
+    for (const [id, { message: { time } }] of this.#own) if (time && (value.hasNewer || value.error || BigInt(time) <= latest)) this.#own.delete(id);
+    return { ...value, messages: [...value.messages, ...[...this.#own.values()].map((item) => item.message)] };
+  }
+
+  async #offerEntries(signal: AbortSignal): Promise<void> {
+    for await (const update of await this.#client.subscribe(this.room, { signal })) {
+      if (update.type === "event") this.port.offer(this.room, update.event);
+    }
+  }
+
+  #queue(draft: Draft): Promise<string> {
+    const id = crypto.randomUUID();
+    return new Promise((resolve, reject) => {
+      const stop = this.port.listen((event) => event.type === "queued" && event.id === id && resolve(id));
+      this.port.run({ send: draft }, id).then(() => resolve(id), reject).finally(stop);
+    });
+  }
+
+  #add(id: string, draft: Draft): void {
+    const { room, body, parent, is_edit } = draft;
+    if (room !== this.room || !body || is_edit || (this.#thread ?? parent) !== parent) return;
+    const content = { ...withText({ body: JSON.parse(body) as Json }), parent: parent ? String(parent) : undefined };
+    const message: Message = { id, status: "pending", author: this.#client.user!, ...content, erased: false, blocked: false, reactions: [], replies: 0 };
+    this.#own.set(id, { draft, message });
+  }
+
+  #change(id: string, change: Partial<Message>): void {
+    const item = this.#own.get(id)!;
+    item.message = { ...item.message, ...change };
+  }
+
+  #finish(id: string, outcome: Outcome): void {
+    if ("Ok" in outcome) {
+      const { seq, time } = outcome.Ok as Committed;
+      return this.#change(id, { status: "sent", seq, time, error: undefined });
+    }
+    if (outcome.Err.name === "cancelled") return void this.#own.delete(id);
+    this.#change(id, { status: "failed", error: toError(outcome.Err) });
+    for (const [old] of [...this.#own].filter(([, item]) => item.message.status === "failed").slice(0, -FAILED_MAX)) this.#own.delete(old);
+  }
+
+  #takeFailed(id: string): Draft | undefined {
+    const item = this.#own.get(id);
+    if (item?.message.status !== "failed") return undefined;
+    this.#own.delete(id);
+    this.changed();
+    return item.draft;
+  }
+}

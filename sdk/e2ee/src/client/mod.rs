@@ -1,0 +1,225 @@
+//! A device on a [`Client`] and a [`Store`].
+
+mod driver;
+mod error;
+mod store;
+
+use std::ops::RangeInclusive;
+use std::sync::mpsc::{Sender, channel};
+
+use data_encoding::BASE64;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tigerchat_client::{Client, Commands as _, DirectRoom, Entry, EntryKind, Receipt};
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, oneshot};
+
+use self::driver::{Driver, Request};
+pub use self::error::{Error, Result};
+pub use self::store::Store;
+use crate::{Cause, Command, Device, Draft, Event, Failure, Mls, Options, Reader, Text, Unreadable};
+
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct DeviceInfo {
+    pub device: String,
+    /// The key that has certified it. A device without one gets no keys.
+    pub identity: Option<String>,
+}
+
+/// A user's device. It runs until it is dropped, or its client is closed.
+#[derive(Debug)]
+pub struct Encryption {
+    id: String,
+    client: Client,
+    requests: Sender<Request>,
+    end: oneshot::Receiver<Result<()>>,
+}
+
+impl Drop for Encryption {
+    fn drop(&mut self) {
+        drop(self.requests.send(Request::Close));
+    }
+}
+
+impl Encryption {
+    /// Opens the device, and registers it if it is new.
+    pub async fn open(client: &Client, store: Store, options: Options) -> Result<Self> {
+        let (encryption, _) = Self::start(client, store, options).await?;
+        match encryption.ready().await {
+            Ok(()) => Ok(encryption),
+            Err(error) => encryption.close().await.and(Err(error)),
+        }
+    }
+
+    /// Like [`Self::open`], but it does not wait, and gives the events, which linking and approval need. Read or drop them.
+    pub async fn start(
+        client: &Client,
+        store: Store,
+        options: Options,
+    ) -> Result<(Self, mpsc::UnboundedReceiver<Event>)> {
+        let user = client.connected().await?.user;
+        let device = Device::open(Mls::default(), &user, options, store.records()?)?;
+        let (requests, (events, received), (ended, end)) =
+            (channel(), mpsc::unbounded_channel(), oneshot::channel());
+        let encryption =
+            Self { id: device.id().into(), client: client.clone(), requests: requests.0.clone(), end };
+        let driver =
+            Driver { device, store, client: client.clone(), runtime: Handle::current(), requests, events };
+        std::thread::spawn(move || drop(ended.send(driver.run())));
+        Ok((encryption, received))
+    }
+
+    /// Waits until what others send is encrypted for this device.
+    pub async fn ready(&self) -> Result<()> {
+        self.run(Command::Describe).await.map(drop)
+    }
+
+    #[must_use]
+    pub fn device(&self) -> &str {
+        &self.id
+    }
+
+    /// The secret that admits a new device and opens archives.
+    pub async fn recovery_key(&self) -> Result<String> {
+        self.member(Command::Describe, "recovery_key").await
+    }
+
+    /// For other settings, use the client with [`RoomSettings::encrypted`](tigerchat_client::RoomSettings::encrypted).
+    pub async fn create_room(&self, room: &str, members: &[&str]) -> Result<()> {
+        self.client
+            .write("room_create", &json!({"room": room, "members": members, "encrypted": true}))
+            .await?;
+        self.sync(room).await
+    }
+
+    /// The encrypted direct room of the caller and these users.
+    pub async fn open_direct(&self, users: &[&str]) -> Result<DirectRoom> {
+        Ok(self.client.call("direct_open", &json!({"users": users, "encrypted": true})).await?)
+    }
+
+    /// Returns when the message is committed, however long that takes. It survives a restart.
+    pub async fn publish(&self, room: &str, body: &(impl Serialize + ?Sized)) -> Result<Receipt> {
+        self.reply(room, 0, body).await
+    }
+
+    pub async fn reply(&self, room: &str, parent: u64, body: &(impl Serialize + ?Sized)) -> Result<Receipt> {
+        self.send(Draft {
+            room: room.into(),
+            body: Some(serde_json::to_string(body)?),
+            parent,
+            ..Draft::default()
+        })
+        .await
+    }
+
+    pub async fn edit(&self, room: &str, seq: u64, body: &(impl Serialize + ?Sized)) -> Result<Receipt> {
+        self.send(Draft {
+            room: room.into(),
+            body: Some(serde_json::to_string(body)?),
+            parent: seq,
+            is_edit: true,
+            mentions: None,
+        })
+        .await
+    }
+
+    /// The general form of the three above.
+    pub async fn send(&self, draft: Draft) -> Result<Receipt> {
+        Ok(serde_json::from_str(&self.run(Command::Send(draft)).await?.to_string())?)
+    }
+
+    /// Returns when the store has all of a room's messages, erasures and expiries so far.
+    pub async fn sync(&self, room: &str) -> Result<()> {
+        self.run(Command::Sync(room.into(), None)).await.map(drop)
+    }
+
+    /// The body of an entry from the client's history, subscription or inbox. `None` if it is erased, or no message or edit.
+    pub async fn decrypt(&self, room: &str, entry: &Entry) -> Result<Option<Result<Value, Unreadable>>> {
+        let parent = entry.parent.unwrap_or(0);
+        let (seq, time, message, parent) = match (entry.kind, &entry.edited) {
+            _ if entry.body.is_none() => return Ok(None),
+            (EntryKind::Message, Some(edit)) => (edit.seq, edit.time, entry.seq, entry.seq),
+            (EntryKind::Message, None) => (entry.seq, entry.time, entry.seq, parent),
+            (EntryKind::Edit, _) => (entry.seq, entry.time, parent, parent),
+            _ => return Ok(None),
+        };
+        self.run(Command::Sync(room.into(), Some((seq, time.to_string())))).await?;
+        Ok(Some(
+            match self.local_history(room, seq..=seq).await?.pop().filter(|it| it.time == time.to_string()) {
+                Some(it) if (&it.author, it.message, it.parent) != (&entry.author, message, parent) => {
+                    Err(Unreadable::Invalid)
+                }
+                Some(Text { body: Some(body), .. }) => Ok(serde_json::from_str(&body)?),
+                text => Err(text.and_then(|it| it.unreadable).unwrap_or(Unreadable::BeforeJoin)),
+            },
+        ))
+    }
+
+    /// The messages and edits in the store, oldest first. It needs no connection.
+    pub async fn local_history(&self, room: &str, range: RangeInclusive<u64>) -> Result<Vec<Text>> {
+        self.ask(|reply| Request::Texts(room.into(), range, reply)).await
+    }
+
+    /// Answers an [`Event::Approval`].
+    pub async fn approve(&self, room: &str, readers: Vec<Reader>, is_approved: bool) -> Result<()> {
+        self.run(Command::Approve(room.into(), readers, is_approved)).await.map(drop)
+    }
+
+    pub async fn devices(&self, user: &str) -> Result<Vec<DeviceInfo>> {
+        self.member(Command::Devices(user.into()), "devices").await
+    }
+
+    /// Sixty digits that both users compare. `None` if the other has never had a device.
+    pub async fn safety_number(&self, user: &str) -> Result<Option<String>> {
+        self.member(Command::Devices(user.into()), "safety_number").await
+    }
+
+    /// Gives the user's identity to the device that has reported this [`Event::LinkCode`].
+    pub async fn link_device(&self, code: &str) -> Result<()> {
+        self.run(Command::Link(code.into())).await.map(drop)
+    }
+
+    /// Removes another of the user's devices. Nothing that is sent afterwards is encrypted for it.
+    pub async fn revoke_device(&self, device: &str) -> Result<()> {
+        self.run(Command::Revoke(device.into())).await.map(drop)
+    }
+
+    /// The store's texts, encrypted under the recovery key.
+    pub async fn export_archive(&self) -> Result<Vec<u8>> {
+        let mut texts = Vec::new();
+        for room in self.member::<Vec<String>>(Command::Describe, "rooms").await? {
+            texts.extend(self.local_history(&room, 1..=u64::MAX).await?);
+        }
+        let archive: String = serde_json::from_value(self.run(Command::Export(texts)).await?)?;
+        Ok(BASE64.decode(archive.as_bytes()).map_err(|_| Failure::from(Cause::ArchiveInvalid))?)
+    }
+
+    /// Stores an archive's texts, but not those that are erased or expired by now. Returns their number.
+    pub async fn import_archive(&self, archive: &[u8], recovery_key: Option<&str>) -> Result<u64> {
+        Ok(serde_json::from_value(
+            self.run(Command::Import(BASE64.encode(archive), recovery_key.map(Into::into))).await?,
+        )?)
+    }
+
+    /// Releases the store. Pending messages stay in it.
+    pub async fn close(mut self) -> Result<()> {
+        drop(self.requests.send(Request::Close));
+        (&mut self.end).await.map_err(|_| Error::Closed)?
+    }
+
+    async fn ask<T>(&self, request: impl FnOnce(oneshot::Sender<Result<T>>) -> Request) -> Result<T> {
+        let (reply, answer) = oneshot::channel();
+        self.requests.send(request(reply)).map_err(|_| Error::Closed)?;
+        answer.await.map_err(|_| Error::Closed)?
+    }
+
+    async fn run(&self, command: Command) -> Result<Value> {
+        self.ask(|reply| Request::Command(command, reply)).await
+    }
+
+    async fn member<T: DeserializeOwned>(&self, command: Command, name: &str) -> Result<T> {
+        Ok(serde_json::from_value(self.run(command).await?[name].take())?)
+    }
+}

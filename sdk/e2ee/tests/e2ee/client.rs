@@ -1,0 +1,102 @@
+//! The host on tokio and SQLite.
+
+use serde_json::{Value, json};
+use tigerchat_client::{Client, Commands as _, DeviceUpdate, HistoryQuery, PublishOptions};
+use tigerchat_e2ee::{Cause, Encryption, Error, Event, Options, Store, Unreadable};
+
+use crate::server::Server;
+
+async fn connect(server: &Server, user: &str) -> Client {
+    Client::connect(&format!("ws://{}", server.address), &format!("demo:{user}")).await.unwrap()
+}
+
+fn store(server: &Server, name: &str) -> Store {
+    Store::open(server.folder.path().join(name)).unwrap()
+}
+
+async fn open(server: &Server, user: &str) -> (Client, Encryption) {
+    let client = connect(server, user).await;
+    let secure = Encryption::open(&client, store(server, user), Options::default()).await.unwrap();
+    (client, secure)
+}
+
+async fn bodies(client: &Client, secure: &Encryption) -> Vec<Result<Value, Unreadable>> {
+    let mut bodies = Vec::new();
+    secure.sync("team").await.unwrap();
+    for entry in client.history("team", HistoryQuery::default()).await.unwrap().messages {
+        bodies.extend(secure.decrypt("team", &entry).await.unwrap());
+    }
+    bodies
+}
+
+#[tokio::test]
+async fn a_member_who_was_offline_reads_all_but_what_is_erased() {
+    let server = Server::start();
+    open(&server, "bob").await.1.close().await.unwrap();
+    let (client, ada) = open(&server, "ada").await;
+    assert!(matches!(Store::open(server.folder.path().join("ada")), Err(Error::Store(_))));
+    ada.create_room("team", &["bob"]).await.unwrap();
+    let (first, erased) =
+        (ada.publish("team", "one").await.unwrap(), ada.publish("team", "regretted").await.unwrap());
+    ada.edit("team", first.seq, "two").await.unwrap();
+    ada.reply("team", first.seq, "three").await.unwrap();
+    client.erase("team", erased.seq).await.unwrap();
+    let basis = client.room_info("team").await.unwrap().basis.unwrap();
+    client.publish_with("team", "plain", PublishOptions::default().basis(basis)).await.unwrap();
+    client.handshake("team", basis, "AAAA", true).await.unwrap();
+
+    let (other, bob) = open(&server, "bob").await;
+    let expected = [Ok(json!("one")), Ok(json!("two")), Ok(json!("three")), Err(Unreadable::Invalid)];
+    assert_eq!([bodies(&client, &ada).await, bodies(&other, &bob).await], [expected.clone(), expected]);
+    assert_eq!(
+        ada.safety_number("bob").await.unwrap().unwrap(),
+        bob.safety_number("ada").await.unwrap().unwrap()
+    );
+    ada.close().await.unwrap();
+    assert!(
+        !String::from_utf8_lossy(&std::fs::read(server.folder.path().join("ada")).unwrap())
+            .contains("regretted")
+    );
+}
+
+#[tokio::test]
+async fn a_device_is_linked_imports_an_archive_and_is_revoked() {
+    let server = Server::start();
+    let (client, old) = open(&server, "ada").await;
+    old.create_room("team", &[]).await.unwrap();
+    old.publish("team", "early").await.unwrap();
+    let unlinked = Encryption::open(&client, store(&server, "new"), Options::default()).await;
+    assert!(matches!(unlinked, Err(Error::Refused(it)) if it.is(Cause::LinkRequired)));
+
+    let mut options = Options::default();
+    options.link = true;
+    let (new, mut events) = Encryption::start(&client, store(&server, "new"), options).await.unwrap();
+    let Some(Event::LinkCode { code }) = events.recv().await else { panic!("expected a code") };
+    old.link_device(&code).await.unwrap();
+    new.ready().await.unwrap();
+    old.publish("team", "late").await.unwrap();
+    assert_eq!(bodies(&client, &new).await, [Err(Unreadable::BeforeJoin), Ok(json!("late"))]);
+    assert_eq!(new.import_archive(&old.export_archive().await.unwrap(), None).await.unwrap(), 2);
+    assert_eq!(bodies(&client, &new).await[0], Ok(json!("early")));
+
+    old.revoke_device(new.device()).await.unwrap();
+    assert!(matches!(new.publish("team", "x").await, Err(Error::Refused(it)) if it.is(Cause::DeviceRemoved)));
+    assert_eq!(new.local_history("team", 1..=99).await.unwrap(), []);
+    assert_eq!(old.devices("ada").await.unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn the_base_client_manages_devices() {
+    let server = Server::start();
+    let (client, id) = (connect(&server, "ada").await, "0".repeat(32));
+    client
+        .device_set(
+            DeviceUpdate::new(&id, 1).certificate("AAAA").last_resort("BBBB").key_packages(&["CCCC"], false),
+        )
+        .await
+        .unwrap();
+    assert_eq!(client.devices(&["ada"]).await.unwrap().users[0].devices[0].key_packages, 1);
+    assert_eq!(client.key_package_claim("ada", &id).await.unwrap().key_package.as_deref(), Some("CCCC"));
+    client.device_remove("ada", &id).await.unwrap();
+    assert_eq!(client.devices(&["ada"]).await.unwrap().users[0].devices, []);
+}

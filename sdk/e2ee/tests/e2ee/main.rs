@@ -1,0 +1,7 @@
+//! Tests with real cryptography. `TIGERCHAT` names the server's binary.
+
+mod client;
+mod mls;
+mod scenarios;
+mod server;
+mod vectors;
