@@ -35,9 +35,9 @@ export async function profile(t, options) {
   return context;
 }
 
-export async function open(context, name, room) {
+export async function open(context, name, room, { url } = site) {
   const page = await context.newPage();
-  await page.goto(`${site.url}${name ? `?name=${name}` : ""}#${room}`);
+  await page.goto(`${url}${name ? `?name=${name}` : ""}#${room}`);
   await page.locator("#people [data-here]").first().waitFor({ state: "attached" });
   await page.getByText("Loading…").waitFor({ state: "detached" });
   return page;

@@ -9,7 +9,7 @@ const READY_MS = 15000;
 export async function startServer(port = 0, flags = []) {
   const binary = process.env.TIGERCHAT ?? new URL("../../../target/release/tigerchat", import.meta.url).pathname;
   const started = performance.now();
-  const child = spawn(binary, ["dev", "--ephemeral", "--port", String(port), "--line-port", "0", ...flags], { stdio: ["ignore", "pipe", "inherit"] });
+  const child = spawn(binary, ["dev", ...(flags.includes("--dir") ? [] : ["--ephemeral"]), "--port", String(port), "--line-port", "0", ...flags], { stdio: ["ignore", "pipe", "inherit"] });
   const url = await new Promise((resolve, reject) => {
     const timer = setTimeout(() => reject(new Error(`no page after ${READY_MS} ms`)), READY_MS);
     child.once("error", reject);

@@ -1,0 +1,64 @@
+// The packs, installed outside the checkout: the README's example in Node.js, and the React hooks in Chromium.
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { once } from "node:events";
+import { copyFileSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
+import { createServer } from "node:http";
+import { createRequire } from "node:module";
+import { join } from "node:path";
+import { before, test } from "node:test";
+import { fileURLToPath } from "node:url";
+import { buildSync } from "esbuild";
+import { chromium } from "playwright-core";
+import { bodies, folder, names, pair, server } from "./support.js";
+
+const FLAGS = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync"];
+const sdk = (path) => fileURLToPath(new URL(`../../../${path}`, import.meta.url));
+const run = (command, ...flags) => execFileSync(command, flags, { cwd: folder, encoding: "utf8", timeout: 120_000, stdio: ["ignore", "pipe", "inherit"] }).trim();
+
+before(() => {
+  writeFileSync(join(folder, "package.json"), "{}");
+  const packs = run("npm", "pack", "--silent", "--ignore-scripts", ...["js", "react", "e2ee/js"].map(sdk)).split("\n");
+  run("npm", "install", "--silent", "--offline", "--no-audit", "--legacy-peer-deps", ...packs);
+  // These peers are installed already, and one would take a minute to compile.
+  for (const [owner, name] of [["e2ee/js", "better-sqlite3"], ["react", "react"], ["react", "react-dom"]]) {
+    symlinkSync(sdk(`${owner}/node_modules/${name}`), join(folder, "node_modules", name));
+  }
+});
+
+test("the README's example runs, and runs again", () => {
+  const [, example] = /```js\n(.*?)```/s.exec(readFileSync(join(folder, "node_modules/tigerchat-e2ee/README.md"), "utf8"));
+  writeFileSync(join(folder, "chat.mjs"), example.replace("ws://127.0.0.1:7878", server.url));
+  for (const round of ["first", "second"]) assert.equal(run(process.execPath, "chat.mjs"), "{ text: 'hi' }", round);
+});
+
+test("the hooks show an encrypted room, and send nothing before there is a device", async (t) => {
+  copyFileSync(sdk("e2ee/js/test/page.js"), join(folder, "page.js"));
+  const [script] = buildSync({ entryPoints: [join(folder, "page.js")], bundle: true, format: "esm", write: false }).outputFiles;
+  const module = readFileSync(createRequire(join(folder, "page.js")).resolve("tigerchat-e2ee/device.wasm"));
+  const files = { "/page.js": ["text/javascript", script.text], "/device.wasm": ["application/wasm", module] };
+  const site = createServer(({ url }, response) => {
+    const [type, content] = files[url] ?? ["text/html", '<main></main><script type="module" src="/page.js"></script>'];
+    response.writeHead(200, { "Content-Type": type }).end(content);
+  });
+  await once(site.listen(0, "127.0.0.1"), "listening");
+  const browser = await chromium.launch({ executablePath: process.env.CHROMIUM, args: FLAGS });
+  t.after(() => browser.close().then(() => site.close()));
+
+  const [{ room, ada }, user, page] = [await pair(t), ...names("cy"), await browser.newPage()];
+  await ada.publish(room, "old");
+  await ada.addMember(room, user);
+  await page.goto(`http://127.0.0.1:${site.address().port}/?${new URLSearchParams({ url: server.url, user, room })}`);
+  await page.getByText("messages: ;").waitFor();
+  await assert.rejects(page.evaluate(() => window.send("early")), /no client yet/);
+  await page.evaluate(() => window.start());
+  const { seq } = await ada.publish(room, "typo");
+  await ada.edit(room, seq, "hello");
+  await page.getByText("messages: before_join,hello; last: hello").waitFor();
+  await page.evaluate(() => window.send("hi"));
+  await page.getByText("messages: before_join,hello,hi; last: hi").waitFor();
+  assert.deepEqual(await bodies(ada, room), ["old", "hello", "hi"]);
+  await ada.erase(room, seq);
+  const stored = await page.evaluate((room) => window.secure.sync(room).then(() => window.secure.localHistory(room)), room);
+  assert.deepEqual(stored.map(({ body }) => body), ['"hi"']);
+});
