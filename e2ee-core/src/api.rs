@@ -123,6 +123,12 @@ pub enum Write {
         room: String,
         seq: u64,
     },
+    /// Removes the text with this sequence unless it has this time.
+    Confirm {
+        room: String,
+        seq: u64,
+        time: String,
+    },
     /// Removes the texts in this range, with both ends.
     Drop {
         room: String,

@@ -13,7 +13,7 @@ use crate::generator::Generator;
 use crate::json::Members as _;
 use crate::refusals::Refusals;
 use crate::shards::Shards;
-use crate::state::{EDIT, ERASURE, Entry, MEMBER, MESSAGE, REACTION, Room};
+use crate::state::{EDIT, ERASURE, Entry, HANDSHAKE, MEMBER, MESSAGE, REACTION, Room};
 use crate::streams::Stream;
 use crate::{Verdict, require, writes};
 
@@ -152,6 +152,7 @@ pub(crate) fn check_line(room: &str, entry: &Entry, is_erased: bool, line: &str)
         ERASURE => (format!(" erased #{}", body.number("erased")), None),
         EDIT => (format!(" edited #{parent}: {}", body.text("text")), None),
         REACTION => (format!(" reacted to #{parent}: "), Some(body)),
+        HANDSHAKE => (" sent a handshake".into(), None),
         MEMBER => (" changed a member: ".into(), Some(body)),
         _ => (" changed the room: ".into(), Some(body)),
     };

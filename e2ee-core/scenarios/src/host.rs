@@ -22,6 +22,7 @@ impl Store {
             Write::Delete { prefix } => self.records.retain(|key, _| !key.starts_with(&prefix)),
             Write::Text { text } => drop(self.texts.insert(text.seq, text)),
             Write::Erase { seq, .. } => self.texts.retain(|_, it| it.seq != seq && it.message != seq),
+            Write::Confirm { seq, time, .. } => self.texts.retain(|_, it| it.seq != seq || it.time == time),
             Write::Drop { from, to, .. } => self.texts.retain(|seq, _| !(from..=to).contains(seq)),
         }
     }

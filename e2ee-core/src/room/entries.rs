@@ -39,13 +39,24 @@ impl<C: Crypto> Room<C> {
         if seq != self.state.seq + 1 {
             return;
         }
-        (self.state.seq, self.state.time) = (seq, entry.number("time"));
+        self.state.seq = seq;
+        let is_doubted = seq <= self.state.doubted;
+        if is_doubted {
+            cx.out.writes.push(Write::Confirm {
+                room: self.name.clone(),
+                seq,
+                time: entry.text("time").into(),
+            });
+        } else {
+            self.state.time = entry.number("time");
+        }
         match entry.number("kind") {
-            MESSAGE | EDIT => self.on_text(cx, entry),
             ERASURE => cx
                 .out
                 .writes
                 .push(Write::Erase { room: self.name.clone(), seq: entry["body"].number("erased") }),
+            _ if is_doubted => {}
+            MESSAGE | EDIT => self.on_text(cx, entry),
             MEMBER => self.pass_fence(cx, seq),
             HANDSHAKE => self.on_handshake(cx, entry),
             _ => {}

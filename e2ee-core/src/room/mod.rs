@@ -55,6 +55,9 @@ struct State {
     seq: u64,
     time: u64,
     cluster: String,
+    /// After a restore, the entries up to this one are read only to compare them with the stored texts.
+    #[serde(default)]
+    doubted: u64,
     /// The texts before this have been dropped.
     first: u64,
     basis: u64,

@@ -195,25 +195,30 @@ impl<C: Crypto> Room<C> {
     fn locate(&mut self, cx: &mut Context<C>, page: &Value) {
         let entry = &page["messages"][0];
         let next = if entry.is_null() { page.number("head") + 1 } else { entry.number("seq") };
+        let (first, last) = (page.number("first"), next.saturating_sub(1));
         let is_intact = (next, entry.number("time")) == (self.state.seq, self.state.time);
         if std::mem::replace(&mut self.state.cluster, cx.cluster.clone()).is_empty() {
             if next > 1 {
                 self.state.standing = Standing::Outside;
                 // Its Welcome may have expired.
-                self.state.must_ask |= next == page.number("first");
+                self.state.must_ask |= next == first;
             }
-        } else if is_intact {
-            return self.state.first = self.state.first.min(page.number("first"));
-        } else {
+            return self.skip_to(cx, last);
+        }
+        self.state.first = self.state.first.min(first);
+        if !is_intact {
             self.miss_commit(cx, None);
             self.forget_group(cx);
             self.drop_texts(cx, next);
-            self.state.first = self.state.first.min(page.number("first"));
-            if next <= self.state.seq {
+            // Otherwise the cursor's entry may merely have expired.
+            if next <= self.state.seq || next > first {
                 self.discard_ciphertext(cx);
             }
+            self.skip_to(cx, last);
+            // The new cluster's first entries may be dated before the lost ones, until its clocks are synchronized.
+            let from = next.saturating_sub(PAGE.into()).max(first);
+            (self.state.seq, self.state.doubted) = (from.saturating_sub(1), last);
         }
-        self.skip_to(cx, next.saturating_sub(1));
     }
 
     /// The basis is right once the rest has been read.

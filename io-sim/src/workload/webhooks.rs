@@ -15,6 +15,7 @@ use tigerchat_core::types::{Instant, ShardId, TenantId};
 use tigerchat_core::wire::chat::KIND_ERASURE;
 use tigerchat_core::wire::frame::{Command, FrameHeader};
 use tigerchat_core::wire::rooms::KIND_EDIT;
+use tigerchat_core::wire::rooms::KIND_HANDSHAKE;
 use tigerchat_core::wire::webhooks::{Ledger, State};
 use zerocopy::FromBytes;
 
@@ -373,7 +374,9 @@ impl World<'_> {
             let Some(start) = starts.get(&(self.shard_at(place), room.tenant)) else { continue };
             read_room(chat, (room.tenant, room.name), &mut blocks, |entry| {
                 let id = (tenants::qualified(room.tenant, room.name), entry.epoch, entry.seq);
-                owed.extend((entry.time >= *start).then_some((id, entry.time)));
+                owed.extend(
+                    (entry.time >= *start && entry.kind != KIND_HANDSHAKE).then_some((id, entry.time)),
+                );
             });
         }
         for (tenant, room, epoch, time) in chat.deletions().filter(|it| wants(it.0)) {

@@ -80,7 +80,12 @@ impl World<'_> {
         if self.has_agents() {
             self.record_replica(place);
         }
-        if self.is_in_accident() || self.is_copying(place) {
+        if self.is_in_accident() {
+            return Vec::new();
+        }
+        if self.is_copying(place) {
+            // Corruption may strike the entries that it has copied.
+            self.record_head(place);
             return Vec::new();
         }
         let (mut seen, mut reached) = (Vec::new(), Marks::default());

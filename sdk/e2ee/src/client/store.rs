@@ -81,7 +81,9 @@ impl Store {
                     "DELETE FROM texts WHERE (room = ?1 AND seq = ?2) OR (room = ?1 AND message = ?2)",
                     (room, integer(*seq)),
                 ),
-                Write::Drop { room, from, to } => it.execute(
+                Write::Confirm { room, seq, time } => it.execute(
+"DELETE FROM texts WHERE room = ? AND seq = ? AND text ->> 'time' <> ?", (room, integer(*seq), time)),
+Write::Drop { room, from, to } => it.execute(
                     "DELETE FROM texts WHERE room = ? AND seq BETWEEN ? AND ?",
                     (room, integer(*from), integer(*to)),
                 ),

@@ -17,16 +17,17 @@ pub(super) fn check(run: &Run, region: usize, event: &GlobalEvent) -> Result<(),
         let role = change.body["role"].as_str().filter(|_| change.body["user"] == *user)?;
         Some(role == "banned" || (is_private && role == "none"))
     };
+    // Across a gap, an admission arrives without its entry.
+    let admits = |(_, change): (&Id, &Original)| run.may_have_gap() && removes(change) == Some(false);
     let (mut newest, mut removal) = (Id::default(), None);
     for entry in copy.entries.values().filter(|it| it.kind == kind::MEMBER) {
         if let Some(is_out) = removes(&run.originals[&entry.id]).filter(|_| newest < entry.id) {
+            removal = removal.filter(|_| !run.originals.range(newest..entry.id).any(admits));
             (newest, removal) = (entry.id, removal.or(Some(entry.seq)).filter(|_| is_out));
         }
     }
-    // Across a gap, a later admission arrives without its entry.
-    let is_admitted =
-        || run.may_have_gap() && run.originals.range(newest..).any(|(_, it)| removes(it) == Some(false));
-    let Some(removal) = removal.filter(|_| !is_admitted()) else { return Ok(()) };
+
+    let Some(removal) = removal.filter(|_| !run.originals.range(newest..).any(admits)) else { return Ok(()) };
     require(*seq <= removal, || {
         format!("{user} gets entry {seq} of {copy}, but was removed by entry {removal}")
     })

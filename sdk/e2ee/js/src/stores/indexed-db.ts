@@ -20,6 +20,10 @@ async function write(transaction: IDBTransaction, change: Write): Promise<unknow
     case "erase":
       for (const key of await result(texts.index("message").getAllKeys([change.room, change.seq]))) texts.delete(key);
       return texts.delete([change.room, change.seq]);
+    case "confirm": {
+      const text = (await result(texts.get([change.room, change.seq]))) as Text | undefined;
+      return text?.time === change.time ? undefined : texts.delete([change.room, change.seq]);
+    }
     case "drop":
       return texts.delete(IDBKeyRange.bound([change.room, change.from], [change.room, change.to]));
   }

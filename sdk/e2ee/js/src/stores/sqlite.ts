@@ -20,6 +20,7 @@ const STATEMENTS: Record<Write["type"], string> = {
   delete: `DELETE FROM records WHERE key BETWEEN :prefix AND :prefix || '${AFTER_ASCII}'`,
   text: "REPLACE INTO texts VALUES (:room, :seq, :message, :text)",
   erase: "DELETE FROM texts WHERE (room = :room AND seq = :seq) OR (room = :room AND message = :seq)",
+  confirm: "DELETE FROM texts WHERE room = :room AND seq = :seq AND text ->> 'time' <> :time",
   drop: "DELETE FROM texts WHERE room = :room AND seq BETWEEN :from AND :to",
 };
 

@@ -21,6 +21,8 @@ export type Write =
   | { type: "text"; text: Text }
   /** Removes the texts whose `seq` or `message` is this one. */
   | { type: "erase"; room: string; seq: number }
+  /** Removes the text with this sequence unless it has this time. */
+  | { type: "confirm"; room: string; seq: number; time: string }
   /** Removes the texts in this range, with both ends. */
   | { type: "drop"; room: string; from: number; to: number };
 
