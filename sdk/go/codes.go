@@ -78,6 +78,8 @@ const (
 	ErrSignalTooLarge Code = 11020
 	// ErrTooManyBlocks: the user has blocked 5000 users.
 	ErrTooManyBlocks Code = 11021
+	// ErrTooManyDevices: the user has 10 devices.
+	ErrTooManyDevices Code = 11022
 	// ErrNoLeader: the shard has no reachable primary right now.
 	ErrNoLeader Code = 12001
 	// ErrOutcomeUnknown: the command may or may not have been committed.
@@ -136,6 +138,14 @@ const (
 	ErrNotHome Code = 13018
 	// ErrRegionDetached: the region has been detached from this global room.
 	ErrRegionDetached Code = 13019
+	// ErrRoomEncrypted: the room is end-to-end encrypted, and takes no plain text.
+	ErrRoomEncrypted Code = 13020
+	// ErrBasisStale: `basis` is not the room's latest fence.
+	ErrBasisStale Code = 13021
+	// ErrNotEncrypted: the room is not end-to-end encrypted.
+	ErrNotEncrypted Code = 13022
+	// ErrDeviceUnknown: the user has no such device.
+	ErrDeviceUnknown Code = 13023
 	// ErrPositionGone: retention removed this position; first is the oldest retained position.
 	ErrPositionGone Code = 14001
 	// ErrEpochMismatch: the room was recreated after this cursor was issued.
@@ -220,6 +230,7 @@ var registry = map[Code]registryEntry{
 	ErrTooManyRevocations:   {"too_many_revocations", false, "the shard has reached its limit of revocations"},
 	ErrSignalTooLarge:       {"signal_too_large", false, "the body of a signal is larger than 1024 bytes"},
 	ErrTooManyBlocks:        {"too_many_blocks", false, "the user has blocked 5000 users"},
+	ErrTooManyDevices:       {"too_many_devices", false, "the user has 10 devices"},
 	ErrNoLeader:             {"no_leader", true, "the shard has no reachable primary right now"},
 	ErrOutcomeUnknown:       {"outcome_unknown", true, "the command may or may not have been committed"},
 	ErrBehind:               {"behind", true, "no reachable replica has caught up with your position"},
@@ -249,6 +260,10 @@ var registry = map[Code]registryEntry{
 	ErrBlocked:              {"blocked", false, "another user has blocked this user"},
 	ErrNotHome:              {"not_home", false, "only a global room's home region changes its members and settings, or deletes it"},
 	ErrRegionDetached:       {"region_detached", false, "the region has been detached from this global room"},
+	ErrRoomEncrypted:        {"room_encrypted", false, "the room is end-to-end encrypted, and takes no plain text"},
+	ErrBasisStale:           {"basis_stale", false, "`basis` is not the room's latest fence"},
+	ErrNotEncrypted:         {"not_encrypted", false, "the room is not end-to-end encrypted"},
+	ErrDeviceUnknown:        {"device_unknown", false, "the user has no such device"},
 	ErrPositionGone:         {"position_gone", false, "retention removed this position; first is the oldest retained position"},
 	ErrEpochMismatch:        {"epoch_mismatch", false, "the room was recreated after this cursor was issued"},
 	ErrPositionAhead:        {"position_ahead", false, "the position is beyond the head of the room"},
