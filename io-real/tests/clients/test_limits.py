@@ -30,6 +30,24 @@ def test_a_refused_publish_leaves_no_trace_and_limits_no_other_user(serve):
     assert [message["body"] for message in page["history"]["messages"]] == accepted
 
 
+@pytest.mark.parametrize(
+    ("setting", "method", "members"),
+    [
+        ("handshakes", "handshake", {"room": "r", "basis": 1, "data": "AAAA"}),
+        ("claims", "key_package_claim", {"user": "ada", "device": "ab" * 16}),
+    ],
+)
+def test_handshakes_and_claims_are_limited_for_each_user(serve, setting, method, members):
+    node = serve({f"edge.{setting}_per_minute": 2})
+    ada, bob = (Chat(f"ws://localhost:{node.port}/v1/ws", node.tokens[user]) for user in ("ada", "bob"))
+    device = {"device": "ab" * 16, "version": 1, "certificate": "AAAA"}
+    wait_until("devices can be added", lambda: "device_set" in ada.call("device_set", **device))
+    assert "room_create" in ada.call("room_create", room="r", members=["bob"], encrypted=True)
+    errors = [ada.call(method, **members).get("error", {}).get("name") for _ in range(6)]
+    assert errors[:2] == [None, None] and "rate_limited" in errors
+    assert method in bob.call(method, **members)
+
+
 def test_dev_has_no_rate_limit(dev):
     ada = Chat(f"ws://localhost:{dev().port}/v1/ws", "demo:ada")
     assert all("whoami" in ada.call("whoami") for _ in range(5000))

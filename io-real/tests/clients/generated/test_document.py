@@ -39,7 +39,7 @@ def test_each_operation_answers_as_the_document_says(serve: Callable[..., Node],
     document = ada("GET", "/openapi.json")
 
     def check(client: Rest, verb: str, path: str, body: object = None, room: str = "team") -> Any:
-        target = path.format(room=room, seq=2, user="bob", emoji="x", to="us")
+        target = path.format(room=room, seq=2, user="bob", emoji="x", to="us", device="ab" * 16)
         status, _, reply = client.request(verb.upper(), target, body)
         assert status < 300, reply
         operation = document["paths"]["/v1" + path.split("?")[0]][verb]
@@ -57,6 +57,16 @@ def test_each_operation_answers_as_the_document_says(serve: Callable[..., Node],
         check(server, "get", "/changes")
     check(ada, "get", f"{ROOM}/messages?thread=2")
     check(ada, "get", f"{ROOM}/receipt")
+    check(ada, "post", "/rooms", {"room": "secret", "encrypted": True})
+    check(ada, "post", f"{ROOM}/handshakes", {"basis": "1", "data": "AAAA", "fence": True}, "secret")
+    for path in [ROOM, f"{ROOM}/messages", "/inbox"]:
+        check(ada, "get", path, room="secret")
+    device = {"version": 1, "certificate": "AAAA", "key_packages": ["AAAA"]}
+    check(Rest(node, node.mint("bob")), "patch", "/devices/{device}", device)
+    check(ada, "post", "/device-lookups", {"users": ["ada", "bob"]})
+    for has_package in (True, False):
+        assert ("key_package" in check(ada, "post", "/users/{user}/devices/{device}/claims")) == has_package
+    check(server, "delete", "/users/{user}/devices/{device}")
     check(server, "patch", "/users/{user}", {"name": "Bob"})
     check(ada, "post", "/user-lookups", {"users": ["ada", "bob"]})
     check(server, "get", "/users/{user}/export")

@@ -26,7 +26,7 @@ func TestDevices(t *testing.T) {
 func TestHandshakes(t *testing.T) {
 	scenario(t, func(ctx context.Context, room string) {
 		ada, bob, _ := team(ctx, t, room)
-		direct := must(ada.OpenEncryptedDirect(ctx, name(bob))).Room
+		direct := must(ada.OpenEncryptedDirect(ctx, name(bob))).Name
 		fence := must(ada.Handshake(ctx, direct, 1, []byte{1}, true))
 		info := must(ada.RoomInfo(ctx, direct))
 		equal(t, info.Encrypted, info.Basis)(true, fence.Seq)
