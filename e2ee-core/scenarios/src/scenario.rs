@@ -255,6 +255,7 @@ impl<S: Suite> Scenario<S> {
     }
 
     fn on_done(&mut self, at: usize, id: &str, outcome: Result<Value, Failure>) -> Verdict {
+        let has_revoked = self.hosts.iter().any(|it| it.is_revoked && it.user == self.hosts[at].user);
         let (host, next) = (&mut self.hosts[at], self.ledger.drafts.len());
         match (host.commands.remove(id), outcome) {
             (Some(Command::Describe), Ok(description)) => {
@@ -272,6 +273,9 @@ impl<S: Suite> Scenario<S> {
                 self.count("revocations");
             }
             (Some(Command::Link(_)), Ok(_)) => self.count("links"),
+            // A crash has repeated the command after the revocation.
+            (Some(Command::Link(_)), Err(error))
+                if has_revoked && error.code == Cause::LinkCodeInvalid as u32 => {}
             (Some(Command::Export(_)), Ok(Value::String(archive))) if self.phase == Phase::Actions => {
                 let newest = self
                     .hosts

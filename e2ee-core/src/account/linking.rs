@@ -73,10 +73,13 @@ impl Account {
     }
 }
 
-/// The members of the `device_set` that passes the identity to the device with this code.
+/// The members of the `device_set` that passes the identity to the device with this code, unless that is revoked.
 pub(crate) fn grant(cx: &mut Context<impl Crypto>, code: &str) -> Option<Value> {
     let bytes: [u8; 48] = from_code(LINK, &cx.keys.user, code)?;
     let (id, key) = bytes.split_last_chunk()?;
+    if cx.revoked.contains_key(&(hex(cx.own()?.identity) + &hex(id))) {
+        return None;
+    }
     let encrypted = cx.crypto.encrypt(key, &statement(LINK, &cx.keys.user, id), &cx.keys.secret)?;
     Some(
         json!({"device": hex(id), "version": 1, "certificate": BASE64.encode(&[&[GRANT], &encrypted[..]].concat())}),

@@ -16,12 +16,14 @@ const PAGE: u32 = 200;
 const CLOCK_MARGIN: u64 = HOUR * 1_000_000;
 /// A subscription usually brings an entry within this time of the inbox's push.
 const PUSH_WAIT: u64 = SECOND / 20;
+/// The entries of a hidden room cause no push.
+const HIDDEN_POLL: u64 = 60 * SECOND;
 
 #[derive(Default)]
 pub(super) struct Reading {
     /// `room_info` has been read, and nothing since has given cause to read it again.
     is_described: bool,
-    described_at: u64,
+    describe_at: u64,
     /// The highest sequence and the latest fence that are known to exist.
     head: u64,
     fence: u64,
@@ -116,7 +118,7 @@ impl<C: Crypto> Room<C> {
             }
         }
         // No entry announces retention.
-        let is_old = cx.is_due(self.reading.described_at + HOUR);
+        let is_old = cx.is_due(self.reading.describe_at);
         let is_urgent = !self.reading.waiting.is_empty() || !self.outbox.is_empty();
         if (self.is_caught_up(cx) && !is_old && !self.is_importing())
             || (!is_urgent && (cx.calls.is_busy() || !cx.is_due(self.reading.due)))
@@ -175,8 +177,9 @@ impl<C: Crypto> Room<C> {
                 State { epoch, time, basis: 1, first: 1, must_ask, revocations, ..State::default() };
             cx.emit(Event::Pinned { room: self.name.clone() });
         }
-        (self.reading.is_described, self.reading.described_at, self.reading.fence) =
-            (true, cx.now, info.number("basis"));
+        let pause = if info["hidden"] == true { HIDDEN_POLL } else { HOUR };
+        (self.reading.is_described, self.reading.describe_at, self.reading.fence) =
+            (true, cx.now + pause, info.number("basis"));
         self.reading.waiting.iter_mut().for_each(|it| it.1 = it.1.or(Some(head)));
         self.expect(self.reading.waiting.iter().filter_map(|it| it.1).fold(head, u64::max));
         self.expire(cx, info.number("first"));

@@ -25,6 +25,35 @@ test("a new device needs a link or the recovery key, and keeps the safety number
   assert.deepEqual((await ada.devices(bob.user)).map((it) => it.device), [bob.device, tablet.device]);
 });
 
+test("a revoked device's link code is refused", async (t) => {
+  const [bob, codes] = [await device(t, ...names("bob")), []];
+  const phone = await device(t, bob.user, { label: "phone", onLinkCode: (code) => bob.linkDevice((codes[0] = code)) });
+  await bob.revokeDevice(phone.device);
+  await assert.rejects(bob.linkDevice(codes[0]), { code: 20003 });
+  assert.equal((await bob.devices(bob.user)).length, 1);
+});
+
+test("an erasure reaches the store of a hidden room after a minute", async (t) => {
+  const { room, ada, bob } = await pair(t);
+  const { seq } = await ada.publish(room, "regretted");
+  await bob.client.inboxSet(room, { hidden: true });
+  await bob.close();
+  let wrap;
+  const erased = new Promise((resolve) => {
+    wrap = (store) => ({ ...store, apply: (writes) => store.apply(writes).then(() => writes.some(({ type }) => type === "erase") && resolve()) });
+  });
+  const again = await device(t, bob.user, { wrap });
+  await again.sync(room);
+  assert.equal((await again.localHistory(room)).length, 1);
+  await ada.erase(room, seq);
+  const { now } = Date;
+  t.mock.method(Date, "now", () => now() + 60_000);
+  // Any command makes the device look at its clock.
+  await again.devices(bob.user);
+  await erased;
+  assert.deepEqual(await again.localHistory(room), []);
+});
+
 test("a new identity is an event, and an archive brings back what is not erased", async (t) => {
   const { room, ada, bob } = await pair(t);
   await bob.publish(room, "kept");

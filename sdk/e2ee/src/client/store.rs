@@ -82,8 +82,10 @@ impl Store {
                     (room, integer(*seq)),
                 ),
                 Write::Confirm { room, seq, time } => it.execute(
-"DELETE FROM texts WHERE room = ? AND seq = ? AND text ->> 'time' <> ?", (room, integer(*seq), time)),
-Write::Drop { room, from, to } => it.execute(
+                    "DELETE FROM texts WHERE room = ? AND seq = ? AND text ->> 'time' <> ?",
+                    (room, integer(*seq), time),
+                ),
+                Write::Drop { room, from, to } => it.execute(
                     "DELETE FROM texts WHERE room = ? AND seq BETWEEN ? AND ?",
                     (room, integer(*from), integer(*to)),
                 ),
