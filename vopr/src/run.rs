@@ -208,7 +208,7 @@ fn attempt(
                 ClientEvent::Cluster(_, record) => activity.observe(record),
                 ClientEvent::Global(region, event) => global.observe(*region, event),
                 ClientEvent::Encrypted(EncryptedEvent::End(counts, _)) => {
-                    (encrypted.runs, encrypted.sums) = (1, counts.clone())
+                    (encrypted.runs, encrypted.sums) = (1, counts.clone());
                 }
                 _ => {}
             }

@@ -58,7 +58,7 @@ impl<S: Suite> Scenario<S> {
             }
             93..97 => self.damage_store(network, at),
             97..99 => {
-                self.command(at, Command::Export(self.hosts[at].store.texts.values().cloned().collect()))
+                self.command(at, Command::Export(self.hosts[at].store.texts.values().cloned().collect()));
             }
             99 => self.leap = if self.leap == 0 { MONTH_MS } else { self.leap - SET_BACK_MS },
             _ => {}

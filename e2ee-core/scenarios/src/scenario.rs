@@ -240,7 +240,7 @@ impl<S: Suite> Scenario<S> {
             Event::Done { id, outcome } => return self.on_done(at, &id, outcome),
             Event::Approval { room, readers } => self.command(at, Command::Approve(room, readers, true)),
             Event::LinkCode { code } if self.phase == Phase::Actions => {
-                self.command(self.first_device(at), Command::Link(code))
+                self.command(self.first_device(at), Command::Link(code));
             }
             Event::Ignored { .. } => self.count("ignored handshakes"),
             Event::Rejoining { .. } => self.count("rejoins"),
@@ -266,7 +266,7 @@ impl<S: Suite> Scenario<S> {
                 );
             }
             (Some(Command::Send(draft)), Ok(position)) => {
-                self.ledger.on_sent(&draft, number(&position["seq"]))
+                self.ledger.on_sent(&draft, number(&position["seq"]));
             }
             (Some(Command::Revoke(device)), Ok(_)) => {
                 self.ledger.exclude(&device, Exclusion::FromDraft(next));

@@ -38,7 +38,7 @@ impl<C: Crypto> Device<C> {
             Command::Import(..) if is_importing => self.awaited.push((id, Awaited::Turn(command))),
             // What is sent from then on must be readable here, even if the application exits at once.
             Command::Describe if self.account.stored.is_new => {
-                self.awaited.push((id, Awaited::Announcements(Some(command))))
+                self.awaited.push((id, Awaited::Announcements(Some(command))));
             }
             Command::Describe if !cx.is_listed => self.awaited.push((id, Awaited::Turn(command))),
             Command::Describe => self.describe(id),
@@ -53,7 +53,7 @@ impl<C: Crypto> Device<C> {
                 self.with_room(&room, |room, cx| room.on_approval(cx, &readers, is_approved));
             }
             Command::Devices(other) => {
-                cx.calls.read(Lane::Command(id), "devices", json!({"users": [other, cx.keys.user]}))
+                cx.calls.read(Lane::Command(id), "devices", json!({"users": [other, cx.keys.user]}));
             }
             Command::Link(code) => match grant(cx, &code) {
                 Some(params) => cx.calls.write(Lane::Command(id), "device_set", params),

@@ -174,7 +174,7 @@ impl<C: Crypto> Device<C> {
         let Some((lane, call)) = self.cx.calls.finish(id) else { return };
         match lane {
             Lane::Account => {
-                self.account.on_reply(&mut self.cx, &call, outcome).unwrap_or_else(|error| self.stop(error))
+                self.account.on_reply(&mut self.cx, &call, outcome).unwrap_or_else(|error| self.stop(error));
             }
             Lane::Listing => self.on_rooms(&call, outcome),
             Lane::Command(id) => self.continue_command(id, &call, outcome),

@@ -99,7 +99,7 @@ impl Chat {
             // A full file must not keep a device out of a room.
             DeviceChange::Claim if device.count == 0 || self.forest.is_full() => return Ok(LAST_RESORT),
             DeviceChange::Claim => {
-                self.check_row_space(Claim::Ordinary).map(|()| drop_oldest(&mut device, 1))?
+                self.check_row_space(Claim::Ordinary).map(|()| drop_oldest(&mut device, 1))?;
             }
         }
         self.put_device(person, (&slots, slot), &concat(&[device.as_bytes(), certificate]));
@@ -170,7 +170,7 @@ impl Chat {
         let (change, key) =
             (charge(row) - charge(&slots[slot]), person_key(Tag::Device, person, &[slot as u8]));
         self.change_counts((person.0, ACCOUNT), &|counts| {
-            counts.used = counts.used.saturating_add_signed(change)
+            counts.used = counts.used.saturating_add_signed(change);
         });
         if !row.is_empty() {
             return self.forest.rows.put(&key, Life::ENDLESS, row);
