@@ -78,7 +78,7 @@ impl Driver {
             for event in output.events {
                 match event {
                     Event::Done { id, outcome } if waiting.contains_key(&id) => {
-                        drop(waiting.remove(&id).map(|it| it.send(outcome.map_err(Into::into))))
+                        drop(waiting.remove(&id).map(|it| it.send(outcome.map_err(Into::into))));
                     }
                     Event::Queued { .. } => {}
                     event => {
