@@ -378,6 +378,13 @@ impl Generator {
                 "room_create" | "room_open" if is_missing => 500,
                 "publish" if context.floods() => 150,
                 "room_update" if state.rooms.get(room).is_some_and(|room| context.may_expire(room)) => 400,
+                // Few rooms are global, and only a server token detaches their peers.
+                "room_update"
+                    if context.login.is_admin()
+                        && state.rooms.get(room).is_some_and(|it| it.regions.is_some()) =>
+                {
+                    400
+                }
                 "handshake" if state.rooms.get(room).is_some_and(|it| it.is_encrypted) => 70,
                 "subscribe" if is_subscribed => 1,
                 "signal" if !is_subscribed => 1,
