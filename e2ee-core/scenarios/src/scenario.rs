@@ -211,7 +211,9 @@ impl<S: Suite> Scenario<S> {
 
     /// The host may crash before or after it has stored the writes.
     fn on_output(&mut self, network: &mut dyn Network, at: usize, output: Output) -> Verdict {
-        let crashes = self.phase == Phase::Actions && !output.writes.is_empty() && self.below(60) == 0;
+        // A device registers only once, in few steps.
+        let odds = if self.hosts[at].is_ready { 60 } else { 8 };
+        let crashes = self.phase == Phase::Actions && !output.writes.is_empty() && self.below(odds) == 0;
         if !crashes || self.below(2) == 0 {
             self.hosts[at].has_stopped = output.events.iter().any(|it| matches!(it, Event::Stopped { .. }));
             for write in output.writes {

@@ -41,6 +41,9 @@ pub(crate) struct Registration {
     /// What all of the user's rooms must be told.
     pub(crate) is_new: bool,
     pub(crate) revocations: Vec<Vec<u8>>,
+    /// The rooms have taken `is_new` over, and some may not have sent their handshake yet.
+    #[serde(default)]
+    pub(crate) is_announcing: bool,
 }
 
 pub(crate) struct Account {

@@ -37,7 +37,7 @@ impl<C: Crypto> Device<C> {
             _ if cx.keys.registered == 0 => self.awaited.push((id, Awaited::Turn(command))),
             Command::Import(..) if is_importing => self.awaited.push((id, Awaited::Turn(command))),
             // What is sent from then on must be readable here, even if the application exits at once.
-            Command::Describe if self.account.stored.is_new => {
+            Command::Describe if self.account.stored.is_new || self.account.stored.is_announcing => {
                 self.awaited.push((id, Awaited::Announcements(Some(command))));
             }
             Command::Describe if !cx.is_listed => self.awaited.push((id, Awaited::Turn(command))),
@@ -155,6 +155,9 @@ impl<C: Crypto> Device<C> {
     }
 
     pub(super) fn poll_commands(&mut self) {
+        if self.account.stored.is_announcing && self.rooms.values().all(Room::has_announced) {
+            self.account.stored.is_announcing = false;
+        }
         for (id, awaited) in std::mem::take(&mut self.awaited) {
             let stored = &self.account.stored;
             let is_announced = || {

@@ -67,6 +67,7 @@ impl<C: Crypto> Device<C> {
             let stored = &mut *self.account.stored;
             let (is_new, revocations) =
                 (std::mem::take(&mut stored.is_new), std::mem::take(&mut stored.revocations));
+            stored.is_announcing |= is_new;
             self.rooms.values_mut().for_each(|room| room.announce(is_new, &revocations));
         }
     }
