@@ -13,6 +13,7 @@
 //! address or randomly ordered table, and every random number comes from a stream named by seed and purpose.
 #![forbid(unsafe_code)]
 
+pub mod application;
 pub mod cluster;
 pub mod disk;
 pub mod drills;

@@ -109,7 +109,7 @@ impl<C: Crypto> Host<C> {
     ) -> Option<Output> {
         while let Some(arrival) = self.link.receive(network, now, &format!("demo:{}", self.user)) {
             match arrival {
-                Arrival::Connected if self.device.is_none() => {
+                Arrival::Connected(_) if self.device.is_none() => {
                     let device =
                         Device::open(crypto(), &self.user, self.options.clone(), self.store.records.clone());
                     self.id = self.device.insert(device.expect("its store is valid")).id().into();
@@ -117,7 +117,7 @@ impl<C: Crypto> Host<C> {
                         self.commands.iter().map(|(id, it)| Input::Command(id.clone(), it.clone())).collect();
                     self.asleep = 0..0;
                 }
-                Arrival::Connected => {
+                Arrival::Connected(_) => {
                     self.inputs.push(Input::Connected);
                     self.inputs.extend(
                         std::mem::take(&mut self.in_flight)

@@ -15,6 +15,6 @@ mod model;
 mod scenario;
 
 pub use self::checkers::Violation;
-pub use self::link::Network;
+pub use self::link::{Arrival, Link, Network, number};
 pub use self::model::ModelCrypto;
 pub use self::scenario::{Scenario, Suite};

@@ -14,20 +14,22 @@ pub trait Network {
     fn close(&mut self, connection: u64);
 }
 
-pub(crate) enum Arrival {
-    Connected,
+#[derive(Debug)]
+pub enum Arrival {
+    /// With the result of `connect`.
+    Connected(Value),
     Frame(Value),
 }
 
-#[derive(Default)]
-pub(crate) struct Link {
+#[derive(Debug, Default)]
+pub struct Link {
     connection: Option<u64>,
-    pub(crate) is_open: bool,
+    pub is_open: bool,
     dials_at: u64,
 }
 
 impl Link {
-    pub(crate) fn receive(&mut self, network: &mut dyn Network, now: u64, token: &str) -> Option<Arrival> {
+    pub fn receive(&mut self, network: &mut dyn Network, now: u64, token: &str) -> Option<Arrival> {
         if self.connection.is_none() && now >= self.dials_at {
             self.connection = Some(network.open());
             self.send(network, &json!({"id": LOGIN, "connect": {"token": token}}));
@@ -37,9 +39,9 @@ impl Link {
             .map(|it| serde_json::from_str::<Value>(&it).expect("it is JSON"));
         match frame {
             Some(frame) if frame == json!({}) => self.send(network, &frame),
-            Some(frame) if frame["connect"].is_object() => {
+            Some(mut frame) if frame["connect"].is_object() => {
                 self.is_open = true;
-                return Some(Arrival::Connected);
+                return Some(Arrival::Connected(frame["connect"].take()));
             }
             Some(frame) if frame["id"] != LOGIN => return Some(Arrival::Frame(frame)),
             _ => self.close(network, now + REDIAL_MS),
@@ -47,18 +49,19 @@ impl Link {
         None
     }
 
-    pub(crate) fn send(&self, network: &mut dyn Network, frame: &Value) {
+    pub fn send(&self, network: &mut dyn Network, frame: &Value) {
         self.connection.inspect(|it| network.send(*it, frame.to_string()));
     }
 
-    pub(crate) fn close(&mut self, network: &mut dyn Network, until: u64) {
+    pub fn close(&mut self, network: &mut dyn Network, until: u64) {
         self.connection.inspect(|it| network.close(*it));
         *self = Self { dials_at: until, ..Self::default() };
     }
 }
 
 /// A number in either of its forms, or zero.
-pub(crate) fn number(value: &Value) -> u64 {
+#[must_use]
+pub fn number(value: &Value) -> u64 {
     value.as_u64().or_else(|| value.as_str()?.parse().ok()).unwrap_or(0)
 }
 

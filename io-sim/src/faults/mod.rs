@@ -91,7 +91,9 @@ impl Plan {
         match drills::sample(self.drills, seed) {
             Some(story) => drills::set_up(Self::CALM.draw(seed), story),
             None if *self == Self::GLOBAL => crate::global::fit(self.sample_faults(seed), seed),
-            None if *self == Self::ENCRYPTED => crate::encrypted::fit(self.sample_faults(seed), seed),
+            None if Self::APPLICATIONS.contains(self) => {
+                crate::application::fit(self.sample_faults(seed), seed)
+            }
             None if self.long => long::stretch(self.sample_faults(seed).without_membership_conflicts(), seed),
             None => self.sample_faults(seed).without_membership_conflicts(),
         }

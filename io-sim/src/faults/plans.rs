@@ -137,6 +137,12 @@ impl Plan {
     /// One cluster with an encrypted room and its devices.
     pub const ENCRYPTED: Self = Self { name: "encrypted", ..Self::GLOBAL };
 
+    /// One cluster for the Matrix bridge, which `tigerchat-matrix-scenarios` runs as an application.
+    pub const MATRIX: Self = Self { name: "matrix", ..Self::GLOBAL };
+
+    /// The plans of runs with an [application](crate::application).
+    pub const APPLICATIONS: [Self; 2] = [Self::ENCRYPTED, Self::MATRIX];
+
     /// The plans for one cluster.
     pub const ALL: [Self; 10] = [
         Self::SWARM,
@@ -154,6 +160,6 @@ impl Plan {
     /// The plan of that name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().chain([Self::GLOBAL, Self::ENCRYPTED]).find(|plan| plan.name == name)
+        Self::ALL.into_iter().chain([Self::GLOBAL]).chain(Self::APPLICATIONS).find(|plan| plan.name == name)
     }
 }

@@ -89,7 +89,7 @@ impl Simulation {
                 return Err(format!(
                     "unknown plan {name}; expected one of: {known}, {CLUSTER_PLAN}, {}, {}",
                     Plan::GLOBAL.name,
-                    Plan::ENCRYPTED.name
+                    Plan::APPLICATIONS.map(|plan| plan.name).join(", ")
                 ));
             }
         };
@@ -99,7 +99,7 @@ impl Simulation {
                 _ if name == Plan::DRILLS.name => {
                     return Err(format!("each drill has its own cluster, so {part} does not apply"));
                 }
-                _ if name == Plan::GLOBAL.name || name == Plan::ENCRYPTED.name => {
+                _ if name == Plan::GLOBAL.name || Plan::APPLICATIONS.iter().any(|plan| plan.name == name) => {
                     return Err(format!("its regions have no directory, so {part} does not apply to {name}"));
                 }
                 Some(("nodes", text)) => (&mut topology.nodes, NODES, text),

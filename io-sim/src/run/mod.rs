@@ -69,7 +69,10 @@ impl Simulation {
         emit: Option<Tell<'a>>,
     ) -> (RunReport, Findings) {
         if self.recipe.plan == Plan::ENCRYPTED {
-            return (crate::encrypted::run(&self.recipe, clients), Findings::default());
+            return (
+                crate::application::run(&self.recipe, crate::encrypted::devices, clients),
+                Findings::default(),
+            );
         }
         if self.recipe.plan == Plan::GLOBAL {
             return (crate::global::run(&self.recipe, clients), Findings::default());

@@ -23,23 +23,26 @@ use crate::world::World;
 /// Receives each [`ClientEvent`] with its virtual time. Returning `Break` stops the run.
 pub type ClientObserver<'a> = dyn FnMut(Instant, &ClientEvent) -> ControlFlow<()> + 'a;
 
-/// Something that happened in a run with an encrypted room.
+/// Something that happened in a run with an [application](crate::application).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum EncryptedEvent {
+pub enum ApplicationEvent {
     /// A frame on the connection with this number.
     Sent(u64, String),
     Received(u64, String),
-    /// What the scenario has counted, and what its checkers have found.
-    End(BTreeMap<&'static str, u64>, Option<tigerchat_e2ee_scenarios::Violation>),
+    /// Something outside the cluster.
+    Note(String),
+    /// What the application has counted, and what its checkers have found.
+    End(BTreeMap<&'static str, u64>, Option<crate::application::Violation>),
 }
 
-impl fmt::Display for EncryptedEvent {
+impl fmt::Display for ApplicationEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Sent(connection, frame) => write!(f, "{connection} -> {frame}"),
             Self::Received(connection, frame) => write!(f, "{connection} <- {frame}"),
-            Self::End(counts, _) => write!(f, "the scenario has ended: {counts:?}"),
+            Self::Note(note) => f.write_str(note),
+            Self::End(counts, _) => write!(f, "the application has ended: {counts:?}"),
         }
     }
 }
@@ -181,7 +184,7 @@ pub enum ClientEvent {
     Cluster(Instant, Record),
     /// A region of a run with global rooms, and what happened there.
     Global(usize, GlobalEvent),
-    Encrypted(EncryptedEvent),
+    Application(ApplicationEvent),
 }
 
 /// A frame of one of the reference model's clients, or a result of the model.
@@ -218,7 +221,7 @@ impl fmt::Display for ClientEvent {
             Self::Session(event) => write!(f, "sessions: {event:?}"),
             Self::Cluster(_, record) => record.fmt(f),
             Self::Global(region, event) => write!(f, "{}: {event}", REGIONS[*region]),
-            Self::Encrypted(event) => event.fmt(f),
+            Self::Application(event) => event.fmt(f),
             Self::Idled { changed_view: false } => f.write_str("the idle shard keeps its view"),
             Self::Idled { changed_view: true } => f.write_str("the idle shard has changed its view"),
             Self::IdleFailover { detection } => {
