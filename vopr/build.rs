@@ -8,7 +8,18 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Everything that a run and its verdict depend on.
-const SOURCES: [&str; 4] = ["../core/src", "../io-sim/src", "src", "../Cargo.lock"];
+const SOURCES: [&str; 10] = [
+    "../core/src",
+    "../e2ee-core/src",
+    "../e2ee-core/scenarios/src",
+    "../io-sim/src",
+    "../matrix-core/src",
+    "../matrix-core/scenarios/src",
+    "../model/src",
+    "../relay-core/src",
+    "src",
+    "../Cargo.lock",
+];
 
 fn main() {
     let mut files = Vec::new();

@@ -33,8 +33,10 @@ Plans:
   cluster   the faults of swarm with many shards and a directory. swarm adds one to every fifth seed
   global    three clusters with global rooms, relays and restores. swarm adds one to every twentieth seed
   encrypted devices in an encrypted room, with crashes, restores and a hostile member. swarm adds as many
+  matrix    the Matrix bridge and a model homeserver, with crashes of all three. swarm adds as many
 
-Any plan but drills, global and encrypted also runs with a directory, 3 to 7 nodes and 1 to 8 shards: --plan storage,nodes=5,shards=4
+The plans above cluster, except drills, also run with a directory, 3 to 7 nodes and 1 to 8 shards:
+--plan storage,nodes=5,shards=4
 
 A seed determines a whole run: cluster, workload and faults. The same seed and build give the same history
 on every machine, so the seed is enough to replay a failure in the build that the report names.

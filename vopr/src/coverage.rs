@@ -50,6 +50,8 @@ pub struct Coverage {
     #[serde(skip)]
     pub(crate) encrypted: crate::encrypted::Totals,
     #[serde(skip)]
+    pub(crate) matrix: crate::matrix::Totals,
+    #[serde(skip)]
     pub(crate) model: ModelCoverage,
 }
 
@@ -71,6 +73,7 @@ impl Coverage {
         self.clusters.merge(&other.clusters);
         self.global.merge(&other.global);
         self.encrypted.merge(&other.encrypted);
+        self.matrix.merge(&other.matrix);
     }
 
     /// The coverage failures of a swarm of `seeds` seeds: faults that never hit a message type, and messages

@@ -19,6 +19,7 @@ pub mod global;
 pub mod junit;
 mod loss;
 pub mod marks;
+pub mod matrix;
 mod model_coverage;
 pub mod progress;
 pub mod report;

@@ -18,7 +18,7 @@ use vopr::stats::Floors;
 use vopr::swarm::{self, Failure, Harvest, Orders, SeedResult};
 use vopr::tell::Event;
 use vopr::trace::{Heading, Recorder};
-use vopr::{cluster, encrypted, global, junit};
+use vopr::{cluster, encrypted, global, junit, matrix};
 
 /// Runs make many small allocations and access tens of megabytes at random. mimalloc is fast at the former
 /// and uses huge pages.
@@ -72,7 +72,7 @@ fn run(cli: &Cli) -> bool {
             Cli::command().error(clap::error::ErrorKind::MissingRequiredArgument, problem).exit()
         }
         (None, None) if args.plan == Plan::SWARM.name => many(cli, &|seed| {
-            [cluster::add_to, global::add_to, encrypted::add_to]
+            [cluster::add_to, global::add_to, encrypted::add_to, matrix::add_to]
                 .iter()
                 .fold(run_simulation(&of(seed), twice), |result, add_to| add_to(result, twice))
         }),

@@ -18,7 +18,7 @@ use crate::situations::Situations;
 use crate::stats::{Floors, Stats, Work};
 use crate::stories::Stories;
 use crate::swarm::{Failure, Harvest};
-use crate::{encrypted, global};
+use crate::{encrypted, global, matrix};
 
 /// The number of failures printed in full. The others are listed by seed.
 const PRINTED_MAX: usize = 10;
@@ -79,6 +79,7 @@ impl Report {
             below.extend(harvest.coverage.clusters.below());
         }
         below.extend(harvest.coverage.global.below().chain(harvest.coverage.encrypted.below()));
+        below.extend(harvest.coverage.matrix.below());
         let seconds = elapsed.as_secs_f64();
         let cpu = harvest.cpu.filter(|_| seeds > 0);
         // Other plans enable only some faults, so they cannot reach full coverage.
@@ -129,9 +130,10 @@ impl Report {
             clusters: &'a Clusters,
             global: &'a global::Totals,
             encrypted: &'a encrypted::Totals,
+            matrix: &'a matrix::Totals,
         }
-        let Coverage { attacks, situations, clusters, global, encrypted, .. } = &self.coverage;
-        let json = Json { report: self, attacks, situations, clusters, global, encrypted };
+        let Coverage { attacks, situations, clusters, global, encrypted, matrix, .. } = &self.coverage;
+        let json = Json { report: self, attacks, situations, clusters, global, encrypted, matrix };
         serde_json::to_string(&json).expect("a report always serializes")
     }
 }
@@ -168,6 +170,8 @@ fn describe_failures(args: &Args, harvest: &Harvest) -> Vec<Told> {
             Args { plan: cluster::PLAN.into(), ..args.clone() }.replay(seed)
         } else if checker.starts_with(encrypted::PREFIX) {
             Args { plan: Plan::ENCRYPTED.name.into(), ..args.clone() }.replay(seed)
+        } else if checker.starts_with(matrix::PREFIX) {
+            Args { plan: Plan::MATRIX.name.into(), ..args.clone() }.replay(seed)
         } else if checker.starts_with(global::PREFIX) {
             Args { plan: Plan::GLOBAL.name.into(), ..args.clone() }.replay(seed)
         } else {
@@ -259,6 +263,9 @@ impl Report {
         }
         if self.coverage.encrypted.runs > 0 {
             write!(f, "\n{}", self.coverage.encrypted)?;
+        }
+        if self.coverage.matrix.runs > 0 {
+            write!(f, "\n{}", self.coverage.matrix)?;
         }
         if self.coverage.global.runs > 0 {
             write!(f, "\n{}", self.coverage.global)?;

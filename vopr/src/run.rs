@@ -17,10 +17,10 @@ use std::panic::{self, AssertUnwindSafe};
 use std::time::Duration;
 
 use io_sim::faults::Drawn;
-use io_sim::observe::history::clients::{ClientEvent, EncryptedEvent};
+use io_sim::observe::history::clients::{ApplicationEvent, ClientEvent, ClientObserver};
 use io_sim::observe::history::{Observation, Violation};
 use io_sim::observe::trace::Tell;
-use io_sim::{Findings, Plan, Recipe, RunReport, Simulation, TENANT};
+use io_sim::{Findings, Observer, Plan, Recipe, RunReport, Simulation, TENANT};
 use tigerchat_core::wire::entry::Digest;
 use tigerchat_core::wire::frame::Command;
 
@@ -43,7 +43,7 @@ use crate::stats::Stats;
 use crate::stories::Stories;
 use crate::swarm::{Failure, SeedResult};
 use crate::tell::Event;
-use crate::{encrypted, global};
+use crate::{encrypted, global, matrix};
 
 /// The number of events printed with a failure.
 const EVENTS: usize = 24;
@@ -73,6 +73,7 @@ struct Attempt {
     activity: Activity,
     global: global::Totals,
     encrypted: encrypted::Totals,
+    matrix: matrix::Totals,
     /// The number of log slots.
     slots: u64,
     verdict: Result<(), Violation>,
@@ -180,6 +181,19 @@ pub(crate) fn setup_of(drawn: &Drawn) -> Setup {
     }
 }
 
+/// The bridge's scenario is built on the simulator, which therefore cannot start it.
+fn simulate<'a>(
+    run: &Simulation,
+    observer: &'a mut Observer<'a>,
+    clients: &'a mut ClientObserver<'a>,
+    watch: Option<Tell<'a>>,
+) -> (RunReport, Findings) {
+    if run.recipe.plan == Plan::MATRIX {
+        return (tigerchat_matrix_scenarios::run(&run.recipe, Some(clients)), Findings::default());
+    }
+    run.run(observer, Some(clients), watch)
+}
+
 /// One run under all checkers. The error is a panic message.
 fn attempt(
     run: &Simulation,
@@ -202,12 +216,17 @@ fn attempt(
             judge.observe(seen)
         };
         let (mut activity, mut global) = (Activity::default(), global::Activity::default());
-        let mut encrypted = encrypted::Totals::default();
+        let (mut encrypted, mut matrix) = (encrypted::Totals::default(), matrix::Totals::default());
         let mut clients = |at, event: &ClientEvent| {
             match event {
                 ClientEvent::Cluster(_, record) => activity.observe(record),
                 ClientEvent::Global(region, event) => global.observe(*region, event),
-                ClientEvent::Encrypted(EncryptedEvent::End(counts, _)) => {
+                ClientEvent::Application(ApplicationEvent::End(counts, _))
+                    if run.recipe.plan == Plan::MATRIX =>
+                {
+                    (matrix.runs, matrix.sums) = (1, counts.clone());
+                }
+                ClientEvent::Application(ApplicationEvent::End(counts, _)) => {
                     (encrypted.runs, encrypted.sums) = (1, counts.clone());
                 }
                 _ => {}
@@ -216,13 +235,10 @@ fn attempt(
             model.observe(event);
             judge.observe_client(event)
         };
-        let (report, findings) = run.run(&mut observer, Some(&mut clients), watch);
-        // The final state of a run with global or encrypted rooms is among its events.
-        let verdict = if [Plan::GLOBAL, Plan::ENCRYPTED].contains(&run.recipe.plan) {
-            judge.verdict()
-        } else {
-            judge.finish(report.end.as_ref())
-        };
+        let (report, findings) = simulate(run, &mut observer, &mut clients, watch);
+        // The final state of a run with global rooms or an application is among its events.
+        let has_no_end = run.recipe.plan == Plan::GLOBAL || Plan::APPLICATIONS.contains(&run.recipe.plan);
+        let verdict = if has_no_end { judge.verdict() } else { judge.finish(report.end.as_ref()) };
         let verdict = verdict.and_then(|()| simulator_checks(&report));
         let verdict = verdict.map_err(|violation| losses.explain(violation, &findings.lost_ops));
         Attempt {
@@ -235,6 +251,7 @@ fn attempt(
             activity,
             global: global.totals,
             encrypted,
+            matrix,
             slots,
             verdict,
         }
@@ -338,6 +355,7 @@ fn fill(result: &mut SeedResult, attempt: &Attempt) {
     result.coverage.clusters = attempt.activity.table();
     result.coverage.global.clone_from(&attempt.global);
     result.coverage.encrypted.clone_from(&attempt.encrypted);
+    result.coverage.matrix.clone_from(&attempt.matrix);
     result.boundaries = Boundaries::new(attempt.report.struck.clone());
     result.marks = Reached::by_one(attempt.report.marks);
     result.stories = Stories::of_one(attempt.report.story);

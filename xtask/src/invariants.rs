@@ -16,8 +16,12 @@ use crate::hazards::tests;
 use crate::repository::{Outcome, files, root, verdict};
 
 /// The pages with rows of the table.
-const PAGES: [&str; 3] =
-    [TABLE, "docs/internals/testing/global-runs.md", "docs/internals/testing/encrypted-runs.md"];
+const PAGES: [&str; 4] = [
+    TABLE,
+    "docs/internals/testing/global-runs.md",
+    "docs/internals/testing/encrypted-runs.md",
+    "docs/internals/testing/matrix-runs.md",
+];
 const TABLE: &str = "docs/internals/invariants.md";
 const TESTS: &str = "tests:";
 const TESTS_ONLY: &str = "tests only:";
@@ -79,7 +83,10 @@ impl Sources {
             return self.bugs.push(Bug { file: file.to_owned(), invariants, expected });
         }
         self.tests.extend(tests(text).map(str::to_owned));
-        if file.starts_with("vopr/src/") || file.starts_with("e2ee-core/scenarios/") {
+        if ["vopr/src/", "e2ee-core/scenarios/", "matrix-core/scenarios/"]
+            .iter()
+            .any(|it| file.starts_with(it))
+        {
             for (checker, cited) in citations(text) {
                 self.checkers.entry(checker).or_default().extend(cited);
             }

@@ -31,7 +31,7 @@ use std::cell::RefCell;
 use std::fmt;
 use std::ops::ControlFlow;
 
-use io_sim::observe::history::clients::{ClientEvent, EncryptedEvent};
+use io_sim::observe::history::clients::{ApplicationEvent, ClientEvent};
 use io_sim::observe::history::{Final, Observation, Violation};
 use tigerchat_core::types::TenantId;
 
@@ -150,8 +150,8 @@ impl Suite {
         if let ClientEvent::Global(region, event) = event {
             return self.global.check(*region, event);
         }
-        if let ClientEvent::Encrypted(event) = event {
-            let EncryptedEvent::End(_, Some(found)) = event else { return Ok(()) };
+        if let ClientEvent::Application(event) = event {
+            let ApplicationEvent::End(_, Some(found)) = event else { return Ok(()) };
             return Err(Violation { checker: found.checker, what: found.what.clone() });
         }
         self.involved.observe_client(event);

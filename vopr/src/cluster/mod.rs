@@ -37,12 +37,13 @@ pub fn run_seed(seed: u64, twice: bool) -> SeedResult {
     run_simulation(&Simulation::cluster(seed), twice)
 }
 
-/// Marks the failure of a run with a directory, or with global or encrypted rooms, as such.
+/// Marks the failure of a run with a directory, global rooms or an application, as such.
 pub(crate) fn named_for(run: &Simulation, mut result: SeedResult) -> SeedResult {
     let prefix = match run.topology {
         Some(_) => PREFIX,
         None if run.recipe.plan == Plan::GLOBAL => crate::global::PREFIX,
         None if run.recipe.plan == Plan::ENCRYPTED => crate::encrypted::PREFIX,
+        None if run.recipe.plan == Plan::MATRIX => crate::matrix::PREFIX,
         None => return result,
     };
     if let Some(failure) = result.failure.as_mut().filter(|it| !it.checker.starts_with(prefix)) {

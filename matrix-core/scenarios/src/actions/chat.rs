@@ -1,0 +1,72 @@
+//! What TigerChat's users and its backend do.
+
+use io_sim::application::number;
+use serde_json::{Value, json};
+
+use super::{CHAT_USERS, EMOJI, MATRIX_USERS};
+use crate::ledger::ROOMS;
+use crate::scenario::Scenario;
+
+impl Scenario {
+    fn write(&mut self, room: usize, user: Option<&str>, method: &str, mut members: Value) {
+        members["room"] = ROOMS[room].into();
+        self.backend.write(self.ledger.now, user, method, members);
+    }
+
+    fn recent_entry(&mut self, room: usize, fits: impl Fn(&Value) -> bool) -> Option<u64> {
+        let entries = self.backend.logs[room].values().filter(|it| fits(it));
+        self.ledger.recent(&Vec::from_iter(entries.map(|it| number(&it["seq"]))))
+    }
+
+    pub(super) fn publish(&mut self, room: usize, user: &str, parent: u64) {
+        let text = self.draft(room, user, false);
+        let body = if self.ledger.chance(20) { json!(text) } else { json!({"text": text, "ratio": 1.5}) };
+        self.write(room, Some(user), "publish", json!({"body": body, "parent": parent}));
+    }
+
+    pub(super) fn act_in_chat(&mut self, room: usize) {
+        let user = CHAT_USERS[self.ledger.below(7) as usize / 3];
+        let message = self.recent_entry(room, |it| it["kind"] == 1);
+        match (self.ledger.below(100), message) {
+            (0..10, Some(parent)) => self.publish(room, user, parent),
+            (10..22, _) => {
+                if let Some(seq) = self.recent_entry(room, |it| it["kind"] == 1 && it["author"] == user) {
+                    let text = self.draft(room, user, true);
+                    self.write(room, Some(user), "edit", json!({"seq": seq, "body": {"text": text}}));
+                }
+            }
+            (22..36, Some(seq)) => {
+                let (emoji, remove) = (self.ledger.pick(&EMOJI), self.ledger.chance(30));
+                self.write(room, Some(user), "react", json!({"seq": seq, "emoji": emoji, "remove": remove}));
+            }
+            (36..42, Some(seq)) => self.write(room, None, "erase", json!({"seq": seq})),
+            (42..48, _) => {
+                let seq = self.recent_entry(room, |it| it["kind"] != 2 && it["seq"] != "1");
+                seq.inspect(|seq| self.write(room, None, "erase", json!({"seq": seq})));
+            }
+            (48..66, _) => self.change_member(room),
+            (66..69, _) => {
+                let title = format!("title {}", self.ledger.below(100));
+                self.write(room, None, "room_update", json!({"title": title}));
+            }
+            (69..71, _) => {
+                let name = format!("name {}", self.ledger.below(100));
+                self.backend.call(self.ledger.now, Some(user), "user_set", json!({"name": name}));
+            }
+            _ => self.publish(room, user, 0),
+        }
+    }
+
+    fn change_member(&mut self, room: usize) {
+        let user = self.ledger.pick(&[&MATRIX_USERS[..], &CHAT_USERS[1..]].concat());
+        let members = match self.ledger.below(20) {
+            0..5 => return self.write(room, None, "member_remove", json!({"user": user})),
+            5..7 => json!({"user": user, "role": "banned"}),
+            7..9 => json!({"user": user, "role": "reader"}),
+            9..12 => json!({"user": user, "role": "moderator"}),
+            12..14 => json!({"user": user, "muted": self.ledger.chance(50)}),
+            _ => json!({"user": user, "role": "member"}),
+        };
+        self.write(room, None, "member_set", members);
+    }
+}

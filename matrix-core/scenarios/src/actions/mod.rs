@@ -1,0 +1,84 @@
+//! The random actions of users, operators and faults.
+
+mod chat;
+mod matrix;
+
+use serde_json::json;
+
+use crate::homeserver::rooms::Event;
+use crate::ledger::{BOARD, Draft, LOBBY, ROOMS, TEAM};
+use crate::scenario::{LinkState, Phase, Scenario};
+
+/// The first owns all rooms.
+pub(crate) const CHAT_USERS: [&str; 3] = ["ada", "Cy", "dee"];
+pub(crate) const MATRIX_USERS: [&str; 3] = ["@bob:example.net", "@mia:example.org", "@zed:example.net"];
+/// The creator of the existing Matrix rooms, who has no role in TigerChat.
+pub(crate) const ADMIN: &str = "@admin:example.org";
+const EMOJI: [&str; 2] = ["secret-a", "secret-b"];
+
+impl Scenario {
+    pub(crate) fn act(&mut self) {
+        let room =
+            [TEAM, TEAM, TEAM, TEAM, TEAM, LOBBY, LOBBY, LOBBY, LOBBY, BOARD][self.ledger.below(10) as usize];
+        let is_up = self.homeserver.is_up(self.ledger.now);
+        match self.ledger.below(100) {
+            0..4 => self.host.is_doomed = true,
+            4..6 if is_up => {
+                self.act_in_matrix(room);
+                self.homeserver.crash(&mut self.ledger);
+            }
+            6..8 if self.is_eventful => self.change_link(),
+            8..52 if is_up => self.act_in_matrix(room),
+            _ => self.act_in_chat(room),
+        }
+    }
+
+    fn draft(&mut self, room: usize, author: &str, is_edit: bool) -> String {
+        self.ledger.draft(Draft {
+            room,
+            author: author.into(),
+            is_from_matrix: author.starts_with('@'),
+            is_edit,
+            is_linked: self.links[room] != LinkState::None,
+            is_calm: self.phase == Phase::Greeting && self.links[room] == LinkState::Linked,
+        })
+    }
+
+    fn change_link(&mut self) {
+        match (self.links[LOBBY], self.ledger.below(4)) {
+            (LinkState::None, _) => self.links[LOBBY] = LinkState::Wanted(0),
+            (LinkState::Linked, 0) => {
+                self.ledger.count("unlinked or deleted rooms");
+                self.backend.write(self.ledger.now, None, "room_delete", json!({"room": ROOMS[LOBBY]}));
+                self.links[LOBBY] = LinkState::Deleted;
+            }
+            (LinkState::Linked, 1 | 2) if self.adopts && self.homeserver.is_up(self.ledger.now) => {
+                self.ledger.count("upgraded rooms");
+                let (old, new) = (self.matrix_room(LOBBY), self.create_matrix_room());
+                let tombstone = json!({"replacement_room": new});
+                self.homeserver.rooms.store(Event::state(&old, ADMIN, "m.room.tombstone", "", tombstone));
+                self.matrix_rooms[LOBBY].push(new);
+            }
+            (LinkState::Linked, _) => {
+                let Some(bridge) = &mut self.host.bridge else { return };
+                self.ledger.count("unlinked or deleted rooms");
+                self.ledger.notes.push("the operator unlinks the open room".into());
+                bridge.unlink(ROOMS[LOBBY]).expect("it is linked");
+                self.host.commit();
+                self.links[LOBBY] = LinkState::None;
+            }
+            _ => return,
+        }
+        self.ledger.has_losses[LOBBY] = true;
+        self.homeserver.forget_limits();
+    }
+
+    pub(crate) fn greet(&mut self) {
+        for room in [TEAM, LOBBY, BOARD] {
+            self.publish(room, CHAT_USERS[0], 0);
+            for user in MATRIX_USERS {
+                self.post(room, user, None, false);
+            }
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! The `matrix-delivery` checker (I89): at rest, each accepted message is visible exactly once on each side, in the order
+//! of its source.
+
+use io_sim::application::number;
+
+use super::{Copies, End, Verdict, draft_of_event, require};
+use crate::host::names;
+use crate::ledger::{Draft, ROOMS};
+
+const NAME: &str = "matrix-delivery";
+
+pub(crate) fn check_progress(is_in_time: bool, state: impl FnOnce() -> String) -> Verdict {
+    require(NAME, is_in_time, || format!("the bridge does not come to rest in {}", state()))
+}
+
+/// Returns the numbers of required deliveries to Matrix and from it.
+pub(super) fn check(end: &End<'_>) -> Verdict<[u64; 2]> {
+    let (ledger, mut required) = (&end.run.ledger, [0; 2]);
+    for (at, (draft, copies)) in ledger.drafts.iter().zip(&end.copies).enumerate() {
+        let describe = |what: &str| format!("draft {at} {what}: {draft:?}, {copies:?}");
+        // After a restore the position cannot be verified if it has expired, and an upgrade may repeat one event.
+        let may_repeat = (ledger.was_restored && ledger.has_retention)
+            || copies.events.iter().any(|it| it.room != copies.events[0].room);
+        let is_once = copies.entries.len() <= 1 && (copies.visible_events() <= 1 || may_repeat);
+        require(NAME, is_once, || describe("has arrived twice"))?;
+        if draft.is_edit || !draft.is_linked || (ledger.has_losses[draft.room] && !draft.is_calm) {
+            continue;
+        }
+        if let Some(has_arrived) = has_arrived(end, draft, copies) {
+            required[usize::from(draft.is_from_matrix)] += 1;
+            require(NAME, has_arrived, || describe("is lost"))?;
+        }
+    }
+    (0..ROOMS.len()).filter(|_| !ledger.was_restored).try_for_each(|room| check_order(end, room))?;
+    Ok(required)
+}
+
+/// `None` if it need not arrive.
+fn has_arrived(end: &End<'_>, draft: &Draft, copies: &Copies<'_>) -> Option<bool> {
+    let bot = names().bot();
+    if !draft.is_from_matrix {
+        // A Matrix moderator without a role can redact it there.
+        let is_shown = copies.events.iter().any(|it| it.redacted_by.as_ref() != Some(&bot));
+        return (copies.live_entries() == 1).then_some(is_shown);
+    }
+    let event = copies.events.first().filter(|it| it.redacted_by.as_ref().is_none_or(|it| *it == bot))?;
+    if event.is_visible() {
+        return Some(!copies.entries.is_empty());
+    }
+    // The bot has redacted it, which takes a refusal or an erasure. The backend may have read the entry only after that.
+    let is_erased = |it: &serde_json::Value| it["author"] == draft.author && it["erased"] == true;
+    let is_excused = end.was_refused(event) || end.run.audits[draft.room].entries.values().any(is_erased);
+    Some(is_excused && copies.live_entries() == 0)
+}
+
+/// Federation gives a late event no place among the others.
+fn check_order(end: &End<'_>, room: usize) -> Verdict {
+    let mut last = [0; 2];
+    let events = end.run.homeserver.rooms.events.iter().filter(|it| it.is_visible() && !it.is_late);
+    for (event, at) in events.filter_map(|it| Some((it, draft_of_event(it)?))) {
+        let draft = &end.run.ledger.drafts[at];
+        let entry = end.copies[at].entries.first().filter(|_| draft.room == room && !draft.is_edit);
+        let Some(seq) = entry.map(|it| number(&it.1["seq"])) else { continue };
+        let before = std::mem::replace(&mut last[usize::from(draft.is_from_matrix)], seq);
+        require(NAME, before <= seq, || format!("entry {seq} follows entry {before} in Matrix: {event:?}"))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,60 @@
+//! The `matrix-erasure` checker (I93): an erasure reaches the message and its edits on both sides, and the bridge's store
+//! has no text at any time.
+
+use io_sim::application::number;
+
+use super::{End, Verdict, require};
+use crate::homeserver::rooms::{Event, REDACTION};
+use crate::scenario::LinkState;
+
+const NAME: &str = "matrix-erasure";
+
+/// Returns the number of erasures that had to arrive.
+pub(super) fn check(end: &End<'_>) -> Verdict<u64> {
+    let (run, mut required) = (end.run, 0);
+    let stored = &run.ledger.stored_text;
+    require(NAME, stored.is_none(), || format!("the bridge has stored {stored:?}"))?;
+    for (at, (draft, copies)) in run.ledger.drafts.iter().zip(&end.copies).enumerate() {
+        let Some((_, entry, Some(now))) =
+            copies.entries.first().filter(|_| !run.ledger.has_losses[draft.room])
+        else {
+            continue;
+        };
+        let describe = |side: &str| format!("draft {at} is still in {side}: {copies:?}");
+        let is_withdrawn = |it: &&Event| it.redacted_by.as_ref() == Some(&it.sender) && draft.is_from_matrix;
+        if now["erased"] == true && !copies.events.is_empty() {
+            required += 1;
+            require(NAME, copies.visible_events() == 0, || describe("Matrix"))?;
+        } else if let Some(event) = copies.events.iter().copied().find(is_withdrawn) {
+            let mut redactions = run.homeserver.rooms.events.iter().filter(|it| it.kind == REDACTION);
+            let was_refused = redactions.any(|it| it.content["redacts"] == event.id && end.was_refused(it));
+            require(NAME, was_refused, || describe("TigerChat"))?;
+        }
+        if now["erased"] == true && entry["kind"] == 1 {
+            let is_edit = |it: &&Event| {
+                copies.events.iter().any(|original| {
+                    it.relation("m.replace") == Some(&original.id) && it.sender == original.sender
+                })
+            };
+            let is_bridged = |it: &&Event| number(&it.content["tigerchat.entry"]["seq"]) > 0;
+            let edit = run
+                .homeserver
+                .rooms
+                .events
+                .iter()
+                .filter(is_edit)
+                .filter(is_bridged)
+                .find(|it| it.is_visible());
+            require(NAME, edit.is_none(), || {
+                format!("an edit of the erased draft {at} is still in Matrix: {edit:?}")
+            })?;
+        }
+    }
+    let links = run.links.iter().filter(|it| **it == LinkState::Linked).count();
+    let rows = run.host.rows_of_links();
+    let with_rows =
+        std::collections::BTreeSet::from_iter(rows.iter().filter_map(|it| it.split('/').next())).len();
+    let is_tidy = with_rows <= links || run.ledger.was_restored;
+    require(NAME, is_tidy, || format!("{with_rows} links have rows, but {links} are left"))?;
+    Ok(required)
+}

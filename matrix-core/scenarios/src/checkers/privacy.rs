@@ -1,0 +1,34 @@
+//! The `matrix-privacy` checker (I91): no entry after a user's removal from the private room is sent while they are in its
+//! Matrix room.
+
+use io_sim::application::number;
+
+use super::{End, Verdict, require};
+use crate::host::names;
+use crate::ledger::TEAM;
+
+/// Returns the number of entries that were sent after a removal.
+pub(super) fn check(end: &End<'_>) -> Verdict<u64> {
+    let (ledger, room, mut sent) = (&end.run.ledger, end.run.matrix_room(TEAM), 0);
+    // A restore undoes removals, and uses their sequence numbers again.
+    let events = end.run.homeserver.rooms.of(&room).filter(|_| !ledger.was_restored);
+    for event in events.filter(|it| it.sender.starts_with("@_tc_") || it.sender == names().bot()) {
+        let seq = number(&event.content["tigerchat.entry"]["seq"]);
+        let removals =
+            ledger.memberships.iter().filter(|it| !it.is_member && it.seq < seq && it.user.starts_with('@'));
+        for removal in removals {
+            // A member may read all of the history, so a later return counts from when it was asked for.
+            let mut later = ledger
+                .memberships
+                .iter()
+                .filter(|it| it.asked_at >= removal.asked_at && it.seq >= removal.seq);
+            if !later.any(|it| it.user == removal.user && it.is_member && it.asked_at <= event.stored_at) {
+                sent += 1;
+                require("matrix-privacy", !event.readers.contains(&removal.user), || {
+                    format!("entry {seq} was sent after {removal:?}: {event:?}")
+                })?;
+            }
+        }
+    }
+    Ok(sent)
+}

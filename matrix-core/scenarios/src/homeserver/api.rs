@@ -1,0 +1,111 @@
+//! The client-server API of the model homeserver.
+
+use serde_json::{Value, json};
+use tigerchat_matrix_core::{Change, Request};
+
+use super::Homeserver;
+use super::rooms::{Event, FORBIDDEN, NOT_FOUND, REDACTION, Refusal};
+use crate::host::names;
+
+impl Homeserver {
+    pub(super) fn execute(&mut self, request: &Request) -> Result<Value, Refusal> {
+        let bot = names().bot();
+        match request.clone() {
+            Request::Ping => Ok(json!({})),
+            Request::Register { user } => {
+                self.users.insert(user).then(|| json!({})).ok_or((400, "M_USER_IN_USE"))
+            }
+            Request::SetName { sender, name } => {
+                self.authenticate(&sender)?;
+                self.names.insert(sender, name);
+                Ok(json!({}))
+            }
+            Request::CreateRoom { is_private, levels, state } => {
+                let (version, rule) =
+                    (11 + self.rooms.now / 2 % 2, if is_private { "invite" } else { "public" });
+                let room = self.rooms.create(&bot, version, levels, rule);
+                for (kind, content) in state {
+                    self.rooms.store(Event::state(&room, &bot, kind, "", content));
+                }
+                Ok(json!({"room_id": room}))
+            }
+            Request::SetAlias { alias, .. } if self.aliases.contains_key(&alias) => Err((409, "M_UNKNOWN")),
+            Request::SetAlias { alias, room } => Ok(json!({"replaced": self.aliases.insert(alias, room)})),
+            Request::DeleteAlias { alias } => self.aliases.remove(&alias).map(|_| json!({})).ok_or(NOT_FOUND),
+            Request::Join { sender, room, .. } => {
+                if self.rooms.membership(&room, &sender) != "join" {
+                    self.write(Event::member(&room, &sender, &sender, "join"), None)?;
+                }
+                Ok(json!({"room_id": room}))
+            }
+            Request::Leave { sender, room } => {
+                self.write(Event::member(&room, &sender, &sender, "leave"), None)
+            }
+            Request::Member { room, user, change } => {
+                let membership = match change {
+                    Change::Invite => "invite",
+                    Change::Ban => "ban",
+                    _ if (change == Change::Unban) == (self.rooms.membership(&room, &user) == "ban") => {
+                        "leave"
+                    }
+                    _ => return Err((403, "M_BAD_STATE")),
+                };
+                self.write(Event::member(&room, &bot, &user, membership), None)
+            }
+            Request::Send { sender, room, kind, transaction, content, time } => {
+                self.write(Event { time, ..Event::new(&room, &sender, kind, content) }, Some(transaction))
+            }
+            Request::Redact { room, event, transaction } => {
+                self.write(Event::new(&room, &bot, REDACTION, json!({"redacts": event})), Some(transaction))
+            }
+            Request::SetState { room, kind, content } => {
+                self.write(Event::state(&room, &bot, kind, "", content), None)
+            }
+            Request::State { room }
+            | Request::GetState { room, .. }
+            | Request::Messages { room, .. }
+            | Request::Event { room, .. }
+                if self.rooms.membership(&room, &bot) != "join" =>
+            {
+                Err(FORBIDDEN)
+            }
+            Request::State { room } => Ok(self.rooms.all_state(&room).map(Event::json).collect()),
+            Request::GetState { room, kind, key } => {
+                self.rooms.state(&room, kind, &key).map(Event::visible_content).ok_or(NOT_FOUND)
+            }
+            Request::Messages { room, from, is_backward, limit } => {
+                Ok(self.page(&room, from, is_backward, limit))
+            }
+            Request::Event { room, event } => {
+                self.rooms.of(&room).find(|it| it.id == event).map(Event::json).ok_or(NOT_FOUND)
+            }
+        }
+    }
+
+    fn authenticate(&self, sender: &str) -> Result<(), Refusal> {
+        if sender == names().bot() || self.users.contains(sender) { Ok(()) } else { Err(FORBIDDEN) }
+    }
+
+    fn write(&mut self, event: Event, transaction: Option<String>) -> Result<Value, Refusal> {
+        self.authenticate(&event.sender)?;
+        let key = transaction.map(|it| (format!("{} {}", event.room, event.sender), it));
+        let id = match key.as_ref().and_then(|key| self.recent.get(key)) {
+            Some(id) => id.clone(),
+            None => self.rooms.send(event)?,
+        };
+        self.recent.extend(key.map(|key| (key, id.clone())));
+        Ok(json!({"event_id": id}))
+    }
+
+    /// The timeline is in the order of depth, so a late event can be behind a token.
+    fn page(&self, room: &str, from: Option<String>, is_backward: bool, limit: usize) -> Value {
+        let events = self.rooms.events.iter().enumerate().filter(|it| it.1.room == room);
+        let mut timeline = Vec::from_iter(events.map(|(at, it)| (format!("{:06}-{at:06}", it.depth), it)));
+        timeline.sort_by(|a, b| a.0.cmp(&b.0));
+        if is_backward {
+            return json!({"chunk": [], "start": timeline.last().map(|it| &it.0)});
+        }
+        let page = Vec::from_iter(timeline.iter().filter(|it| Some(&it.0) > from.as_ref()).take(limit));
+        json!({"chunk": Value::from_iter(page.iter().map(|it| it.1.json())), "end": page.last().map(|it| &it.0)})
+    }
+}

@@ -1,0 +1,140 @@
+//! A model of Synapse as an application service sees it: requests with delays and lost responses, transactions, and crashes.
+
+mod api;
+pub(crate) mod rooms;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use serde_json::json;
+use tigerchat_matrix_core::{Code, Failure, Request};
+
+use self::rooms::Rooms;
+use crate::ledger::Ledger;
+
+/// When the bridge's HTTP client gives up.
+const TIMEOUT_MS: u64 = 80;
+
+/// The start of the bridge that has sent a request, and its id.
+type Caller = (u64, u64);
+type Response = Result<String, Failure>;
+
+#[derive(Debug, Default)]
+pub(crate) struct Homeserver {
+    pub(crate) rooms: Rooms,
+    pub(crate) is_faulty: bool,
+    pub(crate) names: BTreeMap<String, String>,
+    users: BTreeSet<String>,
+    aliases: BTreeMap<String, String>,
+    /// The events of recent transaction ids. A restart forgets them.
+    recent: BTreeMap<(String, String), String>,
+    /// Each with the time of its execution, and the caller if it is still waiting.
+    requests: Vec<(u64, Option<Caller>, Request)>,
+    responses: Vec<(u64, Caller, Response)>,
+    /// The sends that were refused with 429, and until when.
+    limited: Vec<(u64, Request, u64)>,
+    /// The events for the bridge, and how many of all have been queued.
+    unsent: VecDeque<usize>,
+    queued: usize,
+    sends_at: u64,
+    up_at: u64,
+}
+
+fn no_answer() -> Response {
+    Err(Code::HomeserverUnavailable.failure("no answer"))
+}
+
+impl Homeserver {
+    pub(crate) fn is_up(&self, now: u64) -> bool {
+        now >= self.up_at
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.unsent.is_empty() && self.requests.iter().all(|it| it.1.is_some())
+    }
+
+    /// A restart of the link's tasks forgets a rate limit too.
+    pub(crate) fn forget_limits(&mut self) {
+        self.limited.clear();
+    }
+
+    pub(crate) fn submit(&mut self, caller: Caller, request: Request, ledger: &mut Ledger) {
+        let (now, is_send) = (ledger.now, matches!(request, Request::Send { .. }));
+        self.limited.retain(|it| it.2 > now);
+        let is_early =
+            self.limited.iter().any(|(start, limited, _)| *start == caller.0 && *limited == request);
+        assert!(!is_early, "the bridge has ignored a rate limit: {request:?}");
+        let due = now + ledger.below(5);
+        match if self.is_faulty { ledger.below(100) } else { 100 } {
+            _ if !self.is_up(now) => self.responses.push((due, caller, no_answer())),
+            fault @ 0..20 if is_send || fault < 2 => {
+                ledger.count("responses lost");
+                let is_slow = is_send && fault >= 10;
+                self.requests.push((if is_slow { due + ledger.below(400) } else { due }, None, request));
+                self.responses.push((now + TIMEOUT_MS, caller, no_answer()));
+            }
+            fault @ 20..26 if is_send || fault < 22 => {
+                ledger.count("rate limits");
+                let pause = 10 + ledger.below(100);
+                let body = json!({"errcode": "M_LIMIT_EXCEEDED", "retry_after_ms": pause}).to_string();
+                self.limited.extend(is_send.then_some((caller.0, request, now + pause)));
+                self.responses.push((due, caller, Err(Failure::of_homeserver(429, &body, None))));
+            }
+            _ => self.requests.push((due, Some(caller), request)),
+        }
+    }
+
+    pub(crate) fn step(&mut self, ledger: &mut Ledger) {
+        let now = ledger.now;
+        self.rooms.now = now;
+        for (_, caller, request) in Vec::from_iter(self.requests.extract_if(.., |it| it.0 <= now)) {
+            let response = self.execute(&request);
+            if let Err((_, errcode)) = response {
+                ledger.notes.push(format!("the homeserver answers {errcode} to {request:?}"));
+            }
+            let response = response.map(|body| body.to_string()).map_err(|(status, errcode)| {
+                Failure::of_homeserver(status, &json!({"errcode": errcode}).to_string(), None)
+            });
+            self.responses.extend(caller.map(|caller| (now, caller, response)));
+        }
+        for at in self.queued..self.rooms.events.len() {
+            ledger.notes.push(format!("Matrix has {}", self.rooms.events[at].json()));
+            self.unsent.push_back(at);
+        }
+        self.queued = self.rooms.events.len();
+    }
+
+    pub(crate) fn take_responses(&mut self, start: u64, now: u64) -> Vec<(u64, Response)> {
+        let due = self.responses.extract_if(.., |it| it.0 <= now);
+        due.filter(|it| it.1.0 == start).map(|(_, (_, id), response)| (id, response)).collect()
+    }
+
+    /// It is sent again until it is acknowledged.
+    pub(crate) fn transaction(&self, now: u64) -> Vec<String> {
+        let count = if now >= self.sends_at.max(self.up_at) { 8 } else { 0 };
+        self.unsent.iter().take(count).map(|at| self.rooms.events[*at].json().to_string()).collect()
+    }
+
+    pub(crate) fn acknowledge(&mut self, events: usize, ledger: &mut Ledger) {
+        if events > 0 && self.is_faulty && ledger.chance(6) {
+            self.sends_at = ledger.now + ledger.below(300);
+        } else {
+            self.unsent.drain(..events);
+        }
+    }
+
+    /// Its queue for the bridge is partly in memory. The bridge cannot find a late event that is lost there.
+    pub(crate) fn crash(&mut self, ledger: &mut Ledger) {
+        ledger.count("crashes of the homeserver");
+        self.step(ledger);
+        ledger.notes.push("the homeserver crashes".into());
+        self.up_at = ledger.now + 10 + ledger.below(300);
+        self.recent.clear();
+        let before = self.unsent.len();
+        self.unsent.retain(|at| self.rooms.events[*at].is_late || ledger.chance(30));
+        ledger.add("events lost from transactions", (before - self.unsent.len()) as u64);
+        // A slow send stays, as if a worker had it.
+        for (due, caller, _) in self.requests.extract_if(.., |it| it.1.is_some()) {
+            self.responses.extend(caller.map(|caller| (due, caller, no_answer())));
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! The bridge's process: its store, its connection to the cluster, and its crashes.
+//!
+//! Invariant: as in the real program, a turn's writes are committed before its outputs leave. A crash can come before the
+//! commit, between both, or among the outputs.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use io_sim::application::{Arrival, Link, Network, number};
+use serde_json::Value;
+use tigerchat_matrix_core::{Bridge, Failure, LinkStatus, Login, Names, Output, Store, Timing};
+
+use crate::homeserver::Homeserver;
+use crate::ledger::{Ledger, SECRET};
+
+/// Longer than the homeserver takes for a change of members. Nothing can recall a slower invitation.
+const RESTART_MS: u64 = 30;
+
+pub(crate) fn names() -> Names {
+    Names { server: "example.org".into(), prefix: "tc".into() }
+}
+
+#[derive(Debug, Default)]
+struct Memory {
+    rows: RefCell<BTreeMap<String, String>>,
+    /// The values before the uncommitted writes.
+    undo: RefCell<Vec<(String, Option<String>)>>,
+    text: RefCell<Option<String>>,
+}
+
+impl Store for Memory {
+    fn get(&self, key: &str) -> Option<String> {
+        self.rows.borrow().get(key).cloned()
+    }
+
+    fn put(&self, key: &str, value: &str) {
+        if key.contains(SECRET) || value.contains(SECRET) {
+            self.text.replace(Some(format!("{key} = {value}")));
+        }
+        self.undo.borrow_mut().push((key.into(), self.rows.borrow_mut().insert(key.into(), value.into())));
+    }
+
+    fn delete(&self, key: &str) {
+        self.undo.borrow_mut().push((key.into(), self.rows.borrow_mut().remove(key)));
+    }
+
+    fn scan(&self, from: &str, to: &str, is_descending: bool, limit: usize) -> Vec<(String, String)> {
+        let rows = self.rows.borrow();
+        let range =
+            rows.range(from.to_owned()..to.to_owned()).map(|(key, value)| (key.clone(), value.clone()));
+        if is_descending { range.rev().take(limit).collect() } else { range.take(limit).collect() }
+    }
+}
+
+impl Memory {
+    fn roll_back(&self) {
+        for (key, value) in self.undo.take().into_iter().rev() {
+            match value {
+                Some(value) => self.rows.borrow_mut().insert(key, value),
+                None => self.rows.borrow_mut().remove(&key),
+            };
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Host {
+    pub(crate) bridge: Option<Bridge>,
+    pub(crate) timing: Timing,
+    /// It crashes in one of its next turns that have outputs.
+    pub(crate) is_doomed: bool,
+    /// The results of `link`, by ticket.
+    pub(crate) linked: Vec<(u64, Result<LinkStatus, Failure>)>,
+    pub(crate) starts: u64,
+    store: Rc<Memory>,
+    link: Link,
+    starts_at: u64,
+}
+
+impl Host {
+    pub(crate) fn commit(&self) {
+        self.store.undo.take();
+    }
+
+    /// The keys of the rows that belong to links.
+    pub(crate) fn rows_of_links(&self) -> Vec<String> {
+        self.store.rows.borrow().keys().filter(|it| it.starts_with('0')).cloned().collect()
+    }
+
+    pub(crate) fn step(
+        &mut self,
+        cluster: &mut dyn Network,
+        homeserver: &mut Homeserver,
+        ledger: &mut Ledger,
+    ) {
+        let now = ledger.now;
+        if self.bridge.is_none() && now >= self.starts_at {
+            self.starts += 1;
+            self.bridge =
+                Some(Bridge::new(names(), self.timing.clone(), self.store.clone(), ledger.below(u64::MAX)));
+        }
+        let Some(bridge) = &mut self.bridge else { return };
+        let was_open = self.link.is_open;
+        while let Some(arrival) = self.link.receive(cluster, now, "demo-server:matrix") {
+            match arrival {
+                Arrival::Connected(session) => bridge.connected(now, login(&session)),
+                Arrival::Frame(frame) => bridge.receive(&frame.to_string()),
+            }
+        }
+        if was_open && !self.link.is_open {
+            bridge.disconnected();
+        }
+        for (id, response) in homeserver.take_responses(self.starts, now) {
+            bridge.answer(id, response);
+        }
+        let transaction = homeserver.transaction(now);
+        assert!(transaction.iter().all(|event| bridge.event(event)));
+        let mut outputs = Vec::from_iter(std::iter::from_fn(|| bridge.poll(now)));
+        assert_eq!(bridge.damaged_row(), None);
+        ledger.stored_text = ledger.stored_text.take().or(self.store.text.take());
+        let crashes = self.is_doomed && !outputs.is_empty() && ledger.chance(30);
+        if crashes && ledger.chance(40) {
+            return self.crash(cluster, ledger);
+        }
+        self.commit();
+        if crashes {
+            outputs.truncate(ledger.below(outputs.len() as u64 + 2) as usize);
+        } else {
+            homeserver.acknowledge(transaction.len(), ledger);
+        }
+        outputs.into_iter().for_each(|output| self.carry_out(output, cluster, homeserver, ledger));
+        if crashes {
+            self.crash(cluster, ledger);
+        }
+    }
+
+    fn carry_out(
+        &mut self,
+        output: Output,
+        cluster: &mut dyn Network,
+        homeserver: &mut Homeserver,
+        ledger: &mut Ledger,
+    ) {
+        match output {
+            Output::Chat(frame) => {
+                self.link.send(cluster, &serde_json::from_str(&frame).expect("it is JSON"))
+            }
+            Output::Matrix(id, request) => homeserver.submit((self.starts, id), request, ledger),
+            Output::Reconnect => self.link.close(cluster, ledger.now),
+            Output::Linked(ticket, result) => self.linked.push((ticket, result)),
+            Output::Report(room, report) => {
+                ledger.notes.push(format!("the bridge reports for {room}: {report:?}"));
+                ledger.reports.push(report);
+            }
+        }
+    }
+
+    fn crash(&mut self, cluster: &mut dyn Network, ledger: &mut Ledger) {
+        ledger.count("crashes of the bridge");
+        ledger.notes.push("the bridge crashes".into());
+        self.store.roll_back();
+        let longest = if ledger.chance(25) { 1_000 } else { 60 };
+        (self.bridge, self.is_doomed, self.starts_at) =
+            (None, false, ledger.now + RESTART_MS + ledger.below(longest));
+        self.link.close(cluster, self.starts_at);
+    }
+}
+
+fn login(session: &Value) -> Login {
+    let text = |name| session[name].as_str().expect("`connect` has it").to_owned();
+    let body_max = number(&session["limits"]["body"]) as usize;
+    Login { cluster: text("cluster"), user: text("user"), body_max, time: number(&session["server_time"]) }
+}

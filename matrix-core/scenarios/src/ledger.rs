@@ -1,0 +1,110 @@
+//! What a run has done, for the checkers and the report, and its random numbers.
+
+use std::collections::BTreeMap;
+
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
+use serde_json::Value;
+use tigerchat_matrix_core::Report;
+
+/// Every text and every emoji has it.
+pub(crate) const SECRET: &str = "secret-";
+/// A private room, an open one, and one that is never linked.
+pub(crate) const ROOMS: [&str; 3] = ["team", "lobby", "board"];
+pub(crate) const TEAM: usize = 0;
+pub(crate) const LOBBY: usize = 1;
+pub(crate) const BOARD: usize = 2;
+
+/// The text of a message or an edit.
+#[derive(Debug)]
+pub(crate) struct Draft {
+    pub(crate) room: usize,
+    pub(crate) author: String,
+    pub(crate) is_from_matrix: bool,
+    pub(crate) is_edit: bool,
+    /// Whether its room had a link when it was written.
+    pub(crate) is_linked: bool,
+    /// It was written after all faults, so it must arrive in any run.
+    pub(crate) is_calm: bool,
+}
+
+/// An answered write, after which a Matrix user is a member of the private room, or is not.
+#[derive(Debug)]
+pub(crate) struct Membership {
+    pub(crate) user: String,
+    pub(crate) is_member: bool,
+    pub(crate) seq: u64,
+    pub(crate) asked_at: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Ledger {
+    pub(crate) now: u64,
+    pub(crate) drafts: Vec<Draft>,
+    pub(crate) memberships: Vec<Membership>,
+    pub(crate) reports: Vec<Report>,
+    /// By room: whether retention, a restore or the end of a link may have kept something from crossing.
+    pub(crate) has_losses: [bool; 3],
+    pub(crate) was_restored: bool,
+    pub(crate) has_retention: bool,
+    /// A row of the bridge's store that had a text.
+    pub(crate) stored_text: Option<String>,
+    pub(crate) counts: BTreeMap<&'static str, u64>,
+    pub(crate) notes: Vec<String>,
+    random: ChaCha8Rng,
+}
+
+impl Ledger {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self {
+            now: 0,
+            drafts: Vec::new(),
+            memberships: Vec::new(),
+            reports: Vec::new(),
+            has_losses: [false; 3],
+            was_restored: false,
+            has_retention: false,
+            stored_text: None,
+            counts: BTreeMap::new(),
+            notes: Vec::new(),
+            random: ChaCha8Rng::seed_from_u64(seed),
+        }
+    }
+
+    pub(crate) fn below(&mut self, limit: u64) -> u64 {
+        self.random.next_u64() % limit
+    }
+
+    pub(crate) fn chance(&mut self, percent: u64) -> bool {
+        self.below(100) < percent
+    }
+
+    pub(crate) fn pick<T: Clone>(&mut self, items: &[T]) -> Option<T> {
+        items.get(self.below(items.len().max(1) as u64) as usize).cloned()
+    }
+
+    /// One of the last few, so that actions meet.
+    pub(crate) fn recent<T: Clone>(&mut self, items: &[T]) -> Option<T> {
+        self.pick(&items[items.len().saturating_sub(5)..])
+    }
+
+    pub(crate) fn count(&mut self, name: &'static str) {
+        self.add(name, 1);
+    }
+
+    pub(crate) fn add(&mut self, name: &'static str, count: u64) {
+        *self.counts.entry(name).or_default() += count;
+    }
+
+    /// Returns its text.
+    pub(crate) fn draft(&mut self, draft: Draft) -> String {
+        self.count("drafts");
+        self.drafts.push(draft);
+        format!("{SECRET}{}", self.drafts.len() - 1)
+    }
+}
+
+/// The number of the draft that a text ends with.
+pub(crate) fn draft_in(text: &Value) -> Option<usize> {
+    text.as_str()?.rsplit_once(SECRET)?.1.parse().ok()
+}

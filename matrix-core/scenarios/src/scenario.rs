@@ -1,0 +1,280 @@
+//! The course of a scenario: the links, random actions and faults, a calm round, and the audit.
+
+use std::collections::BTreeMap;
+
+use io_sim::application::{Application, Network, Violation, number};
+use serde_json::{Value, json};
+use tigerchat_matrix_core::Timing;
+
+use crate::actions::{ADMIN, CHAT_USERS, MATRIX_USERS};
+use crate::backend::{Answered, Backend};
+use crate::checkers::{self, Audit, Verdict};
+use crate::homeserver::Homeserver;
+use crate::homeserver::rooms::{Event, LEVELS};
+use crate::host::{Host, names};
+use crate::ledger::{BOARD, LOBBY, Ledger, Membership, ROOMS, TEAM};
+
+const ACTIONS: u32 = 160;
+const CALM_PHASE_MS: u64 = 60_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Phase {
+    Linking,
+    Actions,
+    Healing,
+    /// One user on each side writes to each room.
+    Greeting,
+    Audit,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LinkState {
+    None,
+    /// With the start of the bridge that has the order, or zero.
+    Wanted(u64),
+    Linked,
+    Deleted,
+}
+
+#[derive(Debug)]
+pub(crate) struct Scenario {
+    pub(crate) ledger: Ledger,
+    pub(crate) backend: Backend,
+    pub(crate) host: Host,
+    pub(crate) homeserver: Homeserver,
+    /// By room, as is the next. The last is in use.
+    pub(crate) matrix_rooms: [Vec<String>; 3],
+    pub(crate) links: [LinkState; 3],
+    /// The open room links to an existing Matrix room.
+    pub(crate) adopts: bool,
+    /// The open room may be unlinked, deleted or upgraded.
+    pub(crate) is_eventful: bool,
+    /// Events of another server that arrive at these times.
+    pub(crate) on_the_way: Vec<(u64, Event)>,
+    pub(crate) phase: Phase,
+    pub(crate) audits: [Audit; 3],
+    /// The time of the next action, or the deadline of a calm phase.
+    due: u64,
+    pace: u64,
+    actions_left: u32,
+    /// A number that changes with either side, and when it last did.
+    activity: (u64, u64),
+}
+
+impl Scenario {
+    pub(crate) fn new(seed: u64) -> Self {
+        let (mut ledger, mut host) = (Ledger::new(seed), Host::default());
+        let (compare, page) = (500 + 700 * ledger.below(2), 2 + ledger.below(12) as usize);
+        host.timing =
+            Timing { scan: 400, compare, probe: 250, pause_max: 250, timeout: 3_000, hold: 60_000, page };
+        ledger.has_retention = ledger.chance(15);
+        ledger.has_losses = [ledger.has_retention; 3];
+        let mut it = Self {
+            backend: Backend::default(),
+            host,
+            homeserver: Homeserver::default(),
+            matrix_rooms: Default::default(),
+            links: [LinkState::Wanted(0), LinkState::Wanted(0), LinkState::None],
+            adopts: ledger.chance(50),
+            is_eventful: ledger.chance(30),
+            on_the_way: Vec::new(),
+            phase: Phase::Linking,
+            audits: Default::default(),
+            due: CALM_PHASE_MS,
+            pace: 30 << ledger.below(3),
+            actions_left: ACTIONS,
+            activity: (0, 0),
+            ledger,
+        };
+        it.create_rooms();
+        it
+    }
+
+    fn create_rooms(&mut self) {
+        let retain_bytes = if self.ledger.has_retention { 200 } else { 0 };
+        for (room, kind) in ROOMS.into_iter().zip(["private", "open", "open"]) {
+            let mut members = vec![json!(CHAT_USERS[1])];
+            if kind == "private" {
+                members
+                    .extend([json!(MATRIX_USERS[0]), json!({"user": MATRIX_USERS[2], "role": "moderator"})]);
+            }
+            let settings =
+                json!({"room": room, "kind": kind, "members": members, "retain_bytes": retain_bytes});
+            self.backend.write(0, Some(CHAT_USERS[0]), "room_create", settings);
+        }
+        for room in [BOARD].into_iter().chain(self.adopts.then_some(LOBBY)) {
+            let id = self.create_matrix_room();
+            self.homeserver.rooms.store(Event::member(&id, MATRIX_USERS[1], MATRIX_USERS[1], "join"));
+            self.matrix_rooms[room].push(id);
+        }
+        let (bot, board) = (names().bot(), self.matrix_room(BOARD));
+        self.homeserver.rooms.store(Event::member(&board, &bot, &bot, "join"));
+    }
+
+    /// A public room of a Matrix user, in which the bot has the power that it needs.
+    pub(crate) fn create_matrix_room(&mut self) -> String {
+        let levels = json!({"kick": 50, "ban": 50, "redact": 50, "state_default": 50});
+        let rooms = &mut self.homeserver.rooms;
+        let id = rooms.create(ADMIN, 11 + self.ledger.below(2), levels, "public");
+        let mut levels = rooms.content(&id, LEVELS, "");
+        levels["users"][names().bot()] = 75.into();
+        rooms.store(Event::state(&id, ADMIN, LEVELS, "", levels));
+        id
+    }
+
+    pub(crate) fn matrix_room(&self, room: usize) -> String {
+        self.matrix_rooms[room].last().cloned().unwrap_or_default()
+    }
+
+    /// Repeats `link` until it has succeeded, as an operator would.
+    fn order_links(&mut self) {
+        for (ticket, result) in std::mem::take(&mut self.host.linked) {
+            let room = ticket as usize;
+            self.links[room] = result.as_ref().map_or(LinkState::Wanted(0), |_| LinkState::Linked);
+            let is_new = |id: &String| self.matrix_rooms[room].last() != Some(id);
+            self.matrix_rooms[room].extend(result.ok().map(|it| it.matrix_room).filter(is_new));
+        }
+        for room in [TEAM, LOBBY] {
+            let to = (room == LOBBY && self.adopts).then(|| self.matrix_room(room));
+            let is_due = matches!(self.links[room], LinkState::Wanted(start) if start != self.host.starts);
+            if let Some(bridge) = self.host.bridge.as_mut().filter(|_| is_due && self.backend.is_idle()) {
+                bridge.link(room as u64, ROOMS[room], to.as_deref());
+                self.links[room] = LinkState::Wanted(self.host.starts);
+            }
+        }
+    }
+
+    fn on_answer(&mut self, ((command, asked_at), frame): Answered) {
+        for method in ["member_set", "member_remove"] {
+            let (asked, seq) = (&command[method], number(&frame[method]["seq"]));
+            if asked["room"] == ROOMS[TEAM] && seq > 0 && asked.get("muted").is_none() {
+                let user = asked["user"].as_str().expect("it has one").into();
+                let is_member = method == "member_set" && asked["role"] != "banned";
+                self.ledger.memberships.push(Membership { user, is_member, seq, asked_at });
+            }
+        }
+        let query = ["history", "members", "room_info"].into_iter().find(|it| command[it].is_object());
+        let Some(method) = query else { return };
+        let room = ROOMS.iter().position(|it| command[method]["room"] == *it).expect("it has one");
+        if let Some(from) = self.audits[room].take(method, &command[method], &frame) {
+            let mut next = command[method].clone();
+            next["from"] = from.into();
+            self.backend.call(self.ledger.now, None, method, next);
+        }
+    }
+
+    /// Whether nothing has changed for longer than the bridge's periods.
+    fn is_at_rest(&mut self) -> bool {
+        let now = self.ledger.now;
+        let links = self.host.bridge.as_ref().map(|it| it.links(now));
+        let is_done = links.is_some_and(|it| it.iter().all(|it| it.state == "up" || it.state == "blocked"));
+        let is_busy =
+            !(self.backend.is_idle() && self.homeserver.is_idle() && self.on_the_way.is_empty() && is_done);
+        let activity = self.backend.entries_read + self.homeserver.rooms.events.len() as u64;
+        if is_busy
+            || activity != self.activity.0
+            || self.links.iter().any(|it| matches!(it, LinkState::Wanted(_)))
+        {
+            self.activity = (activity, now);
+        }
+        let is_quiet = |it: &tigerchat_matrix_core::LinkStatus| it.lag_ms == 0 && it.state == "up";
+        now > self.activity.1 + self.host.timing.compare + 200
+            && self.host.bridge.as_ref().is_some_and(|it| it.links(now).iter().all(is_quiet))
+    }
+
+    /// Begins the next phase once all is done.
+    fn advance(&mut self) -> Verdict<bool> {
+        let now = self.ledger.now;
+        let is_done = match self.phase {
+            Phase::Linking => self.links[..BOARD] == [LinkState::Linked; 2],
+            Phase::Audit => self.backend.is_idle(),
+            _ => now.is_multiple_of(20) && self.is_at_rest(),
+        };
+        if !is_done {
+            let links = || self.host.bridge.as_ref().map(|it| it.links(now));
+            return checkers::check_progress(now < self.due, || format!("{:?}: {:?}", self.phase, links()))
+                .and(Ok(false));
+        }
+        (self.due, self.activity.1) = (now + CALM_PHASE_MS, now);
+        match self.phase {
+            Phase::Linking => (self.phase, self.due, self.homeserver.is_faulty) = (Phase::Actions, now, true),
+            Phase::Healing => {
+                self.phase = Phase::Greeting;
+                self.greet();
+            }
+            Phase::Greeting => {
+                self.phase = Phase::Audit;
+                ROOMS.into_iter().for_each(|room| self.audit(room));
+            }
+            _ => return checkers::finish(self).and(Ok(true)),
+        }
+        Ok(false)
+    }
+
+    fn audit(&mut self, room: &str) {
+        let page = |current| json!({"from": 1, "limit": 200, "current": current});
+        for (method, mut members) in [
+            ("history", page(false)),
+            ("history", page(true)),
+            ("members", json!({})),
+            ("room_info", json!({})),
+        ] {
+            (members["room"], members["consistency"]) = (room.into(), Value::from("linearizable"));
+            self.backend.call(self.ledger.now, None, method, members);
+        }
+    }
+
+    fn heal(&mut self) {
+        (self.phase, self.due) = (Phase::Healing, self.ledger.now + CALM_PHASE_MS);
+        (self.homeserver.is_faulty, self.host.is_doomed) = (false, false);
+        for room in ROOMS {
+            self.backend.write(
+                self.ledger.now,
+                None,
+                "room_update",
+                json!({"room": room, "retain_bytes": 0}),
+            );
+        }
+    }
+}
+
+impl Application for Scenario {
+    fn tick(&mut self, cluster: &mut dyn Network, now: u64) -> Result<bool, Violation> {
+        self.ledger.now = now;
+        if let Some(answered) = self.backend.step(cluster, now) {
+            self.on_answer(answered);
+        }
+        self.receive_federated();
+        self.homeserver.step(&mut self.ledger);
+        self.order_links();
+        self.host.step(cluster, &mut self.homeserver, &mut self.ledger);
+        if self.phase != Phase::Actions {
+            return self.advance();
+        } else if self.actions_left == 0 {
+            self.heal();
+        } else if now >= self.due {
+            (self.actions_left, self.due) = (self.actions_left - 1, now + self.ledger.below(self.pace));
+            self.act();
+        }
+        Ok(false)
+    }
+
+    fn progress(&self) -> u32 {
+        100 - (100 * self.actions_left).div_ceil(ACTIONS)
+    }
+
+    fn on_restore(&mut self) {
+        self.ledger.count("restores of the cluster");
+        (self.ledger.was_restored, self.ledger.has_losses) = (true, [true; 3]);
+        self.backend.on_restore();
+        self.homeserver.forget_limits();
+    }
+
+    fn counts(&self) -> &BTreeMap<&'static str, u64> {
+        &self.ledger.counts
+    }
+
+    fn take_notes(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.ledger.notes)
+    }
+}

@@ -1,0 +1,248 @@
+//! The commands that the bridge sends to the cluster, and the parts of their replies that it reads.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+
+use crate::failure::{Code, Failure, Result};
+use crate::links::Context;
+use crate::shared::Port;
+
+pub(crate) const FORBIDDEN: u32 = 10006;
+pub(crate) const RATE_LIMITED: u32 = 11013;
+pub(crate) const SLOW_MODE: u32 = 11018;
+pub(crate) const KEY_CONFLICT: u32 = 13002;
+pub(crate) const KEY_TOO_OLD: u32 = 13003;
+pub(crate) const KEY_FROM_FUTURE: u32 = 13004;
+pub(crate) const EXPECTATION_FAILED: u32 = 13005;
+const BANNED: u32 = 13011;
+pub(crate) const POSITION_GONE: u32 = 14001;
+pub(crate) const POSITION_AHEAD: u32 = 14003;
+pub(crate) const PARENT_UNKNOWN: u32 = 15003;
+
+pub(crate) const MESSAGE: u8 = 1;
+pub(crate) const ERASURE: u8 = 2;
+pub(crate) const EDIT: u8 = 3;
+pub(crate) const REACTION: u8 = 4;
+pub(crate) const MEMBER: u8 = 5;
+pub(crate) const SETTINGS: u8 = 6;
+
+/// A head that no room has. A command that expects it shows the token's rights, and changes nothing.
+const IMPOSSIBLE_HEAD: u64 = 1 << 52;
+
+impl Failure {
+    pub(crate) fn is_room_gone(&self) -> bool {
+        matches!(self.code, 13001 | 14002 | 14009)
+    }
+
+    /// Whether the cluster has refused for a cause in this user or this command, which therefore must not stop the room.
+    pub(crate) fn is_verdict(&self) -> bool {
+        let is_input = matches!(self.code, 10001 | 11001 | 11002 | 14001 | 14003 | 15003 | 15006);
+        let is_limit = matches!(self.code, 11010 | 11014..=11017);
+        is_input || is_limit || matches!(self.code, FORBIDDEN | 13007..=13009 | 13011..=13015 | 13017..=13019)
+    }
+}
+
+/// `None` in place of the cluster's verdict.
+pub(crate) fn unless_denied<T>(result: Result<T>) -> Result<Option<T>> {
+    result.map(Some).or_else(|failure| if failure.is_verdict() { Ok(None) } else { Err(failure) })
+}
+
+/// A 64-bit number in either of its forms, or zero.
+pub(crate) fn number_in(value: &Value) -> u64 {
+    value.as_u64().or_else(|| value.as_str()?.parse().ok()).unwrap_or(0)
+}
+
+pub(crate) fn number<'de, D: Deserializer<'de>>(from: D) -> core::result::Result<u64, D::Error> {
+    Value::deserialize(from).map(|it| number_in(&it))
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Entry {
+    #[serde(deserialize_with = "number")]
+    pub(crate) seq: u64,
+    /// Unix nanoseconds.
+    #[serde(deserialize_with = "number")]
+    pub(crate) time: u64,
+    #[serde(deserialize_with = "number")]
+    pub(crate) parent: u64,
+    pub(crate) kind: u8,
+    pub(crate) author: String,
+    pub(crate) key: String,
+    pub(crate) chain: String,
+    pub(crate) erased: bool,
+    pub(crate) origin: Value,
+    pub(crate) reactions: Vec<Reaction>,
+    body: Option<Box<RawValue>>,
+}
+
+impl Entry {
+    pub(crate) fn json(&self) -> &str {
+        self.body.as_deref().map_or("null", RawValue::get)
+    }
+
+    pub(crate) fn body(&self) -> Value {
+        serde_json::from_str(self.json()).unwrap_or_default()
+    }
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Reaction {
+    pub(crate) emoji: String,
+    pub(crate) own: bool,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Page {
+    #[serde(deserialize_with = "number")]
+    pub(crate) first: u64,
+    #[serde(deserialize_with = "number")]
+    pub(crate) head: u64,
+    pub(crate) chain: String,
+    pub(crate) messages: Vec<Entry>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Commit {
+    #[serde(deserialize_with = "number")]
+    pub(crate) seq: u64,
+    pub(crate) chain: String,
+    pub(crate) duplicate: bool,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct RoomInfo {
+    pub(crate) kind: String,
+    pub(crate) title: String,
+    pub(crate) encrypted: bool,
+    #[serde(deserialize_with = "number")]
+    pub(crate) epoch: u64,
+}
+
+/// A user's role and mute in a room.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Standing {
+    pub(crate) user: String,
+    pub(crate) role: String,
+    pub(crate) muted: bool,
+    #[serde(deserialize_with = "number")]
+    pub(crate) muted_until: u64,
+}
+
+impl Standing {
+    pub(crate) fn is_member(&self) -> bool {
+        matches!(&*self.role, "reader" | "member" | "moderator" | "owner")
+    }
+
+    pub(crate) fn is_banned(&self) -> bool {
+        self.role == "banned"
+    }
+}
+
+impl Port {
+    pub(crate) async fn ask<T: DeserializeOwned>(
+        &self,
+        user: Option<&str>,
+        method: &str,
+        members: Value,
+    ) -> Result<T> {
+        let frame = self.send_command(json!({"as": user, method: members})).await?;
+        let parts: Option<BTreeMap<String, &RawValue>> = serde_json::from_str(&frame).ok();
+        let result = parts.and_then(|parts| serde_json::from_str(parts.get(method)?.get()).ok());
+        result.ok_or_else(|| Code::ClusterUnavailable.failure(format_args!("expected a reply to {method}")))
+    }
+
+    /// Fails unless the token may write and manage in the room.
+    pub(crate) async fn check_rights(&self, room: &str) -> Result {
+        let publish = json!({"room": room, "expect_seq": IMPOSSIBLE_HEAD, "body": ""});
+        let update = json!({"room": room, "expect_seq": IMPOSSIBLE_HEAD, "slow_mode": 0});
+        for (method, members) in [("publish", publish), ("room_update", update)] {
+            match self.ask::<Value>(None, method, members).await {
+                Err(failure) if failure.code == FORBIDDEN => {
+                    let message = "the bridge's token needs `read`, `write` and `manage` for the room".into();
+                    return Err(Failure { message, ..failure });
+                }
+                Err(failure) if failure.temporary => return Err(failure),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Context {
+    /// A command for the linked room, and for no later room of its name.
+    pub(crate) async fn command<T: DeserializeOwned>(
+        &self,
+        user: Option<&str>,
+        method: &str,
+        mut members: Value,
+    ) -> Result<T> {
+        (members["room"], members["epoch"]) = (self.link.room.clone().into(), self.link.epoch.into());
+        self.ask(user, method, members).await
+    }
+
+    pub(crate) async fn history(&self, user: Option<&str>, mut members: Value) -> Result<Page> {
+        members["consistency"] = "linearizable".into();
+        self.command(user, "history", members).await
+    }
+
+    pub(crate) async fn entries_from(&self, from: u64) -> Result<Page> {
+        self.history(None, json!({"from": from, "limit": self.timing.page})).await
+    }
+
+    /// `None` if it has expired, or is beyond the head.
+    pub(crate) async fn entry(&self, seq: u64) -> Result<Option<Entry>> {
+        match self.history(None, json!({"from": seq, "limit": 1})).await {
+            Err(failure) if matches!(failure.code, POSITION_GONE | POSITION_AHEAD) => Ok(None),
+            page => Ok(page?.messages.pop().filter(|it| it.seq == seq)),
+        }
+    }
+
+    pub(crate) async fn room_info(&self) -> Result<RoomInfo> {
+        self.command(None, "room_info", json!({"consistency": "linearizable"})).await
+    }
+
+    pub(crate) async fn standing(&self, user: &str) -> Result<Standing> {
+        match self.command(Some(user), "room_info", json!({"consistency": "linearizable"})).await {
+            Err(failure) if failure.code == BANNED => {
+                Ok(Standing { role: "banned".into(), ..Standing::default() })
+            }
+            Err(failure) if failure.code == FORBIDDEN => Err(failure),
+            standing => Ok(unless_denied(standing)?.unwrap_or_default()),
+        }
+    }
+
+    /// Passes each listed user to `visit`: members, and banned and muted users.
+    pub(crate) async fn visit_members(&self, mut visit: impl FnMut(Standing)) -> Result {
+        #[derive(Deserialize)]
+        struct Members {
+            members: Vec<Standing>,
+            more: bool,
+        }
+
+        let mut after = None;
+        loop {
+            let query =
+                json!({"room": self.link.room, "after": after, "limit": 1000, "consistency": "linearizable"});
+            let Members { members, more } = self.ask(None, "members", query).await?;
+            after = members.last().map(|it| it.user.clone()).filter(|_| more);
+            members.into_iter().for_each(&mut visit);
+            if after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+}

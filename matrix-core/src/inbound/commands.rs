@@ -1,0 +1,209 @@
+//! Executing a Matrix event's commands exactly once, as its sender.
+//!
+//! Invariant: an intent is stored before the first command. An entry with one of the bridge's keys thus has a mapping or an
+//! intent, or else its event has been given up, and the entry is erased.
+
+use alloc::format;
+use alloc::string::String;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::chat::{
+    Commit, Entry, FORBIDDEN, KEY_CONFLICT, KEY_FROM_FUTURE, KEY_TOO_OLD, POSITION_AHEAD, POSITION_GONE,
+    REACTION, SLOW_MODE, unless_denied,
+};
+use crate::failure::{Failure, Result, unless_refused};
+use crate::keys::Key;
+use crate::links::Context;
+use crate::links::mappings::Mapping;
+use crate::matrix::event::Event;
+use crate::output::{Direction, Report};
+use crate::store::{Table, ordered};
+
+/// The longest wait for slow mode, and the slack in judging a sender's pace, in milliseconds.
+const SLOW_MODE_WAIT_MAX: u64 = 60_000;
+const SLOW_MODE_SLACK: u64 = 500;
+const SENDERS_REMEMBERED: usize = 1_000;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Intent {
+    /// The time of its keys.
+    time: u64,
+    /// No earlier entry has one of them.
+    from: u64,
+    /// For the entry that it makes, without the chain value.
+    mapping: Option<Mapping>,
+    /// Once it is stored, the event is not tried again.
+    refusal: Option<Failure>,
+}
+
+#[derive(Debug)]
+pub(super) struct Command<'a> {
+    pub(super) method: &'a str,
+    pub(super) members: Value,
+    /// Each command of an event has its own.
+    pub(super) part: u8,
+    /// If its entry stands for the event.
+    pub(super) mapping: Option<Mapping>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Done,
+    /// It asked for what was already so.
+    Unchanged,
+    Refused(Failure),
+}
+
+fn intents(cx: &Context) -> Table<'_, Intent> {
+    cx.table("intents")
+}
+
+fn key_of(event: &Event) -> String {
+    ordered(Key::event_of(&event.id))
+}
+
+/// Whether the bridge has made this entry for a Matrix user. Nobody else has both such a name and such a key.
+pub(crate) fn is_ours(cx: &Context, entry: &Entry) -> bool {
+    cx.names.is_matrix_user(&entry.author) && Key::parse(&entry.key).is_some_and(|it| it.tag == cx.tag)
+}
+
+/// Takes one of the bridge's own messages, edits or reactions from the room's log.
+pub(crate) async fn recognize(cx: &Context, entry: &Entry) -> Result {
+    let is_removal = entry.kind == REACTION && entry.body()["remove"] == true;
+    let key = Key::parse(&entry.key).expect("it is ours");
+    let intent =
+        intents(cx).get(&ordered(key.event)).filter(|it| it.time == key.time && it.refusal.is_none());
+    if let Some(mapping) = intent.and_then(|it| it.mapping) {
+        cx.add_mapping(entry.seq, Mapping { chain: entry.chain.clone(), ..mapping });
+    } else if cx.mapping(entry.seq).is_none() && !entry.erased && !is_removal {
+        unless_denied(cx.command::<Value>(None, "erase", json!({"seq": entry.seq})).await)?;
+    }
+    Ok(())
+}
+
+/// After a restore, an intent's entry may have any position from the link's on.
+pub(crate) fn search_from_start(cx: &Context) {
+    for (key, intent) in intents(cx).from("", usize::MAX) {
+        intents(cx).put(&key, &Intent { from: intent.from.min(cx.record().next), ..intent });
+    }
+}
+
+pub(super) fn finish(cx: &Context, event: &Event) {
+    if intents(cx).get(&key_of(event)).is_some() {
+        intents(cx).delete(&key_of(event));
+    }
+}
+
+pub(super) async fn execute(cx: &Context, event: &Event, command: Command<'_>) -> Result<Outcome> {
+    let Command { method, mut members, part, mapping } = command;
+    let earlier = intents(cx).get(&key_of(event));
+    if let Some(refusal) = earlier.as_ref().and_then(|it| it.refusal.clone()) {
+        return Ok(Outcome::Refused(refusal));
+    }
+    let (time, from) = earlier.as_ref().map_or((cx.unix(), cx.link.head.get() + 1), |it| (it.time, it.from));
+    intents(cx).put(&key_of(event), &Intent { time, from, mapping: mapping.clone(), refusal: None });
+    let key = Key { time, tag: cx.tag, event: Key::event_of(&event.id), part }.text();
+    members["key"] = key.clone().into();
+    let failure = match cx.command::<Commit>(Some(&event.sender), method, members).await {
+        Ok(commit) if !commit.duplicate => return Ok(done(cx, event, mapping, commit.seq, commit.chain)),
+        Ok(_) => None,
+        Err(failure) if is_final(cx, event, &failure) => Some(failure),
+        Err(failure) => return Err(failure),
+    };
+    // Neither a duplicate nor a refusal tells whether an earlier attempt was committed.
+    if mapping.is_some()
+        && earlier.is_some()
+        && let Some(entry) = search(cx, &key, from).await?
+    {
+        return Ok(done(cx, event, mapping, entry.seq, entry.chain));
+    }
+    match failure {
+        None | Some(Failure { code: KEY_CONFLICT, .. }) => Ok(Outcome::Unchanged),
+        Some(failure @ Failure { code: KEY_TOO_OLD | KEY_FROM_FUTURE, .. }) => {
+            finish(cx, event);
+            Err(Failure { temporary: true, ..failure })
+        }
+        Some(failure) => {
+            if failure.code == FORBIDDEN {
+                cx.check_rights(&cx.link.room).await?;
+            }
+            Ok(Outcome::Refused(failure))
+        }
+    }
+}
+
+fn is_final(cx: &Context, event: &Event, failure: &Failure) -> bool {
+    match failure.code {
+        KEY_CONFLICT | KEY_TOO_OLD | KEY_FROM_FUTURE => true,
+        // A backlog arrives faster than it was written, which is not its sender's fault.
+        SLOW_MODE => {
+            let last = cx.link.last_messages.borrow().get(&event.sender).copied();
+            let was_too_fast = last.is_some_and(|(written, published)| {
+                let pause = failure.retry_after_ms + (cx.now() - published);
+                event.time().saturating_sub(written).saturating_add(SLOW_MODE_SLACK) < pause
+            });
+            was_too_fast || failure.retry_after_ms > SLOW_MODE_WAIT_MAX
+        }
+        _ => failure.is_verdict(),
+    }
+}
+
+fn done(cx: &Context, event: &Event, mapping: Option<Mapping>, seq: u64, chain: String) -> Outcome {
+    cx.link.note_head(seq);
+    let Some(mapping) = mapping else { return Outcome::Done };
+    if mapping.kind == crate::chat::MESSAGE {
+        let mut last = cx.link.last_messages.borrow_mut();
+        if last.len() >= SENDERS_REMEMBERED {
+            last.clear();
+        }
+        last.insert(event.sender.clone(), (event.time(), cx.now()));
+    }
+    cx.add_mapping(seq, Mapping { chain, ..mapping });
+    Outcome::Done
+}
+
+async fn search(cx: &Context, key: &str, mut from: u64) -> Result<Option<Entry>> {
+    loop {
+        let page = match cx.entries_from(from).await {
+            Err(Failure { code: POSITION_GONE, seq, .. }) => {
+                from = seq;
+                continue;
+            }
+            Err(Failure { code: POSITION_AHEAD, .. }) => return Ok(None),
+            page => page?,
+        };
+        let Some(last) = page.messages.last().map(|it| it.seq) else { return Ok(None) };
+        match page.messages.into_iter().find(|it| it.key == key) {
+            None if last < page.head => from = last + 1,
+            found => return Ok(found),
+        }
+    }
+}
+
+/// Tells the Matrix room of a refusal. With `redacts`, it also removes the event, which TigerChat's users do not see.
+pub(super) async fn refuse(
+    cx: &Context,
+    event: &Event,
+    what: &str,
+    failure: Failure,
+    redacts: bool,
+) -> Result {
+    // The other task may have found an earlier attempt's entry meanwhile.
+    if cx.mapping_of(&event.id).is_some() {
+        return Ok(());
+    }
+    if let Some(intent) = intents(cx).get(&key_of(event)).filter(|_| redacts) {
+        intents(cx).put(&key_of(event), &Intent { refusal: Some(failure.clone()), ..intent });
+    }
+    let (room, text) =
+        (cx.matrix_room(), format!("TigerChat has refused {what} of {}: {failure}", event.sender));
+    unless_refused(cx.notify(&room, &event.id, &text).await)?;
+    cx.totals.borrow_mut().refused[Direction::FromMatrix as usize] += 1;
+    cx.report(Report::Refused(event.id.clone(), failure));
+    if redacts {
+        unless_refused(cx.redact(&room, &event.id).await)?;
+    }
+    Ok(())
+}

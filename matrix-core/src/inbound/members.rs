@@ -1,0 +1,143 @@
+//! Memberships, power levels and display names on their way to TigerChat.
+//!
+//! Invariant: each change is a command of the user who made it, so nobody can lift their own ban or mute by leaving.
+
+use alloc::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use super::commands::{self, Command, Outcome, refuse};
+use crate::chat::{RATE_LIMITED, unless_denied};
+use crate::failure::Result;
+use crate::links::{Context, Link};
+use crate::matrix::event::{Event, is_present};
+use crate::matrix::state::{MODERATOR, user_level};
+use crate::outbound::members::{Cause, schedule};
+use crate::shared::Shared;
+use crate::text;
+
+/// The most users whose roles one event changes.
+const LEVEL_CHANGES_MAX: u8 = 100;
+
+/// Has anyone who enters a private room looked at. Even the bot's own invitation can arrive after their removal.
+pub(super) fn doubt_entry(shared: &Shared, link: &Link, event: &Event) {
+    let entering =
+        event.membership().filter(|(user, it)| is_present(it) && shared.names.is_matrix_user(user));
+    if let Some((user, _)) = entering.filter(|_| link.record().is_private) {
+        schedule(shared, link, user, Cause::Doubt);
+    }
+}
+
+async fn execute(cx: &Context, event: &Event, method: &str, members: Value, part: u8) -> Result<Outcome> {
+    commands::execute(cx, event, Command { method, members, part, mapping: None }).await
+}
+
+pub(super) async fn membership(cx: &Context, event: &Event) -> Result {
+    let Some((id, membership)) = event.membership() else { return Ok(()) };
+    let Some(user) = cx.names.name_of(id) else {
+        cx.compare_soon();
+        return Ok(());
+    };
+    match membership {
+        "join" if id == event.sender => join(cx, event).await,
+        "leave" if id == event.sender => {
+            if cx.standing(id).await?.is_member() {
+                execute(cx, event, "member_remove", json!({"user": id}), 0).await?;
+            }
+            Ok(())
+        }
+        "leave" | "ban" => moderate(cx, event, &user, membership == "ban").await,
+        _ => Ok(()),
+    }
+}
+
+async fn join(cx: &Context, event: &Event) -> Result {
+    let (user, is_new) = (&event.sender, event.previous()["membership"] != "join");
+    let standing = cx.standing(user).await?;
+    if standing.is_banned() || standing.muted {
+        schedule(cx, &cx.link, user, Cause::Doubt);
+    }
+    if !standing.is_member() && (standing.is_banned() || cx.record().is_private) {
+        return Ok(());
+    }
+    if is_new || event.previous()["displayname"] != event.content()["displayname"] {
+        set_name(cx, user, event.content()).await?;
+    }
+    if is_new && !standing.is_member() {
+        match execute(cx, event, "member_set", json!({"user": user}), 0).await {
+            // One user's coming and going must not hold the room up. A comparison adds them later.
+            Err(failure) if failure.code == RATE_LIMITED => {}
+            result => drop(result?),
+        }
+    }
+    Ok(())
+}
+
+pub(crate) async fn set_name(cx: &Context, user: &str, member: &Value) -> Result {
+    let name = text::profile_name(member["displayname"].as_str().unwrap_or_default());
+    unless_denied(cx.ask::<Value>(None, "user_set", json!({"user": user, "name": name})).await).map(drop)
+}
+
+/// A kick, a ban, or the end of a ban.
+async fn moderate(cx: &Context, event: &Event, user: &str, is_ban: bool) -> Result {
+    let (standing, is_unban) = (cx.standing(user).await?, event.previous()["membership"] == "ban");
+    let outcome = if is_ban {
+        execute(cx, event, "member_set", json!({"user": user, "role": "banned"}), 0).await?
+    } else if standing.is_banned() == is_unban && (is_unban || standing.is_member()) {
+        execute(cx, event, "member_remove", json!({"user": user}), 0).await?
+    } else {
+        Outcome::Unchanged
+    };
+    let is_created = cx.record().is_created;
+    match outcome {
+        Outcome::Refused(failure) if is_created => {
+            schedule(cx, &cx.link, user, Cause::Added);
+            refuse(cx, event, "a change of a member", failure, false).await
+        }
+        // An existing room's own moderators decide who is in it, so the user has left.
+        Outcome::Refused(_) if standing.is_member() && cx.names.is_matrix_user(user) => {
+            unless_denied(cx.command::<Value>(Some(user), "member_remove", json!({"user": user})).await)
+                .map(drop)
+        }
+        _ => {
+            schedule(cx, &cx.link, user, Cause::Doubt);
+            Ok(())
+        }
+    }
+}
+
+pub(super) async fn levels(cx: &Context, event: &Event) -> Result {
+    let role = |levels, id| match user_level(levels, id) {
+        ..0 => "reader",
+        MODERATOR.. => "moderator",
+        _ => "member",
+    };
+    let (before, after) = (event.previous(), event.content());
+    let ids: BTreeSet<&str> = [before, after]
+        .into_iter()
+        .filter_map(|it| it["users"].as_object())
+        .flatten()
+        .map(|it| &**it.0)
+        .collect();
+    let changed = ids.into_iter().filter(|id| before.is_object() && role(before, id) != role(after, id));
+    for (part, id) in (0..LEVEL_CHANGES_MAX).zip(changed) {
+        let Some(user) = cx.names.name_of(id) else { continue };
+        let standing = cx.standing(&user).await?;
+        // A role would let them in.
+        if standing.is_banned() || (!standing.is_member() && cx.record().is_private) {
+            continue;
+        }
+        let mut members = json!({"user": user, "role": role(after, id)});
+        if standing.muted && role(after, id) != "reader" {
+            members["muted"] = false.into();
+        }
+        if let Outcome::Refused(failure) = execute(cx, event, "member_set", members, part).await?
+            && cx.record().is_created
+        {
+            refuse(cx, event, "a change of a role", failure, false).await?;
+        }
+    }
+    // It restores what was refused, and notices if the bot has lost its power.
+    cx.compare_soon();
+    Ok(())
+}

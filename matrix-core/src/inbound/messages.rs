@@ -1,0 +1,145 @@
+//! Messages, edits, reactions, redactions and names on their way to TigerChat.
+
+use alloc::string::String;
+
+use serde_json::{Value, json};
+
+use super::commands::{self, Command, Outcome, refuse};
+use super::queue;
+use crate::chat::{EDIT, MESSAGE, PARENT_UNKNOWN, POSITION_GONE, REACTION};
+use crate::failure::{Result, unless_refused};
+use crate::links::Context;
+use crate::links::mappings::{Mapping, reaction_of};
+use crate::matrix::event::Event;
+use crate::output::Report;
+use crate::text;
+
+fn mapping(cx: &Context, event: &Event, kind: u8, parent: u64) -> Mapping {
+    let (id, sender) = (event.id.clone(), event.sender.clone());
+    Mapping { event: id, room: cx.room_index(), sender, kind, parent, ..Mapping::default() }
+}
+
+fn message_of(cx: &Context, event: &str) -> Option<(u64, Mapping)> {
+    cx.mapping_of(event).filter(|it| it.1.kind == MESSAGE)
+}
+
+/// The message that an edit or a reaction is for. If that may still come, the relation is held.
+fn target(cx: &Context, event: &Event, id: &str) -> Option<(u64, Mapping)> {
+    if cx.mapping_of(id).is_none()
+        && !cx.has_seen(id)
+        && queue::first_held(cx, id).is_none_or(|it| it.1 != event.id)
+    {
+        queue::hold(cx, event, id);
+    }
+    message_of(cx, id)
+}
+
+async fn body(cx: &Context, content: &Value) -> Option<Value> {
+    let body = text::from_matrix(content, cx.logged_in().await.body_max);
+    if body.is_none() {
+        cx.totals.borrow_mut().malformed += 1;
+        cx.report(Report::Malformed);
+    }
+    body
+}
+
+pub(super) async fn message(cx: &Context, event: &Event) -> Result {
+    let thread = match event.relation() {
+        Some(("m.replace", original)) => return edit(cx, event, original).await,
+        Some(("m.thread", root)) => Some(root),
+        _ => None,
+    };
+    let Some(body) = body(cx, event.content()).await else { return Ok(()) };
+    let relation = &event.content()["m.relates_to"];
+    let answered =
+        relation["m.in_reply_to"]["event_id"].as_str().filter(|_| relation["is_falling_back"] != true);
+    let parent = answered.into_iter().chain(thread).find_map(|id| message_of(cx, id)).map_or(0, |it| it.0);
+    let publish = |parent, part| Command {
+        method: "publish",
+        members: json!({"body": body, "parent": parent}),
+        part,
+        mapping: Some(Mapping { thread: thread.map(String::from), ..mapping(cx, event, MESSAGE, parent) }),
+    };
+    let mut outcome = commands::execute(cx, event, publish(parent, 0)).await?;
+    if matches!(&outcome, Outcome::Refused(it) if matches!(it.code, PARENT_UNKNOWN | POSITION_GONE)) {
+        outcome = commands::execute(cx, event, publish(0, 1)).await?;
+    }
+    let Outcome::Refused(failure) = outcome else { return Ok(()) };
+    refuse(cx, event, "a message", failure, true).await
+}
+
+/// Matrix clients ignore an edit by anyone but the original's sender.
+async fn edit(cx: &Context, event: &Event, original: &str) -> Result {
+    let Some((seq, _)) = target(cx, event, original).filter(|it| it.1.sender == event.sender) else {
+        return Ok(());
+    };
+    let Some(body) = body(cx, &event.content()["m.new_content"]).await else { return Ok(()) };
+    let (members, mapping) = (json!({"seq": seq, "body": body}), Some(mapping(cx, event, EDIT, seq)));
+    match commands::execute(cx, event, Command { method: "edit", members, part: 0, mapping }).await? {
+        Outcome::Refused(failure) => refuse(cx, event, "an edit", failure, true).await,
+        _ => Ok(()),
+    }
+}
+
+pub(super) async fn reaction(cx: &Context, event: &Event) -> Result {
+    let emoji = event.content()["m.relates_to"]["key"].as_str();
+    let (Some(("m.annotation", id)), Some(emoji)) = (event.relation(), emoji) else { return Ok(()) };
+    let Some((seq, _)) = target(cx, event, id) else { return Ok(()) };
+    let mapping =
+        Some(Mapping { reaction: reaction_of(&event.sender, emoji), ..mapping(cx, event, REACTION, seq) });
+    let members = json!({"seq": seq, "emoji": emoji});
+    match commands::execute(cx, event, Command { method: "react", members, part: 0, mapping }).await? {
+        Outcome::Refused(failure) => refuse(cx, event, "a reaction", failure, true).await,
+        // No erasure would reach a second event for the same reaction.
+        Outcome::Unchanged if cx.mapping_of(&event.id).is_none() => {
+            unless_refused(cx.redact(&cx.matrix_room(), &event.id).await).map(drop)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// A homeserver also passes on redactions that it has not applied, so the cluster judges each.
+pub(super) async fn redaction(cx: &Context, event: &Event) -> Result {
+    let Some((seq, mapping)) = event.redacts().and_then(|it| cx.mapping_of(it)) else { return Ok(()) };
+    let is_own = mapping.sender == event.sender;
+    if mapping.kind == REACTION && cx.live_reaction(mapping.parent, mapping.reaction) != Some(seq) {
+        return Ok(());
+    }
+    let mut outcome = None;
+    if mapping.kind == REACTION && is_own {
+        let Some(entry) = cx.entry(seq).await?.filter(|it| !it.erased) else { return Ok(()) };
+        let members = json!({"seq": mapping.parent, "emoji": entry.body()["emoji"], "remove": true});
+        outcome = Some(
+            commands::execute(cx, event, Command { method: "react", members, part: 0, mapping: None })
+                .await?,
+        );
+    }
+    // A muted user cannot take a reaction back, but can erase it.
+    if matches!(outcome, None | Some(Outcome::Refused(_))) {
+        let erase = Command { method: "erase", members: json!({"seq": seq}), part: 1, mapping: None };
+        outcome = Some(commands::execute(cx, event, erase).await?);
+    }
+    match outcome {
+        Some(Outcome::Refused(failure)) if failure.code != POSITION_GONE => {
+            refuse(cx, event, "a removal", failure, false).await
+        }
+        _ => {
+            cx.retire(seq, is_own);
+            Ok(())
+        }
+    }
+}
+
+pub(super) async fn name(cx: &Context, event: &Event) -> Result {
+    let members = json!({"title": text::title(event.content()["name"].as_str().unwrap_or_default())});
+    let update = Command { method: "room_update", members, part: 0, mapping: None };
+    let outcome = commands::execute(cx, event, update).await?;
+    // The comparison restores the name. An existing room's own moderators may name it as they like.
+    cx.compare_soon();
+    match outcome {
+        Outcome::Refused(failure) if cx.record().is_created => {
+            refuse(cx, event, "a new name", failure, false).await
+        }
+        _ => Ok(()),
+    }
+}

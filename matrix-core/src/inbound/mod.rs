@@ -1,0 +1,151 @@
+//! The task that carries a Matrix room's events to TigerChat.
+//!
+//! It reads the timeline from a stored position, because a homeserver that crashes loses transactions. A transaction wakes
+//! it, and names the events that federation has inserted behind that position.
+//!
+//! Invariant: events are handled one at a time, and one counts as seen only when its effect is committed or refused.
+
+pub(crate) mod commands;
+pub(crate) mod members;
+mod messages;
+pub(crate) mod queue;
+
+use crate::failure::{Code, Result, unless_refused};
+use crate::links::{Context, Next, create};
+use crate::matrix::event::Event;
+use crate::matrix::state::TOMBSTONE_EVENT;
+use crate::matrix::{LEVELS_EVENT, MEMBER_EVENT, MESSAGE_EVENT, NAME_EVENT, REACTION_EVENT};
+use crate::outbound::sending;
+use crate::output::{Direction, Report};
+use crate::scheduler::NEVER;
+
+pub(crate) async fn step(cx: &Context) -> Result<Next> {
+    if !cx.link.is_checked.get() {
+        return Ok(Next::Wait(NEVER));
+    }
+    match advance(cx).await {
+        // The other task ends the link.
+        Err(failure) if failure.is_room_gone() => cx.wake_direction(Direction::ToMatrix),
+        Err(failure) if failure.is_refusal() => {
+            cx.compare_soon();
+            return Err(failure);
+        }
+        result => return result,
+    }
+    Ok(Next::Wait(cx.now() + cx.timing.pause_max))
+}
+
+async fn advance(cx: &Context) -> Result<Next> {
+    let (announced, from) = (queue::end(cx, &cx.link), cx.record().token.clone());
+    let page = cx.timeline(&cx.matrix_room(), from, false).await?;
+    let is_in_page = |id: &str| page.events.iter().flatten().any(|it| it.id == id);
+    for event in &page.events {
+        let Some(event) = event else {
+            cx.totals.borrow_mut().malformed += 1;
+            cx.report(Report::Malformed);
+            continue;
+        };
+        if let Some(position) = queue::position(cx, &event.id) {
+            // What its server has sent before it may be behind the position.
+            handle_announced(cx, position, |id, server| server == event.server() && !is_in_page(id)).await?;
+        }
+        if !cx.link.is_checked.get() {
+            return Ok(Next::Continue);
+        }
+        handle(cx, event).await?;
+    }
+    if page.end.is_some() {
+        cx.update(|it| it.token.clone_from(&page.end));
+        let is_short = (1..cx.timing.page).contains(&page.events.len());
+        if !is_short || queue::first_before(cx, 0, announced).is_some() {
+            return Ok(Next::Continue);
+        }
+    }
+    handle_announced(cx, announced, |_, _| true).await?;
+    queue::drop_expired(cx);
+    Ok(if cx.forget_seen() { Next::Wait(cx.now() + cx.timing.scan) } else { Next::Continue })
+}
+
+/// Handles the events that were announced before the position `end`, if `is_due` agrees to their id and server.
+async fn handle_announced(cx: &Context, end: u64, is_due: impl Fn(&str, &str) -> bool) -> Result {
+    let mut from = 0;
+    while let Some((position, (id, server))) =
+        queue::first_before(cx, from, end).filter(|_| cx.link.is_checked.get())
+    {
+        from = position + 1;
+        if !is_due(&id, &server) {
+            continue;
+        }
+        let event = if cx.has_seen(&id) { None } else { cx.event(&cx.matrix_room(), &id).await? };
+        // A transaction can be older than the link.
+        let since = cx.record().since_event;
+        if let Some(event) = event.filter(|it| it.time() >= since) {
+            handle(cx, &event).await?;
+        }
+        queue::remove(cx, &id);
+    }
+    Ok(())
+}
+
+async fn handle(cx: &Context, event: &Event) -> Result {
+    if !cx.has_seen(&event.id) {
+        members::doubt_entry(cx, &cx.link, event);
+        if !cx.names.is_ours(&event.sender) {
+            carry(cx, event).await?;
+            while let Some((key, id)) = queue::first_held(cx, &event.id) {
+                if let Some(relation) = cx.event(&cx.matrix_room(), &id).await? {
+                    carry(cx, &relation).await?;
+                }
+                queue::release(cx, &key);
+            }
+        } else if !sending::recognize(cx, event) {
+            unless_refused(cx.redact(&cx.matrix_room(), &event.id).await)?;
+        }
+        cx.mark_seen(&event.id);
+    }
+    queue::remove(cx, &event.id);
+    Ok(())
+}
+
+async fn carry(cx: &Context, event: &Event) -> Result {
+    let is_live = event.redacted_by().is_none();
+    match (&*event.kind, event.state_key()) {
+        _ if cx.mapping_of(&event.id).is_some() => {}
+        (MESSAGE_EVENT | "m.sticker", None) if is_live => messages::message(cx, event).await?,
+        (REACTION_EVENT, None) if is_live => messages::reaction(cx, event).await?,
+        ("m.room.redaction", None) => messages::redaction(cx, event).await?,
+        (MEMBER_EVENT, Some(_)) => members::membership(cx, event).await?,
+        (LEVELS_EVENT, Some("")) => members::levels(cx, event).await?,
+        (NAME_EVENT, Some("")) if is_live => messages::name(cx, event).await?,
+        (TOMBSTONE_EVENT, Some("")) => follow_upgrade(cx, event).await?,
+        ("m.room.encryption", Some("")) => {
+            cx.link.is_checked.set(false);
+            cx.compare_soon();
+        }
+        ("m.room.join_rules" | "m.room.history_visibility" | "m.room.guest_access", Some("")) => {
+            cx.compare_soon()
+        }
+        _ => {}
+    }
+    commands::finish(cx, event);
+    Ok(())
+}
+
+async fn follow_upgrade(cx: &Context, tombstone: &Event) -> Result {
+    let Some(room) = tombstone.content()["replacement_room"].as_str() else { return Ok(()) };
+    cx.compare_soon();
+    if cx.record().is_private {
+        return Err(Code::MatrixRoomUnfit
+            .failure("the Matrix room has been replaced: unlink the room, and link it again"));
+    }
+    let via = Some(tombstone.server().into());
+    let (old, new) = (cx.matrix_room(), create::adopt(cx, room, via).await?);
+    cx.update(|it| {
+        it.matrix_rooms.push(new.clone());
+        (it.token, it.sending, it.is_created) = (None, None, false);
+    });
+    cx.index.borrow_mut().remove(&old);
+    cx.index.borrow_mut().insert(new.clone(), cx.link.clone());
+    cx.report(Report::Upgraded(new));
+    cx.restart().await
+}

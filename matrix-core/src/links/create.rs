@@ -1,0 +1,165 @@
+//! The command `link`.
+//!
+//! Invariant: the record is stored last. A crash before that leaves at most a Matrix room that has only the bot.
+
+use alloc::rc::Rc;
+use alloc::string::String;
+use alloc::{format, vec};
+
+use serde_json::json;
+
+use super::{Link, Notice, Record};
+use crate::chat::{Page, RoomInfo};
+use crate::failure::{Code, Result, unless_refused};
+use crate::matrix::Request;
+use crate::matrix::state::{self, RoomState};
+use crate::output::Output;
+use crate::scheduler::{NEVER, Task};
+use crate::shared::Port;
+
+const ATTEMPTS: u32 = 8;
+const BOT_NAME: &str = "TigerChat bridge";
+
+#[derive(Debug)]
+pub(crate) struct Order {
+    pub(crate) ticket: u64,
+    pub(crate) room: String,
+    pub(crate) to: Option<String>,
+}
+
+/// One at a time, so that two orders cannot link the same room.
+pub(crate) async fn serve_orders(port: Port) {
+    loop {
+        let order = port.orders.borrow_mut().pop_front();
+        let Some(order) = order else {
+            port.wait(NEVER).await;
+            continue;
+        };
+        let mut attempts = 1;
+        let result = loop {
+            match link(&port, &order).await {
+                Err(failure) if failure.temporary && attempts < ATTEMPTS => {
+                    port.back_off(attempts, &failure).await
+                }
+                result => break result,
+            }
+            attempts += 1;
+        };
+        port.output(Output::Linked(order.ticket, result.map(|link| link.status(&port, port.now()))));
+    }
+}
+
+async fn link(port: &Port, Order { room, to, .. }: &Order) -> Result<Rc<Link>> {
+    if let Some(link) = port.link_of(room).filter(|it| it.room == *room) {
+        let (address, is_created) = (link.record().address.clone(), link.record().is_created);
+        let is_same = to.as_ref().map_or(is_created, |to| *to == address || *to == link.matrix_room());
+        let cause = format!("the room is linked to {address}: unlink it first");
+        return if is_same { Ok(link) } else { Err(Code::AlreadyLinked.failure(cause)) };
+    }
+    if port.links.borrow().values().any(|it| it.room == *room) {
+        return Err(Code::UnlinkPending.failure("the room's last link is still being removed: see `status`"));
+    }
+    if !port.scheduler.borrow().is_connected {
+        return Err(Code::ClusterUnavailable.failure("the bridge is not connected to the cluster"));
+    }
+    let cluster = port.logged_in().await.cluster;
+    let info: RoomInfo =
+        port.ask(None, "room_info", json!({"room": room, "consistency": "linearizable"})).await?;
+    let is_private = check_room(room, &info, to.is_some())?;
+    port.check_rights(room).await?;
+    let (matrix_room, address) = match to {
+        Some(to) => (adopt(port, to, None).await?, to.clone()),
+        None => create(port, room, &info).await?,
+    };
+    let tag = format!("{:016x}", port.random());
+    let token = port.timeline(&matrix_room, None, true).await?.start;
+    let token =
+        Some(token.ok_or_else(|| Code::HomeserverUnavailable.failure("expected a position in the room"))?);
+    let query = json!({"room": room, "epoch": info.epoch, "limit": 1, "consistency": "linearizable"});
+    let newest: Page = port.ask(None, "history", query).await?;
+    let text =
+        format!("This room is now bridged to the TigerChat room {room}. Messages are copied both ways.");
+    let notice = port.notify(&matrix_room, &tag, &text).await?;
+    let since_event = port.event(&matrix_room, &notice).await?.map_or(0, |it| it.time());
+    let text =
+        format!("This room is now bridged to the Matrix room {address}. Messages are copied both ways.");
+    let record = Record {
+        room: room.clone(),
+        epoch: info.epoch,
+        is_private,
+        is_created: to.is_none(),
+        address,
+        matrix_rooms: vec![matrix_room],
+        tag,
+        after_entry: newest.messages.last().map_or(0, |it| it.time),
+        since_event,
+        next: newest.head + 1,
+        chain: newest.chain,
+        cluster,
+        notices: vec![Notice { id: port.random(), is_for_matrix: false, text }],
+        token,
+        ..Record::default()
+    };
+    let id = port.tables.table::<u64>("bridge").get("links").unwrap_or(0) + 1;
+    port.tables.table("bridge").put("links", &id);
+    let link = super::add(port, id, record);
+    link.update(port, |_| {});
+    port.wake(Task::Changes);
+    Ok(link)
+}
+
+/// Returns whether the room is private.
+fn check_room(room: &str, info: &RoomInfo, is_adopting: bool) -> Result<bool> {
+    let is_private = info.kind != "open";
+    let cause = if info.encrypted {
+        "the room is end-to-end encrypted, so the bridge cannot read it"
+    } else if room.starts_with('@') {
+        "direct rooms and the room of reports cannot be linked"
+    } else if is_private && is_adopting {
+        "a private room links only to a Matrix room that the bridge creates: leave --to out"
+    } else {
+        return Ok(is_private);
+    };
+    Err(Code::RoomUnfit.failure(cause))
+}
+
+/// Returns the new room's id and alias.
+async fn create(port: &Port, room: &str, info: &RoomInfo) -> Result<(String, String)> {
+    let alias = port.names.alias(room);
+    let alias =
+        alias.ok_or_else(|| Code::RoomUnfit.failure("the room's name is too long for a Matrix alias"))?;
+    let title = if info.title.is_empty() { room } else { &info.title };
+    let id = port.create(state::creation(info.kind != "open", title)).await?;
+    unless_refused(port.execute(Request::SetName { sender: port.names.bot(), name: BOT_NAME.into() }).await)?;
+    unless_refused(port.execute(Request::DeleteAlias { alias: alias.clone() }).await)?;
+    port.execute(Request::SetAlias { alias: alias.clone(), room: id.clone() }).await?;
+    let canonical = json!({"alias": alias});
+    let canonical =
+        Request::SetState { room: id.clone(), kind: "m.room.canonical_alias", content: canonical };
+    unless_refused(port.execute(canonical).await)?;
+    Ok((id, alias))
+}
+
+/// Joins an existing room, and returns its id if it can be linked.
+pub(crate) async fn adopt(port: &Port, address: &str, via: Option<String>) -> Result<String> {
+    let bot = port.names.bot();
+    let id = port.create(Request::Join { sender: bot.clone(), room: address.into(), via }).await;
+    let id = id.map_err(|failure| match failure {
+        failure if failure.is_refusal() => Code::MatrixRoomUnfit.failure(format_args!(
+            "{bot} cannot join the Matrix room: check the address, or invite it ({})",
+            failure.message
+        )),
+        failure => failure,
+    })?;
+    RoomState::read(port, &id).await?.check(&bot, false)?;
+    match port.links.borrow().values().find(|it| it.matrix_room() == id) {
+        Some(other) if other.record().ending.is_some() => {
+            Err(Code::UnlinkPending
+                .failure("the Matrix room's last link is still being removed: see `status`"))
+        }
+        Some(other) => {
+            Err(Code::AlreadyLinked.failure(format_args!("the Matrix room is linked to {}", other.room)))
+        }
+        None => Ok(id),
+    }
+}

@@ -1,0 +1,146 @@
+//! The comparison of both rooms' members and settings: at each start, periodically, and when something is in doubt.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::members::{self, Cause};
+use super::{ghosts, titles};
+use crate::chat::Standing;
+use crate::failure::{Code, Result, unless_refused};
+use crate::links::Context;
+use crate::links::mappings::SEEN_FOR;
+use crate::matrix::event::{Event, is_present};
+use crate::matrix::state::{RoomState, created_levels, level_for};
+use crate::matrix::{LEVELS_EVENT, NAME_EVENT};
+use crate::output::Direction;
+
+/// The most doublings of the pause between two invitations of one user.
+const DOUBLINGS_MAX: u32 = 8;
+
+pub(super) async fn compare(cx: &Context) -> Result {
+    // The other task may ask for the next comparison during this one.
+    cx.link.compare_at.set(cx.now() + cx.timing.compare - cx.random() % (cx.timing.compare / 4));
+    let result = check_and_repair(cx).await;
+    if result.is_err() {
+        cx.link.compare_at.set(0);
+    }
+    result
+}
+
+async fn check_and_repair(cx: &Context) -> Result {
+    let (info, is_private) = (cx.room_info().await?, cx.record().is_private);
+    if info.encrypted || (info.kind != "open") != is_private {
+        cx.link.is_checked.set(false);
+        return Err(Code::RoomReplaced.failure("the room is not the one that was linked: unlink it"));
+    }
+    let (state, bot) = (RoomState::read(cx, &cx.matrix_room()).await?, cx.names.bot());
+    let verdict = state.check(&bot, is_private);
+    cx.link.bot_level.set(state.level_of(&bot));
+    if verdict.is_err() {
+        // The other task follows an upgrade when it has read the old room up to there.
+        set_checked(cx, state.is_replaced() && !is_private);
+        return verdict;
+    }
+    let standings = standings(cx, &state).await?;
+    let mut ghosts = Vec::new();
+    for (id, standing) in &standings {
+        let (user, event) = (&standing.user, state.members.get(id));
+        if let Some(cause) = difference(cx, id, standing, event) {
+            members::schedule(cx, &cx.link, user, cause);
+        }
+        ghosts.extend((id != user && state.membership(id) == "join").then(|| user.clone()));
+    }
+    cx.update(|it| it.has_missed = false);
+    repair_levels(cx, &state, &standings).await?;
+    members::apply_urgent(cx).await?;
+    set_checked(cx, true);
+    if cx.record().is_created {
+        titles::apply(cx, &info.title, state.content(NAME_EVENT)).await?;
+    }
+    for users in ghosts.chunks(ghosts::PROFILES_PER_CALL) {
+        ghosts::update_names(cx, users).await?;
+    }
+    Ok(())
+}
+
+fn set_checked(cx: &Context, is_checked: bool) {
+    if !cx.link.is_checked.replace(is_checked) && is_checked {
+        cx.wake_direction(Direction::FromMatrix);
+    }
+}
+
+/// By Matrix id, the users that either side knows. The members of an open room who have no ghost there are left out.
+async fn standings(cx: &Context, state: &RoomState) -> Result<BTreeMap<String, Standing>> {
+    let with_levels = state.content(LEVELS_EVENT)["users"].as_object().into_iter().flat_map(|it| it.keys());
+    let unlisted =
+        |id: &String| Some((id.clone(), Standing { user: cx.names.name_of(id)?, ..Standing::default() }));
+    let mut all: BTreeMap<_, _> = state.members.keys().chain(with_levels).filter_map(unlisted).collect();
+    let is_private = cx.record().is_private;
+    cx.visit_members(|standing| {
+        let id = cx.names.id_of(&standing.user);
+        if let Some(id) = id.filter(|id| is_private || *id == standing.user || all.contains_key(id)) {
+            all.insert(id, standing);
+        }
+    })
+    .await?;
+    Ok(all)
+}
+
+/// What must be done about a user whose member event is `event`.
+fn difference(cx: &Context, id: &str, standing: &Standing, event: Option<&Event>) -> Option<Cause> {
+    let (record, is_ghost) = (cx.record(), id != standing.user);
+    let membership = event.and_then(Event::membership).map_or("", |it| it.1);
+    // The other task has yet to carry a Matrix user's change.
+    let is_ours = event.is_none_or(|it| cx.names.is_ours(&it.sender));
+    let handled_until = record.since_event.max(cx.unix().saturating_sub(SEEN_FOR));
+    let is_handled = is_ours || event.is_some_and(|it| cx.has_seen(&it.id) || it.time() < handled_until);
+    let restored = if standing.is_member() { Cause::Added } else { Cause::Removed };
+    if standing.is_banned() {
+        let is_unknown = is_ghost && membership.is_empty();
+        (membership != "ban" && !is_unknown && (is_handled || is_present(membership))).then_some(Cause::Doubt)
+    } else if membership == "ban" {
+        (is_ours || (record.is_created && is_handled)).then_some(restored)
+    } else if standing.is_member() {
+        let is_missing = if is_ghost { membership != "join" } else { !is_present(membership) };
+        let is_wanted = !is_ghost || record.is_private;
+        (is_missing && is_wanted && is_handled && may_invite(cx, id)).then_some(Cause::Added)
+    } else if !is_present(membership) {
+        None
+    } else if is_ghost {
+        // A backend can write in a private room without being a member.
+        (record.is_private && record.has_missed).then_some(Cause::Removed)
+    } else if record.is_private || (record.is_created && membership == "invite") {
+        Some(Cause::Doubt)
+    } else {
+        (membership == "join").then_some(Cause::Present)
+    }
+}
+
+fn may_invite(cx: &Context, id: &str) -> bool {
+    let failed = cx.link.failed_invitations.borrow();
+    let pause = |count: u32| (cx.timing.compare / 2) << (count - 1).min(DOUBLINGS_MAX);
+    failed.get(id).is_none_or(|(count, at)| cx.now() >= at + pause(*count))
+}
+
+async fn repair_levels(cx: &Context, state: &RoomState, standings: &BTreeMap<String, Standing>) -> Result {
+    let current = state.content(LEVELS_EVENT);
+    let mut levels = current.clone();
+    if cx.record().is_created {
+        levels = created_levels();
+        levels["users"] = current["users"].clone();
+    }
+    for (id, standing) in standings {
+        let is_absent_ghost = *id != standing.user && !is_present(state.membership(id));
+        if !is_absent_ghost || level_for(standing, i64::MAX).is_none() {
+            members::set_level(cx, &mut levels, id, standing, false);
+        }
+        members::compare_when_unmuted(cx, standing);
+    }
+    // A homeserver adds members of its own.
+    let differs = levels.as_object().is_some_and(|it| it.iter().any(|(name, value)| current[name] != *value));
+    if differs {
+        unless_refused(cx.set_state(LEVELS_EVENT, levels).await)?;
+    }
+    Ok(())
+}

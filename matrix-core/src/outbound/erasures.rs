@@ -1,0 +1,88 @@
+//! Erasures on their way to Matrix.
+//!
+//! Invariant: a message's edits and reactions are redacted with it, because a homeserver keeps serving them.
+
+use alloc::vec::Vec;
+
+use serde_json::json;
+
+use super::titles;
+use crate::chat::{Entry, MESSAGE, Page, REACTION, SETTINGS, number_in, unless_denied};
+use crate::failure::Result;
+use crate::links::Context;
+use crate::links::mappings::{Mapping, reaction_of};
+use crate::matrix::state::RoomState;
+use crate::output::Report;
+
+/// The most reactions that `current` lists for a message.
+const REACTIONS_LISTED: usize = 32;
+
+pub(crate) async fn carry(cx: &Context, erasure: &Entry) -> Result {
+    let seq = number_in(&erasure.body()["erased"]);
+    redact(cx, seq).await?;
+    if cx.mapping(seq).is_some_and(|it| it.kind == MESSAGE) {
+        let mut after = 0;
+        while let Some(children) = Some(cx.children(seq, after)).filter(|it| !it.is_empty()) {
+            for child in children {
+                redact(cx, child).await?;
+                after = child;
+            }
+        }
+        return Ok(());
+    }
+    match cx.entry(seq).await? {
+        Some(erased) if erased.kind == REACTION => compare_reactions(cx, &erased).await,
+        Some(erased) if erased.kind == SETTINGS => titles::erase(cx).await,
+        _ => Ok(()),
+    }
+}
+
+/// Redacts an entry's event, if it has one.
+pub(super) async fn redact(cx: &Context, seq: u64) -> Result {
+    let Some(mapping) = cx.mapping(seq) else { return Ok(()) };
+    let room = cx.record().matrix_rooms.get(mapping.room).cloned().unwrap_or_default();
+    let result = if mapping.is_redacted { Ok(()) } else { cx.redact(&room, &mapping.event).await };
+    match result {
+        Err(failure) if failure.is_refusal() => {
+            // It waits for a bot that has lost its power.
+            if mapping.room == cx.room_index() && failure.errcode == "M_FORBIDDEN" {
+                RoomState::read(cx, &room).await?.check(&cx.names.bot(), false)?;
+            }
+            cx.report(Report::Skipped(seq, failure));
+        }
+        result => result?,
+    }
+    cx.retire(seq, true);
+    Ok(())
+}
+
+/// An erased entry does not tell which reaction it has added or taken back, so its author's are read again.
+async fn compare_reactions(cx: &Context, erased: &Entry) -> Result {
+    let senders = [cx.names.ghost(&erased.author), Some(erased.author.clone())];
+    let (mut live, mut after) = (Vec::new(), 0);
+    while let Some(children) = Some(cx.children(erased.parent, after)).filter(|it| !it.is_empty()) {
+        after = children.last().copied().unwrap_or(u64::MAX);
+        let is_live = |seq, it: &Mapping| cx.live_reaction(it.parent, it.reaction) == Some(seq);
+        let mappings = children.into_iter().filter_map(|seq| Some((seq, cx.mapping(seq)?)));
+        live.extend(
+            mappings.filter(|(seq, it)| senders.contains(&Some(it.sender.clone())) && is_live(*seq, it)),
+        );
+    }
+    if live.is_empty() {
+        return Ok(());
+    }
+    let query = || json!({"current": true, "from": erased.parent, "limit": 1});
+    let as_author = unless_denied(cx.history(Some(&erased.author), query()).await)?;
+    let knows_own = as_author.is_some();
+    let page: Option<Page> =
+        if knows_own { as_author } else { unless_denied(cx.history(None, query()).await)? };
+    let message = page.and_then(|mut it| it.messages.pop()).filter(|it| it.seq == erased.parent);
+    let Some(Entry { reactions, .. }) = message else { return Ok(()) };
+    for (seq, mapping) in live {
+        let listed = reactions.iter().find(|it| reaction_of(&erased.author, &it.emoji) == mapping.reaction);
+        if listed.map_or(reactions.len() < REACTIONS_LISTED, |it| knows_own && !it.own) {
+            redact(cx, seq).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,88 @@
+//! Ghosts, the Matrix users that stand for TigerChat's users.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde::Deserialize;
+use serde_json::json;
+
+use super::members::{self, Cause};
+use crate::chat::unless_denied;
+use crate::failure::{Result, unless_refused};
+use crate::keys::digest;
+use crate::links::Context;
+use crate::matrix::{Change, Request};
+
+/// For how long a profile counts as unchanged, in milliseconds. The cluster does not announce changes.
+const PROFILE_LIFETIME: u64 = 2_000;
+const PROFILES_REMEMBERED: usize = 10_000;
+/// The most that `users` takes.
+pub(super) const PROFILES_PER_CALL: usize = 100;
+
+#[derive(Default, Deserialize)]
+struct Profiles {
+    users: Vec<Profile>,
+}
+
+#[derive(Deserialize)]
+struct Profile {
+    user: String,
+    name: Option<String>,
+}
+
+pub(super) async fn keep_name(cx: &Context, user: &str) -> Result {
+    let is_fresh = cx.profiles_read.borrow().get(user).is_some_and(|at| cx.now() < at + PROFILE_LIFETIME);
+    if is_fresh { Ok(()) } else { update_names(cx, &[user.into()]).await }
+}
+
+/// Registers the ghosts that are new, and gives each the name of its user's profile.
+pub(super) async fn update_names(cx: &Context, users: &[String]) -> Result {
+    let profiles: Option<Profiles> = unless_denied(cx.ask(None, "users", json!({"users": users})).await)?;
+    let ghosts = cx.tables.table::<u64>("ghosts");
+    for Profile { user, name } in profiles.unwrap_or_default().users {
+        let Some(ghost) = cx.names.ghost(&user) else { continue };
+        let (name, known) = (name.unwrap_or_else(|| user.clone()), ghosts.get(&user));
+        let wanted = digest(&[&name]);
+        if known.is_none() {
+            register(cx, &ghost).await?;
+        }
+        if known != Some(wanted) {
+            unless_refused(cx.execute(Request::SetName { sender: ghost, name }).await)?;
+            ghosts.put(&user, &wanted);
+        }
+        let mut read = cx.profiles_read.borrow_mut();
+        if read.len() >= PROFILES_REMEMBERED {
+            read.clear();
+        }
+        read.insert(user, cx.now());
+    }
+    Ok(())
+}
+
+/// The homeserver refuses one that it has.
+async fn register(cx: &Context, ghost: &str) -> Result {
+    unless_refused(cx.execute(Request::Register { user: ghost.into() }).await).map(drop)
+}
+
+/// Fails with the homeserver's refusal.
+pub(super) async fn join(cx: &Context, user: &str, ghost: &str) -> Result {
+    keep_name(cx, user).await?;
+    let request = Request::Join { sender: ghost.into(), room: cx.matrix_room(), via: None };
+    let is_private = cx.record().is_private;
+    if !is_private && unless_refused(cx.execute(request.clone()).await)?.is_some() {
+        return Ok(());
+    }
+    unless_refused(cx.change_member(ghost, Change::Invite).await)?;
+    cx.execute(request).await
+}
+
+/// Lets a ghost send, as far as its user's standing allows.
+pub(super) async fn repair(cx: &Context, user: &str) -> Result {
+    let Some(ghost) = cx.names.ghost(user) else { return Ok(()) };
+    if unless_refused(join(cx, user, &ghost).await)?.is_some() {
+        return members::apply_level(cx, &ghost, &cx.standing(user).await?, false).await;
+    }
+    register(cx, &ghost).await?;
+    members::apply(cx, user, Cause::Added).await?;
+    join(cx, user, &ghost).await
+}

@@ -1,0 +1,120 @@
+//! Messages, edits and reactions on their way to Matrix.
+
+use alloc::string::String;
+
+use serde_json::{Value, json};
+
+use super::{erasures, ghosts, sending};
+use crate::chat::{EDIT, Entry, MESSAGE, REACTION};
+use crate::failure::{Code, Failure, Result};
+use crate::links::Context;
+use crate::links::mappings::{Mapping, reaction_of};
+use crate::matrix::state::RoomState;
+use crate::output::{Direction, Report};
+use crate::text;
+
+/// How an entry is sent. After a refusal, the next way is tried.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Way {
+    Ghost,
+    /// The ghost may be unknown to the homeserver, outside the room, or have an old level.
+    RepairedGhost,
+    /// The author has no ghost, or has been banned or muted since.
+    Bot,
+    /// The homeserver may refuse the thread.
+    BotWithoutThread,
+}
+
+pub(super) async fn carry(cx: &Context, entry: &Entry) -> Result {
+    if cx.mapping(entry.seq).is_some() {
+        return Ok(());
+    }
+    let parent = cx.mapping(entry.parent).filter(|it| it.room == cx.room_index() && it.kind == MESSAGE);
+    let reaction = reaction_of(&entry.author, entry.body()["emoji"].as_str().unwrap_or_default());
+    let ways: &[Way] = match (entry.kind, &parent) {
+        (MESSAGE, _) => &[Way::Ghost, Way::RepairedGhost, Way::Bot, Way::BotWithoutThread],
+        (REACTION, _) if entry.body()["remove"] == true => {
+            let Some(added) = cx.live_reaction(entry.parent, reaction).filter(|it| *it < entry.seq) else {
+                return Ok(());
+            };
+            return erasures::redact(cx, added).await;
+        }
+        (_, None | Some(Mapping { is_redacted: true, .. })) => return Ok(()),
+        (REACTION, _) if cx.live_reaction(entry.parent, reaction).is_some() => return Ok(()),
+        // Matrix takes an edit only from the sender of the original.
+        (EDIT, Some(original)) if original.sender == cx.names.bot() => &[Way::Bot],
+        (EDIT, Some(original)) if !cx.names.is_ours(&original.sender) => return Ok(()),
+        _ => &[Way::Ghost, Way::RepairedGhost],
+    };
+    let mut refusal = Code::HomeserverRefused.failure("the author's name is too long for a Matrix id");
+    for way in ways {
+        match attempt(cx, entry, parent.as_ref(), *way).await {
+            Ok(false) => {}
+            // An earlier attempt has arrived after all. The next step finds it, or the other task redacts it as stray.
+            Err(failure) if failure.errcode == "M_DUPLICATE_ANNOTATION" => {
+                cx.wake_direction(Direction::FromMatrix);
+                return Err(Failure {
+                    errcode: failure.errcode,
+                    ..Code::HomeserverUnavailable.failure(failure.message)
+                });
+            }
+            Err(failure) if failure.is_refusal() => refusal = failure,
+            result => return result.map(drop),
+        }
+    }
+    // Only an entry's own fault may skip it.
+    let is_private = cx.record().is_private;
+    RoomState::read(cx, &cx.matrix_room()).await?.check(&cx.names.bot(), is_private)?;
+    cx.totals.borrow_mut().refused[Direction::ToMatrix as usize] += 1;
+    cx.report(Report::Skipped(entry.seq, refusal));
+    Ok(())
+}
+
+/// Returns false if this way does not exist for the author.
+async fn attempt(cx: &Context, entry: &Entry, parent: Option<&Mapping>, way: Way) -> Result<bool> {
+    let is_by_bot = matches!(way, Way::Bot | Way::BotWithoutThread);
+    let sender = if is_by_bot { Some(cx.names.bot()) } else { cx.names.ghost(&entry.author) };
+    let Some(sender) = sender else { return Ok(false) };
+    match way {
+        Way::Ghost => ghosts::keep_name(cx, &entry.author).await?,
+        Way::RepairedGhost => ghosts::repair(cx, &entry.author).await?,
+        Way::Bot | Way::BotWithoutThread => {}
+    }
+    if cx.mapping(entry.seq).is_some() {
+        return Ok(true);
+    }
+    let mut mapping = Mapping {
+        room: cx.room_index(),
+        sender,
+        kind: entry.kind,
+        parent: entry.parent,
+        chain: entry.chain.clone(),
+        ..Mapping::default()
+    };
+    let mut content = text::to_matrix(entry.json(), is_by_bot.then_some(&*entry.author));
+    match parent.filter(|_| way != Way::BotWithoutThread) {
+        Some(parent) if entry.kind == EDIT => content = text::replacement(&parent.event, content),
+        Some(parent) if entry.kind == REACTION => {
+            let emoji: String = entry.body()["emoji"].as_str().unwrap_or_default().into();
+            mapping.reaction = reaction_of(&entry.author, &emoji);
+            content =
+                json!({"m.relates_to": {"rel_type": "m.annotation", "event_id": parent.event, "key": emoji}});
+        }
+        Some(parent) => {
+            mapping.thread = Some(parent.thread.clone().unwrap_or_else(|| parent.event.clone()));
+            content["m.relates_to"] = reply(parent);
+        }
+        None => {}
+    }
+    sending::send(cx, entry, mapping, content).await.map(|()| true)
+}
+
+/// Matrix has no nested threads, so a reply to a reply is in the root's thread.
+fn reply(parent: &Mapping) -> Value {
+    json!({
+        "rel_type": "m.thread",
+        "event_id": parent.thread.as_ref().unwrap_or(&parent.event),
+        "is_falling_back": parent.thread.is_none(),
+        "m.in_reply_to": {"event_id": parent.event},
+    })
+}

@@ -1,0 +1,85 @@
+//! Sending an entry's event exactly once.
+//!
+//! A homeserver forgets transaction ids when it restarts. So each event has a mark with its entry, and after an unknown
+//! outcome the timeline is searched for it.
+//!
+//! Invariant: at most one event of a link is in flight, and the record describes it before it is sent.
+
+use alloc::string::ToString as _;
+
+use serde_json::{Value, json};
+
+use crate::chat::{Entry, REACTION, number_in};
+use crate::failure::Result;
+use crate::links::Context;
+use crate::links::mappings::Mapping;
+use crate::matrix::event::Event;
+use crate::matrix::{MESSAGE_EVENT, REACTION_EVENT, Request};
+
+const MARK: &str = "tigerchat.entry";
+
+fn event_type(kind: u8) -> &'static str {
+    if kind == REACTION { REACTION_EVENT } else { MESSAGE_EVENT }
+}
+
+/// Sends the event that `mapping` describes.
+pub(super) async fn send(cx: &Context, entry: &Entry, mapping: Mapping, mut content: Value) -> Result {
+    let (epoch, seq) = (cx.link.epoch.to_string(), entry.seq.to_string());
+    content[MARK] = json!({"link": cx.record().tag, "epoch": epoch, "seq": seq});
+    let request = Request::Send {
+        sender: mapping.sender.clone(),
+        room: cx.matrix_room(),
+        kind: event_type(entry.kind),
+        transaction: cx.unique(seq),
+        content,
+        time: Some(entry.time / 1_000_000),
+    };
+    cx.update(|it| it.sending = Some(mapping.clone()));
+    let event = cx.create(request).await?;
+    record(cx, entry.seq, Mapping { event, ..mapping });
+    Ok(())
+}
+
+fn record(cx: &Context, seq: u64, mapping: Mapping) -> bool {
+    let event = mapping.event.clone();
+    let is_new = cx.add_mapping(seq, mapping);
+    if is_new {
+        cx.mark_seen(&event);
+    }
+    is_new
+}
+
+/// Looks for the event that may have been sent. The other task has looked at all before its position.
+pub(crate) async fn resolve(cx: &Context) -> Result {
+    let (next, mut from) = (cx.record().next, cx.record().token.clone());
+    while cx.record().sending.is_some() && cx.mapping(next).is_none() {
+        let page = cx.timeline(&cx.matrix_room(), from, false).await?;
+        for event in page.events.iter().flatten().filter(|it| cx.names.is_ours(&it.sender)) {
+            recognize(cx, event);
+        }
+        from = page.end;
+        if from.is_none() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Takes an event of the bot or of a ghost, and records it if it is the one in flight. Returns false for a stray one: a
+/// second event for its entry, or one that has arrived after its entry was given up.
+pub(crate) fn recognize(cx: &Context, event: &Event) -> bool {
+    if cx.has_seen(&event.id) {
+        return true;
+    }
+    let (next, sending) = (cx.record().next, cx.record().sending.clone());
+    let mark = &event.content()[MARK];
+    let is_marked = mark["link"] == cx.record().tag;
+    // A moderator's redaction has removed the mark. The bot redacts only what is mapped or stray.
+    let is_redacted = event.redacted_by().is_some_and(|it| !cx.names.is_ours(it));
+    let is_like = |it: &Mapping| it.sender == event.sender && event_type(it.kind) == event.kind;
+    let sending =
+        sending.filter(|it| is_like(it) && (is_redacted || (is_marked && number_in(&mark["seq"]) == next)));
+    let is_recorded =
+        sending.is_some_and(|it| record(cx, next, Mapping { event: event.id.clone(), is_redacted, ..it }));
+    is_recorded || !is_marked
+}

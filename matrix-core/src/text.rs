@@ -1,0 +1,165 @@
+//! The conversion of bodies and names between the two sides.
+//!
+//! Invariant: only plain text crosses. Content for Matrix has no markup, mentions nobody, and never embeds a body as JSON,
+//! which may have numbers that Matrix refuses.
+
+use alloc::format;
+use alloc::string::String;
+
+use serde_json::{Value, json};
+
+const TEXT_MAX: usize = 16 << 10;
+const NAME_MAX: usize = 128;
+const TITLE_MAX: usize = 256;
+const CUT: &str = "… [truncated]";
+/// What `{"text":""}` and a long author's name take of a body's limit.
+const BODY_OVERHEAD: usize = 11 + 175;
+
+/// Cuts a text visibly, so that it takes at most `limit` bytes in a JSON string.
+fn fit(text: &str, limit: usize) -> String {
+    let size = |it: char| match it {
+        '"' | '\\' | '\n' | '\r' | '\t' | '\u{8}' | '\u{c}' => 2,
+        ..' ' => 6,
+        _ => it.len_utf8(),
+    };
+    if text.chars().map(size).sum::<usize>() <= limit {
+        return text.into();
+    }
+    prefix(text.chars(), limit.saturating_sub(CUT.len()), size) + CUT
+}
+
+fn prefix(text: impl Iterator<Item = char>, limit: usize, size: impl Fn(char) -> usize) -> String {
+    let mut used = 0;
+    text.take_while(|it| {
+        used += size(*it);
+        used <= limit
+    })
+    .collect()
+}
+
+pub(crate) fn notice(text: &str) -> Value {
+    json!({"msgtype": "m.notice", "body": text, "m.mentions": {}})
+}
+
+/// The content for a body. With `author`, it is for the bot to send in their name.
+pub(crate) fn to_matrix(body: &str, author: Option<&str>) -> Value {
+    let parsed: Value = serde_json::from_str(body).unwrap_or_default();
+    let text = parsed.as_str().or_else(|| parsed["text"].as_str());
+    let shown = fit(text.unwrap_or("[a message without text]"), TEXT_MAX);
+    let mut content = notice(&author.map_or_else(|| shown.clone(), |author| format!("<{author}> {shown}")));
+    match text {
+        None => content["tigerchat.json"] = fit(body, TEXT_MAX).into(),
+        Some(_) if author.is_none() => content["msgtype"] = "m.text".into(),
+        Some(_) => {}
+    }
+    content
+}
+
+/// The content of an edit that gives the event `original` this content.
+pub(crate) fn replacement(original: &str, content: Value) -> Value {
+    json!({
+        "msgtype": content["msgtype"],
+        "body": format!("* {}", content["body"].as_str().unwrap_or_default()),
+        "m.mentions": {},
+        "m.new_content": content,
+        "m.relates_to": {"rel_type": "m.replace", "event_id": original},
+    })
+}
+
+/// The body for a message's content, or `None` if that has no text.
+pub(crate) fn from_matrix(content: &Value, body_max: usize) -> Option<Value> {
+    let mut text = content["body"].as_str()?;
+    if content["m.relates_to"]["m.in_reply_to"].is_object() {
+        text = without_quotation(text);
+    }
+    let text = match content["msgtype"].as_str() {
+        Some("m.emote") => format!("/me {text}"),
+        Some("m.file" | "m.image" | "m.audio" | "m.video") | None => match content["filename"].as_str() {
+            Some(name) if name != text => format!("[file: {name}] {text}"),
+            _ => format!("[file: {text}]"),
+        },
+        Some(_) => text.into(),
+    };
+    Some(json!({"text": fit(&text, body_max.min(TEXT_MAX).saturating_sub(BODY_OVERHEAD))}))
+}
+
+/// Older clients begin a reply with a copy of its parent, which no erasure would reach.
+fn without_quotation(text: &str) -> &str {
+    let is_fallback = text.starts_with("> <@") || text.starts_with("> * <@");
+    let reply = text.split_once("\n\n").filter(|(head, _)| head.lines().all(|it| it.starts_with('>')));
+    reply.filter(|_| is_fallback).map_or(text, |(_, reply)| reply)
+}
+
+/// A display name, without what a profile cannot have.
+pub(crate) fn profile_name(name: &str) -> String {
+    let is_forbidden =
+        |it: &char| it.is_control() || matches!(it, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    prefix(name.chars().filter(|it| !is_forbidden(it)), NAME_MAX, char::len_utf8)
+}
+
+pub(crate) fn title(name: &str) -> String {
+    prefix(name.chars(), TITLE_MAX, char::len_utf8)
+}
+
+/// Emoji that differ only by variation selectors are the same.
+pub(crate) fn plain_emoji(emoji: &str) -> String {
+    emoji.replace(['\u{fe0e}', '\u{fe0f}'], "")
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::string::ToString as _;
+
+    use super::*;
+
+    #[test]
+    fn markup_and_a_call_to_the_room_stay_text() {
+        let body = r#"{"text":"<b>@room</b>","formatted_body":"<b>x</b>","m.mentions":{"room":true}}"#;
+        let content = to_matrix(body, None);
+        assert_eq!(content, json!({"msgtype": "m.text", "body": "<b>@room</b>", "m.mentions": {}}));
+        let edit = replacement("$a", content);
+        assert_eq!([&edit["m.mentions"], &edit["m.new_content"]["m.mentions"]], [&json!({}); 2]);
+    }
+
+    #[test]
+    fn other_json_is_carried_as_a_string() {
+        let body = r#"{"x":1.5,"big":1152921504606846976}"#;
+        let content = to_matrix(body, None);
+        assert_eq!((&content["msgtype"], &content["tigerchat.json"]), (&json!("m.notice"), &json!(body)));
+    }
+
+    #[test]
+    fn a_long_text_is_cut_visibly_by_its_encoded_size() {
+        for letter in ["a", "\u{1}", "\"", "🐯"] {
+            let body =
+                from_matrix(&json!({"msgtype": "m.text", "body": letter.repeat(60_000)}), 1_000).unwrap();
+            assert!((800..=825).contains(&body.to_string().len()), "{letter:?}");
+            assert!(body["text"].as_str().unwrap().ends_with(CUT));
+        }
+    }
+
+    #[test]
+    fn each_type_of_message_becomes_plain_text() {
+        let reply = json!({"m.in_reply_to": {"event_id": "$a"}});
+        for (content, text) in [
+            (json!({"msgtype": "m.text", "body": "a", "formatted_body": "<i>a</i>"}), "a"),
+            (json!({"msgtype": "m.emote", "body": "waves"}), "/me waves"),
+            (json!({"msgtype": "m.image", "body": "cat.png"}), "[file: cat.png]"),
+            (json!({"msgtype": "m.file", "body": "look", "filename": "a.pdf"}), "[file: a.pdf] look"),
+            (json!({"msgtype": "m.text", "body": "> <@a:b> x\n> y\n\nz", "m.relates_to": reply}), "z"),
+            (
+                json!({"msgtype": "m.text", "body": "> own quote\n\nz", "m.relates_to": reply}),
+                "> own quote\n\nz",
+            ),
+        ] {
+            assert_eq!(from_matrix(&content, 16_384), Some(json!({"text": text})));
+        }
+        assert_eq!(from_matrix(&json!({"msgtype": "m.text", "body": 7}), 16_384), None);
+    }
+
+    #[test]
+    fn a_display_name_loses_what_a_profile_refuses() {
+        assert_eq!(profile_name("a\n\u{202e}b"), "ab");
+        assert_eq!(profile_name(&"é".repeat(100)).len(), NAME_MAX);
+    }
+}

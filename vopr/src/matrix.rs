@@ -1,0 +1,63 @@
+//! The runs with the Matrix bridge that a swarm has, and the required minimums. Their checkers are in the scenarios' crate.
+
+use io_sim::Plan;
+
+use crate::run::run_seed;
+use crate::swarm::SeedResult;
+use crate::totals::{self, Counted};
+
+/// In the `swarm` plan, one seed in this many also has such a run.
+const SHARE: u64 = 20;
+pub(crate) const PREFIX: &str = "matrix-";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Matrix;
+
+impl Counted for Matrix {
+    const PLAN: &str = Plan::MATRIX.name;
+    const ROWS: &[(&str, u64)] = &[
+        ("drafts", 2_500),
+        ("texts that had to reach Matrix", 500),
+        ("texts that had to reach TigerChat", 300),
+        ("texts that had to stay", 150),
+        ("erasures that had to arrive", 100),
+        ("messages compared", 800),
+        ("entries sent after a removal", 100),
+        ("refused events", 20),
+        ("late events", 50),
+        ("events lost from transactions", 20),
+        ("responses lost", 300),
+        ("rate limits", 300),
+        ("crashes of the bridge", 200),
+        ("crashes of the homeserver", 80),
+        ("unlinked or deleted rooms", 5),
+        ("upgraded rooms", 1),
+        ("restores of the cluster", 1),
+    ];
+}
+
+pub(crate) type Totals = totals::Totals<Matrix>;
+
+/// Adds the run with the bridge that the seed has in the `swarm` plan, if any.
+#[must_use]
+pub fn add_to(mut ordinary: SeedResult, twice: bool) -> SeedResult {
+    if ordinary.seed % SHARE == 17 {
+        let run = run_seed(&Plan::MATRIX, ordinary.seed, twice);
+        ordinary.coverage.matrix.merge(&run.coverage.matrix);
+        ordinary.failure = ordinary.failure.or(run.failure);
+    }
+    ordinary
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn some_seeds_also_have_a_reproducible_run_with_the_bridge() {
+        let runs = [16, 17].map(|seed| add_to(SeedResult { seed, ..SeedResult::default() }, true));
+        assert_eq!(runs.each_ref().map(|run| run.coverage.matrix.runs), [0, 1]);
+        assert_eq!(runs[1].failure, None);
+        assert!(runs[1].coverage.matrix.sums["drafts"] > 0);
+    }
+}
