@@ -24,7 +24,8 @@ COPY --from=source /source .
 RUN triple="$(rustc --print host-tuple)" \
     && cargo build --locked --release --config .cargo/static.toml --package io-real --target "$triple" \
     && cargo build --locked --release --config .cargo/static.toml --manifest-path services/Cargo.toml --target "$triple" \
-    && install -D -t /image/usr/local/bin "target/$triple/release/tigerchat" "services/target/$triple/release/tigerchat-relay" \
+    && install -D -t /image/usr/local/bin "target/$triple/release/tigerchat" \
+        "services/target/$triple/release/tigerchat-relay" "services/target/$triple/release/tigerchat-matrix" \
     && ln -s tigerchat /image/usr/local/bin/tigerctl
 
 FROM settings

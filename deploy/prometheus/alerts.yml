@@ -272,3 +272,26 @@ groups:
         annotations:
           summary: "Lost entries had expired before they could be carried from {{ $labels.source }} to {{ $labels.destination }} for {{ $labels.tenant }}."
           runbook_url: docs/operating/relay.md#a-region-has-lost-entries
+  - name: tigerchat-matrix
+    rules:
+      - alert: TigerChatMatrixDown
+        expr: max by (job, tenant) (tigerchat_matrix_up or 0 * last_over_time(tigerchat_matrix_up[1d])) == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "The Matrix bridge of {{ $labels.tenant }} is down, or does not reach the cluster or the homeserver."
+          runbook_url: docs/operating/matrix.md#the-bridge-is-down
+      - alert: TigerChatMatrixBlocked
+        expr: tigerchat_matrix_link_blocked == 1 and ignoring (room) tigerchat_matrix_up == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The Matrix link of {{ $labels.room }} in {{ $labels.tenant }} is blocked."
+          runbook_url: docs/operating/matrix.md#a-link-lags-or-is-blocked
+      - alert: TigerChatMatrixLags
+        expr: tigerchat_matrix_link_lag_seconds > 60 and tigerchat_matrix_link_blocked == 0 and ignoring (room) tigerchat_matrix_up == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The Matrix link of {{ $labels.room }} in {{ $labels.tenant }} has had a backlog for {{ $value | humanizeDuration }}."
+          runbook_url: docs/operating/matrix.md#a-link-lags-or-is-blocked

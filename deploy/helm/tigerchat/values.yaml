@@ -77,6 +77,15 @@ relay:
     requests: { cpu: 100m, memory: 64Mi }
     limits: { memory: 256Mi }
 
+# Matrix bridges. See docs/operating/matrix.md.
+matrix:
+  # For each bridge, a Secret with the files of `tigerchat-matrix init`. Its StatefulSet and its Service get the same name.
+  secrets: []
+  storageSize: 10Gi
+  resources:
+    requests: { cpu: 100m, memory: 64Mi }
+    limits: { memory: 512Mi }
+
 # A pod for `tigerctl`, with the operator's keys, a shell and tar.
 operator:
   enabled: false

@@ -14,7 +14,7 @@ use serde::Deserialize;
 use tokio::net::TcpListener;
 
 use crate::config::variable;
-use crate::{Code, Result, http};
+use crate::{Result, http};
 
 const NOTIFY_EVERY: Duration = Duration::from_secs(1);
 
@@ -33,12 +33,8 @@ pub struct Listen {
 
 impl Listen {
     pub fn admin(self, default: &str) -> Result<String> {
-        let address = variable("TIGERCHAT_LISTEN_ADMIN")?.or(self.admin).unwrap_or_else(|| default.into());
-        match address.rsplit_once(':') {
-            Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(address),
-            _ => Err(Code::ConfigValueInvalid
-                .error(format_args!("listen.admin: expected an address such as {default}"))),
-        }
+        http::address(variable("TIGERCHAT_LISTEN_ADMIN")?.or(self.admin), default)
+            .map_err(|it| it.at("listen.admin"))
     }
 }
 

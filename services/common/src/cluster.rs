@@ -7,14 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::Uri;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::{ClientConfig, RootCertStore};
+use rustls::ClientConfig;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use crate::credentials::Credentials;
-use crate::{Code, Result, text};
+use crate::{Code, Result, tls};
 
 /// A cluster's table in a configuration file.
 #[derive(Debug, Deserialize)]
@@ -47,11 +45,8 @@ impl Cluster {
         if urls.is_empty() {
             return Err(Code::ConfigValueInvalid.error("urls: expected at least one"));
         }
-        let roots = match &settings.ca_file {
-            Some(path) => Some(read_authorities(&folder.join(path))?),
-            None => urls.iter().any(|url| url.is_secure).then(system_authorities),
-        };
-        let tls = roots.map(tls_config);
+        let ca_file = settings.ca_file.as_ref().map(|path| folder.join(path));
+        let tls = Some(tls::client_config(ca_file.as_deref(), urls.iter().any(|url| url.is_secure))?.into());
         let credentials = settings.credentials(folder, claims)?;
         credentials.token()?;
         Ok(Self { urls, tls, credentials })
@@ -93,32 +88,6 @@ impl Settings {
     }
 }
 
-fn tls_config(roots: RootCertStore) -> Arc<ClientConfig> {
-    #[allow(deprecated, reason = "ring lacks post-quantum key exchange, but needs only a C compiler")]
-    let builder = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
-    let builder = builder.with_safe_default_protocol_versions().expect("ring supports them");
-    builder.with_root_certificates(roots).with_no_client_auth().into()
-}
-
-fn read_authorities(path: &Path) -> Result<RootCertStore> {
-    let (text, mut roots) = (text::read(path, Code::CertificateInvalid)?, RootCertStore::empty());
-    let is_valid =
-        CertificateDer::pem_slice_iter(text.as_bytes()).all(|it| it.is_ok_and(|it| roots.add(it).is_ok()));
-    if !is_valid || roots.is_empty() {
-        return Err(Code::CertificateInvalid.error("expected certificates in PEM").at(path.display()));
-    }
-    Ok(roots)
-}
-
-fn system_authorities() -> RootCertStore {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    if roots.is_empty() {
-        roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
-    }
-    roots
-}
-
 /// The address of an edge's WebSocket. It has no part that could hold a secret.
 #[derive(Clone, Debug)]
 pub struct Url {
@@ -130,13 +99,26 @@ pub struct Url {
 
 impl Url {
     pub fn parse(text: &str, allow_http: bool) -> Result<Self> {
-        let expected = "expected a URL such as wss://chat.example.com:7878, without a password or a query";
+        Self::parse_like(text, allow_http, "wss://chat.example.com:7878")
+    }
+
+    /// An HTTP server's address by the same rules, without a slash at its end. Returns also whether it has TLS.
+    pub fn parse_http(text: &str, allow_http: bool) -> Result<(String, bool)> {
+        let url = Self::parse_like(text, allow_http, "https://example.com")?;
+        Ok((format!("http{}", url.text[2..].trim_end_matches("/v1/ws")), url.is_secure))
+    }
+
+    fn parse_like(text: &str, allow_http: bool, example: &str) -> Result<Self> {
+        let expected = format!("expected a URL such as {example}, without a password or a query");
         let url = Self::split(text.trim()).ok_or_else(|| Code::ConfigValueInvalid.error(expected))?;
         let is_loopback =
             url.host == "localhost" || url.host.parse().is_ok_and(|it: IpAddr| it.is_loopback());
         if !(url.is_secure || is_loopback || allow_http) {
-            let cause = "the network could read tokens and messages: use wss, or set allow_http in the file";
-            return Err(Code::ConfigConflict.error(cause).at(url));
+            let scheme = example.split(':').next().unwrap_or_default();
+            let cause = format!(
+                "the network could read tokens and messages: use {scheme}, or set allow_http in the file"
+            );
+            return Err(Code::ConfigConflict.error(cause).at(text.trim()));
         }
         Ok(url)
     }

@@ -7,6 +7,8 @@ use serde::de::{self, DeserializeOwned};
 
 use crate::{Code, Result, text};
 
+pub const DEFAULT_TENANT: &str = "default";
+
 pub fn load<T: DeserializeOwned>(path: &Path) -> Result<T> {
     parse(&text::read(path, Code::ConfigUnreadable)?).map_err(|error| error.at(path.display()))
 }
@@ -40,8 +42,17 @@ fn reworded(message: &str) -> String {
 }
 
 /// The value of a variable of the environment, which overrides the file.
-pub(crate) fn variable<T: DeserializeOwned>(name: &str) -> Result<Option<T>> {
+pub fn variable<T: DeserializeOwned>(name: &str) -> Result<Option<T>> {
     let text = std::env::var(name).ok().filter(|text| !text.is_empty());
     let value = text.map(|text| T::deserialize(StrDeserializer::<de::value::Error>::new(&text)));
     value.transpose().map_err(|error| Code::ConfigValueInvalid.error(reworded(&error.to_string())).at(name))
+}
+
+/// The setting `tenant`, or its default.
+pub fn tenant(name: Option<String>) -> Result<String> {
+    let name = name.unwrap_or_else(|| DEFAULT_TENANT.into());
+    if name.is_empty() || !name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it)) {
+        return Err(Code::ConfigValueInvalid.error("tenant: expected the name of a tenant"));
+    }
+    Ok(name)
 }

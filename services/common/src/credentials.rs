@@ -53,7 +53,7 @@ pub fn generate_key() -> (String, String) {
     (format!("{KEY_LABEL} {}\n", hex(&seed)), hex(key.public_key().as_ref()))
 }
 
-pub(crate) fn random<const N: usize>() -> [u8; N] {
+pub fn random<const N: usize>() -> [u8; N] {
     rand::generate(&SystemRandom::new()).expect("the system has entropy").expose()
 }
 

@@ -16,6 +16,11 @@ pub struct Error {
 }
 
 impl Error {
+    /// An error with one of a service's own numbers.
+    pub fn new(code: u32, name: String, message: String) -> Self {
+        Self { code, name, message, temporary: false }
+    }
+
     /// Names the file or setting that the error is about.
     #[must_use]
     pub fn at(self, place: impl Display) -> Self {

@@ -11,6 +11,8 @@ mod error;
 pub mod http;
 pub mod logging;
 pub mod process;
-mod text;
+pub mod setup;
+pub mod text;
+pub mod tls;
 
 pub use self::error::{Code, Error, Result};

@@ -61,6 +61,17 @@ impl Signals {
         Self(kinds.map(|kind| unix::signal(kind).expect("these signals can be handled")))
     }
 
+    /// Waits for a valid reload, or for the signal to stop.
+    pub async fn next_config<T>(&mut self, load: impl Fn() -> Result<T>) -> Option<T> {
+        while self.next().await == Signal::Reload {
+            match load() {
+                Ok(config) => return Some(config),
+                Err(error) => tracing::error!(%error, "reload failed"),
+            }
+        }
+        None
+    }
+
     pub async fn next(&mut self) -> Signal {
         let [terminate, interrupt, hangup] = &mut self.0;
         tokio::select! {

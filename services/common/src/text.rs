@@ -12,7 +12,7 @@ pub(crate) fn read(path: &Path, code: Code) -> Result<String> {
 }
 
 /// Also refuses a file that other users can read, by the server's rule.
-pub(crate) fn read_secret(path: &Path, code: Code) -> Result<String> {
+pub fn read_secret(path: &Path, code: Code) -> Result<String> {
     let text = read(path, code)?;
     let file = fs::metadata(path).map_err(|error| code.error(error).at(path.display()))?;
     let mode = file.mode() & 0o777;

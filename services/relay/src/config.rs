@@ -13,7 +13,6 @@ use tigerchat_service::{Code, Result, config};
 
 pub(crate) const FILE_NAME: &str = "relay.toml";
 pub(crate) const ADMIN: &str = "127.0.0.1:7890";
-pub(crate) const TENANT: &str = "default";
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -55,10 +54,7 @@ impl Config {
         let File { region, tenant, both_directions, listen, log, mut regions } = file;
         check_name(&region).map_err(|error| error.at("region"))?;
         regions.keys().try_for_each(|name| check_name(name)).map_err(|error| error.at("[regions.NAME]"))?;
-        let tenant = tenant.unwrap_or_else(|| TENANT.into());
-        if tenant.is_empty() || !tenant.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it)) {
-            return Err(Code::ConfigValueInvalid.error("tenant: expected the name of a tenant"));
-        }
+        let tenant = config::tenant(tenant)?;
         let own = regions.remove_entry(&region).filter(|_| !regions.is_empty()).ok_or_else(|| {
             Code::ConfigKeyMissing
                 .error(format_args!("expected the addresses of {region} and of at least one peer"))

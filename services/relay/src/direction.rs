@@ -11,15 +11,12 @@ use tigerchat_service::connection::{self, Connection, Session};
 use tigerchat_service::{Code, Error};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use crate::config::Region;
 use crate::login::{differences, login};
 
 const _: () = assert!(tigerchat_relay_core::FIRST_ID >= connection::FIRST_ID);
-
-/// A connection that has lasted this long resets the backoff.
-const STABLE: Duration = Duration::from_secs(5);
 
 /// Logs with the names of the direction's regions.
 macro_rules! log {
@@ -123,32 +120,22 @@ impl Direction {
         }
     }
 
-    /// Tries the addresses in turn.
     async fn stay_connected(&self, side: Side) -> Infallible {
         let (region, peer) = (&self.regions[side as usize], self.names()[1 - side as usize]);
-        let urls = &region.cluster.urls;
-        // An outage is logged once for each address and cause.
-        let (mut failures, mut logged) = (0u32, vec![None; urls.len()]);
-        loop {
-            for (url, logged) in urls.iter().zip(&mut logged) {
-                let error = match login(region, url, &[peer]).await {
-                    Ok(connection) => {
-                        let opened = Instant::now();
-                        let error = self.serve(side, url, connection).await;
-                        (failures, *logged) = (if opened.elapsed() > STABLE { 0 } else { failures }, None);
-                        error
-                    }
-                    Err(error) => error,
-                }
-                .at(format_args!("{} at {url}", region.name));
-                if logged.replace(error.code) != Some(error.code) {
-                    log!(warn, self, %error, "not connected");
-                }
-                self.ends.borrow_mut()[side as usize] = End::Down(Some(error));
-                sleep(connection::pause(failures / urls.len() as u32)).await;
-                failures = failures.saturating_add(1);
+        let failed = |url: &Url, error: Error, is_new| {
+            let error = error.at(format_args!("{} at {url}", region.name));
+            if is_new {
+                log!(warn, self, %error, "not connected");
             }
-        }
+            self.ends.borrow_mut()[side as usize] = End::Down(Some(error));
+        };
+        connection::stay_connected(
+            &region.cluster,
+            async |url| login(region, url, &[peer]).await,
+            async |url, connection| self.serve(side, url, connection).await,
+            failed,
+        )
+        .await
     }
 
     async fn serve(&self, side: Side, url: &Url, connection: Connection<'_>) -> Error {

@@ -1,16 +1,14 @@
-//! `tigerchat-relay init`. It leaves no file behind if it fails.
+//! `tigerchat-relay init`.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, File};
-use std::io::Write as _;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::PathBuf;
 
 use serde_json::json;
 use tigerchat_service::credentials::generate_key;
-use tigerchat_service::{Code, Result, config};
+use tigerchat_service::{Code, Result, config, setup};
 
-use crate::config::{ADMIN, Config, FILE_NAME, TENANT, check_name};
+use crate::config::{ADMIN, Config, FILE_NAME, check_name};
 
 const KEY_FILE: &str = "relay.key";
 
@@ -28,7 +26,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "REGION=FILE")]
     ca: Vec<String>,
     /// The tenant whose rooms it carries
-    #[arg(long, default_value = TENANT)]
+    #[arg(long, default_value = config::DEFAULT_TENANT)]
     tenant: String,
     /// Also fetch the peers' entries, for peers without a relay of their own
     #[arg(long)]
@@ -50,18 +48,11 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         let bytes = fs::read(path).map_err(|error| Code::CertificateInvalid.error(error).at(path))?;
         files.push((format!("{name}-ca.pem"), bytes));
     }
-    let mut created = Vec::new();
-    let result = write(&arguments.dir, &files, &mut created)
-        .and_then(|()| Config::new(config::parse(&text)?, &arguments.dir));
-    result.inspect_err(|_| created.iter().for_each(|path| drop(fs::remove_file(path))))?;
+    setup::create(&arguments.dir, &files, || Config::new(config::parse(&text)?, &arguments.dir).map(drop))?;
 
     let (path, Arguments { region, tenant, .. }) = (arguments.dir.join(FILE_NAME), arguments);
-    let tenant = if tenant.contains('.') { json!(tenant).to_string() } else { tenant.clone() };
-    // All of it is TOML, so that it can be appended to a file.
-    println!(
-        "\n# The key of the relay in {region}. Every region's cluster needs this table.\n\
-         [tenants.{tenant}.keys.relay-{region}]\nalgorithm = \"EdDSA\"\npublic_key = \"{public_key}\"\nserver_tokens = true"
-    );
+    let purpose = format!("The key of the relay in {region}. Every region's cluster needs this table.");
+    println!("{}", setup::key_table(&purpose, tenant, &format!("relay-{region}"), &public_key));
     eprintln!(
         "\nCreated {0}. When the clusters have its key, run: tigerchat-relay check --config {0}",
         path.display()
@@ -98,19 +89,4 @@ fn config_text(arguments: &Arguments, urls: &ByRegion<'_>, authorities: &ByRegio
         }
     }
     text
-}
-
-fn write(folder: &Path, files: &[(String, Vec<u8>)], created: &mut Vec<PathBuf>) -> Result<()> {
-    let failed = |path: &Path, error| Code::CannotCreate.error(error).at(path.display());
-    DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(|error| failed(folder, error))?;
-    for (name, bytes) in files {
-        let path = folder.join(name);
-        let written =
-            File::options().write(true).create_new(true).mode(0o600).open(&path).and_then(|mut file| {
-                created.push(path.clone());
-                file.write_all(bytes).and_then(|()| file.sync_all())
-            });
-        written.map_err(|error| failed(&path, error))?;
-    }
-    Ok(())
 }

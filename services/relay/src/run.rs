@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use futures_util::future::join_all;
-use tigerchat_service::process::{Signal, Signals};
+use tigerchat_service::process::Signals;
 use tigerchat_service::{Result, admin, http};
 
 use crate::config::Config;
@@ -22,7 +22,7 @@ pub(crate) async fn run(path: &Path) -> Result<()> {
         let next = tokio::select! {
             _ = join_all(directions.iter().map(Direction::run)) => unreachable!("a relay has a direction"),
             never = admin::serve(&listener, &monitor) => match never {},
-            next = next_config(&mut signals, path) => next,
+            next = signals.next_config(|| Config::load(path)) => next,
         };
         let Some(next) = next else {
             tracing::info!("the relay has stopped");
@@ -34,15 +34,4 @@ pub(crate) async fn run(path: &Path) -> Result<()> {
         tracing::info!("configuration reloaded");
         config = next;
     }
-}
-
-/// Waits for a valid reload, or for the signal to stop.
-async fn next_config(signals: &mut Signals, path: &Path) -> Option<Config> {
-    while signals.next().await == Signal::Reload {
-        match Config::load(path) {
-            Ok(config) => return Some(config),
-            Err(error) => tracing::error!(%error, "reload failed"),
-        }
-    }
-    None
 }

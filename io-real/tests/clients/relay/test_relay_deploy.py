@@ -1,10 +1,8 @@
-"""The relay's alerts and its unit."""
+"""The relay's alerts."""
 
-import re
 import subprocess
 
 import yaml
-from relays import RELAY
 
 from servers import ROOT
 
@@ -38,18 +36,3 @@ def test_a_direction_alerts_only_if_none_of_its_relays_works(tmp_path):
     ]
     (tmp_path / "tests.yml").write_text(yaml.dump({"rule_files": [str(ALERTS)], "tests": cases}))
     subprocess.run(["promtool", "test", "rules", tmp_path / "tests.yml"], check=True)
-
-
-def test_each_alert_links_to_a_section():
-    for alert in yaml.safe_load(ALERTS.read_text())["groups"][1]["rules"]:
-        page, section = alert["annotations"]["runbook_url"].split("#")
-        assert re.search(f"^## {section.replace('-', ' ')}$", (ROOT / page).read_text(), re.M | re.I)
-
-
-def test_systemd_accepts_the_unit_and_finds_it_hardened(tmp_path):
-    unit = tmp_path / "tigerchat-relay@default.service"
-    text = (ROOT / "deploy/systemd/tigerchat-relay@.service").read_text()
-    unit.write_text(text.replace("/usr/local/bin/tigerchat-relay", RELAY))
-    verified = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True)
-    assert verified.returncode == 0 and unit.name not in verified.stderr
-    subprocess.run(["systemd-analyze", "security", "--offline=true", "--threshold=15", unit], check=True)

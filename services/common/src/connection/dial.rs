@@ -51,7 +51,7 @@ async fn connect(url: &Url) -> io::Result<TcpStream> {
 }
 
 /// The pause after this many failures in a row, with jitter.
-pub fn pause(failures: u32) -> Duration {
+pub(super) fn pause(failures: u32) -> Duration {
     let longest = PAUSE_MIN.saturating_mul(2u32.saturating_pow(failures)).min(PAUSE_MAX);
     longest * (256 + u32::from(random::<1>()[0])) / 512
 }

@@ -39,6 +39,7 @@ struct Changes {
 #[serde(default)]
 pub struct Session {
     pub cluster: String,
+    pub user: String,
     pub features: Vec<String>,
     pub region: Option<String>,
     pub peers: Vec<String>,
@@ -51,6 +52,13 @@ pub struct Session {
     pub(super) server_time: Option<i64>,
     #[serde(deserialize_with = "unix_ms")]
     pub(super) expires_at: Option<i64>,
+}
+
+impl Session {
+    /// The cluster's time, in Unix milliseconds.
+    pub fn time(&self) -> i64 {
+        super::now_ms().saturating_add(self.clock_offset_ms)
+    }
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]

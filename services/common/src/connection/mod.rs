@@ -2,6 +2,7 @@
 
 mod dial;
 mod frames;
+mod reconnect;
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -12,10 +13,10 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tokio_tungstenite::tungstenite::{self, Message, Utf8Bytes};
 
-pub use self::dial::pause;
-use self::dial::{Socket, dial};
+use self::dial::{Socket, dial, pause};
 use self::frames::Frame;
 pub use self::frames::{Limits, Session};
+pub use self::reconnect::stay_connected;
 use crate::cluster::{Cluster, Url};
 use crate::credentials::unix_time;
 use crate::{Code, Error, Result};
@@ -149,8 +150,7 @@ impl Running<'_> {
 
     /// It is due each time that half of the token's remaining time has passed, which also retries a failed one.
     fn renewal(&self) -> Option<Message> {
-        let left =
-            self.expires_at.get()?.saturating_sub(now_ms().saturating_add(self.session.clock_offset_ms));
+        let left = self.expires_at.get()?.saturating_sub(self.session.time());
         if left > self.renewed.get().elapsed().as_millis() as i64 + PING_MS as i64 {
             return None;
         }

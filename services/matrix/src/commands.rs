@@ -1,0 +1,93 @@
+//! `tigerchat-matrix link`, `status` and `unlink`.
+
+use std::path::Path;
+use std::time::Duration;
+
+use tigerchat_matrix_core::{Code, LinkStatus};
+use tigerchat_service::Result;
+use tokio::time::{Instant, sleep};
+
+use crate::config::data_folder;
+use crate::control::{Order, Status, ask};
+
+const UNLINK_WAIT: Duration = Duration::from_secs(20);
+const POLL: Duration = Duration::from_millis(100);
+
+/// Matrix ids and errors come from other servers, and could control a terminal.
+pub(crate) fn printable(text: &str) -> String {
+    text.chars().map(|it| if it.is_control() { it.escape_default().to_string() } else { it.into() }).collect()
+}
+
+pub(crate) async fn link(config: &Path, room: String, to: Option<String>) -> Result<()> {
+    let is_adopted = to.is_some();
+    if to.as_deref().is_some_and(|it| ruma::RoomOrAliasId::parse(it).is_err()) {
+        let expected = "--to: expected an alias or an id in single quotes, such as '#lobby:example.org'";
+        return Err(crate::error(Code::MatrixRoomUnfit.failure(expected)));
+    }
+    let status = ask(&data_folder(config)?, &Order::Link { room: room.clone(), to }).await?;
+    for link in status.links.iter().filter(|it| it.room == room) {
+        println!("{room} is linked to {} ({})", printable(&link.address), printable(&link.matrix_room));
+        let access = match link.private {
+            true => {
+                "A Matrix user is invited when you add their id, such as @bob:example.net, with member_set."
+            }
+            false if is_adopted => "Everyone in the Matrix room can read and write.",
+            false => "Anyone on any homeserver can join, read and write.",
+        };
+        println!(
+            "{access}\nOther servers keep their own copies. They may ignore erasures, and retention does not reach them."
+        );
+    }
+    Ok(())
+}
+
+pub(crate) async fn unlink(config: &Path, room: String) -> Result<()> {
+    let (data, deadline) = (data_folder(config)?, Instant::now() + UNLINK_WAIT);
+    let mut status = ask(&data, &Order::Unlink { room: room.clone() }).await?;
+    let is_left = |status: &Status| status.links.iter().any(|it| it.room == room && it.state == "unlinking");
+    while is_left(&status) && status.problems.is_empty() && Instant::now() < deadline {
+        sleep(POLL).await;
+        status = ask(&data, &Order::Status).await?;
+    }
+    println!("{room} is unlinked");
+    if is_left(&status) {
+        println!("The bridge has yet to leave the Matrix room. It continues by itself: see `status`.");
+    }
+    Ok(())
+}
+
+pub(crate) async fn status(config: &Path, is_json: bool) -> Result<()> {
+    let status = ask(&data_folder(config)?, &Order::Status).await?;
+    if is_json {
+        println!("{}", serde_json::to_string(&status).expect("it is plain data"));
+        return Ok(());
+    }
+    status.problems.iter().for_each(|problem| println!("not ready: {}", printable(problem)));
+    if status.links.is_empty() {
+        println!("no room is linked");
+        return Ok(());
+    }
+    let head =
+        ["room", "Matrix room", "state", "to Matrix", "from Matrix", "lag", "last error"].map(String::from);
+    let rows = Vec::from_iter([head].into_iter().chain(status.links.iter().map(cells)));
+    for row in &rows {
+        let width = |column: usize| rows.iter().map(|it| it[column].chars().count()).max().unwrap_or(0);
+        let line: String =
+            row.iter().enumerate().map(|(at, cell)| format!("{cell:0$}  ", width(at))).collect();
+        println!("{}", line.trim_end());
+    }
+    Ok(())
+}
+
+fn cells(link: &LinkStatus) -> [String; 7] {
+    let error = link.error.as_ref().or(link.last_error.as_ref());
+    [
+        link.room.clone(),
+        printable(&link.address),
+        link.state.clone(),
+        link.entries_behind.to_string(),
+        link.events_behind.to_string(),
+        format!("{:.1} s", link.lag_ms as f64 / 1000.0),
+        error.map(|it| printable(&it.to_string())).unwrap_or_default(),
+    ]
+}
