@@ -126,6 +126,7 @@ pub(crate) struct RoomInfo {
     pub(crate) kind: String,
     pub(crate) title: String,
     pub(crate) encrypted: bool,
+    pub(crate) retain_until_read: bool,
     #[serde(deserialize_with = "number")]
     pub(crate) epoch: u64,
 }
@@ -139,11 +140,17 @@ pub(crate) struct Standing {
     pub(crate) muted: bool,
     #[serde(deserialize_with = "number")]
     pub(crate) muted_until: u64,
+    #[serde(deserialize_with = "number")]
+    pub(crate) read: u64,
 }
 
 impl Standing {
     pub(crate) fn is_member(&self) -> bool {
         matches!(&*self.role, "reader" | "member" | "moderator" | "owner")
+    }
+
+    pub(crate) fn may_write(&self) -> bool {
+        !self.muted && !matches!(&*self.role, "reader" | "banned")
     }
 
     pub(crate) fn is_banned(&self) -> bool {

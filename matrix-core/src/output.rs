@@ -67,7 +67,7 @@ pub struct LinkStatus {
     /// The alias of a created room, or what `link` was given.
     pub address: String,
     pub private: bool,
-    /// `up`, `starting`, `blocked` or `unlinking`.
+    /// `up`, `waiting`, `blocked` or `unlinking`.
     pub state: String,
     /// Entries that wait for Matrix, and events that wait for TigerChat.
     pub entries_behind: u64,

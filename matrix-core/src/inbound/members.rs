@@ -7,17 +7,21 @@ use alloc::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::commands::{self, Command, Outcome, refuse};
-use crate::chat::{RATE_LIMITED, unless_denied};
-use crate::failure::Result;
+use crate::chat::{MEMBER, RATE_LIMITED, unless_denied};
+use crate::failure::{Code, Result};
 use crate::links::{Context, Link};
+use crate::matrix::Request;
 use crate::matrix::event::{Event, is_present};
 use crate::matrix::state::{MODERATOR, user_level};
-use crate::outbound::members::{Cause, schedule};
+use crate::outbound::members::{Cause, Imposed, note_imposed, schedule};
 use crate::shared::Shared;
 use crate::text;
 
 /// The most users whose roles one event changes.
 const LEVEL_CHANGES_MAX: u8 = 100;
+/// The age in milliseconds from which an event counts as backlog, and the most pages of history that are compared with it.
+const BACKLOG_AGE: u64 = 1_000;
+const BACKLOG_PAGES: usize = 100;
 
 /// Has anyone who enters a private room looked at. Even the bot's own invitation can arrive after their removal.
 pub(super) fn doubt_entry(shared: &Shared, link: &Link, event: &Event) {
@@ -40,12 +44,7 @@ pub(super) async fn membership(cx: &Context, event: &Event) -> Result {
     };
     match membership {
         "join" if id == event.sender => join(cx, event).await,
-        "leave" if id == event.sender => {
-            if cx.standing(id).await?.is_member() {
-                execute(cx, event, "member_remove", json!({"user": id}), 0).await?;
-            }
-            Ok(())
-        }
+        "leave" if id == event.sender => leave(cx, event).await,
         "leave" | "ban" => moderate(cx, event, &user, membership == "ban").await,
         _ => Ok(()),
     }
@@ -61,7 +60,7 @@ async fn join(cx: &Context, event: &Event) -> Result {
         return Ok(());
     }
     if is_new || event.previous()["displayname"] != event.content()["displayname"] {
-        set_name(cx, user, event.content()).await?;
+        set_name(cx, user).await?;
     }
     if is_new && !standing.is_member() {
         match execute(cx, event, "member_set", json!({"user": user}), 0).await {
@@ -73,8 +72,42 @@ async fn join(cx: &Context, event: &Event) -> Result {
     Ok(())
 }
 
-pub(crate) async fn set_name(cx: &Context, user: &str, member: &Value) -> Result {
-    let name = text::profile_name(member["displayname"].as_str().unwrap_or_default());
+async fn leave(cx: &Context, event: &Event) -> Result {
+    if !cx.standing(&event.sender).await?.is_member() {
+        return Ok(());
+    }
+    if event.time().saturating_add(BACKLOG_AGE) < cx.unix() && was_added_after(cx, event).await? {
+        schedule(cx, &cx.link, &event.sender, Cause::Added);
+        return Ok(());
+    }
+    execute(cx, event, "member_remove", json!({"user": event.sender}), 0).await.map(drop)
+}
+
+/// A departure that has waited must not undo a later `member_set`.
+async fn was_added_after(cx: &Context, event: &Event) -> Result<bool> {
+    let mut query = json!({"since_time": (event.time() * 1_000_000).max(1), "limit": 200});
+    for _ in 0..BACKLOG_PAGES {
+        let Some(page) = unless_denied(cx.history(None, query).await)? else { break };
+        let mut changes = page.messages.iter().filter(|it| it.kind == MEMBER && !commands::is_ours(cx, it));
+        if changes.any(|it| it.body()["user"] == event.sender && it.body().get("muted").is_none()) {
+            return Ok(true);
+        }
+        let Some(last) = page.messages.last().filter(|it| it.seq < page.head) else { break };
+        query = json!({"from": last.seq + 1, "limit": 200});
+    }
+    Ok(false)
+}
+
+/// The whole tenant can read a profile, so it gets the public name, and not one that was chosen for a room.
+pub(crate) async fn set_name(cx: &Context, user: &str) -> Result {
+    let profile: Value = match cx.request(Request::Profile { user: user.into() }).await {
+        // The user's own server may be the one that fails.
+        Err(failure) if !failure.errcode.is_empty() && !failure.is(Code::HomeserverRateLimited) => {
+            return Ok(());
+        }
+        profile => profile?,
+    };
+    let name = text::profile_name(profile["displayname"].as_str().unwrap_or_default());
     unless_denied(cx.ask::<Value>(None, "user_set", json!({"user": user, "name": name})).await).map(drop)
 }
 
@@ -88,6 +121,9 @@ async fn moderate(cx: &Context, event: &Event, user: &str, is_ban: bool) -> Resu
     } else {
         Outcome::Unchanged
     };
+    if is_ban && !matches!(outcome, Outcome::Refused(_)) {
+        note_imposed(cx, Imposed::Ban, event.state_key().unwrap_or_default(), true);
+    }
     let is_created = cx.record().is_created;
     match outcome {
         Outcome::Refused(failure) if is_created => {
@@ -131,10 +167,10 @@ pub(super) async fn levels(cx: &Context, event: &Event) -> Result {
         if standing.muted && role(after, id) != "reader" {
             members["muted"] = false.into();
         }
-        if let Outcome::Refused(failure) = execute(cx, event, "member_set", members, part).await?
-            && cx.record().is_created
-        {
-            refuse(cx, event, "a change of a role", failure, false).await?;
+        match execute(cx, event, "member_set", members, part).await? {
+            Outcome::Refused(_) if !cx.record().is_created => {}
+            Outcome::Refused(failure) => refuse(cx, event, "a change of a role", failure, false).await?,
+            _ => note_imposed(cx, Imposed::Level, id, true),
         }
     }
     // It restores what was refused, and notices if the bot has lost its power.

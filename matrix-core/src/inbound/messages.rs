@@ -68,11 +68,8 @@ pub(super) async fn message(cx: &Context, event: &Event) -> Result {
     refuse(cx, event, "a message", failure, true).await
 }
 
-/// Matrix clients ignore an edit by anyone but the original's sender.
 async fn edit(cx: &Context, event: &Event, original: &str) -> Result {
-    let Some((seq, _)) = target(cx, event, original).filter(|it| it.1.sender == event.sender) else {
-        return Ok(());
-    };
+    let Some((seq, _)) = target(cx, event, original) else { return Ok(()) };
     let Some(body) = body(cx, &event.content()["m.new_content"]).await else { return Ok(()) };
     let (members, mapping) = (json!({"seq": seq, "body": body}), Some(mapping(cx, event, EDIT, seq)));
     match commands::execute(cx, event, Command { method: "edit", members, part: 0, mapping }).await? {

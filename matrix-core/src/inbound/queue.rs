@@ -31,6 +31,9 @@ pub(crate) fn announce(shared: &Shared, event: &Event) {
     if link.table::<u64>(shared, SEEN).get(&event.id).is_some() || positions.get(&event.id).is_some() {
         return;
     }
+    if event.membership() == Some((&shared.names.bot(), "invite")) {
+        link.expect_invitation(shared);
+    }
     members::doubt_entry(shared, &link, event);
     if shared.names.is_ours(&event.sender) {
         return;

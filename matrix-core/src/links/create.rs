@@ -8,7 +8,7 @@ use alloc::{format, vec};
 
 use serde_json::json;
 
-use super::{Link, Notice, Record};
+use super::{Ending, Link, Notice, Record};
 use crate::chat::{Page, RoomInfo};
 use crate::failure::{Code, Result, unless_refused};
 use crate::matrix::Request;
@@ -54,9 +54,18 @@ async fn link(port: &Port, Order { room, to, .. }: &Order) -> Result<Rc<Link>> {
         let (address, is_created) = (link.record().address.clone(), link.record().is_created);
         let is_same = to.as_ref().map_or(is_created, |to| *to == address || *to == link.matrix_room());
         let cause = format!("the room is linked to {address}: unlink it first");
-        return if is_same { Ok(link) } else { Err(Code::AlreadyLinked.failure(cause)) };
+        if !is_same {
+            return Err(Code::AlreadyLinked.failure(cause));
+        }
+        link.expect_invitation(port);
+        return Ok(link);
     }
-    if port.links.borrow().values().any(|it| it.room == *room) {
+    if port
+        .links
+        .borrow()
+        .values()
+        .any(|it| it.room == *room && it.record().ending != Some(Ending::Redacting))
+    {
         return Err(Code::UnlinkPending.failure("the room's last link is still being removed: see `status`"));
     }
     if !port.scheduler.borrow().is_connected {
@@ -71,6 +80,7 @@ async fn link(port: &Port, Order { room, to, .. }: &Order) -> Result<Rc<Link>> {
         Some(to) => (adopt(port, to, None).await?, to.clone()),
         None => create(port, room, &info).await?,
     };
+    unless_refused(port.execute(Request::SetNote { content: json!({"has_linked": true}) }).await)?;
     let tag = format!("{:016x}", port.random());
     let token = port.timeline(&matrix_room, None, true).await?.start;
     let token =
@@ -100,12 +110,16 @@ async fn link(port: &Port, Order { room, to, .. }: &Order) -> Result<Rc<Link>> {
         token,
         ..Record::default()
     };
-    let id = port.tables.table::<u64>("bridge").get("links").unwrap_or(0) + 1;
+    let id = links_made(port) + 1;
     port.tables.table("bridge").put("links", &id);
     let link = super::add(port, id, record);
     link.update(port, |_| {});
     port.wake(Task::Changes);
     Ok(link)
+}
+
+pub(crate) fn links_made(port: &Port) -> u64 {
+    port.tables.table("bridge").get("links").unwrap_or(0)
 }
 
 /// Returns whether the room is private.

@@ -53,6 +53,8 @@ pub(crate) struct Record {
 
     /// Where the timeline continues. `None` is its beginning.
     pub(crate) token: Option<String>,
+    /// The bot may have been invited back.
+    pub(crate) is_invited: bool,
     pub(crate) ending: Option<Ending>,
 }
 
@@ -68,6 +70,8 @@ pub(crate) enum Ending {
     /// The erasures that were committed until then are still carried.
     Unlinked,
     Deleted,
+    /// After a deletion its events are redacted, while a new room of its name can already be linked.
+    Redacting,
     /// Only its rows are left.
     Left,
 }
@@ -89,6 +93,8 @@ pub(crate) struct Link {
     pub(crate) is_checked: Cell<bool>,
     pub(crate) compare_at: Cell<u64>,
     pub(crate) bot_level: Cell<i64>,
+    /// How often the homeserver has called the reaction in flight a duplicate.
+    pub(crate) duplicates: Cell<u32>,
     /// An entry that the room is known to have.
     pub(crate) head: Cell<u64>,
     /// The failures in a row, and the time of the last.
@@ -141,6 +147,13 @@ impl Link {
         self.record().matrix_rooms.last().cloned().unwrap_or_default()
     }
 
+    /// Has the bot try to join at the next comparison, which begins now.
+    pub(crate) fn expect_invitation(&self, shared: &Shared) {
+        self.update(shared, |it| it.is_invited = true);
+        self.compare_at.set(0);
+        shared.wake(Task::Link(self.id, Direction::ToMatrix));
+    }
+
     pub(crate) fn note_head(&self, seq: u64) {
         self.head.set(self.head.get().max(seq));
     }
@@ -151,6 +164,7 @@ impl Link {
         self.compare_at.set(0);
         self.head.set(0);
         self.health.take();
+        self.last_error.take();
     }
 
     pub(crate) fn status(&self, shared: &Shared, now: u64) -> LinkStatus {
@@ -159,8 +173,8 @@ impl Link {
         let state = match record.ending {
             Some(_) => "unlinking",
             None if error.is_some() => "blocked",
-            None if self.is_checked.get() => "up",
-            None => "starting",
+            None if self.is_checked.get() && shared.scheduler.borrow().is_connected => "up",
+            None => "waiting",
         };
         LinkStatus {
             room: self.room.clone(),
@@ -260,10 +274,7 @@ impl Context {
     }
 
     pub(crate) fn report(&self, report: Report) {
-        if let Report::Refused(_, failure)
-        | Report::Skipped(_, failure)
-        | Report::MemberUnchanged(_, failure) = &report
-        {
+        if let Report::Skipped(_, failure) | Report::MemberUnchanged(_, failure) = &report {
             self.link.last_error.replace(Some(failure.clone()));
         }
         self.output(Output::Report(self.link.room.clone(), report));

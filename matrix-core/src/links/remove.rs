@@ -26,19 +26,35 @@ pub(crate) fn begin(shared: &Shared, link: &Link, is_deleted: bool) {
 
 pub(crate) async fn step(cx: &Context) -> Result<Next> {
     let ending = cx.record().ending;
-    if ending == Some(Ending::Left) {
-        return drop_rows(cx).await;
-    }
-    let is_same_cluster = cx.logged_in().await.cluster == cx.record().cluster;
-    if ending == Some(Ending::Unlinked) && is_same_cluster {
-        match finish_room(cx).await {
-            Err(failure) if !failure.temporary => {}
-            Ok(Next::Wait(_)) => {}
-            unfinished => return unfinished,
+    let next = match ending {
+        Some(Ending::Unlinked) => {
+            if cx.logged_in().await.cluster == cx.record().cluster {
+                match finish_room(cx).await {
+                    Err(failure) if !failure.temporary => {}
+                    Ok(Next::Wait(_)) => {}
+                    unfinished => return unfinished,
+                }
+            }
+            announce(cx, "has been unlinked").await?;
+            // Nothing could remove a user from a private room afterwards.
+            let is_private = cx.record().is_private;
+            leave(cx, is_private).await?;
+            Ending::Left
         }
-    }
-    leave(cx, ending == Some(Ending::Deleted)).await?;
-    cx.update(|it| it.ending = Some(Ending::Left));
+        Some(Ending::Deleted) => {
+            unless_refused(sending::resolve(cx).await)?;
+            announce(cx, "has been deleted").await?;
+            Ending::Redacting
+        }
+        Some(Ending::Redacting) if redact_last(cx).await? => return Ok(Next::Continue),
+        Some(Ending::Redacting) => {
+            let is_created = cx.record().is_created;
+            leave(cx, is_created).await?;
+            Ending::Left
+        }
+        Some(Ending::Left) | None => return drop_rows(cx).await,
+    };
+    cx.update(|it| it.ending = Some(next));
     Ok(Next::Continue)
 }
 
@@ -63,16 +79,37 @@ async fn finish_room(cx: &Context) -> Result<Next> {
     Ok(Next::Wait(0))
 }
 
-/// Nothing could remove a user from a private room afterwards, so all are removed now.
-async fn leave(cx: &Context, is_deleted: bool) -> Result {
-    let (room, record, bot) = (cx.matrix_room(), cx.record().clone(), cx.names.bot());
-    let cause = if is_deleted { "has been deleted" } else { "has been unlinked" };
+async fn announce(cx: &Context, cause: &str) -> Result {
     let text = format!("The TigerChat room {cause}, so this room is no longer bridged.");
-    unless_refused(cx.notify(&room, &cx.unique("end"), &text).await)?;
-    if record.is_created {
-        unless_refused(cx.execute(Request::DeleteAlias { alias: record.address }).await)?;
+    unless_refused(cx.notify(&cx.matrix_room(), &cx.unique("end"), &text).await)?;
+    let alias = Some(cx.record().address.clone()).filter(|_| cx.record().is_created);
+    if let Some(alias) = alias {
+        unless_refused(cx.execute(Request::DeleteAlias { alias }).await)?;
     }
-    let removes_all = record.is_created && (record.is_private || is_deleted);
+    Ok(())
+}
+
+/// A deletion takes the room's unread erasures with it, so every event is redacted. Only an existing Matrix room keeps
+/// what its own users have written. Returns whether a mapping was left.
+async fn redact_last(cx: &Context) -> Result<bool> {
+    let Some((seq, mapping)) = cx.last_mapping() else { return Ok(false) };
+    let room = cx.record().matrix_rooms.get(mapping.room).cloned().unwrap_or_default();
+    let is_ours = cx.record().is_created || cx.names.is_ours(&mapping.sender);
+    if is_ours && !mapping.is_redacted {
+        match cx.redact(&room, &mapping.event).await {
+            Err(failure) if failure.is_refusal() => cx.report(Report::Skipped(seq, failure)),
+            result => result?,
+        }
+    } else if seq.is_multiple_of(BATCH as u64) {
+        // This lets the host commit.
+        cx.sleep(1).await;
+    }
+    cx.drop_mapping(seq, &mapping);
+    Ok(true)
+}
+
+async fn leave(cx: &Context, removes_all: bool) -> Result {
+    let (room, bot) = (cx.matrix_room(), cx.names.bot());
     if removes_all {
         unless_refused(cx.set_state("m.room.join_rules", json!({"join_rule": "invite"})).await)?;
     }

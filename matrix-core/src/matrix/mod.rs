@@ -30,6 +30,14 @@ pub(crate) const LEVELS_EVENT: &str = "m.room.power_levels";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     Ping,
+    /// The bot's account data, in which the homeserver remembers that the bridge has made links.
+    GetNote,
+    SetNote {
+        content: Value,
+    },
+    Profile {
+        user: String,
+    },
     Register {
         user: String,
     },

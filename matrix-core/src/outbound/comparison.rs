@@ -4,15 +4,17 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use serde_json::{Value, json};
+
 use super::members::{self, Cause};
 use super::{ghosts, titles};
-use crate::chat::Standing;
+use crate::chat::{Standing, unless_denied};
 use crate::failure::{Code, Result, unless_refused};
 use crate::links::Context;
 use crate::links::mappings::SEEN_FOR;
 use crate::matrix::event::{Event, is_present};
 use crate::matrix::state::{RoomState, created_levels, level_for};
-use crate::matrix::{LEVELS_EVENT, NAME_EVENT};
+use crate::matrix::{LEVELS_EVENT, NAME_EVENT, Request};
 use crate::output::Direction;
 
 /// The most doublings of the pause between two invitations of one user.
@@ -34,7 +36,14 @@ async fn check_and_repair(cx: &Context) -> Result {
         cx.link.is_checked.set(false);
         return Err(Code::RoomReplaced.failure("the room is not the one that was linked: unlink it"));
     }
-    let (state, bot) = (RoomState::read(cx, &cx.matrix_room()).await?, cx.names.bot());
+    let (room, bot) = (cx.matrix_room(), cx.names.bot());
+    if cx.record().is_invited {
+        unless_refused(
+            cx.execute(Request::Join { sender: bot.clone(), room: room.clone(), via: None }).await,
+        )?;
+        cx.update(|it| it.is_invited = false);
+    }
+    let state = RoomState::read(cx, &room).await?;
     let verdict = state.check(&bot, is_private);
     cx.link.bot_level.set(state.level_of(&bot));
     if verdict.is_err() {
@@ -58,8 +67,21 @@ async fn check_and_repair(cx: &Context) -> Result {
     if cx.record().is_created {
         titles::apply(cx, &info.title, state.content(NAME_EVENT)).await?;
     }
+    if info.retain_until_read {
+        mark_read(cx, &standings).await?;
+    }
     for users in ghosts.chunks(ghosts::PROFILES_PER_CALL) {
         ghosts::update_names(cx, users).await?;
+    }
+    Ok(())
+}
+
+/// No read marker comes from Matrix, so a Matrix member would keep every entry from expiring.
+async fn mark_read(cx: &Context, standings: &BTreeMap<String, Standing>) -> Result {
+    let carried = cx.record().next - 1;
+    let is_behind = |it: &&Standing| it.is_member() && it.read < carried && cx.names.is_matrix_user(&it.user);
+    for Standing { user, .. } in standings.values().filter(is_behind) {
+        unless_denied(cx.command::<Value>(Some(user), "read", json!({"seq": carried})).await)?;
     }
     Ok(())
 }
@@ -133,7 +155,7 @@ async fn repair_levels(cx: &Context, state: &RoomState, standings: &BTreeMap<Str
     for (id, standing) in standings {
         let is_absent_ghost = *id != standing.user && !is_present(state.membership(id));
         if !is_absent_ghost || level_for(standing, i64::MAX).is_none() {
-            members::set_level(cx, &mut levels, id, standing, false);
+            members::set_level(cx, &mut levels, id, standing);
         }
         members::compare_when_unmuted(cx, standing);
     }

@@ -80,7 +80,7 @@ pub(super) async fn join(cx: &Context, user: &str, ghost: &str) -> Result {
 pub(super) async fn repair(cx: &Context, user: &str) -> Result {
     let Some(ghost) = cx.names.ghost(user) else { return Ok(()) };
     if unless_refused(join(cx, user, &ghost).await)?.is_some() {
-        return members::apply_level(cx, &ghost, &cx.standing(user).await?, false).await;
+        return members::apply_level(cx, &ghost, &cx.standing(user).await?).await;
     }
     register(cx, &ghost).await?;
     members::apply(cx, user, Cause::Added).await?;

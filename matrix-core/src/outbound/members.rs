@@ -20,6 +20,7 @@ use crate::matrix::{Change, LEVELS_EVENT, MEMBER_EVENT};
 use crate::output::{Direction, Report};
 use crate::scheduler::Task;
 use crate::shared::Shared;
+use crate::store::Table;
 
 /// The users to look at before the next entry, and those to look at when no entry is left.
 const URGENT: &str = "urgent";
@@ -36,6 +37,30 @@ pub(crate) enum Cause {
     Removed,
     /// A user who is in the Matrix room of an open room also becomes a member.
     Present,
+}
+
+/// What TigerChat has decided about a user. In an existing Matrix room the bridge lifts only that, and not what the room's own
+/// moderators have decided.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Imposed {
+    Ban,
+    Level,
+}
+
+fn imposed(cx: &Context, what: Imposed) -> Table<'_, bool> {
+    cx.table(["bans", "levels"][what as usize])
+}
+
+fn is_imposed(cx: &Context, what: Imposed, id: &str) -> bool {
+    cx.record().is_created || imposed(cx, what).get(id).is_some()
+}
+
+pub(crate) fn note_imposed(cx: &Context, what: Imposed, id: &str, holds: bool) {
+    match (holds, imposed(cx, what).get(id)) {
+        (true, None) => imposed(cx, what).put(id, &true),
+        (false, Some(_)) => imposed(cx, what).delete(id),
+        _ => {}
+    }
 }
 
 /// Stores that a user must be looked at. Ghosts can wait, because they read nothing, and may have entries left to send.
@@ -99,8 +124,15 @@ pub(super) async fn apply(cx: &Context, user: &str, cause: Cause) -> Result {
         (cx.standing(user).await?, content["membership"].as_str().unwrap_or_default());
     let (is_ghost, is_private, is_created) = (id != user, cx.record().is_private, cx.record().is_created);
     compare_when_unmuted(cx, &standing);
-    if membership == "ban" && !standing.is_banned() && matches!(cause, Cause::Added | Cause::Removed) {
+    let was_ours = is_imposed(cx, Imposed::Ban, &id);
+    if membership == "ban"
+        && !standing.is_banned()
+        && was_ours
+        && matches!(cause, Cause::Added | Cause::Removed)
+    {
         change(cx, &id, Change::Unban).await?;
+    } else if standing.is_banned() || membership != "ban" {
+        note_imposed(cx, Imposed::Ban, &id, standing.is_banned());
     }
     let is_unwanted = match cause {
         Cause::Removed => true,
@@ -122,12 +154,12 @@ pub(super) async fn apply(cx: &Context, user: &str, cause: Cause) -> Result {
     } else if standing.is_member() && cause == Cause::Added && !is_in {
         invite(cx, &id).await?;
     } else if !standing.is_member() && cause == Cause::Present && membership == "join" {
-        return add_present(cx, user, &content).await;
+        return add_present(cx, user).await;
     }
     if is_ghost && !is_in {
         return Ok(());
     }
-    apply_level(cx, &id, &standing, matches!(cause, Cause::Added | Cause::Removed)).await
+    apply_level(cx, &id, &standing).await
 }
 
 /// The end of a mute has no entry.
@@ -179,36 +211,33 @@ async fn invite(cx: &Context, id: &str) -> Result {
 }
 
 /// The expected head keeps this from undoing a removal that has not been carried yet.
-async fn add_present(cx: &Context, user: &str, content: &Value) -> Result {
+async fn add_present(cx: &Context, user: &str) -> Result {
     let members = json!({"user": user, "expect_seq": cx.record().next - 1});
     match cx.command::<Value>(Some(user), "member_set", members).await {
         Err(Failure { code: RATE_LIMITED, .. }) => Ok(()),
         result => match unless_denied(result)? {
-            Some(_) => inbound::members::set_name(cx, user, content).await,
+            Some(_) => inbound::members::set_name(cx, user).await,
             None => Ok(()),
         },
     }
 }
 
-pub(super) async fn apply_level(cx: &Context, id: &str, standing: &Standing, is_decided: bool) -> Result {
+pub(super) async fn apply_level(cx: &Context, id: &str, standing: &Standing) -> Result {
     let mut levels = cx.state(LEVELS_EVENT, "").await?;
-    if set_level(cx, &mut levels, id, standing, is_decided) {
+    if set_level(cx, &mut levels, id, standing) {
         unless_refused(cx.set_state(LEVELS_EVENT, levels).await)?;
     }
     Ok(())
 }
 
-/// Returns whether it has changed `levels`. In an existing room, a level above the default stays until an entry decides.
-pub(super) fn set_level(
-    cx: &Context,
-    levels: &mut Value,
-    id: &str,
-    standing: &Standing,
-    is_decided: bool,
-) -> bool {
+/// Returns whether it has changed `levels`.
+pub(super) fn set_level(cx: &Context, levels: &mut Value, id: &str, standing: &Standing) -> bool {
     let (bot, current) = (cx.link.bot_level.get(), level(&levels["users"][id]));
     let wanted = level_for(standing, bot);
-    let is_theirs = !cx.record().is_created && !is_decided && wanted.is_none() && current > Some(0);
+    let is_theirs = wanted.is_none() && !is_imposed(cx, Imposed::Level, id);
+    if wanted.is_some() || current.is_none() {
+        note_imposed(cx, Imposed::Level, id, wanted.is_some());
+    }
     if current == wanted || is_theirs || user_level(levels, id) >= bot {
         return false;
     }

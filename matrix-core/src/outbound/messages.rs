@@ -13,15 +13,19 @@ use crate::matrix::state::RoomState;
 use crate::output::{Direction, Report};
 use crate::text;
 
+/// How often a reaction is sent again although the homeserver says that it has it.
+const DUPLICATES_MAX: u32 = 8;
+
 /// How an entry is sent. After a refusal, the next way is tried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Way {
     Ghost,
     /// The ghost may be unknown to the homeserver, outside the room, or have an old level.
     RepairedGhost,
+    /// The homeserver may refuse the thread.
+    GhostWithoutThread,
     /// The author has no ghost, or has been banned or muted since.
     Bot,
-    /// The homeserver may refuse the thread.
     BotWithoutThread,
 }
 
@@ -32,7 +36,9 @@ pub(super) async fn carry(cx: &Context, entry: &Entry) -> Result {
     let parent = cx.mapping(entry.parent).filter(|it| it.room == cx.room_index() && it.kind == MESSAGE);
     let reaction = reaction_of(&entry.author, entry.body()["emoji"].as_str().unwrap_or_default());
     let ways: &[Way] = match (entry.kind, &parent) {
-        (MESSAGE, _) => &[Way::Ghost, Way::RepairedGhost, Way::Bot, Way::BotWithoutThread],
+        (MESSAGE, _) => {
+            &[Way::Ghost, Way::RepairedGhost, Way::GhostWithoutThread, Way::Bot, Way::BotWithoutThread]
+        }
         (REACTION, _) if entry.body()["remove"] == true => {
             let Some(added) = cx.live_reaction(entry.parent, reaction).filter(|it| *it < entry.seq) else {
                 return Ok(());
@@ -47,11 +53,13 @@ pub(super) async fn carry(cx: &Context, entry: &Entry) -> Result {
         _ => &[Way::Ghost, Way::RepairedGhost],
     };
     let mut refusal = Code::HomeserverRefused.failure("the author's name is too long for a Matrix id");
+    let duplicates = cx.link.duplicates.take();
     for way in ways {
         match attempt(cx, entry, parent.as_ref(), *way).await {
             Ok(false) => {}
             // An earlier attempt has arrived after all. The next step finds it, or the other task redacts it as stray.
-            Err(failure) if failure.errcode == "M_DUPLICATE_ANNOTATION" => {
+            Err(failure) if failure.errcode == "M_DUPLICATE_ANNOTATION" && duplicates < DUPLICATES_MAX => {
+                cx.link.duplicates.set(duplicates + 1);
                 cx.wake_direction(Direction::FromMatrix);
                 return Err(Failure {
                     errcode: failure.errcode,
@@ -78,6 +86,9 @@ async fn attempt(cx: &Context, entry: &Entry, parent: Option<&Mapping>, way: Way
     match way {
         Way::Ghost => ghosts::keep_name(cx, &entry.author).await?,
         Way::RepairedGhost => ghosts::repair(cx, &entry.author).await?,
+        Way::GhostWithoutThread | Way::BotWithoutThread if parent.is_none() => return Ok(false),
+        Way::GhostWithoutThread => {}
+        Way::Bot | Way::BotWithoutThread if is_silenced_there(cx, entry).await? => return Ok(false),
         Way::Bot | Way::BotWithoutThread => {}
     }
     if cx.mapping(entry.seq).is_some() {
@@ -92,7 +103,7 @@ async fn attempt(cx: &Context, entry: &Entry, parent: Option<&Mapping>, way: Way
         ..Mapping::default()
     };
     let mut content = text::to_matrix(entry.json(), is_by_bot.then_some(&*entry.author));
-    match parent.filter(|_| way != Way::BotWithoutThread) {
+    match parent.filter(|_| !matches!(way, Way::GhostWithoutThread | Way::BotWithoutThread)) {
         Some(parent) if entry.kind == EDIT => content = text::replacement(&parent.event, content),
         Some(parent) if entry.kind == REACTION => {
             let emoji: String = entry.body()["emoji"].as_str().unwrap_or_default().into();
@@ -107,6 +118,13 @@ async fn attempt(cx: &Context, entry: &Entry, parent: Option<&Mapping>, way: Way
         None => {}
     }
     sending::send(cx, entry, mapping, content).await.map(|()| true)
+}
+
+/// Whether it is an existing Matrix room's own rules that refuse the ghost. The bot must not get around them.
+async fn is_silenced_there(cx: &Context, entry: &Entry) -> Result<bool> {
+    let has_own_rules =
+        !cx.record().is_created && entry.kind == MESSAGE && cx.names.ghost(&entry.author).is_some();
+    Ok(has_own_rules && cx.standing(&entry.author).await?.may_write())
 }
 
 /// Matrix has no nested threads, so a reply to a reply is in the root's thread.

@@ -1,5 +1,6 @@
 //! `tigerchat-matrix check`.
 
+use std::cell::Cell;
 use std::fmt::Display;
 use std::path::Path;
 
@@ -11,7 +12,7 @@ use crate::config::Config;
 use crate::control::{self, Order};
 use crate::homeserver::service_id;
 use crate::login::login;
-use crate::transactions;
+use crate::transactions::{self, Receiver};
 
 /// No TigerChat user can have this name, so its ghost is nobody's.
 const PROBE_USER: &str = " check";
@@ -51,6 +52,12 @@ pub(crate) async fn run(path: &Path, is_offline: bool) -> Result<()> {
     }
     let status = control::ask(&config.fixed.data, &Order::Status).await.ok();
     check_homeserver(&config, &mut findings).await;
+    let is_lost = |it: &&String| it.contains(&(Code::DatabaseForeign as u32).to_string());
+    if let Some(problem) = status.iter().flat_map(|it| &it.problems).find(is_lost) {
+        findings.add("the database", Err(problem), |_| {
+            format!("Check that {} is mounted.", config.fixed.data.display())
+        });
+    }
     for link in status.map(|it| it.links).unwrap_or_default() {
         let advice = |_: &Failure| "The link resumes by itself when the cause is gone.".into();
         findings.add(format_args!("the link of {}", link.room), link.error.map_or(Ok(()), Err), advice);
@@ -109,23 +116,34 @@ async fn check_homeserver(config: &Config, findings: &mut Findings) {
             config.names.prefix
         )
     });
-    // A running bridge has the port, and answers the ping itself.
-    let (listener, ping) = (http::listen(&config.fixed.listen).await, homeserver.send(Request::Ping));
-    let result = match &listener {
-        Ok(listener) => tokio::select! {
-            result = ping => result,
-            never = transactions::serve(listener, &config.hs_token, None) => match never {},
-        },
-        Err(_) => ping.await,
-    };
-    findings.add("the way from the homeserver to the bridge", result.map(drop), |failure| {
-        let unbound = listener
-            .as_ref()
-            .err()
-            .map(|it| format!(" If no bridge is running there: {it}"))
-            .unwrap_or_default();
-        ping_advice(config, failure) + &unbound
+    findings.add("the way from the homeserver to the bridge", check_way_back(config).await, |it| {
+        ping_advice(config, it)
     });
+}
+
+async fn check_way_back(config: &Config) -> std::result::Result<(), Failure> {
+    let (listen, ping) = (&config.fixed.listen, config.homeserver.send(Request::Ping));
+    match http::listen(listen).await {
+        Ok(listener) => {
+            let was_pinged = Cell::new(false);
+            tokio::select! {
+                result = ping => result?,
+                never = transactions::serve(&listener, &config.hs_token, Receiver::Check(&was_pinged)) => match never {},
+            };
+            let cause =
+                || Code::BridgeUnreachable.failure("the homeserver has reached a bridge at another address");
+            was_pinged.get().then_some(()).ok_or_else(cause)
+        }
+        // A running bridge has the port, and answers the ping itself.
+        Err(error) => {
+            let own = config.homeserver.ping_bridge(listen, &config.hs_token).await;
+            let cause = |_| {
+                Code::BridgeUnreachable
+                    .failure(format_args!("no bridge with this hs_token has the address ({error})"))
+            };
+            own.map_err(cause).and(ping.await.map(drop))
+        }
+    }
 }
 
 fn ping_advice(config: &Config, failure: &Failure) -> String {

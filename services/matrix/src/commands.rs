@@ -11,6 +11,7 @@ use crate::config::data_folder;
 use crate::control::{Order, Status, ask};
 
 const UNLINK_WAIT: Duration = Duration::from_secs(20);
+const START_WAIT: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(100);
 
 /// Matrix ids and errors come from other servers, and could control a terminal.
@@ -24,14 +25,21 @@ pub(crate) async fn link(config: &Path, room: String, to: Option<String>) -> Res
         let expected = "--to: expected an alias or an id in single quotes, such as '#lobby:example.org'";
         return Err(crate::error(Code::MatrixRoomUnfit.failure(expected)));
     }
-    let status = ask(&data_folder(config)?, &Order::Link { room: room.clone(), to }).await?;
-    for link in status.links.iter().filter(|it| it.room == room) {
+    let data = data_folder(config)?;
+    await_start(&data).await;
+    let status = ask(&data, &Order::Link { room: room.clone(), to }).await?;
+    for link in status.links.iter().filter(|it| it.room == room && it.state != "unlinking") {
         println!("{room} is linked to {} ({})", printable(&link.address), printable(&link.matrix_room));
+        if let Some(error) = &link.error {
+            println!("The link is blocked, and is tried again now: {}", printable(&error.to_string()));
+        }
         let access = match link.private {
             true => {
                 "A Matrix user is invited when you add their id, such as @bob:example.net, with member_set."
             }
-            false if is_adopted => "Everyone in the Matrix room can read and write.",
+            false if is_adopted => {
+                "Its users can read and write here. Its own power levels also hold for your users."
+            }
             false => "Anyone on any homeserver can join, read and write.",
         };
         println!(
@@ -39,6 +47,14 @@ pub(crate) async fn link(config: &Path, room: String, to: Option<String>) -> Res
         );
     }
     Ok(())
+}
+
+/// A script may have started the bridge just now.
+async fn await_start(data: &Path) {
+    let deadline = Instant::now() + START_WAIT;
+    while Instant::now() < deadline && ask(data, &Order::Status).await.is_err() {
+        sleep(POLL).await;
+    }
 }
 
 pub(crate) async fn unlink(config: &Path, room: String) -> Result<()> {

@@ -7,9 +7,10 @@ use tigerchat_service::process::Signals;
 use tigerchat_service::{Result, admin, http};
 
 use crate::config::Config;
+use crate::control;
 use crate::database::Database;
 use crate::service::Service;
-use crate::{control, transactions};
+use crate::transactions::{self, Receiver};
 
 pub(crate) async fn run(path: &Path) -> Result<()> {
     let (mut signals, mut config) = (Signals::listen(), Config::load(path)?);
@@ -27,7 +28,7 @@ pub(crate) async fn run(path: &Path) -> Result<()> {
         let service = Service::new(&config, database.clone());
         let next = tokio::select! {
             error = service.run() => return Err(error),
-            never = transactions::serve(&homeserver, &config.hs_token, Some(&service)) => match never {},
+            never = transactions::serve(&homeserver, &config.hs_token, Receiver::Bridge(&service)) => match never {},
             never = control::serve(&orders, &service) => match never {},
             never = admin::serve(&probes, &service) => match never {},
             next = signals.next_config(reload) => next,

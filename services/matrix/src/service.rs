@@ -169,7 +169,7 @@ impl<'a> Service<'a> {
             _ if last.replace(code) == Some(code) => {}
             Ok(()) => tracing::info!(url = self.config.homeserver.url(), "the homeserver answers"),
             Err(error) => {
-                tracing::warn!(url = self.config.homeserver.url(), %error, "the homeserver's ping has failed")
+                tracing::warn!(url = self.config.homeserver.url(), %error, "the bridge is not ready")
             }
         }
     }

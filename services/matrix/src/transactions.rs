@@ -2,6 +2,7 @@
 //!
 //! Invariant: nothing is read before the token has been checked, and a transaction is answered only after its commit.
 
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -37,20 +38,19 @@ fn refusal(status: u16, errcode: &str, error: &str) -> Response<String> {
     http::response(status, "application/json", json!({"errcode": errcode, "error": error}).to_string())
 }
 
-/// Without a service it answers only pings, for `check`.
-pub(crate) async fn serve(
-    listener: &TcpListener,
-    token: &Secret,
-    service: Option<&Service<'_>>,
-) -> Infallible {
-    http::serve_requests(listener, TIMEOUT, async |request| answer(request, token, service).await).await
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Receiver<'a> {
+    Bridge(&'a Service<'a>),
+    /// It answers only pings, and notes that one has come.
+    Check(&'a Cell<bool>),
 }
 
-async fn answer(
-    request: Request<Incoming>,
-    token: &Secret,
-    service: Option<&Service<'_>>,
-) -> Response<String> {
+pub(crate) async fn serve(listener: &TcpListener, token: &Secret, receiver: Receiver<'_>) -> Infallible {
+    http::serve_requests(listener, TIMEOUT, async |request| answer(request, token, receiver).await).await
+}
+
+async fn answer(request: Request<Incoming>, token: &Secret, receiver: Receiver<'_>) -> Response<String> {
+    let service = if let Receiver::Bridge(service) = receiver { Some(service) } else { None };
     let given = request.headers().get(AUTHORIZATION).and_then(|it| it.as_bytes().strip_prefix(b"Bearer "));
     if !given.is_some_and(|it| it.ct_eq(token.0.as_bytes()).into()) {
         let count = service.map_or(0, |it| it.unauthorized.replace(it.unauthorized.get() + 1) + 1);
@@ -63,7 +63,12 @@ async fn answer(
     }
     let route = request.uri().path().split_once("/_matrix/app/v1/").map_or("", |it| it.1);
     match (request.method(), route.split('/').next().unwrap_or_default(), service) {
-        (&Method::POST, "ping", _) => success(),
+        (&Method::POST, "ping", _) => {
+            if let Receiver::Check(was_pinged) = receiver {
+                was_pinged.set(true);
+            }
+            success()
+        }
         (&Method::PUT, "transactions", Some(service)) => transaction(request.into_body(), service).await,
         (&Method::PUT, "transactions", None) => refusal(503, "M_UNKNOWN", "the bridge is not running"),
         (&Method::GET, "users" | "rooms", _) => {

@@ -4,6 +4,7 @@ import itertools
 import json
 import re
 import shutil
+import time
 
 import pytest
 
@@ -106,10 +107,12 @@ def test_messages_threads_edits_reactions_and_redactions_reach_tigerchat(site):
 
     assert (current()["body"], current()["reactions"][0]["emoji"]) == ({"text": "edited words"}, "👍")
     wait_until("he has a profile", lambda: site.ok("users", users=[bob.id])["users"][0].get("name") == "Bob B.")
+    bob.ok("PUT", ["rooms", there, "state", "m.room.member", bob.id], {"membership": "join", "displayname": "Secret"})
     bob.redact(there, reaction)
     wait_until("the reaction is taken back", lambda: not current().get("reactions"))
     bob.redact(there, root)
     wait_until("the edit is gone too", lambda: "words" not in json.dumps([site.entries("in"), bob.events(there)]))
+    assert site.ok("users", users=[bob.id])["users"][0]["name"] == "Bob B."
     files = [site.bridge.log, *(site.bridge.folder / "data").glob("matrix.db*")]
     assert not any(b"words" in file.read_bytes() for file in files)
 
@@ -187,6 +190,16 @@ def test_an_existing_room_is_linked_while_the_bot_has_power(site):
     admin.set_level(there, site.bot, 50)
     admin.find(there, "waited")
     assert admin.texts(there) == ["before", "linked", "waited"] and "before" not in json.dumps(site.entries("lobby"))
+    admin.ok("POST", ["rooms", there, "kick"], {"user_id": site.bot})
+    wait_until("the link is blocked", lambda: state_of(site, "lobby") == 21009)
+    admin.ok("POST", ["rooms", there, "invite"], {"user_id": site.bot})
+    wait_until("the bot is back", lambda: not state_of(site, "lobby"))
+
+    admin.ok("POST", ["rooms", there, "ban"], {"user_id": "@_tc_troll:example.org"})
+    publish(site, "lobby", "unwanted", user="troll")
+    publish(site, "lobby", "wanted")
+    admin.find(there, '"wanted')
+    assert "unwanted" not in json.dumps(admin.events(there))
 
     upgraded = admin.ok("POST", ["rooms", there, "upgrade"], {"new_version": "12"})["replacement_room"]
     wait_until("the link follows", lambda: site.bridge.links()["lobby"]["matrix_room"] == upgraded)
@@ -225,9 +238,15 @@ def test_unfit_rooms_are_refused_with_the_reason(site):
 
 def test_a_link_ends_with_unlink_or_with_its_room(site):
     (unlinked, bob), (deleted, mia) = linked(site, "unlinked"), linked(site, "deleted", "open")
+    erased = publish(site, "deleted", "erased just before")
+    mia.find(deleted, "erased just before")
     site.bridge.run("unlink", "unlinked")
+    site.bridge.kill()
+    site.ok("erase", room="deleted", seq=erased)
     site.ok("room_delete", room="deleted")
+    site.bridge.start()
     wait_until("both have ended", lambda: not {"unlinked", "deleted"} & set(site.bridge.links()))
+    assert mia.texts(deleted) == []
     assert membership(bob, unlinked, bob.id) == membership(mia, deleted, mia.id) == "leave"
     publish(site, "unlinked", "between")
     again = site.bridge.link("unlinked")
@@ -235,6 +254,37 @@ def test_a_link_ends_with_unlink_or_with_its_room(site):
     publish(site, "unlinked", "afterwards")
     bob.find(again, "afterwards")
     assert again != unlinked and bob.texts(again) == ["afterwards"]
+
+
+def test_a_departure_during_an_outage_does_not_undo_a_later_addition(site):
+    there, bob = linked(site, "outage", retain_until_read=True)
+    site.bridge.kill()
+    bob.ok("POST", ["rooms", there, "leave"], {})
+    left = time.time()
+    site.ok("member_remove", room="outage", user=bob.id)
+    site.ok("member_set", room="outage", user=bob.id)
+    wait_until("the departure is backlog", lambda: time.time() > left + 1.5)
+    site.bridge.start()
+    wait_until("he is invited", lambda: bob.request("POST", ["join", there], {})[0] == 200)
+    bob.say(there, "back")
+    seq = site.find("outage", "back")["seq"]
+    wait_until("all is carried", lambda: not site.bridge.links()["outage"]["entries_behind"])
+    site.bridge.run("link", "outage")
+    wait_until("he has read it", lambda: site.ok("room_info", bob.id, room="outage")["read"] == seq)
+
+
+def test_a_bridge_without_its_database_is_not_ready(site):
+    linked(site, "volume")
+    data, aside = site.bridge.folder / "data", site.bridge.folder / "aside"
+    site.bridge.kill()
+    data.rename(aside)
+    site.bridge.spawn()
+    wait_until("it has noticed", lambda: "21018" in site.bridge.log.read_text())
+    assert not site.bridge.admin("/readyz") and "is mounted" in site.bridge.run("check", code=1)
+    site.bridge.kill()
+    shutil.rmtree(data)
+    aside.rename(data)
+    site.bridge.start()
 
 
 def test_bad_transactions_stop_nothing(site):
@@ -262,6 +312,8 @@ def test_check_names_each_mistake(site, tmp_path):
         ("config.toml", "ca_file", "# ca_file", "cluster.ca_file"),
         ("config.toml", "cluster.key", "../other/cluster.key", "Add the table"),
         ("config.toml", "prefix", "prefiks", "18002"),
+        ("hs.token", "\n", "0", "hs_token"),
+        ("config.toml", f":{site.bridge.port}", ":0", "another address"),
         ("as.token", "\n", "0", "registration.yaml"),
     ]):
         folder = shutil.copytree(site.bridge.folder, tmp_path / str(at), ignore=shutil.ignore_patterns("data"))

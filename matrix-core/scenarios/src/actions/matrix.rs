@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{ADMIN, CHAT_USERS, EMOJI, MATRIX_USERS};
-use crate::homeserver::rooms::{Event, LEVELS, MESSAGE, REACTION, REDACTION};
+use crate::homeserver::rooms::{EPOCH_MS, Event, LEVELS, MESSAGE, REACTION, REDACTION};
 use crate::host::names;
 use crate::ledger::TEAM;
 use crate::scenario::Scenario;
@@ -106,7 +106,7 @@ impl Scenario {
     fn moderate(&mut self, room: usize, user: &str) {
         let (id, ghost) = (self.matrix_room(room), names().ghost(CHAT_USERS[1]).expect("it is short"));
         let target = self.ledger.pick(&[MATRIX_USERS[0], MATRIX_USERS[1], &ghost]).expect("there are some");
-        let sender = if self.ledger.chance(20) && room != TEAM && target != ghost { ADMIN } else { user };
+        let sender = if self.ledger.chance(20) && room != TEAM { ADMIN } else { user };
         if self.ledger.chance(50) {
             let mut levels = self.homeserver.rooms.content(&id, LEVELS, "");
             levels["users"][target] = self.ledger.pick(&[-1, 0, 50]).into();
@@ -126,7 +126,7 @@ impl Scenario {
         let message = Event {
             id,
             is_late: true,
-            time: Some(self.ledger.now),
+            time: Some(EPOCH_MS + self.ledger.now),
             ..Event::new(&matrix_room, user, MESSAGE, content)
         };
         self.on_the_way.push((self.ledger.now + self.ledger.below(200), message));

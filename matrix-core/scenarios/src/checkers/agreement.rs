@@ -90,13 +90,13 @@ fn check_members(end: &End<'_>, room: usize) -> Verdict {
         let level = rooms.level(&id, user);
         let agrees = match role {
             "banned" => membership == "ban",
-            // An existing room keeps the bans and the invitations of its own moderators.
+            // An existing room keeps the bans, invitations and levels of its own moderators.
             _ if membership == "ban" => !is_created,
             "none" => membership == "leave" || (!is_created && membership == "invite"),
             _ if membership == "leave" => false,
             _ if role == "reader" || member["muted"] == true => level == -1,
             "moderator" => level == 50,
-            _ => level == 0 || (!is_created && level > 0),
+            _ => level == 0 || !is_created,
         };
         require(NAME, agrees, || {
             format!("{user} is {member} in {}, and {membership} at {level} in {id}", ROOMS[room])

@@ -2,10 +2,12 @@
 //! of its source.
 
 use io_sim::application::number;
+use tigerchat_matrix_core::Report;
 
 use super::{Copies, End, Verdict, draft_of_event, require};
+use crate::actions::CHAT_USERS;
 use crate::host::names;
-use crate::ledger::{Draft, ROOMS};
+use crate::ledger::{Draft, LOBBY, ROOMS};
 
 const NAME: &str = "matrix-delivery";
 
@@ -41,7 +43,12 @@ fn has_arrived(end: &End<'_>, draft: &Draft, copies: &Copies<'_>) -> Option<bool
     if !draft.is_from_matrix {
         // A Matrix moderator without a role can redact it there.
         let is_shown = copies.events.iter().any(|it| it.redacted_by.as_ref() != Some(&bot));
-        return (copies.live_entries() == 1).then_some(is_shown);
+        // The moderators of an existing Matrix room can silence a ghost.
+        let is_of_draft = |seq: &u64| copies.entries.iter().any(|it| number(&it.1["seq"]) == *seq);
+        let is_skipped =
+            end.run.ledger.reports.iter().any(|it| matches!(it, Report::Skipped(seq, _) if is_of_draft(seq)));
+        let is_excused = is_skipped && end.run.adopts && draft.room == LOBBY && draft.author == CHAT_USERS[1];
+        return (copies.live_entries() == 1 && !is_excused).then_some(is_shown);
     }
     let event = copies.events.first().filter(|it| it.redacted_by.as_ref().is_none_or(|it| *it == bot))?;
     if event.is_visible() {

@@ -5,7 +5,7 @@ pub(crate) mod rooms;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use serde_json::json;
+use serde_json::{Value, json};
 use tigerchat_matrix_core::{Code, Failure, Request};
 
 use self::rooms::Rooms;
@@ -23,6 +23,7 @@ pub(crate) struct Homeserver {
     pub(crate) rooms: Rooms,
     pub(crate) is_faulty: bool,
     pub(crate) names: BTreeMap<String, String>,
+    note: Option<Value>,
     users: BTreeSet<String>,
     aliases: BTreeMap<String, String>,
     /// The events of recent transaction ids. A restart forgets them.

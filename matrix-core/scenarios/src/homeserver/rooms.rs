@@ -11,6 +11,9 @@ pub(crate) const REDACTION: &str = "m.room.redaction";
 pub(crate) const LEVELS: &str = "m.room.power_levels";
 const CREATE: &str = "m.room.create";
 
+/// The time at which a simulated cluster starts.
+pub(crate) const EPOCH_MS: u64 = 1_767_225_600_000;
+
 /// The status and the `errcode`.
 pub(crate) type Refusal = (u16, &'static str);
 pub(crate) const FORBIDDEN: Refusal = (403, "M_FORBIDDEN");
@@ -65,7 +68,7 @@ impl Event {
     pub(crate) fn json(&self) -> Value {
         let mut json = json!({
             "event_id": self.id, "room_id": self.room, "sender": self.sender, "type": self.kind,
-            "origin_server_ts": self.time.unwrap_or(self.stored_at), "content": self.visible_content(),
+            "origin_server_ts": self.time.unwrap_or(EPOCH_MS + self.stored_at), "content": self.visible_content(),
         });
         if let Some(key) = &self.state_key {
             (json["state_key"], json["unsigned"]) =

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Bytes;
-use hyper::header::RETRY_AFTER;
+use hyper::header::{AUTHORIZATION, RETRY_AFTER};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -66,6 +66,14 @@ impl Homeserver {
         let body: serde_json::Value = serde_json::from_str(&body).unwrap_or_default();
         let user = body["user_id"].as_str().map(String::from);
         user.ok_or_else(|| Code::HomeserverUnavailable.failure("expected a response of the Matrix API"))
+    }
+
+    /// Pings a bridge as the homeserver would.
+    pub(crate) async fn ping_bridge(&self, address: &str, token: &Secret) -> Result<(), Failure> {
+        let address = address.replace("0.0.0.0:", "127.0.0.1:").replace("[::]:", "127.0.0.1:");
+        let request = hyper::Request::post(format!("http://{address}/_matrix/app/v1/ping"));
+        let request = request.header(AUTHORIZATION, format!("Bearer {}", token.0)).body(b"{}".to_vec());
+        self.exchange(request.map_err(|error| Code::BridgeUnreachable.failure(error))?).await.map(drop)
     }
 
     async fn exchange(&self, request: hyper::Request<Vec<u8>>) -> Result<String, Failure> {

@@ -7,11 +7,12 @@ use ruma::api::auth_scheme::{AuthScheme, SendAccessToken};
 use ruma::api::client::account::register::{self, LoginType};
 use ruma::api::client::alias::{create_alias, delete_alias};
 use ruma::api::client::appservice::request_ping;
+use ruma::api::client::config::{get_global_account_data, set_global_account_data};
 use ruma::api::client::membership::{
     ban_user, invite_user, join_room_by_id_or_alias, kick_user, leave_room, unban_user,
 };
 use ruma::api::client::message::{get_message_events, send_message_event};
-use ruma::api::client::profile::set_display_name;
+use ruma::api::client::profile::{get_profile, set_display_name};
 use ruma::api::client::redact::redact_event;
 use ruma::api::client::room::create_room::{self, v3::RoomPreset};
 use ruma::api::client::room::get_room_event;
@@ -28,6 +29,9 @@ use tigerchat_matrix_core::{Change, Failure, Names, Request};
 
 use super::service_id;
 use crate::config::Secret;
+
+/// The type of the bot's account data.
+const NOTE: &str = "tigerchat.bridge";
 
 type Encoded = Result<hyper::Request<Vec<u8>>, Failure>;
 
@@ -71,6 +75,17 @@ impl Encoder {
     pub(super) fn encode(&self, request: Request) -> Encoded {
         match request {
             Request::Ping => self.build(request_ping::v1::Request::new(service_id(&self.names)), None),
+            Request::GetNote => self
+                .build(get_global_account_data::v3::Request::new(id(self.names.bot())?, NOTE.into()), None),
+            Request::SetNote { content } => self.build(
+                set_global_account_data::v3::Request::new_raw(
+                    id(self.names.bot())?,
+                    NOTE.into(),
+                    raw(&content),
+                ),
+                None,
+            ),
+            Request::Profile { user } => self.build(get_profile::v3::Request::new(id(user)?), None),
             Request::Register { user } => self.register(&id(user)?),
             #[allow(deprecated, reason = "its successor needs Matrix 1.16")]
             Request::SetName { sender, name } => {
