@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use io_sim::application::{Application, Network, Violation, number};
 use serde_json::{Value, json};
-use tigerchat_matrix_core::Timing;
+use tigerchat_matrix_core::{Code, LinkStatus, Timing};
 
 use crate::actions::{ADMIN, CHAT_USERS, MATRIX_USERS};
 use crate::backend::{Answered, Backend};
@@ -134,6 +134,17 @@ impl Scenario {
             let is_new = |id: &String| self.matrix_rooms[room].last() != Some(id);
             self.matrix_rooms[room].extend(result.ok().map(|it| it.matrix_room).filter(is_new));
         }
+        // A restore has hidden a deletion from the bridge, so the operator ends the link.
+        if let Some(bridge) = self.host.bridge.as_mut().filter(|_| self.ledger.was_restored)
+            && self.links[LOBBY] == LinkState::Deleted
+            && bridge
+                .links(self.ledger.now)
+                .iter()
+                .filter_map(|it| it.error.as_ref())
+                .any(|it| it.is(Code::RoomReplaced))
+        {
+            bridge.unlink(ROOMS[LOBBY]).expect("only the open room is ever deleted");
+        }
         for room in [TEAM, LOBBY] {
             let to = (room == LOBBY && self.adopts).then(|| self.matrix_room(room));
             let is_due = matches!(self.links[room], LinkState::Wanted(start) if start != self.host.starts);
@@ -177,7 +188,7 @@ impl Scenario {
         {
             self.activity = (activity, now);
         }
-        let is_quiet = |it: &tigerchat_matrix_core::LinkStatus| it.lag_ms == 0 && it.state == "up";
+        let is_quiet = |it: &LinkStatus| it.lag_ms == 0 && it.state == "up";
         now > self.activity.1 + self.host.timing.compare + 200
             && self.host.bridge.as_ref().is_some_and(|it| it.links(now).iter().all(is_quiet))
     }

@@ -154,9 +154,9 @@ async fn create(port: &Port, room: &str, info: &RoomInfo) -> Result<(String, Str
     Ok((id, alias))
 }
 
-/// Joins an existing room, and returns its id if it can be linked.
+/// Joins an existing room, and returns its id if it can be linked. `via` is the server of an upgrade that leads there.
 pub(crate) async fn adopt(port: &Port, address: &str, via: Option<String>) -> Result<String> {
-    let bot = port.names.bot();
+    let (bot, is_upgrade) = (port.names.bot(), via.is_some());
     let id = port.create(Request::Join { sender: bot.clone(), room: address.into(), via }).await;
     let id = id.map_err(|failure| match failure {
         failure if failure.is_refusal() => Code::MatrixRoomUnfit.failure(format_args!(
@@ -165,7 +165,11 @@ pub(crate) async fn adopt(port: &Port, address: &str, via: Option<String>) -> Re
         )),
         failure => failure,
     })?;
-    RoomState::read(port, &id).await?.check(&bot, false)?;
+    let state = RoomState::read(port, &id).await?;
+    // The link passes through a room that has been upgraded again.
+    if !(is_upgrade && state.is_replaced()) {
+        state.check(&bot, false)?;
+    }
     match port.links.borrow().values().find(|it| it.matrix_room() == id) {
         Some(other) if other.record().ending.is_some() => {
             Err(Code::UnlinkPending

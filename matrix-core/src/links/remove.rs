@@ -3,6 +3,7 @@
 //! Invariant: an ending link carries no message, and never returns.
 
 use alloc::format;
+use alloc::vec::Vec;
 
 use serde_json::{Value, json};
 
@@ -11,7 +12,7 @@ use super::{Context, Ending, Link, Next, records};
 use crate::chat::{ERASURE, POSITION_GONE};
 use crate::failure::{Result, unless_refused};
 use crate::matrix::event::is_present;
-use crate::matrix::state::RoomState;
+use crate::matrix::state::{RoomState, TOMBSTONE_EVENT};
 use crate::matrix::{Change, Request};
 use crate::outbound::{erasures, notice_body, sending};
 use crate::output::Report;
@@ -114,12 +115,20 @@ async fn leave(cx: &Context, removes_all: bool) -> Result {
         unless_refused(cx.set_state("m.room.join_rules", json!({"join_rule": "invite"})).await)?;
     }
     let state = RoomState::read(cx, &room).await?;
-    for user in state.members.keys().filter(|it| **it != bot && is_present(state.membership(it))) {
-        if cx.names.is_ours(user) {
-            unless_refused(cx.execute(Request::Leave { sender: user.clone(), room: room.clone() }).await)?;
-        } else if removes_all {
-            unless_refused(cx.change_member(user, Change::Kick).await)?;
-        }
+    let present = state.members.keys().filter(|it| **it != bot && is_present(state.membership(it)));
+    let (ghosts, others): (Vec<_>, Vec<_>) = present.partition(|it| cx.names.is_ours(it));
+    for ghost in ghosts {
+        unless_refused(cx.execute(Request::Leave { sender: ghost.clone(), room: room.clone() }).await)?;
+    }
+    // No late send of a ghost can arrive any more, and the other servers still get redactions.
+    unless_refused(sending::redact_strays(cx).await)?;
+    for user in others.into_iter().filter(|_| removes_all) {
+        unless_refused(cx.change_member(user, Change::Kick).await)?;
+    }
+    // It may have been about to follow an upgrade.
+    let successor = state.content(TOMBSTONE_EVENT)["replacement_room"].as_str();
+    if let Some(room) = successor.filter(|it| cx.link_of(it).is_none()) {
+        unless_refused(cx.execute(Request::Leave { sender: bot.clone(), room: room.into() }).await)?;
     }
     unless_refused(cx.execute(Request::Leave { sender: bot, room }).await).map(drop)
 }

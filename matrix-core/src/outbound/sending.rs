@@ -10,7 +10,7 @@ use alloc::string::ToString as _;
 use serde_json::{Value, json};
 
 use crate::chat::{Entry, REACTION, number_in};
-use crate::failure::Result;
+use crate::failure::{Result, unless_refused};
 use crate::links::Context;
 use crate::links::mappings::Mapping;
 use crate::matrix::event::Event;
@@ -63,6 +63,21 @@ pub(crate) async fn resolve(cx: &Context) -> Result {
         }
     }
     Ok(())
+}
+
+/// Does the other task's part for the rest of the timeline, when that task has ended.
+pub(crate) async fn redact_strays(cx: &Context) -> Result {
+    loop {
+        let (room, from) = (cx.matrix_room(), cx.record().token.clone());
+        let page = cx.timeline(&room, from, false).await?;
+        for event in page.events.iter().flatten().filter(|it| cx.names.is_ours(&it.sender)) {
+            if !recognize(cx, event) {
+                unless_refused(cx.redact(&room, &event.id).await)?;
+            }
+        }
+        let Some(end) = page.end else { return Ok(()) };
+        cx.update(|it| it.token = Some(end));
+    }
 }
 
 /// Takes an event of the bot or of a ghost, and records it if it is the one in flight. Returns false for a stray one: a
