@@ -15,7 +15,14 @@ def test_the_charts_container_runs_in_the_image_and_takes_commands(podman: None,
     archive, secret, data = unpack(tmp_path / "archive"), tmp_path / "secret", tmp_path / "data"
     shutil.copy(BRIDGE, archive / "bin/tigerchat-matrix")
     build(archive, "archive", "with-bridge")
-    run(BRIDGE, "init", secret, "--homeserver=http://127.0.0.1:1", "--server-name=example.org", "--edge=ws://127.0.0.1:2")
+    run(
+        BRIDGE,
+        "init",
+        secret,
+        "--homeserver=http://127.0.0.1:1",
+        "--server-name=example.org",
+        "--edge=ws://127.0.0.1:2",
+    )
     data.mkdir()
     run("chown", "--recursive", USER, secret, data)
     objects = render("--set=matrix.secrets={bridge}")

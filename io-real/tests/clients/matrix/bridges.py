@@ -56,7 +56,9 @@ class Bridged(Fragile):
         self.homeserver, self.bridge = homeserver, Bridge(folder / "bridge")
         flags = [f"--edge=wss://127.0.0.1:{node.port}" for node in self.nodes.values()]
         flags += [f"--ca={self['a'].ca}", f"--listen=127.0.0.1:{self.bridge.port}"]
-        table = command("init", self.bridge.folder, f"--homeserver={homeserver.url}", f"--server-name={homeserver.name}", *flags)
+        table = command(
+            "init", self.bridge.folder, f"--homeserver={homeserver.url}", f"--server-name={homeserver.name}", *flags
+        )
         self.edit_all(lambda text: text + table)
         homeserver.settings["app_service_config_files"] = [str(self.bridge.folder / "registration.yaml")]
         self.token, self.bot = self["a"].mint("backend", "--server"), f"@tc-bridge:{homeserver.name}"
@@ -98,7 +100,9 @@ class Bridged(Fragile):
         """The first entry with this text in its body, once there is one."""
 
         def found():
-            return next((it for it in self.entries(room) if text in json.dumps(it.get("body"), ensure_ascii=False)), None)
+            return next(
+                (it for it in self.entries(room) if text in json.dumps(it.get("body"), ensure_ascii=False)), None
+            )
 
         return wait_until(f"TigerChat has {text}", found)
 

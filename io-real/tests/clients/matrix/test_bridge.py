@@ -176,7 +176,9 @@ def test_an_existing_room_is_linked_while_the_bot_has_power(site):
     admin = new_user(site)
     there = admin.ok("POST", "createRoom", {"preset": "public_chat", "room_alias_name": "lobby"})["room_id"]
     site.ok("room_open", room="lobby")
-    assert f"give {site.bot} the power level 50" in site.bridge.run("link", "lobby", "--to", "#lobby:example.org", code=1)
+    assert f"give {site.bot} the power level 50" in site.bridge.run(
+        "link", "lobby", "--to", "#lobby:example.org", code=1
+    )
     admin.say(there, "before")
     publish(site, "lobby", "earlier")
     admin.set_level(there, site.bot, 50)
@@ -304,18 +306,27 @@ def test_bad_transactions_stop_nothing(site):
 
 def test_check_names_each_mistake(site, tmp_path):
     assert "to the bridge: ok" in site.bridge.run("check")
-    other_key = command("init", tmp_path / "other", "--homeserver=https://a.example", "--server-name=a", "--edge=wss://b")
+    other_key = command(
+        "init", tmp_path / "other", "--homeserver=https://a.example", "--server-name=a", "--edge=wss://b"
+    )
     assert "public_key" in other_key
-    for at, (file, old, new, expected) in enumerate([
-        ("config.toml", '"example.org"', '"example.net"', "matrix.server_name"),
-        ("config.toml", site.homeserver.url, f"http://127.0.0.1:{site.bridge.admin_port}", "Check matrix.homeserver"),
-        ("config.toml", "ca_file", "# ca_file", "cluster.ca_file"),
-        ("config.toml", "cluster.key", "../other/cluster.key", "Add the table"),
-        ("config.toml", "prefix", "prefiks", "18002"),
-        ("hs.token", "\n", "0", "hs_token"),
-        ("config.toml", f":{site.bridge.port}", ":0", "another address"),
-        ("as.token", "\n", "0", "registration.yaml"),
-    ]):
+    for at, (file, old, new, expected) in enumerate(
+        [
+            ("config.toml", '"example.org"', '"example.net"', "matrix.server_name"),
+            (
+                "config.toml",
+                site.homeserver.url,
+                f"http://127.0.0.1:{site.bridge.admin_port}",
+                "Check matrix.homeserver",
+            ),
+            ("config.toml", "ca_file", "# ca_file", "cluster.ca_file"),
+            ("config.toml", "cluster.key", "../other/cluster.key", "Add the table"),
+            ("config.toml", "prefix", "prefiks", "18002"),
+            ("hs.token", "\n", "0", "hs_token"),
+            ("config.toml", f":{site.bridge.port}", ":0", "another address"),
+            ("as.token", "\n", "0", "registration.yaml"),
+        ]
+    ):
         folder = shutil.copytree(site.bridge.folder, tmp_path / str(at), ignore=shutil.ignore_patterns("data"))
         (folder / file).write_text((folder / file).read_text().replace(old, new))
         assert expected in command("check", "--config", folder / "config.toml", code=1)

@@ -73,12 +73,16 @@ def test_both_sides_agree_after_each_party_was_killed(tmp_path):
         wait_until("he can join", lambda: bob.request("POST", ["join", f"#tc_team:{first.name}"], {})[0] == 200)
 
         script = Path(__file__).with_name("sdk_user.js")
-        ada = site.enter_context(subprocess.Popen(["node", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
+        ada = site.enter_context(
+            subprocess.Popen(["node", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        )
         site.callback(ada.kill)
         urls = [node.socket_url() for node in site.nodes.values()]
         print(json.dumps({"urls": urls, "token": site["a"].mint("ada"), "room": "team"}), file=ada.stdin, flush=True)
         deadline = time.monotonic() + 10 * PATIENCE
-        bobs = pool.submit(asyncio.run, write_with_nio(bob, there, lambda: not ada.stdin.closed and time.monotonic() < deadline))
+        bobs = pool.submit(
+            asyncio.run, write_with_nio(bob, there, lambda: not ada.stdin.closed and time.monotonic() < deadline)
+        )
         try:
             kill_each_party(site)
         finally:
