@@ -48,6 +48,31 @@ impl Account {
         Ok(true)
     }
 
+    /// Of first devices that register at once, the earliest keeps its identity. Any other removes itself and starts over.
+    pub(super) fn yield_identity(&mut self, cx: &mut Context<impl Crypto>, listed: &[Value]) -> bool {
+        let user = cx.keys.user.clone();
+        let certified = listed.iter().filter_map(|it| {
+            Some(((it.number("time"), it.text("device")), cx.credential_of(&user, it, &|_| false)?))
+        });
+        let first = certified.min().map(|it| it.1);
+        let identity = |credential: &[u8]| Credential::parse(credential).map(|it| *it.identity);
+        let is_other = |it: &Vec<u8>| identity(it) != identity(&cx.keys.credential);
+        let has_own = |it: &Value| {
+            it["device"] != *cx.keys.device
+                && cx.credential_of(&user, it, &|_| false).is_some_and(|it| !is_other(&it))
+        };
+        let is_chosen =
+            cx.options.recovery_key.is_some() || cx.options.new_identity || listed.iter().any(has_own);
+        if is_chosen || !first.as_ref().is_some_and(is_other) {
+            return false;
+        }
+        self.stored.removals.push(cx.keys.device.clone());
+        (self.stored.version, self.stored.cluster, cx.check_at) = (0, String::new(), 0);
+        (cx.keys.secret, cx.keys.credential) = Default::default();
+        cx.pins.remove_all(&|_| true);
+        true
+    }
+
     /// The server cannot forge a grant, because it never sees the key in the code.
     fn take_grant(&mut self, cx: &mut Context<impl Crypto>, listed: &[Value]) -> Option<Key> {
         let (seed, id) = (

@@ -136,6 +136,8 @@ impl Account {
             return Err(Cause::DeviceRemoved.into());
         } else if !is_certified {
             self.stored.is_new = true;
+        } else if cx.keys.registered == 0 && self.yield_identity(cx, &listed) {
+            return Ok(());
         } else if cx.keys.registered == 0 {
             cx.keys.registered = own.number("time");
         }

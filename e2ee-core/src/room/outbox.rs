@@ -77,6 +77,8 @@ impl<C: Crypto> Room<C> {
     pub(crate) fn cancel(&mut self, cx: &mut Context<C>, id: &str) -> bool {
         let before = self.outbox.len();
         self.fail_drafts(cx, &Cause::Cancelled.into(), &|it| it.id == id && it.call.is_none());
+        // The application may never answer, so the next draft asks again.
+        self.awaits_approval &= !self.outbox.is_empty();
         self.outbox.len() < before
     }
 

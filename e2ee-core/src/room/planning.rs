@@ -197,6 +197,20 @@ impl<C: Crypto> Room<C> {
         Ok(())
     }
 
+    /// Reports each user who has only devices without a usable key package.
+    fn report_unreachable(&mut self, cx: &mut Context<C>, add: &[Vec<u8>], remove: &[Vec<u8>], resets: bool) {
+        let user = |it: &[u8]| Credential::parse(it).map(|it| it.user.to_owned());
+        let (claimed, missing): (Vec<_>, Vec<_>) =
+            add.iter().partition(|it| self.planning.claimed.contains_key(*it));
+        let mut users = BTreeSet::from_iter(missing.into_iter().filter_map(|it| user(it)));
+        let leaves = if resets || users.is_empty() { Vec::new() } else { self.leaves(&mut cx.crypto) };
+        let kept = leaves.iter().map(|it| &it.credential).filter(|it| !remove.contains(it));
+        for reached in kept.chain(claimed).chain([&cx.keys.credential]).filter_map(|it| user(it)) {
+            users.remove(&reached);
+        }
+        users.into_iter().for_each(|user| cx.emit(Event::Unreachable { room: self.name.clone(), user }));
+    }
+
     fn commit(
         &mut self,
         cx: &mut Context<C>,
@@ -204,6 +218,7 @@ impl<C: Crypto> Room<C> {
         remove: &[Vec<u8>],
         resets: bool,
     ) -> Result<(), Cause> {
+        self.report_unreachable(cx, add, remove, resets);
         let add = Vec::from_iter(add.iter().filter_map(|it| self.planning.claimed.get(it)).cloned());
         self.planning.checked_at = Some(cx.now);
         if add.is_empty() && remove.is_empty() && !resets && self.may_encrypt(cx.now) {

@@ -123,7 +123,7 @@ async fn carry(cx: &Context, event: &Event) -> Result {
             cx.compare_soon();
         }
         ("m.room.join_rules" | "m.room.history_visibility" | "m.room.guest_access", Some("")) => {
-            cx.compare_soon()
+            cx.compare_soon();
         }
         _ => {}
     }

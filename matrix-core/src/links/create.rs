@@ -39,7 +39,7 @@ pub(crate) async fn serve_orders(port: Port) {
         let result = loop {
             match link(&port, &order).await {
                 Err(failure) if failure.temporary && attempts < ATTEMPTS => {
-                    port.back_off(attempts, &failure).await
+                    port.back_off(attempts, &failure).await;
                 }
                 result => break result,
             }

@@ -67,21 +67,23 @@ impl Homeserver {
             Request::State { room }
             | Request::GetState { room, .. }
             | Request::Messages { room, .. }
-            | Request::Event { room, .. }
-                if self.rooms.membership(&room, &bot) != "join" =>
-            {
-                Err(FORBIDDEN)
+            | Request::Event { room, .. } => self.read(&room, request),
+        }
+    }
+
+    fn read(&self, room: &str, request: &Request) -> Result<Value, Refusal> {
+        match request {
+            _ if self.rooms.membership(room, &names().bot()) != "join" => Err(FORBIDDEN),
+            Request::GetState { kind, key, .. } => {
+                self.rooms.state(room, kind, key).map(Event::visible_content).ok_or(NOT_FOUND)
             }
-            Request::State { room } => Ok(self.rooms.all_state(&room).map(Event::json).collect()),
-            Request::GetState { room, kind, key } => {
-                self.rooms.state(&room, kind, &key).map(Event::visible_content).ok_or(NOT_FOUND)
+            Request::Messages { from, is_backward, limit, .. } => {
+                Ok(self.page(room, from.clone(), *is_backward, *limit))
             }
-            Request::Messages { room, from, is_backward, limit } => {
-                Ok(self.page(&room, from, is_backward, limit))
+            Request::Event { event, .. } => {
+                self.rooms.of(room).find(|it| it.id == *event).map(Event::json).ok_or(NOT_FOUND)
             }
-            Request::Event { room, event } => {
-                self.rooms.of(&room).find(|it| it.id == event).map(Event::json).ok_or(NOT_FOUND)
-            }
+            _ => Ok(self.rooms.all_state(room).map(Event::json).collect()),
         }
     }
 

@@ -128,6 +128,12 @@ export class Encryption {
     return this.#port.run({ send: { ...toDraft(room, body, { parent: seq, mentions }), is_edit: true } });
   }
 
+  /** Resolves when each message that is waiting, also from before a restart, has been sent or has failed. */
+  async flush(): Promise<void> {
+    await Promise.all([...this.#port.pending.keys()].map((id) => this.#port.settled(id)));
+    this.#port.signal.throwIfAborted();
+  }
+
   /** Resolves when the text has left this device's store too. */
   async erase(room: string, seq: U64Like): Promise<Committed> {
     const committed = await this.#client.erase(room, seq);
@@ -209,9 +215,9 @@ export class Encryption {
     await this.#port.run({ revoke: device });
   }
 
-  /** The store's texts, encrypted under the recovery key. */
+  /** The texts of one room, of several or of all, encrypted under the recovery key. */
   async exportArchive(rooms: Iterable<string> = this.#port.pinned): Promise<Uint8Array> {
-    const texts = await Promise.all([...rooms].map((room) => this.localHistory(room)));
+    const texts = await Promise.all((typeof rooms === "string" ? [rooms] : [...rooms]).map((room) => this.localHistory(room)));
     const binary = atob(await this.#port.run({ export: texts.flat() }));
     return new Uint8Array(binary.length).map((_, index) => binary.charCodeAt(index));
   }

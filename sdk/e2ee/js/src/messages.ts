@@ -53,6 +53,8 @@ interface Notices {
 }
 
 export interface EncryptionEvents extends Notices {
+  /** A message or an edit has failed that no call is waiting for, such as one from before a restart. */
+  failed: { room: string; body: unknown; error: TigerChatError };
   /** It was closed or removed, or its store has failed. */
   closed: { error: TigerChatError };
 }

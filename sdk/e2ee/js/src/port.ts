@@ -4,10 +4,10 @@
 import type { RoomEvent, TigerChatError } from "tigerchat";
 import { notify, toError } from "./errors.js";
 import { Host, type HostSetup } from "./host.js";
-import type { Command, Draft, Event, Input, Outcome, Reader } from "./messages.js";
+import type { Command, Draft, EncryptionEvents, Event, Input, Outcome, Reader } from "./messages.js";
 
 type Broadcast = { input: Input } | { events: Event[] } | "leading";
-export type PortEvent = Event | { type: "closed"; error: TigerChatError };
+export type PortEvent = Event | ({ type: "closed" } & EncryptionEvents["closed"]) | ({ type: "failed" } & EncryptionEvents["failed"]);
 export type Approve = (room: string, readers: Reader[]) => boolean | Promise<boolean>;
 
 export interface Description {
@@ -57,6 +57,18 @@ export class Port {
       this.signal.throwIfAborted();
       this.#send({ command: [id, command] });
       this.#commands.set(id, { command, resolve, reject });
+    });
+  }
+
+  /** Resolves when this draft has ended, or the port is closed. */
+  settled(id: string): Promise<void> {
+    return new Promise((resolve) => {
+      if (this.signal.aborted) return resolve();
+      const stop = this.listen((event) => {
+        if (event.type !== "closed" && (event.type !== "done" || event.id !== id)) return;
+        stop();
+        resolve();
+      });
     });
   }
 
@@ -110,9 +122,12 @@ export class Port {
   }
 
   #onDone(id: string, outcome: Outcome): void {
-    const waiting = this.#commands.get(id);
+    const [waiting, draft] = [this.#commands.get(id), this.pending.get(id)];
     this.#commands.delete(id);
     this.pending.delete(id);
+    if ("Err" in outcome && !waiting && typeof draft?.body === "string" && outcome.Err.name !== "cancelled") {
+      notify(this.#listeners, { type: "failed", room: draft.room, body: JSON.parse(draft.body) as unknown, error: toError(outcome.Err) });
+    }
     if ("Err" in outcome) return waiting?.reject(toError(outcome.Err));
     if (waiting?.command === "describe") {
       const { pending, rooms } = outcome.Ok as Description;

@@ -25,6 +25,28 @@ test("a new device needs a link or the recovery key, and keeps the safety number
   assert.deepEqual((await ada.devices(bob.user)).map((it) => it.device), [bob.device, tablet.device]);
 });
 
+test("of two first devices that start at once, only one makes the identity", async (t) => {
+  const [user] = names("twin");
+  const results = await Promise.allSettled(["phone", "laptop"].map((label) => device(t, user, { label })));
+  const [winner, loser] = results.toSorted((a, b) => a.status.localeCompare(b.status));
+  assert.equal(loser.reason?.code, 20001);
+  assert.deepEqual((await winner.value.devices()).map((it) => it.device), [winner.value.device]);
+  const label = results[0] === loser ? "phone" : "laptop";
+  const second = await device(t, user, { label, onLinkCode: (code) => winner.value.linkDevice(code) });
+  assert.equal(second.recoveryKey, winner.value.recoveryKey);
+});
+
+test("a member without a usable key package is reported, and an archive can be of one room", async (t) => {
+  const { room, ada, bob } = await pair(t);
+  await bob.close();
+  await bob.client.call("device_set", { device: bob.device, version: 1000, replace: true, last_resort: "AAAA" });
+  const unreachable = [];
+  ada.on("unreachable", ({ user }) => unreachable.push(user));
+  await ada.publish(room, "unread");
+  assert.deepEqual([...new Set(unreachable)], [bob.user]);
+  assert.equal(await ada.importArchive(await ada.exportArchive(room)), 1);
+});
+
 test("a revoked device's link code is refused", async (t) => {
   const [bob, codes] = [await device(t, ...names("bob")), []];
   const phone = await device(t, bob.user, { label: "phone", onLinkCode: (code) => bob.linkDevice((codes[0] = code)) });

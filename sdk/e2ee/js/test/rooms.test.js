@@ -122,6 +122,24 @@ test("a reader whom the backend adds gets nothing until they are approved", asyn
   assert.deepEqual([asked, await bodies(reader, room)], [[spy, spy], ["one", "two"]]);
 });
 
+test("a cancelled message asks for approval again, and one that fails after a restart is reported", async (t) => {
+  const [room, name, other] = names("room", "ada", "bob");
+  let onAsked;
+  const asked = () => new Promise((resolve) => (onAsked = resolve));
+  const [ada] = await Promise.all([device(t, name, { approve: () => new Promise(onAsked) }), device(t, other)]);
+  await ada.createRoom(room, { members: [other] });
+  const timeline = ada.timeline(room);
+  const [, id] = await Promise.all([asked(), timeline.send("cancelled")]);
+  assert.ok(await timeline.cancel(id));
+  await Promise.all([asked(), void ada.publish(room, "refused").catch(() => {})]);
+  await ada.close();
+  await connect(t, "demo-server:backend").memberSet(room, name, { muted: true });
+  const [again, failures] = [await device(t, name), []];
+  again.on("failed", ({ body, error }) => failures.push([body, error.code]));
+  await again.flush();
+  assert.deepEqual(failures, [["refused", 13012]]);
+});
+
 test("the terminal client says that it cannot read the room", async (t) => {
   const { room, ada } = await pair(t);
   const env = { TIGERCHAT_TOKEN: `demo:${ada.user}` };
