@@ -33,7 +33,7 @@ impl Client {
                 Arrival::Connected(_) => self.asked = None,
                 Arrival::Frame(frame) if self.asked.take_if(|id| frame["id"] == *id).is_none() => {}
                 Arrival::Frame(frame) if frame["error"]["temporary"] == true => {
-                    self.resume_at = now + PAUSE_MS
+                    self.resume_at = now + PAUSE_MS;
                 }
                 Arrival::Frame(frame) => return self.commands.pop_front().zip(Some(frame)),
             }

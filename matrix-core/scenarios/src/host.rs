@@ -144,7 +144,7 @@ impl Host {
     ) {
         match output {
             Output::Chat(frame) => {
-                self.link.send(cluster, &serde_json::from_str(&frame).expect("it is JSON"))
+                self.link.send(cluster, &serde_json::from_str(&frame).expect("it is JSON"));
             }
             Output::Matrix(id, request) => homeserver.submit((self.starts, id), request, ledger),
             Output::Reconnect => self.link.close(cluster, ledger.now),

@@ -92,7 +92,7 @@ impl Database {
     fn note<T>(&self, result: rusqlite::Result<T>) -> Option<T> {
         result
             .inspect_err(|error| {
-                _ = self.failure.borrow_mut().get_or_insert_with(|| failed(&self.path, error))
+                _ = self.failure.borrow_mut().get_or_insert_with(|| failed(&self.path, error));
             })
             .ok()
     }

@@ -125,7 +125,7 @@ impl<'a> Service<'a> {
             for output in outputs {
                 match output {
                     Output::Matrix(id, request) => {
-                        requests.push(self.config.homeserver.send(request).map(move |it| (id, it)))
+                        requests.push(self.config.homeserver.send(request).map(move |it| (id, it)));
                     }
                     Output::Chat(frame) => self.send(frame),
                     Output::Reconnect => drop(self.cluster.replace(Cluster::Down(None))),
@@ -159,7 +159,9 @@ impl<'a> Service<'a> {
         if let Ok(LinkStatus { room, matrix_room, .. }) = &result {
             tracing::info!(room, matrix_room, "a room is linked");
         }
-        self.tickets.borrow_mut().remove(&ticket).map(|sender| sender.send(result));
+        if let Some(sender) = self.tickets.borrow_mut().remove(&ticket) {
+            drop(sender.send(result));
+        }
     }
 
     fn log_ping(&self, last: &mut Option<u32>) {
@@ -169,7 +171,7 @@ impl<'a> Service<'a> {
             _ if last.replace(code) == Some(code) => {}
             Ok(()) => tracing::info!(url = self.config.homeserver.url(), "the homeserver answers"),
             Err(error) => {
-                tracing::warn!(url = self.config.homeserver.url(), %error, "the bridge is not ready")
+                tracing::warn!(url = self.config.homeserver.url(), %error, "the bridge is not ready");
             }
         }
     }
@@ -215,13 +217,13 @@ fn log(room: &str, report: Report) {
             );
         }
         Report::Resumed(direction) => {
-            tracing::info!(room, direction = direction.name(), "a link has resumed")
+            tracing::info!(room, direction = direction.name(), "a link has resumed");
         }
         Report::Refused(event, error) => {
-            tracing::info!(room, event, error = error.to_string(), "the cluster has refused an event")
+            tracing::info!(room, event, error = error.to_string(), "the cluster has refused an event");
         }
         Report::Skipped(seq, error) => {
-            tracing::warn!(room, seq, error = error.to_string(), "the homeserver has refused an entry")
+            tracing::warn!(room, seq, error = error.to_string(), "the homeserver has refused an entry");
         }
         Report::MemberUnchanged(user, error) => {
             tracing::warn!(room, user, error = error.to_string(), "the homeserver has not changed a member");
