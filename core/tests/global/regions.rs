@@ -219,6 +219,37 @@ fn a_title_that_a_detached_region_has_erased_goes_through_a_copy_that_lacks_its_
     assert_eq!(all[EU].info("ada")["title"], "");
 }
 
+#[test]
+fn a_title_is_cleared_through_a_copy_that_has_dropped_the_erasure() {
+    let all = &mut keeping([100, 1, 100]);
+    create(all);
+    all[EU].send("ada", "later");
+    heal(all);
+    all[AP].ok("ada", "erase", json!({"seq": 1}));
+    carry(all, AP, US).unwrap();
+    assert_eq!(all[US].info("ada")["head"], "2");
+    carry(all, US, EU).unwrap();
+    assert_eq!(all[EU].info("ada")["title"], "");
+}
+
+#[test]
+fn an_edit_gets_its_mentions_if_it_first_comes_from_a_copy_whose_message_has_expired() {
+    let all = &mut keeping([100, 1, 100]);
+    create(all);
+    all[EU].ok("ada", "member_set", json!({"user": "eve"}));
+    let seq = all[EU].ok("ada", "publish", json!({"body": 0, "mentions": ["bob"]}))["seq"].take();
+    heal(all);
+    all[EU].ok("ada", "edit", json!({"seq": seq, "body": 1, "mentions": ["eve"]}));
+    carry(all, EU, US).unwrap();
+    assert_eq!(all[US].info("ada")["first"], "4");
+    carry(all, US, AP).unwrap();
+    let counts =
+        |region: &mut Region| ["bob", "eve"].map(|it| region.info(it)["mentions"].as_u64().unwrap_or(0));
+    assert_eq!((all[AP].bodies(), counts(&mut all[AP])), (json!([1]), [1, 0]));
+    carry(all, EU, AP).unwrap();
+    assert_eq!(counts(&mut all[AP]), [0, 1]);
+}
+
 /// Regions that keep these numbers of entries in a room.
 fn keeping<const N: usize>(counts: [u32; N]) -> [Region; N] {
     std::array::from_fn(|at| {

@@ -10,7 +10,7 @@ use crate::chat::chain;
 use crate::chat::entries::{Import, Stored};
 use crate::chat::erasure_body::{BODY_MAX, encode_body};
 use crate::chat::rows::global::{Trace, latest_key};
-use crate::chat::rows::messages::{ERASED, MENTIONS, Summary};
+use crate::chat::rows::messages::{ERASED, MENTIONS, MessageId, Summary};
 use crate::chat::rows::{Claim, MEMBER_BYTES};
 use crate::chat::state::{Chat, NEVER_FULL, SECOND, Turn};
 use crate::chat::tables::records::global_excess;
@@ -20,7 +20,7 @@ use crate::store::rows::Source;
 use crate::wire::chat::{Command, JSON, KIND_ERASURE, KIND_MESSAGE, Key, Publish};
 use crate::wire::codec::Put as _;
 use crate::wire::entry::Digest;
-use crate::wire::global::{Field, IS_ERASED, IS_UNANNOUNCED, Item, KIND_STATE, Provenance};
+use crate::wire::global::{Field, IS_ERASED, IS_UNANNOUNCED, Item, KIND_STATE, LACKS_MENTIONS, Provenance};
 use crate::wire::rooms::{
     Action, Context, KIND_EDIT, KIND_MEMBER, KIND_REACTION, KIND_ROOM, ShardEvent, Subject,
 };
@@ -150,10 +150,9 @@ impl Chat {
             _ => is_unseen,
         };
         if !is_new {
-            if kind == KIND_ERASURE && self.text_setters(source, id).contains(&item.head.target) {
-                self.retract_texts(id, item.head.target);
+            if kind == KIND_ERASURE && self.retract_texts(id, item.head.target) {
                 // No entry of this copy tells the other peers.
-                GlobalRow::at_mut(&mut self.forest, id).has_gap |= u8::from(target.is_none());
+                GlobalRow::at_mut(&mut self.forest, id).note_retraction();
             }
             self.forest.note_removal();
             return Ok(false);
@@ -194,7 +193,7 @@ impl Chat {
             self.check_arrival(turn, Some(id), arrival)?;
             self.apply_facts(turn, id, arrival.item, feed);
             self.raise_stamp(id, arrival.item.id());
-            GlobalRow::at_mut(&mut self.forest, id).has_gap = 1;
+            GlobalRow::at_mut(&mut self.forest, id).gaps |= 1;
         }
         Ok(())
     }
@@ -213,7 +212,21 @@ impl Chat {
             // An earlier batch of this peer may have brought the text back into the log.
             self.forest.note_removal();
         }
-        let trace = arrival.item.has(IS_UNANNOUNCED).then(|| self.trace(source, (id, position))).flatten();
+        let (item, base) = (arrival.item, self.base(id));
+        let message = self.position_of(source, id, item.head.target).filter(|at| *at >= self.first(id));
+        if let Some(message) = message.filter(|at| self.gives_mentions((id, *at), item)) {
+            // It first came from a peer that had lost them.
+            let (action, list) = (arrival.action(message - base), mention_list(item));
+            self.check_mentions(turn, &action, &list)?;
+            self.note_latest((id, message), ("", item.id()), 0);
+            self.put_mentions(
+                Turn { context: Context::default(), ..turn },
+                (&action, position - base),
+                &list,
+                feed,
+            );
+        }
+        let trace = item.has(IS_UNANNOUNCED).then(|| self.trace(source, (id, position))).flatten();
         let Some(trace) =
             trace.filter(|it| it.kind != KIND_ERASURE && !self.has_lost_content(source, id, it))
         else {
@@ -259,6 +272,16 @@ impl Chat {
         Ok(())
     }
 
+    /// Whether an item is an edit that replaces the mentions of a message. Erasing an edit leaves its mentions.
+    #[inline(never)]
+    fn gives_mentions(&self, message: MessageId, item: &Item<'_>) -> bool {
+        let source = &mut Source::fetched();
+        item.head.kind == KIND_EDIT
+            && !item.has(LACKS_MENTIONS)
+            && self.summary(source, message).flags & ERASED == 0
+            && self.setter_of(source, &latest_key(message, "", 0)) < item.id()
+    }
+
     /// Adds a message, an edit or a reaction. `parent` is the position of the message that it names.
     fn take_content(
         &mut self,
@@ -280,12 +303,7 @@ impl Chat {
         let mut is_superseded = flags & ERASED != 0 || winner.is_some_and(|(winner, _)| item.id() < winner);
 
         let (action, list) = (arrival.action(entry.parent), mention_list(item));
-        // Erasing an edit leaves its mentions.
-        let edited = message.filter(|it| {
-            entry.kind == KIND_EDIT
-                && flags & ERASED == 0
-                && self.setter_of(source, &latest_key(*it, "", 0)) < item.id()
-        });
+        let edited = message.filter(|it| self.gives_mentions(*it, item));
         let has_mentions = (edited.is_some() || (message.is_none() && erased.is_none()))
             && (!list.is_empty() || flags & MENTIONS != 0);
         if has_mentions {

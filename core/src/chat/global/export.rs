@@ -12,7 +12,7 @@ use zerocopy::little_endian::U64;
 use crate::chat::answer::{begin, refuse};
 use crate::chat::history;
 use crate::chat::history::budget::{BLOCKS_MAX, BlockBudget, or_partial};
-use crate::chat::rows::global::{decode_fact, ended_key};
+use crate::chat::rows::global::{decode_fact, ended_key, latest_key};
 use crate::chat::rows::{Tag, key_of, number_of};
 use crate::chat::state::{Chat, NEVER_FULL};
 use crate::chat::tables::{self, GlobalRow, RoomId, Row as _, records};
@@ -26,7 +26,7 @@ use crate::wire::codec::Reader;
 use crate::wire::entry::Digest;
 use crate::wire::global::{
     Batch, BatchHead, Entry, EntryId, Fact, Field, IS_ERASED, IS_UNANNOUNCED, Intent, Item, ItemHead,
-    PeerPosition, Place, Provenance, Region,
+    LACKS_MENTIONS, PeerPosition, Place, Provenance, REGIONS_MAX, Region,
 };
 use crate::wire::rooms::{KIND_EDIT, Texts};
 
@@ -62,11 +62,11 @@ impl Items {
     }
 }
 
-/// A copy may have members or settings whose entries only a detached region had. Its tags then change, so that the
-/// other peers read its state again.
+/// A copy may have members or settings whose entries only a detached region had, or may have cleared a text without an
+/// entry. Its tags then change, so that the other peers read its state again.
 fn tag_of(row: &GlobalRow, chain: &Digest) -> U64 {
     let mut tag = *chain.0.first_chunk().expect("32 bytes");
-    tag[0] = if row.has_gap > 0 { !row.roles.detached } else { u8::MAX };
+    tag[0] = if row.gaps > 0 { !(row.roles.detached | (row.gaps >> 1) << REGIONS_MAX) } else { u8::MAX };
     U64::from_bytes(tag)
 }
 
@@ -160,7 +160,7 @@ impl Chat {
         let (Place { seq, tag }, base, first, room) =
             (items.end, self.base(id), self.first(id), self.room_row(id));
         let (at, row) = (base.saturating_add(seq.get()), GlobalRow::at(&self.forest, id));
-        let (has_state, after_state) = (first > base + 1 || row.has_gap > 0, tag_of(row, &AFTER_STATE));
+        let (has_state, after_state) = (first > base + 1 || row.gaps > 0, tag_of(row, &AFTER_STATE));
         let is_valid = match at {
             _ if at < first => at + 1 == first && after_state == if seq > 0 { tag | !0xff } else { tag },
             _ if at >= room.head => at == room.head && tag == tag_of(row, &room.chain),
@@ -244,8 +244,16 @@ impl Chat {
 
     fn put_entry(&self, source: &mut Source<'_>, id: RoomId, entry: &Entry<'_>, items: &mut Items) {
         let (own, mut facts) = ((id, self.base(id) + entry.seq), Vec::new());
+        let origin = entry.origin.map(|(origin, _)| *origin).unwrap_or_default();
+        let mut flags = entry.erased.map_or(0, |_| IS_ERASED);
         if matches!(entry.kind, KIND_MESSAGE | KIND_EDIT) {
             let message = if entry.kind == KIND_EDIT { (id, self.base(id) + entry.parent) } else { own };
+            if entry.kind == KIND_EDIT
+                && (message.1 < self.first(id)
+                    || self.setter_of(source, &latest_key(message, "", 0)) < origin.id)
+            {
+                flags |= LACKS_MENTIONS;
+            }
             for (user, _) in self.mentioned(source, message).iter().filter(|(_, added)| *added <= entry.seq) {
                 put_fact(Fact { text: user, ..Fact::of(Field::Mention, 0) }, [None; 3], &mut facts);
             }
@@ -265,10 +273,10 @@ impl Chat {
                 seq: entry.seq.into(),
                 tag: tag_of(GlobalRow::at(&self.forest, id), &entry.chain),
             },
-            origin: entry.origin.map(|(origin, _)| *origin).unwrap_or_default(),
+            origin,
             target: trace.map(|it| it.target).unwrap_or_default(),
             kind: entry.kind,
-            flags: entry.erased.map_or(0, |_| IS_ERASED) | if is_unannounced { IS_UNANNOUNCED } else { 0 },
+            flags: flags | if is_unannounced { IS_UNANNOUNCED } else { 0 },
             salt: entry.salt,
         };
         let content = entry.erased.as_ref().map_or(entry.body, |digest| &digest.0);

@@ -101,7 +101,7 @@ impl Chat {
                 }
                 self.forest.rows.drop_removed_text();
             }
-            KIND_ROOM => self.retract_texts(id, trace.id),
+            KIND_ROOM => _ = self.retract_texts(id, trace.id),
             _ => {}
         }
     }
@@ -113,15 +113,22 @@ impl Chat {
             .map(|field| self.setter_of(source, &self.version_key(id, &Fact::of(field, 0))))
     }
 
-    /// Clears the title and `meta` that an entry has set. They outlive it, so it may have expired.
-    pub(in crate::chat) fn retract_texts(&mut self, id: u32, entry: EntryId) {
-        let Some(slot) = self.details(id).settings.get().checked_sub(1) else { return };
+    /// Clears the title and `meta` that an entry has set. They outlive it, so it may have expired. Returns whether there
+    /// was any such text.
+    pub(in crate::chat) fn retract_texts(&mut self, id: u32, entry: EntryId) -> bool {
+        let Some(slot) = self.details(id).settings.get().checked_sub(1) else { return false };
         let [of_title, of_meta] = self.text_setters(&mut Source::fetched(), id);
+        let mut had_text = false;
         if of_title == entry {
-            SettingsRow::at_mut(&mut self.forest, slot).title = Text::new("");
+            let title = &mut SettingsRow::at_mut(&mut self.forest, slot).title;
+            had_text |= !title.bytes().is_empty();
+            *title = Text::new("");
         }
         if of_meta == entry {
-            SettingsRow::at_mut(&mut self.forest, slot).meta = Text::new("");
+            let meta = &mut SettingsRow::at_mut(&mut self.forest, slot).meta;
+            had_text |= !meta.bytes().is_empty();
+            *meta = Text::new("");
         }
+        had_text
     }
 }

@@ -13,8 +13,9 @@ pub(crate) struct GlobalRow {
     /// The room's random id, which is the same in all copies. Zero for any other room.
     pub(crate) room: U64,
     pub(crate) roles: Roles,
-    /// The copy has members or settings whose entries it never had.
-    pub(crate) has_gap: u8,
+    /// Bit 0: the copy has members or settings whose entries it never had. The other bits count the titles and `meta` that
+    /// it has cleared for an erasure that it did not keep.
+    pub(crate) gaps: u8,
     /// The highest stamp.
     pub(crate) highest: U64,
     /// The run of this region's entries, and the op at which it began.
@@ -25,6 +26,12 @@ pub(crate) struct GlobalRow {
     /// By region: how far its copy has been imported, and the sequence up to which it has this one.
     pub(crate) imported: [Place; REGIONS_MAX],
     pub(crate) confirmed: [U64; REGIONS_MAX],
+}
+
+impl GlobalRow {
+    pub(crate) fn note_retraction(&mut self) {
+        self.gaps = (self.gaps | 1).wrapping_add(2);
+    }
 }
 
 pub(crate) fn global(forest: &Forest, id: RoomId) -> Option<&GlobalRow> {

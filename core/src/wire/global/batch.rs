@@ -17,6 +17,8 @@ pub(crate) const KIND_STATE: u8 = 0;
 /// The flags of an item: its content is a digest, and no entry of the source has yet announced that erasure.
 pub(crate) const IS_ERASED: u8 = 1;
 pub(crate) const IS_UNANNOUNCED: u8 = 2;
+/// The source does not know whom this edit mentions, because mentions expire with their message.
+pub(crate) const LACKS_MENTIONS: u8 = 4;
 
 /// A place in another region's copy.
 #[derive(

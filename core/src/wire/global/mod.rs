@@ -7,7 +7,7 @@ mod requests;
 
 pub(crate) use self::batch::{
     Batch, BatchHead, Fact, Field, IS_ERASED, IS_UNANNOUNCED, Intent, Item, ItemHead, KIND_STATE,
-    PeerPosition, Place,
+    LACKS_MENTIONS, PeerPosition, Place,
 };
 pub(crate) use self::entry::{Entry, EntryId, Provenance};
 pub(crate) use self::regions::{CopyInfo, REGIONS_MAX, Region, RegionChange, Roles, UnfitRegions};
