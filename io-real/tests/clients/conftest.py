@@ -8,6 +8,11 @@ from issuers import KeySetServer
 from receiver import Receiver
 
 
+def pytest_itemcollected(item):
+    if item.path.stem.endswith("_slow"):
+        item.add_marker("slow")
+
+
 def starter(kind):
     """A fixture that starts processes of this kind, and ends them with the test."""
 

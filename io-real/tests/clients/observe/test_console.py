@@ -27,6 +27,7 @@ def page():
         yield look
 
 
+@pytest.mark.slow
 def test_it_follows_a_cluster_through_load_and_failures(cluster, page):
     # Long timeouts keep the primary in place while Chromium takes the CPU.
     nodes = cluster({**NO_RATE_LIMITS, "timeouts.preset": "wan"})

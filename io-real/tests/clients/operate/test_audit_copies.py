@@ -68,6 +68,7 @@ def test_an_action_without_a_copy_proceeds_says_so_and_is_copied_later(tmp_path,
         assert warnings(site, "undrain", name) == ""
 
 
+@pytest.mark.slow
 def test_a_wiped_node_loses_no_action_and_its_log_is_acknowledged_once(tmp_path):
     with Site(tmp_path / "cluster", flags=["--shards", 2]) as site:
         site.start()

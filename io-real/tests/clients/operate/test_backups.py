@@ -105,6 +105,7 @@ def test_a_fetched_backup_restores_without_the_old_nodes(tmp_path, shards):
 
 
 @pytest.mark.parametrize("shards", [None, 2])
+@pytest.mark.slow
 def test_a_survivor_is_backed_up_and_an_empty_node_is_not(tmp_path, shards):
     with new_site(tmp_path / "old", shards) as old:
         old.start().stop("c", signal.SIGKILL)

@@ -128,6 +128,7 @@ def test_an_operator_is_added_limited_and_removed(site):
     site.ctl("tenant", "list", operator="dee", code=1)
 
 
+@pytest.mark.slow
 def test_one_command_rotates_a_key_while_the_cluster_serves(site):
     load, old = Load(site, site.rooms_by_shard().values()), (site["e"].folder / "node.key").read_text()
     load.advances()

@@ -4,6 +4,8 @@ import re
 import shutil
 import signal
 
+import pytest
+
 from operated import Reader, Site, Writer, make_key, tigerchat
 from servers import wait_until
 
@@ -65,6 +67,7 @@ def restore(site, backup, restored):
     restored.start()
 
 
+@pytest.mark.slow
 def test_an_operators_day(tmp_path):
     with Site(tmp_path / "live", "abce", {"audit.file_kib": 16, "audit.commit_head_every": "1s"}) as site:
         assert site.start().ctl("status").startswith("healthy")

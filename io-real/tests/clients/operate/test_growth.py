@@ -26,6 +26,7 @@ def settle(site, names):
         assert (len(counts), sum(counts)) == (len(names), total) and max(counts) - min(counts) <= 1, placement
 
 
+@pytest.mark.slow
 def test_nodes_join_die_and_leave_under_load(tmp_path):
     with Site(tmp_path / "cluster", flags=["--shards", 6]) as site:
         site.start().ctl("rebalance", "--replace-after", "3s", "--step-pause", "500ms")

@@ -47,6 +47,7 @@ def resize(folder, free):
 
 
 @ONE_AND_MANY
+@pytest.mark.slow
 def test_disks_can_be_replaced_in_turn_as_soon_as_the_probe_or_wait_allows(tmp_path, flags):
     with Site(tmp_path, flags=flags) as site:
         site.start()

@@ -53,6 +53,7 @@ def test_one_shard_is_recovered_while_the_others_serve(tmp_path):
 
 
 @pytest.mark.parametrize("shards", [0, 2])
+@pytest.mark.slow
 def test_a_cluster_without_any_data_is_recovered_from_a_backup(tmp_path, shards):
     with Fragile(tmp_path / "cluster", shards) as site:
         site.begin().ctl("backup", "--to", tmp_path / "backup")
