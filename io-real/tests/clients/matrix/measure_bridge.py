@@ -60,11 +60,12 @@ def latencies(site: Bridged, room: str, bob: User, mia: User) -> dict[str, float
         while ada.push("event").get("body") != {"text": text}:
             pass
 
-    return {
-        "native_ms": latency("native", lambda text: bob.say(there, text), receiver.receive),
-        "to_matrix_ms": latency("out", lambda it: site.ok("publish", "ada", room=room, body=it), receiver.receive),
-        "from_matrix_ms": latency("in", lambda text: bob.say(there, text), receive_in_chat),
-    }
+    with ada.socket:
+        return {
+            "native_ms": latency("native", lambda text: bob.say(there, text), receiver.receive),
+            "to_matrix_ms": latency("out", lambda it: site.ok("publish", "ada", room=room, body=it), receiver.receive),
+            "from_matrix_ms": latency("in", lambda text: bob.say(there, text), receive_in_chat),
+        }
 
 
 def rates(site: Bridged, rooms: dict[str, str], bob: User) -> dict[str, float]:

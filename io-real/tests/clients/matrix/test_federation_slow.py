@@ -15,6 +15,8 @@ from clients import Chat
 from homeservers import Synapse, certificate
 from servers import PATIENCE, wait_until
 
+SDK = Path(__file__).parents[4] / "sdk/js"
+
 
 async def write_with_nio(user, room, is_running):
     """Returns the texts that must remain."""
@@ -60,6 +62,7 @@ def shown(user, room):
 
 
 def test_both_sides_agree_after_each_party_was_killed(tmp_path):
+    subprocess.run("npm ci --ignore-scripts --silent && npm run --silent build", shell=True, cwd=SDK, check=True)
     tls = certificate(tmp_path)
     first, second = Synapse(tmp_path / "first", tls), Synapse(tmp_path / "second", tls, offset=107)
     for server in (first, second):
