@@ -154,7 +154,8 @@ impl Region {
         (0..3).for_each(|at| self.harness.cluster.roll_back(at, backup[at].clone()));
         self.restores += 1;
         self.harness.add_edge(600 + self.restores);
-        self.harness.pass(2_000);
+        // The sessions of earlier edges must expire, or repeated restores would fill their table.
+        self.harness.pass(7_000);
         self.configure();
     }
 }
