@@ -62,9 +62,11 @@ def latencies(site: Bridged, room: str, bob: User, mia: User) -> dict[str, float
 
     with ada.socket:
         return {
-            "native_ms": latency("native", lambda text: bob.say(there, text), receiver.receive),
-            "to_matrix_ms": latency("out", lambda it: site.ok("publish", "ada", room=room, body=it), receiver.receive),
-            "from_matrix_ms": latency("in", lambda text: bob.say(there, text), receive_in_chat),
+            "native_ms": latency(f"{room} native", lambda text: bob.say(there, text), receiver.receive),
+            "to_matrix_ms": latency(
+                f"{room} out", lambda it: site.ok("publish", "ada", room=room, body=it), receiver.receive
+            ),
+            "from_matrix_ms": latency(f"{room} in", lambda text: bob.say(there, text), receive_in_chat),
         }
 
 
