@@ -1,6 +1,7 @@
 """Nodes whose edges have threads of their own, as by default on four cores. The nightly run has all tests use them."""
 
 import signal
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -11,7 +12,12 @@ from servers import NO_RATE_LIMITS, PATIENCE, wait_until
 
 
 def threads(node):
-    return {(task / "comm").read_text().strip() for task in Path(f"/proc/{node.process.pid}/task").iterdir()}
+    names = set()
+    for task in Path(f"/proc/{node.process.pid}/task").iterdir():
+        # A short-lived thread may have ended since the listing.
+        with suppress(FileNotFoundError, ProcessLookupError):
+            names.add((task / "comm").read_text().strip())
+    return names
 
 
 @pytest.mark.parametrize("flags", [(), ("--shards=2",)])
