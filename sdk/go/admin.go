@@ -21,7 +21,7 @@ const (
 
 var readMethods = map[string]bool{
 	"history": true, "presence": true, "room_info": true, "members": true, "rooms": true, "receipt": true,
-	"users": true, "blocks": true,
+	"users": true, "blocks": true, "download": true,
 }
 
 // AdminConfig configures an [Admin].
@@ -87,6 +87,8 @@ func (t httpTransport) admin() *Admin {
 func (t httpTransport) now(context.Context) (time.Time, error) { return time.Now(), nil }
 
 func (t httpTransport) knownEpoch(string) uint64 { return 0 }
+
+func (t httpTransport) httpClient() *http.Client { return t.client }
 
 func (t httpTransport) attempt(ctx context.Context, call *call) (json.RawMessage, error) {
 	edge := t.edge.Load()
@@ -161,13 +163,18 @@ func (t httpTransport) post(ctx context.Context, url, token, method string, body
 			return result, nil
 		}
 	}
-	// The gateway's own errors are a line of text that begins with the code. Any other text is from a proxy.
+	return nil, textError(url, response.StatusCode, text)
+}
+
+// textError explains a response that is not JSON. The gateway's own errors are a line of text that begins with the
+// code. Any other text is from a proxy.
+func textError(url string, status int, text []byte) error {
 	code := Code(0)
 	if _, err := fmt.Sscanf(string(text), "%5d", &code); err == nil && code.Name() != "" {
-		return nil, code.because("%s answered %.200q", url, bytes.TrimSpace(text))
+		return code.because("%s answered %.200q", url, bytes.TrimSpace(text))
 	}
-	if response.StatusCode >= http.StatusInternalServerError {
-		return nil, ErrOutcomeUnknown.because("%s answered with status %d", url, response.StatusCode)
+	if status >= http.StatusInternalServerError {
+		return ErrOutcomeUnknown.because("%s answered with status %d", url, status)
 	}
-	return nil, fmt.Errorf("tigerchat: %s answered with status %d and %.200q", url, response.StatusCode, text)
+	return fmt.Errorf("tigerchat: %s answered with status %d and %.200q", url, status, text)
 }

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"time"
 	"unicode/utf8"
 )
@@ -38,6 +39,8 @@ type transport interface {
 	attempt(ctx context.Context, call *call) (json.RawMessage, error)
 	// knownEpoch returns the room's epoch, or zero.
 	knownEpoch(room string) uint64
+	// httpClient returns the client for requests besides commands.
+	httpClient() *http.Client
 }
 
 // API has the request methods of the protocol, which [Client] and [Admin] share.

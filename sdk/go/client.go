@@ -57,7 +57,8 @@ type Config struct {
 	Pipeline int
 	// TenantID is the number of the user's tenant, which the hash chain covers. The default is 1.
 	TenantID uint32
-	// HTTPClient makes the WebSocket handshake, for example with a private certificate authority.
+	// HTTPClient makes the WebSocket handshake, searches and transfers files, for example with a private certificate
+	// authority.
 	HTTPClient *http.Client
 }
 
@@ -98,7 +99,9 @@ type Client struct {
 	stateChanged notifier
 	conn         *conn
 	features     []string
-	epochs       epochs
+	// token is the last one that an edge has accepted.
+	token  string
+	epochs epochs
 	// formerClusters are the ids that the cluster had before its recoveries.
 	formerClusters []string
 	// cluster and floors keep reads from going back in time after a reconnect.
@@ -247,6 +250,8 @@ func (c *Client) now(ctx context.Context) (time.Time, error) {
 	}
 	return conn.now(), nil
 }
+
+func (c *Client) httpClient() *http.Client { return cmp.Or(c.config.HTTPClient, http.DefaultClient) }
 
 func (c *Client) attempt(ctx context.Context, call *call) (json.RawMessage, error) {
 	conn, err := c.connection(ctx)

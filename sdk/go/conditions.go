@@ -24,6 +24,8 @@ const (
 	FeatureGlobal = "global"
 	// FeatureEncryption means end-to-end encrypted rooms, and devices.
 	FeatureEncryption = "encryption"
+	// FeatureAttachments means that the server has a store for files.
+	FeatureAttachments = "attachments"
 )
 
 var conditionalMethods = map[string]bool{
@@ -131,6 +133,8 @@ func (p params) feature(method string) string {
 		return FeatureGlobal
 	case p.has("basis"), string(p["encrypted"]) == "true":
 		return FeatureEncryption
+	case p.has("attachments"):
+		return FeatureAttachments
 	}
 	return ""
 }

@@ -29,6 +29,10 @@ var (
 	ErrNotFailed = errors.New("tigerchat: no failed message has this id")
 	// ErrNoDeletion means that a user's deletion was never requested, or that its result has expired.
 	ErrNoDeletion = errors.New("tigerchat: the server knows no deletion of this user")
+	// ErrTransferFailed means that a file's store cannot be reached, or has refused the request.
+	ErrTransferFailed = errors.New("tigerchat: the transfer failed")
+	// ErrAttachmentMismatch means that a file is not the one that its message describes.
+	ErrAttachmentMismatch = errors.New("tigerchat: the file does not have the size and digest that its message gives")
 )
 
 // Code is a number from the server's error registry. It is an error itself, to be matched with [errors.Is]:
@@ -77,6 +81,8 @@ type Error struct {
 	*Replacement
 	// Home is the region that can execute a command refused with [ErrNotHome].
 	Home string `json:"home,omitzero"`
+	// Limit is the value of the limit that an upload exceeds.
+	Limit string `json:"limit,omitzero"`
 }
 
 // Replacement describes the cluster that has taken the place of the one that a client knew.

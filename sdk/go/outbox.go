@@ -31,6 +31,8 @@ type Message struct {
 	Mentions *[]string `json:"mentions,omitzero"`
 	// Read is the position of a read marker, which has neither Body nor Key.
 	Read uint64 `json:"read,string,omitzero"`
+	// Attachments are the ids of the files of [Attach].
+	Attachments *[]string `json:"attachments,omitzero"`
 }
 
 // isMarker does not depend on Read, so that a marker never becomes a message in a store that drops that field.
@@ -80,7 +82,7 @@ func (s *MemoryStore) Delete(_ context.Context, id uint64) error {
 	return nil
 }
 
-// PublishOption adds a condition, a parent or mentions to a message.
+// PublishOption adds a condition, a parent, mentions or files to a message.
 type PublishOption func(*Message)
 
 // ReplyTo makes the message a reply in the thread of message seq.
@@ -116,20 +118,24 @@ func newMessage(room string, body any, options []PublishOption) (Message, error)
 	for _, option := range options {
 		option(&message)
 	}
+	if err == nil && message.Attachments != nil && message.Body[0] != '{' {
+		err = errBodyTakesNoFiles()
+	}
 	return message, err
 }
 
 // wire returns the parameters of publish.
 func (m Message) wire() any {
 	return struct {
-		Room      string          `json:"room"`
-		Key       string          `json:"key,omitzero"`
-		Parent    uint64          `json:"parent,string,omitzero"`
-		ExpectSeq *uint64         `json:"expect_seq,string,omitzero"`
-		Epoch     *uint64         `json:"epoch,string,omitzero"`
-		Mentions  *[]string       `json:"mentions,omitzero"`
-		Body      json.RawMessage `json:"body"`
-	}{m.Room, m.Key, m.Parent, m.ExpectSeq, m.Epoch, m.Mentions, json.RawMessage(m.Body)}
+		Room        string          `json:"room"`
+		Key         string          `json:"key,omitzero"`
+		Parent      uint64          `json:"parent,string,omitzero"`
+		ExpectSeq   *uint64         `json:"expect_seq,string,omitzero"`
+		Epoch       *uint64         `json:"epoch,string,omitzero"`
+		Mentions    *[]string       `json:"mentions,omitzero"`
+		Attachments *[]string       `json:"attachments,omitzero"`
+		Body        json.RawMessage `json:"body"`
+	}{m.Room, m.Key, m.Parent, m.ExpectSeq, m.Epoch, m.Mentions, m.Attachments, json.RawMessage(m.Body)}
 }
 
 // Pending is a message in the outbox.

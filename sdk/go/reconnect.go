@@ -200,7 +200,7 @@ func (c *Client) connect(edge string, keys *credentials) (*conn, error) {
 // serve uses a connection until it ends, and returns why it did.
 func (c *Client) serve(conn *conn, edge string, keys *credentials) error {
 	c.mu.Lock()
-	c.conn, c.cluster, c.features = conn, conn.session.Cluster, conn.features
+	c.conn, c.cluster, c.features, c.token = conn, conn.session.Cluster, conn.features, keys.token
 	c.state = State{Status: Connected, Edge: edge, Session: conn.session}
 	for room := range c.subscriptions {
 		conn.reconcile(room)
@@ -236,6 +236,9 @@ func (c *Client) refresh(conn *conn, keys *credentials) {
 		raw, err := conn.roundTrip(conn.ctx, nil, "refresh", target{}, object{"token": token})
 		if err == nil && json.Unmarshal(raw, &identity) == nil {
 			keys.accept(token, identity.ExpiresAt.Time().Sub(conn.now()), identity.ExpiresAt != 0)
+			c.mu.Lock()
+			c.token = token
+			c.mu.Unlock()
 			pause, pauses = time.Until(keys.renewAt), backoff{}
 		} else if refusal, ok := errors.AsType[*Error](err); ok {
 			pause = max(pause, refusal.retryAfter())

@@ -18,13 +18,14 @@ function checkCommonJs() {
   mkdirSync(app);
   writeFileSync(join(app, "package.json"), "{}");
   run(app, "npm", "install", "--prefer-offline", "--omit=dev", "--silent", checkout);
-  const imports = 'import { Client } from "tigerchat"; import { fileStore } from "tigerchat/node"; import { Admin } from "tigerchat/server";';
-  writeFileSync(join(app, "main.ts"), `${imports} console.log(Client.name, fileStore.name, Admin.name, require("tigerchat/package.json").name);`);
+  const imports = 'import { Client } from "tigerchat"; import { fileStore } from "tigerchat/node"; import { Admin } from "tigerchat/server";'
+    + 'import { upload } from "tigerchat/attachments"; import { search } from "tigerchat/search";';
+  writeFileSync(join(app, "main.ts"), `${imports} console.log(Client.name, fileStore.name, Admin.name, upload.name, search.name, require("tigerchat/package.json").name);`);
   // What TypeScript 5 assumes for CommonJS: a resolution that does not read `exports`.
   const older = { module: "commonjs", moduleResolution: "node10", ignoreDeprecations: "6.0", noEmit: false };
   writeFileSync(join(app, "tsconfig.json"), JSON.stringify({ extends: "../tsconfig.json", compilerOptions: older }));
   execFileSync(join(sdk, "node_modules/.bin/tsc"), { cwd: app, stdio: "inherit" });
-  assert.equal(run(app, process.execPath, "main.js"), "Client fileStore Admin tigerchat\n");
+  assert.equal(run(app, process.execPath, "main.js"), "Client fileStore Admin upload search tigerchat\n");
 }
 
 const dev = await startDev();

@@ -1,6 +1,6 @@
 import { ClientError } from "./errors.js";
 import type {
-  Committed, Conditions, HistoryOptions, HistoryPage, InboxChange, MemberChange, Mentions, Method, NewRoom, PageOptions, Params,
+  Attachment, Committed, Conditions, HistoryOptions, HistoryPage, InboxChange, MemberChange, Mentions, Method, NewRoom, PageOptions, Params,
   ProfileChange, ReadOptions, Result, RoomUpdate, U64Like,
 } from "./protocol.js";
 
@@ -20,6 +20,13 @@ export function actingUser({ as }: { as?: unknown }): string | undefined {
 /** Only the conditions, so that a reply or an event can be passed for its epoch. */
 export function only({ epoch, expect_seq }: Conditions = {}): Conditions {
   return { epoch, expect_seq };
+}
+
+/** The members of a `publish` for a body and its files. Without files, the body stays as it is. */
+export function content(body: unknown, attachments?: readonly Attachment[]): { body: unknown; attachments?: string[] } {
+  if (!attachments?.length) return { body };
+  const members = (typeof body === "string" ? { text: body } : body) as object;
+  return { body: { ...members, attachments }, attachments: attachments.map(({ id }) => id) };
 }
 
 /** The methods that a WebSocket client and a backend have in common. */

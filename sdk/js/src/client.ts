@@ -1,8 +1,8 @@
-import { actingUser, Api, type CallOptions, only } from "./api.js";
+import { actingUser, Api, type CallOptions, content, only } from "./api.js";
 import { watchBadges } from "./badges.js";
 import { Calls, closedError, snapshot, timeoutError } from "./calls.js";
 import { verifyEvent } from "./chain.js";
-import { Connection, type ConnectionOptions, type ConnectionState } from "./connection.js";
+import { Connection, type ConnectionOptions, type ConnectionState, type Login } from "./connection.js";
 import { Emitter } from "./emitter.js";
 import { ClientError } from "./errors.js";
 import { Feed } from "./feed.js";
@@ -103,6 +103,11 @@ export class Client extends Api {
     return this.#connection.features;
   }
 
+  /** @internal For `tigerchat/search`. */
+  get login(): Login | undefined {
+    return this.#connection.login;
+  }
+
   /** The outbox's entries, oldest first, without read markers. */
   get pending(): OutboxEntry[] {
     return this.#outbox.entries;
@@ -118,8 +123,8 @@ export class Client extends Api {
    * called when it is in the store.
    */
   publish(room: string, body: unknown, options: PublishOptions & { onQueued?: (entry: OutboxEntry) => void } = {}): Promise<Committed> {
-    const { parent, mentions, expect_seq, epoch, onQueued } = options;
-    return this.#outbox.add("publish", { room, body, parent, mentions, expect_seq, epoch }, { onQueued });
+    const { parent, mentions, expect_seq, epoch, attachments, onQueued } = options;
+    return this.#outbox.add("publish", { room, ...content(body, attachments), parent, mentions, expect_seq, epoch }, { onQueued });
   }
 
   /** Takes the entry with this id out of the outbox. Returns false, and leaves it there, if it may have been committed. */
@@ -186,7 +191,7 @@ export class Client extends Api {
 
   /** Tells a room's current subscribers something that is not stored, such as typing. It is sent at most once, and only while subscribed. */
   async signal(room: string, body: unknown): Promise<void> {
-    if (!this.#connection.link) throw new ClientError("connection_lost", "a signal is not sent without a connection");
+    if (!this.#connection.link) throw new ClientError("connection_lost", "a signal needs a connection");
     await this.call("signal", { room, body });
   }
 

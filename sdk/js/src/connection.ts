@@ -31,6 +31,12 @@ export interface ConnectionOptions {
   socket?: OpenSocket;
 }
 
+/** What an edge has accepted last. */
+export interface Login {
+  token: string;
+  as?: string;
+}
+
 /** A token callback that has not returned after this many ticks has failed. */
 const TOKEN_TICKS = 12;
 /** The client gives up when this many tokens in a row are refused. */
@@ -61,6 +67,7 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
   #failuresBeforeLogin = 0;
   #renewFailures = 0;
   #refusedTokens = 0;
+  login?: Login;
   user?: string;
   cluster?: string;
   /** The ids that the cluster had before its recoveries. */
@@ -141,7 +148,7 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
         close: (code, error) => this.#onClose(code, error),
       }));
     } catch (cause) {
-      this.close(new ClientError("invalid_argument", `cannot open a WebSocket to ${edge}`, cause));
+      this.close(new ClientError("invalid_argument", `cannot connect to ${edge}`, cause));
     }
   }
 
@@ -151,10 +158,11 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
       if (link !== this.#current) return;
       if (session instanceof TigerChatError) return this.#onRefused(link, session);
       if (session.user !== (this.user ??= session.user)) {
-        return this.close(new ClientError("invalid_argument", "the token callback returned a token of another user"));
+        return this.close(new ClientError("invalid_argument", "the token is of another user"));
       }
       link.session = session;
       this.link = link;
+      this.login = params;
       this.features = session.features ?? [];
       this.cluster = session.cluster;
       this.#clockOffset = Number(session.server_time) - performance.now();
@@ -262,15 +270,16 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
     this.#renewAt = Infinity;
     clearTimeout(this.#renewTimer);
     if (!link) return;
-    const onOutcome = (outcome: Identity | TigerChatError): void => {
+    const onOutcome = (outcome: Identity | TigerChatError, token?: string): void => {
       if (link !== this.link) return;
       if (outcome instanceof TigerChatError) this.#renewIn(retryDelay(outcome, this.#renewFailures++));
       else {
         this.#renewFailures = 0;
+        this.login!.token = token!;
         this.#planRenewal(outcome);
       }
     };
-    this.#requestToken((token) => link.send("refresh", { token }, onOutcome), onOutcome);
+    this.#requestToken((token) => link.send<Identity>("refresh", { token }, (outcome) => onOutcome(outcome, token)), onOutcome);
   }
 
   #tick(): void {

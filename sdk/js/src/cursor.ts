@@ -73,7 +73,7 @@ export class Cursor {
 
   onRestored(): void {
     this.events.update({ type: "discontinuity", reason: "restored" });
-    this.events.failed(refusal("cluster_replaced", "the cluster was replaced, or restored from a backup"));
+    this.events.failed(refusal("cluster_replaced", 14008, "the cluster was replaced"));
   }
 
   /** Moves or fails the cursor. With "wait", it has not changed, and a later attempt may succeed. */

@@ -16,7 +16,7 @@ export function endpoints(addresses: string | string[], route: "ws" | "rpc"): st
   return list.map((address) => {
     const parts = /^(?:http|ws)(s?:\/\/[^/?#@\s]+(?:\/[^?#\s]*?)??)(?:\/v1\/ws)?\/?$/.exec(resolve(address));
     if (!parts) {
-      throw new ClientError("invalid_argument", "url must begin with http://, https://, ws:// or wss://, or in a page with / or ./, and have no password, query or fragment");
+      throw new ClientError("invalid_argument", "url must begin with http(s):// or ws(s)://, or in a page with / or ./, and have no password, query or fragment");
     }
     return `${route === "ws" ? "ws" : "http"}${parts[1]}/v1/${route}`;
   });
@@ -25,7 +25,7 @@ export function endpoints(addresses: string | string[], route: "ws" | "rpc"): st
 /** Calls `listener` when a page becomes visible, is unfrozen or goes online. Returns a function that stops that. */
 export function onWake(listener: () => void): () => void {
   const stop = new AbortController();
-  if (typeof document !== "undefined") {
+  if (globalThis.document) {
     const wake = (): unknown => document.hidden || listener();
     document.addEventListener("visibilitychange", wake, stop);
     document.addEventListener("resume", listener, stop);

@@ -3,9 +3,9 @@
 /** The number of each error that a server sends to clients. */
 export const ErrorCode = Object.fromEntries([
   "malformed unknown_method not_connected already_connected unauthenticated forbidden unsupported internal route_unknown method_not_allowed upgrade_required request_invalid request_timeout token_expired token_revoked signing_key_pending",
-  "frame_too_large body_too_large too_many_in_flight overloaded too_many_subscriptions too_many_rooms too_many_connections too_many_present storage_full too_many_threads too_many_erasures too_many_policies rate_limited too_many_members too_many_annotations quota_exceeded message_limit slow_mode too_many_revocations signal_too_large too_many_blocks too_many_devices",
+  "frame_too_large body_too_large too_many_in_flight overloaded too_many_subscriptions too_many_rooms too_many_connections too_many_present storage_full too_many_threads too_many_erasures too_many_policies rate_limited too_many_members too_many_annotations quota_exceeded message_limit slow_mode too_many_revocations signal_too_large too_many_blocks too_many_devices attachment_too_large",
   "no_leader outcome_unknown behind going_away too_many_edges upgrade_pending wrong_shard tenant_unplaced clock_uncertain stamp_ahead",
-  "room_unknown key_conflict key_too_old key_from_future expectation_failed room_name_invalid user_name_invalid not_erasable not_member room_exists banned muted room_immutable last_owner message_erased room_changed blocked not_home region_detached room_encrypted basis_stale not_encrypted device_unknown",
+  "room_unknown key_conflict key_too_old key_from_future expectation_failed room_name_invalid user_name_invalid not_erasable not_member room_exists banned muted room_immutable last_owner message_erased room_changed blocked not_home region_detached room_encrypted basis_stale not_encrypted device_unknown attachment_unknown attachment_type_refused",
   "position_gone epoch_mismatch position_ahead not_subscribed already_subscribed position_conflict range_empty cluster_replaced room_deleted position_retracted position_diverged cursor_expired import_replayed import_misplaced",
   "key_invalid body_missing parent_unknown kind_unknown content_type_invalid body_unfit batch_invalid region_invalid",
 ].flatMap((names, group) => names.split(" ").map((name, index) => [name, 10001 + 1000 * group + index]))) as {
@@ -85,6 +85,8 @@ export const ErrorCode = Object.fromEntries([
   readonly too_many_blocks: 11021;
   /** Permanent: the user has 10 devices. */
   readonly too_many_devices: 11022;
+  /** Permanent: the file is larger than the tenant's limit `attachment_size`. */
+  readonly attachment_too_large: 11023;
   /** Temporary: the shard has no reachable primary right now. */
   readonly no_leader: 12001;
   /** Temporary: the command may or may not have been committed. */
@@ -151,6 +153,10 @@ export const ErrorCode = Object.fromEntries([
   readonly not_encrypted: 13022;
   /** Permanent: the user has no such device. */
   readonly device_unknown: 13023;
+  /** Permanent: the room has no such attachment: its message is gone, or the upload has expired, was used or is another user's. */
+  readonly attachment_unknown: 13024;
+  /** Permanent: the file's type is not among the tenant's `attachment_types`. */
+  readonly attachment_type_refused: 13025;
   /** Permanent: retention removed this position; first is the oldest retained position. */
   readonly position_gone: 14001;
   /** Permanent: the room was recreated after this cursor was issued. */

@@ -1,4 +1,4 @@
-import { ErrorCode, type ErrorName } from "./error-codes.js";
+import type { ErrorCode, ErrorName } from "./error-codes.js";
 
 /** An error as the server sends it. */
 export interface WireError {
@@ -13,6 +13,8 @@ export interface WireError {
   committed?: boolean;
   /** With `not_home`: the region that can execute the command. */
   home?: string;
+  /** The value of the limit that an upload exceeds. */
+  limit?: string;
   /** With `cluster_replaced`: the cluster's id and, after a recovery, the last op that each recovered shard has certainly kept. */
   cluster?: string;
   forks?: { shard: number; op: string }[];
@@ -61,6 +63,10 @@ export type ClientErrorReason =
   | "logged_out"
   /** An entry does not match its chain value. */
   | "chain_mismatch"
+  /** A file's store or the search route cannot be reached, or has refused the request. */
+  | "transfer_failed"
+  /** A file is not the one that its message describes. */
+  | "attachment_mismatch"
   /** A webhook is not authentic, or too old. */
   | "webhook_invalid"
   | "invalid_argument";
@@ -78,7 +84,7 @@ export class ClientError extends TigerChatError {
 
 /** Whether `error` is the server's error of this name. */
 export function isError<Name extends ErrorName>(error: unknown, name: Name): error is ServerError & { reason: Name } {
-  return error instanceof ServerError && error.code === ErrorCode[name];
+  return error instanceof ServerError && error.reason === name;
 }
 
 /** Whether the same command may succeed later. */
@@ -91,7 +97,10 @@ export function isOutOfReach(error: TigerChatError): boolean {
   return (["room_unknown", "room_deleted", "not_member", "banned"] as const).some((name) => isError(error, name));
 }
 
-/** An error of the registry for a condition that the SDK sees before the server would. */
-export function refusal(name: ErrorName, message: string): ServerError {
-  return new ServerError({ code: ErrorCode[name], name, message });
+/**
+ * An error of the registry for a condition that the SDK sees before the server would. The caller gives the number, which the
+ * compiler checks, so that a bundle does not need the whole table.
+ */
+export function refusal<Name extends ErrorName>(name: Name, code: (typeof ErrorCode)[Name], message: string): ServerError {
+  return new ServerError({ code, name, message });
 }

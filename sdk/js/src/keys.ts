@@ -35,6 +35,6 @@ export function withKey(method: string, params: object, now: number): object {
 
 /** React Native has no `crypto`. A key must be unique, but is no secret. */
 function fillPool(): void {
-  if (typeof globalThis.crypto?.getRandomValues === "function") crypto.getRandomValues(pool);
+  if ((globalThis.crypto as Partial<Crypto> | undefined)?.getRandomValues) crypto.getRandomValues(pool);
   else pool.set(pool.map(() => Math.random() * 256));
 }

@@ -110,7 +110,7 @@ export class Link {
     const limit = this.session?.limits.frame ?? Infinity;
     // The edge would close the connection permanently for a frame far beyond its limit.
     if (frame.length * 3 > limit && new TextEncoder().encode(frame).length > limit) {
-      queueMicrotask(() => onReply(refusal("frame_too_large", `the command is larger than the limit of ${limit} bytes`)));
+      queueMicrotask(() => onReply(refusal("frame_too_large", 11001, `the command is larger than the limit of ${limit} bytes`)));
       return;
     }
     const command = { id, method, params, frame, onReply: onReply as OnReply<never>, sentAt: 0 };
@@ -168,7 +168,7 @@ export class Link {
 
   #receive(text: string): void {
     const frame = parse(text);
-    if (!frame) return this.drop("sent a frame that is not a JSON object");
+    if (!frame) return this.drop("sent an invalid frame");
     this.#heardAt = this.#ticks;
     this.#probedAt = undefined;
     const { id, error, push } = frame;

@@ -15,7 +15,7 @@ export type Role = "banned" | "reader" | "member" | "moderator" | "owner";
 export const Kind = { message: 1, erasure: 2, edit: 3, reaction: 4, member: 5, room: 6, handshake: 7 } as const;
 
 /** What a server can do beyond the first release. A newer server may list others. */
-export type Feature = "conditions" | "erase_entries" | "direct_users" | "changes" | "people" | "global" | "encryption" | (string & {});
+export type Feature = "conditions" | "erase_entries" | "direct_users" | "changes" | "people" | "global" | "encryption" | "attachments" | (string & {});
 
 /** A position in a shard's log. */
 export interface Op {
@@ -289,7 +289,25 @@ export interface Mentions {
   mentions?: readonly string[];
 }
 
-export interface PublishOptions extends Conditions, Mentions {
+/** A file as a message's body describes it. All of it is the sender's claim. */
+export interface Attachment {
+  id: string;
+  name: string;
+  /** Its media type. Never serve or open a file under it. */
+  type: string;
+  /** The length and the hexadecimal digest of the stored bytes. */
+  size: number;
+  sha256: string;
+  /** In an encrypted room, the file's encryption key. */
+  key?: string;
+}
+
+export interface SendOptions extends Mentions {
+  /** Up to 10 results of `upload`. They become the member `attachments` of the body, which must be an object or a text. */
+  attachments?: readonly Attachment[];
+}
+
+export interface PublishOptions extends Conditions, SendOptions {
   /** The message that this one replies to. */
   parent?: U64Like;
 }
@@ -396,15 +414,22 @@ interface Applied extends Op {
   index: number;
 }
 
+interface SignedUrl {
+  url: string;
+  /** Unix milliseconds. */
+  expires_at: U64;
+}
+
 type Empty = Record<string, never>;
 
 /** The parameters and the result of each method. */
 export interface Methods {
   ping: [Empty, Empty];
-  whoami: [Empty, Identity];
+  /** `readable` has the patterns of the rooms that the token may read. An older server gives only the identity. */
+  whoami: [Empty, Identity & { tenant?: number; server?: boolean; readable?: string[] }];
   status: [Empty, Regions & { view?: U64; primary?: number; replicas: number; commit?: U64; cluster?: string; features?: Feature[] }];
   revoke: [({ user: string } | { all: true }) & { key?: string; idempotency_key?: string }, Op & Repeatable & { before: U64 }];
-  publish: [Keyed & PublishOptions & { body: unknown; idempotency_key?: string; basis?: U64Like }, Committed];
+  publish: [Keyed & Omit<PublishOptions, "attachments"> & { body: unknown; attachments?: readonly string[]; idempotency_key?: string; basis?: U64Like }, Committed];
   edit: [Write & Mentions & { seq: U64Like; body: unknown; basis?: U64Like }, Committed];
   react: [Write & { seq: U64Like; emoji: string; remove?: boolean }, Committed];
   erase: [Write & { seq: U64Like }, Committed];
@@ -446,6 +471,11 @@ export interface Methods {
   device_remove: [{ device: string; user?: string }, Applied];
   devices: [ReadOptions & { users: readonly string[] }, Op & { users: { user: string; devices: ListedDevice[] }[]; more: boolean }];
   key_package_claim: [{ user: string; device: string }, Op & { key_package?: string; last_resort?: boolean }];
+  upload: [
+    InRoom & { size: U64Like; sha256: string; content_type?: string; epoch?: U64Like },
+    Applied & SignedUrl & { attachment: string; headers?: { name: string; value: string }[] },
+  ];
+  download: [InRoom & ReadOptions & { attachment: string; seq?: U64Like; name?: string; epoch?: U64Like }, Op & SignedUrl];
 }
 
 export type Method = keyof Methods;

@@ -17,6 +17,21 @@ export function retryDelay(error: unknown, failures: number): number {
   return asked === undefined ? backoff(failures) : asked + backoff(0) / 5;
 }
 
+/** Waits, and rejects at once when the signal is aborted. */
+export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
+  return new Promise((resolve, reject) => {
+    signal?.throwIfAborted();
+    const end = (): void => {
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", end);
+      if (signal?.aborted) reject(signal.reason as Error);
+      else resolve();
+    };
+    const timer = setTimeout(end, ms);
+    signal?.addEventListener("abort", end);
+  });
+}
+
 /** Whether a call may be sent again after this error. `hasFeature` is whether its edge is known to list "conditions". */
 export function mayRetry(method: string, error: TigerChatError, hasFeature: boolean): boolean {
   return isTemporary(error) && method !== "signal" && (hasFeature || !isDeletionInDoubt(method, error));

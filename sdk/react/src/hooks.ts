@@ -1,8 +1,8 @@
 // The SDK's views as hooks. Creating a view has no effect, so a render may be repeated or discarded.
 import { useCallback, useMemo, useSyncExternalStore } from "react";
 import {
-  ClientError, type ConnectionState, type Inbox, type InboxOptions, type InboxValue, type Mentions, type Presence, Profiles, type ProfilesValue,
-  ReadReceipts, type ReadReceiptsValue, type Timeline, type TimelineOptions, type TimelineValue, type View, type ViewStatus,
+  ClientError, type ConnectionState, type Inbox, type InboxOptions, type InboxValue, type Presence, Profiles, type ProfilesValue,
+  ReadReceipts, type ReadReceiptsValue, type SendOptions, type Timeline, type TimelineOptions, type TimelineValue, type View, type ViewStatus,
 } from "tigerchat";
 import { useClient } from "./provider.js";
 
@@ -37,7 +37,7 @@ export function useTimeline(room: string, { thread, pageSize, limit, ...rest }: 
   const client = useSource(rest);
   const timeline = useMemo(() => client?.timeline(room, { thread, pageSize, limit }), [client, room, thread, pageSize, limit]);
   const actions = useMemo(() => ({
-    send: async (body: unknown, options?: Mentions): Promise<string> => {
+    send: async (body: unknown, options?: SendOptions): Promise<string> => {
       if (!timeline) throw new ClientError("closed", "the hook has no client yet");
       return timeline.send(body, options);
     },

@@ -1,18 +1,24 @@
 // The hooks on a server, and in strict mode against a real cluster.
 import assert from "node:assert/strict";
+import { resolveObjectURL } from "node:buffer";
 import { after, before, test } from "node:test";
 import { JSDOM } from "jsdom";
 import { createElement as h, type ReactElement, StrictMode } from "react";
 import { hydrateRoot } from "react-dom/client";
 import { renderToString } from "react-dom/server";
 import { Client, nodeSocket, type OpenSocket } from "tigerchat/node";
+import { attachmentsOf } from "tigerchat/attachments";
 import { Admin } from "tigerchat/server";
 import { ChatProvider, useBlocks, useConnectionState, useInbox, usePresence, useProfiles, useReadReceipts, useTimeline, useTyping } from "tigerchat-react";
+import { useAttachment, useUploads } from "tigerchat-react/attachments";
+import { useSearch } from "tigerchat-react/search";
+import { startSearchMock } from "../../js/test/search-mock.js";
 import { startDev } from "../../js/test/dev-server.js";
 
 let dev: Awaited<ReturnType<typeof startDev>>;
-before(async () => (dev = await startDev("--global-region=eu", "--global-peer=us")));
-after(() => dev?.stop());
+const service = await startSearchMock();
+before(async () => (dev = await startDev("--global-region=eu", "--global-peer=us", "--search", service.url)));
+after(() => Promise.all([dev?.stop(), service.stop()]));
 
 function hydrate(app: ReactElement) {
   const { window } = new JSDOM(`<main>${renderToString(app)}</main>`);
@@ -98,4 +104,51 @@ test("a late message of a global room appears in the past", async (t) => {
   t.after(() => root.unmount());
   await shows("second in eu");
   await Promise.all([shows("first in us,second in eu"), carry(position)]);
+});
+
+test("files are uploaded, cancelled, sent and shown, and their URL ends with the erasure", async (t) => {
+  const eve = new Client({ url: dev.url, token: "demo:eve" });
+  t.after(() => eve.close());
+  await eve.roomCreate("files");
+  let hooks!: { files: ReturnType<typeof useUploads>; locked: ReturnType<typeof useUploads>; send: ReturnType<typeof useTimeline>["send"]; url?: string };
+  function Files(): string {
+    const [files, locked, { messages: [message], send }] = [useUploads("files"), useUploads("files", { encryption: undefined }), useTimeline("files")];
+    const { status, url, blob } = useAttachment("files", message?.seq ? attachmentsOf(message.body)[0] : undefined, { seq: message?.seq });
+    hooks = { files, locked, send, url };
+    return [[...files.uploads, ...locked.uploads].map((item) => `${item.status} ${item.loaded}`), status, blob?.type, usePresence("files").count].join("|");
+  }
+  const { root, shows } = hydrate(h(StrictMode, null, h(ChatProvider, { client: eve }, h(Files))));
+  t.after(() => root.unmount());
+  await shows("|loading||1");
+  hooks.files.remove(hooks.files.add(new Blob(["cancelled"])));
+  hooks.files.add(new Blob(["<svg/>"], { type: "image/svg+xml" }));
+  hooks.locked.add(new Blob(["secret"]));
+  await shows("done 6,failed 0|loading||1");
+  const sent = hooks.send("look", { attachments: hooks.files.attachments });
+  hooks.files.clear();
+  await Promise.all([sent, shows("failed 0|ready|application/octet-stream|1")]);
+  const url = hooks.url!;
+  assert.equal(await resolveObjectURL(url)?.text(), "<svg/>");
+  await Promise.all([shows("failed 0|loading||1"), eve.erase("files", 2)]);
+  root.unmount();
+  assert.equal(resolveObjectURL(url), undefined);
+});
+
+test("a search follows its query, and loads more", async (t) => {
+  let loadMore!: () => void;
+  function Hits({ query }: { query: string }): string {
+    const found = useSearch({ query });
+    loadMore = found.loadMore;
+    return [found.status, found.hits.map(({ text }) => text), found.hasMore].join("|");
+  }
+  const app = (query: string) => h(StrictMode, null, h(ChatProvider, { url: dev.url, token: "demo:ada", socket: nodeSocket() }, h(Hits, { query })));
+  const { root, shows } = hydrate(app("cat"));
+  t.after(() => root.unmount());
+  await shows("ready|cat 1|true");
+  loadMore();
+  await shows("ready|cat 1,cat 2|false");
+  for (const [query, text] of [["refused", "failed||false"], [" ", "ready||false"], ["dog", "ready|dog 1|true"]] as const) {
+    root.render(app(query));
+    await shows(text);
+  }
 });

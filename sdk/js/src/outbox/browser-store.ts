@@ -32,7 +32,7 @@ export function browserStore(name: string): OutboxStore {
         };
         resolve(request.result);
       };
-      request.onerror = () => reject(request.error ?? new Error("IndexedDB is not available"));
+      request.onerror = () => reject(request.error ?? new Error("IndexedDB failed"));
     });
 
   /** Runs `work` in a transaction, and resolves with what it has passed to `give` once that has committed. */
@@ -45,7 +45,7 @@ export function browserStore(name: string): OutboxStore {
     return new Promise((resolve, reject) => {
       let result: T;
       transaction.oncomplete = () => resolve(result);
-      transaction.onabort = () => reject(transaction.error ?? new Error("the transaction was aborted"));
+      transaction.onabort = () => reject(transaction.error ?? new Error("IndexedDB failed"));
       work(transaction.objectStore("pending"), transaction.objectStore("done"), (value) => (result = value));
     });
   }

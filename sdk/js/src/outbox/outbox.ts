@@ -113,7 +113,7 @@ export class Outbox {
     item.cancelling = true;
     try {
       if (!(await this.#write((store) => store.withdraw?.(id) ?? store.remove(id).then(() => true)))) return false;
-      this.#report(item, new ClientError("cancelled", "the entry was cancelled before it was sent"));
+      this.#report(item, new ClientError("cancelled", "the entry was cancelled"));
       return true;
     } finally {
       item.cancelling = false;

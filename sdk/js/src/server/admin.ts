@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { actingUser, Api, type CallOptions } from "../api.js";
+import { actingUser, Api, type CallOptions, content } from "../api.js";
 import { snapshot } from "../calls.js";
 import { checkConditions } from "../conditions.js";
 import { endpoints } from "../environment.js";
@@ -15,7 +15,7 @@ const ATTEMPT_MS = 12_000;
 /** How long the server holds a request for news, which must fit into an attempt. */
 const WAIT_MS = 5_000;
 const DELETION_POLL_MS = 250;
-const READS = new Set(["history", "presence", "room_info", "members", "rooms", "receipt", "users", "blocks"]);
+const READS = new Set(["history", "presence", "room_info", "members", "rooms", "receipt", "users", "blocks", "download"]);
 const STATUS = JSON.stringify({ id: 1, status: {} });
 
 type Outcome = Partial<Op> | TigerChatError;
@@ -56,7 +56,8 @@ export class Admin extends Api {
 
   /** Sends a message, at most once. With your own `idempotency_key`, a later call can repeat it safely. */
   publish(room: string, body: unknown, options?: PublishOptions & { idempotency_key?: string }): Promise<Committed> {
-    return this.call("publish", { ...options, room, body });
+    const { attachments, ...rest } = options ?? {};
+    return this.call("publish", { ...rest, room, ...content(body, attachments) });
   }
 
   /**

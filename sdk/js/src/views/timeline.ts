@@ -3,7 +3,7 @@ import type { Client } from "../client.js";
 import type { Connection } from "../connection.js";
 import { ClientError, isError, refusal } from "../errors.js";
 import type { OutboxEntry } from "../outbox/store.js";
-import type { HistoryOptions, HistoryPage, Mentions, PublishOptions, U64, U64Like } from "../protocol.js";
+import type { HistoryOptions, HistoryPage, PublishOptions, SendOptions, U64, U64Like } from "../protocol.js";
 import type { Message } from "./message.js";
 import { type Side, TimelineState } from "./timeline-state.js";
 import { checkSizes, View } from "./view.js";
@@ -50,8 +50,8 @@ export class Timeline extends View<TimelineValue> {
   }
 
   /** Resolves with the message's id when it is in the outbox. Its outcome shows in `messages`. */
-  send(body: unknown, { mentions }: Mentions = {}): Promise<string> {
-    return this.#publish(body, { parent: this.#thread, mentions });
+  send(body: unknown, options?: SendOptions): Promise<string> {
+    return this.#publish(body, { ...options, parent: this.#thread });
   }
 
   /** Removes a failed message, or a pending one that cannot have been committed. Returns whether it did. */
@@ -62,7 +62,9 @@ export class Timeline extends View<TimelineValue> {
   /** Sends a failed message again, as a new one. */
   async retry(id: string): Promise<void> {
     const entry = this.#discard(id);
-    if (entry?.method === "publish") await this.#publish(entry.params.body, entry.params);
+    if (entry?.method !== "publish") return;
+    const { body, attachments } = entry.params;
+    await this.#publish(body, { ...entry.params, attachments: attachments && (body as SendOptions).attachments });
   }
 
   /** Moves the room's read marker to the highest `seq` in `messages`. */
@@ -133,7 +135,7 @@ export class Timeline extends View<TimelineValue> {
     this.ready();
     for await (const update of subscription) {
       // A recovery can also retract a message that was acknowledged, but whose entry has not arrived.
-      if (since.cluster !== this.#connection.cluster) throw refusal("cluster_replaced", "the cluster was recovered or restored");
+      if (since.cluster !== this.#connection.cluster) throw refusal("cluster_replaced", 14008, "the cluster was replaced");
       // After a deletion or a restore, the loop throws.
       if (update.type === "discontinuity" && "first" in update) return;
       if (update.type === "event") await this.#inTurn(signal, () => this.#repair(signal, this.#state.apply(update.event)));
@@ -148,8 +150,8 @@ export class Timeline extends View<TimelineValue> {
     }
   }
 
-  #publish(body: unknown, { parent, mentions }: PublishOptions): Promise<string> {
-    return new Promise((resolve, reject) => void this.client.publish(this.room, body, { parent, mentions, onQueued: ({ id }) => resolve(id) }).catch(reject));
+  #publish(body: unknown, { parent, mentions, attachments }: PublishOptions): Promise<string> {
+    return new Promise((resolve, reject) => void this.client.publish(this.room, body, { parent, mentions, attachments, onQueued: ({ id }) => resolve(id) }).catch(reject));
   }
 
   #discard(id: string): OutboxEntry | undefined {
@@ -171,7 +173,7 @@ export class Timeline extends View<TimelineValue> {
   async #read(signal: AbortSignal, options: HistoryOptions, anyEpoch = false): Promise<HistoryPage> {
     const page = await this.client.call("history", { ...options, room: this.room }, { signal });
     signal.throwIfAborted();
-    if (!anyEpoch && page.epoch !== this.#state.epoch) throw refusal("epoch_mismatch", "the room was replaced");
+    if (!anyEpoch && page.epoch !== this.#state.epoch) throw refusal("epoch_mismatch", 14002, "the room was replaced");
     return page;
   }
 

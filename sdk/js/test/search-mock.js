@@ -1,0 +1,22 @@
+// A stand-in for the search service. Every query has two pages of one hit, except "refused".
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { json } from "node:stream/consumers";
+
+export async function startSearchMock() {
+  const requests = [];
+  const server = createServer(async (request, response) => {
+    const body = await json(request);
+    requests.push({ headers: request.headers, body });
+    const [{ query }, seq] = [body, body.cursor ?? "1"];
+    const hit = { room: "r", epoch: "1", seq, user: "bob", time: "1", body: query, text: `${query} ${seq}`, highlights: [{ start: 0, end: query.length }] };
+    const error = query === "refused" && { error: { code: 10001, name: "malformed", temporary: false, message: "refused" } };
+    response.writeHead(error ? 400 : 200, { "Content-Type": "application/json" }).end(JSON.stringify(error || { hits: [hit], cursor: body.cursor ? undefined : "2" }));
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const stop = () => {
+    server.close();
+    server.closeAllConnections();
+  };
+  return { url: `http://127.0.0.1:${server.address().port}`, requests, stop };
+}
