@@ -1,8 +1,8 @@
 // Search, which is a request over HTTP to the edge of a client's connection.
-import type { Client } from "./client.js";
-import { ClientError, isError, refusal, ServerError, TigerChatError, type WireError } from "./errors.js";
-import type { Json, U64 } from "./protocol.js";
-import { DEADLINE_MS, retryDelay, sleep } from "./retry.js";
+import type { Client } from "../client.js";
+import { ClientError, isError, refusal, ServerError, TigerChatError, type WireError } from "../errors.js";
+import type { Json, U64 } from "../protocol.js";
+import { DEADLINE_MS, retryDelay, sleep } from "../retry.js";
 
 /** A person is waiting, so a failure is reported soon. */
 const ATTEMPTS_MAX = 3;
