@@ -1,15 +1,19 @@
 //! The typed methods of the Rust SDK against a real server. The conformance suite covers faults.
 
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
 use serde_json::json;
 use tigerchat_client::backend::{Admin, Claims, Right, Signer};
 use tigerchat_client::views::InboxOptions;
 use tigerchat_client::{
-    Client, Commands, DeletionState, Discontinuity, ErrorCode, HistoryQuery, InboxQuery, InboxSettings,
-    ListQuery, Mute, ProfileChange, PublishOptions, Result, Role, RoomKind, RoomSettings, Start,
-    SubscribeOptions, Subscription, TenantId, Update,
+    Attachment, Client, Commands, DeletionState, Discontinuity, Error, ErrorCode, HistoryQuery, InboxQuery,
+    InboxSettings, ListQuery, Mute, NewFile, ProfileChange, PublishOptions, Result, Role, RoomKind,
+    RoomSettings, SearchQuery, Start, SubscribeOptions, Subscription, TenantId, Update,
 };
+use tokio::sync::mpsc::unbounded_channel;
 
 use crate::support::nodes::{Nodes, TIMEOUT};
 use crate::support::{Dev, Folder};
@@ -207,7 +211,7 @@ fn profiles_mentions_receipts_blocks_reports_and_deletions_have_typed_results() 
         }
         rooms.sort();
         assert_eq!(rooms, ["@reports", "@reports", "audit"]);
-        assert!(matches!(admin.wait_for_deletion("bob").await, Err(tigerchat_client::Error::NoDeletion)));
+        assert!(matches!(admin.wait_for_deletion("bob").await, Err(Error::NoDeletion)));
         admin.user_delete("bob", true).await?;
         let deletion = admin.wait_for_deletion("bob").await?;
         assert_eq!(
@@ -242,4 +246,98 @@ fn a_backend_carries_a_global_room() {
         assert_eq!((info.home.as_deref(), info.peers[0].detached), (Some("us"), true));
         Ok(())
     });
+}
+
+#[test]
+fn a_file_is_described_checked_kept_by_an_edit_and_gone_after_erasure() {
+    let folder = Folder::new("sdk-files");
+    let dev = Dev::start(&folder.0);
+    block_on(async {
+        let (ada, bob) = (connect(&dev, "ada").await?, connect(&dev, "bob").await?);
+        let (content, (progress, reports)) = (vec![7; 300_000], std::sync::mpsc::channel());
+        let file = NewFile::new("zoë.png", "image/png", content.clone());
+        let file = file.on_progress(move |sent, total| progress.send((sent, total)).unwrap());
+        let files =
+            [ada.upload("general", file).await?, ada.upload("general", NewFile::new("", "", [])).await?];
+        let reports = Vec::from_iter(reports.try_iter());
+        assert!(reports.len() > 1 && reports.is_sorted() && reports.last() == Some(&(300_000, 300_000)));
+
+        let with_files = || PublishOptions::default().attachments(&files);
+        assert!(ada.publish_with("general", &7, with_files()).await.is_err());
+        let stolen = bob.publish_with("general", "mine", with_files()).await;
+        assert_eq!(stolen.unwrap_err().code(), Some(ErrorCode::AttachmentUnknown));
+        let seq = ada.publish_with("general", "look", with_files()).await?.seq;
+        ada.edit("general", seq, &Attachment::describe("see", &files)?).await?;
+        let entry = ada.history("general", HistoryQuery::default().current()).await?.messages.pop().unwrap();
+        assert_eq!((entry.text().unwrap(), Attachment::all_in(&entry.body)), ("see".into(), files.to_vec()));
+        assert_eq!(bob.download("general", seq, &files[0]).await?, content);
+        assert!(bob.download("general", seq, &files[1]).await?.is_empty());
+        for (size, sha256) in
+            [(10, &files[0].sha256), (1 << 50, &files[0].sha256), (300_000, &files[1].sha256)]
+        {
+            let mut claimed = files[0].clone();
+            (claimed.size, claimed.sha256) = (size, sha256.clone());
+            assert!(matches!(bob.download("general", seq, &claimed).await, Err(Error::AttachmentMismatch)));
+        }
+        ada.erase("general", seq).await?;
+        let gone = ada.download("general", seq, &files[0]).await;
+        assert_eq!(gone.unwrap_err().code(), Some(ErrorCode::AttachmentUnknown));
+        let unsupported = ada.search(SearchQuery::new("look")).await;
+        assert_eq!(unsupported.unwrap_err().code(), Some(ErrorCode::Unsupported));
+        Ok(())
+    });
+}
+
+#[test]
+fn dropping_an_upload_stops_its_transfer() {
+    let folder = Folder::new("sdk-cancel");
+    let dev = Dev::start(&folder.0);
+    block_on(async {
+        let ada = connect(&dev, "ada").await?;
+        let ((progress, mut reports), gate) = (unbounded_channel(), Arc::new(Barrier::new(2)));
+        let held = gate.clone();
+        let file = NewFile::new("", "", vec![0; 1 << 20]).on_progress(move |sent, _| {
+            progress.send(sent).unwrap();
+            held.wait();
+        });
+        tokio::select! {
+            result = ada.upload("general", file) => panic!("it has ended with {result:?}"),
+            sent = reports.recv() => assert!(sent.unwrap() < 1 << 20),
+        }
+        gate.wait();
+        assert_eq!(reports.recv().await, None);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_search_has_the_token_and_typed_hits() {
+    let (folder, service) = (Folder::new("sdk-search"), TcpListener::bind("127.0.0.1:0").unwrap());
+    let dev = Dev::start_with(&folder.0, &["--search", &format!("http://{}", service.local_addr().unwrap())]);
+    let hit = json!({
+        "room": "a", "epoch": "4", "seq": "9", "user": "bob", "time": "5", "body": "é cat", "text": "é cat",
+        "highlights": [{"start": 3, "end": 6}],
+    });
+    let received = std::thread::spawn(move || {
+        let (mut stream, mut request) = (BufReader::new(service.accept().unwrap().0), Vec::new());
+        stream.read_until(b'}', &mut request).unwrap();
+        let page = json!({"hits": [hit], "cursor": "next"}).to_string();
+        let head =
+            format!("HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: {}", page.len());
+        write!(stream.get_mut(), "{head}\r\n\r\n{page}").unwrap();
+        String::from_utf8(request).unwrap()
+    });
+    block_on(async {
+        let page =
+            connect(&dev, "ada").await?.search(SearchQuery::new("cat").rooms(&["a"]).newest_first()).await?;
+        let (hit, found) = (&page.hits[0], page.hits[0].highlights[0]);
+        assert_eq!(
+            (hit.seq, &hit.text[found.start..found.end], page.cursor.as_deref()),
+            (9, "cat", Some("next"))
+        );
+        Ok(())
+    });
+    let request = received.join().unwrap();
+    assert!(request.contains("Bearer demo:ada"));
+    assert!(request.ends_with(r#"{"offsets":"utf-8","order":"newest","query":"cat","rooms":["a"]}"#));
 }

@@ -108,7 +108,7 @@ impl Builder {
         self
     }
 
-    /// Trusts the authorities in this PEM text in place of the public ones.
+    /// Trusts the authorities in this PEM text in place of the public ones, also for the store of attachments.
     pub fn root_certificates(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.authorities = Some(pem.into());
         self
@@ -170,8 +170,17 @@ impl Builder {
         let saved = saved.map_err(|error| Failure::Store(error.to_string()))?.unwrap_or_default();
         let mut seed = [0; 32];
         getrandom::fill(&mut seed).map_err(Error::Entropy)?;
+        #[cfg(feature = "http")]
+        let access =
+            crate::http::Access::new(&edges, self.authorities.as_deref(), self.config.acting_as.clone())?;
         let session = Session::new(self.config, seed, Instant(0), saved.clone())?;
-        let shared = Arc::new(Shared::new(session, saved, self.backlog));
+        let shared = Arc::new(Shared::new(
+            session,
+            saved,
+            self.backlog,
+            #[cfg(feature = "http")]
+            access,
+        ));
         tokio::spawn(
             Driver { shared: shared.clone(), edges, tls, tokens, store, socket: None, token: None }.run(),
         );

@@ -11,7 +11,7 @@ use crate::{
     Batch, Blocks, Changes, Conditional, DeletedRoom, Deletion, DirectRoom, Export, HistoryQuery, Identity,
     Imported, Inbox, InboxQuery, InboxSettings, ListQuery, Marker, Members, Mute, OpenedRoom, Page, Pending,
     Presence, Profile, ProfileChange, PublishOptions, Receipt, Result, Revocation, Role, RoomInfo, RoomKind,
-    RoomSettings, Status, people,
+    RoomSettings, SignedUrl, Status, people,
 };
 
 /// The methods of a [`Client`](crate::Client), and of a backend's `Admin`.
@@ -46,7 +46,7 @@ pub trait Commands {
         body: &(impl Serialize + ?Sized),
         options: PublishOptions,
     ) -> Pending<Receipt> {
-        self.write("publish", &options.0.in_room(room).with("body", body))
+        self.write("publish", &options.0.in_room(room).with_body(body))
     }
 
     /// Replaces the body of one's own message.
@@ -296,6 +296,19 @@ pub trait Commands {
     /// Takes one of a device's key packages.
     fn key_package_claim(&self, user: &str, device: &str) -> Pending<ClaimedPackage> {
         self.call("key_package_claim", &Params::user(user).with("device", device))
+    }
+
+    /// Asks for a place for a file with this digest, in hexadecimal. `Client::upload` also sends the file.
+    fn upload_url(&self, room: &str, size: u64, sha256: &str, content_type: &str) -> Pending<SignedUrl> {
+        let file = Params::room(room).with("size", &size).with("sha256", sha256);
+        self.call("upload", &file.with("content_type", content_type))
+    }
+
+    /// An address that saves a file of the message `seq` under this name. Unlike with `Client::download`, nothing
+    /// checks what it serves.
+    fn download_url(&self, room: &str, seq: u64, attachment: &str, name: &str) -> Pending<SignedUrl> {
+        let file = Params::room(room).with("seq", &seq).with("attachment", attachment);
+        self.call("download", &file.with("name", name))
     }
 
     /// The user that the token names.

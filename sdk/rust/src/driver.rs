@@ -54,7 +54,11 @@ impl Driver {
                 for event in events.drain(..) {
                     match event {
                         Event::Opened => session.on_open(now),
-                        Event::Frame(text) => session.on_frame(now, text.as_bytes()),
+                        Event::Frame(text) => {
+                            #[cfg(feature = "http")]
+                            shared.access.on_frame(&text);
+                            session.on_frame(now, text.as_bytes());
+                        }
                         Event::Closed(cause) => session.on_close(now, cause),
                     }
                 }
@@ -83,7 +87,7 @@ impl Driver {
                 // Frames come first: a reply that has arrived must not be taken for a timeout.
                 biased;
                 token = next_token(&mut self.token) => match token.transpose() {
-                    Some(token) => shared.lock().session.on_token(shared.now(), token),
+                    Some(token) => on_token(&shared, token),
                     None => shared.lock().session.log_out(),
                 },
                 () = next_events(&mut self.socket, &mut events) => {}
@@ -125,6 +129,14 @@ impl Driver {
             output => self.shared.report(output),
         }
     }
+}
+
+fn on_token(shared: &Shared, token: Result<String, String>) {
+    #[cfg(feature = "http")]
+    if let Ok(token) = &token {
+        shared.access.on_token(token, matches!(*shared.state.borrow(), State::Connected(_)));
+    }
+    shared.lock().session.on_token(shared.now(), token);
 }
 
 async fn next_token(task: &mut Option<JoinHandle<Token>>) -> Token {

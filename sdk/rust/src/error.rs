@@ -33,6 +33,9 @@ pub enum Error {
     /// No deletion of the user was started, or its result has expired.
     #[error("no deletion of this user is known")]
     NoDeletion,
+    /// A file is not the one that its message describes.
+    #[error("the file does not have the size and digest that its message gives")]
+    AttachmentMismatch,
 }
 
 impl Error {

@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+mod attachments;
 #[cfg(feature = "backend")]
 pub mod backend;
 mod builder;
@@ -14,6 +15,8 @@ mod driver;
 mod edge;
 mod error;
 mod global;
+#[cfg(feature = "http")]
+mod http;
 mod params;
 mod pending;
 mod people;
@@ -33,6 +36,7 @@ pub use tigerchat_core::client::{
 pub use tigerchat_core::errors::ErrorCode;
 pub use tigerchat_core::types::TenantId;
 
+pub use crate::attachments::{Attachment, Header, SignedUrl};
 pub use crate::builder::Builder;
 pub use crate::changes::{ChangeItem, ChangePage, Changes, Removal};
 pub use crate::client::Client;
@@ -41,6 +45,8 @@ pub use crate::conditions::Conditional;
 pub use crate::devices::{ClaimedPackage, Device, DevicePage, DeviceUpdate, UserDevices};
 pub use crate::error::{Error, Result};
 pub use crate::global::{Batch, Imported, Peer};
+#[cfg(feature = "http")]
+pub use crate::http::{Highlight, NewFile, SearchHit, SearchPage, SearchQuery};
 pub use crate::params::{
     HistoryQuery, InboxQuery, InboxSettings, ListQuery, Mute, ProfileChange, PublishOptions, RoomSettings,
 };

@@ -6,6 +6,8 @@ use std::time::Duration;
 use serde::ser::{Error as _, SerializeMap};
 use serde::{Serialize, Serializer};
 
+#[cfg(feature = "http")]
+use crate::Attachment;
 use crate::Json;
 
 /// The members of a command. A value that is not JSON fails the command when it is sent.
@@ -26,8 +28,24 @@ impl Params {
     }
 
     pub(crate) fn with(mut self, name: &'static str, value: &(impl Serialize + ?Sized)) -> Self {
-        self.0.insert(name, Json::of(value).map_err(|error| format!("`{name}`: {error}")));
+        self.insert(name, value);
         self
+    }
+
+    /// Adds the body of a `publish`. The descriptions of its files move into it, and their ids stay.
+    pub(crate) fn with_body(mut self, body: &(impl Serialize + ?Sized)) -> Self {
+        #[cfg(feature = "http")]
+        if let Some(Ok(files)) = self.0.remove("attachments") {
+            let files: Vec<Attachment> = files.parse().expect("`PublishOptions::attachments` wrote it");
+            self.0.insert("body", Attachment::describe(body, &files).map_err(|error| error.to_string()));
+            return self.with("attachments", &Vec::from_iter(files.iter().map(|file| &file.id)));
+        }
+        self.insert("body", body);
+        self
+    }
+
+    fn insert(&mut self, name: &'static str, value: &(impl Serialize + ?Sized)) {
+        self.0.insert(name, Json::of(value).map_err(|error| format!("`{name}`: {error}")));
     }
 
     fn linearizable(self) -> Self {
@@ -64,6 +82,13 @@ impl PublishOptions {
     /// Notifies up to 50 users. It needs the feature `people`.
     pub fn mentions(self, users: &[&str]) -> Self {
         Self(self.0.with("mentions", users))
+    }
+
+    /// Adds up to 10 results of [`Client::upload`](crate::Client::upload). They become the member `attachments` of the
+    /// body, which must be an object or a text.
+    #[cfg(feature = "http")]
+    pub fn attachments(self, files: &[Attachment]) -> Self {
+        if files.is_empty() { self } else { Self(self.0.with("attachments", files)) }
     }
 
     /// Publishes only if this is the room's head.

@@ -8,6 +8,8 @@ use tigerchat_core::client::{Notice, Output, Session};
 use tigerchat_core::types::Instant;
 use tokio::sync::{Notify, oneshot, watch};
 
+#[cfg(feature = "http")]
+use crate::http::Access;
 use crate::{Failure, Json, Membership, Pending, QueuedWrite, Receipt, ServerError, State, Ticket, Update};
 
 type Outcome<T> = oneshot::Sender<Result<T, Failure>>;
@@ -40,6 +42,8 @@ pub(crate) struct Shared {
     pub(crate) blocks_changed: watch::Sender<()>,
     /// Changes whenever the last unresolved write gets its outcome.
     pub(crate) drained: watch::Sender<()>,
+    #[cfg(feature = "http")]
+    pub(crate) access: Access,
     /// The number of untaken updates at which a subscription is paused.
     backlog_max: usize,
     origin: tokio::time::Instant,
@@ -91,7 +95,12 @@ impl Inner {
 }
 
 impl Shared {
-    pub(crate) fn new(session: Session, saved: Vec<QueuedWrite>, backlog_max: usize) -> Self {
+    pub(crate) fn new(
+        session: Session,
+        saved: Vec<QueuedWrite>,
+        backlog_max: usize,
+        #[cfg(feature = "http")] access: Access,
+    ) -> Self {
         let (writes, calls, feeds, recovered, listeners, blocked) = Default::default();
         let mut inner = Inner { session, writes, calls, feeds, recovered, listeners, blocked };
         for write in saved.into_iter().filter(|write| write.method != "read") {
@@ -106,6 +115,8 @@ impl Shared {
             delays: watch::Sender::default(),
             blocks_changed: watch::Sender::default(),
             drained: watch::Sender::default(),
+            #[cfg(feature = "http")]
+            access,
             backlog_max,
             origin: tokio::time::Instant::now(),
         }

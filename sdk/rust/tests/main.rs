@@ -8,8 +8,8 @@ use serde_json::Value;
 use tigerchat_client::backend::{Signer, SignerError, WebhookData, WebhookVerifier};
 use tigerchat_client::views::{InboxOptions, TimelineOptions, ViewStatus};
 use tigerchat_client::{
-    Builder, Change, Client, Commands, Entry, Error, Failure, FileStore, Json, MemoryStore, OutboxStore,
-    QueuedWrite, State, TenantId, Ticket, verify_chain,
+    Attachment, Builder, Change, Client, Commands, Entry, Error, Failure, FileStore, Json, MemoryStore,
+    OutboxStore, PublishOptions, QueuedWrite, State, TenantId, Ticket, verify_chain,
 };
 
 fn vectors() -> Value {
@@ -55,6 +55,33 @@ fn webhooks_are_judged_as_in_the_shared_vectors() {
         assert_eq!(result.is_ok(), case["valid"] == true, "{}: {result:?}", case["name"]);
         assert!(result.is_ok_and(|webhook| webhook.id == case["headers"]["webhook-id"]) == case["valid"]);
     }
+}
+
+#[test]
+fn bodies_have_the_attachments_of_the_shared_vectors() {
+    let cases: Vec<Value> = serde_json::from_str(include_str!("../../conformance/attachments.json")).unwrap();
+    for case in cases {
+        assert_eq!(
+            serde_json::json!(Attachment::all_in(&case["body"])),
+            case["attachments"],
+            "{}",
+            case["name"]
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_outbox_keeps_a_messages_files_and_only_the_option_names_any() {
+    let cases: Value = serde_json::from_str(include_str!("../../conformance/attachments.json")).unwrap();
+    let (mut store, (_edge, builder), body) = (MemoryStore::default(), unanswered(), &cases[0]["body"]);
+    let (client, files) = (builder.outbox(store.clone()).start().unwrap(), Attachment::all_in(body));
+    let timeline = client.timeline("a", TimelineOptions::default());
+    timeline.send_with("hi", PublishOptions::default().attachments(&files)).await.unwrap();
+    timeline.send(body).await.unwrap();
+    assert_eq!(timeline.current().messages[0].attachments(), files);
+    let ids =
+        store.load().unwrap().into_iter().map(|it| it.params.parse::<Value>().unwrap()["attachments"].take());
+    assert_eq!(Vec::from_iter(ids), [serde_json::json!([files[0].id]), Value::Null]);
 }
 
 #[test]

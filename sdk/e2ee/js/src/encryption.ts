@@ -1,7 +1,9 @@
 import {
-  type Client, ClientError, type Committed, type HistoryOptions, type HistoryPage, type InboxOptions, Kind, type MemberChange, type Mentions, type NewRoom,
-  type Result, type SubscribeOptions, type Subscription, type TimelineOptions, type U64, type U64Like,
+  type Attachment, type Client, ClientError, type Committed, type HistoryOptions, type HistoryPage, type InboxOptions, Kind, type MemberChange, type Mentions,
+  type NewRoom, type Result, type SendOptions, type SubscribeOptions, type Subscription, type TimelineOptions, type U64, type U64Like,
 } from "tigerchat";
+import type { DownloadOptions, UploadOptions } from "tigerchat/attachments";
+import { downloadEncrypted, uploadEncrypted } from "./files.js";
 import { storeFailed } from "./host.js";
 import type { EncryptionEvents } from "./messages.js";
 import { type Approve, type Description, Port } from "./port.js";
@@ -120,12 +122,22 @@ export class Encryption {
   }
 
   /** Resolves when the message is committed, however long that takes. It survives a restart. The server sees `parent` and `mentions`. */
-  async publish(room: string, body: unknown, options: Mentions & { parent?: U64Like } = {}): Promise<Committed> {
+  async publish(room: string, body: unknown, options: SendOptions & { parent?: U64Like } = {}): Promise<Committed> {
     return this.#port.run({ send: toDraft(room, body, options) });
   }
 
   async edit(room: string, seq: U64Like, body: unknown, { mentions }: Mentions = {}): Promise<Committed> {
     return this.#port.run({ send: { ...toDraft(room, body, { parent: seq, mentions }), is_edit: true } });
+  }
+
+  /** Encrypts a file under a fresh key, and stores it. The result has that key, so pass it only to this layer's `publish` or `send`. */
+  upload(room: string, file: Blob | BufferSource, options?: UploadOptions): Promise<Attachment> {
+    return uploadEncrypted(this.#client, room, file, options);
+  }
+
+  /** Reads, checks and decrypts a file of a decrypted body. */
+  download(room: string, attachment: Attachment, options?: DownloadOptions): Promise<Blob> {
+    return downloadEncrypted(this.#client, room, attachment, options);
   }
 
   /** Resolves when each message that is waiting, also from before a restart, has been sent or has failed. */

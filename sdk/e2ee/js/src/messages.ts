@@ -10,6 +10,7 @@ export interface Draft {
   parent?: number;
   is_edit?: boolean;
   mentions?: readonly string[] | null;
+  attachments?: string[];
 }
 
 /** A user with one of their identity keys. */

@@ -1,7 +1,8 @@
 // The step from the server's entries to the store's texts, and from bodies to drafts.
 //
 // Invariant: a body comes only from the store, and only for the entry, author and parent that it was decrypted for.
-import { ClientError, type Json, Kind, type Mentions, type Message, type RoomEvent, type U64Like, type Unreadable } from "tigerchat";
+import { ClientError, type Json, Kind, type Message, type RoomEvent, type SendOptions, type U64Like, type Unreadable } from "tigerchat";
+import { withAttachments } from "tigerchat/attachments";
 import { storeFailed } from "./host.js";
 import type { Draft } from "./messages.js";
 import type { Port } from "./port.js";
@@ -14,15 +15,16 @@ export interface Content {
 
 type Place = Pick<Message, "seq" | "time" | "author" | "parent" | "edited"> & { kind?: number; erased?: boolean };
 
-export function toDraft(room: string, body: unknown, { parent = 0, mentions }: Mentions & { parent?: U64Like }): Draft {
+export function toDraft(room: string, body: unknown, { parent = 0, mentions, attachments = [] }: SendOptions & { parent?: U64Like }): Draft {
+  if (attachments.some(({ key }) => !key)) throw new ClientError("invalid_argument", "an attachment is not encrypted: use `upload` of this package");
   let json: string | undefined;
   try {
-    json = JSON.stringify(body);
+    json = JSON.stringify(withAttachments(body, attachments));
   } catch (cause) {
     throw new ClientError("invalid_argument", "the body is not JSON", cause);
   }
   if (json === undefined) throw new ClientError("invalid_argument", "the body is missing");
-  return { room, body: json, parent: Number(parent), mentions };
+  return { room, body: json, parent: Number(parent), mentions, ...(attachments.length > 0 && { attachments: attachments.map(({ id }) => id) }) };
 }
 
 export class Texts {

@@ -2,6 +2,7 @@
 
 mod driver;
 mod error;
+mod files;
 mod store;
 
 use std::ops::RangeInclusive;
@@ -120,7 +121,7 @@ impl Encryption {
             body: Some(serde_json::to_string(body)?),
             parent: seq,
             is_edit: true,
-            mentions: None,
+            ..Draft::default()
         })
         .await
     }

@@ -14,7 +14,7 @@ fn store(server: &Server, name: &str) -> Store {
     Store::open(server.folder.path().join(name)).unwrap()
 }
 
-async fn open(server: &Server, user: &str) -> (Client, Encryption) {
+pub(crate) async fn open(server: &Server, user: &str) -> (Client, Encryption) {
     let client = connect(server, user).await;
     let secure = Encryption::open(&client, store(server, user), Options::default()).await.unwrap();
     (client, secure)

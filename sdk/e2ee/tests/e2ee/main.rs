@@ -1,6 +1,7 @@
 //! Tests with real cryptography. `TIGERCHAT` names the server's binary.
 
 mod client;
+mod files;
 mod golden;
 mod mls;
 mod scenarios;

@@ -13,9 +13,10 @@ use tigerchat_core::client::{
 use tigerchat_core::wire::chat::Key;
 use tokio::task::spawn_blocking;
 use ureq::Agent;
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use ureq::tls::RootCerts;
 
-use crate::edge::{self, Edge};
+use crate::edge::Edge;
+use crate::http::{agent, roots};
 use crate::{Commands, Error, Failure, Hex, Json, Pending, Receipt, Result, ServerError, Status};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,14 +43,18 @@ impl Admin {
     /// Uses the edge at this address, such as `https://chat.example.com`.
     pub fn new(edge: &str, token: &str) -> Result<Self> {
         let url = Edge::parse(edge)?.url("http", "/v1/rpc").into();
-        Ok(Self { agent: agent(RootCerts::WebPki), url, authorization: "".into(), user: None }
-            .with_token(token))
+        Ok(Self {
+            agent: agent(RootCerts::WebPki, REQUEST_TIMEOUT),
+            url,
+            authorization: "".into(),
+            user: None,
+        }
+        .with_token(token))
     }
 
     /// Trusts the authorities in this PEM text in place of the public ones.
     pub fn root_certificates(self, pem: &[u8]) -> Result<Self> {
-        let roots = edge::certificates(pem)?.into_iter().map(|der| Certificate::from_der(&der).to_owned());
-        Ok(Self { agent: agent(roots.into()), ..self })
+        Ok(Self { agent: agent(roots(pem)?, REQUEST_TIMEOUT), ..self })
     }
 
     /// A handle with a newer token, which shares this one's connections.
@@ -72,7 +77,17 @@ impl Admin {
             let key = Key::new(now.as_millis().try_into().unwrap_or(u64::MAX), random()?);
             params.insert("key".into(), Json::of(&Hex(&key.0).to_string())?);
         }
-        let reads = ["blocks", "history", "members", "presence", "receipt", "room_info", "rooms", "users"];
+        let reads = [
+            "blocks",
+            "download",
+            "history",
+            "members",
+            "presence",
+            "receipt",
+            "room_info",
+            "rooms",
+            "users",
+        ];
         if reads.contains(&method) {
             params.entry("consistency".into()).or_insert(Json::of("linearizable")?);
         }
@@ -177,11 +192,4 @@ fn random<const N: usize>() -> Result<[u8; N]> {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).map_err(Error::Entropy)?;
     Ok(bytes)
-}
-
-fn agent(roots: RootCerts) -> Agent {
-    let tls =
-        TlsConfig::builder().root_certs(roots).unversioned_rustls_crypto_provider(edge::provider()).build();
-    let config = Agent::config_builder().tls_config(tls).timeout_global(Some(REQUEST_TIMEOUT));
-    config.proxy(None).max_redirects(0).http_status_as_error(false).build().into()
 }

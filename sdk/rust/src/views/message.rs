@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Deserialize;
 
-use crate::{Edited, Entry, EntryKind, Failure, Json, Origin, Reaction, ServerError, Ticket};
+use crate::{Attachment, Edited, Entry, EntryKind, Failure, Json, Origin, Reaction, ServerError, Ticket};
 
 /// History lists this many of a message's reactions. With a full list, the counts of others are unknown.
 const REACTIONS_LISTED: usize = 32;
@@ -84,6 +84,12 @@ impl Message {
     #[must_use]
     pub fn text(&self) -> Option<String> {
         self.body.as_ref()?.text()
+    }
+
+    /// The files that its body describes.
+    #[must_use]
+    pub fn attachments(&self) -> Vec<Attachment> {
+        Attachment::all_in(&self.body)
     }
 
     pub(super) fn pending(ticket: Ticket, author: String, body: Json, parent: Option<u64>) -> Self {

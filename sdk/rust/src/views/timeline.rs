@@ -113,7 +113,7 @@ impl Timeline {
         })
     }
 
-    /// Sends a failed message again, as a new one with the same body, parent and mentions.
+    /// Sends a failed message again, as a new one with the same body, parent, mentions and files.
     pub fn retry(&self, id: MessageId) -> Pending<MessageId> {
         let Reader { client, view, .. } = &*self.reader;
         let failed = id.ticket().and_then(|ticket| view.change(|state| state.take_failed(ticket)));

@@ -67,6 +67,8 @@ pub(super) struct Draft {
     #[serde(default, deserialize_with = "json::optional_number")]
     parent: Option<u64>,
     mentions: Option<Json>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    attachments: Option<Json>,
 }
 
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-import type { Client, Committed, Json, Mentions, Message, Timeline, TimelineOptions, TimelineValue, ViewStatus } from "tigerchat";
+import type { Client, Committed, Json, Message, SendOptions, Timeline, TimelineOptions, TimelineValue, ViewStatus } from "tigerchat";
 import { toError } from "../errors.js";
 import type { Draft, Outcome } from "../messages.js";
 import type { Port, PortEvent } from "../port.js";
@@ -35,8 +35,8 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
   }
 
   /** Resolves with the message's id when it is in the store. Its outcome shows in `messages`. */
-  async send(body: unknown, { mentions }: Mentions = {}): Promise<string> {
-    return this.#queue(toDraft(this.room, body, { parent: this.#thread, mentions }));
+  async send(body: unknown, { mentions, attachments }: SendOptions = {}): Promise<string> {
+    return this.#queue(toDraft(this.room, body, { parent: this.#thread, mentions, attachments }));
   }
 
   /** Removes a failed message, or a pending one that is not encrypted yet. Returns whether it did. */

@@ -1,0 +1,80 @@
+//! Encrypted attachments, as in `docs/reference/encryption-format.md`.
+//!
+//! Invariant: a key encrypts one file, which makes the fixed nonce safe. The server gets neither the name nor the type.
+
+use std::mem::{replace, take};
+
+use data_encoding::HEXLOWER;
+use openmls_rust_crypto::RustCrypto;
+use openmls_traits::crypto::OpenMlsCrypto as _;
+use openmls_traits::random::OpenMlsRand as _;
+use openmls_traits::types::AeadType::Aes256Gcm;
+use serde::Serialize;
+use tigerchat_client::{Attachment, Error::AttachmentMismatch, NewFile, Receipt};
+use tokio::task::spawn_blocking;
+
+use super::{Encryption, Error, Result};
+use crate::{Cause, Draft, Failure};
+
+const OPAQUE: &str = "application/octet-stream";
+const NONCE: [u8; 12] = [0; 12];
+const ASSOCIATED_DATA: &[u8] = b"tigerchat 1 attachment";
+
+impl Encryption {
+    /// Encrypts a file under a fresh key, and stores it. The result has that key, so pass it only to
+    /// [`Self::publish_files`]. Dropping the future cancels the transfer.
+    pub async fn upload(&self, room: &str, mut file: NewFile) -> Result<Attachment> {
+        let (name, content_type) = (take(&mut file.name), replace(&mut file.content_type, OPAQUE.into()));
+        let content = take(&mut file.content);
+        let encrypted = spawn_blocking(move || encrypt(&content)).await.map_err(|_| Error::Closed)?;
+        let (key, ciphertext) = encrypted.ok_or(Failure::from(Cause::CryptoFailed))?;
+        file.content = ciphertext;
+        let mut stored = self.client.upload(room, file).await?;
+        (stored.name, stored.key) = (name, Some(key));
+        if !content_type.is_empty() {
+            stored.content_type = content_type;
+        }
+        Ok(stored)
+    }
+
+    /// Like [`Self::reply`], with results of [`Self::upload`]. The body is an object or a text, and `parent` may be 0.
+    pub async fn publish_files(
+        &self,
+        room: &str,
+        parent: u64,
+        body: &(impl Serialize + ?Sized),
+        files: &[Attachment],
+    ) -> Result<Receipt> {
+        if files.iter().any(|file| file.key.is_none()) {
+            let cause = "an attachment is not encrypted: use `Encryption::upload`";
+            return Err(Error::Client(tigerchat_client::Failure::Invalid(cause).into()));
+        }
+        let body = Some(Attachment::describe(body, files)?.as_str().into());
+        let attachments = (!files.is_empty()).then(|| files.iter().map(|file| file.id.clone()).collect());
+        self.send(Draft { room: room.into(), body, parent, attachments, ..Draft::default() }).await
+    }
+
+    /// Reads, checks and decrypts a file of the message `seq`. [`Attachment::all_in`] lists those of a decrypted body.
+    pub async fn download(&self, room: &str, seq: u64, file: &Attachment) -> Result<Vec<u8>> {
+        let mut stored = file.clone();
+        let key = stored.key.take().ok_or(AttachmentMismatch)?;
+        let ciphertext = self.client.download(room, seq, &stored).await?;
+        let content = spawn_blocking(move || decrypt(&key, &ciphertext)).await.map_err(|_| Error::Closed)?;
+        Ok(content.ok_or(AttachmentMismatch)?)
+    }
+}
+
+/// A fresh key in hexadecimal, and the ciphertext.
+fn encrypt(content: &[u8]) -> Option<(String, Vec<u8>)> {
+    let crypto = RustCrypto::default();
+    let key: [u8; 32] = crypto.random_array().ok()?;
+    Some((
+        HEXLOWER.encode(&key),
+        crypto.aead_encrypt(Aes256Gcm, &key, content, &NONCE, ASSOCIATED_DATA).ok()?,
+    ))
+}
+
+fn decrypt(key: &str, ciphertext: &[u8]) -> Option<Vec<u8>> {
+    let key = HEXLOWER.decode(key.as_bytes()).ok()?;
+    RustCrypto::default().aead_decrypt(Aes256Gcm, &key, ciphertext, &NONCE, ASSOCIATED_DATA).ok()
+}
