@@ -1,10 +1,12 @@
 import { App } from "./app.js";
 import { drawStaticIcons } from "./icons.js";
 import { mountCluster } from "./views/cluster.js";
+import { mountPictures } from "./views/files.js";
 import { mountHeader } from "./views/header.js";
 import { Layout } from "./views/layout.js";
 import { mountPeople } from "./views/people.js";
 import { mountRoom } from "./views/room.js";
+import { mountSearch } from "./views/search.js";
 import { mountSidebar } from "./views/sidebar.js";
 import { mountThread } from "./views/thread.js";
 
@@ -16,6 +18,8 @@ mountCluster(app);
 mountHeader(app);
 mountRoom(app, layout);
 mountThread(app, layout);
+mountPictures(app);
 mountPeople(app, layout);
+mountSearch(app, layout);
 app.render();
 layout.focusComposer();

@@ -11,6 +11,7 @@ import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { failOver } from "../../../sdk/js/test/dev-server.js";
 import { button, message, open, picture, profile, send, site, texts, type, useTool } from "./browser.js";
+import { give, png, uploaded, widthOf } from "./files.js";
 import { startSite } from "./site.js";
 
 const PACKAGE = fileURLToPath(new URL("../../../sdk/e2ee/js", import.meta.url));
@@ -47,7 +48,8 @@ async function startWatchedSite(t) {
     const exports = files.map((file) => execFileSync(process.env.TIGERCHAT, ["export", "--file", file, "--room", room], { stdio: "pipe" }));
     return { changes, frames: frames.join(), webhooks: deliveries.join(), exports: exports.join(), files: Buffer.concat(files.map((file) => readFileSync(file))) };
   }
-  return { own, device, allThatTheServerSaw };
+  const storedFiles = () => readdirSync(join(folder, "data/attachments")).map((name) => readFileSync(join(folder, "data/attachments", name)));
+  return { own, device, storedFiles, allThatTheServerSaw };
 }
 
 async function link(old, added) {
@@ -66,7 +68,7 @@ async function sendToAll(sender, words, readers) {
 }
 
 test("two users with two devices each chat across a failover, a reload and a removal", async (t) => {
-  const { own, device, allThatTheServerSaw } = await startWatchedSite(t);
+  const { own, device, storedFiles, allThatTheServerSaw } = await startWatchedSite(t);
   await own.rpc("ada", "room_create", { room: "first", members: ["bob"], encrypted: true });
   const [ada, bob] = await Promise.all([device("ada", "first"), device("bob", "first")]);
   for (const page of [ada, bob]) await button(page, "Encryption").waitFor();
@@ -79,7 +81,11 @@ test("two users with two devices each chat across a failover, a reload and a rem
   await button(ada, "Continue").click();
   await ada.locator("#title").getByText("vault").waitFor();
   await button(bob, /^vault/).click();
+  await give(ada, "paste", `${SECRET}.png`, "image/png", await png(ada, 200));
+  await uploaded(ada, 1);
   await sendToAll(ada, "early", [ada, bob]);
+  assert.equal(await widthOf(message(bob, "early")), 200);
+  assert.deepEqual(storedFiles().map((bytes) => bytes.includes("IHDR")), [false]);
 
   const all = [ada, bob, await link(ada, await device("ada", "vault")), await link(bob, await device("bob", "vault"))];
   await sendToAll(all[3], "linked", all);

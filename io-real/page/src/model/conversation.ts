@@ -1,13 +1,20 @@
 // The room that is open: the SDK's views of it, its settings and its people.
 import { isError, Kind, type Member, type Message, ReadReceipts, type RoomInfo, type Timeline, type Typing, type Update } from "tigerchat";
+import { type Attachment, download, type DownloadOptions, upload, type UploadOptions } from "tigerchat/attachments";
 import type { EncryptedTimeline, Encryption } from "tigerchat-e2ee";
 import type { Host } from "./host.js";
 import type { Session } from "./session.js";
-import { textOf } from "./text.js";
+import { summaryOf } from "./text.js";
 
 const MEMBERS_SHOWN = 200;
 
 export type AnyTimeline = Timeline | EncryptedTimeline;
+
+function nextChange(timeline: AnyTimeline): Promise<void> {
+  return new Promise((resolve) => {
+    const stop = timeline.watch(() => resolve(stop()));
+  });
+}
 
 export class Conversation {
   readonly room: string;
@@ -93,6 +100,24 @@ export class Conversation {
     } while (!this.olderFailed && !this.#closed.signal.aborted);
   }
 
+  /** Loads pages back to a message, however old it is. For a reply, it opens the thread. */
+  async reveal(seq: string, parent?: string): Promise<void> {
+    await this.#loadBackTo(this.timeline, parent ?? seq);
+    if (!parent || this.#closed.signal.aborted) return;
+    this.setThread(parent);
+    await this.#loadBackTo(this.thread!.timeline, seq);
+  }
+
+  async upload(file: File, options: UploadOptions): Promise<Attachment> {
+    // Until then, the file could reach the store of an encrypted room as plain text.
+    if (!this.info || (!this.encryption && (this.isEncrypted || this.info.encrypted))) throw new Error("the room is not open");
+    return this.encryption?.upload(this.room, file, options) ?? upload(this.#session.client, this.room, file, options);
+  }
+
+  download(file: Attachment, options: DownloadOptions): Promise<Blob> {
+    return this.encryption?.download(this.room, file, options) ?? download(this.#session.client, this.room, file, options);
+  }
+
   /** Reads the settings and members. Requests during a read are served by one more read. */
   async loadDetails(): Promise<void> {
     if (this.#detailRequests++ > 0) return;
@@ -108,6 +133,15 @@ export class Conversation {
       // The subscription reports a loss of access, and the next `live` tries again.
     }
     this.#detailRequests = 0;
+  }
+
+  async #loadBackTo(timeline: AnyTimeline, seq: string): Promise<void> {
+    while (!this.#closed.signal.aborted && (timeline === this.timeline || timeline === this.thread?.timeline)) {
+      const { status, messages, hasOlder } = timeline.current;
+      if (status === "loading") await nextChange(timeline);
+      else if (hasOlder && !messages.some((message) => message.seq === seq)) await timeline.loadOlder();
+      else return;
+    }
   }
 
   async #run(): Promise<void> {
@@ -157,7 +191,7 @@ export class Conversation {
     for (const message of messages.filter(({ seq, author }) => Number(seq) > this.#announced && author !== user)) {
       const { seq, author, parent, erased, blocked } = message;
       this.#announced = Math.max(this.#announced, Number(seq));
-      if (!erased && !blocked) this.#host.announce(`${people.get(author).name}${parent ? ", in a thread" : ""}: ${textOf(message)}`);
+      if (!erased && !blocked) this.#host.announce(`${people.get(author).name}${parent ? ", in a thread" : ""}: ${summaryOf(message)}`);
     }
     this.#host.changed();
   }

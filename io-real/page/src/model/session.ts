@@ -1,4 +1,5 @@
-import { browserStore, Client, ClientError, type Inbox, type InboxRoom, isError, type RoomChange } from "tigerchat";
+import { browserStore, type Client, ClientError, type Inbox, type InboxRoom, isError, type RoomChange } from "tigerchat";
+import { PageClient } from "./client.js";
 import { Conversation } from "./conversation.js";
 import { Device } from "./device.js";
 import type { Host } from "./host.js";
@@ -36,7 +37,7 @@ export class Session {
         host.changed();
       },
     };
-    this.client = new Client({
+    this.client = new PageClient({
       url: new URL(".", location.href).href,
       token: () => `demo:${user}`,
       store: isDurable ? browserStore(user) : undefined,

@@ -1,4 +1,5 @@
 import type { Message } from "tigerchat";
+import { attachmentsOf } from "tigerchat/attachments";
 
 const MENTIONS_MAX = 50;
 const UNREADABLE = {
@@ -13,7 +14,12 @@ export function mentionsIn(text: string): string[] {
   return [...new Set(text.match(MENTION))].slice(0, MENTIONS_MAX).map((mention) => mention.slice(1));
 }
 
-/** A body without text is shown as JSON. */
+/** A body without text or files is shown as JSON. */
 export function textOf({ text, body, unreadable }: Message): string {
-  return unreadable ? UNREADABLE[unreadable] : text || (JSON.stringify(body) ?? "");
+  return unreadable ? UNREADABLE[unreadable] : text || (attachmentsOf(body).length > 0 ? "" : (JSON.stringify(body) ?? ""));
+}
+
+/** The text, followed by the names of the files. */
+export function summaryOf(message: Message): string {
+  return [textOf(message), ...attachmentsOf(message.body).map(({ name }) => name)].filter(Boolean).join(", ");
 }

@@ -5,7 +5,7 @@ import { deleteUser, exportUser } from "../model/backend.js";
 import { madeUpName } from "../model/identity.js";
 import { field, form } from "./dialogs.js";
 import { inform } from "./notices.js";
-import { plural } from "./parts.js";
+import { plural, save } from "./parts.js";
 
 export async function showAccount(app: App): Promise<void> {
   const { client, user, conversation } = app.session;
@@ -26,9 +26,7 @@ export async function showAccount(app: App): Promise<void> {
 }
 
 async function download(user: string): Promise<void> {
-  const href = URL.createObjectURL(new Blob([JSON.stringify(await exportUser(user), null, 2)], { type: "application/json" }));
-  h("a", { href, download: `${user}.json` }).click();
-  URL.revokeObjectURL(href);
+  save(new Blob([JSON.stringify(await exportUser(user), null, 2)], { type: "application/json" }), `${user}.json`);
 }
 
 function askToDelete(app: App): void {

@@ -1,10 +1,12 @@
 // The message box of the room or of a thread. It also edits.
 import type { Message } from "tigerchat";
+import { attachmentsOf, withAttachments } from "tigerchat/attachments";
 import type { App } from "../app.js";
 import { button, h } from "../dom.js";
 import { icon } from "../icons.js";
 import { mentionsIn, textOf } from "../model/text.js";
-import { report } from "./notices.js";
+import { inform, report } from "./notices.js";
+import { Uploads } from "./uploads.js";
 
 const SUGGESTIONS_MAX = 5;
 
@@ -22,6 +24,7 @@ export class Composer {
   readonly #text: HTMLTextAreaElement;
   readonly #banner: HTMLElement;
   readonly #suggestions = h("div", { class: "reactions" });
+  readonly #uploads: Uploads;
   readonly #onSend: () => void;
   /** What was typed and not sent, by room and thread. */
   readonly #drafts = new Map<string, string>();
@@ -31,10 +34,11 @@ export class Composer {
   constructor(app: App, parent: HTMLElement, id: string, onSend: () => void) {
     this.#app = app;
     this.#onSend = onSend;
+    this.#uploads = new Uploads(app, parent.parentElement!);
     this.#text = h("textarea", { id, rows: "1", dir: "auto", enterkeyhint: "send" });
     this.#banner = h("div", { class: "editing", hidden: true }, icon("pencil"), "Editing your message", button({}, () => this.#stopEditing(), "Cancel"));
     const send = h("button", { class: "send", "aria-label": "Send" }, icon("send"));
-    this.#form = h("form", { class: "composer" }, this.#banner, this.#suggestions, this.#text, send);
+    this.#form = h("form", { class: "composer" }, this.#banner, this.#suggestions, this.#uploads.list, this.#text, this.#uploads.chooser, send);
     this.#form.onsubmit = (event) => {
       event.preventDefault();
       this.#submit();
@@ -50,6 +54,7 @@ export class Composer {
     if (hasMoved) this.#reset();
     this.#text.placeholder = target.label;
     this.#text.ariaLabel = this.#editing ? "Edit your message" : target.label;
+    this.#uploads.show(this.#editing ? undefined : keyOf(target));
     this.#form.hidden = this.#app.session.conversation.error !== undefined;
   }
 
@@ -111,20 +116,25 @@ export class Composer {
 
   #submit(): void {
     const [text, target, editing] = [this.#text.value.trim(), this.#target, this.#editing];
-    if (!text || !target) return;
+    if (!target) return;
     if (editing) {
+      if (!text && attachmentsOf(editing.body).length === 0) return;
       this.#stopEditing();
       if (text !== textOf(editing)) this.#app.attempt(this.#saveEdit(target, editing, text));
       return;
     }
+    if (this.#uploads.isBusy) return inform("A file is still uploading. Send the message when it is done.");
+    const { attachments, restore } = this.#uploads.take();
+    if (!text && attachments.length === 0) return;
     this.#text.value = "";
     this.#onInput();
     this.#text.focus();
     this.#onSend();
     const { conversation } = this.#app.session;
     const { timeline } = (target.parent && conversation.thread) || conversation;
-    timeline.send({ text }, { mentions: mentionsIn(text) }).catch((error: unknown) => {
+    timeline.send({ text }, { mentions: mentionsIn(text), attachments }).catch((error: unknown) => {
       report(error);
+      restore();
       this.#drafts.set(keyOf(target), [text, this.#drafts.get(keyOf(target))].filter(Boolean).join("\n"));
       if (!this.#editing) this.#reset();
     });
@@ -135,7 +145,7 @@ export class Composer {
     try {
       const mentions = mentionsIn(`${textOf(message)} ${text}`).length > 0 ? mentionsIn(text) : undefined;
       const { conversation, client } = this.#app.session;
-      await (conversation.encryption ?? client).edit(target.room, message.seq!, { text }, { mentions });
+      await (conversation.encryption ?? client).edit(target.room, message.seq!, withAttachments({ text }, attachmentsOf(message.body)), { mentions });
     } catch (error) {
       if (!this.#editing && keyOf(target) === keyOf(this.#target!)) this.edit(message, text);
       throw error;

@@ -7,7 +7,7 @@ import { dateOf } from "./parts.js";
 const EMOJI = ["👍", "❤️", "😂", "🎉", "🐯", "🔥", "👀", "🙏", "🚀", "✅", "🤔", "😢"];
 const SCREEN_MARGIN_PX = 8;
 
-function open(attributes: Record<string, string>, ...children: Child[]): HTMLDialogElement {
+export function open(attributes: Record<string, string>, ...children: Child[]): HTMLDialogElement {
   const dialog = h("dialog", attributes, ...children);
   dialog.onclose = () => dialog.remove();
   // The content fills the dialog, so only its backdrop is hit directly.

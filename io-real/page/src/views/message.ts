@@ -3,9 +3,10 @@ import type { App } from "../app.js";
 import { button, type Child, h, type Row } from "../dom.js";
 import { icon, type IconName } from "../icons.js";
 import type { AnyTimeline } from "../model/conversation.js";
-import { textOf } from "../model/text.js";
+import { summaryOf, textOf } from "../model/text.js";
 import type { Composer } from "./composer.js";
 import { askForReport, confirm, pickEmoji, showProof } from "./dialogs.js";
+import { fileList } from "./files.js";
 import type { Layout } from "./layout.js";
 import { inform } from "./notices.js";
 import { dateOf, face, plural, richText } from "./parts.js";
@@ -44,7 +45,7 @@ function build(context: MessageContext, message: Message, continues: boolean, is
   const isEmoji = /^(\p{Extended_Pictographic}\uFE0F?\s?){1,3}$/u.test(text);
   const proofLabel = `Verify entry ${seq}`;
   const attributes = { class: continues ? "message continues" : "message", tabindex: "-1", "data-seq": seq };
-  return h("article", { ...attributes, "aria-label": `${person.name}, ${clock.format(date)}: ${text}` },
+  return h("article", { ...attributes, "aria-label": `${person.name}, ${clock.format(date)}: ${cover || summaryOf(message)}` },
     face(person),
     h("div", { class: "by" },
       h("bdi", { class: "who" }, person.name),
@@ -57,6 +58,7 @@ function build(context: MessageContext, message: Message, continues: boolean, is
       h("span", { class: cover || message.unreadable ? "text erased" : isEmoji ? "text emoji" : "text", dir: "auto" }, ...richText(text)),
       edited && h("span", { class: "aside" }, "(edited)"),
       isChanging && h("span", { class: "aside" }, "Saving…"),
+      !cover && fileList(app, message, context.inThread),
       reactionChips(context, message),
       repliesLink(context, message),
       seenBy && h("small", { class: "seen" }, icon("check"), `Seen by ${seenBy}`),
@@ -104,7 +106,7 @@ function tools(context: MessageContext, message: Message): Child {
   const tool = (name: IconName, label: string, onClick: (self: HTMLElement) => void): HTMLElement =>
     button({ class: "icon-button", "data-action": name, "aria-label": label, title: label }, onClick, icon(name));
   const erase = (): void => {
-    confirm("Erase this message?", "Its text is removed for everyone. This cannot be undone.", "Erase", () => {
+    confirm("Erase this message?", "Its text and files are removed for everyone. This cannot be undone.", "Erase", () => {
       app.attempt(client.erase(conversation.room, seq));
     });
   };
@@ -119,7 +121,7 @@ function tools(context: MessageContext, message: Message): Child {
 
 function outgoingRow(app: App, message: Message): Row {
   const { user, client, people } = app.session;
-  const [{ id }, text, person] = [message, textOf(message), people.get(user)];
+  const [{ id }, text, person] = [message, summaryOf(message), people.get(user)];
   const error = message.status === "failed" ? message.error?.message : undefined;
   const retry = (): void => app.attempt(app.session.conversation.timeline.retry(id));
   const cancel = (): void => app.attempt(app.session.conversation.timeline.cancel(id).then((isGone) => isGone || inform("This message may have been sent already.")));
