@@ -83,6 +83,7 @@ registry! {
     SignalTooLarge = 11020, "signal_too_large", false, "the body of a signal is larger than 1024 bytes", "send a smaller body, or publish it";
     TooManyBlocks = 11021, "too_many_blocks", false, "the user has blocked 5000 users", "unblock one first";
     TooManyDevices = 11022, "too_many_devices", false, "the user has 10 devices", "remove one first";
+    AttachmentTooLarge = 11023, "attachment_too_large", false, "the file is larger than the tenant's limit `attachment_size`", "send a file of at most `limit` bytes";
     NoLeader = 12001, "no_leader", true, "the shard has no reachable primary right now", "retry with the same key";
     OutcomeUnknown = 12002, "outcome_unknown", true, "the command may or may not have been committed", "retry with the same key";
     Behind = 12003, "behind", true, "no reachable replica has caught up with your position", "retry after a pause";
@@ -116,6 +117,8 @@ registry! {
     BasisStale = 13021, "basis_stale", false, "`basis` is not the room's latest fence", "read the room up to `seq`, and encrypt again";
     NotEncrypted = 13022, "not_encrypted", false, "the room is not end-to-end encrypted", "use a room that was created with `encrypted`";
     DeviceUnknown = 13023, "device_unknown", false, "the user has no such device", "list the devices again";
+    AttachmentUnknown = 13024, "attachment_unknown", false, "the room has no such attachment: its message is gone, or the upload has expired, was used or is another user's", "to send the file, upload it again";
+    AttachmentTypeRefused = 13025, "attachment_type_refused", false, "the file's type is not among the tenant's `attachment_types`", "send a file of a type that `limit` lists";
     PositionGone = 14001, "position_gone", false, "retention removed this position; first is the oldest retained position", "resubscribe from first";
     EpochMismatch = 14002, "epoch_mismatch", false, "the room was recreated after this cursor was issued", "drop the local copy and resubscribe";
     PositionAhead = 14003, "position_ahead", false, "the position is beyond the head of the room", "resubscribe from the head";
@@ -209,6 +212,9 @@ registry! {
     WebhookFailed = 18014, "webhook_failed", true, "a webhook's receiver cannot be reached, or does not accept an event", "repair the receiver or its URL; events are kept and sent again";
     WebhookEventUnknown = 18015, "webhook_event_unknown", false, "the webhook lists no such failed event", "name an event that `tigerctl webhooks list` shows";
     WebhookSenderAbsent = 18016, "webhook_sender_absent", true, "no sender of the webhook has confirmed the order", "check that an edge of this version runs with the webhook, and repeat the command";
+    StoreSettingsInvalid = 18017, "store_settings_invalid", false, "the URL, the credentials or the certificates of an object store cannot be used", "correct the setting or the file that is named";
+    StoreFailed = 18018, "store_failed", true, "an object store cannot be reached, or has refused a request", "check the store, its URL and region, and the rights of the credentials";
+    SearchUnavailable = 18019, "search_unavailable", true, "the search service does not answer", "retry after a pause; the operator should check `tigerchat-search`";
     PeerKeyUnknown = 19001, "peer_key_unknown", false, "the peer's key is not in this node's configuration", "if the peer belongs to the cluster, add its key under [nodes] and send SIGHUP";
     PeerOtherCluster = 19002, "peer_other_cluster", false, "the peer belongs to another cluster", "compare cluster.id and the addresses in both configurations";
     PeerDistrustsUs = 19003, "peer_distrusts_us", false, "the peer does not accept this node's key", "add this node's key under [nodes] in the peer's configuration and send it SIGHUP";

@@ -82,6 +82,9 @@ pub struct Draft {
     pub is_edit: bool,
     /// The server sees these.
     pub mentions: Option<Vec<String>>,
+    /// The ids of the uploads that a new message names.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub attachments: Option<Vec<String>>,
 }
 
 /// The host must store `writes` durably, in one transaction, before it acts on the rest. If that fails, it must drop the device.

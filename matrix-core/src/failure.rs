@@ -70,6 +70,7 @@ codes! {
     DatabaseInUse = 21016, "database_in_use", true;
     DatabaseFailed = 21017, "database_failed", false;
     DatabaseForeign = 21018, "database_foreign", false;
+    StoreUnavailable = 21019, "store_unavailable", true;
 }
 
 impl Failure {

@@ -25,6 +25,7 @@ pub struct Login {
     pub cluster: String,
     pub user: String,
     pub body_max: usize,
+    pub has_attachments: bool,
     /// The cluster's time, in Unix milliseconds.
     pub time: u64,
 }

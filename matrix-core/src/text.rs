@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 const TEXT_MAX: usize = 16 << 10;
 const NAME_MAX: usize = 128;
+const FILE_NAME_MAX: usize = 255;
 const TITLE_MAX: usize = 256;
 const CUT: &str = "… [truncated]";
 /// What `{"text":""}` and a long author's name take of a body's limit.
@@ -44,7 +45,8 @@ pub(crate) fn notice(text: &str) -> Value {
 /// The content for a body. With `author`, it is for the bot to send in their name.
 pub(crate) fn to_matrix(body: &str, author: Option<&str>) -> Value {
     let parsed: Value = serde_json::from_str(body).unwrap_or_default();
-    let text = parsed.as_str().or_else(|| parsed["text"].as_str());
+    let has_files = parsed["attachments"][0]["sha256"].is_string();
+    let text = parsed.as_str().or_else(|| parsed["text"].as_str()).or(has_files.then_some(""));
     let shown = fit(text.unwrap_or("[a message without text]"), TEXT_MAX);
     let mut content = notice(&author.map_or_else(|| shown.clone(), |author| format!("<{author}> {shown}")));
     match text {
@@ -66,6 +68,27 @@ pub(crate) fn replacement(original: &str, content: Value) -> Value {
     })
 }
 
+pub(crate) fn is_file(content: &Value) -> bool {
+    matches!(content["msgtype"].as_str(), Some("m.file" | "m.image" | "m.audio" | "m.video") | None)
+}
+
+pub(crate) fn file_name(name: &Value) -> String {
+    prefix(
+        name.as_str().unwrap_or("file").chars().filter(|it| !it.is_control()),
+        FILE_NAME_MAX,
+        char::len_utf8,
+    )
+}
+
+/// The body for a message's content whose file has been copied.
+pub(crate) fn with_files(content: &Value, files: Value, body_max: usize) -> Value {
+    let caption =
+        content["body"].as_str().filter(|it| content["filename"].as_str().is_some_and(|name| name != *it));
+    let space =
+        body_max.min(TEXT_MAX).saturating_sub(BODY_OVERHEAD + format!(r#","attachments":{files}"#).len());
+    json!({"text": fit(without_quotation(caption.unwrap_or_default()), space), "attachments": files})
+}
+
 /// The body for a message's content, or `None` if that has no text.
 pub(crate) fn from_matrix(content: &Value, body_max: usize) -> Option<Value> {
     let mut text = content["body"].as_str()?;
@@ -74,11 +97,11 @@ pub(crate) fn from_matrix(content: &Value, body_max: usize) -> Option<Value> {
     }
     let text = match content["msgtype"].as_str() {
         Some("m.emote") => format!("/me {text}"),
-        Some("m.file" | "m.image" | "m.audio" | "m.video") | None => match content["filename"].as_str() {
+        _ if is_file(content) => match content["filename"].as_str() {
             Some(name) if name != text => format!("[file: {name}] {text}"),
             _ => format!("[file: {text}]"),
         },
-        Some(_) => text.into(),
+        _ => text.into(),
     };
     Some(json!({"text": fit(&text, body_max.min(TEXT_MAX).saturating_sub(BODY_OVERHEAD))}))
 }

@@ -1,6 +1,6 @@
 //! The model for a driver in another language, which exchanges one line of JSON with it for each event.
 //!
-//! The first line is the setup: `seed`, `calls`, `methods`, `stateless`, `typed` and `restricts_immutable`. Each further
+//! The first line is the setup: `seed`, `calls`, `methods`, `stateless`, `typed`, `restricts_immutable` and `attachments`. Each further
 //! line has `now`, and perhaps a `client` with `opened`, `closed` or `received`. The answer has `steps`, `done`, `unsettled` and
 //! `violation`. Once it is done, it also has `covered`. A token is the JSON text of its claims, which the driver signs.
 
@@ -9,7 +9,7 @@ use std::io::{self, Write as _};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tigerchat_model::{Setup, Step, Workload};
+use tigerchat_model::{AttachmentRules, Setup, Step, Workload};
 
 fn main() -> Result<(), Box<dyn Error>> {
     let mut lines = io::stdin().lines();
@@ -55,6 +55,13 @@ fn setup(given: &Value) -> Result<Setup, Box<dyn Error>> {
     setup.stateless = serde_json::from_value(given["stateless"].clone())?;
     setup.typed = serde_json::from_value(given["typed"].clone())?;
     setup.restricts_immutable = given["restricts_immutable"] == true;
+    setup.attachments = given["attachments"].as_u64().map(|size| AttachmentRules {
+        size,
+        types: "image/",
+        tenant_bytes: 20 * size,
+        user_bytes: 8 * size,
+        unused: Duration::from_secs(86_400),
+    });
     setup.deletes_at_end = true;
     setup.skew = Some(Duration::from_millis(100));
     Ok(setup)

@@ -21,8 +21,15 @@ use crate::writes::{self, Write};
 use crate::{Setup, Verdict, Violation, reads, request, require};
 
 /// The errors that a read gives only from the latest state.
-const DENIALS: [&str; 6] =
-    ["room_unknown", "not_member", "banned", "epoch_mismatch", "position_ahead", "parent_unknown"];
+const DENIALS: [&str; 7] = [
+    "room_unknown",
+    "not_member",
+    "banned",
+    "epoch_mismatch",
+    "position_ahead",
+    "parent_unknown",
+    "attachment_unknown",
+];
 
 /// The limit of a signal's body, in bytes.
 pub(crate) const SIGNAL_MAX: usize = 1024;

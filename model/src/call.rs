@@ -80,7 +80,7 @@ pub(crate) struct Call {
     pub(crate) mistake: Option<&'static str>,
 }
 
-pub(crate) const WRITES: [&str; 23] = [
+pub(crate) const WRITES: [&str; 24] = [
     "publish",
     "edit",
     "erase",
@@ -104,6 +104,7 @@ pub(crate) const WRITES: [&str; 23] = [
     "device_set",
     "device_remove",
     "key_package_claim",
+    "upload",
 ];
 
 impl Call {

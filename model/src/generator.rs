@@ -3,6 +3,10 @@
 //! Invariant: methods and members come from the method table. One that has no values here stops the run, so a new
 //! one cannot go untested.
 
+mod attachments;
+
+use std::rc::Rc;
+
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use serde_json::{Map, Value, json};
@@ -36,7 +40,7 @@ fn weight(method: &str) -> u64 {
         "users" | "blocks" | "user_export" | "user_delete" | "user_deletion" => 1,
         "room_open" | "room_create" | "direct_open" | "room_delete" | "receipt" => 2,
         "user_set" | "unblock" | "report" => 2,
-        "import" | "confirm" => 1,
+        "import" | "confirm" | "upload" | "download" => 1,
         "device_remove" => 1,
         "devices" | "key_package_claim" | "handshake" => 2,
         "device_set" => 3,
@@ -57,6 +61,7 @@ fn foreign_member(method: &str) -> Option<(&'static str, Value)> {
         "direct_open" => ("title", json!("ours")),
         "room_delete" => ("user", json!("bob")),
         "publish" => ("thread", json!(1)),
+        "edit" => ("attachments", json!(["0".repeat(48)])),
         "history" => ("last", json!(1)),
         "block" => ("remove", json!(true)),
         "inbox_set" => ("muted", json!(true)),
@@ -259,6 +264,7 @@ impl Generator {
             value.into_iter().for_each(|value| call.members[name] = value);
         }
         self.adapt_to_regions(context, &mut call);
+        attachments::describe(context.state().rooms.get(&room).map(|it| &**it), &mut call);
         let is_typed = context.is_typed();
         if let Some((name, value)) = foreign_member(method).filter(|_| !is_typed && self.percent(3)) {
             call.members[name] = value;
@@ -351,6 +357,8 @@ impl Generator {
     fn method(&mut self, context: Context<'_>, room: &str) -> Method {
         let (state, is_subscribed) = (context.state(), context.subscriptions().iter().any(|it| *it == room));
         let is_missing = !state.rooms.contains_key(room) && !room.starts_with('@');
+        let has_unused =
+            |room: &Rc<Room>| room.uploads.values().any(|it| it.seq == 0 && it.owner == context.login.user());
         let rows = context.setup.methods.iter().map(|row| {
             let factor = match row.0 {
                 name if context.is_stateless() && OF_CONNECTIONS.contains(&name) => 0,
@@ -376,7 +384,11 @@ impl Generator {
                 "room_delete" if context.login.is_admin() => 20,
                 "changes" if context.login.is_admin() => 700,
                 "room_create" | "room_open" if is_missing => 500,
+                "upload" if context.setup.attachments.is_some() => 180,
+                "download" if state.rooms.get(room).is_some_and(|it| !it.uploads.is_empty()) => 90,
+                "upload" | "download" => 3,
                 "publish" if context.floods() => 150,
+                "publish" if state.rooms.get(room).is_some_and(has_unused) => 40,
                 "room_update" if state.rooms.get(room).is_some_and(|room| context.may_expire(room)) => 400,
                 // Few rooms are global, and only a server token detaches their peers.
                 "room_update"
@@ -447,7 +459,7 @@ impl Generator {
             "before" if call.method == "rooms" => {
                 self.pick_any(context.state().rooms.values()).and_then(|room| self.time(room, 25))
             }
-            _ => self.of_global_rooms(context, room, call, name),
+            _ => self.of_attachments(context, room, call, name),
         }
     }
 

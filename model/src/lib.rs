@@ -14,12 +14,14 @@
 //! | `people` | profiles, blocks, reports, exports and deletions |
 //! | `global` | global rooms, without their peers |
 //! | `encryption` | fences, handshakes, devices and key packages |
+//! | `attachments` | uploads, the messages that name them, and downloads |
 //! | `request` | refusals that depend only on the command and its token |
 //! | `terminal` | the client of the line protocol |
 //! | `shards` | each shard's states, and floors |
 //! | `state` | rooms, entries, members and keys |
 #![forbid(unsafe_code)]
 
+mod attachments;
 mod auditor;
 mod call;
 mod changes;
@@ -43,6 +45,7 @@ mod writes;
 use std::fmt;
 use std::time::Duration;
 
+pub use self::attachments::AttachmentRules;
 pub use self::workload::{CLIENTS, Step, TERMINAL, Workload};
 
 /// A method's name, and those of its members.
@@ -80,6 +83,8 @@ pub struct Setup {
     pub deletes_at_end: bool,
     /// A user is deleted before the faults end, if a scene lasts long enough.
     pub deletes_in_faults: bool,
+    /// `None` if the edges have no store.
+    pub attachments: Option<AttachmentRules>,
     /// Each user's first share of rooms, and the largest since. `None` if no user can reach a quota.
     shares: Option<(usize, usize)>,
     /// The tenant's share of rooms depends on other tenants.

@@ -3,7 +3,7 @@
 use crate::call::Call;
 use crate::people::PROFILE;
 use crate::refusals::Refusals;
-use crate::{Setup, encryption, global};
+use crate::{Setup, attachments, encryption, global};
 
 pub(crate) const POSITIONS: [&str; 5] = ["from", "after", "before", "around", "since_time"];
 pub(crate) const SETTINGS: [&str; 6] =
@@ -14,6 +14,7 @@ pub(crate) fn refusals(call: &Call, setup: &Setup) -> Refusals {
     check_members(call, setup, &mut refusals);
     global::check_request(call, setup, &mut refusals);
     encryption::check_request(call, &mut refusals);
+    attachments::check_request(call, setup, &mut refusals);
     call.mistake.into_iter().for_each(|error| refusals.when(true, error));
     let is_of_connection = ["refresh", "subscribe", "unsubscribe"].contains(&call.method);
     refusals.when(call.acting.is_some() && is_of_connection, "malformed");
@@ -62,8 +63,8 @@ fn has_right(call: &Call) -> bool {
     let may = |right| call.login.may(right, call.room());
     match call.method {
         "subscribe" | "history" | "presence" | "receipt" | "room_info" | "members" | "read" => may("read"),
-        "inbox_set" | "report" | "handshake" => may("read"),
-        "publish" | "edit" | "erase" | "react" | "signal" => may("write"),
+        "inbox_set" | "report" | "handshake" | "download" => may("read"),
+        "publish" | "edit" | "erase" | "react" | "signal" | "upload" => may("write"),
         "room_open" => may("write") || may("manage"),
         // No pattern of the generator tells direct rooms apart.
         "direct_open" => call.login.may("write", "@"),

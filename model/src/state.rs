@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
+use crate::attachments::Upload;
 use crate::call::{Call, When};
 use crate::global::Regions;
 use crate::json::Members as _;
@@ -150,6 +151,8 @@ pub(crate) struct Room {
     pub(crate) reactions: BTreeSet<(u64, String, String)>,
     /// Message and user.
     pub(crate) mentions: BTreeSet<(u64, String)>,
+    /// By their ids.
+    pub(crate) uploads: BTreeMap<String, Upload>,
     /// The least and the most entries that retention has removed.
     pub(crate) removed: (u64, u64),
     /// The room has been without members since its last message, which an inbox then need not show.

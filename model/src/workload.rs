@@ -436,7 +436,9 @@ impl Workload {
             return;
         };
 
-        if may_have_effect && (attempt.call.key().is_none() || attempt.call.method == "revoke") {
+        // An upload whose reply is lost is never used.
+        let is_harmless = attempt.call.key().is_some() || attempt.call.method == "upload";
+        if may_have_effect && (!is_harmless || attempt.call.method == "revoke") {
             return self.next_scene(now);
         }
         let follows_unknown = attempt.follows_unknown || may_have_effect;

@@ -19,6 +19,8 @@ impl Counted for Matrix {
         ("drafts", 2_500),
         ("texts that had to reach Matrix", 500),
         ("texts that had to reach TigerChat", 300),
+        ("files that had to reach Matrix", 40),
+        ("files that have reached TigerChat", 15),
         ("texts that had to stay", 150),
         ("erasures that had to arrive", 100),
         ("messages compared", 800),

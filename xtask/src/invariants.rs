@@ -16,8 +16,9 @@ use crate::hazards::tests;
 use crate::repository::{Outcome, files, root, verdict};
 
 /// The pages with rows of the table.
-const PAGES: [&str; 4] = [
+const PAGES: [&str; 5] = [
     TABLE,
+    "docs/internals/attachments.md",
     "docs/internals/testing/global-runs.md",
     "docs/internals/testing/encrypted-runs.md",
     "docs/internals/testing/matrix-runs.md",

@@ -47,6 +47,7 @@ impl Chat {
             _ if action.needs_strict() && !turn.is_strict() => Err(turn.refused(ErrorCode::UpgradePending)),
             Action::Entry(ref entry, ref change) => self.change(turn, entry, (change, guard), feed),
             Action::Global(subject, change) => self.change_copy(turn, subject, change, feed),
+            Action::Attachment(subject, change) => self.change_attachments(turn, subject, change),
             Action::Delete(subject, epoch) => self
                 .delete(turn, subject, epoch, feed)
                 .inspect(|it| self.remember_final(turn, key(), it.epoch)),

@@ -85,6 +85,9 @@ impl Chat {
         if let Some(list) = guard.and_then(|guard| guard.mentions) {
             self.fetch_mentions(&mut source, action, list);
         }
+        if let Some(list) = guard.and_then(|guard| guard.attachments) {
+            self.fetch_uploads(&mut source, action.subject(), list);
+        }
         if let Some(id) = id {
             if self.has_members(id) {
                 self.fetch_members(&mut source, (id, user), action);
@@ -130,6 +133,10 @@ impl Chat {
             }
             Action::Person(_, ref change) => {
                 self.fetch_person(source, subject, change);
+                user
+            }
+            Action::Attachment(_, change) => {
+                self.fetch_attachments(source, subject, change);
                 user
             }
             Action::Entry(_, Change::Depart) => user,

@@ -7,6 +7,7 @@
 
 mod access;
 mod answer;
+mod attachments;
 mod buckets;
 mod capacity;
 pub mod chain;
@@ -140,6 +141,7 @@ impl Machine for Chat {
 
     fn set_origin(&mut self, shard: ShardId, op: u64) {
         self.op = op;
+        self.cuts.begin_op(op);
         self.note_origin(shard);
     }
 

@@ -9,12 +9,13 @@ use super::members::listing;
 use super::rows::Note;
 use super::state::Phase;
 use super::tables::{RevocationRow, RoomId, Row as _};
-use super::{Chat, changes, global, history, inbox, people, presence, rooms};
+use super::{Chat, attachments, changes, global, history, inbox, people, presence, rooms};
 use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};
 use crate::store::history::reader::Blocks;
 use crate::store::rows::Source;
 use crate::types::TenantId;
+use crate::wire::attachments::AttachmentQuery;
 use crate::wire::changes::ChangesQuery;
 use crate::wire::chat::Query;
 use crate::wire::codec::Malformed;
@@ -66,6 +67,9 @@ fn dispatch(
     if let Ok(query) = PeopleQuery::decode(query) {
         return people::answer(chat, query, blocks, answer);
     }
+    if let Ok(query) = AttachmentQuery::decode(query) {
+        return attachment_query(chat, asker, query, blocks, answer);
+    }
     let presence_page = PresenceQuery::decode(query).ok();
     let (query, order) = match GlobalQuery::decode(query) {
         Ok(GlobalQuery::Export { tenant, room, ends, after, clock })
@@ -105,6 +109,27 @@ fn dispatch(
         (Some(Query::Presence { .. }) | None, _) => presence::list(chat, id, presence_page.as_ref(), answer),
     }
     Ok(())
+}
+
+#[cold]
+fn attachment_query(
+    chat: &Chat,
+    asker: Option<Asker<'_>>,
+    query: AttachmentQuery<'_>,
+    blocks: &mut dyn Blocks,
+    answer: &mut dyn PutAnswer,
+) -> Result<(), Unanswered> {
+    match query {
+        _ if !chat.has_rows() || !chat.is_extended() => {
+            refuse(chat, ErrorCode::UpgradePending, None, answer);
+            Ok(())
+        }
+        AttachmentQuery::Find { tenant, room, id, seq } => {
+            let room = readable(chat, asker, (tenant, room), blocks, answer)?;
+            room.map_or(Ok(()), |room| attachments::find(chat, (room, id, seq), blocks, answer))
+        }
+        AttachmentQuery::Sweep { sweep, cursor } => attachments::sweep(chat, (sweep, cursor), blocks, answer),
+    }
 }
 
 fn room_query(

@@ -4,8 +4,8 @@ use alloc::vec::Vec;
 
 use super::tables::records::Scratch;
 use super::tables::{
-    self, Annotations, Changes, Dedup, Details, LongNames, Members, Presence, QuotaUsage, Retention,
-    Revocations, Room, RoomId, Rooms, Row as _, SettingsRow, Slots, StoredBytes, Threads,
+    self, Annotations, Changes, Dedup, Details, LongNames, Members, Presence, QuotaUsage, RecentCuts,
+    Retention, Revocations, Room, RoomId, Rooms, Row as _, SettingsRow, Slots, StoredBytes, Threads,
 };
 use super::{is_long_name, is_room_id, is_room_name, is_user_name};
 use crate::errors::ErrorCode;
@@ -45,6 +45,7 @@ pub struct Chat {
     pub(super) revocations: Revocations,
     pub(super) long_names: LongNames,
     pub(super) changes: Changes,
+    pub(super) cuts: RecentCuts,
     pub(super) fence: Fence,
     pub(super) settings: Slots,
     pub(super) quotas: QuotaUsage,
@@ -83,6 +84,7 @@ impl Chat {
             revocations: Revocations::new(&forest),
             long_names: LongNames::new(&forest),
             changes: Changes::new(&forest),
+            cuts: RecentCuts::new(limits.rooms),
             settings: Slots::new(forest.slots(SettingsRow::TABLE)),
             quotas: QuotaUsage::new(limits.rooms),
             stored: StoredBytes::default(),

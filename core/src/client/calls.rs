@@ -26,6 +26,7 @@ pub fn is_repeatable(method: &str) -> bool {
         "blocks",
         "changes",
         "devices",
+        "download",
         "export",
         "history",
         "members",
@@ -53,6 +54,7 @@ pub fn is_repeatable(method: &str) -> bool {
         "revoke",
         "room_open",
         "unblock",
+        "upload",
         "user_set",
     ];
     reads.contains(&method) || writes.contains(&method)

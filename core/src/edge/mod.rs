@@ -13,6 +13,7 @@
 //! | `methods` | the commands that read or change a shard, by feature |
 //! | `changes` | the commands of the change stream, which read all shards and wait |
 //! | `deletions` | the work of deleting users, which any edge can take over |
+//! | `sweeps` | the removal of attachments that are no longer served |
 //! | `shards` | the open shards, each with its part of the components below |
 //! | `webhooks` | delivery of entries to a tenant's backend |
 //! | `fanout` | subscriptions, presence, inbox pushes, read markers and signals |
@@ -39,6 +40,7 @@ mod fanout;
 mod methods;
 mod router;
 mod shards;
+mod sweeps;
 mod upstream;
 mod webhooks;
 
@@ -48,9 +50,13 @@ pub use self::auth::{
 };
 pub use self::codec::{Encoding, Record};
 pub use self::compat::loads;
-pub use self::config::{EdgeConfig, EdgeLimits, EdgeTimeouts, InvalidRegions, Regions, TokenEntry};
+pub use self::config::{
+    AttachmentLimits, AttachmentStore, Attachments, EdgeConfig, EdgeLimits, EdgeTimeouts, InvalidRegions,
+    Regions, SignedUrl, TokenEntry, UrlValidity,
+};
 pub use self::connections::{ConnectionInfo, ConnectionMap, Rate, RateLimits};
 pub use self::env::{EdgeStats, EdgeTimer};
 pub use self::fanout::{Bus, PRESENCE_COUNTS_ABOVE, SIGNALS_PER_SECOND};
 pub use self::router::Edge;
+pub use self::sweeps::Removal;
 pub use self::webhooks::{Delivery, DeliveryOutcome, WEBHOOK_EVENTS, Webhook, WebhookStatus};

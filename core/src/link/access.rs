@@ -81,6 +81,7 @@ fn has_operator_command(request: &[u8]) -> bool {
         | Action::Revoke(..)
         | Action::Person(..)
         | Action::Global(..)
+        | Action::Attachment(..)
         | Action::TrackChanges => false,
     })
 }

@@ -2,6 +2,7 @@
 
 mod access;
 mod annotations;
+mod attachments;
 mod capacity;
 mod causes;
 pub(crate) mod changes;

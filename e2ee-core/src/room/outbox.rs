@@ -85,7 +85,7 @@ impl<C: Crypto> Room<C> {
     pub(super) fn encrypt(&mut self, cx: &mut Context<C>) {
         cx.out.wake_at = cx.now;
         let Some(item) = self.outbox.first() else { return };
-        let (Draft { body, parent, is_edit, mentions, .. }, basis, epoch) =
+        let (Draft { body, parent, is_edit, mentions, attachments, .. }, basis, epoch) =
             (item.draft.clone(), self.state.basis, self.state.epoch);
         let Some(body) = body else { return self.finish_draft(cx, Ok(Value::Null)) };
         let key = item.key(basis);
@@ -103,6 +103,7 @@ impl<C: Crypto> Room<C> {
             call[if is_edit { "seq" } else { "parent" }] = parent.into();
         }
         mentions.into_iter().for_each(|users| call["mentions"] = users.into());
+        attachments.into_iter().for_each(|ids| call["attachments"] = ids.into());
         let item = self.outbox.first_mut().expect("it was just read");
         (item.epoch, item.call) = (epoch, Some(call));
         self.poll_ciphertext(cx);

@@ -13,7 +13,9 @@ use tigerchat_core::wire::chat::MessageEvent;
 use crate::TENANT;
 use crate::observe::global::{Entry, GlobalEvent, Id, REGIONS};
 use crate::observe::observer::AllBlocks;
+use crate::workload::api::attachments;
 use crate::workload::client_codec::first_frame;
+use crate::workload::tenants;
 use crate::workload::users::Input;
 use crate::world::network::Place;
 use crate::world::{SHARD, World};
@@ -50,6 +52,7 @@ impl Region {
         let mut peers = REGIONS.map(String::from).to_vec();
         let own = peers.remove(self.index);
         edge.set_regions(Some(Regions::new(&own, &peers).expect("the names are valid")));
+        edge.set_attachments(Some(attachments::without_objects(tenants::nth(0))));
     }
 
     pub(crate) fn receive(&mut self, connection: ConnectionId, input: &Input<'_>) {

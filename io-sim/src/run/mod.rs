@@ -121,6 +121,7 @@ fn check_at_rest(world: &mut World<'_>, healed: Instant) {
         world.observe(What::Worked { frames, disk });
     }
     world.observe(What::Quiet);
+    world.await_attachments();
     world.await_webhooks();
     let since = if world.has_agents() {
         // Only now are the requests served that its residents and its operator have made during the faults.

@@ -2,6 +2,7 @@
 //!
 //! Invariant: it has its own users, rooms and random stream, and is reported only as [`ModelEvent`]s.
 
+pub(crate) mod attachments;
 mod protobuf;
 pub(crate) mod receipts;
 
@@ -19,6 +20,7 @@ use tigerchat_core::wire::frame::{Command, FrameHeader};
 use tigerchat_core::wire::rooms::{Asker, Quotas, STRICT_RELEASE};
 use tigerchat_model::{CLIENTS, Setup, Step, TERMINAL, Violation, Workload};
 
+use self::attachments::Store;
 use super::greed::MODEL_PERCENT;
 
 use crate::faults::Drawn;
@@ -80,6 +82,7 @@ pub(crate) struct ApiClients {
     fewest_voters: usize,
     /// The run upgrades from release 2, with calls before that.
     pub(crate) migrates: bool,
+    store: Option<Store>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -157,6 +160,8 @@ impl ApiClients {
             _ if shape.room_age_s > 0 || drawn.keeping.is_some() => Some(0),
             kept => (kept > 0).then_some(kept.into()),
         };
+        let store = Store::sample(drawn, &mut random);
+        setup.attachments = store.as_ref().map(|it| it.rules);
         let workload =
             |index| Workload::new(setup.clone(), random.u64(), move |claims| format!("{index}.{claims}"));
         let workloads = (0..count).map(workload).collect();
@@ -172,6 +177,7 @@ impl ApiClients {
             firsts: Default::default(),
             fewest_voters: usize::MAX,
             migrates,
+            store,
         }
     }
 
@@ -185,6 +191,7 @@ impl ApiClients {
             let peers = ["us", "ap", "sa", "af"].map(String::from);
             edge.set_regions(Some(Regions::new("eu", &peers).expect("the names are valid")));
         }
+        edge.set_attachments(self.store.as_ref().and_then(Store::settings));
         accept_signed_tokens(edge);
     }
 
@@ -419,7 +426,10 @@ impl World<'_> {
             return;
         }
         let frame = self.api().decode(user, payload);
-        let client = user - self.api().first;
+        let (client, now) = (user - self.api().first, self.now);
+        if let Some((reply, store)) = frame.get("upload").zip(self.api().store.as_mut()) {
+            store.put(reply, now);
+        }
         self.drive_model(user, |workload, client, now| workload.received(client, &frame, now));
         if let Some(receipt) = frame.get("receipt") {
             self.observe_receipt(self.users.users[user].tenant, receipt);

@@ -66,6 +66,7 @@ use crate::operator::erase::EraseOperator;
 use crate::operator::retention::RetentionOperator;
 use crate::operator::upgrade::UpgradeWatch;
 use crate::report::Fate;
+use crate::workload::api::attachments;
 use crate::workload::residents;
 use crate::workload::users::Users;
 use crate::workload::webhooks::{self, Attempt};
@@ -142,6 +143,8 @@ pub enum Event {
     Trouble(Trouble),
     /// A webhook's request or its answer arrives.
     Webhook(Box<Attempt>),
+    /// A removal of attachments reaches the store, or its outcome the edge.
+    Removal(Box<attachments::Attempt>),
 }
 
 /// The entire state of one simulation run.
@@ -554,6 +557,10 @@ impl<'a> World<'a> {
             Event::Webhook(attempt) => {
                 self.count(10, 0, 0);
                 self.on_attempt(attempt);
+            }
+            Event::Removal(attempt) => {
+                self.count(10, 1, 0);
+                self.on_removal(attempt);
             }
             Event::Trouble(fault) => {
                 self.count(8, 0, 0);

@@ -59,6 +59,7 @@ impl World<'_> {
         self.carry_out(place, acts);
         transition_points.iter().for_each(|point| self.pass_point(place, *point, Side::After));
         self.send_webhooks(place);
+        self.send_removals(place);
         self.run_agent(place);
         self.turn_is_over(place);
         if let Some(deadline) = self.processes[place].deadline() {

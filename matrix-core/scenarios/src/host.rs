@@ -170,5 +170,7 @@ impl Host {
 fn login(session: &Value) -> Login {
     let text = |name| session[name].as_str().expect("`connect` has it").to_owned();
     let body_max = number(&session["limits"]["body"]) as usize;
-    Login { cluster: text("cluster"), user: text("user"), body_max, time: number(&session["server_time"]) }
+    let (time, has_attachments) =
+        (number(&session["server_time"]), session["features"].to_string().contains("attachments"));
+    Login { cluster: text("cluster"), user: text("user"), body_max, has_attachments, time }
 }

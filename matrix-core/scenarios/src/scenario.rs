@@ -51,6 +51,8 @@ pub(crate) struct Scenario {
     pub(crate) is_eventful: bool,
     /// Events of another server that arrive at these times.
     pub(crate) on_the_way: Vec<(u64, Event)>,
+    /// The commands of the uploads that no message has named, with their ids.
+    pub(crate) uploads: Vec<(Value, Value)>,
     pub(crate) phase: Phase,
     pub(crate) audits: [Audit; 3],
     /// The time of the next action, or the deadline of a calm phase.
@@ -78,6 +80,7 @@ impl Scenario {
             adopts: ledger.chance(50),
             is_eventful: ledger.chance(30),
             on_the_way: Vec::new(),
+            uploads: Vec::new(),
             phase: Phase::Linking,
             audits: Default::default(),
             due: CALM_PHASE_MS,
@@ -156,6 +159,7 @@ impl Scenario {
     }
 
     fn on_answer(&mut self, ((command, asked_at), frame): Answered) {
+        self.uploads.extend(frame["upload"].get("attachment").map(|id| (command.clone(), id.clone())));
         for method in ["member_set", "member_remove"] {
             let (asked, seq) = (&command[method], number(&frame[method]["seq"]));
             if asked["room"] == ROOMS[TEAM] && seq > 0 && asked.get("muted").is_none() {

@@ -12,7 +12,7 @@ use crate::links::Context;
 use crate::links::mappings::{Mapping, reaction_of};
 use crate::matrix::event::Event;
 use crate::output::Report;
-use crate::text;
+use crate::{media, text};
 
 fn mapping(cx: &Context, event: &Event, kind: u8, parent: u64) -> Mapping {
     let (id, sender) = (event.id.clone(), event.sender.clone());
@@ -50,15 +50,19 @@ pub(super) async fn message(cx: &Context, event: &Event) -> Result {
         _ => None,
     };
     let Some(body) = body(cx, event.content()).await else { return Ok(()) };
+    let mut members = json!({"body": body});
+    if let Some(file) = media::from_matrix(cx, event).await? {
+        members["attachments"] = json!([file["id"]]);
+        members["body"] = text::with_files(event.content(), json!([file]), cx.logged_in().await.body_max);
+    }
     let relation = &event.content()["m.relates_to"];
     let answered =
         relation["m.in_reply_to"]["event_id"].as_str().filter(|_| relation["is_falling_back"] != true);
     let parent = answered.into_iter().chain(thread).find_map(|id| message_of(cx, id)).map_or(0, |it| it.0);
-    let publish = |parent, part| Command {
-        method: "publish",
-        members: json!({"body": body, "parent": parent}),
-        part,
-        mapping: Some(Mapping { thread: thread.map(String::from), ..mapping(cx, event, MESSAGE, parent) }),
+    let mut publish = |parent: u64, part| {
+        members["parent"] = parent.into();
+        let mapping = Mapping { thread: thread.map(String::from), ..mapping(cx, event, MESSAGE, parent) };
+        Command { method: "publish", members: members.clone(), part, mapping: Some(mapping) }
     };
     let mut outcome = commands::execute(cx, event, publish(parent, 0)).await?;
     if matches!(&outcome, Outcome::Refused(it) if matches!(it.code, PARENT_UNKNOWN | POSITION_GONE)) {
@@ -70,7 +74,13 @@ pub(super) async fn message(cx: &Context, event: &Event) -> Result {
 
 async fn edit(cx: &Context, event: &Event, original: &str) -> Result {
     let Some((seq, _)) = target(cx, event, original) else { return Ok(()) };
-    let Some(body) = body(cx, &event.content()["m.new_content"]).await else { return Ok(()) };
+    let content = &event.content()["m.new_content"];
+    let Some(mut body) = body(cx, content).await else { return Ok(()) };
+    if text::is_file(content)
+        && let Some(files) = cx.entry(seq).await?.map(|it| media::files_of(&it)).filter(|it| !it.is_empty())
+    {
+        body = text::with_files(content, files.into(), cx.logged_in().await.body_max);
+    }
     let (members, mapping) = (json!({"seq": seq, "body": body}), Some(mapping(cx, event, EDIT, seq)));
     match commands::execute(cx, event, Command { method: "edit", members, part: 0, mapping }).await? {
         Outcome::Refused(failure) => refuse(cx, event, "an edit", failure, true).await,

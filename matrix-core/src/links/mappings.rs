@@ -38,9 +38,16 @@ pub(crate) struct Mapping {
     /// For a reaction, from [`reaction_of`].
     pub(crate) reaction: u64,
     pub(crate) is_redacted: bool,
+    /// An event for each further file of a message. It is empty for one that is in flight, or was refused.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) further: Vec<String>,
 }
 
 impl Mapping {
+    pub(crate) fn events(&self) -> impl Iterator<Item = &String> {
+        [&self.event].into_iter().chain(&self.further).filter(|it| !it.is_empty())
+    }
+
     pub(crate) fn has_chain(&self, chain: &str) -> bool {
         chain.starts_with(&self.chain)
     }
@@ -100,6 +107,19 @@ impl Context {
         true
     }
 
+    /// Adds the event of a message's next file. Returns whether this many were known before it.
+    pub(crate) fn add_further(&self, seq: u64, known: usize, event: &str) -> bool {
+        let Some(mut mapping) = self.mapping(seq).filter(|it| it.further.len() == known) else {
+            return false;
+        };
+        mapping.further.push(event.into());
+        self.entries().put(&ordered(seq), &mapping);
+        if !event.is_empty() {
+            self.table("events").put(event, &seq);
+        }
+        true
+    }
+
     /// The entry of a reaction that has not been taken back.
     pub(crate) fn live_reaction(&self, parent: u64, reaction: u64) -> Option<u64> {
         self.table("reactions").get(&pair(parent, reaction))
@@ -125,7 +145,7 @@ impl Context {
     pub(crate) fn drop_mapping(&self, seq: u64, mapping: &Mapping) {
         self.retire(seq, false);
         self.entries().delete(&ordered(seq));
-        self.table::<u64>("events").delete(&mapping.event);
+        mapping.events().for_each(|event| self.table::<u64>("events").delete(event));
         self.table::<u64>("children").delete(&pair(mapping.parent, seq));
     }
 

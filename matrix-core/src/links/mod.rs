@@ -95,6 +95,10 @@ pub(crate) struct Link {
     pub(crate) bot_level: Cell<i64>,
     /// How often the homeserver has called the reaction in flight a duplicate.
     pub(crate) duplicates: Cell<u32>,
+    /// The last file that went to Matrix, with its URI there unless it could not be copied.
+    pub(crate) copied: RefCell<Option<(serde_json::Value, Option<String>)>>,
+    /// How often the download of the Matrix file in flight has failed.
+    pub(crate) failed_fetches: Cell<u32>,
     /// An entry that the room is known to have.
     pub(crate) head: Cell<u64>,
     /// The failures in a row, and the time of the last.

@@ -96,12 +96,13 @@ async fn redact_last(cx: &Context) -> Result<bool> {
     let Some((seq, mapping)) = cx.last_mapping() else { return Ok(false) };
     let room = cx.record().matrix_rooms.get(mapping.room).cloned().unwrap_or_default();
     let is_ours = cx.record().is_created || cx.names.is_ours(&mapping.sender);
-    if is_ours && !mapping.is_redacted {
-        match cx.redact(&room, &mapping.event).await {
+    for event in mapping.events().skip(mapping.is_redacted.into()).filter(|_| is_ours) {
+        match cx.redact(&room, event).await {
             Err(failure) if failure.is_refusal() => cx.report(Report::Skipped(seq, failure)),
             result => result?,
         }
-    } else if seq.is_multiple_of(BATCH as u64) {
+    }
+    if (mapping.is_redacted || !is_ours) && seq.is_multiple_of(BATCH as u64) {
         // This lets the host commit.
         cx.sleep(1).await;
     }

@@ -109,6 +109,24 @@ pub enum Request {
         room: String,
         event: String,
     },
+    /// Reads a file from the store, checks it, and uploads it. The response has its `content_uri`.
+    CopyToMatrix {
+        url: String,
+        size: u64,
+        sha256: String,
+        name: String,
+        content_type: String,
+    },
+    /// Downloads a file of up to [`MEDIA_MAX`](crate::MEDIA_MAX) bytes. The response has its `size` and `sha256`.
+    Measure {
+        uri: String,
+    },
+    /// Downloads it again, and puts it into the store.
+    CopyToStore {
+        uri: String,
+        url: String,
+        headers: Vec<(String, String)>,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

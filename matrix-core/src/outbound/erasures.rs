@@ -37,20 +37,21 @@ pub(crate) async fn carry(cx: &Context, erasure: &Entry) -> Result {
     }
 }
 
-/// Redacts an entry's event, if it has one.
+/// Redacts an entry's events.
 pub(super) async fn redact(cx: &Context, seq: u64) -> Result {
     let Some(mapping) = cx.mapping(seq) else { return Ok(()) };
     let room = cx.record().matrix_rooms.get(mapping.room).cloned().unwrap_or_default();
-    let result = if mapping.is_redacted { Ok(()) } else { cx.redact(&room, &mapping.event).await };
-    match result {
-        Err(failure) if failure.is_refusal() => {
-            // It waits for a bot that has lost its power.
-            if mapping.room == cx.room_index() && failure.errcode == "M_FORBIDDEN" {
-                RoomState::read(cx, &room).await?.check(&cx.names.bot(), false)?;
+    for event in mapping.events().skip(mapping.is_redacted.into()) {
+        match cx.redact(&room, event).await {
+            Err(failure) if failure.is_refusal() => {
+                // It waits for a bot that has lost its power.
+                if mapping.room == cx.room_index() && failure.errcode == "M_FORBIDDEN" {
+                    RoomState::read(cx, &room).await?.check(&cx.names.bot(), false)?;
+                }
+                cx.report(Report::Skipped(seq, failure));
             }
-            cx.report(Report::Skipped(seq, failure));
+            result => result?,
         }
-        result => result?,
     }
     cx.retire(seq, true);
     Ok(())

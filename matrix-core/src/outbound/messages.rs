@@ -1,6 +1,7 @@
 //! Messages, edits and reactions on their way to Matrix.
 
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use serde_json::{Value, json};
 
@@ -11,7 +12,7 @@ use crate::links::Context;
 use crate::links::mappings::{Mapping, reaction_of};
 use crate::matrix::state::RoomState;
 use crate::output::{Direction, Report};
-use crate::text;
+use crate::{media, text};
 
 /// How often a reaction is sent again although the homeserver says that it has it.
 const DUPLICATES_MAX: u32 = 8;
@@ -29,7 +30,35 @@ enum Way {
     BotWithoutThread,
 }
 
+/// A message has one event, which has its first file, and one more for each further file.
 pub(super) async fn carry(cx: &Context, entry: &Entry) -> Result {
+    carry_first(cx, entry).await?;
+    let files = if entry.kind == MESSAGE { media::files_of(entry) } else { Vec::new() };
+    while let Some(mut mapping) = cx.mapping(entry.seq).filter(|it| it.room == cx.room_index())
+        && let known = mapping.further.len()
+        && let Some(file) = files.get(known + 1)
+    {
+        let mut content = media::to_matrix(cx, entry, file).await?;
+        if let Some(root) = &mapping.thread {
+            let answered = json!({"event_id": mapping.event});
+            content["m.relates_to"] = json!({"rel_type": "m.thread", "event_id": root, "is_falling_back": true, "m.in_reply_to": answered});
+        }
+        if cx.mapping(entry.seq).is_none_or(|it| it.further.len() > known) {
+            continue;
+        }
+        mapping.further.push(String::new());
+        match sending::send(cx, entry, mapping, content).await {
+            Err(failure) if failure.is_refusal() => {
+                cx.add_further(entry.seq, known, "");
+                cx.report(Report::Skipped(entry.seq, failure));
+            }
+            result => result?,
+        }
+    }
+    Ok(())
+}
+
+async fn carry_first(cx: &Context, entry: &Entry) -> Result {
     if cx.mapping(entry.seq).is_some() {
         return Ok(());
     }
@@ -91,6 +120,7 @@ async fn attempt(cx: &Context, entry: &Entry, parent: Option<&Mapping>, way: Way
         Way::Bot | Way::BotWithoutThread if is_silenced_there(cx, entry).await? => return Ok(false),
         Way::Bot | Way::BotWithoutThread => {}
     }
+    let file = first_file(cx, entry, parent).await?;
     if cx.mapping(entry.seq).is_some() {
         return Ok(true);
     }
@@ -103,6 +133,9 @@ async fn attempt(cx: &Context, entry: &Entry, parent: Option<&Mapping>, way: Way
         ..Mapping::default()
     };
     let mut content = text::to_matrix(entry.json(), is_by_bot.then_some(&*entry.author));
+    if let Some(file) = file {
+        content = media::with_caption(file, &content);
+    }
     match parent.filter(|_| !matches!(way, Way::GhostWithoutThread | Way::BotWithoutThread)) {
         Some(parent) if entry.kind == EDIT => content = text::replacement(&parent.event, content),
         Some(parent) if entry.kind == REACTION => {
@@ -118,6 +151,16 @@ async fn attempt(cx: &Context, entry: &Entry, parent: Option<&Mapping>, way: Way
         None => {}
     }
     sending::send(cx, entry, mapping, content).await.map(|()| true)
+}
+
+async fn first_file(cx: &Context, entry: &Entry, parent: Option<&Mapping>) -> Result<Option<Value>> {
+    match (media::files_of(entry).first(), entry.kind, parent) {
+        (Some(file), MESSAGE, _) => media::to_matrix(cx, entry, file).await.map(Some),
+        (Some(_), EDIT, Some(original)) => {
+            Ok(cx.event(&cx.matrix_room(), &original.event).await?.as_ref().and_then(media::file_in))
+        }
+        _ => Ok(None),
+    }
 }
 
 /// Whether it is an existing Matrix room's own rules that refuse the ghost. The bot must not get around them.

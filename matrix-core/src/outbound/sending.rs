@@ -26,11 +26,16 @@ fn event_type(kind: u8) -> &'static str {
 pub(super) async fn send(cx: &Context, entry: &Entry, mapping: Mapping, mut content: Value) -> Result {
     let (epoch, seq) = (cx.link.epoch.to_string(), entry.seq.to_string());
     content[MARK] = json!({"link": cx.record().tag, "epoch": epoch, "seq": seq});
+    let mut transaction = cx.unique(seq);
+    if let file @ 1.. = mapping.further.len() {
+        content[MARK]["file"] = file.into();
+        transaction = alloc::format!("{transaction}-{file}");
+    }
     let request = Request::Send {
         sender: mapping.sender.clone(),
         room: cx.matrix_room(),
         kind: event_type(entry.kind),
-        transaction: cx.unique(seq),
+        transaction,
         content,
         time: Some(entry.time / 1_000_000),
     };
@@ -42,7 +47,10 @@ pub(super) async fn send(cx: &Context, entry: &Entry, mapping: Mapping, mut cont
 
 fn record(cx: &Context, seq: u64, mapping: Mapping) -> bool {
     let event = mapping.event.clone();
-    let is_new = cx.add_mapping(seq, mapping);
+    let is_new = match mapping.further.len() {
+        0 => cx.add_mapping(seq, mapping),
+        file => cx.add_further(seq, file - 1, &event),
+    };
     if is_new {
         cx.mark_seen(&event);
     }
@@ -52,7 +60,8 @@ fn record(cx: &Context, seq: u64, mapping: Mapping) -> bool {
 /// Looks for the event that may have been sent. The other task has looked at all before its position.
 pub(crate) async fn resolve(cx: &Context) -> Result {
     let (next, mut from) = (cx.record().next, cx.record().token.clone());
-    while cx.record().sending.is_some() && cx.mapping(next).is_none() {
+    let is_missing = |sent: &Mapping| cx.mapping(next).is_none_or(|it| it.further.len() < sent.further.len());
+    while cx.record().sending.as_ref().is_some_and(is_missing) {
         let page = cx.timeline(&cx.matrix_room(), from, false).await?;
         for event in page.events.iter().flatten().filter(|it| cx.names.is_ours(&it.sender)) {
             recognize(cx, event);
@@ -92,8 +101,9 @@ pub(crate) fn recognize(cx: &Context, event: &Event) -> bool {
     // A moderator's redaction has removed the mark. The bot redacts only what is mapped or stray.
     let is_redacted = event.redacted_by().is_some_and(|it| !cx.names.is_ours(it));
     let is_like = |it: &Mapping| it.sender == event.sender && event_type(it.kind) == event.kind;
-    let sending =
-        sending.filter(|it| is_like(it) && (is_redacted || (is_marked && number_in(&mark["seq"]) == next)));
+    let is_same =
+        |it: &Mapping| [&mark["seq"], &mark["file"]].map(number_in) == [next, it.further.len() as u64];
+    let sending = sending.filter(|it| is_like(it) && (is_redacted || (is_marked && is_same(it))));
     let is_recorded =
         sending.is_some_and(|it| record(cx, next, Mapping { event: event.id.clone(), is_redacted, ..it }));
     is_recorded || !is_marked

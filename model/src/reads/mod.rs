@@ -11,7 +11,7 @@ use crate::call::{Call, When};
 use crate::json::{self, Members as _};
 use crate::refusals::Refusals;
 use crate::state::{Role, Room, Standing, State};
-use crate::{Verdict, encryption, global, require};
+use crate::{Verdict, attachments, encryption, global, require};
 
 pub(crate) fn judge(state: &State, call: &Call, outcome: &Result<Value, Value>, when: When) -> Verdict {
     if ["rooms", "users", "blocks", "devices", "user_deletion"].contains(&call.method) {
@@ -39,6 +39,7 @@ pub(crate) fn judge(state: &State, call: &Call, outcome: &Result<Value, Value>, 
     let receipt = call.number("seq").unwrap_or(room.head());
     match call.method {
         "history" => return history::judge(room, call, outcome),
+        "download" => return attachments::judge_download(room, call, outcome),
         "export" => return global::judge_export(room, has_ended, call, outcome),
         "receipt" => {
             refusals.when(!(1..=room.head()).contains(&receipt), "position_ahead");

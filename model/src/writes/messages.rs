@@ -4,16 +4,17 @@ use serde_json::json;
 
 use super::Content;
 use crate::call::{Call, When};
-use crate::global;
 use crate::json::Members as _;
 use crate::people::People;
 use crate::refusals::Refusals;
 use crate::state::{
     EDIT, ERASURE, Entry, HANDSHAKE, Hidden, MESSAGE, REACTION, Role, Room, SECOND, SETTINGS, plain_emoji,
 };
+use crate::{attachments, global};
 
 pub(super) fn check_publish(room: &Room, call: &Call, when: When, refusals: &mut Refusals) {
     room.check_writer(call, when, refusals);
+    attachments::check_publish(room, call, when, refusals);
     if let Some(parent) = call.number("parent") {
         refusals.when(room.entry(parent).is_none_or(|entry| entry.kind != MESSAGE), "parent_unknown");
         room.check_retained(parent, "parent_unknown", refusals);
@@ -28,6 +29,7 @@ pub(super) fn check_publish(room: &Room, call: &Call, when: When, refusals: &mut
 }
 
 pub(super) fn publish(room: &mut Room, call: &Call, seq: u64, time: u64) -> Option<Content> {
+    attachments::attach(room, call, seq);
     let standing = room.standing(call.user());
     let follows = standing.role.is_member() && room.messages_after_marker(call.user()) == 0;
     let is_slowed = room.settings.slow_mode > 0 && !call.is_admin();

@@ -16,7 +16,7 @@ use crate::json::Members as _;
 use crate::people::{People, reports};
 use crate::refusals::Refusals;
 use crate::state::{Entry, HANDSHAKE, MESSAGE, Room, State, UsedKey};
-use crate::{Setup, Verdict, request, require};
+use crate::{Setup, Verdict, attachments, request, require};
 
 /// The errors of a shard with small tables. They have no effect, and any write may get them.
 pub(crate) const SHORTAGES: [&str; 6] = [
@@ -96,6 +96,7 @@ pub(crate) fn judge(state: &State, mut write: Write<'_>) -> Verdict<Option<State
         _ => write.when.earliest = write.when.earliest.max(state.time),
     }
     let mut refusals = refusals(state, write);
+    attachments::check_bytes(state, call, setup, &mut refusals);
     if setup.has_tenant_share {
         quotas::check_tenant(state, call, setup.has_earlier_rooms, &mut refusals);
     }
@@ -203,11 +204,14 @@ fn refusals(state: &State, write: Write<'_>) -> Refusals {
 pub(crate) fn refusals_in(room: &Room, people: &People, call: &Call, when: When) -> Refusals {
     let mut refusals = Refusals::default();
     refusals.when(call.number("expect_seq").is_some_and(|seq| seq != room.head()), "expectation_failed");
-    refusals
-        .when(matches!(call.method, "publish" | "edit" | "react") && people.stops_in(room, call), "blocked");
+    refusals.when(
+        matches!(call.method, "publish" | "edit" | "react" | "upload") && people.stops_in(room, call),
+        "blocked",
+    );
     encryption::check_basis(room, call, &mut refusals);
     match call.method {
         "publish" => messages::check_publish(room, call, when, &mut refusals),
+        "upload" => room.check_writer(call, when, &mut refusals),
         "edit" | "react" => messages::check_annotation(room, call, when, &mut refusals),
         "erase" => messages::check_erasure(room, call, when, &mut refusals),
         "read" | "inbox_set" => members::check_marker(room, call, &mut refusals),
@@ -230,6 +234,9 @@ fn apply(state: &mut State, write: Write<'_>, result: &Value) -> Verdict {
         "block" | "unblock" => state.people_mut().set_block(call),
         name if DEVICE_WRITES.contains(&name) => return state.people_mut().devices.apply(call, result),
         "inbox_set" => members::set_inbox(state.room_mut(call.room()), call),
+        "upload" => {
+            return attachments::begin(state.room_mut(call.room()), call, (write.setup, write.when), result);
+        }
         "room_open" => return rooms::open(state, call, result),
         "room_create" => return rooms::create(state, write.setup, call, result),
         "direct_open" => return rooms::open_direct(state, call, result),

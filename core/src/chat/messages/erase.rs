@@ -10,7 +10,9 @@ use alloc::vec::Vec;
 
 pub(crate) use crate::chat::erasure_body::BODY_MAX;
 use crate::chat::erasure_body::encode_body;
-use crate::chat::rows::messages::{EDITED, ERASED, MENTIONS, MessageId, REACTED, REACTED_EARLIER, part_key};
+use crate::chat::rows::messages::{
+    ATTACHED, EDITED, ERASED, MENTIONS, MessageId, REACTED, REACTED_EARLIER, part_key,
+};
 use crate::chat::rows::{Claim, Note, key_of};
 use crate::chat::tables::{
     self, AnnotationRow, Counters, EDITS, RoomId, Row as _, SettingsRow, Text, number,
@@ -148,6 +150,9 @@ impl Chat {
     /// Marks a message as erased, and leaves its parts to a [task](crate::chat::tasks).
     pub(super) fn erase_rows(&mut self, turn: Turn, message: MessageId, flags: u64, needs_task: bool) {
         self.change_summary(message, &mut |summary| summary.flags |= ERASED);
+        if flags & (ATTACHED | ERASED) == ATTACHED {
+            self.detach_files(message);
+        }
         if flags & REACTED != 0 {
             // Older versions of rows have the emoji that were taken back.
             self.forest.rows.drop_removed_text();

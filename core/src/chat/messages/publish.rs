@@ -56,8 +56,12 @@ impl Chat {
         }
         self.check_basis(id, guard.and_then(|it| it.basis)).map_err(|refusal| refusal.outcome(turn))?;
         self.check_copy(id, publish).map_err(refused)?;
+        let uploads = guard.and_then(|it| it.attachments);
+        uploads.map_or(Ok(()), |list| self.check_uploads(id, publish, list)).map_err(refused)?;
         self.pass_slow_mode(turn, id, publish.user, actor).map_err(|refusal| refusal.outcome(turn))?;
-        Ok(self.append(turn, publish, id, feed))
+        let outcome = self.append(turn, publish, id, feed);
+        uploads.inspect(|list| self.attach(id, publish, list));
+        Ok(outcome)
     }
 
     /// Checks a parent by what the edge has read of it, because only history has an entry's kind.

@@ -127,7 +127,8 @@ impl Chat {
             }
         }
         if bytes > 0 {
-            let summary = if target == seq { Summary::default() } else { self.summary(source, message) };
+            let summary =
+                if target == seq { self.new_summary(message) } else { self.summary(source, message) };
             self.put_summary(message, Summary { flags: summary.flags | MENTIONS, ..summary });
             self.charge(id, entry, bytes);
         }

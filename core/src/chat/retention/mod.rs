@@ -83,6 +83,7 @@ impl Chat {
                 self.stored.cut(&mut self.forest, id, end - first, end - before);
             }
             self.forest.cut(room, first);
+            self.cuts.note_cut(id, self.op);
             self.changes.stamp(&mut self.forest, id, self.timestamp, |row| &mut row.cut);
             self.annotations.expire(&mut self.forest, &mut self.quotas, id, first);
         }

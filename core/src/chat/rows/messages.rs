@@ -22,6 +22,7 @@ pub(crate) const REACTED: u64 = 4;
 /// It has had reactions before release 3. Only history knows their positions.
 pub(crate) const REACTED_EARLIER: u64 = 8;
 pub(crate) const MENTIONS: u64 = 16;
+pub(crate) const ATTACHED: u64 = 32;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Summary {
@@ -75,6 +76,12 @@ impl Chat {
     pub(in crate::chat) fn summary(&self, source: &mut Source<'_>, message: MessageId) -> Summary {
         let row = self.has_rows().then(|| self.row(source, &key_of(Tag::Message as u8, message, &[])));
         Summary::decode(&row.flatten().unwrap_or_default())
+    }
+
+    /// The summary of a message that the current command has added. No block can have it.
+    pub(in crate::chat) fn new_summary(&self, message: MessageId) -> Summary {
+        let row = Source::fetched().get(&self.forest, &key_of(Tag::Message as u8, message, &[]));
+        Summary::decode(&row.unwrap_or_default())
     }
 
     /// The summaries of a room's messages from one position to another, in order.

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a fact is in a table of release 2 or in a row, never in both. Readers look at the table first.
 
+pub(super) mod attachments;
 mod fences;
 pub(super) mod global;
 pub(super) mod members;
@@ -58,6 +59,14 @@ pub(super) enum Tag {
     /// A user's device, and a piece of one of its key packages.
     Device = 26,
     Package = 27,
+    /// What a sweep visits: an upload by the time at which it is due, an erased message that has attachments, and an
+    /// attachment by its message.
+    Due = 28,
+    Detached = 29,
+    Attached = 30,
+    /// An attachment by its id, and the bytes of a tenant's or a user's attachments.
+    Attachment = 31,
+    Uploaded = 32,
     /// An emoji with its count.
     Emoji = TEXT,
     /// A piece of a profile's field.

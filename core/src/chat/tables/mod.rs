@@ -10,6 +10,7 @@
 mod annotations;
 mod changes;
 mod counters;
+mod cuts;
 mod global;
 mod index;
 mod key_row;
@@ -32,9 +33,9 @@ use zerocopy::little_endian::U16;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 pub(super) use self::{
-    annotations::*, changes::*, counters::*, global::*, index::*, key_row::*, keys::*, long_names::*,
-    members::*, presence::*, quotas::*, retention::*, revocations::*, rooms::*, sizes::*, stored_bytes::*,
-    threads::*,
+    annotations::*, changes::*, counters::*, cuts::RecentCuts, global::*, index::*, key_row::*, keys::*,
+    long_names::*, members::*, presence::*, quotas::*, retention::*, revocations::*, rooms::*, sizes::*,
+    stored_bytes::*, threads::*,
 };
 use super::names::StoredName;
 use crate::store::forest::Forest;

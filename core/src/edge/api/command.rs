@@ -3,6 +3,7 @@
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -12,6 +13,7 @@ use super::floors::Floors;
 use super::refusal::Refusal;
 use super::table::{Method, Scope};
 use crate::types::ClusterId;
+use crate::wire::attachments::AttachmentId;
 use crate::wire::chat::Key;
 use crate::wire::entry::Digest;
 use crate::wire::global::{Order, PeerPosition, Region, RegionChange};
@@ -90,35 +92,89 @@ impl<'a> Command<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Request<'a> {
     Connect(Login<'a>),
-    Refresh { token: Cow<'a, str> },
+    Refresh {
+        token: Cow<'a, str>,
+    },
     Ping,
     Whoami,
     Status,
-    Revoke { user: Option<Cow<'a, str>>, key: Option<Key> },
-    Subscribe { since: Since, thread: u64, wants_counts: bool, wants_markers: bool },
+    Revoke {
+        user: Option<Cow<'a, str>>,
+        key: Option<Key>,
+    },
+    Subscribe {
+        since: Since,
+        thread: u64,
+        wants_counts: bool,
+        wants_markers: bool,
+    },
     Unsubscribe,
-    Signal { body: &'a str },
-    Presence { page: Option<NamePage<'a>>, read: Consistency },
+    Signal {
+        body: &'a str,
+    },
+    Presence {
+        page: Option<NamePage<'a>>,
+        read: Consistency,
+    },
     History(HistoryRange, Consistency),
-    Receipt { seq: Option<u64>, read: Consistency },
-    Publish(NewMessage<'a>, Mentions),
-    Edit { key: Option<Key>, seq: u64, body: &'a str, mentions: Mentions },
-    Erase { key: Option<Key>, seq: u64 },
+    Receipt {
+        seq: Option<u64>,
+        read: Consistency,
+    },
+    /// With the encoded ids of its attachments.
+    Publish(NewMessage<'a>, Mentions, Option<Box<[u8]>>),
+    Edit {
+        key: Option<Key>,
+        seq: u64,
+        body: &'a str,
+        mentions: Mentions,
+    },
+    Erase {
+        key: Option<Key>,
+        seq: u64,
+    },
     React(Reaction, Option<Key>),
     RoomOpen,
     RoomCreate(Box<NewRoom<'a>>, Option<Key>),
-    RoomUpdate { settings: NewSettings<'a>, kind: Option<RoomKind>, key: Option<Key> },
+    RoomUpdate {
+        settings: NewSettings<'a>,
+        kind: Option<RoomKind>,
+        key: Option<Key>,
+    },
     RoomDelete(Option<Key>),
     RoomInfo(Consistency),
-    DirectOpen { users: Vec<Cow<'a, str>>, is_encrypted: bool },
+    DirectOpen {
+        users: Vec<Cow<'a, str>>,
+        is_encrypted: bool,
+    },
     Member(MemberChange<'a>, Option<Key>),
     Members(NamePage<'a>, Consistency),
     Rooms(InboxRange, Consistency),
-    Read { seq: Option<u64> },
+    Read {
+        seq: Option<u64>,
+    },
     Changes(Box<ChangeRange<'a>>),
     People(PeopleRequest<'a>),
     Global(GlobalRequest),
     Encryption(EncryptionRequest<'a>),
+    Upload(Box<NewUpload>),
+    Download(Box<NewDownload>, Consistency),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct NewUpload {
+    pub(crate) size: u64,
+    pub(crate) sha256: [u8; 32],
+    /// In lower case, without parameters.
+    pub(crate) content_type: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct NewDownload {
+    pub(crate) id: AttachmentId,
+    /// Its message, or zero.
+    pub(crate) seq: u64,
+    pub(crate) name: String,
 }
 
 /// The requests that need the feature `encryption`.

@@ -17,15 +17,15 @@ pub(crate) use self::arguments::{Arguments, Given, ListedMember, NOT_A_CHAIN, Re
 pub(crate) use self::body::{Text, check_portable, unquote};
 pub(crate) use self::command::{
     After, ChangeRange, Command, Conditions, Consistency, EncryptionRequest, GlobalRequest, HistoryRange,
-    InboxRange, Login, MemberChange, Mentions, NamePage, NewMessage, NewRoom, NewSettings, PAGE_MAX,
-    PeopleRequest, Reaction, Request, Since,
+    InboxRange, Login, MemberChange, Mentions, NamePage, NewDownload, NewMessage, NewRoom, NewSettings,
+    NewUpload, PAGE_MAX, PeopleRequest, Reaction, Request, Since,
 };
 pub(crate) use self::cursor::{Cursor, CursorPart};
 pub(crate) use self::floors::Floors;
 pub(crate) use self::opaque::to_text;
 pub(crate) use self::output::{
-    ChangePage, Detail, FEATURES, Forks, HistoryPage, InboxPage, InboxRoom, Notice, Output, PeopleReply,
-    Push, Receipt, RelayReply, Reply, ReplyTo, SessionInfo, ShardOp,
+    AttachmentReply, ChangePage, Detail, FEATURES, Forks, HistoryPage, InboxPage, InboxRoom, Notice, Output,
+    PeopleReply, Push, Receipt, RelayReply, Reply, ReplyTo, Rights, SessionInfo, ShardOp,
 };
 pub(crate) use self::refusal::{Place, Refusal, Served};
 pub(crate) use self::table::{Access, Method, Right, Scope};

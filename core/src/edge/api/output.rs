@@ -7,9 +7,10 @@ use alloc::vec::Vec;
 use super::floors::Floors;
 use super::refusal::Refusal;
 use super::table::Method;
-use crate::edge::config::{EdgeLimits, Regions};
+use crate::edge::config::{EdgeLimits, Regions, UrlValidity};
 use crate::errors::ErrorCode;
 use crate::types::{ClusterId, ConnectionId, ReplicaId, ShardId, TenantId};
+use crate::wire::attachments::AttachmentId;
 use crate::wire::changes::ChangeItem;
 use crate::wire::chat::{AnswerHead, MessageEvent, Outcome};
 use crate::wire::global::{CopyInfo, Entry, Region};
@@ -17,9 +18,17 @@ use crate::wire::people::{AccountItem, Badge, Deletion, Place, Profile};
 use crate::wire::receipt::Attestation;
 use crate::wire::rooms::{Annotation, Encryption, InboxItem, MemberItem, Membership, RoomInfo};
 
-/// What `connect` announces unless a shard of the tenant is known to run an earlier release.
-pub(crate) const FEATURES: &[&str] =
-    &["conditions", "erase_entries", "direct_users", "changes", "people", "global", "encryption"];
+/// What `connect` announces unless a shard of the tenant is known to run an earlier release. The last needs a store.
+pub(crate) const FEATURES: &[&str] = &[
+    "conditions",
+    "erase_entries",
+    "direct_users",
+    "changes",
+    "people",
+    "global",
+    "encryption",
+    "attachments",
+];
 
 #[derive(Clone, Copy)]
 pub(crate) enum Output<'a> {
@@ -52,6 +61,7 @@ pub(crate) enum Reply<'a> {
     Identity {
         user: &'a str,
         expires: Option<u64>,
+        rights: Rights<'a>,
     },
     Status {
         view: u64,
@@ -124,6 +134,27 @@ pub(crate) enum Reply<'a> {
     Receipt(Receipt<'a>),
     People(PeopleReply<'a>, ShardOp),
     Relay(RelayReply),
+    Attachment(&'a AttachmentReply<'a>),
+}
+
+/// What a service must know of a token to read on behalf of its holder.
+#[derive(Clone, Copy)]
+pub(crate) struct Rights<'a> {
+    pub(crate) tenant: TenantId,
+    /// A server token that acts as itself.
+    pub(crate) is_admin: bool,
+    /// The patterns of the rooms that it may read, separated by spaces.
+    pub(crate) readable: &'a str,
+}
+
+pub(crate) type Headers = [(&'static str, String)];
+
+pub(crate) struct AttachmentReply<'a> {
+    pub(crate) url: &'a str,
+    pub(crate) validity: UrlValidity,
+    /// The id, the headers and the command's index, unless it is a download.
+    pub(crate) upload: Option<(&'a AttachmentId, &'a Headers, u32)>,
+    pub(crate) at: ShardOp,
 }
 
 #[derive(Clone, Copy)]
@@ -197,6 +228,8 @@ pub(crate) enum Detail {
         forks: Option<Forks>,
     },
     Home(Region),
+    /// The value of the limit that an upload exceeds.
+    Limit(String),
 }
 
 pub(crate) enum RelayReply {

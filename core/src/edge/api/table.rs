@@ -74,7 +74,8 @@ macro_rules! methods {
 
 methods! {
     // method    name          scope      access        members
-    Publish      publish       Room       Write         [room key body parent expect_seq epoch idempotency_key mentions basis]
+    Publish      publish       Room       Write         [room key body parent expect_seq epoch idempotency_key mentions basis
+                                                         attachments]
     Connect      connect       Connection Any           [token floor floors cluster]
     Refresh      refresh       Connection Any           [token]
     Ping         ping          Connection Any           []
@@ -123,6 +124,8 @@ methods! {
     DeviceRemove device_remove Tenant     Any           [user device]
     Devices      devices       Tenant     Any           [users floor floors consistency]
     KeyPackageClaim key_package_claim Tenant Any        [user device]
+    Upload       upload        Room       Write         [room size sha256 content_type epoch]
+    Download     download      Room       Read          [room attachment seq name floor floors consistency epoch]
 }
 
 impl Method {
@@ -158,6 +161,8 @@ impl Method {
             Self::Rooms => &["kind", "role"],
             Self::Changes => &["room", "since", "from", "since_time", "until_time", "before", "cursor"],
             Self::Erase => &["emoji"],
+            Self::Edit => &["attachments"],
+            Self::Upload => &["type"],
             Self::Signal => &["users", "epoch"],
             Self::RoomDelete => &["seq", "user"],
             Self::Publish => &["thread", "users"],

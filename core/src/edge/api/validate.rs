@@ -2,6 +2,7 @@
 //!
 //! Invariant: the order of the checks is part of the protocol, because it decides which mistake is reported.
 
+mod attachments;
 mod encryption;
 mod global;
 mod people;
@@ -10,6 +11,8 @@ use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
 use core::time::Duration;
 
+use self::attachments::attachments;
+pub(super) use self::attachments::{download, upload};
 pub(super) use self::encryption::{device_remove, device_set, devices, handshake, key_package_claim};
 pub(super) use self::global::{confirm, export, import};
 use self::people::mentions;
@@ -186,7 +189,7 @@ pub(super) fn publish<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     check_portable(body)?;
     let (parent, expect_seq) = (members.number("parent")?.unwrap_or(0), members.number("expect_seq")?);
     let message = NewMessage { key, parent, expect_seq, body: body.as_bytes(), content_type: JSON };
-    Ok(Request::Publish(message, mentions(members)?.filter(|names| !names.is_empty())))
+    Ok(Request::Publish(message, mentions(members)?.filter(|names| !names.is_empty()), attachments(members)?))
 }
 
 pub(super) fn edit<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {

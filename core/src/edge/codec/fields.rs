@@ -9,10 +9,12 @@ use alloc::format;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use zerocopy::IntoBytes as _;
+
 use super::text;
 use crate::edge::api::{
-    ChangePage, Detail, HistoryPage, InboxPage, InboxRoom, Output, Place, Push, Receipt, Refusal, Reply,
-    SessionInfo, ShardOp,
+    AttachmentReply, ChangePage, Detail, HistoryPage, InboxPage, InboxRoom, Output, Place, Push, Receipt,
+    Refusal, Reply, Rights, SessionInfo, ShardOp,
 };
 use crate::io::CloseCode;
 use crate::types::ShardId;
@@ -125,6 +127,9 @@ fn error<F: Fields + ?Sized>(out: &mut F, refusal: &Refusal, detail: Option<&Det
     if let Some(Detail::Home(region)) = detail {
         out.text("home", region.name());
     }
+    if let Some(Detail::Limit(limit)) = detail {
+        out.text("limit", limit);
+    }
     let Some(Detail::Replaced { cluster, forks }) = detail else { return };
     out.id("cluster", &cluster.0.to_be_bytes());
     if let Some(forks) = forks {
@@ -181,10 +186,7 @@ fn reply<F: Fields + ?Sized>(out: &mut F, reply: &Reply<'_>) -> Written<F> {
     match *reply {
         Reply::Empty | Reply::Unsubscribed { .. } => {}
         Reply::Session(ref info) => session(out, info),
-        Reply::Identity { user, expires } => {
-            out.text("user", user);
-            expires.into_iter().for_each(|time| out.big("expires_at", time));
-        }
+        Reply::Identity { user, expires, rights } => identity(out, user, expires, rights),
         Reply::Status { view, primary, replicas, commit, cluster, features, ref regions } => {
             out.big("view", view);
             out.number("primary", primary.0.into());
@@ -241,8 +243,32 @@ fn reply<F: Fields + ?Sized>(out: &mut F, reply: &Reply<'_>) -> Written<F> {
         Reply::Receipt(ref it) => receipt(out, it),
         Reply::People(it, at) => people::reply(out, it, at)?,
         Reply::Relay(ref it) => global::reply(out, it),
+        Reply::Attachment(it) => attachment(out, it),
     }
     Ok(())
+}
+
+#[cold]
+fn identity<F: Fields + ?Sized>(out: &mut F, user: &str, expires: Option<u64>, rights: Rights<'_>) {
+    out.text("user", user);
+    expires.into_iter().for_each(|time| out.big("expires_at", time));
+    out.number("tenant", rights.tenant.0.into());
+    out.flag("server", rights.is_admin);
+    out.list("readable", |out| rights.readable.split_terminator(' ').for_each(|it| out.text(ITEM, it)));
+}
+
+#[cold]
+fn attachment<F: Fields + ?Sized>(out: &mut F, reply: &AttachmentReply<'_>) {
+    out.text("url", reply.url);
+    out.big("expires_at", (reply.validity.from_s + reply.validity.seconds) * 1_000);
+    op(out, reply.at);
+    let Some((id, headers, index)) = reply.upload else { return };
+    out.number("index", index.into());
+    out.id("attachment", id.as_bytes());
+    out.objects("headers", headers, |out, (name, value)| {
+        out.text("name", name);
+        out.text("value", value);
+    });
 }
 
 fn op<F: Fields + ?Sized>(out: &mut F, ShardOp(shard, op): ShardOp) {

@@ -38,7 +38,7 @@ fn span(members: &str) -> Result<(u64, Span, u32), ErrorCode> {
 #[test]
 fn a_frame_keeps_its_id_whether_or_not_it_is_valid() {
     let is_intact = |it: Command<'_>| {
-        it.room == "r" && matches!(it.request, Request::Publish(it, _) if it.body == br#"{"text":"x"}"#)
+        it.room == "r" && matches!(it.request, Request::Publish(it, ..) if it.body == br#"{"text":"x"}"#)
     };
     assert_eq!(decoded(r#"{"id":3,"publish":{"room":"r","body":{"text":"x"}}}"#, is_intact), (3, Ok(true)));
     let method = |json| decoded(json, |command| command.method);
@@ -117,7 +117,9 @@ fn a_line_is_a_word_and_the_rest() {
     assert_eq!(parse(b"join general\r\n", None), Ok(LineCommand::Join { room: "general", leaves: false }));
     assert_eq!(parse(b"send hi", None).unwrap_err().error, ErrorCode::NotSubscribed);
     let parsed = parse(b"send hi there", Some("general")).unwrap();
-    let LineCommand::Common(Command { request: Request::Publish(message, _), .. }) = parsed else { panic!() };
+    let LineCommand::Common(Command { request: Request::Publish(message, ..), .. }) = parsed else {
+        panic!()
+    };
     assert_eq!((message.body, message.content_type), (&b"hi there"[..], "text/plain"));
     assert_eq!(parse(b"\xFF", None).unwrap_err().error, ErrorCode::Malformed);
 }

@@ -1,5 +1,6 @@
 //! An edge's settings.
 
+mod attachments;
 mod limits;
 mod regions;
 mod timeouts;
@@ -7,6 +8,7 @@ mod timeouts;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+pub use self::attachments::{AttachmentLimits, AttachmentStore, Attachments, SignedUrl, UrlValidity};
 pub use self::limits::EdgeLimits;
 pub(crate) use self::limits::{GATHER, QUERY, READS_MAX};
 pub use self::regions::{InvalidRegions, Regions};

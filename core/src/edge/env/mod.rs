@@ -12,7 +12,7 @@ use rand_chacha::rand_core::SeedableRng as _;
 pub(crate) use self::clock::TrueTime;
 use self::routing::Routing;
 use super::codec::Encoder;
-use super::config::{EdgeConfig, EdgeTimeouts, GATHER, Regions};
+use super::config::{Attachments, EdgeConfig, EdgeTimeouts, GATHER, Regions};
 use crate::errors::REGISTRY;
 use crate::io::EdgeEffects;
 use crate::metrics::Histogram;
@@ -56,6 +56,7 @@ pub(crate) struct Env {
     pub(crate) timeouts: EdgeTimeouts,
     pub(crate) routing: Routing,
     pub(crate) regions: Option<Regions>,
+    pub(crate) attachments: Option<Attachments>,
     /// The replicas on this edge's node, whose feeds need no network.
     pub(crate) local_replicas: Vec<Address>,
     pub(crate) pool: Pool,
@@ -86,6 +87,7 @@ impl Env {
             routing: Routing::new(config.shard),
             local_replicas: Vec::new(),
             regions: None,
+            attachments: None,
             encoder: Encoder::new(config.cluster),
             config,
             timeouts,
@@ -114,6 +116,11 @@ impl Env {
     /// The id that clients see. Frames between nodes keep that of the configuration.
     pub(crate) fn cluster(&self) -> ClusterId {
         self.lineage.cluster(self.config.cluster)
+    }
+
+    /// Tells this cluster's uploads from those of the cluster whose backup it was restored from.
+    pub(crate) fn origin(&self) -> u16 {
+        self.config.cluster.0 as u16
     }
 
     pub(crate) fn lineage(&self) -> &Lineage {

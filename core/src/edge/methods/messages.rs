@@ -16,12 +16,19 @@ pub(super) const MODERATORS_ONLY: &str =
     "erasing this entry needs a moderator whose token has the right `manage`";
 
 impl Call<'_> {
-    pub(crate) fn publish(&mut self, message: NewMessage<'_>, mentions: Option<&[u8]>) -> Served {
+    pub(crate) fn publish(
+        &mut self,
+        message: NewMessage<'_>,
+        [mentions, attachments]: [Option<&[u8]>; 2],
+    ) -> Served {
         let NewMessage { key, parent, expect_seq, body, content_type } = message;
         self.check_size(body)?;
         let key = self.key(key);
         let publish = Publish { expect_seq, content_type, body, ..self.entry(key, KIND_MESSAGE, parent) };
-        self.submit(Action::Plain(ChatCommand::Publish(publish)), Guard { mentions, ..self.guard() })
+        self.submit(
+            Action::Plain(ChatCommand::Publish(publish)),
+            Guard { mentions, attachments, ..self.guard() },
+        )
     }
 
     pub(crate) fn edit(&mut self, key: Option<Key>, seq: u64, body: &str, mentions: Mentions) -> Served {

@@ -4,6 +4,7 @@
 //! commands read first. What was read either cannot change, like an author, or goes into the command with the epoch and
 //! head of the read, so that the shard can tell whether it still holds.
 
+mod attachments;
 mod block_copies;
 mod causes;
 mod encryption;
@@ -69,6 +70,7 @@ impl<'a> Call<'a> {
             (Step::React(reaction, key), _) => self.submit_reaction(reaction, key, answer),
             (Step::Delete(key), _) => self.submit_deletion(key, answer),
             (Step::Open(then), _) => self.open_existing(then, answer),
+            (Step::Download(download), _) => self.finish_download(&download, answer),
             (Step::Read, _) => self.submit_marker(answer),
             (Step::Receipt(_), Some(error @ ErrorCode::Unsupported)) => Err(Refusal::because(
                 error,

@@ -123,6 +123,7 @@ impl Edge {
             (Purpose::Changes(id), answer) => self.on_changes(id, shard, answer),
             (Purpose::Deletions, answer) => self.deleter().on_list(shard, answer),
             (Purpose::Deletion(number), answer) => self.deleter().on_page(shard, number, answer),
+            (Purpose::Sweep(number), answer) => self.sweeper().on_page(number, answer),
             (Purpose::Rooms { gather }, answer) => {
                 if self.gathers.on_page(&mut self.connections, (gather, shard), answer) {
                     self.end_gather(gather);

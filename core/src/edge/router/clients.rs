@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::Edge;
 use crate::chat::is_long_name;
-use crate::edge::api::{FEATURES, Floors, Login, Push, Refusal, Reply, ReplyTo, Right, Served};
+use crate::edge::api::{FEATURES, Floors, Login, Push, Refusal, Reply, ReplyTo, Right, Rights, Served};
 use crate::edge::auth::User;
 use crate::edge::codec::Format;
 use crate::edge::connections::{Connection, Rejection};
@@ -141,7 +141,11 @@ impl Edge {
 
     /// The features that all shards of a user's tenant have.
     pub(super) fn features(&self, user: &User) -> &'static [&'static str] {
-        if self.shards.has_lenient_shard(&self.env, user.tenant) { &[] } else { FEATURES }
+        if self.shards.has_lenient_shard(&self.env, user.tenant) {
+            return &[];
+        }
+        let has_store = self.env.attachments.as_ref().is_some_and(|it| it.limits(user.tenant).is_some());
+        &FEATURES[..FEATURES.len() - usize::from(!has_store)]
     }
 
     /// Replaces a connection's token. After a refusal the previous token stays in force.
@@ -149,7 +153,14 @@ impl Edge {
         let user = user.clone().refreshed(self.authenticate(token.as_bytes())?)?;
         self.connections.replace_user(to.connection, user.clone());
         self.end_forbidden_subscriptions(to.connection, &user);
-        self.reply(to, &Reply::Identity { user: &user.name, expires: user.expires() })
+        self.identify(to, &user)
+    }
+
+    #[cold]
+    pub(super) fn identify(&mut self, to: ReplyTo, user: &User) -> Served {
+        let rights =
+            Rights { tenant: user.tenant, is_admin: user.is_admin, readable: &user.readable_patterns() };
+        self.reply(to, &Reply::Identity { user: &user.name, expires: user.expires(), rights })
     }
 
     fn end_forbidden_subscriptions(&mut self, connection: ConnectionId, user: &User) {

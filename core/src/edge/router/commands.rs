@@ -74,7 +74,15 @@ impl Edge {
         self.take_own_rate(user, &command)?;
         let mut call = Call { conditions: command.conditions, ..self.call(shard, to, user, room) };
         match command.request {
-            Request::Publish(message, mentions) => call.publish(message, mentions.as_deref()),
+            Request::Publish(message, mentions, attachments) => {
+                call.publish(message, [mentions.as_deref(), attachments.as_deref()])
+            }
+            Request::Upload(upload) => {
+                let elsewhere = self.sweeps.stored(&self.env, user.tenant, Some(shard));
+                Call { conditions: command.conditions, ..self.call(shard, to, user, room) }
+                    .upload(&upload, elsewhere)
+            }
+            Request::Download(download, read) => call.download(download, read),
             Request::Edit { key, seq, body, mentions } => call.edit(key, seq, body, mentions),
             Request::People(request) => call.people(&request),
             Request::Global(request) => call.global(&request),
@@ -117,7 +125,7 @@ impl Edge {
             Request::Unsubscribe => self.fanout(shard).leave(to, room),
             Request::Signal { body } => self.signal(shard, to, user, room, body),
             Request::Refresh { token } => self.refresh(to, user, &token),
-            Request::Whoami => self.reply(to, &Reply::Identity { user: &user.name, expires: user.expires() }),
+            Request::Whoami => self.identify(to, user),
             Request::Connect(_) | Request::Ping => unreachable!("they need no user"),
         }
     }

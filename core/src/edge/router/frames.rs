@@ -100,6 +100,7 @@ impl Edge {
             }
             Waiting::Copy => return self.end_copy(id, outcome.error),
             Waiting::Deletion => return self.deleter().on_outcome(id, outcome, &action()),
+            Waiting::Sweep => return self.sweeper().on_outcome(id, outcome),
             Waiting::Reply(Method::Block | Method::Unblock) | Waiting::Nobody
                 if outcome.error.is_none() && self.copy_block((waiter, shard, *outcome), action()) =>
             {
@@ -112,12 +113,15 @@ impl Edge {
         // Lines are answered in order, so only the last one in flight can wait for a search.
         let may_search = client.transport() != Transport::Line || client.in_flight() == 0;
         let served = match (what, outcome.error) {
-            (Waiting::Enter | Waiting::Nobody | Waiting::Copy | Waiting::Deletion, _) => {
+            (Waiting::Enter | Waiting::Nobody | Waiting::Copy | Waiting::Deletion | Waiting::Sweep, _) => {
                 return client.touch();
             }
             (Waiting::Join, None) => return self.finish_join(shard, connection, action().subject().room),
             (Waiting::Reply(method @ Method::KeyPackageClaim), None) => {
                 self.read_package(shard, ReplyTo { connection, id, method }, &action(), outcome.seq)
+            }
+            (Waiting::Reply(method @ Method::Upload), None | Some(ErrorCode::QuotaExceeded)) => {
+                self.answer_upload(shard, ReplyTo { connection, id, method }, &action(), outcome)
             }
             (Waiting::Reply(method), None) => {
                 let reply = reply_to_write(method, shard, outcome, || action().subject().room);

@@ -6,11 +6,13 @@
 //! | `clients` | the opening, login and closing of a connection |
 //! | `frames`, `answers` | a shard's outcomes and feed, and its answers to reads |
 //! | `changes`, `people` | commands that use several shards |
+//! | `attachments` | uploads and sweeps |
 //! | `splits` | rooms that move to another shard |
 //! | `turn` | timers, and the end of a turn |
 //! | `settings`, `topology`, `status` | the IO layer's calls between turns |
 
 mod answers;
+mod attachments;
 mod changes;
 mod clients;
 mod commands;
@@ -37,6 +39,7 @@ use super::env::Env;
 use super::fanout::{Fanout, Rooms, Signals};
 use super::methods::{BlockCopies, Call, Gathers};
 use super::shards::{Shard, Shards};
+use super::sweeps::Sweeps;
 use super::upstream::Upstream;
 use super::webhooks::{Sender, Webhooks};
 use crate::clock::ClockState;
@@ -60,6 +63,7 @@ pub struct Edge {
     polls: Polls,
     block_copies: BlockCopies,
     deletions: Deletions,
+    sweeps: Sweeps,
     /// What the node knows about its time.
     clock: Option<ClockState>,
     has_been_ready: bool,
@@ -97,6 +101,7 @@ impl Edge {
             polls: Polls::default(),
             block_copies: BlockCopies::default(),
             deletions: Deletions::default(),
+            sweeps: Sweeps::default(),
             clock: None,
             has_been_ready: false,
             sweep_at: now.mono,

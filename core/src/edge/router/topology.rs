@@ -82,6 +82,7 @@ impl Edge {
         let forked: BTreeSet<ShardId> = differing.map(|fork| fork.shard).collect();
         self.env.now = now;
         self.env.set_lineage(lineage);
+        self.sweeps.reset();
         let is_concerned =
             |user: &User| self.env.routing.shards_of(user.tenant).iter().any(|id| forked.contains(id));
         for connection in self.connections.select(&|client| client.user().is_some_and(is_concerned)) {

@@ -33,6 +33,9 @@ impl Edge {
                 self.shards.get_mut(shard).signals.accept_batch(&mut self.env, &batch);
             }
         }
+        if self.sweeps.has_ended() {
+            self.sweeper().end_removals();
+        }
         self.each_shard(Self::end_shard_turn);
         let (touched, mut batches) = (self.connections.touched().len(), Batches::default());
         for at in 0..touched {
@@ -186,6 +189,9 @@ impl Edge {
             edge.shards.update_filter(&edge.env, &edge.rooms, shard);
         });
         self.shards.open_needed(&self.env, &self.rooms, self.signals.copies_events());
+        if self.env.attachments.is_some() {
+            self.sweeper().run();
+        }
         self.block_copies.sweep(&self.connections);
         self.shards.close_idle(&self.env, &self.rooms);
         for connection in self.connections.sweep(&self.env) {

@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use crate::edge::api::{Conditions, Mentions, Method, Reaction, ReplyTo};
+use crate::edge::api::{Conditions, Mentions, Method, NewDownload, Reaction, ReplyTo};
 use crate::edge::auth::User;
 use crate::types::{ConnectionId, Instant, TenantId};
 use crate::wire::chat::Key;
@@ -30,9 +30,10 @@ pub(crate) enum Waiting {
     Join,
     /// A line client's presence, which its next `users` must include. It has no answer.
     Enter,
-    /// The copy of a block, or a write for a user's deletion. The waiter's `id` is the number of that work.
+    /// The copy of a block, or a write for a user's deletion or for a sweep. The waiter's `id` is the number of that work.
     Copy,
     Deletion,
+    Sweep,
     /// No client is notified, as for presence commands.
     Nobody,
 }
@@ -78,6 +79,8 @@ pub(crate) enum Purpose {
     /// The shard's unfinished deletions of users, and a page for the one with this number.
     Deletions,
     Deletion(u64),
+    /// A page of garbage, for the sweep's step with this number.
+    Sweep(u64),
     /// A page of a connected user's memberships.
     Memberships,
     /// A page of the shard's revocations, from this cursor.
@@ -143,6 +146,7 @@ pub(crate) enum Step {
     Profiles(Box<[u8]>),
     Devices(Box<[u8]>),
     Package,
+    Download(Box<NewDownload>),
     Blocks,
     Export { user: Box<str>, reads: u32 },
     Deletion,

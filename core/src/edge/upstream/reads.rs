@@ -24,6 +24,7 @@ use crate::errors::ErrorCode;
 use crate::io::EdgeEffect;
 use crate::pool::SharedBuffer;
 use crate::types::{ConnectionId, Instant, ReplicaId, TenantId};
+use crate::wire::attachments::AttachmentQuery;
 use crate::wire::changes::ChangesQuery;
 use crate::wire::chat::{AnswerHead, Query};
 use crate::wire::codec::Reader;
@@ -56,6 +57,7 @@ pub(crate) enum Question<'a> {
     Changes(ChangesQuery<'a>),
     People(PeopleQuery<'a>),
     Global(GlobalQuery<'a>),
+    Attachments(AttachmentQuery<'a>),
 }
 
 #[derive(Debug)]
@@ -313,6 +315,7 @@ impl Reads {
 fn is_negative(error: ErrorCode) -> bool {
     use ErrorCode::{Banned, NotMember, ParentUnknown, PositionAhead, RoomUnknown, WrongShard};
     matches!(error, RoomUnknown | PositionAhead | ParentUnknown | NotMember | Banned | WrongShard)
+        || error == ErrorCode::AttachmentUnknown
 }
 
 impl Upstream {
@@ -342,6 +345,7 @@ impl Upstream {
             Question::Changes(query) => query.encode(&mut draft),
             Question::People(query) => query.encode(&mut draft),
             Question::Global(query) => query.encode(&mut draft),
+            Question::Attachments(query) => query.encode(&mut draft),
         });
         // Only the room name can make a query too long.
         encoded.map_err(|_| ErrorCode::RoomNameInvalid)?;

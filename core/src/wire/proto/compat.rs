@@ -50,7 +50,7 @@ fn print_field(message: &dyn Source, name: &str) -> Option<String> {
     if JSON_FIELDS.contains(&name) {
         return Some(member(name, json_field(message, name)?));
     }
-    if matches!(name, "mentions" | "regions" | "key_packages")
+    if matches!(name, "mentions" | "regions" | "key_packages" | "attachments")
         && matches!(message.field(name), Some(Value::Names([])))
     {
         return None;

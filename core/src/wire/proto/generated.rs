@@ -7,7 +7,7 @@ pub struct Command {
     pub acting_as: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(
         oneof = "command::Method",
-        tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50"
+        tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52"
     )]
     pub method: ::core::option::Option<command::Method>,
 }
@@ -107,6 +107,10 @@ pub mod command {
         Devices(super::UsersRequest),
         #[prost(message, tag = "50")]
         KeyPackageClaim(super::KeyPackageClaimRequest),
+        #[prost(message, tag = "51")]
+        Upload(super::UploadRequest),
+        #[prost(message, tag = "52")]
+        Download(super::DownloadRequest),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -115,7 +119,7 @@ pub struct Frame {
     pub id: u64,
     #[prost(
         oneof = "frame::Content",
-        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50"
+        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52"
     )]
     pub content: ::core::option::Option<frame::Content>,
 }
@@ -219,6 +223,10 @@ pub mod frame {
         Devices(super::DevicePage),
         #[prost(message, tag = "50")]
         KeyPackageClaim(super::ClaimedPackage),
+        #[prost(message, tag = "51")]
+        Upload(super::UploadUrl),
+        #[prost(message, tag = "52")]
+        Download(super::DownloadUrl),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -435,6 +443,8 @@ pub struct PublishRequest {
     pub mentions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(uint64, optional, tag = "8")]
     pub basis: ::core::option::Option<u64>,
+    #[prost(string, repeated, tag = "9")]
+    pub attachments: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EditRequest {
@@ -725,6 +735,8 @@ pub struct Error {
     pub forks: ::prost::alloc::vec::Vec<ShardOp>,
     #[prost(string, optional, tag = "12")]
     pub home: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "13")]
+    pub limit: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Session {
@@ -770,6 +782,12 @@ pub struct Identity {
     pub user: ::prost::alloc::string::String,
     #[prost(uint64, optional, tag = "2")]
     pub expires_at: ::core::option::Option<u64>,
+    #[prost(uint32, tag = "3")]
+    pub tenant: u32,
+    #[prost(bool, tag = "4")]
+    pub server: bool,
+    #[prost(string, repeated, tag = "5")]
+    pub readable: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ShardStatus {
@@ -1563,6 +1581,71 @@ pub struct ClaimedPackage {
     #[prost(uint32, tag = "4")]
     pub shard: u32,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UploadRequest {
+    #[prost(string, tag = "1")]
+    pub room: ::prost::alloc::string::String,
+    #[prost(uint64, optional, tag = "2")]
+    pub size: ::core::option::Option<u64>,
+    #[prost(string, tag = "3")]
+    pub sha256: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "4")]
+    pub content_type: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, optional, tag = "14")]
+    pub epoch: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UploadUrl {
+    #[prost(string, tag = "1")]
+    pub url: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub headers: ::prost::alloc::vec::Vec<Header>,
+    #[prost(uint64, tag = "3")]
+    pub expires_at: u64,
+    #[prost(string, tag = "4")]
+    pub attachment: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "5")]
+    pub op: u64,
+    #[prost(uint32, tag = "6")]
+    pub shard: u32,
+    #[prost(uint32, tag = "7")]
+    pub index: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Header {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub value: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DownloadRequest {
+    #[prost(string, tag = "1")]
+    pub room: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub attachment: ::prost::alloc::string::String,
+    #[prost(uint64, optional, tag = "3")]
+    pub seq: ::core::option::Option<u64>,
+    #[prost(string, optional, tag = "4")]
+    pub name: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(btree_map = "uint32, uint64", tag = "5")]
+    pub floors: ::prost::alloc::collections::BTreeMap<u32, u64>,
+    #[prost(string, optional, tag = "6")]
+    pub consistency: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, optional, tag = "14")]
+    pub epoch: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DownloadUrl {
+    #[prost(string, tag = "1")]
+    pub url: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub expires_at: u64,
+    #[prost(uint64, tag = "3")]
+    pub op: u64,
+    #[prost(uint32, tag = "4")]
+    pub shard: u32,
+}
 source!(Command: id acting_as; method command::Method,
     publish Publish
     connect Connect
@@ -1609,7 +1692,9 @@ source!(Command: id acting_as; method command::Method,
     device_set DeviceSet
     device_remove DeviceRemove
     devices Devices
-    key_package_claim KeyPackageClaim);
+    key_package_claim KeyPackageClaim
+    upload Upload
+    download Download);
 target!(Frame: id; content frame::Content,
     error Error
     push Push
@@ -1658,7 +1743,9 @@ target!(Frame: id; content frame::Content,
     device_set DeviceSet
     device_remove DeviceRemove
     devices Devices
-    key_package_claim KeyPackageClaim);
+    key_package_claim KeyPackageClaim
+    upload Upload
+    download Download);
 source!(ConnectRequest: token floors cluster);
 source!(RefreshRequest: token);
 source!(PingRequest:);
@@ -1676,7 +1763,7 @@ source!(RoomDeleteRequest: room key idempotency_key epoch expect_seq);
 source!(MembersRequest: room after limit floors consistency);
 source!(MemberSetRequest: room key idempotency_key user role muted epoch expect_seq);
 source!(MemberRemoveRequest: room key idempotency_key user epoch expect_seq);
-source!(PublishRequest: room key idempotency_key body parent expect_seq epoch mentions basis);
+source!(PublishRequest: room key idempotency_key body parent expect_seq epoch mentions basis attachments);
 source!(EditRequest: room key idempotency_key seq body epoch expect_seq mentions basis);
 source!(EraseRequest: room key idempotency_key seq epoch expect_seq);
 source!(ReactRequest: room key idempotency_key seq emoji remove epoch expect_seq);
@@ -1699,10 +1786,10 @@ source!(UserExportRequest: user after);
 source!(UserDeleteRequest: user key idempotency_key erase);
 source!(UserDeletionRequest: user after);
 target!(Empty:);
-target!(Error: code name temporary message action retry_after_ms seq member committed cluster forks home);
+target!(Error: code name temporary message action retry_after_ms seq member committed cluster forks home limit);
 target!(Session: session user cluster ping_ms server_time expires_at limits recoveries features region peers);
 target!(Limits: frame body inflight questions rooms);
-target!(Identity: user expires_at);
+target!(Identity: user expires_at tenant server readable);
 target!(ShardStatus: view primary replicas commit cluster features region peers);
 target!(Revocation: before op shard duplicate);
 target!(Commit: seq epoch op shard index time chain duplicate);
@@ -1769,3 +1856,8 @@ target!(DevicePage: users more op shard);
 target!(UserDevices: user devices);
 target!(Device: device certificate time version key_packages last_resort);
 target!(ClaimedPackage: key_package last_resort op shard);
+source!(UploadRequest: room size sha256 content_type epoch);
+target!(UploadUrl: url headers expires_at attachment op shard index);
+target!(Header: name value);
+source!(DownloadRequest: room attachment seq name floors consistency epoch);
+target!(DownloadUrl: url expires_at op shard);

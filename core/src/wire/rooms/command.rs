@@ -10,6 +10,7 @@ use super::{
 };
 use crate::pool::Full;
 use crate::types::TenantId;
+use crate::wire::attachments::AttachmentChange;
 use crate::wire::chat::{Command, Erase, KIND_MESSAGE, Publish};
 use crate::wire::codec::{Malformed, Put, Reader};
 use crate::wire::global::GlobalChange;
@@ -76,6 +77,9 @@ pub enum Action<'a> {
     /// A relay's command for a global room.
     #[doc(hidden)]
     Global(Subject<'a>, GlobalChange<'a>),
+    /// An upload to a room, or a step of a sweep.
+    #[doc(hidden)]
+    Attachment(Subject<'a>, AttachmentChange<'a>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -198,6 +202,7 @@ impl<'a> Action<'a> {
             | Self::Read(subject, _)
             | Self::Revoke(subject, _)
             | Self::Global(subject, _)
+            | Self::Attachment(subject, _)
             | Self::Person(subject, _) => {
                 Command::RoomOpen { tenant: subject.tenant, room: subject.room, user: subject.user }
             }
@@ -228,6 +233,7 @@ impl<'a> Action<'a> {
             self,
             Self::Person(..)
                 | Self::Global(..)
+                | Self::Attachment(..)
                 | Self::Entry(_, Change::Report | Change::Depart | Change::Handshake { .. })
         )
     }
@@ -250,6 +256,7 @@ impl<'a> Action<'a> {
             Self::Split(_, step) => out.put_u8(9).and_then(|()| step.encode(out)),
             Self::TrackChanges => out.put_u8(7),
             Self::Global(_, change) => out.put_u8(10).and_then(|()| change.encode(out)),
+            Self::Attachment(_, change) => out.put_u8(11).and_then(|()| change.encode(out)),
             Self::Person(_, change) => out.put_u8(8).and_then(|()| change.encode(out)),
         }
     }
@@ -269,6 +276,7 @@ impl<'a> Action<'a> {
             (8, _) => Self::Person(subject, PersonChange::decode(fields)?),
             (9, _) => Self::Split(subject.tenant, SplitStep::decode(fields)?),
             (10, _) => Self::Global(subject, GlobalChange::decode(fields)?),
+            (11, _) => Self::Attachment(subject, AttachmentChange::decode(fields)?),
             _ => return Err(Malformed),
         };
         if action.carrier() == carrier { Ok(action) } else { Err(Malformed) }

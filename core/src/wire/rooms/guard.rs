@@ -26,10 +26,11 @@ pub(super) const GUARD: u8 = 8;
 /// The command kind of [`Terms`], which a command or its guard follows, and the bytes that they add.
 const TERMS: u8 = 9;
 const TERMS_BYTES: usize = 4 + 1 + 4;
-/// These precede a guard's mentions, regions and basis, in the place of its finding.
+/// These precede a guard's mentions, regions, attachments and basis, in the place of its finding.
 const MENTIONS: u8 = 0x80;
 const REGIONS: u8 = 0x81;
 const BASIS: u8 = 0x82;
+const ATTACHMENTS: u8 = 0x83;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Guard<'a> {
@@ -43,6 +44,8 @@ pub(crate) struct Guard<'a> {
     /// The encoded [names](crate::wire::people::names) of the users whom a message or an edit mentions.
     pub(crate) mentions: Option<&'a [u8]>,
     pub(crate) regions: Option<&'a RegionChange>,
+    /// The encoded ids of the uploads that a message names.
+    pub(crate) attachments: Option<&'a [u8]>,
     /// The fence that must be the latest of an encrypted room. A creation that has one makes such a room.
     pub(crate) basis: Option<u64>,
 }
@@ -141,13 +144,9 @@ impl<'a> Guard<'a> {
         put_optional(out, self.head, P::put_u64)?;
         put_optional(out, self.kind.map(|kind| kind as u8), P::put_u8)?;
         put_optional(out, self.key, |out, key| out.put(&key.0))?;
-        if let Some(names) = self.mentions {
-            out.put_u8(MENTIONS)?;
-            out.put_long(names)?;
-        }
-        if let Some(change) = self.regions {
-            out.put_u8(REGIONS)?;
-            out.put_long(change.as_bytes())?;
+        let regions = self.regions.map(RegionChange::as_bytes);
+        for (mark, part) in [(MENTIONS, self.mentions), (REGIONS, regions), (ATTACHMENTS, self.attachments)] {
+            part.map_or(Ok(()), |part| out.put_u8(mark).and_then(|()| out.put_long(part)))?;
         }
         if let Some(basis) = self.basis {
             out.put_u8(BASIS)?;
@@ -178,7 +177,7 @@ impl<'a> Guard<'a> {
         let key = optional(fields, |fields| fields.array().map(Key))?;
         let mut part =
             |mark| fields.rest().starts_with(&[mark]).then(|| fields.u8().and(fields.long())).transpose();
-        let (mentions, regions) = (part(MENTIONS)?, part(REGIONS)?);
+        let (mentions, regions, attachments) = (part(MENTIONS)?, part(REGIONS)?, part(ATTACHMENTS)?);
         let regions = regions.map(RegionChange::ref_from_bytes).transpose().map_err(|_| Malformed)?;
         let basis = fields.rest().starts_with(&[BASIS]).then(|| fields.u8().and(fields.u64())).transpose()?;
         let finding = match fields.u8()? {
@@ -193,7 +192,7 @@ impl<'a> Guard<'a> {
             4 => Finding::Parent { is_message: flag(fields)?, epoch: fields.u64()? },
             _ => return Err(Malformed),
         };
-        Ok(Self { epoch, head, kind, key, finding, mentions, regions, basis })
+        Ok(Self { epoch, head, kind, key, finding, mentions, regions, attachments, basis })
     }
 }
 

@@ -20,8 +20,15 @@ impl Scenario {
 
     pub(super) fn publish(&mut self, room: usize, user: &str, parent: u64) {
         let text = self.draft(room, user, false);
-        let body = if self.ledger.chance(20) { json!(text) } else { json!({"text": text, "ratio": 1.5}) };
-        self.write(room, Some(user), "publish", json!({"body": body, "parent": parent}));
+        let mut body = if self.ledger.chance(20) { json!(text) } else { json!({"text": text, "ratio": 1.5}) };
+        let own =
+            self.uploads.extract_if(.., |it| it.0["as"] == user && it.0["upload"]["room"] == ROOMS[room]);
+        let ids = Vec::from_iter(own.take(3).map(|it| it.1));
+        if !ids.is_empty() {
+            let files = Vec::from_iter(ids.iter().map(|id| json!({"id": id, "name": id, "sha256": ""})));
+            body = json!({"text": text, "attachments": files});
+        }
+        self.write(room, Some(user), "publish", json!({"body": body, "parent": parent, "attachments": ids}));
     }
 
     pub(super) fn act_in_chat(&mut self, room: usize) {
@@ -52,6 +59,12 @@ impl Scenario {
             (69..71, _) => {
                 let name = format!("name {}", self.ledger.below(100));
                 self.backend.call(self.ledger.now, Some(user), "user_set", json!({"name": name}));
+            }
+            (71..77, _) => {
+                for _ in 0..=self.ledger.below(3) {
+                    let upload = json!({"room": ROOMS[room], "size": 0, "sha256": "0".repeat(64)});
+                    self.backend.call(self.ledger.now, Some(user), "upload", upload);
+                }
             }
             _ => self.publish(room, user, 0),
         }

@@ -29,6 +29,14 @@ impl Scenario {
 
     pub(super) fn post(&mut self, room: usize, user: &str, parent: Option<&Event>, is_late: bool) {
         let mut content = text(&self.draft(room, user, false));
+        if self.ledger.chance(10) {
+            let uri = self
+                .ledger
+                .pick(&["a", "a", "a", "a", "gone", "silent"])
+                .map(|it| format!("mxc://example.net/{it}"));
+            (content["msgtype"], content["filename"], content["url"]) =
+                ("m.image".into(), "a.png".into(), uri.into());
+        }
         if let Some(parent) = parent {
             content["m.relates_to"] = relation("m.thread", parent.relation("m.thread").unwrap_or(&parent.id));
             content["m.relates_to"]["m.in_reply_to"] = json!({"event_id": parent.id});

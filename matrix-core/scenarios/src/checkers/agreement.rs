@@ -40,6 +40,19 @@ pub(super) fn check(end: &End<'_>) -> Verdict<u64> {
     Ok(compared)
 }
 
+/// The ids of a message's first event, and of those of its further files.
+fn parts<'a>(end: &End<'a>, event: &'a Event) -> Vec<&'a str> {
+    let entry = |it: &Event| ["link", "epoch", "seq"].map(|name| it.content["tigerchat.entry"][name].clone());
+    let is_further = |it: &&Event| {
+        it.content["tigerchat.entry"]["file"].is_number()
+            && !MATRIX_USERS.contains(&it.sender.as_str())
+            && (&it.room, &it.sender, entry(it)) == (&event.room, &event.sender, entry(event))
+            && it.redacted_by != Some(names().bot())
+    };
+    let further = end.run.homeserver.rooms.events.iter().filter(is_further);
+    [event].into_iter().chain(further).map(|it| it.id.as_str()).collect()
+}
+
 /// Whether the homeserver has refused one of its edits or reactions, or the cluster has refused to remove one.
 fn is_excused(end: &End<'_>, room: usize, event: &Event, message: &Value) -> bool {
     let (rooms, entries) = (&end.run.homeserver.rooms, &end.run.audits[room].entries);
@@ -48,17 +61,20 @@ fn is_excused(end: &End<'_>, room: usize, event: &Event, message: &Value) -> boo
         end.run.ledger.reports.iter().any(|it| matches!(it, Report::Skipped(seq, _) if is_child(seq)));
     let refused = rooms.events.iter().filter(|it| it.kind == REDACTION && end.was_refused(it));
     let mut targets = refused.filter_map(|it| rooms.find(it.content["redacts"].as_str()?));
-    is_skipped || targets.any(|it| it.content["m.relates_to"]["event_id"] == event.id)
+    is_skipped
+        || targets.any(|it| parts(end, event).iter().any(|id| it.content["m.relates_to"]["event_id"] == *id))
 }
 
 fn check_message(end: &End<'_>, event: &Event, message: &Value) -> Verdict {
+    let parts = parts(end, event);
     let related = |kind| {
+        let parts = &parts;
         end.run
             .homeserver
             .rooms
             .events
             .iter()
-            .filter(move |it| it.is_visible() && it.relation(kind) == Some(&event.id))
+            .filter(move |it| it.is_visible() && it.relation(kind).is_some_and(|id| parts.contains(&id)))
     };
     let shown = related("m.replace").rfind(|it| it.sender == event.sender).unwrap_or(event);
     require(NAME, draft_of_event(shown) == draft_of_entry(message), || {

@@ -3,6 +3,7 @@
 mod agreement;
 mod delivery;
 mod erasure;
+mod files;
 mod loops;
 mod privacy;
 mod rights;
@@ -112,7 +113,10 @@ pub(crate) fn finish(run: &mut Scenario) -> Verdict {
     let (stayed, after_removals) = (loops::check(&end)?, privacy::check(&end)?);
     rights::check(&end)?;
     let ([to_matrix, from_matrix], erasures) = (delivery::check(&end)?, erasure::check(&end)?);
+    let [files_to_matrix, files_from_matrix] = files::check(&end)?;
     let counts = [
+        ("files that had to reach Matrix", files_to_matrix),
+        ("files that have reached TigerChat", files_from_matrix),
         ("texts that had to stay", stayed),
         ("entries sent after a removal", after_removals),
         ("texts that had to reach Matrix", to_matrix),

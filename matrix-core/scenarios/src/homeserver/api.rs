@@ -64,6 +64,13 @@ impl Homeserver {
             Request::SetState { room, kind, content } => {
                 self.write(Event::state(&room, &bot, kind, "", content), None)
             }
+            Request::CopyToMatrix { name, .. } => {
+                Ok(json!({"content_uri": format!("mxc://example.org/{name}")}))
+            }
+            Request::Measure { uri } if uri.ends_with("gone") => Err(NOT_FOUND),
+            Request::Measure { uri } if uri.ends_with("silent") => Err((502, "M_UNKNOWN")),
+            Request::Measure { .. } => Ok(json!({"size": 3, "sha256": "0".repeat(64)})),
+            Request::CopyToStore { .. } => Ok(json!({})),
             Request::State { room }
             | Request::GetState { room, .. }
             | Request::Messages { room, .. }

@@ -126,7 +126,7 @@ fn in_room<'a>(word: &str, rest: &'a str) -> Result<(Method, Request<'a>), Refus
     let publish = |key, parent, text: &'a str| {
         let message =
             NewMessage { key, parent, expect_seq: None, body: text.as_bytes(), content_type: PLAIN };
-        if text.is_empty() { Err(ErrorCode::BodyMissing) } else { Ok(Request::Publish(message, None)) }
+        if text.is_empty() { Err(ErrorCode::BodyMissing) } else { Ok(Request::Publish(message, None, None)) }
     };
     let (argument, text) = split_word(rest);
     Ok(match word {

@@ -1,0 +1,230 @@
+//! The life of an attachment: its upload, the message that names it, and its end. See `docs/internals/attachments.md`.
+//!
+//! Invariant: an attachment is named at most once, by its uploader, in its room, and before it is due. Once it is not
+//! served and cannot be named, that never changes, so any replica's state may decide the removal of its object (I95).
+
+mod sweep;
+
+use zerocopy::IntoBytes as _;
+
+pub(super) use self::sweep::sweep;
+use super::answer::{begin, refuse};
+use super::rows::attachments::{Attachment, TENANT, attachment_key, due_key};
+use super::rows::messages::{ATTACHED, Summary};
+use super::rows::{Claim, Tag, key_of};
+use super::tables::{self, RoomId};
+use super::{Chat, Done, Refusal, SECOND, Turn, history};
+use crate::errors::ErrorCode;
+use crate::machine::{PutAnswer, Unanswered};
+use crate::shard::map::bucket_of;
+use crate::store::history::reader::Blocks;
+use crate::store::rows::{Source, concat};
+use crate::types::TenantId;
+use crate::wire::attachments::{
+    ATTACHMENTS_MAX, AttachmentChange, AttachmentId, GLOBAL, Garbage, UNUSED_MAX, Upload, UploadLimit,
+};
+use crate::wire::chat::{Outcome, Publish};
+use crate::wire::entry::Digest;
+use crate::wire::rooms::{Subject, fingerprint};
+
+/// The most bytes of rows that naming one attachment writes. Its author is charged as much.
+const ROW_BYTES: u64 = 170;
+
+impl Chat {
+    #[cold]
+    pub(super) fn change_attachments(
+        &mut self,
+        turn: Turn,
+        subject: Subject<'_>,
+        change: AttachmentChange<'_>,
+    ) -> Done {
+        match change {
+            AttachmentChange::Upload(upload) => {
+                let room = self.checked_room(turn, subject)?;
+                self.begin_upload(turn, (room, subject), upload).map_err(|refusal| refusal.outcome(turn))
+            }
+            AttachmentChange::Forget(garbage) => self.forget_garbage(turn, Garbage::all(garbage)),
+        }
+    }
+
+    #[cold]
+    pub(super) fn fetch_attachments(
+        &self,
+        source: &mut Source<'_>,
+        Subject { tenant, user, .. }: Subject<'_>,
+        change: AttachmentChange<'_>,
+    ) {
+        match change {
+            AttachmentChange::Upload(_) => self.fetch_counts(source, tenant, fingerprint(user)),
+            AttachmentChange::Forget(garbage) => {
+                for Garbage { tenant, id, .. } in Garbage::all(garbage) {
+                    if let Some(attachment) = self.attachment(source, TenantId(tenant.get()), id) {
+                        self.fetch_counts(source, TenantId(tenant.get()), attachment.owner);
+                    }
+                }
+            }
+        }
+    }
+
+    #[cold]
+    pub(super) fn fetch_uploads(&self, source: &mut Source<'_>, subject: Subject<'_>, list: &[u8]) {
+        self.fetch_counts(source, subject.tenant, fingerprint(subject.user));
+        for id in AttachmentId::all(list).iter().take(ATTACHMENTS_MAX) {
+            self.attachment(source, subject.tenant, id);
+        }
+    }
+
+    fn fetch_counts(&self, source: &mut Source<'_>, tenant: TenantId, owner: u64) {
+        self.uploaded(source, tenant, TENANT);
+        self.uploaded(source, tenant, owner);
+    }
+
+    /// It is the same in all copies of a global room.
+    #[inline(never)]
+    fn scope_of(&self, id: RoomId) -> [u8; 8] {
+        let (room, name) = (self.room_row(id), tables::room_name(&self.forest, id));
+        let (tenant, number) =
+            tables::global(&self.forest, id).map_or((room.tenant.0, room.epoch), |it| (0, it.room.get()));
+        let identity = concat(&[&tenant.to_le_bytes(), &number.to_le_bytes(), name.as_bytes()]);
+        *Digest::of(&identity).0.first_chunk().expect("32 bytes")
+    }
+
+    fn begin_upload(
+        &mut self,
+        turn: Turn,
+        (room, Subject { tenant, room: name, user }): (RoomId, Subject<'_>),
+        upload: &Upload,
+    ) -> Result<Outcome, Refusal> {
+        self.writer(turn, room, user)?;
+        let (source, owner, size) = (&mut Source::fetched(), fingerprint(user), upload.size.get());
+        let ([stored, _], [own, unused]) =
+            (self.uploaded(source, tenant, TENANT), self.uploaded(source, tenant, owner));
+        let exceeded = |limit: UploadLimit| Err(Refusal(ErrorCode::QuotaExceeded, limit as u64));
+        if stored.saturating_add(size) > upload.tenant_most.get() {
+            return exceeded(UploadLimit::TenantBytes);
+        } else if !turn.context.is_admin && own.saturating_add(size) > upload.user_most.get() {
+            return exceeded(UploadLimit::UserBytes);
+        } else if !turn.context.is_admin && unused >= UNUSED_MAX {
+            return exceeded(UploadLimit::Unused);
+        } else if self.forest.is_full() {
+            return Err(ErrorCode::StorageFull.into());
+        }
+        self.check_row_space(Claim::Ordinary)?;
+        let mut id = AttachmentId { bucket: bucket_of(name).into(), scope: self.scope_of(room), ..upload.id };
+        id.format |= if self.is_global(room) { GLOBAL } else { 0 };
+        // An edge that has lost its session sends the command again, which then makes another upload.
+        id.random.iter_mut().zip(turn.time.to_le_bytes()).for_each(|(random, time)| *random ^= time);
+        let due_s = self.second_after(u64::from(upload.keep_s.get()) * SECOND);
+        self.put_attachment(tenant, &id, Attachment { size, owner, due_s, message: (room, 0) });
+        self.count_uploaded(tenant, TENANT, size.cast_signed(), 1);
+        self.count_uploaded(tenant, owner, size.cast_signed(), 1);
+        let mut outcome = Outcome { time: turn.now, epoch: self.room_row(room).epoch, ..turn.outcome() };
+        id.write_to_prefix(&mut outcome.chain.0).expect("an id is shorter than a chain value");
+        Ok(outcome)
+    }
+
+    /// Checks that a new message may name these uploads.
+    #[cold]
+    pub(super) fn check_uploads(
+        &self,
+        room: RoomId,
+        message: &Publish<'_>,
+        list: &[u8],
+    ) -> Result<(), ErrorCode> {
+        let (ids, scope, owner) = (AttachmentId::all(list), self.scope_of(room), fingerprint(message.user));
+        if !(1..=ATTACHMENTS_MAX).contains(&ids.len()) {
+            return Err(ErrorCode::Malformed);
+        }
+        for (at, id) in ids.iter().enumerate() {
+            let is_usable =
+                |it: Attachment| (it.owner, it.message) == (owner, (room, 0)) && !self.is_due(it.due_s);
+            let upload = self.attachment(&mut Source::fetched(), message.tenant, id);
+            if id.scope != scope || ids[..at].contains(id) || !upload.is_some_and(is_usable) {
+                return Err(ErrorCode::AttachmentUnknown);
+            }
+        }
+        self.check_row_space(Claim::Bulk(ids.len() as u64 * ROW_BYTES))
+    }
+
+    /// Gives these uploads to the message that has just been appended.
+    #[cold]
+    pub(super) fn attach(&mut self, room: RoomId, entry: &Publish<'_>, list: &[u8]) {
+        let (ids, message) = (AttachmentId::all(list), (room, self.room_row(room).head));
+        for id in ids {
+            let upload = self.attachment(&mut Source::fetched(), entry.tenant, id).expect("it was checked");
+            self.put_attachment(entry.tenant, id, Attachment { message, ..upload });
+        }
+        self.count_uploaded(entry.tenant, fingerprint(entry.user), 0, -(ids.len() as i64));
+        self.put_summary(message, Summary { flags: ATTACHED, ..Summary::default() });
+        self.charge(room, entry, ids.len() as u64 * ROW_BYTES);
+    }
+
+    /// The outcome is a duplicate if another edge has been first with all of them.
+    fn forget_garbage(&mut self, turn: Turn, garbage: &[Garbage]) -> Done {
+        let mut outcome = Outcome { duplicate: !garbage.is_empty(), ..turn.outcome() };
+        for it in garbage {
+            match self.check_row_space(Claim::Bulk(0)) {
+                Err(error) if outcome.seq == 0 => return Err(turn.refused(error)),
+                Err(_) => break,
+                Ok(()) => outcome.seq += 1,
+            }
+            let (tenant, id) = (TenantId(it.tenant.get()), &it.id);
+            if let Some(attachment) =
+                self.attachment(&mut Source::fetched(), tenant, id).filter(|_| it.forgets > 0)
+            {
+                let bytes = attachment.size.cast_signed().saturating_neg();
+                self.count_uploaded(tenant, TENANT, bytes, -1);
+                self.count_uploaded(tenant, attachment.owner, bytes, -i64::from(attachment.is_unused()));
+                self.forest.rows.remove(&attachment_key(tenant, id));
+                self.forest.rows.remove(&key_of(Tag::Attached as u8, attachment.message, id.as_bytes()));
+                outcome.duplicate = false;
+            }
+            if it.due_s > 0 {
+                self.forest.rows.remove(&due_key(it.due_s.get(), id));
+                outcome.duplicate = false;
+            }
+            if it.position > 0 {
+                self.forest.rows.remove(&key_of(
+                    Tag::Detached as u8,
+                    (it.slot.get(), it.position.get()),
+                    &[],
+                ));
+            }
+        }
+        Ok(outcome)
+    }
+
+    fn is_due(&self, due_s: u64) -> bool {
+        due_s <= self.forest.rows.clock() / SECOND
+    }
+
+    /// Whether history has its message.
+    #[inline(never)]
+    fn serves_attachment(&self, source: &mut Source<'_>, it: &Attachment) -> bool {
+        let (room, position) = it.message;
+        !it.is_unused() && position >= self.first(room) && !self.is_erased_message(source, it.message)
+    }
+}
+
+/// Answers whether a room that the asker may read serves an attachment.
+#[cold]
+pub(super) fn find(
+    chat: &Chat,
+    (room, id, seq): (RoomId, &AttachmentId, u64),
+    blocks: &mut dyn Blocks,
+    answer: &mut dyn PutAnswer,
+) -> Result<(), Unanswered> {
+    let (source, is_own) = (&mut Source::new(blocks), id.scope == chat.scope_of(room));
+    let found = is_own.then(|| chat.attachment(source, chat.room_row(room).tenant, id)).flatten();
+    let is_served = found.is_some_and(|it| it.message.0 == room && chat.serves_attachment(source, &it));
+    source.check()?;
+    if is_own && found.is_none() && seq > 0 && id.is_global() && chat.is_global(room) {
+        return history::from_sequence(chat, room, (seq, 1), blocks, answer);
+    }
+    if !is_served {
+        refuse(chat, ErrorCode::AttachmentUnknown, Some(room), answer);
+    } else if let Some(page) = begin(chat, None, Some(room), answer) {
+        page.finish_both(false, true);
+    }
+    Ok(())
+}

@@ -1,0 +1,59 @@
+//! The rules for the members of `upload` and `download`, and for the attachments of a message.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use zerocopy::IntoBytes as _;
+
+use super::{Valid, consistency};
+use crate::edge::api::{Arguments, NewDownload, NewUpload, Refusal, Request};
+use crate::wire::attachments::{ATTACHMENTS_MAX, AttachmentId};
+use crate::wire::hex;
+
+const TYPE_MAX: usize = 255;
+const NAME_MAX: usize = 1024;
+
+#[inline(never)]
+fn id(text: &str) -> Option<AttachmentId> {
+    let mut id = AttachmentId::default();
+    hex::decode_into(text, id.as_mut_bytes()).map(|()| id)
+}
+
+/// The encoded ids of a message's attachments.
+pub(super) fn attachments(members: &dyn Arguments<'_>) -> Result<Option<Box<[u8]>>, Refusal> {
+    let Some(ids) = members.names("attachments") else { return Ok(None) };
+    let (wrong, mut list) =
+        (Refusal::of_member("attachments", "must be a list of at most 10 ids from `upload`"), Vec::new());
+    for text in ids.filter(|ids| ids.len() <= ATTACHMENTS_MAX).ok_or(wrong)? {
+        list.extend_from_slice(id(&text).ok_or(wrong)?.as_bytes());
+    }
+    Ok((!list.is_empty()).then(|| list.into()))
+}
+
+#[cold]
+pub(crate) fn upload<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
+    let (size, mut sha256) = (members.required_number("size")?, [0; 32]);
+    hex::decode_into(&members.required_text("sha256")?, &mut sha256)
+        .ok_or(Refusal::of_member("sha256", "must be 64 hexadecimal digits"))?;
+    let given = members.text("content_type")?.filter(|it| !it.is_empty());
+    let given = given.as_deref().unwrap_or("application/octet-stream");
+    let essence = given.split(';').next().unwrap_or_default().trim_ascii();
+    let is_token = |part: &str| {
+        !part.is_empty() && part.bytes().all(|it| it.is_ascii_alphanumeric() || b"!#$&-^_.+".contains(&it))
+    };
+    if given.len() > TYPE_MAX || !essence.split_once('/').is_some_and(|it| is_token(it.0) && is_token(it.1)) {
+        return Err(Refusal::of_member("content_type", "must be a media type, such as image/png"));
+    }
+    Ok(Request::Upload(NewUpload { size, sha256, content_type: essence.to_ascii_lowercase() }.into()))
+}
+
+#[cold]
+pub(crate) fn download<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
+    let id = id(&members.required_text("attachment")?)
+        .ok_or(Refusal::of_member("attachment", "must be an id from `upload`"))?;
+    let (seq, name) = (members.number("seq")?.unwrap_or(0), members.text("name")?.unwrap_or_default());
+    if name.len() > NAME_MAX {
+        return Err(Refusal::of_member("name", "must be at most 1,024 bytes of UTF-8"));
+    }
+    Ok(Request::Download(NewDownload { id, seq, name: name.into() }.into(), consistency(members)?))
+}

@@ -1,0 +1,73 @@
+//! The store of attachments, and each tenant's limits.
+
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::fmt::Debug;
+use core::time::Duration;
+
+use crate::types::TenantId;
+
+/// Signs the URLs of objects. Times are Unix seconds, and no call may block.
+pub trait AttachmentStore: Debug + Send + Sync {
+    /// A request that stores exactly this content.
+    fn sign_upload(&self, object: &str, validity: UrlValidity, size: u64, sha256: &[u8; 32]) -> SignedUrl;
+    /// A URL whose response has this type, and is saved under this name and never shown as a page.
+    fn sign_download(&self, object: &str, validity: UrlValidity, content_type: &str, name: &str) -> String;
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UrlValidity {
+    pub from_s: u64,
+    pub seconds: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SignedUrl {
+    pub url: String,
+    /// What the request must have besides its length.
+    pub headers: Vec<(&'static str, String)>,
+}
+
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Attachments {
+    pub store: Arc<dyn AttachmentStore>,
+    pub url_lifetime: Duration,
+    /// How long an upload waits for its message. It must outlast its URL, and any request that has used that.
+    pub unused: Duration,
+    /// The interval of the search for objects to remove.
+    pub sweep: Duration,
+    /// A tenant that is not listed has no attachments.
+    pub tenants: Vec<(TenantId, AttachmentLimits)>,
+}
+
+impl Attachments {
+    #[must_use]
+    pub fn new(store: Arc<dyn AttachmentStore>) -> Self {
+        let [url_lifetime, unused, sweep] = [300, 86_400, 30].map(Duration::from_secs);
+        Self { store, url_lifetime, unused, sweep, tenants: Vec::new() }
+    }
+
+    pub(crate) fn limits(&self, tenant: TenantId) -> Option<&AttachmentLimits> {
+        self.tenants.iter().find(|(id, _)| *id == tenant).map(|(_, limits)| limits)
+    }
+}
+
+/// Sizes are in bytes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AttachmentLimits {
+    pub size: u64,
+    /// Media types in lower case, or their starts followed by `*`. Empty for all.
+    pub types: Vec<String>,
+    pub tenant_bytes: u64,
+    /// It applies on each shard.
+    pub user_bytes: u64,
+}
+
+impl Default for AttachmentLimits {
+    fn default() -> Self {
+        Self { size: 25 << 20, types: Vec::new(), tenant_bytes: 100 << 30, user_bytes: 5 << 30 }
+    }
+}

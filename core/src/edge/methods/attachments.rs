@@ -1,0 +1,157 @@
+//! The methods `upload` and `download`.
+//!
+//! Invariant: no URL is signed before the shard has agreed, and no object is served under a type that a browser runs.
+
+use alloc::boxed::Box;
+use alloc::string::{String, ToString as _};
+
+use zerocopy::{FromBytes as _, IntoBytes as _};
+
+use super::Call;
+use crate::edge::api::{
+    AttachmentReply, Consistency, Detail, NewDownload, NewUpload, Output, Refusal, Reply, Served, ShardOp,
+};
+use crate::edge::config::{AttachmentLimits, Attachments, UrlValidity};
+use crate::edge::upstream::{Answer, Question, Step};
+use crate::errors::ErrorCode;
+use crate::wire::attachments::{
+    AttachmentChange, AttachmentId, AttachmentQuery, GLOBAL, UNUSED_MAX, Upload, UploadLimit,
+};
+use crate::wire::chat::{KIND_MESSAGE, Outcome};
+use crate::wire::global::Entry;
+use crate::wire::hex::Hex;
+use crate::wire::rooms::Action;
+
+/// The types under which objects are served, by the number in their ids. Any other is served as the first.
+const PASSIVE_TYPES: [&str; 16] = [
+    "application/octet-stream",
+    "image/png",
+    "image/jpeg",
+    "image/gif",
+    "image/webp",
+    "image/avif",
+    "image/heic",
+    "video/mp4",
+    "video/webm",
+    "video/quicktime",
+    "audio/mpeg",
+    "audio/mp4",
+    "audio/ogg",
+    "audio/wav",
+    "audio/webm",
+    "audio/aac",
+];
+
+impl Call<'_> {
+    #[inline(never)]
+    fn store(&self) -> Result<(&Attachments, &AttachmentLimits), Refusal> {
+        let store = self.env.attachments.as_ref().and_then(|it| Some((it, it.limits(self.user.tenant)?)));
+        let cause = "the edge has no store for this tenant's attachments: its operator must configure `[attachments]`";
+        store.ok_or(Refusal::because(ErrorCode::Unsupported, cause))
+    }
+
+    /// `elsewhere` has the bytes of the tenant's other shards.
+    #[cold]
+    pub(crate) fn upload(&mut self, new: &NewUpload, elsewhere: u64) -> Served {
+        let (settings, limits) = self.store()?;
+        if new.size > limits.size {
+            return self.exceed(ErrorCode::AttachmentTooLarge.into(), limits.size.to_string());
+        }
+        let allows = |it: &String| crate::chat::matches_pattern(it, &new.content_type);
+        if !limits.types.is_empty() && !limits.types.iter().any(allows) {
+            return self.exceed(ErrorCode::AttachmentTypeRefused.into(), limits.types.join(" "));
+        }
+        let mut upload = Upload {
+            id: AttachmentId::default(),
+            size: new.size.into(),
+            sha256: new.sha256,
+            keep_s: u32::try_from(settings.unused.as_secs()).unwrap_or(u32::MAX).into(),
+            tenant_most: limits.tenant_bytes.saturating_sub(elsewhere).into(),
+            user_most: limits.user_bytes.into(),
+        };
+        upload.id.format = PASSIVE_TYPES.iter().position(|it| *it == new.content_type).unwrap_or(0) as u8;
+        (upload.id.origin, upload.id.random) = (self.env.origin().into(), self.sample());
+        self.submit(Action::Attachment(self.subject(), AttachmentChange::Upload(&upload)), self.guard())
+    }
+
+    /// The URL is dated at the commit, so that it ends before the upload is due however late the outcome has come.
+    #[cold]
+    pub(crate) fn finish_upload(&mut self, action: &Action<'_>, outcome: &Outcome) -> Served {
+        let Action::Attachment(_, AttachmentChange::Upload(upload)) = *action else {
+            unreachable!("this edge encoded it")
+        };
+        let (settings, limits) = self.store()?;
+        if let Some(error) = outcome.error {
+            let (cause, limit) = match outcome.seq {
+                it if it == UploadLimit::TenantBytes as u64 => (
+                    "the tenant's attachments would exceed its limit `attachment_bytes`",
+                    limits.tenant_bytes,
+                ),
+                it if it == UploadLimit::UserBytes as u64 => (
+                    "the user's attachments would exceed the limit `attachment_user_bytes`",
+                    limits.user_bytes,
+                ),
+                _ => ("the user has reached the limit of uploads that no message names yet", UNUSED_MAX),
+            };
+            return self.exceed(Refusal::because(error, cause), limit.to_string());
+        }
+        let (id, _) = AttachmentId::ref_from_prefix(&outcome.chain.0).expect("a chain value is longer");
+        let (object, validity) = (id.object(self.user.tenant), validity(settings, outcome.time));
+        let signed = settings.store.sign_upload(&object, validity, upload.size.get(), &upload.sha256);
+        let (upload, at) =
+            (Some((id, &signed.headers[..], outcome.index)), ShardOp(self.upstream.id, outcome.op));
+        self.reply(&Reply::Attachment(&AttachmentReply { url: &signed.url, validity, upload, at }))
+    }
+
+    #[inline(never)]
+    fn exceed(&mut self, refusal: Refusal, limit: String) -> Served {
+        let detail = Detail::Limit(limit);
+        self.connections.send(
+            self.env,
+            self.to.connection,
+            &Output::Error(self.to.id, &refusal, Some(&detail)),
+        );
+        Ok(())
+    }
+
+    #[cold]
+    pub(crate) fn download(&mut self, new: Box<NewDownload>, mut read: Consistency) -> Served {
+        self.store()?;
+        let NewDownload { id, seq, .. } = *new;
+        // The edge judges an entry itself, and a replica that is behind would make it deny too much.
+        read.linearizable |= id.is_global() && seq > 0;
+        let question = AttachmentQuery::Find { tenant: self.user.tenant, room: self.room, id: &id, seq };
+        let read = self.read_before(Step::Download(new), Question::Attachments(question), &read);
+        self.ask(read)
+    }
+
+    #[cold]
+    pub(super) fn finish_download(
+        &mut self,
+        NewDownload { id, name, .. }: &NewDownload,
+        answer: Answer<'_>,
+    ) -> Served {
+        self.check_answer(&answer).map_err(|refusal| match refusal.error {
+            ErrorCode::PositionGone | ErrorCode::PositionAhead => ErrorCode::AttachmentUnknown.into(),
+            _ => refusal,
+        })?;
+        let text = Hex(id.as_bytes()).to_string();
+        let names_it = |entry: Entry<'_>| {
+            let is_intact = entry.kind == KIND_MESSAGE && entry.erased.is_none();
+            is_intact && entry.body.windows(text.len()).any(|it| it == text.as_bytes())
+        };
+        if !answer.head.older && !answer.entries().next().is_some_and(names_it) {
+            return Err(ErrorCode::AttachmentUnknown.into());
+        }
+        let (settings, _) = self.store()?;
+        let content_type = PASSIVE_TYPES.get(usize::from(id.format & !GLOBAL)).unwrap_or(&PASSIVE_TYPES[0]);
+        let (validity, at) =
+            (validity(settings, self.env.now.wall.0), ShardOp(self.upstream.id, answer.commit));
+        let url = settings.store.sign_download(&id.object(self.user.tenant), validity, content_type, name);
+        self.reply(&Reply::Attachment(&AttachmentReply { url: &url, validity, upload: None, at }))
+    }
+}
+
+fn validity(settings: &Attachments, time: u64) -> UrlValidity {
+    UrlValidity { from_s: time / 1_000_000_000, seconds: settings.url_lifetime.as_secs() }
+}

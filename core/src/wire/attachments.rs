@@ -1,0 +1,198 @@
+//! The commands and queries about attachments. Layouts are in `docs/reference/attachments-format.md`.
+
+use alloc::format;
+use alloc::string::String;
+
+use zerocopy::little_endian::{U16, U32, U64};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use super::codec::{Malformed, Put, Reader};
+use super::hex::Hex;
+use crate::pool::Full;
+use crate::types::TenantId;
+
+/// Maximum attachments of a message.
+pub(crate) const ATTACHMENTS_MAX: usize = 10;
+/// Maximum uploads of a user on a shard that no message names yet.
+pub(crate) const UNUSED_MAX: u64 = 1_000;
+/// The bit of an id's `format` that marks a global room.
+pub(crate) const GLOBAL: u8 = 0x80;
+
+/// An id has all that is needed to find and serve its object, also in another region and after its room is gone.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
+)]
+#[repr(C)]
+pub struct AttachmentId {
+    /// That of its room, which decides its shard after a split.
+    pub(crate) bucket: U16,
+    /// The low bits of the cluster's original id.
+    pub(crate) origin: U16,
+    /// The number of the media type under which it is served, and [`GLOBAL`].
+    pub(crate) format: u8,
+    /// A digest of its room's identity.
+    pub(crate) scope: [u8; 8],
+    pub(crate) random: [u8; 11],
+}
+
+impl AttachmentId {
+    /// The ids of an encoded list.
+    pub(crate) fn all(list: &[u8]) -> &[Self] {
+        <[Self]>::ref_from_bytes(list).unwrap_or_default()
+    }
+
+    pub(crate) fn is_global(&self) -> bool {
+        self.format & GLOBAL != 0
+    }
+
+    /// The name of its object. A tenant has another number in each region.
+    #[inline(never)]
+    pub(crate) fn object(&self, tenant: TenantId) -> String {
+        let id = Hex(self.as_bytes());
+        if self.is_global() { format!("global/{id}") } else { format!("{}/{id}", tenant.0) }
+    }
+}
+
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
+)]
+#[repr(C)]
+pub struct Upload {
+    /// The shard completes it, and returns it in the place of the outcome's chain value.
+    pub(crate) id: AttachmentId,
+    pub(crate) size: U64,
+    pub(crate) sha256: [u8; 32],
+    /// For how many seconds a message may name it.
+    pub(crate) keep_s: U32,
+    /// The bytes that the tenant and the user may have on this shard.
+    pub(crate) tenant_most: U64,
+    pub(crate) user_most: U64,
+}
+
+/// The limit that an upload exceeds. Its outcome has this in `seq`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum UploadLimit {
+    TenantBytes = 1,
+    UserBytes = 2,
+    Unused = 3,
+}
+
+/// What a sweep has found. Each part is optional.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
+)]
+#[repr(C)]
+pub(crate) struct Garbage {
+    pub(crate) tenant: U32,
+    pub(crate) id: AttachmentId,
+    /// Whether the object is to be removed, and then the attachment's rows.
+    pub(crate) removes: u8,
+    pub(crate) forgets: u8,
+    /// The second at which its upload was due.
+    pub(crate) due_s: U64,
+    /// An erased message that has no further attachment.
+    pub(crate) slot: U32,
+    pub(crate) position: U64,
+}
+
+impl Garbage {
+    pub(crate) fn all(list: &[u8]) -> &[Self] {
+        <[Self]>::ref_from_bytes(list).unwrap_or_default()
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AttachmentChange<'a> {
+    Upload(&'a Upload),
+    /// Drops the rows of encoded [`Garbage`], as far as the interval has space. The outcome's `seq` counts the items.
+    Forget(&'a [u8]),
+}
+
+impl<'a> AttachmentChange<'a> {
+    #[cold]
+    pub(crate) fn encode(&self, out: &mut impl Put) -> Result<(), Full> {
+        let (code, bytes) = match *self {
+            Self::Upload(upload) => (1, upload.as_bytes()),
+            Self::Forget(garbage) => (2, garbage),
+        };
+        out.put_u8(code).and_then(|()| out.put_long(bytes))
+    }
+
+    #[cold]
+    pub(crate) fn decode(fields: &mut Reader<'a>) -> Result<Self, Malformed> {
+        match (fields.u8()?, fields.long()?) {
+            (1, upload) => Upload::ref_from_bytes(upload).map(Self::Upload).map_err(|_| Malformed),
+            (2, garbage) => Ok(Self::Forget(garbage)),
+            _ => Err(Malformed),
+        }
+    }
+}
+
+/// A page of a sweep.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
+)]
+#[repr(C)]
+pub(crate) struct Sweep {
+    /// As in the ids that this cluster makes.
+    pub(crate) origin: U16,
+    /// The edge's time, in Unix nanoseconds.
+    pub(crate) now: U64,
+    /// What retention or a deletion had removed by this op has been swept.
+    pub(crate) since: U64,
+    /// The most bytes of garbage.
+    pub(crate) space: U32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AttachmentQuery<'a> {
+    /// The head has `older` if an attachment is served. If only another region can have its row, the answer has the
+    /// entry `seq` instead.
+    Find { tenant: TenantId, room: &'a str, id: &'a AttachmentId, seq: u64 },
+    /// Three items: the next cursor, each tenant's stored bytes, and [`Garbage`]. The first and the last cursor are empty.
+    /// The head has `older` if an upload is due by the edge's time, but not yet by the shard's.
+    Sweep { sweep: &'a Sweep, cursor: &'a [u8] },
+}
+
+const FIND: u8 = 31;
+const SWEEP: u8 = 32;
+
+impl<'a> AttachmentQuery<'a> {
+    #[cold]
+    pub(crate) fn encode(&self, out: &mut impl Put) -> Result<(), Full> {
+        match *self {
+            Self::Find { tenant, room, id, seq } => {
+                out.put_u8(FIND)?;
+                out.put(id.as_bytes())?;
+                out.put_u32(tenant.0)?;
+                out.put_short(room.as_bytes())?;
+                out.put_u64(seq)
+            }
+            Self::Sweep { sweep, cursor } => {
+                out.put_u8(SWEEP)?;
+                out.put(sweep.as_bytes())?;
+                out.put(cursor)
+            }
+        }
+    }
+
+    pub(crate) fn decode(query: &'a [u8]) -> Result<Self, Malformed> {
+        match query.split_first() {
+            Some((&FIND, rest)) => {
+                let (id, rest) = AttachmentId::ref_from_prefix(rest).map_err(|_| Malformed)?;
+                let mut fields = Reader::new(rest);
+                let (tenant, room, seq) = (TenantId(fields.u32()?), fields.short_str()?, fields.u64()?);
+                fields.finish().map(|()| Self::Find { tenant, room, id, seq })
+            }
+            Some((&SWEEP, rest)) => {
+                let (sweep, cursor) = Sweep::ref_from_prefix(rest).map_err(|_| Malformed)?;
+                if cursor.len() <= CURSOR_MAX { Ok(Self::Sweep { sweep, cursor }) } else { Err(Malformed) }
+            }
+            _ => Err(Malformed),
+        }
+    }
+}
+
+/// A cursor is the key of a row.
+const CURSOR_MAX: usize = 1 + 4 + 8 + size_of::<AttachmentId>();

@@ -1,0 +1,166 @@
+//! Files in both directions. The host moves their bytes.
+//!
+//! Invariant: a file that cannot be copied crosses as its name, so no user can stop a room with one.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::chat::{Entry, number_in};
+use crate::failure::{Code, Result, unless_refused};
+use crate::links::Context;
+use crate::matrix::Request;
+use crate::matrix::event::Event;
+use crate::text;
+
+/// The largest file that crosses. The host has it in memory.
+pub const MEDIA_MAX: u64 = 100 << 20;
+const FILES_MAX: usize = 10;
+/// How often a Matrix file is asked for. Its own server may be down, or may never answer.
+const FETCHES_MAX: u32 = 3;
+const UNKNOWN_TYPE: &str = "application/octet-stream";
+
+/// The attachments that a body describes.
+pub(crate) fn files_of(entry: &Entry) -> Vec<Value> {
+    let is_file = |it: &&Value| it["id"].is_string() && it["sha256"].is_string();
+    entry.body()["attachments"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter(is_file)
+        .take(FILES_MAX)
+        .cloned()
+        .collect()
+}
+
+/// A type that fits a header.
+fn media_type(given: &Value) -> String {
+    let essence = given.as_str().unwrap_or_default().split(';').next().unwrap_or_default().trim();
+    let is_token = |part: &str| {
+        (1..128).contains(&part.len())
+            && part.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.+".contains(&it))
+    };
+    let is_valid = essence.split_once('/').is_some_and(|it| is_token(it.0) && is_token(it.1));
+    if is_valid { essence.to_ascii_lowercase() } else { UNKNOWN_TYPE.into() }
+}
+
+/// `None` in place of a lasting refusal that leaves the room as it is.
+fn unless_final<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(failure) if !failure.temporary && !failure.is_room_gone() => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// The content for one of a message's files, without its caption.
+pub(crate) async fn to_matrix(cx: &Context, entry: &Entry, file: &Value) -> Result<Value> {
+    let (name, content_type) = (text::file_name(&file["name"]), media_type(&file["type"]));
+    let known = cx.link.copied.borrow().clone().filter(|it| it.0 == *file).map(|it| it.1);
+    let uri = match known {
+        Some(uri) => uri,
+        None => copy_to_matrix(cx, entry.seq, file, (&name, &content_type)).await?,
+    };
+    cx.link.copied.replace(Some((file.clone(), uri.clone())));
+    let kind = content_type.split('/').next().filter(|it| matches!(*it, "image" | "video" | "audio"));
+    let info = json!({"mimetype": content_type, "size": number_in(&file["size"])});
+    Ok(uri.map_or_else(
+        || json!({"msgtype": "m.text", "body": format!("[file: {name}]"), "m.mentions": {}}),
+        |uri| {
+            let kind = format!("m.{}", kind.unwrap_or("file"));
+            json!({"msgtype": kind, "body": name, "filename": name, "url": uri, "info": info, "m.mentions": {}})
+        },
+    ))
+}
+
+async fn copy_to_matrix(
+    cx: &Context,
+    seq: u64,
+    file: &Value,
+    (name, content_type): (&str, &str),
+) -> Result<Option<String>> {
+    let (size, query) = (number_in(&file["size"]), json!({"attachment": file["id"], "seq": seq}));
+    let download = unless_final(cx.command::<Value>(None, "download", query).await)?.unwrap_or_default();
+    let Some(url) = download["url"].as_str().filter(|_| size <= MEDIA_MAX) else { return Ok(None) };
+    let sha256 = file["sha256"].as_str().unwrap_or_default().into();
+    let request = Request::CopyToMatrix {
+        url: url.into(),
+        size,
+        sha256,
+        name: name.into(),
+        content_type: content_type.into(),
+    };
+    let uploaded: Value = unless_refused(cx.request(request).await)?.unwrap_or_default();
+    Ok(uploaded["content_uri"].as_str().map(String::from))
+}
+
+/// Puts a text's content under that of a file.
+pub(crate) fn with_caption(mut file: Value, text: &Value) -> Value {
+    let (caption, name) =
+        (text["body"].as_str().unwrap_or_default(), file["body"].as_str().unwrap_or_default());
+    file["body"] = match file["filename"].as_str() {
+        Some(name) if caption.is_empty() => name.into(),
+        Some(_) => caption.into(),
+        None => format!("{name} {caption}").trim_end().into(),
+    };
+    file
+}
+
+/// The file of one of the bridge's events, which an edit must repeat.
+pub(crate) fn file_in(event: &Event) -> Option<Value> {
+    let content = Some(event.content()).filter(|it| it["url"].is_string())?;
+    let parts = ["msgtype", "filename", "url", "info", "m.mentions"];
+    Some(parts.into_iter().map(|name| (String::from(name), content[name].clone())).collect())
+}
+
+/// Uploads the file of an event as its sender, and returns what the message's body says of it.
+pub(crate) async fn from_matrix(cx: &Context, event: &Event) -> Result<Option<Value>> {
+    let content = event.content();
+    let uri = content["url"].as_str().filter(|_| text::is_file(content));
+    let fits = number_in(&content["info"]["size"]) <= MEDIA_MAX;
+    let Some(uri) = uri.filter(|_| fits && cx.login.borrow().as_ref().is_some_and(|it| it.0.has_attachments))
+    else {
+        return Ok(None);
+    };
+    let failures = cx.link.failed_fetches.take();
+    match copy_from_matrix(cx, event, uri).await {
+        Err(failure) if failure.is(Code::HomeserverUnavailable) && failures + 1 >= FETCHES_MAX => Ok(None),
+        Err(failure) if !failure.is_refusal() => {
+            cx.link.failed_fetches.set(failures + u32::from(failure.is(Code::HomeserverUnavailable)));
+            Err(failure)
+        }
+        copied => Ok(copied.unwrap_or_default()),
+    }
+}
+
+async fn copy_from_matrix(cx: &Context, event: &Event, uri: &str) -> Result<Option<Value>> {
+    #[derive(Deserialize)]
+    struct Measure {
+        size: u64,
+        sha256: String,
+    }
+    #[derive(Deserialize)]
+    struct Header {
+        name: String,
+        value: String,
+    }
+    #[derive(Deserialize)]
+    struct Upload {
+        attachment: String,
+        url: String,
+        headers: Vec<Header>,
+    }
+
+    let (content, uri) = (event.content(), String::from(uri));
+    let Measure { size, sha256 } = cx.request(Request::Measure { uri: uri.clone() }).await?;
+    let content_type = media_type(&content["info"]["mimetype"]);
+    let asked = json!({"size": size, "sha256": sha256, "content_type": content_type});
+    let upload = unless_final(cx.command(Some(&event.sender), "upload", asked).await)?;
+    let Some(Upload { attachment, url, headers }) = upload else { return Ok(None) };
+    let headers = headers.into_iter().map(|it| (it.name, it.value)).collect();
+    cx.execute(Request::CopyToStore { uri, url, headers }).await?;
+    let name = text::file_name(content.get("filename").unwrap_or(&content["body"]));
+    Ok(Some(json!({"id": attachment, "name": name, "type": content_type, "size": size, "sha256": sha256})))
+}

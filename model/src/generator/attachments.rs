@@ -1,0 +1,63 @@
+//! The members of `upload` and `download`, and the attachments of messages.
+
+use serde_json::{Value, json};
+
+use super::{Context, Generator};
+use crate::call::Call;
+use crate::state::Room;
+
+const TYPES: [&str; 4] = ["image/png", "image/svg+xml", "IMAGE/JPEG; q=1", "text/html"];
+
+impl Generator {
+    pub(super) fn of_attachments(
+        &mut self,
+        context: Context<'_>,
+        room: &Room,
+        call: &Call,
+        name: &str,
+    ) -> Option<Value> {
+        let most = context.setup.attachments.map_or(1, |it| it.size);
+        match (call.method, name) {
+            ("upload", "size") => {
+                Some(json!(if self.percent(4) { most + 1 } else { most / 4 * self.below(5) }))
+            }
+            ("upload", "sha256") => Some(format!("{:064x}", self.below(u64::MAX)).into()),
+            ("upload", "content_type") => {
+                let allowed = if self.percent(85) { &TYPES[..3] } else { &TYPES[..] };
+                self.percent(97).then(|| self.pick(allowed).into())
+            }
+            ("download", "attachment") => {
+                let named =
+                    self.pick_any(room.uploads.iter().filter(|it| it.1.seq > 0)).filter(|_| self.percent(75));
+                Some(named.map_or_else(|| self.any_upload(context), |it| it.0.clone()).into())
+            }
+            ("download", "seq") => self.percent(40).then(|| self.seq(room).into()),
+            ("download", "name") => self.percent(50).then(|| "\"🐯\".png".into()),
+            ("publish", "attachments") => {
+                let unused = room.uploads.iter().filter(|it| it.1.seq == 0 && it.1.owner == call.user());
+                let mut ids: Vec<String> =
+                    unused.take(9).map(|it| it.0.clone()).filter(|_| self.percent(80)).collect();
+                if self.percent(if context.setup.attachments.is_some() { 8 } else { 1 }) {
+                    ids.push(self.any_upload(context));
+                }
+                (!ids.is_empty()).then(|| ids.into())
+            }
+            _ => self.of_global_rooms(context, room, call, name),
+        }
+    }
+
+    /// It may be used, or be of another user or room.
+    fn any_upload(&mut self, context: Context<'_>) -> String {
+        let ids = context.state().rooms.values().flat_map(|room| room.uploads.keys());
+        self.pick_any(ids).cloned().unwrap_or_else(|| "0".repeat(48))
+    }
+}
+
+/// Describes a message's attachments in its body, as the SDKs do.
+pub(super) fn describe(room: Option<&Room>, call: &mut Call) {
+    let size = |id: &str| room.and_then(|room| room.uploads.get(id)).map(|it| it.size);
+    let files: Vec<Value> = call.names("attachments").map(|id| json!({"id": id, "size": size(id)})).collect();
+    if !files.is_empty() {
+        call.members["body"]["attachments"] = files.into();
+    }
+}
