@@ -10,6 +10,7 @@ use rustls::ServerConfig;
 use tigerchat_core::edge::EdgeLimits;
 use tigerchat_runtime::crypto::jwt::Keyring;
 use tigerchat_runtime::net::endpoint::is_loopback;
+use tigerchat_runtime::net::search::Search;
 use tigerchat_runtime::net::sockets::REFUSED;
 
 use super::http::origin::Origins;
@@ -52,6 +53,7 @@ pub struct Settings {
     pub serves_metrics: bool,
     /// The edge's keys. Weak, so that an old connection keeps no removed URL being fetched.
     pub keyring: Weak<Keyring>,
+    pub search: Option<Search>,
     /// The routes under `/dev/`.
     pub extra_routes: Option<axum::Router>,
     /// Replaces the port of HTTP/3 in `Alt-Svc`.
@@ -89,6 +91,7 @@ impl Settings {
             page: None,
             serves_metrics: true,
             keyring: Weak::new(),
+            search: None,
             extra_routes: None,
             http3_port: None,
             quic_key: None,

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tigerchat_core::edge::{
-    Edge, EdgeLimits, PRESENCE_COUNTS_ABOVE, Rate, RateLimits, Regions, SIGNALS_PER_SECOND,
+    Attachments, Edge, EdgeLimits, PRESENCE_COUNTS_ABOVE, Rate, RateLimits, Regions, SIGNALS_PER_SECOND,
 };
 use tigerchat_core::store::superblock::ShardConfig;
 use tigerchat_core::types::TenantId;
 use tigerchat_core::wire::rooms::Quotas;
 use tigerchat_gateway::settings::Settings;
 use tigerchat_runtime::crypto::jwt::Keyring;
+use tigerchat_runtime::net::objects::Objects;
 use tigerchat_runtime::net::sockets::{self, TooFewFiles};
 use tigerchat_runtime::net::webhooks;
 
@@ -42,6 +43,8 @@ pub struct EdgeOptions {
     pub(crate) fair_shares: Vec<(TenantId, Quotas)>,
     pub webhooks: Vec<webhooks::Target>,
     pub regions: Option<Regions>,
+    /// The settings, and their store.
+    pub attachments: Option<(Attachments, Arc<dyn Objects>)>,
 }
 
 impl EdgeOptions {
@@ -81,6 +84,7 @@ impl EdgeOptions {
             fair_shares: Vec::new(),
             webhooks: Vec::new(),
             regions: None,
+            attachments: None,
             gateway: Settings::new(&limits, capacity),
         })
     }
@@ -110,5 +114,6 @@ impl EdgeOptions {
         edge.restrict_immutable(self.restricts_immutable);
         edge.reserve_profiles(&self.reserved_profiles);
         edge.set_regions(self.regions.clone());
+        edge.set_attachments(self.attachments.as_ref().map(|(settings, _)| settings.clone()));
     }
 }

@@ -1,6 +1,8 @@
-//! What a node watches of the edge's outside services: the keys of tenants and identity providers, and Redis.
+//! What a node watches of the edge's outside services: the keys of tenants and identity providers, Redis, and the store
+//! of attachments.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tigerchat_core::directory::health::Fact;
@@ -10,6 +12,7 @@ use tigerchat_core::types::TenantId;
 use tigerchat_node::edge_options::EdgeOptions;
 use tigerchat_node::metrics::Snapshot;
 use tigerchat_runtime::crypto::jwt::{self, KeySetStatus, Keyring, jwks};
+use tigerchat_runtime::net::objects::removals::Status;
 use tigerchat_runtime::net::redis::RedisBus;
 
 use crate::outside::read_clocks;
@@ -28,6 +31,7 @@ pub(crate) struct Services {
     wait_for_keys: Duration,
     has_waited: bool,
     pub(crate) redis: Option<Arc<RedisBus>>,
+    pub(crate) store: Option<Arc<Status>>,
 }
 
 impl Services {
@@ -78,7 +82,11 @@ impl Services {
             text: format!("an edge cannot use Redis: {cause}"),
             remedy: "check the server and [redis]".into(),
         });
-        of_keys.take(FACTS_MAX).chain(of_redis).collect()
+        let of_store = self.store.as_ref().and_then(|store| store.failure()).map(|cause| Fact::Advice {
+            text: format!("an edge cannot use the store of attachments: {cause}"),
+            remedy: "check the store and [attachments]".into(),
+        });
+        of_keys.take(FACTS_MAX).chain(of_redis).chain(of_store).collect()
     }
 
     pub(crate) fn collect(&self, out: &mut Snapshot) {
@@ -90,6 +98,22 @@ impl Services {
             let labels: [(_, &dyn std::fmt::Display); 2] = [("tenant", &it.tenant), ("key", &it.name)];
             out.add("jwks_keys", "Usable keys from an identity provider.", &labels, it.keys as u64);
             out.add("jwks_failing", "1 if the last fetch of them failed.", &labels, it.failure.is_some());
+        }
+        if let Some(store) = &self.store {
+            let [removed, failed] = [&store.removed, &store.failed].map(|it| it.load(Ordering::Relaxed));
+            out.add(
+                "attachment_store_failing",
+                "1 if the last request to the store failed.",
+                &[],
+                store.failure().is_some(),
+            );
+            out.add(
+                "attachment_removals_total",
+                "Objects that this edge removed from the store.",
+                &[],
+                removed,
+            );
+            out.add("attachment_removals_failed_total", "Removals that must be repeated.", &[], failed);
         }
         if let Some(redis) = &self.redis {
             out.add("redis_up", "1 if the edge publishes and subscribes through Redis.", &[], redis.is_up());

@@ -5,6 +5,7 @@
 //! the copy is done, the command retries and copies what changed. Format: `docs/reference/backup-format.md`.
 
 pub(crate) mod restore;
+pub(crate) mod store;
 pub(crate) mod upload;
 
 use std::collections::BTreeSet;

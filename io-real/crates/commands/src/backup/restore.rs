@@ -15,10 +15,12 @@ use tigerchat_runtime::input::parse;
 use crate::cli::Restore;
 
 pub(crate) fn run(args: &Restore) -> Result<(), Failure> {
-    let (is_of_cluster, trust) = (has_many_shards(&args.from), Trust::new(&args.keys, args.key.clone()));
+    let local = super::store::fetch(&args.from)?;
+    let from = &local.path;
+    let (is_of_cluster, trust) = (has_many_shards(from), Trust::new(&args.keys, args.key.clone()));
     let Some(path) = &args.config else {
         if is_of_cluster {
-            return Err(invalid(&args.from, Invalid::NeedsConfig).into());
+            return Err(invalid(from, Invalid::NeedsConfig).into());
         }
         let given = args.cluster.as_deref().zip(args.replica).zip(args.out.clone());
         let ((cluster, replica), out) = given.expect("required without --config");
@@ -26,7 +28,7 @@ pub(crate) fn run(args: &Restore) -> Result<(), Failure> {
             "new" => ClusterId(u128::from_le_bytes(entropy())),
             text => parse::parse_cluster(text)?,
         };
-        let backup = Backup::open(&args.from, &trust, None)?;
+        let backup = Backup::open(from, &trust, None)?;
         let key = data_file::key_for(&backup.superblock().config, args.key.as_deref(), args.unsealed)?;
         let draft = backup.draft(Some((cluster, ReplicaId(replica))), key.as_ref(), out)?;
         if let Some(others) = backup.other_shards(draft.has_ranges) {
@@ -42,7 +44,7 @@ pub(crate) fn run(args: &Restore) -> Result<(), Failure> {
         return Err(config.node.origin.error(ErrorCode::ConfigConflict, cause).into());
     }
     if is_of_cluster {
-        return cluster::restore(&Archive::open(&args.from, trust)?, &[config], args.partial);
+        return cluster::restore(&Archive::open(from, trust)?, &[config], args.partial);
     }
-    Backup::open(&args.from, &trust, None)?.restore_sole_shard(&config, args.partial)
+    Backup::open(from, &trust, None)?.restore_sole_shard(&config, args.partial)
 }

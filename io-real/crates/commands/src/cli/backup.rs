@@ -34,7 +34,8 @@ pub(crate) struct Backup {
 
 #[derive(Debug, Args)]
 pub(crate) struct Restore {
-    /// The folder that `tigerchat backup` or `tigerctl backup` created.
+    /// The folder that `tigerchat backup` or `tigerctl backup` created, or `s3://BUCKET/PREFIX` for the newest backup
+    /// there.
     #[arg(long)]
     pub from: PathBuf,
     /// The configuration of a node of the new cluster. Replaces --cluster, --replica, --out and --key.

@@ -240,12 +240,16 @@ pub(crate) struct ReplaceNode {
 pub(crate) struct Backup {
     /// The node that backs up the shards that it hosts [default: each shard's leader].
     pub node: Option<String>,
-    /// Fetch the backup into this new or empty folder, verify it, and sign it with the operator's key.
+    /// Fetch the backup into this new or empty folder, verify it, and sign it with the operator's key. With
+    /// `s3://BUCKET/PREFIX`, it is sent on to the object store that AWS_ENDPOINT_URL names.
     #[arg(long, value_name = "DIR", conflicts_with = "name")]
     pub to: Option<PathBuf>,
     /// With --to: the key that encrypts the backup [default: `backup.key` beside the configuration, created if missing].
     #[arg(long, value_name = "KEY FILE", requires = "to")]
     pub backup_key: Option<PathBuf>,
+    /// With --to s3://...: afterwards, remove this cluster's backups there that are older than the newest N.
+    #[arg(long, value_name = "N", requires = "to", value_parser = clap::value_parser!(u32).range(1..))]
+    pub keep: Option<u32>,
     /// Back up all shards. This is the default.
     #[arg(long)]
     pub all: bool,

@@ -192,6 +192,9 @@ pub struct Backend {
     /// The folder of the built package `tigerchat-e2ee`, which gives the demo page encrypted rooms.
     #[arg(long, value_name = "FOLDER")]
     pub(crate) encryption: Option<PathBuf>,
+    /// The URL of `tigerchat-search`, on loopback or with https, which then answers `POST /v1/search`.
+    #[arg(long, value_name = "URL", value_parser = private_url)]
+    pub(crate) search: Option<Url>,
 }
 
 fn private_url(text: &str) -> Result<Url, &'static str> {

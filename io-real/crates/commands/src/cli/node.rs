@@ -53,7 +53,8 @@ pub(crate) struct Init {
     /// Add nodes to the cluster in DIR, which must have the operator's folder.
     #[arg(long, conflicts_with_all = ["size", "timeouts", "cluster", "shards", "replicas"])]
     pub add: bool,
-    /// Fill the nodes' folders with the data of this backup. It decides the sizes and the shards.
+    /// Fill the nodes' folders with the data of this backup, a folder or `s3://BUCKET/PREFIX`. It decides
+    /// the sizes and the shards.
     #[arg(long, value_name = "BACKUP", conflicts_with_all = ["add", "size", "shards"])]
     pub restore: Option<PathBuf>,
     /// With --restore: the operator's folder of the old cluster. Its keys open the backup, and its tenants and token keys

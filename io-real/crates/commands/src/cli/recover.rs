@@ -11,7 +11,7 @@ pub(crate) struct Recover {
     /// Recover only this shard. 0 is the directory [default: every shard without a quorum].
     #[arg(long, value_name = "N")]
     pub shard: Vec<u32>,
-    /// A backup of this cluster, for the shards of which it has more than any survivor.
+    /// A backup of this cluster, for the shards of which it has more than any survivor: a folder, or `s3://BUCKET/PREFIX`.
     #[arg(long, value_name = "DIR")]
     pub from: Option<PathBuf>,
     #[command(flatten)]

@@ -19,7 +19,7 @@ mod shards;
 mod split;
 mod status;
 mod tenants;
-mod terminal;
+pub(crate) mod terminal;
 pub(crate) mod trust;
 
 use std::path::Path;

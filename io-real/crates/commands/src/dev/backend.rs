@@ -1,4 +1,4 @@
-//! The key for signed tokens, the webhook and the regions of a development cluster.
+//! The key for signed tokens, the webhook, the search service and the regions of a development cluster.
 
 use std::sync::Arc;
 
@@ -11,6 +11,8 @@ use tigerchat_node::edge_options::EdgeOptions;
 use tigerchat_runtime::crypto::jwt::{Keyring, key_file};
 use tigerchat_runtime::crypto::signing::Signer;
 use tigerchat_runtime::error::Failure;
+use tigerchat_runtime::net::outbound::Route;
+use tigerchat_runtime::net::search::Search;
 
 use crate::cli;
 
@@ -28,6 +30,7 @@ pub(super) fn configure(options: &mut EdgeOptions, flags: &cli::Backend) -> Resu
     if let Some(url) = &flags.webhook {
         options.webhooks.push(webhooks::for_development(url.clone(), &flags.webhook_secret)?);
     }
+    options.gateway.search = flags.search.clone().map(|url| Search::new(&Route::new(url, None)));
     if let Some(own) = &flags.global_region {
         let invalid =
             |error| Origin::Flag.error(ErrorCode::ConfigValueInvalid, format!("global rooms: {error}"));

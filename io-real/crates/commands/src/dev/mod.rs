@@ -1,6 +1,7 @@
 //! `tigerchat dev`: a cluster in one process. Three replicas and an edge each run their own event loop, and talk
 //! over real loopback sockets.
 
+mod attachments;
 mod backend;
 mod controls;
 mod encryption;
@@ -150,7 +151,7 @@ impl Dev {
         let (replicas, lines) = Replicas::start_all(folder, cluster, mode, shards)?;
         let (replicas, (ready, is_ready)) = (Arc::new(replicas), mpsc::channel());
         let listeners = Listeners { line: Some(line_listener), ..Listeners::new(ws_listener) };
-        let (edge, edge_thread) = Self::start_edge(cluster, &replicas, listeners, flags, ready)?;
+        let (edge, edge_thread) = Self::start_edge((cluster, folder), &replicas, listeners, flags, ready)?;
         let timeout = READY + READY_PER_SHARD * replicas.shards.unwrap_or(0);
         is_ready.recv_timeout(timeout).map_err(|_| DevError::NotReady(timeout))?;
         Ok(Self { ws, line, lines, replicas, edge, edge_thread })
@@ -158,7 +159,7 @@ impl Dev {
 
     /// `ready` gets a message when the edge is ready.
     fn start_edge(
-        cluster: ClusterId,
+        (cluster, folder): (ClusterId, &Path),
         replicas: &Arc<Replicas>,
         listeners: Listeners,
         (clients, backend): (&cli::Clients, &cli::Backend),
@@ -173,7 +174,8 @@ impl Dev {
         (options.gateway.page, options.gateway.checks_host) = (Some(PAGE), true);
         let report = SharedReport::default();
         let monitoring = monitoring::routes(Arc::clone(replicas), Arc::clone(&report));
-        let routes = controls::routes(Arc::clone(replicas)).merge(monitoring);
+        let files = attachments::configure(&mut options, folder, listeners.http.local_addr()?);
+        let routes = controls::routes(Arc::clone(replicas)).merge(monitoring).merge(files);
         options.gateway.extra_routes = Some(encryption::add_routes(routes, backend.encryption.as_deref())?);
         let id = startup::random_edge_id();
         let plan = EdgePlan {

@@ -15,10 +15,12 @@ use tigerchat_runtime::error::Failure;
 use super::template::Shared;
 use super::tenants::Tenants;
 use super::{InitError, OPERATOR};
+use crate::backup::store;
 use crate::cli;
 
 pub(crate) struct Source {
     archive: Archive,
+    _local: store::Local,
     operator: Option<Config>,
     /// The arguments, with the size and the number of shards of the backup.
     pub args: cli::Init,
@@ -26,7 +28,8 @@ pub(crate) struct Source {
 
 impl Source {
     pub(crate) fn open(args: &cli::Init) -> Result<Option<Self>, Failure> {
-        let Some(folder) = &args.restore else { return Ok(None) };
+        let Some(local) = args.restore.as_deref().map(store::fetch).transpose()? else { return Ok(None) };
+        let folder = &local.path;
         let operator = args.old_operator.as_deref().map(load).transpose()?;
         let archive = match &operator {
             Some(config) => {
@@ -38,7 +41,7 @@ impl Source {
         };
         let size = if is_dev(&archive.first()?.superblock().config) { Size::Dev } else { Size::Standard };
         let shards = archive.directory().map(|log| log.directory().data_shards().count() as u32);
-        Ok(Some(Self { archive, operator, args: cli::Init { size, shards, ..args.clone() } }))
+        Ok(Some(Self { archive, _local: local, operator, args: cli::Init { size, shards, ..args.clone() } }))
     }
 
     /// Takes over the old operator's tenants and sizes.

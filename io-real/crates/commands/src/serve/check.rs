@@ -70,6 +70,9 @@ pub(crate) fn run(args: &cli::Serve) -> Result<(), Failure> {
     if let Some(redis) = redis {
         println!("  Redis      {}", redis.address);
     }
+    for (name, key) in [("files", "attachments.location"), ("search", "search.url")] {
+        config.values.get(key).into_iter().for_each(|value| println!("  {name:<10} {value}"));
+    }
     if let Some((file, replica)) = file.zip(config.node.replica) {
         let state = match file.superblock {
             Some(_) => "exists",

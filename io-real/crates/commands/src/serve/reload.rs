@@ -60,6 +60,7 @@ impl Loaded {
             edge.keyring = Arc::new(config.keyring(keyring)?);
             edge.gateway.keyring = Arc::downgrade(&edge.keyring);
             edge.webhooks = config.webhooks()?;
+            config.add_store_and_search(edge)?;
             edge.gateway.quic_key = credentials.as_ref().map(|it| it.signer.derive("QUIC"));
         }
         Ok(Self { config, credentials, tokens, edge, certificate: None })

@@ -32,11 +32,14 @@ impl ApiError {
 
     /// The error in a frame of the edge.
     pub(super) fn of_frame(frame: &[u8]) -> Self {
-        let mut frame: Value = serde_json::from_slice(frame).unwrap_or_default();
-        let details = frame["error"].take();
-        let code = details["code"].as_u64().and_then(|code| ErrorCode::from_code(code.try_into().ok()?));
         // The edge has closed the connection without a complete reply.
-        code.map_or_else(|| ErrorCode::OutcomeUnknown.into(), |code| Self { code, details })
+        Self::in_json(frame).unwrap_or_else(|| ErrorCode::OutcomeUnknown.into())
+    }
+
+    /// The member `error` of a JSON object.
+    pub(super) fn in_json(json: &[u8]) -> Option<Self> {
+        let details = serde_json::from_slice::<Value>(json).ok()?.get_mut("error")?.take();
+        Some(Self { code: ErrorCode::from_code(details["code"].as_u64()?.try_into().ok()?)?, details })
     }
 
     pub(super) fn retry_after_ms(&self) -> Option<u64> {
@@ -64,7 +67,9 @@ impl ApiError {
             | E::Blocked
             | E::RoomImmutable
             | E::HostRefused => (403, Code::PermissionDenied),
-            E::RoomUnknown | E::ParentUnknown | E::DeviceUnknown => (404, Code::NotFound),
+            E::RoomUnknown | E::ParentUnknown | E::DeviceUnknown | E::AttachmentUnknown => {
+                (404, Code::NotFound)
+            }
             E::RouteUnknown => (404, Code::Unimplemented),
             E::PositionAhead => (404, Code::OutOfRange),
             E::MethodNotAllowed => (405, Code::Unimplemented),
@@ -85,7 +90,10 @@ impl ApiError {
             | E::ClusterReplaced => (409, Code::FailedPrecondition),
             E::PositionGone | E::CursorExpired => (410, Code::OutOfRange),
             E::RoomDeleted => (410, Code::NotFound),
-            E::FrameTooLarge | E::BodyTooLarge | E::SignalTooLarge => (413, Code::ResourceExhausted),
+            E::FrameTooLarge | E::BodyTooLarge | E::SignalTooLarge | E::AttachmentTooLarge => {
+                (413, Code::ResourceExhausted)
+            }
+            E::AttachmentTypeRefused => (415, Code::InvalidArgument),
             E::RateLimited | E::SlowMode | E::TooManyInFlight => (429, Code::ResourceExhausted),
             E::Internal => (500, Code::Internal),
             E::Unsupported => (501, Code::Unimplemented),

@@ -62,6 +62,7 @@ pub(super) fn router(shared: &Arc<Shared>) -> Router {
         .route("/v1/rpc", only("POST", post(rpc)))
         .route("/v1/rooms/{room}/history", only("GET, HEAD", get(room_history)))
         .merge(rest::router())
+        .route("/dev/files/{*rest}", any(extra))
         .route_layer(cors)
         .merge(grpc::router(shared))
         .route("/dev/{*rest}", any(extra))

@@ -8,8 +8,9 @@ use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::ReplicaId;
 use tigerchat_gateway::http::origin::Origins;
 use tigerchat_gateway::settings::Settings;
+use tigerchat_runtime::net::objects::removals;
 use tigerchat_runtime::net::sockets::{RESERVED_FOR_NODE, RESERVED_PER_LOOP, TooFewFiles};
-use tigerchat_runtime::net::webhooks;
+use tigerchat_runtime::net::{search, webhooks};
 
 use super::settings::{items, parse_network};
 use super::{Config, ConfigError, tenants};
@@ -25,12 +26,15 @@ pub(super) fn edge_loops(cores: usize) -> usize {
 }
 
 impl Config {
-    /// Everything but what comes from files: [`Self::certificate_files`], [`Self::keyring`] and [`Self::webhooks`].
+    /// Everything but what comes from files: [`Self::certificate_files`], [`Self::keyring`], [`Self::webhooks`] and
+    /// [`Self::add_store_and_search`].
     pub fn edge_options(&self) -> Result<EdgeOptions, TooFewFiles> {
         let values = &self.values;
         let loops = values.optional("edge.loops").unwrap_or_else(|| edge_loops(cores()));
-        let outbound =
-            webhooks::CONNECTIONS_MAX * self.tenants.iter().map(|it| it.webhooks.len()).sum::<usize>();
+        let outbound = webhooks::CONNECTIONS_MAX
+            * self.tenants.iter().map(|it| it.webhooks.len()).sum::<usize>()
+            + removals::THREADS * usize::from(values.is_given("attachments.location"))
+            + search::REQUESTS_MAX * usize::from(values.is_given("search.url"));
         let reserved = RESERVED_FOR_NODE
             + RESERVED_PER_LOOP * if loops > 1 { loops as u64 } else { 0 }
             + outbound as u64
@@ -91,6 +95,7 @@ impl Config {
             }),
             webhooks: base.webhooks,
             regions: self.regions.clone(),
+            attachments: base.attachments,
             gateway,
         })
     }
@@ -155,7 +160,7 @@ impl Config {
         }
     }
 
-    fn duration(&self, key: &str) -> Duration {
+    pub(super) fn duration(&self, key: &str) -> Duration {
         self.values.parsed::<humantime::Duration>(key).into()
     }
 

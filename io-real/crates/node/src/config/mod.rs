@@ -7,6 +7,7 @@
 //! directory of a cluster with many shards, and `roster` and `tenant_keys` join the file with it. `tenant_names` checks the
 //! file's tenants against the cluster.
 
+mod attachments;
 mod begun;
 pub mod directory;
 mod edge;
@@ -151,6 +152,7 @@ impl Config {
         config.check_edge()?;
         config.regions = config.read_regions()?;
         config.check_redis()?;
+        config.check_attachments()?;
         config.check_sizes()?;
         config.check_addresses()?;
         Ok(config)

@@ -9,6 +9,7 @@ use ipnet::IpNet;
 use tigerchat_gateway::http::origin::Pattern;
 use tigerchat_runtime::input::parse::parse_cluster;
 use tigerchat_runtime::net::endpoint::Endpoint;
+use tigerchat_runtime::net::objects::{self, Bucket, Location};
 
 use self::Unset::{Derived, Required, Value};
 use super::timeouts::TIMEOUTS;
@@ -52,6 +53,8 @@ pub enum Kind {
     PathPrefix,
     Region,
     Regions,
+    Url,
+    Location,
 }
 
 /// The most shards that a cluster starts with.
@@ -163,6 +166,19 @@ const GENERAL: &[Setting] = &[
     setting("redis.password_file", Kind::Path, Derived("no password"), "A file with the password, readable by its owner only."),
     setting("redis.prefix", Kind::Word, Value("tigerchat"), "The start of all channel and key names."),
     setting("redis.events", BOOLEAN, Value("false"), "Also publish the committed events of all rooms, private ones included."),
+    setting("attachments.location", Kind::Location, Derived("off"), "Where [attachments](../operating/attachments.md) are stored. It must be the same on every edge."),
+    setting("attachments.endpoint", Kind::Url, Derived("none"), "The store's URL. Put `{bucket}` into its host if the store wants the bucket there, and not in the path."),
+    setting("attachments.public_endpoint", Kind::Url, Derived("`endpoint`"), "The same, as clients reach it."),
+    setting("attachments.region", Kind::Word, Value(Bucket::REGION), "The store's region."),
+    setting("attachments.credentials_file", Kind::Path, Derived("`AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`"), "A file with `aws_access_key_id` and `aws_secret_access_key`, readable by its owner only."),
+    setting("attachments.ca_file", Kind::Path, Derived("the system's authorities"), "PEM certificates to trust for the store."),
+    setting("attachments.allow_http", BOOLEAN, Value("false"), "Allows an http URL that is not on loopback, so that the network can read files."),
+    setting("attachments.url_lifetime", Kind::Duration(Duration::from_secs(1), Duration::from_secs(3_600)), Value("5m"), "The time in which a client must begin to use a signed URL."),
+    setting("attachments.keep_unused", Kind::Duration(Duration::from_secs(2), Duration::from_secs(30 * 86_400)), Value("1d"), "How long an upload waits for a message to name it. It must outlast the slowest transfer, and twice `url_lifetime`."),
+    setting("attachments.sweep_every", Kind::Duration(Duration::from_millis(100), Duration::from_secs(3_600)), Value("30s"), "How often the edge looks for objects to remove."),
+    setting("search.url", Kind::Url, Derived("off"), "The [search service](../operating/search.md), to which the edge passes `POST /v1/search`."),
+    setting("search.ca_file", Kind::Path, Derived("the system's authorities"), "PEM certificates to trust for it."),
+    setting("search.allow_http", BOOLEAN, Value("false"), "Allows an http URL that is not on loopback, so that the network can read tokens and messages."),
     setting("log.level", Kind::Choice(LOG_LEVELS), Value("info"), "The least severe level that is logged."),
     setting("log.format", Kind::Choice(&["text", "json"]), Value("text"), "Lines of text, or one JSON object per line."),
     setting("timeouts.preset", Kind::Choice(&["lan", "wan"]), Value("lan"), "The defaults of all [timeouts](timeouts.md). `wan` is for round trips of up to 150 ms."),
@@ -193,7 +209,7 @@ impl Setting {
 
     /// Whether SIGHUP applies a change.
     pub(crate) fn reloads(&self) -> bool {
-        let is_of_edge = ["edge.", "tls.", "http.", "limits.", "global_rooms."]
+        let is_of_edge = ["edge.", "tls.", "http.", "limits.", "global_rooms.", "attachments.", "search."]
             .iter()
             .any(|section| self.key.starts_with(section));
         (is_of_edge && !matches!(self.key, "edge.loops" | "http.http3"))
@@ -211,6 +227,8 @@ impl Kind {
             }
             Self::Path => !text.is_empty() && !text.chars().any(char::is_control),
             Self::Endpoint => text.parse::<Endpoint>().is_ok(),
+            Self::Url => text.parse::<objects::Endpoint>().is_ok(),
+            Self::Location => text.parse::<Location>().is_ok(),
             Self::ClusterId => parse_cluster(text).is_ok(),
             Self::Word => {
                 (1..=255).contains(&text.len())
@@ -263,6 +281,8 @@ impl fmt::Display for Kind {
             Self::Duration(least, most) => write!(f, "{} to {}", show_duration(*least), show_duration(*most)),
             Self::Path => f.write_str("a path"),
             Self::Endpoint => f.write_str("HOST:PORT"),
+            Self::Url => f.write_str(objects::Endpoint::FORM),
+            Self::Location => f.write_str(Location::FORM),
             Self::ClusterId => f.write_str("32 hexadecimal digits"),
             Self::Word => f.write_str("1 to 255 bytes without spaces"),
             Self::NodeName => f.write_str("1 to 63 of a-z, 0-9, - and _"),

@@ -42,6 +42,17 @@ pub fn collect_edge(out: &mut Snapshot, edge: &Edge) {
         out.add("edge_tenant_connections_limit", "The most that it may have now.", &labels, share.limit);
     }
 
+    for (tenant, bytes, limits) in edge.attachment_bytes() {
+        let labels: [Label<'_>; 1] = [("tenant", &tenant.0)];
+        out.add(
+            "attachment_bytes",
+            "The size of a tenant's attachments, as of the last sweep.",
+            &labels,
+            bytes,
+        );
+        out.add("attachment_limit_bytes", "The most that it may have.", &labels, limits.tenant_bytes);
+    }
+
     let (shard, (view, primary)): (Label<'_>, _) = (("shard", &edge.config().shard.0), edge.leader());
     let help = "Time from the first command of a request to the shard's reply.";
     out.add("edge_request_duration_seconds", help, &[shard], edge.request_latency());

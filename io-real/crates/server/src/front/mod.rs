@@ -22,6 +22,7 @@ use tigerchat_gateway::turn::{ClientEvent, Turn};
 use tigerchat_gateway::{Gateway, Listeners};
 use tigerchat_node::admin::{EdgeProbes, SharedReport};
 use tigerchat_node::edge_options::EdgeOptions;
+use tigerchat_runtime::net::objects::removals::Removals;
 use tigerchat_runtime::net::webhooks::Senders;
 
 use crate::mailbox::Item;
@@ -57,6 +58,7 @@ pub(crate) struct Front {
     started: Instant,
     turn: Turn,
     webhooks: Senders,
+    removals: Removals,
     /// The time over which a stopping edge disconnects its clients.
     drain: Duration,
     /// A socket is ready, another thread has woken the loop, or the edge was changed.
@@ -97,6 +99,7 @@ impl Front {
             started,
             turn: Turn::default(),
             webhooks: Senders::new(Arc::clone(waker)),
+            removals: Removals::new(Arc::clone(waker)),
             drain: Duration::ZERO,
             has_input: true,
             has_output: false,
@@ -112,6 +115,7 @@ impl Front {
         options.apply(edge);
         self.services.configure(&options);
         self.webhooks.configure(&options.webhooks, edge);
+        self.services.store = self.removals.configure(options.attachments.map(|(_, store)| store));
         self.io.gateway.reconfigure(options.gateway);
         self.drain = options.drain;
     }
@@ -157,13 +161,14 @@ impl Front {
         [edge, sockets, writes].into_iter().flatten().fold(REPORT_EVERY, Duration::min)
     }
 
-    /// Collects the input of clients and webhooks.
+    /// Collects the input of clients, webhooks and the store.
     fn read(&mut self) {
         let (edge, mut effects) = (edge_of(&mut self.node), Vec::new());
         self.has_input = false;
         self.io.gateway.begin_turn(&mut self.turn);
         self.turn.announce(edge);
         self.webhooks.collect(edge);
+        self.removals.collect(edge);
         self.services.disconnect_withdrawn(edge, self.started, &mut effects);
         self.close(effects);
     }
@@ -178,6 +183,7 @@ impl Front {
         ended.for_each(|(connection, _)| edge.input_ended(*connection));
         self.io.gateway.end_turn(&mut self.turn, |connection| edge.accepts_input(connection));
         self.webhooks.start(edge);
+        self.removals.start(edge);
         self.has_output = true;
         match (std::mem::replace(&mut self.is_refused, edge.is_refused()), self.is_refused) {
             (false, true) => tracing::warn!("{}", ErrorCode::TooManyEdges),

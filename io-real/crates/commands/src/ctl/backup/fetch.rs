@@ -1,4 +1,4 @@
-//! `tigerctl backup --to`: a backup on the operator's machine, under the operator's keys.
+//! `tigerctl backup --to`: a backup on the operator's machine or in an object store, under the operator's keys.
 //!
 //! Invariant: a shard stays in the folder only if it was read back and verified. No master key crosses the network: a node
 //! sends the key of its one stream, which is wrapped here.
@@ -32,6 +32,7 @@ use tigerchat_runtime::net::tls::Credentials;
 
 use super::sources::{Outcome, copy_all};
 use super::{print_json, text};
+use crate::backup::store::Destination;
 use crate::cli::ctl;
 use crate::ctl::fleet::{Fleet, FleetError};
 
@@ -43,7 +44,16 @@ struct Fetch<'a> {
     unwritable: OnceLock<String>,
 }
 
-pub(super) fn run(fleet: &mut Fleet, folder: &Path, args: &ctl::Backup) -> Result<Outcome, Failure> {
+pub(super) fn run(fleet: &mut Fleet, to: &Path, args: &ctl::Backup) -> Result<Outcome, Failure> {
+    let store = Destination::open(to, fleet.config.cluster)?;
+    if store.is_none() && args.keep.is_some() {
+        return Err(FleetError::Refused(
+            ErrorCode::ConfigConflict,
+            "--keep needs --to s3://BUCKET/PREFIX".into(),
+        )
+        .into());
+    }
+    let folder = store.as_ref().map_or(to, |store| store.folder.path());
     let key_file = args.backup_key.clone().unwrap_or_else(|| fleet.config.values.folder().join(KEY_FILE));
     let key = if args.backup_key.is_some() || key_file.exists() {
         MasterKey::read(&key_file)?
@@ -63,14 +73,19 @@ pub(super) fn run(fleet: &mut Fleet, folder: &Path, args: &ctl::Backup) -> Resul
         let shards: Vec<_> = outcome.taken.iter().map(|(shard, done)| (*shard, sums(done))).collect();
         cluster::write(folder, fleet.log(), &shards, &credentials.signer).map_err(cannot("write", folder))?;
     }
-    let (name, signer, id) =
-        (folder.display().to_string(), credentials.signer.public().to_string(), KeyId(&key.id()).to_string());
+    let is_whole = outcome.missing.is_empty();
+    let name =
+        store.as_ref().map_or_else(|| Ok(folder.display().to_string()), |store| store.send(is_whole))?;
+    let pruned =
+        store.as_ref().zip(args.keep).filter(|_| is_whole).map(|(store, keep)| store.prune(keep as usize));
+    let removed =
+        pruned.transpose().inspect_err(|_| eprintln!("{name} is complete, but older backups remain"))?;
+    let (signer, id) = (credentials.signer.public().to_string(), KeyId(&key.id()).to_string());
     if args.json {
         let sums = digest_of(&folder.join(SUMS))?.to_string();
-        print_json(
-            json!({"folder": name, "sums_sha256": sums, "signed_by": signer, "backup_key": id}),
-            &outcome,
-        );
+        let mut done = json!({"folder": name, "sums_sha256": sums, "signed_by": signer, "backup_key": id});
+        removed.into_iter().for_each(|removed| done["removed"] = removed.into());
+        print_json(done, &outcome);
         return Ok(outcome);
     }
     for (shard, done) in &outcome.taken {
@@ -83,6 +98,7 @@ pub(super) fn run(fleet: &mut Fleet, folder: &Path, args: &ctl::Backup) -> Resul
         );
     }
     println!("{name}: verified, and signed by {signer}");
+    removed.iter().flatten().for_each(|name| println!("{name}: removed"));
     println!(
         "a restore needs {} (key {id}): keep a copy of the operator's folder apart from the backups",
         key_file.display()

@@ -21,7 +21,7 @@ use tigerchat_runtime::stdout::printable;
 use self::survey::{Source, title};
 use super::fleet::{Fleet, FleetError, Seen};
 use super::terminal::{self, Progress};
-use crate::backup::upload;
+use crate::backup::{store, upload};
 use crate::cli::recover::Recover;
 
 /// Where a shard's state comes from.
@@ -34,8 +34,11 @@ enum Origin {
 
 pub(crate) fn run(fleet: &mut Fleet, args: &Recover, yes: bool) -> Result<(), Failure> {
     fleet.assume(fleet.config.read_directory());
-    let archive =
-        args.from.as_ref().map(|from| Archive::of_cluster(from, &fleet.config, &args.keys)).transpose()?;
+    let local = args.from.as_deref().map(store::fetch).transpose()?;
+    let archive = local
+        .as_ref()
+        .map(|local| Archive::of_cluster(&local.path, &fleet.config, &args.keys))
+        .transpose()?;
     archive.iter().filter_map(Archive::directory).for_each(|log| fleet.assume(log.clone()));
     let (lost, nodes) = survey::lost_shards(fleet, &args.shard)?;
     let (mut steps, mut hopeless) = (Vec::new(), Vec::new());

@@ -5,6 +5,7 @@
 //! | `table`, `command` | the routes, and the command that a request stands for |
 //! | `paging`, `batch` | `Link` headers, and many messages in one request |
 //! | `events`, `cookie` | server-sent events, and how a browser authenticates for them |
+//! | `search` | requests for the search service |
 //! | `openapi` | the OpenAPI document |
 
 mod batch;
@@ -13,6 +14,7 @@ mod cookie;
 mod events;
 mod openapi;
 mod paging;
+mod search;
 mod table;
 
 use std::collections::BTreeMap;
@@ -38,6 +40,7 @@ const JSON: &str = "application/json";
 pub(super) fn router() -> Router {
     let mut paths = BTreeMap::<&str, MethodRouter>::from([
         (batch::PATH, post(batch::publish)),
+        (search::PATH, post(search::ask)),
         (events::PATH, get(events::follow)),
         (cookie::PATH, put(cookie::set).delete(cookie::clear)),
         ("/v1/openapi.json", get(async || ([(CONTENT_TYPE, JSON)], openapi::DOCUMENT.as_str()))),

@@ -127,6 +127,7 @@ impl Schemas {
                 (message.name(), field.name()),
                 (_, "reactions" | "ops" | "forks" | "mentions" | "regions" | "peers")
                     | ("RoomCreateRequest", "members")
+                    | ("PublishRequest", "attachments")
                     | ("DeviceSetRequest", "key_packages")
                     | ("InboxRoom", "users")
             );

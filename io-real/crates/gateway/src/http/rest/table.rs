@@ -70,6 +70,8 @@ pub(super) static ROUTES: &[Route] = &[
     route(Method::DELETE, "/v1/users/{user}/devices/{device}", "device_remove"),
     route(Method::POST, "/v1/users/{user}/devices/{device}/claims", "key_package_claim"),
     route(Method::POST, "/v1/device-lookups", "devices"),
+    creating("/v1/rooms/{room}/attachments", "upload"),
+    route(Method::GET, "/v1/rooms/{room}/attachments/{attachment}", "download"),
 ];
 
 impl Route {

@@ -15,6 +15,7 @@ use tigerchat_runtime::net::outbound::Url;
 use toml::de::DeTable;
 
 pub(crate) use self::rules::RULE_FIELDS;
+use super::attachments;
 use super::error::{ConfigError, Origin};
 use super::file::{ConfigFile, scalar};
 use super::table::{Field, Table};
@@ -35,6 +36,10 @@ pub(crate) const TENANT_FIELDS: &[Field] = &[
     ("quota_percent", "1 to 100", "Its share of each of the shard's tables. The default is 100 for a sole tenant, and otherwise 50. With `edge.fair_shares`, a given value also limits its stored bytes and connections."),
     ("user_quota_percent", "1 to 100", "The [share](../operating/tenants.md#quotas) of one of its users. The default is 10."),
     ("profiles", "user or server", "Who may change a user's [profile](../clients/people.md#profiles). With `server` it takes a server token. The default is `user`."),
+    ("attachment_size", "a size such as `25MiB`, up to `5GiB`", "The largest [attachment](../operating/attachments.md). The default is `25MiB`."),
+    ("attachment_types", "a list of 1 to 64 media types such as `application/pdf` or `image/*`", "The types that an upload may declare. By default all."),
+    ("attachment_bytes", "a size such as `100GiB`", "The bytes of all its attachments. The default is `100GiB`, and `0` turns uploads off."),
+    ("attachment_user_bytes", "a size such as `5GiB`", "The bytes of one user's attachments on one shard. The default is `5GiB`."),
     ("keys", "tables such as `[tenants.NAME.keys.main]`", "The keys that sign its tokens."),
     ("webhooks", "tables such as `[tenants.NAME.webhooks.push]`", "The receivers of its events."),
 ];
@@ -61,6 +66,7 @@ pub struct Tenant {
     pub(super) quota_percent: Option<u8>,
     pub(super) user_quota_percent: Option<u8>,
     pub(super) reserves_profiles: Option<bool>,
+    pub(super) attachments: attachments::Given,
     pub(super) renamed_from: Option<String>,
     /// Its table as it was written, and the settings that the directory has added to that.
     pub(super) table: toml::Table,
@@ -130,6 +136,7 @@ impl Tenant {
             quota_percent: None,
             user_quota_percent: None,
             reserves_profiles: None,
+            attachments: attachments::Given::default(),
             renamed_from: None,
             table: toml::Table::new(),
             held: String::new(),
@@ -185,6 +192,7 @@ impl Tenant {
         Ok(Self {
             reserves_profiles: table
                 .get("profiles", |text| matches!(text, "user" | "server").then(|| text == "server"))?,
+            attachments: attachments::Given::read(table)?,
             renamed_from: table.parsed("renamed_from")?,
             tokens_file,
             keys,

@@ -1,0 +1,227 @@
+//! Backups in an object store. Each is a prefix with the files of a backup's folder.
+//!
+//! Invariant: a backup has its top checksum file exactly while all its other objects are there and have been read back.
+//! Old backups are removed only after a new one with all shards is complete, and only those of the same cluster.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use tempfile::TempDir;
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::sha256::Sha256;
+use tigerchat_core::types::ClusterId;
+use tigerchat_node::backup::{SUMS, digest_of};
+use tigerchat_runtime::disk;
+use tigerchat_runtime::error::{Failure, cannot};
+use tigerchat_runtime::net::objects::{Bucket, Location, Objects as _, StoreError};
+
+use crate::ctl::fleet::FleetError;
+use crate::ctl::terminal::Progress;
+use crate::dev::temporary_folder;
+
+/// The end of the name of a backup that lacks shards.
+const PARTIAL: &str = "-partial";
+/// The length of the time with which a name begins.
+const TIME: usize = "2026-01-31t23-59-59.999z".len();
+
+/// A backup as a folder on this machine.
+pub(crate) struct Local {
+    pub(crate) path: PathBuf,
+    /// That of a backup from a store.
+    _copy: Option<TempDir>,
+}
+
+/// The place of a new backup.
+pub(crate) struct Destination {
+    bucket: Bucket,
+    /// What the names of this cluster's backups have after their time.
+    mark: String,
+    /// The backup is made and verified here first.
+    pub(crate) folder: TempDir,
+}
+
+/// The objects of each backup, by its name, which sorts by time.
+fn backups(objects: &[(String, u64)]) -> BTreeMap<&str, Vec<(&str, u64)>> {
+    let is_name = |name: &&str| {
+        let is_like =
+            |(byte, model): (u8, u8)| if model == b'0' { byte.is_ascii_digit() } else { byte == model };
+        name.len() > TIME && name.bytes().zip(*b"0000-00-00t00-00-00.000z-").all(is_like) && is_plain(name)
+    };
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    for (object, size) in objects {
+        if let Some((name, file)) = object.split_once('/').filter(|(name, _)| is_name(name)) {
+            all.entry(name).or_default().push((file, *size));
+        }
+    }
+    all
+}
+
+/// Whether a store's name is safe as a relative path, and in a terminal.
+fn is_plain(path: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-".contains(&byte);
+    path.split('/').all(|part| !part.is_empty() && !part.starts_with('.') && part.bytes().all(is_allowed))
+}
+
+fn is_finished(files: &[(&str, u64)]) -> bool {
+    files.iter().any(|(file, _)| *file == SUMS)
+}
+
+/// The names of a cluster's backups that are older than its `keep` newest whole ones.
+fn surplus<'a>(all: &BTreeMap<&'a str, Vec<(&str, u64)>>, mark: &str, keep: usize) -> Vec<&'a str> {
+    let own = all.iter().rev().filter(|(name, _)| name[TIME..].trim_end_matches(PARTIAL) == mark);
+    let mut kept = 0;
+    let older = own.skip_while(|(name, files)| {
+        let is_kept = kept < keep;
+        kept += usize::from(is_finished(files) && !name.ends_with(PARTIAL));
+        is_kept
+    });
+    older.map(|(name, _)| *name).collect()
+}
+
+/// The folder that an argument names, or a copy of a backup in a store: the one that is named, or else the newest whole one.
+pub(crate) fn fetch(from: &Path) -> Result<Local, Failure> {
+    let Some(location) = Location::of_argument(from)? else {
+        return Ok(Local { path: from.into(), _copy: None });
+    };
+    let bucket = Bucket::from_environment(location)?;
+    let (objects, location) = (bucket.list()?, bucket.location());
+    let mut files: Vec<_> = objects.iter().map(|(file, size)| (file.as_str(), *size)).collect();
+    let mut prefix = String::new();
+    if !is_finished(&files) {
+        let newest = backups(&objects)
+            .into_iter()
+            .rfind(|(name, files)| is_finished(files) && !name.ends_with(PARTIAL));
+        let cause = || format!("{location} has no finished backup with all its shards");
+        let (name, its_files) =
+            newest.ok_or_else(|| FleetError::Refused(ErrorCode::BackupIncomplete, cause()))?;
+        (prefix, files) = (format!("{name}/"), its_files);
+    }
+    eprintln!("reading the backup {location}{}", prefix.trim_end_matches('/'));
+    let (copy, mut progress) = (temporary_folder()?, Progress::new());
+    for (file, size) in files.into_iter().filter(|(file, _)| is_plain(file)) {
+        let path = copy.path().join(file);
+        let created = disk::create_private_folder(disk::folder_of(&path))
+            .and_then(|()| disk::private_file().create_new(true).open(&path));
+        let mut show = |bytes: u64| progress.show(&format!("{file}: {} MiB read", bytes >> 20));
+        bucket.get(
+            &format!("{prefix}{file}"),
+            size,
+            &mut created.map_err(cannot("create", &path))?,
+            &mut show,
+        )?;
+    }
+    Ok(Local { path: copy.path().into(), _copy: Some(copy) })
+}
+
+impl Destination {
+    /// `None` if the argument is a folder. A store that cannot be used is found out before any node is asked.
+    pub(crate) fn open(to: &Path, cluster: ClusterId) -> Result<Option<Self>, Failure> {
+        let Some(location) = Location::of_argument(to)? else { return Ok(None) };
+        let bucket = Bucket::from_environment(location)?;
+        bucket.list()?;
+        Ok(Some(Self { bucket, mark: format!("-{cluster}"), folder: temporary_folder()? }))
+    }
+
+    /// Copies the folder to the store, reads it back, and returns its location.
+    pub(crate) fn send(&self, is_whole: bool) -> Result<String, Failure> {
+        let time =
+            humantime::format_rfc3339_millis(SystemTime::now()).to_string().replace(':', "-").to_lowercase();
+        let name = [time.as_str(), &self.mark, if is_whole { "" } else { PARTIAL }].concat();
+        let (folder, mut progress) = (self.folder.path(), Progress::new());
+        let mut files = Vec::new();
+        list_files(folder, "", &mut files).map_err(cannot("read", folder))?;
+        files.retain(|(file, _)| file != SUMS);
+        let sums = folder.join(SUMS);
+        files.push((SUMS.into(), sums.metadata().map_err(cannot("read", &sums))?.len()));
+        for (file, size) in files {
+            let (object, path) = (format!("{name}/{file}"), folder.join(&file));
+            let mut show = |bytes: u64, done| progress.show(&format!("{file}: {} MiB {done}", bytes >> 20));
+            self.bucket.put(&object, &path, &mut |bytes| show(bytes, "sent"))?;
+            let mut read = Hashed(Sha256::new());
+            self.bucket.get(&object, size, &mut read, &mut |bytes| show(bytes, "read back"))?;
+            if read.0.finalize() != digest_of(&path)?.0 {
+                let _ = self.bucket.remove(&object);
+                let cause = format!("{}{object} differs from what was sent", self.bucket.location());
+                return Err(StoreError::Failed(cause).into());
+            }
+        }
+        Ok(format!("{}{name}", self.bucket.location()))
+    }
+
+    /// Removes this cluster's backups but for the newest, and returns their locations.
+    pub(crate) fn prune(&self, keep: usize) -> Result<Vec<String>, StoreError> {
+        let objects = self.bucket.list()?;
+        let (all, mut removed) = (backups(&objects), Vec::new());
+        for name in surplus(&all, &self.mark, keep) {
+            for file in [SUMS]
+                .into_iter()
+                .chain(all[name].iter().map(|(file, _)| *file).filter(|file| is_plain(file)))
+            {
+                self.bucket.remove(&format!("{name}/{file}"))?;
+            }
+            removed.push(format!("{}{name}", self.bucket.location()));
+        }
+        Ok(removed)
+    }
+}
+
+fn list_files(folder: &Path, prefix: &str, files: &mut Vec<(String, u64)>) -> io::Result<()> {
+    for entry in std::fs::read_dir(folder)? {
+        let entry = entry?;
+        let (name, metadata) = (format!("{prefix}{}", entry.file_name().display()), entry.metadata()?);
+        if metadata.is_dir() {
+            list_files(&entry.path(), &format!("{name}/"), files)?;
+        } else {
+            files.push((name, metadata.len()));
+        }
+    }
+    Ok(())
+}
+
+struct Hashed(Sha256);
+
+impl Write for Hashed {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_whole_backups_of_the_cluster_count_and_only_its_older_ones_go() {
+        let name = |day: u8, end: &str| format!("2026-01-{day:02}t00-00-00.000z-{end}");
+        let objects = [
+            (name(1, "aa"), "log"),
+            (name(2, "aa-partial"), SUMS),
+            (name(3, "aa"), SUMS),
+            (name(4, "bb"), SUMS),
+            (name(5, "aa"), SUMS),
+            (name(6, "aa-partial"), SUMS),
+            (name(7, "aa"), "log"),
+            (name(8, "aa"), SUMS),
+            ("monday-aa".into(), SUMS),
+        ];
+        let objects = objects.map(|(name, file)| (format!("{name}/{file}"), 1));
+        assert_eq!(
+            surplus(&backups(&objects), "-aa", 2),
+            [name(3, "aa"), name(2, "aa-partial"), name(1, "aa")]
+        );
+        assert_eq!(surplus(&backups(&objects), "-aa", 4), [""; 0]);
+    }
+
+    #[test]
+    fn a_name_in_a_store_cannot_leave_the_folder() {
+        assert!(is_plain("shard-1/SHA256SUMS.sig"));
+        assert!(!["../a", "a/../b", "/a", "a/", "a\nb"].into_iter().any(is_plain));
+    }
+}

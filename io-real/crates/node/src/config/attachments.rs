@@ -1,0 +1,168 @@
+//! The sections `[attachments]` and `[search]`, and each tenant's limits on attachments.
+
+use std::sync::Arc;
+
+use tigerchat_core::edge::{AttachmentLimits, Attachments};
+use tigerchat_runtime::crypto::jwt::jwks;
+use tigerchat_runtime::error::Failure;
+use tigerchat_runtime::net::objects::{Bucket, Credentials, Endpoint};
+use tigerchat_runtime::net::outbound::{Route, Url};
+use tigerchat_runtime::net::search::Search;
+use toml::de::DeValue;
+
+use super::file::scalar;
+use super::table::Table;
+use super::{Config, ConfigError};
+use crate::edge_options::EdgeOptions;
+
+/// The most that a store takes in one request.
+const SIZE_MAX: u64 = 5 << 30;
+const TYPES_MAX: usize = 64;
+
+/// What a tenant's table gives of [`AttachmentLimits`].
+#[derive(Clone, Debug, Default)]
+pub(super) struct Given {
+    size: Option<u64>,
+    types: Option<Vec<String>>,
+    tenant_bytes: Option<u64>,
+    user_bytes: Option<u64>,
+}
+
+impl Given {
+    pub(super) fn read(table: &Table<'_>) -> Result<Self, ConfigError> {
+        let types = table.fields.get("attachment_types").map(|entry| {
+            let DeValue::Array(items) = entry.value else { return Err(table.invalid(entry, "")) };
+            let types: Option<Vec<_>> =
+                items.iter().map(|item| parse_type(&scalar(item.get_ref())?)).collect();
+            types.filter(|all| (1..=TYPES_MAX).contains(&all.len())).ok_or_else(|| table.invalid(entry, ""))
+        });
+        Ok(Self {
+            size: table.get("attachment_size", |text| parse_bytes(text).filter(|size| *size <= SIZE_MAX))?,
+            types: types.transpose()?,
+            tenant_bytes: table.get("attachment_bytes", parse_bytes)?,
+            user_bytes: table.get("attachment_user_bytes", parse_bytes)?,
+        })
+    }
+
+    /// Those of `self`, and where it has none, those of `other`.
+    pub(super) fn or(self, other: Self) -> Self {
+        Self {
+            size: self.size.or(other.size),
+            types: self.types.or(other.types),
+            tenant_bytes: self.tenant_bytes.or(other.tenant_bytes),
+            user_bytes: self.user_bytes.or(other.user_bytes),
+        }
+    }
+
+    fn limits(&self) -> AttachmentLimits {
+        let mut limits = AttachmentLimits::default();
+        limits.size = self.size.unwrap_or(limits.size);
+        limits.types = self.types.clone().unwrap_or_default();
+        limits.tenant_bytes = self.tenant_bytes.unwrap_or(limits.tenant_bytes);
+        limits.user_bytes = self.user_bytes.unwrap_or(limits.user_bytes);
+        limits
+    }
+}
+
+fn parse_bytes(text: &str) -> Option<u64> {
+    let (number, unit) = text.split_at(text.find(|it: char| !it.is_ascii_digit()).unwrap_or(text.len()));
+    let unit = unit.trim_start().to_ascii_lowercase();
+    let power = |units: [&str; 5]| units.iter().position(|it| *it == unit).map(|at| at as u32);
+    let binary = power(["", "kib", "mib", "gib", "tib"]).map(|power| 1024_u64.pow(power));
+    let factor = binary.or_else(|| Some(1000_u64.pow(power(["b", "kb", "mb", "gb", "tb"])?)))?;
+    number.parse::<u64>().ok()?.checked_mul(factor)
+}
+
+fn parse_type(text: &str) -> Option<String> {
+    let is_token = |part: &str| {
+        !part.is_empty() && part.bytes().all(|it| it.is_ascii_alphanumeric() || b"!#$&-^_.+".contains(&it))
+    };
+    let (kind, subtype) = text.split_once('/').filter(|_| text.len() <= 255)?;
+    let is_subtype = subtype == "*" || is_token(subtype.strip_suffix('*').unwrap_or(subtype));
+    (is_token(kind) && is_subtype).then(|| text.to_ascii_lowercase())
+}
+
+impl Config {
+    pub(super) fn check_attachments(&self) -> Result<(), ConfigError> {
+        let values = &self.values;
+        for (section, needed) in [
+            ("attachments.", "attachments.location"),
+            ("attachments.", "attachments.endpoint"),
+            ("search.", "search.url"),
+        ] {
+            if let Some((key, _)) =
+                values.given().find(|(key, _)| key.starts_with(section) && !values.is_given(needed))
+            {
+                return Err(values.conflict(&[key], format!("{key} needs {needed}")));
+            }
+        }
+        for (key, waiver) in [
+            ("attachments.endpoint", "attachments.allow_http"),
+            ("attachments.public_endpoint", "attachments.allow_http"),
+            ("search.url", "search.allow_http"),
+        ] {
+            if values.optional::<Endpoint>(key).is_some_and(|it| !it.url().is_private())
+                && !values.parsed::<bool>(waiver)
+            {
+                let cause = format!("{key} would be reached unencrypted: use https, or set {waiver} = true");
+                return Err(values.conflict(&[key], cause));
+            }
+        }
+        let keys = ["attachments.keep_unused", "attachments.url_lifetime"];
+        if self.duration(keys[0]) < 2 * self.duration(keys[1]) {
+            return Err(values.conflict(&keys, format!("{} must be at least twice {}", keys[0], keys[1])));
+        }
+        Ok(())
+    }
+
+    /// Adds the store of attachments and the search service, with the files that they name.
+    pub fn add_store_and_search(&self, options: &mut EdgeOptions) -> Result<(), Failure> {
+        let values = &self.values;
+        let authorities = |key| values.path(key).as_deref().map(jwks::read_authorities).transpose();
+        if let Some(endpoint) = values.optional::<Endpoint>("search.url") {
+            let url: Url = endpoint.url();
+            options.gateway.search = Some(Search::new(&Route::new(url, authorities("search.ca_file")?)));
+        }
+        let Some(location) = values.optional("attachments.location") else { return Ok(()) };
+        let own: Endpoint = values.parsed("attachments.endpoint");
+        let public = values.optional("attachments.public_endpoint").unwrap_or_else(|| own.clone());
+        let credentials = Credentials::find(values.path("attachments.credentials_file").as_deref())?;
+        let (region, authorities) = (values.text("attachments.region"), authorities("attachments.ca_file")?);
+        let store = Arc::new(Bucket::new(location, [&own, &public], region, credentials, authorities));
+        let mut settings = Attachments::new(Arc::clone(&store) as _);
+        settings.url_lifetime = self.duration("attachments.url_lifetime");
+        settings.unused = self.duration("attachments.keep_unused");
+        settings.sweep = self.duration("attachments.sweep_every");
+        settings.tenants = self.tenants.iter().map(|it| (it.id, it.attachments.limits())).collect();
+        options.attachments = Some((settings, store));
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_have_binary_or_decimal_units() {
+        for (text, bytes) in
+            [("0", 0), ("512", 512), ("25MiB", 25 << 20), ("25 mb", 25_000_000), ("1 TiB", 1 << 40)]
+        {
+            assert_eq!(parse_bytes(text), Some(bytes), "{text}");
+        }
+        for text in ["MiB", "-1", "1.5GiB", "1,000", "25M", "99999999999TiB"] {
+            assert_eq!(parse_bytes(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_type_may_end_with_a_star() {
+        assert_eq!(parse_type("Image/*").as_deref(), Some("image/*"));
+        assert!(parse_type("application/vnd.*").is_some());
+        assert!(
+            ["png", ".png", "*/*", "image/", "image/*g", "image/png; q=1"]
+                .iter()
+                .all(|it| parse_type(it).is_none())
+        );
+    }
+}

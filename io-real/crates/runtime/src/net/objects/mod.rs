@@ -1,0 +1,246 @@
+//! An S3-compatible object store, for attachments and backups. Every request has a signed URL.
+//!
+//! Invariant: no error or log line has a signed URL or a credential.
+
+mod place;
+pub mod removals;
+mod transfer;
+
+use std::io::Read as _;
+use std::time::Duration;
+
+use data_encoding::BASE64;
+use jiff::Timestamp;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use rustls::pki_types::CertificateDer;
+use rusty_s3::Method;
+use tigerchat_core::edge::{AttachmentStore, SignedUrl, UrlValidity};
+use tigerchat_core::errors::ErrorCode;
+use ureq::http::{Request, Response, StatusCode};
+use ureq::{Agent, Body};
+
+pub use self::place::{Credentials, Endpoint, Location};
+use super::outbound::{self, Route};
+use crate::error::numbered;
+
+/// The lifetime of the URL of this process's own request. It allows for clocks that differ.
+const OWN_LIFETIME_S: u64 = 900;
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(15);
+/// The bytes of an error's response that are searched for its code.
+const ERROR_MAX: u64 = 4096;
+/// The type of every stored object, so that not even a public bucket serves a page.
+const STORED_TYPE: &str = "application/octet-stream";
+
+#[derive(Debug, thiserror::Error)]
+pub enum StoreError {
+    #[error("{}", numbered(ErrorCode::StoreSettingsInvalid, .0))]
+    Settings(String),
+    #[error("{}", numbered(ErrorCode::StoreFailed, .0))]
+    Failed(String),
+    /// Another attempt would get the same answer.
+    #[error("{}", numbered(ErrorCode::StoreFailed, .0))]
+    Refused(String),
+}
+
+/// A store of attachments, whose objects an edge can remove.
+pub trait Objects: AttachmentStore {
+    /// It blocks. An object that is absent counts as removed.
+    fn remove(&self, object: &str) -> Result<(), StoreError>;
+}
+
+/// The objects under one prefix of a bucket.
+#[derive(Debug)]
+pub struct Bucket {
+    location: Location,
+    /// The bucket's URL for this process, and for clients.
+    own: url::Url,
+    public: url::Url,
+    region: String,
+    credentials: Credentials,
+    agent: Agent,
+}
+
+/// Pairs that a signature covers, sorted by name.
+type Signed<'a> = &'a [(&'a str, &'a str)];
+
+/// A request of this process.
+struct Call<'a> {
+    method: Method,
+    /// `None` for the bucket itself.
+    object: Option<&'a str>,
+    query: Signed<'a>,
+    body: &'a [u8],
+    /// The first and the last byte to read.
+    range: Option<(u64, u64)>,
+    timeout: Duration,
+}
+
+impl Bucket {
+    /// `endpoints` are the store's own and its public one. It may read files, so it is not for an event loop.
+    pub fn new(
+        location: Location,
+        [own, public]: [&Endpoint; 2],
+        region: &str,
+        credentials: Credentials,
+        authorities: Option<Vec<CertificateDer<'static>>>,
+    ) -> Self {
+        let agent = Route::new(own.url(), authorities).agent(REMOVAL_TIMEOUT, removals::THREADS);
+        let [own, public] = [own, public].map(|endpoint| endpoint.of_bucket(&location.bucket));
+        Self { location, own, public, region: region.into(), credentials, agent }
+    }
+
+    pub fn location(&self) -> &Location {
+        &self.location
+    }
+
+    fn url(&self, base: &url::Url, object: &str) -> url::Url {
+        let mut url = base.clone();
+        url.set_path(&[base.path(), &self.location.prefix, object].concat());
+        url
+    }
+
+    #[inline(never)]
+    fn sign(
+        &self,
+        method: Method,
+        url: url::Url,
+        validity: UrlValidity,
+        [query, headers]: [Signed<'_>; 2],
+    ) -> String {
+        let time = Timestamp::from_second(validity.from_s.cast_signed()).unwrap_or_default();
+        let Credentials { key, secret, token } = &self.credentials;
+        let (token, query, headers) =
+            (token.as_deref().map(String::as_str), query.iter().copied(), headers.iter().copied());
+        rusty_s3::signing::sign(
+            &time,
+            method,
+            url,
+            key,
+            secret,
+            token,
+            &self.region,
+            validity.seconds,
+            query,
+            headers,
+        )
+        .into()
+    }
+
+    /// The response to a request, or `None` if the store has no such object.
+    fn send(&self, call: &Call<'_>) -> Result<Option<Response<Body>>, StoreError> {
+        let url = call.object.map_or_else(|| self.own.clone(), |object| self.url(&self.own, object));
+        let validity =
+            UrlValidity { from_s: Timestamp::now().as_second().cast_unsigned(), seconds: OWN_LIFETIME_S };
+        let url = self.sign(call.method, url, validity, [call.query, &[]]);
+        let failed =
+            |cause: &dyn std::fmt::Display| self.failed(call.method, call.object.unwrap_or_default(), cause);
+        let mut request =
+            Request::builder().method(call.method.to_str()).uri(url).header("content-type", STORED_TYPE);
+        if let Some((first, last)) = call.range {
+            request = request.header("range", format!("bytes={first}-{last}"));
+        }
+        let request = request.body(call.body).map_err(|error| failed(&error))?;
+        let request = self.agent.configure_request(request).timeout_global(Some(call.timeout));
+        let request = request.timeout_connect(Some(REMOVAL_TIMEOUT)).build();
+        let mut response = self.agent.run(request).map_err(|error| failed(&outbound::explained(&error)))?;
+        if response.status().is_success() {
+            return Ok(Some(response));
+        }
+        let mut text = String::new();
+        let _ = response.body_mut().as_reader().take(ERROR_MAX).read_to_string(&mut text);
+        match (response.status(), error_code(&text)) {
+            (StatusCode::NOT_FOUND, "NoSuchKey") => Ok(None),
+            (status, code) => {
+                let error = failed(&format_args!("the store answered {} {code}", status.as_u16()));
+                let is_final = status.is_redirection() || matches!(status.as_u16(), 400..=407);
+                Err(match error {
+                    StoreError::Failed(cause) if is_final => StoreError::Refused(cause),
+                    error => error,
+                })
+            }
+        }
+    }
+
+    fn failed(&self, method: Method, object: &str, cause: &dyn std::fmt::Display) -> StoreError {
+        StoreError::Failed(format!("{method} {}{object} at {}: {cause}", self.location, self.own.authority()))
+    }
+}
+
+/// The code in an error's XML. The rest may quote the request.
+fn error_code(xml: &str) -> &str {
+    let code =
+        xml.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>")).unwrap_or_default().0;
+    if code.len() <= 64 && code.bytes().all(|byte| byte.is_ascii_alphanumeric()) { code } else { "" }
+}
+
+/// The header `Content-Disposition` of a file that is saved, and never shown as a page.
+pub fn content_disposition(name: &str) -> String {
+    // The marks of direction would let `gpj.exe` read as `exe.jpg`.
+    let is_unsafe = |it: char| {
+        it.is_control()
+            || matches!(it, '/' | '\\' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    };
+    let name: String = name.chars().map(|it| if is_unsafe(it) { '_' } else { it }).collect();
+    if name.is_empty() {
+        return "attachment".into();
+    }
+    const ESCAPED: &percent_encoding::AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'_');
+    format!("attachment; filename*=UTF-8''{}", utf8_percent_encode(&name, ESCAPED))
+}
+
+impl AttachmentStore for Bucket {
+    fn sign_upload(&self, object: &str, validity: UrlValidity, size: u64, sha256: &[u8; 32]) -> SignedUrl {
+        let (size, sha256) = (size.to_string(), BASE64.encode(sha256));
+        let headers =
+            [("content-length", &*size), ("content-type", STORED_TYPE), ("x-amz-checksum-sha256", &sha256)];
+        let url = self.sign(Method::Put, self.url(&self.public, object), validity, [&[], &headers]);
+        SignedUrl {
+            url,
+            headers: headers[1..].iter().map(|(name, value)| (*name, (*value).into())).collect(),
+        }
+    }
+
+    fn sign_download(&self, object: &str, validity: UrlValidity, content_type: &str, name: &str) -> String {
+        let query = [
+            ("response-cache-control", "private, no-store"),
+            ("response-content-disposition", &content_disposition(name)),
+            ("response-content-type", content_type),
+        ];
+        self.sign(Method::Get, self.url(&self.public, object), validity, [&query, &[]])
+    }
+}
+
+impl Objects for Bucket {
+    fn remove(&self, object: &str) -> Result<(), StoreError> {
+        let call = Call {
+            method: Method::Delete,
+            object: Some(object),
+            query: &[],
+            body: &[],
+            range: None,
+            timeout: REMOVAL_TIMEOUT,
+        };
+        self.send(&call).map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_stays_text_in_its_header() {
+        assert_eq!(content_disposition(""), "attachment");
+        assert_eq!(
+            content_disposition("../a\"; b=\r\nü\u{202e}.png"),
+            "attachment; filename*=UTF-8''.._a%22%3B%20b%3D__%C3%BC_.png"
+        );
+    }
+
+    #[test]
+    fn only_the_code_of_an_error_is_shown() {
+        assert_eq!(error_code("<Error><Code>NoSuchBucket</Code><Key>k</Key></Error>"), "NoSuchBucket");
+        assert_eq!(error_code("<Code>\x1b[2J</Code>"), "");
+        assert_eq!(error_code("<html>"), "");
+    }
+}
