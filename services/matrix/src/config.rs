@@ -120,7 +120,8 @@ impl Config {
             admin: listen.admin(ADMIN)?,
             log,
         };
-        let homeserver = Homeserver::new(url, tls, as_token, names.clone());
+        let homeserver =
+            Homeserver::new(url, [tls, tls::client_config(None, true)?], as_token, names.clone());
         Ok(Self { tenant, names, cluster, homeserver, hs_token, fixed })
     }
 }

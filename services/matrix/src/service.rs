@@ -193,8 +193,14 @@ impl<'a> Service<'a> {
         let ((sender, commands), session) = (unbounded_channel(), &connection.session);
         tracing::info!(%url, cluster = session.cluster, "connected");
         let (cluster, user) = (session.cluster.clone(), session.user.clone());
-        let login =
-            Login { cluster, user, body_max: session.limits.body as usize, time: session.time() as u64 };
+        let has_attachments = session.features.iter().any(|it| it == "attachments");
+        let login = Login {
+            cluster,
+            user,
+            has_attachments,
+            body_max: session.limits.body as usize,
+            time: session.time() as u64,
+        };
         self.update(|bridge| bridge.connected(self.now(), login));
         self.cluster.replace(Cluster::Up(sender));
         let result = connection.serve(commands, |frame| self.update(|bridge| bridge.receive(frame))).await;

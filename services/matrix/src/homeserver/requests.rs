@@ -36,7 +36,7 @@ const NOTE: &str = "tigerchat.bridge";
 type Encoded = Result<hyper::Request<Vec<u8>>, Failure>;
 
 /// What a homeserver would answer.
-fn invalid(cause: impl Display) -> Failure {
+pub(super) fn invalid(cause: impl Display) -> Failure {
     let body = json!({"errcode": "M_INVALID_PARAM", "error": cause.to_string()});
     Failure::of_homeserver(400, &body.to_string(), None)
 }
@@ -63,9 +63,26 @@ impl Encoder {
         R: OutgoingRequest<PathBuilder = VersionHistory>,
         for<'a> R::Authentication: AuthScheme<Input<'a> = SendAccessToken<'a>>,
     {
+        self.build_for(MatrixVersion::V1_7, request, sender)
+    }
+
+    /// Media needs a later version of the API than the rest.
+    pub(super) fn build_media<R>(&self, request: R) -> Encoded
+    where
+        R: OutgoingRequest<PathBuilder = VersionHistory>,
+        for<'a> R::Authentication: AuthScheme<Input<'a> = SendAccessToken<'a>>,
+    {
+        self.build_for(MatrixVersion::V1_11, request, None)
+    }
+
+    fn build_for<R>(&self, version: MatrixVersion, request: R, sender: Option<String>) -> Encoded
+    where
+        R: OutgoingRequest<PathBuilder = VersionHistory>,
+        for<'a> R::Authentication: AuthScheme<Input<'a> = SendAccessToken<'a>>,
+    {
         let sender: Option<OwnedUserId> = sender.map(id).transpose()?;
         let identity = sender.as_deref().map(AppserviceUserIdentity::new).unwrap_or_default();
-        let versions = SupportedVersions { versions: [MatrixVersion::V1_7].into(), features: [].into() };
+        let versions = SupportedVersions { versions: [version].into(), features: [].into() };
         let token = SendAccessToken::Appservice(&self.token.0);
         request
             .try_into_http_request_with_identity(&self.url, token, identity, Cow::Owned(versions))
@@ -136,6 +153,9 @@ impl Encoder {
             }
             Request::Event { room, event } => {
                 self.build(get_room_event::v3::Request::new(id(room)?, id(event)?), None)
+            }
+            Request::CopyToMatrix { .. } | Request::Measure { .. } | Request::CopyToStore { .. } => {
+                unreachable!("a file takes several requests")
             }
         }
     }
