@@ -29,6 +29,47 @@ pub struct Settings {
     claims: Map<String, Value>,
 }
 
+/// The addresses in [`Settings`], for a service that serves several tenants of one cluster.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table")]
+pub struct Edges {
+    urls: Vec<String>,
+    #[serde(default)]
+    allow_http: bool,
+    ca_file: Option<PathBuf>,
+}
+
+/// The rest of [`Settings`], for one of those tenants.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table")]
+pub struct Login {
+    key_file: Option<PathBuf>,
+    token_file: Option<PathBuf>,
+    token_lifetime: Option<String>,
+    #[serde(default)]
+    claims: Map<String, Value>,
+}
+
+impl Edges {
+    /// The addresses, of which there is at least one, and the TLS settings for them.
+    pub fn resolve(&self, folder: &Path) -> Result<(Vec<Url>, ClientConfig)> {
+        let urls = self.urls.iter().map(|url| Url::parse(url, self.allow_http));
+        let urls = urls.collect::<Result<Vec<_>>>().map_err(|error| error.at("urls"))?;
+        if urls.is_empty() {
+            return Err(Code::ConfigValueInvalid.error("urls: expected at least one"));
+        }
+        let ca_file = self.ca_file.as_ref().map(|path| folder.join(path));
+        let tls = tls::client_config(ca_file.as_deref(), urls.iter().any(|url| url.is_secure))?;
+        Ok((urls, tls))
+    }
+
+    pub fn with(self, login: Login) -> Settings {
+        let Self { urls, allow_http, ca_file } = self;
+        let Login { key_file, token_file, token_lifetime, claims } = login;
+        Settings { urls, allow_http, ca_file, key_file, token_file, token_lifetime, claims }
+    }
+}
+
 #[derive(Debug)]
 pub struct Cluster {
     /// Never empty.
@@ -40,16 +81,12 @@ pub struct Cluster {
 impl Cluster {
     /// Paths are relative to `folder`. `claims` are those that the service needs in a token.
     pub fn new(settings: &Settings, folder: &Path, claims: Value) -> Result<Self> {
-        let urls = settings.urls.iter().map(|url| Url::parse(url, settings.allow_http));
-        let urls = urls.collect::<Result<Vec<_>>>().map_err(|error| error.at("urls"))?;
-        if urls.is_empty() {
-            return Err(Code::ConfigValueInvalid.error("urls: expected at least one"));
-        }
-        let ca_file = settings.ca_file.as_ref().map(|path| folder.join(path));
-        let tls = Some(tls::client_config(ca_file.as_deref(), urls.iter().any(|url| url.is_secure))?.into());
+        let Settings { urls, allow_http, ca_file, .. } = settings;
+        let edges = Edges { urls: urls.clone(), allow_http: *allow_http, ca_file: ca_file.clone() };
+        let (urls, tls) = edges.resolve(folder)?;
         let credentials = settings.credentials(folder, claims)?;
         credentials.token()?;
-        Ok(Self { urls, tls, credentials })
+        Ok(Self { urls, tls: Some(tls.into()), credentials })
     }
 
     /// A `tigerchat dev` on loopback.
@@ -105,7 +142,12 @@ impl Url {
     /// An HTTP server's address by the same rules, without a slash at its end. Returns also whether it has TLS.
     pub fn parse_http(text: &str, allow_http: bool) -> Result<(String, bool)> {
         let url = Self::parse_like(text, allow_http, "https://example.com")?;
-        Ok((format!("http{}", url.text[2..].trim_end_matches("/v1/ws")), url.is_secure))
+        Ok((url.http(), url.is_secure))
+    }
+
+    /// The same server's address for HTTP, without a slash at its end.
+    pub fn http(&self) -> String {
+        format!("http{}", self.text[2..].trim_end_matches("/v1/ws"))
     }
 
     fn parse_like(text: &str, allow_http: bool, example: &str) -> Result<Self> {

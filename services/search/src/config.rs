@@ -1,0 +1,98 @@
+//! The service's configuration file.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde_json::json;
+use tigerchat_service::admin::Listen;
+use tigerchat_service::cluster::{Cluster, Edges, Login, Url};
+use tigerchat_service::logging::Log;
+use tigerchat_service::tls::ClientConfig;
+use tigerchat_service::{Code, Result, config, http};
+
+pub(crate) const FILE_NAME: &str = "search.toml";
+pub(crate) const ADMIN: &str = "127.0.0.1:7894";
+pub(crate) const LISTEN: &str = "127.0.0.1:7895";
+pub(crate) const DATA: &str = "data";
+pub(crate) const PURGE: &str = "1h";
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct File {
+    #[serde(default)]
+    search: Search,
+    #[serde(default)]
+    listen: Listen,
+    #[serde(default)]
+    log: Log,
+    cluster: Edges,
+    tenants: BTreeMap<String, Login>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table")]
+struct Search {
+    listen: Option<String>,
+    data: Option<PathBuf>,
+    purge: Option<String>,
+}
+
+/// The settings that a reload does not change.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Fixed {
+    pub(crate) listen: String,
+    pub(crate) admin: String,
+    pub(crate) data: PathBuf,
+    /// The time within which a removed message's terms leave the files.
+    pub(crate) purge: Duration,
+    pub(crate) log: Log,
+}
+
+#[derive(Debug)]
+pub(crate) struct Config {
+    pub(crate) fixed: Fixed,
+    pub(crate) urls: Vec<Url>,
+    pub(crate) tls: ClientConfig,
+    pub(crate) tenants: BTreeMap<String, Cluster>,
+}
+
+impl Config {
+    pub(crate) fn load(path: &Path) -> Result<Self> {
+        Self::new(config::load(path)?, path.parent().unwrap_or(path))
+            .map_err(|error| error.at(path.display()))
+    }
+
+    pub(crate) fn new(file: File, folder: &Path) -> Result<Self> {
+        let File { search, listen, log, cluster, tenants } = file;
+        let (urls, tls) = cluster.resolve(folder).map_err(|error| error.at("cluster"))?;
+        if tenants.is_empty() {
+            return Err(Code::ConfigKeyMissing.error("expected at least one table [tenants.NAME]"));
+        }
+        let open = |(name, login)| {
+            let name = config::tenant(Some(name)).map_err(|error| error.at("[tenants.NAME]"))?;
+            let claims = json!({"sub": "search", "tenant": name, "server": true, "cap": {"*": ["read"]}});
+            let opened = Cluster::new(&cluster.clone().with(login), folder, claims);
+            Ok((name.clone(), opened.map_err(|error| error.at(format_args!("tenants.{name}")))?))
+        };
+        let tenants = tenants.into_iter().map(open).collect::<Result<_>>()?;
+        // The variables that begin with TIGERCHAT_SEARCH are settings of the server, which refuses unknown ones.
+        let data = config::variable("TIGERCHAT_INDEX_DATA")?.or(search.data);
+        let fixed = Fixed {
+            listen: http::address(config::variable("TIGERCHAT_INDEX_LISTEN")?.or(search.listen), LISTEN)
+                .map_err(|error| error.at("search.listen"))?,
+            admin: listen.admin(ADMIN)?,
+            data: folder.join(data.unwrap_or_else(|| DATA.into())),
+            purge: purge(search.purge.as_deref().unwrap_or(PURGE))?,
+            log,
+        };
+        Ok(Self { fixed, urls, tls, tenants })
+    }
+}
+
+fn purge(text: &str) -> Result<Duration> {
+    let allowed = Duration::from_secs(1)..=Duration::from_secs(30 * 86_400);
+    let time = humantime::parse_duration(text).ok().filter(|it| allowed.contains(it));
+    time.ok_or_else(|| Code::ConfigValueInvalid.error("search.purge: expected a time from 1s to 30d"))
+}

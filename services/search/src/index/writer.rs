@@ -1,0 +1,178 @@
+//! Changes to an index.
+//!
+//! Invariant: a commit holds the effects of exactly the items before its cursor.
+
+use std::ops::Bound;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, fs};
+
+use serde::{Deserialize, Serialize};
+use tantivy::indexer::IndexWriterOptions;
+use tantivy::query::{AllQuery, BooleanQuery, Query, RangeQuery, TermQuery};
+use tantivy::schema::IndexRecordOption;
+use tantivy::{Index, IndexReader, IndexWriter, ReloadPolicy, Result, TantivyDocument, Term};
+
+use super::purge::PurgePolicy;
+use super::{AUTHOR, FORMAT, IS_OPEN, ROOM, SEQ, Snapshot, TEXT, TIME, TOKENIZER, room_term, schema};
+use crate::cluster::{Identity, Room};
+use crate::text::Terms;
+
+const BUFFER_BYTES: usize = 64 << 20;
+
+#[derive(Debug)]
+pub(crate) struct Message {
+    pub(crate) seq: u64,
+    pub(crate) time: u64,
+    pub(crate) author: String,
+    pub(crate) text: String,
+    /// Its room admits users who are no members.
+    pub(crate) is_open: bool,
+}
+
+#[derive(Debug)]
+pub(crate) enum Change {
+    Add(Room, Message),
+    Remove(Room, u64),
+    RemoveBefore(Room, u64),
+    RemoveRoom(Room),
+    RemoveAll,
+}
+
+/// How far the index has followed the change stream.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+pub(crate) struct Progress {
+    /// The reader of the stream, whose tenant and rights decide what it has.
+    pub(crate) reader: Option<Identity>,
+    pub(crate) cursor: Option<String>,
+    /// It has reached the end of the stream at least once.
+    pub(crate) is_complete: bool,
+}
+
+pub(crate) struct Writer {
+    writer: IndexWriter,
+    reader: IndexReader,
+    progress: Progress,
+    snapshot: Option<Arc<Snapshot>>,
+}
+
+impl Writer {
+    /// An index that is damaged, or of another format, is replaced by an empty one.
+    pub(super) fn open(folder: &Path, purge: Duration) -> Result<Self> {
+        let (index, progress) = match load(folder) {
+            Some(found) => found,
+            None => {
+                if folder.exists() {
+                    tracing::warn!(folder = %folder.display(), "replacing an index that cannot be used");
+                    fs::remove_dir_all(folder)?;
+                }
+                fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+                (Index::create_in_dir(folder, schema())?, Progress::default())
+            }
+        };
+        index.tokenizers().register(TOKENIZER, Terms::default());
+        // A second thread merges small segments while a large one is rewritten.
+        let options =
+            IndexWriterOptions::builder().memory_budget_per_thread(BUFFER_BYTES).num_merge_threads(2);
+        let writer = index.writer_with_options(options.build())?;
+        // A crash can leave a file with a name that the next commit needs.
+        writer.garbage_collect_files().wait()?;
+        writer.set_merge_policy(Box::new(PurgePolicy::new(purge, &index.searchable_segment_metas()?)));
+        let reader = index.reader_builder().reload_policy(ReloadPolicy::Manual).try_into()?;
+        let mut this = Self { writer, reader, progress, snapshot: None };
+        // The first operation gets the stamp of the last commit, so a merge could take a removal for committed.
+        match this.commit() {
+            Ok(_) => Ok(this),
+            Err(error) => {
+                this.close();
+                Err(error)
+            }
+        }
+    }
+
+    /// Drops what is not committed. It waits for the merges, which would write beside the next writer.
+    pub(super) fn close(self) {
+        if let Err(error) = self.writer.wait_merging_threads() {
+            tracing::debug!(%error, "the index was closed after a failure");
+        }
+    }
+
+    pub(crate) fn progress(&self) -> Progress {
+        self.progress.clone()
+    }
+
+    pub(crate) fn apply(&mut self, changes: Vec<Change>, progress: Progress) -> Result<()> {
+        for change in changes {
+            match change {
+                Change::Add(room, message) => self.writer.add_document(document(&room, &message)),
+                Change::Remove(room, seq) => self.remove(&room, exactly(Term::from_field_u64(SEQ, seq))),
+                Change::RemoveBefore(room, first) => {
+                    let first = Bound::Excluded(Term::from_field_u64(SEQ, first));
+                    self.remove(&room, Box::new(RangeQuery::new(Bound::Unbounded, first)))
+                }
+                Change::RemoveRoom(room) => self.writer.delete_query(in_room(&room)),
+                Change::RemoveAll => self.writer.delete_query(Box::new(AllQuery)),
+            }?;
+        }
+        self.progress = progress;
+        Ok(())
+    }
+
+    fn remove(&self, room: &Room, positions: Box<dyn Query>) -> Result<u64> {
+        self.writer.delete_query(Box::new(BooleanQuery::intersection(vec![in_room(room), positions])))
+    }
+
+    pub(crate) fn commit(&mut self) -> Result<Arc<Snapshot>> {
+        let mut commit = self.writer.prepare_commit()?;
+        commit.set_payload(&serde_json::to_string(&(FORMAT, &self.progress))?);
+        commit.commit()?;
+        self.reader.reload()?;
+        let snapshot =
+            Snapshot::new(self.reader.searcher(), self.progress.is_complete, self.snapshot.as_deref())?;
+        Ok(self.snapshot.insert(Arc::new(snapshot)).clone())
+    }
+
+    /// Deletes the files that no snapshot uses any more.
+    pub(crate) fn collect_garbage(&self) -> Result<()> {
+        self.writer.garbage_collect_files().wait().map(drop)
+    }
+}
+
+impl fmt::Debug for Writer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Writer").field("progress", &self.progress).finish_non_exhaustive()
+    }
+}
+
+fn load(folder: &Path) -> Option<(Index, Progress)> {
+    let index = Index::open_in_dir(folder).ok()?;
+    let (format, progress): (u32, _) = serde_json::from_str(&index.load_metas().ok()?.payload?).ok()?;
+    let is_intact = || {
+        let opens = |it| tantivy::SegmentReader::open(it).is_ok();
+        Some(
+            index.validate_checksum().ok()?.is_empty() && index.searchable_segments().ok()?.iter().all(opens),
+        )
+    };
+    (format == FORMAT && index.schema() == schema() && is_intact()?).then_some((index, progress))
+}
+
+fn document(room: &Room, message: &Message) -> TantivyDocument {
+    let mut document = TantivyDocument::new();
+    document.add_text(TEXT, &message.text);
+    document.add_text(ROOM, room_term(room));
+    document.add_u64(SEQ, message.seq);
+    document.add_text(AUTHOR, &message.author);
+    document.add_u64(TIME, message.time);
+    document.add_bool(IS_OPEN, message.is_open);
+    document
+}
+
+fn in_room(room: &Room) -> Box<dyn Query> {
+    exactly(Term::from_field_text(ROOM, &room_term(room)))
+}
+
+fn exactly(term: Term) -> Box<dyn Query> {
+    Box::new(TermQuery::new(term, IndexRecordOption::Basic))
+}
