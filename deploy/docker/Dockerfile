@@ -26,6 +26,7 @@ RUN triple="$(rustc --print host-tuple)" \
     && cargo build --locked --release --config .cargo/static.toml --manifest-path services/Cargo.toml --target "$triple" \
     && install -D -t /image/usr/local/bin "target/$triple/release/tigerchat" \
         "services/target/$triple/release/tigerchat-relay" "services/target/$triple/release/tigerchat-matrix" \
+        "services/target/$triple/release/tigerchat-search" \
     && ln -s tigerchat /image/usr/local/bin/tigerctl
 
 FROM settings

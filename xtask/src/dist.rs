@@ -23,18 +23,20 @@ struct Program {
 const SERVER: Program = Program { name: "tigerchat", manifest: "io-real/Cargo.toml" };
 const RELAY: Program = Program { name: "tigerchat-relay", manifest: "services/relay/Cargo.toml" };
 const BRIDGE: Program = Program { name: "tigerchat-matrix", manifest: "services/matrix/Cargo.toml" };
-const USAGE: &str = "usage: cargo xtask dist [--target TRIPLE] [--binary STATIC-SERVER] [--relay STATIC-RELAY] [--matrix STATIC-BRIDGE]";
+const SEARCH: Program = Program { name: "tigerchat-search", manifest: "services/search/Cargo.toml" };
+const USAGE: &str = "usage: cargo xtask dist [--target TRIPLE] [--binary STATIC-SERVER] [--relay STATIC-RELAY] [--matrix STATIC-BRIDGE] [--search STATIC-SEARCH]";
 
 pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from);
     let target = std::path::absolute(target)?;
     let mut triple = output(Command::new("rustc").args(["--print", "host-tuple"]))?;
-    let (mut server, mut relay, mut bridge) = (None, None, None);
+    let (mut server, mut relay, mut bridge, mut search) = (None, None, None, None);
     for option in arguments.chunks(2) {
         match option {
             [flag, path] if flag == "--binary" => server = Some(PathBuf::from(path)),
             [flag, path] if flag == "--relay" => relay = Some(PathBuf::from(path)),
             [flag, path] if flag == "--matrix" => bridge = Some(PathBuf::from(path)),
+            [flag, path] if flag == "--search" => search = Some(PathBuf::from(path)),
             [flag, name] if flag == "--target" => triple.clone_from(name),
             _ => return Err(USAGE.into()),
         }
@@ -42,9 +44,11 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
     let server = server.map_or_else(|| build(&SERVER, &target, &triple), Ok)?;
     let relay = relay.map_or_else(|| build(&RELAY, &target, &triple), Ok)?;
     let bridge = bridge.map_or_else(|| build(&BRIDGE, &target, &triple), Ok)?;
+    let search = search.map_or_else(|| build(&SEARCH, &target, &triple), Ok)?;
     let name = format!("tigerchat-{}-{triple}", env!("CARGO_PKG_VERSION"));
     let staging = tempfile::tempdir()?;
-    stage(&[(SERVER, server), (RELAY, relay), (BRIDGE, bridge)], &triple, &staging.path().join(&name))?;
+    let binaries = [(SERVER, server), (RELAY, relay), (BRIDGE, bridge), (SEARCH, search)];
+    stage(&binaries, &triple, &staging.path().join(&name))?;
 
     let (folder, file) = (target.join("dist"), format!("{name}.tar.gz"));
     fs::create_dir_all(&folder)?;

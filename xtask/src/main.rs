@@ -30,7 +30,7 @@ cargo xtask COMMAND
   bugs       Check that the simulator finds each planted bug in vopr/bugs
   ci         Run .ci/run, the checks for every change; `ci fast` runs the quick subset
   compare    Measure TigerChat, NATS and Redis under the same loads (see `compare --help`)
-  dist       Build the release archive in target/dist, for --target TRIPLE; --binary, --relay and --matrix FILE pack static binaries that are built already
+  dist       Build the release archive in target/dist, for --target TRIPLE; --binary, --relay, --matrix and --search FILE pack static binaries that are built already
   errors     Generate docs/reference/errors.md from the error registry; --check only compares
   faults     Kill, pause, partition and corrupt real processes on loopback (see `faults --help`)
   gate       Count the instructions of fixed workloads, and fail 2 % off the baseline; --update rewrites it.

@@ -86,6 +86,15 @@ matrix:
     requests: { cpu: 100m, memory: 64Mi }
     limits: { memory: 512Mi }
 
+# The search service. See docs/operating/search.md.
+search:
+  # A Secret with the files of `tigerchat-search init`. Its StatefulSet and its Service get the same name, and the edges forward searches to it.
+  secret: ""
+  storageSize: 10Gi
+  resources:
+    requests: { cpu: 250m, memory: 256Mi }
+    limits: { memory: 2Gi }
+
 # A pod for `tigerctl`, with the operator's keys, a shell and tar.
 operator:
   enabled: false

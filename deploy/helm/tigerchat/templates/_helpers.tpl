@@ -80,6 +80,7 @@ env:
   {{- /* An edge has no data file, but keeps its audit log in that folder. */}}
   {{- $settings := merge (dict "storage.data_file" "/var/lib/tigerchat/replica.tigerchat" "log.format" "json") (last .) }}
   {{- with $root.Values.shards }}{{ $_ := set $settings "cluster.shards" . }}{{ end }}
+  {{- with $root.Values.search.secret }}{{ $_ := merge $settings (dict "search.url" (print "http://" . ":7895") "search.allow_http" true) }}{{ end }}
   {{- range $key, $value := $root.Values.settings }}
     {{- if kindIs "map" $value }}
       {{- range $name, $inner := $value }}{{ $_ := set $settings (print $key "." $name) $inner }}{{ end }}

@@ -17,11 +17,13 @@ def test_each_alert_links_to_a_section():
             assert re.search(f"^## {section.replace('-', ' ')}$", (ROOT / page).read_text(), re.M | re.I)
 
 
-@pytest.mark.parametrize("service", ["relay", "matrix"])
-def test_systemd_accepts_the_unit_and_finds_it_hardened(tmp_path, service):
-    unit = tmp_path / f"tigerchat-{service}@default.service"
-    text = (ROOT / f"deploy/systemd/tigerchat-{service}@.service").read_text()
-    unit.write_text(text.replace(f"/usr/local/bin/tigerchat-{service}", os.environ[f"TIGERCHAT_{service.upper()}"]))
+@pytest.mark.parametrize(
+    ("name", "program"), [("relay@", "TIGERCHAT_RELAY"), ("matrix@", "TIGERCHAT_MATRIX"), ("search", "SEARCH_SERVICE")]
+)
+def test_systemd_accepts_the_unit_and_finds_it_hardened(tmp_path, name, program):
+    service, unit = name.rstrip("@"), tmp_path / f"tigerchat-{name.replace('@', '@default')}.service"
+    text = (ROOT / f"deploy/systemd/tigerchat-{name}.service").read_text()
+    unit.write_text(text.replace(f"/usr/local/bin/tigerchat-{service}", os.environ[program]))
     verified = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True)
     assert verified.returncode == 0 and unit.name not in verified.stderr
     subprocess.run(["systemd-analyze", "security", "--offline=true", "--threshold=15", unit], check=True)
