@@ -1,4 +1,4 @@
-"""Longer random runs, on three nodes with two shards."""
+"""Longer random runs on three nodes with two shards, and a rebuild under a rate limit."""
 
 import shutil
 
@@ -29,3 +29,15 @@ def test_results_equal_a_scan_of_history_after_kills_of_nodes_and_rebuilds(tmp_p
         shutil.rmtree(site.service.folder / "data")
         site.service.spawn()
         assert hits + workload.compare() > 300
+
+
+def test_a_rebuild_waits_out_the_rate_limit(tmp_path):
+    limits = {"limits.address_commands_per_second": 100, "limits.address_commands_burst": 10}
+    with Searched(tmp_path, settings=limits) as site:
+        site.start()
+        for number in range(60):
+            site.ok("room_open", room=f"room-{number}")
+            site.ok("edit", "ada", room=f"room-{number}", seq=site.say("ada", f"room-{number}", "old"), body="new")
+        site.enter_context(site.service.spawn()).wait()
+        assert site.service.metric("search_messages") == 60
+        assert "cannot update" not in site.service.log.read_text()
