@@ -227,6 +227,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot use Redis."
           runbook_url: docs/operating/troubleshooting.md#redis-is-down
+      - alert: TigerChatAttachmentStoreFails
+        expr: tigerchat_attachment_store_failing == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the store of attachments."
+          runbook_url: docs/operating/attachments.md#the-store-fails
+      - alert: TigerChatAttachmentsNearLimit
+        expr: max by (job, tenant) (tigerchat_attachment_bytes / (tigerchat_attachment_limit_bytes > 0)) > 0.8
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Tenant {{ $labels.tenant }} uses {{ $value | humanizePercentage }} of its bytes for attachments."
+          runbook_url: docs/operating/attachments.md#a-tenant-is-near-its-limit
       - alert: TigerChatWebhookLags
         expr: max by (job, tenant, webhook) (tigerchat_webhook_lag_seconds) > 300
         for: 5m
@@ -295,3 +309,19 @@ groups:
         annotations:
           summary: "The Matrix link of {{ $labels.room }} in {{ $labels.tenant }} has had a backlog for {{ $value | humanizeDuration }}."
           runbook_url: docs/operating/matrix.md#a-link-lags-or-is-blocked
+  - name: tigerchat-search
+    rules:
+      - alert: TigerChatSearchDown
+        expr: max by (job, tenant) (tigerchat_search_up or 0 * last_over_time(tigerchat_search_up[1d])) == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The search service of {{ $labels.tenant }} is down, does not reach the cluster, or has no index yet."
+          runbook_url: docs/operating/search.md#search-is-down
+      - alert: TigerChatSearchLags
+        expr: tigerchat_search_lag_seconds > 60 and tigerchat_search_up == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The search index of {{ $labels.tenant }} has been behind for {{ $value | humanizeDuration }}."
+          runbook_url: docs/operating/search.md#the-index-lags

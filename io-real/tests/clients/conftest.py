@@ -4,6 +4,7 @@ import functools
 import pytest
 
 import servers
+import stores
 from issuers import KeySetServer
 from receiver import Receiver
 
@@ -11,6 +12,13 @@ from receiver import Receiver
 def pytest_itemcollected(item):
     if item.path.stem.endswith("_slow"):
         item.add_marker("slow")
+
+
+@pytest.fixture(scope="session")
+def seaweed(tmp_path_factory):
+    """It takes seconds to start, so the tests share it, each with its own prefix."""
+    with stores.Seaweed(tmp_path_factory.mktemp("seaweed")) as store:
+        yield store
 
 
 def starter(kind):

@@ -3,6 +3,7 @@
 #[path = "../golden/sparse.rs"]
 mod sparse;
 
+mod attachments;
 mod encrypted;
 mod global;
 mod keys;

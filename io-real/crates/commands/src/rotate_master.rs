@@ -96,7 +96,7 @@ fn lock_files(config: &Config) -> Result<Vec<(PathBuf, OnDisk, Superblock)>, Fai
             paths.push(folder.join(name));
         }
     }
-    paths.sort();
+    tigerchat_runtime::order::sort(&mut paths);
     let mut files = Vec::new();
     for path in paths {
         let mut file = OnDisk { file: disk::open(&path, Mode::Buffered)?.0 };

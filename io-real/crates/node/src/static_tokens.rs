@@ -55,7 +55,7 @@ pub fn append(paths: &[PathBuf], line: &str) -> Result<(), TokensError> {
         files.push((identity, file, path));
     }
     // Each file is locked once, and in the same order by every process.
-    files.sort_by_key(|(identity, ..)| *identity);
+    tigerchat_runtime::order::sort_by_key(&mut files, |(identity, ..)| *identity);
     files.dedup_by_key(|(identity, ..)| *identity);
     let mut checked = Vec::new();
     for (_, mut file, path) in files {

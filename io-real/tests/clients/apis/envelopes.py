@@ -182,6 +182,8 @@ class Rest(Requests):
         "device_remove": "DELETE /users/{user}/devices/{device}",
         "devices": "POST /device-lookups",
         "key_package_claim": "POST /users/{user}/devices/{device}/claims",
+        "upload": "POST /rooms/{room}/attachments",
+        "download": "GET /rooms/{room}/attachments/{attachment}",
         "user_set": "PATCH /users/{user}",
         "users": "POST /user-lookups",
         "blocks": "GET /blocks",

@@ -16,21 +16,35 @@ from transports import LOST
 
 MODEL = os.environ.get("MODEL", str(ROOT / "target/debug/examples/stdio"))
 TICK = 0.005
+# The model derives the other limits from the size.
+FILE_SIZE = 1_000
+LIMITS = f"""
+[tenants.default]
+attachment_size = {FILE_SIZE}
+attachment_types = ["image/*"]
+attachment_bytes = {20 * FILE_SIZE}
+attachment_user_bytes = {8 * FILE_SIZE}
+"""
 
 
-def judge(start_cluster, seed, calls, shards=0):
+def judge(start_cluster, seed, calls, shards=0, bucket=None):
     """Makes calls on a new cluster, which loses a primary halfway. Returns what was judged."""
     key = Key("HS256")
     table = '[tenants.default.keys.model]\nalgorithm = "HS256"\nkey_file = "model"\nserver_tokens = true\n'
     settings = NO_RATE_LIMITS | {"edge.joins_per_minute": 0} | relaying.settings("eu", "us", "ap", "sa", "af")
     flags = [f"--shards={shards}"] if shards else []
-    cluster = start_cluster(settings, lambda node: node.configure(table, model=key.public), flags)
-    with Driver(cluster, key, seed, calls) as driver:
+
+    def prepare(node):
+        node.configure(table, model=key.public)
+        if bucket:
+            bucket.configure(node, LIMITS)
+
+    with Driver(start_cluster(settings, prepare, flags), key, seed, calls, bucket and FILE_SIZE) as driver:
         return driver.run()
 
 
 class Driver(contextlib.ExitStack):
-    def __init__(self, cluster, key, seed, calls):
+    def __init__(self, cluster, key, seed, calls, file_size):
         super().__init__()
         self.cluster, self.key, self.random, self.until_crash = cluster, key, random.Random(seed), calls // 2
         # The last client connects as a user, which takes a connection.
@@ -43,7 +57,8 @@ class Driver(contextlib.ExitStack):
         stateless = [client for client, kind in enumerate(self.kinds) if kind.is_stateless]
         typed = [client for client, kind in enumerate(self.kinds) if kind.is_typed]
         methods = list(METHODS.items())
-        self.tell(seed=seed, calls=calls, methods=methods, stateless=stateless, typed=typed, restricts_immutable=True)
+        rules = {"restricts_immutable": True, "attachments": file_size}
+        self.tell(seed=seed, calls=calls, methods=methods, stateless=stateless, typed=typed, **rules)
 
     def tell(self, **line):
         print(json.dumps(line), file=self.model.stdin, flush=True)

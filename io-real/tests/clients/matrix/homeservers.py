@@ -43,7 +43,6 @@ class Synapse(Process):
             "signing_key": "ed25519 a_test " + uuid.uuid4().hex + "A" * 11,
             "macaroon_secret_key": uuid.uuid4().hex,
             "media_store_path": str(folder / "media"),
-            "enable_media_repo": False,
             "report_stats": False,
             "trusted_key_servers": [],
             "federation_domain_whitelist": [],
@@ -108,6 +107,9 @@ class User:
 
     def send(self, room, content, kind="m.room.message"):
         return self.ok("PUT", ["rooms", room, "send", kind, uuid.uuid4().hex], content)["event_id"]
+
+    def upload(self, data):
+        return exchange("POST", f"{self.url}/_matrix/media/v3/upload", self.token, data)[1]["content_uri"]
 
     def say(self, room, text, **relation):
         return self.send(room, {"msgtype": "m.text", "body": text} | ({"m.relates_to": relation} if relation else {}))

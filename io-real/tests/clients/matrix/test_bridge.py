@@ -11,15 +11,18 @@ import pytest
 from bridges import Bridged, command
 from homeservers import Synapse, exchange
 from servers import ROOT, wait_until
+from stores import describe, put, transfer
 
 NUMBERS = itertools.count()
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory):
+def site(tmp_path_factory, seaweed):
     """Synapse takes seconds to start, so the tests share it, each with its own rooms and users."""
     folder = tmp_path_factory.mktemp("matrix")
     with Bridged(folder, Synapse(folder / "synapse")) as site:
+        site.bucket = seaweed.bucket()
+        site.bucket.configure(site["a"])
         yield site.begin()
 
 
@@ -53,6 +56,45 @@ def membership(observer, there, user):
 def state_of(site, room):
     link = site.bridge.links()[room]
     return link["error"] and link["error"]["code"]
+
+
+def attach(site, room, name, data, is_sent=True):
+    """What a body says of a new upload."""
+    about = describe(data)
+    grant = site.ok("upload", "ada", room=room, **about)
+    assert not is_sent or put(grant, data) == 200
+    return {"id": grant["attachment"], "name": name, "type": "image/png", "size": len(data), "sha256": about["sha256"]}
+
+
+def test_files_cross_in_both_directions_and_end_with_their_messages(site):
+    there, bob = linked(site, "files")
+    login = {"Authorization": f"Bearer {bob.token}"}
+    files = [attach(site, "files", name, name.encode() * 999) for name in ("one.png", "two.png", "false.png")]
+    files[2]["sha256"] = "0" * 64
+    files.append(attach(site, "files", "unsent.png", b"!", is_sent=False))
+    seq = publish(site, "files", {"text": "look", "attachments": files}, attachments=[it["id"] for it in files])
+    bob.find(there, "[file: unsent.png]")
+
+    def bodies():
+        return [it["content"]["body"] for it in bob.events(there) if "body" in it["content"]]
+
+    assert bodies()[-4:] == ["look", "two.png", "[file: false.png]", "[file: unsent.png]"]
+    for text, name in [("look", "one.png"), ("two.png", "two.png")]:
+        content = bob.find(there, text)["content"]
+        assert (content["msgtype"], content["filename"]) == ("m.image", name)
+        url = f"{site.homeserver.url}/_matrix/client/v1/media/download/{content['url'].removeprefix('mxc://')}"
+        assert transfer(url, headers=login)[2] == name.encode() * 999
+    site.ok("erase", "ada", room="files", seq=seq)
+    wait_until("all its events are redacted", lambda: not any(".png" in it for it in bodies()))
+
+    uri = bob.upload(b"a plan" * 999)
+    event = bob.send(there, {"msgtype": "m.file", "body": "read it", "filename": "../plan.pdf", "url": uri})
+    entry = site.find("files", "read it")
+    (file,) = entry["body"]["attachments"]
+    assert (file["size"], file["sha256"]) == (5994, describe(b"a plan" * 999)["sha256"])
+    assert transfer(site.ok("download", "ada", room="files", attachment=file["id"])["url"])[2] == b"a plan" * 999
+    bob.redact(there, event)
+    wait_until("the store is empty", lambda: not site.bucket.objects())
 
 
 def test_messages_threads_edits_reactions_and_erasures_reach_matrix(site):

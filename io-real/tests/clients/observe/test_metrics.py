@@ -33,11 +33,15 @@ def check_with_promtool(text):
     assert (checked.stdout + checked.stderr).splitlines() == [released]
 
 
-def test_prometheus_scrapes_a_cluster_and_the_dashboard_and_alerts_work(cluster, receiver, issuer, redis, tmp_path):
+def test_prometheus_scrapes_a_cluster_and_the_dashboard_and_alerts_work(
+    cluster, receiver, issuer, redis, seaweed, tmp_path
+):
     hooks, keys, bus = receiver(), issuer([Key("EdDSA", "a")]), redis(free_ports(1, 4_008), "--requirepass", "")
+    bucket = seaweed.bucket()
 
     def prepare(node):
         hooks.register(node)
+        bucket.configure(node)
         node.configure(f'[tenants.default.keys.idp]\njwks_url = "{keys.url}"\n')
 
     nodes = cluster(NO_RATE_LIMITS | {"redis.address": f"127.0.0.1:{bus.port}"}, prepare)

@@ -24,7 +24,10 @@ pub(super) fn node_on(file: &str, cluster: &str) -> Nodes {
 
 /// Runs `serve` on a file, which brings fair shares and a server token.
 pub(super) fn serve(file: &str, cluster: &str) -> (Nodes, Client) {
-    let mut nodes = node_on(file, cluster);
+    start(node_on(file, cluster))
+}
+
+pub(super) fn start(mut nodes: Nodes) -> (Nodes, Client) {
     nodes.start_all(&["a"]);
     let token = nodes.operate("token backend --server").unwrap();
     let backend = Client::connect(nodes.port("a", 1), token.trim(), TIMEOUT).unwrap();

@@ -165,7 +165,7 @@ fn read(dir: &Path, trust: &Trust) -> Result<Vec<(Log, Files)>, FileError> {
     let mut folders: Vec<PathBuf> =
         entries.flatten().map(|entry| entry.path()).filter(|path| path.is_dir()).collect();
     folders.push(dir.into());
-    folders.sort();
+    tigerchat_runtime::order::sort(&mut folders);
     let mut logs = Vec::new();
     for folder in &folders {
         let names = files::list(folder).map_err(cannot("list audit files", folder))?;

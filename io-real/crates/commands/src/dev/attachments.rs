@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::Router;
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
@@ -41,7 +41,7 @@ pub(super) fn configure(options: &mut EdgeOptions, folder: &Path, address: Socke
     let mut settings = Attachments::new(Arc::clone(&store) as _);
     (settings.sweep, settings.tenants) = (SWEEP, vec![(TenantId(1), AttachmentLimits::default())]);
     options.attachments = Some((settings, Arc::clone(&store) as _));
-    Router::new().route("/dev/files/{*grant}", any(serve)).with_state(store)
+    Router::new().route("/dev/files/{*grant}", any(move |request| serve(store, request)))
 }
 
 impl Folder {
@@ -104,7 +104,7 @@ fn refuse(status: StatusCode, code: ErrorCode, cause: impl std::fmt::Display) ->
     (status, numbered(code, cause) + "\n").into_response()
 }
 
-async fn serve(State(folder): State<Arc<Folder>>, request: Request) -> Response {
+async fn serve(folder: Arc<Folder>, request: Request) -> Response {
     let Some([object, first, second]) = folder.granted(&request) else {
         return refuse(
             StatusCode::FORBIDDEN,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
@@ -16,13 +16,13 @@ use super::REPLICAS;
 use super::replicas::Replicas;
 
 pub(super) fn routes(replicas: Arc<Replicas>) -> Router {
+    let theirs = Arc::clone(&replicas);
     Router::new()
-        .route("/dev/replicas", get(list))
-        .route("/dev/replicas/{id}/{action}", post(change))
-        .with_state(replicas)
+        .route("/dev/replicas", get(move || list(theirs)))
+        .route("/dev/replicas/{id}/{action}", post(move |path| change(replicas, path)))
 }
 
-async fn list(State(replicas): State<Arc<Replicas>>) -> Response {
+async fn list(replicas: Arc<Replicas>) -> Response {
     let all = (0..).zip(replicas.seen());
     let all: Vec<Value> = all
         .map(|(id, seen)| json!({ "id": id, "running": seen.is_running, "primary": seen.is_primary }))
@@ -30,10 +30,7 @@ async fn list(State(replicas): State<Arc<Replicas>>) -> Response {
     ([(CONTENT_TYPE, "application/json")], json!({ "replicas": all }).to_string()).into_response()
 }
 
-async fn change(
-    State(replicas): State<Arc<Replicas>>,
-    Path((id, action)): Path<(String, String)>,
-) -> Response {
+async fn change(replicas: Arc<Replicas>, Path((id, action)): Path<(String, String)>) -> Response {
     let Some(id) = id.parse().ok().filter(|id| *id < REPLICAS && matches!(&*action, "kill" | "start")) else {
         let cause = "expected a replica from 0 to 2, and kill or start\n";
         return (StatusCode::NOT_FOUND, numbered(ErrorCode::RouteUnknown, cause)).into_response();
@@ -47,7 +44,7 @@ async fn change(
         Ok(())
     });
     match done.await.expect("it does not panic") {
-        Ok(()) => list(State(replicas)).await,
+        Ok(()) => list(replicas).await,
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response(),
     }
 }

@@ -14,7 +14,7 @@ use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, LazyLock, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -54,9 +54,12 @@ const READY_PER_SHARD: Duration = Duration::from_secs(2);
 /// How long to wait for the shard to move to the newest release, which a full data file can delay.
 const UPGRADE: Duration = Duration::from_secs(3);
 
-/// The demo page.
-// A link to `io-real/page/index.html`, because a package holds only files below its own folder.
-const PAGE: &str = include_str!("page.html");
+/// The demo page, which `build.rs` has compressed.
+static PAGE: LazyLock<String> = LazyLock::new(|| {
+    let page =
+        miniz_oxide::inflate::decompress_to_vec(include_bytes!(concat!(env!("OUT_DIR"), "/page.deflate")));
+    page.ok().and_then(|bytes| String::from_utf8(bytes).ok()).expect("it was compressed from UTF-8")
+});
 
 #[derive(Debug, thiserror::Error)]
 pub enum DevError {
@@ -171,7 +174,7 @@ impl Dev {
         backend::configure(&mut options, backend)?;
         options.gateway.origins =
             Origins(clients.origins.iter().cloned().chain([Pattern::Loopback]).collect());
-        (options.gateway.page, options.gateway.checks_host) = (Some(PAGE), true);
+        (options.gateway.page, options.gateway.checks_host) = (Some(PAGE.as_str()), true);
         let report = SharedReport::default();
         let monitoring = monitoring::routes(Arc::clone(replicas), Arc::clone(&report));
         let files = attachments::configure(&mut options, folder, listeners.http.local_addr()?);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
@@ -19,15 +19,16 @@ use super::REPLICAS;
 use super::replicas::Replicas;
 
 pub(super) fn routes(replicas: Arc<Replicas>, edge: SharedReport) -> Router {
+    let sources = (replicas, edge);
+    let theirs = sources.clone();
     Router::new()
-        .route("/dev/metrics/{id}", get(of_replica))
-        .route("/dev/{name}", get(by_name))
-        .with_state((replicas, edge))
+        .route("/dev/metrics/{id}", get(move |id| of_replica(theirs, id)))
+        .route("/dev/{name}", get(move |name| by_name(sources, name)))
 }
 
-type Sources = State<(Arc<Replicas>, SharedReport)>;
+type Sources = (Arc<Replicas>, SharedReport);
 
-async fn by_name(State((replicas, edge)): Sources, Path(name): Path<String>) -> Response {
+async fn by_name((replicas, edge): Sources, Path(name): Path<String>) -> Response {
     match &*name {
         "metrics" => with_primary(&replicas, &edge).await,
         "placement" => admin::placement(replicas.placement().as_deref()).into_response(),
@@ -68,7 +69,7 @@ async fn with_primary(replicas: &Replicas, edge: &SharedReport) -> Response {
     ([(CONTENT_TYPE, METRICS_TYPE)], metrics::encode(all)).into_response()
 }
 
-async fn of_replica(State((replicas, _)): Sources, Path(id): Path<String>) -> Response {
+async fn of_replica((replicas, _): Sources, Path(id): Path<String>) -> Response {
     match id.parse().ok().filter(|id| *id < REPLICAS) {
         Some(id) if replicas.seen()[usize::from(id)].is_running => {
             admin::metrics(replicas.report(id)).await.into_response()

@@ -264,7 +264,7 @@ fn configurations(dir: &Path, cluster: ClusterId, new: &[Node]) -> Vec<PathBuf> 
     let folders = fs::read_dir(dir).into_iter().flatten().flatten();
     let mut paths: Vec<PathBuf> =
         folders.map(|folder| folder.path().join(FILE_NAME)).filter(is_ours).collect();
-    paths.sort();
+    tigerchat_runtime::order::sort(&mut paths);
     paths
 }
 

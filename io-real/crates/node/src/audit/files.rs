@@ -56,7 +56,7 @@ pub fn list(folder: &Path) -> io::Result<Vec<FileName>> {
     for entry in fs::read_dir(folder)? {
         names.extend(entry?.file_name().to_str().and_then(FileName::parse));
     }
-    names.sort();
+    tigerchat_runtime::order::sort(&mut names);
     Ok(names)
 }
 

@@ -128,7 +128,7 @@ fn restore_node(config: &Config, old: &Directory, backups: &[(ShardId, Backup)])
 fn found(config: &Config, old: &Directory) -> Result<DirectoryLog, Failure> {
     let (founders, mut nodes) =
         (config.founders()?, config.nodes.iter().filter_map(Node::entry).collect::<Vec<_>>());
-    nodes.sort_by_key(|node: &NodeEntry| node.id);
+    tigerchat_runtime::order::sort_by_key(&mut nodes, |node: &NodeEntry| node.id);
     let founding = Founding {
         nodes,
         voters: founders.voters().collect(),

@@ -31,13 +31,9 @@ impl Config {
     pub fn edge_options(&self) -> Result<EdgeOptions, TooFewFiles> {
         let values = &self.values;
         let loops = values.optional("edge.loops").unwrap_or_else(|| edge_loops(cores()));
-        let outbound = webhooks::CONNECTIONS_MAX
-            * self.tenants.iter().map(|it| it.webhooks.len()).sum::<usize>()
-            + removals::THREADS * usize::from(values.is_given("attachments.location"))
-            + search::REQUESTS_MAX * usize::from(values.is_given("search.url"));
         let reserved = RESERVED_FOR_NODE
             + RESERVED_PER_LOOP * if loops > 1 { loops as u64 } else { 0 }
-            + outbound as u64
+            + self.outbound_connections() as u64
             + self.hosting_descriptors();
         let base = EdgeOptions::new(
             self.edge_limits(),
@@ -98,6 +94,13 @@ impl Config {
             attachments: base.attachments,
             gateway,
         })
+    }
+
+    fn outbound_connections(&self) -> usize {
+        let is_given = |key| usize::from(self.values.is_given(key));
+        webhooks::CONNECTIONS_MAX * self.tenants.iter().map(|it| it.webhooks.len()).sum::<usize>()
+            + removals::THREADS * is_given("attachments.location")
+            + search::REQUESTS_MAX * is_given("search.url")
     }
 
     /// The certificate chain and the key of the client ports, if they have TLS.

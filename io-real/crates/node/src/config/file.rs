@@ -63,7 +63,7 @@ impl ConfigFile {
     /// The entries of a table, in the order of the file.
     pub(crate) fn entries<'a>(&self, table: &'a DeTable<'a>) -> Vec<Entry<'a>> {
         let mut entries: Vec<_> = table.iter().collect();
-        entries.sort_by_key(|(key, _)| key.span().start);
+        tigerchat_runtime::order::sort_by_key(&mut entries, |(key, _)| key.span().start);
         let entries = entries.into_iter().map(|(key, value)| Entry {
             name: key.get_ref(),
             value: value.get_ref(),

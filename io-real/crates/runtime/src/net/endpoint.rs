@@ -66,7 +66,7 @@ impl Endpoint {
         }
         use_builtin_name_services();
         let mut sockets: Vec<SocketAddr> = self.to_string().to_socket_addrs()?.collect();
-        sockets.sort_by_key(SocketAddr::is_ipv6);
+        crate::order::sort_by_key(&mut sockets, SocketAddr::is_ipv6);
         sockets.dedup();
         if sockets.is_empty() { Err(io::Error::other("the name has no address")) } else { Ok(sockets) }
     }

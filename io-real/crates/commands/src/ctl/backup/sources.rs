@@ -140,7 +140,7 @@ fn plan(fleet: &mut Fleet, preferred: Option<&str>) -> BTreeMap<ShardId, Vec<Sou
                 std::thread::sleep(LEADER_WITHIN / 100);
             }
             _ => {
-                plan.values_mut().for_each(|sources| sources.sort_unstable());
+                plan.values_mut().for_each(|sources| tigerchat_runtime::order::sort(sources));
                 return plan;
             }
         }
