@@ -22,10 +22,10 @@ export function only({ epoch, expect_seq }: Conditions = {}): Conditions {
   return { epoch, expect_seq };
 }
 
-/** The members of a `publish` for a body and its files. Without files, the body stays as it is. */
+/** The members of a `publish` for a body and its files. With files, a body that is no object becomes `text`. */
 export function content(body: unknown, attachments?: readonly Attachment[]): { body: unknown; attachments?: string[] } {
   if (!attachments?.length) return { body };
-  const members = (typeof body === "string" ? { text: body } : body) as object;
+  const members = (typeof body !== "object" || Array.isArray(body) ? { text: body } : body) as object;
   return { body: { ...members, attachments }, attachments: attachments.map(({ id }) => id) };
 }
 

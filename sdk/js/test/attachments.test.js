@@ -49,6 +49,7 @@ test("a file is described, checked, kept by an edit, and gone after erasure", as
   const empty = await upload(admin.as("ada"), "general", new Uint8Array(), { name: "page.html", type: "text/html" });
   await assert.rejects(admin.as("bob").publish("general", "mine", { attachments: [file] }), { reason: "attachment_unknown" });
   const { seq } = await ada.publish("general", "look", { attachments: [file, empty] });
+  assert.deepEqual(withAttachments([1], [file]).text, [1]);
   await ada.edit("general", seq, withAttachments({ text: "see" }, [file, empty]));
   const { messages } = await bob.history("general", { current: true, consistency: "linearizable" });
   assert.deepEqual(messages.at(-1).body, { text: "see", attachments: [file, empty] });

@@ -62,6 +62,11 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     setup::create(&arguments.dir, &files, || Config::new(config::parse(&text)?, &arguments.dir).map(drop))?;
 
     tables.iter().for_each(|table| println!("{table}"));
+    if !arguments.dev && arguments.tenant.iter().any(|it| it != "default") {
+        eprintln!(
+            "\nA file without a tenant's own table also needs [tenants.NAME] with the `id` from `tigerctl tenant list`."
+        );
+    }
     let condition = if arguments.dev { "`tigerchat dev` runs" } else { "the cluster has these tables" };
     let path = arguments.dir.join(FILE_NAME);
     eprintln!("\nCreated {0}. When {condition}, run: tigerchat-search check --config {0}", path.display());

@@ -263,6 +263,7 @@ mod tests {
         let command = RoomCommand::from(Command::RoomOpen { tenant: TenantId(1), room: "r", user: "ada" });
         let all = Guard {
             regions: None,
+            attachments: Some(&[7; 24]),
             basis: Some(4),
             epoch: Some(1),
             head: Some(0),

@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use hyper::Response;
 use tigerchat_core::errors::{ErrorCode, REGISTRY};
@@ -33,6 +33,9 @@ pub type PendingResponse<'a> = Pin<Box<dyn Future<Output = Response<String>> + S
 
 /// Requests that the gateway's threads refused before they reached the edge. A process has at most one edge.
 static HTTP_REFUSALS: [AtomicU64; REGISTRY.len()] = [const { AtomicU64::new(0) }; REGISTRY.len()];
+
+/// Whether the last search has not reached the search service.
+pub static SEARCH_FAILS: AtomicBool = AtomicBool::new(false);
 
 pub(crate) fn count_http_refusal(error: ErrorCode) {
     HTTP_REFUSALS[error.index()].fetch_add(1, Ordering::Relaxed);

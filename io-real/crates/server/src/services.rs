@@ -1,5 +1,5 @@
-//! What a node watches of the edge's outside services: the keys of tenants and identity providers, Redis, and the store
-//! of attachments.
+//! What a node watches of the edge's outside services: the keys of tenants and identity providers, Redis, the store
+//! of attachments, and search.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,6 +9,7 @@ use tigerchat_core::directory::health::Fact;
 use tigerchat_core::edge::{Bus as _, Edge};
 use tigerchat_core::io::EdgeEffects;
 use tigerchat_core::types::TenantId;
+use tigerchat_gateway::monitoring::SEARCH_FAILS;
 use tigerchat_node::edge_options::EdgeOptions;
 use tigerchat_node::metrics::Snapshot;
 use tigerchat_runtime::crypto::jwt::{self, KeySetStatus, Keyring, jwks};
@@ -30,6 +31,7 @@ pub(crate) struct Services {
     checked: Option<u64>,
     wait_for_keys: Duration,
     has_waited: bool,
+    has_search: bool,
     pub(crate) redis: Option<Arc<RedisBus>>,
     pub(crate) store: Option<Arc<Status>>,
 }
@@ -38,6 +40,7 @@ impl Services {
     pub(crate) fn configure(&mut self, options: &EdgeOptions) {
         self.removed_tenants.extend(self.tenants.iter().filter(|id| !options.tenants.contains(id)));
         self.tenants.clone_from(&options.tenants);
+        self.has_search = options.gateway.search.is_some();
         self.keyring = Some(Arc::clone(&options.keyring));
         (self.checked, self.wait_for_keys) = (None, options.wait_for_keys);
     }
@@ -86,7 +89,11 @@ impl Services {
             text: format!("an edge cannot use the store of attachments: {cause}"),
             remedy: "check the store and [attachments]".into(),
         });
-        of_keys.take(FACTS_MAX).chain(of_redis).chain(of_store).collect()
+        let of_search = (self.has_search && SEARCH_FAILS.load(Ordering::Relaxed)).then(|| Fact::Advice {
+            text: "an edge's last search did not reach the search service".into(),
+            remedy: "check tigerchat-search and `search.url`".into(),
+        });
+        of_keys.take(FACTS_MAX).chain(of_redis).chain(of_store).chain(of_search).collect()
     }
 
     pub(crate) fn collect(&self, out: &mut Snapshot) {

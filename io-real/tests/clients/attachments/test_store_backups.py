@@ -44,7 +44,8 @@ def test_the_newest_backups_are_kept_and_restored(tmp_path, bucket, shards):
     flags = ["--old-operator", old.folder / "operator"]
     log = max(name for name in bucket.objects() if name.endswith("/log"))
     bucket.store.request("PUT", f"{bucket.name}/{log}", "--data=damaged")
-    assert "log" in refused_init(tmp_path / "damaged", location, *flags)
+    cause = refused_init(tmp_path / "damaged", location, *flags)
+    assert f"17035 backup_incomplete: s3://{bucket.name}/{log} is missing or damaged" in cause and taken[1][0] in cause
     assert "17035" in refused_init(tmp_path / "none", f"{location}/notes", *flags)
 
 

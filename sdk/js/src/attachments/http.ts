@@ -21,7 +21,7 @@ export interface TransferOptions {
 }
 
 /** Repeats a request after a network failure or a temporary status. `request` resolves with the status. */
-async function persist(what: string, signal: AbortSignal | undefined, request: () => Promise<number>): Promise<void> {
+async function persist(what: string, url: string, signal: AbortSignal | undefined, request: () => Promise<number>): Promise<void> {
   for (let attempt = 1; ; await sleep(backoff(attempt++), signal)) {
     let status = 0;
     let cause: unknown;
@@ -35,13 +35,13 @@ async function persist(what: string, signal: AbortSignal | undefined, request: (
     if (status >= 200 && status < 300) return;
     if (attempt < ATTEMPTS_MAX && (status === 0 || status === 429 || status >= 500)) continue;
     const problem = status ? `answered with status ${status}` : "cannot be reached, or does not allow this origin";
-    throw new ClientError("transfer_failed", `the ${what} failed: the store ${problem}`, cause);
+    throw new ClientError("transfer_failed", `the ${what} failed: the store at ${new URL(url).host} ${problem}`, cause);
   }
 }
 
 export async function put(url: string, headers: Record<string, string>, body: Blob, options: TransferOptions): Promise<void> {
   const send = "XMLHttpRequest" in globalThis ? putWithXhr : putWithFetch;
-  await persist("upload", options.signal, () => send(url, headers, body, options));
+  await persist("upload", url, options.signal, () => send(url, headers, body, options));
   options.onProgress?.({ loaded: body.size, total: body.size });
 }
 
@@ -83,7 +83,7 @@ async function putWithFetch(url: string, headers: Record<string, string>, body: 
 /** The response's bytes. It stops at the first chunk that goes beyond `total`. */
 export async function get(url: string, total: number, { signal, onProgress }: TransferOptions): Promise<BlobPart[]> {
   let chunks: BlobPart[] = [];
-  await persist("download", signal, async () => {
+  await persist("download", url, signal, async () => {
     const response = await fetch(url, { ...ANONYMOUS, cache: "no-store", signal });
     const reader = response.body?.getReader();
     chunks = [];

@@ -48,6 +48,7 @@ export interface SearchPage {
 
 /** One page of the messages that match and that the user may read. It fails with `unsupported` if the server has no search service. */
 export async function search(client: Client, query: SearchQuery, { signal }: { signal?: AbortSignal } = {}): Promise<SearchPage> {
+  if (!("state" in (client as object))) throw new ClientError("invalid_argument", "search needs a client from `connect`: a backend calls POST /v1/search");
   const body = JSON.stringify({ ...query, offsets: "utf-16" });
   for (let attempt = 1; ; attempt++) {
     // A call waits for a connection, and fails if the client is closed.

@@ -38,7 +38,8 @@ impl Request {
     pub(super) fn parse(body: &[u8]) -> Result<Self, Refusal> {
         let members = serde_json::from_slice(body).map_err(|error| {
             let place = format_args!("line {}, column {}", error.line(), error.column()).to_string();
-            Kind::Malformed.because(format_args!("expected a JSON object in the body: see {place}"))
+            let expected = "a JSON object in the body, whose strings have no unpaired surrogate";
+            Kind::Malformed.because(format_args!("expected {expected}: see {place}"))
         });
         let mut members = Members(members?);
         let query: String =

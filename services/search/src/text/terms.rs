@@ -19,6 +19,8 @@ enum Class {
     /// A character of a script without spaces. Each is a term, and a word is searched as their phrase.
     Unspaced,
     Emoji,
+    /// One of the two characters of a country's flag.
+    Flag,
     /// A mark that changes the meaning of the character before it.
     Mark,
     /// An accent, or an invisible character.
@@ -74,6 +76,9 @@ impl Terms {
                     self.last_chars += 1;
                 }
             }
+            (Class::Flag, Some(Class::Flag)) if self.last_chars == 1 => {
+                self.push(character, Class::Mark, (start, end));
+            }
             _ => {
                 // Without a gap, `東京` would match `東。京`.
                 let has_gap = class == Class::Unspaced && self.last == Some(class) && !self.is_open;
@@ -121,6 +126,7 @@ fn class(character: char) -> Class {
         'ー' => Class::Unspaced,
         // The tatweel only stretches an Arabic word.
         '\u{640}' => Class::Ignored,
+        '\u{1f1e6}'..='\u{1f1ff}' => Class::Flag,
         // Skin tones.
         '\u{1f3fb}'..='\u{1f3ff}' => Class::Ignored,
         _ if CodePointSetData::new::<DefaultIgnorableCodePoint>().contains(character) => Class::Ignored,
@@ -211,5 +217,11 @@ mod tests {
             tokens.iter().all(|it| text.get(it.offset_from..it.offset_to).is_some_and(|it| !it.is_empty()))
         );
         assert!(tokens.is_sorted_by(|a, b| a.position < b.position && a.offset_to <= b.offset_to));
+    }
+
+    #[test]
+    fn a_flag_is_one_term() {
+        let terms = Vec::from_iter(Terms::of("a🇩🇪🇸🇪").into_iter().map(|it| (it.text, it.offset_to)));
+        assert_eq!(terms, [("a".into(), 1), ("🇩🇪".into(), 9), ("🇸🇪".into(), 17)]);
     }
 }

@@ -112,7 +112,33 @@ pub(crate) fn fetch(from: &Path) -> Result<Local, Failure> {
             &mut show,
         )?;
     }
+    if let Some(file) = first_damaged(copy.path(), "") {
+        let mut cause = format!("{location}{prefix}{file} is missing or damaged");
+        let all = backups(&objects);
+        if let Some((name, _)) =
+            all.range(..prefix.trim_end_matches('/')).rfind(|(_, files)| is_finished(files))
+        {
+            cause += &format!(": the backup before it is {location}{name}");
+        }
+        return Err(FleetError::Refused(ErrorCode::BackupIncomplete, cause).into());
+    }
     Ok(Local { path: copy.path().into(), _copy: Some(copy) })
+}
+
+/// A file that differs from its checksum. The restore would find it too, but could name only its temporary copy. It also
+/// judges the signature, and shards that are absent as a whole.
+fn first_damaged(folder: &Path, prefix: &str) -> Option<String> {
+    let sums = std::fs::read_to_string(folder.join(prefix).join(SUMS)).ok()?;
+    let mut listed = sums.lines().filter_map(|line| line.split_once("  ")).filter(|(_, name)| is_plain(name));
+    listed.find_map(|(digest, name)| {
+        let file = [prefix, name].concat();
+        let path = folder.join(&file);
+        if digest_of(&path).is_ok_and(|found| found.to_string() == digest) {
+            first_damaged(folder, file.strip_suffix(SUMS).filter(|_| name != SUMS)?)
+        } else {
+            disk::folder_of(&path).exists().then_some(file)
+        }
+    })
 }
 
 impl Destination {

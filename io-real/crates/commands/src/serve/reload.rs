@@ -161,6 +161,7 @@ impl Live {
         config.adopt(&directory);
         let loaded = Loaded::new(config, &self.overrides, &self.keyring)?;
         let pending = self.started.check_reload(&loaded.config)?;
+        self.config.check_same_store(&loaded.config)?;
         check_tenants(&loaded.config, loaded.credentials.as_ref(), &directory)?;
         loaded.keyring().start()?;
         self.warn_of_kept(&loaded.config, &directory);

@@ -6,8 +6,11 @@ use std::sync::LazyLock;
 use prost::Message as _;
 use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto, FileDescriptorSet};
 
-/// Written by `proto/generator`.
-pub(crate) const DESCRIPTOR: &[u8] = include_bytes!("descriptor.bin");
+/// `descriptor.bin`, which `proto/generator` writes and `build.rs` compresses.
+pub(crate) static DESCRIPTOR: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    miniz_oxide::inflate::decompress_to_vec(include_bytes!(concat!(env!("OUT_DIR"), "/descriptor.deflate")))
+        .expect("it is generated")
+});
 pub(crate) const SERVICE: &str = "tigerchat.v1.Chat";
 
 /// The numbers by which a descriptor's source locations name its parts.
@@ -16,7 +19,7 @@ const SERVICES: i32 = 6;
 const ITEMS: i32 = 2;
 
 static FILE: LazyLock<FileDescriptorProto> =
-    LazyLock::new(|| FileDescriptorSet::decode(DESCRIPTOR).expect("it is generated").file.remove(0));
+    LazyLock::new(|| FileDescriptorSet::decode(&DESCRIPTOR[..]).expect("it is generated").file.remove(0));
 static METHODS: LazyLock<BTreeMap<&str, Method>> = LazyLock::new(|| {
     let methods =
         FILE.service[0].method.iter().zip(0..).filter(|(rpc, _)| !rpc.client_streaming()).map(|(rpc, at)| {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tigerchat_core::edge::{AttachmentLimits, Attachments};
 use tigerchat_runtime::crypto::jwt::jwks;
 use tigerchat_runtime::error::Failure;
-use tigerchat_runtime::net::objects::{Bucket, Credentials, Endpoint};
+use tigerchat_runtime::net::objects::{Bucket, Credentials, Endpoint, Location};
 use tigerchat_runtime::net::outbound::{Route, Url};
 use tigerchat_runtime::net::search::Search;
 use toml::de::DeValue;
@@ -113,6 +113,18 @@ impl Config {
             return Err(values.conflict(&keys, format!("{} must be at least twice {}", keys[0], keys[1])));
         }
         Ok(())
+    }
+
+    /// In another place, the removal of an existing attachment would seem to succeed.
+    pub fn check_same_store(&self, new: &Self) -> Result<(), ConfigError> {
+        let key = "attachments.location";
+        match [self, new].map(|it| it.values.optional::<Location>(key)) {
+            [Some(old), Some(other)] if old != other => {
+                let cause = format!("{key} was {old}: to change it, stop all edges and move the objects");
+                Err(new.values.conflict(&[key], cause))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Adds the store of attachments and the search service, with the files that they name.

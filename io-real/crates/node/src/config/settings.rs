@@ -166,7 +166,7 @@ const GENERAL: &[Setting] = &[
     setting("redis.password_file", Kind::Path, Derived("no password"), "A file with the password, readable by its owner only."),
     setting("redis.prefix", Kind::Word, Value("tigerchat"), "The start of all channel and key names."),
     setting("redis.events", BOOLEAN, Value("false"), "Also publish the committed events of all rooms, private ones included."),
-    setting("attachments.location", Kind::Location, Derived("off"), "Where [attachments](../operating/attachments.md) are stored. It must be the same on every edge."),
+    setting("attachments.location", Kind::Location, Derived("off"), "Where [attachments](../operating/attachments.md) are stored. It must be the same on every edge, and a reload can only set or remove it."),
     setting("attachments.endpoint", Kind::Url, Derived("none"), "The store's URL. Put `{bucket}` into its host if the store wants the bucket there, and not in the path."),
     setting("attachments.public_endpoint", Kind::Url, Derived("`endpoint`"), "The same, as clients reach it."),
     setting("attachments.region", Kind::Word, Value(Bucket::REGION), "The store's region."),

@@ -45,7 +45,7 @@ pub(super) fn router(shared: &Arc<Shared>) -> Router {
     let reflection = || {
         let builder = tonic_reflection::server::Builder::configure();
         builder
-            .register_encoded_file_descriptor_set(schema::DESCRIPTOR)
+            .register_encoded_file_descriptor_set(&schema::DESCRIPTOR)
             .register_encoded_file_descriptor_set(health::DESCRIPTOR)
     };
     let current = reflection().build_v1().expect("generated").max_decoding_message_size(SERVICE_REQUEST_MAX);

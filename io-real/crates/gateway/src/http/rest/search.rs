@@ -1,6 +1,6 @@
 //! `POST /v1/search`, which the search service answers. So a client needs one address, and the edge's limits apply.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use axum::Extension;
 use axum::body::Bytes;
@@ -17,13 +17,12 @@ use super::command::{Members, invalid};
 use crate::http::api_error::ApiError;
 use crate::http::call::{ACTING, acting_user};
 use crate::http::routes::Caller;
-use crate::monitoring::count_http_refusal;
+use crate::monitoring::{SEARCH_FAILS, count_http_refusal};
 use crate::schema;
 
 pub(super) const PATH: &str = "/v1/search";
 
 static THREADS: Semaphore = Semaphore::const_new(REQUESTS_MAX);
-static IS_FAILING: AtomicBool = AtomicBool::new(false);
 
 pub(super) async fn ask(
     Extension(caller): Extension<Caller>,
@@ -51,7 +50,7 @@ pub(super) async fn ask(
         service.ask(headers, &body.bytes)
     });
     let answer = asking.await.map_err(|_| unavailable())?;
-    match (IS_FAILING.swap(answer.is_err(), Ordering::Relaxed), &answer) {
+    match (SEARCH_FAILS.swap(answer.is_err(), Ordering::Relaxed), &answer) {
         (false, Err(error)) => tracing::warn!("{}: {error}", ErrorCode::SearchUnavailable),
         (true, Ok(_)) => tracing::info!("the search service answers again"),
         _ => {}

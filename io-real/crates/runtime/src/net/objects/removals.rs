@@ -20,11 +20,14 @@ const QUEUE: usize = 256;
 const PROBE: &str = "probe";
 const PROBE_EVERY: Duration = Duration::from_secs(30);
 
+/// A removal's ticket, and the number of its objects that may remain.
+type Ended = (u64, usize);
+
 #[derive(Debug)]
 pub struct Removals {
     /// Dropping it ends the thread, after the removals that it has queued.
     queue: Option<SyncSender<Removal>>,
-    outcomes: (Sender<(u64, usize)>, Receiver<(u64, usize)>),
+    outcomes: (Sender<Ended>, Receiver<Ended>),
     waker: Arc<Waker>,
     status: Arc<Status>,
 }
@@ -82,7 +85,7 @@ impl Removals {
         match std::thread::Builder::new().name("attachments".into()).spawn(run) {
             Ok(_) => self.queue = Some(queue),
             Err(error) => {
-                self.status.note(Some(StoreError::Failed(format!("cannot start a thread: {error}"))))
+                self.status.note(Some(StoreError::Failed(format!("cannot start a thread: {error}"))));
             }
         }
         Some(Arc::clone(&self.status))
