@@ -13,7 +13,7 @@ fn serve(folder: &Folder, file: &str, cluster: &str) -> impl FnMut(&str, Value) 
     let (nodes, credentials) = (node_on(file, cluster), folder.path("s3"));
     std::fs::write(&credentials, "aws_access_key_id = a\naws_secret_access_key = b\n").unwrap();
     std::fs::set_permissions(&credentials, std::fs::Permissions::from_mode(0o600)).unwrap();
-    let endpoint = format!("http://127.0.0.1:{}", nodes.port("a", 3));
+    let endpoint = format!("http://{}", nodes.port("a", 3));
     let section =
         format!("location = \"s3://chat\"\nendpoint = {endpoint:?}\ncredentials_file = {credentials:?}");
     nodes.edit(&["a"], "[storage]", &format!("[attachments]\n{section}\n[storage]"));
