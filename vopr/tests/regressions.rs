@@ -29,3 +29,8 @@ fn cluster_seeds_that_once_failed_pass() {
         assert_eq!(vopr::cluster::run_seed(seed, false).failure, None, "{cause}");
     }
 }
+
+#[test]
+fn a_matrix_message_crosses_once_although_it_expires_while_its_early_reaction_waits() {
+    assert_eq!(vopr::run::run_seed(&io_sim::Plan::MATRIX, 179_900_005_077, false).failure, None);
+}

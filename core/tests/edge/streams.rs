@@ -79,7 +79,10 @@ fn a_binary_request_gets_a_binary_reply_and_an_error_as_json() {
     let (whoami, no_method): (&[u8], &[u8]) = (b"\x08\x01\x92\x01\x00", b"\x08\x02");
     harness.pipe(0, connection, &[whoami, no_method]);
     let (reply, rest) = Record::split(&harness.read[&connection]).unwrap();
-    assert_eq!(reply, Record { is_error: false, payload: b"\x08\x01\x92\x01\x0a\x0a\x03ada\x18\x01\x2a\x01*" });
+    assert_eq!(
+        reply,
+        Record { is_error: false, payload: b"\x08\x01\x92\x01\x0a\x0a\x03ada\x18\x01\x2a\x01*" }
+    );
     let (error, _) = Record::split(rest).unwrap();
     assert!(error.is_error && error.payload.starts_with(br#"{"id":2,"error":{"code":10002"#));
 }

@@ -9,6 +9,9 @@ from websockets.sync.client import connect
 
 from servers import PATIENCE
 
+# What `whoami` gives for a token of ada without restrictions.
+ADA = {"user": "ada", "tenant": 1, "server": False, "readable": ["*"]}
+
 
 def curl(*arguments, stdin=None):
     command = ["curl", "--silent", "--show-error", "--noproxy", "*", "--max-time", str(PATIENCE), *map(str, arguments)]

@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from clients import Chat, curl, rpc
+from clients import ADA, Chat, curl, rpc
 from servers import PATIENCE
 
 
@@ -35,7 +35,7 @@ def test_requests_share_one_connection(serve, scheme, flags, version):
 
 def test_http2_needs_no_tls_with_prior_knowledge(dev):
     url = f"http://127.0.0.1:{dev().port}"
-    assert rpc(url, "demo:ada", {"whoami": {}}, "--http2-prior-knowledge")[2]["whoami"] == {"user": "ada"}
+    assert rpc(url, "demo:ada", {"whoami": {}}, "--http2-prior-knowledge")[2]["whoami"] == ADA
     assert rpc(url, "wrong", {"whoami": {}}, "--http2-prior-knowledge")[0] == 401
 
 
@@ -44,7 +44,7 @@ def test_a_chunked_body_is_sent_after_100_continue(dev):
     flags = ["--expect100-timeout", 2 * PATIENCE, "-H", "Expect: 100-continue", "-H", "Authorization: Bearer demo:ada"]
     url = f"http://127.0.0.1:{dev().port}/v1/rpc"
     reply = curl(*flags, "--request", "POST", "--upload-file", "-", url, stdin='{"id":7,"whoami":{}}')
-    assert json.loads(reply) == {"id": 7, "whoami": {"user": "ada"}}
+    assert json.loads(reply) == {"id": 7, "whoami": ADA}
 
 
 def test_plaintext_can_be_refused_except_for_probes(serve):
@@ -71,4 +71,4 @@ def test_a_reload_replaces_the_certificate_unless_it_is_invalid(serve, tmp_path)
     assert curl("--cacert", certificate, f"https://localhost:{node.port}/livez") == "ok\n"
     with pytest.raises(ssl.SSLCertVerificationError):
         node.tls().wrap_socket(socket.create_connection(("127.0.0.1", node.port)), server_hostname="localhost")
-    assert before.call("whoami")["whoami"] == {"user": "ada"}
+    assert before.call("whoami")["whoami"] == ADA

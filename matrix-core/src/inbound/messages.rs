@@ -25,10 +25,7 @@ fn message_of(cx: &Context, event: &str) -> Option<(u64, Mapping)> {
 
 /// The message that an edit or a reaction is for. If that may still come, the relation is held.
 fn target(cx: &Context, event: &Event, id: &str) -> Option<(u64, Mapping)> {
-    if cx.mapping_of(id).is_none()
-        && !cx.has_seen(id)
-        && queue::first_held(cx, id).is_none_or(|it| it.1 != event.id)
-    {
+    if cx.mapping_of(id).is_none() && !cx.has_seen(id) {
         queue::hold(cx, event, id);
     }
     message_of(cx, id)

@@ -82,7 +82,7 @@ async fn handle_announced(cx: &Context, end: u64, is_due: impl Fn(&str, &str) ->
         if let Some(event) = event.filter(|it| it.time() >= since) {
             handle(cx, &event).await?;
         }
-        queue::remove(cx, &id);
+        conclude(cx, &id).await?;
     }
     Ok(())
 }
@@ -92,18 +92,23 @@ async fn handle(cx: &Context, event: &Event) -> Result {
         members::doubt_entry(cx, &cx.link, event);
         if !cx.names.is_ours(&event.sender) {
             carry(cx, event).await?;
-            while let Some((key, id)) = queue::first_held(cx, &event.id) {
-                if let Some(relation) = cx.event(&cx.matrix_room(), &id).await? {
-                    carry(cx, &relation).await?;
-                }
-                queue::release(cx, &key);
-            }
         } else if !sending::recognize(cx, event) {
             unless_refused(cx.redact(&cx.matrix_room(), &event.id).await)?;
         }
         cx.mark_seen(&event.id);
     }
-    queue::remove(cx, &event.id);
+    conclude(cx, &event.id).await
+}
+
+/// Carries the relations that have waited for an event. That is seen by now, because its mapping may expire meanwhile.
+async fn conclude(cx: &Context, event: &str) -> Result {
+    while let Some((key, id)) = queue::first_held(cx, event).filter(|_| cx.has_seen(event)) {
+        if let Some(relation) = cx.event(&cx.matrix_room(), &id).await? {
+            carry(cx, &relation).await?;
+        }
+        queue::release(cx, &key);
+    }
+    queue::remove(cx, event);
     Ok(())
 }
 

@@ -219,8 +219,8 @@ class Grpc(Requests):
         try:
             return to_json(getattr(self.grpc.chat, name)(request, metadata=metadata, timeout=PATIENCE))
         except grpc.RpcError as error:
-            assert error.code() != grpc.StatusCode.UNIMPLEMENTED, name
             trailers, message = dict(error.trailing_metadata() or ()), error.details()
+            assert error.code() != grpc.StatusCode.UNIMPLEMENTED or trailers.get("tigerchat-code") == "10007", name
         if "tigerchat-code" not in trailers:
             raise ConnectionError(message)
         error = {"name": ERROR_NAMES[trailers["tigerchat-code"]], "message": message}

@@ -62,7 +62,9 @@ def test_the_example_of_http3(serve):
     node.configure(*blocks("http3.md", "toml"))
     node.start()
     variables = {"HOST": "127.0.0.1", "PORT": str(node.port), "TOKEN": node.tokens["ada"]}
-    assert run(["python", "-c", *blocks("http3.md", "python")], node.ca.parent, **variables).strip() == '{"user":"ada"}'
+    assert run(["python", "-c", *blocks("http3.md", "python")], node.ca.parent, **variables).startswith(
+        '{"user":"ada",'
+    )
 
 
 def test_the_example_of_webhooks(serve):

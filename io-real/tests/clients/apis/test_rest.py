@@ -109,8 +109,10 @@ def test_a_repeated_batch_adds_only_what_failed(dev):
     assert outcome(Rest(node, "wrong").request("POST", "/messages", {"messages": messages})) == (401, "unauthenticated")
 
 
-def test_schemathesis_finds_no_response_that_the_document_lacks(serve, tmp_path):
+def test_schemathesis_finds_no_response_that_the_document_lacks(serve, seaweed, tmp_path):
     node = serve(NO_RATE_LIMITS)
+    seaweed.bucket().configure(node)
+    node.reload()
     url, token = f"http://127.0.0.1:{node.port}", node.mint("backend", "--server")
     Rest(node, token)("POST", "/rooms", {"room": "general", "members": ["ada"]})
     Rest(node, token).publish("general", "text", "key")
@@ -118,6 +120,8 @@ def test_schemathesis_finds_no_response_that_the_document_lacks(serve, tmp_path)
     checks += ",response_schema_conformance,ignored_auth,unsupported_method"
     # A stream of events has no end to wait for.
     options = ["--checks", checks, "--exclude-operation-id", "events", "--max-examples", "8", "--seed", "1"]
+    # The tests of the search service compare its replies with the document.
+    options += ["--exclude-operation-id", "search"]
     command = [Path(sys.executable).with_name("schemathesis"), "run", f"{url}/v1/openapi.json", "--url", url, *options]
     command += ["--phases", "examples,fuzzing"]
     # A read waits for its floor, and a random one is never reached.
@@ -127,7 +131,7 @@ def test_schemathesis_finds_no_response_that_the_document_lacks(serve, tmp_path)
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=2 * PATIENCE)
     assert done.returncode == 0, done.stdout
     selected = re.search(r"(\d+) selected / (\d+) total", done.stdout)
-    assert selected and f"Tested: {int(selected[2]) - 1}\n" in done.stdout, done.stdout
+    assert selected and f"Tested: {int(selected[2]) - 2}\n" in done.stdout, done.stdout
 
 
 def until(events, name):

@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from clients import ADA
 from measure import resident_kib
 from servers import NO_RATE_LIMITS, PATIENCE, wait_until
 from transports import LOST, PUBLISHERS, SUBSCRIBERS, Grpc, Quic, Refused, Rest
@@ -134,7 +135,7 @@ def test_http3_is_announced_and_refuses_endless_frames(serve):
     node = serve(HTTP3)
     client = Quic(node, node.tokens["ada"])
     status, headers, me = client.request("GET", "/me")
-    assert (status, me, headers["alt-svc"]) == (200, {"user": "ada"}, f'h3=":{node.port}"; ma=3600')
+    assert (status, me, headers["alt-svc"]) == (200, ADA, f'h3=":{node.port}"; ma=3600')
     assert "alt-svc" not in Rest(node, "").request("GET", "/me")[1], "not without TLS"
     assert client.request("HEAD", "/me")[::2] == (200, None)
 

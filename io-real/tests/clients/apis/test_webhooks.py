@@ -160,6 +160,7 @@ def start_sending(node: Node, hooks: Receiver, more: str = "") -> Rest:
     return ada
 
 
+@pytest.mark.slow
 def test_an_operator_lists_skips_and_replays_a_failed_event_across_a_restart(serve, receiver):
     node, hooks = serve(), receiver()
     hooks.answer = lambda event: (400 if event["data"]["event"]["body"] == "poison" else 204, {})

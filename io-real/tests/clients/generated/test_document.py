@@ -8,6 +8,7 @@ import jsonschema_rs
 
 from relaying import caller, settings
 from servers import Node, wait_until
+from stores import Seaweed, describe
 from transports import Rest
 
 ROOM, MESSAGE, MEMBER = "/rooms/{room}", "/rooms/{room}/messages/{seq}", "/rooms/{room}/members/{user}"
@@ -33,13 +34,17 @@ WRITES = [
 READS = ["", "/members", "/messages", "/messages?current=true", "/presence"]
 
 
-def test_each_operation_answers_as_the_document_says(serve: Callable[..., Node], tmp_path: Path) -> None:
+def test_each_operation_answers_as_the_document_says(
+    serve: Callable[..., Node], seaweed: Seaweed, tmp_path: Path
+) -> None:
     node, used = serve(settings("eu", "us")), set()
+    seaweed.bucket().configure(node)
+    node.reload()
     ada, server = Rest(node, node.mint("ada")), Rest(node, node.mint("backend", "--relay"))
     document = ada("GET", "/openapi.json")
 
-    def check(client: Rest, verb: str, path: str, body: object = None, room: str = "team") -> Any:
-        target = path.format(room=room, seq=2, user="bob", emoji="x", to="us", device="ab" * 16)
+    def check(client: Rest, verb: str, path: str, body: object = None, room: str = "team", **more: str) -> Any:
+        target = path.format(room=room, seq=2, user="bob", emoji="x", to="us", device="ab" * 16, **more)
         status, _, reply = client.request(verb.upper(), target, body)
         assert status < 300, reply
         operation = document["paths"]["/v1" + path.split("?")[0]][verb]
@@ -57,6 +62,9 @@ def test_each_operation_answers_as_the_document_says(serve: Callable[..., Node],
         check(server, "get", "/changes")
     check(ada, "get", f"{ROOM}/messages?thread=2")
     check(ada, "get", f"{ROOM}/receipt")
+    attachment = check(ada, "post", f"{ROOM}/attachments", describe(b"file"))["attachment"]
+    check(ada, "post", f"{ROOM}/messages", {"body": "file", "attachments": [attachment]})
+    check(ada, "get", ROOM + "/attachments/{attachment}", attachment=attachment)
     check(ada, "post", "/rooms", {"room": "secret", "encrypted": True})
     check(ada, "post", f"{ROOM}/handshakes", {"basis": "1", "data": "AAAA", "fence": True}, "secret")
     for path in [ROOM, f"{ROOM}/messages", "/inbox"]:
@@ -87,4 +95,4 @@ def test_each_operation_answers_as_the_document_says(serve: Callable[..., Node],
     for path in [ROOM, f"{ROOM}/messages?order=merged", "/changes?global=true"]:
         check(server, "get", path, room="world")
     operations = {operation["operationId"] for path in document["paths"].values() for operation in path.values()}
-    assert operations - used == {"events", "set_events_cookie", "clear_events_cookie"}
+    assert operations - used == {"events", "search", "set_events_cookie", "clear_events_cookie"}

@@ -9,7 +9,7 @@ from pathlib import Path
 import grpc
 import pytest
 
-from clients import curl
+from clients import ADA, curl
 from proxies import stop
 from schema import pb
 from servers import NO_RATE_LIMITS, PATIENCE, Node, wait_until
@@ -83,7 +83,7 @@ def test_a_refusal_before_the_route_is_a_grpc_status(serve: Serve) -> None:
 def test_a_restarted_edge_resets_an_http3_connection(serve: Serve) -> None:
     node = serve({"http.http3": "true"})
     with contextlib.closing(Quic(node, node.tokens["ada"])) as client:
-        assert client("GET", "/me") == {"user": "ada"}
+        assert client("GET", "/me") == ADA
         node.process.kill()
         node.process.wait()
         node.start()

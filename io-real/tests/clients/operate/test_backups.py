@@ -60,7 +60,7 @@ def continues(site, histories, token=None):
             assert chat.call("publish", room=room, body="new")["publish"]["seq"] == str(len(history) + 1)
 
 
-@pytest.mark.parametrize("shards", [None, 2])
+@pytest.mark.parametrize("shards", [None, pytest.param(2, marks=pytest.mark.slow)])
 def test_a_fetched_backup_restores_without_the_old_nodes(tmp_path, shards):
     backup, key = tmp_path / "monday", Key("HS256")
     with new_site(tmp_path / "old", shards) as old:

@@ -39,7 +39,7 @@ def test_nodes_without_their_volumes_wait_and_serve_once_they_are_back(tmp_path,
         site.expect("one", "two", "three")
 
 
-@pytest.mark.parametrize("shards", [0, 2])
+@pytest.mark.parametrize("shards", [0, pytest.param(2, marks=pytest.mark.slow)])
 def test_replicas_of_two_beginnings_refuse_each_other(tmp_path, shards):
     with Fragile(tmp_path / "cluster", shards) as site:
         site.begin().kill("abc")

@@ -6,7 +6,7 @@ from accidents import Fragile
 from servers import wait_until
 
 
-@pytest.mark.parametrize("shards", [0, 2])
+@pytest.mark.parametrize("shards", [0, pytest.param(2, marks=pytest.mark.slow)])
 def test_the_survivor_continues_and_old_replicas_are_refused(tmp_path, shards):
     with Fragile(tmp_path / "cluster", shards) as site:
         site.begin()

@@ -124,6 +124,7 @@ def test_the_balancer_explains_its_plan_and_a_drain_covers_every_shard(site):
     site.ctl("wait")
 
 
+@pytest.mark.slow
 def test_a_whole_cluster_is_backed_up_and_restored(site, tmp_path):
     # Some shards get members that the new cluster must not inherit.
     site.add_node("d")

@@ -1,11 +1,14 @@
 """Searches, as users make them."""
 
+import json
 import time
 import urllib.parse
 
+import jsonschema_rs
 import pytest
 
 from searches import Searched, post
+from servers import get
 from workload import Workload
 
 
@@ -30,6 +33,8 @@ def test_a_hit_has_the_current_body_and_offsets_in_either_unit(site):
         # Through the edge, as clients do it.
         status, reply, _ = post(site["a"].port, site.token("ada"), {"query": "CREME 京都", "offsets": offsets})
         assert (status, reply) == (200, {"hits": [hit | {"body": body, "text": text, "highlights": marks}]})
+    components = json.loads(get(f"http://127.0.0.1:{site['a'].port}/v1/openapi.json"))["components"]
+    jsonschema_rs.validate({"$ref": "#/components/schemas/SearchPage", "components": components}, reply)
     time = int(entry["time"]) // 10**6
     for times, count in [({"since_time": time}, 1), ({"since_time": time + 1}, 0), ({"until_time": time}, 0)]:
         assert len(site.service.hits(site.token("ada"), "creme", **times)) == count
