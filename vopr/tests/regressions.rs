@@ -31,6 +31,11 @@ fn cluster_seeds_that_once_failed_pass() {
 }
 
 #[test]
-fn a_matrix_message_crosses_once_although_it_expires_while_its_early_reaction_waits() {
-    assert_eq!(vopr::run::run_seed(&io_sim::Plan::MATRIX, 179_900_005_077, false).failure, None);
+fn matrix_seeds_that_once_failed_pass() {
+    for (seed, cause) in [
+        (179_900_005_077, "a message expires while its early reaction is retried"),
+        (179_910_000_407, "a delayed event reaches a room that an upgrade has replaced"),
+    ] {
+        assert_eq!(vopr::run::run_seed(&io_sim::Plan::MATRIX, seed, false).failure, None, "{cause}");
+    }
 }

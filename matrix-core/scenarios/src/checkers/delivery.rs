@@ -66,6 +66,10 @@ fn check_order(end: &End<'_>, room: usize) -> Verdict {
     let events = end.run.homeserver.rooms.events.iter().filter(|it| it.is_visible() && !it.is_late);
     for (event, at) in events.filter_map(|it| Some((it, draft_of_event(it)?))) {
         let draft = &end.run.ledger.drafts[at];
+        // The one event that an upgrade may repeat can reach the replaced room at any later time.
+        if end.copies[at].events[0].room != event.room {
+            continue;
+        }
         let entry = end.copies[at].entries.first().filter(|_| draft.room == room && !draft.is_edit);
         let Some(seq) = entry.map(|it| number(&it.1["seq"])) else { continue };
         let before = std::mem::replace(&mut last[usize::from(draft.is_from_matrix)], seq);
