@@ -35,6 +35,10 @@ fn matrix_seeds_that_once_failed_pass() {
     for (seed, cause) in [
         (179_900_005_077, "a message expires while its early reaction is retried"),
         (179_910_000_407, "a delayed event reaches a room that an upgrade has replaced"),
+        (179_910_002_397, "a delayed event arrives after a restore"),
+        (179_910_003_447, "federation delivers an event after its room was linked again"),
+        (179_910_003_817, "the bot's delayed event arrives during a new attempt as the ghost"),
+        (179_910_003_993, "the bridge crashes just after it has skipped an entry"),
     ] {
         assert_eq!(vopr::run::run_seed(&io_sim::Plan::MATRIX, seed, false).failure, None, "{cause}");
     }

@@ -125,7 +125,10 @@ impl Host {
         }
         self.commit();
         if crashes {
-            outputs.truncate(ledger.below(outputs.len() as u64 + 2) as usize);
+            // The checkers need the report of each committed decision, even if no log would have it.
+            let rest =
+                outputs.split_off((ledger.below(outputs.len() as u64 + 2) as usize).min(outputs.len()));
+            outputs.extend(rest.into_iter().filter(|it| matches!(it, Output::Report(..))));
         } else {
             homeserver.acknowledge(transaction.len(), ledger);
         }

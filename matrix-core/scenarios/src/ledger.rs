@@ -45,6 +45,8 @@ pub(crate) struct Ledger {
     pub(crate) reports: Vec<Report>,
     /// By room: whether retention, a restore or the end of a link may have kept something from crossing.
     pub(crate) has_losses: [bool; 3],
+    /// When the operator has asked for the open room to be linked again.
+    pub(crate) relinked_at: Vec<u64>,
     pub(crate) was_restored: bool,
     pub(crate) has_retention: bool,
     /// A row of the bridge's store that had a text.
@@ -62,6 +64,7 @@ impl Ledger {
             memberships: Vec::new(),
             reports: Vec::new(),
             has_losses: [false; 3],
+            relinked_at: Vec::new(),
             was_restored: false,
             has_retention: false,
             stored_text: None,

@@ -36,6 +36,9 @@ pub(crate) struct Record {
     pub(crate) matrix_rooms: Vec<String>,
     /// In the marks of its events. It changes when sequence numbers are used again.
     pub(crate) tag: String,
+    /// The one before that. An event that arrives with it is stray.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) former_tag: Option<String>,
     /// The time of the last entry before the link, in Unix nanoseconds.
     pub(crate) after_entry: u64,
     /// The time of the link's first Matrix event, in Unix milliseconds.

@@ -45,7 +45,7 @@ pub(super) async fn verify(cx: &Context) -> Result {
         rewind(cx, next).await?;
     }
     if !is_sending_kept(cx).await? {
-        cx.update(|it| (it.sending, it.tag) = (None, alloc::format!("{:016x}", cx.random())));
+        change_tag(cx);
     }
     commands::search_from_start(cx);
     cx.update(|it| (it.cluster, it.has_missed) = (cluster, true));
@@ -61,9 +61,15 @@ async fn rewind(cx: &Context, lost: u64) -> Result {
         let page = cx.history(None, json!({"until_time": after + 1, "limit": 1})).await?;
         page.messages.last().map_or((page.first, String::new()), |it| (it.seq + 1, it.chain.clone()))
     };
-    let tag = alloc::format!("{:016x}", cx.random());
-    cx.update(|it| (it.next, it.chain, it.sending, it.tag) = (next, chain, None, tag));
+    cx.update(|it| (it.next, it.chain) = (next, chain));
+    change_tag(cx);
     Ok(())
+}
+
+/// Gives up the event in flight.
+fn change_tag(cx: &Context) {
+    let tag = alloc::format!("{:016x}", cx.random());
+    cx.update(|it| (it.sending, it.former_tag) = (None, Some(core::mem::replace(&mut it.tag, tag))));
 }
 
 async fn is_sending_kept(cx: &Context) -> Result<bool> {

@@ -100,11 +100,18 @@ pub(crate) fn recognize(cx: &Context, event: &Event) -> bool {
     let is_marked = mark["link"] == cx.record().tag;
     // A moderator's redaction has removed the mark. The bot redacts only what is mapped or stray.
     let is_redacted = event.redacted_by().is_some_and(|it| !cx.names.is_ours(it));
-    let is_like = |it: &Mapping| it.sender == event.sender && event_type(it.kind) == event.kind;
-    let is_same =
-        |it: &Mapping| [&mark["seq"], &mark["file"]].map(number_in) == [next, it.further.len() as u64];
-    let sending = sending.filter(|it| is_like(it) && (is_redacted || (is_marked && is_same(it))));
-    let is_recorded =
-        sending.is_some_and(|it| record(cx, next, Mapping { event: event.id.clone(), is_redacted, ..it }));
-    is_recorded || !is_marked
+    // An earlier attempt may have had another sender. Were it redacted, a retry of its transaction would return it.
+    let is_same = |it: &Mapping| {
+        is_marked && [&mark["seq"], &mark["file"]].map(number_in) == [next, it.further.len() as u64]
+    };
+    let is_it = |it: &Mapping| {
+        event_type(it.kind) == event.kind && (is_same(it) || (is_redacted && it.sender == event.sender))
+    };
+    let is_recorded = sending.filter(is_it).is_some_and(|it| {
+        let thread = event.relation().filter(|it| it.0 == "m.thread").map(|it| it.1.into());
+        let (sender, thread) = (event.sender.clone(), if is_redacted { it.thread } else { thread });
+        record(cx, next, Mapping { event: event.id.clone(), sender, thread, is_redacted, ..it })
+    });
+    let is_former = cx.record().former_tag.as_ref().is_some_and(|it| mark["link"] == *it);
+    is_recorded || !(is_marked || is_former)
 }

@@ -46,7 +46,10 @@ impl Scenario {
 
     fn change_link(&mut self) {
         match (self.links[LOBBY], self.ledger.below(4)) {
-            (LinkState::None, _) => self.links[LOBBY] = LinkState::Wanted(0),
+            (LinkState::None, _) => {
+                self.ledger.relinked_at.push(self.ledger.now);
+                self.links[LOBBY] = LinkState::Wanted(0);
+            }
             (LinkState::Linked, 0) => {
                 self.ledger.count("unlinked or deleted rooms");
                 self.backend.write(self.ledger.now, None, "room_delete", json!({"room": ROOMS[LOBBY]}));

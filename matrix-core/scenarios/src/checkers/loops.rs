@@ -1,6 +1,8 @@
 //! The `matrix-loops` checker (I90): nothing returns to its source, and nothing leaves a room that has no link.
 
 use super::{End, Verdict, require};
+use crate::homeserver::rooms::{EPOCH_MS, Event};
+use crate::ledger::LOBBY;
 
 const NAME: &str = "matrix-loops";
 
@@ -15,7 +17,15 @@ pub(super) fn check(end: &End<'_>) -> Verdict<u64> {
             (copies.entries.iter().any(|it| it.1["author"] != draft.author), !copies.events.is_empty())
         };
         require(NAME, !returned, || describe("has returned to its source"))?;
-        require(NAME, draft.is_linked || !crossed, || describe("has left a room without a link"))?;
+        // Federation has delivered it only after the room was linked again.
+        let is_overtaken = |it: &&Event| {
+            let written = it.time.map_or(it.stored_at, |time| time - EPOCH_MS);
+            it.is_late
+                && draft.room == LOBBY
+                && end.run.ledger.relinked_at.iter().any(|at| (written..=it.stored_at).contains(at))
+        };
+        let may_cross = draft.is_linked || copies.events.iter().any(is_overtaken);
+        require(NAME, may_cross || !crossed, || describe("has left a room without a link"))?;
         stayed += u64::from(!draft.is_linked);
         let rooms = &end.run.matrix_rooms[draft.room];
         let is_in_its_room = copies.entries.iter().all(|it| it.0 == draft.room)
