@@ -34,6 +34,8 @@ pub(super) fn judge(room: &Room, call: &Call, outcome: &Result<Value, Value>) ->
     let removed = |up_to: u64| entries.iter().filter(|entry| entry.seq <= up_to).count() as u64;
     if let Some(at) = ["from", "before", "around", "after"].into_iter().find_map(|name| call.number(name)) {
         refusals.when(at > last + u64::from(!call.gives("around") && !call.gives("after")), "position_ahead");
+        // Only a global room needs the entry that `after` names, to find its place.
+        let at = at + u64::from(call.gives("after") && room.regions.is_none());
         refusals.when(at <= removed(room.removed.0), "position_gone");
         refusals.perhaps(at <= removed(room.removed.1), "position_gone");
     }
