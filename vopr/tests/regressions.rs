@@ -18,6 +18,16 @@ fn runs_that_once_failed_pass() {
 }
 
 #[test]
+fn swarm_seeds_that_once_failed_pass() {
+    for (seed, cause) in [
+        (179_920_001_028, "a page after the last expired entry"),
+        (179_920_001_480, "an idle primary crashes and is back within a millisecond"),
+    ] {
+        assert_eq!(judge(&Recipe::of(&io_sim::Plan::SWARM, seed)), None, "{cause}");
+    }
+}
+
+#[test]
 fn cluster_seeds_that_once_failed_pass() {
     for (seed, cause) in [
         (655_224_809_985, "the target of a move dies just before its promotion"),

@@ -27,11 +27,15 @@ pub(super) fn play(stage: &mut Stage<'_, '_>) -> Option<()> {
         |world: &World<'_>| backups.iter().all(|at| world.replica(*at).is_some_and(|it| it.is_idle()));
     let has_left =
         |world: &World<'_>| backups.iter().any(|at| world.view_of(*at).is_some_and(|it| it.view > view));
+    let lives =
+        Vec::from_iter(backups.iter().chain([&primary]).map(|at| (*at, stage.world.processes[*at].life)));
     stage.wait(period * 4 + SETTLING, |world| is_idle(world) && !has_left(world))?;
     let rest = stage.random.duration(&(Duration::ZERO..=period * 4));
-    // A targeted fault can strike during the rest, and is a good reason for a view change.
-    let has_crashed =
-        |world: &World<'_>| backups.iter().chain([&primary]).any(|at| world.replica(*at).is_none());
+    // A targeted fault can strike during the rest, and is a good reason for a view change. Its replica may be back
+    // before the next look.
+    let has_crashed = |world: &World<'_>| {
+        lives.iter().any(|(at, life)| world.replica(*at).is_none() || world.processes[*at].life != *life)
+    };
     stage.wait_at_most(rest, |world| has_left(world) || has_crashed(world))?;
     if has_crashed(stage.world) {
         return None;
