@@ -43,7 +43,7 @@ pub struct Timing {
     pub pause_max: u64,
     /// How long the cluster may take to answer.
     pub timeout: u64,
-    /// How long an edit or a reaction waits for its message.
+    /// How long an edit or a reaction waits for its message, and how long a replaced Matrix room is still read.
     pub hold: u64,
     pub page: usize,
 }

@@ -49,6 +49,7 @@ fn matrix_seeds_that_once_failed_pass() {
         (179_910_003_447, "federation delivers an event after its room was linked again"),
         (179_910_003_817, "the bot's delayed event arrives during a new attempt as the ghost"),
         (179_910_003_993, "the bridge crashes just after it has skipped an entry"),
+        (180_001_000_891, "a repeat of a delivered event reaches a room that an upgrade has replaced"),
     ] {
         assert_eq!(vopr::run::run_seed(&io_sim::Plan::MATRIX, seed, false).failure, None, "{cause}");
     }

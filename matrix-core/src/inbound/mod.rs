@@ -9,9 +9,10 @@ pub(crate) mod commands;
 pub(crate) mod members;
 mod messages;
 pub(crate) mod queue;
+pub(crate) mod upgrades;
 
-use crate::failure::{Code, Result, unless_refused};
-use crate::links::{Context, Next, create};
+use crate::failure::{Result, unless_refused};
+use crate::links::{Context, Next};
 use crate::matrix::event::Event;
 use crate::matrix::state::TOMBSTONE_EVENT;
 use crate::matrix::{LEVELS_EVENT, MEMBER_EVENT, MESSAGE_EVENT, NAME_EVENT, REACTION_EVENT};
@@ -63,6 +64,7 @@ async fn advance(cx: &Context) -> Result<Next> {
     }
     handle_announced(cx, announced, |_, _| true).await?;
     queue::drop_expired(cx);
+    upgrades::redact_strays(cx).await?;
     Ok(if cx.forget_seen() { Next::Wait(cx.now() + cx.timing.scan) } else { Next::Continue })
 }
 
@@ -122,7 +124,7 @@ async fn carry(cx: &Context, event: &Event) -> Result {
         (MEMBER_EVENT, Some(_)) => members::membership(cx, event).await?,
         (LEVELS_EVENT, Some("")) => members::levels(cx, event).await?,
         (NAME_EVENT, Some("")) if is_live => messages::name(cx, event).await?,
-        (TOMBSTONE_EVENT, Some("")) => follow_upgrade(cx, event).await?,
+        (TOMBSTONE_EVENT, Some("")) => upgrades::follow(cx, event).await?,
         ("m.room.encryption", Some("")) => {
             cx.link.is_checked.set(false);
             cx.compare_soon();
@@ -134,23 +136,4 @@ async fn carry(cx: &Context, event: &Event) -> Result {
     }
     commands::finish(cx, event);
     Ok(())
-}
-
-async fn follow_upgrade(cx: &Context, tombstone: &Event) -> Result {
-    let Some(room) = tombstone.content()["replacement_room"].as_str() else { return Ok(()) };
-    cx.compare_soon();
-    if cx.record().is_private {
-        return Err(Code::MatrixRoomUnfit
-            .failure("the Matrix room has been replaced: unlink the room, and link it again"));
-    }
-    let via = Some(tombstone.server().into());
-    let (old, new) = (cx.matrix_room(), create::adopt(cx, room, via).await?);
-    cx.update(|it| {
-        it.matrix_rooms.push(new.clone());
-        (it.token, it.sending, it.is_created) = (None, None, false);
-    });
-    cx.index.borrow_mut().remove(&old);
-    cx.index.borrow_mut().insert(new.clone(), cx.link.clone());
-    cx.report(Report::Upgraded(new));
-    cx.restart().await
 }

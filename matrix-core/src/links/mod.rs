@@ -56,9 +56,20 @@ pub(crate) struct Record {
 
     /// Where the timeline continues. `None` is its beginning.
     pub(crate) token: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) replaced: Vec<ReplacedRoom>,
     /// The bot may have been invited back.
     pub(crate) is_invited: bool,
     pub(crate) ending: Option<Ending>,
+}
+
+/// An earlier Matrix room of the link, which a late event may still reach.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct ReplacedRoom {
+    pub(crate) id: String,
+    pub(crate) token: Option<String>,
+    /// It is read until then, in Unix milliseconds.
+    pub(crate) until: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,7 +3,6 @@
 //! Invariant: an ending link carries no message, and never returns.
 
 use alloc::format;
-use alloc::vec::Vec;
 
 use serde_json::{Value, json};
 
@@ -11,6 +10,7 @@ use super::mappings::BATCH;
 use super::{Context, Ending, Link, Next, records};
 use crate::chat::{ERASURE, POSITION_GONE};
 use crate::failure::{Result, unless_refused};
+use crate::inbound::upgrades;
 use crate::matrix::event::is_present;
 use crate::matrix::state::{RoomState, TOMBSTONE_EVENT};
 use crate::matrix::{Change, Request};
@@ -115,15 +115,12 @@ async fn leave(cx: &Context, removes_all: bool) -> Result {
     if removes_all {
         unless_refused(cx.set_state("m.room.join_rules", json!({"join_rule": "invite"})).await)?;
     }
-    let state = RoomState::read(cx, &room).await?;
-    let present = state.members.keys().filter(|it| **it != bot && is_present(state.membership(it)));
-    let (ghosts, others): (Vec<_>, Vec<_>) = present.partition(|it| cx.names.is_ours(it));
-    for ghost in ghosts {
-        unless_refused(cx.execute(Request::Leave { sender: ghost.clone(), room: room.clone() }).await)?;
-    }
+    leave_replaced(cx).await?;
+    let state = withdraw_ghosts(cx, &room).await?;
     // No late send of a ghost can arrive any more, and the other servers still get redactions.
     unless_refused(sending::redact_strays(cx).await)?;
-    for user in others.into_iter().filter(|_| removes_all) {
+    let others = state.members.keys().filter(|it| !cx.names.is_ours(it) && is_present(state.membership(it)));
+    for user in others.filter(|_| removes_all) {
         unless_refused(cx.change_member(user, Change::Kick).await)?;
     }
     // It may have been about to follow an upgrade.
@@ -132,6 +129,29 @@ async fn leave(cx: &Context, removes_all: bool) -> Result {
         unless_refused(cx.execute(Request::Leave { sender: bot.clone(), room: room.into() }).await)?;
     }
     unless_refused(cx.execute(Request::Leave { sender: bot, room }).await).map(drop)
+}
+
+async fn leave_replaced(cx: &Context) -> Result {
+    let mut rooms = cx.record().matrix_rooms.clone();
+    rooms.retain(|it| *it != cx.matrix_room() && cx.link_of(it).is_none());
+    for room in &rooms {
+        withdraw_ghosts(cx, room).await?;
+    }
+    upgrades::redact_strays(cx).await?;
+    for room in rooms {
+        unless_refused(cx.execute(Request::Leave { sender: cx.names.bot(), room }).await)?;
+    }
+    Ok(())
+}
+
+/// Returns the room's state from before they have left.
+async fn withdraw_ghosts(cx: &Context, room: &str) -> Result<RoomState> {
+    let (state, bot) = (RoomState::read(cx, room).await?, cx.names.bot());
+    let ghosts = state.members.keys().filter(|it| cx.names.is_ours(it) && **it != bot);
+    for ghost in ghosts.filter(|it| is_present(state.membership(it))) {
+        unless_refused(cx.execute(Request::Leave { sender: ghost.clone(), room: room.into() }).await)?;
+    }
+    Ok(state)
 }
 
 async fn drop_rows(cx: &Context) -> Result<Next> {

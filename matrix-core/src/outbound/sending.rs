@@ -112,6 +112,11 @@ pub(crate) fn recognize(cx: &Context, event: &Event) -> bool {
         let (sender, thread) = (event.sender.clone(), if is_redacted { it.thread } else { thread });
         record(cx, next, Mapping { event: event.id.clone(), sender, thread, is_redacted, ..it })
     });
-    let is_former = cx.record().former_tag.as_ref().is_some_and(|it| mark["link"] == *it);
-    is_recorded || !(is_marked || is_former)
+    is_recorded || !has_mark(cx, event)
+}
+
+/// Whether an event of the bot or of a ghost stands for one of this link's entries.
+pub(crate) fn has_mark(cx: &Context, event: &Event) -> bool {
+    let (record, tag) = (cx.record(), &event.content()[MARK]["link"]);
+    *tag == record.tag || record.former_tag.as_ref().is_some_and(|it| *tag == *it)
 }

@@ -253,6 +253,7 @@ def test_an_existing_room_is_linked_while_the_bot_has_power(site):
     wait_until("the link is blocked", lambda: state_of(site, "lobby") == 21008)
     site.bridge.run("unlink", "lobby")
     assert membership(admin, upgraded, site.bot) == "leave" and membership(admin, upgraded, admin.id) == "join"
+    assert membership(admin, there, site.bot) == "leave"
 
 
 def test_unfit_rooms_are_refused_with_the_reason(site):

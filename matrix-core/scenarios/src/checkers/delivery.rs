@@ -20,9 +20,8 @@ pub(super) fn check(end: &End<'_>) -> Verdict<[u64; 2]> {
     let (ledger, mut required) = (&end.run.ledger, [0; 2]);
     for (at, (draft, copies)) in ledger.drafts.iter().zip(&end.copies).enumerate() {
         let describe = |what: &str| format!("draft {at} {what}: {draft:?}, {copies:?}");
-        // After a restore the position cannot be verified if it has expired, and an upgrade may repeat one event.
-        let may_repeat = (ledger.was_restored && ledger.has_retention)
-            || copies.events.iter().any(|it| it.room != copies.events[0].room);
+        // After a restore the position cannot be verified if it has expired.
+        let may_repeat = ledger.was_restored && ledger.has_retention;
         let is_once = copies.entries.len() <= 1 && (copies.visible_events() <= 1 || may_repeat);
         require(NAME, is_once, || describe("has arrived twice"))?;
         if draft.is_edit || !draft.is_linked || (ledger.has_losses[draft.room] && !draft.is_calm) {
@@ -66,10 +65,6 @@ fn check_order(end: &End<'_>, room: usize) -> Verdict {
     let events = end.run.homeserver.rooms.events.iter().filter(|it| it.is_visible() && !it.is_late);
     for (event, at) in events.filter_map(|it| Some((it, draft_of_event(it)?))) {
         let draft = &end.run.ledger.drafts[at];
-        // The one event that an upgrade may repeat can reach the replaced room at any later time.
-        if end.copies[at].events[0].room != event.room {
-            continue;
-        }
         let entry = end.copies[at].entries.first().filter(|_| draft.room == room && !draft.is_edit);
         let Some(seq) = entry.map(|it| number(&it.1["seq"])) else { continue };
         let before = std::mem::replace(&mut last[usize::from(draft.is_from_matrix)], seq);

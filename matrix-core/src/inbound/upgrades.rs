@@ -1,0 +1,54 @@
+//! The upgrade of a Matrix room, which replaces it with another.
+//!
+//! Invariant: a replaced room keeps none of the link's events without a mapping, because no erasure would reach one.
+
+use crate::failure::{Code, Result, unless_refused};
+use crate::links::{Context, ReplacedRoom, create};
+use crate::matrix::event::Event;
+use crate::outbound::sending;
+use crate::output::Report;
+
+pub(super) async fn follow(cx: &Context, tombstone: &Event) -> Result {
+    let Some(room) = tombstone.content()["replacement_room"].as_str() else { return Ok(()) };
+    cx.compare_soon();
+    if cx.record().is_private {
+        return Err(Code::MatrixRoomUnfit
+            .failure("the Matrix room has been replaced: unlink the room, and link it again"));
+    }
+    let via = Some(tombstone.server().into());
+    let (old, new) = (cx.matrix_room(), create::adopt(cx, room, via).await?);
+    cx.update(|it| {
+        it.matrix_rooms.push(new.clone());
+        let until = cx.unix() + cx.timing.hold;
+        it.replaced.push(ReplacedRoom { id: old.clone(), token: it.token.take(), until });
+        (it.sending, it.is_created) = (None, false);
+    });
+    cx.index.borrow_mut().remove(&old);
+    cx.index.borrow_mut().insert(new.clone(), cx.link.clone());
+    cx.report(Report::Upgraded(new));
+    cx.restart().await
+}
+
+/// Redacts the events that were on their way to a room when it was replaced.
+pub(crate) async fn redact_strays(cx: &Context) -> Result {
+    let (rooms, now) = (cx.record().replaced.clone(), cx.unix());
+    for (at, ReplacedRoom { id, token, .. }) in rooms.iter().enumerate() {
+        let mut from = token.clone();
+        while let Some(page) = unless_refused(cx.timeline(id, from, false).await)? {
+            for event in page.events.iter().flatten().filter(|it| cx.names.is_ours(&it.sender)) {
+                if sending::has_mark(cx, event) && !cx.has_seen(&event.id) {
+                    unless_refused(cx.redact(id, &event.id).await)?;
+                }
+            }
+            from = page.end;
+            if from.is_none() {
+                break;
+            }
+            cx.update(|it| it.replaced[at].token.clone_from(&from));
+        }
+    }
+    if rooms.iter().any(|it| it.until < now) {
+        cx.update(|it| it.replaced.retain(|it| it.until >= now));
+    }
+    Ok(())
+}
