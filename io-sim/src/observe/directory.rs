@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tigerchat_core::chat::Chat;
 use tigerchat_core::directory::{Directory, DirectoryLog, NodeId, SplitStage};
-use tigerchat_core::shard::map::SYSTEM;
+use tigerchat_core::shard::map::{SYSTEM, ShardMap};
 use tigerchat_core::types::{Instant, ReplicaId, ShardId, TenantId};
 use tigerchat_core::vsr::replica::{Replica, Status};
 use tigerchat_core::wire::chat::KIND_MESSAGE;
@@ -35,6 +35,8 @@ pub(crate) struct Seen {
     messages: BTreeSet<NodeMessage>,
     /// The new shards of all splits, also of cancelled ones.
     pub(crate) split_shards: BTreeSet<ShardId>,
+    /// The map at the start of the first split.
+    pub(crate) unsplit_map: Option<ShardMap>,
     /// The highest epoch and head of each room.
     heads: BTreeMap<(TenantId, String), (u64, u64)>,
     shards: BTreeMap<ShardId, SeenShard>,
@@ -151,6 +153,9 @@ impl World<'_> {
             let [was, is] = [&self.cluster.seen.directory, &directory]
                 .map(|it| it.open_split().map(|it| (it.split, it.stage)));
             self.cluster.seen.split_shards.extend(is.map(|(split, _)| split.to));
+            if is.is_some() {
+                self.cluster.seen.unsplit_map.get_or_insert_with(|| directory.shard_map());
+            }
             (self.cluster.seen.log, self.cluster.seen.directory) = (log.into(), directory);
             self.record(Record::Directory(self.cluster.seen.directory.clone()));
             match (was, is) {

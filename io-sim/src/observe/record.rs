@@ -6,6 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use tigerchat_core::directory::{Directory, NodeId, Settings};
+use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::{ReplicaId, ShardId, TenantId};
 use tigerchat_core::wire::entry::Digest;
 
@@ -267,6 +268,8 @@ pub enum Record {
     },
     /// A shard has refused a room from the edge with the wrong map.
     Refused,
+    /// The outcome of an acknowledged publish that this edge has repeated at a shard without the room.
+    StrayRetry(Option<ErrorCode>),
     Client(User, ClientEvent),
     /// A claim, and the truth at that moment.
     Verdict {

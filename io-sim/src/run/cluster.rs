@@ -43,6 +43,7 @@ impl World<'_> {
 
     pub(super) fn run_cluster_phases(&mut self) {
         self.correct_time();
+        self.probe_split_sources();
         if self.cluster.setup.rests {
             self.run_for(REST);
             (0..self.hosts()).for_each(|host| self.break_connections(host));

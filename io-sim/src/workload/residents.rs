@@ -8,6 +8,7 @@ mod app;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use serde_json::Value;
 use tigerchat_core::client::Session;
 use tigerchat_core::edge::TokenEntry;
 use tigerchat_core::types::{Instant, TenantId};
@@ -90,6 +91,11 @@ impl Residents {
 
     pub(crate) fn prober(&self) -> usize {
         self.first + self.clients.len()
+    }
+
+    /// The user's first acknowledged publish in each room, with its key.
+    pub(crate) fn first_publishes(&self, user: User) -> impl Iterator<Item = (&String, &Value)> {
+        self.clients.iter().filter(move |it| it.app.user == user).flat_map(|it| &it.app.first_publishes)
     }
 
     pub(crate) fn session(&mut self, user: usize) -> &mut Session {

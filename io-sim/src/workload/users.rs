@@ -584,7 +584,7 @@ impl World<'_> {
             return region.receive(connection, &input);
         }
         if let (Kind::Prober, Input::Bytes(bytes)) = (self.users.users[user].kind, &input) {
-            return self.on_probe_output(bytes);
+            return self.on_probe_output(connection, bytes);
         }
         let Some(attachment) = self.users.users[user]
             .attachment

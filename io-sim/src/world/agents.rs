@@ -132,17 +132,19 @@ impl World<'_> {
                 self.disks_with(host).into_iter().for_each(|place| self.pass_order(place, &order));
             }
             Output::Changed(directory) => {
-                let wrong =
-                    self.cluster.faults.wrong_tenants.clone().filter(|_| host == self.cluster.setup.probe());
-                let (now, map) =
+                let (now, mut map) =
                     (self.processes[host].time(self.now), self.agent(host).and_then(Agent::shard_map));
+                if let Some(probe) =
+                    self.cluster.faults.probe.as_ref().filter(|_| host == self.cluster.setup.probe())
+                {
+                    map = map.map(|it| probe.falsify(it));
+                }
                 let local = self.cluster.machines[host]
                     .agent
                     .as_ref()
                     .map(Agent::placed_replicas)
                     .unwrap_or_default();
-                if let Some((edge, mut map)) = self.edge_at(host).zip(map) {
-                    map.tenants = wrong.unwrap_or(map.tenants);
+                if let Some((edge, map)) = self.edge_at(host).zip(map) {
                     edge.set_lineage(now, directory.lineage());
                     edge.set_shard_map(now, map);
                     edge.set_local_replicas(local);

@@ -5,6 +5,7 @@ use std::fmt;
 use io_sim::cluster::record::{ClientEvent, Fault, NodeMessage, Phase, Record};
 use serde::ser::{Serialize, Serializer};
 use tigerchat_core::directory::NodeState;
+use tigerchat_core::errors::ErrorCode;
 
 /// From this many cluster runs on, a missed minimum fails the swarm.
 const JUDGED_FROM: u64 = 100;
@@ -39,10 +40,11 @@ pub(crate) enum Count {
     Refetch,
     Splits,
     Compactions,
+    StrayRetries,
 }
 
 /// In the order of [`Count`]: its name, and its minimum in 100 runs, which is about a third of the usual number.
-const ROWS: [(&str, u64); 28] = [
+const ROWS: [(&str, u64); 29] = [
     ("runs", 0),
     ("acknowledged messages", 7_500),
     ("messages acknowledged during an outage", 1_400),
@@ -71,6 +73,7 @@ const ROWS: [(&str, u64); 28] = [
     ("runs with refetch messages", 3),
     ("splits", 4),
     ("compactions of the directory", 5),
+    ("retries refused by the wrong shard", 50),
 ];
 
 /// The counts of one run, taken from its records.
@@ -126,6 +129,7 @@ impl Activity {
             Record::Sent(NodeMessage::Support) => &[Count::Support],
             Record::Sent(NodeMessage::Refetch) => &[Count::Refetch],
             Record::Refused => &[Count::Refusals],
+            Record::StrayRetry(Some(ErrorCode::WrongShard)) => &[Count::StrayRetries],
             _ => &[],
         };
         added.iter().for_each(|count| counts[*count as usize] += 1);

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tigerchat_core::directory::{NodeId, ShardEntry, SplitStage};
-use tigerchat_core::shard::map::{NODES, TenantShards};
-use tigerchat_core::types::{Instant, ReplicaId, ShardId, TenantId};
+use tigerchat_core::shard::map::NODES;
+use tigerchat_core::types::{Instant, ReplicaId, ShardId};
 
 use crate::faults::cluster::{REPLICAS, Setup};
 use crate::nemesis::Trouble;
@@ -50,8 +50,8 @@ pub(crate) struct Faults {
     /// Until when a machine gets no frames of agents.
     stale_until: BTreeMap<Place, Instant>,
     awaits_proposal: bool,
-    /// What the probe's edge believes, while it runs.
-    pub(crate) wrong_tenants: Option<BTreeMap<TenantId, TenantShards>>,
+    /// While its edge runs.
+    pub(crate) probe: Option<wrong_map::Probe>,
 }
 
 impl Faults {
@@ -67,7 +67,7 @@ impl Faults {
             muted: None,
             stale_until: BTreeMap::new(),
             awaits_proposal: false,
-            wrong_tenants: None,
+            probe: None,
         }
     }
 

@@ -1,19 +1,27 @@
-//! The probe: an edge with a wrong shard map, through which each tenant tries to create rooms on other shards.
+//! The probe: an edge with a wrong shard map. Through it, each tenant tries to create rooms on other shards, and retries
+//! publishes at the shards that their rooms have left.
 //!
 //! It has a machine and connections of its own, because a wrong map would give other clients wrong answers to reads.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::Transport;
-use tigerchat_core::types::{ShardId, TenantId};
+use tigerchat_core::shard::map::ShardMap;
+use tigerchat_core::types::{ConnectionId, ShardId};
 
 use crate::observe::record::{Fault, Record, User};
+use crate::workload::client_codec::first_frame;
 use crate::workload::residents::{self, NAMES, token};
 use crate::world::World;
 use crate::world::cluster::ClusterEvent;
+
+const STARTUP: Duration = Duration::from_millis(100);
+const LIFETIME: Duration = Duration::from_millis(500);
+/// The id of the first retry on a connection.
+const RETRIES_FROM: u64 = 100;
 
 #[derive(Debug)]
 pub(crate) enum Stage {
@@ -21,57 +29,99 @@ pub(crate) enum Stage {
     End,
 }
 
+pub(crate) struct Probe {
+    map: ShardMap,
+    /// The start of each connection's next frame.
+    partial: BTreeMap<ConnectionId, Vec<u8>>,
+}
+
+impl Probe {
+    /// What its edge believes. Only the places of replicas follow the directory.
+    pub(crate) fn falsify(&self, current: ShardMap) -> ShardMap {
+        let mut map = self.map.clone();
+        map.replicas.extend(current.replicas);
+        map
+    }
+}
+
 impl World<'_> {
     pub(crate) fn begin_probe(&mut self) {
-        let (directory, place) = (self.cluster.seen.directory.clone(), self.cluster.setup.probe());
-        if !directory.is_complete || self.cluster.faults.wrong_tenants.is_some() {
+        let directory = self.cluster.seen.directory.clone();
+        if !directory.is_complete || self.cluster.faults.probe.is_some() {
             return;
         }
         // A shard that no tenant has yet may still accept any room, and no map names it.
-        let mut tenants = directory.shard_map().tenants;
-        let used: BTreeSet<ShardId> = tenants.values().flat_map(|tenant| tenant.shards.clone()).collect();
+        let mut map = directory.shard_map();
+        let used: BTreeSet<ShardId> = map.tenants.values().flat_map(|tenant| tenant.shards.clone()).collect();
         let used = Vec::from_iter(used);
-        for tenant in tenants.values_mut() {
+        for tenant in map.tenants.values_mut() {
             tenant.shards = vec![*self.cluster.faults.random.pick(&used)];
         }
-        let what = format!("{:?}", Vec::from_iter(tenants.iter().map(|(id, it)| (id.0, it.shards[0].0))));
+        let chosen = Vec::from_iter(map.tenants.iter().map(|(id, it)| (id.0, it.shards[0].0)));
+        self.start_probe(map, format!("{chosen:?}"));
+    }
+
+    /// Runs the probe with the map from before the first split, once the sources have dropped the moved rooms.
+    pub(crate) fn probe_split_sources(&mut self) {
+        let has_split = !self.cluster.seen.directory.splits().is_empty();
+        if let Some(map) = self.cluster.seen.unsplit_map.clone()
+            && has_split
+            && !self.stopped
+            && self.cluster.faults.probe.is_none()
+        {
+            self.start_probe(map, "from before the splits".into());
+            self.run_for(LIFETIME);
+        }
+    }
+
+    fn start_probe(&mut self, map: ShardMap, what: String) {
+        let place = self.cluster.setup.probe();
         self.record(Record::Fault { fault: Fault::WrongMap, what });
-        self.cluster.faults.wrong_tenants = Some(tenants);
+        self.cluster.faults.probe = Some(Probe { map, partial: BTreeMap::new() });
         self.cluster.machines[place].cached.clone_from(&self.cluster.seen.log);
         self.install(place);
-        self.after(Duration::from_millis(100), ClusterEvent::Probe(Stage::Send));
-        self.after(Duration::from_millis(500), ClusterEvent::Probe(Stage::End));
+        self.after(STARTUP, ClusterEvent::Probe(Stage::Send));
+        self.after(LIFETIME, ClusterEvent::Probe(Stage::End));
     }
 
     pub(crate) fn probe(&mut self, stage: Stage) {
         let place = self.cluster.setup.probe();
         if let Stage::End = stage {
             self.crash(place, false);
-            (self.cluster.machines[place].is_installed, self.cluster.faults.wrong_tenants) = (false, None);
+            (self.cluster.machines[place].is_installed, self.cluster.faults.probe) = (false, None);
             return;
         }
-        let tenants: Vec<TenantId> = self
-            .cluster
-            .faults
-            .wrong_tenants
-            .iter()
-            .flat_map(|it| it.keys().copied())
-            .filter(|it| residents::owns(*it))
-            .collect();
-        for tenant in tenants {
+        let Some(wrong) = self.cluster.faults.probe.as_ref().map(|it| it.map.clone()) else { return };
+        let right = self.cluster.seen.directory.shard_map();
+        for tenant in wrong.tenants.keys().copied().filter(|it| residents::owns(*it)) {
+            let user = User { tenant, name: NAMES[0] };
+            let mut commands = vec![json!({"id": 1, "connect": {"token": token(user)}})];
+            let rooms = (2_u64..).zip(["room0", "room1", "probe0", "probe1"]);
+            commands.extend(rooms.map(|(id, room)| json!({"id": id, "room_open": {"room": room}})));
+            let publishes = self.cluster.residents.first_publishes(user);
+            let strays =
+                publishes.filter(|(room, _)| wrong.shard_of(tenant, room) != right.shard_of(tenant, room));
+            commands.extend((RETRIES_FROM..).zip(strays).map(|(id, it)| json!({"id": id, "publish": it.1})));
             let connection = self.dial(self.cluster.residents.prober(), place, Transport::WebSocket);
-            let connect = json!({"id": 1, "connect": {"token": token(User { tenant, name: NAMES[0] })}});
-            let rooms = ["room0", "room1", "probe0", "probe1"];
-            let opens =
-                (2..).zip(rooms).map(|(id, room): (u32, _)| json!({"id": id, "room_open": {"room": room}}));
-            for command in [connect].into_iter().chain(opens) {
-                self.send_input(connection, command.to_string().into_bytes());
-            }
+            commands.iter().for_each(|it| self.send_input(connection, it.to_string().into_bytes()));
         }
     }
 
-    pub(crate) fn on_probe_output(&mut self, bytes: &[u8]) {
-        let refusals = String::from_utf8_lossy(bytes).matches(ErrorCode::WrongShard.entry().name).count();
-        (0..refusals).for_each(|_| self.record(Record::Refused));
+    pub(crate) fn on_probe_output(&mut self, connection: ConnectionId, bytes: &[u8]) {
+        let Some(probe) = &mut self.cluster.faults.probe else { return };
+        let (input, mut replies) = (probe.partial.entry(connection).or_default(), Vec::<Value>::new());
+        input.extend_from_slice(bytes);
+        while let Some((text, end)) = first_frame(input) {
+            replies.extend(text.map(|it| serde_json::from_slice::<Value>(it).expect("edges send JSON")));
+            input.drain(..end);
+        }
+        for reply in replies {
+            let error = reply["error"]["code"].as_u64().and_then(|it| ErrorCode::from_code(it as u32));
+            if reply["id"].as_u64() >= Some(RETRIES_FROM) {
+                self.record(Record::StrayRetry(error));
+            } else if error == Some(ErrorCode::WrongShard) {
+                self.record(Record::Refused);
+            }
+        }
     }
 }

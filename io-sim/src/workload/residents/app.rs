@@ -10,9 +10,11 @@ use tigerchat_core::client::{
     Backoff, Cause, Config, EntryKind, Failure, Json, Output, Position, Session, Start, State, Ticket, Update,
 };
 use tigerchat_core::types::{Instant, ShardId};
+use tigerchat_core::wire::chat::Key;
 
 use super::{BACKEND, NAMES, token};
 use crate::observe::record::{ClientEvent, Entry, ListedRoom, Standing, User};
+use crate::workload::client_codec::key_text;
 use crate::world::clock::wall;
 use crate::world::network::Place;
 use crate::world::random::Random;
@@ -36,6 +38,8 @@ enum Pending {
     Publish {
         room: String,
         body: String,
+        /// The members as they were last sent.
+        sent: Value,
     },
     List,
     Changes,
@@ -56,6 +60,7 @@ pub(super) struct App {
     pub(super) edges: Vec<Place>,
     /// What is still to be recorded.
     pub(super) events: Vec<ClientEvent>,
+    pub(super) first_publishes: BTreeMap<String, Value>,
     /// It begins nothing new.
     is_finishing: bool,
     is_connected: bool,
@@ -82,6 +87,7 @@ impl App {
             random,
             edges,
             events: Vec::new(),
+            first_publishes: BTreeMap::new(),
             is_finishing: false,
             is_connected: false,
             pending: BTreeMap::new(),
@@ -189,7 +195,7 @@ impl App {
         let body = json!(format!("t{}/{}/{}", self.user.tenant.0, self.user.name, self.published));
         let (params, body) = (json!({"room": room, "body": body}), body.to_string());
         self.events.push(ClientEvent::Queued { room: room.clone(), body: body.clone() });
-        self.write(now, "publish", &params, Pending::Publish { room, body });
+        self.write(now, "publish", &params, Pending::Publish { room, body, sent: params.clone() });
     }
 
     fn toggle_subscription(&mut self, now: Instant, name: &str) {
@@ -236,8 +242,14 @@ impl App {
                 self.session.on_token(now, Ok(format!("2.{claims}")));
             }
             Output::NeedToken => self.session.on_token(now, Ok(token(self.user))),
+            Output::Save(write) => {
+                if let Some((_, Pending::Publish { sent, .. })) = self.pending.get_mut(&write.ticket) {
+                    sent["key"] = write.key.map(|key| key_text(Key(key))).into();
+                }
+            }
             Output::Written(ticket, result) => match (self.resolve(ticket), result) {
-                (Pending::Publish { room, body }, Ok(receipt)) => {
+                (Pending::Publish { room, body, sent }, Ok(receipt)) => {
+                    self.first_publishes.entry(room.clone()).or_insert(sent);
                     self.events.push(ClientEvent::Acknowledged { room, body, seq: receipt.seq });
                 }
                 (Pending::Create { room, is_alone }, Ok(_)) => {

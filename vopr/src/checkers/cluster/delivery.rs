@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use io_sim::cluster::record::{ClientEvent, Entry, Record, Snapshot, User};
+use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::TenantId;
 
 use super::{Checker, Run, require};
@@ -99,6 +100,13 @@ impl Checker for Delivery {
             Record::Unsettled { clients, .. } => {
                 Err(format!("long after healing, {}", clients.join(", and ")))
             }
+            // The login may have failed. Any other permanent error tells the client that its message is not stored.
+            Record::StrayRetry(Some(
+                ErrorCode::NotConnected | ErrorCode::KeyTooOld | ErrorCode::KeyFromFuture,
+            )) => Ok(()),
+            Record::StrayRetry(Some(error)) => require(error.entry().temporary, || {
+                format!("an acknowledged publish got {error:?} when it was repeated at the wrong shard")
+            }),
             Record::End(end) => self.finish(end),
             _ => Ok(()),
         }

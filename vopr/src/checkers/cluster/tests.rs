@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 
 use io_sim::cluster::record::{ClientEvent, Snapshot};
 use tigerchat_core::directory::{NodeId, NodeState};
+use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::ReplicaId;
 
 use super::*;
@@ -64,6 +65,13 @@ fn last_directory(records: &mut Records) -> &mut Directory {
 #[test]
 fn the_true_records_pass() {
     assert_eq!(verdict(&RUN), Ok(()));
+}
+
+#[test]
+fn a_final_refusal_of_a_retry_at_the_wrong_shard_is_found() {
+    violates("cluster-delivery", "repeated at the wrong shard", |records| {
+        records.insert(1, (records[0].0, Record::StrayRetry(Some(ErrorCode::RoomDeleted))));
+    });
 }
 
 #[test]
