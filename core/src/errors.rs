@@ -51,7 +51,7 @@ registry! {
     AlreadyConnected = 10004, "already_connected", false, "this connection has already connected", "continue without a second connect";
     Unauthenticated = 10005, "unauthenticated", false, "the token is not valid", "get a fresh token";
     Forbidden = 10006, "forbidden", false, "the token or the role does not allow this", "ask for the required permission";
-    Unsupported = 10007, "unsupported", false, "the method exists but this release does not support it", "use a newer server";
+    Unsupported = 10007, "unsupported", false, "the method exists but this release does not support it", "ask the operator to configure what the message names, or else to upgrade the server";
     Internal = 10008, "internal", true, "internal server error", "retry with the same key";
     RouteUnknown = 10009, "route_unknown", false, "no HTTP route has this path", "check the path, and the prefix if there is a proxy";
     MethodNotAllowed = 10010, "method_not_allowed", false, "the route does not support this HTTP method", "use a method that the Allow header lists";
@@ -76,7 +76,7 @@ registry! {
     RateLimited = 11013, "rate_limited", true, "the user, tenant or address has exceeded a rate limit; nothing was done", "retry after retry_after_ms";
     TooManyMembers = 11014, "too_many_members", false, "the shard has reached its limit of room members", "ask the operator to raise it with `tigerchat capacity`";
     TooManyAnnotations = 11015, "too_many_annotations", false, "the shard has reached its limit of edits and reactions", "ask the operator to raise it with `tigerchat capacity`";
-    QuotaExceeded = 11016, "quota_exceeded", false, "the tenant or the user has used up their share of rooms, stored bytes or another resource", "delete rooms that are not needed, shorten their history, or ask the operator for a larger quota";
+    QuotaExceeded = 11016, "quota_exceeded", false, "the tenant or the user has used up their share of rooms, stored bytes or another resource", "free some of the resource that the message names, or ask the operator for a larger quota";
     MessageLimit = 11017, "message_limit", false, "the message has reached its limit of edits, or of reactions by one user", "send a new message, or remove a reaction";
     SlowMode = 11018, "slow_mode", true, "the room is in slow mode, and the user's last message is too recent", "retry after retry_after_ms";
     TooManyRevocations = 11019, "too_many_revocations", false, "the shard has reached its limit of revocations", "ask the operator to raise it with `tigerchat capacity`";
@@ -117,7 +117,7 @@ registry! {
     BasisStale = 13021, "basis_stale", false, "`basis` is not the room's latest fence", "read the room up to `seq`, and encrypt again";
     NotEncrypted = 13022, "not_encrypted", false, "the room is not end-to-end encrypted", "use a room that was created with `encrypted`";
     DeviceUnknown = 13023, "device_unknown", false, "the user has no such device", "list the devices again";
-    AttachmentUnknown = 13024, "attachment_unknown", false, "the room has no such attachment: its message is gone, or the upload has expired, was used or is another user's", "to send the file, upload it again";
+    AttachmentUnknown = 13024, "attachment_unknown", false, "the room has no such attachment: its message is gone, or the upload has expired, was used or is another user's", "after `publish`, upload the file again; after `download`, show the file as gone";
     AttachmentTypeRefused = 13025, "attachment_type_refused", false, "the file's type is not among the tenant's `attachment_types`", "send a file of a type that `limit` lists";
     PositionGone = 14001, "position_gone", false, "retention removed this position; first is the oldest retained position", "resubscribe from first";
     EpochMismatch = 14002, "epoch_mismatch", false, "the room was recreated after this cursor was issued", "drop the local copy and resubscribe";

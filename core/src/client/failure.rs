@@ -32,6 +32,8 @@ pub struct ServerError {
     pub committed: Option<bool>,
     /// With error 13018, the region that can execute the command.
     pub home: Option<String>,
+    /// The value of the limit that an upload exceeds.
+    pub limit: Option<String>,
     /// With error 14008, the cluster's id and the recoveries that led to it.
     pub(super) cluster: Option<String>,
     pub(super) forks: Vec<Fork>,

@@ -289,6 +289,19 @@ fn a_file_is_described_checked_kept_by_an_edit_and_gone_after_erasure() {
 }
 
 #[test]
+fn a_refused_upload_has_the_limit() {
+    let folder = Folder::new("sdk-limit");
+    let dev = Dev::start(&folder.0);
+    block_on(async {
+        let (ada, limit) = (connect(&dev, "ada").await?, 25 << 20);
+        let error = ada.upload("general", NewFile::new("", "", vec![0; limit + 1])).await.unwrap_err();
+        assert_eq!(error.code(), Some(ErrorCode::AttachmentTooLarge));
+        assert_eq!(error.server_error().unwrap().limit, Some(limit.to_string()));
+        Ok(())
+    });
+}
+
+#[test]
 fn dropping_an_upload_stops_its_transfer() {
     let folder = Folder::new("sdk-cancel");
     let dev = Dev::start(&folder.0);

@@ -47,7 +47,7 @@ macro_rules! kinds {
 kinds! {
     Malformed = 400, 10001, "malformed", "fix the client; the connection stays open";
     Unauthenticated = 401, 10005, "unauthenticated", "get a fresh token";
-    Unsupported = 501, 10007, "unsupported", "use a newer server";
+    Unsupported = 501, 10007, "unsupported", "ask the operator to configure what the message names, or else to upgrade the server";
     RouteUnknown = 404, 10009, "route_unknown", "check the path, and the prefix if there is a proxy";
     MethodNotAllowed = 405, 10010, "method_not_allowed", "use a method that the Allow header lists";
     RequestInvalid = 400, 10012, "request_invalid", "correct the part that is named";
