@@ -1,4 +1,4 @@
-// Search in the chat page, with the service that SEARCH_SERVICE names.
+// Search in the chat page, with the service that TIGERCHAT_SEARCH names.
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -15,8 +15,8 @@ import { startSite } from "./site.js";
 
 /** The server and the service each need the other's address, so a relay stands between them. */
 async function startSearchedSite(t) {
-  const [binary, folder] = [process.env.SEARCH_SERVICE, mkdtempSync(join(tmpdir(), "tigerchat-page-"))];
-  assert.ok(binary, "set SEARCH_SERVICE to the path of tigerchat-search");
+  const [binary, folder] = [process.env.TIGERCHAT_SEARCH, mkdtempSync(join(tmpdir(), "tigerchat-page-"))];
+  assert.ok(binary, "set TIGERCHAT_SEARCH to the path of tigerchat-search");
   let port;
   const relay = createServer((socket) => {
     const upstream = connect(port, "127.0.0.1").on("error", () => socket.destroy());

@@ -8,7 +8,7 @@ from engine import CONFINED, USER, build, inspect, log, run, unpack
 from servers import wait_until
 from test_chart import render
 
-SEARCH = os.environ["SEARCH_SERVICE"]
+SEARCH = os.environ["TIGERCHAT_SEARCH"]
 
 
 def test_the_edges_of_the_chart_forward_to_the_service() -> None:

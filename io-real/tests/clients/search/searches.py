@@ -12,7 +12,7 @@ from issuers import Key
 from operated import Site
 from servers import PATIENCE, ROOT, Node, free_ports, wait_until
 
-SEARCH = os.environ.get("SEARCH_SERVICE", str(ROOT / "services/target/release/tigerchat-search"))
+SEARCH = os.environ.get("TIGERCHAT_SEARCH", str(ROOT / "services/target/release/tigerchat-search"))
 
 
 def command(*arguments, code=0):

@@ -207,7 +207,11 @@ fn a_secret_in_the_wrong_place_is_refused_without_being_shown() {
 fn a_misspelt_variable_is_refused_and_those_of_others_are_ignored() {
     let error = load_with(base(), &overrides(&[("TIGERCHAT_LOG_LEVLE", "debug")], &[])).unwrap_err();
     assert!(error.to_string().ends_with("did you mean TIGERCHAT_LOG_LEVEL?"), "{error}");
+    let error = load_with(base(), &overrides(&[("TIGERCHAT_ATTACHMENTS_REGOIN", "x")], &[])).unwrap_err();
+    assert!(error.to_string().ends_with("did you mean TIGERCHAT_ATTACHMENTS_REGION?"), "{error}");
     let others = [
+        "TIGERCHAT_SEARCH",
+        "TIGERCHAT_ATTACHMENTS_BUCKET",
         "TIGERCHAT_EDGE_SERVICE_HOST",
         "TIGERCHAT_EDGE_PORT_7878_TCP",
         "TIGERCHAT_MASTER_KEY",

@@ -16,6 +16,10 @@ use super::settings::{self, Kind, SETTINGS, Setting, Unset};
 /// Holds the text of the node's key file, and replaces `node.key_file`.
 pub(crate) const NODE_KEY: &str = "TIGERCHAT_NODE_KEY";
 
+/// Earlier releases have ignored the variables of these sections, so an environment may use such names for other purposes.
+/// Only one that is a single typing mistake away from a setting is refused.
+const ADDED_SECTIONS: [&str; 3] = ["TIGERCHAT_ATTACHMENTS", "TIGERCHAT_GLOBAL_ROOMS", "TIGERCHAT_SEARCH"];
+
 /// The sections that hold named tables in place of settings.
 const TABLES: [&str; 3] = ["nodes", "tenants", super::roles::SECTION];
 
@@ -194,10 +198,11 @@ fn sections<'a>() -> impl Iterator<Item = &'a str> {
 /// Whether a variable that is no setting names a section. Kubernetes defines variables such as `TIGERCHAT_EDGE_PORT` and
 /// `TIGERCHAT_EDGE_SERVICE_HOST` for its services, and those are not ours to judge.
 fn is_misspelt_variable(name: &str) -> bool {
+    if ADDED_SECTIONS.iter().any(|prefix| name.starts_with(prefix)) {
+        return SETTINGS.iter().any(|it| strsim::damerau_levenshtein(name, &it.variable()) == 1);
+    }
     let mut words = name.split('_').skip(1);
     let names_section =
         words.next().is_some_and(|word| sections().any(|section| section.eq_ignore_ascii_case(word)));
-    (names_section || name.starts_with("TIGERCHAT_GLOBAL_ROOMS_"))
-        && name != NODE_KEY
-        && !words.any(|word| matches!(word, "SERVICE" | "PORT"))
+    names_section && name != NODE_KEY && !words.any(|word| matches!(word, "SERVICE" | "PORT"))
 }
