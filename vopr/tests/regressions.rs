@@ -35,6 +35,7 @@ fn cluster_seeds_that_once_failed_pass() {
         (589_891_445_975, "a repair goes to the node that an unfinished move leaves"),
         (26, "an edge drains before a client has logged in"),
         (119, "the login of a terminal is refused for a while"),
+        (180_002_017_505, "half a frame of one probe arrives during the next"),
     ] {
         assert_eq!(vopr::cluster::run_seed(seed, false).failure, None, "{cause}");
     }

@@ -73,7 +73,7 @@ const ROWS: [(&str, u64); 29] = [
     ("runs with refetch messages", 3),
     ("splits", 4),
     ("compactions of the directory", 5),
-    ("retries refused by the wrong shard", 50),
+    ("retries refused by the wrong shard", 100),
 ];
 
 /// The counts of one run, taken from its records.

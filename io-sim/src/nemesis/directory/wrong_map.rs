@@ -103,13 +103,16 @@ impl World<'_> {
                 publishes.filter(|(room, _)| wrong.shard_of(tenant, room) != right.shard_of(tenant, room));
             commands.extend((RETRIES_FROM..).zip(strays).map(|(id, it)| json!({"id": id, "publish": it.1})));
             let connection = self.dial(self.cluster.residents.prober(), place, Transport::WebSocket);
+            self.cluster.faults.probe.as_mut().expect("it runs").partial.insert(connection, Vec::new());
             commands.iter().for_each(|it| self.send_input(connection, it.to_string().into_bytes()));
         }
     }
 
     pub(crate) fn on_probe_output(&mut self, connection: ConnectionId, bytes: &[u8]) {
-        let Some(probe) = &mut self.cluster.faults.probe else { return };
-        let (input, mut replies) = (probe.partial.entry(connection).or_default(), Vec::<Value>::new());
+        // An earlier probe's output may still be on its way.
+        let probe = self.cluster.faults.probe.as_mut();
+        let Some(input) = probe.and_then(|it| it.partial.get_mut(&connection)) else { return };
+        let mut replies = Vec::<Value>::new();
         input.extend_from_slice(bytes);
         while let Some((text, end)) = first_frame(input) {
             replies.extend(text.map(|it| serde_json::from_slice::<Value>(it).expect("edges send JSON")));
