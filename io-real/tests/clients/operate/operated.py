@@ -97,7 +97,7 @@ class Site(contextlib.ExitStack):
     def rooms_by_shard(self, tenant="default"):
         """For each of a tenant's shards, a room that the documented hash sends there."""
         (ranges,) = [row["shards"] for row in self.rows("tenant", "list") if row["tenant"] == tenant]
-        buckets = {f"room-{n}": int(hashlib.sha256(f"room-{n}".encode()).hexdigest()[:3], 16) for n in range(500)}
+        buckets = {f"room-{n}": int(hashlib.sha256(f"room-{n}".encode()).hexdigest()[:3], 16) for n in range(5000)}
         return {
             it["shard"]: next(room for room, at in buckets.items() if it["first_bucket"] <= at <= it["last_bucket"])
             for it in ranges

@@ -26,7 +26,7 @@ def shards_with(site, text):
 
 class Backend:
     def __init__(self, site, *flags):
-        self.site, self.token = site, site["a"].mint("backend", "--server", *flags)
+        self.site, self.token = site, site["b"].mint("backend", "--server", *flags)
 
     def __call__(self, method, **parameters):
         reply = self.site.call("b", method, self.token, **parameters)

@@ -6,7 +6,7 @@ from test_splits import ROOMS, Backend, shards_with, split
 
 from accidents import Fragile
 from operated import Load
-from servers import wait_until
+from servers import PATIENCE, wait_until
 
 
 def begin(site, *flags):
@@ -52,3 +52,28 @@ def test_tenants_take_only_their_own_data_along(tmp_path):
         acme("user_delete", user="bob", erase=True)
         wait_until("the user is deleted", lambda: acme("user_deletion", user="bob")["state"] == "done")
         assert int(acme("user_deletion", user="bob")["erased"]) == len(ROOMS)
+
+
+def test_a_tenant_is_served_on_256_shards(tmp_path):
+    with Fragile(tmp_path, shards=2, names="b", settings={"storage.memory_mib": "40000"}) as site:
+        site.start().ctl("shard", "add", "--count", 253)
+        site.ctl("wait", "--timeout", f"{PATIENCE}s")
+        site.ctl("tenant", "create", "acme", "--shards", 255)
+        acme = Backend(site, "--tenant", "acme")
+        cursor = acme("changes", after="now")["cursor"]
+        assert "to shard 256" in split(site, "--shard", 7, tenant="acme")
+        assert "at most 256 shards" in split(site, "--shard", 8, tenant="acme", code=1)
+
+        rooms = site.rooms_by_shard("acme")
+        assert len(rooms) == 256
+        for shard, room in rooms.items():
+            acme("room_create", room=room, members=["bob"])
+            assert acme("publish", room=room, body=shard)["shard"] == shard
+        events = [it for it in acme.changes(cursor) if it["event"]["kind"] == 1]
+        assert sorted((it["event"]["body"], it["room"]) for it in events) == sorted(rooms.items())
+
+        bob, listed, page = site["b"].mint("bob", "--tenant", "acme"), [], {"more": True}
+        while page["more"]:
+            page = site.call("b", "rooms", bob, **({"before": page["before"]} if listed else {}))["rooms"]
+            listed += [it["room"] for it in page["rooms"]]
+        assert sorted(listed) == sorted(rooms.values())
