@@ -18,7 +18,8 @@ def test_each_alert_links_to_a_section():
 
 
 @pytest.mark.parametrize(
-    ("name", "program"), [("relay@", "TIGERCHAT_RELAY"), ("matrix@", "TIGERCHAT_MATRIX"), ("search", "TIGERCHAT_SEARCH")]
+    ("name", "program"),
+    [("relay@", "TIGERCHAT_RELAY"), ("matrix@", "TIGERCHAT_MATRIX"), ("search", "TIGERCHAT_SEARCH")],
 )
 def test_systemd_accepts_the_unit_and_finds_it_hardened(tmp_path, name, program):
     service, unit = name.rstrip("@"), tmp_path / f"tigerchat-{name.replace('@', '@default')}.service"
