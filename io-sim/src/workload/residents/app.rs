@@ -248,7 +248,11 @@ impl App {
                 }
             }
             Output::Written(ticket, result) => match (self.resolve(ticket), result) {
-                (Pending::Publish { room, body, sent }, Ok(receipt)) => {
+                (Pending::Publish { room, body, mut sent }, Ok(receipt)) => {
+                    // With a condition, a shard looks for the key before it looks for the room.
+                    if self.first_publishes.len().is_multiple_of(2) {
+                        sent["epoch"] = receipt.epoch.into();
+                    }
                     self.first_publishes.entry(room.clone()).or_insert(sent);
                     self.events.push(ClientEvent::Acknowledged { room, body, seq: receipt.seq });
                 }
