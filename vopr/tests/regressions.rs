@@ -42,6 +42,11 @@ fn cluster_seeds_that_once_failed_pass() {
 }
 
 #[test]
+fn a_ban_that_ends_with_a_peers_state_passes() {
+    assert_eq!(vopr::run::run_seed(&io_sim::Plan::GLOBAL, 180_004_008_381, false).failure, None);
+}
+
+#[test]
 fn matrix_seeds_that_once_failed_pass() {
     for (seed, cause) in [
         (179_900_005_077, "a message expires while its early reaction is retried"),

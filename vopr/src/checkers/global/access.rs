@@ -18,7 +18,7 @@ pub(super) fn check(run: &Run, region: usize, event: &GlobalEvent) -> Result<(),
         Some(role == "banned" || (is_private && role == "none"))
     };
     // Across a gap, an admission arrives without its entry.
-    let admits = |(_, change): (&Id, &Original)| run.may_have_gap() && removes(change) == Some(false);
+    let admits = |(_, change): (&Id, &Original)| removes(change) == Some(false) && run.may_have_gap();
     let (mut newest, mut removal) = (Id::default(), None);
     for entry in copy.entries.values().filter(|it| it.kind == kind::MEMBER) {
         if let Some(is_out) = removes(&run.originals[&entry.id]).filter(|_| newest < entry.id) {

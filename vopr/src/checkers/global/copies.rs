@@ -139,7 +139,15 @@ impl Run {
 
     /// Whether a copy may have been sent the members and settings in place of entries.
     pub(super) fn may_have_gap(&self) -> bool {
-        !self.expired.is_empty() && (0..REGIONS.len()).any(|it| self.has_lost_entries(it))
+        let has_losses = (0..REGIONS.len()).any(|it| self.has_lost_entries(it));
+        !self.expired.is_empty() && (has_losses || self.has_erased_expired_settings())
+    }
+
+    /// A copy in which they have expired clears their texts without an entry, and its peers then read its state.
+    fn has_erased_expired_settings(&self) -> bool {
+        let erasures = self.originals.values().filter(|it| it.entry.kind == kind::ERASURE);
+        let mut targets = erasures.filter_map(|it| it.target);
+        targets.any(|it| self.expired.contains(&it) && self.originals[&it].entry.kind == kind::SETTINGS)
     }
 
     pub(super) fn apply(&mut self, at: usize, event: &GlobalEvent) {

@@ -84,6 +84,24 @@ fn a_ban_counts_only_in_a_copy_that_has_it() {
 }
 
 #[test]
+fn the_end_of_a_ban_may_precede_its_entry_only_where_state_is_sent() {
+    let found = Err("global-access");
+    for (role, erased, verdict) in [("none", 1, Ok(())), ("none", 2, found), ("banned", 1, found)] {
+        let mut history = History::new();
+        let change = |role| json!({"user": "bob", "role": role}).to_string();
+        (0..3).for_each(|region| history.add(region, 3, kind::MEMBER, &change("banned")).unwrap());
+        history.add(0, 4, kind::MEMBER, &change(role)).unwrap();
+        history.trim(1, 3).unwrap();
+        let mut entry = history.0.run.copy(0, ROOM).entries[&erased].clone();
+        entry.body = None;
+        history.see(0, &GlobalEvent::Rewritten { room: ROOM.into(), entry }).unwrap();
+        history.add(0, 5, kind::ERASURE, &json!({"erased": erased.to_string()}).to_string()).unwrap();
+        let received = GlobalEvent::Received { user: "bob", room: ROOM.into(), epoch: 1, seq: 4 };
+        assert_eq!(history.see(2, &received), verdict, "{role}, {erased}");
+    }
+}
+
+#[test]
 fn a_body_that_outlives_its_erasure_is_found() {
     assert_eq!(History::new().add(0, 3, kind::ERASURE, r#"{"erased":"2"}"#), Err("global-erasure"));
 }
