@@ -18,9 +18,12 @@
 //! live process can answer a new question. Counters start at the wall-clock time, so frames
 //! recorded from an earlier process with the same incarnation fall outside the window.
 //!
+//! Members ask mirrors no questions, so there the last row cannot apply. Their frames are dropped only if they are
+//! remembered as received.
+//!
 //! A receiver that has just started has no window yet: see `docs/internals/vsr/normal.md`.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, VecDeque};
 
 use crate::types::{Address, Instant};
 use crate::wire::frame::FrameHeader;
@@ -29,6 +32,8 @@ use crate::wire::frame::FrameHeader;
 /// frames.
 const BITS: u64 = 64;
 const WORDS: usize = 16;
+/// The words that are remembered of all frames to or from mirrors.
+const MIRROR_WORDS: usize = 1024;
 
 /// The counters received so far, as a sliding window of bits.
 #[derive(Debug, Default)]
@@ -94,12 +99,14 @@ impl Window {
 pub(crate) struct Windows {
     of: BTreeMap<Address, Window>,
     most: usize,
+    /// Oldest first: a word's number, incarnation and sender, with its bits.
+    of_mirrors: VecDeque<((u64, u64, Address), u64)>,
 }
 
 impl Windows {
     /// Tracks up to `most` senders. Zero disables replay detection.
     pub(crate) fn new(most: usize) -> Self {
-        Self { of: BTreeMap::new(), most }
+        Self { of: BTreeMap::new(), most, of_mirrors: VecDeque::new() }
     }
 
     /// The number of senders tracked, and the limit.
@@ -131,6 +138,23 @@ impl Windows {
         self.of.entry(from).or_insert_with(|| Window::of(incarnation)).admit(incarnation, counter, now)
     }
 
+    /// Records a frame to or from a mirror, and returns whether it was received before.
+    pub(crate) fn is_repeat(&mut self, from: Address, header: &FrameHeader) -> bool {
+        if self.most == 0 {
+            return false;
+        }
+        let counter = header.counter.get();
+        let (word, bit) = ((counter / BITS, header.incarnation.get(), from), 1 << (counter % BITS));
+        if let Some((_, seen)) = self.of_mirrors.iter_mut().rfind(|it| it.0 == word) {
+            return core::mem::replace(seen, *seen | bit) & bit != 0;
+        }
+        if self.of_mirrors.len() == MIRROR_WORDS {
+            self.of_mirrors.pop_front();
+        }
+        self.of_mirrors.push_back((word, bit));
+        false
+    }
+
     /// Reconsiders a rejected frame that answers a question sent at `asked`. If nothing was
     /// accepted from the sender since then, the frame's incarnation becomes current and this
     /// returns true.
@@ -157,7 +181,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::types::{ClusterId, EdgeId, ShardId};
+    use crate::types::{ClusterId, EdgeId, ReplicaId, ShardId};
     use crate::wire::frame::Command;
 
     const FROM: Address = Address::Edge(EdgeId(1));
@@ -235,5 +259,19 @@ mod tests {
     fn a_limit_of_zero_disables_replay_detection() {
         let mut windows = Windows::new(0);
         assert_eq!([1, 1].map(|counter| admit(&mut windows, (1, counter), 1)), [true; 2]);
+    }
+
+    #[test]
+    fn a_mirrors_frame_counts_once_and_a_new_file_is_heard() {
+        let (mut windows, shard) = (Windows::new(1), ShardId(1));
+        let mut is_repeat = |(id, incarnation, counter): (u16, u64, u64)| {
+            windows
+                .is_repeat(Address::Replica { shard, replica: ReplicaId(id) }, &header(incarnation, counter))
+        };
+        let frames = [(4, 2, 9_000), (4, 2, 9_001), (5, 2, 9_000), (4, 1, 9_000), (4, 2, 7)];
+        assert_eq!(frames.map(&mut is_repeat), [false; 5]);
+        assert_eq!(frames.map(&mut is_repeat), [true; 5]);
+        assert!((0..2 * MIRROR_WORDS as u64).all(|word| !is_repeat((6, 1, word * BITS))));
+        assert_eq!(windows.of_mirrors.len(), MIRROR_WORDS);
     }
 }

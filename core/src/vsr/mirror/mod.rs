@@ -30,7 +30,7 @@ use crate::io::Effects;
 use crate::machine::Machine;
 use crate::shard::lineage::Handover;
 use crate::store::superblock::ShardConfig;
-use crate::types::{ReplicaId, ShardId};
+use crate::types::{Address, ReplicaId, ShardId};
 use crate::vsr::replica::{Ignored, Replica, Status, Timer};
 use crate::wire::frame::{Command, Frame};
 
@@ -110,7 +110,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Handles a frame of which the sender or the receiver is a mirror. Only a signal could do harm if it were replayed.
+    /// Handles a frame of which the sender or the receiver is a mirror.
     #[inline(never)]
     pub(in crate::vsr) fn on_outside_frame(
         &mut self,
@@ -119,6 +119,9 @@ impl<M: Machine> Replica<M> {
         effects: &mut Effects,
     ) {
         let header = &frame.header;
+        if self.windows.is_repeat(Address::Replica { shard, replica: id }, header) {
+            return self.ignore(Ignored::SaidAgain);
+        }
         let sizes = if shard == self.config.shard { self.sizes } else { self.mirroring.other_sizes };
         let Some(from) =
             self.copy_at(shard, id).filter(|_| !self.is_foreign(header) && header.sizes.get() == sizes)
