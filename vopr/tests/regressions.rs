@@ -22,6 +22,7 @@ fn swarm_seeds_that_once_failed_pass() {
     for (seed, cause) in [
         (179_920_001_028, "a page after the last expired entry"),
         (179_920_001_480, "an idle primary crashes and is back within a millisecond"),
+        (180_006_012_271, "an edge repeats a stored message in a new session, after its room's deletion"),
     ] {
         assert_eq!(judge(&Recipe::of(&io_sim::Plan::SWARM, seed)), None, "{cause}");
     }

@@ -455,6 +455,22 @@ fn h60_an_evicted_session_is_replaced_and_nothing_is_lost_or_doubled() {
 }
 
 #[test]
+fn a_room_that_is_missing_after_an_eviction_leaves_the_outcome_unknown() {
+    let mut harness = Harness::new();
+    let ada = harness.client(0, 1, "ada");
+    let text = format!(r#"{{"id":9,"publish":{{"room":"gone","key":"{}","body":1}}}}"#, harness.key(1));
+    harness.turn(0, Some(EdgeEvent::Frame { connection: ada, bytes: text.as_bytes() }));
+    harness.edges[0].2.sent.clear();
+    harness.cluster.pass(Duration::from_secs(9));
+    for error in ["outcome_unknown", "room_unknown"] {
+        harness.pass(1500);
+        let frames = harness.frames(ada);
+        assert!(frames.iter().any(|frame| frame.contains(error)), "{frames:?}");
+        harness.send(0, ada, &text);
+    }
+}
+
+#[test]
 fn a_line_client_may_pipeline_join_and_send() {
     let mut harness = Harness::new();
     let bob = harness.client(1, 2, "bob");

@@ -22,6 +22,13 @@ use crate::wire::global::{Entry, Region};
 use crate::wire::people::PersonEvent;
 use crate::wire::rooms::{Action, RoomCommand, ShardEvent};
 
+/// Whether a shard can give this error for a key that it has executed. A client that knows of only one attempt would take
+/// it for proof that nothing was stored (H47).
+fn hides_first_result(error: ErrorCode) -> bool {
+    use ErrorCode::{Banned, EpochMismatch, NotMember, RoomDeleted, RoomUnknown};
+    matches!(error, RoomUnknown | RoomDeleted | EpochMismatch | NotMember | Banned)
+}
+
 impl Edge {
     pub(super) fn on_frame(&mut self, from: Address, frame: &Frame) {
         let Some((shard, _)) = self.open_replica(from) else { return self.env.stats.ignored += 1 };
@@ -32,13 +39,13 @@ impl Edge {
                 self.give_up(refused, ErrorCode::Overloaded);
                 self.fanout(shard).report_presence();
             }
-            Received::Reply(Answered::Reply { waiters, since, request }) => {
+            Received::Reply(Answered::Reply { waiters, since, request, is_repeat }) => {
                 let elapsed = self.env.now.mono.since(since);
                 self.env.request_latency.record(elapsed);
                 self.env.stats.requests += 1;
                 self.env.stats.commands += waiters.len() as u64;
                 self.env.stats.request_nanos += u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX);
-                self.on_outcomes(shard, waiters, &request[REQUEST_HEADER..], frame.body());
+                self.on_outcomes(shard, waiters, is_repeat, &request[REQUEST_HEADER..], frame.body());
             }
             Received::Refused => self.on_refused(shard),
             Received::Events => {
@@ -67,7 +74,14 @@ impl Edge {
         self.shards.upstream(shard).map(|_| (shard, replica))
     }
 
-    fn on_outcomes(&mut self, shard: ShardId, waiters: Vec<Waiter>, commands: &[u8], outcomes: &[u8]) {
+    fn on_outcomes(
+        &mut self,
+        shard: ShardId,
+        waiters: Vec<Waiter>,
+        is_repeat: bool,
+        commands: &[u8],
+        outcomes: &[u8],
+    ) {
         let (mut commands, mut outcomes) = (Reader::new(commands), Reader::new(outcomes));
         for waiter in &waiters {
             let Ok(outcome) = Outcome::decode(&mut outcomes) else {
@@ -80,7 +94,14 @@ impl Edge {
                 let report = RoomCommand::decode(&mut commands.clone()).expect("this edge encoded it");
                 presence.note_refusal(self.env.now.mono, report.action.subject());
             }
-            self.on_outcome(shard, *waiter, &outcome, commands.clone());
+            if is_repeat
+                && matches!(waiter.what, Waiting::Reply(_))
+                && outcome.error.is_some_and(hides_first_result)
+            {
+                self.give_up(alloc::vec![*waiter], ErrorCode::OutcomeUnknown);
+            } else {
+                self.on_outcome(shard, *waiter, &outcome, commands.clone());
+            }
             commands.long().expect("this edge encoded one for each waiter");
         }
         self.shards.get_mut(shard).upstream.session.recycle(waiters);

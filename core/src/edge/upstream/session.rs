@@ -44,6 +44,8 @@ struct Request {
     sent: Instant,
     /// Sent more than once, so its reply is not a valid round-trip sample.
     again: bool,
+    /// It was also sent in an earlier session, which may have executed it.
+    is_repeat: bool,
     since: Instant,
 }
 
@@ -118,7 +120,7 @@ pub(crate) enum Answered {
     /// The reply matches no request.
     Nothing,
     /// The oldest request was answered. Its waiters are in the order of the outcomes.
-    Reply { waiters: Vec<Waiter>, since: Instant, request: SharedBuffer },
+    Reply { waiters: Vec<Waiter>, since: Instant, request: SharedBuffer, is_repeat: bool },
     /// A new session was registered, so presence must be reported again. `refused` holds the waiters of
     /// requests that exceed the shard's limits.
     Registered { refused: Vec<Waiter> },
@@ -279,7 +281,8 @@ impl Session {
             self.next_number = number + 1;
         }
         let (payload, number) = (draft.seal(), number.unwrap_or(0));
-        let request = Request { number, digest, payload, waiters, sent: since, again: false, since };
+        let request =
+            Request { number, digest, payload, waiters, sent: since, again: false, is_repeat: false, since };
         self.waiting.push_back(request);
     }
 
@@ -493,11 +496,12 @@ impl Session {
         }
         self.view = self.view.max(header.view.get());
         (self.search, self.resends) = (None, 0);
-        let Request { waiters, since, sent, again, payload, .. } = self.sent.pop_front().expect("looked at");
+        let Request { waiters, since, sent, again, payload, is_repeat, .. } =
+            self.sent.pop_front().expect("looked at");
         if !again {
             self.reply_time = (self.reply_time * 7 + now.since(sent)) / 8;
         }
-        Answered::Reply { waiters, since, request: payload }
+        Answered::Reply { waiters, since, request: payload, is_repeat }
     }
 
     /// Adopts the shard's request limits, which may be lower than the edge was started with. Returns the
@@ -566,7 +570,7 @@ impl Session {
         }
         (self.lost, self.session, self.resends) = (session, 0, 0);
         while let Some(mut request) = self.sent.pop_back() {
-            request.number = 0;
+            (request.number, request.is_repeat) = (0, true);
             self.waiting.push_front(request);
         }
         self.waiting.iter_mut().for_each(|request| request.number = 0);
