@@ -251,6 +251,13 @@ impl World<'_> {
         }
     }
 
+    /// Whether subscribers have all committed messages. Users know only of the acknowledged ones, which excludes a terminal's.
+    fn has_delivered_all(&self) -> bool {
+        let primary = self.primary().and_then(|place| self.replica(place));
+        let mut rooms = primary.into_iter().flat_map(|one| one.machine().rooms());
+        !rooms.any(|room| self.users.is_awaited(room.tenant, room.name, room.head))
+    }
+
     /// Whether an edge is waiting for a query's answer. An edge cut off from most replicas tries them in
     /// turn, which takes a while. One that never stops fails the buffer leak check.
     fn has_pending_query(&self) -> bool {
@@ -285,7 +292,8 @@ fn settle(world: &mut World<'_>, healed: Instant, grace: Duration) {
         if !world.has_settled() || world.has_pending_query() {
             settled = world.now;
         }
-        let is_served = world.has_sound_primary() && world.edges_know_their_sessions();
+        let is_served =
+            world.has_sound_primary() && world.edges_know_their_sessions() && world.has_delivered_all();
         let before = std::mem::replace(&mut sessions, world.sessions());
         // Nobody waits for the lines that a terminal has typed ahead, and its edge sends them one by one.
         let is_draining = world.executed() > executed && world.running_edges().any(|edge| !edge.is_idle());

@@ -286,6 +286,13 @@ impl Users {
         self.users.iter().all(|user| user.opened || (user.is_connected() && user.in_flight.is_empty()))
     }
 
+    /// Whether a subscriber has yet to receive this message.
+    pub(crate) fn is_awaited(&self, tenant: TenantId, room: &str, seq: u64) -> bool {
+        let subscribers = self.users.iter().filter(|user| matches!(user.kind, Kind::App));
+        let mut subscriptions = subscribers.flat_map(|user| &user.subscriptions);
+        subscriptions.any(|(name, it)| it.next <= seq && tenants::split(name) == (tenant, room))
+    }
+
     fn is_served(&self, user: &User) -> bool {
         let head = |room: &String| self.heads.get(room).copied().unwrap_or(0);
         let through = |(room, it): (&String, &Subscription)| it.live && it.next > head(room);
