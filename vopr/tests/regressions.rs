@@ -23,6 +23,7 @@ fn swarm_seeds_that_once_failed_pass() {
         (179_920_001_028, "a page after the last expired entry"),
         (179_920_001_480, "an idle primary crashes and is back within a millisecond"),
         (180_006_012_271, "an edge repeats a stored message in a new session, after its room's deletion"),
+        (180_009_011_989, "an edge follows a dead replica while a terminal's last lines commit"),
     ] {
         assert_eq!(judge(&Recipe::of(&io_sim::Plan::SWARM, seed)), None, "{cause}");
     }
@@ -44,8 +45,13 @@ fn cluster_seeds_that_once_failed_pass() {
 }
 
 #[test]
-fn a_ban_that_ends_with_a_peers_state_passes() {
-    assert_eq!(vopr::run::run_seed(&io_sim::Plan::GLOBAL, 180_004_008_381, false).failure, None);
+fn global_seeds_that_once_failed_pass() {
+    for (seed, cause) in [
+        (180_004_008_381, "a ban ends with a peer's state"),
+        (180_008_012_561, "a restored copy gets an erasure from one peer, and then its target from another"),
+    ] {
+        assert_eq!(vopr::run::run_seed(&io_sim::Plan::GLOBAL, seed, false).failure, None, "{cause}");
+    }
 }
 
 #[test]

@@ -82,6 +82,7 @@ impl Chat {
             self.fetch_target(source, (id, own));
         }
         self.last_of_run(source, id, item.id());
+        self.has_tombstone(source, id, item.id());
         self.fetch_member(source, id, item.author);
         let target = self.position_of(source, id, item.head.target);
         for fact in item.facts() {

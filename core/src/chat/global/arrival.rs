@@ -149,7 +149,11 @@ impl Chat {
             }),
             _ => is_unseen,
         };
-        if !is_new {
+        if !is_new || self.has_tombstone(source, id, item.id()) {
+            if target.is_none() && matches!(kind, KIND_EDIT | KIND_REACTION | KIND_ERASURE) {
+                self.check_row_space(if kind == KIND_ERASURE { Claim::Reserve } else { Claim::Ordinary })?;
+                self.put_tombstone(id, item.head.target);
+            }
             if kind == KIND_ERASURE && self.retract_texts(id, item.head.target) {
                 // No entry of this copy tells the other peers.
                 GlobalRow::at_mut(&mut self.forest, id).note_retraction();

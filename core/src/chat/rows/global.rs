@@ -19,7 +19,7 @@ use crate::wire::entry::Digest;
 use crate::wire::global::{EntryId, Fact, Field, Provenance};
 use crate::wire::rooms::{KIND_EDIT, KIND_REACTION, fingerprint};
 
-/// How long a run and a deleted room are remembered, which bounds the age of a backup that a peer may restore.
+/// How long a run, a tombstone and a deleted room are remembered, which bounds the age of a backup that a peer may restore.
 const REMEMBERED: u64 = 400 * 86_400 * SECOND;
 /// The kinds of part that rank a message's edits, and that name a user's last reaction with an emoji.
 const RANKED: u8 = 0x80;
@@ -226,6 +226,18 @@ impl Chat {
     pub(in crate::chat) fn last_of_run(&self, source: &mut Source<'_>, id: RoomId, entry: EntryId) -> u64 {
         unpack::<1>(&mut &self.row(source, &self.room_key(Tag::Run, id, &entry.run)).unwrap_or_default()[..])
             [0]
+    }
+
+    /// Notes that the copy has dropped an edit, a reaction or the erasure of an entry that it lacks. That entry has expired
+    /// in some region, but another peer may still send it, with text that is outdated or erased.
+    pub(in crate::chat) fn put_tombstone(&mut self, id: RoomId, entry: EntryId) {
+        let (key, until_s) = (self.room_key(Tag::Run, id, entry.as_bytes()), self.second_after(REMEMBERED));
+        let life = Life { until_s, ..self.life_of((id, self.room_row(id).head)) };
+        self.forest.rows.put(&key, life, &[0]);
+    }
+
+    pub(in crate::chat) fn has_tombstone(&self, source: &mut Source<'_>, id: RoomId, entry: EntryId) -> bool {
+        self.row(source, &self.room_key(Tag::Run, id, entry.as_bytes())).is_some()
     }
 
     /// The id and position of the edit that gives a message's body.
