@@ -5,7 +5,9 @@
 use std::time::Duration;
 
 use tigerchat_core::io::DiskOp;
+use tigerchat_core::shard::PIPELINE_MAX;
 use tigerchat_core::vsr::diagnostics::marks::Mark;
+use tigerchat_core::wire::chat::{Command as ChatCommand, Publish};
 use tigerchat_core::wire::entry::{Digest, ENTRY_HEADER, EntryHeader, RequestKind};
 use tigerchat_core::wire::frame::Command;
 
@@ -22,12 +24,14 @@ fn is_block(cluster: &Cluster, op: &DiskOp) -> bool {
 
 /// Settles the cluster, but holds back the block writes of these replicas.
 fn settle_but_blocks(cluster: &mut Cluster, of: &[usize]) {
+    settle_but(cluster, |cluster, at, op| of.contains(&at) && is_block(cluster, op));
+}
+
+fn settle_but(cluster: &mut Cluster, is_held: impl Fn(&Cluster, usize, &DiskOp) -> bool) {
     loop {
         let mut idle = true;
         for at in 0..cluster.nodes.len() {
-            while let Some(nth) =
-                cluster.io[at].submitted.iter().position(|op| !of.contains(&at) || !is_block(cluster, op))
-            {
+            while let Some(nth) = cluster.io[at].submitted.iter().position(|op| !is_held(cluster, at, op)) {
                 idle = false;
                 let op = cluster.io[at].submitted.remove(nth);
                 let event = cluster.complete(at, op);
@@ -175,6 +179,43 @@ fn a_lost_op_limit_update_delays_entries_only_briefly() {
     cluster.advance_clock(Duration::from_millis(300));
     settle_but_blocks(&mut cluster, &[]);
     assert!(cluster.view(0).op > head, "{:?}", cluster.view(0));
+}
+
+/// Committed entries keep their buffers until they are executed.
+#[test]
+fn entries_behind_one_that_waits_for_a_block_are_bounded() {
+    let (bound, mut cluster) = (u64::try_from(PIPELINE_MAX).unwrap(), Cluster::with_slots(1, SLOTS));
+    cluster.config.window = u8::try_from(bound + 4).unwrap();
+    let mut cluster = cluster.reformatted().upgraded();
+    cluster.pass(Duration::from_secs(3));
+    let mut cluster = cluster.with_room();
+    let reply = |key| {
+        let ChatCommand::Publish(message) = message_of(key, "reply") else { unreachable!() };
+        ChatCommand::Publish(Publish { parent: 1, ..message })
+    };
+    cluster.publish(1).expect("acknowledged");
+    assert_eq!(cluster.request(&[reply(cluster.key(2))]).expect("acknowledged")[0].seq, 2);
+    while cluster.view(0).checkpoint < 2 * INTERVAL {
+        cluster.request(&[]).expect("acknowledged");
+    }
+    // After a restart, the thread's row is only on disk.
+    cluster.crash(0);
+    cluster.start(0);
+    cluster.pass(Duration::from_millis(50));
+
+    let (before, mut repeat) = (cluster.view(0).op, Vec::new());
+    reply(cluster.key(3)).encode(&mut repeat).unwrap();
+    for _ in 0..cluster.config.window {
+        cluster.number += 1;
+        cluster.post_request(RequestKind::Commands, &repeat);
+        settle_but(&mut cluster, |_, _, op| matches!(op, DiskOp::Read { .. }));
+    }
+    assert_eq!((cluster.view(0).commit, cluster.view(0).op), (before, before + bound));
+
+    cluster.to_edge.clear();
+    cluster.pass(Duration::from_millis(50));
+    let replies = cluster.to_edge.iter().filter(|frame| frame.header.command() == Command::Reply);
+    assert_eq!(replies.count(), usize::from(cluster.config.window));
 }
 
 /// A peer's checkpoint number is untrusted input.
