@@ -3,7 +3,9 @@
 use serde_json::json;
 use tigerchat_core::chat::Limits;
 
-use super::{EU, NAMES, Region, US, assert_converged, create, export, heal, import, regions, world};
+use super::{
+    AP, EU, NAMES, Region, US, assert_converged, carry, create, export, heal, import, regions, world,
+};
 use crate::rooms::harness_with;
 
 #[test]
@@ -76,5 +78,29 @@ fn members_and_settings_come_back_after_their_entries_have_expired() {
         assert_eq!(export(all, EU, US).unwrap()["gap"], true);
         assert_converged(all);
         assert_eq!(all[US].roles().as_array().unwrap().len(), 61);
+    }
+}
+
+#[test]
+fn a_slower_peer_does_not_bring_back_text_whose_erasure_or_edit_was_dropped() {
+    for (method, members, expected) in [
+        ("erase", json!({"seq": 2}), json!(["a", "b"])),
+        ("edit", json!({"seq": 2, "body": "third"}), json!(["a", "b"])),
+        ("erase", json!({"seq": 3}), json!(["first", "a", "b"])),
+    ] {
+        let limits = Limits { room_messages: 3, ..Limits::tiny() };
+        let all = &mut regions::<3>();
+        all[AP] = Region::new(NAMES[AP], harness_with(limits));
+        let empty = all[US].backup();
+        create(all);
+        assert_eq!(all[EU].send("ada", "first"), 2);
+        all[EU].ok("ada", "edit", json!({"seq": 2, "body": "second"}));
+        heal(all);
+        all[AP].ok("ada", method, members);
+        assert_eq!(["a", "b"].map(|text| all[AP].send("ada", text)), [5, 6]);
+        all[US].restore(&empty);
+        carry(all, AP, US).unwrap();
+        carry(all, EU, US).unwrap();
+        assert_eq!(all[US].bodies(), expected, "{method}");
     }
 }
