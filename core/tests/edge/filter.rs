@@ -58,6 +58,36 @@ fn h52_a_subscription_does_not_go_live_before_the_replica_has_its_key() {
 }
 
 #[test]
+fn h51_a_message_that_an_outdated_filter_has_left_out_is_delivered() {
+    let (mut harness, mut ada, mut bob) = start();
+    (harness.cluster.lost, harness.cluster.missed) = (vec![Command::Follow], Some(Vec::new()));
+    harness.send(1, bob.connection, r#"{"id":70,"subscribe":{"room":"b"}}"#);
+    harness.pass(100);
+    let mut requests = harness.cluster.missed.take().unwrap().into_iter().filter(|it| it.payload.is_some());
+    let (mut earlier, delayed) = (requests.next().unwrap(), requests.next().unwrap());
+    harness.cluster.lost.clear();
+    bob.ok(&mut harness, "subscribe", json!({"room": "a"}));
+    harness.pass(600);
+
+    // A request of an earlier stream displaces the follower, which the delayed one restores with its own filter.
+    let (from, to) = (delayed.header.from().unwrap(), delayed.header.to().unwrap());
+    earlier.header.nonce = 1.into();
+    earlier.seal(from, to, earlier.header.incarnation.get(), earlier.header.counter.get());
+    for frame in [earlier, delayed] {
+        harness.cluster.deliver(from, to, frame);
+    }
+    // Until the filter changes, nothing may make the replica report its position.
+    harness.cluster.lost = vec![Command::PingClient, Command::Follow];
+    ada.send(&mut harness, "a", "left out");
+    harness.pass(150);
+    assert!(bob.pushes(&mut harness, "event").is_empty());
+    harness.cluster.lost.clear();
+    harness.send(1, bob.connection, r#"{"id":71,"subscribe":{"room":"c"}}"#);
+    harness.pass(2_000);
+    assert_eq!(column(&bob.pushes(&mut harness, "event"), "seq"), json!(["1"]));
+}
+
+#[test]
 fn h52_a_new_member_learns_of_messages_that_come_before_the_rooms_key() {
     let (mut harness, mut ada, mut bob) = start();
     harness.cluster.lost = vec![Command::Follow];

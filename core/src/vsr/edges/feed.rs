@@ -270,8 +270,12 @@ impl<M: Machine> Replica<M> {
         if let Some(follower) = self.feed.followers.iter_mut().find(known) {
             // Only a renewal: a follower with a gap would subscribe with a new nonce.
             follower.last_seen = last_seen;
+            // Ops are reported with the filter that left them out. After a delayed request, it may be one that the edge has replaced.
+            if follower.left_out.is_some() {
+                follower.send_position(&blank, effects);
+            }
             follower.take_request(frame);
-            if frame.payload.is_some() || follower.left_out.is_some() {
+            if frame.payload.is_some() {
                 follower.send_position(&blank, effects);
             }
             return;
