@@ -54,7 +54,10 @@ impl Shard {
             MirrorEvent::State { of, is_complete, ref all } => {
                 self.complete.retain(|id| *id != of);
                 self.complete.extend(is_complete.then_some(of));
-                require(!all.contains(&of) || all.iter().any(|id| self.complete.contains(id)), || {
+                // A shard is not seeded before its other mirrors are placed, and the first can only catch up by a transfer.
+                let is_unseeded = all.len() == 1 && self.copied.values().all(|op| *op == 0);
+                let is_kept = all.iter().any(|id| self.complete.contains(id));
+                require(is_kept || is_unseeded || !all.contains(&of), || {
                     format!("mirror {} has given up the last complete state", of.0)
                 })
             }
@@ -89,5 +92,20 @@ impl Checker for Mirrors {
     fn check(&mut self, _: &Run, record: &Record) -> Result<(), String> {
         let Record::Mirror(shard, event) = record else { return Ok(()) };
         self.0.entry(*shard).or_default().check(event).map_err(|what| format!("shard {}: {what}", shard.0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_state_may_be_given_up_only_by_a_single_mirror_before_anything_counts_as_copied() {
+        for (mirrors, op, is_allowed) in [(1, 0, true), (1, 5, false), (2, 0, false)] {
+            let (mut shard, all) = (Shard::default(), (0..mirrors).map(ReplicaId).collect());
+            shard.check(&MirrorEvent::Copied { forks: 0, op }).unwrap();
+            let verdict = shard.check(&MirrorEvent::State { of: ReplicaId(0), is_complete: false, all });
+            assert_eq!(verdict.is_ok(), is_allowed, "{mirrors} mirrors, op {op}");
+        }
     }
 }
