@@ -41,6 +41,10 @@ fn cluster_seeds_that_once_failed_pass() {
         (180_002_017_505, "half a frame of one probe arrives during the next"),
         (180_005_003_800, "a mirror's request for blocks is replayed"),
         (180_011_016_195, "a shard's first mirror falls behind before the others are placed"),
+        (
+            180_012_001_080,
+            "the longest log is that of a former member, which crashes before it runs as a mirror",
+        ),
     ] {
         assert_eq!(vopr::cluster::run_seed(seed, false).failure, None, "{cause}");
     }

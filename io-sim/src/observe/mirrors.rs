@@ -27,7 +27,8 @@ pub enum MirrorEvent {
         op: u64,
         root: Digest,
     },
-    /// A mirror has given up its state for a transfer, or has one. `all` are the shard's mirrors.
+    /// Whether a replica has a state. A member's counts too, because a handover makes its file a mirror even while it is down.
+    /// `all` are the shard's mirrors if this is a change in a running mirror, and otherwise none.
     State {
         of: ReplicaId,
         is_complete: bool,
@@ -68,7 +69,7 @@ impl World<'_> {
         let known = self.cluster.seen.copies.get(&key).copied();
         let plans = if known.is_none() { routes.forks_of(shard) } else { Vec::new() };
         let (forks, old) = known.unwrap_or((plans.len(), Recorded::default()));
-        let is_complete = is_mirror.then_some(!state.transferring && !state.state_lost && state.op > 0);
+        let is_complete = !state.transferring && !state.state_lost && state.op > 0;
         let mut events = Vec::from_iter(plans.last().map(|it| MirrorEvent::Forked { forks, op: it.fork.op }));
         // What a new shard has inherited is checked by the chain of its own entries.
         let own = |op| replica.committed(op).filter(|(header, _)| header.shard == shard.0);
@@ -87,17 +88,17 @@ impl World<'_> {
                 root: state.checkpoint_digest,
             });
         }
-        if let Some(is_complete) = is_complete.filter(|it| old.is_complete.map_or(*it, |old| old != *it)) {
+        if old.is_complete != Some(is_complete) {
+            let is_judged = is_mirror && old.is_complete.is_some();
             events.push(MirrorEvent::State {
                 of: by,
                 is_complete,
-                all: routes.mirrors_of(shard).iter().map(|it| it.id).collect(),
+                all: routes.mirrors_of(shard).iter().filter(|_| is_judged).map(|it| it.id).collect(),
             });
         }
-        self.cluster.seen.copies.insert(
-            key,
-            (forks, Recorded { commit: state.commit, checkpoint: state.checkpoint, is_complete }),
-        );
+        let recorded =
+            Recorded { commit: state.commit, checkpoint: state.checkpoint, is_complete: Some(is_complete) };
+        self.cluster.seen.copies.insert(key, (forks, recorded));
         events.into_iter().for_each(|event| self.record(Record::Mirror(shard, event)));
     }
 
