@@ -77,7 +77,7 @@ spec:
                   matchLabels: { app.kubernetes.io/name: tigerchat, app.kubernetes.io/component: edge }
       containers:
         - name: tigerchat
-          image: tigerchat:0.1.2
+          image: tigerchat:0.1.3
           startupProbe:
             httpGet: { path: /livez, port: admin }
             periodSeconds: 2

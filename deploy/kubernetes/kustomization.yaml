@@ -4,4 +4,4 @@ kind: Kustomization
 resources: [replicas.yaml, edges.yaml]
 images:
   # Set these to where you pushed the image of deploy/docker/Dockerfile.
-  - { name: tigerchat, newName: example.com/tigerchat, newTag: 0.1.2 }
+  - { name: tigerchat, newName: example.com/tigerchat, newTag: 0.1.3 }

@@ -57,7 +57,7 @@ spec:
             - { name: files, mountPath: /files }
       containers:
         - name: tigerctl
-          image: tigerchat:0.1.2
+          image: tigerchat:0.1.3
           command: [/bin/sleep, "2147483647"]
           workingDir: /files
           env:

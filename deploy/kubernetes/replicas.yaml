@@ -64,7 +64,7 @@ spec:
             matchLabels: { app.kubernetes.io/name: tigerchat, app.kubernetes.io/component: replica }
       containers:
         - name: tigerchat
-          image: tigerchat:0.1.2
+          image: tigerchat:0.1.3
           startupProbe:
             httpGet: { path: /livez, port: admin }
             periodSeconds: 2
