@@ -8,18 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Everything that a run and its verdict depend on.
-const SOURCES: [&str; 10] = [
-    "../core/src",
-    "../e2ee-core/src",
-    "../e2ee-core/scenarios/src",
-    "../io-sim/src",
-    "../matrix-core/src",
-    "../matrix-core/scenarios/src",
-    "../model/src",
-    "../relay-core/src",
-    "src",
-    "../Cargo.lock",
-];
+const SOURCES: [&str; 6] =
+    ["../core/crates", "../core/src", "../io-sim/crates", "../io-sim/src", "src", "../Cargo.lock"];
 
 fn main() {
     let mut files = Vec::new();

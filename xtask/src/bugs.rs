@@ -238,7 +238,8 @@ impl<'a> Report<'a> {
     fn new(root: &Path, options: &'a Options) -> Outcome<Self> {
         let folder = build_folder(root);
         let name = if options.unasserted { "bugs/unasserted.json" } else { "bugs/bugs.json" };
-        let mut swarm = contents(root, &["core/src", "io-sim/src", "vopr/src"])?;
+        let mut swarm =
+            contents(root, &["core/crates", "core/src", "io-sim/crates", "io-sim/src", "vopr/src"])?;
         swarm.extend(fs::read(root.join("Cargo.lock"))?);
         let cache = Cache::open(folder.join(name), &swarm);
         let table = Table::open(folder.join("bugs.json"), root, options)?;

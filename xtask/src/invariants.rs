@@ -84,9 +84,7 @@ impl Sources {
             return self.bugs.push(Bug { file: file.to_owned(), invariants, expected });
         }
         self.tests.extend(tests(text).map(str::to_owned));
-        if ["vopr/src/", "e2ee-core/scenarios/", "matrix-core/scenarios/"]
-            .iter()
-            .any(|it| file.starts_with(it))
+        if ["vopr/src/", "io-sim/crates/e2ee/", "io-sim/crates/matrix/"].iter().any(|it| file.starts_with(it))
         {
             for (checker, cited) in citations(text) {
                 self.checkers.entry(checker).or_default().extend(cited);

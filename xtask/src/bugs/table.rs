@@ -29,7 +29,7 @@ pub(super) struct Table {
 impl Table {
     /// Opens the table for the sources at `root`, with the earlier results stored in `path`.
     pub(super) fn open(path: PathBuf, root: &Path, options: &Options) -> Outcome<Self> {
-        let tree = contents(root, &["core", "io-sim", "model", "vopr"])?;
+        let tree = contents(root, &["core", "io-sim", "vopr"])?;
         let mode = match (options.tests, options.unasserted) {
             (true, _) => "tests",
             (_, true) => "unasserted",
@@ -92,7 +92,7 @@ mod tests {
     #[test]
     fn the_table_has_this_trees_results_for_each_mode() {
         let root = std::env::temp_dir().join(format!("tigerchat-test-table-{}", std::process::id()));
-        for folder in ["core", "io-sim", "model", "vopr"] {
+        for folder in ["core", "io-sim", "vopr"] {
             fs::create_dir_all(root.join(folder)).unwrap();
         }
         let bugs = [bug("ack", "diff"), bug("lost", "diff")];

@@ -1,4 +1,4 @@
-// What the WebAssembly device takes and gives. `e2ee-core/src/api.rs` describes each.
+// What the WebAssembly device takes and gives. `core/crates/e2ee/src/api.rs` describes each.
 import type { RoomEvent, TigerChatError, U64, WireError } from "tigerchat";
 import type { Text, Write } from "./stores/store.js";
 
