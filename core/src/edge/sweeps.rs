@@ -53,8 +53,9 @@ pub(crate) struct Sweeps {
 struct Pass {
     shard: ShardId,
     stage: Stage,
-    /// That of the step's read, removal or write, and the stage's end.
+    /// The id of the request in flight: a read, a removal or a write.
     number: u64,
+    /// When this stage ends.
     due: Instant,
     /// The passes that have been left out in a row, because the shard was closed.
     skipped: u32,

@@ -24,7 +24,7 @@ pub(crate) const GLOBAL: u8 = 0x80;
 )]
 #[repr(C)]
 pub struct AttachmentId {
-    /// That of its room, which decides its shard after a split.
+    /// The room's bucket, which decides the attachment's shard after a split.
     pub(crate) bucket: U16,
     /// The low bits of the cluster's original id.
     pub(crate) origin: U16,
