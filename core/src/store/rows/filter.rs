@@ -3,36 +3,56 @@
 use alloc::boxed::Box;
 use alloc::vec;
 
-/// With these, about one in a hundred absent keys passes.
+/// With [`PROBES`] probes, about one in a hundred absent keys passes.
 const BITS_PER_KEY: usize = 10;
 const PROBES: u32 = 6;
+
+/// The position of one bit in a slice of bytes.
+#[derive(Clone, Copy)]
+pub(super) struct Bit {
+    pub(super) byte: usize,
+    pub(super) mask: u8,
+}
+
+impl Bit {
+    pub(super) fn set(self, bits: &mut [u8]) {
+        bits[self.byte] |= self.mask;
+    }
+
+    /// False for a bit beyond the slice, so that an empty filter passes nothing.
+    pub(super) fn is_set(self, bits: &[u8]) -> bool {
+        bits.get(self.byte).is_some_and(|byte| byte & self.mask != 0)
+    }
+}
 
 pub(super) fn hash(key: &[u8]) -> u64 {
     let mix = |word: u64| {
         let wide = u128::from(word ^ 0x2545_f491_4f6c_dd1d) * 0x9e37_79b9_7f4a_7c15;
         wide as u64 ^ (wide >> 64) as u64
     };
+
     let (words, rest) = key.as_chunks();
     let hash = words.iter().fold(mix(key.len() as u64), |hash, word| mix(hash ^ u64::from_le_bytes(*word)));
-    mix(mix(hash ^ rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte))))
+    let last_word = rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
+    mix(mix(hash ^ last_word))
 }
 
-/// The byte and the bit of each probe.
-fn probes(hash: u64, bytes: usize) -> impl Iterator<Item = (usize, u8)> {
+/// The bits that stand for a hash in a filter of `bytes` bytes, by double hashing.
+fn probes(hash: u64, bytes: usize) -> impl Iterator<Item = Bit> {
     (0..PROBES).map(move |probe| {
         let point = (hash as u32).wrapping_add(((hash >> 32) as u32).wrapping_mul(probe));
         let bit = (u64::from(point) * (bytes as u64 * 8)) >> 32;
-        (bit as usize / 8, 1 << (bit % 8))
+        Bit { byte: bit as usize / 8, mask: 1 << (bit % 8) }
     })
 }
 
 pub(super) fn build(hashes: &[u64]) -> Box<[u8]> {
     let bytes = (hashes.len() * BITS_PER_KEY).div_ceil(8);
     let mut filter = vec![0; bytes];
-    hashes.iter().flat_map(|hash| probes(*hash, bytes)).for_each(|(byte, bit)| filter[byte] |= bit);
+    hashes.iter().flat_map(|hash| probes(*hash, bytes)).for_each(|bit| bit.set(&mut filter));
     filter.into()
 }
 
 pub(super) fn passes(filter: &[u8], hash: u64) -> bool {
-    probes(hash, filter.len()).all(|(byte, bit)| filter.get(byte).is_some_and(|byte| byte & bit != 0))
+    probes(hash, filter.len()).all(|bit| bit.is_set(filter))
 }

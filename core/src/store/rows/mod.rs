@@ -17,6 +17,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
+use self::filter::Bit;
 pub(crate) use self::reader::{Missing, Source};
 pub(crate) use self::row::{Bytes, Life, Owner, concat, pack, unpack};
 use self::row::{CLASSES, KEY_MAX, OVERHEAD, VALUE_MAX};
@@ -32,12 +33,15 @@ const DAY: u64 = 86_400 * SECOND;
 
 /// Keys that begin with this byte or a higher one are in the tree of texts.
 pub(crate) const TEXT: u8 = 0x80;
+/// The index of the tree that has all rows without text.
+const PLAIN: usize = 0;
+/// The index of the tree of texts.
 const TEXTS: usize = 1;
 /// A block is closed with less than this many bytes unused.
 pub(super) const WASTE_MAX: u64 = (8 + OVERHEAD + KEY_MAX + VALUE_MAX) as u64;
 /// Maximum bytes of a note in the manifest.
 const NOTE_MAX: usize = 300;
-/// An interval mostly uses a small part of its budget, so few of the bits are set.
+/// Sizes [`Memtable::hashes`]. An interval mostly uses a small part of its budget, so few of the bits are set.
 const BUDGET_PER_HASH_BYTE: u64 = 256;
 
 pub(crate) type Map = BTreeMap<Bytes, Bytes>;
@@ -46,8 +50,11 @@ fn tree_of(key: &[u8]) -> usize {
     usize::from(key[0] >= TEXT)
 }
 
+/// Whether a hold keeps the rows of a room's entry at `seq`.
 fn is_held(holds: &[(u32, u64)], room: u32, seq: u64) -> bool {
-    holds.binary_search_by_key(&room, |hold| hold.0).is_ok_and(|at| holds[at].1 <= seq)
+    let Ok(at) = holds.binary_search_by_key(&room, |&(held_room, _)| held_room) else { return false };
+    let (_, held_from) = holds[at];
+    held_from <= seq
 }
 
 #[inline(never)]
@@ -75,23 +82,24 @@ fn range<'a>(
 #[derive(Debug, Default)]
 struct Memtable {
     rows: Map,
-    /// Their size in blocks of each tree.
+    /// For each tree, the bytes that the rows will take in its blocks.
     bytes: [usize; 2],
-    /// The rows of each class, until they are in a run.
+    /// The number of rows of each class, until they are in a run.
     counts: [u32; CLASSES],
     /// A bit for the hash of each key. Most lookups are for absent keys, and each would miss the CPU's cache many times.
     hashes: Vec<u8>,
 }
 
 impl Memtable {
-    /// The byte and the bit of a hash.
-    fn place(&self, hash: u64) -> (usize, u8) {
-        ((((hash >> 32) * self.hashes.len() as u64) >> 32) as usize, 1 << (hash % 8))
+    /// The bit of `hashes` that stands for a key's hash.
+    fn bit_of(&self, hash: u64) -> Bit {
+        // Scales the upper half of the hash to the length, without a division.
+        let byte = ((hash >> 32) * self.hashes.len() as u64) >> 32;
+        Bit { byte: byte as usize, mask: 1 << (hash % 8) }
     }
 
     fn find(&self, key: &[u8], hash: u64) -> Option<&[u8]> {
-        let (byte, bit) = self.place(hash);
-        if self.hashes.get(byte)? & bit == 0 { None } else { find(&self.rows, key) }
+        if self.bit_of(hash).is_set(&self.hashes) { find(&self.rows, key) } else { None }
     }
 }
 
@@ -109,10 +117,11 @@ struct Frozen {
     covers: u64,
 }
 
-/// The last sequence of the latest room that has ended with some number.
+/// For one room number, the last sequence of the latest room that had the number and has ended.
 #[derive(Clone, Copy, Debug, Default)]
-struct End {
+struct RoomEnd {
     now: u64,
+    /// The value at the latest checkpoint.
     frozen: u64,
 }
 
@@ -131,13 +140,15 @@ pub(crate) struct Rows {
     notes: Map,
     /// Nanoseconds. It never goes back.
     clock: u64,
-    ends: Vec<End>,
+    /// Indexed by room number.
+    ends: Vec<RoomEnd>,
     /// Rooms in ascending order, each with a sequence from which its entries keep their rows even if they are cut.
     holds: Vec<(u32, u64)>,
     /// The interval has removed text that must leave the disk.
     drops_text: bool,
-    /// The op up to which the running sweep removes erased text, and the same for the last that this process completed.
+    /// The op up to which the running sweep removes erased text.
     sweep_covers: u64,
+    /// The op up to which erased text has left all runs, as far as this process knows.
     swept_through: u64,
     /// The last checkpoint had the space to merge.
     has_merged: bool,
@@ -173,33 +184,38 @@ impl Rows {
 
     /// Writes a row. The caller has checked [`Self::bytes_left`].
     pub(crate) fn put(&mut self, key: &[u8], life: Life, value: &[u8]) {
-        self.write(key, [&life.encode(), value]);
+        self.write(key, &life.encode(), value);
     }
 
+    /// Writes a tombstone, which counts toward the budget like a row.
     pub(crate) fn remove(&mut self, key: &[u8]) {
-        self.write(key, [&[], &[]]);
+        self.write(key, &[], &[]);
     }
 
     #[inline(never)]
-    fn write(&mut self, key: &[u8], value: [&[u8]; 2]) {
+    fn write(&mut self, key: &[u8], life: &[u8], value: &[u8]) {
+        let size = life.len() + value.len();
+        assert!(key.len() <= KEY_MAX && size <= VALUE_MAX, "rows are small");
+
         if self.active.hashes.is_empty() {
             self.active.hashes.resize(1 + (self.budget / BUDGET_PER_HASH_BYTE) as usize, 0);
         }
-        let (byte, bit) = self.active.place(filter::hash(key));
-        self.active.hashes[byte] |= bit;
-        let (Memtable { rows, bytes, counts, .. }, size) =
-            (&mut self.active, value[0].len() + value[1].len());
-        assert!(key.len() <= KEY_MAX && size <= VALUE_MAX, "rows are small");
+        self.active.bit_of(filter::hash(key)).set(&mut self.active.hashes);
+
+        let Memtable { rows, bytes, counts, .. } = &mut self.active;
         bytes[tree_of(key)] += OVERHEAD + key.len() + size;
-        counts[row::class_of(value[0])] += 1;
-        if let Some(old) = insert(rows, key, &value) {
+        counts[row::class_of(life)] += 1;
+        if let Some(old) = insert(rows, key, &[life, value]) {
             bytes[tree_of(key)] -= OVERHEAD + key.len() + old.len();
             counts[row::class_of(&old)] -= 1;
         }
-        debug_assert!((bytes[0] + bytes[1]) as u64 <= self.budget, "the reserve covers the interval's rows");
+        debug_assert!(
+            (bytes[PLAIN] + bytes[TEXTS]) as u64 <= self.budget,
+            "the reserve covers the interval's rows"
+        );
     }
 
-    /// Has every older version of the texts that were removed so far leave the disk.
+    /// Requests a sweep that drops every older version of the texts that were removed so far.
     pub(crate) fn drop_removed_text(&mut self) {
         self.drops_text = true;
     }
@@ -212,13 +228,14 @@ impl Rows {
         self.clock = self.clock.max(clock);
     }
 
-    /// Ends the lives of a room's rows. It is not stored, so the caller repeats it for a forest that it has opened.
+    /// Ends the lives of a room's rows. The end is not stored, so the caller repeats the call after it opens a forest.
     pub(crate) fn end_room(&mut self, room: u32, last: u64) {
-        self.ends.resize(self.ends.len().max(room as usize + 1), End::default());
+        self.ends.resize(self.ends.len().max(room as usize + 1), RoomEnd::default());
         self.ends[room as usize].now = last;
     }
 
-    /// Replaces the holds, which are not stored either. A new one must not be before its room's cut.
+    /// Replaces the holds: rooms in ascending order, each with the first sequence whose rows outlive a cut. A new hold
+    /// must not begin before its room's cut. Holds are not stored, so the caller sets them after it opens a forest.
     pub(crate) fn hold(&mut self, holds: Vec<(u32, u64)>) {
         self.holds = holds;
     }
@@ -251,48 +268,55 @@ impl Rows {
         let stored = self.runs().flat_map(Run::live).map(|entry| entry.counts);
         stored
             .chain([self.active.counts, self.frozen.table.counts])
-            .map(|it| u64::from(it[usize::from(class)]))
+            .map(|counts| u64::from(counts[usize::from(class)]))
             .sum()
     }
 
-    /// Ends the interval. History has completed the erasures up to the op `through`. Returns the same for both.
+    /// Ends the interval. History has completed the erasures up to the op `through`. Returns the op up to which both
+    /// history and the rows have completed them.
     pub(super) fn freeze(&mut self, has_cuts: bool, through: u64) -> u64 {
-        let Tree { is_stale, sweeps, .. } = self.trees[TEXTS];
-        self.swept_through = if is_stale || sweeps { self.swept_through } else { through };
+        let texts = &self.trees[TEXTS];
+        if !texts.is_stale && !texts.is_sweeping {
+            self.swept_through = through;
+        }
+
         for tree in &mut self.trees {
             tree.is_stale |= has_cuts;
         }
-        self.trees[0].is_stale |= self.clock / DAY != self.frozen.clock / DAY;
+        // Rows also expire without a cut, so a sweep may find dead rows each day.
+        self.trees[PLAIN].is_stale |= self.clock / DAY != self.frozen.clock / DAY;
+
         self.ends.iter_mut().for_each(|end| end.frozen = end.now);
+
         let mut notes = core::mem::take(&mut self.frozen.notes);
         notes.clear();
         self.encode_notes(&mut notes);
-        let (table, drops_text) = (core::mem::take(&mut self.active), core::mem::take(&mut self.drops_text));
         self.frozen = Frozen {
             is_enabled: self.is_enabled,
-            table,
+            table: core::mem::take(&mut self.active),
             notes,
             clock: self.clock,
             holds: self.holds.clone(),
-            drops_text,
+            drops_text: core::mem::take(&mut self.drops_text),
             covers: through,
         };
+
         self.swept_through.min(through)
     }
 
     /// Whether the tree of texts needs another sweep, and whether it is in one.
     pub(super) fn text_sweep(&self) -> (bool, bool) {
         let tree = &self.trees[TEXTS];
-        (tree.is_stale && !tree.runs.is_empty(), tree.sweeps)
+        (tree.is_stale && !tree.runs.is_empty(), tree.is_sweeping)
     }
 
     /// Whether further checkpoints may free blocks. This is only a hint.
     pub(super) fn frees(&self) -> bool {
-        self.has_merged && self.trees.iter().any(|tree| tree.sweeps || tree.is_stale)
+        self.has_merged && self.trees.iter().any(|tree| tree.is_sweeping || tree.is_stale)
     }
 
     fn runs(&self) -> impl Iterator<Item = &Run> {
-        self.trees[0].runs.iter().chain(&self.trees[TEXTS].runs)
+        self.trees[PLAIN].runs.iter().chain(&self.trees[TEXTS].runs)
     }
 
     /// All runs, in the order in which their indexes are read.
@@ -309,15 +333,19 @@ impl Rows {
         self.runs().flat_map(|run| &run.entries).map(|entry| size_of_val(entry) + entry.filter.len()).sum()
     }
 
-    /// An upper bound of its bytes in the next manifest, without the references of new blocks.
+    /// An upper bound of the rows' bytes in the next manifest, without the references of new blocks.
     pub(super) fn encoded_max(&self, shape: &GridShape) -> u64 {
-        let of_run = |index: usize| 2 * (12 + KEY_MAX) + index * (BLOCK_REF + 4);
-        let runs: usize = self.runs().map(|run| of_run(run.index.len())).sum();
-        (runs + 2 * of_run(0) + notes_max(shape) * NOTE_MAX) as u64
+        let run_bytes = |index_blocks: usize| 2 * (12 + KEY_MAX) + index_blocks * (BLOCK_REF + 4);
+        let existing_runs: usize = self.runs().map(|run| run_bytes(run.index.len())).sum();
+        let new_runs = self.trees.len() * run_bytes(0);
+        (existing_runs + new_runs + notes_max(shape) * NOTE_MAX) as u64
     }
 
     pub(crate) fn encode_notes(&self, out: &mut Vec<u8>) {
-        self.notes(&[]).flat_map(<[&[u8]; 2]>::from).for_each(|bytes| put_bytes(bytes, out));
+        for (key, value) in self.notes(&[]) {
+            put_bytes(key, out);
+            put_bytes(value, out);
+        }
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
@@ -328,16 +356,20 @@ impl Rows {
 
     /// Decodes the rows of a manifest. The indexes of their runs are loaded next.
     pub(super) fn decode(fields: &mut Reader<'_>, shape: &GridShape) -> Result<Self, Malformed> {
-        let (clock, mut notes) = (fields.u64()?, Reader::new(fields.long()?));
+        let clock = fields.u64()?;
         let frozen = Frozen { is_enabled: true, clock, ..Frozen::default() };
         let mut rows = Self { is_enabled: true, has_merged: true, clock, frozen, ..Self::default() };
+
+        let mut notes = Reader::new(fields.long()?);
         while !notes.is_empty() {
-            let (key, value) = (notes.long()?, notes.long()?);
+            let key = notes.long()?;
+            let value = notes.long()?;
             if 8 + key.len() + value.len() > NOTE_MAX || rows.notes.len() == notes_max(shape) {
                 return Err(Malformed);
             }
             rows.put_note(key, value);
         }
+
         for tree in &mut rows.trees {
             *tree = Tree::decode(fields, shape)?;
         }

@@ -1,13 +1,13 @@
 //! Lookups and scans of rows.
 //!
-//! A read that lacks a block finds nothing, and the [`Source`] remembers that. Its caller goes on, so that one pass names
+//! A read that lacks a block finds nothing, and the [`Source`] remembers that. Its caller continues, so that one pass names
 //! all blocks that can be fetched together, and discards the result at the end.
 
 use alloc::vec::Vec;
 use core::ops::Bound;
 
-use super::row::{self, Body, Bytes, Life, Owner, concat};
-use super::run::{Cursor, Entry, Run, is_past};
+use super::row::{self, Body, Bytes, Life, Owner, StoredRow, concat};
+use super::run::{Cursor, IndexEntry, Run, is_past};
 use super::{Map, SECOND, filter, find, insert, is_held, range, tree_of};
 use crate::store::forest::Forest;
 use crate::store::grid::block::BlockRef;
@@ -17,6 +17,7 @@ use crate::store::history::reader::Blocks;
 const COVERED: u8 = 0xff;
 /// The rows in memory that a descending scan takes at once.
 const WINDOW: usize = 128;
+/// A descending scan gives up after this many blocks without a living row.
 const DEAD_BLOCKS_MAX: usize = 32;
 
 /// Why a read has no result yet.
@@ -43,10 +44,12 @@ impl<'a> Source<'a> {
         Self { blocks: None, fetched: None, missing: None }
     }
 
+    /// For queries: reads any row from `blocks`.
     pub(crate) fn new(blocks: &'a mut dyn Blocks) -> Self {
         Self { blocks: Some(blocks), ..Self::fetched() }
     }
 
+    /// Before execution: reads from `blocks`, and copies what it reads of earlier intervals to `into`.
     pub(crate) fn fetching(blocks: &'a mut dyn Blocks, into: &'a mut Map) -> Self {
         Self { fetched: Some(into), ..Self::new(blocks) }
     }
@@ -64,6 +67,7 @@ impl<'a> Source<'a> {
             || forest.rows.fetched.as_ref().is_none_or(is_in)
     }
 
+    /// The value of a living row. `None` means that there is none only if [`Self::check`] and [`Self::has`] agree.
     pub(crate) fn get(&mut self, forest: &Forest, key: &[u8]) -> Option<Bytes> {
         let fetched =
             if self.blocks.is_some() { self.fetched.as_deref() } else { forest.rows.fetched.as_ref() };
@@ -71,6 +75,8 @@ impl<'a> Source<'a> {
         if let Some(value) = forest.rows.active.find(key, hash).or_else(|| find(fetched?, key)) {
             return alive(forest, value).map(|value| concat(&[value]));
         }
+
+        // Execution has no blocks, and must not see the frozen table either.
         self.blocks.as_ref()?;
         let value = self.stored(forest, key, hash)?;
         if let Some(fetched) = &mut self.fetched {
@@ -84,11 +90,13 @@ impl<'a> Source<'a> {
         if let Some(value) = forest.rows.frozen.table.find(key, hash) {
             return Some(concat(&[value]));
         }
+
         for entry in forest.rows.trees[tree_of(key)].runs.iter().filter_map(|run| run.find(key, hash)) {
             let mut found = None;
             self.with_body(forest, entry, &mut |body| {
-                let row = row::first_row(&body.rows[body.partition_point(&|other| other < key)..]);
-                found = row.filter(|row| row.0 == key).map(|(_, value)| concat(&[value]));
+                let offset = body.partition_point(&|other| other < key);
+                let row = row::first_row(&body.rows[offset..]);
+                found = row.filter(|row| row.key == key).map(|row| concat(&[row.value]));
             })?;
             if found.is_some() {
                 return found;
@@ -97,10 +105,16 @@ impl<'a> Source<'a> {
         Some(Bytes::new())
     }
 
-    fn with_body(&mut self, forest: &Forest, entry: &Entry, read: &mut dyn FnMut(Body<'_>)) -> Option<()> {
+    /// Passes an entry's block to `read`. If the block is missing or malformed, records that and returns `None`.
+    fn with_body(
+        &mut self,
+        forest: &Forest,
+        entry: &IndexEntry,
+        read: &mut dyn FnMut(Body<'_>),
+    ) -> Option<()> {
         let blocks = self.blocks.as_mut()?;
-        let why = match blocks.get(&entry.reference).map(|payload| entry.body(&forest.shape().grid, payload))
-        {
+        let body = blocks.get(&entry.reference).map(|payload| entry.body(&forest.shape().grid, payload));
+        let why = match body {
             Some(Ok(body)) => {
                 read(body);
                 return Some(());
@@ -108,70 +122,93 @@ impl<'a> Source<'a> {
             Some(Err(_)) => Missing::Malformed,
             None => Missing::Block(entry.reference),
         };
+
         blocks.expect(&entry.reference);
         self.missing.get_or_insert(why);
         None
     }
 
-    /// Passes the rows with a prefix to `sink` in key order, from the one that continues with `from`.
+    /// Passes the rows with a prefix to `sink` in key order, beginning at the key that is `prefix` followed by `from`.
     pub(crate) fn scan(&mut self, forest: &Forest, prefix: &[u8], from: &[u8], sink: &mut Sink<'_>) {
-        self.scan_until(forest, prefix, (from, None), sink);
+        self.scan_until(forest, prefix, from, None, sink);
     }
 
-    /// Like [`Self::scan`], in descending order from the row before `before`. It reads upward, in windows of about a block,
-    /// and gives up after [`DEAD_BLOCKS_MAX`] of those without a living row.
+    /// Passes the rows with a prefix to `sink` in descending order, from the row before `before`. It reads upward, in
+    /// windows of about a block, and gives up after [`DEAD_BLOCKS_MAX`] blocks without a living row.
     pub(crate) fn scan_back(&mut self, forest: &Forest, prefix: &[u8], before: &[u8], sink: &mut Sink<'_>) {
-        let (rows, mut end, mut dead) = (&forest.rows, concat(&[prefix, before]), 0);
-        while end.len() > prefix.len() && dead < DEAD_BLOCKS_MAX && self.missing.is_none() {
-            let blocks = rows.trees[tree_of(prefix)].runs.iter().map(Run::live);
-            let blocks = blocks.filter_map(|all| all[..all.partition_point(|it| it.first < end)].last());
-            let of_blocks = blocks.map(|it| &*it.first).fold(prefix, Ord::max);
+        let rows = &forest.rows;
+        let mut end = concat(&[prefix, before]);
+        let mut dead_blocks = 0;
+
+        while end.len() > prefix.len() && dead_blocks < DEAD_BLOCKS_MAX && self.missing.is_none() {
+            // The window has at most one block of each run, and about `WINDOW` rows of each table in memory.
+            let runs = rows.trees[tree_of(prefix)].runs.iter().map(Run::live);
+            let last_blocks =
+                runs.filter_map(|run| run[..run.partition_point(|entry| entry.first < end)].last());
+            let block_start = last_blocks.map(|entry| &*entry.first).fold(prefix, Ord::max);
             let bounds = (Bound::Included(prefix), Bound::Excluded(&*end));
-            let of_maps = [&rows.active.rows, &rows.frozen.table.rows]
+            let table_starts = [&rows.active.rows, &rows.frozen.table.rows]
                 .map(|map| map.range::<[u8], _>(bounds).nth_back(WINDOW));
-            let start = of_maps.into_iter().flatten().map(|(key, _)| &**key).fold(of_blocks, Ord::max);
+            let start = table_starts.into_iter().flatten().map(|(key, _)| &**key).fold(block_start, Ord::max);
+
             let mut found = Vec::new();
-            self.scan_until(forest, prefix, (&start[prefix.len()..], Some(&end)), &mut |key, value| {
+            self.scan_until(forest, prefix, &start[prefix.len()..], Some(&end), &mut |key, value| {
                 found.push((concat(&[key]), concat(&[value])));
                 true
             });
             if !found.iter().rev().all(|(key, value)| sink(key, value)) {
                 return;
             }
-            (end, dead) = (concat(&[start]), dead + usize::from(found.is_empty() && start == of_blocks));
+
+            if found.is_empty() && start == block_start {
+                dead_blocks += 1;
+            }
+            end = concat(&[start]);
         }
     }
 
-    /// `end` is a whole key, before which the scan ends.
+    /// Scans in key order, and stops before `end`. Unlike `from`, `end` includes the prefix.
     fn scan_until(
         &mut self,
         forest: &Forest,
         prefix: &[u8],
-        (from, end): (&[u8], Option<&[u8]>),
+        from: &[u8],
+        end: Option<&[u8]>,
         sink: &mut Sink<'_>,
     ) {
-        let (rows, from) = (&forest.rows, concat(&[prefix, from]));
-        let (older, runs) = match self.blocks {
-            Some(_) => (&rows.frozen.table.rows, &rows.trees[tree_of(prefix)].runs[..]),
-            None => (rows.fetched.as_ref().unwrap_or(&rows.active.rows), &[][..]),
+        let rows = &forest.rows;
+        let from = concat(&[prefix, from]);
+
+        // For execution, the fetched rows replace both the frozen table and the runs.
+        let older = match self.blocks {
+            Some(_) => &rows.frozen.table.rows,
+            None => rows.fetched.as_ref().unwrap_or(&rows.active.rows),
         };
+        let runs: &[Run] = if self.blocks.is_some() { &rows.trees[tree_of(prefix)].runs } else { &[] };
         let mut maps = [&rows.active.rows, older].map(|map| range(map, prefix, &from).peekable());
         let mut cursors: Vec<Cursor> = runs.iter().map(|run| Cursor::new(run, &from)).collect();
-        while self.refill(forest, runs, &mut cursors, (prefix, &from)) {
-            let heads = maps.iter_mut().filter_map(|map| map.peek().copied());
-            let lowest = heads.chain(cursors.iter().filter_map(Cursor::row)).min_by_key(|(key, _)| *key);
-            let Some((key, stored)) = lowest.filter(|(key, _)| end.is_none_or(|end| *key < end)) else {
+
+        while self.refill(forest, runs, &mut cursors, prefix, &from) {
+            // Of equal keys, `min_by_key` returns the first, which is the newest version.
+            let heads =
+                maps.iter_mut().filter_map(|map| map.peek().map(|&(key, value)| StoredRow { key, value }));
+            let lowest = heads.chain(cursors.iter().filter_map(Cursor::row)).min_by_key(|row| row.key);
+            let Some(row) = lowest.filter(|row| end.is_none_or(|end| row.key < end)) else {
                 return;
             };
-            if let Some((rest, value)) = key.strip_prefix(prefix).zip(alive(forest, stored)) {
+
+            if let Some(rest) = row.key.strip_prefix(prefix)
+                && let Some(value) = alive(forest, row.value)
+            {
                 if let Some(fetched) = &mut self.fetched {
-                    insert(fetched, key, &[stored]);
+                    insert(fetched, row.key, &[row.value]);
                 }
                 if !sink(rest, value) {
                     return;
                 }
             }
-            let key = concat(&[key]);
+
+            let key = concat(&[row.key]);
             cursors.iter_mut().for_each(|cursor| cursor.skip(&key));
             for map in &mut maps {
                 map.next_if(|(other, _)| **other == *key);
@@ -185,18 +222,20 @@ impl<'a> Source<'a> {
         forest: &Forest,
         runs: &[Run],
         cursors: &mut [Cursor],
-        (prefix, from): (&[u8], &[u8]),
+        prefix: &[u8],
+        from: &[u8],
     ) -> bool {
         let mut is_complete = true;
         for (cursor, run) in cursors.iter_mut().zip(runs) {
-            let is_within = |entry: &&Entry| !is_past(&entry.first, prefix);
+            let is_within = |entry: &&IndexEntry| !is_past(&entry.first, prefix);
             let Some(entry) = cursor.wants(run) else { continue };
             if !is_within(&entry) {
                 cursor.entry = run.entries.len();
-            } else if self
-                .with_body(forest, entry, &mut |body| cursor.load(run, body, prefix, from))
-                .is_none()
-            {
+                continue;
+            }
+
+            let loaded = self.with_body(forest, entry, &mut |body| cursor.load(run, body, prefix, from));
+            if loaded.is_none() {
                 // The scan is repeated from its start, so it reads ahead as far as it has come.
                 let ahead = run.entries[cursor.entry..].iter().take(cursor.entry - run.entry_from(from));
                 for entry in ahead.take_while(is_within) {
@@ -216,14 +255,16 @@ impl<'a> Source<'a> {
                 limit -= 1;
                 limit > 0
             });
-            if let (Some(fetched), None) = (&mut self.fetched, self.missing) {
+            if self.missing.is_none()
+                && let Some(fetched) = &mut self.fetched
+            {
                 insert(fetched, &mark, &[]);
             }
         }
     }
 }
 
-/// A stored value without its life, unless that has ended.
+/// A stored value without its [`Life`]. `None` if the row is dead.
 fn alive<'a>(forest: &Forest, mut value: &'a [u8]) -> Option<&'a [u8]> {
     let Life { owner, until_s, .. } = Life::decode(&mut value);
     let has_owner = match owner {

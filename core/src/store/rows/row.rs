@@ -9,15 +9,16 @@ use crate::wire::codec::Malformed;
 /// A key or a value. Most need no allocation.
 pub(crate) type Bytes = SmallVec<[u8; 40]>;
 
-/// Maximum bytes of a key, and of a value with its [`Life`].
+/// Maximum bytes of a key.
 pub(super) const KEY_MAX: usize = 272;
+/// Maximum bytes of a value with its [`Life`].
 pub(super) const VALUE_MAX: usize = 255;
 /// A row's share of a block beyond its key and value: their lengths, and its part of the offsets.
 pub(super) const OVERHEAD: usize = 4;
 /// A block has the offset of one in this many rows.
 const STRIDE: usize = 8;
 
-/// The number of classes by which rows are counted. Class zero is that of all others.
+/// The number of classes by which rows are counted. Class zero has the rows that need no count of their own.
 pub(crate) const CLASSES: usize = 3;
 
 /// What a row belongs to. Rooms are named by their number in history.
@@ -41,14 +42,14 @@ pub(crate) struct Life {
 }
 
 impl Life {
-    /// Until the row is removed.
+    /// The life of a row that stays until it is removed.
     pub(crate) const ENDLESS: Self = Self { owner: Owner::Nothing, until_s: u64::MAX, class: 0 };
 
     pub(crate) fn of(owner: Owner) -> Self {
         Self { owner, ..Self::default() }
     }
 
-    /// The start of a stored value. An empty value is a tombstone.
+    /// Encodes the start of a stored value. Its first number has the kind of owner in two bits, and the class above them.
     pub(super) fn encode(self) -> Bytes {
         let class = u64::from(self.class) << 2;
         match self.owner {
@@ -71,6 +72,7 @@ impl Life {
     }
 }
 
+/// The class of a stored value. A tombstone, which is an empty value, is in class zero.
 pub(super) fn class_of(value: &[u8]) -> usize {
     value.first().map_or(0, |code| usize::from(code >> 2) % CLASSES)
 }
@@ -114,19 +116,30 @@ pub(crate) fn concat(parts: &[&[u8]]) -> Bytes {
     bytes
 }
 
-/// The key and the value of the first of some encoded rows.
-pub(super) fn first_row(rows: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (&[low, high, value], rest) = rows.split_first_chunk()?;
-    let (key, rest) = rest.split_at_checked(usize::from(u16::from_le_bytes([low, high])))?;
-    Some((key, rest.get(..usize::from(value))?)).filter(|_| key.len() <= KEY_MAX)
+/// A row as it is stored.
+#[derive(Clone, Copy)]
+pub(super) struct StoredRow<'a> {
+    pub(super) key: &'a [u8],
+    /// Begins with the row's [`Life`]. Empty for a tombstone.
+    pub(super) value: &'a [u8],
 }
 
-/// The encoded size of a row.
-pub(super) fn size((key, value): (&[u8], &[u8])) -> usize {
-    3 + key.len() + value.len()
+impl StoredRow<'_> {
+    pub(super) fn encoded_size(self) -> usize {
+        3 + self.key.len() + self.value.len()
+    }
 }
 
-/// The body of a block: rows in key order, and the offsets of some.
+/// Decodes the first of some encoded rows.
+pub(super) fn first_row(rows: &[u8]) -> Option<StoredRow<'_>> {
+    let (&[low, high, value_size], rest) = rows.split_first_chunk()?;
+    let key_size = usize::from(u16::from_le_bytes([low, high]));
+    let (key, rest) = rest.split_at_checked(key_size)?;
+    let value = rest.get(..usize::from(value_size))?;
+    (key_size <= KEY_MAX).then_some(StoredRow { key, value })
+}
+
+/// The body of a block: rows in key order, and the offset of one row in every [`STRIDE`].
 #[derive(Clone, Copy)]
 pub(super) struct Body<'a> {
     pub(super) rows: &'a [u8],
@@ -144,20 +157,24 @@ impl<'a> Body<'a> {
     pub(super) fn encode(rows: &[u8], out: &mut Vec<u8>) {
         out.extend_from_slice(&(rows.len() as u32).to_le_bytes());
         out.extend_from_slice(rows);
-        let starts = core::iter::successors(Some(0), |at| first_row(&rows[*at..]).map(|row| at + size(row)));
+
+        let next_start = |at: &usize| first_row(&rows[*at..]).map(|row| at + row.encoded_size());
+        let starts = core::iter::successors(Some(0), next_start);
         for start in starts.step_by(STRIDE).filter(|start| *start < rows.len()) {
             out.extend_from_slice(&(start as u32).to_le_bytes());
         }
     }
 
-    /// The offset of the first row whose key is not before some point.
+    /// The offset of the first row for whose key `is_before` is false.
     pub(super) fn partition_point(&self, is_before: &dyn Fn(&[u8]) -> bool) -> usize {
-        let before = |at: usize| first_row(self.rows.get(at..)?).filter(|(key, _)| is_before(key));
+        let before = |at: usize| first_row(self.rows.get(at..)?).filter(|row| is_before(row.key));
         let offset = |bytes: &[u8; 4]| u32::from_le_bytes(*bytes) as usize;
+
+        // A binary search among the rows that have an offset, and a linear search from there.
         let group = self.offsets.partition_point(|bytes| before(offset(bytes)).is_some());
         let mut at = self.offsets[..group].last().map_or(0, offset);
         while let Some(row) = before(at) {
-            at += size(row);
+            at += row.encoded_size();
         }
         at.min(self.rows.len())
     }

@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::filter;
-use super::row::{self, Body, Bytes, CLASSES, KEY_MAX, OVERHEAD, concat};
+use super::row::{self, Body, Bytes, CLASSES, KEY_MAX, OVERHEAD, StoredRow, concat};
 use crate::store::grid::block::{self, BLOCK_REF, Block, BlockRef, Kind};
 use crate::store::grid::writer::Writer;
 use crate::store::grid::{GridFull, GridShape};
@@ -13,33 +13,41 @@ use crate::wire::codec::{Malformed, Reader};
 
 /// The index entry of one block.
 #[derive(Clone, Debug)]
-pub(super) struct Entry {
+pub(super) struct IndexEntry {
     pub(super) reference: BlockRef,
+    /// The block's lowest key.
     pub(super) first: Bytes,
+    /// The block's highest key.
     pub(super) last: Bytes,
     pub(super) filter: Box<[u8]>,
-    /// Its rows of each class.
+    /// The number of the block's rows in each class.
     pub(super) counts: [u32; CLASSES],
 }
 
-impl Entry {
+impl IndexEntry {
     fn size(&self) -> usize {
         BLOCK_REF + 4 * (3 + CLASSES) + self.first.len() + self.last.len() + self.filter.len()
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
         self.reference.encode(out);
-        [&self.first[..], &self.last, &self.filter].into_iter().for_each(|bytes| put_bytes(bytes, out));
+        put_bytes(&self.first, out);
+        put_bytes(&self.last, out);
+        put_bytes(&self.filter, out);
         self.counts.into_iter().for_each(|count| put_count(count as usize, out));
     }
 
     fn decode(fields: &mut Reader<'_>, shape: &GridShape) -> Result<Self, Malformed> {
-        let (reference, first, last) = (BlockRef::decode(fields, shape)?, key(fields)?, key(fields)?);
-        let (filter, counts) = (fields.long()?.into(), [fields.u32()?, fields.u32()?, fields.u32()?]);
-        Ok(Self { reference, first, last, filter, counts })
+        Ok(Self {
+            reference: BlockRef::decode(fields, shape)?,
+            first: decode_key(fields)?,
+            last: decode_key(fields)?,
+            filter: fields.long()?.into(),
+            counts: [fields.u32()?, fields.u32()?, fields.u32()?],
+        })
     }
 
-    /// The body of its block, whose digest the caller has verified.
+    /// Parses the entry's block, whose digest the caller has verified.
     pub(super) fn body<'a>(&self, shape: &GridShape, payload: &'a [u8]) -> Result<Body<'a>, Malformed> {
         match block::parse_verified(shape, self.reference.address, payload)? {
             Block { kind: Kind::Pages, body, .. } => Body::parse(body),
@@ -60,17 +68,18 @@ pub(super) fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
 }
 
 #[inline(never)]
-pub(super) fn key(fields: &mut Reader<'_>) -> Result<Bytes, Malformed> {
-    Some(fields.long()?).filter(|key| key.len() <= KEY_MAX).map(|key| concat(&[key])).ok_or(Malformed)
+fn decode_key(fields: &mut Reader<'_>) -> Result<Bytes, Malformed> {
+    let key = fields.long()?;
+    if key.len() <= KEY_MAX { Ok(concat(&[key])) } else { Err(Malformed) }
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Run {
-    pub(super) entries: Vec<Entry>,
+    pub(super) entries: Vec<IndexEntry>,
     pub(crate) index: Vec<IndexRef>,
     /// A merge has taken the rows before this key, and released the blocks that have no others.
     pub(super) from: Bytes,
-    /// While it is the output of a merge, the number of runs after it that are the inputs.
+    /// While this run is the output of a merge, the number of runs after it that are the inputs. Otherwise zero.
     pub(super) inputs: usize,
 }
 
@@ -83,18 +92,19 @@ impl Run {
     }
 
     /// The entries of the blocks that are not released.
-    pub(super) fn live(&self) -> &[Entry] {
+    pub(super) fn live(&self) -> &[IndexEntry] {
         &self.entries[self.entry_from(&[])..]
     }
 
     /// The block that may have this key, whose hash is given.
-    pub(super) fn find(&self, key: &[u8], hash: u64) -> Option<&Entry> {
+    pub(super) fn find(&self, key: &[u8], hash: u64) -> Option<&IndexEntry> {
         let entry = self.entries.get(self.entry_from(key))?;
         (filter::passes(&entry.filter, hash) && *entry.first <= *key && *self.from <= *key).then_some(entry)
     }
 
     pub(super) fn references(&self) -> impl Iterator<Item = &BlockRef> {
-        self.index.iter().map(|index| &index.reference).chain(self.live().iter().map(|it| &it.reference))
+        let index_blocks = self.index.iter().map(|index| &index.reference);
+        index_blocks.chain(self.live().iter().map(|entry| &entry.reference))
     }
 
     /// Drops the rows before a key, or all of them.
@@ -104,6 +114,8 @@ impl Run {
         if let Some(key) = until.filter(|key| **key > self.from) {
             self.from = concat(&[key]);
         }
+
+        // An index block is immutable, so its entries stay until all their blocks are released.
         let mut dropped = 0;
         while let Some(index) = self.index.first().filter(|index| dropped + index.entries as usize <= end) {
             dropped += index.entries as usize;
@@ -116,8 +128,9 @@ impl Run {
     pub(crate) fn extend(&mut self, shape: &GridShape, body: &[u8], entries: u32) -> Result<(), Malformed> {
         let mut fields = Reader::new(body);
         for _ in 0..entries {
-            let entry = Entry::decode(&mut fields, shape)?;
-            if entry.first > entry.last || self.entries.last().is_some_and(|it| it.last >= entry.first) {
+            let entry = IndexEntry::decode(&mut fields, shape)?;
+            let overlaps = self.entries.last().is_some_and(|previous| previous.last >= entry.first);
+            if entry.first > entry.last || overlaps {
                 return Err(Malformed);
             }
             self.entries.push(entry);
@@ -136,7 +149,7 @@ impl Run {
     }
 
     pub(super) fn decode(fields: &mut Reader<'_>, shape: &GridShape) -> Result<Self, Malformed> {
-        let mut run = Self { from: key(fields)?, inputs: fields.u32()? as usize, ..Self::default() };
+        let mut run = Self { from: decode_key(fields)?, inputs: fields.u32()? as usize, ..Self::default() };
         for _ in 0..fields.u32()? {
             run.index.push(IndexRef { reference: BlockRef::decode(fields, shape)?, entries: fields.u32()? });
         }
@@ -144,36 +157,44 @@ impl Run {
     }
 }
 
-/// The blocks that one checkpoint adds to a run. They replace its last index block, so that those end up full.
+/// The blocks that one checkpoint adds to a run. The run's last index block is rewritten, so that index blocks fill up.
 #[derive(Debug, Default)]
 pub(super) struct Builder {
-    entries: Vec<Entry>,
+    entries: Vec<IndexEntry>,
     index: Vec<IndexRef>,
     /// How many of `entries` are in index blocks.
     indexed: usize,
-    /// The rows of the open block, their hashes and counts, and the offset of the last.
+    /// The encoded rows of the open block.
     rows: Vec<u8>,
+    /// The hashes of the open block's keys.
     hashes: Vec<u64>,
+    /// The number of the open block's rows in each class.
     counts: [u32; CLASSES],
-    last: usize,
+    /// The offset of the last row in `rows`.
+    last_offset: usize,
 }
 
 impl Builder {
+    /// A builder that continues `run`, beginning with the entries of its last index block.
     pub(super) fn after(run: &Run) -> Self {
         let open = run.index.last().map_or(0, |index| index.entries as usize);
         Self { entries: run.entries[run.entries.len() - open..].to_vec(), ..Self::default() }
     }
 
+    /// Whether no block is open.
     pub(super) fn is_at_boundary(&self) -> bool {
         self.rows.is_empty()
     }
 
     /// Appends the next row to the open block. Returns false if it does not fit.
     pub(super) fn push(&mut self, key: &[u8], value: &[u8], shape: &GridShape) -> bool {
-        if 8 + self.rows.len() + self.hashes.len() + OVERHEAD + key.len() + value.len() > shape.body_max() {
+        // Each row, and so each hash, stands for one more byte of offsets.
+        let used = 8 + self.rows.len() + self.hashes.len();
+        if used + OVERHEAD + key.len() + value.len() > shape.body_max() {
             return false;
         }
-        self.last = self.rows.len();
+
+        self.last_offset = self.rows.len();
         row::put_row(key, value, &mut self.rows);
         self.hashes.push(filter::hash(key));
         self.counts[row::class_of(value)] += 1;
@@ -182,16 +203,21 @@ impl Builder {
 
     /// Queues the open block, and an index block if that is full.
     pub(super) fn close_block(&mut self, writer: &mut Writer) -> Result<(), GridFull> {
-        let key_at = |at: usize| row::first_row(self.rows.get(at..)?).map(|(key, _)| concat(&[key]));
-        let Some((first, last)) = key_at(0).zip(key_at(self.last)) else { return Ok(()) };
+        let key_at = |at: usize| row::first_row(self.rows.get(at..)?).map(|row| concat(&[row.key]));
+        let Some(first) = key_at(0) else { return Ok(()) };
+        let Some(last) = key_at(self.last_offset) else { return Ok(()) };
+
         let reference = writer.make(Kind::Pages, |out| Body::encode(&self.rows, out))?;
-        let (filter, counts) = (filter::build(&self.hashes), core::mem::take(&mut self.counts));
-        let entry = Entry { reference, first, last, filter, counts };
-        let open: usize = self.entries[self.indexed..].iter().map(Entry::size).sum();
-        if open + entry.size() > writer.shape.body_max() {
+        let filter = filter::build(&self.hashes);
+        let counts = core::mem::take(&mut self.counts);
+        let entry = IndexEntry { reference, first, last, filter, counts };
+
+        let index_bytes: usize = self.entries[self.indexed..].iter().map(IndexEntry::size).sum();
+        if index_bytes + entry.size() > writer.shape.body_max() {
             self.close_index(writer)?;
         }
         self.entries.push(entry);
+
         self.rows.clear();
         self.hashes.clear();
         Ok(())
@@ -238,17 +264,17 @@ impl Cursor {
         Self { entry: run.entry_from(from), ..Self::default() }
     }
 
-    pub(super) fn row(&self) -> Option<(&[u8], &[u8])> {
+    pub(super) fn row(&self) -> Option<StoredRow<'_>> {
         row::first_row(&self.rows[self.at..])
     }
 
     /// Moves past the current row if it has this key.
     pub(super) fn skip(&mut self, key: &[u8]) {
-        self.at += self.row().filter(|row| row.0 == key).map_or(0, row::size);
+        self.at += self.row().filter(|row| row.key == key).map_or(0, StoredRow::encoded_size);
     }
 
     /// The block that must be loaded before the next row is known.
-    pub(super) fn wants<'a>(&self, run: &'a Run) -> Option<&'a Entry> {
+    pub(super) fn wants<'a>(&self, run: &'a Run) -> Option<&'a IndexEntry> {
         run.entries.get(self.entry).filter(|_| self.row().is_none())
     }
 
@@ -257,9 +283,11 @@ impl Cursor {
         let from = from.max(&run.from);
         let start = body.partition_point(&|key| key < from);
         let end = body.partition_point(&|key| !is_past(key, prefix));
+
         self.rows.clear();
         self.rows.extend_from_slice(&body.rows[start.min(end)..end]);
-        (self.entry, self.at) = (self.entry + 1, 0);
+        self.entry += 1;
+        self.at = 0;
     }
 }
 

@@ -46,7 +46,8 @@ fn key(number: u16) -> Vec<u8> {
 }
 
 fn scan(forest: &Forest, disk: &mut Disk, from: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let (mut source, mut found) = (Source::new(disk), Vec::new());
+    let mut source = Source::new(disk);
+    let mut found = Vec::new();
     source.scan(forest, &from[..1], &from[1..], &mut |rest, value| {
         found.push(([&from[..1], rest].concat(), value.to_vec()));
         true
@@ -62,9 +63,12 @@ proptest! {
     fn rows_match_a_map_and_checkpoints_do_not_depend_on_restarts(
         intervals in prop::collection::vec((0..9_u32, prop::collection::vec((0..2_000_u16, 0..8_u8), 256)), 1..40),
     ) {
-        let (mut one, mut disk) = (forest(4096), Disk::default());
-        let (mut twin, mut twin_disk) = (forest(4096), Disk::default());
+        let mut one = forest(4096);
+        let mut disk = Disk::default();
+        let mut twin = forest(4096);
+        let mut twin_disk = Disk::default();
         let mut model: BTreeMap<Vec<u8>, (u64, Vec<u8>)> = BTreeMap::new();
+
         for (now, (size, writes)) in (1..).zip(intervals) {
             for forest in [&mut one, &mut twin] {
                 forest.rows.advance_clock(now * SECOND);
@@ -74,8 +78,10 @@ proptest! {
                 }
             }
             model.retain(|_, (end, _)| *end > now);
+
             for &(number, what) in &writes[..1 << size] {
-                let (key, value) = (key(number), vec![now as u8; usize::from(what) * 20]);
+                let key = key(number);
+                let value = vec![now as u8; usize::from(what) * 20];
                 let expected = model.remove(&key).map(|(_, value)| value);
                 prop_assert_eq!(Source::new(&mut disk).get(&one, &key).map(|it| it.to_vec()), expected);
                 let (life, end) = match what {
@@ -89,16 +95,20 @@ proptest! {
                 model.extend((what > 0).then_some((key, (end, value))));
                 disk.work(&mut one, 1);
             }
+
             let from = key(writes[0].0);
             let expected = model.range(from.clone()..vec![from[0] + 1]).map(|(key, it)| (key.clone(), it.1.clone()));
             let expected: Vec<_> = expected.collect();
             prop_assert!(scan(&one, &mut disk, &from) == expected && scan(&twin, &mut twin_disk, &from) == expected);
-            let (prefix, mut back) = (&from[..1], Vec::new());
+
+            let prefix = &from[..1];
+            let mut back = Vec::new();
             Source::new(&mut disk).scan_back(&one, prefix, &from[1..], &mut |key, _| {
                 back.push([prefix, key].concat());
                 true
             });
             prop_assert!(model.range(prefix.to_vec()..from.clone()).map(|it| it.0).rev().eq(&back));
+
             disk.complete(&mut one);
             prop_assert_eq!(one.newest(), twin.newest());
             one.freeze(now, &[]);
@@ -111,7 +121,8 @@ proptest! {
 
 #[test]
 fn overwrites_take_bounded_space_in_few_runs() {
-    let (mut forest, mut disk) = (forest(4096), Disk::default());
+    let mut forest = forest(4096);
+    let mut disk = Disk::default();
     for round in 0..600_u32 {
         for number in round * 50..(round + 1) * 50 {
             forest.rows.put(&(number * 7 % 4_000).to_be_bytes(), FOR_EVER, &[0; 81]);
@@ -124,7 +135,9 @@ fn overwrites_take_bounded_space_in_few_runs() {
 
 #[test]
 fn rows_fill_a_grid_without_failing_a_checkpoint_and_give_it_back() {
-    let (mut forest, mut disk, mut number) = (forest(1000), Disk::default(), 0_u32);
+    let mut forest = forest(1000);
+    let mut disk = Disk::default();
+    let mut number = 0_u32;
     while !forest.is_full() {
         while forest.rows.bytes_left() > 600 {
             number += 1;
@@ -141,7 +154,8 @@ fn rows_fill_a_grid_without_failing_a_checkpoint_and_give_it_back() {
 
 #[test]
 fn removed_text_leaves_all_runs_before_it_counts_as_erased() {
-    let (mut forest, mut disk) = (forest(4096), Disk::default());
+    let mut forest = forest(4096);
+    let mut disk = Disk::default();
     (0..2_000_u16)
         .for_each(|number| forest.rows.put(&[TEXT, (number >> 8) as u8, number as u8], FOR_EVER, &[0; 50]));
     forest.rows.put(&[TEXT, 9], FOR_EVER, b"secret");
@@ -158,7 +172,9 @@ fn removed_text_leaves_all_runs_before_it_counts_as_erased() {
 
 #[test]
 fn execution_sees_what_was_fetched_and_nothing_that_is_only_cached() {
-    let (mut forest, mut disk, mut fetched) = (forest(4096), Disk::default(), Map::new());
+    let mut forest = forest(4096);
+    let mut disk = Disk::default();
+    let mut fetched = Map::new();
     [b"a", b"b"].into_iter().for_each(|key| forest.rows.put(key, FOR_EVER, key));
     (0..2).for_each(|_| checkpoint(&mut forest, &mut disk));
     let mut none = NoBlocks;
