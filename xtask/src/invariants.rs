@@ -1,4 +1,4 @@
-//! The check that ties `docs/internals/invariants.md` to the checkers, the tests and the planted bugs.
+//! The check that ties the tables of invariants to the checkers, the tests and the planted bugs.
 //!
 //! - The last cell of an invariant's row names its checkers, and after `tests:` its tests. A row without a checker
 //!   starts that cell with `tests only:`.
@@ -16,13 +16,19 @@ use crate::hazards::tests;
 use crate::repository::{Outcome, files, root, verdict};
 
 /// The pages with rows of the table.
-const PAGES: [&str; 5] = [
-    TABLE,
+const PAGES: [&str; 10] = [
+    "docs/internals/invariants/replication.md",
+    "docs/internals/invariants/clients.md",
+    "docs/internals/invariants/shards.md",
+    "docs/internals/invariants/liveness.md",
+    "docs/internals/invariants/input.md",
+    "docs/internals/invariants/storage.md",
     "docs/internals/attachments.md",
     "docs/internals/testing/global-runs.md",
     "docs/internals/testing/encrypted-runs.md",
     "docs/internals/testing/matrix-runs.md",
 ];
+/// The page that lists the pages with rows.
 const TABLE: &str = "docs/internals/invariants.md";
 const TESTS: &str = "tests:";
 const TESTS_ONLY: &str = "tests only:";
