@@ -1,4 +1,4 @@
-//! The figures of `docs/performance.md`: failover after a silent host, and the cost of TLS and signatures.
+//! The figures of `docs/performance`: failover after a silent host, and the cost of TLS and signatures.
 
 use std::fs;
 
