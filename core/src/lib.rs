@@ -14,11 +14,9 @@
 extern crate alloc;
 
 pub mod chat;
-pub mod client;
 pub mod clock;
 pub mod directory;
 pub mod edge;
-pub mod errors;
 pub mod fork;
 pub mod io;
 pub mod link;
@@ -30,9 +28,11 @@ pub mod pool;
 mod prefetch;
 mod replay;
 pub mod restore;
-pub mod sha256;
 pub mod shard;
 pub mod store;
 pub mod types;
 pub mod vsr;
 pub mod wire;
+
+#[doc(inline)]
+pub use tigerchat_protocol::{client, errors, sha256};

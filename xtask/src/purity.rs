@@ -1,5 +1,5 @@
-//! The check that `core` is pure: no standard library, no unsafe code, and no dependency that could reach a
-//! clock, a socket, a thread or the operating system's entropy.
+//! The check that `core` and `protocol` are pure: no standard library, no unsafe code, and no dependency that could
+//! reach a clock, a socket, a thread or the operating system's entropy.
 //!
 //! It checks the crate attributes, an allow-list of all transitive dependencies, and that none of them is
 //! built with `std` or a similar feature.
@@ -34,6 +34,7 @@ const ALLOWED: &[&str] = &[
     "serde_json",
     "sha2",
     "smallvec",
+    "tigerchat-protocol",
     "typenum",
     "zerocopy",
     "zmij",
@@ -47,7 +48,13 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
         return Err("purity takes no argument".into());
     }
     let root = root();
-    let mut problems = attributes(&fs::read_to_string(root.join("core/src/lib.rs"))?);
+    let mut problems = Vec::new();
+    for path in ["core/src/lib.rs", "core/crates/protocol/src/lib.rs"] {
+        let found = attributes(&fs::read_to_string(root.join(path))?);
+        problems.extend(found.iter().map(|problem| format!("{path} {problem}")));
+    }
+
+    // The tree of core includes that of protocol.
     let tree = Command::new("cargo")
         .args(["tree", "--locked", "--package", "tigerchat-core", "--edges", "normal,no-proc-macro"])
         .args(["--prefix", "none", "--format", "{p}|{f}"])
@@ -65,11 +72,11 @@ fn attributes(lib: &str) -> Vec<String> {
     let mut problems = Vec::new();
     for wanted in ["#![no_std]", "#![forbid(unsafe_code)]"] {
         if !lib.lines().any(|line| line.trim() == wanted) {
-            problems.push(format!("core/src/lib.rs lacks {wanted}"));
+            problems.push(format!("lacks {wanted}"));
         }
     }
     if lib.lines().any(|line| line.trim_start().starts_with("extern crate std")) {
-        problems.push("core/src/lib.rs links the standard library".to_owned());
+        problems.push("links the standard library".to_owned());
     }
     problems
 }

@@ -4,6 +4,9 @@
 //! Commands and events are length-prefixed, so a reader can skip those of a later release. Decoding
 //! borrows from the input.
 
+pub use tigerchat_protocol::key::Key;
+pub use tigerchat_protocol::names::{ROOM_NAME_MAX, USER_NAME_MAX};
+
 use super::codec::{Malformed, Put, Reader};
 use super::entry::Digest;
 use super::page::PageQuery;
@@ -14,10 +17,6 @@ use crate::types::TenantId;
 
 /// Maximum number of commands in a request. This bounds the size of the reply.
 pub const COMMANDS_MAX: usize = 256;
-/// Maximum length of a room name, in bytes.
-pub const ROOM_NAME_MAX: usize = 128;
-/// Maximum length of a user name, in bytes.
-pub const USER_NAME_MAX: usize = 255;
 /// Maximum length of a user name before release 3, and of one that rows store as it is.
 pub const SHORT_NAME_MAX: usize = 64;
 /// Maximum length of a content type, in bytes.
@@ -26,26 +25,6 @@ pub const CONTENT_TYPE_MAX: usize = 64;
 pub const JSON: &str = "application/json";
 /// Default maximum length of a message body, in bytes.
 pub const BODY_MAX: usize = 16 * 1024;
-
-/// A client's idempotency key: 48 bits of Unix milliseconds (big-endian), then randomness.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key(pub [u8; 16]);
-
-impl Key {
-    #[must_use]
-    pub fn new(unix_ms: u64, random: [u8; 10]) -> Self {
-        let mut key = [0; 16];
-        key[..6].copy_from_slice(&unix_ms.to_be_bytes()[2..]);
-        key[6..].copy_from_slice(&random);
-        Self(key)
-    }
-
-    /// The key's creation time in Unix milliseconds, by the client's server-corrected clock.
-    #[must_use]
-    pub fn unix_ms(&self) -> u64 {
-        self.0[..6].iter().fold(0, |ms, byte| ms << 8 | u64::from(*byte))
-    }
-}
 
 /// A mutation, as stored in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,7 +13,6 @@ pub(crate) mod filter;
 pub mod flags;
 pub mod frame;
 pub(crate) mod global;
-pub(crate) mod hex;
 pub mod page;
 pub(crate) mod people;
 pub mod presence;
@@ -26,3 +25,5 @@ pub(crate) mod signal;
 #[doc(hidden)]
 pub mod splits;
 pub mod webhooks;
+
+pub(crate) use tigerchat_protocol::hex;

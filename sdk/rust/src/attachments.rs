@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tigerchat_core::client::json;
+use tigerchat_protocol::client::json;
 
 use crate::{Failure, Json, Result};
 

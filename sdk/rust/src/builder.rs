@@ -6,8 +6,8 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tigerchat_core::client::{Config, Session};
-use tigerchat_core::types::Instant;
+use tigerchat_protocol::client::{Config, Session};
+use tigerchat_protocol::types::Instant;
 
 use crate::driver::{Driver, TokenSource};
 use crate::edge::{self, Edge};

@@ -1,7 +1,7 @@
 //! The change stream of a tenant.
 
 use serde::Deserialize;
-use tigerchat_core::client::json;
+use tigerchat_protocol::client::json;
 
 use crate::params::Params;
 use crate::{Commands, Entry, Result};

@@ -1,7 +1,7 @@
 //! The server's directory of devices for encrypted rooms. Certificates and key packages are in base64.
 
 use serde::Deserialize;
-use tigerchat_core::client::json;
+use tigerchat_protocol::client::json;
 
 use crate::params::Params;
 

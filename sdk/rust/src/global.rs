@@ -1,7 +1,7 @@
 //! The results that only global rooms have.
 
 use serde::Deserialize;
-use tigerchat_core::client::json;
+use tigerchat_protocol::client::json;
 
 /// Another region of a global room.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]

@@ -27,14 +27,14 @@ mod store;
 mod subscription;
 pub mod views;
 
-pub use tigerchat_core::client::json::Hex;
-pub use tigerchat_core::client::{
+pub use tigerchat_protocol::client::json::Hex;
+pub use tigerchat_protocol::client::{
     Backoff, Cause, Connected, Discontinuity, Edited, Entry, EntryKind, Failure, Json, Limits, Membership,
     Origin, Position, QueuedWrite, Reaction, Receipt, Role, ServerError, Start, State, SubscribeOptions,
     Ticket, Update, is_keyed, verify_chain,
 };
-pub use tigerchat_core::errors::ErrorCode;
-pub use tigerchat_core::types::TenantId;
+pub use tigerchat_protocol::errors::ErrorCode;
+pub use tigerchat_protocol::types::TenantId;
 
 pub use crate::attachments::{Attachment, Header, SignedUrl};
 pub use crate::builder::Builder;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde::Deserialize;
-use tigerchat_core::client::json;
+use tigerchat_protocol::client::json;
 
 use crate::params::Params;
 use crate::{Commands, Entry, Error, Failure, Json, Result, Role};

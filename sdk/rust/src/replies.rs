@@ -1,7 +1,7 @@
 //! The results of calls.
 
 use serde::{Deserialize, Serialize};
-use tigerchat_core::client::json;
+use tigerchat_protocol::client::json;
 
 use crate::{Entry, Json, Membership, Peer, Pending, Role};
 

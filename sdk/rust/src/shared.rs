@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::Waker;
 
-use tigerchat_core::client::{Notice, Output, Session};
-use tigerchat_core::types::Instant;
+use tigerchat_protocol::client::{Notice, Output, Session};
+use tigerchat_protocol::types::Instant;
 use tokio::sync::{Notify, oneshot, watch};
 
 #[cfg(feature = "http")]

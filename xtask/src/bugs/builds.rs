@@ -17,7 +17,8 @@ use crate::cargo_output;
 use crate::repository::{self, Outcome};
 use crate::scratch_copy::ScratchCopy;
 
-const PLANTED: &str = "core/src/planted.rs";
+/// The module that selects the active switches. Each crate under `core` gets a copy.
+const PLANTED: &str = "planted.rs";
 /// The CPU time limit for the tests of one hazard, in case a bug makes one loop forever.
 const TESTS_SECONDS: u32 = 300;
 /// How many seeds may fail with other checkers before the search for an expected one ends. Which checker reports a
@@ -91,7 +92,7 @@ impl<'a> Builds<'a> {
             if !is_core(path) {
                 self.forget(number);
                 return Ok(Err(NoSwitch::Alone(format!(
-                    "it changes {path}, but switches work only in core/src"
+                    "it changes {path}, but switches work only in the crates under core"
                 ))));
             }
             if !self.sources.contains_key(path) {
@@ -120,16 +121,22 @@ impl<'a> Builds<'a> {
 
     /// Builds the switches. Drops those that fail to compile and tries again.
     fn build(&mut self, bugs: &[Bug]) -> Outcome<()> {
-        let written = |path: &str| path == PLANTED || is_core(path) && self.root.join(path).is_file();
+        let written = |path: &str| {
+            within_crate(path).is_some_and(|file| file == PLANTED || self.root.join(path).is_file())
+        };
         self.copy.renew_except(self.root, &written)?;
-        for path in repository::files(self.root)?.iter().filter(|path| is_core(path)) {
+        let paths = repository::files(self.root)?;
+        for path in paths.iter().filter(|path| is_core(path)) {
             if !self.sources.contains_key(path) {
                 let text = self.text(&self.root.join(path))?;
                 self.copy.write(path, with_switches(path, text).as_bytes())?;
             }
         }
+
         for _ in 0..=bugs.len() {
-            self.copy.write(PLANTED, self.planted(bugs).as_bytes())?;
+            for crate_root in paths.iter().filter(|path| is_crate_root(path)) {
+                self.copy.write(&crate_root.replace("lib.rs", PLANTED), self.planted(bugs).as_bytes())?;
+            }
             let mut files: BTreeMap<&str, Combined> = BTreeMap::new();
             for (path, source) in &self.sources {
                 let combined = source.combined();
@@ -314,13 +321,23 @@ impl<'a> Builds<'a> {
     }
 }
 
+/// For a source file of a crate under `core`, its path from that crate's `src`.
+fn within_crate(path: &str) -> Option<&str> {
+    let (package, file) = path.split_once("/src/")?;
+    ((package == "core" || package.starts_with("core/crates/")) && file.ends_with(".rs")).then_some(file)
+}
+
 fn is_core(path: &str) -> bool {
-    path.starts_with("core/src/") && path.ends_with(".rs")
+    within_crate(path).is_some()
+}
+
+fn is_crate_root(path: &str) -> bool {
+    within_crate(path) == Some("lib.rs")
 }
 
 /// Adds the switch module to the crate root.
 fn with_switches(path: &str, text: String) -> String {
-    if path == "core/src/lib.rs" { text + "\npub mod planted;\n" } else { text }
+    if is_crate_root(path) { text + "\npub mod planted;\n" } else { text }
 }
 
 /// Applies a patch to a copy. The inner error is git's message.
@@ -342,11 +359,14 @@ fn cargo(copy: &ScratchCopy, options: &Options) -> Command {
     if options.tests {
         // Skip the examples: cargo would list them as executables too, and each takes a minute.
         cargo.args(["test", "--no-run", "--package", "tigerchat-core", "--lib", "--tests"]);
+        cargo.args(["--package", "tigerchat-protocol"]);
     } else {
         cargo.args(["build", "--package", "vopr"]);
     }
     if options.unasserted {
-        cargo.args(["--config", "profile.dev.package.tigerchat-core.debug-assertions=false"]);
+        for name in ["core", "protocol", "e2ee-core", "matrix-core", "relay-core"] {
+            cargo.args(["--config", &format!("profile.dev.package.tigerchat-{name}.debug-assertions=false")]);
+        }
     }
     cargo.args(["--quiet", "--message-format", "json"]);
     cargo
@@ -421,6 +441,14 @@ mod tests {
         let weaker = "debug_assert!(a); debug_assert!(b); x::debug_assert_eq!(c, d); const _: () = debug_assert!(e); // asserted";
         assert_eq!(weakened(text), weaker);
         assert_eq!(weakened(weaker), weaker);
+    }
+
+    #[test]
+    fn every_crate_under_core_takes_switches() {
+        assert!(is_core("core/src/io.rs") && is_core("core/crates/protocol/src/client/outbox.rs"));
+        assert!(!is_core("core/tests/main.rs") && !is_core("io-sim/crates/model/src/lib.rs"));
+        assert!(with_switches("core/crates/matrix/src/lib.rs", String::new()).contains("mod planted"));
+        assert_eq!(with_switches("core/src/io.rs", String::new()), "");
     }
 
     #[test]

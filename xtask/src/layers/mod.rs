@@ -1,4 +1,4 @@
-//! The layer order of `core/src`, checked by `cargo xtask tidy`.
+//! The layer order of `core` and `protocol`, checked by `cargo xtask tidy`.
 //!
 //! Invariant: a module uses only modules in the rows below its own, so there is no cycle. Test code and links in doc
 //! comments are exempt. Between top-level modules, so are the `#[doc(hidden)]` re-exports of released paths.
@@ -6,12 +6,12 @@
 mod inner;
 mod source;
 
-use self::source::{Source, Use};
+use self::source::{PROTOCOL, Source, Use};
 
 /// Modules, highest layer first. Modules in one row do not use each other.
 type Order = &'static [&'static [&'static str]];
 
-/// The top-level modules of core.
+/// The top-level modules of core, with those that it re-exports from protocol.
 const LAYERS: Order = &[
     &["fork"],
     &["node", "offline", "restore"],
@@ -27,17 +27,14 @@ const LAYERS: Order = &[
     &["types", "errors", "pool", "sha256", "prefetch", "metrics"],
 ];
 
-/// Uses that the rows would allow but the architecture does not. An edge knows replicas only by their frames.
-const FORBIDDEN: &[(&str, &str)] = &[
-    ("edge", "vsr"),
-    ("edge", "machine"),
-    ("edge", "store"),
-    ("client", "vsr"),
-    ("client", "machine"),
-    ("client", "store"),
-];
+/// The top-level modules of protocol.
+const PROTOCOL_LAYERS: Order =
+    &[&["client"], &["chain"], &["key", "names"], &["errors", "hex", "methods", "sha256", "types"]];
 
-/// The folders of `core/src` whose modules have an order too. `mod` stands for the code in the folder's `mod.rs`.
+/// Uses that the rows would allow but the architecture does not. An edge knows replicas only by their frames.
+const FORBIDDEN: &[(&str, &str)] = &[("edge", "vsr"), ("edge", "machine"), ("edge", "store")];
+
+/// The folders whose modules have an order too. `mod` stands for the code in the folder's `mod.rs`.
 const FOLDERS: &[(&str, Order)] = &[("chat", CHAT), ("client", CLIENT), ("edge", EDGE)];
 
 const CHAT: Order = &[
@@ -109,12 +106,13 @@ pub(crate) fn check(files: &[(String, String)]) -> Vec<String> {
 
 fn check_top_level(source: &Source) -> Vec<String> {
     let (name, own) = (&source.name, source.module[0].as_str());
-    if row_of(LAYERS, own).is_none() {
+    let layers = if name.starts_with(PROTOCOL) { PROTOCOL_LAYERS } else { LAYERS };
+    if row_of(layers, own).is_none() {
         return vec![no_layer(name, own)];
     }
     let violation = |Use { path, line, .. }: &Use| {
         let used = path.first()?.as_str();
-        let is_allowed = may_use(LAYERS, own, used) && !FORBIDDEN.contains(&(own, used));
+        let is_allowed = may_use(layers, own, used) && !FORBIDDEN.contains(&(own, used));
         (!is_allowed).then(|| format!("{name}:{line}: {own} must not use {used}; see xtask/src/layers"))
     };
     source.uses.iter().filter(|used| !used.is_hidden).filter_map(violation).collect()
@@ -201,7 +199,13 @@ mod tests {
 
     #[test]
     fn the_order_inside_a_folder_is_checked() {
-        assert_eq!(violations("client/json.rs", "use super::session::Session;"), 1);
+        assert_eq!(check("core/crates/protocol/src/client/json.rs", "use super::session::Session;").len(), 1);
+    }
+
+    #[test]
+    fn protocol_has_its_own_order() {
+        assert_eq!(check("core/crates/protocol/src/chain.rs", "use crate::key::Key;").len(), 0);
+        assert_eq!(check("core/crates/protocol/src/key.rs", "use crate::client::Json;").len(), 1);
     }
 
     #[test]

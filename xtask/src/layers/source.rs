@@ -4,6 +4,9 @@ use proc_macro2::{Delimiter, Ident, TokenStream, TokenTree};
 use syn::visit::{self, Visit};
 use syn::{Attribute, Expr, ImplItem, Item, Member, Type, UseTree, Visibility};
 
+/// The sources of the protocol crate.
+pub(super) const PROTOCOL: &str = "core/crates/protocol/src/";
+
 #[derive(Default)]
 pub(super) struct Source {
     pub(super) name: String,
@@ -46,9 +49,10 @@ pub(super) enum Receiver {
 }
 
 impl Source {
-    /// Returns `None` for tests, the crate root and files outside core.
+    /// Returns `None` for tests, the crate root and files outside core and protocol.
     pub(super) fn parse(name: &str, text: &str) -> syn::Result<Option<Self>> {
-        let Some(path) = name.strip_prefix("core/src/").and_then(|path| path.strip_suffix(".rs")) else {
+        let in_crate = name.strip_prefix("core/src/").or_else(|| name.strip_prefix(PROTOCOL));
+        let Some(path) = in_crate.and_then(|path| path.strip_suffix(".rs")) else {
             return Ok(None);
         };
         if path == "lib" || path.split('/').any(|module| module == "tests") {

@@ -245,6 +245,8 @@ fn tests(copy: &ScratchCopy) -> Outcome<Vec<Program>> {
             "json",
             "--config",
             "profile.test.package.tigerchat-core.opt-level=3",
+            "--config",
+            "profile.test.package.tigerchat-protocol.opt-level=3",
         ])
         .output()?;
     if !built.status.success() {

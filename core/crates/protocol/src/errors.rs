@@ -230,6 +230,7 @@ registry! {
 
 impl ErrorCode {
     #[must_use]
+    #[inline]
     pub fn code(self) -> u32 {
         self as u32
     }

@@ -17,6 +17,7 @@ use sha2::Digest as _;
 cpufeatures::new!(extensions, "sha");
 
 /// Whether one-shot hashes should use ring.
+#[inline]
 fn prefers_ring() -> bool {
     #[cfg(all(feature = "ring", target_arch = "x86_64"))]
     return !extensions::get();
@@ -30,6 +31,7 @@ pub struct Sha256(State);
 
 impl Sha256 {
     #[must_use]
+    #[inline]
     pub fn new() -> Self {
         #[cfg(feature = "ring")]
         let state = State::new(&ring::digest::SHA256);
@@ -40,12 +42,14 @@ impl Sha256 {
 
     /// Hashes `bytes`.
     #[must_use]
+    #[inline]
     pub fn digest(bytes: &[u8]) -> [u8; 32] {
         Self::of_parts([bytes])
     }
 
     /// Hashes the concatenation of `parts`.
     #[must_use]
+    #[inline]
     pub fn of_parts<const N: usize>(parts: [&[u8]; N]) -> [u8; 32] {
         if prefers_ring() {
             return parts.iter().fold(Self::new(), Self::chain_update).finalize();
@@ -55,17 +59,20 @@ impl Sha256 {
         state.finalize().into()
     }
 
+    #[inline]
     pub fn update(&mut self, bytes: impl AsRef<[u8]>) {
         self.0.update(bytes.as_ref());
     }
 
     #[must_use]
+    #[inline]
     pub fn chain_update(mut self, bytes: impl AsRef<[u8]>) -> Self {
         self.update(bytes);
         self
     }
 
     #[must_use]
+    #[inline]
     pub fn finalize(self) -> [u8; 32] {
         #[cfg(feature = "ring")]
         return self.0.finish().as_ref().try_into().expect("SHA-256 has 32 bytes");
@@ -89,6 +96,7 @@ const BUFFER_SIZE: usize = 320;
 
 impl Pieces {
     #[must_use]
+    #[inline]
     pub fn new() -> Self {
         Self { bytes: [0; BUFFER_SIZE], len: 0, before: None }
     }
@@ -113,6 +121,7 @@ impl Pieces {
     }
 
     #[must_use]
+    #[inline]
     pub fn finalize(&self) -> [u8; 32] {
         let bytes = &self.bytes[..self.len];
         match &self.before {

@@ -18,8 +18,7 @@ use crate::wire::entry::Digest;
 use crate::wire::people::PersonChange;
 use crate::wire::rooms::{Action, ROOMS_RELEASE, Subject};
 
-/// Maximum lead of an idempotency key's timestamp over the op's, in milliseconds.
-pub const KEY_AHEAD_MS: u64 = 60_000;
+pub use tigerchat_protocol::key::KEY_AHEAD_MS;
 
 /// The kind of what stands for the entry of a command that adds none.
 const NO_KIND: u8 = 0;

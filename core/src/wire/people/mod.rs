@@ -5,6 +5,8 @@ mod command;
 pub(crate) mod devices;
 mod query;
 
+pub(crate) use tigerchat_protocol::names::REPORTS;
+
 use alloc::vec::Vec;
 
 pub(crate) use self::command::{Deletion, Hiding, PersonChange, Place};
@@ -15,8 +17,6 @@ use super::rooms::{META_MAX, Membership, flag, long_str};
 use crate::pool::Full;
 use crate::types::TenantId;
 
-/// The room of a tenant's reports. No user can create a room of this name.
-pub(crate) const REPORTS: &str = "@reports";
 /// Maximum bytes of each field of a [`Profile`].
 pub(crate) const PROFILE_MAX: [usize; 3] = [128, 512, META_MAX];
 /// Maximum users that a message mentions, and mentions of a user that a room keeps.

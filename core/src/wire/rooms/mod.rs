@@ -6,6 +6,8 @@ pub(super) mod event;
 mod guard;
 mod query;
 
+pub use tigerchat_protocol::names::DIRECT;
+
 pub use self::command::{
     Action, Change, Context, Marker, MemberList, Quotas, RoomCommand, Settings, Subject,
 };
@@ -14,9 +16,7 @@ pub(crate) use self::guard::{Finding, Guard, Guarded, Texts, UnfitParent, finger
 pub use self::guard::{STRICT_RELEASE, encode_erasure};
 pub(crate) use self::query::Encryption;
 pub use self::query::{Annotation, Asker, InboxItem, MemberItem, RoomInfo, RoomQuery};
-use super::chat::Key;
 use super::codec::{Malformed, Put, Reader};
-use super::entry::Digest;
 use crate::pool::Full;
 
 /// The first release that executes these commands.
@@ -39,8 +39,6 @@ pub const TITLE_MAX: usize = 256;
 pub const META_MAX: usize = 1024;
 /// Maximum length of a reaction, in bytes.
 pub const EMOJI_MAX: usize = 48;
-/// The first character of a direct room's id, which no room name has.
-pub const DIRECT: char = '@';
 
 /// A user's standing in a room, in ascending order of rights.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -140,24 +138,6 @@ impl Capacity {
             *number = fields.u32()?;
         }
         Ok(Self::from_array(numbers))
-    }
-}
-
-/// The first bytes of a key that has no time. As a time they are after the year 10,000.
-const OPAQUE: [u8; 2] = [0xff; 2];
-
-impl Key {
-    /// The key for a client's arbitrary string. The shard ages it from its commit.
-    #[must_use]
-    pub fn opaque(text: &str) -> Self {
-        let mut key = *Digest::of(text.as_bytes()).0.first_chunk().expect("32 bytes");
-        key[..OPAQUE.len()].copy_from_slice(&OPAQUE);
-        Self(key)
-    }
-
-    #[must_use]
-    pub fn is_opaque(&self) -> bool {
-        self.0.starts_with(&OPAQUE)
     }
 }
 

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tigerchat_core::client::{
+use tigerchat_protocol::client::{
     is_keyed, is_repeatable, needs_conditions, needs_encryption, needs_global, needs_people,
 };
-use tigerchat_core::wire::chat::Key;
+use tigerchat_protocol::key::Key;
 use tokio::task::spawn_blocking;
 use ureq::Agent;
 use ureq::tls::RootCerts;

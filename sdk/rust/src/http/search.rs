@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde::Deserialize;
-use tigerchat_core::client::json;
+use tigerchat_protocol::client::json;
 
 use super::{ATTEMPTS_MAX, RETRY_PAUSE, detached, failed};
 use crate::params::Params;

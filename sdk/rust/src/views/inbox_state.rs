@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tigerchat_core::client::Output;
+use tigerchat_protocol::client::Output;
 
 use super::view::{Effect, Model, ViewStatus};
 use crate::shared::Event;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use tigerchat_core::client::Output;
+use tigerchat_protocol::client::Output;
 
 use super::inbox_state::InboxState;
 use super::timeline_state::{Side, Stale, TimelineState};

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tigerchat_core::client::{Output, json};
+use tigerchat_protocol::client::{Output, json};
 
 use super::message::{Delivery, Message};
 use super::view::{Effect, Model, ViewStatus};

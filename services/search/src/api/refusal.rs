@@ -34,7 +34,7 @@ macro_rules! kinds {
 
         #[test]
         fn every_kind_agrees_with_the_registry() {
-            let registry = include_str!("../../../../core/src/errors.rs");
+            let registry = include_str!("../../../../core/crates/protocol/src/errors.rs");
             for Refusal { error, .. } in [$(Kind::$variant.because(""),)*] {
                 let start = format!("= {}, {}, {},", error["code"], error["name"], error["temporary"]);
                 let entry = registry.lines().find(|it| it.contains(&start));

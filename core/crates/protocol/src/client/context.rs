@@ -15,9 +15,8 @@ use super::failure::ServerError;
 use super::frames::Limits;
 use super::lineage::ClusterIds;
 use super::output::{Notice, Output, Ticket};
-use crate::chat::KEY_AHEAD_MS;
+use crate::key::{KEY_AHEAD_MS, Key};
 use crate::types::Instant;
-use crate::wire::chat::Key;
 
 /// The random wait that is added to the server's `retry_after_ms`.
 const RETRY_JITTER: Backoff = Backoff { first: Duration::from_millis(10), max: Duration::from_secs(2) };

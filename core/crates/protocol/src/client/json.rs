@@ -9,8 +9,8 @@ use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
-pub use crate::wire::hex::Hex;
-use crate::wire::hex::decode_into;
+pub use crate::hex::Hex;
+use crate::hex::decode_into;
 
 /// A valid JSON value, kept as its exact text. Equality compares the text.
 #[derive(Clone, Serialize, Deserialize)]

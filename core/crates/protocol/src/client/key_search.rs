@@ -13,8 +13,7 @@ use serde_json::value::RawValue;
 use super::entry::Entry;
 use super::frames::{self, Garbled, Receipt};
 use super::json::{self, quoted};
-use crate::chat::KEY_AHEAD_MS;
-use crate::wire::chat::Key;
+use crate::key::{KEY_AHEAD_MS, Key};
 
 /// The most pages of one search. Each has up to 200 entries.
 const PAGES_MAX: u32 = 10_000;

@@ -16,8 +16,8 @@ use super::frames::{self, Garbled, Receipt, Reply};
 use super::key_search::{Finding, KeySearch};
 use super::output::{Notice, Output, QueuedWrite, Ticket};
 use crate::errors::ErrorCode;
+use crate::key::Key;
 use crate::types::Instant;
-use crate::wire::chat::Key;
 
 /// The most keys that one write gets. More would mean that the edge's clock is far behind the shard's.
 const KEYS_MAX: u32 = 8;
