@@ -15,7 +15,7 @@ use crate::io::{Effect, Effects};
 use crate::machine::Machine;
 use crate::types::{Address, EdgeId, Instant, ReplicaId};
 use crate::vsr::diagnostics::marks::Mark;
-use crate::vsr::log::normal::well_formed;
+use crate::vsr::log::admission::well_formed;
 use crate::vsr::replica::{Ignored, Replica};
 use crate::wire::entry::RequestKind;
 use crate::wire::flags::relay::PASSED_ON;

@@ -11,8 +11,8 @@ use core::sync::atomic::Ordering::Relaxed;
 use zerocopy::IntoBytes as _;
 
 use crate::machine::{At, Machine};
-use crate::vsr::log::normal::own_request;
 use crate::vsr::log::pipeline::Pending;
+use crate::vsr::log::prepare::own_request;
 use crate::vsr::replica::Replica;
 use crate::wire::entry::{REQUEST_HEADER, RequestKind};
 

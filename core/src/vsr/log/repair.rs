@@ -4,22 +4,18 @@
 //! exception is a backup that is normal in its primary's view: its log is a prefix of the primary's, so it
 //! may append that view's entries.
 
+mod serve;
+mod slot_reads;
+
 use alloc::vec::Vec;
 
 use rand_chacha::rand_core::Rng;
-use zerocopy::IntoBytes;
 
-use super::journal::{Slot, SlotState};
-use crate::io::{DiskOp, Effect, Effects, Fatal};
+use super::journal::SlotState;
+use crate::io::Effects;
 use crate::machine::Machine;
-use crate::pool::SharedBuffer;
-use crate::shard::SUFFIX_MAX;
-use crate::store::layout::SECTOR;
-use crate::store::sector::{Zone, sectors_for};
-use crate::store::slot::{self, SlotFound};
 use crate::types::ReplicaId;
 use crate::vsr::diagnostics::marks::Mark;
-use crate::vsr::disk_token::Waits;
 use crate::vsr::replica::{Ignored, Replica, Status, Timer};
 use crate::vsr::view::abdication::Abdication;
 use crate::wire::entry::{Digest, ENTRY_HEADER, EntryHeader};
@@ -287,29 +283,6 @@ impl<M: Machine> Replica<M> {
         self.peers().nth(usize::try_from(at).expect("below 7")).unwrap_or(self.me)
     }
 
-    pub(in crate::vsr) fn on_request_headers(
-        &mut self,
-        from: ReplicaId,
-        frame: &Frame,
-        effects: &mut Effects,
-    ) {
-        let (highest, lowest) = (frame.header.op.get(), frame.header.lowest_wanted_op());
-        let Some(mut draft) = self.pool.draft(SUFFIX_MAX * ENTRY_HEADER) else {
-            return self.ignore(Ignored::NoRoom);
-        };
-        for op in (lowest..=highest).rev().take(SUFFIX_MAX) {
-            let Some(header) = self.journal.header(op) else { break };
-            draft.extend(header.as_bytes()).expect("bounded by the suffix");
-        }
-        if draft.is_empty() {
-            return self.send_pong(from, 0, effects);
-        }
-        let mut frame = self.frame(Command::Headers);
-        frame.header.op = highest.into();
-        frame.payload = Some(draft.seal());
-        self.send(from, frame, effects);
-    }
-
     /// The hash chain alone authenticates headers, so their sender and view do not matter.
     pub(in crate::vsr) fn on_headers(&mut self, frame: &Frame, effects: &mut Effects) {
         let before = self.journal.low;
@@ -326,171 +299,6 @@ impl<M: Machine> Replica<M> {
             self.repair.outstanding.clear();
             self.writes.defer();
             self.repair_turn(effects);
-        }
-    }
-
-    /// Serves the entry with the given digest, in any view. Without a digest, serves the next entries of
-    /// our log to a replica in our view; all logs of a view are prefixes of its primary's.
-    pub(in crate::vsr) fn on_request_prepare(
-        &mut self,
-        from: ReplicaId,
-        frame: &Frame,
-        effects: &mut Effects,
-    ) {
-        let header = &frame.header;
-        let op = header.op.get();
-        if header.entry_digest() != 0 {
-            let same = self.journal.digest(op).is_some_and(|digest| digest.half() == header.entry_digest());
-            if !same || !self.serve_entry(from, op, effects) {
-                self.send_pong(from, 0, effects);
-            }
-            return;
-        }
-        if header.view.get() != self.view || self.status != Status::Normal {
-            return self.ignore(Ignored::NotNow);
-        }
-        for op in (op..=self.journal.head).take(usize::from(header.flags.get()).min(BUDGET)) {
-            if !self.serve_entry(from, op, effects) {
-                return self.send_pong(from, 0, effects);
-            }
-        }
-    }
-
-    /// Whether an entry can be sent to a mirror now, and leave a member its share of the reads.
-    pub(in crate::vsr) fn can_spare_read(&self, op: u64) -> bool {
-        self.repair.reads.len() < BUDGET || self.journal.get(op).is_some_and(|slot| slot.entry.is_some())
-    }
-
-    /// Sends an entry, reading it first if need be; false when it is not here.
-    pub(in crate::vsr) fn serve_entry(&mut self, to: ReplicaId, op: u64, effects: &mut Effects) -> bool {
-        if self.journal.header(op).is_none() {
-            return false;
-        }
-        if let Some(frame) = self.prepare_frame(op, true) {
-            self.send(to, frame, effects);
-            return true;
-        }
-        if self.journal.get(op).is_none_or(|slot| slot.state() != SlotState::Clean) {
-            return false;
-        }
-        self.mark(Mark::EntryServed);
-        self.read_slot(op, Some(to), effects);
-        true
-    }
-
-    /// Reads the next entry to execute and up to a pipeline after it. After a restart all entries come from
-    /// disk.
-    pub(in crate::vsr) fn read_for_commit(&mut self, op: u64, effects: &mut Effects) {
-        for op in op..=op + u64::from(self.config.pipeline) {
-            self.read_committed(op, effects);
-        }
-    }
-
-    /// Reads one more entry after one was executed. Returns whether committed entries are being read.
-    pub(in crate::vsr) fn read_ahead(&mut self, executed: u64, effects: &mut Effects) -> bool {
-        self.read_committed(executed + u64::from(self.config.pipeline), effects);
-        self.repair.reads.iter().any(|read| read.op > executed && read.op <= self.commit_max)
-    }
-
-    /// Starts reading a committed entry that is on disk but not cached.
-    fn read_committed(&mut self, op: u64, effects: &mut Effects) {
-        if op <= self.commit_max.min(self.journal.head) {
-            self.read_own(op, effects);
-        }
-    }
-
-    /// Starts reading an entry that is on disk but not cached.
-    pub(in crate::vsr) fn read_own(&mut self, op: u64, effects: &mut Effects) {
-        let is_only_here = |slot: &Slot| slot.entry.is_none() && slot.state() == SlotState::Clean;
-        if self.journal.get(op).is_some_and(is_only_here) {
-            self.read_slot(op, None, effects);
-        }
-    }
-
-    fn read_slot(&mut self, op: u64, peer: Option<ReplicaId>, effects: &mut Effects) {
-        let slot = self.journal.slot_of(op);
-        if let Some(read) = self.repair.reads.iter_mut().find(|read| read.slot == slot && read.op == op) {
-            read.peers.extend(peer.filter(|peer| !read.peers.contains(peer)));
-            return;
-        }
-        if !self.repair.can_read(peer) || self.repair.reads.iter().any(|read| read.slot == slot) {
-            return self.ignore(Ignored::NoRoom);
-        }
-        self.read_entry(SlotRead { slot, op, peers: peer.into_iter().collect(), again: false }, effects);
-    }
-
-    fn read_entry(&mut self, read: SlotRead, effects: &mut Effects) {
-        let SlotRead { slot, op, .. } = read;
-        // Read only the sectors that the entry occupies.
-        let size = self.journal.header(op).map(|header| sectors_for(header.size.get() as usize));
-        let all = self.config.layout.slot_sectors as usize;
-        let bytes = size.unwrap_or(all).min(all) * SECTOR;
-        let Some(mut into) = self.pool.draft(bytes) else { return self.ignore(Ignored::NoRoom) };
-        into.resize_to_overwrite(bytes);
-        self.repair.reads.push(read);
-        let offset = self.config.layout.slot_offset(slot);
-        Self::submit(effects, DiskOp::Read { token: Waits::SlotRead { slot }.token(), offset, into });
-    }
-
-    pub(in crate::vsr) fn on_slot_read(
-        &mut self,
-        slot: u32,
-        bytes: Option<SharedBuffer>,
-        effects: &mut Effects,
-    ) {
-        let Some(at) = self.repair.reads.iter().position(|one| one.slot == slot) else { return };
-        let read = self.repair.reads.swap_remove(at);
-        let found = bytes.and_then(|bytes| self.unseal_entry(slot, &bytes));
-        let Some(slot) = self.journal.get_mut(read.op) else { return };
-        if found.is_none_or(|header| Some(header.digest()) != slot.digest) {
-            return self.miss_entry(read, effects);
-        }
-        let copy = self.pool.draft(self.scratch.entry.len()).and_then(|mut draft| {
-            draft.extend(&self.scratch.entry).ok()?;
-            Some(draft.seal())
-        });
-        // The read is repeated if the entry is still needed.
-        let Some(entry) = copy else { return self.ignore(Ignored::NoRoom) };
-        let SlotRead { op, peers, .. } = read;
-        slot.entry = Some(entry);
-        for peer in peers {
-            if let Some(frame) = self.prepare_frame(op, true) {
-                self.send(peer, frame, effects);
-            }
-        }
-        // A long log does not fit in memory. An entry that is executed much later is read again then.
-        let soon = self.commit_min() + 2 * u64::from(self.config.pipeline);
-        if op <= self.commit_min() || op > soon {
-            self.journal.get_mut(op).expect("looked at").entry = None;
-        }
-    }
-
-    /// Handles a bad read of a durable entry. Unless the slot is being overwritten, the entry is repaired
-    /// from a peer. A replica without peers first reads it again, because a read may fail or be
-    /// misdirected.
-    fn miss_entry(&mut self, read: SlotRead, effects: &mut Effects) {
-        let (op, is_alone) = (read.op, self.is_alone());
-        let slot = self.journal.get_mut(op).filter(|slot| slot.writing.is_none());
-        let Some(slot) = slot else { return self.ignore(Ignored::Mismatch) };
-        if is_alone && !read.again {
-            return self.read_entry(SlotRead { again: true, ..read }, effects);
-        }
-        (slot.durable, slot.faulty) = (None, true);
-        self.mark(Mark::EntryRotten);
-        self.repair_corrupt_entry(op, effects);
-        if is_alone && op > self.commit_min() {
-            effects.push(Effect::Stop(Fatal::LogLost));
-        }
-        self.ignore(Ignored::Mismatch);
-    }
-
-    /// Decodes a slot's entry into the scratch buffer.
-    fn unseal_entry(&mut self, slot: u32, bytes: &[u8]) -> Option<EntryHeader> {
-        let layout = &self.config.layout;
-        let place = self.config.place(Zone::Wal).under(self.sealing.as_deref());
-        match slot::examine(place, layout, layout.slot_offset(slot), bytes, &mut self.scratch.entry) {
-            SlotFound::Entry { header, .. } => Some(header),
-            _ => None,
         }
     }
 

@@ -4,7 +4,7 @@ use zerocopy::FromBytes as _;
 
 use super::*;
 use crate::vsr::edges::sessions::Sessions;
-use crate::vsr::log::normal::well_formed;
+use crate::vsr::log::admission::well_formed;
 use crate::vsr::replica::Stages;
 use crate::wire::chat::{Command as ChatCommand, OUTCOME};
 use crate::wire::entry::{REQUEST_HEADER, Requests};

@@ -1,0 +1,102 @@
+//! A replica's report of its log to the primary of a new view.
+
+use zerocopy::IntoBytes;
+
+use super::Stage;
+use crate::io::Effects;
+use crate::machine::Machine;
+use crate::shard::SUFFIX_MAX;
+use crate::vsr::diagnostics::marks::Mark;
+use crate::vsr::log::journal::SlotState;
+use crate::vsr::replica::{Replica, Status};
+use crate::vsr::view::do_view_change::DoViewChange;
+use crate::wire::entry::ENTRY_HEADER;
+use crate::wire::frame::{Command, Frame};
+
+impl<M: Machine> Replica<M> {
+    /// Reports our log. The report never changes within a view (H09).
+    pub(super) fn send_do_view_change(&mut self, effects: &mut Effects) {
+        if !self.members.is_voter(self.me) || self.awaits_rollback_check() {
+            return;
+        }
+        let primary = self.primary_of(self.view);
+        if primary == self.me {
+            let mine = self.my_log();
+            if !self.view_change.has_voted(primary) {
+                self.view_change.dvcs.set(primary, Some(mine));
+            }
+            self.view_change.stage.enter(Stage::Choosing);
+            return self.choose_log(effects);
+        }
+        if self.view_change.sent.is_none() {
+            let mine = self.my_log();
+            let Some(mut frame) = self.suffix_frame(Command::DoViewChange, &mine) else { return };
+            frame.header.set_once_held_op(mine.former_head);
+            self.view_change.sent = Some(frame);
+        }
+        self.view_change.stage.enter(Stage::Choosing);
+        if let Some(frame) = self.view_change.sent.clone() {
+            self.send(primary, frame, effects);
+        }
+    }
+
+    /// Resends our vote and our log with each round of pings until the view starts. Either may be lost, or
+    /// arrive before the receiver has our membership, which would otherwise cost a full view change
+    /// timeout. See the test `h57_a_promotion_in_every_order`.
+    pub(in crate::vsr) fn repeat_for_view(&mut self, effects: &mut Effects) {
+        if self.view_change.stage != Stage::Choosing {
+            return;
+        }
+        // A vote for a later view has its own timer, and counts for this view too.
+        if self.view_change.asked <= self.view {
+            let mut vote = self.frame(Command::StartViewChange);
+            vote.header.op = self.view.into();
+            self.broadcast(&vote, effects);
+        }
+        if let Some(log) = self.view_change.sent.clone() {
+            self.send(self.primary_of(self.view), log, effects);
+        }
+    }
+
+    pub(super) fn my_log(&mut self) -> DoViewChange {
+        // As after a restart, an installed log belongs to its view even if we were never normal in it.
+        let log_view = self.superblock.durable().log_view;
+        let had = self.rollback_check.former_head(log_view);
+        let headers = self.journal.suffix(SUFFIX_MAX);
+        let (mut present, mut nack) = (0, 0);
+        for (at, header) in headers.iter().enumerate() {
+            let op = header.op.get();
+            let state =
+                self.journal.get(op).map_or(SlotState::Reserved, crate::vsr::log::journal::Slot::state);
+            let here = state == SlotState::Clean || op <= self.journal.base;
+            present |= u128::from(here) << at;
+            nack |= u128::from(!here && state == SlotState::Dirty && op > had) << at;
+        }
+        if self.status == Status::ViewChange {
+            let known = present | nack;
+            if nack != 0 {
+                self.mark(Mark::NackSaid);
+            }
+            if known.count_ones() as usize != headers.len() {
+                self.mark(Mark::FaultySaid);
+            }
+        }
+        DoViewChange { log_view, commit: self.commit_max, present, nack, headers, former_head: had }
+    }
+
+    pub(super) fn suffix_frame(&self, command: Command, log: &DoViewChange) -> Option<Frame> {
+        let mut draft = self.pool.draft(32 + log.headers.len() * ENTRY_HEADER)?;
+        draft.extend(&log.present.to_le_bytes()).expect("measured");
+        draft.extend(&log.nack.to_le_bytes()).expect("measured");
+        for header in &log.headers {
+            draft.extend(header.as_bytes()).expect("measured");
+        }
+        let mut frame = self.frame(command);
+        frame.header.op = log.head().into();
+        frame.header.set_log_view(log.log_view);
+        frame.header.set_checkpoint_op(self.superblock.durable().checkpoint.op());
+        frame.header.commit = log.commit.into();
+        frame.payload = Some(draft.seal());
+        Some(frame)
+    }
+}
