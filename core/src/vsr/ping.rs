@@ -7,6 +7,7 @@
 //! Invariant: a position reports only what is durable. Peers remember it and compare it with the sender's
 //! data file after its next restart.
 
+use super::log::progress::LogRange;
 use super::replica::{Ignored, Replica, Status, Timer};
 use crate::io::{Effect, Effects, Fatal};
 use crate::machine::Machine;
@@ -122,7 +123,8 @@ impl<M: Machine> Replica<M> {
     fn note_position(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
         let header = &frame.header;
         self.note_disk_full_flag(from, header);
-        self.progress.on_position(from, (header.lowest_linked_op(), header.op.get()), self.commit_max);
+        let log = LogRange { low: header.lowest_linked_op(), durable: header.op.get() };
+        self.progress.on_position(from, log, self.commit_max);
         self.yield_to_checkpoint(header.checkpoint_op(), effects);
         if header.flags.get() & NORMAL == 0 {
             return;

@@ -6,31 +6,32 @@
 //! `docs/internals/vsr/states.md` describes what each stage waits for. A test below checks its tables
 //! against the declarations.
 
-/// Declares an enum of stages, each with those that may follow it.
+/// Declares an enum of stages, each with the stages that may follow it.
 macro_rules! stages {
     (
-        $(#[$of_all:meta])*
-        $visible:vis enum $name:ident {
-            $($(#[$of_one:meta])* $stage:ident => [$($next:ident),*],)*
+        $(#[$enum_attribute:meta])*
+        $visibility:vis enum $name:ident {
+            $($(#[$stage_attribute:meta])* $stage:ident => [$($next:ident),*],)*
         }
     ) => {
-        $(#[$of_all])*
+        $(#[$enum_attribute])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        $visible enum $name {
-            $($(#[$of_one])* $stage,)*
+        $visibility enum $name {
+            $($(#[$stage_attribute])* $stage,)*
         }
 
         impl $name {
             #[cfg(test)]
             pub(in crate::vsr) const ALL: &[Self] = &[$(Self::$stage,)*];
 
+            /// The stages that may follow this one.
             pub(in crate::vsr) const fn leads_to(self) -> &'static [Self] {
                 match self {
                     $(Self::$stage => &[$(Self::$next),*],)*
                 }
             }
 
-            /// The only place where it changes.
+            /// Moves to the next stage. Panics unless the transition is declared.
             pub(in crate::vsr) fn enter(&mut self, next: Self) {
                 assert!(self.leads_to().contains(&next), "no way leads from {self:?} to {next:?}");
                 *self = next;
@@ -61,7 +62,7 @@ mod tests {
         cell.split('`').skip(1).step_by(2).map(ToString::to_string).collect()
     }
 
-    /// The table whose first column has this title: each stage, and in the last column those that it leads to.
+    /// The table whose first column has this title: each stage, and from the last column the stages that it leads to.
     fn documented(title: &str) -> Vec<(String, Vec<String>)> {
         let rows = PAGE.lines().skip_while(|line| !line.starts_with(&format!("| {title} |"))).skip(2);
         let cells = |row: &str| -> Vec<String> { row.split('|').map(ToString::to_string).collect() };

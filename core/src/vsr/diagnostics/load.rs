@@ -32,7 +32,8 @@ impl<M: Machine> Replica<M> {
         let sessions = usize::from(self.config.sessions);
         let requests = self.pipeline.capacity();
         let (followers, pieces) = self.feed.holds();
-        let (asked, slots) = self.repair.holds();
+        let asked = self.repair.requests_in_flight();
+        let slots = self.repair.reads_in_flight();
         let (fetched, served) = self.blocks.holds();
         let (received, senders) = self.windows.holds();
         let load = |what, holds, limit| Load { what, holds, limit };

@@ -47,7 +47,7 @@ impl<M: Machine> Replica<M> {
             return Some(self.commit_max);
         }
         // After a restart, `commit_max` is only what the replica knew before.
-        let (_, durable) = self.progress.of(self.primary_of(self.view))?.log?;
+        let durable = self.progress.of(self.primary_of(self.view))?.log?.durable;
         self.is_backup().then_some(self.commit_max.max(durable))
     }
 
@@ -62,6 +62,6 @@ impl<M: Machine> Replica<M> {
             // A report is up to one ping old, so it is compared with the commit number of its time.
             return (true, acked.lag);
         }
-        (false, self.commit_max.saturating_sub(acked.log.map_or(0, |(_, durable)| durable)))
+        (false, self.commit_max.saturating_sub(acked.log.map_or(0, |log| log.durable)))
     }
 }

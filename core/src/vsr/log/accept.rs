@@ -13,10 +13,12 @@ use crate::wire::flags::prepare::{ANSWER, OF_THE_VIEW};
 use crate::wire::frame::Frame;
 
 impl<M: Machine> Replica<M> {
+    /// Handles an entry that the primary has prepared, or that a peer has sent for a repair.
     pub(in crate::vsr) fn on_prepare(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
         if !self.check_view(from, frame.header.view.get(), effects) {
             return;
         }
+
         let Some(entry) = &frame.payload else { return self.ignore(Ignored::Malformed) };
         let Some((header, _)) = EntryHeader::split(entry) else { return self.ignore(Ignored::Malformed) };
         // Entries from before a split have the lower number of its source.
@@ -25,15 +27,18 @@ impl<M: Machine> Replica<M> {
         if !ours || !is_of_view || !header.leaves_room() {
             return self.ignore(Ignored::Malformed);
         }
+
         let flags = frame.header.flags.get();
-        let answer = flags & ANSWER != 0;
-        self.measures_mut().entries_repaired += u64::from(answer);
-        self.note_primary(from, !answer, frame.header.commit.get());
+        let is_answer = flags & ANSWER != 0;
+        self.measures_mut().entries_repaired += u64::from(is_answer);
+        self.note_primary(from, !is_answer, frame.header.commit.get());
+
         if header.op.get() <= self.journal.head {
-            self.fill(header, entry.clone(), answer, effects);
+            self.fill(header, entry.clone(), is_answer, effects);
         } else if flags & OF_THE_VIEW != 0 {
             self.accept(header, entry.clone(), effects);
         } else {
+            // The sender is not normal in this view, so the view's log may not have this entry (H14).
             self.mark(Mark::PrepareOfAnotherLog);
             self.ignore(Ignored::Unlinked);
         }
@@ -55,19 +60,22 @@ impl<M: Machine> Replica<M> {
 
     /// Handles an entry of this view beyond the head: appends it if it is next, and otherwise buffers it.
     pub(in crate::vsr) fn accept(&mut self, header: EntryHeader, entry: SharedBuffer, effects: &mut Effects) {
-        let (op, digest) = (header.op.get(), header.digest());
+        let op = header.op.get();
+        let digest = header.digest();
         let head = self.journal.head;
         if !self.can_run(&header) {
             self.refuse_release(&header);
             return self.ignore(Ignored::NotNow);
         }
-        let following = self.is_backup() && self.sync.is_none();
-        if !following || !self.journal.has_slot_for(op) {
-            if following {
-                self.mark(Mark::PrepareWithoutRoom);
-            }
-            return self.ignore(if following { Ignored::NoRoom } else { Ignored::NotNow });
+
+        if !self.is_backup() || self.sync.is_some() {
+            return self.ignore(Ignored::NotNow);
         }
+        if !self.journal.has_slot_for(op) {
+            self.mark(Mark::PrepareWithoutRoom);
+            return self.ignore(Ignored::NoRoom);
+        }
+
         if op > head + 1 {
             self.repair.behind(op);
             if self.reorder_buffer.insert(op, entry) {
@@ -75,6 +83,7 @@ impl<M: Machine> Replica<M> {
             }
             return;
         }
+
         if self.journal.digest(head) != Some(header.parent) {
             self.mark(Mark::PrepareUnlinked);
             return self.ignore(Ignored::Unlinked);
@@ -86,6 +95,7 @@ impl<M: Machine> Replica<M> {
         if !self.can_write(op, entry.len()) {
             return self.ignore(Ignored::NoRoom);
         }
+
         self.journal.append(header, digest);
         self.clock.note(header.shard_time(), self.now.mono);
         self.journal.get_mut(op).expect("just appended").entry = Some(entry);
@@ -97,23 +107,26 @@ impl<M: Machine> Replica<M> {
         &mut self,
         header: EntryHeader,
         entry: SharedBuffer,
-        answer: bool,
+        is_answer: bool,
         effects: &mut Effects,
     ) {
-        let (op, digest) = (header.op.get(), header.digest());
+        let op = header.op.get();
+        let digest = header.digest();
         let wanted = op <= self.wanted_through();
         let Some(slot) = self.journal.get_mut(op).filter(|slot| slot.digest == Some(digest)) else {
             return self.ignore(Ignored::Unlinked);
         };
         slot.header = Some(header);
+
         if slot.durable == Some(digest) {
             // The primary resent an entry that we have, so our acknowledgement was lost.
-            if !answer {
+            if !is_answer {
                 self.acks.request();
                 self.mark(Mark::PrepareAgain);
             }
             return self.ignore(Ignored::Duplicate);
         }
+
         if wanted && slot.entry.is_none() {
             slot.entry = Some(entry);
         }

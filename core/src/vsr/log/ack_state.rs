@@ -31,7 +31,8 @@ impl AckState {
 
     /// Records a `prepare_ok` for `op` that reported `op_limit`.
     pub(in crate::vsr) fn sent(&mut self, op: u64, op_limit: u64) {
-        (self.acknowledged, self.op_limit) = (op, op_limit);
+        self.acknowledged = op;
+        self.op_limit = op_limit;
     }
 
     /// The op last acknowledged in this view, or zero.

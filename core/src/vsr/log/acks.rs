@@ -15,15 +15,18 @@ impl<M: Machine> Replica<M> {
     /// Advances `durable_op` and acknowledges the new entries.
     pub(in crate::vsr) fn advance_durable(&mut self, effects: &mut Effects) {
         if self.journal.low > self.writes.durable_op() + 1 {
+            // Headers are missing, so the next slot is not known to belong to this log.
             return;
         }
         self.writes.advance(self.journal.durable_through(self.writes.durable_op()));
+
         // A replica whose state is lost or being replaced does not count towards a quorum (H36).
         let settled =
             self.superblock.durable().log_view == self.view && self.sync.is_none() && !self.state_lost;
         if self.status != Status::Normal || !settled || self.is_mirror() {
             return;
         }
+
         // A new view may install a log that goes beyond our op limit.
         let through = self.writes.durable_op().min(self.journal.op_limit());
         if self.is_primary() {
@@ -44,25 +47,30 @@ impl<M: Machine> Replica<M> {
         frame.header.op = through.into();
         frame.header.set_entry_digest(digest.half());
         frame.header.flags = if self.feed.has_subscribers() { HAS_SUBSCRIBERS } else { 0 }.into();
+
         let op_limit = self.soft_op_limit();
         self.acks.sent(through, op_limit);
         self.end_deferral();
         let disk = self.superblock.durable().disk;
         frame.header.set_backup_storage(BackupStorage { op_limit, disk });
+
         self.send(self.primary_of(self.view), frame, effects);
     }
 
+    /// Primary: counts a backup's acknowledgement.
     pub(in crate::vsr) fn on_prepare_ok(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
         let header = &frame.header;
         if !self.check_view(from, header.view.get(), effects) || !self.is_primary() {
             return self.ignore(Ignored::NotNow);
         }
+
         // The digest covers the entire log up to this op (H08).
         let op = header.op.get();
-        let same = self.journal.digest(op).is_some_and(|digest| digest.half() == header.entry_digest());
-        if !same {
+        let is_our_log = self.journal.digest(op).is_some_and(|digest| digest.half() == header.entry_digest());
+        if !is_our_log {
             return self.ignore(Ignored::Mismatch);
         }
+
         self.progress.on_audience(from, header.flags.get() & HAS_SUBSCRIBERS != 0);
         self.progress.on_storage(from, header.backup_storage(), self.now.mono);
         self.note_acked(from, op);
@@ -77,22 +85,30 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// An op is committed when a replication quorum has it durable: the quorum-th highest acknowledgement.
-    pub(in crate::vsr) fn count_quorum(&mut self) {
-        let mut acked = [0; 7];
+    /// The highest op that a replication quorum of the voters has reached, where `op_of` gives each voter's op.
+    pub(super) fn reached_by_quorum(&self, op_of: impl Fn(ReplicaId) -> u64) -> u64 {
+        // A shard has at most seven voters.
+        let mut ops = [0; 7];
         let counted = self.members.voters().filter(|id| self.reconfiguration.counts(*id));
-        let ops = counted.map(|id| self.progress.of(id).map_or(0, |acked| acked.op));
-        acked.iter_mut().zip(ops).for_each(|(into, op)| *into = op);
-        acked.sort_unstable_by(|a, b| b.cmp(a));
-        let mut committed = acked[usize::from(self.members.quorums().replication) - 1];
+        ops.iter_mut().zip(counted).for_each(|(op, id)| *op = op_of(id));
+
+        ops.sort_unstable_by(|a, b| b.cmp(a));
+        ops[usize::from(self.members.quorums().replication) - 1]
+    }
+
+    /// Commits the ops that a replication quorum has durable.
+    fn count_quorum(&mut self) {
+        let mut committed = self.reached_by_quorum(|id| self.progress.of(id).map_or(0, |acked| acked.op));
+
         // Only the new members may count entries that follow a reconfiguration. This replica may have
         // received such entries from an earlier primary without having adopted that membership yet (H57).
-        let is_of_newer =
+        let is_of_newer_members =
             |op| self.journal.header(op).is_some_and(|header| header.config.get() > self.members.number);
-        let is_open = |op| is_of_newer(op) || self.reconfiguration.is_unread(op);
-        while committed > self.commit_max && is_open(committed) {
+        let must_wait = |op| is_of_newer_members(op) || self.reconfiguration.is_unread(op);
+        while committed > self.commit_max && must_wait(committed) {
             committed -= 1;
         }
+
         if committed > self.commit_max {
             self.pipeline.on_committed(self.commit_max + 1..=committed, self.now.mono);
             self.progress.on_advanced(self.now.mono);

@@ -18,6 +18,7 @@ use crate::wire::flags::eviction::SESSION_UNKNOWN;
 use crate::wire::frame::Frame;
 
 impl<M: Machine> Replica<M> {
+    /// Handles an edge's request. The primary queues it, and any other replica forwards it or reports its view.
     pub(in crate::vsr) fn on_request(&mut self, edge: EdgeId, frame: &Frame, effects: &mut Effects) {
         if !self.is_primary() {
             // The frame's checks cover only the request header.
@@ -29,6 +30,7 @@ impl<M: Machine> Replica<M> {
             }
             return;
         }
+
         let Some(payload) = frame.payload.clone() else { return self.ignore(Ignored::Malformed) };
         let Some((request, commands)) = well_formed(&payload, edge) else {
             return self.ignore(Ignored::Malformed);
@@ -38,17 +40,20 @@ impl<M: Machine> Replica<M> {
         if !fits || !self.machine.check(commands) {
             return self.ignore(Ignored::Malformed);
         }
+
         if self.commit_min() < self.progress.view_start() {
             self.mark(Mark::RequestTooEarly);
             // Duplicates cannot be detected until the entries of earlier views are executed. That takes
             // about a round trip, and the edge retries.
             return self.ignore(Ignored::NotNow);
         }
-        let (client, number) = (edge.0, request.number.get());
+
+        let client = edge.0;
+        let number = request.number.get();
         let admitted = if request.kind.get() == RequestKind::Register as u32 {
-            self.admit_register(edge, (&request, frame), effects)
+            self.admit_register(edge, &request, frame, effects)
         } else {
-            self.admit_commands(edge, (&request, frame), effects)
+            self.admit_commands(edge, &request, frame, effects)
         };
         if admitted {
             self.enqueue(Pending::Request { client, number, payload, arrived: self.now.mono });
@@ -74,10 +79,12 @@ impl<M: Machine> Replica<M> {
         }
     }
 
+    /// Returns whether to queue a registration. If a session must end first, queues that session's expiry.
     fn admit_register(
         &mut self,
         edge: EdgeId,
-        (request, frame): (&RequestHeader, &Frame),
+        request: &RequestHeader,
+        frame: &Frame,
         effects: &mut Effects,
     ) -> bool {
         if self.pipeline.admitted(edge.0).is_some() {
@@ -87,12 +94,13 @@ impl<M: Machine> Replica<M> {
         if self.registered_again(edge, request, effects) {
             return false;
         }
+
         if let Some(lost) = self.sessions.of_client(edge.0) {
             // The edge wrongly believes this session ended, and has renumbered its unanswered requests.
-            let (client, session) = (edge.0, lost.session);
-            self.enqueue(Pending::Expire { client, session });
+            self.enqueue(Pending::Expire { client: edge.0, session: lost.session });
             return true;
         }
+
         if !self.sessions.is_full() {
             return true;
         }
@@ -116,6 +124,7 @@ impl<M: Machine> Replica<M> {
         let later = |session: &u64| *session > request.session.get();
         let session = self.sessions.of_client(edge.0).map(|session| session.session);
         let Some(session) = session.filter(later) else { return false };
+
         self.mark(Mark::RegisterAgain);
         self.send_registered(edge.0, session, effects);
         true
@@ -125,7 +134,8 @@ impl<M: Machine> Replica<M> {
     fn admit_commands(
         &mut self,
         edge: EdgeId,
-        (request, frame): (&RequestHeader, &Frame),
+        request: &RequestHeader,
+        frame: &Frame,
         effects: &mut Effects,
     ) -> bool {
         let number = request.number.get();
@@ -138,16 +148,18 @@ impl<M: Machine> Replica<M> {
             }
             return false;
         };
+
         let executed = session.number;
         if self.reply_again(edge, request, effects) {
             return false;
         }
+
         let last = self.pipeline.admitted(edge.0).unwrap_or(0).max(executed);
-        let next = number == last + 1 && number <= executed + self.sessions.window();
-        if !next {
+        let is_next = number == last + 1 && number <= executed + self.sessions.window();
+        if !is_next {
             self.ignore(if number <= last { Ignored::Duplicate } else { Ignored::Unlinked });
         }
-        next
+        is_next
     }
 
     /// Returns whether the request was already executed, and resends its reply if that is still stored.
@@ -160,10 +172,18 @@ impl<M: Machine> Replica<M> {
         let number = request.number.get();
         let is_executed = |one: &&Session| one.session == request.session.get() && number <= one.number;
         let Some(session) = self.sessions.of_client(edge.0).filter(is_executed) else { return false };
+
         match session.reply(number).filter(|reply| reply.digest == request.digest.get()) {
             Some(reply) => {
-                let (op, outcomes) = (reply.op, reply.outcomes.as_slice());
-                self.send_reply(edge.0, session.session, number, op, reply.digest, outcomes, effects);
+                self.send_reply(
+                    edge.0,
+                    session.session,
+                    number,
+                    reply.op,
+                    reply.digest,
+                    reply.outcomes.as_slice(),
+                    effects,
+                );
                 self.mark(Mark::ReplyAgain);
             }
             None => {
@@ -194,6 +214,7 @@ pub(in crate::vsr) fn well_formed(payload: &[u8], edge: EdgeId) -> Option<(Reque
         RequestKind::Register => request.number.get() == 0 && commands.is_empty(),
         RequestKind::Expire | RequestKind::Reconfigure | RequestKind::Upgrade => false,
     };
+
     let is_valid = request.client.get() == edge.0
         && request.size.get() as usize == commands.len()
         && request.digest.get() == RequestHeader::digest_of(commands);

@@ -26,10 +26,12 @@ use crate::vsr::replica::{Replica, Timer};
 impl<M: Machine> Replica<M> {
     /// The soft op limit of this replica.
     pub(in crate::vsr) fn soft_op_limit(&self) -> u64 {
-        let (op_limit, work) = (self.journal.op_limit(), self.checkpoint_progress());
+        let op_limit = self.journal.op_limit();
+        let work = self.checkpoint_progress();
         if work.is_some_and(|work| work.is_stalled(self.now.mono)) {
             return op_limit;
         }
+
         let done = |total| work.map_or(total, |work| work.done(total));
         op_limit.min(self.op_expected_at(|total| total.div_ceil(4) + done(total)))
     }
@@ -39,9 +41,7 @@ impl<M: Machine> Replica<M> {
     /// beyond a quorum's hard limits, so such entries are not prepared and cause no abdication (H35).
     pub(in crate::vsr) fn shard_soft_op_limit(&self) -> u64 {
         let own = self.soft_op_limit();
-        let mut rooms = [0; 7];
-        let counted = self.members.voters().filter(|id| self.reconfiguration.counts(*id));
-        let acked = counted.map(|id| match self.progress.of(id) {
+        let of_quorum = self.reached_by_quorum(|id| match self.progress.of(id) {
             _ if id == self.me => own,
             Some(acked)
                 if acked.soft_limit > 0 && self.now.mono.since(acked.soft_limit_at) <= STALL_TIMEOUT =>
@@ -53,9 +53,7 @@ impl<M: Machine> Replica<M> {
             }
             None => u64::MAX,
         });
-        rooms.iter_mut().zip(acked).for_each(|(into, limit)| *into = limit);
-        rooms.sort_unstable_by(|a, b| b.cmp(a));
-        own.min(rooms[usize::from(self.members.quorums().replication) - 1])
+        own.min(of_quorum)
     }
 
     /// Primary: whether requests wait at our own op limit while a quorum of peers has space. Our checkpoint
@@ -75,10 +73,12 @@ impl<M: Machine> Replica<M> {
     /// out of the log's range; commits then slow down to spare it a state transfer. A backup that makes no
     /// progress (crashed, hung, disk full) does not slow the shard.
     pub(in crate::vsr) fn pipeline_allowed(&self) -> u64 {
-        let (now, slots) = (self.now.mono, self.journal.slots());
+        let now = self.now.mono;
         let follows = |acked: &&Acked| acked.op > 0 && now.since(acked.at) < self.resend_after() * 2;
         let followers = self.progress.all().iter().filter(|(id, _)| *id != self.me).map(|(_, acked)| acked);
         let lag = followers.filter(follows).map(|acked| self.journal.head.saturating_sub(acked.op)).max();
+
+        let slots = self.journal.slots();
         match lag.unwrap_or(0) {
             lag if lag > slots * 3 / 4 => 0,
             lag if lag > slots / 2 => 1,
@@ -88,14 +88,17 @@ impl<M: Machine> Replica<M> {
 
     /// Primary: whether an entry that is not full may follow those in flight. See [`batching`].
     pub(super) fn may_prepare_small_entry(&mut self) -> bool {
-        let (in_flight, least) = (self.journal.head - self.commit_max, self.protocol_timeouts.batch);
-        if in_flight == 0 || least.is_zero() {
+        let in_flight = self.journal.head - self.commit_max;
+        let spacing_min = self.protocol_timeouts.batch;
+        if in_flight == 0 || spacing_min.is_zero() {
             return in_flight < 2;
         }
-        let spacing =
-            batching::spacing(least, self.quorum_time().unwrap_or_default(), self.config.pipeline.into());
+
+        let quorum_time = self.quorum_time().unwrap_or_default();
+        let spacing = batching::spacing(spacing_min, quorum_time, self.config.pipeline.into());
         let due = self.detector.sent_at(self.journal.head).map(|at| at.after(spacing));
         let Some(due) = due.filter(|due| *due > self.now.mono) else { return true };
+
         // This causes a turn in time, unless a prepare has postponed the heartbeat by then.
         self.timers.set_if_earlier(Timer::Heartbeat, due);
         false

@@ -58,14 +58,20 @@ pub(in crate::vsr) struct Commit {
     pub(in crate::vsr) stage: Stage,
     /// Entries executed in this turn while those that follow were still being read.
     behind: usize,
-    /// The committed op that is waiting to be executed, and since when.
-    waits: Option<(u64, Instant)>,
+    stall: Option<Stall>,
     pub(super) prefetch: Prefetch,
+}
+
+/// A committed op that waits to be executed.
+#[derive(Clone, Copy, Debug)]
+struct Stall {
+    op: u64,
+    since: Instant,
 }
 
 impl Commit {
     pub(in crate::vsr) fn new() -> Self {
-        Self { stage: Stage::Idle, behind: 0, waits: None, prefetch: Prefetch::default() }
+        Self { stage: Stage::Idle, behind: 0, stall: None, prefetch: Prefetch::default() }
     }
 }
 
@@ -77,14 +83,16 @@ impl<M: Machine> Replica<M> {
         while let Some(next) = self.commit_stage(effects) {
             self.commit.stage.enter(next);
         }
+
         let next = self.commit_min() + 1;
-        let waited = self.commit.waits.filter(|(op, _)| *op == next);
-        self.commit.waits = (next <= self.commit_max).then(|| waited.unwrap_or((next, self.now.mono)));
+        let earlier = self.commit.stall.filter(|stall| stall.op == next);
+        self.commit.stall =
+            (next <= self.commit_max).then(|| earlier.unwrap_or(Stall { op: next, since: self.now.mono }));
     }
 
     /// Whether execution has stalled here, for any reason. Other replicas may already know the results.
     pub(in crate::vsr) fn is_execution_stalled(&self) -> bool {
-        self.commit.waits.is_some_and(|(_, since)| self.now.mono.since(since) >= STALL_TIMEOUT)
+        self.commit.stall.is_some_and(|stall| self.now.mono.since(stall.since) >= STALL_TIMEOUT)
     }
 
     /// Runs the current stage. Returns the next stage, or `None` if it has to wait.
@@ -101,6 +109,7 @@ impl<M: Machine> Replica<M> {
                 Some(Stage::Publishing)
             }
             Stage::Publishing => {
+                // Execution has already advanced `commit_min` to this entry.
                 self.finish_entry(next - 1, effects);
                 Some(Stage::Idle)
             }
@@ -109,17 +118,19 @@ impl<M: Machine> Replica<M> {
 
     fn may_execute(&self, op: u64) -> bool {
         // Replay after a restart must not block the replica for long. The next read triggers the next turn.
-        let enough = self.commit.behind >= BEHIND_MAX;
+        let must_yield = self.commit.behind >= BEHIND_MAX;
         let has_state = self.sync.is_none() && !self.state_lost;
         let is_committed = op <= self.commit_max.min(self.journal.head);
-        self.status == Status::Normal && has_state && is_committed && !enough
+        self.status == Status::Normal && has_state && is_committed && !must_yield
     }
 
+    /// Whether the parent of the entry at `op` is the last executed entry.
     fn is_linked(&mut self, op: u64) -> bool {
         if self.journal.low > op {
             // Headers are missing in between. Repair requests them.
             return false;
         }
+
         let linked = self.journal.header(op).is_some_and(|header| header.parent == self.applied.digest());
         if !linked {
             self.ignore(Ignored::Unlinked);
@@ -127,25 +138,29 @@ impl<M: Machine> Replica<M> {
         linked
     }
 
+    /// Whether the entry at `op` is cached. Otherwise starts to read it.
     fn is_in_memory(&mut self, op: u64, effects: &mut Effects) -> bool {
-        let here = self.journal.get(op).is_some_and(|slot| slot.entry.is_some());
-        if !here {
+        let is_cached = self.journal.get(op).is_some_and(|slot| slot.entry.is_some());
+        if !is_cached {
             self.mark(Mark::EntryRead);
             self.read_for_commit(op, effects);
         }
-        here
+        is_cached
     }
 
     fn execute(&mut self, op: u64, effects: &mut Effects) {
         let entry = self.journal.get(op).and_then(|slot| slot.entry.clone()).expect("in memory");
         let header = *self.journal.header(op).expect("linked");
+
         let mut at = At { op, index: 0, time: header.timestamp.get() };
         self.scratch.feed.clear();
         self.machine.set_release(header.release.get());
         self.pass_time(&header);
         self.machine.advance_tasks(&mut self.scratch.feed);
+
         for (request, commands) in Requests::new(&entry[ENTRY_HEADER..]) {
-            let (client, session) = (request.client.get(), request.session.get());
+            let client = request.client.get();
+            let session = request.session.get();
             match RequestKind::from_code(request.kind.get()) {
                 Some(RequestKind::Commands) if session == 0 => self.execute_own(&mut at, commands),
                 Some(RequestKind::Commands) => self.execute_commands(&mut at, &request, commands, effects),
@@ -160,6 +175,7 @@ impl<M: Machine> Replica<M> {
                 None => {}
             }
         }
+
         self.reconfiguration.note_executed(header.view.get(), header.config.get());
         self.fitness.executed = self.now.mono;
         self.applied.set(header, self.journal.digest(op).expect("linked"));
@@ -174,6 +190,7 @@ impl<M: Machine> Replica<M> {
         self.commit.behind += usize::from(self.read_ahead(op, effects));
     }
 
+    /// Applies a request and stores its reply, if it is the next request of a session that still exists.
     fn execute_commands(
         &mut self,
         at: &mut At,
@@ -181,18 +198,21 @@ impl<M: Machine> Replica<M> {
         commands: &[u8],
         effects: &mut Effects,
     ) {
-        let (client, number) = (request.client.get(), request.number.get());
+        let client = request.client.get();
+        let number = request.number.get();
         let session = request.session.get();
         let next =
             self.sessions.of_client(client).filter(|one| one.session == session && one.number + 1 == number);
         if next.is_none() {
             return;
         }
+
         self.scratch.reply.clear();
         at.index +=
             self.machine.apply(*at, session, commands, &mut self.scratch.reply, &mut self.scratch.feed);
-        let stored = self.sessions.of_client_mut(client).expect("looked at");
+        let stored = self.sessions.of_client_mut(client).expect("found above");
         stored.executed(number, at.op, request.digest.get(), &self.scratch.reply);
+
         if self.answers(client) {
             let digest = request.digest.get();
             self.send_reply(client, session, number, at.op, digest, &self.scratch.reply, effects);
@@ -215,6 +235,7 @@ impl<M: Machine> Replica<M> {
             }
             self.sessions.register(client, at.op);
         }
+
         let session = self.sessions.of_client(client).expect("registered").session;
         if self.is_primary() {
             let now = self.now.mono;
@@ -250,10 +271,14 @@ impl<M: Machine> Replica<M> {
         }
     }
 
+    /// How many entries stay cached on each side of the last executed op.
+    pub(super) fn cache_window(&self) -> u64 {
+        2 * u64::from(self.config.pipeline)
+    }
+
     /// Evicts the entry that has left the cache window, if it is durable.
     fn drop_old_entry(&mut self, op: u64) {
-        let keep = 2 * u64::from(self.config.pipeline);
-        let Some(old) = op.checked_sub(keep) else { return };
+        let Some(old) = op.checked_sub(self.cache_window()) else { return };
         if let Some(slot) = self.journal.get_mut(old).filter(|slot| slot.durable == slot.digest) {
             slot.entry = None;
         }

@@ -14,16 +14,19 @@ impl<M: Machine> Replica<M> {
         if !core::mem::take(&mut self.progress.has_news) || delay.is_zero() {
             return;
         }
+
         // A primary that abdicates may have to stay silent.
-        let (stays, mut are_all_told) = (self.view_change.asked() <= self.view, true);
+        let stays_primary = self.view_change.asked() <= self.view;
+        let mut are_all_notified = true;
         for peer in self.peers() {
-            if stays && self.progress.of(peer).is_some_and(|it| it.has_subscribers) {
+            if stays_primary && self.progress.of(peer).is_some_and(|acked| acked.has_subscribers) {
                 self.send(peer, self.heartbeat(), effects);
             } else {
-                are_all_told = false;
+                are_all_notified = false;
             }
         }
-        if !are_all_told && self.commit_max == self.journal.head {
+
+        if !are_all_notified && self.commit_max == self.journal.head {
             self.timers.set_if_earlier(Timer::Heartbeat, self.deadline_in(delay));
         }
     }
@@ -40,29 +43,35 @@ impl<M: Machine> Replica<M> {
         if !self.is_backup() || from != self.primary_of(self.view) {
             return self.ignore(Ignored::NotNow);
         }
+
         let idle = frame.header.flags.get();
         self.note_primary(from, idle == 0, frame.header.commit.get());
         if idle > 0 {
             self.follow_idle_primary(idle);
         }
+
         let head = frame.header.op.get();
         if head > self.journal.head {
             self.repair.behind(head);
         }
         if frame.header.commit.get() < self.acks.acknowledged() {
+            // The primary has not committed what we acknowledged, so the acknowledgement may be lost.
             self.acks.request();
         }
     }
 
+    /// Primary: does its periodic work, and sends a heartbeat unless an abdication forbids it.
     pub(in crate::vsr) fn on_heartbeat(&mut self, effects: &mut Effects) {
         if !self.is_primary() {
             return;
         }
+
         let next = self.plan_heartbeat();
         self.timers.set(Timer::Heartbeat, next);
         if !self.consider_abdicating(effects) {
             return;
         }
+
         self.ask_round_again(effects);
         self.reclaim_space();
         self.send_heartbeat(effects);
@@ -82,15 +91,16 @@ impl<M: Machine> Replica<M> {
         frame
     }
 
-    /// Takes the commit number from a frame of our view (H07: only of our view). If `alive` is set and the
-    /// sender is the primary, the frame also counts as a heartbeat.
-    pub(super) fn note_primary(&mut self, from: ReplicaId, alive: bool, commit: u64) {
+    /// Takes the commit number from a frame of our view. Another view's number may refer to other entries (H07). If
+    /// `is_heartbeat` is set and the sender is the primary, the frame also shows that the primary is alive.
+    pub(super) fn note_primary(&mut self, from: ReplicaId, is_heartbeat: bool, commit: u64) {
         if self.status != Status::Normal {
             return;
         }
+
         // Any replica in our view reports commits of our log, including a backup that answers a repair.
         self.commit_max = self.commit_max.max(commit);
-        if alive && self.is_backup() && from == self.primary_of(self.view) {
+        if is_heartbeat && self.is_backup() && from == self.primary_of(self.view) {
             self.note_primary_alive();
         }
     }

@@ -51,6 +51,7 @@ pub(in crate::vsr) struct Traces {
     pub(in crate::vsr) writing: u32,
     /// The oldest op of which data may remain; zero if unknown.
     pub(in crate::vsr) op: u64,
+    /// The op of the entry being written.
     pub(in crate::vsr) writing_op: u64,
     /// The slot has not been read since startup, so any sector may hold data.
     unread: bool,
@@ -91,7 +92,8 @@ impl Traces {
     /// commit until the log wraps. Unread slots are therefore padded only if `is_expedited` is set; otherwise the
     /// scrubber reads them first.
     pub(in crate::vsr) fn begin(&mut self, op: u64, sectors: usize, is_expedited: bool) -> usize {
-        (self.writing, self.writing_op) = (sectors as u32, op);
+        self.writing = sectors as u32;
+        self.writing_op = op;
         self.leaves_rest = self.unread && !is_expedited;
         self.starts_blank = false;
         if self.leaves_rest { sectors } else { sectors.max(self.sectors as usize) }
@@ -100,7 +102,9 @@ impl Traces {
     /// Records the result of the write in flight.
     pub(in crate::vsr) fn written(&mut self, written: bool) {
         if written && !self.leaves_rest {
-            (self.sectors, self.op, self.unread) = (self.writing, self.writing_op, false);
+            self.sectors = self.writing;
+            self.op = self.writing_op;
+            self.unread = false;
         } else {
             self.sectors = self.sectors.max(self.writing);
         }
@@ -112,8 +116,11 @@ pub(in crate::vsr) struct Journal {
     slots: Vec<Slot>,
     layout: Layout,
     ends: Ends,
+    /// The highest op of the log.
     pub(in crate::vsr) head: u64,
+    /// The lowest op that the hash chain connects to the head.
     pub(in crate::vsr) low: u64,
+    /// The op of the durable checkpoint.
     pub(in crate::vsr) base: u64,
 }
 
@@ -125,6 +132,13 @@ impl Slot {
             Some(_) => SlotState::Dirty,
             None => SlotState::Reserved,
         }
+    }
+
+    /// Removes the slot's entry from the log. What is known about the data on disk stays.
+    fn forget_entry(&mut self) {
+        self.header = None;
+        self.digest = None;
+        self.entry = None;
     }
 }
 
@@ -142,7 +156,9 @@ impl Journal {
     fn set_root(&mut self, root: &EntryHeader) {
         let digest = root.digest();
         let slot = self.place_mut(root.op.get());
-        (slot.header, slot.digest, slot.entry) = (Some(*root), Some(digest), None);
+        slot.header = Some(*root);
+        slot.digest = Some(digest);
+        slot.entry = None;
     }
 
     pub(in crate::vsr) fn slots(&self) -> u64 {
@@ -178,8 +194,9 @@ impl Journal {
         let slot = self.slot_of(op);
         let slot = self.at_mut(slot);
         if slot.op != op {
-            let (durable, writing, faulty) = (slot.durable.take(), slot.writing.take(), slot.faulty);
-            *slot = Slot { op, durable, writing, faulty, traces: slot.traces, ..Slot::default() };
+            // These fields describe the disk, which still holds the other op.
+            let Slot { durable, writing, faulty, traces, .. } = *slot;
+            *slot = Slot { op, durable, writing, faulty, traces, ..Slot::default() };
         }
         slot
     }
@@ -224,6 +241,7 @@ impl Journal {
             let Some(root) = root else { return };
             self.ends.begin(self.base, root);
         }
+
         while let Some((op, _)) = self.ends.last()
             && let Some(next) = self.header(op + 1).copied()
             && let Some(digest) = self.digest(op + 1)
@@ -240,6 +258,7 @@ impl Journal {
         self.get(op)?.header.as_ref()
     }
 
+    /// The digest of an op in the linked part of the log.
     pub(in crate::vsr) fn digest(&self, op: u64) -> Option<Digest> {
         self.header(op)?;
         self.get(op)?.digest
@@ -255,8 +274,10 @@ impl Journal {
             self.base
         );
         assert_eq!(Some(header.parent), self.digest(self.head), "the chain is never broken (I09)");
+
         self.set_header(header, digest);
         self.head = op;
+        // The new op may have taken the slot of the lowest.
         self.low = self.low.max((op + 1).saturating_sub(self.slots()));
         self.count_ends();
     }
@@ -267,7 +288,8 @@ impl Journal {
         if slot.digest != Some(digest) {
             slot.entry = None;
         }
-        (slot.header, slot.digest) = (Some(header), Some(digest));
+        slot.header = Some(header);
+        slot.digest = Some(digest);
     }
 
     /// Links a header below the lowest known one. Returns false unless it is the parent and has a slot.
@@ -278,6 +300,7 @@ impl Journal {
         if op + 1 != self.low || digest != parent || !self.has_place(op) {
             return false;
         }
+
         self.set_header(header, digest);
         self.low = op;
         self.relink();
@@ -303,35 +326,41 @@ impl Journal {
     /// they link, and are otherwise dropped above `committed` (H06, H14). Slots keep their durable digest,
     /// so a header that returns finds its entry.
     pub(in crate::vsr) fn install(&mut self, suffix: &[EntryHeader], committed: u64) {
-        let (first, last) = (suffix[0], suffix[suffix.len() - 1]);
-        let (head, lowest) = (first.op.get(), last.op.get());
+        let last = suffix[suffix.len() - 1];
+        let head = suffix[0].op.get();
+        let lowest = last.op.get();
         let links =
             lowest > self.low && lowest <= self.head + 1 && self.digest(lowest - 1) == Some(last.parent);
+
         for op in self.low..=self.head {
             if op > head || op >= lowest || (!links && op > committed) {
                 self.forget_unless(op, suffix);
             }
         }
+
         let base = self.base;
         for header in suffix.iter().filter(|header| header.op.get() > base) {
             self.set_header(*header, header.digest());
         }
+
         self.head = head;
         if !links {
             let base_known = self.get(self.base).is_some_and(|slot| slot.header.is_some());
             self.low = lowest.max(if base_known { self.base } else { self.base + 1 });
         }
         self.low = self.low.max((head + 1).saturating_sub(self.slots()));
+
         // Headers just below the suffix may be known even though they did not link to the previous log.
         self.relink();
         self.count_ends();
     }
 
+    /// Removes the entry at `op` from the log, unless `suffix` has the same entry.
     fn forget_unless(&mut self, op: u64, suffix: &[EntryHeader]) {
         let kept = suffix.iter().find(|header| header.op.get() == op).map(EntryHeader::digest);
         let Some(slot) = self.get_mut(op) else { return };
         if kept.is_none() || slot.digest != kept {
-            (slot.header, slot.digest, slot.entry) = (None, None, None);
+            slot.forget_entry();
         }
     }
 
@@ -346,20 +375,22 @@ impl Journal {
     /// may have been acknowledged here, so they stay unless they belong to another log (H36), even if
     /// headers in between are missing. A replica that forgot them would vote as if they had never existed.
     pub(in crate::vsr) fn restart_at(&mut self, root: &EntryHeader) {
-        let (op, digest) = (root.op.get(), root.digest());
+        let op = root.op.get();
+        let digest = root.digest();
         self.base = op;
+
         let continues = if op >= self.low {
             self.digest(op) == Some(digest)
         } else {
             self.low > op + 1 || self.header(self.low).is_some_and(|lowest| lowest.parent == digest)
         };
         if !continues {
-            for slot in &mut self.slots {
-                (slot.header, slot.digest, slot.entry) = (None, None, None);
-            }
+            self.slots.iter_mut().for_each(Slot::forget_entry);
             self.set_root(root);
-            (self.head, self.low) = (op, op);
+            self.head = op;
+            self.low = op;
         }
+
         // These entries will never be executed, so nothing else would release them.
         self.slots.iter_mut().filter(|slot| slot.op <= op).for_each(|slot| slot.entry = None);
         self.count_ends();
@@ -397,7 +428,8 @@ mod tests {
         let mut log = vec![EntryHeader::new_zeroed()];
         for op in 1..=head {
             let mut header = EntryHeader::new_zeroed();
-            (header.op, header.parent) = (op.into(), log[log.len() - 1].digest());
+            header.op = op.into();
+            header.parent = log[log.len() - 1].digest();
             log.push(header);
         }
         log
@@ -457,7 +489,8 @@ mod tests {
         // Three such entries fill an interval by bytes.
         let size = u32::try_from(layout.interval_bytes() / 3 + 1).unwrap();
         for at in 1..log.len() {
-            (log[at].size, log[at].parent) = (size.into(), log[at - 1].digest());
+            log[at].size = size.into();
+            log[at].parent = log[at - 1].digest();
         }
         let mut journal = Journal::new(layout, &log[0]);
         assert_eq!(journal.op_limit(), 64, "nothing is known of what comes");
@@ -470,7 +503,8 @@ mod tests {
         let mut journal = Journal::new(layout, &log[0]);
         log[1..].iter().for_each(|header| journal.append(*header, header.digest()));
         for at in 1..log.len() {
-            (log[at].view, log[at].parent) = (1.into(), log[at - 1].digest());
+            log[at].view = 1.into();
+            log[at].parent = log[at - 1].digest();
         }
         let suffix: Vec<EntryHeader> = log[20..].iter().rev().copied().collect();
         journal.install(&suffix, 0);

@@ -31,7 +31,7 @@ pub(in crate::vsr) enum Pending {
 }
 
 impl Pending {
-    /// The bytes that it takes in an entry.
+    /// The bytes that the request takes in an entry.
     pub(in crate::vsr) fn size(&self) -> usize {
         match self {
             Self::Request { payload, .. } => payload.len(),
@@ -84,7 +84,7 @@ impl Pipeline {
 
     /// Appends a request to the queue. Returns false, and drops it, if there is no capacity left.
     ///
-    /// Requests in flight count only against those of edges, so they never block the primary's own.
+    /// Requests in flight count only against a request of an edge, so they never block the primary's own requests.
     #[must_use]
     pub(in crate::vsr) fn enqueue(&mut self, pending: Pending) -> bool {
         let in_flight = if matches!(pending, Pending::Request { .. }) { self.in_flight.len() } else { 0 };

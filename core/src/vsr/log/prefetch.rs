@@ -15,9 +15,11 @@ use crate::wire::entry::{ENTRY_HEADER, RequestKind, Requests};
 
 #[derive(Debug, Default)]
 pub(super) struct Prefetch {
-    /// See [`Machine::prefetch`].
+    /// The progress through the entry, as [`Machine::prefetch`] counts it.
     done: usize,
+    /// The blocks that have arrived since the last progress, with their payloads.
     own: Vec<(BlockRef, Vec<u8>)>,
+    /// The blocks that have not arrived yet.
     wants: Vec<BlockRef>,
     /// The generation of the forest that `wants` are from.
     generation: u64,
@@ -33,16 +35,19 @@ impl<M: Machine> Replica<M> {
                 (RequestKind::from_code(request.kind.get()) == Some(RequestKind::Commands))
                     .then_some(commands)
             });
+
             let Prefetch { done, own, wants, .. } = &mut self.commit.prefetch;
-            let (before, mut found) =
-                (*done, Found { own, forest: None, rows: &mut self.blocks.rows, wants });
+            let done_before = *done;
+            let mut found = Found { own, forest: None, rows: &mut self.blocks.rows, wants };
             let result = self.machine.prefetch(timestamp, &mut requests, done, &mut found);
             if let Err(Unanswered::Needs(reference)) = result {
                 found.expect(&reference);
             }
-            if *done > before || result.is_ok() {
+
+            if *done > done_before || result.is_ok() {
                 own.drain(..).for_each(|(_, payload)| self.blocks.recycle(payload));
             }
+
             match result {
                 Ok(()) => {
                     *done = 0;
@@ -61,11 +66,13 @@ impl<M: Machine> Replica<M> {
 
     /// Takes the wanted blocks that have arrived. Returns whether none is left.
     fn take_wanted(&mut self, effects: &mut Effects) -> bool {
-        let (prefetch, generation) = (&mut self.commit.prefetch, self.machine.forest().generation());
-        // A checkpoint may have released them, and a repair must not overwrite another block (H34).
+        let prefetch = &mut self.commit.prefetch;
+        let generation = self.machine.forest().generation();
+        // A checkpoint may have released the wanted blocks, and a repair must not overwrite another block (H34).
         if core::mem::replace(&mut prefetch.generation, generation) != generation {
             prefetch.wants.clear();
         }
+
         let mut at = 0;
         while let Some(reference) = self.commit.prefetch.wants.get(at).copied() {
             if let Some(payload) = self.take_block(&reference, Purpose::Execution, effects) {
@@ -73,6 +80,7 @@ impl<M: Machine> Replica<M> {
                 self.commit.prefetch.own.push((reference, payload));
                 continue;
             }
+
             at += 1;
             if self.blocks.is_lost(&reference) && self.is_alone() {
                 effects.push(Effect::Stop(Fatal::CheckpointLost));

@@ -37,6 +37,7 @@ impl<M: Machine> Replica<M> {
     /// Primary: batches queued requests into entries while the pipeline and the log have space.
     pub(in crate::vsr) fn build_entries(&mut self, effects: &mut Effects) {
         self.reconsider_upgrade();
+
         // Reset, so that only a lack of buffers counts as starvation.
         let mut starved = self.fitness.starved.take();
         while self.pipeline.has_queued() && self.admits_entries() {
@@ -47,6 +48,7 @@ impl<M: Machine> Replica<M> {
             if wanted && allowed <= in_flight && allowed < u64::from(self.config.pipeline) {
                 self.mark(Mark::PipelineHeld);
             }
+
             let next = self.journal.head + 1;
             if !wanted || in_flight >= allowed || !self.journal.has_slot_for(next) {
                 return;
@@ -54,6 +56,7 @@ impl<M: Machine> Replica<M> {
             if next > self.shard_soft_op_limit() {
                 return self.mark(Mark::EntriesHeld);
             }
+
             if !self.build_entry(effects) {
                 self.fitness.starved = starved.or(Some(self.now.mono));
                 return self.ignore(Ignored::NoRoom);
@@ -62,7 +65,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Returns false if there is no buffer for the entry or for its disk write.
+    /// Prepares one entry from the queue. Returns false if there is no buffer for the entry or for its disk write.
     fn build_entry(&mut self, effects: &mut Effects) -> bool {
         let max = self.config.layout.entry_max();
         let op = self.journal.head + 1;
@@ -70,6 +73,7 @@ impl<M: Machine> Replica<M> {
         if !self.can_write(op, self.next_entry_size()) {
             return false;
         }
+
         draft.resize(ENTRY_HEADER);
         let mut upgrade = 0;
         while let Some(pending) = self.pipeline.pop(max - draft.len()) {
@@ -89,11 +93,11 @@ impl<M: Machine> Replica<M> {
                     self.reconfiguration.was_proposed(op, &body);
                 }
                 Pending::Expire { client, session } => {
-                    draft
-                        .extend(own_request(RequestKind::Expire, client, session, &[]).as_bytes())
-                        .expect("measured");
+                    let request = own_request(RequestKind::Expire, client, session, &[]);
+                    draft.extend(request.as_bytes()).expect("measured");
                 }
                 Pending::Maintain { order } => {
+                    // A reconfiguration without a body is a no-op, and its session field carries the order.
                     let request = own_request(RequestKind::Reconfigure, 0, order, &[]);
                     draft.extend(request.as_bytes()).expect("measured");
                 }
@@ -103,6 +107,7 @@ impl<M: Machine> Replica<M> {
                 }
             }
         }
+
         let header = self.next_header(&draft.bytes()[ENTRY_HEADER..], upgrade);
         draft.bytes_mut()[..ENTRY_HEADER].copy_from_slice(header.as_bytes());
         self.pipeline.on_prepared(op, self.now.mono);
@@ -111,7 +116,7 @@ impl<M: Machine> Replica<M> {
         true
     }
 
-    /// `upgrade` is added to the release of the previous entry.
+    /// The header of the entry after the head. `upgrade` is added to the head's release.
     fn next_header(&mut self, body: &[u8], upgrade: u32) -> EntryHeader {
         let head = *self.journal.header(self.journal.head).expect("the head is known");
         let mut header = head;
@@ -120,9 +125,11 @@ impl<M: Machine> Replica<M> {
         header.body = Digest::of(body);
         header.view = self.view.into();
         header.op = (self.journal.head + 1).into();
+
         // Command i of an op has the op's timestamp plus i, and an op has fewer commands than bytes.
         let earliest = head.timestamp.get() + u64::from(head.size.get());
         self.date(&mut header, &head, earliest);
+
         header.size = u32::try_from(ENTRY_HEADER + body.len()).expect("bounded by the slot").into();
         header.config = self.members.number.into();
         header.release = (head.release.get() + upgrade).into();
@@ -130,33 +137,40 @@ impl<M: Machine> Replica<M> {
         header
     }
 
-    /// Sends before writing, so that backups flush in parallel. Our own copy counts only after our flush.
+    /// Appends an entry to the log. Sends it before writing it, so that backups flush in parallel. Our own copy counts
+    /// only after our flush.
     fn prepare(&mut self, header: EntryHeader, entry: SharedBuffer, effects: &mut Effects) {
-        let (op, digest) = (header.op.get(), header.digest());
+        let op = header.op.get();
+        let digest = header.digest();
         if self.journal.head == self.commit_max {
+            // The time in which there was nothing to commit is not a stall.
             self.progress.on_advanced(self.now.mono);
         }
+
         self.journal.append(header, digest);
         self.detector.note_prepared(op, self.now.mono);
         self.progress.has_news = false;
         self.journal.get_mut(op).expect("just appended").entry = Some(entry);
+
         let frame = self.prepare_frame(op, false).expect("just appended");
         self.broadcast(&frame, effects);
         self.write_entry(op, effects);
+
         self.timers.set_if_earlier(Timer::Resend, self.deadline_in(self.resend_after()));
         self.timers.set(Timer::Heartbeat, self.deadline_in(self.timeouts.heartbeat));
     }
 
-    /// Builds a `prepare` from the cached entry of an op.
-    pub(in crate::vsr) fn prepare_frame(&self, op: u64, answer: bool) -> Option<Frame> {
+    /// Builds a `prepare` from the cached entry of an op. `is_answer` is set if the receiver asked for the entry.
+    pub(in crate::vsr) fn prepare_frame(&self, op: u64, is_answer: bool) -> Option<Frame> {
         let slot = self.journal.get(op)?;
         let mut frame = self.frame(Command::Prepare);
         frame.payload = Some(slot.entry.clone()?);
         frame.header.payload_digest = slot.digest?;
         frame.header.op = op.into();
+
         let of_the_view = if self.status == Status::Normal { OF_THE_VIEW } else { 0 };
         let committed = if op <= self.committed_through() { COMMITTED } else { 0 };
-        let flags = if answer { ANSWER | committed } else { 0 } | of_the_view;
+        let flags = if is_answer { ANSWER | committed } else { 0 } | of_the_view;
         frame.header.flags = flags.into();
         Some(frame)
     }
@@ -166,6 +180,7 @@ impl<M: Machine> Replica<M> {
         if !self.is_primary() || self.journal.head == self.commit_max {
             return;
         }
+
         for peer in self.peers() {
             let from = self.progress.of(peer).map_or(0, |acked| acked.op).max(self.commit_max) + 1;
             for op in (from..=self.journal.head).take(PIPELINE_MAX) {
@@ -174,6 +189,7 @@ impl<M: Machine> Replica<M> {
                 }
             }
         }
+
         self.timers.set(Timer::Resend, self.deadline_in(self.resend_after()));
     }
 }

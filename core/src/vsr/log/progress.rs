@@ -9,6 +9,15 @@ use crate::shard::membership::{ByMember, DiskId, Members};
 use crate::types::{Instant, ReplicaId};
 use crate::wire::fields::BackupStorage;
 
+/// The part of the log that a member can serve.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::vsr) struct LogRange {
+    /// The lowest linked op.
+    pub(in crate::vsr) low: u64,
+    /// The highest durable op.
+    pub(in crate::vsr) durable: u64,
+}
+
 /// What one member has reported of its log.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::vsr) struct Acked {
@@ -18,12 +27,12 @@ pub(in crate::vsr) struct Acked {
     pub(in crate::vsr) at: Instant,
     /// The soft op limit in its last acknowledgement, or zero before the first.
     pub(in crate::vsr) soft_limit: u64,
-    /// When that acknowledgement arrived.
+    /// When the member's last acknowledgement arrived.
     pub(in crate::vsr) soft_limit_at: Instant,
     /// The op of its checkpoint.
     pub(in crate::vsr) checkpoint: Option<u64>,
-    /// The lowest linked op and the highest durable op of its log.
-    pub(in crate::vsr) log: Option<(u64, u64)>,
+    /// The range in the member's last ping or pong.
+    pub(in crate::vsr) log: Option<LogRange>,
     /// How many committed ops its log lacked when it reported `log`.
     pub(in crate::vsr) lag: u64,
     /// The disk that acknowledged last, if it was formatted to join the shard.
@@ -80,17 +89,21 @@ impl Progress {
     /// Records that `member` has the log durable through `op`. Returns whether that is more than was known.
     pub(in crate::vsr) fn on_ack(&mut self, member: ReplicaId, op: u64, now: Instant) -> bool {
         let Some(acked) = self.acked.get_mut(member).filter(|acked| acked.op < op) else { return false };
-        (acked.op, acked.at) = (op, now);
+        acked.op = op;
+        acked.at = now;
         true
     }
 
     /// Records the soft op limit and the disk that came with an acknowledgement.
     pub(in crate::vsr) fn on_storage(&mut self, member: ReplicaId, storage: BackupStorage, now: Instant) {
         if let Some(acked) = self.acked.get_mut(member) {
-            (acked.soft_limit, acked.soft_limit_at, acked.disk) = (storage.op_limit, now, storage.disk);
+            acked.soft_limit = storage.op_limit;
+            acked.soft_limit_at = now;
+            acked.disk = storage.disk;
         }
     }
 
+    /// Records whether subscribers follow the feed of `member`.
     pub(super) fn on_audience(&mut self, member: ReplicaId, has_subscribers: bool) {
         if let Some(acked) = self.acked.get_mut(member) {
             acked.has_subscribers = has_subscribers;
@@ -98,15 +111,10 @@ impl Progress {
     }
 
     /// Records the range of the log that a ping or pong reported.
-    pub(in crate::vsr) fn on_position(
-        &mut self,
-        member: ReplicaId,
-        (low, durable): (u64, u64),
-        commit_max: u64,
-    ) {
+    pub(in crate::vsr) fn on_position(&mut self, member: ReplicaId, log: LogRange, commit_max: u64) {
         if let Some(acked) = self.acked.get_mut(member) {
-            acked.log = Some((low, durable));
-            acked.lag = commit_max.saturating_sub(durable);
+            acked.log = Some(log);
+            acked.lag = commit_max.saturating_sub(log.durable);
         }
     }
 

@@ -30,11 +30,13 @@ impl ReorderBuffer {
         if self.entries.iter().any(|kept| kept[..ENTRY_HEADER] == entry[..ENTRY_HEADER]) {
             return false;
         }
+
         if self.entries.len() >= self.capacity {
             let last = (0..self.entries.len()).max_by_key(|at| op_of(&self.entries[*at]));
             let Some(last) = last.filter(|at| op_of(&self.entries[*at]) > op) else { return false };
             self.entries.swap_remove(last);
         }
+
         self.entries.push(entry);
         true
     }

@@ -39,11 +39,17 @@ pub(in crate::vsr) struct Repair {
     outstanding: Vec<u64>,
     /// Timeouts since the log was last complete. Used to spread requests over peers.
     attempts: u64,
-    /// The first missing op at the last timeout, and the number of consecutive timeouts with that op.
-    failures: (u64, u64),
+    failures: Failures,
     /// The first op above the checkpoint whose entry was durable here and is now corrupt.
     corrupt: Option<u64>,
     reads: Vec<SlotRead>,
+}
+
+/// Consecutive timeouts with the same first missing op.
+#[derive(Debug, Default)]
+struct Failures {
+    op: u64,
+    count: u64,
 }
 
 /// A slot being read: to execute its entry, to send it, or both.
@@ -53,10 +59,11 @@ struct SlotRead {
     op: u64,
     peers: Vec<ReplicaId>,
     /// This is the second read; the first returned bad data.
-    again: bool,
+    is_retry: bool,
 }
 
 impl Repair {
+    /// Records that a peer's log reaches `head`, so that repair requests the entries up to it.
     pub(in crate::vsr) fn behind(&mut self, head: u64) {
         self.peer_head = self.peer_head.max(head);
     }
@@ -69,9 +76,12 @@ impl Repair {
         self.reads.len() < READS && peer.is_none_or(fair)
     }
 
-    /// Numbers of requested entries and of slots being read.
-    pub(in crate::vsr) fn holds(&self) -> (usize, usize) {
-        (self.outstanding.len(), self.reads.len())
+    pub(in crate::vsr) fn requests_in_flight(&self) -> usize {
+        self.outstanding.len()
+    }
+
+    pub(in crate::vsr) fn reads_in_flight(&self) -> usize {
+        self.reads.len()
     }
 
     /// Abandons all outstanding requests. Failures keep counting, because views that cannot commit without this
@@ -82,22 +92,22 @@ impl Repair {
         self.outstanding.clear();
     }
 
+    /// Abandons all outstanding requests, and forgets their failures.
     pub(in crate::vsr) fn restart(&mut self) {
         self.leave_view();
-        self.failures = (0, 0);
+        self.failures = Failures::default();
     }
 
     /// Records a timeout while `missing` was the first missing op.
     fn note_failed_attempt(&mut self, missing: u64) {
-        let (op, times) = self.failures;
-        self.failures = (missing, if op == missing { times + 1 } else { 1 });
+        let count = if self.failures.op == missing { self.failures.count + 1 } else { 1 };
+        self.failures = Failures { op: missing, count };
         self.attempts += 1;
     }
 
     /// Whether repair of this op has failed so often that state transfer should take over.
     fn has_given_up(&self, missing: u64) -> bool {
-        let (sought, times) = self.failures;
-        sought == missing && times > ATTEMPTS
+        self.failures.op == missing && self.failures.count > ATTEMPTS
     }
 }
 
@@ -112,8 +122,9 @@ impl<M: Machine> Replica<M> {
             let from = self.repair_peer();
             return self.start_sync(from, effects);
         }
-        let is_here = |op| self.journal.get(op).is_some_and(|slot| slot.entry.is_some());
-        self.repair.outstanding.retain(|op| !is_here(*op));
+
+        let is_cached = |op| self.journal.get(op).is_some_and(|slot| slot.entry.is_some());
+        self.repair.outstanding.retain(|op| !is_cached(*op));
         let waiting = self.timers.is_set(Timer::Repair) && !self.repair.outstanding.is_empty();
         if !waiting {
             self.ask_for_missing(effects);
@@ -124,23 +135,28 @@ impl<M: Machine> Replica<M> {
         if self.sync.is_some() {
             return self.sync_timed_out(effects);
         }
+
         self.repair.note_failed_attempt(self.first_missing());
         self.repair.outstanding.clear();
         self.ask_for_missing(effects);
     }
 
+    /// Requests headers first, because their digests identify the entries. Entries beyond the head come last.
     fn ask_for_missing(&mut self, effects: &mut Effects) {
         let repairing = self.status == Status::ViewChange && self.view_change.is_repairing();
         if (self.status != Status::Normal && !repairing) || self.is_alone() {
             return;
         }
+
         let first = self.commit_min() + 1;
         let asked = if self.journal.low > first {
-            self.ask_for_headers(first, effects)
+            self.ask_for_headers(first, effects);
+            true
         } else {
             let first = self.commit_min().min(self.first_to_write() - 1) + 1;
-            self.ask_for_entries(first, effects) || self.ask_beyond(effects)
+            self.ask_for_entries(first, effects) || self.ask_beyond_head(effects)
         };
+
         if asked {
             let after = self.jittered(self.resend_after());
             self.timers.set(Timer::Repair, self.deadline_in(after));
@@ -158,6 +174,7 @@ impl<M: Machine> Replica<M> {
             let durable = self.journal.durable_through(self.journal.base.max(first - 1));
             self.repair.corrupt = Some(durable + 1).filter(|first| *first <= self.writes.durable_op());
         }
+
         let first = self.repair.corrupt.unwrap_or(self.writes.durable_op() + 1);
         first.max(self.journal.low)
     }
@@ -169,6 +186,7 @@ impl<M: Machine> Replica<M> {
         if self.is_alone() {
             return;
         }
+
         if op > self.journal.base {
             self.repair.corrupt = Some(self.repair.corrupt.map_or(op, |first| first.min(op)));
             // If the entry is still cached, it is rewritten from memory.
@@ -178,16 +196,17 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    fn ask_for_headers(&mut self, first: u64, effects: &mut Effects) -> bool {
+    /// Requests the headers from `first` up to the linked part of the log.
+    fn ask_for_headers(&mut self, first: u64, effects: &mut Effects) {
         let mut frame = self.frame(Command::RequestHeaders);
         let highest = self.journal.low - 1;
         frame.header.op = highest.into();
         frame.header.set_lowest_wanted_op(first);
+
         self.repair.outstanding.push(highest);
         self.mark(Mark::HeadersAsked);
         let to = self.repair_peer();
         self.send(to, frame, effects);
-        true
     }
 
     /// The highest op that may be cached. A new primary needs the entire log before it executes anything,
@@ -198,9 +217,10 @@ impl<M: Machine> Replica<M> {
         } else {
             self.commit_min().max(self.writes.durable_op())
         };
-        done + 2 * u64::from(self.config.pipeline)
+        done + self.cache_window()
     }
 
+    /// Requests the entries from `first` on that are neither cached nor durable. Returns whether any is outstanding.
     fn ask_for_entries(&mut self, first: u64, effects: &mut Effects) -> bool {
         let last = self.journal.head.min(self.wanted_through());
         for op in first..=last {
@@ -213,6 +233,7 @@ impl<M: Machine> Replica<M> {
             if !missing {
                 continue;
             }
+
             let digest = self
                 .journal
                 .get(op)
@@ -236,16 +257,19 @@ impl<M: Machine> Replica<M> {
     /// Backup: requests the entries beyond our head from the primary or, if that does not answer, from
     /// another backup, so that one broken link does not cost the shard its redundancy. Requests stop at the
     /// op limit: a replica that cannot checkpoint would otherwise be sent the same entries forever.
-    fn ask_beyond(&mut self, effects: &mut Effects) -> bool {
+    fn ask_beyond_head(&mut self, effects: &mut Effects) -> bool {
         let head = self.journal.head;
         let last = self.repair.peer_head.min(self.journal.op_limit());
         if !self.is_backup() || last <= head {
             return false;
         }
+
         let mut frame = self.frame(Command::RequestPrepare);
         frame.header.op = (head + 1).into();
         let count = (last - head).min(BUDGET as u64);
         frame.header.flags = u16::try_from(count).expect("at most the budget").into();
+
+        // The last op stands for the whole request.
         self.repair.outstanding.push(head + count);
         self.mark(Mark::AskedBeyond);
         let to = self.repair_peer();
@@ -265,6 +289,7 @@ impl<M: Machine> Replica<M> {
                 return peers.nth(at).expect("counted");
             }
         }
+
         let primary = self.primary_of(self.view);
         if primary != self.me && !self.is_mirror() && self.repair.attempts.is_multiple_of(2) {
             primary
@@ -273,19 +298,21 @@ impl<M: Machine> Replica<M> {
         }
     }
 
+    /// A random other member or, for a mirror, its next source. Returns this replica if there is none.
     pub(in crate::vsr) fn random_peer(&mut self) -> ReplicaId {
         if let Some(mirror) = &mut self.mirror {
             let wanted = self.journal.base + u64::from(self.sync.is_some() && !self.state_lost);
             return mirror.next_source(wanted, self.now.mono).unwrap_or(self.me);
         }
+
         let peers = self.members.list().len() as u64 - 1;
         let at = self.random.next_u64() % peers.max(1);
         self.peers().nth(usize::try_from(at).expect("below 7")).unwrap_or(self.me)
     }
 
-    /// The hash chain alone authenticates headers, so their sender and view do not matter.
+    /// Extends the log downward. The hash chain alone authenticates headers, so their sender and view do not matter.
     pub(in crate::vsr) fn on_headers(&mut self, frame: &Frame, effects: &mut Effects) {
-        let before = self.journal.low;
+        let low_before = self.journal.low;
         let (headers, _) = frame.body().as_chunks::<ENTRY_HEADER>();
         for bytes in headers {
             let Some(header) = EntryHeader::decode(bytes) else { return self.ignore(Ignored::Malformed) };
@@ -294,8 +321,9 @@ impl<M: Machine> Replica<M> {
                 break;
             }
         }
-        if self.journal.low < before {
-            self.repair.failures = (0, 0);
+
+        if self.journal.low < low_before {
+            self.repair.failures = Failures::default();
             self.repair.outstanding.clear();
             self.writes.defer();
             self.repair_turn(effects);
@@ -318,6 +346,7 @@ impl<M: Machine> Replica<M> {
         if header.view.get() != self.view || !lost {
             return;
         }
+
         if self.is_backup() {
             self.mark(if nowhere { Mark::TransferBehind } else { Mark::TransferGivenUp });
             self.start_sync(from, effects);
@@ -333,6 +362,7 @@ impl<M: Machine> Replica<M> {
         if !self.view_change.is_repairing() || self.view_change.asked() > self.view {
             return;
         }
+
         let missing = self.first_missing();
         if checkpoint >= missing && self.repair.has_given_up(missing) {
             self.mark(Mark::CantLead);
@@ -343,10 +373,10 @@ impl<M: Machine> Replica<M> {
     /// Whether a live peer reported that its log holds `op`, or a peer has not reported yet and no request
     /// has timed out. One short log does not justify a state transfer: that peer may have just restarted.
     fn peer_may_have(&self, op: u64) -> bool {
-        let (timeout, (_, failures)) = (self.peer_timeout(), self.repair.failures);
+        let timeout = self.peer_timeout();
         let has = |peer| match self.progress.of(peer).and_then(|acked| acked.log) {
-            Some((low, durable)) => (low..=durable).contains(&op) && self.is_reachable(peer, timeout),
-            None => failures == 0 || self.repair.attempts == 0,
+            Some(log) => (log.low..=log.durable).contains(&op) && self.is_reachable(peer, timeout),
+            None => self.repair.failures.count == 0 || self.repair.attempts == 0,
         };
         self.peers().any(has)
     }
@@ -357,6 +387,7 @@ impl<M: Machine> Replica<M> {
         if self.journal.low > first {
             return first;
         }
+
         let have = |op: &u64| {
             self.journal.get(*op).is_some_and(|slot| slot.entry.is_some() || slot.state() == SlotState::Clean)
         };

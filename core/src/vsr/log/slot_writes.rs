@@ -12,6 +12,7 @@ use crate::vsr::maintenance::key_rotation::{Part, may_write};
 use crate::vsr::replica::Replica;
 
 impl<M: Machine> Replica<M> {
+    /// Whether old data must leave the disk so soon that a write cannot leave the rest of its slot to the scrubber.
     fn pads_unread_slots(&self) -> bool {
         self.machine.forest().hurries() || self.machine.forest().is_purging()
     }
@@ -19,6 +20,7 @@ impl<M: Machine> Replica<M> {
     /// Whether a write buffer is free for an entry of this size. Without one the log accepts no entry:
     /// unwritten entries could otherwise hold every buffer and deadlock.
     pub(super) fn can_write(&self, op: u64, bytes: usize) -> bool {
+        // This is a copy, so `begin` only computes the size.
         let mut traces = self.journal.at(self.journal.slot_of(op)).traces;
         let is_expedited = self.pads_unread_slots();
         self.pool.free(traces.begin(op, sectors_for(bytes), is_expedited) * SECTOR) > 0
@@ -30,24 +32,31 @@ impl<M: Machine> Replica<M> {
         let slot_number = self.journal.slot_of(op);
         let place = self.config.place(Zone::Wal).under(self.sealing.as_deref());
         let offset = self.config.layout.slot_offset(slot_number);
-        let (witness, is_expedited) = (self.writes.durable_op(), self.pads_unread_slots());
+        let witness = self.writes.durable_op();
+        let is_expedited = self.pads_unread_slots();
+
         let Some(slot) = self.journal.get_mut(op) else { return };
-        let (Some(entry), Some(digest), Some(header)) = (&slot.entry, slot.digest, slot.header) else {
-            return;
-        };
+        let Some(entry) = &slot.entry else { return };
+        let Some(digest) = slot.digest else { return };
+        let Some(header) = slot.header else { return };
         if slot.writing.is_some() || slot.durable == Some(digest) {
             return;
         }
+
         let size = slot.traces.begin(op, sectors_for(entry.len()), is_expedited) * SECTOR;
         let is_free = |_: &_| may_write(&mut self.rotation, Part::Slot(slot_number));
         let Some(mut image) = self.pool.draft(size).filter(is_free) else {
             self.writes.defer();
             return;
         };
+
         image.resize_to_overwrite(size);
         let stamp = Stamp { op, view: header.view.get(), witness, index: 0 };
         sector::seal(place, offset, stamp, entry, image.bytes_mut());
-        (slot.writing, slot.durable) = (Some(digest), None);
+
+        // The write may be torn, so the slot's previous entry no longer counts as durable.
+        slot.durable = None;
+        slot.writing = Some(digest);
         let token = Waits::SlotWritten { slot: slot_number }.token();
         Self::submit(effects, DiskOp::Write { token, offset, data: image.seal(), durable: true });
     }
@@ -61,23 +70,29 @@ impl<M: Machine> Replica<M> {
         }
     }
 
+    /// Records the result of a slot's write, and evicts the cached entry unless it is needed soon.
     pub(in crate::vsr) fn on_slot_written(&mut self, slot_number: u32, written: bool) {
         let commit_min = self.commit_min();
-        let keep = 2 * u64::from(self.config.pipeline);
+        let keep = self.cache_window();
         let base = self.journal.base;
         let slot = self.journal.at_mut(slot_number);
         slot.traces.written(written);
-        let (overtaken, content) = (slot.writing != slot.digest, slot.writing.take());
+        let content = slot.writing.take();
+        let overtaken = content != slot.digest;
+
         if slot.op <= base && slot.op + keep <= commit_min {
             // A checkpoint covers this entry, so it is not written again even if this write failed.
             slot.entry = None;
         }
+
         if !written {
             // Retry later: the disk may keep failing for a long time.
             self.writes.refuse();
             return self.mark(Mark::WriteRefused);
         }
-        (slot.durable, slot.faulty) = (content, false);
+
+        slot.durable = content;
+        slot.faulty = false;
         if overtaken {
             // The slot was assigned another entry during the write.
             self.writes.defer();

@@ -1,4 +1,5 @@
-//! A busy shard's spare backups acknowledge only every few entries, which saves a signature and a verification for each.
+//! Deferred acknowledgements. A busy shard's spare backups acknowledge only every few entries, which saves a signature
+//! and a verification for each.
 //!
 //! Invariant: only the acknowledgement is deferred, never the write. One that the quorum turns out to need is at most
 //! `spare_ack` late, and the following ones are not deferred.
@@ -11,17 +12,27 @@ use crate::vsr::replica::{Replica, Timer};
 
 /// A backup that has not acknowledged for this multiple of `spare_ack` defers nothing.
 const PERIOD: u32 = 8;
-/// The least and most acknowledgements that are prompt after one was needed. The number doubles each time.
-const PROMPT: (u32, u32) = (8, 4096);
+/// The least number of acknowledgements that are sent at once after the quorum needed a deferred one.
+const PROMPT_MIN: u32 = 8;
+/// The number of prompt acknowledgements doubles each time that the quorum needs a deferred one, up to this.
+const PROMPT_MAX: u32 = 4096;
 
 #[derive(Debug, Default)]
 pub(super) struct Deferral {
+    /// When the last acknowledgement was sent.
     sent_at: Instant,
-    /// The oldest deferred op that is not known to be committed, and when it became durable.
-    awaited: Option<(u64, Instant)>,
-    /// The acknowledgements that are still to be prompt, and how many it was at first.
+    awaited: Option<Awaited>,
+    /// How many more acknowledgements are sent at once.
     prompt: u32,
+    /// The value from which `prompt` last started. It decays while entries commit without this backup.
     backoff: u32,
+}
+
+/// The oldest deferred op that is not known to be committed.
+#[derive(Debug)]
+struct Awaited {
+    op: u64,
+    durable_at: Instant,
 }
 
 impl<M: Machine> Replica<M> {
@@ -32,35 +43,43 @@ impl<M: Machine> Replica<M> {
 
     /// Returns whether the acknowledgement of `through` can wait. If so, a timer causes the turn that decides again.
     pub(super) fn defer_ack(&mut self, through: u64) -> bool {
-        let (now, wait) = (self.now.mono, self.protocol_timeouts.spare_ack);
+        let now = self.now.mono;
+        let wait = self.protocol_timeouts.spare_ack;
         let period_end = self.acks.deferral.sent_at.after(wait * PERIOD);
         // The primary must still count this backup as caught up.
         let is_near = through - self.acks.acknowledged() <= u64::from(self.config.pipeline) / 2;
         if now >= period_end || !is_near || self.acks.deferral.prompt > 0 || !self.is_spare() {
             return false;
         }
+
         let Deferral { awaited, prompt, backoff, .. } = &mut self.acks.deferral;
-        if awaited.take_if(|(op, _)| *op <= self.commit_max).is_some() {
+        if awaited.take_if(|awaited| awaited.op <= self.commit_max).is_some() {
             *backoff -= *backoff / 16;
         }
+
         let due = if through > self.commit_max {
-            awaited.get_or_insert((through, now)).1.after(wait)
+            awaited.get_or_insert(Awaited { op: through, durable_at: now }).durable_at.after(wait)
         } else {
             period_end
         };
         if now >= due {
-            *backoff = (2 * *backoff).clamp(PROMPT.0, PROMPT.1);
+            // The usual quorum has not committed the op in time, so it needs this backup.
+            *backoff = (2 * *backoff).clamp(PROMPT_MIN, PROMPT_MAX);
             *prompt = *backoff;
             return false;
         }
+
         // A backup has no other use for this timer.
         self.timers.set(Timer::Resend, due.min(period_end));
         true
     }
 
+    /// Records that an acknowledgement is being sent.
     pub(super) fn end_deferral(&mut self) {
-        let Deferral { sent_at, awaited, prompt, .. } = &mut self.acks.deferral;
-        (*sent_at, *awaited, *prompt) = (self.now.mono, None, prompt.saturating_sub(1));
+        let deferral = &mut self.acks.deferral;
+        deferral.sent_at = self.now.mono;
+        deferral.awaited = None;
+        deferral.prompt = deferral.prompt.saturating_sub(1);
         self.timers.clear(Timer::Resend);
     }
 }

@@ -1,7 +1,7 @@
 //! Exchanges with peers: replay protection, the rollback check, releases and checkpoint comparison.
 
 use super::*;
-use crate::vsr::view::do_view_change::decode_suffix;
+use crate::vsr::view::do_view_change::{Suffix, decode_suffix};
 use crate::wire::flags::ping::ROLLBACK_CHECK_PENDING;
 
 /// A restarted replica whose peers both report that it once had the log of view 0 up to op `had`.
@@ -25,7 +25,7 @@ fn h23_ops_that_peers_remember_are_never_nacked() {
     one.enter_view_change(1);
     flush_superblock(&mut one);
     let shown = frames_of(|effects| one.view_change_settled(effects));
-    let (_, nack, headers) = decode_suffix(&shown[0].1).unwrap();
+    let Suffix { nack, headers, .. } = decode_suffix(&shown[0].1).unwrap();
     assert_eq!((headers[0].op.get(), nack), (3, 0b001));
 }
 

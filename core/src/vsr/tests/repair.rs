@@ -279,7 +279,7 @@ fn a_stale_slot_read_is_not_sent_to_a_peer() {
     one.journal.append(next, next.digest());
     make_durable(&mut one, 33);
     one.on_request_prepare(IDS[2], &frame!(one, RequestPrepare, op = 33, flags = 1), &mut vec![]);
-    assert_eq!((one.repair.holds().1, ignored(&one, Ignored::NoRoom)), (1, 1));
+    assert_eq!((one.repair.reads_in_flight(), ignored(&one, Ignored::NoRoom)), (1, 1));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! View changes: voting, choosing a log and starting the view.
 
 use super::*;
-use crate::vsr::view::do_view_change::{DoViewChange, decode_suffix};
+use crate::vsr::view::do_view_change::{DoViewChange, Suffix, decode_suffix};
 use crate::wire::flags::start_view_change::PLANNED;
 
 fn vote(one: &mut One, from: usize, view: u64) {
@@ -206,7 +206,7 @@ fn h27_a_faulty_entry_is_reported_as_neither_present_nor_nacked() {
     one.journal.at_mut(3).faulty = true;
     leave_view(&mut one);
     let shown = frames_of(|effects| effects.extend(settle(&mut one)));
-    let (present, nack, _) = decode_suffix(&shown[0].1).unwrap();
+    let Suffix { present, nack, .. } = decode_suffix(&shown[0].1).unwrap();
     assert_eq!((present, nack), (0b1010, 0b0100));
 }
 
@@ -216,7 +216,10 @@ fn h27_beyond_its_headers_a_replica_nacks_only_ops_that_it_never_had() {
     let shown =
         DoViewChange { log_view: 0, commit: 0, present: 1, nack: 0, headers: vec![log[2]], former_head: 3 };
     let asked = [log[1], log[3], log[4], EntryHeader { view: 1.into(), ..log[3] }];
-    assert_eq!(asked.map(|header| shown.status_of(&header, header.digest()).1), [false, false, true, true]);
+    assert_eq!(
+        asked.map(|header| shown.status_of(&header, header.digest()).is_nacked),
+        [false, false, true, true]
+    );
 }
 
 #[test]

@@ -73,9 +73,9 @@ impl fmt::Display for Abdication {
 /// replicas may be worse.
 const COOLDOWN: Duration = Duration::from_secs(10);
 /// A disk with less latency than this never counts as slow.
-const SLOW: Duration = Duration::from_millis(100);
-/// A slow disk also has more than this multiple of its peers' latency.
-const SLOWER: u32 = 8;
+const SLOW_LATENCY_MIN: Duration = Duration::from_millis(100);
+/// A disk counts as slow only with more than this multiple of its peers' latency.
+const SLOW_FACTOR: u32 = 8;
 
 /// A replica's assessment of its own fitness to lead.
 #[derive(Debug, Default)]
@@ -85,7 +85,7 @@ pub(in crate::vsr) struct Fitness {
     asking: Option<Abdication>,
     slow_since: Option<Instant>,
     /// When we last abdicated because of our clock or disk.
-    unfit: Option<Instant>,
+    cooldown_from: Option<Instant>,
     /// Since when queued requests have been waiting for a buffer.
     pub(in crate::vsr) starved: Option<Instant>,
     /// When an entry was last executed here.
@@ -96,7 +96,10 @@ pub(in crate::vsr) struct Fitness {
 impl Fitness {
     /// Resets the state that belongs to one view.
     pub(in crate::vsr) fn begin_view(&mut self, now: Instant) {
-        (self.asking, self.slow_since, self.starved, self.executed) = (None, None, None, now);
+        self.asking = None;
+        self.slow_since = None;
+        self.starved = None;
+        self.executed = now;
     }
 }
 
@@ -126,12 +129,13 @@ impl<M: Machine> Replica<M> {
 
     /// Asks for the next view. This replica stays primary until a quorum asks too.
     pub(in crate::vsr) fn abdicate(&mut self, why: Abdication, effects: &mut Effects) {
+        // An abdication is repeated with each heartbeat, but counted once.
         if self.view_change.asked() <= self.view {
             self.fitness.counts[why as usize] += 1;
             self.mark(why.mark());
             self.fitness.asking = Some(why);
             if !why.stops_heartbeats() {
-                self.fitness.unfit = Some(self.now.mono);
+                self.fitness.cooldown_from = Some(self.now.mono);
             }
         }
         self.ask_view_change(self.view + 1, effects);
@@ -145,6 +149,7 @@ impl<M: Machine> Replica<M> {
 
     /// Cancels an abdication whose cause went away before another replica took over.
     fn cancel_abdication(&mut self) {
+        // `reason_to_abdicate` does not check for `Behind`, so it cannot show that this cause went away.
         let passed = self.fitness.asking.is_some_and(|why| why != Abdication::Behind);
         if passed {
             self.mark(Mark::AbdicationPassed);
@@ -170,16 +175,18 @@ impl<M: Machine> Replica<M> {
 
     /// A slow disk or bad clock, which matter only if the other replicas are better.
     fn local_abdication_reason(&mut self) -> Option<Abdication> {
-        let (now, tolerated) = (self.now.mono, self.timeouts.unfit);
-        let slow = self.has_slow_disk();
-        self.fitness.slow_since = slow.then(|| self.fitness.slow_since.unwrap_or(now));
-        let slow = self.fitness.slow_since.is_some_and(|since| now.since(since) >= tolerated);
-        let off = self.clock_disagreement().is_some_and(|time| time >= tolerated);
+        let now = self.now.mono;
+        let tolerated = self.timeouts.unfit;
+        let is_slow_now = self.has_slow_disk();
+        self.fitness.slow_since = is_slow_now.then(|| self.fitness.slow_since.unwrap_or(now));
+        let is_disk_slow = self.fitness.slow_since.is_some_and(|since| now.since(since) >= tolerated);
+        let is_clock_wrong = self.clock_disagreement().is_some_and(|time| time >= tolerated);
+
         let asking = self.fitness.asking.is_some();
-        if !asking && self.fitness.unfit.is_some_and(|at| now.since(at) < COOLDOWN) {
+        if !asking && self.fitness.cooldown_from.is_some_and(|at| now.since(at) < COOLDOWN) {
             return None;
         }
-        if slow { Some(Abdication::SlowDisk) } else { off.then_some(Abdication::Clock) }
+        if is_disk_slow { Some(Abdication::SlowDisk) } else { is_clock_wrong.then_some(Abdication::Clock) }
     }
 
     /// Whether this primary makes no progress: the oldest entry reaches no quorum, committed entries are
@@ -192,24 +199,28 @@ impl<M: Machine> Replica<M> {
         let unexecuted = self.commit_max > self.commit_min();
         let tolerated = self.timeouts.no_progress;
         let stalled = self.writes.durable_op() < self.journal.head;
+
         if self.pipeline.has_queued()
             && self.fitness.starved.is_some_and(|since| now.since(since) > tolerated)
         {
             return true;
         }
+
         if uncommitted && now.since(self.progress.advanced_at()) > tolerated {
             return !stalled
                 && now.since(self.progress.advanced_at()) > tolerated * 4
                 && self.others_have_disk_space();
         }
+
         // If log writes stall too, either our disk is slow (a separate reason) or all disks have stalled.
         if !stalled && self.is_alone_at_op_limit() && now.since(self.progress.advanced_at()) > tolerated {
             return true;
         }
+
         // Peers may have adopted a membership that we cannot make durable, which blocks all later entries.
         let is_wanted = self.pipeline.has_queued() || self.reads.waiting() > 0;
-        let between = is_wanted && self.is_membership_unsettled();
-        (unexecuted || between)
+        let awaits_members = is_wanted && self.is_membership_unsettled();
+        (unexecuted || awaits_members)
             && now.since(self.fitness.executed.max(self.progress.advanced_at())) > tolerated * 4
     }
 
@@ -222,18 +233,22 @@ impl<M: Machine> Replica<M> {
     /// Whether our disk is many times slower than those of a quorum of peers (or all peers) that make
     /// progress.
     fn has_slow_disk(&self) -> bool {
-        let (now, next) = (self.now.mono, self.writes.durable_op() + 1);
+        let now = self.now.mono;
+        let next = self.writes.durable_op() + 1;
         let theirs = self.peers_flush();
-        let bound = SLOW.max(theirs.unwrap_or_default() * SLOWER);
+        let bound = SLOW_LATENCY_MIN.max(theirs.unwrap_or_default() * SLOW_FACTOR);
+
         // The current write: the peers already have this entry.
         let waits = next <= self.journal.head
             && self.detector.sent_at(next).is_none_or(|sent| now.since(sent) > bound)
             && self.holds_for_peer_quorum(|acked| acked.op >= next);
+
         // Recent writes.
         let ours = self.detector.ack_mean(self.me);
         let lags = theirs.is_some()
             && ours.is_some_and(|ours| ours > bound)
             && self.holds_for_peer_quorum(|acked| acked.op > 0 && now.since(acked.at) < self.timeouts.unfit);
+
         waits || lags
     }
 }

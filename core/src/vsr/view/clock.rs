@@ -19,13 +19,13 @@ use crate::wire::frame::Frame;
 /// Clocks agree if they differ by less than twice this, in nanoseconds.
 const TOLERANCE: i64 = 250_000_000;
 /// Samples expire after this long.
-const FRESH: Duration = Duration::from_secs(10);
+const SAMPLE_LIFETIME: Duration = Duration::from_secs(10);
 /// Assumed maximum drift between clocks, in nanoseconds per second.
 const DRIFT: i64 = 1_000_000;
 /// Low bits of a ping's nonce that hold its send time. The bits above hold part of the incarnation.
 const MONO_BITS: u32 = 48;
 /// Set in the nonce of a ping that does not ask for the time.
-const OTHER: u128 = 1 << 127;
+const NOT_A_TIME_PROBE: u128 = 1 << 127;
 
 /// A closed interval of clock offsets: how far a wall clock is ahead of our monotonic clock, in
 /// nanoseconds.
@@ -78,8 +78,15 @@ impl Sample {
     fn at(&self, now: Instant) -> Option<Interval> {
         let age = now.since(self.at);
         let seconds = i64::try_from(age.as_secs()).ok()? + 1;
-        (age <= FRESH).then(|| self.ahead.widened(seconds * DRIFT))
+        (age <= SAMPLE_LIFETIME).then(|| self.ahead.widened(seconds * DRIFT))
     }
+}
+
+/// The last timestamp in the log.
+#[derive(Clone, Copy, Debug)]
+struct LastTimestamp {
+    timestamp: u64,
+    seen_at: Instant,
 }
 
 /// One replica's view of all clocks.
@@ -87,8 +94,7 @@ impl Sample {
 pub(in crate::vsr) struct Clock {
     /// One per voter. Our own is never set.
     samples: ByMember<Option<Sample>>,
-    /// The last timestamp in the log, and when we saw it.
-    last: Option<(u64, Instant)>,
+    last: Option<LastTimestamp>,
     /// Since when our clock has disagreed with the majority.
     disagrees_since: Option<Instant>,
     /// What the node knows about our own clock.
@@ -111,14 +117,15 @@ impl Clock {
 
     /// Records the timestamp of a new entry.
     pub(in crate::vsr) fn note(&mut self, timestamp: u64, now: Instant) {
-        self.last = Some((timestamp, now));
+        self.last = Some(LastTimestamp { timestamp, seen_at: now });
     }
 
-    /// A peer's clock showed `wall` between `asked` and now.
+    /// Records that a peer's clock showed `wall` between `asked` and `now`.
     fn sample(&mut self, peer: ReplicaId, wall: u64, asked: Instant, now: Instant) {
         let Some(wall) = i64::try_from(wall).ok().filter(|wall| *wall > 0) else { return };
         let ahead_of = |mono: Instant| wall.saturating_sub(i64::try_from(mono.0).unwrap_or(i64::MAX));
         let fresh = Sample { ahead: Interval { low: ahead_of(now), high: ahead_of(asked) }, at: now };
+
         let Some(known) = self.samples.get_mut(peer) else { return };
         let old = known.and_then(|sample| sample.at(now));
         // Keep the narrower sample, unless the peer's clock was stepped in between.
@@ -131,7 +138,7 @@ impl Clock {
 
     /// The interval on which `quorum` clocks agree. One that includes our own clock is preferred.
     fn agreed(&self, now: Now, quorum: usize) -> Option<Interval> {
-        let own = own(now)?.widened(TOLERANCE);
+        let own = own_offset(now)?.widened(TOLERANCE);
         let mut sources = [own; 8];
         let mut count = 1;
         for ahead in self.fresh(now.mono).take(sources.len() - 1) {
@@ -139,23 +146,26 @@ impl Clock {
             count += 1;
         }
         let sources = &sources[..count];
+
         let mut with_us = [own; 8];
         let mut sharing = 0;
         for shared in sources.iter().filter_map(|source| source.shared(own)) {
             with_us[sharing] = shared;
             sharing += 1;
         }
+
         let enough = |agreed: Option<(Interval, usize)>| agreed.filter(|(_, count)| *count >= quorum);
         enough(agree(&with_us[..sharing])).or_else(|| enough(agree(sources))).map(|(interval, _)| interval)
     }
 
+    /// The offsets of the peers whose samples have not expired.
     fn fresh(&self, now: Instant) -> impl Iterator<Item = Interval> + '_ {
         self.samples.values().filter_map(move |sample| sample.as_ref()?.at(now))
     }
 
     /// The earliest known clock, once `quorum` clocks are known. One fast clock cannot move it forward.
     fn earliest(&self, now: Now, quorum: usize) -> Option<u64> {
-        let own = own(now)?;
+        let own = own_offset(now)?;
         let known = self.fresh(now.mono).count() + 1;
         let low = self.fresh(now.mono).map(|ahead| ahead.low).fold(own.low, i64::min);
         (known >= quorum).then(|| wall_at(low, now.mono))
@@ -170,21 +180,22 @@ impl Clock {
     }
 
     /// Returns how long our clock has disagreed with the majority, or `None` if it does not.
-    fn watch(&mut self, now: Now, quorum: usize) -> Option<Duration> {
-        let outside = own(now).zip(self.agreed(now, quorum));
-        let outside = outside.is_some_and(|(own, agreed)| own.widened(TOLERANCE).shared(agreed).is_none());
+    fn track_disagreement(&mut self, now: Now, quorum: usize) -> Option<Duration> {
+        let offsets = own_offset(now).zip(self.agreed(now, quorum));
+        let outside = offsets.is_some_and(|(own, agreed)| own.widened(TOLERANCE).shared(agreed).is_none());
         self.disagrees_since = outside.then(|| self.disagrees_since.unwrap_or(now.mono));
         self.disagrees_since.map(|since| now.mono.since(since))
     }
 }
 
-/// Our own clock, as a source.
-fn own(now: Now) -> Option<Interval> {
+/// How far our own wall clock is ahead of our monotonic clock.
+fn own_offset(now: Now) -> Option<Interval> {
     let wall = i64::try_from(now.wall.0).ok()?;
     let ahead = wall.saturating_sub(i64::try_from(now.mono.0).ok()?);
     Some(Interval { low: ahead, high: ahead })
 }
 
+/// What a wall clock with the offset `ahead` shows at `mono`.
 fn wall_at(ahead: i64, mono: Instant) -> u64 {
     u64::try_from(ahead.saturating_add(i64::try_from(mono.0).unwrap_or(i64::MAX))).unwrap_or(0)
 }
@@ -194,7 +205,7 @@ impl<M: Machine> Replica<M> {
         usize::from(self.members.quorums().replicas) / 2 + 1
     }
 
-    /// A replication quorum can commit, so it must not have to wait for more clocks than its own.
+    /// The number of clocks that the first entry needs. A replication quorum can commit, so its clocks must suffice.
     fn clocks_needed(&self) -> usize {
         usize::from(self.members.quorums().replication).min(self.clock_quorum())
     }
@@ -215,15 +226,18 @@ impl<M: Machine> Replica<M> {
 
     /// The timestamp of the next entry, at least `earliest`.
     pub(in crate::vsr) fn timestamp(&mut self, earliest: u64) -> u64 {
-        let (now, quorum) = (self.now, self.clock_quorum());
+        let now = self.now;
+        let quorum = self.clock_quorum();
         let time = if let Some(agreed) = self.clock.agreed(now, quorum) {
             now.wall.0.clamp(wall_at(agreed.low, now.mono), wall_at(agreed.high, now.mono))
         } else {
-            let (last, at) = *self.clock.last.get_or_insert((earliest, now.mono));
-            let elapsed = u64::try_from(now.mono.since(at).as_nanos()).unwrap_or(u64::MAX);
+            let last =
+                *self.clock.last.get_or_insert(LastTimestamp { timestamp: earliest, seen_at: now.mono });
+            let elapsed = u64::try_from(now.mono.since(last.seen_at).as_nanos()).unwrap_or(u64::MAX);
             let others = self.clock.earliest(now, self.clocks_needed()).unwrap_or(0);
-            last.saturating_add(elapsed).max(others)
+            last.timestamp.saturating_add(elapsed).max(others)
         };
+
         let time = self.clock.near_own(time, now);
         let time = time.max(earliest);
         self.clock.note(time, now.mono);
@@ -233,7 +247,7 @@ impl<M: Machine> Replica<M> {
     /// How long our clock has disagreed with the majority.
     pub(in crate::vsr) fn clock_disagreement(&mut self) -> Option<Duration> {
         let quorum = self.clock_quorum();
-        self.clock.watch(self.now, quorum)
+        self.clock.track_disagreement(self.now, quorum)
     }
 
     /// The nonce of a ping that asks for the time. It encodes the send time and our incarnation.
@@ -245,7 +259,7 @@ impl<M: Machine> Replica<M> {
     /// The nonce of a pong: the ping's nonce, with our wall clock in the upper half if the ping asked for
     /// it.
     pub(in crate::vsr) fn time_reply_nonce(&self, probe: u128) -> u128 {
-        if probe & OTHER != 0 || probe >> 64 != 0 || probe == 0 {
+        if probe & NOT_A_TIME_PROBE != 0 || probe >> 64 != 0 || probe == 0 {
             return probe;
         }
         u128::from(self.now.wall.0 & !(1 << 63)) << 64 | probe
@@ -259,21 +273,23 @@ impl<M: Machine> Replica<M> {
         Some(asked)
     }
 
-    /// Like [`Self::note_answer`], without taking a sample.
+    /// When this incarnation sent the ping that a pong answers, if that ping is recent and asked for the time.
     pub(in crate::vsr) fn asked_at(&self, pong: &Frame) -> Option<Instant> {
         let nonce = pong.header.probe();
-        let (wall, probe) = (nonce >> 64, nonce & u128::from(u64::MAX));
-        let probe = u64::try_from(probe).expect("masked");
-        if nonce & OTHER != 0
+        let wall = nonce >> 64;
+        let probe = u64::try_from(nonce & u128::from(u64::MAX)).expect("masked");
+        if nonce & NOT_A_TIME_PROBE != 0
             || wall == 0
             || probe >> MONO_BITS != self.incarnation() << MONO_BITS >> MONO_BITS
         {
             return None;
         }
+
+        // The nonce has only the low bits of the send time, so the difference wraps.
         let now = self.now.mono;
         let ago = now.0.wrapping_sub(probe) & ((1 << MONO_BITS) - 1);
         let asked = Instant(now.0.checked_sub(ago)?);
-        (now.since(asked) <= FRESH).then_some(asked)
+        (now.since(asked) <= SAMPLE_LIFETIME).then_some(asked)
     }
 }
 
@@ -351,21 +367,21 @@ mod tests {
     #[test]
     fn the_local_clock_is_an_outlier_when_the_others_agree_without_it() {
         let (mut clock, now) = with_samples(&[(1, 2 * SECOND), (2, 2 * SECOND)]);
-        assert_eq!(clock.watch(now, 2), Some(Duration::ZERO));
+        assert_eq!(clock.track_disagreement(now, 2), Some(Duration::ZERO));
         let later = Now { mono: now.mono.after(Duration::from_secs(1)), ..now };
         let later = Now { wall: UnixNanos(later.wall.0 + 1_000_000_000), ..later };
-        assert_eq!(clock.watch(later, 2), Some(Duration::from_secs(1)));
+        assert_eq!(clock.track_disagreement(later, 2), Some(Duration::from_secs(1)));
         let (mut clock, now) = with_samples(&[(1, 2 * SECOND), (2, 0)]);
-        assert_eq!(clock.watch(now, 2), None, "one of the others is off");
+        assert_eq!(clock.track_disagreement(now, 2), None, "one of the others is off");
         let (mut clock, now) = with_samples(&[(1, 2 * SECOND), (2, -2 * SECOND)]);
-        assert_eq!((clock.agreed(now, 2), clock.watch(now, 2)), (None, None), "nobody agrees");
+        assert_eq!((clock.agreed(now, 2), clock.track_disagreement(now, 2)), (None, None), "nobody agrees");
     }
 
     /// Both peers agree with each other, and one of them with us. The interval with our clock wins.
     #[test]
     fn a_tie_between_two_pairs_goes_to_the_one_with_the_local_clock() {
         let (clock, now) = with_samples(&[(1, 300_000_000), (2, 700_000_000)]);
-        let ours = own(now).expect("after 1970");
+        let ours = own_offset(now).expect("after 1970");
         let agreed = clock.agreed(now, 2).expect("two of three agree");
         assert!(ours.widened(TOLERANCE).shared(agreed).is_some(), "{agreed:?}, ours {ours:?}");
         // Widened by the tolerance, the two clocks share the range from 50 to 250 ms ahead of ours.

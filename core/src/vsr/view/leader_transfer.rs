@@ -64,6 +64,7 @@ impl<M: Machine> Replica<M> {
         if self.commit_min() < self.progress.view_start() {
             return Err(ErrorCode::PrimaryNotSettled);
         }
+
         let target = target.or_else(|| self.best_successor()).ok_or(ErrorCode::NotCaughtUp)?;
         if target == self.me || !self.members.is_voter(target) {
             return Err(ErrorCode::ReplicaUnknown);
@@ -71,6 +72,7 @@ impl<M: Machine> Replica<M> {
         if !self.follows(target) {
             return Err(ErrorCode::NotCaughtUp);
         }
+
         let leads = |view: &u64| self.primary_of(*view) == target;
         let view = (self.view + 1..).find(leads).expect("every voter leads some view");
         let until = self.deadline_in(self.protocol_timeouts.leader_transfer);
@@ -137,6 +139,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
+    /// Handles a `hand_over`: the primary's offer to this replica, or the target's refusal of our own offer.
     pub(in crate::vsr) fn on_leader_transfer(
         &mut self,
         from: ReplicaId,
@@ -144,10 +147,12 @@ impl<M: Machine> Replica<M> {
         effects: &mut Effects,
     ) {
         let header = &frame.header;
-        let (view, head) = (header.op.get(), header.transfer_head());
+        let view = header.op.get();
+        let head = header.transfer_head();
         if !self.check_view(from, header.view.get(), effects) {
             return;
         }
+
         if header.flags.get() & REFUSED != 0 {
             let ours = self.leader_transfer.active().filter(|ours| ours.target == from && ours.view == view);
             if ours.is_some() && self.is_primary() {
@@ -156,11 +161,13 @@ impl<M: Machine> Replica<M> {
             }
             return;
         }
+
         let intended =
             from == self.primary_of(self.view) && view > self.view && self.primary_of(view) == self.me;
         if !intended || !self.is_backup() {
             return self.ignore(Ignored::NotNow);
         }
+
         // The primary has executed its entire log, and ours is a prefix of it.
         self.commit_max = self.commit_max.max(header.commit.get());
         if self.is_fit_to_lead(head, header.head_digest()) {
@@ -178,15 +185,15 @@ impl<M: Machine> Replica<M> {
 
     /// Whether this replica has the given log durable and intact, and is otherwise healthy.
     fn is_fit_to_lead(&mut self, head: u64, digest: u128) -> bool {
-        let same = self.journal.head == head
+        let has_log = self.journal.head == head
             && self.journal.digest(head).is_some_and(|ours| ours.half() == digest)
             && self.writes.durable_op() == head
             && self.first_missing() > head;
-        let sound = self.sync.is_none()
+        let is_healthy = self.sync.is_none()
             && !self.state_lost
             && !self.awaits_rollback_check()
             && !self.writes.is_refused()
             && self.superblock.is_settled();
-        same && sound && self.clock_disagreement().is_none()
+        has_log && is_healthy && self.clock_disagreement().is_none()
     }
 }

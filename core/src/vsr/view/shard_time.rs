@@ -15,7 +15,10 @@ use crate::wire::entry::{EntryHeader, RESET_RELEASE};
 impl<M: Machine> Replica<M> {
     /// Takes what the node knows about the time of this turn.
     pub(crate) fn set_clock(&mut self, now: Now, state: ClockState) {
-        (self.now, self.clock.node) = (now, state);
+        self.now = now;
+        self.clock.node = state;
+
+        // A reset needs an entry, and an idle shard would not prepare one.
         if state.resets_shards
             && self.is_primary()
             && self.journal.header(self.journal.head).is_some_and(|head| self.resets_after(head))
@@ -45,7 +48,7 @@ impl<M: Machine> Replica<M> {
         self.clock.node.resets_shards && head.release.get() >= RESET_RELEASE && self.lead_of(head).is_some()
     }
 
-    /// Whether the next entry must wait, because it would move the time far on the word of a system clock alone.
+    /// Whether the next entry must wait, because it would move the time far by a system clock that is not checked yet.
     pub(in crate::vsr) fn awaits_clock_check(&self) -> bool {
         let is_far = |head: &EntryHeader| {
             Duration::from_nanos(head.shard_time().abs_diff(self.now.wall.0)) > AHEAD_MAX
@@ -62,6 +65,7 @@ impl<M: Machine> Replica<M> {
         } else {
             self.timestamp(head.reset_time().unwrap_or(earliest))
         };
+
         header.timestamp = time.max(earliest).into();
         header.set_reset_time((time < earliest).then_some(time));
     }
@@ -70,6 +74,7 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn pass_time(&mut self, header: &EntryHeader) {
         self.machine.set_origin(ShardId(header.shard.get()), header.op.get());
         self.machine.set_time(header.timestamp.get(), header.reset_time());
+
         let before = self.applied.header().shard_time();
         if let Some(time) = header.reset_time().filter(|time| *time < before) {
             self.machine.time_went_back(before, time, &mut self.scratch.feed);

@@ -44,15 +44,18 @@ pub(in crate::vsr) struct ViewChange {
     votes: ByMember<Vote>,
     /// The `do_view_change` of each replica, for the view that we are to lead.
     dvcs: ByMember<Option<DoViewChange>>,
+    /// Our `do_view_change` for this view. It is kept so that every copy reports the same log (H09).
     sent: Option<Frame>,
     /// The view found on disk at startup. An earlier process may have voted in it.
-    spent: u64,
+    startup_view: u64,
     pub(in crate::vsr) stage: Stage,
-    /// Matches a `start_view` to our request. The next field is the earliest time of another request.
+    /// Matches a `start_view` to our `request_start_view`. Zero before the first request.
     nonce: u128,
-    asked_for_view_at: Option<Instant>,
+    /// The earliest time of another `request_start_view`.
+    next_request_at: Option<Instant>,
     /// Number of `request_start_view` messages sent.
     start_view_requests: u32,
+    /// The number of views entered since this replica was last normal.
     rounds: u32,
 }
 
@@ -88,10 +91,10 @@ impl ViewChange {
             votes: ByMember::new(members.voters(), &Vote::default()),
             dvcs: ByMember::new(members.voters(), &None),
             sent: None,
-            spent: 0,
+            startup_view: 0,
             stage: Stage::Idle,
             nonce: 0,
-            asked_for_view_at: None,
+            next_request_at: None,
             start_view_requests: 0,
             rounds: 0,
         }
@@ -103,8 +106,9 @@ impl ViewChange {
         self.dvcs = ByMember::new(members.voters(), &None);
     }
 
+    /// Records the view found on disk at startup, for which an earlier process may have reported another log (H09).
     pub(in crate::vsr) fn never_vote_in(&mut self, view: u64) {
-        self.spent = view;
+        self.startup_view = view;
     }
 
     /// Records that the primary asked us to lead this view.
@@ -114,7 +118,8 @@ impl ViewChange {
 
     /// Stops asking for a view.
     pub(in crate::vsr) fn withdraw(&mut self) {
-        (self.asked, self.planned) = (0, 0);
+        self.asked = 0;
+        self.planned = 0;
     }
 
     /// The view that we ask for; not above our own when we ask for none.
@@ -122,7 +127,7 @@ impl ViewChange {
         self.asked
     }
 
-    /// Whether this replica sent a `do_view_change` for the view that we are to lead.
+    /// Whether `replica` sent a `do_view_change` for the view that we are to lead.
     pub(in crate::vsr) fn has_voted(&self, replica: ReplicaId) -> bool {
         self.dvcs.get(replica).is_some_and(Option::is_some)
     }
@@ -183,9 +188,9 @@ impl<M: Machine> Replica<M> {
         if peer != self.peer(self.primary_of(self.view)) || self.primary_of(self.view) == self.me {
             return;
         }
+
         self.mark(Mark::AskPrimaryReset);
-        let soon = self.timeouts.primary_reset;
-        let soon = self.deadline_in(soon);
+        let soon = self.deadline_in(self.timeouts.primary_reset);
         match self.status {
             Status::Normal => self.timers.set_if_earlier(Timer::PrimarySilent, soon),
             Status::ViewChange => self.timers.set_if_earlier(Timer::ViewChange, soon),
@@ -193,9 +198,11 @@ impl<M: Machine> Replica<M> {
         }
     }
 
+    /// Enters a later view. [`Self::view_change_settled`] continues once the view is durable.
     pub(in crate::vsr) fn enter_view_change(&mut self, view: u64) {
         assert!(view > self.view, "the view must increase (I07)");
-        self.leave_normal();
+
+        self.end_view();
         self.view = view;
         self.view_change.rounds += 1;
         self.superblock.change(|superblock| superblock.view = view);
@@ -208,8 +215,9 @@ impl<M: Machine> Replica<M> {
         if view <= self.view || self.is_mirror() {
             return;
         }
+
         self.mark(Mark::EnterByCheckpoint);
-        if self.is_uncertain() {
+        if self.is_head_uncertain() {
             // We still have no vote until a `start_view` of this or a later view gives us the head.
             self.view = view;
             return self.superblock.change(|superblock| superblock.view = view);
@@ -218,11 +226,12 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Drops all state that belongs to the view that ends.
-    fn leave_normal(&mut self) {
+    fn end_view(&mut self) {
         self.enter(Status::ViewChange);
         self.view_change.sent = None;
         self.view_change.asked = 0;
         self.view_change.dvcs.fill(&None);
+
         self.reconfiguration.leave_view();
         self.release.leave_view();
         self.pipeline.clear();
@@ -230,22 +239,24 @@ impl<M: Machine> Replica<M> {
         self.reorder_buffer.clear();
         self.reads.drop_waiting();
         self.repair.leave_view();
+
         for timer in [Timer::Heartbeat, Timer::PrimarySilent, Timer::Resend, Timer::Lease] {
             self.timers.clear(timer);
         }
     }
 
-    /// The timeout doubles after each failed view change, so that a slow cluster does not elect forever
-    /// (H17). It is capped, so that a healed cluster resumes service soon.
+    /// Starts the timeout of a view change. It doubles after each failure, so that a slow cluster does not elect
+    /// forever (H17). It is capped, so that a healed cluster resumes service soon.
     fn set_view_change_timer(&mut self) {
         if self.view_change.rounds >= 4 {
             self.mark(Mark::TriedInVain);
         }
+
         let failed_views = self.view_change.rounds.saturating_sub(1);
         let timeout = self.view_change_timeout();
-        let longer = (timeout * (1 << failed_views.min(4)))
-            .min(timeout.max(self.protocol_timeouts.view_change_backoff_max));
-        let timeout = self.jittered(longer);
+        let timeout_max = timeout.max(self.protocol_timeouts.view_change_backoff_max);
+        let doubled = timeout * (1 << failed_views.min(4));
+        let timeout = self.jittered(doubled.min(timeout_max));
         self.timers.set(Timer::ViewChange, self.deadline_in(timeout));
     }
 
@@ -272,8 +283,9 @@ impl<M: Machine> Replica<M> {
         if durable.view != self.view {
             return;
         }
+
         match self.view_change.stage {
-            Stage::Silent if self.view <= self.view_change.spent => self.mark(Mark::SpokeBefore),
+            Stage::Silent if self.view <= self.view_change.startup_view => self.mark(Mark::SpokeBefore),
             Stage::Silent | Stage::Choosing => self.send_do_view_change(effects),
             Stage::Installing if durable.log_view == self.view => self.begin_view(effects),
             Stage::Idle | Stage::Repairing | Stage::Installing => {}
@@ -284,16 +296,19 @@ impl<M: Machine> Replica<M> {
     fn begin_view(&mut self, effects: &mut Effects) {
         self.log_view = self.view;
         self.enter(Status::Normal);
+
         if self.primary_of(self.view) == self.me {
             self.become_primary(effects);
-            self.start_view_for(None, effects);
+            self.broadcast_start_view(effects);
         } else {
             self.become_backup();
         }
     }
 
+    /// Replaces the top of the log, and counts its durable entries again from the checkpoint.
     fn install_suffix(&mut self, suffix: &[EntryHeader]) {
         self.journal.install(suffix, self.commit_min());
+
         self.writes.reset(self.journal.base);
         self.writes.defer();
     }
@@ -303,29 +318,36 @@ impl<M: Machine> Replica<M> {
         if !self.view_change.is_repairing() {
             return;
         }
+
         let low = self.journal.low;
         let first = self.commit_min() + 1;
         if low <= self.writes.durable_op() + 1 {
             self.writes.advance(self.journal.durable_through(self.writes.durable_op()));
         }
+
         if low > first || self.writes.durable_op() < self.journal.head {
             self.mark(Mark::LogRepaired);
             return self.repair_turn(effects);
         }
-        self.adopt_log(self.view, effects);
+        self.adopt_log(effects);
     }
 
-    /// Durably makes the journal's contents the log of `view`.
-    fn adopt_log(&mut self, view: u64, effects: &mut Effects) {
+    /// Durably makes the journal's contents the log of our view.
+    fn adopt_log(&mut self, effects: &mut Effects) {
         self.view_change.stage.enter(Stage::Installing);
+
+        let view = self.view;
         let suffix = self.journal.suffix(SUFFIX_MAX);
-        let (commit, witness) = (self.commit_max, self.journal.durable_through(self.journal.base));
+        let commit = self.commit_max;
+        let witness = self.journal.durable_through(self.journal.base);
         self.superblock.change(|superblock| {
-            (superblock.view, superblock.log_view) = (view, view);
+            superblock.view = view;
+            superblock.log_view = view;
             superblock.suffix = suffix;
             superblock.witness = witness;
             superblock.commit = superblock.commit.max(commit);
         });
+
         if self.superblock.is_settled() {
             self.mark(Mark::StartAsItWas);
             // No write is needed: an uncertain head turned out to match the superblock.
@@ -337,14 +359,17 @@ impl<M: Machine> Replica<M> {
         self.end_leader_transfer();
         self.view_change.rounds = 0;
         self.view_change.asked = 0;
+
         let now = self.now.mono;
         self.progress.begin_view(self.journal.head, now);
         self.reconfiguration.begin_view(self.progress.view_start());
         self.edges.announced = false;
+        // Each peer gets a full timeout before its silence is a reason to abdicate.
         self.peer_seen_at.fill(&now);
         self.detector.begin_view(now);
         self.fitness.begin_view(now);
         self.restart_leases();
+
         self.advance_durable(effects);
         self.timers.set(Timer::Heartbeat, self.deadline_in(self.timeouts.heartbeat));
         self.timers.set(Timer::Resend, self.deadline_in(self.resend_after()));
@@ -354,13 +379,15 @@ impl<M: Machine> Replica<M> {
         self.end_leader_transfer();
         self.view_change.rounds = 0;
         self.view_change.asked = 0;
+
         self.acks.begin_view();
         self.detector.begin_view_as_backup(self.random.next_u32() % 512, self.now.mono);
         self.detector.expect_heartbeats(self.timeouts.heartbeat);
         self.note_primary_alive();
     }
 
-    fn is_uncertain(&self) -> bool {
+    /// Whether this replica may have acknowledged entries beyond the head that it recovered (H24).
+    fn is_head_uncertain(&self) -> bool {
         self.status == Status::RecoveringHead
     }
 }

@@ -14,13 +14,16 @@ use crate::wire::entry::ENTRY_HEADER;
 use crate::wire::frame::{Command, Frame};
 
 impl<M: Machine> Replica<M> {
+    /// Sends the requested headers in descending order. Without any, sends a pong, which shows the range of our log.
     pub(in crate::vsr) fn on_request_headers(
         &mut self,
         from: ReplicaId,
         frame: &Frame,
         effects: &mut Effects,
     ) {
-        let (highest, lowest) = (frame.header.op.get(), frame.header.lowest_wanted_op());
+        let highest = frame.header.op.get();
+        let lowest = frame.header.lowest_wanted_op();
+
         let Some(mut draft) = self.pool.draft(SUFFIX_MAX * ENTRY_HEADER) else {
             return self.ignore(Ignored::NoRoom);
         };
@@ -31,6 +34,7 @@ impl<M: Machine> Replica<M> {
         if draft.is_empty() {
             return self.send_pong(from, 0, effects);
         }
+
         let mut frame = self.frame(Command::Headers);
         frame.header.op = highest.into();
         frame.payload = Some(draft.seal());
@@ -54,6 +58,7 @@ impl<M: Machine> Replica<M> {
             }
             return;
         }
+
         if header.view.get() != self.view || self.status != Status::Normal {
             return self.ignore(Ignored::NotNow);
         }
@@ -78,6 +83,7 @@ impl<M: Machine> Replica<M> {
             self.send(to, frame, effects);
             return true;
         }
+
         if self.journal.get(op).is_none_or(|slot| slot.state() != SlotState::Clean) {
             return false;
         }

@@ -40,30 +40,34 @@ impl<M: Machine> Replica<M> {
 
     /// Starts reading an entry that is on disk but not cached.
     pub(in crate::vsr) fn read_own(&mut self, op: u64, effects: &mut Effects) {
-        let is_only_here = |slot: &Slot| slot.entry.is_none() && slot.state() == SlotState::Clean;
-        if self.journal.get(op).is_some_and(is_only_here) {
+        let is_only_on_disk = |slot: &Slot| slot.entry.is_none() && slot.state() == SlotState::Clean;
+        if self.journal.get(op).is_some_and(is_only_on_disk) {
             self.read_slot(op, None, effects);
         }
     }
 
+    /// Starts reading the entry at `op`, or joins the read in flight. The entry is then sent to `peer`, if there is one.
     pub(super) fn read_slot(&mut self, op: u64, peer: Option<ReplicaId>, effects: &mut Effects) {
         let slot = self.journal.slot_of(op);
         if let Some(read) = self.repair.reads.iter_mut().find(|read| read.slot == slot && read.op == op) {
             read.peers.extend(peer.filter(|peer| !read.peers.contains(peer)));
             return;
         }
+
         if !self.repair.can_read(peer) || self.repair.reads.iter().any(|read| read.slot == slot) {
             return self.ignore(Ignored::NoRoom);
         }
-        self.read_entry(SlotRead { slot, op, peers: peer.into_iter().collect(), again: false }, effects);
+        self.read_entry(SlotRead { slot, op, peers: peer.into_iter().collect(), is_retry: false }, effects);
     }
 
     fn read_entry(&mut self, read: SlotRead, effects: &mut Effects) {
         let SlotRead { slot, op, .. } = read;
+
         // Read only the sectors that the entry occupies.
         let size = self.journal.header(op).map(|header| sectors_for(header.size.get() as usize));
         let all = self.config.layout.slot_sectors as usize;
         let bytes = size.unwrap_or(all).min(all) * SECTOR;
+
         let Some(mut into) = self.pool.draft(bytes) else { return self.ignore(Ignored::NoRoom) };
         into.resize_to_overwrite(bytes);
         self.repair.reads.push(read);
@@ -80,16 +84,19 @@ impl<M: Machine> Replica<M> {
         let Some(at) = self.repair.reads.iter().position(|one| one.slot == slot) else { return };
         let read = self.repair.reads.swap_remove(at);
         let found = bytes.and_then(|bytes| self.unseal_entry(slot, &bytes));
+
         let Some(slot) = self.journal.get_mut(read.op) else { return };
         if found.is_none_or(|header| Some(header.digest()) != slot.digest) {
-            return self.miss_entry(read, effects);
+            return self.on_bad_read(read, effects);
         }
+
         let copy = self.pool.draft(self.scratch.entry.len()).and_then(|mut draft| {
             draft.extend(&self.scratch.entry).ok()?;
             Some(draft.seal())
         });
         // The read is repeated if the entry is still needed.
         let Some(entry) = copy else { return self.ignore(Ignored::NoRoom) };
+
         let SlotRead { op, peers, .. } = read;
         slot.entry = Some(entry);
         for peer in peers {
@@ -97,24 +104,28 @@ impl<M: Machine> Replica<M> {
                 self.send(peer, frame, effects);
             }
         }
+
         // A long log does not fit in memory. An entry that is executed much later is read again then.
-        let soon = self.commit_min() + 2 * u64::from(self.config.pipeline);
+        let soon = self.commit_min() + self.cache_window();
         if op <= self.commit_min() || op > soon {
-            self.journal.get_mut(op).expect("looked at").entry = None;
+            self.journal.get_mut(op).expect("found above").entry = None;
         }
     }
 
     /// Handles a bad read of a durable entry. Unless the slot is being overwritten, the entry is repaired
     /// from a peer. A replica without peers first reads it again, because a read may fail or be
     /// misdirected.
-    fn miss_entry(&mut self, read: SlotRead, effects: &mut Effects) {
-        let (op, is_alone) = (read.op, self.is_alone());
+    fn on_bad_read(&mut self, read: SlotRead, effects: &mut Effects) {
+        let op = read.op;
+        let is_alone = self.is_alone();
         let slot = self.journal.get_mut(op).filter(|slot| slot.writing.is_none());
         let Some(slot) = slot else { return self.ignore(Ignored::Mismatch) };
-        if is_alone && !read.again {
-            return self.read_entry(SlotRead { again: true, ..read }, effects);
+        if is_alone && !read.is_retry {
+            return self.read_entry(SlotRead { is_retry: true, ..read }, effects);
         }
-        (slot.durable, slot.faulty) = (None, true);
+
+        slot.durable = None;
+        slot.faulty = true;
         self.mark(Mark::EntryRotten);
         self.repair_corrupt_entry(op, effects);
         if is_alone && op > self.commit_min() {

@@ -47,7 +47,8 @@ pub(in crate::vsr) struct LeaderTransfer {
 impl LeaderTransfer {
     /// Starts a transfer. None may be active.
     pub(super) fn start(&mut self, transfer: Transfer) {
-        (self.active, self.sent) = (Some(transfer), false);
+        self.active = Some(transfer);
+        self.sent = false;
         self.totals.begun += 1;
     }
 

@@ -7,7 +7,7 @@ use crate::io::Effects;
 use crate::machine::Machine;
 use crate::shard::SUFFIX_MAX;
 use crate::vsr::diagnostics::marks::Mark;
-use crate::vsr::log::journal::SlotState;
+use crate::vsr::log::journal::{Slot, SlotState};
 use crate::vsr::replica::{Replica, Status};
 use crate::vsr::view::do_view_change::DoViewChange;
 use crate::wire::entry::ENTRY_HEADER;
@@ -19,21 +19,24 @@ impl<M: Machine> Replica<M> {
         if !self.members.is_voter(self.me) || self.awaits_rollback_check() {
             return;
         }
+
         let primary = self.primary_of(self.view);
         if primary == self.me {
-            let mine = self.my_log();
+            let mine = self.report_log();
             if !self.view_change.has_voted(primary) {
                 self.view_change.dvcs.set(primary, Some(mine));
             }
             self.view_change.stage.enter(Stage::Choosing);
             return self.choose_log(effects);
         }
+
         if self.view_change.sent.is_none() {
-            let mine = self.my_log();
+            let mine = self.report_log();
             let Some(mut frame) = self.suffix_frame(Command::DoViewChange, &mine) else { return };
             frame.header.set_once_held_op(mine.former_head);
             self.view_change.sent = Some(frame);
         }
+
         self.view_change.stage.enter(Stage::Choosing);
         if let Some(frame) = self.view_change.sent.clone() {
             self.send(primary, frame, effects);
@@ -47,6 +50,7 @@ impl<M: Machine> Replica<M> {
         if self.view_change.stage != Stage::Choosing {
             return;
         }
+
         // A vote for a later view has its own timer, and counts for this view too.
         if self.view_change.asked <= self.view {
             let mut vote = self.frame(Command::StartViewChange);
@@ -58,20 +62,25 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    pub(super) fn my_log(&mut self) -> DoViewChange {
+    /// The newest headers of our log, and for each whether we have its entry or never had it.
+    pub(super) fn report_log(&mut self) -> DoViewChange {
         // As after a restart, an installed log belongs to its view even if we were never normal in it.
         let log_view = self.superblock.durable().log_view;
-        let had = self.rollback_check.former_head(log_view);
+        let former_head = self.rollback_check.former_head(log_view);
         let headers = self.journal.suffix(SUFFIX_MAX);
-        let (mut present, mut nack) = (0, 0);
+
+        let mut present = 0;
+        let mut nack = 0;
         for (at, header) in headers.iter().enumerate() {
             let op = header.op.get();
-            let state =
-                self.journal.get(op).map_or(SlotState::Reserved, crate::vsr::log::journal::Slot::state);
-            let here = state == SlotState::Clean || op <= self.journal.base;
-            present |= u128::from(here) << at;
-            nack |= u128::from(!here && state == SlotState::Dirty && op > had) << at;
+            let state = self.journal.get(op).map_or(SlotState::Reserved, Slot::state);
+            let is_present = state == SlotState::Clean || op <= self.journal.base;
+            // A corrupt or lost entry may have been acknowledged, so it is not nacked (H27).
+            let never_had = state == SlotState::Dirty && op > former_head;
+            present |= u128::from(is_present) << at;
+            nack |= u128::from(!is_present && never_had) << at;
         }
+
         if self.status == Status::ViewChange {
             let known = present | nack;
             if nack != 0 {
@@ -81,16 +90,19 @@ impl<M: Machine> Replica<M> {
                 self.mark(Mark::FaultySaid);
             }
         }
-        DoViewChange { log_view, commit: self.commit_max, present, nack, headers, former_head: had }
+
+        DoViewChange { log_view, commit: self.commit_max, present, nack, headers, former_head }
     }
 
+    /// Encodes a log as a `do_view_change` or a `start_view`. Returns `None` if no buffer is free.
     pub(super) fn suffix_frame(&self, command: Command, log: &DoViewChange) -> Option<Frame> {
-        let mut draft = self.pool.draft(32 + log.headers.len() * ENTRY_HEADER)?;
+        let mut draft = self.pool.draft(2 * size_of::<u128>() + log.headers.len() * ENTRY_HEADER)?;
         draft.extend(&log.present.to_le_bytes()).expect("measured");
         draft.extend(&log.nack.to_le_bytes()).expect("measured");
         for header in &log.headers {
             draft.extend(header.as_bytes()).expect("measured");
         }
+
         let mut frame = self.frame(command);
         frame.header.op = log.head().into();
         frame.header.set_log_view(log.log_view);

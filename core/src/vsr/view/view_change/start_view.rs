@@ -10,56 +10,69 @@ use crate::machine::Machine;
 use crate::types::ReplicaId;
 use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::replica::{Ignored, Replica, Status, Timer};
-use crate::vsr::view::do_view_change::decode_suffix;
+use crate::vsr::view::do_view_change::{Suffix, decode_suffix};
 use crate::wire::frame::{Command, Frame};
 
 impl<M: Machine> Replica<M> {
-    /// Sends `start_view` to one replica that asked (with its nonce), or to all.
-    pub(super) fn start_view_for(&mut self, to: Option<(ReplicaId, u128)>, effects: &mut Effects) {
-        let log = self.my_log();
-        let Some(mut frame) = self.suffix_frame(Command::StartView, &log) else {
-            return self.ignore(Ignored::NoRoom);
-        };
-        match to {
-            Some((replica, nonce)) => {
-                frame.header.set_question_id(nonce);
-                self.send(replica, frame, effects);
-            }
-            None => self.broadcast(&frame, effects),
+    pub(super) fn broadcast_start_view(&mut self, effects: &mut Effects) {
+        let Some(frame) = self.start_view_frame() else { return self.ignore(Ignored::NoRoom) };
+        self.broadcast(&frame, effects);
+    }
+
+    /// Sends `start_view` to one replica, with the nonce of its request or zero.
+    pub(super) fn send_start_view(&mut self, to: ReplicaId, nonce: u128, effects: &mut Effects) {
+        let Some(mut frame) = self.start_view_frame() else { return self.ignore(Ignored::NoRoom) };
+        frame.header.set_question_id(nonce);
+        self.send(to, frame, effects);
+    }
+
+    fn start_view_frame(&mut self) -> Option<Frame> {
+        let log = self.report_log();
+        self.suffix_frame(Command::StartView, &log)
+    }
+
+    /// Whether this replica still needs the log that a `start_view` carries.
+    fn wants_start_view(&self, frame: &Frame) -> bool {
+        let view = frame.header.view.get();
+        let asked = self.view_change.nonce != 0 && frame.header.question_id() == self.view_change.nonce;
+        match self.status {
+            Status::Recovering => false,
+            // Only an answer to our own request is recent enough to give the head.
+            Status::RecoveringHead => asked,
+            Status::Normal => view > self.view,
+            Status::ViewChange => view > self.log_view && self.view_change.stage != Stage::Installing,
         }
     }
 
+    /// Installs the log of a view that has started. The replica becomes normal once that log is durable.
     pub(in crate::vsr) fn on_start_view(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
         let view = frame.header.view.get();
         if self.awaits_rollback_check() {
             // Keep our log: it is the evidence of a rollback, also at the next restart.
             return self.ignore(Ignored::NotNow);
         }
+
         // Any normal replica may send `start_view`, since all logs of a view share their start. But only
         // the primary knows where the log ends, which a replica with an uncertain head needs.
         let sent_by_primary = from == self.primary_of(view);
-        if view < self.view || self.sync.is_some() || (!sent_by_primary && self.is_uncertain()) {
-            if self.is_uncertain() && !sent_by_primary {
+        if view < self.view || self.sync.is_some() || (!sent_by_primary && self.is_head_uncertain()) {
+            if self.is_head_uncertain() && !sent_by_primary {
                 self.mark(Mark::HeadToldByOther);
             }
             return self.ignore(Ignored::OldView);
         }
-        let asked = self.view_change.nonce != 0 && frame.header.question_id() == self.view_change.nonce;
-        let wanted = match self.status {
-            Status::Recovering => false,
-            // Only an answer to our own request is recent enough to give the head.
-            Status::RecoveringHead => asked,
-            Status::Normal => view > self.view,
-            Status::ViewChange => view > self.log_view && self.view_change.stage != Stage::Installing,
-        };
-        if !wanted {
-            if self.is_uncertain() {
+        if !self.wants_start_view(frame) {
+            if self.is_head_uncertain() {
                 self.mark(Mark::HeadToldUnasked);
             }
             return self.ignore(Ignored::NotNow);
         }
-        let Some((_, _, headers)) = decode_suffix(frame) else { return self.ignore(Ignored::Malformed) };
-        let (head, commit_min) = (headers[0].op.get(), self.commit_min());
+
+        let Some(Suffix { headers, .. }) = decode_suffix(frame) else {
+            return self.ignore(Ignored::Malformed);
+        };
+        let head = headers[0].op.get();
+        let commit_min = self.commit_min();
         let contradicts = headers
             .iter()
             .any(|header| header.op.get() == commit_min && header.digest() != self.applied.digest());
@@ -69,6 +82,7 @@ impl<M: Machine> Replica<M> {
         if !self.can_run(&headers[0]) {
             return self.require_release_of(&headers[0]);
         }
+
         if self.status != Status::RecoveringHead && view > self.view {
             self.mark(Mark::EnterByStart);
             self.enter_view_change(view);
@@ -78,17 +92,19 @@ impl<M: Machine> Replica<M> {
             // The log does not fit. Transfer state first, then ask again.
             return self.start_sync(from, effects);
         }
-        if self.is_uncertain() {
+
+        if self.is_head_uncertain() {
             self.mark(Mark::HeadTold);
         } else if !sent_by_primary {
             self.mark(Mark::StartRelayed);
         }
-        self.leave_normal();
+
+        self.end_view();
         self.view = view;
         self.install_suffix(&headers);
         self.commit_max = self.commit_max.max(frame.header.commit.get().min(head));
         self.set_view_change_timer();
-        self.adopt_log(view, effects);
+        self.adopt_log(effects);
     }
 
     /// Whether a frame belongs to our view. An older view is answered with ours; a newer one is requested.
@@ -114,19 +130,21 @@ impl<M: Machine> Replica<M> {
         if primary == self.me || view < self.view || self.sync.is_some() {
             return;
         }
-        if self.view_change.asked_for_view_at.is_some_and(|again| self.now.mono < again) {
+        if self.view_change.next_request_at.is_some_and(|again| self.now.mono < again) {
             return;
         }
-        self.view_change.asked_for_view_at = Some(self.deadline_in(Duration::from_millis(10)));
+        self.view_change.next_request_at = Some(self.deadline_in(Duration::from_millis(10)));
+
         if self.view_change.nonce == 0 {
             self.view_change.nonce = u128::from(self.random.next_u64()) + 1;
         }
         let mut frame = self.frame(Command::RequestStartView);
         frame.header.set_question_id(self.view_change.nonce);
         frame.header.op = view.into();
+
         self.view_change.start_view_requests = self.view_change.start_view_requests.wrapping_add(1);
         // Every second request goes to a random peer, in case the link from the primary is down.
-        let relay = self.view_change.start_view_requests.is_multiple_of(2) && !self.is_uncertain();
+        let relay = self.view_change.start_view_requests.is_multiple_of(2) && !self.is_head_uncertain();
         let to = if relay { self.random_peer() } else { primary };
         self.send(to, frame, effects);
     }
@@ -149,6 +167,6 @@ impl<M: Machine> Replica<M> {
         if self.status != Status::Normal || frame.header.op.get() > self.view {
             return self.ignore(Ignored::NotNow);
         }
-        self.start_view_for(Some((from, frame.header.question_id())), effects);
+        self.send_start_view(from, frame.header.question_id(), effects);
     }
 }

@@ -18,6 +18,7 @@ impl<M: Machine> Replica<M> {
         if recovering || self.is_alone() || !self.members.is_voter(self.me) {
             return;
         }
+
         self.view_change.asked = view;
         self.view_change.votes.set(self.me, Vote { view, at: self.now.mono });
         self.send_start_view_change(effects);
@@ -37,10 +38,12 @@ impl<M: Machine> Replica<M> {
         let planned = self.view_change.asked == self.view_change.planned;
         frame.header.flags = if planned { PLANNED } else { 0 }.into();
         self.broadcast(&frame, effects);
+
         let again = self.jittered(self.resend_after());
         self.timers.set(Timer::ViewChange, self.deadline_in(again));
     }
 
+    /// Records a peer's vote for a view, and decides whether to vote for that view too.
     pub(in crate::vsr) fn on_start_view_change(
         &mut self,
         from: ReplicaId,
@@ -50,17 +53,20 @@ impl<M: Machine> Replica<M> {
         let wanted = frame.header.op.get();
         if wanted <= self.view {
             self.ignore(Ignored::OldView);
-            return if self.status == Status::Normal {
+            if self.status == Status::Normal {
                 self.send_pong(from, 0, effects);
-            };
+            }
+            return;
         }
         if matches!(self.status, Status::Recovering | Status::RecoveringHead) {
             return self.ignore(Ignored::NotNow);
         }
+
         let at = self.now.mono;
         if self.view_change.votes.get(from).is_some_and(|vote| vote.view <= wanted) {
             self.view_change.votes.set(from, Vote { view: wanted, at });
         }
+
         // A backup with a live primary does not join (H18), unless the primary itself asks or the sender
         // has already left our view. That sender cannot return, and would stay alone in the newer view
         // forever.
@@ -72,6 +78,7 @@ impl<M: Machine> Replica<M> {
             && from == self.primary_of(wanted)
             && frame.header.view.get() == self.view;
         let joins = self.status == Status::ViewChange || asking || abdicates || gone_ahead || planned;
+
         if joins && self.view_change.asked < wanted {
             if self.status == Status::Normal {
                 self.mark(Mark::AskedToo);
@@ -92,6 +99,7 @@ impl<M: Machine> Replica<M> {
                 && (*id == self.me || now.since(vote.at) < self.protocol_timeouts.vote_lifetime)
         };
         let reached = self.view_change.votes.iter().filter(counts).count() >= quorum;
+
         if asked > self.view && reached {
             self.enter_view_change(asked);
         }
