@@ -42,6 +42,9 @@ impl<M: Machine> Replica<M> {
     }
 
     fn send_prepare_ok(&mut self, through: u64, effects: &mut Effects) {
+        debug_assert!(through <= self.writes.durable_op(), "only durable entries are acknowledged (H04)");
+        debug_assert!(self.superblock.durable().log_view == self.view, "the view's log is durable (H03)");
+
         let Some(digest) = self.journal.digest(through) else { return };
         let mut frame = self.frame(Command::PrepareOk);
         frame.header.op = through.into();
@@ -98,6 +101,7 @@ impl<M: Machine> Replica<M> {
 
     /// Commits the ops that a replication quorum has durable.
     fn count_quorum(&mut self) {
+        debug_assert!(self.status == Status::Normal, "nothing commits during a view change");
         let mut committed = self.reached_by_quorum(|id| self.progress.of(id).map_or(0, |acked| acked.op));
 
         // Only the new members may count entries that follow a reconfiguration. This replica may have

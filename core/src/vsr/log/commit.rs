@@ -151,6 +151,8 @@ impl<M: Machine> Replica<M> {
     fn execute(&mut self, op: u64, effects: &mut Effects) {
         let entry = self.journal.get(op).and_then(|slot| slot.entry.clone()).expect("in memory");
         let header = *self.journal.header(op).expect("linked");
+        debug_assert!(op <= self.commit_max, "only committed entries are executed");
+        debug_assert!(header.parent == self.applied.digest(), "execution follows the hash chain (I09)");
 
         let mut at = At { op, index: 0, time: header.timestamp.get() };
         self.scratch.feed.clear();

@@ -134,6 +134,7 @@ impl Pipeline {
 
     /// Starts timing the entry `op`.
     pub(in crate::vsr) fn on_prepared(&mut self, op: u64, now: Instant) {
+        debug_assert!(self.entries.len() < PIPELINE_MAX, "the entries in flight are bounded");
         self.entries.push_back(EntryTimes { op, prepared: now, committed: now });
     }
 

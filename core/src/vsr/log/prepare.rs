@@ -140,6 +140,7 @@ impl<M: Machine> Replica<M> {
     /// Appends an entry to the log. Sends it before writing it, so that backups flush in parallel. Our own copy counts
     /// only after our flush.
     fn prepare(&mut self, header: EntryHeader, entry: SharedBuffer, effects: &mut Effects) {
+        debug_assert!(self.is_primary(), "only the primary creates entries");
         let op = header.op.get();
         let digest = header.digest();
         if self.journal.head == self.commit_max {

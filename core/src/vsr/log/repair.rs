@@ -143,6 +143,7 @@ impl<M: Machine> Replica<M> {
 
     /// Requests headers first, because their digests identify the entries. Entries beyond the head come last.
     fn ask_for_missing(&mut self, effects: &mut Effects) {
+        debug_assert!(self.sync.is_none(), "a state transfer uses the repair timer");
         let repairing = self.status == Status::ViewChange && self.view_change.is_repairing();
         if (self.status != Status::Normal && !repairing) || self.is_alone() {
             return;

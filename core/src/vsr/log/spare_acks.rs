@@ -43,6 +43,7 @@ impl<M: Machine> Replica<M> {
 
     /// Returns whether the acknowledgement of `through` can wait. If so, a timer causes the turn that decides again.
     pub(super) fn defer_ack(&mut self, through: u64) -> bool {
+        debug_assert!(through > self.acks.acknowledged(), "there is something new to acknowledge");
         let now = self.now.mono;
         let wait = self.protocol_timeouts.spare_ack;
         let period_end = self.acks.deferral.sent_at.after(wait * PERIOD);

@@ -207,6 +207,22 @@ impl<M: Machine> Replica<M> {
         self.view_change.rounds += 1;
         self.superblock.change(|superblock| superblock.view = view);
         self.set_view_change_timer();
+        self.debug_assert_transition();
+    }
+
+    /// Checks what holds whenever this replica has entered a view change or completed one.
+    fn debug_assert_transition(&self) {
+        debug_assert!(self.log_view <= self.view, "the log is not from a later view");
+        debug_assert!(self.superblock.durable().view <= self.view, "the view never decreases (I07)");
+        debug_assert!(self.commit_min() <= self.commit_max, "every executed op is committed");
+        debug_assert!(self.pipeline.entries_in_flight() == 0, "the pipeline ends with its view");
+
+        if self.status == Status::Normal {
+            debug_assert!(self.view_change.stage == Stage::Idle, "the view change has ended");
+            debug_assert!(self.superblock.durable().log_view == self.view, "the view's log is durable (H03)");
+        } else {
+            debug_assert!(self.view_change.stage != Stage::Idle, "a view change is in progress");
+        }
     }
 
     /// Moves to the view of a checkpoint that is being installed, since no older log may be ours
@@ -296,6 +312,7 @@ impl<M: Machine> Replica<M> {
     fn begin_view(&mut self, effects: &mut Effects) {
         self.log_view = self.view;
         self.enter(Status::Normal);
+        self.debug_assert_transition();
 
         if self.primary_of(self.view) == self.me {
             self.become_primary(effects);
@@ -308,6 +325,11 @@ impl<M: Machine> Replica<M> {
     /// Replaces the top of the log, and counts its durable entries again from the checkpoint.
     fn install_suffix(&mut self, suffix: &[EntryHeader]) {
         self.journal.install(suffix, self.commit_min());
+        debug_assert!(self.journal.head >= self.commit_min(), "no executed entry is truncated");
+        debug_assert!(
+            self.journal.head <= self.journal.base + self.journal.slots(),
+            "the log fits its slots"
+        );
 
         self.writes.reset(self.journal.base);
         self.writes.defer();

@@ -2,7 +2,7 @@
 //!
 //! Invariant: an entry that was read is used only if it has the digest that the log expects.
 
-use super::SlotRead;
+use super::{READS, SlotRead};
 use crate::io::{DiskOp, Effect, Effects, Fatal};
 use crate::machine::Machine;
 use crate::pool::SharedBuffer;
@@ -61,6 +61,7 @@ impl<M: Machine> Replica<M> {
     }
 
     fn read_entry(&mut self, read: SlotRead, effects: &mut Effects) {
+        debug_assert!(self.repair.reads.len() < READS, "the pool is sized for this many reads");
         let SlotRead { slot, op, .. } = read;
 
         // Read only the sectors that the entry occupies.

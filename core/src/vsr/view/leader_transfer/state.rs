@@ -47,6 +47,7 @@ pub(in crate::vsr) struct LeaderTransfer {
 impl LeaderTransfer {
     /// Starts a transfer. None may be active.
     pub(super) fn start(&mut self, transfer: Transfer) {
+        debug_assert!(self.active.is_none(), "one transfer runs at a time");
         self.active = Some(transfer);
         self.sent = false;
         self.totals.begun += 1;
@@ -60,6 +61,9 @@ impl LeaderTransfer {
             Outcome::Refused => self.totals.refused += 1,
             Outcome::GivenUp => self.totals.given_up += 1,
         }
+
+        let HandOvers { begun, done, refused, given_up } = self.totals;
+        debug_assert!(begun == done + refused + given_up, "each transfer has exactly one outcome");
     }
 
     pub(in crate::vsr) fn is_active(&self) -> bool {

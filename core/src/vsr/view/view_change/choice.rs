@@ -79,6 +79,7 @@ impl<M: Machine> Replica<M> {
         if self.view_change.stage != Stage::Choosing || !has_quorum {
             return;
         }
+        debug_assert!(self.primary_of(self.view) == self.me, "only the view's primary collects logs");
 
         let best = dvcs.iter().max_by_key(|dvc| (dvc.log_view, dvc.head())).expect("a quorum is not empty");
         let commit = dvcs.iter().map(|dvc| dvc.commit).max().expect("a quorum is not empty");

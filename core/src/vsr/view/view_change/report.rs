@@ -16,6 +16,10 @@ use crate::wire::frame::{Command, Frame};
 impl<M: Machine> Replica<M> {
     /// Reports our log. The report never changes within a view (H09).
     pub(super) fn send_do_view_change(&mut self, effects: &mut Effects) {
+        debug_assert!(
+            self.superblock.durable().view == self.view,
+            "a log is reported only in a durable view (H02)"
+        );
         if !self.members.is_voter(self.me) || self.awaits_rollback_check() {
             return;
         }

@@ -27,6 +27,7 @@ impl<M: Machine> Replica<M> {
     }
 
     fn start_view_frame(&mut self) -> Option<Frame> {
+        debug_assert!(self.status == Status::Normal, "a view is announced only once its log is durable");
         let log = self.report_log();
         self.suffix_frame(Command::StartView, &log)
     }
@@ -105,6 +106,7 @@ impl<M: Machine> Replica<M> {
         self.commit_max = self.commit_max.max(frame.header.commit.get().min(head));
         self.set_view_change_timer();
         self.adopt_log(effects);
+        self.debug_assert_transition();
     }
 
     /// Whether a frame belongs to our view. An older view is answered with ours; a newer one is requested.

@@ -33,6 +33,8 @@ impl<M: Machine> Replica<M> {
     }
 
     pub(super) fn send_start_view_change(&mut self, effects: &mut Effects) {
+        debug_assert!(self.view_change.asked > self.view, "a replica asks only for a later view");
+
         let mut frame = self.frame(Command::StartViewChange);
         frame.header.op = self.view_change.asked.into();
         let planned = self.view_change.asked == self.view_change.planned;
