@@ -1,8 +1,10 @@
 import contextlib
 import functools
+from pathlib import Path
 
 import pytest
 
+import manual
 import servers
 import stores
 from issuers import KeySetServer
@@ -36,3 +38,19 @@ def starter(kind):
 cluster, receiver = starter(servers.Cluster), starter(Receiver)
 dev, serve, nginx = starter(servers.Dev), starter(servers.Node), starter(servers.Nginx)
 issuer, redis = starter(lambda _folder, *arguments: KeySetServer(*arguments)), starter(servers.Redis)
+
+
+@pytest.fixture(scope="session")
+def sdk_modules(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    modules = tmp_path_factory.mktemp("modules")
+    manual.build_sdk(modules)
+    return modules
+
+
+@pytest.fixture
+def project(tmp_path: Path, sdk_modules: Path) -> Path:
+    """An empty project in which the TypeScript SDK is installed."""
+    folder = tmp_path / "project"
+    folder.mkdir()
+    (folder / "node_modules").symlink_to(sdk_modules)
+    return folder

@@ -1,16 +1,28 @@
-"""The examples in the manual's pages on the server APIs."""
+"""The examples in the manual's pages for clients."""
 
-import os
 import re
 import shutil
 import subprocess
 import sys
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
-from servers import PATIENCE, ROOT, free_ports, wait_until
+from manual import FEATURE_PAGES, Example, run, shell, tsc
+from servers import BINARY, ROOT, Cluster, Dev, free_ports, wait_until
 from transports import Rest
+
+# The pages whose example needs more than `tigerchat dev`, and the files that run them.
+OTHER_SETUPS = {
+    "encryption.md": "sdk/e2ee/js/test/package.test.js",
+    "global-rooms.md": "io-real/tests/clients/relay/test_relay_commands.py",
+    "http3.md": "io-real/tests/clients/apis/test_manual.py",
+    "matrix.md": "io-real/tests/clients/matrix/test_bridge.py",
+    "receipts.md": "io-real/tests/clients/apis/test_manual.py",
+    "search.md": "io-real/tests/clients/search/test_search_setup.py",
+}
+ECHO = "```sh\necho $WORDS\n```\n\n```text\none ... three\n```\n"
 
 
 def blocks(page, language, **ports):
@@ -21,28 +33,59 @@ def blocks(page, language, **ports):
     return re.findall(rf"```{language}\n(.*?)```", text, re.DOTALL)
 
 
-def run(command, folder, **variables):
-    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-    variables = {**os.environ, "PATH": path, "no_proxy": "localhost,127.0.0.1", **variables}
-    done = subprocess.run(command, cwd=folder, env=variables, capture_output=True, text=True, timeout=PATIENCE)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
+@pytest.mark.parametrize("page", [page for page in FEATURE_PAGES if page not in OTHER_SETUPS])
+def test_the_opening_example_prints_what_its_page_shows(
+    page: str, dev: Callable[..., Dev], project: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # `dev` writes its keys and secrets to the current folder.
+    monkeypatch.chdir(project)
+    receiver = {"8080": free_ports(1, offset=5)}
+    node = dev(*Example.of(page, receiver).dev_flags())
+
+    Example.of(page, receiver | {"7878": node.port, "7879": node.line_port}).check(project)
 
 
-def shell(scripts, folder):
-    return run(
-        ["bash", "-e", "-c", 'curl() { command curl --fail --silent --show-error "$@"; }\n' + "".join(scripts)], folder
+@pytest.mark.parametrize("page", OTHER_SETUPS)
+def test_a_page_with_another_setup_has_an_example_and_a_test(page: str) -> None:
+    assert Example.of(page).output.strip()
+    assert re.search(rf'(Example.of\("|docs/clients/){page}', (ROOT / OTHER_SETUPS[page]).read_text())
+
+
+def test_the_opening_examples_are_strict_typescript(project: Path) -> None:
+    for page in FEATURE_PAGES:
+        example = Example.of(page)
+        # sdk/e2ee/check has the types of its package, and checks that page.
+        if example.language == "ts" and page != "encryption.md":
+            (project / page).with_suffix(".mts").write_text(example.code)
+
+    flags = (
+        "--strict --noUncheckedIndexedAccess --noUnusedLocals --noEmit --skipLibCheck --module nodenext --types node"
     )
+    tsc(project, *flags.split(), *(path.name for path in project.glob("*.mts")))
 
 
-@pytest.mark.parametrize(
-    ("page", "expected"),
-    [("rest.md", ['"duplicate":false', 'rel="next"', '{"failed":0,']), ("sse.md", ['"body":{"text":"hi"}'])],
-)
-def test_the_examples_with_curl(dev, tmp_path, page, expected):
-    node = dev()
-    scripts = blocks(page, "sh", _7878=node.port)
-    printed = shell(scripts, tmp_path)
+@pytest.mark.parametrize("text", ["Only rules.", "```sh\ntrue\n```\n", f"## Later\n{ECHO}", f"```toml\n```\n{ECHO}"])
+def test_a_page_that_does_not_open_with_an_example_fails(text: str) -> None:
+    with pytest.raises(AssertionError, match="before the first section"):
+        Example.parse(f"# Title\n{text}")
+
+
+@pytest.mark.parametrize("printed", ["", "one two", "three two one", "one two three four"])
+def test_an_example_that_prints_something_else_fails(printed: str, tmp_path: Path) -> None:
+    Example.parse(ECHO).check(tmp_path, WORDS="one two three")
+    with pytest.raises(AssertionError, match="found:"):
+        Example.parse(ECHO).check(tmp_path, WORDS=printed)
+
+
+def test_the_example_of_receipts_saves_a_valid_receipt(cluster: Callable[..., Cluster], project: Path) -> None:
+    node = cluster().nodes[0]
+    Example.of("receipts.md").check(project, URL=f"http://127.0.0.1:{node.port}", TOKEN=node.mint("ada"))
+    run([BINARY, "verify", "receipt.json", "--config", node.ca.with_name("tigerchat.toml")], project)
+
+
+def test_the_examples_of_rest(dev, tmp_path):
+    printed = shell(blocks("rest.md", "sh", _7878=dev().port), tmp_path)
+    expected = ['"duplicate":false', 'rel="next"', '{"failed":0,']
     assert [text for text in expected if text not in printed] == [], printed
 
 
@@ -62,9 +105,7 @@ def test_the_example_of_http3(serve):
     node.configure(*blocks("http3.md", "toml"))
     node.start()
     variables = {"HOST": "127.0.0.1", "PORT": str(node.port), "TOKEN": node.tokens["ada"]}
-    assert run(["python", "-c", *blocks("http3.md", "python")], node.ca.parent, **variables).startswith(
-        '{"user":"ada",'
-    )
+    Example.of("http3.md").check(node.ca.parent, **variables)
 
 
 def test_the_example_of_webhooks(serve):

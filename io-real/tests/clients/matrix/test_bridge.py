@@ -5,11 +5,14 @@ import json
 import re
 import shutil
 import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
 from bridges import Bridged, command
 from homeservers import Synapse, exchange
+from manual import Example
 from servers import ROOT, wait_until
 from stores import describe, put, transfer
 
@@ -409,3 +412,18 @@ def test_the_manual_and_the_alerts_name_the_metrics(site):
     names = set(re.findall(r"^tigerchat_matrix_(\w+)", site.bridge.admin("/metrics"), re.M))
     assert names <= set(re.findall(r"`(\w+)`", (ROOT / "docs/reference/matrix.md").read_text()))
     assert names >= set(re.findall(r"tigerchat_matrix_(\w+)", (ROOT / "deploy/prometheus/alerts.yml").read_text()))
+
+
+def test_the_example_of_the_manual(site: Bridged, project: Path) -> None:
+    there, bob = linked(site, "general", kind="open")
+    node = site["a"]
+    example = Example.of("matrix.md", {"7878": node.port, "demo:ada": node.mint("ada"), "@bob:example.org": bob.id})
+
+    def answer() -> None:
+        bob.find(there, "Hello, Matrix")
+        bob.say(there, "Hello, Ada")
+
+    with ThreadPoolExecutor() as pool:
+        answered = pool.submit(answer)
+        example.check(project)
+        answered.result()

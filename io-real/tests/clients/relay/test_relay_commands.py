@@ -8,6 +8,7 @@ import socket
 import subprocess
 import threading
 import time
+from pathlib import Path
 
 import pytest
 from relays import Region, Relay, command, init
@@ -15,6 +16,7 @@ from websockets.exceptions import ConnectionClosed
 from websockets.sync.server import serve
 
 from clients import curl
+from manual import Example
 from servers import PATIENCE, ROOT, wait_until
 
 
@@ -165,6 +167,16 @@ def test_one_relay_carries_both_directions_and_logs_no_secret(pair, config):
     names = set(re.findall(r"^tigerchat_relay_(\w+)", metrics, re.M))
     assert names <= set(re.findall(r"`(\w+)`", (ROOT / "docs/operating/relay.md").read_text()))
     assert names >= set(re.findall(r"tigerchat_relay_(\w+)", (ROOT / "deploy/prometheus/alerts.yml").read_text()))
+
+
+def test_the_example_of_the_manual(pair: tuple[Region, Region, Path], config: Path, project: Path) -> None:
+    variables = {}
+    for region in pair[:2]:
+        variables[f"{region.name.upper()}_URL"] = f"http://127.0.0.1:{region['a'].port}"
+        variables[f"{region.name.upper()}_TOKEN"] = region["a"].mint("ada")
+
+    with Relay(config):
+        Example.of("global-rooms.md").check(project, **variables)
 
 
 def test_signed_tokens_and_a_token_file_are_renewed(pair, config):

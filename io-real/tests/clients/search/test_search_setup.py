@@ -1,12 +1,15 @@
 """The search service's configuration and alerts."""
 
 import subprocess
+from collections.abc import Callable
+from pathlib import Path
 
 import pytest
 import yaml
 
+from manual import Example
 from searches import Service, command
-from servers import ROOT
+from servers import ROOT, Dev
 
 
 @pytest.mark.parametrize(
@@ -48,3 +51,13 @@ def test_each_fault_has_one_alert(tmp_path):
     tests = {"rule_files": [str(ROOT / "deploy/prometheus/alerts.yml")], "tests": cases}
     (tmp_path / "tests.yml").write_text(yaml.dump(tests))
     subprocess.run(["promtool", "test", "rules", tmp_path / "tests.yml"], check=True)
+
+
+def test_the_example_of_the_manual(dev: Callable[..., Dev], project: Path) -> None:
+    service = Service(project / "search")
+    node = dev("--search", f"http://127.0.0.1:{service.port}")
+    service.init("--dev", f"--edge=ws://127.0.0.1:{node.port}")
+
+    with service.spawn():
+        service.wait()
+        Example.of("search.md", {"7878": node.port}).check(project)

@@ -1,4 +1,4 @@
-// The packs, installed outside the checkout: the README's example in Node.js, and the React hooks in Chromium.
+// The packs, installed outside the checkout: the examples of the README and the manual in Node.js, and the React hooks in Chromium.
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
@@ -30,6 +30,19 @@ test("the README's example runs, and runs again", () => {
   const [, example] = /```js\n(.*?)```/s.exec(readFileSync(join(folder, "node_modules/tigerchat-e2ee/README.md"), "utf8"));
   writeFileSync(join(folder, "chat.mjs"), example.replace("ws://127.0.0.1:7878", server.url));
   for (const round of ["first", "second"]) assert.equal(run(process.execPath, "chat.mjs"), "{ text: 'hi' }", round);
+});
+
+test("the manual's example is strict TypeScript, and prints what its page shows", () => {
+  const page = readFileSync(sdk("../docs/clients/encryption.md"), "utf8");
+  const [, example, output] = /```ts\n(.*?)```\n\n```text\n(.*?)\n```/s.exec(page);
+
+  writeFileSync(join(folder, "manual.mts"), example);
+  const flags = ["--strict", "--noEmit", "--skipLibCheck", "--module", "nodenext", "--types", "node", "--typeRoots", sdk("e2ee/js/node_modules/@types")];
+  execFileSync(sdk("e2ee/js/node_modules/.bin/tsc"), [...flags, "manual.mts"], { cwd: folder, stdio: "inherit" });
+
+  // The README's example has the same users and stores, so these are the same devices.
+  writeFileSync(join(folder, "manual.mjs"), example.replaceAll("http://localhost:7878", server.url));
+  assert.equal(run(process.execPath, "manual.mjs"), output);
 });
 
 test("the hooks show an encrypted room, and send nothing before there is a device", async (t) => {
