@@ -1,4 +1,4 @@
-"""A rolling upgrade from the released binary in TIGERCHAT_OLD, and back. `.ci/upgrade` builds it and runs this file."""
+"""A rolling upgrade from each released binary in TIGERCHAT_OLD, and back. `.ci/upgrade` builds them and runs this."""
 
 import json
 import os
@@ -6,18 +6,56 @@ import re
 import subprocess
 
 import pytest
+from two_regions import Regions
 
+import features
 import operated
+import relaying
 import servers
-from operated import Load, Site, tigerchat
+from operated import Load, tigerchat
 from servers import wait_until
 from transports import Rest
 
-OLD, NEW = os.environ["TIGERCHAT_OLD"], servers.BINARY
+NEW = servers.BINARY
+# The shard release of 0.1.2, which has brought people, encryption, global rooms, splits and standby regions.
+FEATURES_RELEASE = 3
 
 
 def release_of(binary):
     return int(re.search(r"release (\d+)", subprocess.check_output([binary, "version"], text=True))[1])
+
+
+def cases():
+    for old in os.environ["TIGERCHAT_OLD"].split(os.pathsep):
+        version = re.search(r"\d+\.\d+\.\d+", subprocess.check_output([old, "version"], text=True))[0]
+        yield pytest.param(old, 3, False, id=f"{version}, three shards")
+        yield pytest.param(old, 0, False, id=f"{version}, no directory")
+        if release_of(old) >= FEATURES_RELEASE:
+            yield pytest.param(old, 1, True, id=f"{version}, standby region")
+
+
+class Features:
+    """The chat features of 0.1.2, and a global room whose other region stays on the old binary."""
+
+    def __init__(self, site: Regions, peer: servers.Node) -> None:
+        self.call = features.Backend(site["a"], site["a"].mint("backend", "--relay"))
+        self.peer = relaying.caller(peer)
+        self.call("room_create", room="world", regions=["eu", "us"])
+        features.add(self.call)
+        features.remove(self.call)
+        if site.is_sharded:
+            site.ctl("tenant", "create", "acme", "--shards", 1)
+            site.ctl("tenant", "split", "default", "--room", "team")
+        self.answers = features.answers(self.call)
+
+    def check(self) -> None:
+        features.assert_kept(self.answers, features.answers(self.call))
+        assert self.call("publish", "ada", **features.KEYED)["duplicate"]
+
+        for source, target in [(self.call, self.peer), (self.peer, self.call)]:
+            source("publish", room="world", body="news")
+            relaying.carry(source, target)
+        assert relaying.merged(self.call) == relaying.merged(self.peer)
 
 
 class Upgrade:
@@ -29,6 +67,13 @@ class Upgrade:
         self.rooms = list(site.rooms_by_shard().values()) if shards else ["load"]
         self.load = Load(site, self.rooms)
         self.load.advances()
+        self.features = None
+
+    def use_features(self, peer):
+        self.features = Features(self.site, peer)
+        if self.site.is_sharded:
+            # The split has added a shard.
+            self.shards = range(len(self.shards) + 1)
 
     def operate_with(self, binary):
         self.monkeypatch.setattr(operated, "BINARY", binary)
@@ -45,40 +90,55 @@ class Upgrade:
             self.site.ctl("wait", name)
             self.site.ctl("wait")
             self.load.advances()
+            if self.features:
+                self.features.check()
 
     def releases(self):
         return {self.site.rows("members", "--shard", shard)[0]["release"] for shard in self.shards}
 
 
-@pytest.mark.parametrize("shards", [3, 0], ids=["three shards", "no directory"])
-def test_a_loaded_cluster_is_upgraded_goes_back_and_is_upgraded_again(tmp_path, monkeypatch, shards):
+@pytest.mark.parametrize(("old", "shards", "has_standby"), list(cases()))
+def test_a_loaded_cluster_is_upgraded_goes_back_and_is_upgraded_again(tmp_path, monkeypatch, old, shards, has_standby):
     for module in (servers, operated):
-        monkeypatch.setattr(module, "BINARY", OLD)
-    with Site(tmp_path / "cluster", flags=["--shards", shards] if shards else []) as site:
+        monkeypatch.setattr(module, "BINARY", old)
+    has_features = release_of(old) >= FEATURES_RELEASE
+    settings = relaying.settings("eu", "us") if has_features else {}
+    with Regions(tmp_path / "cluster", shards=shards, settings=settings) as site:
         upgrade = Upgrade(site, shards, monkeypatch)
+        if has_standby:
+            site.install_west()
+            site.region("add", "west")
+        if has_features:
+            upgrade.use_features(site.enter_context(servers.Node(tmp_path / "peer", relaying.settings("us", "eu"))))
+        names = list(site.nodes)
         receipt = Rest(site["a"], site["a"].mint("ada"))("GET", f"/rooms/{upgrade.rooms[0]}/receipt")
         (tmp_path / "receipt.json").write_text(json.dumps(receipt))
         revoked = site["a"].mint("eve")
         site.ctl("revoke", "eve", "--yes")
 
         # Each version of tigerctl meets both versions of nodes.
-        upgrade.roll(NEW, "abc", hold="a")
-        assert upgrade.releases() == {release_of(OLD)}
+        upgrade.roll(NEW, names, hold="a")
+        assert upgrade.releases() == {release_of(old)}
         upgrade.operate_with(NEW)
-        upgrade.roll(OLD, "cba")
-        assert upgrade.releases() == {release_of(OLD)}
-        upgrade.operate_with(OLD)
+        upgrade.roll(old, reversed(names))
+        assert upgrade.releases() == {release_of(old)}
+        upgrade.operate_with(old)
         assert site.ctl("audit", "verify").startswith("intact")
 
         upgrade.operate_with(NEW)
-        upgrade.roll(NEW, "bca")
+        upgrade.roll(NEW, names[1:] + names[:1])
         wait_until("every shard runs the new release", lambda: upgrade.releases() == {release_of(NEW)})
         if shards:
-            # The directory now takes changes that the old binary cannot read.
+            # The directory now takes changes that 0.1.1 cannot read.
             for name in "ab":
                 site.ctl("node", "rotate-key", name)
         upgrade.roll(NEW, "abc")
+        if has_standby:
+            site.region("switch", "west")
         upgrade.load.finish()
+        if has_features:
+            upgrade.features.check()
+            features.assert_rules_hold(upgrade.features.call)
 
         config = site.folder / "operator/tigerchat.toml"
         assert tigerchat("verify", tmp_path / "receipt.json", "--config", config).startswith("valid")
