@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use tigerchat_runtime::error::{Failure, cannot};
+use tigerchat_runtime::thread;
 
 const FLUSHES: usize = 200;
 
@@ -18,28 +19,17 @@ pub(crate) fn measure(folder: &Path) -> Result<(u64, u64), Failure> {
         files.push(std::fs::OpenOptions::new().write(true).open(path).map_err(fail)?);
     }
     let barrier = std::sync::Barrier::new(3);
-    let times: Vec<Vec<u64>> = std::thread::scope(|scope| {
-        let threads: Vec<_> = files
-            .iter()
-            .map(|file| {
-                let barrier = &barrier;
-                scope.spawn(move || {
-                    (0..FLUSHES)
-                        .map(|round| {
-                            barrier.wait();
-                            let start = Instant::now();
-                            let written = file.write_all_at(&[7; 4096], (round % 256 * 4096) as u64);
-                            let flushed = written.and_then(|()| file.sync_data());
-                            flushed.map_or(u64::MAX, |()| {
-                                u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX)
-                            })
-                        })
-                        .collect()
-                })
-            })
-            .collect();
-        threads.into_iter().map(|thread| thread.join().unwrap_or_default()).collect()
+    let times: Vec<Vec<u64>> = thread::each(&mut files, &|file| {
+        let flush = |round| {
+            barrier.wait();
+            let start = Instant::now();
+            let written = file.write_all_at(&[7; 4096], (round % 256 * 4096) as u64);
+            let flushed = written.and_then(|()| file.sync_data());
+            flushed.map_or(u64::MAX, |()| u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX))
+        };
+        (0..FLUSHES).map(flush).collect()
     });
+
     let mut seconds: Vec<u64> = (0..FLUSHES)
         .map(|round| {
             let mut three: Vec<u64> =

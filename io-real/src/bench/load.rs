@@ -15,6 +15,7 @@ use tigerchat_commands::cli::Bench;
 use tigerchat_runtime::clock::system_time;
 use tigerchat_runtime::crypto::entropy;
 use tigerchat_runtime::error::Failure;
+use tigerchat_runtime::thread;
 use tigerchat_server::checkpoint_flag::FlagReader;
 
 use super::client::{Client, ClientError, SILENCE_MAX};
@@ -189,25 +190,29 @@ impl Load<'_> {
     fn run_paced(&mut self, rate: u32) -> Result<(), ClientError> {
         let (waker, is_over) = (Waker::new(self.poll.registry(), WAKER)?, AtomicBool::new(false));
         let (began, most) = (self.began, self.most);
-        std::thread::scope(|scope| {
-            scope.spawn(|| {
-                let mut woken = None;
-                for due in (0..most).map(|number| due(began, rate, number)) {
-                    if is_over.load(Ordering::Relaxed) {
-                        return;
-                    }
-                    // Messages that are already due share one wake-up.
-                    if woken < Some(due) {
-                        std::thread::sleep(due.saturating_duration_since(Instant::now()));
-                        woken = Some(Instant::now());
-                        waker.wake().expect("the poll outlives this thread");
-                    }
+        let pace = || {
+            let mut woken = None;
+            for due in (0..most).map(|number| due(began, rate, number)) {
+                if is_over.load(Ordering::Relaxed) {
+                    return;
                 }
-            });
+                // Messages that are already due share one wake-up.
+                if woken < Some(due) {
+                    std::thread::sleep(due.saturating_duration_since(Instant::now()));
+                    woken = Some(Instant::now());
+                    waker.wake().expect("the poll outlives this thread");
+                }
+            }
+        };
+        let run = || {
             let outcome = self.run(None);
             is_over.store(true, Ordering::Relaxed);
             outcome
-        })
+        };
+
+        let (paced, outcome) = thread::both(pace, run);
+        paced.expect("pacing does not panic");
+        outcome
     }
 
     fn run(&mut self, until: Option<Instant>) -> Result<(), ClientError> {

@@ -36,6 +36,7 @@ use mio::{Events, Poll, Registry, Waker};
 use tigerchat_core::io::{Clients, CloseCode, Transport};
 use tigerchat_core::pool::SharedBuffer;
 use tigerchat_core::types::ConnectionId;
+use tigerchat_runtime::thread::JoinHandle;
 use tokio::sync::{mpsc, watch};
 
 use self::exchanges::{Exchange, Exchanges, Kind};
@@ -95,7 +96,7 @@ pub struct Gateway {
     slots: Arc<Slots>,
     settings: watch::Sender<Arc<Settings>>,
     is_stopping: watch::Sender<bool>,
-    http_thread: std::thread::JoinHandle<()>,
+    http_thread: JoinHandle<()>,
 }
 
 impl Gateway {

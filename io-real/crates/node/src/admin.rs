@@ -18,6 +18,7 @@ use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tigerchat_core::directory::health::{Fact, Verdict};
 use tigerchat_gateway::monitoring::{PendingResponse, Phase, Probes};
+use tigerchat_runtime::thread;
 use tokio::task::JoinHandle;
 
 use super::console;
@@ -116,9 +117,7 @@ pub fn spawn(listener: TcpListener, report: SharedReport) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
     listener.set_nonblocking(true)?;
     let listener = runtime.block_on(async { tokio::net::TcpListener::from_std(listener) })?;
-    std::thread::Builder::new()
-        .name("admin".into())
-        .spawn(move || runtime.block_on(accept(listener, report)))?;
+    thread::spawn_named("admin", move || runtime.block_on(accept(listener, report)))?;
     Ok(())
 }
 

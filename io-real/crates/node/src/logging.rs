@@ -3,9 +3,10 @@
 //! Invariant: logging never blocks the caller. Lines go through a bounded queue to a thread of their own, and are dropped and
 //! counted while the queue is full. Message bodies and tokens are never logged.
 
-use std::sync::{Mutex, OnceLock, mpsc};
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
+use tigerchat_runtime::{channel, thread};
 use tracing::level_filters::LevelFilter;
 use tracing_appender::non_blocking::{ErrorCounter, NonBlockingBuilder, WorkerGuard};
 use tracing_subscriber::layer::SubscriberExt as _;
@@ -80,9 +81,9 @@ pub fn dropped_lines() -> u64 {
 /// Writes the queued lines before the process exits, unless standard error blocks for longer than [`FINISH`].
 pub fn finish() {
     let Some(guard) = LOG.get().and_then(|log| log.writer.lock().ok()?.take()) else { return };
-    let (done, is_done) = mpsc::channel();
+    let (done, is_done) = channel::unbounded();
     // The guard reports its own timeout on standard output, which may be the same blocked pipe.
-    std::thread::spawn(move || {
+    thread::spawn(move || {
         drop(guard);
         let _ = done.send(());
     });

@@ -5,6 +5,7 @@
 #![allow(missing_debug_implementations, reason = "an internal API, and some types hold secrets")]
 #![allow(rustdoc::private_intra_doc_links, reason = "documented only with its private items")]
 
+pub mod channel;
 pub mod clock;
 pub mod crypto;
 pub mod disk;
@@ -16,4 +17,5 @@ pub mod order;
 mod own_process;
 pub mod shard;
 pub mod stdout;
+pub mod thread;
 pub mod work;

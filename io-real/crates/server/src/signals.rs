@@ -3,6 +3,7 @@
 use std::io;
 
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use tigerchat_runtime::thread;
 
 use super::reactor::Handle;
 
@@ -31,7 +32,7 @@ impl Signals {
 
     /// Handles signals on a thread of their own, where `reload` may block on files.
     pub fn handle(mut self, loops: Vec<Handle>, mut reload: Option<Box<dyn FnMut() + Send>>) {
-        std::thread::spawn(move || {
+        thread::spawn(move || {
             let mut is_stopping = false;
             for signal in self.0.forever() {
                 match (signal, &mut reload) {

@@ -17,8 +17,7 @@ pub(crate) mod transfer_leader;
 pub(crate) mod webhooks;
 
 use std::collections::BTreeMap;
-use std::sync::mpsc;
-use std::thread::{self, sleep};
+use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use tigerchat_core::errors::ErrorCode;
@@ -32,6 +31,7 @@ use tigerchat_node::control::protocol::Refusal;
 use tigerchat_runtime::error::Failure;
 use tigerchat_runtime::net::endpoint::Endpoint;
 use tigerchat_runtime::net::error::LinkError;
+use tigerchat_runtime::{channel, thread};
 use tigerchat_server::startup;
 
 use self::cluster::Cluster;
@@ -275,7 +275,7 @@ impl Operator {
         if std::mem::take(&mut self.may_have_moved) {
             self.cluster.refresh();
         }
-        let (sender, answers) = mpsc::channel();
+        let (sender, answers) = channel::unbounded();
         for &id in self.cluster.replicas.keys() {
             let (cluster, sender) = (self.cluster.clone(), sender.clone());
             let change = change.map(|(base, change)| (base, change.clone()));

@@ -3,6 +3,7 @@
 use std::io::{self, BufRead, Read};
 use std::sync::Arc;
 
+use tigerchat_runtime::thread;
 use tokio::sync::{Notify, mpsc};
 
 use super::editor::{Editor, Keystroke};
@@ -27,7 +28,7 @@ pub(super) type Lines = mpsc::Receiver<Result<String, InputError>>;
 /// Reads lines, through the editor if there is one. `quit` is notified of the editor's keys for that.
 pub(super) fn start(editor: Option<Arc<Editor>>, quit: Arc<Notify>) -> Lines {
     let (sender, lines) = mpsc::channel(LINES_MAX);
-    std::thread::spawn(move || {
+    thread::spawn(move || {
         let stdin = &mut io::stdin().lock();
         loop {
             let line = if let Some(editor) = &editor { edit_line(stdin, editor) } else { read_line(stdin) };

@@ -14,8 +14,7 @@ use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, LazyLock, mpsc};
-use std::thread::JoinHandle;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
@@ -33,12 +32,14 @@ use tigerchat_node::admin::SharedReport;
 use tigerchat_node::data_file::{self, DataFileError, Size};
 use tigerchat_node::edge_options::EdgeOptions;
 use tigerchat_node::metrics::Placement;
+use tigerchat_runtime::channel;
 use tigerchat_runtime::crypto::entropy;
 use tigerchat_runtime::disk::Mode;
 use tigerchat_runtime::error::{Failure, InFile, InFileExt as _, cannot};
 use tigerchat_runtime::net::endpoint::Endpoint;
 use tigerchat_runtime::net::outbound;
 use tigerchat_runtime::net::peers::PeerOptions;
+use tigerchat_runtime::thread::{self, JoinHandle};
 use tigerchat_server::reactor::{Handle, Reactor};
 use tigerchat_server::signals::Signals;
 use tigerchat_server::startup::{self, EdgePlan};
@@ -152,7 +153,8 @@ impl Dev {
         let (line_listener, line) = startup::bind(&Endpoint::Socket(line), "the line protocol")?;
         let cluster = find_or_format(folder)?;
         let (replicas, lines) = Replicas::start_all(folder, cluster, mode, shards)?;
-        let (replicas, (ready, is_ready)) = (Arc::new(replicas), mpsc::channel());
+        let replicas = Arc::new(replicas);
+        let (ready, is_ready) = channel::unbounded();
         let listeners = Listeners { line: Some(line_listener), ..Listeners::new(ws_listener) };
         let (edge, edge_thread) = Self::start_edge((cluster, folder), &replicas, listeners, flags, ready)?;
         let timeout = READY + READY_PER_SHARD * replicas.shards.unwrap_or(0);
@@ -166,7 +168,7 @@ impl Dev {
         replicas: &Arc<Replicas>,
         listeners: Listeners,
         (clients, backend): (&cli::Clients, &cli::Backend),
-        ready: mpsc::Sender<()>,
+        ready: channel::Sender<()>,
     ) -> Result<(Handle, JoinHandle<()>), Failure> {
         let shard = data_file::shard_config(cluster, ReplicaId(0), Size::Dev);
         let files = u64::from(REPLICAS) * u64::from(replicas.shards.unwrap_or(0));
@@ -239,7 +241,7 @@ impl Dev {
 }
 
 fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> JoinHandle<()> {
-    std::thread::Builder::new().name(name.into()).spawn(run).expect("a thread can be started")
+    thread::spawn_named(name, run).expect("a thread can be started")
 }
 
 /// The id of the cluster whose data files are in `folder`. Formats new files if there are none.

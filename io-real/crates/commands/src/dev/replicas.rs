@@ -4,7 +4,6 @@
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::thread::JoinHandle;
 
 use tigerchat_core::directory::NodeId;
 use tigerchat_core::node::Node;
@@ -19,6 +18,7 @@ use tigerchat_runtime::net::dialer::Target;
 use tigerchat_runtime::net::endpoint::Endpoint;
 use tigerchat_runtime::net::peers::PeerOptions;
 use tigerchat_runtime::shard::{SHARD, replica_address};
+use tigerchat_runtime::thread::JoinHandle;
 use tigerchat_server::hosting::{AgentPlan, Store as _};
 use tigerchat_server::reactor::{Handle, Reactor};
 use tigerchat_server::startup::{self, StartError};

@@ -10,6 +10,7 @@ use tigerchat_node::recovery::single_shard;
 use tigerchat_node::{capacity, data_file};
 use tigerchat_runtime::error::Failure;
 use tigerchat_runtime::shard::SHARD;
+use tigerchat_runtime::thread;
 use tigerchat_server::hosting::{AgentPlan, OnChange, Past, Store};
 
 /// The cached directory, or that of the other nodes if it is newer: a recovery may have given up this node's replicas.
@@ -27,13 +28,14 @@ pub(super) fn find_directory(config: &mut Config, overrides: &Overrides) -> Resu
     let credentials = config.unlisted_credentials(overrides)?;
     if let Some(credentials) = &credentials {
         let asked = config.clone();
-        let fetched = std::thread::scope(|scope| {
-            let fetching = scope.spawn(|| fetch_directory(&asked, credentials));
+        let learn_ids = || {
             if !log.directory().exists() {
                 learn_replica_ids(config, credentials);
             }
-            fetching.join().expect("a call does not panic")
-        });
+        };
+        let (fetched, ()) = thread::both(|| fetch_directory(&asked, credentials), learn_ids);
+        let fetched = fetched.expect("a call does not panic");
+
         let is_newer = fetched.directory().supersedes(log.directory());
         log = if is_newer { fetched } else { log };
         if is_newer && let Err(error) = config.write_directory(log.bytes()) {

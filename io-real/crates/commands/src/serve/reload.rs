@@ -2,7 +2,6 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -19,9 +18,11 @@ use tigerchat_node::control::configuration::{InForce, check_tenants, tenant_reco
 use tigerchat_node::control::on_loop::Filter;
 use tigerchat_node::edge_options::EdgeOptions;
 use tigerchat_node::logging;
+use tigerchat_runtime::channel::{self, Receiver, RecvTimeoutError};
 use tigerchat_runtime::crypto::jwt::Keyring;
 use tigerchat_runtime::error::Failure;
 use tigerchat_runtime::net::tls::Credentials;
+use tigerchat_runtime::thread;
 use tigerchat_server::hosting::OnChange;
 use tigerchat_server::reactor::{Handle, Nodes, Reload};
 use tracing::{error, info, warn};
@@ -105,7 +106,8 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// The callback for the event loop, and what it signals after each new version.
 pub(super) fn watch(versions: &Versions) -> (OnChange, Receiver<()>) {
-    let (versions, (signal, signals)) = (Arc::clone(versions), sync_channel(1));
+    let versions = Arc::clone(versions);
+    let (signal, signals) = channel::bounded(1);
     let first = locked(&versions).version;
     let on_change = move |directory: &Arc<Directory>| {
         // A node that started from its spare copy gets the log from the beginning, with nodes that have left since.
@@ -139,7 +141,7 @@ impl Live {
                 }
             }
         };
-        std::thread::Builder::new().name("nodes".into()).spawn(follow)?;
+        thread::spawn_named("nodes", follow)?;
         Ok(Box::new(move || {
             if let Err(error) = locked(&live).reload() {
                 error!("reload failed, the previous configuration stays in use: {error}");

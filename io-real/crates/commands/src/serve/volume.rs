@@ -22,6 +22,7 @@ use tigerchat_node::recovery::{files, single_shard};
 use tigerchat_node::restart;
 use tigerchat_runtime::error::{Failure, numbered};
 use tigerchat_runtime::net::tls::Credentials;
+use tigerchat_runtime::thread;
 use tigerchat_server::reactor::{Handle, LoopError};
 
 use super::data_file::explain;
@@ -110,7 +111,7 @@ impl Watch {
         }
         let votes = |_: &mut Config| first.is_some_and(|it| it.members().is_voter(it.config().replica));
         if let Some(config) = self.recovered.take_if(votes) {
-            std::thread::spawn(move || single_shard::set_old_files_aside(&config));
+            thread::spawn(move || single_shard::set_old_files_aside(&config));
         }
     }
 }
@@ -150,5 +151,5 @@ fn watch(
         }
         handle.stop();
     };
-    std::thread::Builder::new().name("volume".into()).spawn(look).map(drop)
+    thread::spawn_named("volume", look).map(drop)
 }

@@ -2,14 +2,15 @@
 //!
 //! Invariant: a certificate that is valid now is replaced only by another that is.
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
-use std::{io, thread};
 
 use rustls::ServerConfig;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
+use tigerchat_runtime::thread;
 use tracing::{error, info};
 
 use super::{Certificate, CertificateError, Validity, load, provider};
@@ -53,11 +54,11 @@ impl Served {
     pub fn watch(self: Arc<Self>) -> io::Result<()> {
         let watch = move || {
             loop {
-                thread::sleep(READ_EVERY);
+                std::thread::sleep(READ_EVERY);
                 self.read_files(SystemTime::now());
             }
         };
-        thread::Builder::new().name("certificate".into()).spawn(watch).map(drop)
+        thread::spawn_named("certificate", watch).map(drop)
     }
 
     pub fn validity(&self) -> Option<Validity> {

@@ -33,9 +33,9 @@ mod upgrade;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 
 use mio::Waker;
+use tigerchat_runtime::thread::{self, JoinHandle};
 use tokio::sync::{mpsc, watch};
 
 use self::accept::Port;
@@ -113,7 +113,5 @@ pub(super) fn spawn(listeners: Listeners, shared: Shared) -> io::Result<JoinHand
         runtime.spawn(accept::run(tokio::net::TcpListener::from_std(listener)?, port, Arc::clone(&server)));
     }
     drop(inside);
-    std::thread::Builder::new()
-        .name("http".into())
-        .spawn(move || runtime.block_on(server.shared.arrivals.closed()))
+    thread::spawn_named("http", move || runtime.block_on(server.shared.arrivals.closed()))
 }

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use mio::{Events, Poll, Token, Waker};
 use tigerchat_core::types::ConnectionId;
+use tigerchat_runtime::thread::{self, JoinHandle};
 
 use super::{Command, INPUT_MAX, Sockets};
 use crate::turn::Turn;
@@ -24,7 +25,7 @@ pub(crate) struct Worker {
     pub commands: Vec<(ConnectionId, Command)>,
     mailbox: Arc<Mutex<Mailbox>>,
     waker: Waker,
-    thread: std::thread::JoinHandle<()>,
+    thread: JoinHandle<()>,
 }
 
 #[derive(Debug, Default)]
@@ -52,7 +53,7 @@ impl Worker {
             (Waker::new(poll.registry(), WAKE)?, Sockets::new(poll.registry().try_clone()?));
         let mailbox = Arc::new(Mutex::default());
         let theirs = Arc::clone(&mailbox);
-        let thread = std::thread::Builder::new().name(format!("sockets-{number}")).spawn(move || {
+        let thread = thread::spawn_named(&format!("sockets-{number}"), move || {
             if let Err(error) = run(poll, sockets, &theirs, &edge) {
                 tracing::error!("a socket loop cannot poll: {error}");
             }

@@ -15,12 +15,13 @@ mod tests;
 pub mod verify;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 
 use serde_json::{Value, json};
+use tigerchat_runtime::channel::{self, Receiver, SyncSender};
 use tigerchat_runtime::crypto::signing::Signer;
+use tigerchat_runtime::thread;
 
 use self::files::{Event, Writer};
 use self::line::{Head, WITNESS};
@@ -59,12 +60,10 @@ pub(crate) struct Audit {
 impl Audit {
     /// `on_head` is called when [`State::head`] has changed.
     pub(crate) fn start(writer: Writer, on_head: impl Fn() + Send + 'static) -> std::io::Result<Self> {
-        let (queue, messages) = sync_channel(QUEUE_MAX);
+        let (queue, messages) = channel::bounded(QUEUE_MAX);
         let audit = Self { queue, dropped: Arc::default(), state: Arc::default() };
         let (dropped, state) = (Arc::clone(&audit.dropped), Arc::clone(&audit.state));
-        std::thread::Builder::new()
-            .name("audit".into())
-            .spawn(move || write(writer, &messages, &dropped, &state, on_head))?;
+        thread::spawn_named("audit", move || write(writer, &messages, &dropped, &state, on_head))?;
         Ok(audit)
     }
 
@@ -77,7 +76,7 @@ impl Audit {
 
     /// Records an event, and waits until it is durable. Returns the lines of the actions in the same flush.
     pub(crate) fn commit(&self, name: &'static str, data: Value) -> Result<String, Unavailable> {
-        let (done, result) = sync_channel(1);
+        let (done, result) = channel::bounded(1);
         let _ = self.queue.send(Message::Event(Event { name, data, time: SystemTime::now() }, Some(done)));
         result.recv().unwrap_or_else(|_| Err(Unavailable("its thread has ended".into())))
     }

@@ -4,7 +4,6 @@
 use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -14,8 +13,10 @@ use tigerchat_core::shard::map::FIRST_SHARD;
 use tigerchat_core::store::superblock::Birth;
 use tigerchat_core::types::ShardId;
 use tigerchat_core::wire::entry::Digest;
+use tigerchat_runtime::channel::{self, RecvTimeoutError};
 use tigerchat_runtime::disk;
 use tigerchat_runtime::input::parse::parse_hex;
+use tigerchat_runtime::thread;
 
 use super::Control;
 use super::client::{Remote, each};
@@ -195,14 +196,14 @@ fn command(config: &Config, file: &Path, is_encrypted: bool, out: &Path) -> io::
 fn run(mut command: Command, streams: bool, progress: &mut dyn FnMut(Value) -> bool) -> io::Result<()> {
     let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let (stdout, mut stderr) = child.stdout.take().zip(child.stderr.take()).expect("piped");
-    let errors = std::thread::spawn(move || {
+    let errors = thread::spawn(move || {
         let mut text = Vec::new();
         let _ = stderr.by_ref().take(ERROR_MAX).read_to_end(&mut text);
         let _ = io::copy(&mut stderr, &mut io::sink());
         text
     });
-    let (sender, lines) = sync_channel(1);
-    std::thread::spawn(move || {
+    let (sender, lines) = channel::bounded(1);
+    thread::spawn(move || {
         BufReader::new(stdout).lines().map_while(Result::ok).all(|line| sender.send(line).is_ok())
     });
     let mut is_watched = true;

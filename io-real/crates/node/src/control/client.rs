@@ -1,6 +1,6 @@
 //! Calls to the control service of other nodes, by operators and by nodes.
 
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use data_encoding::BASE64;
@@ -13,6 +13,7 @@ use tigerchat_runtime::net::control::Channel;
 use tigerchat_runtime::net::endpoint::Endpoint;
 use tigerchat_runtime::net::error::LinkError;
 use tigerchat_runtime::net::tls::Credentials;
+use tigerchat_runtime::{channel, thread};
 
 use super::protocol::{Reply, Request, UploadStep};
 use crate::audit::statement::{Action, SignedStatement};
@@ -152,10 +153,7 @@ impl Remote {
 
 /// Calls all nodes at once, so that one that is down does not delay the others.
 pub fn each<T: Send>(remotes: &mut [Remote], call: impl Fn(&mut Remote) -> T + Sync) -> Vec<T> {
-    std::thread::scope(|scope| {
-        let threads: Vec<_> = remotes.iter_mut().map(|remote| scope.spawn(|| call(remote))).collect();
-        threads.into_iter().map(|thread| thread.join().expect("a call does not panic")).collect()
-    })
+    thread::each(remotes, &call)
 }
 
 /// Calls the other nodes that have replicas, without waiting for them.
@@ -163,12 +161,12 @@ fn ask_others<T: Send + 'static>(
     config: &Config,
     credentials: &Arc<Credentials>,
     call: fn(&mut Remote) -> Option<T>,
-) -> mpsc::Receiver<T> {
-    let (sender, answers) = mpsc::channel();
+) -> channel::Receiver<T> {
+    let (sender, answers) = channel::unbounded();
     let is_other = |node: &Node| node.replica.is_some() && (node.name != config.node.name || node.operator);
     for mut remote in Remote::all(config, credentials, is_other) {
         let sender = sender.clone();
-        std::thread::spawn(move || drop(call(&mut remote).map(|answer| sender.send(answer))));
+        thread::spawn(move || drop(call(&mut remote).map(|answer| sender.send(answer))));
     }
     answers
 }

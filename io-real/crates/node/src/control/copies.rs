@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
-use std::sync::{Arc, Mutex, Once, mpsc};
+use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_runtime::net::error::LinkError;
+use tigerchat_runtime::{channel, thread};
 
 use super::client::Remote;
 use super::protocol::{Refusal, Request};
@@ -180,7 +181,8 @@ impl Control {
 
     /// Returns whether another node has flushed the lines, or the cluster has no other.
     fn send_page(&self, lines: &str) -> bool {
-        let (witnesses, (done, copied)) = (self.witnesses(), mpsc::channel());
+        let witnesses = self.witnesses();
+        let (done, copied) = channel::unbounded();
         let is_alone = witnesses.is_empty();
         for mut witness in witnesses {
             let slot = Arc::clone(locked(&self.copies.in_flight).entry(witness.name.clone()).or_default());
@@ -188,7 +190,7 @@ impl Control {
                 continue;
             }
             let (done, request) = (done.clone(), Request::Copies(CopyRequest::Keep(lines.into())));
-            let _ = std::thread::Builder::new().name("copy".into()).spawn(move || {
+            let _ = thread::spawn_named("copy", move || {
                 let _slot = slot;
                 let _ = witness.ask::<()>(&request).map(|()| done.send(()));
             });

@@ -42,13 +42,14 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
-use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use mio::Waker;
 use serde_json::{Value, json};
+use tigerchat_runtime::channel::{self, SyncSender};
 use tigerchat_runtime::net::tls::Credentials;
+use tigerchat_runtime::thread;
 
 use self::configuration::InForce;
 use self::copies::Copies;
@@ -124,14 +125,14 @@ impl Control {
             (config.cluster.to_string(), config.node.name.clone(), &credentials.signer);
         let file_bytes = values.parsed::<u64>("audit.file_kib") * 1024;
         let writer = Writer::new(audit_folder.clone(), cluster, node, signer.clone(), file_bytes);
-        let (wake_witness, new_heads) = sync_channel(1);
+        let (wake_witness, new_heads) = channel::bounded(1);
         let audit = Audit::start(writer, move || {
             let _ = wake_witness.try_send(());
         })?;
         audit.note("started", json!({"version": env!("CARGO_PKG_VERSION"), "data_file": data_file}));
         audit.note("configuration", describe(&config));
 
-        let (jobs, queued) = sync_channel(JOBS_MAX);
+        let (jobs, queued) = channel::bounded(JOBS_MAX);
         let heads_every = values.parsed::<humantime::Duration>("audit.commit_head_every").into();
         let on_loop =
             OnLoop::new(queued, Recorder::new(audit.clone(), heads_every), config.timeouts.replica.ping);
@@ -155,10 +156,10 @@ impl Control {
             report,
         });
         let sender = Arc::clone(&control);
-        std::thread::Builder::new().name("witness".into()).spawn(move || sender.send_heads(&new_heads))?;
+        thread::spawn_named("witness", move || sender.send_heads(&new_heads))?;
         control.update_keys(&|keys| keys.add_nodes(&control.current().config.nodes));
         let fetcher = Arc::clone(&control);
-        std::thread::Builder::new().name("catch-up".into()).spawn(move || fetcher.catch_up())?;
+        thread::spawn_named("catch-up", move || fetcher.catch_up())?;
         Ok((control, on_loop))
     }
 
@@ -202,7 +203,7 @@ impl Control {
         &self,
         job: impl FnOnce(&mut Turn<'_>) -> T + Send + 'static,
     ) -> Result<T, Refusal> {
-        let (done, result) = sync_channel(1);
+        let (done, result) = channel::bounded(1);
         let _ = self.jobs.try_send(Job(Box::new(move |turn| drop(done.send(job(turn))))));
         let _ = self.waker.wake();
         result

@@ -2,7 +2,6 @@
 //! Nothing here blocks.
 
 use std::collections::BTreeSet;
-use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use tigerchat_core::chat::Chat;
@@ -14,6 +13,7 @@ use tigerchat_core::shard::map::FIRST_SHARD;
 use tigerchat_core::shard::membership::Role;
 use tigerchat_core::types::{ConnectionId, Now, ReplicaId};
 use tigerchat_core::vsr::replica::{Replica, Status};
+use tigerchat_runtime::channel::Receiver;
 use tigerchat_runtime::net::peers::Peers;
 
 use super::protocol::{Connection, EdgeStatus, NodeStatus, ReplicaStatus};

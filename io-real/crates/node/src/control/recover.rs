@@ -1,6 +1,5 @@
 //! The requests and the action of `tigerctl recover`.
 
-use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
 use data_encoding::BASE64;
@@ -11,6 +10,8 @@ use tigerchat_core::shard::lineage::ID_STRIDE;
 use tigerchat_core::shard::map::{DIRECTORY, FIRST_SHARD};
 use tigerchat_core::types::{ReplicaId, ShardId};
 use tigerchat_core::wire::entry::Digest;
+use tigerchat_runtime::channel::{self, RecvTimeoutError};
+use tigerchat_runtime::thread;
 
 use super::protocol::Refusal;
 use super::{Control, locked};
@@ -33,8 +34,8 @@ type Reading = Box<dyn FnOnce(&dyn Fn(Value)) -> Result<Value, Refusal> + Send>;
 
 /// Reads data files on another thread. What that sends is passed on, and `null` while it sends nothing.
 fn in_background(progress: &mut dyn FnMut(Value) -> bool, read: Reading) -> Result<Value, Refusal> {
-    let (sender, values) = sync_channel(16);
-    let reader = std::thread::spawn(move || read(&|value| drop(sender.send(value))));
+    let (sender, values) = channel::bounded(16);
+    let reader = thread::spawn(move || read(&|value| drop(sender.send(value))));
     loop {
         match values.recv_timeout(KEEP_ALIVE) {
             Err(RecvTimeoutError::Disconnected) => {

@@ -16,6 +16,7 @@ use tigerchat_core::wire::frame::Frame;
 use tigerchat_runtime::crypto::signing::PublicKey;
 use tigerchat_runtime::net::control::{Channel, Supervisor};
 use tigerchat_runtime::net::error::LinkError;
+use tigerchat_runtime::thread;
 
 use super::protocol::{NodeStatus, Refusal, Reply, Request};
 use super::{Control, locked};
@@ -37,7 +38,7 @@ impl Supervisor for Control {
 
     fn accept(self: Arc<Self>, channel: Channel, key: PublicKey) {
         let Some(slot) = self.owner(&key).and_then(|owner| Slot::take(&self, owner.name)) else { return };
-        let _ = std::thread::Builder::new().name("control".into()).spawn(move || {
+        let _ = thread::spawn_named("control", move || {
             let Err(error) = slot.control.serve(channel, &key);
             tracing::debug!(node = slot.owner, "control connection ended: {error}");
         });

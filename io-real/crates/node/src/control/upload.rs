@@ -6,17 +6,18 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
-use std::sync::mpsc::{RecvTimeoutError, channel};
 
 use serde_json::{Value, json};
 use tigerchat_core::shard::map::FIRST_SHARD;
 use tigerchat_core::types::ShardId;
 use tigerchat_core::wire::entry::Digest;
+use tigerchat_runtime::channel::{self, RecvTimeoutError};
 use tigerchat_runtime::crypto::keys::BackupKey;
 use tigerchat_runtime::crypto::signing::PublicKey;
 use tigerchat_runtime::disk;
 use tigerchat_runtime::error::{Failure, cannot};
 use tigerchat_runtime::input::parse::parse_hex;
+use tigerchat_runtime::thread;
 
 use super::Control;
 use super::backup::PROGRESS_EVERY;
@@ -108,17 +109,19 @@ impl Upload {
         key: Option<BackupKey>,
         progress: &mut dyn FnMut(Value) -> bool,
     ) -> Result<Value, Refusal> {
-        let (running, ended) = channel::<()>();
-        std::thread::scope(|scope| {
-            let worker = scope.spawn(move || {
-                let _running = running;
-                self.convert(config, key).map(|head| json!(head)).map_err(Refusal::failed)
-            });
+        let (running, ended) = channel::unbounded::<()>();
+        let convert = move || {
+            let _running = running;
+            self.convert(config, key).map(|head| json!(head)).map_err(Refusal::failed)
+        };
+        let keep_alive = || {
             while ended.recv_timeout(PROGRESS_EVERY) == Err(RecvTimeoutError::Timeout)
                 && progress(Value::Null)
             {}
-            worker.join().unwrap_or_else(|_| Err(Refusal::failed("reading the backup panicked")))
-        })
+        };
+
+        let (converted, ()) = thread::both(convert, keep_alive);
+        converted.unwrap_or_else(|| Err(Refusal::failed("reading the backup panicked")))
     }
 
     fn convert(&self, config: &Config, key: Option<BackupKey>) -> Result<u64, Failure> {

@@ -2,8 +2,10 @@
 //! takes changing all of them.
 
 use std::collections::BTreeMap;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
+
+use tigerchat_runtime::channel::{self, Receiver, RecvTimeoutError};
+use tigerchat_runtime::thread;
 
 use super::Control;
 use super::client::{Remote, each};
@@ -42,9 +44,11 @@ impl Control {
 
     pub(super) fn send_last_head(&self) {
         let Some(head) = self.audit.state().head else { return };
-        let (mut witnesses, request, (done, finished)) =
-            (self.witnesses(), Request::Witness(head), channel());
-        std::thread::spawn(move || {
+        let mut witnesses = self.witnesses();
+        let request = Request::Witness(head);
+
+        let (done, finished) = channel::unbounded();
+        thread::spawn(move || {
             done.send(each(&mut witnesses, |witness| witness.ask::<ReplicaIds>(&request).is_ok()))
         });
         let _ = finished.recv_timeout(LAST);

@@ -6,6 +6,7 @@ use std::sync::{Arc, MutexGuard, Weak};
 use std::time::{Duration, Instant};
 
 use tigerchat_core::directory::health::{Presence, Surveyed, Verdict, assess};
+use tigerchat_runtime::thread;
 
 use super::{Own, presence};
 use crate::admin::{Report, SharedReport};
@@ -61,7 +62,7 @@ fn begin(shared: &SharedReport) {
     let is_due = survey.last.as_ref().is_none_or(|(at, _)| at.elapsed() >= SURVEY_EVERY);
     if let Some(control) = survey.control.upgrade().filter(|_| is_due && survey.running_since.is_none()) {
         let shared = Arc::clone(shared);
-        let thread = std::thread::Builder::new().name("survey".into()).spawn(move || {
+        let thread = thread::spawn_named("survey", move || {
             let last = run(&control, &shared).map(|verdict| (Instant::now(), Arc::new(verdict)));
             let survey = &mut locked(&shared).survey;
             (survey.running_since, survey.last) = (None, last);

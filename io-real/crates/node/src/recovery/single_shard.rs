@@ -4,13 +4,14 @@
 //! new group under the old cluster id.
 
 use std::io;
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tigerchat_core::shard::lineage::{ForkPlan, ID_STRIDE};
 use tigerchat_runtime::disk;
 use tigerchat_runtime::error::Failure;
 use tigerchat_runtime::net::tls::Credentials;
+use tigerchat_runtime::{channel, thread};
 
 use super::files;
 use super::order::Order;
@@ -40,12 +41,12 @@ pub fn plans(orders: &[Order]) -> Vec<ForkPlan> {
 
 /// The list of another node, if it ends with a later recovery than `known`.
 pub(crate) fn fetch(config: &Config, credentials: &Arc<Credentials>, known: &[Order]) -> Option<Vec<Order>> {
-    let (sender, answers) = mpsc::channel();
+    let (sender, answers) = channel::unbounded();
     for mut remote in
         Remote::all(config, credentials, |node| node.replica.is_some() && node.name != config.node.name)
     {
         let sender = sender.clone();
-        std::thread::spawn(move || {
+        thread::spawn(move || {
             remote.ask::<Vec<Order>>(&Request::Recoveries).map(|list| sender.send(list)).is_ok()
         });
     }

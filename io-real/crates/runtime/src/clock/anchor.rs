@@ -3,13 +3,14 @@
 //! Invariant: it counts only in the boot that wrote it. So it needs no flush, and a cluster whose machines were off
 //! starts with their system clocks.
 
+use std::fs;
 use std::io::{self, Write as _};
 use std::path::Path;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
-use std::{fs, thread};
 
+use crate::channel::{self, Receiver, RecvTimeoutError, Sender};
 use crate::disk;
+use crate::thread;
 
 const FILE: &str = "clock";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
@@ -30,8 +31,8 @@ impl AnchorFile {
         let (boot, path) = (fs::read_to_string(BOOT_ID).ok()?.trim().to_owned(), folder.join(FILE));
         let stored =
             fs::read_to_string(&path).ok().and_then(|text| text.strip_prefix(&boot)?.trim().parse().ok());
-        let (writer, anchors) = channel();
-        thread::Builder::new().name("clock".into()).spawn(move || keep(&path, &boot, &anchors)).ok()?;
+        let (writer, anchors) = channel::unbounded();
+        thread::spawn_named("clock", move || keep(&path, &boot, &anchors)).ok()?;
         Some(Self { stored, writer })
     }
 

@@ -6,6 +6,8 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
+use crate::thread;
+
 /// Threads are started when none is idle, up to this number. One file uses at most four, so it takes 16 stuck files to
 /// hold up another.
 const THREADS_MAX: usize = 64;
@@ -33,7 +35,7 @@ pub(super) fn start(task: Arc<dyn Task>) {
     let mut state = lock();
     state.queue.push_back(task);
     if state.queue.len() > state.idle && state.threads < THREADS_MAX {
-        match std::thread::Builder::new().name("disk".into()).spawn(work) {
+        match thread::spawn_named("disk", work) {
             Ok(_) => state.threads += 1,
             // The threads that exist get to the task later.
             Err(error) => assert!(state.threads > 0, "cannot start a disk thread: {error}"),

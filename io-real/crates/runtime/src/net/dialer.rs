@@ -8,7 +8,6 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::mpsc::{self, TryRecvError};
 use std::time::{Duration, Instant};
 
 use mio::Waker;
@@ -19,7 +18,9 @@ use tigerchat_core::types::{Address, ReplicaId, ShardId};
 use super::endpoint::{Endpoint, is_loopback};
 use super::error::LinkError;
 use super::link::{Arrived, Expected};
+use crate::channel::{self, TryRecvError};
 use crate::error::numbered;
+use crate::thread;
 
 const BACKOFF_FIRST: Duration = Duration::from_millis(2);
 const BACKOFF_MAX: Duration = Duration::from_millis(100);
@@ -86,7 +87,7 @@ struct Dialed {
     failures: usize,
     refusals: usize,
     resolved: Option<Instant>,
-    lookup: Option<mpsc::Receiver<io::Result<Vec<SocketAddr>>>>,
+    lookup: Option<channel::Receiver<io::Result<Vec<SocketAddr>>>>,
 }
 
 impl Dialer {
@@ -271,10 +272,10 @@ impl Dialed {
         if is_fresh || self.lookup.is_some() || self.target.endpoint.socket().is_some() {
             return;
         }
-        let (sender, receiver) = mpsc::channel();
+        let (sender, receiver) = channel::unbounded();
         let (endpoint, waker) = (self.target.endpoint.clone(), Arc::clone(waker));
         // If no thread can be started, the sender is dropped, and that ends the lookup as a failure.
-        let _ = std::thread::Builder::new().name("resolver".into()).spawn(move || {
+        let _ = thread::spawn_named("resolver", move || {
             let _ = sender.send(endpoint.resolve());
             let _ = waker.wake();
         });
@@ -282,7 +283,7 @@ impl Dialed {
     }
 
     fn finish_lookup(&mut self, now: Instant) {
-        let result = match self.lookup.as_ref().map(mpsc::Receiver::try_recv) {
+        let result = match self.lookup.as_ref().map(channel::Receiver::try_recv) {
             None | Some(Err(TryRecvError::Empty)) => return,
             Some(Err(TryRecvError::Disconnected)) => Err(io::Error::other("no thread for the lookup")),
             Some(Ok(result)) => result,

@@ -18,6 +18,7 @@ use tigerchat_core::types::{ClusterId, TenantId};
 use super::endpoint::{self, Endpoint};
 use super::outbound;
 use crate::crypto::entropy;
+use crate::thread;
 
 /// The interval of heartbeats, of lease renewals and of reconnects.
 const TICK: Duration = Duration::from_secs(1);
@@ -112,12 +113,12 @@ impl RedisBus {
         let publisher =
             Arc::new(Link { options, state, holder: format!("{:x}", u128::from_le_bytes(entropy())) });
         let (subscriber, lease_waker) = (Arc::clone(&publisher), Arc::clone(&waker));
-        std::thread::Builder::new().name("redis-out".into()).spawn(move || {
+        thread::spawn_named("redis-out", move || {
             publisher.keep_up("publish", &publisher.state.is_publishing, |redis| {
                 publisher.publish(redis, &to_publish, &lease_waker)
             });
         })?;
-        std::thread::Builder::new().name("redis-in".into()).spawn(move || {
+        thread::spawn_named("redis-in", move || {
             let is_up = &subscriber.state.is_subscribed;
             subscriber.keep_up("subscribe", is_up, |redis| subscriber.subscribe(redis, &received, &waker));
         })?;

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
-use std::sync::mpsc::{self, Receiver, Sender, SyncSender};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -19,7 +18,9 @@ use ureq::http::{HeaderMap, HeaderName, HeaderValue, Response};
 use ureq::{Agent, Body};
 
 use super::outbound::{self, Route};
+use crate::channel::{self, Receiver, Sender, SyncSender};
 use crate::error::numbered;
+use crate::thread;
 
 /// Threads, and so connections, of one webhook. The edge has no more attempts in flight.
 pub const CONNECTIONS_MAX: usize = 16;
@@ -113,7 +114,7 @@ enum SendError {
 impl Senders {
     /// `waker` wakes the edge's loop when an attempt has ended.
     pub fn new(waker: Arc<Waker>) -> Self {
-        Self { pools: BTreeMap::new(), outcomes: mpsc::channel(), waker }
+        Self { pools: BTreeMap::new(), outcomes: channel::unbounded(), waker }
     }
 
     pub fn configure(&mut self, targets: &[Target], edge: &mut Edge) {
@@ -147,7 +148,7 @@ impl Senders {
 
 impl Pool {
     fn new(target: &Target) -> Self {
-        let (queue, receiver) = mpsc::sync_channel(2 * CONNECTIONS_MAX);
+        let (queue, receiver) = channel::bounded(2 * CONNECTIONS_MAX);
         let agent = target.route.agent(target.timeout, CONNECTIONS_MAX);
         let worker =
             Worker { target: target.clone(), agent, queue: Mutex::new(receiver), logged: Mutex::default() };
@@ -158,9 +159,7 @@ impl Pool {
     fn start(&mut self, delivery: Delivery, outcomes: &Sender<Ended>, waker: &Arc<Waker>) -> bool {
         if self.threads < Arc::strong_count(&self.attempts).min(CONNECTIONS_MAX) {
             let (worker, outcomes, waker) = (Arc::clone(&self.worker), outcomes.clone(), Arc::clone(waker));
-            let thread = std::thread::Builder::new()
-                .name("webhook".into())
-                .spawn(move || worker.run(&outcomes, &waker));
+            let thread = thread::spawn_named("webhook", move || worker.run(&outcomes, &waker));
             self.threads += usize::from(thread.is_ok());
         }
         self.threads > 0 && self.queue.try_send((delivery, Arc::clone(&self.attempts))).is_ok()

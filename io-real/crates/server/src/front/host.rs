@@ -6,13 +6,13 @@
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use mio::event::Event;
 use mio::{Events, Poll, Registry, Token, Waker};
 use tigerchat_core::io::EdgeEvent;
 use tigerchat_runtime::net::peers::Peers;
+use tigerchat_runtime::thread::{self, JoinHandle};
 
 use super::{Front, Output, Plan};
 use crate::mailbox::{Item, Mailbox};
@@ -101,7 +101,7 @@ impl Host {
     pub(crate) fn spawn(&mut self) -> io::Result<()> {
         let Some(mut poll) = self.poll.take() else { return Ok(()) };
         let shared = Arc::clone(&self.shared);
-        self.thread = Some(std::thread::Builder::new().name("edge".into()).spawn(move || {
+        self.thread = Some(thread::spawn_named("edge", move || {
             if let Err(error) = shared.run(&mut poll) {
                 tracing::error!("the edge's loop cannot poll: {error}");
             }

@@ -3,7 +3,6 @@
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use mio::{Events, Poll, Token, Waker};
@@ -15,6 +14,7 @@ use tigerchat_core::types::{Address, Instant as Mono, Now};
 use tigerchat_core::wire::frame::Frame;
 use tigerchat_core::wire::receipt::ReceiptKey;
 use tigerchat_node::control::recorder::Recorder;
+use tigerchat_runtime::thread::{self, JoinHandle};
 
 use super::Message;
 use super::seats::{self, LoopIo, Seats};
@@ -92,7 +92,7 @@ impl Loop {
             monitor: Monitor::default(),
             reported: started,
         };
-        let thread = std::thread::Builder::new().name(name).spawn(move || running.run(poll))?;
+        let thread = thread::spawn_named(&name, move || running.run(poll))?;
         Ok(Self { batch: Vec::new(), mailbox, thread })
     }
 

@@ -7,7 +7,6 @@ use std::collections::VecDeque;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::{Duration, Instant};
 
@@ -18,7 +17,9 @@ use ureq::Agent;
 
 use super::Key;
 use super::key_file::{self, Cause, KeyFileError};
+use crate::channel::{self, Receiver, RecvTimeoutError, SyncSender};
 use crate::net::outbound::{self, Route, Url};
+use crate::thread;
 
 /// The shortest time between two fetches of one URL.
 const PAUSE: Duration = Duration::from_secs(3);
@@ -91,7 +92,7 @@ impl KeySet {
     /// It begins with the keys of `former`, which must have the same route.
     pub(super) fn new(source: Source, former: Option<&Self>) -> Self {
         let cache = Mutex::new(former.map(|set| set.cache().clone()).unwrap_or_default());
-        let (requests, receiver) = mpsc::sync_channel(1);
+        let (requests, receiver) = channel::bounded(1);
         Self { source, cache, requests, receiver: Mutex::new(Some(receiver)) }
     }
 
@@ -101,10 +102,7 @@ impl KeySet {
             return Ok(());
         };
         let (set, source) = (Arc::downgrade(self), self.source.clone());
-        std::thread::Builder::new()
-            .name("jwks".into())
-            .spawn(move || keep_current(&set, &source, &requests))
-            .map(drop)
+        thread::spawn_named("jwks", move || keep_current(&set, &source, &requests)).map(drop)
     }
 
     pub(super) fn keys(&self) -> Arc<[Key]> {

@@ -3,7 +3,6 @@
 //! Invariant: the event loop only queues removals and collects their outcomes, so a store that hangs delays no message.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -11,6 +10,8 @@ use mio::Waker;
 use tigerchat_core::edge::{Edge, Removal};
 
 use super::{Objects, StoreError};
+use crate::channel::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
+use crate::thread;
 
 /// The requests that are in flight at once.
 pub const THREADS: usize = 8;
@@ -59,13 +60,14 @@ impl Status {
 impl Removals {
     /// `waker` wakes the edge's loop when a removal has ended.
     pub fn new(waker: Arc<Waker>) -> Self {
-        Self { queue: None, outcomes: mpsc::channel(), waker, status: Arc::default() }
+        Self { queue: None, outcomes: channel::unbounded(), waker, status: Arc::default() }
     }
 
     /// Returns what the removals report to, if there is a store.
     pub fn configure(&mut self, store: Option<Arc<dyn Objects>>) -> Option<Arc<Status>> {
         self.queue = None;
-        let (store, (queue, queued)) = (store?, mpsc::sync_channel::<Removal>(QUEUE));
+        let store = store?;
+        let (queue, queued) = channel::bounded::<Removal>(QUEUE);
         let (outcomes, waker, status) =
             (self.outcomes.0.clone(), Arc::clone(&self.waker), Arc::clone(&self.status));
         let run = move || {
@@ -82,7 +84,7 @@ impl Removals {
                 }
             }
         };
-        match std::thread::Builder::new().name("attachments".into()).spawn(run) {
+        match thread::spawn_named("attachments", run) {
             Ok(_) => self.queue = Some(queue),
             Err(error) => {
                 self.status.note(Some(StoreError::Failed(format!("cannot start a thread: {error}"))));
@@ -125,7 +127,7 @@ fn remove_all(store: &dyn Objects, objects: &[String], status: &Status) -> usize
     };
     std::thread::scope(|scope| {
         for _ in 1..THREADS.min(objects.len()) {
-            let _ = std::thread::Builder::new().spawn_scoped(scope, work);
+            let _ = thread::spawn_scoped(scope, Box::new(work));
         }
         work();
     });
