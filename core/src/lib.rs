@@ -24,6 +24,8 @@ pub mod machine;
 pub mod metrics;
 pub mod node;
 pub mod offline;
+#[doc(hidden)]
+pub mod order;
 pub mod pool;
 mod prefetch;
 mod replay;

@@ -25,6 +25,7 @@ const LAYERS: Order = &[
     &["clock", "replay"],
     &["wire"],
     &["types", "errors", "pool", "sha256", "prefetch", "metrics"],
+    &["order"],
 ];
 
 /// The top-level modules of protocol.

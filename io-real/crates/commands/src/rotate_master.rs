@@ -9,6 +9,7 @@ use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
 
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::order;
 use tigerchat_core::store::rotation;
 use tigerchat_core::store::sealing::KeyId;
 use tigerchat_core::store::superblock::Superblock;
@@ -96,7 +97,7 @@ fn lock_files(config: &Config) -> Result<Vec<(PathBuf, OnDisk, Superblock)>, Fai
             paths.push(folder.join(name));
         }
     }
-    tigerchat_runtime::order::sort(&mut paths);
+    order::sort(&mut paths);
     let mut files = Vec::new();
     for path in paths {
         let mut file = OnDisk { file: disk::open(&path, Mode::Buffered)?.0 };

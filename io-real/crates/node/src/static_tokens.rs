@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use tigerchat_core::edge::TokenEntry;
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::order;
 use tigerchat_runtime::error::numbered;
 use tigerchat_runtime::input::text::{self, TextError};
 use tigerchat_runtime::input::tokens_file::{Invalid, parse_tokens};
@@ -55,7 +56,7 @@ pub fn append(paths: &[PathBuf], line: &str) -> Result<(), TokensError> {
         files.push((identity, file, path));
     }
     // Each file is locked once, and in the same order by every process.
-    tigerchat_runtime::order::sort_by_key(&mut files, |(identity, ..)| *identity);
+    order::sort_by_key(&mut files, |(identity, ..)| *identity);
     files.dedup_by_key(|(identity, ..)| *identity);
     let mut checked = Vec::new();
     for (_, mut file, path) in files {

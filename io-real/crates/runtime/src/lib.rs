@@ -12,7 +12,6 @@ pub mod disk;
 pub mod error;
 pub mod input;
 pub mod net;
-pub mod order;
 #[cfg(test)]
 mod own_process;
 pub mod shard;

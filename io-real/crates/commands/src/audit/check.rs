@@ -9,6 +9,7 @@ use std::process::ExitCode;
 
 use tempfile::{Builder, TempDir};
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::order;
 use tigerchat_node::audit::actions::ACTIONS_FILE;
 use tigerchat_node::audit::files::{self, each_line};
 use tigerchat_node::audit::statement::Action;
@@ -165,7 +166,7 @@ fn read(dir: &Path, trust: &Trust) -> Result<Vec<(Log, Files)>, FileError> {
     let mut folders: Vec<PathBuf> =
         entries.flatten().map(|entry| entry.path()).filter(|path| path.is_dir()).collect();
     folders.push(dir.into());
-    tigerchat_runtime::order::sort(&mut folders);
+    order::sort(&mut folders);
     let mut logs = Vec::new();
     for folder in &folders {
         let names = files::list(folder).map_err(cannot("list audit files", folder))?;

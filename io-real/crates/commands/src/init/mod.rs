@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use tigerchat_core::directory::Directory;
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::order;
 use tigerchat_core::types::{ClusterId, ReplicaId};
 use tigerchat_node::backup;
 use tigerchat_node::config::nodes::Node;
@@ -264,7 +265,7 @@ fn configurations(dir: &Path, cluster: ClusterId, new: &[Node]) -> Vec<PathBuf> 
     let folders = fs::read_dir(dir).into_iter().flatten().flatten();
     let mut paths: Vec<PathBuf> =
         folders.map(|folder| folder.path().join(FILE_NAME)).filter(is_ours).collect();
-    tigerchat_runtime::order::sort(&mut paths);
+    order::sort(&mut paths);
     paths
 }
 

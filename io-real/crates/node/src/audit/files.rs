@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
+use tigerchat_core::order;
 use tigerchat_runtime::clock::system_time;
 use tigerchat_runtime::crypto::entropy;
 use tigerchat_runtime::crypto::signing::Signer;
@@ -56,7 +57,7 @@ pub fn list(folder: &Path) -> io::Result<Vec<FileName>> {
     for entry in fs::read_dir(folder)? {
         names.extend(entry?.file_name().to_str().and_then(FileName::parse));
     }
-    tigerchat_runtime::order::sort(&mut names);
+    order::sort(&mut names);
     Ok(names)
 }
 

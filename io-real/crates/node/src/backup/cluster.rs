@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use tigerchat_core::directory::{Directory, DirectoryLog, Founding, NodeEntry};
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::order;
 use tigerchat_core::types::ShardId;
 use tigerchat_core::wire::entry::Digest;
 use tigerchat_runtime::crypto::signing::{Signed, Signer};
@@ -128,7 +129,7 @@ fn restore_node(config: &Config, old: &Directory, backups: &[(ShardId, Backup)])
 fn found(config: &Config, old: &Directory) -> Result<DirectoryLog, Failure> {
     let (founders, mut nodes) =
         (config.founders()?, config.nodes.iter().filter_map(Node::entry).collect::<Vec<_>>());
-    tigerchat_runtime::order::sort_by_key(&mut nodes, |node: &NodeEntry| node.id);
+    order::sort_by_key(&mut nodes, |node: &NodeEntry| node.id);
     let founding = Founding {
         nodes,
         voters: founders.voters().collect(),

@@ -5,6 +5,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::order;
 use tigerchat_runtime::input::text;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -63,7 +64,7 @@ impl ConfigFile {
     /// The entries of a table, in the order of the file.
     pub(crate) fn entries<'a>(&self, table: &'a DeTable<'a>) -> Vec<Entry<'a>> {
         let mut entries: Vec<_> = table.iter().collect();
-        tigerchat_runtime::order::sort_by_key(&mut entries, |(key, _)| key.span().start);
+        order::sort_by_key(&mut entries, |(key, _)| key.span().start);
         let entries = entries.into_iter().map(|(key, value)| Entry {
             name: key.get_ref(),
             value: value.get_ref(),

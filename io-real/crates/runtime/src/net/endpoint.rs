@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
 use std::str::FromStr;
 
 use rustls::pki_types::DnsName;
+use tigerchat_core::order;
 
 /// Where a node listens or is reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,7 +67,7 @@ impl Endpoint {
         }
         use_builtin_name_services();
         let mut sockets: Vec<SocketAddr> = self.to_string().to_socket_addrs()?.collect();
-        crate::order::sort_by_key(&mut sockets, SocketAddr::is_ipv6);
+        order::sort_by_key(&mut sockets, SocketAddr::is_ipv6);
         sockets.dedup();
         if sockets.is_empty() { Err(io::Error::other("the name has no address")) } else { Ok(sockets) }
     }

@@ -17,6 +17,7 @@ use rustls::{
     DistinguishedName, Error, PeerIncompatible, ServerConfig, ServerConnection, SignatureScheme,
 };
 use tigerchat_core::link::{Grant, Peer, Rejection};
+use tigerchat_core::order;
 use tigerchat_core::types::ClusterId;
 use tigerchat_core::wire::receipt::ReceiptKey;
 
@@ -78,13 +79,11 @@ impl Credentials {
         #[allow(deprecated, reason = "ring lacks post-quantum key exchange, but needs only a C compiler")]
         let mut provider = ring::default_provider();
         // The fastest suite where the processor has AES instructions, and as strong as the 128-bit keys around it.
-        crate::order::sort_by_key(&mut provider.cipher_suites, |suite| {
+        order::sort_by_key(&mut provider.cipher_suites, |suite| {
             *suite != ring::cipher_suite::TLS13_AES_128_GCM_SHA256
         });
         // The same strength again. With P-384, each control connection would stall the event loop for milliseconds.
-        crate::order::sort_by_key(&mut provider.kx_groups, |group| {
-            group.name() != rustls::NamedGroup::X25519
-        });
+        order::sort_by_key(&mut provider.kx_groups, |group| group.name() != rustls::NamedGroup::X25519);
         let (withdrawn, provider) = (Vec::new(), Arc::new(provider));
         Self { cluster, name, signer, wants_signatures, nodes, withdrawn, certificate, provider }
     }

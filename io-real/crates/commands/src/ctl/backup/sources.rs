@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tigerchat_core::directory::{Directory, Observed, ShardEntry, SplitStage};
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::order;
 use tigerchat_core::shard::map::FIRST_SHARD;
 use tigerchat_core::types::ShardId;
 use tigerchat_node::control::client::{Remote, each};
@@ -140,7 +141,7 @@ fn plan(fleet: &mut Fleet, preferred: Option<&str>) -> BTreeMap<ShardId, Vec<Sou
                 std::thread::sleep(LEADER_WITHIN / 100);
             }
             _ => {
-                plan.values_mut().for_each(|sources| tigerchat_runtime::order::sort(sources));
+                plan.values_mut().for_each(|sources| order::sort(sources));
                 return plan;
             }
         }

@@ -1,6 +1,7 @@
 //! Sorting outside the path of a message. The standard sort adds about 5 KB to the binary for each type and comparison.
 
-use std::cmp::Ordering;
+use alloc::vec::Vec;
+use core::cmp::Ordering;
 
 /// A stable sort.
 pub fn sort_by<T>(items: &mut [T], order: impl Fn(&T, &T) -> Ordering) {
@@ -9,7 +10,7 @@ pub fn sort_by<T>(items: &mut [T], order: impl Fn(&T, &T) -> Ordering) {
     for first in 0..items.len() {
         let mut at = first;
         while sources[at] != first {
-            let source = std::mem::replace(&mut sources[at], at);
+            let source = core::mem::replace(&mut sources[at], at);
             if source == at {
                 break;
             }
@@ -37,12 +38,14 @@ pub fn sort<T: Ord>(items: &mut [T]) {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
     #[test]
     fn it_sorts_like_the_standard_library() {
         for number in 0..4_u32.pow(6) {
             let mut ours: Vec<_> = (0..6).map(|at| (number >> (2 * at) & 3, at)).collect();
             let mut theirs = ours.clone();
-            super::sort_by_key(&mut ours, |it| it.0);
+            sort_by_key(&mut ours, |it| it.0);
             theirs.sort_by_key(|it| it.0);
             assert_eq!(ours, theirs);
         }
