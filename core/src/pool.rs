@@ -16,6 +16,8 @@ use core::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
 use crossbeam_queue::ArrayQueue;
 
+use crate::order;
+
 // The name that release 0.1.0 published.
 #[doc(hidden)]
 pub use self::SharedBuffer as Message;
@@ -67,7 +69,7 @@ impl Pool {
     #[must_use]
     pub fn new(classes: &[Class]) -> Self {
         let mut classes = classes.to_vec();
-        classes.sort_by_key(|class| class.size);
+        order::sort_by_key(&mut classes, |class| class.size);
         Self { free_lists: classes.into_iter().map(FreeList::preallocated).collect() }
     }
 
@@ -76,7 +78,7 @@ impl Pool {
     #[must_use]
     pub fn lazy(classes: &[Class]) -> Self {
         let mut classes = classes.to_vec();
-        classes.sort_by_key(|class| class.size);
+        order::sort_by_key(&mut classes, |class| class.size);
         Self { free_lists: classes.into_iter().map(|class| Arc::new(FreeList::empty(class, 0))).collect() }
     }
 

@@ -23,7 +23,9 @@
 //!
 //! A receiver that has just started has no window yet: see `docs/internals/vsr/normal.md`.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
+
+use litemap::LiteMap;
 
 use crate::types::{Address, Instant};
 use crate::wire::frame::FrameHeader;
@@ -97,7 +99,7 @@ impl Window {
 /// The replay state of a bounded number of senders.
 #[derive(Debug)]
 pub(crate) struct Windows {
-    of: BTreeMap<Address, Window>,
+    of: LiteMap<Address, Window>,
     most: usize,
     /// Oldest first: a word's number, incarnation and sender, with its bits.
     of_mirrors: VecDeque<((u64, u64, Address), u64)>,
@@ -106,7 +108,7 @@ pub(crate) struct Windows {
 impl Windows {
     /// Tracks up to `most` senders. Zero disables replay detection.
     pub(crate) fn new(most: usize) -> Self {
-        Self { of: BTreeMap::new(), most, of_mirrors: VecDeque::new() }
+        Self { of: LiteMap::new(), most, of_mirrors: VecDeque::new() }
     }
 
     /// The number of senders tracked, and the limit.

@@ -24,6 +24,7 @@ const ALLOWED: &[&str] = &[
     "hashbrown",
     "hybrid-array",
     "itoa",
+    "litemap",
     "memchr",
     "ppv-lite86",
     "prost",

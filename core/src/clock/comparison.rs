@@ -3,11 +3,13 @@
 //! Invariant: an agreed time yields only to a majority of agreed times. A node that has just started has nothing but
 //! its system clock, so it yields to any agreed time, and otherwise to a majority.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use litemap::LiteMap;
+
 use super::{NodeClock, Standing, is_close, origin_of};
+use crate::order;
 use crate::types::{Address, ClusterId, Instant, Now, ReplicaId, ShardId, UnixNanos};
 use crate::wire::frame::{Command, Frame, FrameHeader};
 
@@ -30,7 +32,7 @@ const AGREED: u16 = 2;
 pub(super) struct Comparison {
     due: Instant,
     /// The other reference nodes, and whether this node is one.
-    samples: BTreeMap<ReplicaId, Option<Sample>>,
+    samples: LiteMap<ReplicaId, Option<Sample>>,
     is_reference: bool,
     /// When the first question was sent or, later, the first answer after a silence came.
     waits_since: Option<Instant>,
@@ -56,7 +58,7 @@ fn sealed(header: &FrameHeader, from: Address, to: Address) -> Frame {
 
 /// The median and the size of the largest group of close origins. Of equal groups, the one nearest to `own` counts.
 fn largest_group(mut origins: Vec<i64>, own: i64) -> Option<(i64, usize)> {
-    origins.sort_unstable();
+    order::sort(&mut origins);
     let groups = (0..origins.len()).map(|first| {
         let size = origins[first..].iter().take_while(|it| is_close(**it, origins[first])).count();
         (origins[first + (size - 1) / 2], size)

@@ -6,6 +6,7 @@ use core::time::Duration;
 
 use super::codec::{Field, fields, variants};
 use super::state::{NodeId, Placed};
+use crate::order::Collect as _;
 use crate::shard::map::DIRECTORY;
 use crate::types::{ReplicaId, ShardId, TenantId};
 use crate::wire::codec::Malformed;
@@ -156,6 +157,6 @@ impl Observed {
 
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let (nodes, barred): (Vec<(NodeId, Sighting)>, _) = Field::from_bytes(bytes)?;
-        Ok(Self { nodes: nodes.into_iter().collect(), barred })
+        Ok(Self { nodes: nodes.into_iter().collect_map(), barred })
     }
 }

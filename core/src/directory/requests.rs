@@ -15,6 +15,7 @@ use super::roster::{PeerEntry, TenantKeys};
 use super::splits::{self, SplitPart};
 use super::state::{Change, Directory, NewShard, NodeEntry, NodeId, NodeState, Settings, Sizes, TenantEntry};
 use crate::errors::ErrorCode;
+use crate::order::{self, Collect as _};
 use crate::shard::map::{DIRECTORY, FIRST_SHARD, SYSTEM, TENANT_SHARDS_MAX};
 use crate::types::{ReplicaId, ShardId, TenantId};
 
@@ -225,14 +226,14 @@ fn create_tenant(
         let cause = format!("only {} of the shards that the tenant could have are serving", free.len());
         return Err(Refusal::new(ErrorCode::DirectoryUnavailable, cause));
     }
-    free.sort_by_cached_key(|(shard, report)| {
+    order::sort_by_cached_key(&mut free, |(shard, report)| {
         // A split was made to relieve its rooms.
         let is_split_off = directory.tenants_on(*shard).next().is_some()
             && directory.splitting.done.origin(*shard).is_some();
         (is_split_off, directory.tenants_on(*shard).count(), report.map(|it| it.load), *shard)
     });
     let mut shards: Vec<ShardId> = free.iter().take(count).map(|(shard, _)| *shard).collect();
-    shards.sort_unstable();
+    order::sort(&mut shards);
     Ok(Some(Change::AddTenant { id, name: name.into(), shards, is_dedicated }))
 }
 
@@ -345,7 +346,7 @@ impl Founding {
 
     fn hosts(&self) -> Vec<NodeId> {
         let mut hosts: Vec<NodeId> = self.voters.iter().map(|id| NodeId(id.0)).collect();
-        hosts.sort_unstable();
+        order::sort(&mut hosts);
         hosts
     }
 
@@ -374,7 +375,7 @@ impl Founding {
         let report = NodeReport { memory_mib: self.memory_mib, ..NodeReport::default() };
         let sighting = Sighting { silent: Duration::ZERO, up_for: Some(Duration::MAX), report };
         Observed {
-            nodes: self.hosts().into_iter().map(|node| (node, sighting.clone())).collect(),
+            nodes: self.hosts().into_iter().map(|node| (node, sighting.clone())).collect_map(),
             barred: Vec::new(),
         }
     }

@@ -15,6 +15,7 @@ use super::recovery::Recovery;
 use super::regions::{RegionChange, Regions};
 use super::roster::{PeerEntry, Roster, TenantKeys};
 use super::splits::{SplitChange, Splitting};
+use crate::order::Collect as _;
 use crate::shard::limits::{LIMITS, Limits};
 use crate::shard::map::{DIRECTORY, NODES, SYSTEM, ShardMap, TENANT_SHARDS_MAX, TenantShards, range_of};
 use crate::shard::membership::{MEMBERS_MAX, Members};
@@ -464,13 +465,13 @@ impl Directory {
         };
         let ids = |shard: &ShardEntry| (shard.id, shard.replicas.iter().map(|placed| placed.id).collect());
         ShardMap {
-            tenants: self.tenants.iter().filter(|tenant| tenant.is_ready).map(placed).collect(),
-            replicas: self.data_shards().map(ids).collect(),
+            tenants: self.tenants.iter().filter(|tenant| tenant.is_ready).map(placed).collect_map(),
+            replicas: self.data_shards().map(ids).collect_map(),
             mirrors: self
                 .data_shards()
                 .map(|it| (it.id, self.running(self.mirrors_of(it.id))))
                 .filter(|(_, ids)| !ids.is_empty())
-                .collect(),
+                .collect_map(),
             splits: self.splitting.done.clone(),
             is_standby: false,
             is_migrating: self.exists() && !self.spreads && !self.is_complete,

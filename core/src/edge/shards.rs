@@ -1,10 +1,11 @@
 //! The shards that the edge has open. It opens one when something needs it, and closes it after a minute without use.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use core::ops::Bound::{Excluded, Unbounded};
 use core::time::Duration;
+
+use litemap::LiteMap;
 
 use super::api::{Refusal, Since};
 use super::cursors::PositionCheck;
@@ -14,6 +15,7 @@ use super::upstream::{Purpose, Session, Upstream};
 use super::webhooks::ShardWebhooks;
 use crate::edge::api::Forks;
 use crate::errors::ErrorCode;
+use crate::order::Collect as _;
 use crate::shard::map::SYSTEM;
 use crate::types::{ClusterId, ConnectionId, Instant, ShardId, TenantId};
 use crate::wire::filter::FilterKey;
@@ -58,9 +60,9 @@ impl Shard {
 pub(crate) struct Shards {
     /// The shard of the configuration. It is the only one in a cluster without a directory.
     configured: Box<Shard>,
-    others: BTreeMap<ShardId, Box<Shard>>,
+    others: LiteMap<ShardId, Box<Shard>>,
     /// The last session with each shard that was closed. It must not be adopted again.
-    ended: BTreeMap<ShardId, u64>,
+    ended: LiteMap<ShardId, u64>,
     /// The tenants whose revocations the edge follows.
     served: BTreeSet<TenantId>,
     /// The shard that was last opened only to see whether any is reachable.
@@ -102,7 +104,8 @@ impl Shards {
     }
 
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Shard> {
-        let all = core::iter::once(&mut self.configured).chain(self.others.values_mut());
+        let all =
+            core::iter::once(&mut self.configured).chain(self.others.iter_mut().map(|(_, shard)| shard));
         all.map(|shard| &mut **shard).filter(|shard| shard.is_open)
     }
 
@@ -114,7 +117,8 @@ impl Shards {
     pub(crate) fn next(&self, after: Option<ShardId>) -> Option<ShardId> {
         let configured =
             Some(self.configured.upstream.id).filter(|id| self.configured.is_open && Some(*id) > after);
-        let other = self.others.range((after.map_or(Unbounded, Excluded), Unbounded)).next();
+        let index = self.others.as_slice().partition_point(|(id, _)| Some(*id) <= after);
+        let other = self.others.get_indexed(index);
         other.map(|(id, _)| *id).into_iter().chain(configured).min()
     }
 
@@ -196,10 +200,8 @@ impl Shards {
     /// Opens, or keeps open, the shards that are needed without a command.
     pub(crate) fn open_needed(&mut self, env: &Env, rooms: &Rooms, needs_all: bool) {
         let Some(map) = env.routing.map() else { return };
-        let mut needed: BTreeSet<ShardId> =
-            self.served.iter().filter_map(|tenant| env.routing.home(*tenant).ok()).collect();
-        let with_tenants: BTreeSet<ShardId> =
-            map.tenants.values().flat_map(|tenant| &tenant.shards).copied().collect();
+        let mut needed = self.served.iter().filter_map(|tenant| env.routing.home(*tenant).ok()).collect_set();
+        let with_tenants = map.tenants.values().flat_map(|tenant| &tenant.shards).copied().collect_set();
         let (now, silent) = (env.now.mono, env.timeouts.primary_silent);
         let answering =
             self.upstreams().find(|shard| shard.session.has_answered(now, silent) || shard.age(now) < silent);

@@ -4,6 +4,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Instant;
 
+use tigerchat_core::order;
 use tigerchat_runtime::error::{Failure, cannot};
 use tigerchat_runtime::thread;
 
@@ -34,10 +35,10 @@ pub(crate) fn measure(folder: &Path) -> Result<(u64, u64), Failure> {
         .map(|round| {
             let mut three: Vec<u64> =
                 times.iter().map(|one| one.get(round).copied().unwrap_or(u64::MAX)).collect();
-            three.sort_unstable();
+            order::sort(&mut three);
             three[1]
         })
         .collect();
-    seconds.sort_unstable();
+    order::sort(&mut seconds);
     Ok((seconds[FLUSHES / 2], seconds[FLUSHES * 99 / 100]))
 }

@@ -32,6 +32,7 @@ use tigerchat_runtime::work::{process_cpu_time, thread_cpu_time};
 use client::{Client, ClientError};
 use encoding::{ROOM, ROOM_OPEN};
 use load::Run;
+use tigerchat_core::order;
 
 #[derive(Debug, thiserror::Error)]
 enum BenchError {
@@ -101,7 +102,7 @@ pub(crate) fn run(args: &Bench) -> Result<(), Failure> {
         let mut runs = (0..args.runs.max(1))
             .map(|_| load::run(args, &edges, &token, &open_rooms(args, edge, &token)?, *window))
             .collect::<Result<Vec<_>, _>>()?;
-        runs.sort_by(|a, b| a.rate().total_cmp(&b.rate()));
+        order::sort_by(&mut runs, |a, b| a.rate().total_cmp(&b.rate()));
         show(&runs, flush, args);
         show_stages(&before, &Counted::now(edge, dev.as_ref()), args.json);
     }

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use super::Agent;
 use crate::clock::NodeClock;
 use crate::directory::state::{NodeId, NodeState};
+use crate::order::Collect as _;
 use crate::shard::map::{FIRST_SHARD, NODES};
 use crate::types::{Address, ReplicaId};
 use crate::wire::frame::Frame;
@@ -29,9 +30,9 @@ impl Agent {
                     it.state != NodeState::Removed && directory.is_standby(it.id) == self.is_standby()
                 })
                 .map(|it| it.id)
-                .collect()
+                .collect_set()
         } else {
-            self.config.nodes.iter().map(|it| it.id).collect()
+            self.config.nodes.iter().map(|it| it.id).collect_set()
         };
         let references: Vec<_> = nodes.iter().take(REFERENCES_MAX).map(|id| ReplicaId(id.0)).collect();
         // A frame between agents announces a directory. Without one, a node has the address of its only replica.

@@ -3,11 +3,12 @@
 //! Invariant: a change names the version that it makes, and the log refuses it if another change has made that version. So
 //! two nodes that both believe that they coordinate cannot combine their decisions (H58).
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use core::time::Duration;
+
+use litemap::LiteMap;
 
 use super::gossip::Message;
 use super::{Agent, Output};
@@ -51,7 +52,7 @@ pub(super) struct Coordinator {
     proposed: (u64, Instant),
     next_step: Instant,
     /// For each recent transfer, when it may be repeated, and how often it has been.
-    transfers: BTreeMap<(ShardId, NodeId), (Instant, u32)>,
+    transfers: LiteMap<(ShardId, NodeId), (Instant, u32)>,
     /// The last problem that was noted.
     problem: String,
 }

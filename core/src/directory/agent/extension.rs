@@ -8,6 +8,8 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use litemap::LiteMap;
+
 use super::Agent;
 use super::gossip::Message;
 use crate::directory::balancer::{Action, Step};
@@ -41,7 +43,7 @@ pub struct Profile {
 
 /// The processes that have sent a frame recently, until the directory is extended.
 #[derive(Debug, Default)]
-pub(super) struct Processes(BTreeMap<Address, Process>);
+pub(super) struct Processes(LiteMap<Address, Process>);
 
 #[derive(Debug, Default)]
 struct Process {

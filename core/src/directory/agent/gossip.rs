@@ -3,11 +3,12 @@
 //! A node sends its report to the nodes that have a replica of the directory, and its log's length to one more node in
 //! turn. Whichever side has the longer log sends the next piece. So a node finds the directory wherever that has moved.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
+
+use litemap::LiteMap;
 
 use super::disks::{Disk, bar_unfit};
 use super::{Agent, Output};
@@ -15,6 +16,7 @@ use crate::directory::codec::{Field, variants};
 use crate::directory::observed::{NodeReport, Observed, SILENT, Sighting};
 use crate::directory::state::{NodeId, NodeState};
 use crate::directory::steward::Order;
+use crate::order::Collect as _;
 use crate::shard::map::{DIRECTORY, NODES};
 use crate::types::{Address, Instant, Now, ReplicaId, ShardId};
 use crate::wire::frame::{Command, Frame, FrameHeader};
@@ -69,7 +71,7 @@ pub(super) struct Gossip {
     pub(super) incarnation: u64,
     counter: u64,
     rounds: usize,
-    peers: BTreeMap<NodeId, Peer>,
+    peers: LiteMap<NodeId, Peer>,
     has_noted_stuck: bool,
     /// Its log has been as long as that of another node, at some time since this process started.
     pub(super) has_been_level: bool,
@@ -95,7 +97,7 @@ impl Gossip {
             incarnation,
             counter: 0,
             rounds: 0,
-            peers: BTreeMap::new(),
+            peers: LiteMap::new(),
             has_noted_stuck: false,
             has_been_level: false,
         }
@@ -109,7 +111,7 @@ impl Gossip {
     /// Time in which this process did not run says nothing about other nodes.
     pub(super) fn discount_stall(&mut self, elapsed: Duration) {
         if let Some(stall) = elapsed.checked_sub(2 * HEARTBEAT) {
-            self.peers.values_mut().for_each(|peer| peer.at = peer.at.after(stall));
+            self.peers.iter_mut().for_each(|(_, peer)| peer.at = peer.at.after(stall));
         }
     }
 }
@@ -196,14 +198,14 @@ impl Agent {
         (self.gossip.sent, self.gossip.due) = (now, now.next_multiple(HEARTBEAT));
         self.gossip.rounds += 1;
         let directory_nodes = directory.shards.get(&DIRECTORY).into_iter().flat_map(|shard| &shard.replicas);
-        let directory_nodes: BTreeSet<NodeId> = directory_nodes.map(|placed| placed.node).collect();
+        let directory_nodes = directory_nodes.map(|placed| placed.node).collect_set();
         let (log_end, report) = (self.log.end(), me.map(|_| self.report()));
         let is_listed =
             |node: &NodeId| directory.nodes.get(node).is_none_or(|entry| entry.state != NodeState::Removed);
         let all = self.config.nodes.iter().map(|node| node.id).chain(directory.nodes.keys().copied());
-        let others: BTreeSet<NodeId> = all
+        let others = all
             .filter(|node| is_listed(node) && Some(*node) != me && !directory_nodes.contains(node))
-            .collect();
+            .collect_set();
         if let Some(other) = others.iter().nth(self.gossip.rounds % others.len().max(1)) {
             self.send_support(other.address());
             self.send(other.address(), &Message::Heartbeat { log_end, report: None });
@@ -262,7 +264,7 @@ impl Agent {
             let up_for = peer.up_since.filter(|_| silent < SILENT).map(|since| self.now.since(since));
             Sighting { silent, up_for, report: peer.report.clone() }
         };
-        let nodes = self.gossip.peers.iter().map(|(node, peer)| (*node, sighting(peer))).collect();
+        let nodes = self.gossip.peers.iter().map(|(node, peer)| (*node, sighting(peer))).collect_map();
         let disks: Vec<_> = self
             .gossip
             .peers

@@ -1,13 +1,16 @@
 //! Which leaders move: those that are misplaced, then by count, then by load.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
+use litemap::LiteMap;
+
 use super::{Action, Balancer, Step, Transfer, title};
 use crate::directory::state::{NodeId, ShardEntry};
+use crate::order;
 use crate::shard::map::DIRECTORY;
 use crate::types::ReplicaId;
 
@@ -41,7 +44,7 @@ impl Balancer<'_> {
                 });
             }
         }
-        led.sort_by_key(|shard| shard.load);
+        order::sort_by_key(&mut led, |shard| shard.load);
         let wanted = choose(&led, &misplaced);
         for options in
             led.iter_mut().map(|it| &mut it.options).chain(misplaced.iter_mut().map(|it| &mut it.0))
@@ -95,7 +98,7 @@ impl Balancer<'_> {
 }
 
 /// The number of leaders of a node, and their load.
-type Totals = BTreeMap<NodeId, (usize, u64)>;
+type Totals = LiteMap<NodeId, (usize, u64)>;
 
 fn choose(led: &[Led], misplaced: &[(Vec<Transfer>, &'static str)]) -> Option<(Vec<Transfer>, String)> {
     let mut totals = Totals::new();
@@ -118,17 +121,17 @@ fn total_of(totals: &Totals, node: NodeId) -> (usize, u64) {
 /// counts. A single transfer is not always possible, because two nodes may have no shard in common.
 fn by_count(led: &[Led], totals: &Totals) -> Option<(Vec<Transfer>, String)> {
     let mut sources: Vec<(NodeId, usize)> = totals.iter().map(|(node, (count, _))| (*node, *count)).collect();
-    sources.sort_by_key(|(_, count)| Reverse(*count));
-    let mut by_node = BTreeMap::<NodeId, Vec<Transfer>>::new();
+    order::sort_by_key(&mut sources, |(_, count)| Reverse(*count));
+    let mut by_node = LiteMap::<NodeId, Vec<Transfer>>::new();
     led.iter().for_each(|shard| by_node.entry(shard.node).or_default().extend(&shard.options));
     // What a fuller node reaches without success is of no use to a later one either.
-    let mut reached = BTreeMap::<NodeId, Option<Transfer>>::new();
+    let mut reached = LiteMap::<NodeId, Option<Transfer>>::new();
     for (source, count) in sources {
         let mut queue = VecDeque::from_iter((!reached.contains_key(&source)).then_some(source));
         reached.entry(source).or_default();
         while let Some(node) = queue.pop_front() {
             let mut options = by_node.remove(&node).unwrap_or_default();
-            options.sort_by_key(|option| total_of(totals, option.to).0);
+            order::sort_by_key(&mut options, |option| total_of(totals, option.to).0);
             for option in options {
                 if reached.contains_key(&option.to) {
                     continue;

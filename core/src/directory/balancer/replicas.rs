@@ -1,16 +1,18 @@
 //! Where replicas go: those of a new shard, and those that must or should move.
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
+
+use litemap::LiteMap;
 
 use super::{Action, Balancer, Step, title};
 use crate::directory::observed::{Condition, Observed};
 use crate::directory::requests::Refusal;
 use crate::directory::state::{Change, Directory, NodeId, NodeState, Placed, ShardEntry};
 use crate::errors::ErrorCode;
+use crate::order::{self, Collect as _};
 use crate::shard::map::DIRECTORY;
 use crate::shard::membership::MEMBERS_MAX;
 use crate::types::ShardId;
@@ -26,10 +28,10 @@ struct Hosted {
     memory_mib: u64,
 }
 
-type Census = BTreeMap<NodeId, Hosted>;
+type Census = LiteMap<NodeId, Hosted>;
 
 fn census(directory: &Directory) -> Census {
-    let mut census: Census = directory.nodes.keys().map(|node| (*node, Hosted::default())).collect();
+    let mut census: Census = directory.nodes.keys().map(|node| (*node, Hosted::default())).collect_lite_map();
     for shard in directory.hosted_shards() {
         for placed in directory.placed(shard) {
             let hosted = census.entry(placed.node).or_default();
@@ -80,7 +82,7 @@ pub(in crate::directory) fn place(
     }
     let first_of =
         |node: NodeId| directory.data_shards().filter(|shard| shard.replicas[0].node == node).count();
-    chosen.sort_by_cached_key(|node| (first_of(*node), *node));
+    order::sort_by_cached_key(&mut chosen, |node| (first_of(*node), *node));
     Ok(chosen)
 }
 

@@ -1,9 +1,10 @@
 //! The observation of one running replica, with the little memory that keeps its state from flapping.
 
-use alloc::collections::BTreeMap;
 use alloc::string::ToString as _;
 use alloc::vec::Vec;
 use core::time::Duration;
+
+use litemap::LiteMap;
 
 use super::facts::Fact;
 use super::view::{ReplicaState, ReplicaView};
@@ -30,7 +31,7 @@ pub struct Watch {
     /// When it was last caught up in a view, and whether it voted then.
     caught_up: Option<(Instant, bool)>,
     /// On the primary, when each member last followed closely, and the commit number of that time.
-    followed: BTreeMap<ReplicaId, (Instant, u64)>,
+    followed: LiteMap<ReplicaId, (Instant, u64)>,
 }
 
 impl Watch {

@@ -8,6 +8,8 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use litemap::LiteMap;
+
 use super::claims::TOKEN_LIFETIME_MAX;
 use super::user::{User, Validity, bucket};
 use crate::chat::StoredName;
@@ -84,7 +86,7 @@ impl Holders {
 /// For tenants and users, the time before which their tokens are void, in Unix milliseconds.
 #[derive(Debug, Default)]
 pub(crate) struct Revocations {
-    tenants: BTreeMap<TenantId, u64>,
+    tenants: LiteMap<TenantId, u64>,
     users: BTreeMap<(TenantId, Box<str>), u64>,
     prune_at: usize,
 }

@@ -10,6 +10,7 @@ use super::claims::TokenKeyId;
 use crate::chat::check_new_user_name;
 use crate::edge::api::{Refusal, Right};
 use crate::errors::ErrorCode;
+use crate::order::Collect as _;
 use crate::types::TenantId;
 use crate::wire::entry::Digest;
 
@@ -125,7 +126,7 @@ impl User {
 
     /// The members of this user's direct room with `others`.
     pub(crate) fn together_with<'a>(&'a self, others: &'a [Cow<'_, str>]) -> BTreeSet<&'a str> {
-        others.iter().map(|name| &**name).chain((!self.is_admin).then_some(&*self.name)).collect()
+        others.iter().map(|name| &**name).chain((!self.is_admin).then_some(&*self.name)).collect_set()
     }
 
     /// When the token expires, in Unix milliseconds.

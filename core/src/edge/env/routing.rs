@@ -1,10 +1,12 @@
 //! The shards and the quotas of each tenant.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+
+use litemap::LiteMap;
 
 use crate::edge::api::Floors;
 use crate::errors::ErrorCode;
+use crate::order::Collect as _;
 use crate::shard::map::{FIRST_SHARD, ShardMap};
 use crate::shard::splits::Splits;
 use crate::types::{ShardId, TenantId};
@@ -16,16 +18,16 @@ pub(crate) struct Routing {
     /// `None` in a cluster without a directory, where all rooms are on the configured shard.
     map: Option<ShardMap>,
     configured: ShardId,
-    quotas: BTreeMap<TenantId, Quotas>,
+    quotas: LiteMap<TenantId, Quotas>,
     /// The tenants' percentages of bytes and connections. Empty without fair shares.
-    shares: BTreeMap<TenantId, Quotas>,
+    shares: LiteMap<TenantId, Quotas>,
     /// How many of those tenants each shard has, sorted.
     sharers: Vec<(ShardId, u16)>,
 }
 
 impl Routing {
     pub(super) fn new(configured: ShardId) -> Self {
-        Self { map: None, configured, quotas: BTreeMap::new(), shares: BTreeMap::new(), sharers: Vec::new() }
+        Self { map: None, configured, quotas: LiteMap::new(), shares: LiteMap::new(), sharers: Vec::new() }
     }
 
     pub(crate) fn map(&self) -> Option<&ShardMap> {
@@ -74,7 +76,7 @@ impl Routing {
         if self.map.is_some() { shard } else { FIRST_SHARD }
     }
 
-    pub(crate) fn set_quotas(&mut self, quotas: BTreeMap<TenantId, Quotas>) {
+    pub(crate) fn set_quotas(&mut self, quotas: LiteMap<TenantId, Quotas>) {
         self.quotas = quotas;
     }
 
@@ -94,8 +96,7 @@ impl Routing {
     }
 
     pub(crate) fn set_shares(&mut self, shares: &[(TenantId, Quotas)]) {
-        self.shares.clear();
-        self.shares.extend(shares.iter().copied());
+        self.shares = shares.iter().copied().collect_lite_map();
         self.count_sharers();
     }
 

@@ -12,6 +12,8 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use litemap::LiteMap;
+
 use crate::edge::api::{Push, Right};
 use crate::edge::auth::User;
 use crate::edge::config::GATHER;
@@ -34,7 +36,7 @@ type Name = Arc<str>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Inboxes {
-    tenants: BTreeMap<TenantId, Tenant>,
+    tenants: LiteMap<TenantId, Tenant>,
     /// Users whose next page of memberships waits for a read slot, with its cursor.
     to_load: BTreeMap<(TenantId, Name), u32>,
     /// The rooms about which each connection is owed a push. The empty name stands for the user's blocks.
@@ -452,7 +454,7 @@ impl Inboxes {
             return;
         }
         self.has_changed_rooms = false;
-        for tenant in self.tenants.values_mut() {
+        for (_, tenant) in &mut self.tenants {
             for room in core::mem::take(&mut tenant.changed) {
                 let users = tenant.rooms.get(&room).into_iter().flat_map(|watched| &watched.users);
                 let members = users.filter(|user| tenant.listed_unread(user, &room).is_some());

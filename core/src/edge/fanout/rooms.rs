@@ -5,6 +5,8 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use litemap::LiteMap;
+
 use super::markers::{MarkerLog, Markers};
 use super::presence::{Presence, RoomPresence};
 use crate::edge::connections::Connection;
@@ -37,7 +39,7 @@ impl Room {
 /// All rooms with subscribers. A room keeps its index as long as it has any.
 #[derive(Debug, Default)]
 pub(crate) struct Rooms {
-    index: BTreeMap<TenantId, BTreeMap<Arc<str>, usize>>,
+    index: LiteMap<TenantId, BTreeMap<Arc<str>, usize>>,
     list: Vec<Option<Room>>,
     free: Vec<usize>,
     pub(super) presence: Presence,

@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 use core::fmt::Debug;
 use core::time::Duration;
 
+use litemap::LiteMap;
 use rand_chacha::rand_core::Rng as _;
 use serde_json::value::RawValue;
 
@@ -258,7 +259,7 @@ impl Fanout<'_> {
 
     fn push_signals(&mut self, at: usize, signals: &[Signal<'_>]) {
         let Some(room) = self.rooms.get(at) else { return };
-        let mut encoded = BTreeMap::new();
+        let mut encoded: LiteMap<_, _> = LiteMap::new();
         for connection in &room.subscribers {
             let Some(mut client) = self.connections.get_mut(connection) else { continue };
             let is_live = client.subscription(at).is_some_and(|one| one.state == SubscriptionState::Live);

@@ -16,6 +16,7 @@ use crate::edge::env::Env;
 use crate::edge::shards::Shards;
 use crate::edge::upstream::{Answer, Purpose, Question, Step};
 use crate::errors::ErrorCode;
+use crate::order;
 use crate::types::{ConnectionId, Instant, ShardId};
 use crate::wire::chat::AnswerHead;
 use crate::wire::codec::{Malformed, Reader};
@@ -208,7 +209,7 @@ fn merge(gather: &Gather, bytes_max: usize, now: u64) -> InboxPage<'_> {
         (page.unread, page.more) = (page.unread.saturating_add(head.thread[0]), page.more || head.more);
         page.mentions = page.mentions.saturating_add(head.thread[1]);
     }
-    rooms.sort_by_key(|room| (Reverse(room.item.time), room.shard));
+    order::sort_by_key(&mut rooms, |room| (Reverse(room.item.time), room.shard));
     let mut bytes = documents::inbox_start_size(gather.to.id);
     for (taken, room) in rooms.into_iter().enumerate() {
         // The next page begins before `oldest`, so rooms with the same time stay together.

@@ -18,6 +18,7 @@ use crate::edge::fanout::Bus;
 use crate::edge::webhooks::{Delivery, DeliveryOutcome, Refused, Webhook};
 use crate::errors::ErrorCode;
 use crate::io::{CloseCode, EdgeEffects, Transport};
+use crate::order::Collect as _;
 use crate::types::{ConnectionId, Now, TenantId};
 use crate::wire::rooms::Quotas;
 
@@ -118,7 +119,7 @@ impl Edge {
     /// revocations of these tenants ahead of their first login.
     pub fn set_quotas(&mut self, quotas: impl IntoIterator<Item = (TenantId, Quotas)>) {
         let quotas = quotas.into_iter().inspect(|(tenant, _)| self.shards.serve(*tenant));
-        self.env.routing.set_quotas(quotas.collect());
+        self.env.routing.set_quotas(quotas.collect_lite_map());
         self.shards.open_needed(&self.env, &self.rooms, self.signals.copies_events());
     }
 

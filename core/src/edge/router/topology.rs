@@ -2,7 +2,6 @@
 //!
 //! Invariant: nothing that the edge or a connection has learned from a shard outlives that shard's fork.
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::Edge;
@@ -11,10 +10,11 @@ use crate::edge::auth::User;
 use crate::edge::codec::{Encoding, Format};
 use crate::errors::ErrorCode;
 use crate::io::{CloseCode, Transport};
+use crate::order::Collect as _;
 use crate::shard::lineage::Lineage;
 use crate::shard::map::ShardMap;
 use crate::shard::splits::Split;
-use crate::types::{Address, ClusterId, ConnectionId, Now, ShardId};
+use crate::types::{Address, ClusterId, ConnectionId, Now};
 
 impl Edge {
     /// Makes the edge serve the shards of a directory, or updates what it knows of them. Clients of a tenant that had
@@ -79,7 +79,7 @@ impl Edge {
         let (old, new, seen) = (self.env.lineage().forks(), lineage.forks(), self.env.cluster());
         // A directory that was itself recovered may have forgotten forks.
         let differing = old.iter().chain(new).filter(|fork| old.contains(fork) != new.contains(fork));
-        let forked: BTreeSet<ShardId> = differing.map(|fork| fork.shard).collect();
+        let forked = differing.map(|fork| fork.shard).collect_set();
         self.env.now = now;
         self.env.set_lineage(lineage);
         self.sweeps.reset();

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use tigerchat_core::chat::check_new_user_name;
 use tigerchat_core::edge::{Cap, TokenRules};
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::order::Collect as _;
 use tigerchat_node::config::settings::show_duration;
 use tigerchat_node::config::tenants::{self, KeySource, TenantKey};
 use tigerchat_node::config::{Config, ConfigError, Origin, Overrides};
@@ -103,10 +104,8 @@ fn patterns(flags: &[String]) -> Result<BTreeMap<String, Vec<String>>, ConfigErr
     let (mut all, mut checked) = (BTreeMap::<String, Vec<String>>::new(), Cap::default());
     for flag in flags {
         let short = flag.split_once('=').map(|(pattern, rights)| {
-            BTreeMap::from([(
-                pattern.trim().to_owned(),
-                rights.split(',').map(|right| right.trim().into()).collect(),
-            )])
+            let rights = rights.split(',').map(|right| right.trim().into()).collect();
+            std::iter::once((pattern.trim().to_owned(), rights)).collect_map()
         });
         let parsed: Option<BTreeMap<String, Vec<String>>> = short.or_else(|| serde_json::from_str(flag).ok());
         let expected =

@@ -3,7 +3,6 @@
 //! It runs on a side thread and answers from a report that the event loop publishes, so probes neither wait for the loop nor
 //! compete with clients for connections.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
 use std::net::TcpListener;
@@ -16,6 +15,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use litemap::LiteMap;
 use tigerchat_core::directory::health::{Fact, Verdict};
 use tigerchat_gateway::monitoring::{PendingResponse, Phase, Probes};
 use tigerchat_runtime::thread;
@@ -52,7 +52,7 @@ pub struct Report {
     pub placement: Option<Arc<Placement>>,
     pub host: Host,
     /// What other threads add to this node's view, by source. Each replaces its own entry.
-    pub facts: BTreeMap<&'static str, Vec<Fact>>,
+    pub facts: LiteMap<&'static str, Vec<Fact>>,
     /// `None` until the loop runs.
     pub own: Option<Arc<Own>>,
     pub survey: Survey,
@@ -80,7 +80,7 @@ impl Default for Report {
             metrics: None,
             placement: None,
             host: Host::default(),
-            facts: BTreeMap::new(),
+            facts: LiteMap::new(),
             own: None,
             survey: Survey::default(),
         }

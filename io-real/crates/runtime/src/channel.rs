@@ -4,6 +4,7 @@
 //! every chat message passes through do not use them.
 
 use std::any::Any;
+use std::fmt;
 use std::marker::PhantomData;
 use std::sync::mpsc;
 pub use std::sync::mpsc::{RecvError, RecvTimeoutError, SendError, TryRecvError, TrySendError};
@@ -30,8 +31,13 @@ pub fn bounded<T>(capacity: usize) -> (SyncSender<T>, Receiver<T>) {
 pub(crate) type Of<T> = PhantomData<fn(T) -> T>;
 
 /// The sender of an [`unbounded`] channel.
-#[derive(Debug)]
 pub struct Sender<T>(mpsc::Sender<Boxed>, Of<T>);
+
+impl<T> fmt::Debug for Sender<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
 
 impl<T: Send + 'static> Sender<T> {
     pub fn send(&self, value: T) -> Result<(), SendError<T>> {
@@ -46,8 +52,13 @@ impl<T> Clone for Sender<T> {
 }
 
 /// The sender of a [`bounded`] channel.
-#[derive(Debug)]
 pub struct SyncSender<T>(mpsc::SyncSender<Boxed>, Of<T>);
+
+impl<T> fmt::Debug for SyncSender<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
 
 impl<T: Send + 'static> SyncSender<T> {
     /// Waits while the channel is full.
@@ -69,8 +80,13 @@ impl<T> Clone for SyncSender<T> {
     }
 }
 
-#[derive(Debug)]
 pub struct Receiver<T>(mpsc::Receiver<Boxed>, Of<T>);
+
+impl<T> fmt::Debug for Receiver<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
 
 impl<T: 'static> Receiver<T> {
     pub fn recv(&self) -> Result<T, RecvError> {

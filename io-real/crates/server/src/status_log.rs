@@ -1,8 +1,8 @@
 //! Logs changes in a node's state: leadership, quorum, clocks, disk damage, state transfer and key rotation.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use litemap::LiteMap;
 use tigerchat_core::chat::Chat;
 use tigerchat_core::io::FileId;
 use tigerchat_core::node::Node;
@@ -27,7 +27,7 @@ pub struct StatusLog {
     /// How often replicas ping each other.
     ping: Duration,
     checked: Option<Instant>,
-    replicas: BTreeMap<FileId, ReplicaLog>,
+    replicas: LiteMap<FileId, ReplicaLog>,
 }
 
 #[derive(Debug, Default)]

@@ -1,13 +1,14 @@
 //! The cluster that an operator command talks to: the addresses of one shard's replicas, and the key that opens links to them.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use std::time::Instant;
 
+use litemap::LiteMap;
 use tigerchat_core::directory::{Directory, Placed};
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::order::Collect as _;
 use tigerchat_core::shard::map::FIRST_SHARD;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::types::{Address, ClusterId, ReplicaId, ShardId, TenantId};
@@ -34,8 +35,8 @@ pub(super) struct Cluster {
     pub(super) id: ClusterId,
     /// The shard that the command is for, and its replicas.
     pub(super) shard: ShardId,
-    pub(super) replicas: BTreeMap<ReplicaId, Target>,
-    pub(super) mirrors: BTreeMap<ReplicaId, Target>,
+    pub(super) replicas: LiteMap<ReplicaId, Target>,
+    pub(super) mirrors: LiteMap<ReplicaId, Target>,
     /// Absent for plain links.
     pub(super) credentials: Option<Arc<Credentials>>,
     /// The nodes and the directory, if the cluster has one.
@@ -70,13 +71,13 @@ impl Cluster {
     /// The cluster with its first shard selected.
     pub(super) fn new(args: &cli::Shard) -> Result<Self, Failure> {
         let Some(path) = &args.config else {
-            let replicas = startup::plain_targets(&args.replicas)?.into_iter().collect();
+            let replicas = startup::plain_targets(&args.replicas)?.into_iter().collect_lite_map();
             let id = parse::parse_cluster(args.cluster.as_deref().expect("required without --config"))?;
             return Ok(Self {
                 id,
                 shard: FIRST_SHARD,
                 replicas,
-                mirrors: BTreeMap::new(),
+                mirrors: LiteMap::new(),
                 credentials: None,
                 placement: None,
             });
@@ -101,9 +102,9 @@ impl Cluster {
             log
         };
         let target = |node: &Node| Some((node.replica?, target(node, FIRST_SHARD, node.replica?)?));
-        let (id, replicas) = (config.cluster, config.nodes.iter().filter_map(target).collect());
+        let (id, replicas) = (config.cluster, config.nodes.iter().filter_map(target).collect_lite_map());
         let placement = log.directory().exists().then(|| Arc::new((config, log.directory().clone())));
-        Ok(Self { id, shard: FIRST_SHARD, replicas, mirrors: BTreeMap::new(), credentials, placement }
+        Ok(Self { id, shard: FIRST_SHARD, replicas, mirrors: LiteMap::new(), credentials, placement }
             .select(FIRST_SHARD)?)
     }
 
@@ -138,7 +139,7 @@ impl Cluster {
         let credentials =
             self.credentials.as_ref().map(|credentials| Arc::new(credentials.with_nodes(nodes)));
         let [replicas, mirrors] =
-            [placed, directory.mirrors_of(shard)].map(|all| all.iter().filter_map(host).collect());
+            [placed, directory.mirrors_of(shard)].map(|all| all.iter().filter_map(host).collect_lite_map());
         Ok(Self { shard, replicas, mirrors, credentials, ..self.clone() })
     }
 

@@ -16,10 +16,10 @@ pub(crate) mod rooms;
 pub(crate) mod transfer_leader;
 pub(crate) mod webhooks;
 
-use std::collections::BTreeMap;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use litemap::LiteMap;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::shard::map::FIRST_SHARD;
 use tigerchat_core::shard::membership::{ADDRESS_MAX, Change, Member, Members};
@@ -85,7 +85,7 @@ struct Known {
 struct Operator {
     cluster: Cluster,
     /// Why each replica did not answer the last time that all were asked.
-    failures: BTreeMap<ReplicaId, LinkError>,
+    failures: LiteMap<ReplicaId, LinkError>,
     /// Then none answered, or one named a member without a known address.
     may_have_moved: bool,
 }
@@ -172,7 +172,7 @@ fn apply(mut operator: Operator, change: &Change) -> Result<(), Failure> {
 
 impl Operator {
     fn new(cluster: Cluster) -> Self {
-        Self { cluster, failures: BTreeMap::new(), may_have_moved: false }
+        Self { cluster, failures: LiteMap::new(), may_have_moved: false }
     }
 
     fn on(args: &cli::Shard, shard: ShardId) -> Result<Self, Failure> {

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use tempfile::{Builder, TempDir};
 use tigerchat_core::errors::ErrorCode;
-use tigerchat_core::order;
+use tigerchat_core::order::{self, Collect as _};
 use tigerchat_node::audit::actions::ACTIONS_FILE;
 use tigerchat_node::audit::files::{self, each_line};
 use tigerchat_node::audit::statement::Action;
@@ -102,11 +102,11 @@ fn trust(path: &Path, fleet: Option<&mut Fleet>, args: &AuditVerify) -> Result<T
         listed.filter(|(name, key)| known.0.get(&key.to_string()).is_some_and(|it| it.name == *name));
     Ok(Trust {
         cluster: config.cluster.to_string(),
-        keys: listed.chain(args.key.clone()).map(|(name, key)| (name, key.to_string())).collect(),
-        former: known.0.into_iter().map(|(key, owner)| (owner.name, key)).collect(),
-        current: config.nodes.iter().map(|node| node.name.clone()).collect(),
+        keys: listed.chain(args.key.clone()).map(|(name, key)| (name, key.to_string())).collect_set(),
+        former: known.0.into_iter().map(|(key, owner)| (owner.name, key)).collect_set(),
+        current: config.nodes.iter().map(|node| node.name.clone()).collect_set(),
         allows_missing_start: args.allow_missing_start,
-        lost: args.lost.iter().cloned().collect(),
+        lost: args.lost.iter().cloned().collect_set(),
         fetched: BTreeSet::new(),
     })
 }
@@ -118,7 +118,7 @@ fn add_other_logs(
     found: &mut Vec<(Log, Files)>,
     trust: &mut Trust,
 ) -> Result<Vec<FleetError>, FileError> {
-    let given: BTreeSet<String> = found.iter().map(|(log, _)| log.node.clone()).collect();
+    let given = found.iter().map(|(log, _)| log.node.clone()).collect_set();
     let is_wanted = |node: &str| !given.contains(node) && trust.keys.iter().any(|(name, _)| name == node);
     let mut errors = fetch(fleet, copies, &is_wanted);
     for name in
@@ -132,7 +132,7 @@ fn add_other_logs(
     let has_failed =
         |name: &str| errors.iter().any(|it| matches!(it, FleetError::Call { node, .. } if node == name));
     let names = fleet.remotes.iter().map(|remote| remote.name.clone());
-    trust.fetched = names.filter(|name| is_wanted(name) && !has_failed(name)).collect();
+    trust.fetched = names.filter(|name| is_wanted(name) && !has_failed(name)).collect_set();
     found.extend(read(copies, trust)?);
     let saved = saved_logs(&fleet.config);
     if saved.is_dir() {

@@ -1,11 +1,13 @@
 //! `tigerctl clock confirm` and `reset`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use litemap::LiteMap;
 use tigerchat_core::clock::STEP_MAX;
 use tigerchat_core::directory::health::{Fact, Presence, roughly};
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::order::Collect as _;
 use tigerchat_core::types::ShardId;
 use tigerchat_node::audit::statement::Action;
 use tigerchat_node::control::client::each;
@@ -41,7 +43,7 @@ fn date(clock: &ClockStatus) -> String {
 }
 
 /// The nodes that do not follow their system clock, although it agrees with most of those that can host replicas.
-fn unconfirmed(nodes: &[Seen]) -> Result<BTreeMap<&str, ClockStatus>, FleetError> {
+fn unconfirmed(nodes: &[Seen]) -> Result<LiteMap<&str, ClockStatus>, FleetError> {
     let hosts = || nodes.iter().filter(|node| node.replica_id.is_some());
     let agree = |a: &ClockStatus, b: &ClockStatus| {
         u128::from(a.system_ms.abs_diff(b.system_ms)) <= STEP_MAX.as_millis()
@@ -58,11 +60,11 @@ fn unconfirmed(nodes: &[Seen]) -> Result<BTreeMap<&str, ClockStatus>, FleetError
         return Err(FleetError::Refused(ErrorCode::ClockUncertain, cause));
     };
     let clocks = nodes.iter().filter_map(|node| Some((node.name.as_str(), clock(node)?)));
-    Ok(clocks.filter(|(_, it)| agree(it, &common) && it.step_ms != 0).collect())
+    Ok(clocks.filter(|(_, it)| agree(it, &common) && it.step_ms != 0).collect_lite_map())
 }
 
 /// Has nodes act at the same time.
-fn act_on(fleet: &mut Fleet, actions: &BTreeMap<&str, Action>) -> Result<(), FleetError> {
+fn act_on(fleet: &mut Fleet, actions: &LiteMap<&str, Action>) -> Result<(), FleetError> {
     let failures = each(&mut fleet.remotes, |remote| {
         let error = remote.act::<()>(actions.get(remote.name.as_str())?.clone(), drop).err()?;
         Some(FleetError::call(remote, error))
@@ -84,10 +86,8 @@ pub(crate) fn confirm(fleet: &mut Fleet, yes: bool) -> Result<(), Failure> {
             "Move the cluster's time {change}? What expires by then does not come back."
         ))?;
     }
-    act_on(
-        fleet,
-        &stepped.iter().map(|(name, it)| (*name, Action::ClockConfirm { step_ms: it.step_ms })).collect(),
-    )?;
+    let actions = stepped.iter().map(|(name, it)| (*name, Action::ClockConfirm { step_ms: it.step_ms }));
+    act_on(fleet, &actions.collect_lite_map())?;
     println!("the cluster's time has moved {change}");
     if first.step_ms < 0 {
         println!("its shards may now be ahead: run `tigerctl clock reset`");
@@ -126,7 +126,7 @@ pub(crate) fn reset(fleet: &mut Fleet) -> Result<(), FleetError> {
         // It is sent even if no shard is ahead, because the reports may be from before a confirmation.
         if sent.is_none_or(|at| at.elapsed() >= REPEAT) {
             let hosts = nodes.iter().filter(|node| node.replica_id.is_some() && clock(node).is_some());
-            act_on(fleet, &hosts.map(|node| (node.name.as_str(), Action::ClockReset)).collect())?;
+            act_on(fleet, &hosts.map(|node| (node.name.as_str(), Action::ClockReset)).collect_lite_map())?;
             sent = Some(Instant::now());
         }
         let has_leader = |shard: ShardId| leaders.iter().any(|(of, node)| *of == shard && node.is_some());

@@ -1,13 +1,13 @@
 //! The nodes, edges and operators in the directory: `tigerctl config`, `node rotate-key`, and parts of `node add` and
 //! `node remove`.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
 use serde_json::Value;
 use tigerchat_core::directory::PeerEntry;
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::order::Collect as _;
 use tigerchat_node::audit::statement::Action;
 use tigerchat_node::config::nodes::Node;
 use tigerchat_node::config::tenant_keys::tables;
@@ -209,7 +209,7 @@ pub(crate) fn show(fleet: &mut Fleet) -> Result<(), FleetError> {
             tables(tenant.id, &tenant.name, keys.map_or("", |keys| &keys.settings)).unwrap_or_default();
         parts.push(format!("{}{text}", source(keys.is_some_and(|keys| !keys.is_copy))));
     }
-    parts.extend(nodes.iter().filter_map(|node| node.role.as_ref()?.to_toml()).collect::<BTreeSet<_>>());
+    parts.extend(nodes.iter().filter_map(|node| node.role.as_ref()?.to_toml()).collect_set());
     for node in nodes {
         let is_held =
             directory.node_named(&node.name).is_some() || directory.roster.peers.contains_key(&node.name);

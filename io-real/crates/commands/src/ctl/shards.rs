@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use tigerchat_core::directory::{
     Condition, Directory, NodeEntry, NodeState, Observed, Placed, ShardEntry, Sighting, TenantEntry,
 };
+use tigerchat_core::order::Collect as _;
 use tigerchat_core::shard::map::DIRECTORY;
 use tigerchat_runtime::stdout::printable;
 
@@ -23,7 +24,7 @@ pub(crate) fn reported(directory: &Directory, nodes: &[Seen]) -> Observed {
             Sighting { silent: Duration::ZERO, up_for: Some(Duration::MAX), report: node.report.clone()? },
         ))
     };
-    Observed { nodes: nodes.iter().filter_map(sighting).collect(), barred: Vec::new() }
+    Observed { nodes: nodes.iter().filter_map(sighting).collect_map(), barred: Vec::new() }
 }
 
 pub(crate) fn show(fleet: &mut Fleet, as_json: bool) -> Result<(), FleetError> {

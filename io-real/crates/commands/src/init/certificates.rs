@@ -8,6 +8,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
 };
+use tigerchat_core::order;
 use tigerchat_core::types::ClusterId;
 use tigerchat_runtime::crypto::{entropy, keys};
 use tigerchat_runtime::net::endpoint::Endpoint;
@@ -66,7 +67,7 @@ impl Authority {
         let mut names = vec![host];
         if address.is_loopback() {
             names.extend(["localhost", "127.0.0.1", "::1"].map(String::from));
-            names.sort();
+            order::sort(&mut names);
             names.dedup();
         }
         let mut params = params("TigerChat edge", names, EDGE_DAYS)?;

@@ -52,9 +52,9 @@ impl Source {
         let is_size = |key: &str| {
             key.starts_with("shard.") && !["shard.replicas", "shard.replication_quorum"].contains(&key)
         };
-        shared
-            .settings
-            .extend(old.values.given().filter(|(key, _)| is_size(key)).map(|(key, text)| (key, text.into())));
+        for (key, text) in old.values.given().filter(|(key, _)| is_size(key)) {
+            shared.settings.insert(key, text.into());
+        }
         Ok(())
     }
 

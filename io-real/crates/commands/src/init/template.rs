@@ -1,9 +1,10 @@
 //! The text of the files that `init` writes.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
+use litemap::LiteMap;
 use tigerchat_core::directory::Directory;
+use tigerchat_core::order::Collect as _;
 use tigerchat_core::types::ClusterId;
 use tigerchat_node::config::nodes::Node;
 use tigerchat_node::config::{ADMIN_PORT, CLIENTS_PORT, Config, PEERS_PORT};
@@ -30,7 +31,7 @@ const SHARED: [(&str, &str); 3] = [
 pub(crate) struct Shared {
     pub cluster: ClusterId,
     pub tenants: Tenants,
-    pub settings: BTreeMap<&'static str, String>,
+    pub settings: LiteMap<&'static str, String>,
 }
 
 impl Shared {
@@ -42,7 +43,11 @@ impl Shared {
             ("timeouts.preset", args.timeouts.clone()),
         ];
         let shards = args.shards.map(|count| ("cluster.shards", count.to_string()));
-        Self { cluster, tenants: Tenants::new(), settings: settings.into_iter().chain(shards).collect() }
+        Self {
+            cluster,
+            tenants: Tenants::new(),
+            settings: settings.into_iter().chain(shards).collect_lite_map(),
+        }
     }
 
     pub(crate) fn has_shards(&self) -> bool {
@@ -50,8 +55,7 @@ impl Shared {
     }
 
     pub(crate) fn of(config: &Config, directory: &Directory) -> Result<Self, InitError> {
-        let mut settings: BTreeMap<_, _> =
-            config.values.given().map(|(key, text)| (key, text.into())).collect();
+        let mut settings = config.values.given().map(|(key, text)| (key, text.into())).collect_lite_map();
         if directory.exists() {
             // With this setting, a new node formats only what the directory places on it.
             settings.entry("cluster.shards").or_insert_with(|| "1".into());
@@ -102,7 +106,7 @@ impl Shared {
             }
         }
         text += self.tenants.tables(node.operator);
-        let roles: BTreeSet<String> = all.iter().filter_map(|node| node.role.as_ref()?.to_toml()).collect();
+        let roles = all.iter().filter_map(|node| node.role.as_ref()?.to_toml()).collect_set();
         text.extend(roles.iter().map(|table| format!("\n{table}")));
         text += if self.has_shards() {
             "\n# Nodes and operators, with their public keys. The directory supplies later changes."

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tigerchat_core::directory::Directory;
 use tigerchat_core::edge::TokenEntry;
+use tigerchat_core::order::Collect as _;
 use tigerchat_gateway::certificate::{self, Certificate, Served};
 use tigerchat_node::admin::SharedReport;
 use tigerchat_node::config::nodes::Node;
@@ -296,7 +297,7 @@ impl Live {
         }
         let problems = problems.iter().map(|it| format!("node {}: {it}", config.node.name)).collect();
         let listed =
-            config.listed_tenants().iter().map(|tenant| (tenant.id.0, tenant.name.clone())).collect();
+            config.listed_tenants().iter().map(|tenant| (tenant.id.0, tenant.name.clone())).collect_map();
         control.set_in_force(InForce {
             version,
             key: credentials.signer.public().to_string(),

@@ -3,11 +3,11 @@
 //! Invariant: a signature counts only for a key that the caller names or that its cluster has listed, and each node counts
 //! once. The keys in the receipt prove nothing by themselves.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 
+use litemap::LiteMap;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tigerchat_core::errors::ErrorCode;
@@ -126,11 +126,11 @@ impl<'a> Receipt<'a> {
     /// The same with all keys that the cluster has listed. Its nodes are asked only if the stored keys leave one unknown.
     fn known_signers(&self, config: &Path, args: &Verify, needed: usize) -> Result<usize, ReceiptError> {
         let count = |known: &KnownKeys| {
-            let mut replicas = BTreeMap::<&str, Vec<PublicKey>>::new();
+            let mut replicas = LiteMap::<&str, Vec<PublicKey>>::new();
             for (key, owner) in known.0.iter().filter(|(_, owner)| owner.replica) {
                 replicas.entry(&owner.name).or_default().extend(key.parse::<PublicKey>());
             }
-            self.signers(&with_given_keys(replicas.into_values().collect(), args))
+            self.signers(&with_given_keys(replicas.values().cloned().collect(), args))
         };
         let mut known = remembered_keys(&Config::load(config, &Overrides::default())?);
         if count(&known) < needed

@@ -1,10 +1,11 @@
 //! The descriptor of `proto/tigerchat.proto`. It names each command's fields for REST, gRPC and the OpenAPI document.
 
-use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use litemap::LiteMap;
 use prost::Message as _;
 use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto, FileDescriptorSet};
+use tigerchat_core::order::Collect as _;
 
 /// `descriptor.bin`, which `proto/generator` writes and `build.rs` compresses.
 pub(crate) static DESCRIPTOR: LazyLock<Vec<u8>> = LazyLock::new(|| {
@@ -20,7 +21,7 @@ const ITEMS: i32 = 2;
 
 static FILE: LazyLock<FileDescriptorProto> =
     LazyLock::new(|| FileDescriptorSet::decode(&DESCRIPTOR[..]).expect("it is generated").file.remove(0));
-static METHODS: LazyLock<BTreeMap<&str, Method>> = LazyLock::new(|| {
+static METHODS: LazyLock<LiteMap<&str, Method>> = LazyLock::new(|| {
     let methods =
         FILE.service[0].method.iter().zip(0..).filter(|(rpc, _)| !rpc.client_streaming()).map(|(rpc, at)| {
             let is_it = |field: &&FieldDescriptorProto| {
@@ -32,7 +33,7 @@ static METHODS: LazyLock<BTreeMap<&str, Method>> = LazyLock::new(|| {
             let (number, summary) = (field.number().unsigned_abs(), comment(&[SERVICES, 0, ITEMS, at]));
             (field.name(), Method { name: field.name(), rpc: rpc.name(), number, request, reply, summary })
         });
-    methods.collect()
+    methods.collect_lite_map()
 });
 
 /// A command that works without a connection of its own.
@@ -55,7 +56,7 @@ pub(crate) struct Message {
 }
 
 pub(crate) fn method(name: &str) -> &'static Method {
-    &METHODS[name]
+    METHODS.get(name).expect("the schema has the method")
 }
 
 pub(crate) fn rpc(name: &str) -> Option<&'static Method> {

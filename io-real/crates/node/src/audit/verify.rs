@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize as _;
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::order::Collect as _;
 
 use super::line::{self, Body, Head, KEY_ROTATED, OPERATOR_REFUSED, WITNESS};
 use super::statement::{Action, SignedStatement};
@@ -312,7 +313,7 @@ pub fn compare(logs: &mut [Log], copied: &Copied, trust: &Trust) -> Comparison {
         let highest = result.witnessed.entry(id).or_default();
         *highest = head.seq.max(*highest);
     }
-    result.unacknowledged = result.lost.iter().filter(|id| !is_acknowledged(id)).cloned().collect();
+    result.unacknowledged = result.lost.iter().filter(|id| !is_acknowledged(id)).cloned().collect_set();
     for (at, fault) in faults {
         if logs[at].fault.as_ref().is_none_or(|(line, _)| fault.0 <= *line) {
             logs[at].fault = Some(fault);

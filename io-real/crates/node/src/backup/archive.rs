@@ -2,11 +2,11 @@
 //!
 //! Invariant: the signature is checked first, and each shard is then opened against the checksums that were signed.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
+use litemap::LiteMap;
 use tigerchat_core::directory::DirectoryLog;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::shard::map::FIRST_SHARD;
@@ -50,7 +50,7 @@ pub struct Archive {
     trust: Trust,
     directory: Option<DirectoryLog>,
     /// The folder of each shard that is present, and the digest of its checksum file.
-    shards: BTreeMap<ShardId, (PathBuf, Digest)>,
+    shards: LiteMap<ShardId, (PathBuf, Digest)>,
 }
 
 pub fn has_many_shards(folder: &Path) -> bool {
@@ -61,7 +61,8 @@ impl Archive {
     pub fn open(folder: &Path, trust: Trust) -> Result<Self, Failure> {
         if !has_many_shards(folder) {
             let backup = Backup::open(folder, &trust, None)?;
-            let shards = [(backup.superblock().config.shard, (folder.into(), backup.sums))].into();
+            let mut shards = LiteMap::new();
+            shards.insert(backup.superblock().config.shard, (folder.into(), backup.sums));
             return Ok(Self { folder: folder.into(), trust, directory: None, shards });
         }
         let (sums, bytes) =
@@ -74,7 +75,7 @@ impl Archive {
         let is_intact = listed(DIRECTORY) == Some(Digest::of(&bytes));
         is_intact.then_some(()).ok_or(ArchiveError::Directory).in_file(folder)?;
         let log = DirectoryLog::decode(&bytes).map_err(|_| ArchiveError::Newer).in_file(folder)?;
-        let mut shards = BTreeMap::new();
+        let mut shards = LiteMap::new();
         for shard in log.directory().data_shards() {
             let name = shard_folder(shard.id);
             if let Some(digest) = listed(&format!("{name}/{SUMS}")).filter(|_| folder.join(&name).exists()) {

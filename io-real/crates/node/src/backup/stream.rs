@@ -3,13 +3,13 @@
 //! Invariant: a receiver writes only the files of a backup, and only into its own folder.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufWriter, ErrorKind, Stdout, Write};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use data_encoding::BASE64;
+use litemap::LiteMap;
 use serde::{Deserialize, Serialize};
 use tigerchat_runtime::crypto::keys::BackupKey;
 use tigerchat_runtime::disk;
@@ -90,14 +90,14 @@ impl Sink for SentFile {
 #[derive(Debug)]
 pub struct Receiver {
     folder: PathBuf,
-    files: BTreeMap<String, File>,
+    files: LiteMap<String, File>,
     pub bytes: u64,
     pub trailer: Option<Box<Trailer>>,
 }
 
 impl Receiver {
     pub fn new(folder: &Path) -> Self {
-        Self { folder: folder.into(), files: BTreeMap::new(), bytes: 0, trailer: None }
+        Self { folder: folder.into(), files: LiteMap::new(), bytes: 0, trailer: None }
     }
 
     pub fn take(&mut self, piece: Piece) -> io::Result<()> {

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use tigerchat_core::chat::Limits;
 use tigerchat_core::directory::agent::Profile;
 use tigerchat_core::directory::{Directory, DirectoryLog, NodeEntry, Sizes};
+use tigerchat_core::order::Collect as _;
 use tigerchat_core::shard::lineage::Lineage;
 use tigerchat_core::shard::map::{DIRECTORY, FIRST_SHARD};
 use tigerchat_core::store::superblock::ShardConfig;
@@ -111,8 +112,9 @@ impl Config {
         profile.edges = edges.map(|node| node.name.clone()).collect();
         profile.keys = self.known_keys(&Directory::default());
         if self.node.edge && self.disputed.is_empty() {
-            profile.tenants =
+            let tenants: Option<Vec<_>> =
                 self.listed.tenants.iter().map(|it| Some((it.id, it.public_part().ok()?))).collect();
+            profile.tenants = tenants.map(|tenants| tenants.into_iter().collect_map());
         }
         profile
     }

@@ -1,11 +1,12 @@
 //! Named tables of settings, such as `[tenants.NAME]`.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::order::Collect as _;
 use toml::de::DeValue;
 
 use super::error::{ConfigError, Origin, unknown};
@@ -21,7 +22,7 @@ pub(super) struct Table<'a> {
     /// Such as `tenants.acme`.
     pub(super) path: String,
     pub(super) origin: Origin,
-    pub(super) fields: BTreeMap<&'a str, Entry<'a>>,
+    pub(super) fields: LiteMap<&'a str, Entry<'a>>,
     known: &'static [&'static [Field]],
 }
 
@@ -48,7 +49,7 @@ impl<'a> Table<'a> {
             if let Some(entry) = entries.iter().find(|entry| names().all(|known| known != entry.name)) {
                 return Err(unknown(&entry.origin, entry.name, names()));
             }
-            let fields = entries.into_iter().map(|entry| (entry.name, entry)).collect();
+            let fields = entries.into_iter().map(|entry| (entry.name, entry)).collect_lite_map();
             Ok((name, Self { file, path: format!("{path}.{name}"), origin, fields, known }))
         };
         file.entries(tables).into_iter().map(read).collect()

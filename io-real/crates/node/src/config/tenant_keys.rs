@@ -87,7 +87,11 @@ impl Tenant {
 pub fn tables(id: TenantId, name: &str, settings: &str) -> Option<String> {
     let mut table: Table = settings.parse().ok()?;
     table.insert("id".into(), id.0.into());
-    let within = |name: &str, table: Table| Table::from_iter([(name.to_owned(), Value::Table(table))]);
+    let within = |name: &str, table: Table| {
+        let mut outer = Table::new();
+        outer.insert(name.into(), Value::Table(table));
+        outer
+    };
     Some(within("tenants", within(name, table)).to_string())
 }
 

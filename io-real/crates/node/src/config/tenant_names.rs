@@ -8,6 +8,7 @@ use std::io::{self, ErrorKind};
 
 use tigerchat_core::directory::Directory;
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::order::Collect as _;
 use tigerchat_core::types::TenantId;
 
 use super::directory::replace_file;
@@ -22,7 +23,7 @@ const FILE: &str = "tenants.json";
 /// A tenant that no configuration named when the directory was created has its id as its name, and is left out.
 pub(super) fn of_directory(directory: &Directory) -> TenantNames {
     let named = directory.tenants.iter().filter(|tenant| tenant.name != tenant.id.0.to_string());
-    named.map(|tenant| (tenant.id.0, tenant.name.clone())).collect()
+    named.map(|tenant| (tenant.id.0, tenant.name.clone())).collect_map()
 }
 
 impl Config {

@@ -1,10 +1,10 @@
 //! The checked values of all settings: the file, overridden by the environment, overridden by flags.
 
-use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use litemap::LiteMap;
 use tigerchat_core::errors::ErrorCode;
 use toml::de::{DeTable, DeValue};
 use zeroize::Zeroizing;
@@ -49,12 +49,12 @@ impl Overrides {
 #[derive(Clone, Debug)]
 pub struct Values {
     file: PathBuf,
-    given: BTreeMap<&'static str, (String, Origin)>,
+    given: LiteMap<&'static str, (String, Origin)>,
 }
 
 impl Values {
     pub fn new(file: &ConfigFile, root: &DeTable<'_>, overrides: &Overrides) -> Result<Self, ConfigError> {
-        let mut values = Self { file: file.path.clone(), given: BTreeMap::new() };
+        let mut values = Self { file: file.path.clone(), given: LiteMap::new() };
         for section in file.entries(root).iter().filter(|section| !TABLES.contains(&section.name)) {
             values.read_section(file, section)?;
         }

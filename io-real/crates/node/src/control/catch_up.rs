@@ -2,9 +2,9 @@
 //!
 //! It asks every replica's node once, and then one in turn, so the cost for a node does not grow with the cluster.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use tigerchat_core::directory::health::Fact;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_runtime::error::numbered;
@@ -29,7 +29,7 @@ struct Supplied {
 
 impl Control {
     pub(super) fn catch_up(&self) {
-        let (mut supplied, mut opening) = (BTreeMap::<String, Supplied>::new(), None);
+        let (mut supplied, mut opening) = (LiteMap::<String, Supplied>::new(), None);
         let (mut is_scanned, mut withdrawn_by) = (false, Vec::new());
         for round in 0_usize.. {
             if self.keeps_copies() {

@@ -3,11 +3,11 @@
 //! Invariant: an action takes effect only after another node has flushed its line, or after none could. The line then
 //! waits here and is sent again, and the operator is told.
 
-use std::collections::BTreeMap;
 use std::io::{self, Write as _};
 use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 
+use litemap::LiteMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tigerchat_core::errors::ErrorCode;
@@ -53,7 +53,7 @@ pub(super) struct Copies {
     keys: Mutex<KnownKeys>,
     uncopied: Mutex<Vec<u8>>,
     /// For each node, a handle that every copy in flight holds.
-    in_flight: Mutex<BTreeMap<String, Arc<()>>>,
+    in_flight: Mutex<LiteMap<String, Arc<()>>>,
 }
 
 impl Copies {

@@ -38,13 +38,13 @@ mod survey;
 mod upload;
 mod witness;
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use litemap::LiteMap;
 use mio::Waker;
 use serde_json::{Value, json};
 use tigerchat_runtime::channel::{self, SyncSender};
@@ -88,9 +88,9 @@ pub struct Control {
     in_force: Mutex<InForce>,
     permits: Mutex<Permits>,
     /// The number of open connections of each key's owner.
-    connections: Mutex<BTreeMap<String, usize>>,
+    connections: Mutex<LiteMap<String, usize>>,
     /// The newest head of each other node that is in our log.
-    witnessed: Mutex<BTreeMap<String, Head>>,
+    witnessed: Mutex<LiteMap<String, Head>>,
     /// Held while the configuration changes, by a reload or by new replica ids.
     changing: Mutex<()>,
     /// Held during a drain's check and an undrain, and during a backup.
@@ -262,8 +262,8 @@ fn describe(config: &Config) -> Value {
     };
     json!({
         "file_sha256": config.digest.to_string(),
-        "nodes": config.nodes.iter().map(node).collect::<BTreeMap<_, _>>(),
-        "settings": config.values.given().collect::<BTreeMap<_, _>>(),
-        "tenants": config.tenants.iter().map(|tenant| (&tenant.name, tenant.id.0)).collect::<BTreeMap<_, _>>(),
+        "nodes": config.nodes.iter().map(node).collect::<Value>(),
+        "settings": config.values.given().collect::<Value>(),
+        "tenants": config.tenants.iter().map(|tenant| (&tenant.name, tenant.id.0)).collect::<Value>(),
     })
 }

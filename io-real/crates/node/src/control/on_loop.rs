@@ -1,7 +1,6 @@
 //! The part of the control service that runs on the event loop: short jobs from its threads, and the state of a drain.
 //! Nothing here blocks.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use tigerchat_core::chat::Chat;
@@ -9,6 +8,7 @@ use tigerchat_core::directory::agent::Agent;
 use tigerchat_core::edge::{ConnectionInfo, Edge};
 use tigerchat_core::io::{EdgeEffect, Io, Transport};
 use tigerchat_core::node::Node;
+use tigerchat_core::order::Collect as _;
 use tigerchat_core::shard::map::FIRST_SHARD;
 use tigerchat_core::shard::membership::Role;
 use tigerchat_core::types::{ConnectionId, Now, ReplicaId};
@@ -108,7 +108,7 @@ impl OnLoop {
 
 pub(super) fn voters_and_standbys(replica: &Replica<Chat>) -> (Vec<u16>, Vec<u16>) {
     let members = replica.members();
-    let ids: BTreeSet<u16> = members.ids().map(|id| id.0).collect();
+    let ids = members.ids().map(|id| id.0).collect_set();
     ids.into_iter().partition(|id| members.is_voter(ReplicaId(*id)))
 }
 

@@ -1,8 +1,8 @@
 //! The changes of one loop's replicas that the audit log records. Nothing here blocks.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use litemap::LiteMap;
 use serde_json::json;
 use tigerchat_core::chat::Chat;
 use tigerchat_core::io::FileId;
@@ -16,7 +16,7 @@ use crate::audit::Audit;
 pub struct Recorder {
     audit: Audit,
     heads_every: Duration,
-    replicas: BTreeMap<FileId, Recorded>,
+    replicas: LiteMap<FileId, Recorded>,
 }
 
 /// The state of a replica as the audit log has it.
@@ -30,7 +30,7 @@ struct Recorded {
 
 impl Recorder {
     pub(super) fn new(audit: Audit, heads_every: Duration) -> Self {
-        Self { audit, heads_every, replicas: BTreeMap::new() }
+        Self { audit, heads_every, replicas: LiteMap::new() }
     }
 
     /// Call it after each turn.

@@ -1,9 +1,9 @@
 //! Sends the head of the audit log to the other replicas, which record it in theirs. Cutting off the tail of one log then
 //! takes changing all of them.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use tigerchat_runtime::channel::{self, Receiver, RecvTimeoutError};
 use tigerchat_runtime::thread;
 
@@ -28,7 +28,7 @@ impl Control {
     }
 
     pub(super) fn send_heads(&self, new_heads: &Receiver<()>) {
-        let mut held: BTreeMap<String, Head> = BTreeMap::new();
+        let mut held: LiteMap<String, Head> = LiteMap::new();
         while new_heads.recv_timeout(RETRY) != Err(RecvTimeoutError::Disconnected) {
             let Some(head) = self.audit.state().head else { continue };
             let mut behind = self.witnesses();

@@ -1,11 +1,12 @@
 //! Metrics at one moment, and their encoding in the Prometheus text format.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt::{self, Display};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, prometheus_text};
 use prometheus_client::metrics::MetricType;
@@ -17,7 +18,7 @@ pub(super) type Label<'a> = (&'static str, &'a dyn Display);
 
 #[derive(Clone, Debug, Default)]
 pub struct Snapshot {
-    families: BTreeMap<&'static str, Family>,
+    families: LiteMap<&'static str, Family>,
     /// The names of the nodes that this one has a link with.
     pub linked: Vec<String>,
     /// The data file of each replica.

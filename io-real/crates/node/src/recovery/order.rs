@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use tigerchat_core::directory::{Directory, Recovery};
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::order::Collect as _;
 use tigerchat_core::shard::lineage::{Fork, ForkPlan, Survivor};
 use tigerchat_core::types::{ReplicaId, ShardId};
 use tigerchat_runtime::input::parse::parse_cluster;
@@ -45,7 +46,7 @@ impl Order {
     }
 
     pub fn replica_ids(&self) -> ReplicaIds {
-        self.nodes.iter().cloned().zip(self.first..=u16::MAX).collect()
+        self.nodes.iter().cloned().zip(self.first..=u16::MAX).collect_map()
     }
 }
 

@@ -1,9 +1,9 @@
 //! Counters and log lines for rejected peers.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
+use litemap::LiteMap;
 use tigerchat_core::errors::{ErrorCode, REGISTRY};
 
 use super::error::LinkError;
@@ -16,8 +16,8 @@ const LOGGED_MAX: usize = 64;
 
 #[derive(Debug, Default)]
 pub struct Rejections {
-    counts: BTreeMap<u32, u64>,
-    logged: BTreeMap<(ErrorCode, IpAddr), Instant>,
+    counts: LiteMap<u32, u64>,
+    logged: LiteMap<(ErrorCode, IpAddr), Instant>,
 }
 
 impl Rejections {

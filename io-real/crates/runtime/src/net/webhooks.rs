@@ -3,16 +3,17 @@
 //! Invariant: the event loop only queues attempts and collects their outcomes. Each webhook has its own threads, so a receiver
 //! that hangs delays neither commits nor other webhooks.
 
-use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use data_encoding::BASE64;
+use litemap::LiteMap;
 use mio::Waker;
 use ring::hmac;
 use tigerchat_core::edge::{Delivery, DeliveryOutcome, Edge, Webhook};
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::order::Collect as _;
 use tigerchat_core::types::TenantId;
 use ureq::http::{HeaderMap, HeaderName, HeaderValue, Response};
 use ureq::{Agent, Body};
@@ -74,7 +75,7 @@ impl FromStr for Header {
 
 #[derive(Debug)]
 pub struct Senders {
-    pools: BTreeMap<(TenantId, Arc<str>), Pool>,
+    pools: LiteMap<(TenantId, Arc<str>), Pool>,
     outcomes: (Sender<Ended>, Receiver<Ended>),
     waker: Arc<Waker>,
 }
@@ -114,14 +115,14 @@ enum SendError {
 impl Senders {
     /// `waker` wakes the edge's loop when an attempt has ended.
     pub fn new(waker: Arc<Waker>) -> Self {
-        Self { pools: BTreeMap::new(), outcomes: channel::unbounded(), waker }
+        Self { pools: LiteMap::new(), outcomes: channel::unbounded(), waker }
     }
 
     pub fn configure(&mut self, targets: &[Target], edge: &mut Edge) {
         edge.set_webhooks(&targets.iter().map(|target| target.webhook.clone()).collect::<Vec<_>>());
         let pool =
             |target: &Target| ((target.webhook.tenant, Arc::clone(&target.webhook.name)), Pool::new(target));
-        self.pools = targets.iter().map(pool).collect();
+        self.pools = targets.iter().map(pool).collect_lite_map();
     }
 
     /// Tells the edge the outcomes so far. Call it before a turn.

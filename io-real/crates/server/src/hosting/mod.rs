@@ -16,11 +16,11 @@ mod loops;
 pub(crate) mod seats;
 mod store;
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use mio::Waker;
 use tigerchat_core::directory::{Notice, Order};
 use tigerchat_core::io::{EdgeEvent, Event, Fatal, FileId};
@@ -91,12 +91,12 @@ pub(crate) struct Hosting {
     pub clients: u64,
     /// For the audit log of new loops.
     pub recorder: Option<Recorder>,
-    replicas: BTreeMap<Key, Seat>,
+    replicas: LiteMap<Key, Seat>,
     files_used: u32,
     /// Those besides the main one, with numbers from 1. Each is started with its first replica.
     loops: Vec<Loop>,
     loops_max: usize,
-    metrics: BTreeMap<usize, Arc<Snapshot>>,
+    metrics: LiteMap<usize, Arc<Snapshot>>,
     /// Loops that still transfer their leaderships before a stop.
     leaving: usize,
     mailbox: Arc<Mailbox<Message>>,
@@ -114,11 +114,11 @@ impl Hosting {
             ping: Duration::ZERO,
             clients: 0,
             recorder: None,
-            replicas: BTreeMap::new(),
+            replicas: LiteMap::new(),
             files_used: 0,
             loops: Vec::new(),
             loops_max: 1,
-            metrics: BTreeMap::new(),
+            metrics: LiteMap::new(),
             leaving: 0,
             mailbox: Mailbox::new(waker),
             messages: Vec::new(),
@@ -278,7 +278,7 @@ impl Hosting {
             }
             Arrived::Reset(peer) => {
                 if let Address::Replica { shard, .. } = peer {
-                    let ours = self.replicas.range((shard, ReplicaId(0))..=(shard, ReplicaId(u16::MAX)));
+                    let ours = self.replicas.iter().filter(|((hosted, _), _)| *hosted == shard);
                     ours.for_each(|(_, seat)| deliver(seat, Event::PeerReset(peer)));
                 }
                 to_edge(EdgeEvent::PeerReset(peer));

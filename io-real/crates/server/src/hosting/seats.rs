@@ -2,11 +2,11 @@
 //!
 //! Invariant: removing a replica never waits for its disk, which may be the reason for it.
 
-use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use litemap::LiteMap;
 use mio::{Registry, Token, Waker};
 use tigerchat_core::io::{DiskOp, Event, Fatal, FileId, Io};
 use tigerchat_core::node::{Node, NodeEvent};
@@ -17,7 +17,7 @@ use crate::startup::Opened;
 
 #[derive(Debug)]
 pub(crate) struct Seats {
-    disks: BTreeMap<FileId, (Disk, PathBuf)>,
+    disks: LiteMap<FileId, (Disk, PathBuf)>,
     /// Replicas that have stopped by themselves, or with `None` have panicked.
     pub stopped: Vec<(FileId, Option<Fatal>)>,
     pub receipt_key: Option<Arc<dyn ReceiptKey>>,
@@ -33,7 +33,7 @@ pub(crate) trait LoopIo: Io {
 
 impl Seats {
     pub(crate) fn new(waker: Arc<Waker>, rings: (Registry, Token)) -> Self {
-        Self { disks: BTreeMap::new(), stopped: Vec::new(), receipt_key: None, waker, rings }
+        Self { disks: LiteMap::new(), stopped: Vec::new(), receipt_key: None, waker, rings }
     }
 
     pub(crate) fn submit(&mut self, file: FileId, op: DiskOp) {
@@ -43,7 +43,7 @@ impl Seats {
     }
 
     pub(crate) fn turn_ended(&mut self) {
-        self.disks.values_mut().for_each(|(disk, _)| disk.turn_ended());
+        self.disks.iter_mut().for_each(|(_, (disk, _))| disk.turn_ended());
     }
 
     /// Adds the operations that have completed to `events`.
@@ -77,7 +77,7 @@ impl Seats {
 
     /// Lets the disks finish.
     pub(crate) fn stop(&mut self) {
-        self.disks.values_mut().for_each(|(disk, _)| disk.stop());
+        self.disks.iter_mut().for_each(|(_, (disk, _))| disk.stop());
     }
 }
 

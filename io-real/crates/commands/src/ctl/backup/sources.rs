@@ -1,14 +1,14 @@
 //! The choice of the replica that each shard is copied from, and of the next one if that fails.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use serde_json::{Value, json};
 use tigerchat_core::directory::{Directory, Observed, ShardEntry, SplitStage};
 use tigerchat_core::errors::ErrorCode;
-use tigerchat_core::order;
+use tigerchat_core::order::{self, Collect as _};
 use tigerchat_core::shard::map::FIRST_SHARD;
 use tigerchat_core::types::ShardId;
 use tigerchat_node::control::client::{Remote, each};
@@ -39,9 +39,9 @@ struct Source {
 #[derive(Default)]
 pub(super) struct Outcome {
     /// What the copy returned, with `shard`, `node` and `current`.
-    pub(super) taken: BTreeMap<ShardId, Value>,
+    pub(super) taken: LiteMap<ShardId, Value>,
     /// Why each of the other shards could not be copied.
-    pub(super) missing: BTreeMap<ShardId, String>,
+    pub(super) missing: LiteMap<ShardId, String>,
 }
 
 impl Outcome {
@@ -118,14 +118,15 @@ pub(super) fn copy_all(
 }
 
 /// The replicas of each shard, the best last.
-fn plan(fleet: &mut Fleet, preferred: Option<&str>) -> BTreeMap<ShardId, Vec<Source>> {
+fn plan(fleet: &mut Fleet, preferred: Option<&str>) -> LiteMap<ShardId, Vec<Source>> {
     let mut progress = Progress::new();
     loop {
         let (nodes, directory) = (fleet.survey(), fleet.directory());
-        let (observed, mut plan) = (reported(directory, &nodes), BTreeMap::new());
-        plan.extend(
-            directory.data_shards().map(|shard| (shard.id, of_shard(directory, &observed, shard, preferred))),
-        );
+        let observed = reported(directory, &nodes);
+        let mut plan = directory
+            .data_shards()
+            .map(|shard| (shard.id, of_shard(directory, &observed, shard, preferred)))
+            .collect_lite_map();
         if !directory.exists() {
             plan.insert(FIRST_SHARD, of_sole_shard(&nodes, preferred));
         }
@@ -141,7 +142,7 @@ fn plan(fleet: &mut Fleet, preferred: Option<&str>) -> BTreeMap<ShardId, Vec<Sou
                 std::thread::sleep(LEADER_WITHIN / 100);
             }
             _ => {
-                plan.values_mut().for_each(|sources| order::sort(sources));
+                plan.iter_mut().for_each(|(_, sources)| order::sort(sources));
                 return plan;
             }
         }

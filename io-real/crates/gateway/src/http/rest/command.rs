@@ -130,11 +130,12 @@ pub(super) fn idempotency_key(request: &Parts) -> Result<Option<&str>, ApiError>
 }
 
 pub(super) fn floors(text: &str) -> Option<Value> {
-    let floor = |item: &str| {
+    let mut floors = BTreeMap::<u32, u64>::new();
+    for item in text.split(',') {
         let (shard, op) = item.split_once(':')?;
-        Some((shard.parse().ok()?, op.parse().ok()?))
-    };
-    serde_json::to_value(text.split(',').map(floor).collect::<Option<BTreeMap<u32, u64>>>()?).ok()
+        floors.insert(shard.parse().ok()?, op.parse().ok()?);
+    }
+    serde_json::to_value(floors).ok()
 }
 
 #[cfg(test)]

@@ -17,8 +17,6 @@ mod paging;
 mod search;
 mod table;
 
-use std::collections::BTreeMap;
-
 use axum::body::Bytes;
 use axum::extract::Request;
 use axum::http::header::{ALLOW, CONTENT_TYPE, LINK, LOCATION};
@@ -28,6 +26,7 @@ use axum::routing::{MethodFilter, MethodRouter, get, post, put};
 use axum::{Extension, Router};
 use serde_json::Value;
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::order::Collect as _;
 
 use self::command::Members;
 use self::table::{ROUTES, Route};
@@ -38,13 +37,14 @@ use super::routes::Caller;
 const JSON: &str = "application/json";
 
 pub(super) fn router() -> Router {
-    let mut paths = BTreeMap::<&str, MethodRouter>::from([
+    let fixed: [(&str, MethodRouter); _] = [
         (batch::PATH, post(batch::publish)),
         (search::PATH, post(search::ask)),
         (events::PATH, get(events::follow)),
         (cookie::PATH, put(cookie::set).delete(cookie::clear)),
         ("/v1/openapi.json", get(async || ([(CONTENT_TYPE, JSON)], openapi::DOCUMENT.as_str()))),
-    ]);
+    ];
+    let mut paths = fixed.into_iter().collect_lite_map();
     for route in ROUTES {
         let handler =
             move |Extension(caller): Extension<Caller>, request: Request| serve(route, caller, request);

@@ -1,9 +1,9 @@
 //! The OpenAPI document, derived from the table of routes and the Protobuf schema.
 
-use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use axum::http::Method;
+use litemap::LiteMap;
 use prost_types::FieldDescriptorProto;
 use prost_types::field_descriptor_proto::{Label, Type};
 use serde_json::{Map, Value, json};
@@ -54,7 +54,7 @@ enum Direction {
 
 /// The named schemas that have been referred to.
 #[derive(Default)]
-struct Schemas(BTreeMap<&'static str, Value>);
+struct Schemas(LiteMap<&'static str, Value>);
 
 fn described(mut schema: Value, description: Option<String>) -> Value {
     description.into_iter().for_each(|text| schema["description"] = text.into());

@@ -246,7 +246,7 @@ impl Table<'_> {
                 Err(self.conflict("has kid or HS256, which need key_file"))
             }
             (None, Some(url)) if !url.is_private() && !allows_http => {
-                Err(self.invalid(&self.fields["jwks_url"], ": http beyond loopback needs allow_http = true"))
+                Err(self.invalid(&self.fields[&"jwks_url"], ": http beyond loopback needs allow_http = true"))
             }
             (None, Some(url)) => {
                 let text = self.parsed("jwks_url")?.unwrap_or_default();

@@ -14,6 +14,7 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use litemap::LiteMap;
 use mio::{Registry, Token, Waker};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::link::Rejection;
@@ -87,7 +88,7 @@ pub struct Peers {
     dialer: Dialer,
     links: BTreeMap<usize, Link>,
     next_token: usize,
-    routes: BTreeMap<Address, usize>,
+    routes: LiteMap<Address, usize>,
     /// What the next turn receives.
     arrived: Vec<Arrived>,
     counters: Counters,
@@ -113,7 +114,7 @@ impl Peers {
             dialer: Dialer::new(replica, targets, waker),
             links: BTreeMap::new(),
             next_token: FIRST_TOKEN,
-            routes: BTreeMap::new(),
+            routes: LiteMap::new(),
             arrived: Vec::new(),
             counters: Counters::default(),
             supervisor: None,
