@@ -1,6 +1,5 @@
 //! `tigerchat format`: creates a replica's data file.
 
-use serde_json::json;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::sealing::KeyId;
 use tigerchat_core::types::{ClusterId, ReplicaId};
@@ -8,6 +7,7 @@ use tigerchat_node::{capacity, data_file};
 use tigerchat_runtime::crypto::entropy;
 use tigerchat_runtime::error::Failure;
 use tigerchat_runtime::input::parse;
+use tigerchat_runtime::object;
 
 use crate::cli;
 
@@ -48,7 +48,7 @@ pub(crate) fn run(args: &cli::Format) -> Result<(), Failure> {
     if args.json {
         println!(
             "{}",
-            json!({"file": args.file, "cluster": cluster.to_string(), "replica": args.replica, "replicas": replicas,
+            object!({"file": args.file, "cluster": cluster.to_string(), "replica": args.replica, "replicas": replicas,
             "sealed_with": sealed, "memory_max": capacity::memory(&config)})
         );
         return Ok(());

@@ -6,7 +6,6 @@
 use std::os::unix::fs::FileExt;
 
 use data_encoding::HEXLOWER;
-use serde_json::json;
 use tigerchat_core::chat::Limits;
 use tigerchat_core::machine::{Machine as _, Unanswered};
 use tigerchat_core::offline::{FileBlocks, Missing, ReadAt, ReadError, Stopped, verify_sealed};
@@ -22,6 +21,7 @@ use tigerchat_node::export::{RoomError, verify_rooms};
 use tigerchat_runtime::crypto::keys::{self, KeyError, MasterKey};
 use tigerchat_runtime::disk;
 use tigerchat_runtime::error::{Failure, InFileExt as _, joined};
+use tigerchat_runtime::object;
 
 use crate::cli::Inspect;
 use crate::misplaced::{self, Misplaced};
@@ -143,7 +143,7 @@ fn show_rotation(config: &ShardConfig, before: &dyn Sealing, len: u64, read: &mu
     };
     let left = offsets.filter(is_left).count();
     if json {
-        println!("{}", json!({"under_old_key": left}));
+        println!("{}", object!({"under_old_key": left}));
     } else {
         println!("file: {left} sectors still use the old key");
     }
@@ -160,7 +160,7 @@ fn show_copies(zone: &[u8], json: bool) {
                 if json {
                     println!(
                         "{}",
-                        json!({"superblock": number, "sequence": copy.sequence, "view": copy.view,
+                        object!({"superblock": number, "sequence": copy.sequence, "view": copy.view,
                         "log_view": copy.log_view, "incarnation": copy.incarnation, "checkpoint": copy.checkpoint.op(),
                         "agrees": agrees})
                     );
@@ -176,7 +176,7 @@ fn show_copies(zone: &[u8], json: bool) {
                     );
                 }
             }
-            Err(error) if json => println!("{}", json!({"superblock": number, "error": error.to_string()})),
+            Err(error) if json => println!("{}", object!({"superblock": number, "error": error.to_string()})),
             Err(error) => println!("superblock {number}: {error}"),
         }
     }
@@ -189,7 +189,7 @@ fn show_disk(superblock: &Superblock, json: bool) {
     let promoted =
         superblock.members.get(superblock.config.replica).and_then(|member| member.disk).map(shown);
     if json {
-        return println!("{}", json!({"disk": own, "promoted_disk": promoted}));
+        return println!("{}", object!({"disk": own, "promoted_disk": promoted}));
     }
     let vote = match &promoted {
         None => "it has not been promoted".to_owned(),
@@ -205,7 +205,7 @@ fn show_limits(config: &ShardConfig, json: bool) {
     if json {
         println!(
             "{}",
-            json!({"rooms_max": rooms, "keys_max": keys, "present_max": present, "threads_max": threads,
+            object!({"rooms_max": rooms, "keys_max": keys, "present_max": present, "threads_max": threads,
             "body_max": body_max, "retain_messages": room_messages, "retain_age_s": room_age_s,
             "memory_max": capacity::memory(config)})
         );
@@ -235,20 +235,20 @@ fn show_file(superblock: &Superblock, len: u64, json: bool) {
     if json {
         println!(
             "{}",
-            json!({"file_size": len, "fixed_size": fixed, "file_size_max": most, "cut_short": is_short,
+            object!({"file_size": len, "fixed_size": fixed, "file_size_max": most, "cut_short": is_short,
             "wal_slots": layout.wal_slots, "entry_max": layout.entry_max(), "block_size": grid.block_bytes(),
             "blocks_here": here.min(grid.blocks_max), "blocks_max": grid.blocks_max, "grid_step": grid.step})
         );
         println!(
             "{}",
-            json!({"checkpoint": checkpoint.number, "op": checkpoint.op(), "root": root.address,
+            object!({"checkpoint": checkpoint.number, "op": checkpoint.op(), "root": root.address,
             "digest": root.digest.to_string(), "transferring": transferring})
         );
         if superblock.birth != Birth::Born {
-            println!("{}", json!({"never_in_service": true}));
+            println!("{}", object!({"never_in_service": true}));
         }
         if let Some(master) = master {
-            println!("{}", json!({"sealed_with": master, "rotating": is_rotating}));
+            println!("{}", object!({"sealed_with": master, "rotating": is_rotating}));
         }
         return;
     }
@@ -301,14 +301,14 @@ fn show(stopped: &Stopped, missing: &[Missing], json: bool, damage: &mut Vec<Dam
         let all: Vec<u64> = missing.iter().map(|one| one.op).collect();
         println!(
             "{}",
-            json!({"cluster": config.cluster.to_string(), "shard": config.shard.0, "replica": config.replica.0,
+            object!({"cluster": config.cluster.to_string(), "shard": config.shard.0, "replica": config.replica.0,
                 "replicas": members.list().len(), "head": view.op, "executed": stopped.executed(),
                 "known_commit": stopped.known_commit, "head_uncertain": stopped.head_uncertain,
                 "missing": all, "damaged_entries": damaged,
                 "release": view.release, "state_lost": stopped.is_state_lost()})
         );
         for (client, session, number) in stopped.sessions() {
-            println!("{}", json!({"session": session, "edge": format!("{client:x}"), "requests": number}));
+            println!("{}", object!({"session": session, "edge": format!("{client:x}"), "requests": number}));
         }
     } else {
         println!(
@@ -369,9 +369,9 @@ fn show_state(stopped: &Stopped, json: bool) {
     if json {
         println!(
             "{}",
-            json!({"blocks_used": usage.blocks, "blocks_max": usage.blocks_max, "highest": free.highest()})
+            object!({"blocks_used": usage.blocks, "blocks_max": usage.blocks_max, "highest": free.highest()})
         );
-        println!("{}", json!({"messages_on_disk": records, "removed": tree.dead, "runs": runs}));
+        println!("{}", object!({"messages_on_disk": records, "removed": tree.dead, "runs": runs}));
     } else {
         println!(
             "blocks: {} used of at most {}, the highest is {}",
@@ -388,7 +388,7 @@ fn show_state(stopped: &Stopped, json: bool) {
         if json {
             println!(
                 "{}",
-                json!({"room": room.name, "tenant": room.tenant.0, "epoch": room.epoch.to_string(),
+                object!({"room": room.name, "tenant": room.tenant.0, "epoch": room.epoch.to_string(),
                 "first": room.first, "head": room.head, "chain": room.chain.to_string()})
             );
         } else {
@@ -412,7 +412,7 @@ fn show_log<'a>(
         };
         let why = unreadable(&cause);
         if json {
-            println!("{}", json!({"room": room.name, "tenant": room.tenant.0, "error": why}));
+            println!("{}", object!({"room": room.name, "tenant": room.tenant.0, "error": why}));
         } else {
             println!("room {}: the rest cannot be read from this file: {why}", room.name);
         }
@@ -425,7 +425,7 @@ fn show_chains(stopped: &Stopped, blocks: &mut dyn Blocks, json: bool, damage: &
     let (intact, broken) = verify_rooms(stopped, blocks);
     if json {
         let broken: Vec<String> = broken.iter().map(RoomError::to_string).collect();
-        println!("{}", json!({"chains": intact, "broken": broken}));
+        println!("{}", object!({"chains": intact, "broken": broken}));
     } else {
         let others = if broken.is_empty() { "" } else { ", those of others are not" };
         println!("verified: the chains of {intact} rooms are intact{others}");
@@ -445,7 +445,7 @@ fn show_verified(
     if json {
         println!(
             "{}",
-            json!({"verified": verified.whole, "damaged": addresses, "complete": verified.is_complete})
+            object!({"verified": verified.whole, "damaged": addresses, "complete": verified.is_complete})
         );
     } else {
         let known = if verified.is_complete { "" } else { "; blocks that these reference were not checked" };
@@ -465,7 +465,7 @@ fn show_message(message: &MessageEvent<'_>, json: bool) {
         let key = HEXLOWER.encode(&message.key.0);
         println!(
             "{}",
-            json!({"room": message.room, "seq": message.seq, "op": message.op, "author": message.author,
+            object!({"room": message.room, "seq": message.seq, "op": message.op, "author": message.author,
             "key": key, "chain": message.chain.to_string(), "body": body})
         );
     } else {

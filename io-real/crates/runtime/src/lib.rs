@@ -11,6 +11,7 @@ pub mod crypto;
 pub mod disk;
 pub mod error;
 pub mod input;
+pub mod json;
 pub mod net;
 #[cfg(test)]
 mod own_process;

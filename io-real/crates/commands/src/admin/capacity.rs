@@ -3,7 +3,6 @@
 //! Invariant: the output is read from the primary after any change. A change sets absolute sizes, so it is safe to
 //! retry.
 
-use serde_json::{Map, json};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::ShardId;
 use tigerchat_core::wire::chat::{AnswerHead, Outcome};
@@ -13,6 +12,8 @@ use tigerchat_core::wire::frame::Command;
 use tigerchat_core::wire::rooms::{Action, Capacity, Context, RoomCommand, RoomQuery};
 use tigerchat_core::wire::shares::Share;
 use tigerchat_runtime::error::Failure;
+use tigerchat_runtime::json::object_of;
+use tigerchat_runtime::object;
 
 use super::{AdminError, Operator};
 use crate::cli;
@@ -27,11 +28,12 @@ pub(crate) fn run(args: &cli::Capacity) -> Result<(), Failure> {
     let [sizes, used] = tables.map(Capacity::to_array);
     let rows = Capacity::NAMES.into_iter().zip(used.into_iter().zip(sizes));
     if args.json {
-        let tables = rows.map(|(name, (used, size))| (name.to_owned(), json!({"used": used, "size": size})));
-        let mut all = json!(tables.collect::<Map<_, _>>());
+        let tables =
+            rows.map(|(name, (used, size))| (name.to_owned(), object!({"used": used, "size": size})));
+        let mut all = object_of(tables);
         for Share { tenant, resource, used, limit, .. } in shares {
             all["tenants"][tenant.0.to_string()][resource.name()] =
-                json!({"used": used, "share": (limit > 0).then_some(limit)});
+                object!({"used": used, "share": (limit > 0).then_some(limit)});
         }
         println!("{all}");
     } else {

@@ -3,9 +3,10 @@
 //! Invariant: a replica is shown as primary only if it can lead. The primary of the answering replica's view may
 //! have abdicated, or may not know yet that it leads.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use tigerchat_core::shard::membership::{Member, Role};
 use tigerchat_core::types::ReplicaId;
+use tigerchat_runtime::object;
 
 use super::{Answer, Known, Operator, SILENT};
 
@@ -120,7 +121,7 @@ impl Operator {
 
     pub(super) fn as_json(&self, answer: &Answer) -> Value {
         let members = answer.members.list().iter().zip(&answer.known).map(|(member, known)| {
-            json!({
+            object!({
                 "replica": member.id.0,
                 "role": answer.role(member),
                 "acknowledged": answer.acknowledged(member, known),
@@ -130,7 +131,7 @@ impl Operator {
             })
         });
         let quorums = answer.members.quorums();
-        json!({
+        object!({
             "shard": self.cluster.shard.0,
             "cluster": self.cluster.id.to_string(),
             "config": answer.members.number,

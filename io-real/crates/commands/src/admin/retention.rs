@@ -15,6 +15,7 @@ use tigerchat_core::wire::entry::RequestKind;
 use tigerchat_core::wire::retention::{FOREVER, INHERITED, Policy, Retain, Retained};
 use tigerchat_node::retention::{InvalidRule, age_text};
 use tigerchat_runtime::error::{Failure, numbered};
+use tigerchat_runtime::object;
 
 use super::cluster::tenant_id;
 use super::erase::Session;
@@ -86,8 +87,8 @@ fn as_json(tenant: TenantId, args: &cli::RetentionOf, head: &AnswerHead, retaine
         FOREVER => json!("forever"),
         limit => json!(limit),
     };
-    let policy = |policy: Policy| json!({"messages": rule(policy.messages), "age_s": rule(policy.age_s)});
-    let mut value = json!({
+    let policy = |policy: Policy| object!({"messages": rule(policy.messages), "age_s": rule(policy.age_s)});
+    let mut value = object!({
         "tenant": tenant.0,
         "effective": policy(retained.effective()),
         "of_tenant": policy(retained.tenant),

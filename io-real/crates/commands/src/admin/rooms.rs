@@ -11,6 +11,7 @@ use tigerchat_core::wire::chat::{AnswerHead, MessageEvent, Query, ROOM_NAME_MAX,
 use tigerchat_core::wire::codec::{Malformed, Reader};
 use tigerchat_core::wire::rooms::{Asker, RoomInfo, RoomQuery};
 use tigerchat_runtime::error::Failure;
+use tigerchat_runtime::object;
 use tigerchat_runtime::stdout::printable;
 
 use super::erase::Session;
@@ -140,7 +141,7 @@ fn print_room(source: &mut Source, tenant: TenantId, room: &str, as_json: bool) 
     if as_json {
         let [epoch, first, head] = [epoch, first, head].map(|number| number.to_string());
         let shard = source.operator.cluster.shard.0;
-        let row = json!({"room": room, "shard": shard, "kind": kind, "title": title, "epoch": epoch, "first": first, "head": head});
+        let row = object!({"room": room, "shard": shard, "kind": kind, "title": title, "epoch": epoch, "first": first, "head": head});
         println!("{}", json::line(&row, None));
     } else {
         println!("{}", printable(format!("{room:<32} {kind:<8} {first:>10} {head:>10}  {title}").trim_end()));
@@ -183,7 +184,7 @@ fn describe(entry: &MessageEvent<'_>, as_json: bool) -> String {
     let kind = KINDS.get(usize::from(entry.kind).wrapping_sub(1)).unwrap_or(&"unknown");
     let (text, is_erased) = (std::str::from_utf8(entry.body).ok(), entry.erased.is_some());
     if as_json {
-        let mut value = json!({
+        let mut value = object!({
             "seq": seq.to_string(), "time": time, "author": author, "kind": kind, "parent": parent.to_string(),
             "content_type": content_type, "erased": is_erased,
         });

@@ -7,12 +7,12 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use serde_json::json;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::{ReplicaId, ShardId};
 use tigerchat_core::wire::frame::Command;
 use tigerchat_runtime::error::Failure;
 use tigerchat_runtime::net::error::LinkError;
+use tigerchat_runtime::object;
 
 use super::{Answer, Operator, PAUSE, ask};
 use crate::cli;
@@ -64,7 +64,7 @@ pub(crate) fn run(args: &cli::TransferLeader) -> Result<(), Failure> {
     let (from, to, view) = (done.from.0, done.to.0, done.view);
     let ms = (done.took.as_secs_f64() * 10_000.0).round() / 10.0;
     if args.json {
-        println!("{}", json!({"from": from, "to": to, "view": view, "took_ms": ms}));
+        println!("{}", object!({"from": from, "to": to, "view": view, "took_ms": ms}));
     } else if from == to {
         println!("replica {to} leads already, in view {view}");
     } else {

@@ -4,7 +4,6 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use serde_json::json;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::shard::map::SYSTEM;
 use tigerchat_core::wire::chat::{Outcome, ROOM_NAME_MAX, RoomEvent};
@@ -14,6 +13,7 @@ use tigerchat_core::wire::rooms::KIND_ROOM;
 use tigerchat_core::wire::webhooks::{self, Ledger, Order, Row, State, control_room, webhook_of};
 use tigerchat_runtime::crypto::entropy;
 use tigerchat_runtime::error::Failure;
+use tigerchat_runtime::object;
 use tigerchat_runtime::stdout::printable;
 
 use super::rooms::Source;
@@ -126,7 +126,7 @@ fn print_row(source: &Source, webhook: &str, row: &Row, state: &str, as_json: bo
     let time = humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_nanos(event.time)).to_string();
     let (room, seq, status) = (&*row.room, event.seq.to_string(), (status > 0).then_some(status));
     if as_json {
-        let row = json!({
+        let row = object!({
             "webhook": webhook, "shard": source.operator.cluster.shard.0, "room": room, "epoch": event.epoch.to_string(),
             "seq": seq, "type": event.name(), "time": time, "state": state, "attempts": attempts, "status": status,
         });

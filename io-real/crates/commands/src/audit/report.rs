@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_node::audit::verify::{Comparison, Copied, Fault, Log, Statements, Trust};
 use tigerchat_runtime::error::numbered;
+use tigerchat_runtime::object;
 use tigerchat_runtime::stdout::printable;
 
 /// The files of a log, each with the number of lines before it.
@@ -46,8 +47,7 @@ impl Report {
         }
         for ((node, log), fault) in &comparison.missing {
             let text = format!("log {log} of node {node}: {}", numbered(fault.code(), fault));
-            let value =
-                json!({"node": node, "log": log, "code": fault.code().code(), "message": fault.to_string()});
+            let value = object!({"node": node, "log": log, "code": fault.code().code(), "message": fault.to_string()});
             self.faults.push((text, value));
             self.notes.insert(format!(
                 "if node {node} has lost its disk, acknowledge that once with --lost {node}"
@@ -68,7 +68,7 @@ impl Report {
     pub(super) fn add_copied(&mut self, copied: &Copied) {
         for ((node, log), actions) in &copied.logs {
             let text = format!("node {node}, log {log}: {} operator actions from copies", actions.count);
-            self.copies.push((text, json!({"node": node, "log": log, "actions": actions.count})));
+            self.copies.push((text, object!({"node": node, "log": log, "actions": actions.count})));
             self.add_actions(actions);
         }
         for (node, key) in &copied.unknown_nodes {
@@ -79,7 +79,7 @@ impl Report {
 
     pub(super) fn add_fault(&mut self, log: &Log, path: &Path, line: usize, fault: &Fault) {
         let (file, code, message) = (self.name(path), fault.code().code(), fault.to_string());
-        let value = json!({"node": log.node, "log": log.id, "file": file, "line": line, "code": code, "message": message});
+        let value = object!({"node": log.node, "log": log.id, "file": file, "line": line, "code": code, "message": message});
         self.faults.push((format!("{file}:{line}: {}", numbered(fault.code(), fault)), value));
     }
 
@@ -112,7 +112,7 @@ impl Report {
         });
         let text =
             format!("node {node}, log {id}: lines {first} to {last}, {actions} operator actions, {tail}");
-        let value = json!({"node": node, "log": id, "first": first, "last": last, "actions": actions, "witnessed": witnessed});
+        let value = object!({"node": node, "log": id, "first": first, "last": last, "actions": actions, "witnessed": witnessed});
         self.intact.push((text, value));
         self.add_actions(&log.actions);
     }
@@ -127,7 +127,7 @@ impl Report {
         if as_json {
             let [faults, logs, copies] =
                 [faults, intact, copies].map(|list| list.iter().map(|(_, value)| value).collect::<Vec<_>>());
-            let value = json!({"verdict": verdict, "faults": faults, "logs": logs, "copies": copies, "actions": actions,
+            let value = object!({"verdict": verdict, "faults": faults, "logs": logs, "copies": copies, "actions": actions,
                 "unchecked": unchecked, "notes": notes});
             println!("{value}");
             return ExitCode::from(code);

@@ -2,8 +2,9 @@
 
 use std::fmt::Write as _;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use tigerchat_client::{Discontinuity, Entry, Hex, Json, Receipt, State, Update};
+use tigerchat_runtime::object;
 
 use super::text::is_unsafe;
 
@@ -26,7 +27,7 @@ pub(crate) fn line(object: &Value, verbatim: Option<(&str, &Json)>) -> String {
 }
 
 fn entry(room: &str, entry: &Entry) -> String {
-    let object = json!({
+    let object = object!({
         "type": "entry",
         "room": room,
         "seq": entry.seq.to_string(),
@@ -44,22 +45,22 @@ fn entry(room: &str, entry: &Entry) -> String {
 pub(super) fn update(room: &str, update: &Update) -> Option<String> {
     let (mut object, body) = match update {
         Update::Entry(it) => return Some(entry(room, it)),
-        Update::Live => (json!({"type": "live"}), None),
+        Update::Live => (object!({"type": "live"}), None),
         Update::Discontinuity(Discontinuity::Retention { from, to }) => {
             let (from, to) = (from.to_string(), to.to_string());
-            (json!({"type": "discontinuity", "reason": "retention", "from": from, "to": to}), None)
+            (object!({"type": "discontinuity", "reason": "retention", "from": from, "to": to}), None)
         }
         Update::Discontinuity(Discontinuity::Deleted) => {
-            (json!({"type": "discontinuity", "reason": "deleted"}), None)
+            (object!({"type": "discontinuity", "reason": "deleted"}), None)
         }
         Update::Discontinuity(Discontinuity::Retracted { from }) => {
-            (json!({"type": "discontinuity", "reason": "retracted", "from": from.to_string()}), None)
+            (object!({"type": "discontinuity", "reason": "retracted", "from": from.to_string()}), None)
         }
-        Update::Discontinuity(_) => (json!({"type": "discontinuity", "reason": "restored"}), None),
+        Update::Discontinuity(_) => (object!({"type": "discontinuity", "reason": "restored"}), None),
         Update::Presence { user, present } => {
-            (json!({"type": "presence", "user": user, "present": present}), None)
+            (object!({"type": "presence", "user": user, "present": present}), None)
         }
-        Update::Signal { user, body } => (json!({"type": "signal", "user": user}), Some(("body", body))),
+        Update::Signal { user, body } => (object!({"type": "signal", "user": user}), Some(("body", body))),
         _ => return None,
     };
     object["room"] = room.into();
@@ -68,8 +69,8 @@ pub(super) fn update(room: &str, update: &Update) -> Option<String> {
 
 pub(super) fn state(state: &State) -> Option<String> {
     let object = match state {
-        State::Connected(connected) => json!({"type": "connected", "user": connected.user}),
-        State::Reconnecting(cause) => json!({"type": "reconnecting", "message": cause.to_string()}),
+        State::Connected(connected) => object!({"type": "connected", "user": connected.user}),
+        State::Reconnecting(cause) => object!({"type": "reconnecting", "message": cause.to_string()}),
         _ => return None,
     };
     Some(line(&object, None))
@@ -77,5 +78,5 @@ pub(super) fn state(state: &State) -> Option<String> {
 
 pub(super) fn receipt(receipt: &Receipt) -> Json {
     let (seq, epoch) = (receipt.seq.to_string(), receipt.epoch.to_string());
-    Json::of(&json!({"seq": seq, "epoch": epoch, "duplicate": receipt.duplicate})).expect("it is JSON")
+    Json::of(&object!({"seq": seq, "epoch": epoch, "duplicate": receipt.duplicate})).expect("it is JSON")
 }

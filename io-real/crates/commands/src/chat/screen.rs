@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use serde_json::json;
 use tigerchat_client::{Discontinuity, Entry, Error, Failure, Json, State, Update};
+use tigerchat_runtime::object;
 
 use super::editor::Editor;
 use super::request::RequestError;
@@ -87,7 +87,7 @@ impl Screen {
     /// Reports the result of a line of input, or with line 0 that of a write from an earlier run.
     pub(super) fn result(&self, line: u64, result: &Json) {
         if self.is_json {
-            self.print(&json::line(&json!({"type": "result", "line": line}), Some(("result", result))));
+            self.print(&json::line(&object!({"type": "result", "line": line}), Some(("result", result))));
         }
     }
 
@@ -104,7 +104,7 @@ impl Screen {
                 ))
             );
             let (code, name) = (server.map(|it| it.code), server.map(|it| &it.name));
-            let object = json!({
+            let object = object!({
                 "type": "error", "line": line, "code": code, "name": name, "message": message, "uncertain": is_uncertain,
             });
             self.print(&json::line(&object, None));

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use humantime::format_duration;
-use serde_json::json;
 use tigerchat_core::directory::{Settings, balancer};
 use tigerchat_node::audit::statement::Action;
+use tigerchat_runtime::object;
 use tigerchat_runtime::stdout::printable;
 
 use super::fleet::{Fleet, FleetError};
@@ -44,7 +44,7 @@ pub(crate) fn run(fleet: &mut Fleet, args: &Rebalance) -> Result<(), FleetError>
     if args.json {
         let [replace_after_ms, step_pause_ms] =
             [replace_after, step_pause].map(|it: &Duration| it.as_millis() as u64);
-        let value = json!({
+        let value = object!({
             "paused": is_paused, "preferred_zone": Some(preferred_zone).filter(|zone| !zone.is_empty()),
             "replace_after_ms": replace_after_ms, "step_pause_ms": step_pause_ms, "settled": plan.is_settled(),
             "steps": steps, "waits": plan.waits,

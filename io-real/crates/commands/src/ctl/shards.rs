@@ -8,6 +8,7 @@ use tigerchat_core::directory::{
 };
 use tigerchat_core::order::Collect as _;
 use tigerchat_core::shard::map::DIRECTORY;
+use tigerchat_runtime::object;
 use tigerchat_runtime::stdout::printable;
 
 use super::fleet::{Fleet, FleetError, Seen};
@@ -90,9 +91,9 @@ impl View<'_> {
         let leader = self.observed.leader(shard);
         let replica = |placed: &Placed| {
             let node = &self.directory.nodes[&placed.node];
-            json!({"replica": placed.id.0, "node": node.name, "zone": zone(node), "state": self.state(shard, placed)})
+            object!({"replica": placed.id.0, "node": node.name, "zone": zone(node), "state": self.state(shard, placed)})
         };
-        json!({
+        object!({
             "shard": shard.id.0,
             "leader": leader.map(|(node, _)| &self.directory.nodes[&node].name),
             "view": leader.map(|(_, report)| report.view),
@@ -128,7 +129,7 @@ impl View<'_> {
         };
         let hosted = || self.directory.replicas_on(node.id).map(|(shard, _)| shard);
         let leads = |shard: &&ShardEntry| self.observed.leader(shard).is_some_and(|(at, _)| at == node.id);
-        json!({
+        object!({
             "node": node.name, "id": node.id.0, "zone": zone(node), "address": node.address, "state": state,
             "replicas": hosted().filter(|shard| shard.id != DIRECTORY).count(),
             "leaders": self.directory.data_shards().filter(leads).count(),
@@ -154,11 +155,11 @@ pub(crate) fn list_tenants(fleet: &mut Fleet, as_json: bool) -> Result<(), Fleet
             owned.iter().flat_map(|(shard, buckets)| buckets.ranges().iter().map(move |it| (shard, it)));
         if as_json {
             let shards: Value = ranges
-                .map(|(shard, it)| json!({"shard": shard, "first_bucket": it.0, "last_bucket": it.1}))
+                .map(|(shard, it)| object!({"shard": shard, "first_bucket": it.0, "last_bucket": it.1}))
                 .collect();
             println!(
                 "{}",
-                json!({"tenant": name, "id": id.0, "dedicated": is_dedicated, "ready": is_ready, "shards": shards})
+                object!({"tenant": name, "id": id.0, "dedicated": is_dedicated, "ready": is_ready, "shards": shards})
             );
         } else {
             let shards: Value = ranges.map(|(shard, it)| format!("{shard}:{}-{}", it.0, it.1)).collect();

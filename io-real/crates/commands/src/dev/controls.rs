@@ -8,9 +8,10 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_runtime::error::numbered;
+use tigerchat_runtime::object;
 
 use super::REPLICAS;
 use super::replicas::Replicas;
@@ -25,9 +26,9 @@ pub(super) fn routes(replicas: Arc<Replicas>) -> Router {
 async fn list(replicas: Arc<Replicas>) -> Response {
     let all = (0..).zip(replicas.seen());
     let all: Vec<Value> = all
-        .map(|(id, seen)| json!({ "id": id, "running": seen.is_running, "primary": seen.is_primary }))
+        .map(|(id, seen)| object!({ "id": id, "running": seen.is_running, "primary": seen.is_primary }))
         .collect();
-    ([(CONTENT_TYPE, "application/json")], json!({ "replicas": all }).to_string()).into_response()
+    ([(CONTENT_TYPE, "application/json")], object!({ "replicas": all }).to_string()).into_response()
 }
 
 async fn change(replicas: Arc<Replicas>, Path((id, action)): Path<(String, String)>) -> Response {

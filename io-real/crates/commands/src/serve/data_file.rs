@@ -19,6 +19,7 @@ use tigerchat_runtime::crypto::keys::{self, MasterKey};
 use tigerchat_runtime::disk;
 use tigerchat_runtime::error::{Failure, InFileExt as _, cannot, numbered};
 use tigerchat_runtime::net::tls::Credentials;
+use tigerchat_runtime::object;
 use tigerchat_server::reactor::LoopError;
 use tracing::{error, info, warn};
 
@@ -76,7 +77,7 @@ fn is_replaced(config: &Config, superblock: &Superblock) -> bool {
 /// The data file as the audit log records it. A restore raises the lineage, and a key rotation changes a key id.
 pub(crate) fn describe(config: &Config) -> Value {
     let superblock = config.node.replica.and_then(|id| data_file::superblock_of(&config.data_file(id)).ok());
-    json!(superblock.map(|superblock| json!({
+    json!(superblock.map(|superblock| object!({
         "replica": superblock.config.replica.0,
         "lineage": superblock.lineage,
         "master_key": superblock.envelope.map(|envelope| KeyId(&envelope.master).to_string()),

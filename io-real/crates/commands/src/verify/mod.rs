@@ -11,7 +11,6 @@ use std::os::fd::AsFd as _;
 use std::path::Path;
 use std::process::ExitCode;
 
-use serde_json::json;
 use tigerchat_core::chat::export::{EXPORT_BEGINS, Verified, Verifier, Wrong};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
@@ -25,6 +24,7 @@ use tigerchat_runtime::disk;
 use tigerchat_runtime::error::{cannot, joined, numbered};
 use tigerchat_runtime::input::parse::{self, Chain};
 use tigerchat_runtime::input::text::Encoding;
+use tigerchat_runtime::object;
 
 use self::receipt::ReceiptError;
 use crate::cli::{Inspect, Verify};
@@ -165,7 +165,7 @@ fn export(text: &mut dyn BufRead, is_pipe: bool, args: &Verify) -> Result<(), Ve
         Ok(verified) => show(verified, &signers, mismatch.as_ref(), signatures_unknown, args),
         Err(Wrong { line, what, expected, found }) if args.json => {
             let row =
-                json!({"whole": false, "line": line, "what": what, "expected": expected, "found": found});
+                object!({"whole": false, "line": line, "what": what, "expected": expected, "found": found});
             println!("{row}");
         }
         Err(_) => {}
@@ -245,7 +245,7 @@ fn show(
     let Verified { head, count, erased, chain, unproven, time, sha256 } = verified;
     if args.json {
         let signed_by: Vec<String> = signers.iter().map(PublicKey::to_string).collect();
-        let row = json!({"whole": mismatch.is_none(), "what": mismatch.map(ToString::to_string), "cluster": head.cluster.to_string(), "shard": head.shard.0,
+        let row = object!({"whole": mismatch.is_none(), "what": mismatch.map(ToString::to_string), "cluster": head.cluster.to_string(), "shard": head.shard.0,
             "tenant": head.tenant.0, "room": head.room, "epoch": head.epoch.to_string(), "first": head.first,
             "head": head.head, "count": count, "erased": erased, "unproven": unproven, "op": head.op,
             "anchor": head.anchor.to_string(), "chain": chain.to_string(), "time": time.to_string(),

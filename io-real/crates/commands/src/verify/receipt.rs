@@ -9,7 +9,7 @@ use std::path::Path;
 
 use litemap::LiteMap;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::shard::map::FIRST_SHARD;
 use tigerchat_core::types::{ClusterId, ShardId, TenantId};
@@ -21,6 +21,7 @@ use tigerchat_runtime::crypto::signing::PublicKey;
 use tigerchat_runtime::error::numbered;
 use tigerchat_runtime::input::parse::parse_hex;
 use tigerchat_runtime::input::text;
+use tigerchat_runtime::object;
 use tigerchat_runtime::stdout::printable;
 
 use super::VerifyError;
@@ -194,7 +195,7 @@ pub(super) fn check(json: Value, args: &Verify) -> Result<(), VerifyError> {
     let Statement { cluster, room, epoch, seq, chain, .. } = statement;
     if args.json {
         let what = result.as_ref().err().map(ToString::to_string);
-        let row = json!({"whole": result.is_ok(), "what": what, "cluster": cluster.to_string(), "tenant": statement.tenant.0, "room": room,
+        let row = object!({"whole": result.is_ok(), "what": what, "cluster": cluster.to_string(), "tenant": statement.tenant.0, "room": room,
             "epoch": epoch.to_string(), "seq": seq.to_string(), "chain": chain.to_string(), "signers": found,
             "listed_signers": listed, "replicas": replicas});
         println!("{row}");

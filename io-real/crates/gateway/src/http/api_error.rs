@@ -3,8 +3,9 @@
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_runtime::object;
 use tonic::Code;
 
 use super::refusal::Refusal;
@@ -21,7 +22,7 @@ pub(super) struct ApiError {
 impl ApiError {
     pub(super) fn new(code: ErrorCode, message: impl ToString) -> Self {
         let entry = code.entry();
-        let mut details = json!({
+        let mut details = object!({
             "code": entry.code, "name": entry.name, "temporary": entry.temporary, "message": message.to_string(), "action": entry.action,
         });
         if entry.temporary {

@@ -9,13 +9,14 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use tigerchat_core::order;
 use tigerchat_runtime::clock::system_time;
 use tigerchat_runtime::crypto::entropy;
 use tigerchat_runtime::crypto::signing::Signer;
 use tigerchat_runtime::disk;
 use tigerchat_runtime::error::{FileError, cannot};
+use tigerchat_runtime::object;
 
 use super::line::{self, Body, Head, KEY_ROTATED, LINE_MAX};
 
@@ -137,7 +138,7 @@ impl Writer {
             self.open.take().filter(Open::is_untouched).map_or_else(|| self.reopen(&mut events), Ok)?;
         let key = self.signer.public().to_string();
         if let Some(last) = open.last.as_ref().filter(|last| last.key != key) {
-            let data = json!({"from": last.key, "to": key});
+            let data = object!({"from": last.key, "to": key});
             events.insert(0, Event { name: KEY_ROTATED, data, time: SystemTime::now() });
         }
         let next = |last: &Option<Head>| last.as_ref().map_or(1, |last| last.seq + 1);
@@ -192,7 +193,7 @@ impl Writer {
             let (len, (end, last)) = (file.metadata()?.len(), last_line(&file)?);
             if end < len {
                 file.set_len(end)?;
-                note("recovered", json!({"file": name.to_string(), "unfinished_bytes": len - end}));
+                note("recovered", object!({"file": name.to_string(), "unfinished_bytes": len - end}));
             }
             if end == 0 {
                 fs::remove_file(&path)?;
@@ -204,7 +205,7 @@ impl Writer {
             if let Some(head) = Body::parse(&last).map(|(_, head)| head).filter(is_ours) {
                 return Ok(Open { _lock: lock, log: name.log, file: Some((file, end)), last: Some(head) });
             }
-            note("log_abandoned", json!({"file": name.to_string()}));
+            note("log_abandoned", object!({"file": name.to_string()}));
             break;
         }
         // Ids grow, also if the clock steps back, so that the newest log sorts last.

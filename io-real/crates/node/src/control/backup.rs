@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use tigerchat_core::directory::{Condition, ShardEntry};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::shard::map::FIRST_SHARD;
@@ -16,6 +16,7 @@ use tigerchat_core::wire::entry::Digest;
 use tigerchat_runtime::channel::{self, RecvTimeoutError};
 use tigerchat_runtime::disk;
 use tigerchat_runtime::input::parse::parse_hex;
+use tigerchat_runtime::object;
 use tigerchat_runtime::thread;
 
 use super::Control;
@@ -166,8 +167,8 @@ impl Control {
     fn report_backup(&self, out: &Path, made: io::Result<()>) -> Result<Value, Refusal> {
         let (made, folder) = (made.and_then(|()| std::fs::read(out.join(SUMS))), out.display().to_string());
         let data = match &made {
-            Ok(sums) => json!({"folder": folder, "sums_sha256": Digest::of(sums).to_string()}),
-            Err(error) => json!({"folder": folder, "error": error.to_string()}),
+            Ok(sums) => object!({"folder": folder, "sums_sha256": Digest::of(sums).to_string()}),
+            Err(error) => object!({"folder": folder, "error": error.to_string()}),
         };
         let _ = self.audit.commit("backup", data.clone());
         made.map(|_| data).map_err(|error| Refusal::failed(format!("the backup to {folder} failed: {error}")))

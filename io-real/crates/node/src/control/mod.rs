@@ -46,9 +46,11 @@ use std::time::Duration;
 
 use litemap::LiteMap;
 use mio::Waker;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tigerchat_runtime::channel::{self, SyncSender};
+use tigerchat_runtime::json::object_of;
 use tigerchat_runtime::net::tls::Credentials;
+use tigerchat_runtime::object;
 use tigerchat_runtime::thread;
 
 use self::configuration::InForce;
@@ -129,7 +131,7 @@ impl Control {
         let audit = Audit::start(writer, move || {
             let _ = wake_witness.try_send(());
         })?;
-        audit.note("started", json!({"version": env!("CARGO_PKG_VERSION"), "data_file": data_file}));
+        audit.note("started", object!({"version": env!("CARGO_PKG_VERSION"), "data_file": data_file}));
         audit.note("configuration", describe(&config));
 
         let (jobs, queued) = channel::bounded(JOBS_MAX);
@@ -189,7 +191,7 @@ impl Control {
 
     /// Records the end of the process.
     pub fn stop(&self, error: Option<String>) {
-        if self.audit.commit("stopped", json!({"error": error})).is_ok() {
+        if self.audit.commit("stopped", object!({"error": error})).is_ok() {
             self.send_last_head();
         }
     }
@@ -250,7 +252,7 @@ impl Control {
 fn describe(config: &Config) -> Value {
     let node = |node: &Node| {
         let keys: Vec<String> = node.keys.iter().map(ToString::to_string).collect();
-        let mut fields = json!({
+        let mut fields = object!({
             "address": node.address.as_ref().map(ToString::to_string),
             "roles": node.roles(),
             "replica": node.replica.map(|id| id.0),
@@ -260,10 +262,10 @@ fn describe(config: &Config) -> Value {
         fields.as_object_mut().expect("an object").retain(|_, value| !value.is_null());
         (node.name.clone(), fields)
     };
-    json!({
+    object!({
         "file_sha256": config.digest.to_string(),
-        "nodes": config.nodes.iter().map(node).collect::<Value>(),
-        "settings": config.values.given().collect::<Value>(),
-        "tenants": config.tenants.iter().map(|tenant| (&tenant.name, tenant.id.0)).collect::<Value>(),
+        "nodes": object_of(config.nodes.iter().map(node)),
+        "settings": object_of(config.values.given()),
+        "tenants": object_of(config.tenants.iter().map(|tenant| (&tenant.name, tenant.id.0))),
     })
 }

@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use litemap::LiteMap;
-use serde_json::json;
 use tigerchat_core::chat::Chat;
 use tigerchat_core::io::FileId;
 use tigerchat_core::node::Node;
 use tigerchat_core::vsr::replica::{Replica, Status};
+use tigerchat_runtime::object;
 
 use super::on_loop::voters_and_standbys;
 use crate::audit::Audit;
@@ -51,22 +51,22 @@ impl Recorder {
         if recorded.members.replace(members.number) != Some(members.number) {
             let (voters, standbys) = voters_and_standbys(replica);
             let data =
-                json!({"shard": shard, "config": members.number, "voters": voters, "standbys": standbys});
+                object!({"shard": shard, "config": members.number, "voters": voters, "standbys": standbys});
             self.audit.note("members", data);
         }
         if recorded.view.replace(state.view) != Some(state.view) {
-            let data = json!({"shard": shard, "view": state.view, "primary": state.primary.0, "commit": state.commit});
+            let data = object!({"shard": shard, "view": state.view, "primary": state.primary.0, "commit": state.commit});
             self.audit.note("view", data);
         }
         if recorded.is_reencrypting != replica.rotation().is_some() {
             recorded.is_reencrypting = !recorded.is_reencrypting;
             self.audit
-                .note("file_key_rotation", json!({"shard": shard, "finished": !recorded.is_reencrypting}));
+                .note("file_key_rotation", object!({"shard": shard, "finished": !recorded.is_reencrypting}));
         }
         if recorded.head_at.is_none_or(|at| now - at >= self.heads_every) {
             recorded.head_at = Some(now);
             let digest = replica.committed(state.commit).map(|(_, digest)| digest.to_string());
-            let data = json!({
+            let data = object!({
                 "shard": shard, "op": state.commit, "digest": digest, "view": state.view, "release": state.release,
             });
             self.audit.note("commit_head", data);

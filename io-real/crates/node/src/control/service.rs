@@ -16,6 +16,7 @@ use tigerchat_core::wire::frame::Frame;
 use tigerchat_runtime::crypto::signing::PublicKey;
 use tigerchat_runtime::net::control::{Channel, Supervisor};
 use tigerchat_runtime::net::error::LinkError;
+use tigerchat_runtime::object;
 use tigerchat_runtime::thread;
 
 use super::protocol::{NodeStatus, Refusal, Reply, Request};
@@ -46,8 +47,10 @@ impl Supervisor for Control {
 
     fn peer_refused(&self, code: ErrorCode, error: &LinkError, address: SocketAddr, node: Option<&str>) {
         let (error, cause) = (code.entry().name, error.to_string());
-        self.audit
-            .note("peer_refused", json!({"error": error, "cause": cause, "address": address, "node": node}));
+        self.audit.note(
+            "peer_refused",
+            object!({"error": error, "cause": cause, "address": address, "node": node}),
+        );
     }
 }
 

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use tigerchat_core::directory::{
     Condition, Directory, MirrorReport, NodeEntry, NodeId, NodeReport, NodeState, Observed, Placed,
     ShardCopy, ShardEntry, balancer,
 };
 use tigerchat_core::shard::map::{DIRECTORY, FIRST_SHARD};
+use tigerchat_runtime::object;
 
 use super::snapshot::Snapshot;
 
@@ -109,10 +110,10 @@ impl Placement {
         let listed = directory.nodes.values().filter(|node| node.state != NodeState::Removed);
         let tenants = directory.tenants.iter().map(|tenant| {
             let shards: Vec<u32> = tenant.shards.iter().map(|shard| shard.0).collect();
-            json!({"id": tenant.id.0, "name": tenant.name, "shards": shards, "dedicated": tenant.is_dedicated, "ready": tenant.is_ready})
+            object!({"id": tenant.id.0, "name": tenant.name, "shards": shards, "dedicated": tenant.is_dedicated, "ready": tenant.is_ready})
         });
         let plan = self.observes().then(|| balancer::plan(directory, &self.observed));
-        json!({
+        object!({
             "version": directory.version,
             "node": self.node.map(|node| node.0),
             "coordinates": self.coordinates,
@@ -122,13 +123,13 @@ impl Placement {
             "nodes": listed.map(|node| self.node_json(node)).collect::<Value>(),
             "shards": directory.shards.values().map(|shard| self.shard_json(shard)).collect::<Value>(),
             "tenants": tenants.collect::<Value>(),
-            "plan": plan.map(|plan| json!({"next": plan.next.map(|step| step.reason), "waits": plan.waits})),
+            "plan": plan.map(|plan| object!({"next": plan.next.map(|step| step.reason), "waits": plan.waits})),
         })
     }
 
     fn node_json(&self, node: &NodeEntry) -> Value {
         let live = self.observed.live(node.id).map(|sighting| &sighting.report);
-        json!({
+        object!({
             "id": node.id.0,
             "name": node.name,
             "zone": node.zone,
@@ -153,16 +154,16 @@ impl Placement {
                 Condition::Failed => "failed",
                 Condition::Lost => "lost",
             });
-            json!({"id": placed.id.0, "node": placed.node.0, "leaving": placed.is_leaving, "condition": condition})
+            object!({"id": placed.id.0, "node": placed.node.0, "leaving": placed.is_leaving, "condition": condition})
         });
         let reports = shard.replicas.iter().filter_map(|placed| Some((placed.node, report(placed)?)));
         let leader = reports.filter(|(_, it)| it.leads_for.is_some()).max_by_key(|(_, it)| it.view);
-        json!({
+        object!({
             "id": shard.id.0,
             "leader": leader.map(|(node, _)| node.0),
             "load": leader.map(|(_, report)| report.load),
             "replicas": replicas.collect::<Value>(),
-            "standby": self.copy_of(shard).map(|it| json!({"current": it.current, "wanted": it.wanted, "lag_seconds": it.lag.map(|lag| lag.as_secs_f64())})),
+            "standby": self.copy_of(shard).map(|it| object!({"current": it.current, "wanted": it.wanted, "lag_seconds": it.lag.map(|lag| lag.as_secs_f64())})),
         })
     }
 }

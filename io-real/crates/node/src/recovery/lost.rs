@@ -3,12 +3,13 @@
 use std::path::Path;
 
 use data_encoding::HEXLOWER;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tigerchat_core::chat::lost::{LostSink, Remedy};
 use tigerchat_core::offline::{FileBlocks, Stopped};
 use tigerchat_core::wire::chat::MessageEvent;
 use tigerchat_runtime::disk::DirectReader;
 use tigerchat_runtime::error::{Failure, InFileExt as _};
+use tigerchat_runtime::object;
 
 use super::files::sealer;
 use crate::config::Config;
@@ -18,7 +19,7 @@ struct Lines<'a>(&'a dyn Fn(Value));
 
 impl LostSink for Lines<'_> {
     fn entry(&mut self, it: &MessageEvent<'_>) {
-        let mut line = json!({
+        let mut line = object!({
             "tenant": it.tenant.0, "room": it.room, "epoch": it.epoch, "seq": it.seq, "op": it.op, "time": it.time.to_string(),
             "author": it.author, "key": HEXLOWER.encode(&it.key.0), "kind": it.kind, "parent": it.parent,
             "content_type": it.content_type, "chain": it.chain.to_string(),
@@ -32,7 +33,7 @@ impl LostSink for Lines<'_> {
     }
 
     fn remedy(&mut self, Remedy { kind, subject, epoch, number, returned }: Remedy<'_>) {
-        self.0(json!({
+        self.0(object!({
             "reapply": kind.name(), "tenant": subject.tenant.0, "room": subject.room, "user": subject.user, "epoch": epoch,
             "number": number,
             "id": returned.map(|id| HEXLOWER.encode(&id.0)),

@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 use std::time::{Duration, UNIX_EPOCH};
 
 use data_encoding::BASE64;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::shard::map::FIRST_SHARD;
 use tigerchat_core::store::sealing::KeyId;
@@ -29,6 +29,7 @@ use tigerchat_runtime::disk;
 use tigerchat_runtime::error::{Failure, cannot};
 use tigerchat_runtime::input::parse::parse_hex;
 use tigerchat_runtime::net::tls::Credentials;
+use tigerchat_runtime::object;
 
 use super::sources::{Outcome, copy_all};
 use super::{print_json, text};
@@ -83,7 +84,7 @@ pub(super) fn run(fleet: &mut Fleet, to: &Path, args: &ctl::Backup) -> Result<Ou
     let (signer, id) = (credentials.signer.public().to_string(), KeyId(&key.id()).to_string());
     if args.json {
         let sums = digest_of(&folder.join(SUMS))?.to_string();
-        let mut done = json!({"folder": name, "sums_sha256": sums, "signed_by": signer, "backup_key": id});
+        let mut done = object!({"folder": name, "sums_sha256": sums, "signed_by": signer, "backup_key": id});
         removed.into_iter().for_each(|removed| done["removed"] = removed.into());
         print_json(done, &outcome);
         return Ok(outcome);
@@ -185,7 +186,7 @@ impl Fetch<'_> {
         let tip = backup.verify()?;
         let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_nanos(tip.time)).to_string();
         Ok(
-            json!({"head": tip.head, "view": tip.view, "last_entry": time, "bytes": receiver.bytes, "sums_sha256": sums.to_string()}),
+            object!({"head": tip.head, "view": tip.view, "last_entry": time, "bytes": receiver.bytes, "sums_sha256": sums.to_string()}),
         )
     }
 }

@@ -3,8 +3,9 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use tigerchat_core::directory::{Directory, MirrorReport, Placed, ShardCopy, ShardEntry};
+use tigerchat_runtime::object;
 
 use crate::ctl::fleet::{Fleet, FleetError, Seen};
 use crate::ctl::shards::reported;
@@ -51,16 +52,16 @@ pub(in crate::ctl) fn summary(directory: &Directory, nodes: &[Seen]) -> Option<S
 }
 
 pub(in crate::ctl) fn to_json(directory: &Directory, nodes: &[Seen]) -> Value {
-    let mirror = |(placed, report): &(Placed, Option<MirrorReport>)| json!({"replica": placed.id.0, "node": directory.nodes[&placed.node].name, "state": state(*report), "op": report.map(|it| it.op)});
+    let mirror = |(placed, report): &(Placed, Option<MirrorReport>)| object!({"replica": placed.id.0, "node": directory.nodes[&placed.node].name, "state": state(*report), "op": report.map(|it| it.op)});
     let shards = copies(directory, nodes).into_iter().map(|(shard, it)| {
-        json!({
+        object!({
             "shard": shard.id.0, "region": directory.region_of(shard.replicas[0].node), "commit": it.commit, "copied": progress(&it)[0],
             "lag_ops": progress(&it)[1], "lag_seconds": it.lag.map(|lag| lag.as_secs_f64()),
             "mirrors": it.mirrors.iter().map(mirror).collect::<Value>(),
         })
     });
     let standby = directory.standby();
-    json!({
+    object!({
         "active": directory.active_region(), "standby": standby.map(|it| &it.name),
         "lost": standby.is_some_and(|it| it.lost.is_some()), "shards": shards.collect::<Value>(),
     })

@@ -7,6 +7,7 @@ use litemap::LiteMap;
 use prost_types::FieldDescriptorProto;
 use prost_types::field_descriptor_proto::{Label, Type};
 use serde_json::{Map, Value, json};
+use tigerchat_runtime::object;
 
 use super::table::{ROUTES, Route};
 use super::{JSON, batch};
@@ -24,8 +25,8 @@ pub(super) static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
     }
     let mut message = schemas.object(schema::message("PublishRequest"), Direction::Request, |_| true);
     message["properties"]["as"] =
-        json!({ "type": "string", "description": "The user that a server token acts for." });
-    let list = json!({ "type": "array", "items": message, "minItems": 1, "maxItems": batch::MESSAGES_MAX });
+        object!({ "type": "string", "description": "The user that a server token acts for." });
+    let list = object!({ "type": "array", "items": message, "minItems": 1, "maxItems": batch::MESSAGES_MAX });
     document["components"]["schemas"]["Batch"]["properties"]["messages"] = list;
     schemas.reference(schema::message("Error"), Direction::Reply);
     for (name, definition) in schemas.0 {
@@ -40,7 +41,7 @@ pub(super) static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
     for operation in operations.flat_map(Map::values_mut) {
         for (status, description) in errors.as_object().into_iter().flatten() {
             operation["responses"][status] =
-                json!({ "$ref": "#/components/responses/Error", "description": description });
+                object!({ "$ref": "#/components/responses/Error", "description": description });
         }
     }
     document.to_string()
@@ -70,7 +71,7 @@ impl Schemas {
                 && !matches!(name, "idempotency_key" | "floors")
                 && route.fixed.is_none_or(|it| it.0 != name)
         };
-        let shared = |name: &str| json!({ "$ref": format!("#/components/parameters/{name}") });
+        let shared = |name: &str| object!({ "$ref": format!("#/components/parameters/{name}") });
         let mut parameters = vec![shared("as")];
         for (field, comment) in method.request.fields() {
             let (name, place) = (field.name(), if in_path(field.name()) { "path" } else { "query" });
@@ -79,14 +80,14 @@ impl Schemas {
             } else if in_path(name) || (is_free(name) && !has_body) {
                 let schema = self.field(field, Direction::Reply);
                 parameters.push(described(
-                    json!({ "name": name, "in": place, "required": in_path(name), "schema": schema }),
+                    object!({ "name": name, "in": place, "required": in_path(name), "schema": schema }),
                     comment,
                 ));
             }
         }
         let mut success = json!({ "description": "Done.", "content": { JSON: { "schema": self.reference(method.reply, Direction::Reply) } } });
         if method.request.field("limit").is_some() {
-            success["headers"]["Link"] = json!({ "$ref": "#/components/headers/Link" });
+            success["headers"]["Link"] = object!({ "$ref": "#/components/headers/Link" });
         }
         let id = if route.fixed == Some(("remove", "true")) { "unreact" } else { method.name };
         let mut operation = json!({ "operationId": id, "summary": method.summary, "parameters": parameters, "responses": { "200": success } });
@@ -111,7 +112,7 @@ impl Schemas {
             name => name,
         };
         self.0.insert(name, definition);
-        json!({ "$ref": format!("#/components/schemas/{name}") })
+        object!({ "$ref": format!("#/components/schemas/{name}") })
     }
 
     fn object(&mut self, message: Message, direction: Direction, is_wanted: impl Fn(&str) -> bool) -> Value {
@@ -120,7 +121,7 @@ impl Schemas {
             let is_list = field.label() == Label::Repeated;
             let mut schema = self.field(field, direction);
             if is_list {
-                schema = json!({ "type": "array", "items": schema });
+                schema = object!({ "type": "array", "items": schema });
             }
             // These lists are omitted when they are empty.
             let is_omitted = matches!(
@@ -136,18 +137,18 @@ impl Schemas {
             }
             properties.insert(field.name().into(), described(schema, comment));
         }
-        json!({ "type": "object", "properties": properties, "required": required })
+        object!({ "type": "object", "properties": properties, "required": required })
     }
 
     /// The schema of one value. Where JSON allows more than Protobuf, the field is named here.
     ///
     /// Each has one type, even if the edge accepts two, because generators turn a choice into a class of its own.
     fn field(&mut self, field: &FieldDescriptorProto, direction: Direction) -> Value {
-        let one_of = |values: &[&str]| json!({ "type": "string", "enum": values });
+        let one_of = |values: &[&str]| object!({ "type": "string", "enum": values });
         match (field.name(), field.r#type(), direction) {
             ("body" | "meta", Type::String, _) => json!({}),
-            ("muted", Type::Uint32, _) => json!({ "type": "integer", "format": "int64", "minimum": 0 }),
-            ("room", _, Direction::Request) => json!({ "$ref": "#/components/schemas/RoomName" }),
+            ("muted", Type::Uint32, _) => object!({ "type": "integer", "format": "int64", "minimum": 0 }),
+            ("room", _, Direction::Request) => object!({ "$ref": "#/components/schemas/RoomName" }),
             ("role", _, Direction::Request) => one_of(&["owner", "moderator", "member", "reader", "banned"]),
             ("kind", _, Direction::Request) => one_of(&["private", "open"]),
             ("order", ..) => one_of(&["arrival", "merged"]),
@@ -156,11 +157,11 @@ impl Schemas {
                 let reference = self.reference(schema::message(field.type_name()), direction);
                 if name == "last" { json!({ "oneOf": [{ "type": "null" }, reference] }) } else { reference }
             }
-            (_, Type::Uint64, _) => json!({ "type": "string", "pattern": "^[0-9]+$" }),
-            (_, Type::Uint32, _) => json!({ "type": "integer", "minimum": 0 }),
-            (_, Type::Bool, _) => json!({ "type": "boolean" }),
-            (_, Type::Bytes, _) => json!({ "type": "string", "pattern": "^[0-9a-f]*$" }),
-            _ => json!({ "type": "string" }),
+            (_, Type::Uint64, _) => object!({ "type": "string", "pattern": "^[0-9]+$" }),
+            (_, Type::Uint32, _) => object!({ "type": "integer", "minimum": 0 }),
+            (_, Type::Bool, _) => object!({ "type": "boolean" }),
+            (_, Type::Bytes, _) => object!({ "type": "string", "pattern": "^[0-9a-f]*$" }),
+            _ => object!({ "type": "string" }),
         }
     }
 }
