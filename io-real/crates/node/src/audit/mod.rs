@@ -6,6 +6,7 @@
 //! Invariant: the event loop never waits for this log. [`Audit::note`] drops an event rather than block, and the log
 //! records how many were dropped. Only [`Audit::commit`] waits, until its line is on disk.
 
+mod action_json;
 pub mod actions;
 pub mod files;
 pub(crate) mod line;

@@ -15,8 +15,10 @@ use super::line;
 use crate::recovery::order::Order;
 
 /// An operator's action with all of its arguments.
+///
+/// The derived `serialize` and `deserialize` are inherent functions, only for `action_json`, which implements the traits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "command", rename_all = "kebab-case", deny_unknown_fields)]
+#[serde(remote = "Self", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Action {
     // Actions that the node carries out itself.
     Drain {

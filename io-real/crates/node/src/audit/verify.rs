@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Deserialize as _;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::order::Collect as _;
 
@@ -54,7 +53,7 @@ pub struct Statements {
 impl Statements {
     /// `witnessed` are the heads before the line in its log. A replacement accepts the loss of those logs.
     fn read(&mut self, body: &Body, witnessed: &[Head], trust: &Trust) -> Result<(), Fault> {
-        let signed = SignedStatement::deserialize(&body.data).ok();
+        let signed = serde_json::from_value::<SignedStatement>(body.data.clone()).ok();
         let signed = signed.filter(|signed| signed.is_signed_for(&trust.cluster, &body.node));
         let SignedStatement { statement, key, .. } = signed.ok_or(Fault::OperatorSignature)?;
         let (is_known, operator) = (trust.knows(&statement.operator, &key), (statement.operator, key));
@@ -228,7 +227,9 @@ impl Log {
     fn read_event(&mut self, body: &Body, trust: &Trust) -> Result<(), Fault> {
         match body.event.as_str() {
             WITNESS => {
-                let head = Head::deserialize(&body.data).ok().filter(|head| head.is_signed(&trust.cluster));
+                let head = serde_json::from_value::<Head>(body.data.clone())
+                    .ok()
+                    .filter(|head| head.is_signed(&trust.cluster));
                 self.witnessed.push(head.ok_or(Fault::Malformed)?);
             }
             event if line::is_action(event) => self.actions.read(body, &self.witnessed, trust)?,
