@@ -1,6 +1,6 @@
 //! What the gateway asks its node for the monitoring routes, and what it counts for the node's metrics.
 
-use std::fmt::Debug;
+use std::fmt;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -8,7 +8,7 @@ use hyper::Response;
 use tigerchat_core::errors::{ErrorCode, REGISTRY};
 
 /// The source of `/livez`, `/readyz` and `/metrics` on the client port.
-pub trait Probes: Debug + Send + Sync {
+pub trait Probes: Send + Sync {
     /// Why the process should be restarted, if there is a reason.
     fn stuck(&self) -> Option<&'static str>;
     /// Why the edge should get no traffic now, if there is a reason.
@@ -17,6 +17,13 @@ pub trait Probes: Debug + Send + Sync {
         Phase::Running
     }
     fn metrics(&self) -> PendingResponse<'_>;
+}
+
+/// As a supertrait, `Debug` would put the formatting code for all of a node's state into the binary.
+impl fmt::Debug for dyn Probes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Probes")
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

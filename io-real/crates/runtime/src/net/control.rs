@@ -3,7 +3,7 @@
 //! It begins like a peer link. The connecting side then sends [`CONTROL_HELLO`] in place of a link's hello, and the
 //! event loop passes the authenticated connection to a thread, where calls may block.
 
-use std::fmt::Debug;
+use std::fmt;
 use std::io::{self, ErrorKind, IoSlice};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -32,11 +32,18 @@ pub(crate) const CONTROL_HELLO: [u8; HELLO] = {
 const MESSAGE_MAX: usize = 1 << 20;
 
 /// What the links of a node need from its control service. No method may block.
-pub trait Supervisor: Debug + Send + Sync {
+pub trait Supervisor: Send + Sync {
     /// Whether a frame from a key with the role `operator` may take effect.
     fn admits(&self, peer: &Peer, frame: &Frame) -> bool;
     fn accept(self: Arc<Self>, channel: Channel, key: PublicKey);
     fn peer_refused(&self, code: ErrorCode, error: &LinkError, address: SocketAddr, node: Option<&str>);
+}
+
+/// As a supertrait, `Debug` would put the formatting code for all of a node's state into the binary.
+impl fmt::Debug for dyn Supervisor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Supervisor")
+    }
 }
 
 #[derive(Debug)]
