@@ -85,7 +85,6 @@ impl Deletions {
         }
     }
 
-    #[inline(never)]
     fn take(&mut self, is_it: &dyn Fn(&Job) -> bool) -> Option<Job> {
         self.jobs.iter().position(is_it).map(|at| self.jobs.swap_remove(at))
     }
@@ -115,14 +114,12 @@ impl Deleter<'_> {
         }
     }
 
-    #[inline(never)]
     fn ask(&mut self, shard: ShardId, purpose: Purpose, query: PeopleQuery<'_>) -> bool {
         let upstream = &mut self.shards.open(self.env, self.rooms, shard).upstream;
         let read = NewRead::new(purpose, Question::People(query), 0).trusted();
         upstream.ask(self.env, NewRead { linearizable: true, ..read }).is_ok()
     }
 
-    #[inline(never)]
     fn submit(&mut self, shard: ShardId, job: &Job, action: Action<'_>, guard: Option<Guard<'_>>) -> bool {
         let upstream = &mut self.shards.open(self.env, self.rooms, shard).upstream;
         let command = RoomCommand { context: Context { is_admin: true, ..Context::default() }, action };
@@ -131,7 +128,6 @@ impl Deleter<'_> {
             && upstream.submit(self.env, &Guarded { terms: None, guard, command }, waiter)
     }
 
-    #[inline(never)]
     fn keep(&mut self, job: Job, stage: Stage, wait: Duration) {
         self.all.jobs.push(Job { stage, due: self.env.now.mono.after(wait), ..job });
     }
@@ -172,7 +168,6 @@ impl Deleter<'_> {
         }
     }
 
-    #[inline(never)]
     fn store(&mut self, mut job: Job) {
         let shards = self.env.routing.shards_of(job.tenant);
         // An edge that has yet to learn the tenant's shards would miss some.
@@ -281,7 +276,6 @@ impl Deleter<'_> {
         }
     }
 
-    #[inline(never)]
     fn await_removals(&mut self, mut job: Job, pending: u32, next: Option<(Place, u8)>) {
         match next {
             _ if pending > 0 => self.keep(job, Stage::Removing { pending, next }, STALLED),

@@ -46,7 +46,6 @@ impl<'a> SplitStep<'a> {
 }
 
 /// The tenant of a query that names no room. The epoch in its answer is the number of the shard's last split of that tenant.
-#[inline(never)]
 pub(crate) fn listed_tenant(query: &[u8]) -> Option<TenantId> {
     use PeopleQuery::{Account, Blocks, Deletion, Devices, Package, Profiles};
     use RoomQuery::{Changed, Inbox, InboxOf, Memberships};

@@ -96,7 +96,6 @@ impl Tenant {
     }
 
     /// What a member is told of a room.
-    #[inline(never)]
     fn shown(&self, user: &str, room: &str) -> Option<(Membership, Badge)> {
         let state = self.state(user, room).filter(|state| state.role.is_member())?;
         Some((state, self.personal(user, room).map(|it| it.badge(&state)).unwrap_or_default()))
@@ -502,7 +501,6 @@ impl Inboxes {
     }
 }
 
-#[inline(never)]
 fn next_room<'a>(Answer { head, items, .. }: &mut Answer<'a>) -> Option<(&'a str, Membership, Personal)> {
     let (room, state) = (items.short_str().ok()?, Membership::decode(items).ok()?);
     Some((room, state, if head.older { Personal::decode(items).ok()? } else { Personal::default() }))

@@ -75,7 +75,6 @@ impl Call<'_> {
     }
 
     /// The URL is dated at the commit, so that it ends before the upload is due however late the outcome has come.
-    #[cold]
     pub(crate) fn finish_upload(&mut self, action: &Action<'_>, outcome: &Outcome) -> Served {
         let Action::Attachment(_, AttachmentChange::Upload(upload)) = *action else {
             unreachable!("this edge encoded it")

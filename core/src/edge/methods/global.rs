@@ -63,7 +63,6 @@ impl Call<'_> {
     }
 
     /// This cluster's region, if the other is one of its peers.
-    #[inline(never)]
     fn own_region(&self, peer: &Region) -> Result<Region, Refusal> {
         let (regions, cause) =
             (self.regions()?, "a region is not among this cluster's `peers`, which `status` lists");
@@ -74,7 +73,6 @@ impl Call<'_> {
         }
     }
 
-    #[cold]
     pub(super) fn regions_of_new(&self, regions: &[Region]) -> Result<RegionChange, Refusal> {
         let mut change = RegionChange { home: *self.regions()?.own(), ..RegionChange::default() };
         if !regions.contains(&change.home) {

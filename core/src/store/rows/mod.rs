@@ -192,7 +192,6 @@ impl Rows {
         self.write(key, &[], &[]);
     }
 
-    #[inline(never)]
     fn write(&mut self, key: &[u8], life: &[u8], value: &[u8]) {
         let size = life.len() + value.len();
         assert!(key.len() <= KEY_MAX && size <= VALUE_MAX, "rows are small");
@@ -258,7 +257,6 @@ impl Rows {
         insert(&mut self.notes, key, &[value]);
     }
 
-    #[inline(never)]
     pub(crate) fn remove_note(&mut self, key: &[u8]) {
         self.notes.remove(key);
     }

@@ -78,7 +78,6 @@ pub(super) fn class_of(value: &[u8]) -> usize {
 }
 
 /// Encodes numbers as LEB128.
-#[inline(never)]
 pub(crate) fn pack(numbers: &[u64]) -> Bytes {
     let mut bytes = Bytes::new();
     for mut number in numbers.iter().copied() {

@@ -85,7 +85,6 @@ pub(crate) struct Run {
 
 impl Run {
     /// The first block that has rows of this run from `key` on.
-    #[inline(never)]
     pub(super) fn entry_from(&self, key: &[u8]) -> usize {
         let key = key.max(&self.from);
         self.entries.partition_point(|entry| *entry.last < *key)

@@ -128,7 +128,6 @@ pub(crate) struct Item<'a> {
 }
 
 impl<'a> Item<'a> {
-    #[inline(never)]
     pub(crate) fn encode(&self, out: &mut Vec<u8>) -> Result<(), Full> {
         out.put(self.head.as_bytes())?;
         out.put_short(self.author.as_bytes())?;
@@ -137,7 +136,6 @@ impl<'a> Item<'a> {
         out.put_long(self.facts)
     }
 
-    #[inline(never)]
     fn decode(fields: &mut Reader<'a>) -> Result<Self, Malformed> {
         let head = ItemHead::read_from_bytes(fields.take(size_of::<ItemHead>())?).map_err(|_| Malformed)?;
         let (author, content_type) = (fields.short_str()?, fields.short_str()?);
@@ -210,14 +208,12 @@ impl<'a> Fact<'a> {
         if matches!(self.field, Field::Member | Field::Mute) { self.text } else { "" }
     }
 
-    #[inline(never)]
     pub(crate) fn encode(&self, out: &mut Vec<u8>) -> Result<(), Full> {
         out.put(&[self.field as u8, self.code])?;
         out.put_u64(self.number)?;
         out.put_long(self.text.as_bytes())
     }
 
-    #[inline(never)]
     fn decode(fields: &mut Reader<'a>) -> Result<Self, Malformed> {
         let (field, code) = (Field::from_code(fields.u8()?).ok_or(Malformed)?, fields.u8()?);
         Ok(Self { field, code, number: fields.u64()?, text: crate::wire::rooms::long_str(fields)? })

@@ -48,7 +48,6 @@ impl Roles {
         self.regions.iter().take_while(|it| it.is_set()).count()
     }
 
-    #[inline(never)]
     pub(crate) fn is_valid(&self) -> bool {
         let count = self.count();
         let is_named =

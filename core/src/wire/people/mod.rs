@@ -36,7 +36,6 @@ pub(crate) fn decode_profile<'a>(fields: &mut Reader<'a>) -> Result<Profile<'a>,
 pub(crate) type PersonId = [u8; 16];
 
 /// It begins with the tenant, so that a shard can find the rows of a tenant that has left it.
-#[inline(never)]
 pub(crate) fn person_id(tenant: TenantId, user: &str) -> PersonId {
     let mut id: PersonId =
         *Digest::of(&[&tenant.0.to_be_bytes(), user.as_bytes()].concat()).0.first_chunk().expect("32 bytes");

@@ -173,7 +173,6 @@ impl<'a> Notice<'a> {
         out.put_short(self.author.as_bytes())
     }
 
-    #[inline(never)]
     pub(crate) fn all(list: &'a [u8]) -> Vec<Self> {
         let (mut fields, mut all) = (Reader::new(list), Vec::new());
         while let (Ok(time), Ok(seq), Ok(message), Ok(author), ..Self::MAX) =

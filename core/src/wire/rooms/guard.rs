@@ -110,7 +110,6 @@ pub(crate) struct Texts<'a> {
 }
 
 impl<'a> Texts<'a> {
-    #[inline(never)]
     pub(crate) fn of(body: &'a [u8]) -> Self {
         serde_json::from_slice(body).unwrap_or_default()
     }

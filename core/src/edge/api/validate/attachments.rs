@@ -30,7 +30,6 @@ pub(super) fn attachments(members: &dyn Arguments<'_>) -> Result<Option<Box<[u8]
     Ok((!list.is_empty()).then(|| list.into()))
 }
 
-#[cold]
 pub(crate) fn upload<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     let (size, mut sha256) = (members.required_number("size")?, [0; 32]);
     hex::decode_into(&members.required_text("sha256")?, &mut sha256)
@@ -47,7 +46,6 @@ pub(crate) fn upload<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     Ok(Request::Upload(NewUpload { size, sha256, content_type: essence.to_ascii_lowercase() }.into()))
 }
 
-#[cold]
 pub(crate) fn download<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     let id = id(&members.required_text("attachment")?)
         .ok_or(Refusal::of_member("attachment", "must be an id from `upload`"))?;

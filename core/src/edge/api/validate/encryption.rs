@@ -17,7 +17,6 @@ fn decode(text: &str, most: usize) -> Option<Vec<u8>> {
     BASE64.decode(text.as_bytes()).ok().filter(|bytes| (1..=most).contains(&bytes.len()))
 }
 
-#[inline(never)]
 fn device(members: &dyn Arguments<'_>) -> Result<DeviceId, Refusal> {
     let mut id = DeviceId::default();
     hex::decode_into(&members.required_text("device")?, &mut id)

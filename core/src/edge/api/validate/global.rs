@@ -32,7 +32,6 @@ pub(super) fn region_change(members: &dyn Arguments<'_>) -> Given<RegionChange> 
     }))
 }
 
-#[inline(never)]
 fn region(members: &dyn Arguments<'_>, member: &'static str) -> Given<Region> {
     members
         .text(member)?
@@ -41,7 +40,6 @@ fn region(members: &dyn Arguments<'_>, member: &'static str) -> Given<Region> {
 }
 
 /// The member `to`, and a position in that region.
-#[inline(never)]
 fn peer(
     members: &dyn Arguments<'_>,
     member: &'static str,

@@ -16,7 +16,6 @@ const PROFILES_MAX: usize = 100;
 const REASON_MAX: usize = 1024;
 
 /// Checks and encodes a list of users.
-#[inline(never)]
 fn encoded(member: &'static str, users: Vec<Cow<'_, str>>, is_set: bool) -> Result<Box<[u8]>, Refusal> {
     let mut list = Vec::new();
     for (index, user) in (0..).zip(users) {
@@ -34,7 +33,6 @@ pub(super) fn mentions(members: &dyn Arguments<'_>) -> Result<Mentions, Refusal>
     encoded("mentions", users.filter(|users| users.len() <= MENTIONS_MAX).ok_or(wrong)?, true).map(Some)
 }
 
-#[inline(never)]
 pub(super) fn user<'a>(members: &dyn Arguments<'a>) -> Result<Cow<'a, str>, Refusal> {
     known_user(members.required_text("user")?)
 }
@@ -85,7 +83,6 @@ pub(crate) fn user_set<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     }))
 }
 
-#[inline(never)]
 pub(super) fn user_list(members: &dyn Arguments<'_>) -> Result<Box<[u8]>, Refusal> {
     let users = members.names("users").flatten().filter(|users| (1..=PROFILES_MAX).contains(&users.len()));
     let users = users.ok_or(Refusal::of_member("users", "must be a list of 1 to 100 user names"))?;

@@ -33,7 +33,6 @@ fn text_if<F: Fields + ?Sized>(out: &mut F, name: &str, text: &str) {
     }
 }
 
-#[inline(never)]
 fn names<F: Fields + ?Sized>(out: &mut F, name: &str, regions: &[Region]) {
     if regions.first().is_some_and(Region::is_set) {
         out.list(name, |out| regions.iter().for_each(|it| text_if(out, ITEM, it.name())));

@@ -10,7 +10,6 @@ use crate::wire::changes::ChangeItem;
 use crate::wire::people::devices::{Device, fields};
 use crate::wire::people::{AccountItem, Badge, Deletion, Profile, names};
 
-#[inline(never)]
 pub(super) fn badge<F: Fields + ?Sized>(out: &mut F, badge: Badge) {
     if badge.mentions > 0 {
         out.number("mentions", badge.mentions);
@@ -67,7 +66,6 @@ pub(super) fn reply<F: Fields + ?Sized>(out: &mut F, reply: PeopleReply<'_>, at:
     Ok(())
 }
 
-#[inline(never)]
 fn profile<F: Fields + ?Sized>(
     out: &mut F,
     field: &str,

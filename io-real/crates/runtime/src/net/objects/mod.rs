@@ -99,7 +99,6 @@ impl Bucket {
         url
     }
 
-    #[inline(never)]
     fn sign(
         &self,
         method: Method,
