@@ -10,6 +10,7 @@ mod gate;
 mod hazards;
 mod invariants;
 mod layers;
+mod lengths;
 mod links;
 mod mutants;
 mod processes;

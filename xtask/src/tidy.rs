@@ -1,15 +1,11 @@
 //! Checks for long files and functions, unfinished work, lints silenced without a reason, machine-specific paths and
 //! the order of modules.
-//!
-//! Lengths are counted in lines of formatted code.
 
 use std::fs;
 
 use crate::repository::{Outcome, files, root, verdict};
-use crate::{layers, sizes};
+use crate::{layers, lengths, sizes};
 
-const MAX_FILE_LINES: usize = 800;
-const MAX_FUNCTION_LINES: usize = 70;
 const MAX_FILE_BYTES: u64 = 1_000_000;
 
 /// Markers of unfinished work. They are split so that this file does not find itself.
@@ -49,13 +45,8 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
 }
 
 fn problems_of(name: &str, text: &str) -> Vec<String> {
-    let mut problems = Vec::new();
-    let is_lock = name.ends_with(".lock") || name.ends_with("package-lock.json");
-    if !is_lock && !name.starts_with("LICENSE") {
-        too_long(name, text, &mut problems);
-    }
+    let mut problems = lengths::check(name, text);
     if name.ends_with(".rs") {
-        long_functions(name, text, &mut problems);
         silenced_lints(name, text, &mut problems);
     }
     for (number, line) in text.lines().enumerate() {
@@ -64,55 +55,6 @@ fn problems_of(name: &str, text: &str) -> Vec<String> {
         }
     }
     problems
-}
-
-fn too_long(name: &str, text: &str, problems: &mut Vec<String>) {
-    let is_code = ["rs", "js", "mjs", "html", "sh"].iter().any(|end| name.ends_with(&format!(".{end}")));
-    let lines = text.lines().count();
-    if is_code && lines > MAX_FILE_LINES && !text.starts_with("// This file is @generated") {
-        problems.push(format!("{name}: {lines} lines; the limit is {MAX_FILE_LINES}"));
-    }
-}
-
-/// Counts from a line that begins a function to the brace in the same column that ends it.
-fn long_functions(name: &str, text: &str, problems: &mut Vec<String>) {
-    let mut open: Option<(usize, usize, &str)> = None;
-    for (number, line) in text.lines().enumerate() {
-        let code = line.trim_start();
-        let indent = line.len() - code.len();
-        if let Some(function) = function_name(code) {
-            open = (!code.ends_with([';', '}'])).then_some((number, indent, function));
-        } else if let Some((start, column, function)) = open
-            && indent == column
-            && (code == "}" || code.ends_with(';'))
-        {
-            let lines = number - start + 1;
-            if lines > MAX_FUNCTION_LINES {
-                let at = start + 1;
-                problems.push(format!(
-                    "{name}:{at}: {function} has {lines} lines; the limit is {MAX_FUNCTION_LINES}"
-                ));
-            }
-            open = None;
-        }
-    }
-}
-
-/// The name of the function that this line begins.
-fn function_name(code: &str) -> Option<&str> {
-    let mut rest = code;
-    loop {
-        if let Some(function) = rest.strip_prefix("fn ") {
-            let end = function.find(['(', '<'])?;
-            return Some(&function[..end]);
-        }
-        let (word, tail) = rest.split_once(' ')?;
-        let is_qualifier = matches!(word, "pub" | "const" | "async" | "unsafe" | "extern" | "\"C\"");
-        if !is_qualifier && !word.starts_with("pub(") {
-            return None;
-        }
-        rest = tail;
-    }
 }
 
 fn silenced_lints(name: &str, text: &str, problems: &mut Vec<String>) {
@@ -166,32 +108,6 @@ fn is_part_of_a_path(character: char) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn function(lines: usize) -> String {
-        format!(
-            "impl A {{\n    pub(crate) fn long(&self) {{\n{}    }}\n}}\n",
-            "        b();\n".repeat(lines - 2)
-        )
-    }
-
-    #[test]
-    fn a_function_may_have_seventy_lines_and_not_one_more() {
-        assert_eq!(problems_of("a.rs", &function(70)), Vec::<String>::new());
-        assert_eq!(problems_of("a.rs", &function(71)), ["a.rs:2: long has 71 lines; the limit is 70"]);
-    }
-
-    #[test]
-    fn short_functions_in_a_long_row_are_not_counted_together() {
-        let row = "fn a() {\n    b();\n}\nfn c() {}\ntrait D {\n    fn e(&self);\n}\n".repeat(40);
-        assert_eq!(problems_of("a.rs", &row), Vec::<String>::new());
-    }
-
-    #[test]
-    fn a_file_may_have_eight_hundred_lines_and_not_one_more() {
-        assert_eq!(problems_of("a.rs", &"a();\n".repeat(800)), Vec::<String>::new());
-        assert_eq!(problems_of("a.rs", &"a();\n".repeat(801)).len(), 1);
-        assert_eq!(problems_of("Cargo.lock", &"a\n".repeat(8000)), Vec::<String>::new());
-    }
 
     #[test]
     fn a_lint_needs_a_reason() {
