@@ -8,29 +8,24 @@ use std::process::{Command, Stdio};
 
 use sha2::{Digest as _, Sha256};
 
-use crate::repository::{Outcome, root};
+use crate::repository::{Outcome, cargo, root, target};
+use crate::static_build::{Program, SERVER, host_triple, require_static};
 
 /// The tracked files under these paths go into the archive. Untracked ones may be a cluster's keys.
 const INCLUDED: [&str; 7] =
     ["CHANGELOG.md", "LICENSE-APACHE", "LICENSE-MIT", "README.md", "deploy", "docs", "proto/tigerchat.proto"];
 
-/// A binary of the archive.
-struct Program {
-    name: &'static str,
-    manifest: &'static str,
-}
-
-const SERVER: Program = Program { name: "tigerchat", manifest: "io-real/Cargo.toml" };
 const RELAY: Program = Program { name: "tigerchat-relay", manifest: "services/relay/Cargo.toml" };
 const BRIDGE: Program = Program { name: "tigerchat-matrix", manifest: "services/matrix/Cargo.toml" };
 const SEARCH: Program = Program { name: "tigerchat-search", manifest: "services/search/Cargo.toml" };
 const USAGE: &str = "usage: cargo xtask dist [--target TRIPLE] [--binary STATIC-SERVER] [--relay STATIC-RELAY] [--matrix STATIC-BRIDGE] [--search STATIC-SEARCH]";
 
 pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
-    let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from);
-    let target = std::path::absolute(target)?;
-    let mut triple = output(Command::new("rustc").args(["--print", "host-tuple"]))?;
-    let (mut server, mut relay, mut bridge, mut search) = (None, None, None, None);
+    let mut triple = host_triple()?;
+    let mut server = None;
+    let mut relay = None;
+    let mut bridge = None;
+    let mut search = None;
     for option in arguments.chunks(2) {
         match option {
             [flag, path] if flag == "--binary" => server = Some(PathBuf::from(path)),
@@ -41,16 +36,19 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
             _ => return Err(USAGE.into()),
         }
     }
-    let server = server.map_or_else(|| build(&SERVER, &target, &triple), Ok)?;
-    let relay = relay.map_or_else(|| build(&RELAY, &target, &triple), Ok)?;
-    let bridge = bridge.map_or_else(|| build(&BRIDGE, &target, &triple), Ok)?;
-    let search = search.map_or_else(|| build(&SEARCH, &target, &triple), Ok)?;
+
+    let server = server.map_or_else(|| SERVER.build(&triple), Ok)?;
+    let relay = relay.map_or_else(|| RELAY.build(&triple), Ok)?;
+    let bridge = bridge.map_or_else(|| BRIDGE.build(&triple), Ok)?;
+    let search = search.map_or_else(|| SEARCH.build(&triple), Ok)?;
+
     let name = format!("tigerchat-{}-{triple}", env!("CARGO_PKG_VERSION"));
     let staging = tempfile::tempdir()?;
     let binaries = [(SERVER, server), (RELAY, relay), (BRIDGE, bridge), (SEARCH, search)];
     stage(&binaries, &triple, &staging.path().join(&name))?;
 
-    let (folder, file) = (target.join("dist"), format!("{name}.tar.gz"));
+    let folder = target().join("dist");
+    let file = format!("{name}.tar.gz");
     fs::create_dir_all(&folder)?;
     // With a fixed order, owner and time, the same files give the same archive.
     let time = output(Command::new("git").args(["log", "-1", "--format=--mtime=@%ct"]).current_dir(root()))?;
@@ -65,6 +63,7 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
         "--mode=u=rwX,go=rX",
     ]);
     output(tar.arg(time).arg("--file").arg(folder.join(&file)).arg(&name).current_dir(staging.path()))?;
+
     let digest = Sha256::digest(fs::read(folder.join(&file))?);
     let digest: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
     fs::write(folder.join(format!("{file}.sha256")), format!("{digest}  {file}\n"))?;
@@ -72,26 +71,11 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
     Ok(true)
 }
 
-fn build(program: &Program, target: &Path, triple: &str) -> Outcome<PathBuf> {
-    let mut cargo = cargo();
-    cargo.args(["build", "--locked", "--release", "--manifest-path", program.manifest, "--target", triple]);
-    // The variable would replace the file's flags.
-    cargo.args(["--config", ".cargo/static.toml"]).env_remove("RUSTFLAGS");
-    cargo.env("CARGO_TARGET_DIR", target);
-    output(cargo.current_dir(root()))?;
-    Ok(target.join(triple).join("release").join(program.name))
-}
-
 fn stage(binaries: &[(Program, PathBuf)], triple: &str, folder: &Path) -> Outcome<()> {
     let mut crates = BTreeSet::new();
     for (program, binary) in binaries {
         copy(binary, &folder.join("bin").join(program.name))?;
-        // `ldd` takes every binary of another architecture for a static one.
-        if output(Command::new("readelf").arg("--dynamic").arg(binary))?.contains("(NEEDED)") {
-            return Err(
-                format!("{} needs shared libraries: expected a static binary", binary.display()).into()
-            );
-        }
+        require_static(binary)?;
         crates.extend(dependencies(program, triple)?);
     }
     manuals(&folder.join("bin/tigerchat"), triple, &folder.join("share"))?;
@@ -100,10 +84,6 @@ fn stage(binaries: &[(Program, PathBuf)], triple: &str, folder: &Path) -> Outcom
     let names =
         output(Command::new("git").args(["ls-files", "-z", "--"]).args(INCLUDED).current_dir(root()))?;
     names.split_terminator('\0').try_for_each(|name| copy(&root().join(name), &folder.join(name)))
-}
-
-fn cargo() -> Command {
-    Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
 }
 
 /// One line for each crate in the binary: its name, version and license.

@@ -8,6 +8,7 @@ mod dist;
 mod errors;
 mod gate;
 mod hazards;
+mod install;
 mod invariants;
 mod layers;
 mod lengths;
@@ -18,6 +19,7 @@ mod purity;
 mod repository;
 mod scratch_copy;
 mod sizes;
+mod static_build;
 mod tidy;
 mod tutorial;
 
@@ -39,6 +41,7 @@ cargo xtask COMMAND
   growth     Publish millions of messages to a real shard and measure how costs grow (see `growth --help`)
   hazards    Check docs/internals/hazards.md against the tests and the planted bugs
   hosts      Run a cluster in network namespaces (as root); measure failover and the cost of TLS and signatures
+  install    Build the static binary, and install it as tigerchat and tigerctl in cargo's bin folder, or with --root DIR in DIR/bin
   invariants Check docs/internals/invariants.md against the checkers, the tests and the planted bugs
   links      Check the links of all pages, and the pages that source code cites
   mutants    Run mutation tests on replication and storage
@@ -63,6 +66,7 @@ fn main() -> ExitCode {
         Some(test @ ("faults" | "growth" | "hosts")) => processes::run(test, &arguments),
         Some("gate") => gate::run(&arguments),
         Some("hazards") => hazards::run(&arguments),
+        Some("install") => install::run(&arguments),
         Some("invariants") => invariants::run(&arguments),
         Some("links") => links::run(&arguments),
         Some("tutorial") => tutorial::run(&arguments),

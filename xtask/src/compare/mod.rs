@@ -33,7 +33,7 @@ cargo xtask compare [OPTIONS]
 
 Runs TigerChat, NATS and Redis with three replicas each under the same loads, and prints the medians.
 
-  --binary FILE     The TigerChat binary [default: build this checkout for release]
+  --binary FILE     The TigerChat binary [default: the static build of this checkout]
   --rounds N        Rounds, in each of which every system runs once [default: 3]
   --seconds S       The measured time of each load [default: 3]
   --rows A,B        Only these of 1, 64, 1024, connections, latency, fan-out, memory, cpu, chat-1000 and

@@ -5,7 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::repository::{Outcome, cargo, output_of, target};
+use crate::repository::{Outcome, output_of, target};
+use crate::static_build::{SERVER, host_triple};
 
 const DEBIAN_KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 
@@ -14,14 +15,11 @@ pub(super) struct Program {
     pub(super) version: String,
 }
 
-/// The given binary, or a release build of this checkout.
+/// The given binary, or the static build of this checkout.
 pub(super) fn tigerchat(binary: Option<&Path>) -> Outcome<Program> {
     let path = match binary {
         Some(binary) => std::path::absolute(binary)?,
-        None if cargo().args(["build", "--release", "--package", "io-real"]).status()?.success() => {
-            target().join("release/tigerchat")
-        }
-        None => return Err("the release build failed".into()),
+        None => SERVER.build(&host_triple()?)?,
     };
     let printed = output_of(Command::new(&path).arg("--version"))?;
     Ok(Program { version: version_in(&printed).ok_or("tigerchat printed no version")?.into(), path })
