@@ -15,7 +15,12 @@ concurrency:
 jobs:
   check:
     runs-on: ubuntu-latest
-    timeout-minutes: 45
+    name: ${{ matrix.groups }}
+    strategy:
+      fail-fast: false
+      matrix:
+        groups: [repository workspace, deployment, applications]
+    timeout-minutes: 60
     # The checks install Debian packages and create network namespaces, so they run as root in a privileged container.
     container:
       image: rust:1.95-bookworm
@@ -38,4 +43,10 @@ jobs:
           cache: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt
-      - run: .ci/run
+      - uses: actions/cache@v4
+        with:
+          path: |
+            /usr/local/cargo/registry
+            target
+          key: ${{ matrix.groups }}-rust-1.95-${{ hashFiles('**/Cargo.lock', 'Cargo.toml', '.cargo/*.toml') }}
+      - run: .ci/run ${{ matrix.groups }}
