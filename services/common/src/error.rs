@@ -2,6 +2,8 @@
 
 use std::fmt::Display;
 
+use tigerchat_protocol::errors::ErrorCode;
+
 pub type Result<T> = std::result::Result<T, Error>;
 
 /// An error of the service, or a cluster's refusal.
@@ -27,55 +29,54 @@ impl Error {
         Self { message: format!("{place}: {}", self.message), ..self }
     }
 
+    /// The error in the server's registry that has this number.
+    pub fn kind(&self) -> Option<ErrorCode> {
+        ErrorCode::from_code(self.code)
+    }
+
     pub fn is(&self, code: Code) -> bool {
         self.code == code as u32
     }
 }
 
 macro_rules! codes {
-    ($($variant:ident = $number:literal, $name:literal;)*) => {
+    ($($variant:ident,)*) => {
         /// The entries of the server's registry that services report themselves.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Code {
-            $($variant = $number,)*
+            $($variant = ErrorCode::$variant as isize,)*
         }
 
         impl Code {
             pub fn error(self, message: impl Display) -> Error {
                 let name = match self {
-                    $(Self::$variant => $name,)*
+                    $(Self::$variant => ErrorCode::$variant.entry().name,)*
                 };
                 Error { code: self as u32, name: name.into(), message: message.to_string(), temporary: false }
             }
-        }
-
-        #[test]
-        fn every_code_is_in_the_registry() {
-            let page = include_str!("../../../docs/reference/errors.md");
-            $(assert!(page.contains(concat!("| ", $number, " | `", $name, "` |")), $name);)*
         }
     };
 }
 
 codes! {
-    Forbidden = 10006, "forbidden";
-    Unsupported = 10007, "unsupported";
-    NoLeader = 12001, "no_leader";
-    GoingAway = 12004, "going_away";
-    ClockUncertain = 12009, "clock_uncertain";
-    ControlFailed = 16020, "control_failed";
-    KeyFileExposed = 17004, "key_file_exposed";
-    ConfigUnreadable = 18001, "config_unreadable";
-    ConfigKeyUnknown = 18002, "config_key_unknown";
-    ConfigValueInvalid = 18003, "config_value_invalid";
-    ConfigKeyMissing = 18004, "config_key_missing";
-    ConfigConflict = 18005, "config_conflict";
-    TokensInvalid = 18006, "tokens_invalid";
-    CannotCreate = 18007, "cannot_create";
-    CannotListen = 18008, "cannot_listen";
-    CertificateInvalid = 18009, "certificate_invalid";
-    TokenKeyInvalid = 18010, "token_key_invalid";
-    PeerOtherCluster = 19002, "peer_other_cluster";
-    PeerProtocol = 19004, "peer_protocol";
-    PeerUnreachable = 19011, "peer_unreachable";
+    Forbidden,
+    Unsupported,
+    NoLeader,
+    GoingAway,
+    ClockUncertain,
+    ControlFailed,
+    KeyFileExposed,
+    ConfigUnreadable,
+    ConfigKeyUnknown,
+    ConfigValueInvalid,
+    ConfigKeyMissing,
+    ConfigConflict,
+    TokensInvalid,
+    CannotCreate,
+    CannotListen,
+    CertificateInvalid,
+    TokenKeyInvalid,
+    PeerOtherCluster,
+    PeerProtocol,
+    PeerUnreachable,
 }

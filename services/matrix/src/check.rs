@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::path::Path;
 
 use tigerchat_matrix_core::{Code, Failure, Request};
+use tigerchat_protocol::errors::ErrorCode;
 use tigerchat_service::{Result, http};
 
 use crate::commands::printable;
@@ -48,7 +49,8 @@ pub(crate) async fn run(path: &Path, is_offline: bool) -> Result<()> {
     let mut findings = Findings::default();
     for url in &config.cluster.urls {
         let result = login(&config.cluster, url).await.map(drop);
-        findings.add(format_args!("the cluster at {url}"), result, |error| cluster_advice(error.code).into());
+        findings
+            .add(format_args!("the cluster at {url}"), result, |error| cluster_advice(error.kind()).into());
     }
     let status = control::ask(&config.fixed.data, &Order::Status).await.ok();
     check_homeserver(&config, &mut findings).await;
@@ -70,15 +72,17 @@ pub(crate) async fn run(path: &Path, is_offline: bool) -> Result<()> {
     }
 }
 
-fn cluster_advice(code: u32) -> &'static str {
-    match code {
-        10005 | 10014 | 10015 => {
+fn cluster_advice(kind: Option<ErrorCode>) -> &'static str {
+    match kind {
+        Some(ErrorCode::Unauthenticated | ErrorCode::TokenExpired | ErrorCode::TokenRevoked) => {
             "Add the table that `init` has printed to the cluster's configuration, and check `tenant` and this host's clock. \
              For `tigerchat dev`, use `init --dev`."
         }
-        10006 => "Set server_tokens = true for the bridge's key, or give it a server token.",
-        10007 => "Finish the cluster's upgrade.",
-        18009 => {
+        Some(ErrorCode::Forbidden) => {
+            "Set server_tokens = true for the bridge's key, or give it a server token."
+        }
+        Some(ErrorCode::Unsupported) => "Finish the cluster's upgrade.",
+        Some(ErrorCode::CertificateInvalid) => {
             "Set cluster.ca_file to the cluster's certificate authority, and use a name that its certificate has."
         }
         _ => "Check cluster.urls: each must be the client port of a running edge.",

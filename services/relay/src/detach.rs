@@ -4,13 +4,12 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use serde_json::{Value, json};
+use tigerchat_protocol::errors::ErrorCode;
 use tigerchat_service::connection::Connection;
 use tigerchat_service::{Code, Result};
 
 use crate::config::{Config, check_name};
 use crate::login::login;
-
-const ROOM_UNKNOWN: u32 = 13001;
 
 pub(crate) async fn run(path: &Path, dead: &str, is_confirmed: bool) -> Result<()> {
     let config = check_name(dead).and_then(|()| Config::load(path))?;
@@ -23,7 +22,7 @@ pub(crate) async fn run(path: &Path, dead: &str, is_confirmed: bool) -> Result<(
     let (mut connection, mut rooms, mut homes) = (attempt?, 0, 0);
     for room in global_rooms(&mut connection).await? {
         let info = match connection.ask("room_info", json!({"room": room})).await {
-            Err(error) if error.code == ROOM_UNKNOWN => continue,
+            Err(error) if error.kind() == Some(ErrorCode::RoomUnknown) => continue,
             info => info?,
         };
         let is_peer = items(&info["peers"]).any(|it| it["region"] == dead && it["detached"] != true);

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use tigerchat_protocol::errors::ErrorCode;
 
 /// An error in the form of the client protocol.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,7 +18,7 @@ pub struct Failure {
 }
 
 macro_rules! causes {
-    ($($cause:ident = $code:literal, $name:literal, $message:literal;)*) => {
+    ($($cause:ident = $code:expr, $name:literal, $message:literal;)*) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[non_exhaustive]
         pub enum Cause {
@@ -36,11 +37,12 @@ macro_rules! causes {
     };
 }
 
+// Only numbers come from the registry, which keeps its texts out of the WebAssembly build.
 causes! {
-    NotMember = 13009, "not_member", "only a member can send to an encrypted room";
-    NotEncrypted = 13022, "not_encrypted", "the room is not end-to-end encrypted";
-    DeviceUnknown = 13023, "device_unknown", "the user has no other device with this id";
-    RoomDeleted = 14009, "room_deleted", "the room was deleted, and another has its name";
+    NotMember = ErrorCode::NotMember as isize, "not_member", "only a member can send to an encrypted room";
+    NotEncrypted = ErrorCode::NotEncrypted as isize, "not_encrypted", "the room is not end-to-end encrypted";
+    DeviceUnknown = ErrorCode::DeviceUnknown as isize, "device_unknown", "the user has no other device with this id";
+    RoomDeleted = ErrorCode::RoomDeleted as isize, "room_deleted", "the room was deleted, and another has its name";
     LinkRequired = 20001, "link_required", "the user has other devices: link this one, give the recovery key, or start a new identity";
     RecoveryKeyInvalid = 20002, "recovery_key_invalid", "the recovery key is mistyped, or is not this user's";
     LinkCodeInvalid = 20003, "link_code_invalid", "the link code is mistyped, or is of another user's device";

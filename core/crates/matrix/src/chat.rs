@@ -9,22 +9,11 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
+use tigerchat_protocol::errors::ErrorCode;
 
 use crate::failure::{Code, Failure, Result};
 use crate::links::Context;
 use crate::shared::Port;
-
-pub(crate) const FORBIDDEN: u32 = 10006;
-pub(crate) const RATE_LIMITED: u32 = 11013;
-pub(crate) const SLOW_MODE: u32 = 11018;
-pub(crate) const KEY_CONFLICT: u32 = 13002;
-pub(crate) const KEY_TOO_OLD: u32 = 13003;
-pub(crate) const KEY_FROM_FUTURE: u32 = 13004;
-pub(crate) const EXPECTATION_FAILED: u32 = 13005;
-const BANNED: u32 = 13011;
-pub(crate) const POSITION_GONE: u32 = 14001;
-pub(crate) const POSITION_AHEAD: u32 = 14003;
-pub(crate) const PARENT_UNKNOWN: u32 = 15003;
 
 pub(crate) const MESSAGE: u8 = 1;
 pub(crate) const ERASURE: u8 = 2;
@@ -37,15 +26,61 @@ pub(crate) const SETTINGS: u8 = 6;
 const IMPOSSIBLE_HEAD: u64 = 1 << 52;
 
 impl Failure {
+    /// The error in the server's registry that has this number.
+    pub(crate) fn kind(&self) -> Option<ErrorCode> {
+        ErrorCode::from_code(self.code)
+    }
+
     pub(crate) fn is_room_gone(&self) -> bool {
-        matches!(self.code, 13001 | 14002 | 14009)
+        matches!(
+            self.kind(),
+            Some(ErrorCode::RoomUnknown | ErrorCode::EpochMismatch | ErrorCode::RoomDeleted)
+        )
     }
 
     /// Whether the cluster has refused for a cause in this user or this command, which therefore must not stop the room.
     pub(crate) fn is_verdict(&self) -> bool {
-        let is_input = matches!(self.code, 10001 | 11001 | 11002 | 14001 | 14003 | 15003 | 15006);
-        let is_limit = matches!(self.code, 11010 | 11014..=11017);
-        is_input || is_limit || matches!(self.code, FORBIDDEN | 13007..=13009 | 13011..=13015 | 13017..=13019)
+        let is_input = matches!(
+            self.kind(),
+            Some(
+                ErrorCode::Malformed
+                    | ErrorCode::FrameTooLarge
+                    | ErrorCode::BodyTooLarge
+                    | ErrorCode::PositionGone
+                    | ErrorCode::PositionAhead
+                    | ErrorCode::ParentUnknown
+                    | ErrorCode::BodyUnfit
+            )
+        );
+        let is_limit = matches!(
+            self.kind(),
+            Some(
+                ErrorCode::TooManyThreads
+                    | ErrorCode::TooManyMembers
+                    | ErrorCode::TooManyAnnotations
+                    | ErrorCode::QuotaExceeded
+                    | ErrorCode::MessageLimit
+            )
+        );
+        let is_rule = matches!(
+            self.kind(),
+            Some(
+                ErrorCode::Forbidden
+                    | ErrorCode::UserNameInvalid
+                    | ErrorCode::NotErasable
+                    | ErrorCode::NotMember
+                    | ErrorCode::Banned
+                    | ErrorCode::Muted
+                    | ErrorCode::RoomImmutable
+                    | ErrorCode::LastOwner
+                    | ErrorCode::MessageErased
+                    | ErrorCode::Blocked
+                    | ErrorCode::NotHome
+                    | ErrorCode::RegionDetached
+            )
+        );
+
+        is_input || is_limit || is_rule
     }
 }
 
@@ -177,7 +212,7 @@ impl Port {
         let update = json!({"room": room, "expect_seq": IMPOSSIBLE_HEAD, "slow_mode": 0});
         for (method, members) in [("publish", publish), ("room_update", update)] {
             match self.ask::<Value>(None, method, members).await {
-                Err(failure) if failure.code == FORBIDDEN => {
+                Err(failure) if failure.kind() == Some(ErrorCode::Forbidden) => {
                     let message = "the bridge's token needs `read`, `write` and `manage` for the room".into();
                     return Err(Failure { message, ..failure });
                 }
@@ -213,7 +248,11 @@ impl Context {
     /// `None` if it has expired, or is beyond the head.
     pub(crate) async fn entry(&self, seq: u64) -> Result<Option<Entry>> {
         match self.history(None, json!({"from": seq, "limit": 1})).await {
-            Err(failure) if matches!(failure.code, POSITION_GONE | POSITION_AHEAD) => Ok(None),
+            Err(failure)
+                if matches!(failure.kind(), Some(ErrorCode::PositionGone | ErrorCode::PositionAhead)) =>
+            {
+                Ok(None)
+            }
             page => Ok(page?.messages.pop().filter(|it| it.seq == seq)),
         }
     }
@@ -224,10 +263,10 @@ impl Context {
 
     pub(crate) async fn standing(&self, user: &str) -> Result<Standing> {
         match self.command(Some(user), "room_info", json!({"consistency": "linearizable"})).await {
-            Err(failure) if failure.code == BANNED => {
+            Err(failure) if failure.kind() == Some(ErrorCode::Banned) => {
                 Ok(Standing { role: "banned".into(), ..Standing::default() })
             }
-            Err(failure) if failure.code == FORBIDDEN => Err(failure),
+            Err(failure) if failure.kind() == Some(ErrorCode::Forbidden) => Err(failure),
             standing => Ok(unless_denied(standing)?.unwrap_or_default()),
         }
     }

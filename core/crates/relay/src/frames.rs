@@ -5,12 +5,6 @@ use alloc::vec::Vec;
 
 use serde::Deserialize;
 
-pub(crate) const ROOM_UNKNOWN: u32 = 13001;
-pub(crate) const REGION_DETACHED: u32 = 13019;
-pub(crate) const ROOM_DELETED: u32 = 14009;
-pub(crate) const IMPORT_REPLAYED: u32 = 14013;
-pub(crate) const IMPORT_MISPLACED: u32 = 14014;
-
 #[derive(Debug, Deserialize)]
 pub(crate) struct Frame {
     pub(crate) id: u64,

@@ -5,9 +5,9 @@
 use alloc::string::String;
 use core::time::Duration;
 
-use crate::frames::{
-    Failure, IMPORT_MISPLACED, IMPORT_REPLAYED, REGION_DETACHED, ROOM_DELETED, ROOM_UNKNOWN, Reply,
-};
+use tigerchat_protocol::errors::ErrorCode;
+
+use crate::frames::{Failure, Reply};
 use crate::output::Side;
 
 /// Each confirmation is a write, so a busy room makes one in this time.
@@ -56,7 +56,10 @@ impl Backoff {
         let pause = PAUSE_MIN * (1 << self.failures.min(FAILURES_MAX));
         self.until = now + pause.max(Duration::from_millis(failure.retry_after_ms)).min(PAUSE_MAX);
         self.failures = self.failures.saturating_add(1);
-        let has_ended = matches!(failure.code, ROOM_DELETED | REGION_DETACHED);
+        let has_ended = matches!(
+            ErrorCode::from_code(failure.code),
+            Some(ErrorCode::RoomDeleted | ErrorCode::RegionDetached)
+        );
         let is_blocked = self.failures >= FAILURES_MAX || !(failure.temporary || has_ended);
         is_blocked && self.blocked.replace(failure.code) != Some(failure.code)
     }
@@ -205,19 +208,26 @@ impl Room {
 
     /// Takes a refusal. Returns whether it is a failure, and not an ordinary step.
     pub(crate) fn on_refusal(&mut self, (now, next_id): (Duration, u64), call: &Call, code: u32) -> bool {
-        match (call, code) {
-            (Call::Export(_), ROOM_UNKNOWN) => self.end(),
-            (Call::Import(_, exported_at), IMPORT_REPLAYED) => {
+        let kind = ErrorCode::from_code(code);
+        match (call, kind) {
+            (Call::Export(_), Some(ErrorCode::RoomUnknown)) => self.end(),
+            (Call::Import(_, exported_at), Some(ErrorCode::ImportReplayed)) => {
                 self.end_import(*exported_at);
                 self.is_doubtful = true;
             }
-            (Call::Import(..), IMPORT_MISPLACED) | (Call::Confirm(_) | Call::ExportBack, ROOM_UNKNOWN) => {
+            (Call::Import(..), Some(ErrorCode::ImportMisplaced))
+            | (Call::Confirm(_) | Call::ExportBack, Some(ErrorCode::RoomUnknown)) => {
                 self.restart(now, next_id);
             }
             _ => {
                 self.restart(now, next_id);
-                self.must_export_back =
-                    matches!((call, code), (Call::Import(..) | Call::Probe, ROOM_DELETED | REGION_DETACHED));
+                self.must_export_back = matches!(
+                    (call, kind),
+                    (
+                        Call::Import(..) | Call::Probe,
+                        Some(ErrorCode::RoomDeleted | ErrorCode::RegionDetached)
+                    )
+                );
                 return true;
             }
         }

@@ -2,6 +2,7 @@
 
 use serde::de::{Error as _, IgnoredAny};
 use serde::{Deserialize, Deserializer};
+use tigerchat_protocol::errors::ErrorCode;
 
 use crate::Error;
 
@@ -19,7 +20,20 @@ pub(super) struct Frame {
 impl Frame {
     /// Whether the edge could not reach a shard for this reply.
     pub(super) fn lacks_shard(&self) -> bool {
-        self.changes.partial || self.error.as_ref().is_some_and(|it| matches!(it.code, 12001..=12005 | 12007))
+        self.changes.partial
+            || self.error.as_ref().is_some_and(|it| {
+                matches!(
+                    it.kind(),
+                    Some(
+                        ErrorCode::NoLeader
+                            | ErrorCode::OutcomeUnknown
+                            | ErrorCode::Behind
+                            | ErrorCode::GoingAway
+                            | ErrorCode::TooManyEdges
+                            | ErrorCode::WrongShard
+                    )
+                )
+            })
     }
 }
 

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use hyper::Response;
 use hyper::header::{ALLOW, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use serde_json::{Value, json};
+use tigerchat_protocol::errors::{Entry, ErrorCode};
 use tigerchat_service::{Error, http};
 
 const RETRY_AFTER_MS: u64 = 1_000;
@@ -17,7 +18,7 @@ pub(super) struct Refusal {
 }
 
 macro_rules! kinds {
-    ($($variant:ident = $status:literal, $code:literal, $name:literal, $action:literal;)*) => {
+    ($($variant:ident = $status:literal;)*) => {
         /// The entries of the server's registry that the API reports itself.
         #[derive(Clone, Copy, Debug)]
         pub(super) enum Kind {
@@ -25,50 +26,45 @@ macro_rules! kinds {
         }
 
         impl Kind {
-            fn entry(self) -> (u16, u32, &'static str, &'static str) {
+            fn status(self) -> u16 {
                 match self {
-                    $(Self::$variant => ($status, $code, $name, $action),)*
+                    $(Self::$variant => $status,)*
                 }
             }
-        }
 
-        #[test]
-        fn every_kind_agrees_with_the_registry() {
-            let registry = include_str!("../../../../core/crates/protocol/src/errors.rs");
-            for Refusal { error, .. } in [$(Kind::$variant.because(""),)*] {
-                let start = format!("= {}, {}, {},", error["code"], error["name"], error["temporary"]);
-                let entry = registry.lines().find(|it| it.contains(&start));
-                assert!(entry.is_some_and(|it| it.ends_with(&format!("{};", error["action"]))), "{start}");
+            fn code(self) -> ErrorCode {
+                match self {
+                    $(Self::$variant => ErrorCode::$variant,)*
+                }
             }
         }
     };
 }
 
 kinds! {
-    Malformed = 400, 10001, "malformed", "fix the client; the connection stays open";
-    Unauthenticated = 401, 10005, "unauthenticated", "get a fresh token";
-    Unsupported = 501, 10007, "unsupported", "ask the operator to configure what the message names, or else to upgrade the server";
-    RouteUnknown = 404, 10009, "route_unknown", "check the path, and the prefix if there is a proxy";
-    MethodNotAllowed = 405, 10010, "method_not_allowed", "use a method that the Allow header lists";
-    RequestInvalid = 400, 10012, "request_invalid", "correct the part that is named";
-    RequestTimeout = 408, 10013, "request_timeout", "send it again";
-    FrameTooLarge = 413, 11001, "frame_too_large", "send smaller frames";
-    TooManyInFlight = 429, 11003, "too_many_in_flight", "wait for replies, then retry";
-    RangeEmpty = 400, 14007, "range_empty", "swap them or widen the range";
-    SearchUnavailable = 503, 18019, "search_unavailable", "retry after a pause; the operator should check `tigerchat-search`";
+    Malformed = 400;
+    Unauthenticated = 401;
+    Unsupported = 501;
+    RouteUnknown = 404;
+    MethodNotAllowed = 405;
+    RequestInvalid = 400;
+    RequestTimeout = 408;
+    FrameTooLarge = 413;
+    TooManyInFlight = 429;
+    RangeEmpty = 400;
+    SearchUnavailable = 503;
 }
 
 impl Kind {
     pub(super) fn because(self, message: impl Display) -> Refusal {
-        let (status, code, name, action) = self.entry();
-        let temporary = matches!(status, 408 | 429 | 503);
+        let Entry { code, name, temporary, action, .. } = *self.code().entry();
         let mut error = json!({
             "code": code, "name": name, "temporary": temporary, "message": message.to_string(), "action": action,
         });
         if temporary {
             error["retry_after_ms"] = RETRY_AFTER_MS.into();
         }
-        Refusal { status, error }
+        Refusal { status: self.status(), error }
     }
 }
 

@@ -6,6 +6,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
+use tigerchat_protocol::errors::ErrorCode;
 use tigerchat_service::{Code, Result};
 
 use super::Link;
@@ -14,10 +15,21 @@ pub(crate) const MESSAGE: u32 = 1;
 pub(crate) const ERASURE: u32 = 2;
 pub(crate) const EDIT: u32 = 3;
 
-const POSITION_GONE: u32 = 14001;
-const POSITION_AHEAD: u32 = 14003;
-/// `forbidden`, `room_unknown`, `room_name_invalid`, `not_member`, `banned`, `epoch_mismatch` and `room_deleted`.
-const ROOM_CLOSED: [u32; 7] = [10006, 13001, 13006, 13009, 13011, 14002, 14009];
+/// Whether an error means that the reader can see nothing of the room.
+fn is_room_closed(kind: Option<ErrorCode>) -> bool {
+    matches!(
+        kind,
+        Some(
+            ErrorCode::Forbidden
+                | ErrorCode::RoomUnknown
+                | ErrorCode::RoomNameInvalid
+                | ErrorCode::NotMember
+                | ErrorCode::Banned
+                | ErrorCode::EpochMismatch
+                | ErrorCode::RoomDeleted
+        )
+    )
+}
 
 /// One room among all that have had its name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
@@ -70,7 +82,7 @@ impl Link<'_> {
         let members = json!({"room": name, "epoch": epoch, "consistency": "linearizable"});
         match self.try_ask(user, "room_info", members).await? {
             Ok(info) => Ok(Some(info)),
-            Err(refused) if ROOM_CLOSED.contains(&refused.error.code) => Ok(None),
+            Err(refused) if is_room_closed(refused.error.kind()) => Ok(None),
             Err(refused) => Err(refused.error),
         }
     }
@@ -100,15 +112,15 @@ impl Link<'_> {
             }
             Err(refused) => refused,
         };
-        match refused.error.code {
-            POSITION_GONE => {
+        match refused.error.kind() {
+            Some(ErrorCode::PositionGone) => {
                 let first = refused.seq.and_then(|it| it.parse().ok());
                 first
                     .map(Read::NoneBefore)
                     .ok_or_else(|| Code::PeerProtocol.error("expected `seq` in an error"))
             }
-            POSITION_AHEAD => Ok(Read::Missing),
-            code if ROOM_CLOSED.contains(&code) => Ok(Read::NoneBefore(u64::MAX)),
+            Some(ErrorCode::PositionAhead) => Ok(Read::Missing),
+            kind if is_room_closed(kind) => Ok(Read::NoneBefore(u64::MAX)),
             _ => Err(refused.error),
         }
     }

@@ -10,6 +10,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
+use tigerchat_protocol::errors::ErrorCode;
 use tigerchat_service::cluster::{Cluster, Url};
 use tigerchat_service::connection::{Connection, FIRST_ID, stay_connected};
 use tigerchat_service::{Code, Error, Result};
@@ -24,7 +25,6 @@ const READS_MAX: usize = 16;
 /// It is longer than any wait for changes.
 const TIMEOUT: Duration = Duration::from_secs(40);
 const RETRIES_MAX: u32 = 2;
-const RATE_LIMITED: u32 = 11013;
 
 #[derive(Debug, Deserialize)]
 struct Reply {
@@ -135,7 +135,7 @@ impl<'a> Link<'a> {
             let reply = reply.map_err(|_| Code::PeerUnreachable.error("the edge does not answer"))??;
             match reply.error {
                 Some(Refused { error, retry_after_ms: Some(pause), .. }) => {
-                    failures += u32::from(error.code != RATE_LIMITED);
+                    failures += u32::from(error.kind() != Some(ErrorCode::RateLimited));
                     if failures > RETRIES_MAX {
                         return Err(error);
                     }

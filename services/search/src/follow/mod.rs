@@ -10,6 +10,7 @@ use std::time::Duration;
 use prometheus_client::metrics::counter::Counter;
 use serde::Deserialize;
 use serde_json::json;
+use tigerchat_protocol::errors::ErrorCode;
 use tigerchat_service::{Code, Error, Result};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -25,8 +26,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Opening an index reads all its files.
 const REOPEN_PAUSE: Duration = Duration::from_secs(2);
 const PAGE_ITEMS: u32 = 1000;
-/// `malformed`, `cluster_replaced` and `cursor_expired`.
-const CURSOR_REFUSED: [u32; 3] = [10001, 14008, 14012];
+const CURSOR_REFUSED: [ErrorCode; 3] =
+    [ErrorCode::Malformed, ErrorCode::ClusterReplaced, ErrorCode::CursorExpired];
 
 #[derive(Deserialize)]
 struct Page {
@@ -135,7 +136,10 @@ impl<'a> Follower<'a> {
         let members =
             json!({"after": progress.cursor, "limit": PAGE_ITEMS, "wait_ms": wait.as_millis() as u64});
         let page: Page = match self.link.ask(None, "changes", members).await {
-            Err(error) if progress.cursor.is_some() && CURSOR_REFUSED.contains(&error.code) => {
+            Err(error)
+                if progress.cursor.is_some()
+                    && error.kind().is_some_and(|kind| CURSOR_REFUSED.contains(&kind)) =>
+            {
                 return self.rebuild(rooms, progress, reader, &error.to_string()).await;
             }
             result => result?,

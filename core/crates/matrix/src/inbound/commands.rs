@@ -8,11 +8,9 @@ use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use tigerchat_protocol::errors::ErrorCode;
 
-use crate::chat::{
-    Commit, Entry, FORBIDDEN, KEY_CONFLICT, KEY_FROM_FUTURE, KEY_TOO_OLD, POSITION_AHEAD, POSITION_GONE,
-    REACTION, SLOW_MODE, unless_denied,
-};
+use crate::chat::{Commit, Entry, REACTION, unless_denied};
 use crate::failure::{Failure, Result, unless_refused};
 use crate::keys::Key;
 use crate::links::Context;
@@ -120,13 +118,14 @@ pub(super) async fn execute(cx: &Context, event: &Event, command: Command<'_>) -
         return Ok(done(cx, event, mapping, entry.seq, entry.chain));
     }
     match failure {
-        None | Some(Failure { code: KEY_CONFLICT, .. }) => Ok(Outcome::Unchanged),
-        Some(failure @ Failure { code: KEY_TOO_OLD | KEY_FROM_FUTURE, .. }) => {
+        None => Ok(Outcome::Unchanged),
+        Some(failure) if failure.kind() == Some(ErrorCode::KeyConflict) => Ok(Outcome::Unchanged),
+        Some(failure) if matches!(failure.kind(), Some(ErrorCode::KeyTooOld | ErrorCode::KeyFromFuture)) => {
             finish(cx, event);
             Err(Failure { temporary: true, ..failure })
         }
         Some(failure) => {
-            if failure.code == FORBIDDEN {
+            if failure.kind() == Some(ErrorCode::Forbidden) {
                 cx.check_rights(&cx.link.room).await?;
             }
             Ok(Outcome::Refused(failure))
@@ -135,10 +134,10 @@ pub(super) async fn execute(cx: &Context, event: &Event, command: Command<'_>) -
 }
 
 fn is_final(cx: &Context, event: &Event, failure: &Failure) -> bool {
-    match failure.code {
-        KEY_CONFLICT | KEY_TOO_OLD | KEY_FROM_FUTURE => true,
+    match failure.kind() {
+        Some(ErrorCode::KeyConflict | ErrorCode::KeyTooOld | ErrorCode::KeyFromFuture) => true,
         // A backlog arrives faster than it was written, which is not its sender's fault.
-        SLOW_MODE => {
+        Some(ErrorCode::SlowMode) => {
             let last = cx.link.last_messages.borrow().get(&event.sender).copied();
             let was_too_fast = last.is_some_and(|(written, published)| {
                 let pause = failure.retry_after_ms + (cx.now() - published);
@@ -167,11 +166,11 @@ fn done(cx: &Context, event: &Event, mapping: Option<Mapping>, seq: u64, chain: 
 async fn search(cx: &Context, key: &str, mut from: u64) -> Result<Option<Entry>> {
     loop {
         let page = match cx.entries_from(from).await {
-            Err(Failure { code: POSITION_GONE, seq, .. }) => {
-                from = seq;
+            Err(failure) if failure.kind() == Some(ErrorCode::PositionGone) => {
+                from = failure.seq;
                 continue;
             }
-            Err(Failure { code: POSITION_AHEAD, .. }) => return Ok(None),
+            Err(failure) if failure.kind() == Some(ErrorCode::PositionAhead) => return Ok(None),
             page => page?,
         };
         let Some(last) = page.messages.last().map(|it| it.seq) else { return Ok(None) };

@@ -5,9 +5,10 @@
 use alloc::collections::BTreeSet;
 
 use serde_json::{Value, json};
+use tigerchat_protocol::errors::ErrorCode;
 
 use super::commands::{self, Command, Outcome, refuse};
-use crate::chat::{MEMBER, RATE_LIMITED, unless_denied};
+use crate::chat::{MEMBER, unless_denied};
 use crate::failure::{Code, Result};
 use crate::links::{Context, Link};
 use crate::matrix::Request;
@@ -65,7 +66,7 @@ async fn join(cx: &Context, event: &Event) -> Result {
     if is_new && !standing.is_member() {
         match execute(cx, event, "member_set", json!({"user": user}), 0).await {
             // One user's coming and going must not hold the room up. A comparison adds them later.
-            Err(failure) if failure.code == RATE_LIMITED => {}
+            Err(failure) if failure.kind() == Some(ErrorCode::RateLimited) => {}
             result => drop(result?),
         }
     }

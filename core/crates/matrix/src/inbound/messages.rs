@@ -3,10 +3,11 @@
 use alloc::string::String;
 
 use serde_json::{Value, json};
+use tigerchat_protocol::errors::ErrorCode;
 
 use super::commands::{self, Command, Outcome, refuse};
 use super::queue;
-use crate::chat::{EDIT, MESSAGE, PARENT_UNKNOWN, POSITION_GONE, REACTION};
+use crate::chat::{EDIT, MESSAGE, REACTION};
 use crate::failure::{Result, unless_refused};
 use crate::links::Context;
 use crate::links::mappings::{Mapping, reaction_of};
@@ -62,7 +63,8 @@ pub(super) async fn message(cx: &Context, event: &Event) -> Result {
         Command { method: "publish", members: members.clone(), part, mapping: Some(mapping) }
     };
     let mut outcome = commands::execute(cx, event, publish(parent, 0)).await?;
-    if matches!(&outcome, Outcome::Refused(it) if matches!(it.code, PARENT_UNKNOWN | POSITION_GONE)) {
+    if matches!(&outcome, Outcome::Refused(it) if matches!(it.kind(), Some(ErrorCode::ParentUnknown | ErrorCode::PositionGone)))
+    {
         outcome = commands::execute(cx, event, publish(0, 1)).await?;
     }
     let Outcome::Refused(failure) = outcome else { return Ok(()) };
@@ -124,7 +126,7 @@ pub(super) async fn redaction(cx: &Context, event: &Event) -> Result {
         outcome = Some(commands::execute(cx, event, erase).await?);
     }
     match outcome {
-        Some(Outcome::Refused(failure)) if failure.code != POSITION_GONE => {
+        Some(Outcome::Refused(failure)) if failure.kind() != Some(ErrorCode::PositionGone) => {
             refuse(cx, event, "a removal", failure, false).await
         }
         _ => {

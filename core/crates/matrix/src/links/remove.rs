@@ -5,10 +5,11 @@
 use alloc::format;
 
 use serde_json::{Value, json};
+use tigerchat_protocol::errors::ErrorCode;
 
 use super::mappings::BATCH;
 use super::{Context, Ending, Link, Next, records};
-use crate::chat::{ERASURE, POSITION_GONE};
+use crate::chat::ERASURE;
 use crate::failure::{Result, unless_refused};
 use crate::inbound::upgrades;
 use crate::matrix::event::is_present;
@@ -64,7 +65,9 @@ async fn finish_room(cx: &Context) -> Result<Next> {
     sending::resolve(cx).await?;
     let next = cx.record().next;
     let page = match cx.entries_from(next).await {
-        Err(failure) if failure.code == POSITION_GONE => cx.entries_from(failure.seq).await?,
+        Err(failure) if failure.kind() == Some(ErrorCode::PositionGone) => {
+            cx.entries_from(failure.seq).await?
+        }
         page => page?,
     };
     for entry in page.messages.iter().filter(|it| it.kind == ERASURE) {

@@ -8,10 +8,11 @@ use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use tigerchat_protocol::errors::ErrorCode;
 
 use super::ghosts;
-use crate::chat::{EXPECTATION_FAILED, Entry, RATE_LIMITED, Standing, unless_denied};
-use crate::failure::{Code, Failure, Result, unless_refused};
+use crate::chat::{Entry, Standing, unless_denied};
+use crate::failure::{Code, Result, unless_refused};
 use crate::inbound::{self, commands};
 use crate::links::{Context, Link};
 use crate::matrix::event::is_present;
@@ -90,7 +91,7 @@ async fn apply_first(cx: &Context, table: &str) -> Result<bool> {
     let table = cx.table::<(Cause, u64)>(table);
     let Some((user, row)) = table.first() else { return Ok(false) };
     match apply(cx, &user, row.0).await {
-        Err(failure) if failure.code == EXPECTATION_FAILED => return Ok(true),
+        Err(failure) if failure.kind() == Some(ErrorCode::ExpectationFailed) => return Ok(true),
         result => result?,
     }
     // The other task may have scheduled the user again meanwhile.
@@ -214,7 +215,7 @@ async fn invite(cx: &Context, id: &str) -> Result {
 async fn add_present(cx: &Context, user: &str) -> Result {
     let members = json!({"user": user, "expect_seq": cx.record().next - 1});
     match cx.command::<Value>(Some(user), "member_set", members).await {
-        Err(Failure { code: RATE_LIMITED, .. }) => Ok(()),
+        Err(failure) if failure.kind() == Some(ErrorCode::RateLimited) => Ok(()),
         result => match unless_denied(result)? {
             Some(_) => inbound::members::set_name(cx, user).await,
             None => Ok(()),

@@ -14,8 +14,9 @@ mod titles;
 use alloc::format;
 
 use serde_json::{Value, json};
+use tigerchat_protocol::errors::ErrorCode;
 
-use crate::chat::{EDIT, ERASURE, Entry, MEMBER, MESSAGE, POSITION_GONE, REACTION, SETTINGS, unless_denied};
+use crate::chat::{EDIT, ERASURE, Entry, MEMBER, MESSAGE, REACTION, SETTINGS, unless_denied};
 use crate::failure::{Result, unless_refused};
 use crate::inbound::commands;
 use crate::links::{Context, Next, remove};
@@ -50,7 +51,7 @@ async fn advance(cx: &Context) -> Result<Next> {
     send_notices(cx).await?;
     let next = cx.record().next;
     let page = match cx.entries_from(next).await {
-        Err(failure) if failure.code == POSITION_GONE => {
+        Err(failure) if failure.kind() == Some(ErrorCode::PositionGone) => {
             position::skip_gap(cx, failure.seq);
             return Ok(Next::Continue);
         }
