@@ -18,6 +18,8 @@ pub mod errors;
 #[doc(hidden)]
 pub mod hex;
 pub mod key;
+#[doc(hidden)]
+pub mod methods;
 pub mod names;
 pub mod sha256;
 pub mod types;

@@ -11,7 +11,7 @@ use super::arguments::{Arguments, Given};
 use super::cursor::Cursor;
 use super::floors::Floors;
 use super::refusal::Refusal;
-use super::table::{Method, Scope};
+use super::table::{Method, Scope, validator};
 use crate::types::ClusterId;
 use crate::wire::attachments::AttachmentId;
 use crate::wire::chat::Key;
@@ -62,7 +62,7 @@ impl<'a> Command<'a> {
     ) -> Result<Self, Refusal> {
         let row = method.row();
         let room = if row.scope == Scope::Room { members.required_text("room")? } else { "".into() };
-        let request = (row.validate)(members)?;
+        let request = validator(method)(members)?;
         let mut conditions = Conditions::default();
         if row.takes_epoch {
             conditions.epoch = members.number("epoch")?;

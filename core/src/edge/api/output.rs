@@ -19,16 +19,7 @@ use crate::wire::receipt::Attestation;
 use crate::wire::rooms::{Annotation, Encryption, InboxItem, MemberItem, Membership, RoomInfo};
 
 /// What `connect` announces unless a shard of the tenant is known to run an earlier release. The last needs a store.
-pub(crate) const FEATURES: &[&str] = &[
-    "conditions",
-    "erase_entries",
-    "direct_users",
-    "changes",
-    "people",
-    "global",
-    "encryption",
-    "attachments",
-];
+pub(crate) const FEATURES: &[&str] = tigerchat_protocol::methods::Feature::NAMES;
 
 #[derive(Clone, Copy)]
 pub(crate) enum Output<'a> {

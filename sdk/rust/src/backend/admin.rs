@@ -8,9 +8,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tigerchat_protocol::client::{
-    is_keyed, is_repeatable, needs_conditions, needs_encryption, needs_global, needs_people,
+    is_repeatable, needs_conditions, needs_encryption, needs_global, needs_people,
 };
 use tigerchat_protocol::key::Key;
+use tigerchat_protocol::methods::{Fact, Feature, Method};
 use tokio::task::spawn_blocking;
 use ureq::Agent;
 use ureq::tls::RootCerts;
@@ -71,24 +72,13 @@ impl Admin {
 
     fn envelope(&self, method: &str, params: &Json) -> Result<String> {
         let mut params: BTreeMap<String, Json> = params.parse()?;
-        let takes_key = is_deduplicated(method) || ["room_delete", "revoke"].contains(&method);
+        let takes_key = Fact::Keyed.holds_for(method);
         if takes_key && !params.contains_key("key") && !params.contains_key("idempotency_key") {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             let key = Key::new(now.as_millis().try_into().unwrap_or(u64::MAX), random()?);
             params.insert("key".into(), Json::of(&Hex(&key.0).to_string())?);
         }
-        let reads = [
-            "blocks",
-            "download",
-            "history",
-            "members",
-            "presence",
-            "receipt",
-            "room_info",
-            "rooms",
-            "users",
-        ];
-        if reads.contains(&method) {
+        if Method::named(method).is_some_and(|method| method.row().is_replica_read()) {
             params.entry("consistency".into()).or_insert(Json::of("linearizable")?);
         }
         let members =
@@ -119,15 +109,18 @@ impl Admin {
     async fn run(self, method: String, params: Json) -> Result<Json> {
         let envelope = self.envelope(&method, &params)?;
         let needs = [
-            ("conditions", needs_conditions(&method, &params)),
-            ("people", needs_people(&method, &params)),
-            ("global", needs_global(&params)),
-            ("encryption", needs_encryption(&params)),
+            (Feature::Conditions, needs_conditions(&method, &params)),
+            (Feature::People, needs_people(&method, &params)),
+            (Feature::Global, needs_global(&params)),
+            (Feature::Encryption, needs_encryption(&params)),
         ];
         if needs.iter().any(|(_, is_needed)| *is_needed) {
             let status = self.envelope("status", &Json::from_text("{}")?)?;
             let Status { features, .. } = self.clone().send("status".into(), status, true).await?.parse()?;
-            if needs.iter().any(|(name, is_needed)| *is_needed && !features.iter().any(|it| it == name)) {
+            if needs
+                .iter()
+                .any(|(feature, is_needed)| *is_needed && !features.iter().any(|it| it == feature.name()))
+            {
                 return Err(Failure::from(crate::ErrorCode::Unsupported).into());
             }
         }
@@ -185,7 +178,7 @@ impl fmt::Debug for Admin {
 
 /// Whether every server that has this method honors its key.
 fn is_deduplicated(method: &str) -> bool {
-    is_keyed(method) || ["handshake", "report", "user_delete"].contains(&method)
+    Fact::Keyed.holds_for(method) && !Fact::LateKey.holds_for(method)
 }
 
 fn random<const N: usize>() -> Result<[u8; N]> {

@@ -13,6 +13,7 @@ use super::frames::{Common, Reply};
 use super::json::{Json, quoted};
 use super::output::{Output, QueuedWrite, Ticket};
 use crate::errors::ErrorCode;
+use crate::methods::Fact;
 use crate::types::Instant;
 
 /// The most calls that may wait for their outcome.
@@ -22,42 +23,7 @@ const CALLS_MAX: usize = 4096;
 /// name.
 #[must_use]
 pub fn is_repeatable(method: &str) -> bool {
-    let reads = [
-        "blocks",
-        "changes",
-        "devices",
-        "download",
-        "export",
-        "history",
-        "members",
-        "ping",
-        "presence",
-        "receipt",
-        "room_info",
-        "rooms",
-        "status",
-        "user_deletion",
-        "user_export",
-        "users",
-        "whoami",
-    ];
-    let writes = [
-        "block",
-        "confirm",
-        "device_remove",
-        "device_set",
-        "direct_open",
-        "import",
-        "inbox_set",
-        "key_package_claim",
-        "read",
-        "revoke",
-        "room_open",
-        "unblock",
-        "upload",
-        "user_set",
-    ];
-    reads.contains(&method) || writes.contains(&method)
+    Fact::Repeatable.holds_for(method)
 }
 
 #[derive(Debug)]
@@ -148,10 +114,10 @@ impl Call {
         if !self.params.as_str().starts_with('{') {
             return cx.send(Purpose::Call(ticket), &self.method, &self.params);
         }
-        let takes_key = match &*self.method {
-            "room_delete" | "revoke" => cx.has_conditions,
-            method => ["handshake", "report", "user_delete"].contains(&method),
-        };
+
+        // A queued method is a call only if it has the application's own key.
+        let has = |fact: Fact| fact.holds_for(&self.method);
+        let takes_key = has(Fact::Keyed) && !has(Fact::Queued) && (cx.has_conditions || !has(Fact::LateKey));
         if self.key.is_none() && takes_key {
             self.key = Some(cx.new_key(false).0);
         }
@@ -169,8 +135,7 @@ impl Call {
         match (reply, result.epoch) {
             (Err(error), _) => cx.epochs.on_error(room, &self.target, error),
             (_, Some(_)) if self.method == "room_delete" => cx.epochs.forget(room, result.epoch),
-            // Its result is about the room of reports.
-            _ if self.method == "report" => {}
+            _ if Fact::ForeignReply.holds_for(&self.method) => {}
             (_, Some(epoch)) => cx.epochs.learn(room, epoch),
             (_, None) => {}
         }

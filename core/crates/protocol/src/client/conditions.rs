@@ -14,8 +14,6 @@ use super::failure::ServerError;
 use super::json::{self, Json};
 use crate::errors::ErrorCode;
 
-/// The feature of a server that honors conditions, and keys on `room_delete` and `revoke`.
-pub(super) const FEATURE: &str = "conditions";
 /// At least this many of the most recently seen rooms are remembered, and at most twice as many.
 const ROOMS_KEPT: usize = 10_000;
 /// How bound parameters begin. The epoch is among them so that every store keeps it. Servers ignore this name, so an

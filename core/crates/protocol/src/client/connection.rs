@@ -6,13 +6,13 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
 
-use super::conditions;
 use super::context::{Context, Purpose};
 use super::failure::{Failure, ServerError};
 use super::frames::{GoingAway, Welcome};
 use super::json::quoted;
 use super::output::{Cause, Connected, Output, State};
 use crate::errors::ErrorCode;
+use crate::methods::Feature;
 use crate::types::Instant;
 
 /// Consecutive refusals of tokens after which the session ends, unless their source has worked before.
@@ -260,10 +260,11 @@ impl Connection {
         (self.phase, self.refused_tokens, self.shard_errors) = (Phase::Ready(cx.now), 0, 0);
         (self.ping, cx.cluster.is_recovered) = (Duration::from_millis(ping_ms).max(PING_MIN), recoveries > 0);
         cx.cluster.adopt(&cluster);
-        cx.has_conditions = features.iter().any(|name| name == conditions::FEATURE);
-        cx.has_people = features.iter().any(|name| name == "people");
-        cx.has_global = features.iter().any(|name| name == "global");
-        cx.has_encryption = features.iter().any(|name| name == "encryption");
+        let is_listed = |feature: Feature| features.iter().any(|name| name == feature.name());
+        cx.has_conditions = is_listed(Feature::Conditions);
+        cx.has_people = is_listed(Feature::People);
+        cx.has_global = is_listed(Feature::Global);
+        cx.has_encryption = is_listed(Feature::Encryption);
         cx.emit(Output::State(State::Connected(Connected {
             edge: self.edge,
             user,

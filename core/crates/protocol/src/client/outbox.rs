@@ -17,6 +17,7 @@ use super::key_search::{Finding, KeySearch};
 use super::output::{Notice, Output, QueuedWrite, Ticket};
 use crate::errors::ErrorCode;
 use crate::key::Key;
+use crate::methods::Fact;
 use crate::types::Instant;
 
 /// The most keys that one write gets. More would mean that the edge's clock is far behind the shard's.
@@ -25,8 +26,7 @@ const KEYS_MAX: u32 = 8;
 /// Whether a method takes an idempotency key, and so belongs in the outbox.
 #[must_use]
 pub fn is_keyed(method: &str) -> bool {
-    ["publish", "edit", "react", "erase", "room_create", "room_update", "member_set", "member_remove"]
-        .contains(&method)
+    Fact::Queued.holds_for(method)
 }
 
 #[derive(Debug)]

@@ -16,10 +16,8 @@ use super::outbox::{Outbox, is_keyed};
 use super::output::{Cause, Notice, Output, QueuedWrite, Ticket};
 use super::subscription::Subscriptions;
 use crate::errors::ErrorCode;
+use crate::methods::Fact;
 use crate::types::Instant;
-
-/// The methods that only the session may send.
-const RESERVED: &[&str] = &["connect", "refresh", "subscribe", "unsubscribe"];
 
 impl From<Garbled> for End {
     fn from(_: Garbled) -> Self {
@@ -118,7 +116,7 @@ impl Session {
         if !is_name || ["id", "as"].contains(&method) {
             return Err(ErrorCode::UnknownMethod.into());
         }
-        if (is_keyed(method) && !Target::of(&params).has_own_key()) || RESERVED.contains(&method) {
+        if (is_keyed(method) && !Target::of(&params).has_own_key()) || Fact::Reserved.holds_for(method) {
             return Err(Failure::Invalid("the client sends this method itself"));
         }
         let ticket = self.next_ticket()?;
