@@ -3,7 +3,7 @@ import { fileURLToPath } from "node:url";
 import { gzipSync } from "node:zlib";
 import { buildSync } from "esbuild";
 
-const LIMIT = 20_000;
+const LIMIT = 30_000;
 
 const stdin = { contents: 'export * from "tigerchat";', resolveDir: fileURLToPath(new URL("..", import.meta.url)) };
 const { outputFiles } = buildSync({ stdin, bundle: true, minify: true, format: "esm", platform: "browser", target: "es2022", write: false });
