@@ -19,11 +19,6 @@ const (
 	adminTimeout = 30 * time.Second
 )
 
-var readMethods = map[string]bool{
-	"history": true, "presence": true, "room_info": true, "members": true, "rooms": true, "receipt": true,
-	"users": true, "blocks": true, "download": true,
-}
-
 // AdminConfig configures an [Admin].
 type AdminConfig struct {
 	// Edges are base URLs such as "https://chat.example.com". A failed attempt moves on to the next.
@@ -115,7 +110,7 @@ func (t httpTransport) attempt(ctx context.Context, call *call) (json.RawMessage
 
 func (t httpTransport) send(ctx context.Context, edge uint32, method string, members params) (json.RawMessage, error) {
 	// Requests are independent of each other, so a local read could miss the caller's own write.
-	if readMethods[method] && members["consistency"] == nil {
+	if replicaReadMethods[method] && members["consistency"] == nil {
 		members["consistency"] = json.RawMessage(`"linearizable"`)
 	}
 	body, err := encode(object{"id": 1, "as": t.as, method: members})

@@ -22,10 +22,13 @@ const (
 	newKeysMax = 8
 )
 
-var keyedMethods = map[string]bool{
-	"publish": true, "erase": true, "edit": true, "react": true,
-	"room_create": true, "room_update": true, "room_delete": true, "member_set": true, "member_remove": true,
-	"revoke": true, "report": true, "user_delete": true, "handshake": true,
+// setOf builds the sets of method_lists.go.
+func setOf(methods ...string) map[string]bool {
+	set := make(map[string]bool, len(methods))
+	for _, method := range methods {
+		set[method] = true
+	}
+	return set
 }
 
 // params are the members of a command.
@@ -57,8 +60,7 @@ type API struct {
 // Call sends any method with parameters as on the wire, and decodes its result into result unless that is nil.
 // Prefer the typed methods. A "publish" sent this way bypasses the outbox.
 func (a API) Call(ctx context.Context, method string, parameters, result any) error {
-	switch method {
-	case "connect", "refresh", "subscribe", "unsubscribe":
+	if reservedMethods[method] {
 		return ErrUnsupported.because("the SDK sends %s itself", method)
 	}
 	members, err := merge(parameters)
@@ -97,14 +99,14 @@ func (a API) retry(ctx context.Context, method string, members params) (json.Raw
 			return raw, err
 		}
 		switch {
-		case attempts == a.attemptsMax, method == "signal":
+		case attempts == a.attemptsMax, unrepeatableMethods[method] && !keyedMethods[method]:
 			return nil, err
 		case ownsKey && newKeys < newKeysMax && refusal.allowsNewKey(uncertain):
 			delete(members, "key")
 			uncertain, newKeys = false, newKeys+1
 		case !refusal.Temporary:
 			return nil, err
-		case method == "room_delete" && refusal.mayHaveCommitted() && refusal.Code != ErrUpgradePending:
+		case unrepeatableMethods[method] && lateKeyMethods[method] && refusal.mayHaveCommitted() && refusal.Code != ErrUpgradePending:
 			// An edge without the feature ignores the key, so a retry could delete a new room of the same name.
 			if !call.hasFeature {
 				return nil, err

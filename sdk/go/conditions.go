@@ -28,14 +28,6 @@ const (
 	FeatureAttachments = "attachments"
 )
 
-var conditionalMethods = map[string]bool{
-	"publish": true, "edit": true, "erase": true, "react": true, "read": true,
-	"room_update": true, "room_delete": true, "member_set": true, "member_remove": true, "inbox_set": true, "report": true,
-	"handshake": true,
-}
-
-var epochOnlyMethods = map[string]bool{"read": true, "inbox_set": true, "report": true, "handshake": true}
-
 // Features returns what the server of the current or last connection can do. It is empty before the first connection,
 // and for an older server.
 func (c *Client) Features() []string {
@@ -68,7 +60,7 @@ func (c Conditions) addTo(method string, members params) (params, error) {
 	if c == (Conditions{}) {
 		return members, nil
 	}
-	if !conditionalMethods[method] || epochOnlyMethods[method] && c.ExpectSeq != nil {
+	if !conditionalMethods[method] || !expectSeqMethods[method] && c.ExpectSeq != nil {
 		return nil, ErrUnsupported.because("%s does not take these conditions: call it without If", method)
 	}
 	return merge(members, c)
@@ -140,10 +132,10 @@ func (p params) feature(method string) string {
 }
 
 func (p params) needsPeople(method string) bool {
-	switch method {
-	case "user_set", "users", "block", "unblock", "blocks", "inbox_set", "report", "user_export", "user_delete", "user_deletion":
+	if featureOf(method) == FeaturePeople {
 		return true
-	case "publish", "edit":
+	}
+	if method == "publish" || method == "edit" {
 		return p.has("mentions")
 	}
 	return method == "rooms" && string(p["hidden"]) == "true"
@@ -159,7 +151,7 @@ type target struct {
 }
 
 func (p params) target(method string) target {
-	t := target{needsFeature: p.hasConditions(method) || p.feature(method) != "" || method == "room_delete" || method == "revoke"}
+	t := target{needsFeature: p.hasConditions(method) || p.feature(method) != "" || lateKeyMethods[method]}
 	// The edge refuses members that do not decode.
 	var epoch json.Number
 	json.Unmarshal(p["room"], &t.room)

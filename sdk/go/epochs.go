@@ -81,8 +81,7 @@ func (e *epochs) onReply(method string, to target, answer reply) {
 		Head  uint64      `json:"head,string"`
 		Rooms []InboxRoom `json:"rooms"`
 	}
-	// The reply to a report is about the room of reports.
-	if method == "report" || json.Unmarshal(answer.result, &result) != nil {
+	if foreignReplyMethods[method] || json.Unmarshal(answer.result, &result) != nil {
 		return
 	}
 	e.learn(cmp.Or(to.room, result.Room), result.Epoch, result.Head)

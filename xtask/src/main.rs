@@ -18,6 +18,7 @@ mod processes;
 mod purity;
 mod repository;
 mod scratch_copy;
+mod sdks;
 mod sizes;
 mod static_build;
 mod tidy;
@@ -46,6 +47,7 @@ cargo xtask COMMAND
   links      Check the links of all pages, and the pages that source code cites
   mutants    Run mutation tests on replication and storage
   purity     Check that core cannot reach a clock, a socket, a thread or the operating system
+  sdks       Generate the SDKs' lists of methods and their wire types; --check only compares
   tidy       Check size limits, leftover markers, silenced lints and machine-specific paths
   tutorial   Run the commands of docs/getting-started.md with the given binary (as root)";
 
@@ -71,6 +73,7 @@ fn main() -> ExitCode {
         Some("links") => links::run(&arguments),
         Some("tutorial") => tutorial::run(&arguments),
         Some("purity") => purity::run(&arguments),
+        Some("sdks") => sdks::run(&arguments),
         Some("tidy") => tidy::run(&arguments),
         Some("--help" | "-h") | None => {
             println!("{HELP}");

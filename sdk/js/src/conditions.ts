@@ -1,8 +1,7 @@
 // The conditions of a write: `epoch` and `expect_seq`. An edge without the feature ignores them, so none is sent to it.
 import { ClientError } from "./errors.js";
+import { CONDITIONAL } from "./generated/methods.js";
 import type { Conditions, U64 } from "./protocol.js";
-
-const CONDITIONAL = new Set(["publish", "edit", "erase", "react", "read", "room_update", "room_delete", "member_set", "member_remove", "report", "inbox_set"]);
 
 /** The conditions in `params` that need the feature. Every edge checks the `expect_seq` of a publish. */
 export function conditionsOf(method: string, { epoch, expect_seq }: Conditions): unknown[] {

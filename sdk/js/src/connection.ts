@@ -4,6 +4,7 @@ import { endpoints, onWake } from "./environment.js";
 import { Epochs } from "./epochs.js";
 import { ClientError, isError, isTemporary, ServerError, TigerChatError, type WireError } from "./errors.js";
 import { featuresFor } from "./features.js";
+import { LATE_KEY } from "./generated/methods.js";
 import { Heads } from "./heads.js";
 import { Link, type OpenSocket, openStandardSocket, TICK_MS } from "./link.js";
 import type { Feature, Identity, Op, Push, Session } from "./protocol.js";
@@ -237,7 +238,7 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
     this.epochs.onReply(method, params, outcome);
     this.heads.onReply(params, outcome);
     if (!isError(outcome, "upgrade_pending") || !link.checksConditions) return;
-    if (featuresFor(method, params).length === 0 && method !== "room_delete" && method !== "revoke") return;
+    if (featuresFor(method, params).length === 0 && !LATE_KEY.has(method)) return;
     // The edge listed the feature before it knew its shard's release. Only a new login corrects the list.
     if (this.now() - Number(link.session!.server_time) < STABLE_MS) this.#failures = this.#failuresBeforeLogin;
     link.drop("must list its features again", 0, outcome);

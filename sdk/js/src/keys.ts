@@ -1,4 +1,4 @@
-const KEYED = new Set(["publish", "edit", "react", "erase", "room_create", "room_update", "room_delete", "member_set", "member_remove", "revoke", "report", "user_delete", "handshake"]);
+import { KEYED } from "./generated/methods.js";
 
 export function toHex(bytes: Uint8Array): string {
   let hex = "";

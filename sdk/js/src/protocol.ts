@@ -1,4 +1,5 @@
 // The client protocol's types. Members have the names and forms of the wire, so docs/clients/ describes them.
+import type * as wire from "./generated/wire.js";
 
 /** A 64-bit number, which the server writes in decimal digits. */
 export type U64 = string;
@@ -15,7 +16,7 @@ export type Role = "banned" | "reader" | "member" | "moderator" | "owner";
 export const Kind = { message: 1, erasure: 2, edit: 3, reaction: 4, member: 5, room: 6, handshake: 7 } as const;
 
 /** What a server can do beyond the first release. A newer server may list others. */
-export type Feature = "conditions" | "erase_entries" | "direct_users" | "changes" | "people" | "global" | "encryption" | "attachments" | (string & {});
+export type Feature = wire.Feature | (string & {});
 
 /** A position in a shard's log. */
 export interface Op {
@@ -422,8 +423,8 @@ interface SignedUrl {
 
 type Empty = Record<string, never>;
 
-/** The parameters and the result of each method. */
-export interface Methods {
+/** The methods that were released with hand-written types. A new method gets its types from the schema. */
+interface HandWrittenMethods {
   ping: [Empty, Empty];
   /** `readable` has the patterns of the rooms that the token may read. An older server gives only the identity. */
   whoami: [Empty, Identity & { tenant?: number; server?: boolean; readable?: string[] }];
@@ -477,6 +478,9 @@ export interface Methods {
   ];
   download: [InRoom & ReadOptions & { attachment: string; seq?: U64Like; name?: string; epoch?: U64Like }, Op & SignedUrl];
 }
+
+/** The parameters and the result of each method. */
+export interface Methods extends HandWrittenMethods, Omit<wire.Methods, keyof HandWrittenMethods> {}
 
 export type Method = keyof Methods;
 export type Params<M extends Method> = Methods[M][0];

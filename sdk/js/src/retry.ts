@@ -1,4 +1,5 @@
 import { isError, isTemporary, ServerError, type TigerChatError } from "./errors.js";
+import { KEYED, LATE_KEY, UNREPEATABLE } from "./generated/methods.js";
 
 const BACKOFF_FIRST_MS = 250;
 const BACKOFF_MAX_MS = 10_000;
@@ -34,10 +35,12 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
 
 /** Whether a call may be sent again after this error. `hasFeature` is whether its edge is known to list "conditions". */
 export function mayRetry(method: string, error: TigerChatError, hasFeature: boolean): boolean {
-  return isTemporary(error) && method !== "signal" && (hasFeature || !isDeletionInDoubt(method, error));
+  const mayRepeat = KEYED.has(method) || !UNREPEATABLE.has(method);
+  return isTemporary(error) && mayRepeat && (hasFeature || !isDeletionInDoubt(method, error));
 }
 
 /** Such a deletion must not be repeated on an edge without "conditions", which ignores its key and could delete the next room. */
 export function isDeletionInDoubt(method: string, error: TigerChatError): boolean {
-  return method === "room_delete" && !(["rate_limited", "too_many_in_flight", "upgrade_pending"] as const).some((name) => isError(error, name));
+  if (!LATE_KEY.has(method) || !UNREPEATABLE.has(method)) return false;
+  return !(["rate_limited", "too_many_in_flight", "upgrade_pending"] as const).some((name) => isError(error, name));
 }

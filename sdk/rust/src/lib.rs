@@ -21,11 +21,16 @@ mod params;
 mod pending;
 mod people;
 mod replies;
+#[cfg(test)]
+mod schema_tests;
 mod shared;
 mod socket;
 mod store;
 mod subscription;
 pub mod views;
+#[doc(hidden)]
+#[rustfmt::skip]
+pub mod wire;
 
 pub use tigerchat_protocol::client::json::Hex;
 pub use tigerchat_protocol::client::{

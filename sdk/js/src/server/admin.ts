@@ -6,6 +6,7 @@ import { endpoints } from "../environment.js";
 import { ErrorCode } from "../error-codes.js";
 import { ClientError, isError, ServerError, TigerChatError, type WireError } from "../errors.js";
 import { featuresFor, unsupported } from "../features.js";
+import { REPLICA_READ } from "../generated/methods.js";
 import { withKey } from "../keys.js";
 import type { ChangePage, ChangesQuery, Committed, Deletion, ExportPage, Method, Op, Params, PublishOptions, Result } from "../protocol.js";
 import { DEADLINE_MS, isDeletionInDoubt, mayRetry, retryDelay } from "../retry.js";
@@ -15,7 +16,6 @@ const ATTEMPT_MS = 12_000;
 /** How long the server holds a request for news, which must fit into an attempt. */
 const WAIT_MS = 5_000;
 const DELETION_POLL_MS = 250;
-const READS = new Set(["history", "presence", "room_info", "members", "rooms", "receipt", "users", "blocks", "download"]);
 const STATUS = JSON.stringify({ id: 1, status: {} });
 
 type Outcome = Partial<Op> | TigerChatError;
@@ -129,7 +129,7 @@ export class Admin extends Api {
     const { floors } = this.#shared;
     checkConditions(method, params);
     const needsFeature = featuresFor(method, params).length > 0;
-    const full = { ...(READS.has(method) && !("floor" in params) && { floors }), ...withKey(method, params, Date.now()) };
+    const full = { ...(REPLICA_READ.has(method) && !("floor" in params) && { floors }), ...withKey(method, params, Date.now()) };
     const envelope = JSON.stringify(snapshot({ id: 1, as, [method]: full }));
     const deadline = performance.now() + (this.#options.deadlineMs ?? DEADLINE_MS);
     let doubt: TigerChatError | undefined;
