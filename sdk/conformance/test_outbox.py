@@ -260,6 +260,14 @@ def test_queued_message_stays_out_of_a_later_room(cluster, proxy, launch, room, 
     assert [body for _, body in messages(cluster, room, user)] == ["later"]
 
 
+def test_write_after_a_report(cluster, client, room, user):
+    """The reply to a report has the epoch of `@reports`, to which no write of the reported room may be bound."""
+    message = cluster.call("publish", room=room, key=new_key(), body="spam")
+    report = client.call("report", room=room, seq=message["seq"])
+    assert int(report["epoch"]) != int(message["epoch"])
+    assert_stored(cluster, client, room, user, client.publish(room, ["after the report"]))
+
+
 def test_lost_reply_to_a_deletion(cluster, proxy, client, room):
     def replace_and_lose(link, message):
         if "room_delete" in message and link is proxy.links[0]:

@@ -1,5 +1,6 @@
 // The latest known epoch of each room, which tells it from other rooms of the same name.
 import { isError, TigerChatError } from "./errors.js";
+import { FOREIGN_REPLY } from "./generated/methods.js";
 import type { InboxRoom, U64, U64Like } from "./protocol.js";
 
 /** At least this many of the most recently seen rooms are remembered, and at most twice as many. */
@@ -41,6 +42,7 @@ export class Epochs {
       else if (isError(outcome, "epoch_mismatch") || isError(outcome, "room_deleted")) this.forget(room, epoch);
       return;
     }
+    if (FOREIGN_REPLY.has(method)) return;
     const result = outcome as { room?: string; epoch?: U64; rooms?: InboxRoom[] };
     this.learn(room ?? result.room, result.epoch);
     if (method === "room_delete") this.forget(room!, result.epoch);
