@@ -14,7 +14,7 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use crate::chat::forest_shape;
 use crate::shard::SUFFIX_MAX;
-use crate::shard::lineage::{HISTORY_RELEASE, HistoryId};
+use crate::shard::lineage::HistoryId;
 use crate::store::forest::tail::{GetBlock, Made, with_tail};
 use crate::store::layout::SECTOR;
 use crate::store::sealing::{Envelope, Sealer};
@@ -23,6 +23,7 @@ use crate::store::superblock::{CheckpointRef, ShardConfig, Superblock};
 use crate::types::{ClusterId, ReplicaId};
 use crate::wire::codec::Malformed;
 use crate::wire::entry::{Digest, ENTRY_HEADER, EntryHeader};
+use crate::wire::rules::Rules;
 
 /// Why a backup cannot be restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -191,7 +192,7 @@ impl Reborn {
         (superblock.commit, superblock.witness) = (head, head);
         headers.reverse();
         // All files from one backup get the same id. A log of an older release gets one with its upgrade.
-        let has_id = headers[0].release.get() >= HISTORY_RELEASE;
+        let has_id = Rules::of(headers[0].release.get()).history_ids;
         superblock.members.history = has_id.then(|| HistoryId::of(&headers[0].digest().0));
         superblock.suffix = headers;
         superblock

@@ -3,7 +3,7 @@
 use super::tables::{self, Row as _, TABLE_MAX, ThreadRow};
 use super::{Chat, Done, Turn, checkpoint};
 use crate::errors::ErrorCode;
-use crate::wire::rooms::{Capacity, STRICT_RELEASE};
+use crate::wire::rooms::Capacity;
 
 /// The first sizes take at most one in this many of the spare blocks.
 const FIRST_SHARE: u64 = 2;
@@ -23,8 +23,7 @@ impl Chat {
                 |per_room: u32, most: u32| (rooms.saturating_mul(per_room).min(most) >> halvings).max(1);
             let (members, annotations, revocations) = (size(16, 1 << 20), size(8, 1 << 20), size(1, 1 << 16));
             // From release 3 on, these two are on disk.
-            let [members, annotations] =
-                if self.release >= STRICT_RELEASE { [1; 2] } else { [members, annotations] };
+            let [members, annotations] = if self.rules().rows { [1; 2] } else { [members, annotations] };
             let sizes = Capacity { members, annotations, revocations, ..tables::capacity(&self.forest) };
             let shapes =
                 tables::extended_shapes(self.formatted, &self.forest, sizes, [size(1, TABLE_MAX), 0]);

@@ -20,8 +20,9 @@ use crate::store::rows::unpack;
 use crate::store::sector::is_zero;
 use crate::types::TenantId;
 use crate::wire::codec::Malformed;
-use crate::wire::entry::{Digest, RESET_RELEASE};
-use crate::wire::rooms::{ROOMS_RELEASE, Role, RoomKind, STRICT_RELEASE};
+use crate::wire::entry::Digest;
+use crate::wire::rooms::{Role, RoomKind};
+use crate::wire::rules::Rules;
 
 /// Rebuilds the in-memory tables of an otherwise empty `Chat` from its forest.
 pub(super) fn restore(chat: &mut Chat) -> Result<(), Malformed> {
@@ -34,7 +35,7 @@ pub(super) fn restore(chat: &mut Chat) -> Result<(), Malformed> {
 /// The part of [`restore`] that does not look at history, and so also works between checkpoints.
 pub(super) fn reindex(chat: &mut Chat) -> Result<(), Malformed> {
     let counters = *Counters::at(&chat.forest, 0);
-    require(counters.frozen_until() == 0 || counters.release() >= RESET_RELEASE)?;
+    require(counters.frozen_until() == 0 || Rules::of(counters.release()).time_resets)?;
     chat.forest.hurry_until(counters.hurry.get());
     chat.date_keys();
     chat.release = counters.release();
@@ -67,7 +68,7 @@ fn restore_rows(chat: &mut Chat) -> Result<(), Malformed> {
     }
     chat.defer_erasures();
     chat.load_fence();
-    require(chat.clock_lead() <= i64::MAX as u64 && (!chat.has_rows() || chat.release >= STRICT_RELEASE))
+    require(chat.clock_lead() <= i64::MAX as u64 && (!chat.has_rows() || chat.rules().rows))
 }
 
 /// Checks that history holds the messages of each room and the replies of each thread.
@@ -140,7 +141,7 @@ fn restore_retention(chat: &mut Chat) -> Result<(), Malformed> {
 fn restore_keys(chat: &mut Chat) -> Result<(), Malformed> {
     require(AuthorRow::all(&chat.forest).all(|(slot, row)| chat.dedup.restore_author(slot, row)))?;
     for (slot, &used) in KeyRow::all(&chat.forest) {
-        let flags = if chat.release >= STRICT_RELEASE { tables::KEY_FLAGS } else { 0 };
+        let flags = if chat.rules().keys_outlive_rooms { tables::KEY_FLAGS } else { 0 };
         require(slot == chat.dedup.len() && used.flags & !flags == 0)?;
         require(used.flags == 0 || used.has(tables::NAMED))?;
         let id = Some(used.room.get()).filter(|_| !used.has(tables::FINAL));
@@ -181,7 +182,7 @@ fn restore_threads(chat: &mut Chat) -> Result<(), Malformed> {
 }
 
 fn restore_extended(chat: &mut Chat) -> Result<(), Malformed> {
-    require(chat.release >= ROOMS_RELEASE)?;
+    require(chat.rules().rooms)?;
     check_rooms(chat)?;
     restore_settings(chat)?;
     restore_members(chat)?;
@@ -257,7 +258,7 @@ fn restore_settings(chat: &mut Chat) -> Result<(), Malformed> {
 }
 
 fn restore_members(chat: &mut Chat) -> Result<(), Malformed> {
-    let flags = if chat.release >= STRICT_RELEASE { tables::MEMBER_FLAGS } else { 0 };
+    let flags = if chat.rules().readers_stay_readers { tables::MEMBER_FLAGS } else { 0 };
     for (slot, row) in MemberRow::all(&chat.forest) {
         let (id, role) = (room_of_row(chat, row.room.get())?, Role::from_code(row.role & !flags)?);
         let (room, base) = (chat.room_row(id), chat.base(id));

@@ -44,7 +44,7 @@ impl Chat {
             Action::Plain(Command::Leave { .. }) => self.leave_room(turn, action.subject(), feed),
             Action::Moderate(ref erase) => self.erase(turn, erase, (Role::Moderator, finding()), feed),
             _ if !self.is_extended() => Err(turn.refused(ErrorCode::UpgradePending)),
-            _ if action.needs_strict() && !turn.is_strict() => Err(turn.refused(ErrorCode::UpgradePending)),
+            _ if action.needs_strict() && !turn.rules.guards => Err(turn.refused(ErrorCode::UpgradePending)),
             Action::Entry(ref entry, ref change) => self.change(turn, entry, (change, guard), feed),
             Action::Global(subject, change) => self.change_copy(turn, subject, change, feed),
             Action::Attachment(subject, change) => self.change_attachments(turn, subject, change),
@@ -71,7 +71,9 @@ impl Chat {
             }
         }
         done.unwrap_or_else(|refused| match refused.error {
-            Some(ErrorCode::QuotaExceeded) if turn.is_strict() => self.name_share(turn, action, refused),
+            Some(ErrorCode::QuotaExceeded) if turn.rules.fair_shares => {
+                self.name_share(turn, action, refused)
+            }
             Some(ErrorCode::NotHome) => self.name_home(action.subject(), refused),
             _ => refused,
         })

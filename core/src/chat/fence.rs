@@ -61,7 +61,7 @@ impl Chat {
     pub(super) fn take_split_step(&mut self, turn: Turn, tenant: TenantId, step: SplitStep<'_>) -> Done {
         let old = self.fence;
         match step {
-            _ if !turn.is_strict() => return Err(turn.refused(ErrorCode::UpgradePending)),
+            _ if !turn.rules.splits => return Err(turn.refused(ErrorCode::UpgradePending)),
             SplitStep::Fence { to, span }
                 if to > old.to && !matches!(old.phase, Phase::Fenced | Phase::Branched) =>
             {

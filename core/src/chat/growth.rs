@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::tables::{self, TABLE_MAX};
 use super::{Chat, NEVER_FULL};
-use crate::wire::rooms::{Action, Capacity, Context, RoomCommand, STRICT_RELEASE};
+use crate::wire::rooms::{Action, Capacity, Context, RoomCommand};
 use crate::wire::shares::{Resource, percent_of};
 
 /// The most bytes of memory for one slot, in all tables and indexes.
@@ -29,7 +29,7 @@ impl Chat {
 
     pub(super) fn growth_command(&self, mut spare: u64) -> Option<Vec<u8>> {
         let has_space = self.forest.pages().bytes().len() as u64 <= self.file_bytes() / FILE_PART;
-        if self.release < STRICT_RELEASE || !self.is_extended() || !has_space {
+        if !self.rules().automatic_growth || !self.is_extended() || !has_space {
             return None;
         }
         let is_above = |used: u32, size: u32, percent| u64::from(used) >= percent_of(size.into(), percent);

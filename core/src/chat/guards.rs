@@ -12,7 +12,7 @@ use crate::wire::rooms::{Action, Finding, Guard};
 impl Chat {
     /// The outcome of a command that its guard keeps from being executed.
     pub(super) fn check_guard(&self, turn: Turn, action: &Action<'_>, guard: &Guard<'_>) -> Option<Done> {
-        if !turn.is_strict() || !self.is_extended() {
+        if !turn.rules.guards || !self.is_extended() {
             return Some(Err(turn.refused(ErrorCode::UpgradePending)));
         }
         let (subject, mut body) = (action.subject(), [0; BODY_MAX]);

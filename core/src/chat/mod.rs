@@ -61,7 +61,8 @@ use crate::store::layout::Layout;
 use crate::types::ShardId;
 use crate::wire::chat::COMMANDS_MAX;
 use crate::wire::codec::{Malformed, Reader};
-use crate::wire::rooms::{Action, Guarded, ROOMS_RELEASE, STRICT_RELEASE};
+use crate::wire::rooms::{Action, Guarded};
+use crate::wire::rules::Rules;
 
 pub(crate) use self::buckets::Holding;
 pub use self::erasure_body::erased_seq;
@@ -123,18 +124,19 @@ impl Machine for Chat {
     }
 
     fn set_release(&mut self, release: u32) {
+        let rules = Rules::of(release);
         if self.release != release {
-            if release >= STRICT_RELEASE {
+            if rules.keeps_system_rooms {
                 // The shard's retention stops applying to these rooms. What has expired must not reappear.
                 self.cut_off_tenant(SYSTEM);
             }
             self.release = release;
             Counters::at_mut(&mut self.forest, 0).set_release(release);
         }
-        if release >= ROOMS_RELEASE && !self.is_extended() {
+        if rules.rooms && !self.is_extended() {
             self.add_tables();
         }
-        if release >= STRICT_RELEASE && !self.has_rows() {
+        if rules.rows && !self.has_rows() {
             self.forest.enable_rows();
         }
     }
@@ -177,8 +179,8 @@ impl Machine for Chat {
             self.advance_retention(self.reset_time.unwrap_or(at.time));
         }
         let mut reader = Reader::new(commands);
-        let release = self.release;
-        let is_known = |it: &Guarded<'_>| release >= ROOMS_RELEASE || it.command.plain().is_some();
+        let rules = self.rules();
+        let is_known = |it: &Guarded<'_>| rules.rooms || it.command.plain().is_some();
         let decode = || Guarded::decode(&mut reader).ok().filter(is_known);
         let mut decoded = core::iter::from_fn(decode).fuse().take(COMMANDS_MAX).peekable();
         let mut count = 0;
@@ -189,9 +191,8 @@ impl Machine for Chat {
                 let index = at.index.saturating_add(count);
                 let time = at.time.saturating_add(u64::from(index));
                 let now = self.reset_time.unwrap_or(time);
-                let (context, terms) = (command.context, terms.filter(|_| release >= STRICT_RELEASE));
-                let turn =
-                    Turn { op: at.op, index, time, now, session, release, context, terms, excess: None };
+                let (context, terms) = (command.context, terms.filter(|_| rules.fair_shares));
+                let turn = Turn { op: at.op, index, time, now, session, rules, context, terms, excess: None };
                 let outcome = self.execute(turn, &command.action, guard.as_ref(), feed);
                 outcome.encode(reply).expect(NEVER_FULL);
                 // Each imported entry has its own index.

@@ -120,7 +120,7 @@ fn attachment_query(
     answer: &mut dyn PutAnswer,
 ) -> Result<(), Unanswered> {
     match query {
-        _ if !chat.has_rows() || !chat.is_extended() => {
+        _ if !chat.rules().attachments || !chat.is_extended() => {
             refuse(chat, ErrorCode::UpgradePending, None, answer);
             Ok(())
         }

@@ -16,7 +16,8 @@ use crate::types::{FIRST_RELEASE, ShardId, TenantId};
 use crate::wire::chat::Outcome;
 use crate::wire::entry::Digest;
 use crate::wire::people::REPORTS;
-use crate::wire::rooms::{Context, ROOMS_RELEASE, STRICT_RELEASE};
+use crate::wire::rooms::Context;
+use crate::wire::rules::Rules;
 use crate::wire::shares::{Excess, Terms};
 
 pub(super) const NEVER_FULL: &str = "a Vec is never full";
@@ -121,6 +122,11 @@ impl Chat {
         self.release
     }
 
+    /// The rules under which the last op was executed.
+    pub(crate) fn rules(&self) -> &'static Rules {
+        Rules::of(self.release)
+    }
+
     /// The number of commands that were executed since the state was last loaded, as a measure of load.
     #[must_use]
     pub fn commands(&self) -> u64 {
@@ -204,7 +210,7 @@ pub(super) enum Step {
 /// A command's outcome: `Ok` if executed, `Err` if rejected without effect.
 pub(super) type Done = Result<Outcome, Outcome>;
 
-/// The context of one command: its log position, time, session and release.
+/// The context of one command: its log position, time, session and rules.
 #[derive(Clone, Copy)]
 pub(super) struct Turn {
     pub(super) op: u64,
@@ -213,7 +219,7 @@ pub(super) struct Turn {
     pub(super) time: u64,
     pub(super) now: u64,
     pub(super) session: u64,
-    pub(super) release: u32,
+    pub(super) rules: &'static Rules,
     pub(super) context: Context,
     pub(super) terms: Option<Terms>,
     /// The share of bytes that has no space for the entry of this command.
@@ -223,8 +229,8 @@ pub(super) struct Turn {
 impl Turn {
     /// Whether a room can have this name or id in the op's release.
     pub(super) fn is_room(&self, room: &str) -> bool {
-        if self.release >= ROOMS_RELEASE {
-            is_room_id(room) && (self.is_strict() || room != REPORTS)
+        if self.rules.rooms {
+            is_room_id(room) && (self.rules.people || room != REPORTS)
         } else {
             is_room_name(room)
         }
@@ -236,11 +242,7 @@ impl Turn {
         if !is_user_name(user) {
             return Err(ErrorCode::UserNameInvalid);
         }
-        if is_long_name(user) && !self.is_strict() { Err(ErrorCode::UpgradePending) } else { Ok(()) }
-    }
-
-    pub(super) fn is_strict(&self) -> bool {
-        self.release >= STRICT_RELEASE
+        if is_long_name(user) && !self.rules.long_names { Err(ErrorCode::UpgradePending) } else { Ok(()) }
     }
 
     pub(super) fn check_bytes(&self) -> Result<(), ErrorCode> {

@@ -27,7 +27,7 @@ use crate::wire::chat::{
     ROOM_NAME_MAX, RoomEvent, SHORT_NAME_MAX, Thread,
 };
 use crate::wire::entry::Digest;
-use crate::wire::rooms::{Action, Context, RoomCommand};
+use crate::wire::rooms::{Action, Context, ROOMS_RELEASE, RoomCommand, STRICT_RELEASE};
 
 /// One-sector blocks and two runs per level, so that a few hundred messages exercise every path.
 pub(super) const LAYOUT: Layout =

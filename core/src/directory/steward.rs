@@ -22,7 +22,6 @@ use super::state::{Directory, ShardEntry};
 use crate::chat::Chat;
 use crate::io::{Effects, Event};
 use crate::machine::Machine as _;
-use crate::shard::lineage::HISTORY_RELEASE;
 use crate::shard::map::{DIRECTORY, DIRECTORY_ROOM, FIRST_SHARD, RANGES_ROOM, SYSTEM};
 use crate::shard::membership::Change;
 use crate::types::{Address, EdgeId, Instant, Now, ReplicaId, ShardId};
@@ -34,8 +33,7 @@ use crate::wire::codec::Reader;
 use crate::wire::entry::{RequestHeader, RequestKind};
 use crate::wire::frame::{Command, Frame, FrameHeader};
 use crate::wire::rooms::{
-    Action, Asker, Change as RoomChange, Context, KIND_ROOM, MemberList, ROOMS_RELEASE, RoomCommand,
-    RoomKind, Settings,
+    Action, Asker, Change as RoomChange, Context, KIND_ROOM, MemberList, RoomCommand, RoomKind, Settings,
 };
 
 /// The interval of a steward with work, and of one without.
@@ -153,7 +151,7 @@ impl Steward {
         }
         let (wanted, stored) = (directory.hosted_shard(shard), self.stored(replica));
         // A new group for the directory first passes its upgrades, which a member on a lost node would block.
-        let upgrades = shard == DIRECTORY && self.base > 1 && replica.machine().release() < HISTORY_RELEASE;
+        let upgrades = shard == DIRECTORY && self.base > 1 && !replica.machine().rules().history_ids;
         if let Some(wanted) = wanted {
             replica.set_copies(directory.copies(wanted, replica.config().replica));
         }
@@ -199,7 +197,7 @@ impl Steward {
     fn commands(&mut self, directory: &Directory, replica: &Replica<Chat>) -> Vec<u8> {
         let mut commands = Vec::new();
         Duties::command(directory, replica, &mut |action| encode(action, &mut commands));
-        if commands.is_empty() && replica.machine().release() >= ROOMS_RELEASE {
+        if commands.is_empty() && replica.machine().rules().rooms {
             self.ranges(directory, replica, &mut commands);
             self.entry(replica, &mut commands);
         }

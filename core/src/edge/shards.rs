@@ -171,7 +171,7 @@ impl Shards {
     /// Whether one of a tenant's shards is known, or else likely, to execute no guards.
     pub(crate) fn has_lenient_shard(&self, env: &Env, tenant: TenantId) -> bool {
         let is_lenient = |id: &ShardId| match self.upstream(*id).map(|shard| &shard.support) {
-            Some(support) if support.is_loaded() => !support.is_strict(),
+            Some(support) if support.is_loaded() => !support.rules().guards,
             _ => env.routing.map().is_some_and(|map| !map.is_extended),
         };
         env.routing.shards_of(tenant).iter().any(is_lenient)

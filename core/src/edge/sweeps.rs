@@ -189,7 +189,7 @@ impl Sweeper<'_> {
         let question = Question::Attachments(AttachmentQuery::Sweep { sweep, cursor: &pass.cursor });
         let read = NewRead::new(Purpose::Sweep(pass.number), question, pass.floor).trusted();
         let upstream = &mut self.shards.get_mut(pass.shard).upstream;
-        if upstream.support.is_strict() && upstream.ask(self.env, read).is_ok() {
+        if upstream.support.rules().attachments && upstream.ask(self.env, read).is_ok() {
             self.keep(pass, Stage::Reading, SHARD_TIMEOUT);
         } else {
             self.keep(pass, Stage::Waiting, Duration::ZERO);

@@ -11,8 +11,6 @@ use super::membership::MEMBERS_MAX;
 use crate::types::{ClusterId, ReplicaId, ShardId};
 use crate::wire::entry::Digest;
 
-/// The first release whose shards have a [`HistoryId`].
-pub(crate) const HISTORY_RELEASE: u32 = 3;
 /// The replica ids of a fork begin at a multiple of this, above any that the old group may still give out.
 pub const ID_STRIDE: u16 = 100;
 

@@ -7,6 +7,7 @@
 use core::fmt;
 
 use crate::sha256::Sha256;
+use crate::wire::rules::Rules;
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -152,9 +153,9 @@ impl EntryHeader {
     pub fn split(entry: &[u8]) -> Option<(Self, &[u8])> {
         let (header, body) = Self::read_from_prefix(entry).ok()?;
         let is_valid = header.version == ENTRY_VERSION
-            && header
-                .reset_time()
-                .is_none_or(|time| header.release.get() >= RESET_RELEASE && time < header.timestamp.get())
+            && header.reset_time().is_none_or(|time| {
+                Rules::of(header.release.get()).time_resets && time < header.timestamp.get()
+            })
             && header.size.get() as usize == entry.len()
             && Digest::of(body) == header.body;
         is_valid.then_some((header, body))

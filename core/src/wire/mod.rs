@@ -20,6 +20,7 @@ pub mod proto;
 pub mod receipt;
 pub mod retention;
 pub mod rooms;
+pub(crate) mod rules;
 pub mod shares;
 pub(crate) mod signal;
 #[doc(hidden)]

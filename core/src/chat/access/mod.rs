@@ -21,7 +21,7 @@ impl Chat {
     }
 
     pub(super) fn absent_room(&self, turn: Turn, tenant: TenantId, room: &str) -> ErrorCode {
-        self.hidden_room(tenant, room, turn.is_strict() && !turn.context.is_admin)
+        self.hidden_room(tenant, room, turn.rules.hides_direct_rooms && !turn.context.is_admin)
     }
 
     /// The error for a room that is not here. Anyone can compute a direct room's id, so a user gets the same error

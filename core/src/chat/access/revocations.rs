@@ -30,19 +30,19 @@ impl Chat {
             return Err(turn.refused(ErrorCode::Forbidden));
         }
         // An operator who repeats a lost revocation has only the alias of a long name.
-        if !(user.is_empty() || is_alias(user.as_bytes()) && turn.is_strict()) {
+        if !(user.is_empty() || is_alias(user.as_bytes()) && turn.rules.long_names) {
             turn.check_user(user).map_err(|error| turn.refused(error))?;
         }
         let (key, now) = ((tenant, Name::of_user(user)), (turn.now / 1_000_000).max(1));
         if !self.revocations.index.contains_key(&key) {
             let rows = self.revocations.len();
-            let is_due = turn.is_strict()
+            let is_due = turn.rules.revocations_always_fit
                 && rows.is_multiple_of(SWEEP_EVERY)
                 && 2 * rows >= Table::Revocations.size(&self.forest);
             if is_due || self.check_revocation(turn, tenant).is_err() {
                 self.drop_revocations(&|row| row.until.get() <= now);
             }
-            if turn.is_strict() && self.revocations.slots.is_full() {
+            if turn.rules.revocations_always_fit && self.revocations.slots.is_full() {
                 self.merge_revocations(feed);
             }
             self.check_revocation(turn, tenant).map_err(|error| turn.refused(error))?;
@@ -106,7 +106,11 @@ impl Chat {
         if self.revocations.slots.is_full() {
             return Err(ErrorCode::TooManyRevocations);
         }
-        if turn.is_strict() { Ok(()) } else { self.check_quota(turn, (Table::Revocations, 1), tenant, "") }
+        if turn.rules.revocations_always_fit {
+            Ok(())
+        } else {
+            self.check_quota(turn, (Table::Revocations, 1), tenant, "")
+        }
     }
 
     pub(in crate::chat) fn drop_revocations(&mut self, is_dropped: &dyn Fn(&RevocationRow) -> bool) {

@@ -109,7 +109,7 @@ impl Chat {
         if actor.role < role {
             return Err(ErrorCode::Forbidden);
         }
-        if turn.is_strict() && role != Role::None { actor.require_voice(turn) } else { Ok(()) }
+        if turn.rules.mute_suspends_role && role != Role::None { actor.require_voice(turn) } else { Ok(()) }
     }
 
     pub(in crate::chat) fn require_mutable(&self, id: RoomId) -> Result<(), ErrorCode> {

@@ -11,7 +11,6 @@ use super::tables::{self, Changes, DeletionRow, LongNameRow, Row as _};
 use super::{Chat, Done, Turn};
 use crate::errors::ErrorCode;
 use crate::types::TenantId;
-use crate::wire::rooms::STRICT_RELEASE;
 
 /// The tables take at most one in this many of the spare blocks, unless the smallest need more.
 const SHARE: u64 = 2;
@@ -27,12 +26,12 @@ impl Chat {
     }
 
     pub(crate) fn can_begin_tracking(&self) -> bool {
-        self.release() >= STRICT_RELEASE && !self.changes.are_tracked()
+        self.rules().change_stream && !self.changes.are_tracked()
     }
 
     /// Adds the tables, which copies all others. The list of deletions is as long as the table of rooms, if that fits.
     pub(super) fn track_changes(&mut self, turn: Turn) -> Done {
-        if !turn.is_strict() {
+        if !turn.rules.change_stream {
             return Err(turn.refused(ErrorCode::UpgradePending));
         }
         if self.changes.are_tracked() {

@@ -62,7 +62,7 @@ pub(crate) fn answer(
 fn check(chat: &Chat, query: &ChangesQuery<'_>, at: &Position) -> Result<(), ErrorCode> {
     if !chat.changes.are_tracked() {
         // A full file has no space for the tables. Webhooks go on without them.
-        let is_unfit = chat.has_rows() && chat.forest.is_full() && query.scope == Scope::All;
+        let is_unfit = chat.rules().change_stream && chat.forest.is_full() && query.scope == Scope::All;
         return Err(if is_unfit { ErrorCode::StorageFull } else { ErrorCode::UpgradePending });
     }
     if query.scope != Scope::All {

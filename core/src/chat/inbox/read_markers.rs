@@ -90,7 +90,7 @@ impl Chat {
             member.row.set(HAS_NOT_READ, false);
             self.store_member(id, user, &member);
         }
-        if moves || turn.is_strict() {
+        if moves || turn.rules.joining_is_not_reading {
             self.trim_read(id, false);
         }
         if moves {

@@ -16,7 +16,7 @@ use crate::types::TenantId;
 use crate::wire::chat::{Key, Outcome, Publish};
 use crate::wire::entry::Digest;
 use crate::wire::people::PersonChange;
-use crate::wire::rooms::{Action, ROOMS_RELEASE, Subject};
+use crate::wire::rooms::{Action, Subject};
 
 pub use tigerchat_protocol::key::KEY_AHEAD_MS;
 
@@ -91,7 +91,7 @@ impl Chat {
             key: publish.key.0,
             salt: publish.salt,
             content: *digest.first_chunk().expect("32 bytes"),
-            tag: if turn.is_strict() { tag } else { rest }.into(),
+            tag: if turn.rules.keys_outlive_rooms { tag } else { rest }.into(),
             chain: first.chain,
             op: turn.op.into(),
             time: turn.time.into(),
@@ -99,7 +99,7 @@ impl Chat {
             index: turn.index.into(),
             room: first.room.into(),
             author: [0; 3],
-            flags: if turn.is_strict() { NAMED | first.flags } else { 0 },
+            flags: if turn.rules.keys_outlive_rooms { NAMED | first.flags } else { 0 },
         };
         self.dedup.insert(&mut self.forest, (publish.tenant, publish.user), tag, used);
         if let Some(evicted) = self.dedup.evicted.take()
@@ -117,7 +117,7 @@ impl Chat {
         id: RoomId,
         entry: &Publish<'_>,
     ) -> Result<Outcome, ErrorCode> {
-        if turn.is_strict() {
+        if turn.rules.unchanged_uses_key {
             self.check_key(turn, entry).and(self.check_row_space(Claim::Ordinary))?;
             let Room { epoch, head, chain, .. } = self.room_row(id);
             self.remember_without_entry(
@@ -146,7 +146,7 @@ impl Chat {
     /// Checks whether a key that is not in the deduplication table may be used.
     pub(super) fn check_key(&self, turn: Turn, publish: &Publish<'_>) -> Result<(), ErrorCode> {
         let (now, made) = (turn.now / 1_000_000, publish.key.unix_ms());
-        if publish.key.is_opaque() && turn.release >= ROOMS_RELEASE {
+        if publish.key.is_opaque() && turn.rules.opaque_keys {
             return self.dedup.admit_opaque(publish.tenant, publish.user, now);
         }
         if made < now.saturating_sub(self.limits.key_horizon_ms) {
@@ -156,7 +156,7 @@ impl Chat {
         if made > (turn.time / 1_000_000).saturating_add(KEY_AHEAD_MS) {
             return Err(ErrorCode::KeyFromFuture);
         }
-        if turn.is_strict() {
+        if turn.rules.limits_keys_ahead {
             self.dedup.admit_ahead(publish.tenant, made, turn.time / 1_000_000)?;
         }
         self.dedup.admit(publish.tenant, publish.user, made, now)

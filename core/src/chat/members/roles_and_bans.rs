@@ -42,7 +42,7 @@ impl Chat {
         let (old, muted_until, was_reader) =
             row.map_or((Role::None, 0, false), |it| (it.role(), it.muted_until.get(), it.has(STAYS_READER)));
         let (first, mutes) = (if was_reader { Role::Reader } else { Role::Member }, mute_s.is_some());
-        let only_adds = turn.is_strict() && role.is_none() && !mutes;
+        let only_adds = turn.rules.adds_without_role && role.is_none() && !mutes;
         let new = role.unwrap_or(if only_adds && old == Role::None { first } else { old });
         let needs_no_rank = (new <= old && new != Role::Banned) || (old, new) == (Role::None, first);
         let is_own = needs_no_rank && user == entry.user && !mutes && !turn.context.is_admin;
@@ -57,7 +57,9 @@ impl Chat {
         let stays_reader = new == Role::None
             && if is_own {
                 was_reader
-                    || (turn.is_strict() && old == Role::Reader && self.details(id).kind() == RoomKind::Open)
+                    || (turn.rules.readers_stay_readers
+                        && old == Role::Reader
+                        && self.details(id).kind() == RoomKind::Open)
             } else {
                 was_reader && role.is_none() && mute_s != Some(0)
             };
@@ -66,13 +68,15 @@ impl Chat {
             u32::MAX => u64::MAX,
             _ => turn.now.saturating_add(u64::from(seconds) * SECOND),
         });
-        let is_kept =
-            |until| (until == 0 && muted_until <= turn.now) || (until == muted_until && turn.is_strict());
+        let is_kept = |until| {
+            (until == 0 && muted_until <= turn.now)
+                || (until == muted_until && turn.rules.skips_repeated_changes)
+        };
         if (new, stays_reader) == (old, was_reader) && mute.is_none_or(is_kept) {
             return Ok(self.keep_unchanged(turn, id, entry)?);
         }
         let lowers = new == Role::Banned || (old.is_member() && new < old);
-        if turn.is_strict() && (lowers || (new == old && mute > Some(muted_until))) {
+        if turn.rules.restrictions_use_reserve && (lowers || (new == old && mute > Some(muted_until))) {
             self.check_restriction(turn, entry)?;
         } else {
             self.check_entry(turn, entry)?;
@@ -145,7 +149,7 @@ impl Chat {
         let is_direct = self.details(id).kind() == RoomKind::Direct;
         if turn.context.is_admin {
             let alters = new != old || (mutes && old == Role::None);
-            let is_fixed = (is_direct && alters && turn.is_strict() && self.has_own_users(id))
+            let is_fixed = (is_direct && alters && turn.rules.fixed_direct_members && self.has_own_users(id))
                 || tables::room_name(&self.forest, id) == REPORTS;
             return if is_fixed { Err(ErrorCode::Forbidden) } else { Ok(()) };
         }
@@ -154,7 +158,7 @@ impl Chat {
         if !(outranks || is_own) || is_direct {
             return Err(ErrorCode::Forbidden);
         }
-        if !is_own && turn.is_strict() {
+        if !is_own && turn.rules.mute_suspends_role {
             actor.require_voice(turn)?;
         }
 
@@ -179,7 +183,8 @@ impl Chat {
         let (head, ordinal) = (self.room_row(id).head, self.ordinal(id));
 
         let joins = role.is_member() && !row.role().is_member();
-        let has_not_read = role.is_member() && if joins { turn.is_strict() } else { row.has(HAS_NOT_READ) };
+        let has_not_read =
+            role.is_member() && if joins { turn.rules.joining_is_not_reading } else { row.has(HAS_NOT_READ) };
         if joins {
             (row.joined, row.read, row.seen) = (turn.time.into(), head.into(), ordinal.into());
         }

@@ -79,7 +79,7 @@ impl Chat {
             || self.forest.is_erasing(key)
             || if is_message { flags & ERASED != 0 } else { self.erases_parts(message) };
         // An operator may repeat an erasure to have its bytes wiped.
-        if turn.is_strict() && is_of_client && is_erased {
+        if turn.rules.skips_repeated_changes && is_of_client && is_erased {
             return self.keep_unchanged(turn, id, &entry).map_err(refused);
         }
         let needs_task = is_message && has_parts(flags);

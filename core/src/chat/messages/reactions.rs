@@ -89,7 +89,7 @@ impl Chat {
     }
 
     fn plain<'a>(&self, emoji: &'a str) -> Cow<'a, str> {
-        if self.has_rows() { plain_emoji(emoji) } else { emoji.into() }
+        if self.rules().plain_emoji { plain_emoji(emoji) } else { emoji.into() }
     }
 
     /// The slots and fingerprints of a user's reactions to a message in the table.

@@ -103,7 +103,7 @@ pub(super) fn answer(
     answer: &mut dyn PutAnswer,
 ) -> Result<(), Unanswered> {
     let room = match query {
-        _ if !chat.has_rows() || !chat.is_extended() => Err(ErrorCode::UpgradePending),
+        _ if !chat.rules().people || !chat.is_extended() => Err(ErrorCode::UpgradePending),
         PeopleQuery::Recipients { tenant, room, .. } => chat.check_owned(tenant, room).and(
             chat.rooms
                 .find(&chat.forest, tenant, room)

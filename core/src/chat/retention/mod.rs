@@ -17,7 +17,6 @@ use crate::errors::ErrorCode;
 use crate::shard::map::SYSTEM;
 use crate::types::TenantId;
 use crate::wire::retention::{Policy, Retain, Retained};
-use crate::wire::rooms::STRICT_RELEASE;
 
 /// Rooms that the hand visits per command.
 const SWEEP_STEPS: u32 = 2;
@@ -59,7 +58,7 @@ impl Chat {
 
     /// The shard's default is meant for chat. It would also remove a webhook's ledger.
     fn shard_policy(&self, tenant: TenantId) -> Policy {
-        if tenant == SYSTEM && self.release >= STRICT_RELEASE {
+        if tenant == SYSTEM && self.rules().keeps_system_rooms {
             Policy::default()
         } else {
             self.retention.shard

@@ -23,7 +23,9 @@ impl Chat {
         turn.check_names(name, user)?;
         let id = match self.rooms.find(&self.forest, tenant, name) {
             Some(id) => self.reader(id, user, turn.context.is_admin).map(|_| id),
-            None if !is_room_name(name) && turn.is_strict() => Err(self.absent_room(turn, tenant, name)),
+            None if !is_room_name(name) && turn.rules.hides_direct_rooms => {
+                Err(self.absent_room(turn, tenant, name))
+            }
             None if !is_room_name(name) => Err(ErrorCode::RoomUnknown),
             None => {
                 let is_possible = self.check_new_room(turn, (tenant, name), self.creator(turn, user));
@@ -125,7 +127,7 @@ impl Chat {
         if self.forest.is_full() {
             return Err(ErrorCode::StorageFull);
         }
-        if turn.is_strict() {
+        if turn.rules.fair_shares {
             let excess = self.room_excess(turn, Subject { tenant, room, user: creator });
             return excess.map_or(Ok(()), |_| Err(ErrorCode::QuotaExceeded));
         }

@@ -23,8 +23,8 @@ impl Chat {
         feed: &mut Vec<u8>,
     ) -> Result<Outcome, Refusal> {
         // A text outlives the entry that set it, so erasure alone could not always remove it.
-        let [title, meta] =
-            [settings.title, settings.meta].map(|it| it.filter(|text| text.is_empty() && turn.is_strict()));
+        let [title, meta] = [settings.title, settings.meta]
+            .map(|it| it.filter(|text| text.is_empty() && turn.rules.moderators_clear_texts));
         let is_moderation =
             *settings == Settings { title, meta, slow_s: settings.slow_s, ..Settings::default() };
         let role = if is_moderation { Role::Moderator } else { Role::Owner };
@@ -34,7 +34,7 @@ impl Chat {
             return Err(UnfitRegions::UntilRead.into());
         }
         self.check_settings(Some(id), settings)?;
-        if turn.is_strict() && self.has_settings(id, settings) {
+        if turn.rules.skips_repeated_changes && self.has_settings(id, settings) {
             return Ok(self.keep_unchanged(turn, id, entry)?);
         }
         self.check_entry(turn, entry)?;
@@ -83,7 +83,7 @@ impl Chat {
         settings: &Settings<'_>,
     ) {
         for (field, text) in (0..).zip([settings.title, settings.meta]) {
-            if turn.is_strict() && self.has_rows() && text.is_some_and(|text| !text.is_empty()) {
+            if turn.rules.people && text.is_some_and(|text| !text.is_empty()) {
                 let (key, life) = (self.room_key(Tag::Setter, id, &[field]), self.life_in(id));
                 let setter = person_id(self.room_row(id).tenant, user);
                 self.forest.rows.put(&key, life, &setter);

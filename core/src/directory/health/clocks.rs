@@ -10,7 +10,7 @@ use crate::clock::{ClockState, Standing};
 use crate::shard::map::DIRECTORY;
 use crate::types::ShardId;
 use crate::vsr::replica::Replica;
-use crate::wire::entry::RESET_RELEASE;
+use crate::wire::rules::Rules;
 
 impl Fact {
     /// What is wrong with a node's clock, if anything.
@@ -28,7 +28,7 @@ impl Fact {
         // The keys of the directory have no time.
         let refuses_keys =
             shard != DIRECTORY && replica.machine().refuses_keys_made(by, replica.shard_time());
-        Some(Self::TimeAhead { shard, by, refuses_keys, can_reset: replica.release() >= RESET_RELEASE })
+        Some(Self::TimeAhead { shard, by, refuses_keys, can_reset: Rules::of(replica.release()).time_resets })
     }
 }
 

@@ -14,7 +14,7 @@ use crate::directory::state::Directory;
 use crate::machine::Machine as _;
 use crate::types::{Instant, ShardId, TenantId};
 use crate::vsr::replica::Replica;
-use crate::wire::rooms::{Action, STRICT_RELEASE};
+use crate::wire::rooms::Action;
 use crate::wire::splits::SplitStep;
 
 /// How long rooms may stay frozen before the coordinator gives up waiting.
@@ -59,7 +59,7 @@ impl Duties {
         submit: &mut dyn FnMut(Action<'_>),
     ) {
         let (shard, chat) = (replica.config().shard, replica.machine());
-        if chat.release() < STRICT_RELEASE {
+        if !chat.rules().splits {
             return;
         }
         for it in directory.splits().iter().rev().filter(|it| it.from == shard || it.to == shard) {

@@ -205,7 +205,7 @@ impl Poll {
             (_, None) => State::Failed(ErrorCode::Behind),
             (None, Some(answer)) => self.add_page(user, answer),
             (Some(ErrorCode::UpgradePending), _) if self.may_pause() => {
-                if upstream.support.is_strict() && !upstream.session.is_backlogged() {
+                if upstream.support.rules().change_stream && !upstream.session.is_backlogged() {
                     let command = RoomCommand { context: Context::default(), action: Action::TrackChanges };
                     upstream.submit(env, &command.into(), NOBODY);
                 }

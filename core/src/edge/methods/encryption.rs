@@ -14,7 +14,9 @@ impl Call<'_> {
     pub(crate) fn encryption(&mut self, request: &EncryptionRequest<'_>) -> Served {
         let own = self.subject().user;
         let (user, device, change) = match *request {
-            _ if !self.upstream.support.is_strict() => return Err(ErrorCode::UpgradePending.into()),
+            _ if !self.upstream.support.rules().encrypted_rooms => {
+                return Err(ErrorCode::UpgradePending.into());
+            }
             EncryptionRequest::Handshake { key, ref data, is_fence } => {
                 let body = documents::handshake_body(self.conditions.basis.unwrap_or(0), is_fence, data);
                 return self.submit_entry(key, (0, &body), Change::Handshake { is_fence }, self.guard());

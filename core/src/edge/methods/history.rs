@@ -21,7 +21,7 @@ impl Call<'_> {
             PageQuery { tenant: self.user.tenant, room: self.room, thread, span, limit: limit.max(1) };
         // An earlier release has no global rooms, and does not know the query.
         let is_merged = order != Order::Arrival && !self.upstream.support.is_lenient();
-        if is_merged && !self.upstream.support.is_strict() {
+        if is_merged && !self.upstream.support.rules().global_rooms {
             return Err(ErrorCode::UpgradePending.into());
         }
         let question = if is_merged {

@@ -52,7 +52,7 @@ impl Call<'_> {
         let InboxRange { before, limit, is_hidden } = range;
         let (tenant, patterns) = (self.user.tenant, &*self.user.readable_patterns());
         let fits = patterns.len() < (self.env.config.limits.request as usize / 2).min(PATTERNS_MAX);
-        let question = Question::Rooms(if self.upstream.support.is_strict() || is_hidden {
+        let question = Question::Rooms(if self.upstream.support.rules().people || is_hidden {
             RoomQuery::InboxOf {
                 tenant,
                 before,

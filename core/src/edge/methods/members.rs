@@ -14,7 +14,9 @@ impl Call<'_> {
     pub(crate) fn set_member(&mut self, change: MemberChange<'_>, key: Option<Key>) -> Served {
         let MemberChange { ref user, role, mute_s } = change;
         // An earlier release cannot add a user without also setting their role.
-        let role = role.or((mute_s.is_none() && !self.upstream.support.is_strict()).then_some(Role::Member));
+        let role = role
+            .or((mute_s.is_none() && !self.upstream.support.rules().adds_without_role)
+                .then_some(Role::Member));
         self.submit_change(key, 0, Change::Member { user, role, mute_s }, self.guard())
     }
 

@@ -71,7 +71,7 @@ impl Call<'_> {
             Ok(entry) => {
                 (erase.epoch, erase.author, erase.of) = (answer.head.epoch, entry.author, entry.key);
                 is_own = entry.author == user
-                    && (is_authors_text(entry.kind) || !self.upstream.support.is_strict());
+                    && (is_authors_text(entry.kind) || !self.upstream.support.rules().erases_any_text);
                 self.check_erasable(&entry, is_own)
             }
         };
@@ -83,15 +83,17 @@ impl Call<'_> {
     fn check_erasable(&self, entry: &MessageEvent<'_>, is_own: bool) -> Result<Finding, Refusal> {
         let (support, may_manage) = (&self.upstream.support, self.user.may(self.room, Right::Manage));
         let is_erasable = entry.kind == KIND_MESSAGE
-            || (support.is_strict() && !matches!(entry.kind, KIND_ERASURE | KIND_HANDSHAKE));
+            || (support.rules().erases_any_text && !matches!(entry.kind, KIND_ERASURE | KIND_HANDSHAKE));
         match (is_own, is_erasable) {
             (true, false) => Err(ErrorCode::NotErasable.into()),
-            (false, false) if support.is_strict() && may_manage => Err(ErrorCode::NotErasable.into()),
+            (false, false) if support.rules().erases_any_text && may_manage => {
+                Err(ErrorCode::NotErasable.into())
+            }
             (false, false) => Err(ErrorCode::Forbidden.into()),
             (false, true) if !support.has_rooms() || !may_manage => {
                 Err(Refusal::because(ErrorCode::Forbidden, MODERATORS_ONLY))
             }
-            _ => Ok(if support.is_strict() { Finding::of(entry) } else { Finding::Nothing }),
+            _ => Ok(if support.rules().guards { Finding::of(entry) } else { Finding::Nothing }),
         }
     }
 

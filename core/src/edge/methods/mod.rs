@@ -118,7 +118,9 @@ impl<'a> Call<'a> {
         key: Option<Key>,
     ) -> Result<Guard<'static>, Refusal> {
         let finding = match found {
-            Err(it) if key.is_some() && self.upstream.support.is_strict() && !it.error.entry().temporary => {
+            Err(it)
+                if key.is_some() && self.upstream.support.rules().guards && !it.error.entry().temporary =>
+            {
                 Finding::Refusal(it.error, it.seq)
             }
             found => found?,
@@ -128,7 +130,7 @@ impl<'a> Call<'a> {
 
     /// Adds the key of a command without an entry. An earlier release ignores it, as it always has.
     fn with_key(&self, guard: Guard<'static>, key: Option<Key>) -> Guard<'static> {
-        Guard { key: key.filter(|_| self.upstream.support.is_strict()), ..guard }
+        Guard { key: key.filter(|_| self.upstream.support.rules().guards), ..guard }
     }
 
     /// The client's conditions.

@@ -25,7 +25,7 @@ impl Call<'_> {
     #[cold]
     pub(crate) fn people(&mut self, request: &PeopleRequest<'_>) -> Served {
         let Subject { tenant, user: own, .. } = self.subject();
-        if !self.upstream.support.is_strict() {
+        if !self.upstream.support.rules().people {
             return Err(ErrorCode::UpgradePending.into());
         }
         let (user, change, key) = match *request {

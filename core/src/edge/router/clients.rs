@@ -115,10 +115,11 @@ impl Edge {
         if !rooms.is_empty() && self.connections.user(connection)?.tenant != user.tenant {
             return Err(ErrorCode::AlreadyConnected.into());
         }
-        let is_strict = |shard| self.shards.upstream(shard).is_some_and(|it| it.support.is_strict());
+        let has_long_names =
+            |shard| self.shards.upstream(shard).is_some_and(|it| it.support.rules().long_names);
         if is_long_name(&user.name)
             && (self.shards.has_lenient_shard(&self.env, user.tenant)
-                || !rooms.iter().all(|it| is_strict(it.0)))
+                || !rooms.iter().all(|it| has_long_names(it.0)))
         {
             return Err(Refusal::long_name_pending());
         }

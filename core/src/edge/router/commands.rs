@@ -161,7 +161,7 @@ impl Edge {
             Scope::Room | Scope::Direct => self.env.routing.route(user.tenant, &command.room)?,
         };
         // A replica of an earlier release would drop the whole request that has such a name.
-        if !self.open(shard).upstream.support.is_strict() && has_long_name(&user, &command.request) {
+        if !self.open(shard).upstream.support.rules().long_names && has_long_name(&user, &command.request) {
             return Err(Refusal::long_name_pending());
         }
         Ok((user, shard))

@@ -70,7 +70,7 @@ impl Edge {
         for at in 1..=others {
             let shard = self.env.routing.shards_of(subject.tenant)[at];
             let upstream = &mut self.shards.open(&self.env, &self.rooms, shard).upstream;
-            if !upstream.support.is_strict() {
+            if !upstream.support.rules().people {
                 self.end_copy(waiter.id, Some(ErrorCode::UpgradePending));
             } else if !upstream.submit(&self.env, &command, waiter) {
                 self.end_copy(waiter.id, Some(ErrorCode::Overloaded));

@@ -62,7 +62,7 @@ impl Edge {
     /// Whether the edge knows that its open shards run the newest release. A new shard takes a moment to reach it.
     #[must_use]
     pub fn has_all_features(&self) -> bool {
-        self.shards.upstreams().all(|shard| shard.support.is_strict())
+        self.shards.upstreams().all(|shard| shard.support.rules().guards)
     }
 
     /// The age in seconds of the oldest deletion of a user that this edge knows to be unfinished, or zero.

@@ -163,8 +163,9 @@ impl Upstream {
                 queue.writes.pop_front();
             }
             for (at, write) in queue.writes.iter_mut().enumerate().take(READ_AHEAD) {
-                let is_due =
-                    write.state == State::Unread && self.support.is_strict() && self.parked.reads < READS_MAX;
+                let is_due = write.state == State::Unread
+                    && self.support.rules().guards
+                    && self.parked.reads < READS_MAX;
                 if is_due && (!write.is_second_read || (at == 0 && !self.session.has_write_of(*connection))) {
                     self.read_parent(env, write);
                 }

@@ -15,6 +15,7 @@ use crate::shard::map::ShardMap;
 use crate::types::{Instant, TenantId};
 use crate::wire::chat::{AnswerHead, Command as ChatCommand, Publish};
 use crate::wire::rooms::{Action, Context, Guard, Guarded, Quotas, RoomCommand, RoomQuery, STRICT_RELEASE};
+use crate::wire::rules::Rules;
 use crate::wire::shares::Terms;
 
 /// While the shard lacks the features, it is asked again after new ops, with a pause that doubles.
@@ -27,8 +28,8 @@ const ONLY_RELEASE: u32 = u32::MAX;
 pub(crate) struct Support {
     /// `None` until the first answer.
     has_rooms: Option<bool>,
-    /// The shard executes guards.
-    is_strict: bool,
+    /// The shard runs at least this release. It is zero while that is unknown.
+    release: u32,
     /// Some room has, or has had, a member.
     has_members: bool,
     /// The cursor of the next page to read, and from when.
@@ -53,19 +54,22 @@ impl Support {
         self.is_loaded() && !self.has_rooms()
     }
 
-    pub(crate) fn is_strict(&self) -> bool {
-        self.is_strict
+    /// The rules that the shard is known to have. It may have newer ones.
+    pub(crate) fn rules(&self) -> &'static Rules {
+        Rules::of(self.release)
     }
 
     /// Whether the shard has answered that it executes no guards.
     pub(crate) fn is_lenient(&self) -> bool {
-        self.is_loaded() && !self.is_strict
+        self.is_loaded() && !self.rules().guards
     }
 
     /// A shard gets tenants only once it runs release 2.
     pub(super) fn assume(&mut self, map: &ShardMap) {
         self.is_assumed = true;
-        self.is_strict |= map.is_extended && !self.is_disabled;
+        if map.is_extended && !self.is_disabled {
+            self.release = self.release.max(STRICT_RELEASE);
+        }
     }
 
     /// Whether the shard's features are known, and its revocations have been loaded once.
@@ -100,13 +104,13 @@ impl Support {
 
     /// Notes a page of revocations. Returns whether they are now complete.
     pub(crate) fn on_page(&mut self, from: u32, head: &AnswerHead, op: u64, now: Instant) -> bool {
-        self.is_strict |= head.epoch >= STRICT_RELEASE.into();
+        self.release = self.release.max(u32::try_from(head.epoch).unwrap_or(u32::MAX));
         if head.error.is_some() {
             (self.has_rooms, self.denied_at) = (self.has_rooms.or(Some(false)), Some(op));
         } else if head.more {
             self.wanted = Some((head.thread[0] as u32, now));
         } else {
-            self.denied_at = (!self.is_strict).then_some(op);
+            self.denied_at = (!self.rules().guards).then_some(op);
             if from != ONLY_RELEASE {
                 (self.has_rooms, self.has_members) = (Some(true), self.has_members || head.thread[1] > 0);
                 (self.is_current, self.pause) = (true, Duration::ZERO);
@@ -152,7 +156,7 @@ impl Upstream {
     }
 
     pub(crate) fn terms(&self, env: &Env, tenant: TenantId) -> Option<Terms> {
-        env.routing.shard_terms(tenant, self.id).filter(|_| self.support.is_strict)
+        env.routing.shard_terms(tenant, self.id).filter(|_| self.support.rules().fair_shares)
     }
 
     /// Adds a user's context to an action. Fails if the shard might not understand the result.
@@ -177,7 +181,7 @@ impl Upstream {
         };
         let is_ready =
             self.support.has_rooms() || (!needs_rooms && (self.support.is_loaded() || !user.is_admin));
-        if !is_ready || (!self.support.is_strict && (guard.is_some() || action.needs_strict())) {
+        if !is_ready || (!self.support.rules().guards && (guard.is_some() || action.needs_strict())) {
             return Err(ErrorCode::UpgradePending);
         }
         Ok(Guarded { terms: self.terms(env, user.tenant), guard, command: RoomCommand { context, action } })

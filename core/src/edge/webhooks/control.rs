@@ -106,7 +106,9 @@ impl Sender<'_> {
         if core::mem::take(&mut control.resumes) && backlog.is_some() {
             self.all.throttles[*place] = Throttle::default();
         }
-        if control.wants_stream && self.upstream.support.is_strict() && !self.upstream.session.is_backlogged()
+        if control.wants_stream
+            && self.upstream.support.rules().change_stream
+            && !self.upstream.session.is_backlogged()
         {
             let command = RoomCommand { context: Context::default(), action: Action::TrackChanges };
             control.wants_stream = !self.upstream.submit(self.env, &command.into(), NOBODY);

@@ -46,8 +46,8 @@ impl Sender<'_> {
 
     /// Starts the steps of as many rooms as may be active.
     pub(super) fn work_backlog(&mut self, hook: u32) {
-        let (now, is_strict) = (self.env.now.mono, self.upstream.support.is_strict());
-        let notified: &[u8] = match (is_strict, self.upstream.support.has_members()) {
+        let (now, has_people) = (self.env.now.mono, self.upstream.support.rules().people);
+        let notified: &[u8] = match (has_people, self.upstream.support.has_members()) {
             (true, _) => &[KIND_MESSAGE, KIND_EDIT],
             (false, true) => &[KIND_MESSAGE],
             (false, false) => &[],
@@ -81,7 +81,7 @@ impl Sender<'_> {
                 Task::ReadOffline => {
                     let state = backlog.room(room);
                     let floor = state.queue.back().map_or(0, |entry| entry.place.0);
-                    let question = if is_strict {
+                    let question = if has_people {
                         notices = state.notices();
                         Question::People(PeopleQuery::Recipients {
                             tenant,

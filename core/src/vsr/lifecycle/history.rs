@@ -10,11 +10,12 @@ use core::time::Duration;
 
 use crate::io::Effects;
 use crate::machine::Machine;
-use crate::shard::lineage::{HISTORY_RELEASE, HistoryId};
+use crate::shard::lineage::HistoryId;
 use crate::types::{Instant, ReplicaId};
 use crate::vsr::replica::{Ignored, Replica};
 use crate::wire::entry::EntryHeader;
 use crate::wire::frame::{Command, Frame, FrameHeader};
+use crate::wire::rules::Rules;
 
 /// A peer of another history is reported for this long after its last frame.
 pub(crate) const REPORTED: Duration = Duration::from_secs(5);
@@ -42,7 +43,10 @@ impl<M: Machine> Replica<M> {
     }
 
     pub(in crate::vsr) fn derive_history_id(&mut self, upgrade: &EntryHeader) {
-        if self.histories.identifies && upgrade.release.get() == HISTORY_RELEASE {
+        let release = upgrade.release.get();
+        let introduces_ids =
+            Rules::of(release).history_ids && !Rules::of(release.saturating_sub(1)).history_ids;
+        if self.histories.identifies && introduces_ids {
             self.adopt_history_id(HistoryId::of(&upgrade.digest().0));
         }
     }

@@ -10,7 +10,6 @@ use core::time::Duration;
 
 use crate::io::{Effect, Effects, Fatal};
 use crate::machine::Machine;
-use crate::shard::lineage::HISTORY_RELEASE;
 use crate::shard::membership::ByMember;
 use crate::types::{Instant, ReplicaId};
 use crate::vsr::diagnostics::marks::Mark;
@@ -18,6 +17,7 @@ use crate::vsr::log::pipeline::Pending;
 use crate::vsr::replica::{Replica, Status};
 use crate::wire::entry::{EntryHeader, RequestHeader, RequestKind, Requests};
 use crate::wire::frame::{Command, FrameHeader};
+use crate::wire::rules::Rules;
 
 // Paths that release 0.1.0 published.
 #[doc(hidden)]
@@ -147,7 +147,7 @@ impl<M: Machine> Replica<M> {
         };
         // Every binary that has mirrors runs release 3, so a new shard does not wait for them.
         self.members.ids().all(|id| self.runs_release(id, next) && recent(id))
-            && (next <= HISTORY_RELEASE || self.mirrors_run(next))
+            && (!Rules::of(next - 1).mirrors || self.mirrors_run(next))
     }
 
     /// Proposes an upgrade if all members support it. Runs with each round of pings.

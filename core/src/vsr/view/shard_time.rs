@@ -10,7 +10,8 @@ use crate::machine::Machine;
 use crate::types::Now;
 use crate::types::ShardId;
 use crate::vsr::replica::Replica;
-use crate::wire::entry::{EntryHeader, RESET_RELEASE};
+use crate::wire::entry::EntryHeader;
+use crate::wire::rules::Rules;
 
 impl<M: Machine> Replica<M> {
     /// Takes what the node knows about the time of this turn.
@@ -45,7 +46,9 @@ impl<M: Machine> Replica<M> {
     }
 
     fn resets_after(&self, head: &EntryHeader) -> bool {
-        self.clock.node.resets_shards && head.release.get() >= RESET_RELEASE && self.lead_of(head).is_some()
+        self.clock.node.resets_shards
+            && Rules::of(head.release.get()).time_resets
+            && self.lead_of(head).is_some()
     }
 
     /// Whether the next entry must wait, because it would move the time far by a system clock that is not checked yet.

@@ -1,0 +1,152 @@
+//! The differences between shard releases. See `docs/internals/vsr/releases.md`.
+//!
+//! Invariant: the rules of a published release never change, because its logs must replay to the same bytes.
+
+use crate::types::RELEASE;
+
+/// What a release does. Each field is one difference, and is true for today's behavior.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rules {
+    // Release 2.
+    /// The commands of the rooms format are executed, the extended tables are added, and direct rooms have ids.
+    pub(crate) rooms: bool,
+    /// An idempotency key may have no time.
+    pub(crate) opaque_keys: bool,
+
+    // Release 3: the log.
+    /// The log has an id, which distinguishes it from the log of a fork or a restored backup.
+    pub(crate) history_ids: bool,
+    /// An entry may set the shard's time back.
+    pub(crate) time_resets: bool,
+    /// The shard can have mirrors, so the upgrade to the next release waits for them.
+    pub(crate) mirrors: bool,
+    /// The steps of a split are executed.
+    pub(crate) splits: bool,
+
+    // Release 3: storage.
+    /// Members, threads, edits, reactions and evicted idempotency keys are rows on disk. Before, they are in tables.
+    pub(crate) rows: bool,
+    /// The primary proposes larger tables when they fill up.
+    pub(crate) automatic_growth: bool,
+    /// The shard can track changes for the change stream.
+    pub(crate) change_stream: bool,
+    /// The shard's default retention does not apply to system rooms.
+    pub(crate) keeps_system_rooms: bool,
+
+    // Release 3: commands and queries.
+    /// Guards are executed, and so are the commands for which `Action::needs_strict` holds.
+    pub(crate) guards: bool,
+    /// A user's name may be longer than a table's row can hold.
+    pub(crate) long_names: bool,
+    /// Users have profiles, blocks, mentions and inbox settings, and a tenant has a room of reports.
+    pub(crate) people: bool,
+    /// Rooms can be encrypted end to end.
+    pub(crate) encrypted_rooms: bool,
+    /// Rooms can have copies in other regions.
+    pub(crate) global_rooms: bool,
+    /// Messages can have attachments.
+    pub(crate) attachments: bool,
+    /// A command's terms decide the shares of its tenant and user. Before, only percentages of tables apply.
+    pub(crate) fair_shares: bool,
+
+    // Release 3: idempotency keys.
+    /// A key is still found after its room's deletion.
+    pub(crate) keys_outlive_rooms: bool,
+    /// A tenant may have only a limited number of keys that are dated ahead of the shard's time.
+    pub(crate) limits_keys_ahead: bool,
+    /// A command that changes nothing uses up its key.
+    pub(crate) unchanged_uses_key: bool,
+    /// An update, mute or erasure that changes nothing adds no entry.
+    pub(crate) skips_repeated_changes: bool,
+
+    // Release 3: rights and members.
+    /// A user gets the same error for a direct room of other users, whether or not it exists.
+    pub(crate) hides_direct_rooms: bool,
+    /// Not even a server token can change the members of a direct room.
+    pub(crate) fixed_direct_members: bool,
+    /// A member change with neither a role nor a mute adds the user, and keeps an existing role or ban.
+    pub(crate) adds_without_role: bool,
+    /// A reader who leaves an open room still may not write there.
+    pub(crate) readers_stay_readers: bool,
+    /// A muted moderator or owner cannot moderate.
+    pub(crate) mute_suspends_role: bool,
+    /// Bans, mutes and demotions work in a full file.
+    pub(crate) restrictions_use_reserve: bool,
+    /// `retain_until_read` waits for a new member's first read marker, even if that marker does not move.
+    pub(crate) joining_is_not_reading: bool,
+    /// Neither a quota nor a full table refuses a revocation.
+    pub(crate) revocations_always_fit: bool,
+
+    // Release 3: content.
+    /// Edits, reactions and room updates can be erased. Before, only messages can.
+    pub(crate) erases_any_text: bool,
+    /// A moderator may clear a room's title and `meta`.
+    pub(crate) moderators_clear_texts: bool,
+    /// Reactions compare emoji in their plain form. Before, they compare bytes.
+    pub(crate) plain_emoji: bool,
+}
+
+/// The rules by release. A command carries a reference to them, which is cheaper to copy than the fields.
+static BY_RELEASE: [Rules; RELEASE as usize + 1] =
+    [Rules::derive(0), Rules::derive(1), Rules::derive(2), Rules::derive(3)];
+
+impl Rules {
+    /// The rules of a release. Zero stands for an unknown release, which has no feature. A release that is newer than
+    /// this build has all features.
+    pub(crate) fn of(release: u32) -> &'static Self {
+        &BY_RELEASE[release.min(RELEASE) as usize]
+    }
+
+    const fn derive(release: u32) -> Self {
+        Self {
+            rooms: release >= 2,
+            opaque_keys: release >= 2,
+            history_ids: release >= 3,
+            time_resets: release >= 3,
+            mirrors: release >= 3,
+            splits: release >= 3,
+            rows: release >= 3,
+            automatic_growth: release >= 3,
+            change_stream: release >= 3,
+            keeps_system_rooms: release >= 3,
+            guards: release >= 3,
+            long_names: release >= 3,
+            people: release >= 3,
+            encrypted_rooms: release >= 3,
+            global_rooms: release >= 3,
+            attachments: release >= 3,
+            fair_shares: release >= 3,
+            keys_outlive_rooms: release >= 3,
+            limits_keys_ahead: release >= 3,
+            unchanged_uses_key: release >= 3,
+            skips_repeated_changes: release >= 3,
+            hides_direct_rooms: release >= 3,
+            fixed_direct_members: release >= 3,
+            adds_without_role: release >= 3,
+            readers_stay_readers: release >= 3,
+            mute_suspends_role: release >= 3,
+            restrictions_use_reserve: release >= 3,
+            joining_is_not_reading: release >= 3,
+            revocations_always_fit: release >= 3,
+            erases_any_text: release >= 3,
+            moderators_clear_texts: release >= 3,
+            plain_emoji: release >= 3,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Rules;
+    use crate::wire::entry::RESET_RELEASE;
+    use crate::wire::rooms::{ROOMS_RELEASE, STRICT_RELEASE};
+
+    #[test]
+    fn the_public_constants_name_the_first_release_of_their_rules() {
+        let first = |has: fn(&Rules) -> bool| (0..100).find(|release| has(Rules::of(*release)));
+
+        assert_eq!(first(|rules| rules.rooms), Some(ROOMS_RELEASE));
+        assert_eq!(first(|rules| rules.guards), Some(STRICT_RELEASE));
+        assert_eq!(first(|rules| rules.time_resets), Some(RESET_RELEASE));
+    }
+}
