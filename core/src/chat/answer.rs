@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::tables::RoomId;
+use super::ids::RoomId;
 use super::{Chat, NEVER_FULL};
 use crate::errors::ErrorCode;
 use crate::machine::PutAnswer;
@@ -93,13 +93,18 @@ pub(super) fn begin<'a>(
     let start = answer.len();
     let mut head = AnswerHead::bare(error);
     if let Some(id) = room {
-        let (room, base) = (chat.room_row(id), chat.base(id));
-        (head.epoch, head.head, head.chain) = (room.epoch, room.head - base, room.chain);
+        let room = chat.room_row(id);
+        let base = chat.base(id);
+        head.epoch = room.epoch;
+        head.head = room.head - base;
+        head.chain = room.chain;
         head.first = chat.first(id) - base;
     }
+
     if answer.remaining() < ANSWER_HEAD {
         return None;
     }
+
     let mut out: &mut dyn PutAnswer = &mut *answer;
     head.encode(&mut out).expect("it fits");
     Some(Page { answer, start, count: 0 })

@@ -7,8 +7,9 @@ use alloc::format;
 use core::fmt;
 use core::ops::RangeInclusive;
 
+use super::ids::RoomId;
 use super::state::{Chat, Fence, Phase};
-use super::tables::{self, RoomId};
+use super::tables::{self};
 use crate::errors::ErrorCode;
 use crate::shard::map::{RANGES_ROOM, SYSTEM, bucket_of};
 use crate::shard::splits::Buckets;

@@ -1,7 +1,7 @@
 //! Adding the extended tables, and growing tables beyond the sizes of `format`.
 
 use super::tables::{self, Row as _, TABLE_MAX, ThreadRow};
-use super::{Chat, Done, Turn, checkpoint};
+use super::{Chat, Done, Turn, checkpoint, legacy};
 use crate::errors::ErrorCode;
 use crate::wire::rooms::Capacity;
 
@@ -17,11 +17,14 @@ impl Chat {
         if self.refused_at.replace(self.forest.number()) == Some(self.forest.number()) {
             return;
         }
+
         let rooms = self.limits.rooms;
         for halvings in 0..=HALVINGS {
             let size =
                 |per_room: u32, most: u32| (rooms.saturating_mul(per_room).min(most) >> halvings).max(1);
-            let (members, annotations, revocations) = (size(16, 1 << 20), size(8, 1 << 20), size(1, 1 << 16));
+            let members = size(16, 1 << 20);
+            let annotations = size(8, 1 << 20);
+            let revocations = size(1, 1 << 16);
             // From release 3 on, these two are on disk.
             let [members, annotations] = if self.rules().rows { [1; 2] } else { [members, annotations] };
             let sizes = Capacity { members, annotations, revocations, ..tables::capacity(&self.forest) };
@@ -41,7 +44,9 @@ impl Chat {
         } else {
             wanted
         };
-        let (before, wanted) = (tables::capacity(&self.forest), wanted.to_array());
+
+        let before = tables::capacity(&self.forest);
+        let wanted = wanted.to_array();
         let mut sizes = before.to_array();
         for (size, wanted) in sizes.iter_mut().zip(wanted).filter(|(_, wanted)| *wanted > 0) {
             if !(*size..=TABLE_MAX).contains(&wanted) {
@@ -49,25 +54,30 @@ impl Chat {
             }
             *size = wanted;
         }
+
         let sizes = Capacity::from_array(sizes);
         if sizes.rooms + sizes.threads > TABLE_MAX {
             return Err(turn.refused(ErrorCode::CapacityInvalid));
         }
+
         // Asking for rooms also makes up for the tables that began smaller.
         let others = tables::side_sizes(&self.forest)
             .map(|size| if wanted[0] > 0 && size > 0 { sizes.rooms } else { size });
         if sizes == before && others == tables::side_sizes(&self.forest) {
             return Ok(turn.outcome());
         }
+
         let shapes = tables::extended_shapes(self.formatted, &self.forest, sizes, others);
         if !self.forest.grow(sizes.rooms + sizes.threads, &shapes, 1) {
             return Err(turn.refused(ErrorCode::CapacityUnfit));
         }
+
         if before.threads > 0 && sizes.threads > before.threads {
-            let hand = tables::hand(&self.forest, before.threads).unwrap_or(0);
+            let hand = legacy::hand(&self.forest, before.threads).unwrap_or(0);
             ThreadRow::clear(&mut self.forest, before.threads);
-            tables::put_hand(&mut self.forest, sizes.threads, hand);
+            legacy::put_hand(&mut self.forest, sizes.threads, hand);
         }
+
         self.clear_indexes();
         checkpoint::reindex(self).expect("the rows were valid before they were copied");
         Ok(turn.outcome())

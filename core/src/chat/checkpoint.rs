@@ -7,16 +7,17 @@
 
 use zerocopy::IntoBytes as _;
 
+use super::ids::RoomId;
 use super::names::is_stored_name;
-use super::rows::{Note, place_of};
+use super::rows::notes::ErasingNote;
+use super::rows::packed::Packed as _;
+use super::rows::{Note, message_of};
 use super::tables::{
     self, AnnotationRow, AuthorRow, Counters, Details, GlobalRow, KeyRow, MemberRow, Origin, PersonRow,
-    RevocationRow, RoomId, Row as _, SettingsRow, StayRow, Table, TenantRow, ThreadRow, lane, number,
-    require,
+    RevocationRow, Row as _, SettingsRow, StayRow, Table, TenantRow, ThreadRow, lane, number, require,
 };
-use super::{Chat, is_room_id, is_room_name};
+use super::{Chat, is_room_id, is_room_name, legacy};
 use crate::store::history::record::SEQ_MAX;
-use crate::store::rows::unpack;
 use crate::store::sector::is_zero;
 use crate::types::TenantId;
 use crate::wire::codec::Malformed;
@@ -40,16 +41,21 @@ pub(super) fn reindex(chat: &mut Chat) -> Result<(), Malformed> {
     chat.date_keys();
     chat.release = counters.release();
     chat.dedup.restore_horizon(counters.horizon.get());
-    (chat.retention.clock, chat.retention.hand) = (counters.clock.get(), counters.hand.get());
+    chat.retention.clock = counters.clock.get();
+    chat.retention.hand = counters.hand.get();
+
     restore_rooms(chat)?;
     restore_retention(chat)?;
     restore_presence(chat)?;
+
     if chat.is_extended() {
         restore_extended(chat)?;
     }
+
     restore_long_names(chat)?;
     chat.changes.restore(&chat.forest, chat.rooms.len())?;
     restore_usage(chat);
+
     chat.stored = tables::StoredBytes::restore(&chat.forest, chat.rooms.len())?;
     restore_keys(chat)?;
     restore_threads(chat)
@@ -57,15 +63,18 @@ pub(super) fn reindex(chat: &mut Chat) -> Result<(), Malformed> {
 
 /// Tells the forest which rooms have ended, and checks the notes of tasks.
 fn restore_rows(chat: &mut Chat) -> Result<(), Malformed> {
-    for id in 0..chat.rooms.len() {
+    for id in chat.rooms.ids() {
         if let (room, base @ 1..) = (number(&chat.forest, id), chat.base(id)) {
             chat.forest.rows.end_room(room, base);
         }
     }
-    for (key, mut value) in chat.forest.rows.notes(&[Note::Erasing as u8]) {
-        let ((id, _), [_, _, _, end]) = (place_of(&key[1..]), unpack(&mut value));
-        require(id < chat.rooms.len() && end <= chat.room_row(id).head + 1)?;
+
+    for (key, value) in chat.forest.rows.notes(&[Note::Erasing as u8]) {
+        let id = message_of(&key[1..]).room;
+        let end = ErasingNote::unpack(value).end;
+        require(chat.rooms.has_slot(id) && end <= chat.next_entry(id).position)?;
     }
+
     chat.defer_erasures();
     chat.load_fence();
     require(chat.clock_lead() <= i64::MAX as u64 && (!chat.has_rows() || chat.rules().rows))
@@ -73,15 +82,18 @@ fn restore_rows(chat: &mut Chat) -> Result<(), Malformed> {
 
 /// Checks that history holds the messages of each room and the replies of each thread.
 fn check_history(chat: &Chat) -> Result<(), Malformed> {
-    let (forest, oldest) = (&chat.forest, chat.forest.oldest());
-    for id in 0..chat.rooms.len() {
+    let forest = &chat.forest;
+    let oldest = chat.forest.oldest();
+    for id in chat.rooms.ids() {
         // History must reach back to the anchor at the cut, or to the first message.
         let room = number(forest, id);
         require(chat.room_row(id).head == 0 || oldest[room as usize] <= (forest.first(room) - 1).max(1))?;
     }
+
     for slot in 0..chat.limits.threads {
         let lane = lane(forest, slot);
-        let (first, oldest) = (forest.first(lane), oldest[lane as usize]);
+        let first = forest.first(lane);
+        let oldest = oldest[lane as usize];
         require(first == 1 || oldest < first)?;
         require(ThreadRow::get(forest, slot).is_none() || oldest <= first)?;
     }
@@ -93,8 +105,9 @@ fn check_history(chat: &Chat) -> Result<(), Malformed> {
 fn implied_records(chat: &Chat) -> u64 {
     // Includes the anchor record at the cut.
     let up_to = |last: u64, room: u32| last + 2 - chat.forest.first(room).max(2);
-    let rooms = (0..chat.rooms.len()).map(|id| up_to(chat.room_row(id).head, number(&chat.forest, id)));
+    let rooms = chat.rooms.ids().map(|id| up_to(chat.room_row(id).head, number(&chat.forest, id)));
     let mut sum = rooms.fold(0, u64::saturating_add);
+
     for slot in 0..chat.limits.threads {
         let Some(thread) = ThreadRow::get(&chat.forest, slot) else { continue };
         sum = sum.saturating_add(up_to(thread.base.get() + thread.count.get(), lane(&chat.forest, slot)));
@@ -104,35 +117,39 @@ fn implied_records(chat: &Chat) -> u64 {
 
 /// Checks that the slots in use are contiguous.
 fn restore_rooms(chat: &mut Chat) -> Result<(), Malformed> {
-    for id in 0..chat.limits.rooms {
+    for id in (0..chat.limits.rooms).map(RoomId) {
         let first = chat.forest.first(number(&chat.forest, id));
         let Some((room, name)) = tables::checked_room(&chat.forest, id)? else {
             require(first == 1)?;
             continue;
         };
-        require(id == chat.rooms.len() && room.head < SEQ_MAX && first <= room.head + 1)?;
+
+        require(id.0 == chat.rooms.len() && room.head < SEQ_MAX && first <= room.head + 1)?;
         require(room.head > 0 || room.chain == Digest::ZERO)?;
+
         let details = chat.details(id);
-        require(id < chat.formatted.rooms || details.has(tables::RENAMED))?;
+        require(id.0 < chat.formatted.rooms || details.has(tables::RENAMED))?;
         if details.has(tables::DELETED) {
             chat.rooms.restore(None);
             continue;
         }
+
         require(if chat.is_extended() { is_room_id(name) } else { is_room_name(name) })?;
         require(chat.rooms.find(&chat.forest, room.tenant, name).is_none())?;
         chat.rooms.restore(Some((room.tenant, name)));
     }
+
     require(tables::is_blank_behind_names(&chat.forest, chat.rooms.len().min(chat.formatted.rooms)))
 }
 
 /// Restores retention rules and marks. Only existing rooms may have them.
 fn restore_retention(chat: &mut Chat) -> Result<(), Malformed> {
-    for id in 0..chat.rooms.len() {
+    for id in chat.rooms.ids() {
         chat.restore_retention(id)?;
     }
     let rows = chat.forest.used_slots(tables::RETENTION).filter(|_| chat.limits.marks > 0);
-    for id in rows.filter(|id| *id >= chat.rooms.len()) {
-        require(is_zero(chat.forest.slot(tables::RETENTION, id)))?;
+    for slot in rows.filter(|slot| *slot >= chat.rooms.len()) {
+        require(is_zero(chat.forest.slot(tables::RETENTION, slot)))?;
     }
     require(TenantRow::all(&chat.forest).all(|(slot, row)| chat.retention.restore_tenant(slot, row)))
 }
@@ -144,21 +161,22 @@ fn restore_keys(chat: &mut Chat) -> Result<(), Malformed> {
         let flags = if chat.rules().keys_outlive_rooms { tables::KEY_FLAGS } else { 0 };
         require(slot == chat.dedup.len() && used.flags & !flags == 0)?;
         require(used.flags == 0 || used.has(tables::NAMED))?;
-        let id = Some(used.room.get()).filter(|_| !used.has(tables::FINAL));
+        let id = Some(RoomId(used.room.get())).filter(|_| !used.has(tables::FINAL));
         if let Some(id) = id {
             let least = u64::from(!used.has(tables::NO_ENTRY));
-            require(id < chat.rooms.len() && (least..=chat.room_row(id).head).contains(&used.seq.get()))?;
+            require(chat.rooms.has_slot(id) && (least..=chat.room_row(id).head).contains(&used.seq.get()))?;
         }
         let name = id.map_or("", |id| tables::room_name(&chat.forest, id));
         let tag = if used.has(tables::NAMED) { used.tag.get() } else { tables::name_tag(name) };
         require(chat.dedup.restore_used(used, tag, id.map(|id| chat.key_scope(id))))?;
     }
+
     require(chat.dedup.finish_restore())
 }
 
 fn restore_presence(chat: &mut Chat) -> Result<(), Malformed> {
     for (slot, row) in PersonRow::all(&chat.forest) {
-        room_of_row(chat, row.room.get().wrapping_add(1))?;
+        room_of_row(chat, RoomId(row.room.get()))?;
         require(chat.presence.restore_person(slot, row))?;
     }
     require(StayRow::all(&chat.forest).all(|(slot, row)| chat.presence.restore_stay(slot, row)))?;
@@ -171,14 +189,16 @@ fn restore_threads(chat: &mut Chat) -> Result<(), Malformed> {
         let first = chat.forest.first(lane(&chat.forest, slot));
         require(first < SEQ_MAX)?;
         let Some(thread) = ThreadRow::get(&chat.forest, slot) else { continue };
-        require(thread.room.get() < chat.rooms.len())?;
-        require(thread.is_possible(chat.room_row(thread.room.get()).head))?;
+        let id = RoomId(thread.room.get());
+        require(chat.rooms.has_slot(id))?;
+        require(thread.is_possible(chat.room_row(id).head))?;
         let last = thread.base.get() + thread.count.get();
         require((thread.base.get() + 1..=last).contains(&first))?;
-        require(chat.threads.restore(slot, thread.room.get(), thread.parent.get(), &chat.forest))?;
+        require(chat.legacy.threads.restore(slot, id, thread.parent.get(), &chat.forest))?;
         thread.count_usage(&chat.forest, &mut chat.quotas, 1);
     }
-    require(limit == 0 || tables::hand(&chat.forest, limit)? < limit)
+
+    require(limit == 0 || legacy::hand(&chat.forest, limit)? < limit)
 }
 
 fn restore_extended(chat: &mut Chat) -> Result<(), Malformed> {
@@ -187,6 +207,7 @@ fn restore_extended(chat: &mut Chat) -> Result<(), Malformed> {
     restore_settings(chat)?;
     restore_members(chat)?;
     restore_annotations(chat)?;
+
     for (slot, row) in RevocationRow::all(&chat.forest) {
         require(row.user.is_valid() && chat.revocations.restore(slot, row))?;
         chat.quotas.add(Table::Revocations, TenantId(row.tenant.get()), "", 1);
@@ -195,14 +216,15 @@ fn restore_extended(chat: &mut Chat) -> Result<(), Malformed> {
 }
 
 fn restore_long_names(chat: &mut Chat) -> Result<(), Malformed> {
-    let members = chat.members.slots.iter().map(|slot| MemberRow::at(&chat.forest, slot).user.bytes());
+    let members = chat.legacy.members.slots.iter().map(|slot| MemberRow::at(&chat.forest, slot).user.bytes());
     let present = chat.rooms.iter().flat_map(|id| chat.presence.in_room(id)).map(str::as_bytes);
     require(chat.long_names.restore(&chat.forest, members.chain(present)))
 }
 
 fn restore_usage(chat: &mut Chat) {
     for id in chat.rooms.iter() {
-        let (tenant, usage) = (chat.room_row(id).tenant, &mut chat.quotas);
+        let tenant = chat.room_row(id).tenant;
+        let usage = &mut chat.quotas;
         usage.add_room(
             tenant,
             tables::room_name(&chat.forest, id),
@@ -213,35 +235,37 @@ fn restore_usage(chat: &mut Chat) {
     }
 }
 
-/// The room of a row, which stores it plus one.
-fn room_of_row(chat: &Chat, stored: u32) -> Result<RoomId, Malformed> {
-    let exists = |id: &u32| *id < chat.rooms.len() && !chat.details(*id).has(tables::DELETED);
-    stored.checked_sub(1).filter(exists).ok_or(Malformed)
+/// Checks that the room which a row names exists.
+fn room_of_row(chat: &Chat, id: RoomId) -> Result<RoomId, Malformed> {
+    require(chat.rooms.has_slot(id) && !chat.details(id).has(tables::DELETED)).map(|()| id)
 }
 
 fn check_rooms(chat: &Chat) -> Result<(), Malformed> {
     for (id, details) in Details::all(&chat.forest) {
-        require(id < chat.rooms.len() && (chat.has_rows() || details.flags < tables::HAS_MEMBER_ROWS))?;
+        require(chat.rooms.has_slot(id) && (chat.has_rows() || details.flags < tables::HAS_MEMBER_ROWS))?;
         RoomKind::from_code(details.kind & !tables::ENCRYPTED)?;
         require(chat.has_rows() || !details.is_encrypted())?;
-        let (head, base) = (chat.room_row(id).head, details.base.get());
+        let head = chat.room_row(id).head;
+        let base = details.base.get();
         require(base < chat.forest.first(number(&chat.forest, id)) && details.others.get() <= head - base)?;
         require(details.last_message.get().max(details.last_erasure.get()) <= head)?;
         require(!details.has(tables::DELETED) || details.as_bytes() == Details::deleted(head).as_bytes())?;
         let slot = details.settings.get().checked_sub(1);
         require(slot.is_none_or(|slot| slot < chat.forest.slots(SettingsRow::TABLE)))?;
-        require(slot.is_none_or(|slot| SettingsRow::at(&chat.forest, slot).room.get() == id + 1))?;
+        require(slot.is_none_or(|slot| SettingsRow::at(&chat.forest, slot).room.id() == id))?;
         require(slot.is_some() || !details.has(tables::BY_BYTES))?;
     }
+
     if chat.forest.slots(GlobalRow::TABLE) > 0 {
         for (id, row) in GlobalRow::all(&chat.forest) {
-            let head = chat.room_row(room_of_row(chat, id + 1)?).head;
+            let head = chat.room_row(room_of_row(chat, id)?).head;
             require(chat.has_rows() && row.room != 0 && row.roles.is_valid() && row.wanted_cut <= head)?;
             require(row.confirmed.iter().all(|seq| *seq <= head - chat.base(id)))?;
         }
     }
+
     for (id, origin) in Origin::all(&chat.forest) {
-        room_of_row(chat, id + 1)?;
+        room_of_row(chat, id)?;
         require(origin.name.is_valid() && origin.creator.is_valid())?;
     }
     Ok(())
@@ -249,7 +273,7 @@ fn check_rooms(chat: &Chat) -> Result<(), Malformed> {
 
 fn restore_settings(chat: &mut Chat) -> Result<(), Malformed> {
     for (slot, row) in SettingsRow::all(&chat.forest) {
-        let id = room_of_row(chat, row.room.get())?;
+        let id = room_of_row(chat, row.room.id())?;
         require(chat.details(id).settings.get() == slot + 1)?;
         require(row.chunks.iter().all(|chunk| chunk.from.get() <= chat.room_row(id).head))?;
         require(row.title.is_valid() && row.meta.is_valid() && chat.settings.take_at(slot))?;
@@ -260,30 +284,34 @@ fn restore_settings(chat: &mut Chat) -> Result<(), Malformed> {
 fn restore_members(chat: &mut Chat) -> Result<(), Malformed> {
     let flags = if chat.rules().readers_stay_readers { tables::MEMBER_FLAGS } else { 0 };
     for (slot, row) in MemberRow::all(&chat.forest) {
-        let (id, role) = (room_of_row(chat, row.room.get())?, Role::from_code(row.role & !flags)?);
-        let (room, base) = (chat.room_row(id), chat.base(id));
+        let id = room_of_row(chat, row.room.id())?;
+        let role = Role::from_code(row.role & !flags)?;
+        let room = chat.room_row(id);
+        let base = chat.base(id);
         require(!role.is_member() || (base..=room.head).contains(&row.read.get()))?;
         require(row.seen.get().max(row.own.get()) <= chat.ordinal(id) && row.last_own.get() <= room.head)?;
         require(row.user.is_valid() && is_stored_name(row.user.get()))?;
-        require(chat.members.restore(&chat.forest, slot, id, row.user.get()))?;
+        require(chat.legacy.members.restore(&chat.forest, slot, id, row.user.get()))?;
 
         chat.quotas.add(Table::Members, room.tenant, tables::creator(&chat.forest, id).get(), 1);
     }
-    let count = |id| chat.members.in_room(id, 0).count();
-    require((0..chat.rooms.len()).all(|id| count(id) == chat.details(id).members.get() as usize))
+
+    let count = |id| chat.legacy.members.in_room(id, 0).count();
+    require(chat.rooms.ids().all(|id| count(id) == chat.details(id).members.get() as usize))
 }
 
 fn restore_annotations(chat: &mut Chat) -> Result<(), Malformed> {
     for (slot, row) in AnnotationRow::all(&chat.forest) {
-        let id = room_of_row(chat, row.room.get())?;
-        let (room, message) = (chat.room_row(id), row.message.get());
+        let id = room_of_row(chat, row.room.id())?;
+        let room = chat.room_row(id);
+        let message = row.message.get();
         require((chat.base(id) + 1..=room.head).contains(&message))?;
         let is_possible = match row.edit.get() {
             0 => row.detail.is_valid(),
             edit => (message + 1..=room.head).contains(&edit) && row.detail.bytes().len() == 16,
         };
         require(is_possible && row.user.is_valid() && is_stored_name(row.user.get()))?;
-        require(chat.annotations.restore(slot, row))?;
+        require(chat.legacy.annotations.restore(slot, row))?;
         chat.quotas.add(Table::Annotations, room.tenant, row.user.get(), 1);
     }
 

@@ -2,7 +2,12 @@
 
 use alloc::vec::Vec;
 
+use super::ids::Seq;
 use super::keys::entryless;
+use super::members::roles_and_bans::MemberRequest;
+use super::messages::ReadAt;
+use super::messages::reactions::ReactionRequest;
+use super::rooms::create::NewRoom;
 use super::state::Phase;
 use super::{Chat, Done, Turn, name_excess};
 use crate::errors::ErrorCode;
@@ -23,29 +28,30 @@ impl Chat {
         if let Some(done) = guard.and_then(|guard| self.check_guard(turn, action, guard)) {
             return done.unwrap_or_else(|refused| refused);
         }
+
         let mentions = guard.and_then(|guard| guard.mentions);
         if let Some(Err(error)) = mentions.map(|list| self.check_mentions(turn, action, list)) {
             return turn.refused(error);
         }
+
         self.note_terms(&turn, action);
         turn.excess = self.byte_excess(&turn, action);
+
         let is_short = turn.excess.is_some() || self.forest.is_full();
-        let drawn = if is_short { self.open_reserve(&mut turn, action) } else { None };
+        let reserve_use = if is_short { self.open_reserve(&mut turn, action) } else { None };
         let finding = || guard.map_or(Finding::Nothing, |guard| guard.finding);
         let key = || guard?.key.map(|key| entryless(action, key));
         let done = match *action {
             Action::Plain(Command::RoomOpen { .. }) => self.open(turn, action.subject(), feed),
             Action::Plain(Command::Publish(ref publish)) => self.publish(turn, publish, guard, feed),
-            Action::Plain(Command::Erase(ref erase)) => {
-                self.erase(turn, erase, (Role::None, finding()), feed)
-            }
+            Action::Plain(Command::Erase(ref erase)) => self.erase(turn, erase, Role::None, finding(), feed),
             Action::Plain(Command::Retain(ref retain)) => self.set_retention(turn, retain),
             Action::Plain(Command::Enter { .. }) => self.enter_room(turn, action.subject(), feed),
             Action::Plain(Command::Leave { .. }) => self.leave_room(turn, action.subject(), feed),
-            Action::Moderate(ref erase) => self.erase(turn, erase, (Role::Moderator, finding()), feed),
+            Action::Moderate(ref erase) => self.erase(turn, erase, Role::Moderator, finding(), feed),
             _ if !self.is_extended() => Err(turn.refused(ErrorCode::UpgradePending)),
             _ if action.needs_strict() && !turn.rules.guards => Err(turn.refused(ErrorCode::UpgradePending)),
-            Action::Entry(ref entry, ref change) => self.change(turn, entry, (change, guard), feed),
+            Action::Entry(ref entry, ref change) => self.change(turn, entry, change, guard, feed),
             Action::Global(subject, change) => self.change_copy(turn, subject, change, feed),
             Action::Attachment(subject, change) => self.change_attachments(turn, subject, change),
             Action::Delete(subject, epoch) => self
@@ -62,14 +68,16 @@ impl Chat {
                 .change_person(turn, subject, change, feed)
                 .inspect(|it| self.remember_final(turn, key(), it.time)),
         };
+
         if let Ok(Outcome { duplicate: false, seq, .. }) = done {
-            mentions.inspect(|list| self.put_mentions(turn, (action, seq), list, feed));
-            drawn.inspect(|drawn| self.draw(action, *drawn));
+            mentions.inspect(|list| self.put_mentions(turn, action, Seq(seq), list, feed));
+            reserve_use.inspect(|reserve_use| self.charge_reserve(action, *reserve_use));
             self.advance_retention(turn.now);
             if turn.terms.is_some() && !self.stored.are_counted() {
                 self.start_counting();
             }
         }
+
         done.unwrap_or_else(|refused| match refused.error {
             Some(ErrorCode::QuotaExceeded) if turn.rules.fair_shares => {
                 self.name_share(turn, action, refused)
@@ -84,28 +92,39 @@ impl Chat {
         &mut self,
         turn: Turn,
         entry: &Publish<'_>,
-        (change, guard): (&Change<'_>, Option<&Guard<'_>>),
+        change: &Change<'_>,
+        guard: Option<&Guard<'_>>,
         feed: &mut Vec<u8>,
     ) -> Done {
         turn.check_names(entry.room, entry.user)?;
-        let (kind, has_parent) =
-            (change.kind(), matches!(change, Change::Edit { .. } | Change::React { .. }));
+        let kind = change.kind();
+        let has_parent = matches!(change, Change::Edit { .. } | Change::React { .. });
         if entry.kind != kind || (entry.parent > 0) != has_parent || entry.content_type != JSON {
             return Err(turn.refused(ErrorCode::Malformed));
         }
         if entry.body.len() + name_excess(entry.user, JSON) > self.limits.body_max as usize {
             return Err(turn.refused(ErrorCode::BodyTooLarge));
         }
+
         let id = self.rooms.find(&self.forest, entry.tenant, entry.room);
         if let Some(first) = self.first_result(turn, id, entry) {
             return first;
         }
-        let (regions, basis) = guard.map_or((None, None), |it| (it.regions, it.basis));
+
+        let regions = guard.and_then(|it| it.regions);
+        let basis = guard.and_then(|it| it.basis);
         let roles =
-            self.check_regions(id, entry, (change, regions)).map_err(|refusal| refusal.outcome(turn))?;
+            self.check_regions(id, entry, change, regions).map_err(|refusal| refusal.outcome(turn))?;
         let done = match (*change, id) {
             (Change::Create { kind, settings, members }, _) => {
-                self.create(turn, entry, (id, roles, basis.is_some()), (kind, &settings, members), feed)
+                let room = NewRoom {
+                    kind,
+                    settings: &settings,
+                    members,
+                    regions: roles,
+                    is_encrypted: basis.is_some(),
+                };
+                self.create(turn, entry, id, &room, feed)
             }
             (Change::Report, _) => self.add_report(turn, entry, id, feed),
             (_, None) => Err(self.absent_room(turn, entry.tenant, entry.room).into()),
@@ -114,23 +133,26 @@ impl Chat {
                 None => self.update(turn, entry, id, &settings, feed),
             },
             (Change::Member { user, role, mute_s }, Some(id)) => {
-                self.set_member(turn, entry, id, (user, role, mute_s), feed)
+                self.set_member(turn, entry, id, MemberRequest { user, role, mute_s }, feed)
             }
             (Change::Depart, Some(id)) => self.remove_deleted(turn, entry, id, feed),
             (Change::Edit { epoch, head }, Some(id)) => {
-                self.edit(turn, entry, id, ((epoch, head), basis), feed)
+                self.edit(turn, entry, id, ReadAt { epoch, head: Seq(head) }, basis, feed)
             }
             (Change::Handshake { is_fence }, Some(id)) => {
-                self.add_handshake(turn, entry, id, (basis, is_fence), feed)
+                self.add_handshake(turn, entry, id, basis, is_fence, feed)
             }
             (Change::React { epoch, head, emoji, is_on }, Some(id)) => {
-                self.react(turn, entry, id, (epoch, head), (emoji, is_on), feed)
+                let read_at = ReadAt { epoch, head: Seq(head) };
+                self.react(turn, entry, id, ReactionRequest { read_at, emoji, is_on }, feed)
             }
         };
+
         if done.is_ok_and(|it| !it.duplicate) && (roles.is_some() || id.is_some_and(|id| self.is_global(id)))
         {
             self.record_facts(entry, change);
         }
+
         done.map_err(|refusal| refusal.outcome(turn))
     }
 
@@ -144,6 +166,7 @@ impl Chat {
             }
             _ => true,
         };
+
         content && room.len() <= ROOM_NAME_MAX
     }
 }

@@ -6,11 +6,12 @@
 use alloc::vec::Vec;
 
 use super::erasure_body::erased_seq;
+use super::ids::{Position, RoomId, Seq};
 use super::keys::FirstResult;
 use super::rows::Claim;
 use super::rows::members::Member;
 use super::tables::records::{self, global_excess};
-use super::tables::{self, Details, HAS_NOT_READ, RoomId, Row as _, number};
+use super::tables::{self, Details, HAS_NOT_READ, Row as _, number};
 use super::{Chat, NEVER_FULL, Turn, chain};
 use crate::errors::ErrorCode;
 use crate::store::rows::Source;
@@ -48,7 +49,7 @@ impl Chat {
         }
     }
 
-    /// The same for an entry that takes access away. In a full file it shares the reserve of erasures.
+    /// The checks of an entry that takes access away. In a full file it shares the reserve of erasures.
     pub(super) fn check_restriction(&self, turn: Turn, entry: &Publish<'_>) -> Result<(), ErrorCode> {
         self.check_key(turn, entry).and(turn.check_reserve()).and(self.check_row_space(Claim::Reserve))?;
         let fits =
@@ -77,7 +78,8 @@ impl Chat {
         feed: &mut Vec<u8>,
     ) -> Outcome {
         self.cut_off(id);
-        let (room, base) = (self.room_row(id), self.base(id));
+        let room = self.room_row(id);
+        let base = self.base(id);
         let position = room.head + 1;
         let origin = self
             .is_global(id)
@@ -101,9 +103,13 @@ impl Chat {
             thread: Thread::default(),
             erased: import.and_then(|it| it.erased),
         };
+
         let body = message.erased.unwrap_or_else(|| chain::salted(&publish.salt, message.body));
         message.chain = chain::link(room.chain, &message, &body);
-        message.thread.seq = self.add_reply(turn, id, &message);
+        if message.parent > 0 && message.kind == KIND_MESSAGE {
+            let parent = self.entry_at(id, Seq(message.parent));
+            message.thread.seq = self.add_reply(parent, Position(position), turn.time);
+        }
 
         tables::put_head(&mut self.forest, id, position, &message.chain);
         self.changes.stamp(&mut self.forest, id, turn.time, |row| &mut row.entry);
@@ -114,27 +120,29 @@ impl Chat {
             } else {
                 message.parent
             };
-            self.index_entry(id, &message, (origin.id, import.and_then(|it| it.target)), named);
+            self.index_entry(id, &message, origin.id, import.and_then(|it| it.target), Seq(named));
         }
+
         // This may cut the entry that it names.
         let others = self.count_entry(id, &message, import.is_none(), feed);
         let entry =
             Entry { message, origin: origin.as_ref().and_then(|it| records::named(&self.forest, id, it)) };
+
         entry.encode(feed).expect(NEVER_FULL);
-        let place = (number(&self.forest, id), position);
-        let record = self.scratch.record(place, &entry, others);
+        let record = self.scratch.record(number(&self.forest, id), position, &entry, others);
         let size = record.size() + origin.map_or(0, |_| GLOBAL_ROWS);
         self.forest.append(&record);
         self.charge_entry(id, publish, size);
         self.mark(id, position, turn.now);
         self.cut_off(id);
-        self.threads.sweep(&mut self.forest, &mut self.quotas);
+        self.legacy.threads.sweep(&mut self.forest, &mut self.quotas);
 
         if import.is_none() {
             let asked = stored.map_or(body, |_| chain::salted(&publish.salt, publish.body));
             let first = FirstResult { room: id, position, chain: message.chain, flags: 0 };
             self.remember(turn, publish, &asked, first);
         }
+
         Outcome { seq: message.seq, epoch: message.epoch, chain: message.chain, ..turn.outcome() }
     }
 
@@ -161,26 +169,11 @@ impl Chat {
             thread: Thread::default(),
             erased: None,
         };
-        tables::put_head(&mut self.forest, id, room.head + 1, &room.chain);
-        let (place, entry) = ((number(&self.forest, id), room.head + 1), Entry { message, origin: None });
-        self.forest.append(&self.scratch.record(place, &entry, 0));
-    }
 
-    /// Adds a message to its parent's thread and returns its reply number, or zero if it is not a reply.
-    fn add_reply(&mut self, turn: Turn, id: RoomId, message: &MessageEvent<'_>) -> u64 {
-        if message.parent == 0 || message.kind != KIND_MESSAGE {
-            return 0;
-        }
-        let base = self.base(id);
-        if self.has_rows() && self.threads.find(&self.forest, id, base + message.parent).is_none() {
-            return self.add_reply_row((id, base + message.parent), base + message.seq);
-        }
-        let place = (base + message.seq, turn.time);
-        let thread = self.threads.reply(&mut self.forest, id, base + message.parent, place);
-        if thread.count.get() == 1 {
-            thread.count_usage(&self.forest, &mut self.quotas, 1);
-        }
-        thread.count.get()
+        tables::put_head(&mut self.forest, id, room.head + 1, &room.chain);
+        let entry = Entry { message, origin: None };
+        let record = self.scratch.record(number(&self.forest, id), room.head + 1, &entry, 0);
+        self.forest.append(&record);
     }
 
     /// Counts an entry whose position has just become the room's head. Returns the room's number of entries that
@@ -195,8 +188,10 @@ impl Chat {
         if !self.is_extended() {
             return 0;
         }
+
         let before = *Details::at(&self.forest, id);
-        let (position, has_members) = (before.base.get() + entry.seq, before.has_members());
+        let position = before.base.get() + entry.seq;
+        let has_members = before.has_members();
 
         if entry.kind != KIND_MESSAGE {
             let details = Details::at_mut(&mut self.forest, id);
@@ -210,20 +205,25 @@ impl Chat {
             }
         } else if has_members {
             let details = Details::at_mut(&mut self.forest, id);
-            (details.last_message, details.last_time) = (position.into(), entry.time.into());
+            details.last_message = position.into();
+            details.last_time = entry.time.into();
         }
+
         if before.has(tables::BY_BYTES) {
             self.trim_bytes(id, position, entry.body.len() as u64);
         }
         if has_members || before.kind() != RoomKind::Open {
             let author = self.count_own(id, entry, position, is_local);
-            let (tenant, room, state) = (entry.tenant, entry.room, self.membership(id, author.as_ref()));
+            let tenant = entry.tenant;
+            let room = entry.room;
+            let state = self.membership(id, author.as_ref());
             // The entry has no retention mark yet, so it would count as expired in a room whose others are.
             let state = Membership { first: state.first.min(entry.seq), ..state };
             ShardEvent::Activity { tenant, room, author: entry.author, state }
                 .encode(feed)
                 .expect(NEVER_FULL);
         }
+
         Details::at(&self.forest, id).others.get()
     }
 
@@ -237,17 +237,22 @@ impl Chat {
     ) -> Option<Member> {
         let mut member = self.standing(&mut Source::fetched(), id, entry.author)?;
         let through = member.through;
-        self.count_erasures(&mut Source::fetched(), (id, entry.author), &mut member);
+        self.count_erasures(&mut Source::fetched(), id, entry.author, &mut member);
+
         let row = &mut member.row;
         let time = if is_local { self.reset_time.unwrap_or(entry.time) } else { row.last_time.get() };
         if entry.kind == KIND_MESSAGE {
-            (row.own, row.last_own, row.last_time) = (row.own + 1, position.into(), time.into());
+            row.own += 1;
+            row.last_own = position.into();
+            row.last_time = time.into();
             row.seen += u64::from(row.role().is_member());
             if row.role().is_member() && row.seen >= self.ordinal(id) {
-                (row.read, row.seen) = (position.into(), self.ordinal(id).into());
+                row.read = position.into();
+                row.seen = self.ordinal(id).into();
                 row.set(HAS_NOT_READ, false);
             }
         }
+
         if entry.kind == KIND_MESSAGE || member.through != through {
             self.store_member(id, entry.author, &member);
         }
@@ -262,10 +267,13 @@ impl Chat {
 
     /// The state of the user with this row, or of one without a row.
     pub(super) fn membership(&self, id: RoomId, member: Option<&Member>) -> Membership {
-        let (base, ordinal) = (self.base(id), self.ordinal(id));
-        let (first, head) = (self.first(id) - base, self.room_row(id).head - base);
+        let base = self.base(id);
+        let ordinal = self.ordinal(id);
+        let first = self.first(id) - base;
+        let head = self.room_row(id).head - base;
         let guest = Membership { first, head, ordinal, read: head, seen: ordinal, ..Membership::default() };
         let Some(Member { row, .. }) = member else { return guest };
+
         let guest = Membership { role: row.role(), muted_until: row.shown_mute(), ..guest };
         if row.role().is_member() {
             Membership { read: row.read.get().saturating_sub(base), seen: row.seen.get(), ..guest }

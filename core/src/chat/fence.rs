@@ -6,12 +6,14 @@
 use alloc::string::ToString;
 
 use super::buckets::Holding;
+use super::ids::RoomId;
 use super::rows::Note;
+use super::rows::notes::{FenceNote, SheddingNote};
+use super::rows::packed::Packed as _;
 use super::state::{Chat, Done, Fence, Phase, Turn};
-use super::tables::{self, RoomId, Row as _, SettingsRow, Text};
+use super::tables::{self, Row as _, SettingsRow, Text};
 use crate::errors::ErrorCode;
 use crate::shard::map::{RANGES_ROOM, SYSTEM};
-use crate::store::rows::{pack, unpack};
 use crate::types::{ShardId, TenantId};
 use crate::wire::chat::Command;
 use crate::wire::people::PersonChange;
@@ -25,17 +27,17 @@ impl Chat {
 
     pub(super) fn load_fence(&mut self) {
         use Phase::{Branched, Cancelled, Fenced, Settled};
-        let [phase, to, op, tenant, first, last, shed_at] =
-            unpack(&mut self.forest.rows.note(&[Note::Fence as u8]).unwrap_or_default());
+        let note = self.forest.rows.note(&[Note::Fence as u8]).unwrap_or_default();
+        let FenceNote { phase, to, op, tenant, first_bucket, last_bucket, shed_at } = FenceNote::unpack(note);
         self.fence = Fence {
             phase: [Fenced, Branched, Cancelled, Settled]
                 .into_iter()
                 .find(|it| *it as u64 == phase)
                 .unwrap_or_default(),
-            to: ShardId(to as u32),
+            to,
             op,
-            tenant: TenantId(tenant as u32),
-            span: (first as u16, last as u16),
+            tenant,
+            span: (first_bucket, last_bucket),
             shed_at,
             is_shedding: self.forest.rows.note(&[Note::Shedding as u8]).is_some(),
         };
@@ -44,8 +46,17 @@ impl Chat {
     #[inline(never)]
     pub(super) fn store_fence(&mut self) {
         let Fence { phase, to, op, tenant, span, shed_at, .. } = self.fence;
-        let fields = [phase as u64, to.0.into(), op, tenant.0.into(), span.0.into(), span.1.into(), shed_at];
-        self.forest.rows.put_note(&[Note::Fence as u8], &pack(&fields));
+        let note = FenceNote {
+            phase: phase as u64,
+            to,
+            op,
+            tenant,
+            first_bucket: span.0,
+            last_bucket: span.1,
+            shed_at,
+        };
+
+        self.forest.rows.put_note(&[Note::Fence as u8], &note.pack());
         self.load_fence();
     }
 
@@ -76,24 +87,29 @@ impl Chat {
             SplitStep::Settle { holding, is_new } if self.settle(tenant, holding, is_new).is_some() => {}
             _ => return Err(turn.refused(ErrorCode::ExpectationFailed)),
         }
+
         self.store_fence();
         Ok(turn.outcome())
     }
 
     /// It needs no fence, because a shard may have been recovered from a file that is older than the split.
     fn settle(&mut self, tenant: TenantId, title: &str, is_new: bool) -> Option<()> {
-        let (own, old) = (self.room_of_ranges(tenant)?, self.holding(tenant)?);
+        let own = self.room_of_ranges(tenant)?;
+        let old = self.holding(tenant)?;
         let new = Holding::parse(title).filter(|new| new.split > old.split)?;
         let nothing = Holding { split: new.split, ..Holding::default() }.to_string();
-        for id in (0..self.rooms.len()).filter(|_| is_new) {
+
+        for id in self.rooms.ids().filter(|_| is_new) {
             if self.room_row(id).tenant == SYSTEM
                 && tables::room_name(&self.forest, id).starts_with(RANGES_ROOM)
             {
                 self.retitle(id, &nothing);
             }
         }
+
         self.retitle(own, title);
         self.drop_revocations(&|row| if row.tenant == tenant.0 { !new.is_home } else { is_new });
+
         let to = ShardId(new.split);
         if to >= self.fence.to {
             self.fence = Fence {
@@ -103,7 +119,8 @@ impl Chat {
                 ..self.fence
             };
         }
-        self.forest.rows.put_note(&[Note::Shedding as u8], &pack(&[0, is_new.into()]));
+
+        self.forest.rows.put_note(&[Note::Shedding as u8], &SheddingNote { next: RoomId(0), is_new }.pack());
         Some(())
     }
 

@@ -2,28 +2,23 @@
 //!
 //! Invariant: their keys follow from the entry and the state before it. Whatever an earlier command of the entry makes
 //! necessary is either fetched regardless, or so new that it is in no block (I68).
-
-mod global;
+//!
+//! This module only dispatches. Each `fetch_*` function stands beside the rule or the accessor whose reads it predicts.
 
 use super::Chat;
-use super::keys::entryless;
-use super::messages::erase::{BODY_MAX, entry_of};
-use super::rows::Tag;
-use super::rows::members::ROSTER_STEP;
-use super::rows::messages::{MessageId, emoji_key};
-use super::tables::{RoomId, UNTIL_READ};
+use super::guards::keyed_entry;
+use super::ids::RoomId;
+use super::messages::erase::BODY_MAX;
 use crate::machine::Unanswered;
 use crate::store::history::reader::{Blocks, NoBlocks};
 use crate::store::rows::{Map, Source};
-use crate::wire::chat::{Command, Erase};
+use crate::wire::chat::Command;
 use crate::wire::codec::Reader;
 use crate::wire::global::GlobalChange;
-use crate::wire::rooms::{
-    Action, Change, DIRECT, Finding, Guarded, RoomKind, Subject, fingerprint, plain_emoji,
-};
+use crate::wire::rooms::{Action, Change, DIRECT, Finding, Guarded, Subject};
 
 /// A pass ends after this many commands that lack a block.
-const MISSES_MAX: usize = 24;
+const WAITING_MAX: usize = 24;
 
 impl Chat {
     /// See [`crate::machine::Machine::prefetch`]. `done` counts the tasks as one, and then the commands.
@@ -38,24 +33,31 @@ impl Chat {
         if *done == 0 {
             self.prefetched = Default::default();
             self.prefetched.steps = self.plan_tasks(timestamp, blocks, &mut rows)?;
-            (self.prefetched.timestamp, *done) = (Some(timestamp), 1);
+            self.prefetched.timestamp = Some(timestamp);
+            *done = 1;
         }
+
         if self.forest.rows.is_empty() {
             return Ok(());
         }
-        let (mut count, mut misses, mut result) = (1, 0, Ok(()));
+
+        let mut count = 1;
+        let mut waiting = 0;
+        let mut result = Ok(());
         for commands in requests {
             let mut reader = Reader::new(commands);
-            while misses < MISSES_MAX && !reader.is_empty() {
+            while waiting < WAITING_MAX && !reader.is_empty() {
                 let Ok(command) = Guarded::decode(&mut reader) else { break };
                 count += 1;
                 if count > *done {
                     let fetched = self.fetch_command(&command, blocks, &mut rows);
-                    (misses, result) = (misses + usize::from(fetched.is_err()), result.and(fetched));
-                    *done += usize::from(misses == 0);
+                    waiting += usize::from(fetched.is_err());
+                    result = result.and(fetched);
+                    *done += usize::from(waiting == 0);
                 }
             }
         }
+
         self.forest.rows.fetched = Some(rows);
         result
     }
@@ -78,9 +80,11 @@ impl Chat {
         blocks: &mut dyn Blocks,
         rows: &mut Map,
     ) -> Result<(), Unanswered> {
-        let (action, mut body, mut source) = (&command.action, [0; BODY_MAX], Source::fetching(blocks, rows));
+        let action = &command.action;
+        let mut source = Source::fetching(blocks, rows);
         let Subject { tenant, room, user } = action.subject();
         let id = self.rooms.find(&self.forest, tenant, room);
+
         self.fetch_people(&mut source, id, action);
         if let Some(list) = guard.and_then(|guard| guard.mentions) {
             self.fetch_mentions(&mut source, action, list);
@@ -88,9 +92,10 @@ impl Chat {
         if let Some(list) = guard.and_then(|guard| guard.attachments) {
             self.fetch_uploads(&mut source, action.subject(), list);
         }
+
         if let Some(id) = id {
             if self.has_members(id) {
-                self.fetch_members(&mut source, (id, user), action);
+                self.fetch_members(&mut source, id, user, action);
             }
             if self.details(id).is_encrypted() {
                 self.fetch_basis(&mut source, id, action);
@@ -102,16 +107,18 @@ impl Chat {
                 guard.map_or(Finding::Nothing, |guard| guard.finding),
             );
         }
+
         if let Action::Global(subject, GlobalChange::Import(batch)) = *action {
-            self.prefetched.has_new_room |= self.fetch_import(&mut source, (id, subject), batch);
+            self.prefetched.has_new_room |= self.fetch_import(&mut source, id, subject, batch);
         }
-        self.drawn(&mut source, action);
-        let keyed = match action.carrier() {
-            Command::Publish(entry) => Some(entry),
-            Command::Erase(erase) => Some(entry_of(&erase, &mut body)),
-            _ => guard.and_then(|guard| guard.key).map(|key| entryless(action, key)),
-        };
+
+        self.reserve_use(&mut source, action);
+        let mut body = [0; BODY_MAX];
+        let keyed = keyed_entry(action, guard.and_then(|guard| guard.key), &mut body);
+
+        // Only keys without a time are kept on disk.
         let Some(keyed) = keyed.filter(|keyed| keyed.key.is_opaque()) else { return Ok(source.check()?) };
+
         let used = self.evicted(&mut source, &keyed);
         source.check()?;
         used.map_or(Ok(()), |used| self.fetch_digest(&used, &keyed, blocks))
@@ -119,16 +126,14 @@ impl Chat {
 
     /// Blocks do not depend on the room, which an earlier command of the entry may create.
     fn fetch_people(&self, source: &mut Source<'_>, id: Option<RoomId>, action: &Action<'_>) {
-        let subject @ Subject { tenant, room, user } = action.subject();
+        let subject @ Subject { room, user, .. } = action.subject();
         let changed = match *action {
             Action::Entry(_, Change::Create { members, .. }) => {
-                for (blocker, blocked) in members.iter().map(|(name, _)| (name, user)).chain(members.pair()) {
-                    self.block(source, (tenant, blocker), blocked);
-                }
+                self.fetch_creation(source, subject, members);
                 user
             }
             Action::Entry(_, Change::Member { user: added, .. }) => {
-                self.block(source, (tenant, added), user);
+                self.fetch_may_add(source, subject, added);
                 added
             }
             Action::Person(_, ref change) => {
@@ -143,52 +148,23 @@ impl Chat {
             Action::Entry(..) | Action::Plain(Command::Publish(_)) if room.starts_with(DIRECT) => user,
             _ => return,
         };
+
         if let Some(id) = id {
             self.personal(source, id, changed);
         }
     }
 
-    fn fetch_members(&self, source: &mut Source<'_>, (id, user): (RoomId, &str), action: &Action<'_>) {
-        self.fetch_member(source, id, user);
-        let details = self.details(id);
-        let is_walked = match *action {
-            Action::Entry(_, Change::Member { user, .. }) => {
-                self.fetch_member(source, id, user);
-                details.kind() == RoomKind::Direct
-            }
-            Action::Entry(_, Change::Update(settings)) => settings.retain_until_read == Some(true),
-            Action::Read(_, marker) => {
-                self.fetch_erasures(source, id, marker.seq.saturating_add(details.base.get()));
-                if !details.has(UNTIL_READ) {
-                    return;
-                }
-                true
-            }
-            Action::Delete(..) | Action::Entry(_, Change::Depart) => false,
-            _ => return,
-        };
-        if self.disk_census(source, id).roles <= ROSTER_STEP as u64
-            && (is_walked || details.has(UNTIL_READ))
-            && source.check().is_ok()
-        {
-            source.cover(&self.forest, &self.room_key(Tag::Roster, id, &[]), &[], ROSTER_STEP);
-        }
-    }
+    fn fetch_members(&self, source: &mut Source<'_>, id: RoomId, user: &str, action: &Action<'_>) {
+        self.fetch_actor(source, id, user);
 
-    #[inline(never)]
-    fn fetch_member(&self, source: &mut Source<'_>, id: RoomId, user: &str) {
-        let Some(member) = self.standing(source, id, user) else { return };
-        if member.is_in_table() {
-            self.disk_census(source, id);
-        }
-        if member.row.role().is_member() {
-            self.fetch_erasures(source, id, member.through.max(member.row.read.get()));
-        }
-    }
-
-    fn fetch_erasures(&self, source: &mut Source<'_>, id: RoomId, after: u64) {
-        if let Some((prefix, from)) = self.erasures_after(id, after) {
-            source.cover(&self.forest, &prefix, &from, usize::MAX);
+        match *action {
+            Action::Entry(_, Change::Member { user, .. }) => self.fetch_member_change(source, id, user),
+            Action::Entry(_, Change::Update(ref settings)) => self.fetch_update(source, id, settings),
+            Action::Read(_, marker) => self.fetch_marker(source, id, marker),
+            Action::Delete(..) | Action::Entry(_, Change::Depart) => {
+                self.fetch_roster(source, id, self.trims_read(id))
+            }
+            _ => {}
         }
     }
 
@@ -196,22 +172,13 @@ impl Chat {
         if self.is_global(id) {
             self.fetch_named(source, id, action);
         }
-        let (seq, reaction) = match (*action, action.carrier(), finding) {
-            (Action::Entry(entry, Change::React { emoji, .. }), ..) => {
-                (entry.parent, Some((entry.user, fingerprint(&plain_emoji(emoji)))))
+        match (*action, action.carrier()) {
+            (Action::Entry(entry, Change::React { emoji, .. }), _) => {
+                self.fetch_reaction(source, id, &entry, emoji)
             }
-            (_, Command::Publish(entry), _) if entry.parent > 0 => (entry.parent, None),
-            (_, Command::Erase(Erase { author, .. }), Finding::Entry { parent, texts, .. }) => {
-                (parent, Some((author, texts[0])))
-            }
-            (_, Command::Erase(erase), _) => (erase.seq, None),
-            _ => return,
-        };
-        let message: MessageId = (id, seq.saturating_add(self.base(id)));
-        self.summary(source, message);
-        if let Some((user, emoji)) = reaction {
-            self.own_emoji(source, message, user);
-            self.row(source, &emoji_key(message, emoji));
+            (_, Command::Publish(entry)) => self.fetch_parent(source, id, &entry),
+            (_, Command::Erase(erase)) => self.fetch_erase(source, id, &erase, finding),
+            _ => {}
         }
     }
 }

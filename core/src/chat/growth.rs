@@ -21,7 +21,8 @@ const FILE_PART: u64 = 6;
 impl Chat {
     /// The memory that full tables take beyond those of `format`.
     pub(super) fn added_memory(&self) -> u64 {
-        let (now, first) = (tables::capacity(&self.forest), self.formatted);
+        let now = tables::capacity(&self.forest);
+        let first = self.formatted;
         u64::from(now.rooms - first.rooms) * ROOM
             + u64::from(now.present - first.present) * PRESENT
             + u64::from(now.revocations) * REVOCATION
@@ -32,6 +33,7 @@ impl Chat {
         if !self.rules().automatic_growth || !self.is_extended() || !has_space {
             return None;
         }
+
         let is_above = |used: u32, size: u32, percent| u64::from(used) >= percent_of(size.into(), percent);
         let is_short = |resource| {
             self.shares().iter().any(|it| it.resource == resource && it.is_above(GROWS_AT_PERCENT))
@@ -45,18 +47,21 @@ impl Chat {
             spare = left.unwrap_or(spare);
             left.map_or(0, |_| size + added)
         };
+
         let mut wanted = Capacity {
             revocations: raise(self.revocations.len(), sizes.revocations, REVOCATION, None),
             present: raise(self.presence.stay_count(), sizes.present, PRESENT, Some(Resource::Present)),
             rooms: raise(self.rooms.count(), sizes.rooms, ROOM, Some(Resource::Rooms)),
             ..Capacity::default()
         };
+
         // Asking for the rooms that there are makes up for a table of settings that began smaller.
         let [settings, _] = tables::side_sizes(&self.forest);
         let missing = u64::from(sizes.rooms.saturating_sub(settings)) * ROOM;
         if (1..=spare).contains(&missing) && is_above(self.settings.taken(), settings, GROWS_AT_PERCENT) {
             wanted.rooms = wanted.rooms.max(sizes.rooms);
         }
+
         (wanted != Capacity::default()).then(|| {
             let mut bytes = Vec::new();
             RoomCommand { context: Context::default(), action: Action::Grow(wanted) }

@@ -6,7 +6,7 @@ use super::keys::entryless;
 use super::messages::erase::{BODY_MAX, entry_of};
 use super::{Chat, Done, Refusal, Turn};
 use crate::errors::ErrorCode;
-use crate::wire::chat::{Command, Publish};
+use crate::wire::chat::{Command, Key, Publish};
 use crate::wire::rooms::{Action, Finding, Guard};
 
 impl Chat {
@@ -15,16 +15,16 @@ impl Chat {
         if !turn.rules.guards || !self.is_extended() {
             return Some(Err(turn.refused(ErrorCode::UpgradePending)));
         }
-        let (subject, mut body) = (action.subject(), [0; BODY_MAX]);
-        let keyed = match action.carrier() {
-            Command::Publish(entry) => Some(entry),
-            Command::Erase(erase) => Some(entry_of(&erase, &mut body)),
-            _ => guard.key.map(|key| entryless(action, key)),
-        };
+
+        let subject = action.subject();
+        let mut body = [0; BODY_MAX];
+        let keyed = keyed_entry(action, guard.key, &mut body);
         let id = self.rooms.find(&self.forest, subject.tenant, subject.room);
+
         if let Some(first) = keyed.as_ref().and_then(|entry| self.first_result(turn, id, entry)) {
             return Some(first);
         }
+
         self.check_conditions(turn, action, guard, keyed.as_ref()).err().map(|it| Err(it.outcome(turn)))
     }
 
@@ -40,13 +40,16 @@ impl Chat {
         if guard.epoch.or(guard.head).is_none() && guard.kind.is_none() && !is_refused {
             return if guard.key.is_some() { Ok(check_key()?) } else { Ok(()) };
         }
+
         let subject = action.subject();
         let id = self.find_room(turn, subject.tenant, subject.room)?;
         self.reader(id, subject.user, turn.context.is_admin)?;
+
         let now = self.at_head(turn, id);
         if guard.epoch.is_some_and(|epoch| epoch != now.epoch) {
             return Err(ErrorCode::EpochMismatch.into());
         }
+
         // A forgotten key may have been committed when the other conditions held.
         check_key()?;
         match guard.finding {
@@ -59,5 +62,18 @@ impl Chat {
             }
             _ => Ok(()),
         }
+    }
+}
+
+/// The entry by which an action's idempotency key is compared, if the action or its guard has a key.
+pub(super) fn keyed_entry<'a>(
+    action: &Action<'a>,
+    guard_key: Option<Key>,
+    body: &'a mut [u8; BODY_MAX],
+) -> Option<Publish<'a>> {
+    match action.carrier() {
+        Command::Publish(entry) => Some(entry),
+        Command::Erase(erase) => Some(entry_of(&erase, body)),
+        _ => guard_key.map(|key| entryless(action, key)),
     }
 }

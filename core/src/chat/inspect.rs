@@ -2,8 +2,9 @@
 
 use alloc::vec::Vec;
 
+use super::ids::RoomId;
 use super::rows::{ANNOTATIONS, Note, THREADS};
-use super::tables::{self, RoomId, Row as _, ThreadRow, records};
+use super::tables::{self, Row as _, ThreadRow, records};
 use super::{Chat, history, presence};
 use crate::machine::Unanswered;
 use crate::store::history::reader::Blocks;
@@ -59,7 +60,7 @@ impl Chat {
             keys: self.dedup.len(),
             key_horizon_ms: self.dedup.horizon(),
             present: self.presence.stay_count(),
-            threads: with_disk(self.threads.len(), self.forest.rows.count(THREADS)),
+            threads: with_disk(self.legacy.threads.len(), self.forest.rows.count(THREADS)),
             blocks: self.forest.free_set().used(),
             blocks_max: self.forest.shape().grid.blocks_max,
         }
@@ -69,7 +70,8 @@ impl Chat {
     /// on, those of members, threads and annotations are a bound on what the data file could hold.
     #[must_use]
     pub fn capacity(&self) -> Capacity {
-        let (sizes, grid) = (tables::capacity(&self.forest), self.forest.shape().grid);
+        let sizes = tables::capacity(&self.forest);
+        let grid = self.forest.shape().grid;
         let most = with_disk(0, grid.blocks_max * grid.block_bytes() as u64 / ROW_BYTES_MIN);
         if self.has_rows() && self.is_extended() {
             Capacity { members: most, threads: most, annotations: most, ..sizes }
@@ -84,11 +86,11 @@ impl Chat {
         let usage = self.usage();
         Capacity {
             rooms: usage.rooms,
-            members: with_disk(self.members.len(), self.noted(Note::Roles).unwrap_or(0)),
+            members: with_disk(self.legacy.members.len(), self.noted(Note::Roles).unwrap_or(0)),
             keys: usage.keys,
             threads: usage.threads,
             present: usage.present,
-            annotations: with_disk(self.annotations.len(), self.forest.rows.count(ANNOTATIONS)),
+            annotations: with_disk(self.legacy.annotations.len(), self.forest.rows.count(ANNOTATIONS)),
             revocations: self.revocations.len(),
         }
     }
@@ -96,7 +98,7 @@ impl Chat {
     /// Whether any room has an age-based retention rule.
     #[must_use]
     pub fn ages(&self) -> bool {
-        (0..self.rooms.len()).any(|id| self.policy(id).oldest_s().is_some())
+        self.rooms.ids().any(|id| self.policy(id).oldest_s().is_some())
     }
 
     /// All rooms, in the order in which they were opened, except that one may take the place of a deleted room.
@@ -145,22 +147,18 @@ impl Chat {
         sink: &mut dyn FnMut(MessageEvent<'_>, Option<OriginView<'_>>),
     ) -> Result<(), Unanswered> {
         let Some(id) = self.rooms.find(&self.forest, tenant, name) else { return Ok(()) };
-        let (mut from, head) = (self.first(id), self.room_row(id).head);
+        let mut from = self.first(id);
+        let head = self.room_row(id).head;
         while from <= head {
-            history::read(
-                self,
-                &mut history::ascending(self, id, (from, head), u32::MAX),
-                blocks,
-                |record| {
-                    let entry = records::entry(&self.forest, record)?;
-                    sink(
-                        entry.message,
-                        entry.origin.map(|(it, region)| (it.id.to_bytes(), region, it.is_superseded())),
-                    );
-                    from = record.seq + 1;
-                    Ok(true)
-                },
-            )?;
+            history::read(self, &mut history::ascending(self, id, from, head, u32::MAX), blocks, |record| {
+                let entry = records::entry(&self.forest, record)?;
+                sink(
+                    entry.message,
+                    entry.origin.map(|(it, region)| (it.id.to_bytes(), region, it.is_superseded())),
+                );
+                from = record.seq + 1;
+                Ok(true)
+            })?;
         }
         Ok(())
     }
@@ -175,7 +173,7 @@ impl Chat {
     ) -> Result<Digest, Unanswered> {
         let id = self.rooms.find(&self.forest, tenant, name).filter(|id| self.view(*id).first > 1);
         let Some(id) = id else { return Ok(Digest::ZERO) };
-        history::read_one(self, (id, self.first(id) - 1), blocks, |record| Ok(record.chain))
+        history::read_one(self, id, self.first(id) - 1, blocks, |record| Ok(record.chain))
     }
 
     /// The users present in a room, sorted by name.
@@ -188,17 +186,20 @@ impl Chat {
     #[must_use]
     pub fn threads(&self) -> Vec<(&str, u64, u64, u64)> {
         let threads =
-            self.threads.slots.iter().filter_map(|slot| ThreadRow::get(&self.forest, slot).copied());
+            self.legacy.threads.slots.iter().filter_map(|slot| ThreadRow::get(&self.forest, slot).copied());
         let of_existing_rooms = threads.filter_map(|row| {
-            let (room, base) = (tables::room_name(&self.forest, row.room.get()), self.base(row.room.get()));
+            let room = tables::room_name(&self.forest, RoomId(row.room.get()));
+            let base = self.base(RoomId(row.room.get()));
             (row.parent.get() > base)
                 .then(|| (room, row.parent.get() - base, row.count.get(), row.last.get() - base))
         });
+
         of_existing_rooms.collect()
     }
 
     fn view(&self, id: RoomId) -> RoomView<'_> {
-        let (room, base) = (self.room_row(id), self.base(id));
+        let room = self.room_row(id);
+        let base = self.base(id);
         RoomView {
             tenant: room.tenant,
             name: tables::room_name(&self.forest, id),

@@ -26,6 +26,7 @@ impl Chat {
         if needed <= self.forest.slots(LongNameRow::TABLE) {
             return Ok(());
         }
+
         for size in [needed.max(self.limits.rooms / ROOMS_PER_LONG_NAME), needed].map(u32::next_power_of_two)
         {
             let others = self.forest.tables().take(LongNameRow::TABLE);
@@ -35,6 +36,7 @@ impl Chat {
                 return Ok(());
             }
         }
+
         Err(ErrorCode::StorageFull)
     }
 }

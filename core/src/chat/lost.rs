@@ -10,8 +10,9 @@ use alloc::vec::Vec;
 
 use serde::Deserialize;
 
+use super::ids::{Person, Position, RoomId};
 use super::rows::global::ended_key;
-use super::tables::{self, DeletionRow, RevocationRow, RoomId, Row as _, records};
+use super::tables::{self, DeletionRow, RevocationRow, Row as _, records};
 use super::{Chat, SECOND, history};
 use crate::chat::names::is_alias;
 use crate::machine::Unanswered;
@@ -68,6 +69,7 @@ impl RemedyKind {
             Action::Person(subject, PersonChange::Delete { .. }) => (Self::DeleteUser, subject.user),
             _ => return None,
         };
+
         Some((kind, Subject { user, ..action.subject() }))
     }
 }
@@ -109,8 +111,10 @@ impl Remedy<'_> {
                 if kind == RemedyKind::Ban { Role::Banned } else { Role::None }.name()
             ),
         };
+
         let body = format!(r#"{{"user":{},{member}}}"#, serde_json::to_string(user).ok()?);
-        let (content_type, body) = (JSON, body.as_bytes());
+        let content_type = JSON;
+        let body = body.as_bytes();
         let entry = Publish {
             tenant,
             room,
@@ -123,6 +127,7 @@ impl Remedy<'_> {
             content_type,
             body,
         };
+
         let action = match kind {
             RemedyKind::Ban => {
                 Action::Entry(entry, Change::Member { user, role: Some(Role::Banned), mute_s: None })
@@ -139,9 +144,12 @@ impl Remedy<'_> {
             }
             RemedyKind::Erase | RemedyKind::Mute => return None,
         };
+
         let head = (kind == RemedyKind::DeleteRoom).then_some(number);
         let guard = (epoch > 0).then(|| Guard { epoch: Some(epoch), head, ..Guard::default() });
-        let (context, mut bytes) = (Context { is_admin: true, ..Context::default() }, Vec::new());
+        let context = Context { is_admin: true, ..Context::default() };
+        let mut bytes = Vec::new();
+
         Guarded { terms: None, guard, command: RoomCommand { context, action } }.encode(&mut bytes).ok()?;
         Some(bytes)
     }
@@ -175,6 +183,7 @@ impl Chat {
         for id in self.rooms.iter().filter(|id| self.room_row(*id).tenant != SYSTEM) {
             first = first.min(self.lost_in_room(id, fork, blocks, sink)?);
         }
+
         let since = time.unwrap_or(first);
         let mut source = Source::new(blocks);
         for &(_, slot) in self.changes.deletions.iter().filter(|(time, _)| *time > since) {
@@ -185,6 +194,7 @@ impl Chat {
                 returned = (row.epoch > fork).then_some(Key([0; 16]));
                 false
             });
+
             if (row.epoch <= fork || returned.is_some()) && subject.tenant != SYSTEM {
                 sink.remedy(Remedy {
                     kind: RemedyKind::DeleteRoom,
@@ -195,15 +205,17 @@ impl Chat {
                 });
             }
         }
+
         for (_, row) in RevocationRow::all(&self.forest).filter(|(_, row)| row.before >= since / 1_000_000) {
             let subject = Subject { tenant: TenantId(row.tenant.get()), room: "", user: row.user.get() };
             let deletion = self
-                .deletion(&mut source, (subject.tenant, subject.user))
+                .deletion(&mut source, Person { tenant: subject.tenant, user: subject.user })
                 .filter(|it| it.id > since && !is_alias(subject.user.as_bytes()));
             let (kind, number) =
                 deletion.map_or((RemedyKind::Revoke, 0), |it| (RemedyKind::DeleteUser, it.erases.into()));
             sink.remedy(Remedy { kind, subject, epoch: 0, number, returned: None });
         }
+
         Ok(source.check()?)
     }
 
@@ -215,22 +227,25 @@ impl Chat {
         blocks: &mut dyn Blocks,
         sink: &mut dyn LostSink,
     ) -> Result<u64, Unanswered> {
-        let (room, mut time) = (self.room_row(id), u64::MAX);
+        let room = self.room_row(id);
+        let mut time = u64::MAX;
         let mut read = |at, visit: &mut dyn FnMut(&MessageEvent<'_>)| {
-            history::read_one(self, (id, at), blocks, |record| {
+            history::read_one(self, id, at, blocks, |record| {
                 Ok(records::event(&self.forest, record).inspect(&mut *visit)?.op)
             })
         };
+
         let mut first = room.head + 1;
         while first > self.first(id) && read(first - 1, &mut |_| ())? > fork {
             first -= 1;
         }
+
         let subject = Subject { tenant: room.tenant, room: tables::room_name(&self.forest, id), user: "" };
-        let (remedy, mut users) = (
-            Remedy { kind: RemedyKind::Erase, subject, epoch: room.epoch, number: 0, returned: None },
-            Vec::new(),
-        );
+        let remedy =
+            Remedy { kind: RemedyKind::Erase, subject, epoch: room.epoch, number: 0, returned: None };
+        let mut users = Vec::new();
         let mut lost_targets = Vec::new();
+
         for at in first..=room.head {
             read(at, &mut |entry| {
                 sink.entry(entry);
@@ -251,33 +266,39 @@ impl Chat {
                 users.extend((!user.is_empty() && !users.contains(&user)).then_some(user));
             })?;
         }
+
         let mut source = Source::new(blocks);
-        let mut id_at = |position| self.trace(&mut source, (id, position)).map(|it| Key(it.id.to_bytes()));
+        let mut id_at =
+            |position| self.trace(&mut source, id.at(Position(position))).map(|it| Key(it.id.to_bytes()));
         for number in lost_targets {
             id_at(self.base(id) + number)
                 .inspect(|it| sink.remedy(Remedy { number, returned: Some(*it), ..remedy }));
         }
+
         let returned = id_at(first).filter(|_| room.epoch > fork);
-        self.lost_restrictions(&mut source, (id, &users), Remedy { returned, ..remedy }, sink).map(|()| time)
+        self.lost_restrictions(&mut source, id, &users, Remedy { returned, ..remedy }, sink).map(|()| time)
     }
 
     /// Reports what restricts these users now.
     fn lost_restrictions(
         &self,
         source: &mut Source<'_>,
-        (id, users): (RoomId, &[String]),
+        id: RoomId,
+        users: &[String],
         remedy: Remedy<'_>,
         sink: &mut dyn LostSink,
     ) -> Result<(), Unanswered> {
         for user in users {
-            let (row, subject) =
-                (self.standing(source, id, user).unwrap_or_default().row, Subject { user, ..remedy.subject });
+            let row = self.standing(source, id, user).unwrap_or_default().row;
+            let subject = Subject { user, ..remedy.subject };
             source.check()?;
+
             match row.role() {
                 Role::Banned => sink.remedy(Remedy { kind: RemedyKind::Ban, subject, ..remedy }),
                 Role::None => sink.remedy(Remedy { kind: RemedyKind::Remove, subject, ..remedy }),
                 _ => {}
             }
+
             if row.muted_until > self.timestamp {
                 sink.remedy(Remedy {
                     kind: RemedyKind::Mute,
@@ -287,6 +308,7 @@ impl Chat {
                 });
             }
         }
+
         Ok(source.check()?)
     }
 }

@@ -23,9 +23,11 @@ mod global;
 mod growth;
 mod guards;
 mod history;
+mod ids;
 mod inbox;
 mod inspect;
 mod keys;
+mod legacy;
 mod long_names;
 #[doc(hidden)]
 pub mod lost;
@@ -133,6 +135,7 @@ impl Machine for Chat {
             self.release = release;
             Counters::at_mut(&mut self.forest, 0).set_release(release);
         }
+
         if rules.rooms && !self.is_extended() {
             self.add_tables();
         }
@@ -178,12 +181,14 @@ impl Machine for Chat {
             // Advance retention so that expired messages free space even if every command is rejected (H35).
             self.advance_retention(self.reset_time.unwrap_or(at.time));
         }
+
         let mut reader = Reader::new(commands);
         let rules = self.rules();
         let is_known = |it: &Guarded<'_>| rules.rooms || it.command.plain().is_some();
         let decode = || Guarded::decode(&mut reader).ok().filter(is_known);
         let mut decoded = core::iter::from_fn(decode).fuse().take(COMMANDS_MAX).peekable();
         let mut count = 0;
+
         while decoded.peek().is_some() {
             let next = core::array::from_fn(|_| decoded.next());
             self.look_ahead(&next);
@@ -191,7 +196,8 @@ impl Machine for Chat {
                 let index = at.index.saturating_add(count);
                 let time = at.time.saturating_add(u64::from(index));
                 let now = self.reset_time.unwrap_or(time);
-                let (context, terms) = (command.context, terms.filter(|_| rules.fair_shares));
+                let context = command.context;
+                let terms = terms.filter(|_| rules.fair_shares);
                 let turn = Turn { op: at.op, index, time, now, session, rules, context, terms, excess: None };
                 let outcome = self.execute(turn, &command.action, guard.as_ref(), feed);
                 outcome.encode(reply).expect(NEVER_FULL);
@@ -200,6 +206,7 @@ impl Machine for Chat {
                     1 + if matches!(command.action, Action::Global(..)) { outcome.seq as u32 } else { 0 };
             }
         }
+
         self.commands += u64::from(count);
         count
     }
@@ -228,7 +235,7 @@ impl Machine for Chat {
 
     fn session_closed(&mut self, _at: At, session: u64, feed: &mut Vec<u8>) -> u32 {
         self.presence.close(&mut self.forest, session, |forest, id, user| {
-            presence::depart(forest, (&mut self.quotas, &mut self.long_names), (id, user), feed);
+            presence::depart(forest, &mut self.quotas, &mut self.long_names, id, user, feed);
         });
         0
     }

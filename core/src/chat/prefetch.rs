@@ -30,6 +30,7 @@ impl Chat {
             let room = self.rooms.prefetch(publish.tenant, publish.room);
             Some((room, self.dedup.prefetch_author(publish.tenant, publish.user), publish))
         });
+
         let rooms = publishes.map(|publish| {
             let (room, author, publish) = publish?;
             let id = self.rooms.guess(room)?;
@@ -41,6 +42,7 @@ impl Chat {
             }
             Some(id)
         });
+
         for id in rooms.into_iter().flatten() {
             tables::room_name_bytes(&self.forest, id).inspect(|name| prefetch(*name));
             self.forest.prefetch_newest(number(&self.forest, id));

@@ -3,7 +3,8 @@
 use alloc::vec::Vec;
 
 use super::answer::begin;
-use super::tables::{self, LongNames, PresenceChange, QuotaUsage, RoomId, Table};
+use super::ids::RoomId;
+use super::tables::{self, LongNames, PresenceChange, QuotaUsage, Table};
 use super::{Chat, Done, NEVER_FULL, StoredName, Turn};
 use crate::errors::ErrorCode;
 use crate::machine::PutAnswer;
@@ -14,16 +15,19 @@ use crate::wire::rooms::Subject;
 
 impl Chat {
     pub(super) fn enter_room(&mut self, turn: Turn, subject: Subject<'_>, feed: &mut Vec<u8>) -> Done {
-        let (id, Subject { tenant, user, .. }) = (self.checked_room(turn, subject)?, subject);
+        let id = self.checked_room(turn, subject)?;
+        let Subject { tenant, user, .. } = subject;
         self.reader(id, user, false).map_err(|error| turn.refused(error))?;
+
         let outcome = Outcome { epoch: self.room_row(id).epoch, ..turn.outcome() };
         let refused = Outcome { error: Some(ErrorCode::TooManyPresent), ..outcome };
-        if self.check_quota(turn, (Table::Present, 1), tenant, "").is_err() && !self.presence.has(id, user) {
+        if self.check_table_quota(turn, Table::Present, tenant, "").is_err() && !self.presence.has(id, user) {
             return Err(refused);
         }
         if !self.has_presence_share(turn, id, tenant, user) {
             return Err(refused);
         }
+
         // A full table refuses, which must not grow that of the names.
         if self.presence.stay_count() < self.limits.present {
             self.reserve_names([user]).map_err(|_| refused)?;
@@ -52,11 +56,14 @@ impl Chat {
 /// Completes the departure of a user whose row has been removed.
 pub(super) fn depart(
     forest: &mut Forest,
-    (usage, long_names): (&mut QuotaUsage, &mut LongNames),
-    (id, stored): (RoomId, &str),
+    usage: &mut QuotaUsage,
+    long_names: &mut LongNames,
+    id: RoomId,
+    stored: &str,
     feed: &mut Vec<u8>,
 ) {
-    let (tenant, room) = (tables::room(forest, id).tenant, tables::room_name(forest, id));
+    let tenant = tables::room(forest, id).tenant;
+    let room = tables::room_name(forest, id);
     announce(usage, Subject { tenant, room, user: long_names.resolve(forest, stored) }, false, feed);
     long_names.release(forest, stored);
 }
@@ -72,16 +79,21 @@ fn announce(usage: &mut QuotaUsage, subject: Subject<'_>, present: bool, feed: &
 pub(super) fn list(chat: &Chat, id: RoomId, query: Option<&PresenceQuery<'_>>, answer: &mut dyn PutAnswer) {
     let Some(mut page) = begin(chat, None, Some(id), answer) else { return };
     let all = sorted(chat, id);
-    let (mut names, mut limit) = (&all[..], usize::MAX);
+    let mut names = &all[..];
+    let mut limit = usize::MAX;
+
     if let Some(query) = query {
         page.set_numbers([all.len() as u64, 0]);
-        (names, limit) = (&all[all.partition_point(|name| *name <= query.after)..], query.limit as usize);
+        names = &all[all.partition_point(|name| *name <= query.after)..];
+        limit = query.limit as usize;
     }
+
     let written = names.iter().take(limit).take_while(|name| {
         let len = u8::try_from(name.len()).expect("names are short");
         page.put([&[len], name.as_bytes()])
     });
     let more = written.count() < names.len();
+
     page.finish(more);
 }
 

@@ -1,14 +1,17 @@
 //! The dispatch of each read query, which is answered from this replica's applied state.
 
 use super::answer::{EPOCH_AT, Page, begin, refuse};
+use super::global::ExportQuery;
 use super::history::budget::BLOCKS_MAX;
-use super::history::pages::{self, Counted};
-use super::inbox::read_markers;
+use super::history::pages::{self, Counted, Paging};
+use super::ids::{Person, RoomId};
+use super::inbox::{InboxQuery, read_markers};
 use super::keys::search;
+use super::keys::search::KeySearch;
 use super::members::listing;
 use super::rows::Note;
 use super::state::Phase;
-use super::tables::{RevocationRow, RoomId, Row as _};
+use super::tables::{RevocationRow, Row as _};
 use super::{Chat, attachments, changes, global, history, inbox, people, presence, rooms};
 use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};
@@ -36,8 +39,10 @@ pub(super) fn query(
         Phase::Branched => Err(ErrorCode::Behind),
         _ => listed_tenant(query).map_or(Ok(0), |tenant| chat.check_tenant(tenant)),
     };
+
     let start = answer.len();
     let Ok(split) = split.inspect_err(|error| refuse(chat, *error, None, answer)) else { return Ok(()) };
+
     dispatch(chat, query, blocks, answer)?;
     if split > 0 && answer.len() > start {
         answer.patch(start + EPOCH_AT, &u64::from(split).to_le_bytes());
@@ -55,12 +60,13 @@ fn dispatch(
     match RoomQuery::decode(query) {
         // The replica replaces the page with its signature.
         Ok(RoomQuery::Receipt { tenant, room, seq }) => {
-            let id = readable(chat, asker, (tenant, room), blocks, answer)?;
-            return id.map_or(Ok(()), |id| history::from_sequence(chat, id, (seq, 1), blocks, answer));
+            let id = readable(chat, asker, tenant, room, blocks, answer)?;
+            return id.map_or(Ok(()), |id| history::from_sequence(chat, id, seq, 1, blocks, answer));
         }
         Ok(query) => return room_query(chat, asker, query, blocks, answer),
         Err(Malformed) => {}
     }
+
     if let (Some(Asker::TRUSTED), Ok(query)) = (asker, ChangesQuery::decode(query)) {
         return changes::answer(chat, &query, blocks, answer);
     }
@@ -70,17 +76,24 @@ fn dispatch(
     if let Ok(query) = AttachmentQuery::decode(query) {
         return attachment_query(chat, asker, query, blocks, answer);
     }
+
     let presence_page = PresenceQuery::decode(query).ok();
     let (query, order) = match GlobalQuery::decode(query) {
         Ok(GlobalQuery::Export { tenant, room, ends, after, clock })
             if asker.is_some_and(|it| it.is_admin) =>
         {
-            return global::export(chat, (tenant, room), (ends, after, clock), blocks, answer);
+            return global::export(
+                chat,
+                ExportQuery { tenant, name: room, ends, after, clock },
+                blocks,
+                answer,
+            );
         }
         Ok(GlobalQuery::Page(page, order)) => (Some(Query::Page(page)), order),
         _ => (Query::decode(query).ok(), Order::Arrival),
     };
-    let room = match (query, &presence_page) {
+
+    let (tenant, room) = match (query, &presence_page) {
         (Some(Query::Retention { tenant, room: "" }), _) => {
             retention(chat, tenant, None, answer);
             return Ok(());
@@ -94,16 +107,18 @@ fn dispatch(
             return Ok(());
         }
     };
-    let Some(id) = readable(chat, asker, room, blocks, answer)? else { return Ok(()) };
+
+    let Some(id) = readable(chat, asker, tenant, room, blocks, answer)? else { return Ok(()) };
     match (query, asker) {
         (Some(Query::History { from, limit, .. }), _) => {
-            return history::from_sequence(chat, id, (from, limit), blocks, answer);
+            return history::from_sequence(chat, id, from, limit, blocks, answer);
         }
         (Some(Query::Page(page)), Some(Asker { user, wants_annotations: true, .. })) => {
-            return chat.annotated_page((id, user, order), &page, blocks, answer);
+            return chat.annotated_page(id, user, order, &page, blocks, answer);
         }
         (Some(Query::Page(page)), _) => {
-            return pages::answer(chat, (id, BLOCKS_MAX, Counted::Entries, order), &page, blocks, answer);
+            let paging = Paging { blocks_max: BLOCKS_MAX, counted: Counted::Entries, order };
+            return pages::answer(chat, id, paging, &page, blocks, answer);
         }
         (Some(Query::Retention { tenant, .. }), _) => retention(chat, tenant, Some(id), answer),
         (Some(Query::Presence { .. }) | None, _) => presence::list(chat, id, presence_page.as_ref(), answer),
@@ -125,10 +140,10 @@ fn attachment_query(
             Ok(())
         }
         AttachmentQuery::Find { tenant, room, id, seq } => {
-            let room = readable(chat, asker, (tenant, room), blocks, answer)?;
-            room.map_or(Ok(()), |room| attachments::find(chat, (room, id, seq), blocks, answer))
+            let room = readable(chat, asker, tenant, room, blocks, answer)?;
+            room.map_or(Ok(()), |room| attachments::find(chat, room, id, seq, blocks, answer))
         }
-        AttachmentQuery::Sweep { sweep, cursor } => attachments::sweep(chat, (sweep, cursor), blocks, answer),
+        AttachmentQuery::Sweep { sweep, cursor } => attachments::sweep(chat, sweep, cursor, blocks, answer),
     }
 }
 
@@ -143,6 +158,7 @@ fn room_query(
         refuse(chat, ErrorCode::UpgradePending, None, answer);
         return Ok(());
     }
+
     let Asker { user, wants_annotations, .. } = asker.unwrap_or_default();
     let id = match query {
         RoomQuery::Members { tenant, room, .. }
@@ -150,46 +166,46 @@ fn room_query(
         | RoomQuery::FindKey { tenant, room, .. }
         | RoomQuery::Offline { tenant, room, .. }
         | RoomQuery::Info { tenant, room } => {
-            let Some(id) = readable(chat, asker, (tenant, room), blocks, answer)? else { return Ok(()) };
+            let Some(id) = readable(chat, asker, tenant, room, blocks, answer)? else { return Ok(()) };
             Some(id)
         }
         _ => None,
     };
+
     if let (RoomQuery::Marker { seq, .. }, Some(id)) = (query, id) {
-        return read_markers::marker(chat, (id, user), seq, blocks, answer);
+        return read_markers::marker(chat, id, user, seq, blocks, answer);
     }
+
     let Some(page) = begin(chat, None, id, answer) else { return Ok(()) };
     let described = id.filter(|id| matches!(query, RoomQuery::Info { .. }) && chat.is_global(*id));
     let copy = described.map(|id| chat.describe_copy(id, blocks)).transpose()?;
     let source = &mut Source::new(blocks);
+
     match (query, id) {
         (RoomQuery::FindKey { key, since, until, .. }, Some(id)) => {
-            return search::find_key(chat, (id, user, key), (since, until), blocks, page);
+            return search::find_key(chat, id, KeySearch { user, key, since, until }, blocks, page);
         }
         (RoomQuery::Inbox { tenant, before, limit }, _) => {
-            return inbox::answer(chat, (tenant, user), (before, limit, None, false), blocks, page);
+            let query = InboxQuery { tenant, user, before, limit, patterns: None, is_hidden: false };
+            return inbox::answer(chat, query, blocks, page);
         }
         (RoomQuery::InboxOf { tenant, before, limit, patterns, is_hidden }, _) => {
-            return inbox::answer(
-                chat,
-                (tenant, user),
-                (before, limit, Some(patterns), is_hidden),
-                blocks,
-                page,
-            );
+            let query = InboxQuery { tenant, user, before, limit, patterns: Some(patterns), is_hidden };
+            return inbox::answer(chat, query, blocks, page);
         }
         (RoomQuery::Members { after, limit, .. }, Some(id)) => {
-            listing::members(chat, source, id, (after, limit), page);
+            listing::members(chat, source, id, after, limit, page);
         }
-        (RoomQuery::Info { .. }, Some(id)) => rooms::info(chat, source, id, (user, copy), page),
+        (RoomQuery::Info { .. }, Some(id)) => rooms::info(chat, source, id, user, copy, page),
         (RoomQuery::Memberships { tenant, from }, _) => {
-            listing::memberships(chat, source, (tenant, user), (from, wants_annotations), page);
+            listing::memberships(chat, source, Person { tenant, user }, from, wants_annotations, page);
         }
         (RoomQuery::Revocations { from }, _) => revocations(chat, from, page),
-        (RoomQuery::Changed { tenant, since, from }, _) => rooms::changed(chat, tenant, (since, from), page),
+        (RoomQuery::Changed { tenant, since, from }, _) => rooms::changed(chat, tenant, since, from, page),
         (RoomQuery::Offline { limit, .. }, Some(id)) => listing::offline(chat, source, id, limit, page),
         _ => capacity(chat, page),
     }
+
     Ok(source.check()?)
 }
 
@@ -197,7 +213,8 @@ fn room_query(
 fn readable(
     chat: &Chat,
     asker: Option<Asker<'_>>,
-    (tenant, room): (TenantId, &str),
+    tenant: TenantId,
+    room: &str,
     blocks: &mut dyn Blocks,
     answer: &mut dyn PutAnswer,
 ) -> Result<Option<RoomId>, Unanswered> {
@@ -209,6 +226,7 @@ fn readable(
         chat.check_owned(tenant, room).and(chat.rooms.find(&chat.forest, tenant, room).ok_or_else(missing));
     let mut source = Source::new(blocks);
     let id = id.and_then(|id| chat.reader_in(&mut source, id, user, is_admin).map(|_| id).map_err(known));
+
     source.check()?;
     Ok(id.inspect_err(|error| refuse(chat, *error, None, answer)).ok())
 }
@@ -222,12 +240,17 @@ fn retention(chat: &Chat, tenant: TenantId, id: Option<RoomId>, answer: &mut dyn
 fn revocations(chat: &Chat, from: u32, mut page: Page<'_>) {
     let next = chat.revocations.slots.iter().skip_while(|slot| *slot < from).find(|slot| {
         let row = RevocationRow::at(&chat.forest, *slot);
-        let (tenant, user, before_ms) = (TenantId(row.tenant.get()), row.user.get(), row.before.get());
+        let tenant = TenantId(row.tenant.get());
+        let user = row.user.get();
+        let before_ms = row.before.get();
         !page.put_with(|out| ShardEvent::Revoked { tenant, user, before_ms }.encode(out))
     });
+
     page.set_epoch(chat.release.into());
     // Muted guests on disk are not counted, but edges must not take the shard for one without rows.
-    let members = u64::from(chat.members.len()) + chat.noted(Note::Roles).map_or(0, |roles| roles.max(1));
+    let members =
+        u64::from(chat.legacy.members.len()) + chat.noted(Note::Roles).map_or(0, |roles| roles.max(1));
+
     page.set_numbers([next.unwrap_or(0).into(), members]);
     page.finish_both(next.is_some(), chat.noted(Note::Deletions) > Some(0));
 }

@@ -27,7 +27,9 @@ const RECORD_BYTES_TYPICAL: u64 = 256;
 #[must_use]
 pub fn forest_shape(limits: &Limits, layout: &Layout) -> ForestShape {
     let grid = layout.grid();
-    let (interval, entry) = (layout.interval_bytes(), layout.entry_max() as u64);
+    let interval = layout.interval_bytes();
+    let entry = layout.entry_max() as u64;
+
     // The last entry of a checkpoint interval may exceed the interval's byte limit.
     let entries = interval + entry;
     let page_bytes = PAGE_BYTES.min(grid.body_max() / 2).max(tables::ROW_MAX);

@@ -2,15 +2,18 @@
 
 use alloc::vec::Vec;
 
+use super::ids::{MessageId, Position, RoomId, Seq};
+use super::legacy::{Annotations, Legacy, Members, Threads};
 use super::tables::records::Scratch;
 use super::tables::{
-    self, Annotations, Changes, Dedup, Details, LongNames, Members, Presence, QuotaUsage, RecentCuts,
-    Retention, Revocations, Room, RoomId, Rooms, Row as _, SettingsRow, Slots, StoredBytes, Threads,
+    self, Changes, Dedup, Details, LongNames, Presence, QuotaUsage, RecentCuts, Retention, Revocations, Room,
+    Rooms, Row as _, SettingsRow, Slots, StoredBytes,
 };
 use super::{is_long_name, is_room_id, is_room_name, is_user_name};
 use crate::errors::ErrorCode;
 use crate::shard::limits::Limits;
 use crate::store::forest::Forest;
+use crate::store::history::Key as HistoryKey;
 use crate::store::rows::{Bytes, Map};
 use crate::types::{FIRST_RELEASE, ShardId, TenantId};
 use crate::wire::chat::Outcome;
@@ -25,8 +28,9 @@ pub(super) const SECOND: u64 = 1_000_000_000;
 
 /// The state of one shard.
 pub struct Chat {
-    /// The limits of `format`, and the same with the current sizes of the tables.
+    /// The limits of `format`.
     pub(super) formatted: Limits,
+    /// The limits of `format`, with the current sizes of the tables.
     pub(super) limits: Limits,
     pub(super) seed: u64,
     /// The release of the last executed op.
@@ -39,10 +43,8 @@ pub struct Chat {
     pub(super) rooms: Rooms,
     pub(super) dedup: Dedup,
     pub(super) presence: Presence,
-    pub(super) threads: Threads,
     pub(super) retention: Retention,
-    pub(super) members: Members,
-    pub(super) annotations: Annotations,
+    pub(super) legacy: Legacy,
     pub(super) revocations: Revocations,
     pub(super) long_names: LongNames,
     pub(super) changes: Changes,
@@ -78,10 +80,8 @@ impl Chat {
             rooms: Rooms::new(limits.rooms, seed),
             dedup: Dedup::new(&limits, seed),
             presence: Presence::new(&limits, seed),
-            threads: Threads::new(&limits, seed),
             retention: Retention::new(&limits),
-            members: Members::new(&forest, seed),
-            annotations: Annotations::new(&forest, seed),
+            legacy: Legacy::new(&forest, &limits, seed),
             revocations: Revocations::new(&forest),
             long_names: LongNames::new(&forest),
             changes: Changes::new(&forest),
@@ -100,19 +100,27 @@ impl Chat {
 
     /// Replaces the in-memory tables with empty ones of the forest's current sizes.
     pub(super) fn clear_indexes(&mut self) {
-        let (limits, seed) = (tables::current_limits(self.formatted, &self.forest), self.seed);
-        (self.limits, self.rooms) = (limits, Rooms::new(limits.rooms, seed));
-        (self.dedup, self.presence) = (Dedup::new(&limits, seed), Presence::new(&limits, seed));
-        (self.threads, self.retention) = (Threads::new(&limits, seed), Retention::new(&limits));
+        let limits = tables::current_limits(self.formatted, &self.forest);
+        let seed = self.seed;
+        self.limits = limits;
+        self.rooms = Rooms::new(limits.rooms, seed);
+        self.dedup = Dedup::new(&limits, seed);
+        self.presence = Presence::new(&limits, seed);
+        self.legacy.threads = Threads::new(&limits, seed);
+        self.retention = Retention::new(&limits);
         self.quotas = QuotaUsage::new(limits.rooms);
         self.clear_extended_indexes();
     }
 
     pub(super) fn clear_extended_indexes(&mut self) {
-        let (forest, seed) = (&self.forest, self.seed);
-        (self.members, self.annotations) = (Members::new(forest, seed), Annotations::new(forest, seed));
-        (self.revocations, self.refused_at) = (Revocations::new(forest), None);
-        (self.long_names, self.changes) = (LongNames::new(forest), Changes::new(forest));
+        let forest = &self.forest;
+        let seed = self.seed;
+        self.legacy.members = Members::new(forest, seed);
+        self.legacy.annotations = Annotations::new(forest, seed);
+        self.revocations = Revocations::new(forest);
+        self.refused_at = None;
+        self.long_names = LongNames::new(forest);
+        self.changes = Changes::new(forest);
         self.settings = Slots::new(forest.slots(SettingsRow::TABLE));
     }
 
@@ -156,6 +164,29 @@ impl Chat {
         tables::base(&self.forest, id)
     }
 
+    /// The entry that has a sequence in a room. A client may have chosen the sequence, so the entry need not exist.
+    pub(super) fn entry_at(&self, id: RoomId, seq: Seq) -> MessageId {
+        id.at(Position(self.base(id).saturating_add(seq.0)))
+    }
+
+    /// The sequence of an entry of an existing room.
+    pub(super) fn seq_of(&self, entry: MessageId) -> Seq {
+        Seq(entry.position.0 - self.base(entry.room))
+    }
+
+    pub(super) fn newest_entry(&self, id: RoomId) -> MessageId {
+        id.at(Position(self.room_row(id).head))
+    }
+
+    /// The entry that the next append to a room will add.
+    pub(super) fn next_entry(&self, id: RoomId) -> MessageId {
+        id.at(self.newest_entry(id).position.next())
+    }
+
+    pub(super) fn history_key(&self, entry: MessageId) -> HistoryKey {
+        HistoryKey { room: tables::number(&self.forest, entry.room), seq: entry.position.0 }
+    }
+
     /// The name of a member or a present user, from the form that their row has.
     pub(super) fn user_name<'a>(&'a self, stored: &'a str) -> &'a str {
         self.long_names.resolve(&self.forest, stored)
@@ -192,13 +223,15 @@ pub(super) enum Step {
     /// Removes a row.
     Remove(Bytes),
     DropText,
-    /// Erases the entry at a position, which has this idempotency key and author.
-    Erase(RoomId, u64, Bytes),
-    Cut(RoomId, u64),
+    /// Erases an entry, which has this idempotency key and author.
+    Erase(MessageId, Bytes),
+    /// Removes a room's entries before a position.
+    Cut(RoomId, Position),
     /// Sends a user's state to the edges.
     Announce(RoomId, Bytes),
-    /// These have a slot of a table.
+    /// Moves the member in this slot of the legacy table to disk.
     MoveMember(u32),
+    /// Moves the edit or reaction in this slot of the legacy table to disk.
     MoveAnnotation(u32),
     /// Removes a room of another shard.
     Shed(RoomId),

@@ -591,8 +591,8 @@ fn a_checkpoint_whose_room_goes_beyond_its_history_is_refused() {
                 shard.restart();
             }
             let mut forest = shard.disk.pass_through(&mut shard.chat, shard.op + 1);
-            let chain = tables::room(&forest, 0).chain;
-            tables::put_head(&mut forest, 0, head, &chain);
+            let chain = tables::room(&forest, ids::RoomId(0)).chain;
+            tables::put_head(&mut forest, ids::RoomId(0), head, &chain);
             assert_eq!(shard.chat.restore(forest), expected, "head {head}, {room_messages} kept");
         }
     }

@@ -26,11 +26,13 @@ impl Chat {
         if core::mem::replace(&mut self.reset_time, reset_time).or(reset_time).is_none() {
             return;
         }
+
         // The commands of an entry have later times than the entry.
         let last = timestamp.saturating_add(u32::MAX.into());
         if reset_time.is_some() && last > Counters::at(&self.forest, 0).frozen_until() {
             Counters::at_mut(&mut self.forest, 0).set_frozen_until(last);
         }
+
         self.date_keys();
     }
 
@@ -39,9 +41,10 @@ impl Chat {
         self.set_retention_back(to);
         let refused_before = (from / MILLISECOND).saturating_sub(self.limits.key_horizon_ms);
         self.dedup.set_horizons_back(&mut self.forest, refused_before, to / MILLISECOND);
+
         if self.is_extended() {
             self.set_revocations_back(to / MILLISECOND, feed);
-            self.set_members_back(from, to);
+            self.legacy.members.set_times_back(&mut self.forest, from, to);
         }
         if self.has_rows() {
             self.add_to_note(
@@ -52,6 +55,7 @@ impl Chat {
             // They were planned for the earlier time.
             self.prefetched.steps.clear();
         }
+
         // The keys have a new order of eviction.
         self.clear_indexes();
         checkpoint::reindex(self).expect("the rows were valid before their times changed");

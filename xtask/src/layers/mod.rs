@@ -57,7 +57,9 @@ const CHAT: Order = &[
     &["rows"],
     &["buckets"],
     &["state"],
+    &["legacy"],
     &["tables"],
+    &["ids"],
     &["chain", "erasure_body", "names"],
 ];
 

@@ -4,12 +4,13 @@ mod regions;
 mod revocations;
 pub(super) mod rights;
 
-use super::tables::{RoomId, Table};
+use super::ids::RoomId;
+use super::tables::{Demand, Table};
 use super::{Chat, Turn};
 use crate::errors::ErrorCode;
 use crate::types::TenantId;
 use crate::wire::chat::Outcome;
-use crate::wire::rooms::{Context, DIRECT, Subject};
+use crate::wire::rooms::{DIRECT, Subject};
 
 impl Chat {
     pub(super) fn require_room(&self, turn: Turn, tenant: TenantId, room: &str) -> Result<RoomId, Outcome> {
@@ -39,21 +40,14 @@ impl Chat {
         self.require_room(turn, subject.tenant, subject.room)
     }
 
-    /// Checks that the tenant, and the user unless empty, may have `rows` more rows in a table.
-    pub(super) fn check_quota(
+    /// Checks that the tenant, and the user unless empty, may have another row in a table.
+    pub(super) fn check_table_quota(
         &self,
         turn: Turn,
-        (table, rows): (Table, u32),
+        table: Table,
         tenant: TenantId,
         user: &str,
     ) -> Result<(), ErrorCode> {
-        let exceeds = |user: Option<&str>, percent: u8| {
-            let most = || (u64::from(table.size(&self.forest)) * u64::from(percent)).div_ceil(100);
-            percent > 0 && u64::from(self.quotas.used(table, tenant, user)) + u64::from(rows) > most()
-        };
-        let Context { quotas, is_admin } = turn.context;
-        let is_exceeded = exceeds(None, quotas.tenant_percent)
-            || (!user.is_empty() && !is_admin && exceeds(Some(user), quotas.user_percent));
-        if is_exceeded { Err(ErrorCode::QuotaExceeded) } else { Ok(()) }
+        Demand { context: turn.context, tenant, user, rows: 1 }.check_quota(&self.forest, &self.quotas, table)
     }
 }

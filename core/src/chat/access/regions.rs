@@ -1,8 +1,9 @@
 //! What a region may do in a global room.
 
+use crate::chat::ids::RoomId;
 use crate::chat::state::Chat;
 use crate::chat::tables::records::{COUNTED_CONTENT_TYPE_MAX, global_excess, name_excess};
-use crate::chat::tables::{self, RoomId};
+use crate::chat::tables::{self};
 use crate::errors::ErrorCode;
 use crate::wire::chat::Publish;
 

@@ -29,11 +29,14 @@ impl Chat {
         if !turn.context.is_admin {
             return Err(turn.refused(ErrorCode::Forbidden));
         }
+
         // An operator who repeats a lost revocation has only the alias of a long name.
         if !(user.is_empty() || is_alias(user.as_bytes()) && turn.rules.long_names) {
             turn.check_user(user).map_err(|error| turn.refused(error))?;
         }
-        let (key, now) = ((tenant, Name::of_user(user)), (turn.now / 1_000_000).max(1));
+
+        let key = (tenant, Name::of_user(user));
+        let now = (turn.now / 1_000_000).max(1);
         if !self.revocations.index.contains_key(&key) {
             let rows = self.revocations.len();
             let is_due = turn.rules.revocations_always_fit
@@ -47,23 +50,19 @@ impl Chat {
             }
             self.check_revocation(turn, tenant).map_err(|error| turn.refused(error))?;
         }
-        self.put_revocation(key, now, now + 1_000 * u64::from(keep_s), feed);
+
+        self.put_revocation(tenant, key.1, now, now + 1_000 * u64::from(keep_s), feed);
         Ok(Outcome { time: turn.now, ..turn.outcome() })
     }
 
-    fn put_revocation(
-        &mut self,
-        (tenant, user): (TenantId, Name),
-        before: u64,
-        until: u64,
-        feed: &mut Vec<u8>,
-    ) {
+    fn put_revocation(&mut self, tenant: TenantId, user: Name, before: u64, until: u64, feed: &mut Vec<u8>) {
         let slot = self.revocations.index.get(&(tenant, user)).copied().unwrap_or_else(|| {
             let slot = self.revocations.slots.take();
             self.revocations.index.insert((tenant, user), slot);
             self.quotas.add(Table::Revocations, tenant, "", 1);
             slot
         });
+
         let row = RevocationRow::at_mut(&mut self.forest, slot);
         let until = row.until.get().max(until);
         *row = RevocationRow { tenant: tenant.0.into(), before: before.into(), until: until.into(), user };
@@ -76,16 +75,19 @@ impl Chat {
         let Some(tenant) = self.quotas.heaviest(Table::Revocations) else { return };
         let rows =
             || RevocationRow::all(&self.forest).map(|(_, row)| row).filter(|row| row.tenant == tenant.0);
+
         // The tenant's own row is always among them.
         let age = |row: &RevocationRow| if row.user.bytes().is_empty() { 0 } else { row.before.get() };
         let mut ages: Vec<u64> = rows().map(age).collect();
         ages.sort_unstable();
+
         let Some(&last) = ages.get((ages.len() / MERGED_PART).max(1)) else { return };
         let (before, until) = rows()
             .filter(|row| age(row) <= last)
             .fold((0, 0), |(before, until), row| (row.before.get().max(before), row.until.get().max(until)));
+
         self.drop_revocations(&|row| row.tenant == tenant.0 && age(row) <= last);
-        self.put_revocation((tenant, Name::of_user("")), before, until, feed);
+        self.put_revocation(tenant, Name::of_user(""), before, until, feed);
     }
 
     /// Makes later revocations cover the tokens that were issued until `now`, in Unix milliseconds.
@@ -94,7 +96,8 @@ impl Chat {
             let lead = RevocationRow::at(&self.forest, slot).before.get().saturating_sub(now);
             if lead > 0 {
                 let row = RevocationRow::at_mut(&mut self.forest, slot);
-                (row.before, row.until) = (now.into(), row.until.get().saturating_sub(lead).into());
+                row.before = now.into();
+                row.until = row.until.get().saturating_sub(lead).into();
                 ShardEvent::Revoked { tenant, user: user.get(), before_ms: now }
                     .encode(feed)
                     .expect(NEVER_FULL);
@@ -109,7 +112,7 @@ impl Chat {
         if turn.rules.revocations_always_fit {
             Ok(())
         } else {
-            self.check_quota(turn, (Table::Revocations, 1), tenant, "")
+            self.check_table_quota(turn, Table::Revocations, tenant, "")
         }
     }
 

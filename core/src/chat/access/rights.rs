@@ -3,13 +3,14 @@
 //! Invariant: rights are checked against the state at the command's own position in the log, and for a query
 //! against the state that answers it. No edge's view of a membership decides them.
 
+use crate::chat::ids::{Person, RoomId};
 use crate::chat::rows::members::Member;
-use crate::chat::tables::{self, RoomId, STAYS_READER};
+use crate::chat::tables::{self, STAYS_READER};
 use crate::chat::{Chat, Turn};
 use crate::errors::ErrorCode;
 use crate::store::rows::Source;
 use crate::wire::chat::Publish;
-use crate::wire::rooms::{Role, RoomKind};
+use crate::wire::rooms::{Role, RoomKind, Subject};
 
 /// A user who may read a room.
 #[derive(Clone, Copy, Debug, Default)]
@@ -30,6 +31,11 @@ impl Actor {
 }
 
 impl Chat {
+    /// Fetches the role, ban and mute of a command's user, which [`Self::reader`] checks and the user's entries update.
+    pub(in crate::chat) fn fetch_actor(&self, source: &mut Source<'_>, id: RoomId, user: &str) {
+        self.fetch_member(source, id, user);
+    }
+
     /// Checks that the user of a command may read a room.
     pub(in crate::chat) fn reader(&self, id: RoomId, user: &str, is_admin: bool) -> Result<Actor, ErrorCode> {
         self.reader_in(&mut Source::fetched(), id, user, is_admin)
@@ -42,13 +48,16 @@ impl Chat {
         user: &str,
         is_admin: bool,
     ) -> Result<Actor, ErrorCode> {
-        let (details, mut actor) = (self.details(id), Actor::default());
+        let details = self.details(id);
+        let mut actor = Actor::default();
         if details.has_members()
             && let Some(Member { row, .. }) = self.standing(source, id, user)
         {
-            let (last_time, muted_until) = (Some(row.last_time.get()), row.muted_until.get());
+            let last_time = Some(row.last_time.get());
+            let muted_until = row.muted_until.get();
             actor = Actor { last_time, muted_until, stays_reader: row.has(STAYS_READER), role: row.role() };
         }
+
         match actor.role {
             _ if is_admin => Ok(Actor { role: Role::Owner, ..actor }),
             Role::Banned => Err(ErrorCode::Banned),
@@ -64,9 +73,11 @@ impl Chat {
         if actor.role == Role::Reader || (actor.role == Role::None && actor.stays_reader) {
             return Err(ErrorCode::Forbidden);
         }
+
         if actor.role != Role::None {
             self.require_unblocked(turn, id, user)?;
         }
+
         actor.require_voice(turn).map(|()| actor)
     }
 
@@ -85,6 +96,11 @@ impl Chat {
         }
     }
 
+    /// Fetches what [`Self::may_add`] reads.
+    pub(in crate::chat) fn fetch_may_add(&self, source: &mut Source<'_>, author: Subject<'_>, user: &str) {
+        self.block(source, Person { tenant: author.tenant, user }, author.user);
+    }
+
     /// Checks that a user has not blocked the author of an entry that would make them a member.
     pub(in crate::chat) fn may_add(
         &self,
@@ -93,7 +109,7 @@ impl Chat {
         user: &str,
     ) -> Result<(), ErrorCode> {
         let is_blocked = !turn.context.is_admin
-            && self.has_blocked(&mut Source::fetched(), (entry.tenant, user), entry.user);
+            && self.has_blocked(&mut Source::fetched(), Person { tenant: entry.tenant, user }, entry.user);
         if is_blocked { Err(ErrorCode::Blocked) } else { Ok(()) }
     }
 

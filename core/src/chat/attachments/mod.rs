@@ -9,10 +9,11 @@ use zerocopy::IntoBytes as _;
 
 pub(super) use self::sweep::sweep;
 use super::answer::{begin, refuse};
+use super::ids::{Position, RoomId};
 use super::rows::attachments::{Attachment, TENANT, attachment_key, due_key};
 use super::rows::messages::{ATTACHED, Summary};
 use super::rows::{Claim, Tag, key_of};
-use super::tables::{self, RoomId};
+use super::tables::{self};
 use super::{Chat, Done, Refusal, SECOND, Turn, history};
 use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};
@@ -41,7 +42,7 @@ impl Chat {
         match change {
             AttachmentChange::Upload(upload) => {
                 let room = self.checked_room(turn, subject)?;
-                self.begin_upload(turn, (room, subject), upload).map_err(|refusal| refusal.outcome(turn))
+                self.begin_upload(turn, room, subject, upload).map_err(|refusal| refusal.outcome(turn))
             }
             AttachmentChange::Forget(garbage) => self.forget_garbage(turn, Garbage::all(garbage)),
         }
@@ -79,10 +80,11 @@ impl Chat {
         self.uploaded(source, tenant, owner);
     }
 
-    /// It is the same in all copies of a global room.
+    /// The part of an attachment's id that binds it to a room. It is the same in all copies of a global room.
     #[inline(never)]
     fn scope_of(&self, id: RoomId) -> [u8; 8] {
-        let (room, name) = (self.room_row(id), tables::room_name(&self.forest, id));
+        let room = self.room_row(id);
+        let name = tables::room_name(&self.forest, id);
         let (tenant, number) =
             tables::global(&self.forest, id).map_or((room.tenant.0, room.epoch), |it| (0, it.room.get()));
         let identity = concat(&[&tenant.to_le_bytes(), &number.to_le_bytes(), name.as_bytes()]);
@@ -92,32 +94,39 @@ impl Chat {
     fn begin_upload(
         &mut self,
         turn: Turn,
-        (room, Subject { tenant, room: name, user }): (RoomId, Subject<'_>),
+        room: RoomId,
+        Subject { tenant, room: name, user }: Subject<'_>,
         upload: &Upload,
     ) -> Result<Outcome, Refusal> {
         self.writer(turn, room, user)?;
-        let (source, owner, size) = (&mut Source::fetched(), fingerprint(user), upload.size.get());
-        let ([stored, _], [own, unused]) =
-            (self.uploaded(source, tenant, TENANT), self.uploaded(source, tenant, owner));
+        let source = &mut Source::fetched();
+        let owner = fingerprint(user);
+        let size = upload.size.get();
+        let of_tenant = self.uploaded(source, tenant, TENANT);
+        let of_user = self.uploaded(source, tenant, owner);
         let exceeded = |limit: UploadLimit| Err(Refusal(ErrorCode::QuotaExceeded, limit as u64));
-        if stored.saturating_add(size) > upload.tenant_most.get() {
+
+        if of_tenant.bytes.saturating_add(size) > upload.tenant_most.get() {
             return exceeded(UploadLimit::TenantBytes);
-        } else if !turn.context.is_admin && own.saturating_add(size) > upload.user_most.get() {
+        } else if !turn.context.is_admin && of_user.bytes.saturating_add(size) > upload.user_most.get() {
             return exceeded(UploadLimit::UserBytes);
-        } else if !turn.context.is_admin && unused >= UNUSED_MAX {
+        } else if !turn.context.is_admin && of_user.count >= UNUSED_MAX {
             return exceeded(UploadLimit::Unused);
         } else if self.forest.is_full() {
             return Err(ErrorCode::StorageFull.into());
         }
         self.check_row_space(Claim::Ordinary)?;
+
         let mut id = AttachmentId { bucket: bucket_of(name).into(), scope: self.scope_of(room), ..upload.id };
         id.format |= if self.is_global(room) { GLOBAL } else { 0 };
         // An edge that has lost its session sends the command again, which then makes another upload.
         id.random.iter_mut().zip(turn.time.to_le_bytes()).for_each(|(random, time)| *random ^= time);
+
         let due_s = self.second_after(u64::from(upload.keep_s.get()) * SECOND);
-        self.put_attachment(tenant, &id, Attachment { size, owner, due_s, message: (room, 0) });
+        self.put_attachment(tenant, &id, Attachment { size, owner, due_s, room, position: Position::NONE });
         self.count_uploaded(tenant, TENANT, size.cast_signed(), 1);
         self.count_uploaded(tenant, owner, size.cast_signed(), 1);
+
         let mut outcome = Outcome { time: turn.now, epoch: self.room_row(room).epoch, ..turn.outcome() };
         id.write_to_prefix(&mut outcome.chain.0).expect("an id is shorter than a chain value");
         Ok(outcome)
@@ -131,29 +140,36 @@ impl Chat {
         message: &Publish<'_>,
         list: &[u8],
     ) -> Result<(), ErrorCode> {
-        let (ids, scope, owner) = (AttachmentId::all(list), self.scope_of(room), fingerprint(message.user));
+        let ids = AttachmentId::all(list);
+        let scope = self.scope_of(room);
+        let owner = fingerprint(message.user);
         if !(1..=ATTACHMENTS_MAX).contains(&ids.len()) {
             return Err(ErrorCode::Malformed);
         }
+
         for (at, id) in ids.iter().enumerate() {
-            let is_usable =
-                |it: Attachment| (it.owner, it.message) == (owner, (room, 0)) && !self.is_due(it.due_s);
+            let is_usable = |it: Attachment| {
+                it.owner == owner && it.room == room && it.is_unused() && !self.is_due(it.due_s)
+            };
             let upload = self.attachment(&mut Source::fetched(), message.tenant, id);
             if id.scope != scope || ids[..at].contains(id) || !upload.is_some_and(is_usable) {
                 return Err(ErrorCode::AttachmentUnknown);
             }
         }
+
         self.check_row_space(Claim::Bulk(ids.len() as u64 * ROW_BYTES))
     }
 
     /// Gives these uploads to the message that has just been appended.
     #[cold]
     pub(super) fn attach(&mut self, room: RoomId, entry: &Publish<'_>, list: &[u8]) {
-        let (ids, message) = (AttachmentId::all(list), (room, self.room_row(room).head));
+        let ids = AttachmentId::all(list);
+        let message = self.newest_entry(room);
         for id in ids {
             let upload = self.attachment(&mut Source::fetched(), entry.tenant, id).expect("it was checked");
-            self.put_attachment(entry.tenant, id, Attachment { message, ..upload });
+            self.put_attachment(entry.tenant, id, Attachment { position: message.position, ..upload });
         }
+
         self.count_uploaded(entry.tenant, fingerprint(entry.user), 0, -(ids.len() as i64));
         self.put_summary(message, Summary { flags: ATTACHED, ..Summary::default() });
         self.charge(room, entry, ids.len() as u64 * ROW_BYTES);
@@ -168,7 +184,9 @@ impl Chat {
                 Err(_) => break,
                 Ok(()) => outcome.seq += 1,
             }
-            let (tenant, id) = (TenantId(it.tenant.get()), &it.id);
+
+            let tenant = TenantId(it.tenant.get());
+            let id = &it.id;
             if let Some(attachment) =
                 self.attachment(&mut Source::fetched(), tenant, id).filter(|_| it.forgets > 0)
             {
@@ -176,19 +194,17 @@ impl Chat {
                 self.count_uploaded(tenant, TENANT, bytes, -1);
                 self.count_uploaded(tenant, attachment.owner, bytes, -i64::from(attachment.is_unused()));
                 self.forest.rows.remove(&attachment_key(tenant, id));
-                self.forest.rows.remove(&key_of(Tag::Attached as u8, attachment.message, id.as_bytes()));
+                self.forest.rows.remove(&key_of(Tag::Attached as u8, attachment.message(), id.as_bytes()));
                 outcome.duplicate = false;
             }
+
             if it.due_s > 0 {
                 self.forest.rows.remove(&due_key(it.due_s.get(), id));
                 outcome.duplicate = false;
             }
             if it.position > 0 {
-                self.forest.rows.remove(&key_of(
-                    Tag::Detached as u8,
-                    (it.slot.get(), it.position.get()),
-                    &[],
-                ));
+                let message = RoomId(it.slot.get()).at(Position(it.position.get()));
+                self.forest.rows.remove(&key_of(Tag::Detached as u8, message, &[]));
             }
         }
         Ok(outcome)
@@ -201,8 +217,7 @@ impl Chat {
     /// Whether history has its message.
     #[inline(never)]
     fn serves_attachment(&self, source: &mut Source<'_>, it: &Attachment) -> bool {
-        let (room, position) = it.message;
-        !it.is_unused() && position >= self.first(room) && !self.is_erased_message(source, it.message)
+        !it.is_unused() && self.is_retained(it.message()) && !self.is_erased_message(source, it.message())
     }
 }
 
@@ -210,17 +225,21 @@ impl Chat {
 #[cold]
 pub(super) fn find(
     chat: &Chat,
-    (room, id, seq): (RoomId, &AttachmentId, u64),
+    room: RoomId,
+    id: &AttachmentId,
+    seq: u64,
     blocks: &mut dyn Blocks,
     answer: &mut dyn PutAnswer,
 ) -> Result<(), Unanswered> {
-    let (source, is_own) = (&mut Source::new(blocks), id.scope == chat.scope_of(room));
+    let source = &mut Source::new(blocks);
+    let is_own = id.scope == chat.scope_of(room);
     let found = is_own.then(|| chat.attachment(source, chat.room_row(room).tenant, id)).flatten();
-    let is_served = found.is_some_and(|it| it.message.0 == room && chat.serves_attachment(source, &it));
+    let is_served = found.is_some_and(|it| it.room == room && chat.serves_attachment(source, &it));
     source.check()?;
     if is_own && found.is_none() && seq > 0 && id.is_global() && chat.is_global(room) {
-        return history::from_sequence(chat, room, (seq, 1), blocks, answer);
+        return history::from_sequence(chat, room, seq, 1, blocks, answer);
     }
+
     if !is_served {
         refuse(chat, ErrorCode::AttachmentUnknown, Some(room), answer);
     } else if let Some(page) = begin(chat, None, Some(room), answer) {

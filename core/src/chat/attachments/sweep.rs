@@ -7,15 +7,17 @@ use alloc::vec::Vec;
 use zerocopy::{FromBytes as _, IntoBytes as _};
 
 use crate::chat::answer::{begin, refuse};
-use crate::chat::rows::attachments::TENANT;
-use crate::chat::rows::{Tag, key_of, number_of, place_of};
+use crate::chat::ids::RoomId;
+use crate::chat::rows::attachments::{AttachmentIndex, TENANT, Uploaded};
+use crate::chat::rows::packed::Packed as _;
+use crate::chat::rows::{Tag, key_of, message_of, number_of, tenant_of};
 use crate::chat::state::Phase;
-use crate::chat::tables::{RoomId, number};
+use crate::chat::tables::number;
 use crate::chat::{Chat, SECOND};
 use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};
 use crate::store::history::reader::Blocks;
-use crate::store::rows::{Bytes, Source, concat, unpack};
+use crate::store::rows::{Bytes, Source, concat};
 use crate::types::TenantId;
 use crate::wire::attachments::{ATTACHMENTS_MAX, AttachmentId, Garbage, Sweep};
 use crate::wire::codec::Put as _;
@@ -40,7 +42,8 @@ struct Search<'a, 'b> {
 #[cold]
 pub(in crate::chat) fn sweep(
     chat: &Chat,
-    (sweep, cursor): (&Sweep, &[u8]),
+    sweep: &Sweep,
+    cursor: &[u8],
     blocks: &mut dyn Blocks,
     answer: &mut dyn PutAnswer,
 ) -> Result<(), Unanswered> {
@@ -48,17 +51,21 @@ pub(in crate::chat) fn sweep(
         refuse(chat, ErrorCode::SplitInProgress, None, answer);
         return Ok(());
     }
+
     let Some(mut page) = begin(chat, None, None, answer) else { return Ok(()) };
     let half = page.answer.remaining() / 2;
     let left = (sweep.space.get() as usize).min(half) / size_of::<Garbage>();
     let mut search =
         Search { chat, source: Source::new(blocks), sweep, garbage: Vec::new(), left, wants_op: false };
-    let (mut stored, mut next) = (Vec::new(), None);
+    let mut stored = Vec::new();
+    let mut next = None;
     let prefix = concat(&[&[Tag::Uploaded as u8], &TENANT.to_be_bytes()]);
-    for (tenant, bytes) in search.rows(&prefix, &[], if cursor.is_empty() { half / 16 } else { 1 }) {
-        stored.extend_from_slice(&place_of(&tenant).0.to_le_bytes());
-        stored.extend_from_slice(&bytes.to_le_bytes());
+
+    for (key, value) in search.rows(&prefix, &[], if cursor.is_empty() { half / 16 } else { 1 }) {
+        stored.extend_from_slice(&tenant_of(&key).0.to_le_bytes());
+        stored.extend_from_slice(&Uploaded::unpack(&value).bytes.to_le_bytes());
     }
+
     // Without any attachment, no room needs a visit.
     let last = if stored.is_empty() { DETACHED } else { ATTACHED };
     let (first, mut from) = cursor.split_first().map_or((DUE, cursor), |(tag, from)| (*tag, from));
@@ -74,22 +81,24 @@ pub(in crate::chat) fn sweep(
         }
         from = &[];
     }
+
     search.source.check()?;
     for part in [&next.unwrap_or_default()[..], &stored, &search.garbage] {
         page.put_with(|out| out.put_long(part));
     }
+
     page.finish_both(false, search.wants_op);
     Ok(())
 }
 
 /// Each search continues from a key without its tag, and returns the next one unless it has ended.
 impl Search<'_, '_> {
-    /// Up to `most` keys after a prefix, each with the first number of its value.
+    /// Up to `most` keys after a prefix, each with its value.
     #[inline(never)]
-    fn rows(&mut self, prefix: &[u8], from: &[u8], most: usize) -> Vec<(Bytes, u64)> {
+    fn rows(&mut self, prefix: &[u8], from: &[u8], most: usize) -> Vec<(Bytes, Bytes)> {
         let mut rows = Vec::new();
-        self.source.scan(&self.chat.forest, prefix, from, &mut |key, mut value| {
-            rows.push((concat(&[key]), unpack::<1>(&mut value)[0]));
+        self.source.scan(&self.chat.forest, prefix, from, &mut |key, value| {
+            rows.push((concat(&[key]), concat(&[value])));
             rows.len() < most
         });
         rows
@@ -97,13 +106,13 @@ impl Search<'_, '_> {
 
     /// An attachment that is to be removed, by a key that ends with its id.
     #[inline(never)]
-    fn removal(&self, key: &[u8], tenant: u64) -> Garbage {
-        let (id, tenant) =
-            (AttachmentId::read_from_suffix(key).map(|it| it.1).unwrap_or_default(), tenant as u32);
+    fn removal(&self, key: &[u8], value: &[u8]) -> Garbage {
+        let id = AttachmentId::read_from_suffix(key).map(|it| it.1).unwrap_or_default();
+        let tenant = AttachmentIndex::unpack(value).tenant;
         let has_split = self.chat.fence.phase != Phase::None;
-        let buckets = has_split.then(|| self.chat.buckets_of(TenantId(tenant))).flatten();
+        let buckets = has_split.then(|| self.chat.buckets_of(tenant)).flatten();
         let removes = buckets.is_none_or(|it| it.contains(id.bucket.get())).into();
-        Garbage { tenant: tenant.into(), id, removes, forgets: 1, ..Garbage::default() }
+        Garbage { tenant: tenant.0.into(), id, removes, forgets: 1, ..Garbage::default() }
     }
 
     fn add(&mut self, garbage: &Garbage) {
@@ -113,25 +122,29 @@ impl Search<'_, '_> {
 
     fn due(&mut self, from: &[u8]) -> Option<Bytes> {
         let chat = self.chat;
-        for (key, tenant) in self.rows(&[DUE], from, self.left + 1) {
+        for (key, value) in self.rows(&[DUE], from, self.left + 1) {
             let due_s = number_of(&key);
             if !chat.is_due(due_s) {
                 self.wants_op = due_s <= self.sweep.now.get().saturating_add(chat.clock_lead()) / SECOND;
                 break;
             }
+
             if self.left == 0 {
                 return Some(key);
             }
+
             // One that has been forgotten is removed again, because its URL could still be used after the first time.
-            let mut garbage = Garbage { due_s: due_s.into(), ..self.removal(&key, tenant) };
-            match chat.attachment(&mut self.source, TenantId(tenant as u32), &garbage.id) {
+            let mut garbage = Garbage { due_s: due_s.into(), ..self.removal(&key, &value) };
+            match chat.attachment(&mut self.source, TenantId(garbage.tenant.get()), &garbage.id) {
                 Some(it) if chat.serves_attachment(&mut self.source, &it) => {
-                    (garbage.removes, garbage.forgets) = (0, 0);
+                    garbage.removes = 0;
+                    garbage.forgets = 0;
                 }
                 // This cluster was restored from a backup, and the original may have used the upload since.
                 Some(it) if it.is_unused() && garbage.id.origin != self.sweep.origin => garbage.removes = 0,
                 _ => {}
             }
+
             self.add(&garbage);
         }
         None
@@ -139,37 +152,45 @@ impl Search<'_, '_> {
 
     fn detached(&mut self, from: &[u8]) -> Option<Bytes> {
         for (key, _) in self.rows(&[DETACHED], from, self.left + 1) {
-            let message = place_of(&key);
+            let message = message_of(&key);
             let attached = self.rows(&key_of(ATTACHED, message, &[]), &[], ATTACHMENTS_MAX);
             if self.left <= attached.len() {
                 return Some(key);
             }
-            for (key, tenant) in attached {
-                self.add(&self.removal(&key, tenant));
+            for (key, value) in attached {
+                self.add(&self.removal(&key, &value));
             }
-            self.add(&Garbage { slot: message.0.into(), position: message.1.into(), ..Garbage::default() });
+            self.add(&Garbage {
+                slot: message.room.0.into(),
+                position: message.position.0.into(),
+                ..Garbage::default()
+            });
         }
         None
     }
 
     /// A deleted room is cut at its end, and the positions of its slot continue.
     fn cut(&mut self, from: &[u8]) -> Option<Bytes> {
-        let (chat, mut seeks) = (self.chat, 0);
+        let chat = self.chat;
+        let mut seeks = 0;
         let (start, mut from) =
-            from.split_first_chunk().map_or((0, from), |(id, from)| (RoomId::from_be_bytes(*id), from));
-        for id in start..chat.rooms.len() {
-            if seeks == SEEKS_MAX || id - start == SLOTS_MAX {
+            from.split_first_chunk().map_or((0, from), |(id, from)| (u32::from_be_bytes(*id), from));
+
+        for id in (start..chat.rooms.len()).map(RoomId) {
+            if seeks == SEEKS_MAX || id.0 - start == SLOTS_MAX {
                 return Some(concat(&[&id.to_be_bytes()]));
             }
-            let (first, cut) = (chat.first(id), chat.forest.first(number(&chat.forest, id)));
+
+            let first = chat.first(id);
+            let cut = chat.forest.first(number(&chat.forest, id));
             if first > cut || (cut > 1 && chat.cuts.may_be_after(id, self.sweep.since.get())) {
                 seeks += 1;
                 let rows = self.rows(&concat(&[&[ATTACHED], &id.to_be_bytes()]), from, self.left + 1);
-                for (key, tenant) in rows.iter().take_while(|(key, _)| number_of(key) < first) {
+                for (key, value) in rows.iter().take_while(|(key, _)| number_of(key) < first) {
                     if self.left == 0 {
                         return Some(concat(&[&id.to_be_bytes(), key]));
                     }
-                    self.add(&self.removal(key, *tenant));
+                    self.add(&self.removal(key, value));
                 }
             }
             from = &[];

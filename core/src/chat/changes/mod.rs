@@ -37,8 +37,10 @@ impl Chat {
         if self.changes.are_tracked() {
             return Ok(turn.outcome());
         }
+
         // Tables are numbered without gaps.
-        let (rooms, names) = (self.limits.rooms, self.forest.slots(LongNameRow::TABLE).max(1));
+        let rooms = self.limits.rooms;
+        let names = self.forest.slots(LongNameRow::TABLE).max(1);
         for deletions in (0..=rooms.ilog2()).map(|halvings| rooms >> halvings) {
             let earlier = self.forest.tables().take(LongNameRow::TABLE).chain([LongNameRow::shape(names)]);
             let shapes: Vec<_> = earlier.chain(tables::change_shapes(rooms, deletions)).collect();
@@ -48,6 +50,7 @@ impl Chat {
                 return Ok(turn.outcome());
             }
         }
+
         Err(turn.refused(ErrorCode::StorageFull))
     }
 }

@@ -11,9 +11,8 @@ use zerocopy::little_endian::U64;
 
 use crate::chat::answer::{Page, begin, refuse};
 use crate::chat::history::budget::{BLOCKS_MAX, BlockBudget, or_partial};
-use crate::chat::tables::{
-    self, ChangeRow, DeletionRow, GROUP, HorizonRow, RoomId, Row as _, number, records,
-};
+use crate::chat::ids::RoomId;
+use crate::chat::tables::{self, ChangeRow, DeletionRow, GROUP, HorizonRow, Row as _, number, records};
 use crate::chat::{Chat, NEVER_FULL, history};
 use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};
@@ -45,15 +44,18 @@ pub(crate) fn answer(
         refuse(chat, error, None, answer);
         return Ok(());
     }
+
     let Some(page) = begin(chat, None, None, answer) else { return Ok(()) };
     let offset = page.answer.len();
     page.answer.put(at.as_bytes()).map_err(|_| Unanswered::Malformed)?;
+
     let until = if at.until.time == 0 { now } else { at.until };
     let mut pass = Pass { chat, query, at: Position { until, ..at }, page, scratch: Vec::new() };
     if pass.at.slot > 0 || pass.deletions() {
         let mut budget = BlockBudget::new(blocks, BLOCKS_MAX);
         or_partial(pass.rooms(&mut budget), budget.is_exhausted)?;
     }
+
     pass.page.answer.patch(offset, pass.at.as_bytes());
     pass.page.finish(pass.at != end);
     Ok(())
@@ -65,12 +67,14 @@ fn check(chat: &Chat, query: &ChangesQuery<'_>, at: &Position) -> Result<(), Err
         let is_unfit = chat.rules().change_stream && chat.forest.is_full() && query.scope == Scope::All;
         return Err(if is_unfit { ErrorCode::StorageFull } else { ErrorCode::UpgradePending });
     }
+
     if query.scope != Scope::All {
         return Ok(());
     }
     if at.since.time.max(at.until.time) > chat.changes.latest {
         return Err(ErrorCode::PositionAhead);
     }
+
     let horizon = tables::deletion_horizon(&chat.forest, query.tenant);
     if deletions_after(at).is_some_and(|time| time < horizon) {
         Err(ErrorCode::CursorExpired)
@@ -94,7 +98,8 @@ impl Pass<'_, '_> {
 
     /// Returns whether all have been given.
     fn deletions(&mut self) -> bool {
-        let (Chat { changes, forest, .. }, until) = (self.chat, self.at.until.time.get());
+        let Chat { changes, forest, .. } = self.chat;
+        let until = self.at.until.time.get();
         let after =
             deletions_after(&self.at).filter(|_| self.query.scope != Scope::FirstEntries).unwrap_or(until);
         let after = if self.query.scope == Scope::Global {
@@ -102,6 +107,7 @@ impl Pass<'_, '_> {
         } else {
             after
         };
+
         let later = changes.deletions.range(changes.deletions.partition_point(|(time, _)| *time <= after)..);
         for (step, &(time, slot)) in later.take_while(|(time, _)| *time <= until).enumerate() {
             let DeletionRow { epoch, tenant, name, .. } = DeletionRow::at(forest, slot);
@@ -111,36 +117,43 @@ impl Pass<'_, '_> {
                 epoch: epoch.get(),
                 first: time,
             };
+
             let counts = *tenant == self.query.tenant.0
                 && name.get().starts_with(self.query.prefix)
                 && !self.chat.has_moved(self.query.tenant, name.get());
             if step == STEPS_MAX || (counts && !self.put(&item)) {
                 return false;
             }
+
             self.at.next = time.into();
         }
+
         self.go_to(0);
         true
     }
 
-    fn go_to(&mut self, id: RoomId) {
-        (self.at.slot, self.at.next) = ((id + 1).into(), 0.into());
+    fn go_to(&mut self, slot: u32) {
+        self.at.slot = (slot + 1).into();
+        self.at.next = 0.into();
     }
 
     fn rooms(&mut self, blocks: &mut dyn Blocks) -> Result<(), Unanswered> {
-        let (chat, Position { since, until, .. }) = (self.chat, self.at);
+        let chat = self.chat;
+        let Position { since, until, .. } = self.at;
         let visits_all =
             self.is_before_tracking() || (self.query.scope == Scope::All && since.clock != until.clock);
+
         for _ in 0..STEPS_MAX {
-            let id = self.at.slot.get() - 1;
-            if id >= chat.rooms.len() || self.query.scope == Scope::Deletions {
+            let slot = self.at.slot.get() - 1;
+            let id = RoomId(slot);
+            if !chat.rooms.has_slot(id) || self.query.scope == Scope::Deletions {
                 self.at = Position { since: until, ..Position::default() };
                 break;
             }
-            if !visits_all && since.time >= chat.changes.groups[(id / GROUP) as usize] {
-                self.go_to((id + 1).next_multiple_of(GROUP));
+            if !visits_all && since.time >= chat.changes.groups[(slot / GROUP) as usize] {
+                self.go_to((slot + 1).next_multiple_of(GROUP));
             } else if !self.counts(id) || self.room(id, blocks)? {
-                self.go_to(id + 1);
+                self.go_to(slot + 1);
             } else {
                 break;
             }
@@ -165,32 +178,41 @@ impl Pass<'_, '_> {
 
     /// Gives a room's changes. Returns whether they are complete.
     fn room(&mut self, id: RoomId, blocks: &mut dyn Blocks) -> Result<bool, Unanswered> {
-        let (chat, row, first) = (self.chat, self.chat.room_row(id), self.chat.first(id));
+        let chat = self.chat;
+        let row = self.chat.room_row(id);
+        let first = self.chat.first(id);
         if self.query.scope == Scope::Global {
             let is_news =
                 self.is_before_tracking() || ChangeRow::at(&chat.forest, id).entry > self.at.since.time;
-            let (room, head) = (tables::room_name(&chat.forest, id), row.head - chat.base(id));
+            let room = tables::room_name(&chat.forest, id);
+            let head = row.head - chat.base(id);
             return Ok(!is_news
                 || !chat.is_global(id)
                 || self.put(&ChangeItem::Head { room, epoch: row.epoch, head }));
         }
+
         let is_begun = self.at.next > 0;
         let next = if is_begun { self.at.next.get() } else { self.first_unread(id, blocks)? };
         if self.query.scope == Scope::FirstEntries {
             return self.first_entry(id, next.max(first), blocks);
         }
+
         if next < first || (!is_begun && self.is_trimmed(id)) {
             let kind = if next < first { Removal::Gap } else { Removal::Trimmed };
-            let (room, first) = (tables::room_name(&chat.forest, id), first - chat.base(id));
+            let room = tables::room_name(&chat.forest, id);
+            let first = first - chat.base(id);
             if !self.put(&ChangeItem::Removal { kind, room, epoch: row.epoch, first }) {
                 return Ok(false);
             }
         }
+
         self.at.next = next.max(first).into();
         // One more than fits shows whether the room is complete.
-        let (wanted, mut is_past) = ((self.query.limit - self.page.count).saturating_add(1), false);
+        let wanted = (self.query.limit - self.page.count).saturating_add(1);
+        let mut is_past = false;
+
         if self.at.next <= row.head {
-            let mut entries = history::ascending(chat, id, (self.at.next.get(), row.head), wanted);
+            let mut entries = history::ascending(chat, id, self.at.next.get(), row.head, wanted);
             history::read(chat, &mut entries, blocks, |record| {
                 is_past = self.at.until.time < record.time;
                 let is_put = !is_past && self.put(&ChangeItem::Entry(records::entry(&chat.forest, record)?));
@@ -198,15 +220,18 @@ impl Pass<'_, '_> {
                 Ok(is_put)
             })?;
         }
+
         Ok(is_past || self.at.next > row.head)
     }
 
     /// Gives the entry at a position, if there is one. Returns false if the page is full.
     fn first_entry(&mut self, id: RoomId, at: u64, blocks: &mut dyn Blocks) -> Result<bool, Unanswered> {
-        let (chat, mut fits) = (self.chat, true);
+        let chat = self.chat;
+        let mut fits = true;
         self.at.next = at.into();
+
         if at <= chat.room_row(id).head {
-            history::read(chat, &mut history::ascending(chat, id, (at, at), 1), blocks, |record| {
+            history::read(chat, &mut history::ascending(chat, id, at, at, 1), blocks, |record| {
                 fits = self.put(&ChangeItem::Entry(records::entry(&chat.forest, record)?));
                 Ok(fits)
             })?;
@@ -216,17 +241,23 @@ impl Pass<'_, '_> {
 
     /// The position of a room's first entry after the last pass. If retention has removed that, it is some removed one.
     fn first_unread(&self, id: RoomId, blocks: &mut dyn Blocks) -> Result<u64, Unanswered> {
-        let (chat, since) = (self.chat, self.at.since.time.get());
-        let (start, first, head) = (chat.base(id) + 1, chat.first(id), chat.room_row(id).head);
+        let chat = self.chat;
+        let since = self.at.since.time.get();
+        let start = chat.base(id) + 1;
+        let first = chat.first(id);
+        let head = chat.room_row(id).head;
         let times = ChangeRow::at(&chat.forest, id);
+
         if since == 0 || times.created > since {
             return Ok(start);
         }
+
         let is_untimed = times.entry == 0 && self.is_before_tracking() && start <= head;
         let latest = if is_untimed { chat.latest_time(id) } else { times.entry.get() };
         if latest <= since {
             return Ok(head + 1);
         }
+
         // History keeps the time of the last removed entry.
         let oldest = start.max(first - 1);
         history::seek(
@@ -238,7 +269,8 @@ impl Pass<'_, '_> {
 
     /// Whether a room's history may begin later than it did in the last pass.
     fn is_trimmed(&self, id: RoomId) -> bool {
-        let (chat, Moment { time, clock }) = (self.chat, self.at.since);
+        let chat = self.chat;
+        let Moment { time, clock } = self.at.since;
         // A reset of the shard's time sets retention's clock back.
         let clock = Some(clock.get()).filter(|clock| *clock <= chat.retention.clock).unwrap_or(0);
         ChangeRow::at(&chat.forest, id).cut > time || chat.first_at(id, clock) < chat.first(id)

@@ -9,12 +9,13 @@ use super::facts::as_settings;
 use crate::chat::chain;
 use crate::chat::entries::{Import, Stored};
 use crate::chat::erasure_body::{BODY_MAX, encode_body};
-use crate::chat::rows::global::{Trace, latest_key};
-use crate::chat::rows::messages::{ERASED, MENTIONS, MessageId, Summary};
+use crate::chat::ids::{MessageId, RoomId};
+use crate::chat::rows::global::{Trace, latest_key, ranked_key};
+use crate::chat::rows::messages::{ERASED, MENTIONS, Summary};
 use crate::chat::rows::{Claim, MEMBER_BYTES};
 use crate::chat::state::{Chat, NEVER_FULL, SECOND, Turn};
 use crate::chat::tables::records::global_excess;
-use crate::chat::tables::{GlobalRow, RoomId, Row as _};
+use crate::chat::tables::{GlobalRow, Row as _};
 use crate::errors::ErrorCode;
 use crate::store::rows::Source;
 use crate::wire::chat::{Command, JSON, KIND_ERASURE, KIND_MESSAGE, Key, Publish};
@@ -28,6 +29,9 @@ use crate::wire::rooms::{
 /// How far another region's clock may be ahead.
 const AHEAD_MAX: u64 = 60 * SECOND;
 
+/// The latest edits of a message that are fetched, because earlier commands of the entry may erase some.
+const EDITS_FETCHED: usize = 16;
+
 /// An item, with the entry that it becomes.
 pub(crate) struct Arrival<'a> {
     pub(super) item: &'a Item<'a>,
@@ -39,7 +43,10 @@ pub(crate) struct Arrival<'a> {
 impl<'a> Arrival<'a> {
     pub(crate) fn new(Subject { tenant, room, .. }: Subject<'a>, item: &'a Item<'a>) -> Self {
         let Item { head, author: user, content_type, content: body, .. } = *item;
-        let (key, kind, salt) = (Key(item.id().to_bytes()), head.kind, head.salt);
+        let key = Key(item.id().to_bytes());
+        let kind = head.kind;
+        let salt = head.salt;
+
         Self {
             item,
             entry: Publish {
@@ -96,17 +103,20 @@ impl Chat {
             return Err(ErrorCode::StampAhead);
         }
         self.check_global_size(entry)?;
+
         if matches!(entry.kind, KIND_ERASURE | KIND_MEMBER) {
             let fits =
                 self.forest.admits_erasure(entry.body.len() + global_excess(entry.user, entry.content_type));
             return if fits { self.check_row_space(Claim::Reserve) } else { Err(ErrorCode::StorageFull) };
         }
+
         if self.forest.is_full() {
             return Err(ErrorCode::StorageFull);
         }
         if self.byte_excess(&turn, &arrival.action(0)).is_some() {
             return Err(ErrorCode::QuotaExceeded);
         }
+
         let mut bytes = 0;
         for fact in item.facts().filter(|_| matches!(entry.kind, KIND_ROOM | KIND_STATE)) {
             if self.check_settings(id, &as_settings(&fact)) == Err(ErrorCode::TooManyRooms) {
@@ -114,6 +124,7 @@ impl Chat {
             }
             bytes += if fact.user().is_empty() { 0 } else { 2 * (MEMBER_BYTES + 2 * fact.text.len() as u64) };
         }
+
         self.check_row_space(if bytes > 0 { Claim::Bulk(bytes) } else { Claim::Ordinary })
     }
 
@@ -125,50 +136,43 @@ impl Chat {
         arrival: &Arrival<'_>,
         feed: &mut Vec<u8>,
     ) -> Result<bool, ErrorCode> {
-        let (source, item, kind) = (&mut Source::fetched(), arrival.item, arrival.entry.kind);
+        let source = &mut Source::fetched();
+        let item = arrival.item;
+        let kind = arrival.entry.kind;
         if kind == KIND_STATE {
             return self.take_state(turn, id, arrival, feed).map(|()| false);
         }
-        if let Some(position) = self.position_of(source, id, item.id()) {
-            return self.take_again(turn, (id, position), arrival, feed);
+        if let Some(known) = self.find_entry(source, id, item.id()) {
+            return self.take_again(turn, known, arrival, feed);
         }
-        let target = self
-            .position_of(source, id, item.head.target)
-            .and_then(|at| Some((at, self.trace(source, (id, at))?)));
+
+        let target =
+            self.find_entry(source, id, item.head.target).and_then(|at| Some((at, self.trace(source, at)?)));
         let message = target
             .as_ref()
-            .filter(|(at, it)| it.kind == KIND_MESSAGE && *at >= self.first(id))
+            .filter(|(at, it)| it.kind == KIND_MESSAGE && self.is_retained(*at))
             .map(|it| it.0);
         let is_unseen = self.last_of_run(source, id, item.id()) < item.id().stamp();
+
         // An entry expires after its target. So one that has a target is new even if a copy that lacked the target has
         // dropped it from its run.
         let is_new = match kind {
             KIND_EDIT | KIND_REACTION => message.is_some(),
             KIND_ERASURE => target.as_ref().is_some_and(|(at, it)| {
-                it.kind != KIND_ERASURE && (is_unseen || !it.is_announced || *at >= self.first(id))
+                it.kind != KIND_ERASURE && (is_unseen || !it.is_announced || self.is_retained(*at))
             }),
             _ => is_unseen,
         };
+
         if !is_new || self.has_tombstone(source, id, item.id()) {
-            if target.is_none() && matches!(kind, KIND_EDIT | KIND_REACTION | KIND_ERASURE) {
-                self.check_row_space(if kind == KIND_ERASURE { Claim::Reserve } else { Claim::Ordinary })?;
-                self.put_tombstone(id, item.head.target);
-            }
-            if kind == KIND_ERASURE && self.retract_texts(id, item.head.target) {
-                // No entry of this copy tells the other peers.
-                GlobalRow::at_mut(&mut self.forest, id).note_retraction();
-            }
-            self.forest.note_removal();
-            return Ok(false);
+            return self.drop_item(id, item, target.is_some()).map(|()| false);
         }
         self.check_arrival(turn, Some(id), arrival)?;
+
         match (kind, target) {
-            (KIND_ERASURE, Some((at, trace))) => self.take_erasure(
-                turn,
-                (id, at, &trace),
-                (&arrival.entry, Some(arrival.import(false, None))),
-                feed,
-            )?,
+            (KIND_ERASURE, Some((at, trace))) => {
+                self.take_erasure(turn, at, &trace, &arrival.entry, Some(arrival.import(false, None)), feed)?
+            }
             (KIND_MEMBER | KIND_ROOM, _) => {
                 let is_superseded = !item.facts().any(|fact| self.prevails(id, &fact, item.id()));
                 self.append_imported(
@@ -181,9 +185,27 @@ impl Chat {
                 item.facts().for_each(|fact| self.put_fact(id, &fact));
                 self.apply_facts(turn, id, item, feed);
             }
-            _ => self.take_content(turn, (id, message), arrival, feed)?,
+            _ => self.take_content(turn, id, message, arrival, feed)?,
         }
         Ok(true)
+    }
+
+    /// Passes over an item that the copy has had before, or whose target it lacks.
+    fn drop_item(&mut self, id: RoomId, item: &Item<'_>, has_target: bool) -> Result<(), ErrorCode> {
+        let kind = item.head.kind;
+        if !has_target && matches!(kind, KIND_EDIT | KIND_REACTION | KIND_ERASURE) {
+            self.check_row_space(if kind == KIND_ERASURE { Claim::Reserve } else { Claim::Ordinary })?;
+            self.put_tombstone(id, item.head.target);
+        }
+
+        if kind == KIND_ERASURE && self.retract_texts(id, item.head.target) {
+            // No entry of this copy tells the other peers.
+            GlobalRow::at_mut(&mut self.forest, id).note_retraction();
+        }
+
+        // The log has the item's text.
+        self.forest.note_removal();
+        Ok(())
     }
 
     fn take_state(
@@ -207,7 +229,7 @@ impl Chat {
     fn take_again(
         &mut self,
         turn: Turn,
-        (id, position): (RoomId, u64),
+        known: MessageId,
         arrival: &Arrival<'_>,
         feed: &mut Vec<u8>,
     ) -> Result<bool, ErrorCode> {
@@ -216,47 +238,59 @@ impl Chat {
             // An earlier batch of this peer may have brought the text back into the log.
             self.forest.note_removal();
         }
-        let (item, base) = (arrival.item, self.base(id));
-        let message = self.position_of(source, id, item.head.target).filter(|at| *at >= self.first(id));
-        if let Some(message) = message.filter(|at| self.gives_mentions((id, *at), item)) {
+
+        let item = arrival.item;
+        let id = known.room;
+        let message = self.find_entry(source, id, item.head.target).filter(|at| self.is_retained(*at));
+        if let Some(message) = message.filter(|at| self.gives_mentions(*at, item)) {
             // It first came from a peer that had lost them.
-            let (action, list) = (arrival.action(message - base), mention_list(item));
+            let action = arrival.action(self.seq_of(message).0);
+            let list = mention_list(item);
             self.check_mentions(turn, &action, &list)?;
-            self.note_latest((id, message), ("", item.id()), 0);
+            self.note_latest(message, "", item.id(), 0);
             self.put_mentions(
                 Turn { context: Context::default(), ..turn },
-                (&action, position - base),
+                &action,
+                self.seq_of(known),
                 &list,
                 feed,
             );
         }
-        let trace = item.has(IS_UNANNOUNCED).then(|| self.trace(source, (id, position))).flatten();
+
+        let trace = item.has(IS_UNANNOUNCED).then(|| self.trace(source, known)).flatten();
         let Some(trace) =
             trace.filter(|it| it.kind != KIND_ERASURE && !self.has_lost_content(source, id, it))
         else {
             return Ok(false);
         };
-        self.take_erasure(turn, (id, position, &trace), (&arrival.entry, None), feed).map(|()| true)
+
+        self.take_erasure(turn, known, &trace, &arrival.entry, None, feed).map(|()| true)
     }
 
     #[inline(never)]
     fn take_erasure(
         &mut self,
         turn: Turn,
-        (id, position, target): (RoomId, u64, &Trace),
-        (entry, import): (&Publish<'_>, Option<Import>),
+        erased: MessageId,
+        target: &Trace,
+        entry: &Publish<'_>,
+        import: Option<Import>,
         feed: &mut Vec<u8>,
     ) -> Result<(), ErrorCode> {
+        let id = erased.room;
         if !self.has_lost_content(&mut Source::fetched(), id, target) {
-            self.erase_merged(turn, (id, position), target, entry.user)?;
+            self.erase_merged(turn, erased, target, entry.user)?;
         }
+
         let import = import.unwrap_or_else(|| Import {
             origin: self.next_origin(turn, id, &entry.key.0),
             target: None,
             erased: None,
         });
-        let (seq, mut body, key) =
-            (position - self.base(id), [0; BODY_MAX], Key(import.origin.id.to_bytes()));
+
+        let seq = self.seq_of(erased).0;
+        let mut body = [0; BODY_MAX];
+        let key = Key(import.origin.id.to_bytes());
         let entry = Publish {
             key,
             kind: KIND_ERASURE,
@@ -264,10 +298,12 @@ impl Chat {
             body: encode_body(seq, &mut body),
             ..*entry
         };
+
         let was_counted = target.kind == KIND_MESSAGE && !target.is_announced && self.has_members(id);
         let author = was_counted.then(|| target.author_fingerprint());
-        author.inspect(|author| self.log_erasure(id, position, *author));
+        author.inspect(|author| self.log_erasure(erased, *author));
         self.append_imported(turn, id, entry, &import, feed);
+
         if let Some(author) = author {
             ShardEvent::erasure(&entry, (seq, author), self.membership(id, None))
                 .encode(feed)
@@ -286,17 +322,20 @@ impl Chat {
             && self.setter_of(source, &latest_key(message, "", 0)) < item.id()
     }
 
-    /// Adds a message, an edit or a reaction. `parent` is the position of the message that it names.
+    /// Adds a message, an edit or a reaction. `parent` is the message that it names.
     fn take_content(
         &mut self,
         turn: Turn,
-        (id, parent): (RoomId, Option<u64>),
+        id: RoomId,
+        parent: Option<MessageId>,
         arrival: &Arrival<'_>,
         feed: &mut Vec<u8>,
     ) -> Result<(), ErrorCode> {
-        let (source, item, position) = (&mut Source::fetched(), arrival.item, self.room_row(id).head + 1);
-        let entry = Publish { parent: parent.map_or(0, |at| at - self.base(id)), ..arrival.entry };
-        let message = parent.filter(|_| entry.kind != KIND_MESSAGE).map(|at| (id, at));
+        let source = &mut Source::fetched();
+        let item = arrival.item;
+        let added = self.next_entry(id);
+        let entry = Publish { parent: parent.map_or(0, |at| self.seq_of(at).0), ..arrival.entry };
+        let message = parent.filter(|_| entry.kind != KIND_MESSAGE);
         let flags = message.map_or(0, |message| self.summary(source, message).flags);
         let erased = arrival
             .digest()
@@ -306,32 +345,39 @@ impl Chat {
             .and_then(|message| self.winning_edit(source, message));
         let mut is_superseded = flags & ERASED != 0 || winner.is_some_and(|(winner, _)| item.id() < winner);
 
-        let (action, list) = (arrival.action(entry.parent), mention_list(item));
+        let action = arrival.action(entry.parent);
+        let list = mention_list(item);
         let edited = message.filter(|it| self.gives_mentions(*it, item));
         let has_mentions = (edited.is_some() || (message.is_none() && erased.is_none()))
             && (!list.is_empty() || flags & MENTIONS != 0);
+
         if has_mentions {
             self.check_mentions(turn, &action, &list)?;
         }
-        edited.inspect(|message| self.note_latest(*message, ("", item.id()), 0));
+
+        edited.inspect(|message| self.note_latest(*message, "", item.id(), 0));
         let reaction = item.facts().find(|fact| fact.field == Field::Reaction);
         if let Some((message, fact)) = message.zip(reaction).filter(|_| !is_superseded) {
-            is_superseded = !self.merge_reaction(message, (entry.user, item.id()), &fact);
+            is_superseded = !self.merge_reaction(message, entry.user, item.id(), &fact);
         }
+
         match (message, erased) {
-            (Some(message), None) => self.add_part(message, (entry.kind, position), &entry.key.0, entry.user),
+            (Some(message), None) => {
+                self.add_part(message, entry.kind, added.position, &entry.key.0, entry.user)
+            }
             (None, Some(_)) => {
-                self.put_summary((id, position), Summary { flags: ERASED, ..Summary::default() });
+                self.put_summary(added, Summary { flags: ERASED, ..Summary::default() });
             }
             // The log may have its text.
             (Some(_), Some(_)) => self.forest.note_removal(),
             (None, None) => {}
         }
+
         self.append_imported(turn, id, entry, &arrival.import(is_superseded, erased), feed);
         reaction.inspect(|fact| self.put_fact(id, fact));
         if has_mentions {
             let of_author = Turn { context: Context::default(), ..turn };
-            self.put_mentions(of_author, (&action, position - self.base(id)), &list, feed);
+            self.put_mentions(of_author, &action, self.seq_of(added), &list, feed);
         }
         Ok(())
     }
@@ -348,5 +394,43 @@ impl Chat {
         let entry =
             if import.erased.is_some() { Publish { salt: [0; 16], body: &[], ..entry } } else { entry };
         self.append_as(turn, &entry, Stored { body: None, import: Some(import) }, id, feed);
+    }
+
+    /// Fetches what [`Self::take_item`] reads, apart from mentions. Returns the item's target.
+    pub(in crate::chat) fn fetch_item(
+        &self,
+        source: &mut Source<'_>,
+        id: RoomId,
+        item: &Item<'_>,
+    ) -> Option<MessageId> {
+        if let Some(own) = self.find_entry(source, id, item.id()).filter(|_| item.has(IS_UNANNOUNCED)) {
+            self.fetch_target(source, own);
+        }
+
+        self.last_of_run(source, id, item.id());
+        self.has_tombstone(source, id, item.id());
+        self.fetch_member(source, id, item.author);
+
+        let target = self.find_entry(source, id, item.head.target);
+        for fact in item.facts() {
+            match (fact.field, target) {
+                (Field::Reaction, Some(message)) => {
+                    self.fetch_merged_reaction(source, message, item.author, fact.number);
+                }
+                (Field::Reaction | Field::Mention, _) => {}
+                _ => drop(self.setter_of(source, &self.version_key(id, &fact))),
+            }
+            if !fact.user().is_empty() {
+                self.fetch_member(source, id, fact.text);
+                self.personal(source, id, fact.text);
+            }
+        }
+
+        self.fetch_target(source, target?);
+        if item.head.kind == KIND_EDIT {
+            self.setter_of(source, &latest_key(target?, "", 0));
+            source.cover(&self.forest, &ranked_key(target?, None), &[], EDITS_FETCHED);
+        }
+        target
     }
 }

@@ -12,10 +12,11 @@ use zerocopy::little_endian::U64;
 use crate::chat::answer::{begin, refuse};
 use crate::chat::history;
 use crate::chat::history::budget::{BLOCKS_MAX, BlockBudget, or_partial};
+use crate::chat::ids::{RoomId, Seq};
 use crate::chat::rows::global::{decode_fact, ended_key, latest_key};
 use crate::chat::rows::{Tag, key_of, number_of};
 use crate::chat::state::{Chat, NEVER_FULL};
-use crate::chat::tables::{self, GlobalRow, RoomId, Row as _, records};
+use crate::chat::tables::{self, GlobalRow, Row as _, records};
 use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};
 use crate::store::history::reader::Blocks;
@@ -53,6 +54,7 @@ impl Items {
         let before = self.bytes.len();
         item.encode(&mut self.bytes).expect(NEVER_FULL);
         self.has_more |= before > 0 && self.bytes.len() > self.most;
+
         if self.has_more {
             self.bytes.truncate(before);
         } else {
@@ -70,11 +72,21 @@ fn tag_of(row: &GlobalRow, chain: &Digest) -> U64 {
     U64::from_bytes(tag)
 }
 
+/// A relay's request for the next batch of a room.
+#[derive(Clone, Copy)]
+pub(crate) struct ExportQuery<'a> {
+    pub(crate) tenant: TenantId,
+    pub(crate) name: &'a str,
+    /// This region, and the peer.
+    pub(crate) ends: [Region; 2],
+    pub(crate) after: PeerPosition,
+    pub(crate) clock: u64,
+}
+
 #[cold]
 pub(crate) fn export(
     chat: &Chat,
-    (tenant, name): (TenantId, &str),
-    (ends, after, clock): ([Region; 2], PeerPosition, u64),
+    ExportQuery { tenant, name, ends, after, clock }: ExportQuery<'_>,
     blocks: &mut dyn Blocks,
     answer: &mut dyn PutAnswer,
 ) -> Result<(), Unanswered> {
@@ -82,8 +94,10 @@ pub(crate) fn export(
     let copy = id.and_then(|id| {
         tables::global(&chat.forest, id).and_then(|row| Some((id, row, row.roles.find_peer(&ends[1])?)))
     });
-    let (mut head, mut intent, mut lag) =
-        (BatchHead { to: 1, clock: clock.into(), ..BatchHead::default() }, Intent::End, 0);
+    let mut head = BatchHead { to: 1, clock: clock.into(), ..BatchHead::default() };
+    let mut intent = Intent::End;
+    let mut lag = 0;
+
     head.roles.regions[..2].copy_from_slice(&ends);
     let mut items = Items {
         bytes: Vec::new(),
@@ -92,6 +106,7 @@ pub(crate) fn export(
         has_more: false,
         is_gap: false,
     };
+
     if let Some((id, row, to)) = copy {
         head = BatchHead {
             roles: row.roles,
@@ -108,19 +123,23 @@ pub(crate) fn export(
             chat.fill(id, &mut items, blocks)?;
         }
     }
+
     if intent != Intent::Entries {
         items.bytes = chat.deleted_rooms(tenant, name, blocks)?;
     }
+
     let bytes = if intent == Intent::Entries && items.bytes.is_empty() {
         Vec::new()
     } else {
         Batch { intent, head: &head, rest: &items.bytes }.to_bytes()
     };
+
     let position = if intent == Intent::Entries {
         PeerPosition { place: items.end, ..after }
     } else {
         PeerPosition::default()
     };
+
     let missing = copy
         .is_none()
         .then(|| chat.missing_room(tenant, name))
@@ -147,7 +166,8 @@ impl Chat {
         name: &str,
         blocks: &mut dyn Blocks,
     ) -> Result<Vec<u8>, Unanswered> {
-        let (mut source, mut ids) = (Source::new(blocks), Vec::new());
+        let mut source = Source::new(blocks);
+        let mut ids = Vec::new();
         source.scan(&self.forest, &ended_key(tenant, name, &[]), &[], &mut |room, home| {
             ids.extend_from_slice(&concat(&[room, home]));
             ids.len() < DELETIONS_MAX * (room.len() + 1)
@@ -157,22 +177,30 @@ impl Chat {
 
     /// Adds what follows the end of `items`.
     fn fill(&self, id: RoomId, items: &mut Items, blocks: &mut dyn Blocks) -> Result<(), Unanswered> {
-        let (Place { seq, tag }, base, first, room) =
-            (items.end, self.base(id), self.first(id), self.room_row(id));
-        let (at, row) = (base.saturating_add(seq.get()), GlobalRow::at(&self.forest, id));
-        let (has_state, after_state) = (first > base + 1 || row.gaps > 0, tag_of(row, &AFTER_STATE));
+        let Place { seq, tag } = items.end;
+        let base = self.base(id);
+        let first = self.first(id);
+        let room = self.room_row(id);
+        let at = base.saturating_add(seq.get());
+        let row = GlobalRow::at(&self.forest, id);
+        let has_state = first > base + 1 || row.gaps > 0;
+        let after_state = tag_of(row, &AFTER_STATE);
         let is_valid = match at {
             _ if at < first => at + 1 == first && after_state == if seq > 0 { tag | !0xff } else { tag },
             _ if at >= room.head => at == room.head && tag == tag_of(row, &room.chain),
-            _ => tag == history::read_one(self, (id, at), blocks, |record| Ok(tag_of(row, &record.chain)))?,
+            _ => tag == history::read_one(self, id, at, blocks, |record| Ok(tag_of(row, &record.chain)))?,
         };
+
         if is_valid || !has_state {
             return self.put_entries(id, if is_valid { at + 1 } else { first }, items, blocks);
         }
+
         let cursor = if seq == 0 && tag >> 63 == 0 { tag.get() + 1 } else { 0 };
         items.is_gap = at < first - 1 && cursor <= 1;
+
         let mut source = Source::new(blocks);
-        self.put_state(&mut source, (id, cursor), items);
+        self.put_state(&mut source, id, cursor, items);
+
         let place = Place { seq: (first - 1 - base).into(), tag: after_state };
         items.put(&Item { head: ItemHead { place, ..ItemHead::default() }, ..Item::default() });
         items.has_more = true;
@@ -180,7 +208,7 @@ impl Chat {
     }
 
     /// Adds the members and settings from a hash on.
-    fn put_state(&self, source: &mut Source<'_>, (id, from): (RoomId, u64), items: &mut Items) {
+    fn put_state(&self, source: &mut Source<'_>, id: RoomId, from: u64, items: &mut Items) {
         let settings = tables::settings(&self.forest, id);
         source.scan(
             &self.forest,
@@ -199,10 +227,8 @@ impl Chat {
                         &mut facts,
                     );
                 }
-                let (place, origin) = (
-                    Place { seq: U64::ZERO, tag: number_of(key).into() },
-                    Provenance::new(EntryId::of(value), 0, false),
-                );
+                let place = Place { seq: U64::ZERO, tag: number_of(key).into() };
+                let origin = Provenance::new(EntryId::of(value), 0, false);
                 items.put(&Item {
                     head: ItemHead { place, origin, ..ItemHead::default() },
                     facts: &facts,
@@ -219,42 +245,51 @@ impl Chat {
         items: &mut Items,
         blocks: &mut dyn Blocks,
     ) -> Result<(), Unanswered> {
-        let (head, mut events) = (self.room_row(id).head, Vec::new());
+        let head = self.room_row(id).head;
+        let mut events = Vec::new();
         if from > head {
             return Ok(());
         }
+
         let mut budget = BlockBudget::new(blocks, BLOCKS_MAX - 1);
         let read = history::read(
             self,
-            &mut history::ascending(self, id, (from, head), ITEMS_MAX),
+            &mut history::ascending(self, id, from, head, ITEMS_MAX),
             &mut budget,
             |record| {
                 records::entry(&self.forest, record)?.encode(&mut events).expect(NEVER_FULL);
                 Ok(events.len() < 2 * items.most)
             },
         );
+
         or_partial(read, budget.is_exhausted)?;
-        let (mut events, mut source) = (Reader::new(&events), Source::new(blocks));
+        let mut events = Reader::new(&events);
+        let mut source = Source::new(blocks);
         while let (false, Ok(entry)) = (items.has_more, Entry::decode(&mut events)) {
             self.put_entry(&mut source, id, &entry, items);
         }
+
         items.has_more = self.base(id) + items.end.seq.get() < head;
         Ok(source.check()?)
     }
 
     fn put_entry(&self, source: &mut Source<'_>, id: RoomId, entry: &Entry<'_>, items: &mut Items) {
-        let (own, mut facts) = ((id, self.base(id) + entry.seq), Vec::new());
+        let own = self.entry_at(id, Seq(entry.seq));
+        let mut facts = Vec::new();
         let origin = entry.origin.map(|(origin, _)| *origin).unwrap_or_default();
         let mut flags = entry.erased.map_or(0, |_| IS_ERASED);
+
         if matches!(entry.kind, KIND_MESSAGE | KIND_EDIT) {
-            let message = if entry.kind == KIND_EDIT { (id, self.base(id) + entry.parent) } else { own };
+            let message = if entry.kind == KIND_EDIT { self.entry_at(id, Seq(entry.parent)) } else { own };
             if entry.kind == KIND_EDIT
-                && (message.1 < self.first(id)
+                && (!self.is_retained(message)
                     || self.setter_of(source, &latest_key(message, "", 0)) < origin.id)
             {
                 flags |= LACKS_MENTIONS;
             }
-            for (user, _) in self.mentioned(source, message).iter().filter(|(_, added)| *added <= entry.seq) {
+            for (user, _) in
+                self.mentioned(source, message).iter().filter(|(_, added)| *added <= Seq(entry.seq))
+            {
                 put_fact(Fact { text: user, ..Fact::of(Field::Mention, 0) }, [None; 3], &mut facts);
             }
         } else {
@@ -264,6 +299,7 @@ impl Chat {
                 decode_fact(key, value).map(|fact| put_fact(fact, texts, &mut facts)).is_some()
             });
         }
+
         let trace = self.trace(source, own);
         let is_unannounced = trace
             .as_ref()
@@ -279,6 +315,7 @@ impl Chat {
             flags: flags | if is_unannounced { IS_UNANNOUNCED } else { 0 },
             salt: entry.salt,
         };
+
         let content = entry.erased.as_ref().map_or(entry.body, |digest| &digest.0);
         items.put(&Item {
             head,

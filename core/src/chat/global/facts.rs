@@ -5,9 +5,10 @@
 
 use alloc::vec::Vec;
 
+use crate::chat::ids::{RoomId, Seq};
 use crate::chat::names::is_user_name;
 use crate::chat::state::{Chat, Turn};
-use crate::chat::tables::{self, GlobalRow, RoomId, Row as _, STAYS_READER};
+use crate::chat::tables::{self, GlobalRow, Row as _, STAYS_READER};
 use crate::store::rows::Source;
 use crate::wire::chat::{KIND_MESSAGE, Publish};
 use crate::wire::global::{EntryId, Fact, Field, Item, KIND_STATE};
@@ -66,10 +67,10 @@ impl Chat {
             Change::React { emoji, is_on, .. } => {
                 let emoji = fingerprint(&plain_emoji(emoji));
                 self.put_fact(id, &Fact { code: is_on.into(), ..Fact::of(Field::Reaction, emoji) });
-                self.note_latest((id, self.base(id) + entry.parent), (entry.user, self.newest_id(id)), emoji);
+                self.note_latest(self.entry_at(id, Seq(entry.parent)), entry.user, self.newest_id(id), emoji);
             }
             Change::Edit { .. } => {
-                self.note_latest((id, self.base(id) + entry.parent), ("", self.newest_id(id)), 0);
+                self.note_latest(self.entry_at(id, Seq(entry.parent)), "", self.newest_id(id), 0);
             }
             // Only `set_member` knows what it has changed.
             Change::Member { .. } | Change::Report | Change::Handshake { .. } => {}
@@ -85,6 +86,7 @@ impl Chat {
             (Field::RetainBytes, settings.retain_bytes),
             (Field::Immutable, settings.is_immutable.then_some(0)),
         ];
+
         for (field, number) in given {
             number.inspect(|number| self.record_fact(id, &Fact::of(field, *number)));
         }
@@ -104,6 +106,7 @@ impl Chat {
             if !self.prevails(id, &fact, item.id()) {
                 continue;
             }
+
             match fact.field {
                 Field::Member | Field::Mute => self.apply_member(turn, id, &fact, feed),
                 Field::Home => GlobalRow::at_mut(&mut self.forest, id).roles.home = fact.number as u8,
@@ -117,6 +120,7 @@ impl Chat {
                     self.put_setter(turn, id, item.author, &as_settings(&fact));
                 }
             }
+
             self.put_version(id, &fact, item.id());
         }
     }
@@ -131,11 +135,12 @@ impl Chat {
             self.put_role(turn, id, &mut member.row, role);
             member.row.set(STAYS_READER, fact.code & STAYS_READER != 0);
         }
+
         self.store_member(id, fact.text, &member);
         self.announce_member(id, fact.text, feed);
         if joins {
             // The edges need the settings that the user had in this room.
-            self.change_personal((id, fact.text), feed, &|_| {});
+            self.change_personal(id, fact.text, feed, &|_| {});
         }
     }
 }

@@ -7,18 +7,20 @@ use alloc::vec::Vec;
 
 use zerocopy::IntoBytes as _;
 
-use super::arrival::Arrival;
+use super::arrival::{Arrival, mention_list};
 use super::facts;
+use crate::chat::ids::RoomId;
 use crate::chat::names::{is_room_name, is_user_name};
 use crate::chat::rows::Claim;
 use crate::chat::rows::global::ended_key;
 use crate::chat::state::{Chat, Done, Turn};
-use crate::chat::tables::{self, Details, GlobalRow, RoomId, Row as _};
+use crate::chat::tables::{self, Details, GlobalRow, Row as _};
 use crate::errors::ErrorCode;
 use crate::store::rows::Source;
 use crate::wire::chat::{KIND_ERASURE, KIND_MESSAGE, Outcome};
 use crate::wire::global::{
-    Batch, BatchHead, GlobalChange, IS_ERASED, Intent, Item, KIND_STATE, PeerPosition, Place, Roles,
+    Batch, BatchHead, GlobalChange, IS_ERASED, IS_UNANNOUNCED, Intent, Item, KIND_STATE, PeerPosition, Place,
+    Roles,
 };
 use crate::wire::people::MENTIONS_MAX;
 use crate::wire::rooms::{KIND_EDIT, KIND_MEMBER, KIND_REACTION, KIND_ROOM, RoomKind, Subject};
@@ -27,7 +29,8 @@ use crate::wire::rooms::{KIND_EDIT, KIND_MEMBER, KIND_REACTION, KIND_ROOM, RoomK
 const FACTS_MAX: usize = 256;
 
 fn is_valid(item: &Item<'_>, regions: usize) -> bool {
-    let (kind, id) = (item.head.kind, item.id());
+    let kind = item.head.kind;
+    let id = item.id();
     let facts = match kind {
         KIND_STATE => 0..=1,
         KIND_MESSAGE | KIND_EDIT => 0..=MENTIONS_MAX,
@@ -37,6 +40,7 @@ fn is_valid(item: &Item<'_>, regions: usize) -> bool {
         KIND_ROOM => 0..=FACTS_MAX,
         _ => return false,
     };
+
     (kind == KIND_STATE || (is_user_name(item.author) && item.head.target < id && id.stamp() > 0))
         && id.region() < regions
         && id.stamp().cast_signed() >= 0
@@ -88,15 +92,19 @@ impl Chat {
         if !has_room || !batch.items().all(|item| is_valid(&item, roles.count())) {
             return Err(ErrorCode::BatchInvalid);
         }
+
         let mut id = self.rooms.find(&self.forest, subject.tenant, subject.room);
         if id.is_none() && self.missing_room(subject.tenant, subject.room) == ErrorCode::WrongShard {
             return Err(ErrorCode::WrongShard);
         }
-        let (mut place, mut count) = (Place::default(), 0);
-        let has_ended = id.map_or(Ok(false), |id| self.take_end(turn, (id, subject), batch, feed))?;
+
+        let mut place = Place::default();
+        let mut count = 0;
+        let has_ended = id.map_or(Ok(false), |id| self.take_end(turn, id, subject, batch, feed))?;
         if batch.intent != Intent::End && !has_ended {
             place = self.place_in(id, subject, batch.head)?;
         }
+
         let skipped = if batch.intent == Intent::Entries { passed(batch, place)? } else { 0 };
         for (nth, item) in batch.items().skip(skipped).enumerate() {
             let turn = Turn {
@@ -113,6 +121,7 @@ impl Chat {
             }
             GlobalRow::at_mut(&mut self.forest, copy).imported[usize::from(roles.own)] = place;
         }
+
         let mut outcome = Outcome { seq: count.into(), ..turn.outcome() };
         outcome.chain.0[..size_of::<PeerPosition>()].copy_from_slice(PeerPosition { room, place }.as_bytes());
         Ok(outcome)
@@ -122,7 +131,8 @@ impl Chat {
     fn take_end(
         &mut self,
         turn: Turn,
-        (id, subject): (RoomId, Subject<'_>),
+        id: RoomId,
+        subject: Subject<'_>,
         batch: &Batch<'_>,
         feed: &mut Vec<u8>,
     ) -> Result<bool, ErrorCode> {
@@ -133,6 +143,7 @@ impl Chat {
         else {
             return Ok(false);
         };
+
         let deleter = batch.deleter(room);
         if deleter.is_some_and(|home| roles.is_detached(home)) {
             // The peer has obeyed a home that was replaced, and needs the whole room again.
@@ -145,6 +156,7 @@ impl Chat {
             self.delete_unchecked(turn, id, subject.room, feed);
             return Ok(true);
         }
+
         if batch.intent == Intent::End && batch.head.after.room == room {
             self.detach(turn, id, 1 << if source.is_detached(source.own) { peer } else { roles.own.into() });
         }
@@ -164,13 +176,16 @@ impl Chat {
         {
             return Err(ErrorCode::RoomDeleted);
         }
+
         let Some(id) = id else { return Ok(Place::default()) };
         let row = tables::global(&self.forest, id)
             .filter(|row| row.room == head.after.room)
             .ok_or(ErrorCode::RoomExists)?;
+
         if (row.roles.regions, row.roles.own) != (head.roles.regions, head.to) {
             return Err(ErrorCode::BatchInvalid);
         }
+
         let peer = head.roles.own.into();
         if row.roles.is_linked(peer) { Ok(row.imported[peer]) } else { Err(ErrorCode::RegionDetached) }
     }
@@ -186,15 +201,49 @@ impl Chat {
         if !matches!(first.item.head.kind, KIND_ROOM | KIND_STATE) {
             return Err(ErrorCode::BatchInvalid);
         }
+
         let subject = first.action(0).subject();
-        self.check_new_room(turn, (subject.tenant, subject.room), "")?;
+        self.check_new_room(turn, subject.tenant, subject.room, "")?;
         self.check_arrival(turn, None, first)?;
         self.add_global_table()?;
-        let (id, roles) = (self.insert_room(turn, subject, feed), Roles { own: head.to, ..head.roles });
+
+        let id = self.insert_room(turn, subject, feed);
+        let roles = Roles { own: head.to, ..head.roles };
         self.forest.rows.remove(&ended_key(subject.tenant, subject.room, head.after.room.as_bytes()));
         Details::at_mut(&mut self.forest, id).kind = head.room_kind;
         GlobalRow { room: head.after.room, roles, ..GlobalRow::default() }.put(&mut self.forest, id);
         self.notify_relays(turn, id);
         Ok(id)
+    }
+
+    /// Returns whether an item may name an entry that is yet to be added, whose rows are in no block.
+    #[cold]
+    pub(in crate::chat) fn fetch_import(
+        &self,
+        source: &mut Source<'_>,
+        id: Option<RoomId>,
+        subject: Subject<'_>,
+        batch: &[u8],
+    ) -> bool {
+        let Ok(batch) = Batch::decode(batch) else { return false };
+        self.row(source, &ended_key(subject.tenant, subject.room, batch.head.after.room.as_bytes()));
+
+        let id = id.filter(|id| self.is_global(*id));
+        let mut names_new = false;
+        if let Some(id) = id {
+            self.disk_census(source, id);
+            self.text_setters(source, id);
+        }
+
+        for item in batch.items() {
+            let target = id.and_then(|id| self.fetch_item(source, id, &item));
+            names_new |= target.is_none() && (item.head.target.stamp() > 0 || item.has(IS_UNANNOUNCED));
+            let list = mention_list(&item);
+            if !list.is_empty() || item.head.kind == KIND_EDIT {
+                let parent = target.map_or(0, |target| self.seq_of(target).0);
+                self.fetch_mentions(source, &Arrival::new(subject, &item).action(parent), &list);
+            }
+        }
+        names_new
     }
 }

@@ -6,5 +6,4 @@ mod facts;
 mod import;
 mod peers;
 
-pub(super) use self::arrival::{Arrival, mention_list};
-pub(super) use self::export::export;
+pub(super) use self::export::{ExportQuery, export};

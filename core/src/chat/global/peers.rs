@@ -5,8 +5,9 @@ use alloc::vec::Vec;
 use zerocopy::{FromBytes as _, IntoBytes as _};
 
 use crate::chat::history;
+use crate::chat::ids::RoomId;
 use crate::chat::state::{Chat, Refusal, Turn};
-use crate::chat::tables::{self, GlobalRow, RoomId, Row as _};
+use crate::chat::tables::{self, GlobalRow, Row as _};
 use crate::errors::ErrorCode;
 use crate::machine::Unanswered;
 use crate::store::history::reader::Blocks;
@@ -28,7 +29,8 @@ impl Chat {
         &self,
         id: Option<RoomId>,
         entry: &Publish<'_>,
-        (change, regions): (&Change<'_>, Option<&RegionChange>),
+        change: &Change<'_>,
+        regions: Option<&RegionChange>,
     ) -> Result<Option<Roles>, Refusal> {
         let id = id.filter(|id| self.is_global(*id));
         match (*change, regions, id) {
@@ -66,14 +68,17 @@ impl Chat {
         if !turn.context.is_admin {
             return Err(ErrorCode::Forbidden.into());
         }
+
         let old = tables::global(&self.forest, id).ok_or(UnfitRegions::NotGlobal)?.roles;
 
         let find = |region: &Region| {
             region.is_set().then(|| old.find(region).ok_or(UnfitRegions::Unknown)).transpose()
         };
-        let (detached, home) = (find(&change.detach)?.map_or(0, |at| 1 << at), find(&change.home)?);
+        let detached = find(&change.detach)?.map_or(0, |at| 1 << at);
+        let home = find(&change.home)?;
         let new =
             Roles { detached: old.detached | detached, home: home.map_or(old.home, |at| at as u8), ..old };
+
         if new.is_detached(new.own) {
             return Err(UnfitRegions::Own.into());
         }
@@ -85,12 +90,15 @@ impl Chat {
             return Ok(self.keep_unchanged(turn, id, entry)?);
         }
         self.check_restriction(turn, entry)?;
+
         let outcome = self.append(turn, entry, id, feed);
         GlobalRow::at_mut(&mut self.forest, id).roles = new;
         self.record_fact(id, &Fact::of(Field::Detached, new.detached.into()));
+
         if new.home != old.home {
             self.record_fact(id, &Fact::of(Field::Home, new.home.into()));
         }
+
         self.release_hold(id);
         Ok(outcome)
     }
@@ -123,9 +131,11 @@ impl Chat {
         let id = self.find_room(turn, subject.tenant, subject.room)?;
         let row = tables::global(&self.forest, id).filter(|row| row.room == room);
         let peer = row.and_then(|row| row.roles.find_peer(region)).ok_or(ErrorCode::RoomUnknown)?;
+
         if place.seq > self.at_head(turn, id).seq {
             return Err(ErrorCode::PositionAhead);
         }
+
         // What has expired must not reappear.
         self.cut_off(id);
         if core::mem::replace(&mut GlobalRow::at_mut(&mut self.forest, id).confirmed[peer], place.seq)
@@ -133,6 +143,7 @@ impl Chat {
         {
             self.notify_relays(turn, id);
         }
+
         self.release_hold(id);
         Ok(turn.outcome())
     }
@@ -152,12 +163,13 @@ impl Chat {
         id: RoomId,
         blocks: &mut dyn Blocks,
     ) -> Result<CopyInfo, Unanswered> {
-        let (row, head) = (GlobalRow::at(&self.forest, id), self.room_row(id).head);
+        let row = GlobalRow::at(&self.forest, id);
+        let head = self.room_row(id).head;
         let mut info = CopyInfo { roles: row.roles, ..CopyInfo::default() };
         for at in (0..REGIONS_MAX).filter(|at| row.roles.is_linked(*at)) {
             let next = self.first(id).max(self.base(id) + row.confirmed[at].get() + 1);
             if next <= head {
-                let time = history::read_one(self, (id, next), blocks, |record| Ok(record.time))?;
+                let time = history::read_one(self, id, next, blocks, |record| Ok(record.time))?;
                 info.lags[at] = [(head + 1 - next).into(), time.into()];
             }
         }

@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use crate::chat::Chat;
-use crate::chat::tables::RoomId;
+use crate::chat::ids::{Position, RoomId};
 use crate::machine::Unanswered;
 use crate::store::grid::block::BlockRef;
 use crate::store::history::reader::Blocks;
@@ -84,9 +84,11 @@ impl Blocks for BlockBudget<'_> {
         if self.is_exhausted {
             return None;
         }
+
         if !is_known {
             self.seen.push(*reference);
         }
+
         self.blocks.get(reference)
     }
 
@@ -116,8 +118,8 @@ impl Blocks for Needed {
 }
 
 impl Needed {
-    pub(crate) fn add(&mut self, chat: &Chat, id: RoomId, position: u64) {
-        super::ascending(chat, id, (position, position), 1).expect(&chat.forest.view(), self);
+    pub(crate) fn add(&mut self, chat: &Chat, id: RoomId, Position(position): Position) {
+        super::ascending(chat, id, position, position, 1).expect(&chat.forest.view(), self);
     }
 
     /// Lets the source fetch the blocks together.

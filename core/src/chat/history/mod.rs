@@ -9,7 +9,8 @@ pub(super) mod pages;
 use self::budget::{BLOCKS_MAX, ReadBudget, or_partial};
 use super::Chat;
 use super::answer::{begin, refuse};
-use super::tables::{RoomId, number, records};
+use super::ids::RoomId;
+use super::tables::{number, records};
 use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};
 use crate::store::history::reader::{self, Blocks, Direction, Ended, Seek, Sought};
@@ -26,11 +27,13 @@ const SCAN_BLOCKS: u32 = BLOCKS_MAX - 3;
 pub(super) fn from_sequence(
     chat: &Chat,
     id: RoomId,
-    (from, limit): (u64, u32),
+    from: u64,
+    limit: u32,
     blocks: &mut dyn Blocks,
     answer: &mut dyn PutAnswer,
 ) -> Result<(), Unanswered> {
-    let (first, head) = (chat.first(id), chat.room_row(id).head);
+    let first = chat.first(id);
+    let head = chat.room_row(id).head;
     let from = if from == 0 { 0 } else { from.saturating_add(chat.base(id)) };
     let refused = match from {
         0 => None,
@@ -38,18 +41,23 @@ pub(super) fn from_sequence(
         ahead if ahead > head + 1 => Some(ErrorCode::PositionAhead),
         _ => None,
     };
+
     if let Some(error) = refused {
         refuse(chat, error, Some(id), answer);
         return Ok(());
     }
+
     let from = if from == 0 { (head + 1).saturating_sub(u64::from(limit)).max(first) } else { from };
     let Some(mut page) = begin(chat, None, Some(id), answer) else { return Ok(()) };
-    let (mut budget, mut next) = (ReadBudget::new(blocks, BLOCKS_MAX), from);
-    let result = read(chat, &mut ascending(chat, id, (from, head), limit), &mut budget, |record| {
+
+    let mut budget = ReadBudget::new(blocks, BLOCKS_MAX);
+    let mut next = from;
+    let result = read(chat, &mut ascending(chat, id, from, head, limit), &mut budget, |record| {
         let fits = page.put_event(&records::entry(&chat.forest, record)?);
         next += u64::from(fits);
         Ok(fits)
     });
+
     // The first block holds at least one message, so a partial page is not empty.
     or_partial(result, budget.is_exhausted)?;
     page.finish(next <= head);
@@ -60,12 +68,14 @@ pub(super) fn from_sequence(
 pub(super) fn scan(
     chat: &Chat,
     id: RoomId,
-    (first, last): (u64, u64),
+    first: u64,
+    last: u64,
     blocks: &mut dyn Blocks,
     mut sink: impl FnMut(&Record<'_>, MessageEvent<'_>) -> bool,
 ) -> Result<bool, Unanswered> {
-    let mut cursor = ascending(chat, id, (first, last), SCAN_RECORDS);
-    let (mut budget, mut wants_more) = (ReadBudget::new(blocks, SCAN_BLOCKS), true);
+    let mut cursor = ascending(chat, id, first, last, SCAN_RECORDS);
+    let mut budget = ReadBudget::new(blocks, SCAN_BLOCKS);
+    let mut wants_more = true;
     let result = read(chat, &mut cursor, &mut budget, |record| {
         wants_more = sink(record, records::event(&chat.forest, record)?);
         Ok(wants_more)
@@ -74,7 +84,7 @@ pub(super) fn scan(
 }
 
 /// A cursor over up to `limit` of a room's entries, from position `first` to `last`.
-pub(super) fn ascending(chat: &Chat, id: RoomId, (first, last): (u64, u64), limit: u32) -> reader::Page {
+pub(super) fn ascending(chat: &Chat, id: RoomId, first: u64, last: u64, limit: u32) -> reader::Page {
     reader::Page::new(number(&chat.forest, id), first, Direction::Up, limit, first, last)
 }
 
@@ -92,6 +102,7 @@ pub(super) fn read(
             if is_hidden { sink(&record.to_erased(&Digest::of(record.content))) } else { sink(record) };
         wants_more == Ok(true)
     })?;
+
     match wants_more.and(Ok(ended))? {
         Ended::Needs(reference) => Err(Unanswered::Needs(reference)),
         Ended::Done => Ok(()),
@@ -101,12 +112,13 @@ pub(super) fn read(
 /// What `decode` makes of the record at a position.
 pub(super) fn read_one<T>(
     chat: &Chat,
-    (id, position): (RoomId, u64),
+    id: RoomId,
+    position: u64,
     blocks: &mut dyn Blocks,
     mut decode: impl FnMut(&Record<'_>) -> Result<T, Malformed>,
 ) -> Result<T, Unanswered> {
     let mut found = Err(Malformed);
-    read(chat, &mut ascending(chat, id, (position, position), 1), blocks, |record| {
+    read(chat, &mut ascending(chat, id, position, position, 1), blocks, |record| {
         found = decode(record);
         Ok(false)
     })?;

@@ -19,9 +19,10 @@ use core::ops::Range;
 
 use super::budget::{BlockBudget, or_partial};
 use crate::chat::answer::{Page, begin, refuse};
+use crate::chat::ids::{Position, RoomId};
 use crate::chat::rows::messages::Summary;
-use crate::chat::tables::{self, HAS_THREADS, RoomId, lane, number, records, room_of};
-use crate::chat::{Chat, NEVER_FULL};
+use crate::chat::tables::{HAS_THREADS, lane, number, records, room_of};
+use crate::chat::{Chat, NEVER_FULL, legacy};
 use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};
 use crate::store::history::reader::{self, Blocks, Direction, Seek};
@@ -64,18 +65,40 @@ struct PageRange {
     until: u64,
 }
 
+/// How a page is made, apart from what its query says.
+#[derive(Clone, Copy)]
+pub(crate) struct Paging {
+    /// The most blocks of history to read.
+    pub(crate) blocks_max: u32,
+    pub(crate) counted: Counted,
+    pub(crate) order: Order,
+}
+
+/// The part of a page in one direction.
+#[derive(Clone, Copy)]
+struct Leg {
+    from: u64,
+    direction: Direction,
+    limit: u32,
+    /// Exclusive upper bound.
+    until: u64,
+    /// The bytes of the answer that are left for the other direction.
+    reserved: usize,
+}
+
 type Refused<T> = Result<Result<T, ErrorCode>, Unanswered>;
 
-/// Answers from at most `most` blocks.
+/// Answers with a page of a room or a thread.
 pub(crate) fn answer(
     chat: &Chat,
-    (id, most, counted, order): (RoomId, u32, Counted, Order),
+    id: RoomId,
+    Paging { blocks_max, counted, order }: Paging,
     query: &PageQuery<'_>,
     blocks: &mut dyn Blocks,
     answer: &mut dyn PutAnswer,
 ) -> Result<(), Unanswered> {
     let query = &in_positions(query, chat.base(id));
-    let mut budget = BlockBudget::new(blocks, most);
+    let mut budget = BlockBudget::new(blocks, blocks_max);
     let timeline = match Timeline::of(chat, id, query.thread, &mut budget)? {
         Ok(timeline) => Timeline { counted, ..timeline },
         Err(error) => {
@@ -83,18 +106,23 @@ pub(crate) fn answer(
             return Ok(());
         }
     };
+
     if order != Order::Arrival && chat.is_global(id) {
-        return timeline.answer_merged(chat, (query, order), &mut budget, answer);
+        return timeline.answer_merged(chat, query, order, &mut budget, answer);
     }
+
     let range = timeline.range(chat, query, &mut budget)?;
     let Some(mut page) = begin(chat, range.as_ref().err().copied(), Some(id), answer) else { return Ok(()) };
+
     if timeline.parent > 0 {
         page.set_numbers([timeline.first, timeline.last]);
     }
+
     let Ok(range) = range else {
         page.finish_both(false, false);
         return Ok(());
     };
+
     let written = timeline.write(chat, &range, &mut budget, &mut page)?;
     page.finish_both(written.end <= timeline.last.min(range.until - 1), written.start > timeline.first);
     Ok(())
@@ -105,12 +133,14 @@ fn in_positions<'a>(query: &PageQuery<'a>, base: u64) -> PageQuery<'a> {
     if query.thread > 0 {
         return PageQuery { thread: query.thread.saturating_add(base), ..*query };
     }
+
     let span = match query.span {
         Span::From(at) => Span::From(at.saturating_add(base)),
         Span::Before(at) => Span::Before(at.saturating_add(base)),
         Span::Around(at) => Span::Around(at.saturating_add(base)),
         by_time => by_time,
     };
+
     PageQuery { span, ..*query }
 }
 
@@ -121,37 +151,44 @@ impl Timeline {
     }
 
     fn of(chat: &Chat, id: RoomId, parent: u64, budget: &mut BlockBudget<'_>) -> Refused<Self> {
-        let (first, head, counted) = (chat.first(id), chat.room_row(id).head, Counted::Entries);
+        let first = chat.first(id);
+        let head = chat.room_row(id).head;
+        let counted = Counted::Entries;
         if parent == 0 {
             return Ok(Ok(Self { room: id, lane: None, parent, counted, first, last: head }));
         }
         if parent > head {
             return Ok(Err(ErrorCode::ParentUnknown));
         }
-        let found = chat.threads.find(&chat.forest, id, parent);
+
+        let found = chat.legacy.threads.find(&chat.forest, id, parent);
         // A thread may still have a row after retention has removed all its replies.
         let Some((slot, row)) = found.filter(|(_, row)| row.last.get() >= first) else {
-            let summary = budget.rows(|source| chat.summary(source, (id, parent)))?;
+            let summary = budget.rows(|source| chat.summary(source, id.at(Position(parent))))?;
             let mut timeline =
                 Self { room: id, lane: None, parent, counted, first: 1, last: summary.replies };
             if parent < first {
                 timeline.first = timeline.reply_from(chat, first, budget)?;
             }
-            return Ok(if parent.max(summary.last_reply) < first {
+            return Ok(if parent.max(summary.last_reply.0) < first {
                 Err(ErrorCode::PositionGone)
             } else {
                 Ok(timeline)
             });
         };
-        let (lane, base) = (lane(&chat.forest, slot), row.base.get());
+
+        let lane = lane(&chat.forest, slot);
+        let base = row.base.get();
         let begins = chat.forest.first(lane) - base;
         let lane = Some((lane, base));
         let mut timeline = Self { room: id, lane, parent, counted, first: begins, last: row.count.get() };
+
         if parent < first {
             // Retention may have removed some replies: start at the time of the room's oldest message.
-            let since = super::read_one(chat, (id, first), budget, |record| Ok(record.time))?;
+            let since = super::read_one(chat, id, first, budget, |record| Ok(record.time))?;
             timeline.first = timeline.seek(chat, since, budget)?;
         }
+
         Ok(Ok(timeline))
     }
 
@@ -165,6 +202,7 @@ impl Timeline {
                 Seek::new(self.number(chat), time, chat.first(self.room), chat.room_row(self.room).head);
             return self.reply_from(chat, super::seek(chat, seek, budget)?, budget);
         }
+
         let (room, base) = self.lane.unwrap_or((self.number(chat), 0));
         Ok(super::seek(chat, Seek::new(room, time, base + self.first, base + self.last), budget)? - base)
     }
@@ -176,18 +214,20 @@ impl Timeline {
         position: u64,
         budget: &mut BlockBudget<'_>,
     ) -> Result<u64, Unanswered> {
-        let (mut low, mut high) = (self.first, self.last + 1);
+        let mut low = self.first;
+        let mut high = self.last + 1;
         while low < high {
             let middle = low.midpoint(high);
-            let found =
-                budget.rows(|source| chat.reply_position(source, (self.room, self.parent), middle))?;
-            (low, high) = if found < position { (middle + 1, high) } else { (low, middle) };
+            let found = budget
+                .rows(|source| chat.reply_position(source, self.room.at(Position(self.parent)), middle))?;
+            (low, high) = if found < Position(position) { (middle + 1, high) } else { (low, middle) };
         }
         Ok(low)
     }
 
     fn range(&self, chat: &Chat, query: &PageQuery<'_>, budget: &mut BlockBudget<'_>) -> Refused<PageRange> {
-        let (limit, end) = (query.limit, self.last + 1);
+        let limit = query.limit;
+        let end = self.last + 1;
         let (at, newer, older) = match query.span {
             Span::Newest => (end, 0, limit),
             Span::From(at) => (at, limit, 0),
@@ -196,17 +236,20 @@ impl Timeline {
             Span::Since { since, .. } => (self.seek(chat, since, budget)?, limit, 0),
             Span::Until(until) => (self.seek(chat, until, budget)?, 0, limit),
         };
+
         let until = match query.span {
             Span::Since { until: Some(until), .. } => self.seek(chat, until, budget)?,
             _ => end,
         };
         let highest = if matches!(query.span, Span::Around(_)) { self.last } else { end };
+
         if at < self.first {
             return Ok(Err(ErrorCode::PositionGone));
         }
         if at > highest {
             return Ok(Err(ErrorCode::PositionAhead));
         }
+
         Ok(Ok(PageRange { at, newer, older, until: until.max(at) }))
     }
 
@@ -223,50 +266,63 @@ impl Timeline {
         // If both directions are requested, reserve half of the blocks and bytes for the older messages.
         let kept = if newer > 0 && older > 0 { budget.left() / 2 } else { 0 };
         let reserved = if kept > 0 { page.answer.remaining() / 2 } else { 0 };
+
         budget.most -= kept;
-        let up = self.write_from(chat, (at, Direction::Up), (newer, until), budget, (page, reserved));
+        let leg = Leg { from: at, direction: Direction::Up, limit: newer, until, reserved };
+        let up = self.write_from(chat, leg, budget, page);
         budget.most += kept;
+
         if let (Err(Unanswered::Needs(_)), false) = (&up, self.parent > 0) {
             // Announce the blocks of the descending pass too: finding them needs no message contents.
-            let (first, last) = (self.first, until - 1);
+            let first = self.first;
+            let last = until - 1;
             let down = reader::Page::new(self.number(chat), at - 1, Direction::Down, older, first, last);
             down.expect(&chat.forest.view(), budget);
         }
+
         let up = up?;
-        let down = self.write_from(chat, (at - 1, Direction::Down), (older, until), budget, (page, 0))?;
+        let leg = Leg { from: at - 1, direction: Direction::Down, limit: older, until, reserved: 0 };
+        let down = self.write_from(chat, leg, budget, page)?;
         Ok(at - down..at + up)
     }
 
-    /// Writes up to `limit` messages starting at `from`, and returns how many it wrote.
+    /// Writes the messages of one direction, and returns how many it wrote.
     fn write_from(
         &self,
         chat: &Chat,
-        (from, direction): (u64, Direction),
-        (limit, until): (u32, u64),
+        leg: Leg,
         budget: &mut BlockBudget<'_>,
-        (page, reserved): (&mut Page<'_>, usize),
+        page: &mut Page<'_>,
     ) -> Result<u64, Unanswered> {
         if self.parent == 0 {
-            return self.write_entries(chat, (from, direction), (limit, until), budget, (page, reserved));
+            return self.write_entries(chat, leg, budget, page);
         }
+
         let mut count = 0;
-        let (first, head) = (chat.first(self.room), chat.room_row(self.room).head);
+        let first = chat.first(self.room);
+        let head = chat.room_row(self.room).head;
+
         // Reserve half of the budget for the messages, however many parts of history the lane spans.
         let kept = budget.left().div_ceil(2);
         budget.most -= kept;
-        let replies = self.replies(chat, (from, direction), (limit, until), budget);
+
+        let replies = self.replies(chat, leg, budget);
         budget.most += kept;
+
         let replies = replies?;
         let nested = replies.iter().filter(|_| chat.may_have(self.room, HAS_THREADS));
-        let threads: Vec<_> =
-            budget.rows(|source| nested.map(|at| (*at, chat.summary(source, (self.room, *at)))).collect())?;
+        let threads: Vec<_> = budget.rows(|source| {
+            nested.map(|at| (Position(*at), chat.summary(source, self.room.at(Position(*at))))).collect()
+        })?;
+
         for (nth, seq) in replies.iter().copied().enumerate() {
             let mut is_put = false;
             let mut put = |record: &Record<'_>| {
                 is_put =
-                    put(event(chat, record, threads.get(nth..=nth).unwrap_or_default())?, page, reserved);
+                    put(event(chat, record, threads.get(nth..=nth).unwrap_or_default())?, page, leg.reserved);
                 Ok(is_put)
             };
+
             let message = |seq| reader::Page::new(self.number(chat), seq, Direction::Up, 1, first, head);
             if let Err(why) = self.read(chat, message(seq), budget, &mut put) {
                 // Announce the blocks of the remaining replies too, whose positions are already known.
@@ -274,6 +330,7 @@ impl Timeline {
                 replies[nth + 1..].iter().for_each(|seq| message(*seq).expect(&view, budget));
                 return Err(why);
             }
+
             if !is_put {
                 break;
             }
@@ -287,23 +344,31 @@ impl Timeline {
     fn write_entries(
         &self,
         chat: &Chat,
-        (from, direction): (u64, Direction),
-        (limit, until): (u32, u64),
+        leg: Leg,
         budget: &mut BlockBudget<'_>,
-        (page, reserved): (&mut Page<'_>, usize),
+        page: &mut Page<'_>,
     ) -> Result<u64, Unanswered> {
-        let (mut count, mut left, mut last) = (0_u32, limit, Vec::new());
+        let Leg { from, direction, limit, until, reserved } = leg;
+        let mut count = 0_u32;
+        let mut left = limit;
+        let mut last = Vec::new();
+
         loop {
-            let (before, step) = (count, left.max(count.min(COVERED_MAX.saturating_sub(count))));
+            let before = count;
+            let step = left.max(count.min(COVERED_MAX.saturating_sub(count)));
             let from =
                 if direction == Direction::Up { from + u64::from(count) } else { from - u64::from(count) };
-            let (mut step, mut threads) = (step, Vec::new());
+            let mut step = step;
+            let mut threads = Vec::new();
+
             if step > 0 && chat.may_have(self.room, HAS_THREADS) {
                 step = step.min(COVERED_MAX);
                 let low = if direction == Direction::Up { from } else { from.saturating_sub(step.into()) };
-                threads =
-                    budget.rows(|source| chat.summaries(source, self.room, (low, low + u64::from(step))))?;
+                threads = budget.rows(|source| {
+                    chat.summaries(source, self.room, Position(low), Position(low + u64::from(step)))
+                })?;
             }
+
             let entries = reader::Page::new(self.number(chat), from, direction, step, self.first, until - 1);
             self.read(chat, entries, budget, &mut |record| {
                 let is_counted = self.counted == Counted::Entries || records::is_message(record);
@@ -318,9 +383,11 @@ impl Timeline {
                         event.encode(&mut last).expect(NEVER_FULL);
                     }
                 }
-                (count, left) = (count + u32::from(is_put), left - u32::from(is_put && is_counted));
+                count += u32::from(is_put);
+                left -= u32::from(is_put && is_counted);
                 Ok(is_put)
             })?;
+
             if left == 0 || count - before < step || count >= COVERED_MAX {
                 if let Ok(last) = Entry::decode(&mut Reader::new(&last)) {
                     page.put_event(&last);
@@ -331,13 +398,8 @@ impl Timeline {
     }
 
     /// The room sequences of the replies on a page of a thread.
-    fn replies(
-        &self,
-        chat: &Chat,
-        (from, direction): (u64, Direction),
-        (limit, until): (u32, u64),
-        budget: &mut BlockBudget<'_>,
-    ) -> Result<Vec<u64>, Unanswered> {
+    fn replies(&self, chat: &Chat, leg: Leg, budget: &mut BlockBudget<'_>) -> Result<Vec<u64>, Unanswered> {
+        let Leg { from, direction, limit, until, .. } = leg;
         let mut seqs = Vec::new();
         let limit = limit.min(REPLIES_MAX);
         let Some((lane, base)) = self.lane else {
@@ -345,13 +407,17 @@ impl Timeline {
                 .map(|nth| if direction == Direction::Up { from + nth } else { from.saturating_sub(nth) });
             let numbers = numbers.take_while(|number| (self.first..until).contains(number));
             return budget.rows(|source| {
-                numbers.map(|number| chat.reply_position(source, (self.room, self.parent), number)).collect()
+                numbers
+                    .map(|number| chat.reply_position(source, self.room.at(Position(self.parent)), number).0)
+                    .collect()
             });
         };
-        let (first, last) = (base + self.first, base + until - 1);
+
+        let first = base + self.first;
+        let last = base + until - 1;
         let entries = reader::Page::new(lane, base + from, direction, limit, first, last);
         self.read(chat, entries, budget, &mut |record| {
-            seqs.push(tables::reply_position(record)?);
+            seqs.push(legacy::reply_position(record)?);
             Ok(true)
         })?;
         Ok(seqs)
@@ -373,17 +439,18 @@ impl Timeline {
 fn event<'a>(
     chat: &'a Chat,
     record: &Record<'a>,
-    threads: &[(u64, Summary)],
+    threads: &[(Position, Summary)],
 ) -> Result<Entry<'a>, Malformed> {
     let mut event = records::entry(&chat.forest, record)?;
-    let (id, base) = (room_of(&chat.forest, record.room).ok_or(Malformed)?, record.seq - event.seq);
-    if let Some((_, thread)) = chat.threads.find(&chat.forest, id, record.seq) {
-        (event.message.thread.replies, event.message.thread.last_reply) =
-            (thread.count.get(), thread.last.get() - base);
-    } else if let Ok(at) = threads.binary_search_by_key(&record.seq, |(position, _)| *position) {
+    let id = room_of(&chat.forest, record.room).ok_or(Malformed)?;
+    let base = record.seq - event.seq;
+    if let Some((_, thread)) = chat.legacy.threads.find(&chat.forest, id, record.seq) {
+        event.message.thread.replies = thread.count.get();
+        event.message.thread.last_reply = thread.last.get() - base;
+    } else if let Ok(at) = threads.binary_search_by_key(&Position(record.seq), |(position, _)| *position) {
         let Summary { replies, last_reply, .. } = threads[at].1;
-        (event.message.thread.replies, event.message.thread.last_reply) =
-            (replies, last_reply.saturating_sub(base));
+        event.message.thread.replies = replies;
+        event.message.thread.last_reply = last_reply.0.saturating_sub(base);
     }
     Ok(event)
 }

@@ -13,7 +13,8 @@ impl Chat {
         &mut self,
         turn: Turn,
         Subject { tenant, room, user }: Subject<'_>,
-        (hiding, is_silenced): (Option<Hiding>, Option<bool>),
+        hiding: Option<Hiding>,
+        is_silenced: Option<bool>,
         feed: &mut Vec<u8>,
     ) -> Result<(), ErrorCode> {
         let id = self.find_room(turn, tenant, room)?;
@@ -21,12 +22,14 @@ impl Chat {
             return Err(ErrorCode::NotMember);
         }
         self.check_row_space(Claim::Ordinary)?;
+
         let hidden_below = hiding.map(|hiding| match hiding {
             Hiding::Off => 0,
             Hiding::On => u64::MAX,
             Hiding::UntilMessage => self.ordinal(id) + 1,
         });
-        self.change_personal((id, user), feed, &|personal| {
+
+        self.change_personal(id, user, feed, &|personal| {
             personal.hidden_below = hidden_below.unwrap_or(personal.hidden_below);
             personal.is_silenced = is_silenced.unwrap_or(personal.is_silenced);
         });

@@ -7,10 +7,11 @@ use alloc::vec::Vec;
 
 use super::answer::Page;
 use super::history::budget::{BLOCKS_MAX, Needed};
+use super::ids::{Person, Position, RoomId};
 use super::rows::messages::Summary;
 
 use super::messages::annotated::Annotated;
-use super::tables::{self, HAS_PARTS, RoomId, records};
+use super::tables::{self, HAS_PARTS, records};
 use super::{Chat, NEVER_FULL, history, matches_pattern};
 use crate::machine::Unanswered;
 use crate::pool::Full;
@@ -24,29 +25,45 @@ use crate::wire::rooms::{InboxItem, RoomKind};
 /// Sixteen users, and the one who opened their room.
 const DIRECT_USERS_MAX: usize = 17;
 
-/// With a token's patterns, it leaves out the other rooms, and names the users of direct rooms.
+/// A request for a page of a user's inbox.
+#[derive(Clone, Copy)]
+pub(super) struct InboxQuery<'a> {
+    pub(super) tenant: TenantId,
+    pub(super) user: &'a str,
+    pub(super) before: u64,
+    pub(super) limit: u32,
+    /// The rooms that the user's token allows. With them, the answer also names the users of direct rooms.
+    pub(super) patterns: Option<&'a str>,
+    pub(super) is_hidden: bool,
+}
+
+/// Lists a user's rooms, beginning with the room that has the latest message.
 pub(super) fn answer(
     chat: &Chat,
-    (tenant, user): (TenantId, &str),
-    (before, limit, patterns, is_hidden): (u64, u32, Option<&str>, bool),
+    InboxQuery { tenant, user, before, limit, patterns, is_hidden }: InboxQuery<'_>,
     blocks: &mut dyn Blocks,
     mut page: Page<'_>,
 ) -> Result<(), Unanswered> {
-    let (mut rooms, mut totals) = (Vec::new(), [0_u64; 2]);
+    let mut rooms = Vec::new();
+    let mut totals = [0_u64; 2];
     let mut source = Source::new(blocks);
-    let all = chat.rooms_of(&mut source, (tenant, user), (0, usize::MAX));
-    let own = chat.personal_rooms(&mut source, (tenant, user), 0);
+    let all = chat.rooms_of(&mut source, Person { tenant, user }, RoomId(0), usize::MAX);
+    let own = chat.personal_rooms(&mut source, Person { tenant, user }, RoomId(0));
+
     source.check()?;
     for (at, (id, member)) in all.iter().enumerate() {
-        let (id, row) = (*id, &member.row);
+        let id = *id;
+        let row = &member.row;
         let name = tables::room_name(&chat.forest, id);
         if patterns.is_some_and(|all| !all.split(' ').any(|pattern| matches_pattern(pattern, name))) {
             continue;
         }
+
         let time = chat.details(id).last_time.get().max(row.joined.get());
         let state = chat.membership(id, Some(member));
-        let personal = own.binary_search(&id).map(|_| chat.shown_personal(&mut source, (id, user), &state));
+        let personal = own.binary_search(&id).map(|_| chat.shown_personal(&mut source, id, user, &state));
         let badge = personal.map(|it| it.badge(&state)).unwrap_or_default();
+
         if !badge.is_hidden && !badge.is_silenced {
             totals = [totals[0].saturating_add(state.unread()), totals[1] + badge.mentions];
         }
@@ -54,32 +71,40 @@ pub(super) fn answer(
             rooms.push((time, at));
         }
     }
+
     rooms.sort_unstable_by(|a, b| b.cmp(a));
-    let (mut needed, mut shown) = (Needed::default(), Vec::new());
+    let mut needed = Needed::default();
+    let mut shown = Vec::new();
     for &(time, at) in rooms.iter().take(limit as usize) {
         if needed.0.len() + 2 > BLOCKS_MAX as usize {
             break;
         }
+
         let id = all[at].0;
         let last = last_of(chat, &mut source, id);
         last.iter()
             .flat_map(|last| last.edit.into_iter().chain([last.position]))
             .for_each(|at| needed.add(chat, id, at));
-        let (state, mut rest) = (chat.membership(id, Some(&all[at].1)), Vec::new());
+
+        let state = chat.membership(id, Some(&all[at].1));
+        let mut rest = Vec::new();
         if patterns.is_some() {
             put_users(chat, &mut source, id, &mut rest).expect(NEVER_FULL);
-            chat.shown_personal(&mut source, (id, user), &state).encode(&mut rest).expect(NEVER_FULL);
+            chat.shown_personal(&mut source, id, user, &state).encode(&mut rest).expect(NEVER_FULL);
             rest.push(chat.details(id).is_encrypted().into());
         }
+
         shown.push((time, id, state, last, rest));
     }
+
     source.check()?;
     for (time, id, state, annotated, mut rest) in shown {
         let mut last = Vec::new();
         if let Some(annotated) = annotated {
             last_message(chat, id, &annotated, blocks, &mut last).inspect_err(|_| needed.announce(blocks))?;
         }
-        let (room, kind) = (tables::room_name(&chat.forest, id), chat.details(id).kind());
+        let room = tables::room_name(&chat.forest, id);
+        let kind = chat.details(id).kind();
         let title = tables::settings(&chat.forest, id).map_or("", |settings| settings.title.get());
         let item = InboxItem { room, kind, title, time, state, has_last: !last.is_empty() };
         last.append(&mut rest);
@@ -87,6 +112,7 @@ pub(super) fn answer(
             break;
         }
     }
+
     page.set_numbers(totals);
     let more = (page.count as usize) < rooms.len();
     page.finish_both(more, patterns.is_some());
@@ -95,12 +121,14 @@ pub(super) fn answer(
 
 /// A room's last message with its latest edit.
 fn last_of(chat: &Chat, source: &mut Source<'_>, id: RoomId) -> Option<Annotated> {
-    let position = Some(chat.details(id).last_message.get()).filter(|last| *last >= chat.first(id))?;
+    let position =
+        Some(chat.details(id).last_message.get()).filter(|last| *last >= chat.first(id)).map(Position)?;
     let summary =
-        if chat.may_have(id, HAS_PARTS) { chat.summary(source, (id, position)) } else { Summary::default() };
+        if chat.may_have(id, HAS_PARTS) { chat.summary(source, id.at(position)) } else { Summary::default() };
+
     Some(Annotated {
         position,
-        edit: chat.latest_edit(source, (id, position), &summary),
+        edit: chat.latest_edit(source, id.at(position), &summary),
         reactions: Vec::new(),
     })
 }
@@ -110,7 +138,7 @@ fn put_users(chat: &Chat, source: &mut Source<'_>, id: RoomId, out: &mut Vec<u8>
     if chat.details(id).kind() != RoomKind::Direct {
         return Ok(());
     }
-    let users = chat.roster(source, id, ("", DIRECT_USERS_MAX), &|_, role| role.is_member());
+    let users = chat.roster(source, id, "", DIRECT_USERS_MAX, &|_, role| role.is_member());
     out.put_u8(users.len() as u8)?;
     users.iter().try_for_each(|(name, _)| out.put_short(name.as_bytes()))
 }
@@ -123,7 +151,7 @@ fn last_message(
     blocks: &mut dyn Blocks,
     out: &mut Vec<u8>,
 ) -> Result<(), Unanswered> {
-    history::read_one(chat, (id, last.position), blocks, |record| {
+    history::read_one(chat, id, last.position.0, blocks, |record| {
         let message = records::entry(&chat.forest, record)?;
         if message.kind == KIND_MESSAGE {
             message.encode(out).expect(NEVER_FULL);

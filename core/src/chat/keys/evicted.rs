@@ -6,18 +6,32 @@
 use zerocopy::{FromZeros as _, IntoBytes as _};
 
 use super::content_digest;
+use crate::chat::ids::{Position, RoomId};
 use crate::chat::rows::Tag;
-use crate::chat::tables::{CONTENT, Evicted, KeyRow, NAMED, NO_ENTRY, name_tag, number, records};
+use crate::chat::rows::packed::{Packed as _, packed};
+use crate::chat::tables::{CONTENT, Evicted, KeyRow, NAMED, NO_ENTRY, name_tag, records};
 use crate::chat::{Chat, SECOND, StoredName, chain, history};
 use crate::machine::Unanswered;
-use crate::store::history::Key as HistoryKey;
 use crate::store::history::reader::Blocks;
-use crate::store::rows::{Bytes, Life, Source, concat, pack, unpack};
+use crate::store::rows::{Bytes, Life, Source, concat};
 use crate::types::TenantId;
 use crate::wire::chat::Publish;
 use crate::wire::rooms::KIND_MEMBER;
 
 const KEPT: u64 = 86_400 * SECOND;
+
+packed! {
+    /// The start of a key's row: the numbers of its [`KeyRow`]. The chain value follows and, if the command added no
+    /// entry, the salt and the digest.
+    struct EvictedHead {
+        room: RoomId,
+        position: Position,
+        op: u64,
+        index: u32,
+        time: u64,
+        flags: u8,
+    }
+}
 
 fn row_key(tenant: TenantId, tag: u32, key: &[u8; 16], author: &[u8]) -> Bytes {
     concat(&[&[Tag::Key as u8], &tenant.0.to_be_bytes(), &tag.to_be_bytes(), key, author])
@@ -33,16 +47,17 @@ impl Chat {
     pub(super) fn keep_evicted(&mut self, Evicted { tenant, author, used, tag }: &Evicted) {
         let left = used.time.get().saturating_add(KEPT).saturating_sub(self.timestamp);
         let key = row_key(*tenant, *tag, &used.key, author.as_bytes());
-        let place = [
-            used.room.get().into(),
-            used.seq.get(),
-            used.op.get(),
-            used.index.get().into(),
-            used.time.get(),
-            used.flags.into(),
-        ];
+        let head = EvictedHead {
+            room: RoomId(used.room.get()),
+            position: Position(used.seq.get()),
+            op: used.op.get(),
+            index: used.index.get(),
+            time: used.time.get(),
+            flags: used.flags,
+        };
+
         let digest = concat(&[&used.salt, &used.content]);
-        let value = concat(&[&pack(&place), &used.chain.0, if used.has(NO_ENTRY) { &digest } else { &[] }]);
+        let value = concat(&[&head.pack(), &used.chain.0, if used.has(NO_ENTRY) { &digest } else { &[] }]);
         if left > 0
             && self.still_counts(used)
             && self.forest.rows.bytes_left() >= 2 * (key.len() + value.len()) as u64
@@ -58,22 +73,32 @@ impl Chat {
     pub(in crate::chat) fn evicted(&self, source: &mut Source<'_>, publish: &Publish<'_>) -> Option<KeyRow> {
         let key = key_of(publish);
         let mut value = &self.row(source, &key)?[..];
-        let ([room, seq, op, index, time, flags], mut used) = (unpack(&mut value), KeyRow::new_zeroed());
-        (used.room, used.seq, used.op) = ((room as u32).into(), seq.into(), op.into());
-        (used.index, used.time, used.flags) = ((index as u32).into(), time.into(), flags as u8);
+        let EvictedHead { room, position, op, index, time, flags } = EvictedHead::take(&mut value);
+        let mut used = KeyRow {
+            room: room.0.into(),
+            seq: position.0.into(),
+            op: op.into(),
+            index: index.into(),
+            time: time.into(),
+            flags,
+            ..KeyRow::new_zeroed()
+        };
+
         used.chain.as_mut_bytes().copy_from_slice(value.split_off(..32)?);
-        let is_erasing =
-            || self.forest.is_erasing(HistoryKey { room: number(&self.forest, room as u32), seq });
+        let is_erasing = || self.forest.is_erasing(self.history_key(room.at(position)));
         let digest = self.prefetched.digests.get(&key).filter(|_| !used.has(NO_ENTRY) && !is_erasing());
         if let Some((salt, content)) = digest.map_or(value, |digest| digest).split_first_chunk() {
-            (used.salt, used.content) = (*salt, content.try_into().ok()?);
+            used.salt = *salt;
+            used.content = content.try_into().ok()?;
         }
+
         self.still_counts(&used).then_some(used)
     }
 
     /// As in the table, a key of release 2 ends with its room. Replicas then no longer agree on its tag.
     fn still_counts(&self, used: &KeyRow) -> bool {
-        used.has(NAMED) || (used.room < self.rooms.len() && used.is_of(self.key_scope(used.room.get())))
+        used.has(NAMED)
+            || (used.room < self.rooms.len() && used.is_of(self.key_scope(RoomId(used.room.get()))))
     }
 
     /// Reads the entry of a key on disk, to compare this retry with it.
@@ -83,14 +108,16 @@ impl Chat {
         retry: &Publish<'_>,
         blocks: &mut dyn Blocks,
     ) -> Result<(), Unanswered> {
-        let (id, position) = (used.room.get(), used.seq.get());
+        let id = RoomId(used.room.get());
+        let position = used.seq.get();
         if used.has(NO_ENTRY)
-            || id >= self.rooms.len()
+            || !self.rooms.has_slot(id)
             || !(self.first(id)..=self.room_row(id).head).contains(&position)
         {
             return Ok(());
         }
-        let digest = history::read_one(self, (id, position), blocks, |record| {
+
+        let digest = history::read_one(self, id, position, blocks, |record| {
             let entry = records::event(&self.forest, record)?;
             let is_altered = entry.kind == KIND_MEMBER
                 && records::as_reader(retry.body).is_some_and(|body| body == entry.body);
@@ -106,6 +133,7 @@ impl Chat {
                 .is_none()
                 .then(|| concat(&[&entry.salt, &content_digest(&first, &body).0[..CONTENT]])))
         })?;
+
         if let Some(digest) = digest {
             self.prefetched.digests.insert(key_of(retry), digest);
         }

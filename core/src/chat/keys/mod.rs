@@ -6,9 +6,10 @@
 mod evicted;
 pub(super) mod search;
 
+use super::ids::{MessageId, RoomId};
 use super::rows::Claim;
-use super::tables::{Counters, FINAL, KeyRow, KeyScope, NAMED, NO_ENTRY, Room, RoomId, Row as _, name_tag};
-use super::{Chat, Done, Turn, chain};
+use super::tables::{Counters, FINAL, KeyRow, KeyScope, NAMED, NO_ENTRY, Room, Row as _, name_tag};
+use super::{Chat, Done, Turn, chain, tables};
 use crate::errors::ErrorCode;
 use crate::sha256::Pieces;
 use crate::store::rows::Source;
@@ -46,7 +47,11 @@ pub(super) fn entryless<'a>(action: &Action<'a>, key: Key) -> Publish<'a> {
         Action::Person(_, PersonChange::Delete { erases, .. }) => 1 + u64::from(*erases),
         _ => 0,
     };
-    let (kind, expect_seq, salt, content_type) = (NO_KIND, None, [0; 16], "");
+    let kind = NO_KIND;
+    let expect_seq = None;
+    let salt = [0; 16];
+    let content_type = "";
+
     Publish { tenant, room, user, key, kind, parent, expect_seq, salt, content_type, body }
 }
 
@@ -56,18 +61,15 @@ impl Chat {
     pub(super) fn first_result(&self, turn: Turn, id: Option<RoomId>, publish: &Publish<'_>) -> Option<Done> {
         let room = id.map(|id| self.key_scope(id));
         let evicted;
-        let found = match self.dedup.find(
-            (name_tag(publish.room), room),
-            publish.tenant,
-            publish.user,
-            publish.key,
-        ) {
-            None if publish.key.is_opaque() && self.has_rows() => {
-                evicted = self.evicted(&mut Source::fetched(), publish)?;
-                if room.is_some_and(|room| evicted.is_of(room)) { Ok(&evicted) } else { Err(&evicted) }
-            }
-            found => found?,
-        };
+        let found =
+            match self.dedup.find(name_tag(publish.room), room, publish.tenant, publish.user, publish.key) {
+                None if publish.key.is_opaque() && self.has_rows() => {
+                    evicted = self.evicted(&mut Source::fetched(), publish)?;
+                    if room.is_some_and(|room| evicted.is_of(room)) { Ok(&evicted) } else { Err(&evicted) }
+                }
+                found => found?,
+            };
+
         let conflict = |epoch| Outcome { epoch, ..turn.refused(ErrorCode::KeyConflict) };
         Some(match (found, room) {
             (Ok(used), Some(room)) => repeated(used, publish, room.base, conflict(room.epoch)),
@@ -85,7 +87,8 @@ impl Chat {
 
     /// Remembers a key. `body` is the salted digest, and `first` has the position of its entry.
     pub(super) fn remember(&mut self, turn: Turn, publish: &Publish<'_>, body: &Digest, first: FirstResult) {
-        let (digest, tag) = (content_digest(publish, body).0, name_tag(publish.room));
+        let digest = content_digest(publish, body).0;
+        let tag = name_tag(publish.room);
         let rest = u32::from_le_bytes(*digest.last_chunk().expect("32 bytes"));
         let used = KeyRow {
             key: publish.key.0,
@@ -97,11 +100,12 @@ impl Chat {
             time: turn.time.into(),
             seq: first.position.into(),
             index: turn.index.into(),
-            room: first.room.into(),
+            room: first.room.0.into(),
             author: [0; 3],
             flags: if turn.rules.keys_outlive_rooms { NAMED | first.flags } else { 0 },
         };
-        self.dedup.insert(&mut self.forest, (publish.tenant, publish.user), tag, used);
+
+        self.dedup.insert(&mut self.forest, publish.tenant, publish.user, tag, used);
         if let Some(evicted) = self.dedup.evicted.take()
             && self.has_rows()
         {
@@ -127,12 +131,13 @@ impl Chat {
                 FirstResult { room: id, position: head, chain, flags: 0 },
             );
         }
+
         Ok(self.unchanged(turn, id))
     }
 
     /// Remembers the key of a deletion with its room's epoch, or that of a revocation with its time.
     pub(super) fn remember_final(&mut self, turn: Turn, keyed: Option<Publish<'_>>, number: u64) {
-        let first = FirstResult { room: 0, position: 0, chain: Digest::ZERO, flags: FINAL };
+        let first = FirstResult { room: RoomId(0), position: 0, chain: Digest::ZERO, flags: FINAL };
         keyed.inspect(|keyed| self.remember_without_entry(turn, keyed, number, first));
     }
 
@@ -145,26 +150,37 @@ impl Chat {
 
     /// Checks whether a key that is not in the deduplication table may be used.
     pub(super) fn check_key(&self, turn: Turn, publish: &Publish<'_>) -> Result<(), ErrorCode> {
-        let (now, made) = (turn.now / 1_000_000, publish.key.unix_ms());
+        let now = turn.now / 1_000_000;
+        let made = publish.key.unix_ms();
         if publish.key.is_opaque() && turn.rules.opaque_keys {
             return self.dedup.admit_opaque(publish.tenant, publish.user, now);
         }
         if made < now.saturating_sub(self.limits.key_horizon_ms) {
             return Err(ErrorCode::KeyTooOld);
         }
+
         // Clients date keys no earlier than the last timestamp that they have seen, even a frozen one.
         if made > (turn.time / 1_000_000).saturating_add(KEY_AHEAD_MS) {
             return Err(ErrorCode::KeyFromFuture);
         }
+
         if turn.rules.limits_keys_ahead {
             self.dedup.admit_ahead(publish.tenant, made, turn.time / 1_000_000)?;
         }
+
         self.dedup.admit(publish.tenant, publish.user, made, now)
     }
 
     pub(super) fn date_keys(&mut self) {
         let latest = self.reset_time.map_or(u64::MAX, |time| time / 1_000_000 + KEY_AHEAD_MS);
         self.dedup.set_frozen(Counters::at(&self.forest, 0).frozen_until(), latest);
+    }
+
+    /// Clears the salt and the digest in the key of an erased entry, from which its content could be guessed.
+    pub(super) fn erase_key(&mut self, entry: MessageId, author: &str, key: Key) {
+        let tag = name_tag(tables::room_name(&self.forest, entry.room));
+        let tenant = self.room_row(entry.room).tenant;
+        self.dedup.erase(&mut self.forest, entry, tag, tenant, author, key);
     }
 }
 
@@ -173,11 +189,13 @@ impl Chat {
 /// A retry through another edge may carry a different salt, so it is hashed with the original one. An erased
 /// message has no digest to compare, so a matching key is enough.
 fn repeated(used: &KeyRow, publish: &Publish<'_>, base: u64, conflict: Outcome) -> Done {
-    let (seq, epoch) = (used.seq.get() - base, conflict.epoch);
+    let seq = used.seq.get() - base;
+    let epoch = conflict.epoch;
     let content = content_digest(publish, &chain::salted(&used.salt, publish.body));
     if !used.is_erased() && !content.0.starts_with(&used.content) {
         return Err(Outcome { seq, ..conflict });
     }
+
     Ok(Outcome {
         error: None,
         duplicate: true,

@@ -5,10 +5,10 @@ use alloc::vec::Vec;
 
 use crate::chat::Chat;
 use crate::chat::answer::Page;
+use crate::chat::ids::{Person, RoomId};
 use crate::chat::rows::members::Member;
-use crate::chat::tables::{self, MemberRow, RoomId};
+use crate::chat::tables::{self, MemberRow};
 use crate::store::rows::Source;
-use crate::types::TenantId;
 use crate::wire::codec::Put as _;
 use crate::wire::rooms::MemberItem;
 
@@ -22,12 +22,13 @@ pub(crate) fn members(
     chat: &Chat,
     source: &mut Source<'_>,
     id: RoomId,
-    (after, limit): (&str, u32),
+    after: &str,
+    limit: u32,
     mut page: Page<'_>,
 ) {
     page.set_numbers([chat.census(source, id).members, 0]);
     let limit = ITEMS_MAX.min(limit as usize);
-    put_members(&chat.roster(source, id, (after, limit + 1), &|_, _| true), limit, chat.base(id), page);
+    put_members(&chat.roster(source, id, after, limit + 1, &|_, _| true), limit, chat.base(id), page);
 }
 
 /// Up to one more than `limit` of the members who are not present, and the number of the room's rows.
@@ -38,8 +39,8 @@ pub(crate) fn absent(
     limit: u32,
 ) -> (Vec<(String, MemberRow)>, u64) {
     let rows = u64::from(chat.details(id).members.get()) + chat.disk_census(source, id).roles;
-    let range = ("", ITEMS_MAX.min(limit as usize) + 1);
-    (chat.roster(source, id, range, &|user, role| role.is_member() && !chat.presence.has(id, user)), rows)
+    let most = ITEMS_MAX.min(limit as usize) + 1;
+    (chat.roster(source, id, "", most, &|user, role| role.is_member() && !chat.presence.has(id, user)), rows)
 }
 
 pub(crate) fn offline(chat: &Chat, source: &mut Source<'_>, id: RoomId, limit: u32, mut page: Page<'_>) {
@@ -51,19 +52,22 @@ pub(crate) fn offline(chat: &Chat, source: &mut Source<'_>, id: RoomId, limit: u
 pub(crate) fn memberships(
     chat: &Chat,
     source: &mut Source<'_>,
-    user: (TenantId, &str),
-    (from, is_personal): (u32, bool),
+    person: Person<'_>,
+    from: u32,
+    is_personal: bool,
     mut page: Page<'_>,
 ) {
     let rooms: Vec<(u32, RoomId, Member)> = if chat.has_rows() || from >= BY_ROOM {
         // A list that began before the upgrade starts again.
-        let rooms = chat.rooms_of(source, user, (from.saturating_sub(BY_ROOM), ITEMS_MAX + 1));
-        rooms.into_iter().map(|(id, member)| (BY_ROOM + id, id, member)).collect()
+        let rooms = chat.rooms_of(source, person, RoomId(from.saturating_sub(BY_ROOM)), ITEMS_MAX + 1);
+        rooms.into_iter().map(|(id, member)| (BY_ROOM + id.0, id, member)).collect()
     } else {
-        let rows = chat.members.of_user(&chat.forest, user, from).take(ITEMS_MAX + 1);
+        let rows =
+            chat.legacy.members.of_user(&chat.forest, person.tenant, person.user, from).take(ITEMS_MAX + 1);
         rows.map(|(slot, id, _)| (slot, id, chat.table_member(slot))).collect()
     };
-    let own = chat.personal_rooms(source, user, from.saturating_sub(BY_ROOM));
+
+    let own = chat.personal_rooms(source, person, RoomId(from.saturating_sub(BY_ROOM)));
     let is_personal = is_personal && !own.is_empty();
     let next = rooms.iter().find(|(_, id, member)| {
         page.count as usize == ITEMS_MAX
@@ -72,11 +76,12 @@ pub(crate) fn memberships(
                 let state = chat.membership(*id, Some(member));
                 state.encode(out)?;
                 let personal =
-                    own.binary_search(id).map(|_| chat.shown_personal(source, (*id, user.1), &state));
+                    own.binary_search(id).map(|_| chat.shown_personal(source, *id, person.user, &state));
                 if is_personal { personal.unwrap_or_default().encode(out) } else { Ok(()) }
             })
     });
-    page.set_numbers([next.map_or(0, |(cursor, ..)| (*cursor).into()), chat.counts(source, user).version]);
+
+    page.set_numbers([next.map_or(0, |(cursor, ..)| (*cursor).into()), chat.counts(source, person).version]);
     page.finish_both(next.is_some(), is_personal);
 }
 

@@ -5,15 +5,33 @@ use alloc::vec::Vec;
 
 use crate::chat::access::rights::Actor;
 use crate::chat::entries::Stored;
-use crate::chat::rows::members::ROSTER_STEP;
+use crate::chat::ids::RoomId;
+use crate::chat::rows::members::{Guests, ROSTER_STEP};
 use crate::chat::tables::records::as_reader;
-use crate::chat::tables::{self, HAS_NOT_READ, MemberRow, RoomId, STAYS_READER};
+use crate::chat::tables::{self, HAS_NOT_READ, MemberRow, STAYS_READER};
 use crate::chat::{Chat, Refusal, SECOND, Turn, direct_id};
 use crate::errors::ErrorCode;
 use crate::store::rows::Source;
 use crate::wire::chat::{Outcome, Publish};
 use crate::wire::people::{Personal, REPORTS};
 use crate::wire::rooms::{Role, RoomKind};
+
+/// A request to change a user's role, mute, or both.
+#[derive(Clone, Copy)]
+pub(crate) struct MemberRequest<'a> {
+    pub(crate) user: &'a str,
+    pub(crate) role: Option<Role>,
+    pub(crate) mute_s: Option<u32>,
+}
+
+/// The time at which a mute of this many seconds ends. Zero lifts a mute, and the maximum is permanent.
+fn mute_end(now: u64, seconds: u32) -> u64 {
+    match seconds {
+        0 => 0,
+        u32::MAX => u64::MAX,
+        _ => now.saturating_add(u64::from(seconds) * SECOND),
+    }
+}
 
 /// What a command does to a user's role.
 #[derive(Clone, Copy)]
@@ -28,46 +46,57 @@ struct RoleChange {
 }
 
 impl Chat {
+    /// Fetches what [`Self::set_member`] reads of the room's users.
+    pub(in crate::chat) fn fetch_member_change(&self, source: &mut Source<'_>, id: RoomId, user: &str) {
+        self.fetch_member(source, id, user);
+        self.fetch_roster(source, id, self.details(id).kind() == RoomKind::Direct || self.trims_read(id));
+    }
+
+    /// Changes a user's role or mute.
     pub(in crate::chat) fn set_member(
         &mut self,
         turn: Turn,
         entry: &Publish<'_>,
         id: RoomId,
-        (user, role, mute_s): (&str, Option<Role>, Option<u32>),
+        MemberRequest { user, role, mute_s }: MemberRequest<'_>,
         feed: &mut Vec<u8>,
     ) -> Result<Outcome, Refusal> {
         let actor = self.reader(id, entry.user, turn.context.is_admin)?;
         turn.check_user(user)?;
+
         let row = self.standing(&mut Source::fetched(), id, user).map(|member| member.row);
-        let (old, muted_until, was_reader) =
-            row.map_or((Role::None, 0, false), |it| (it.role(), it.muted_until.get(), it.has(STAYS_READER)));
-        let (first, mutes) = (if was_reader { Role::Reader } else { Role::Member }, mute_s.is_some());
+        let old = row.map_or(Role::None, |it| it.role());
+        let muted_until = row.map_or(0, |it| it.muted_until.get());
+        let was_reader = row.is_some_and(|it| it.has(STAYS_READER));
+
+        // The role with which the user would join.
+        let first = if was_reader { Role::Reader } else { Role::Member };
+        let mutes = mute_s.is_some();
         let only_adds = turn.rules.adds_without_role && role.is_none() && !mutes;
         let new = role.unwrap_or(if only_adds && old == Role::None { first } else { old });
         let needs_no_rank = (new <= old && new != Role::Banned) || (old, new) == (Role::None, first);
         let is_own = needs_no_rank && user == entry.user && !mutes && !turn.context.is_admin;
         self.check_role_change(turn, id, actor, RoleChange { old, new, is_own, only_adds, mutes })?;
+
         if !(only_adds && old.is_member()) {
             self.require_home(id)?;
         }
+
         let joins = new.is_member() && !old.is_member();
         if joins {
             self.may_add(turn, entry, user)?;
         }
+
+        // Anyone may write in an open room, so a reader must not gain that right by leaving.
+        let is_open = self.details(id).kind() == RoomKind::Open;
         let stays_reader = new == Role::None
             && if is_own {
-                was_reader
-                    || (turn.rules.readers_stay_readers
-                        && old == Role::Reader
-                        && self.details(id).kind() == RoomKind::Open)
+                was_reader || (turn.rules.readers_stay_readers && old == Role::Reader && is_open)
             } else {
                 was_reader && role.is_none() && mute_s != Some(0)
             };
-        let mute = mute_s.map(|seconds| match seconds {
-            0 => 0,
-            u32::MAX => u64::MAX,
-            _ => turn.now.saturating_add(u64::from(seconds) * SECOND),
-        });
+
+        let mute = mute_s.map(|seconds| mute_end(turn.now, seconds));
         let is_kept = |until| {
             (until == 0 && muted_until <= turn.now)
                 || (until == muted_until && turn.rules.skips_repeated_changes)
@@ -75,35 +104,38 @@ impl Chat {
         if (new, stays_reader) == (old, was_reader) && mute.is_none_or(is_kept) {
             return Ok(self.keep_unchanged(turn, id, entry)?);
         }
+
         let lowers = new == Role::Banned || (old.is_member() && new < old);
         if turn.rules.restrictions_use_reserve && (lowers || (new == old && mute > Some(muted_until))) {
             self.check_restriction(turn, entry)?;
         } else {
             self.check_entry(turn, entry)?;
         }
+
         if row.is_none() {
             self.check_new_member(turn, id)?;
         }
+
         let body = as_reader(entry.body).filter(|_| only_adds && new == Role::Reader);
         let outcome = self.append_as(turn, entry, Stored { body: body.as_deref(), import: None }, id, feed);
-        self.fence_member(id, (user, old.is_member()), &outcome);
+        self.fence_member(id, user, old.is_member(), &outcome);
+
+        // The row is read again, because the append may have changed it.
         let mut member = self.member(&mut Source::fetched(), id, user).unwrap_or_default();
         self.put_role(turn, id, &mut member.row, new);
         member.row.set(STAYS_READER, stays_reader);
         member.row.muted_until.set(mute.unwrap_or(muted_until));
         self.store_member(id, user, &member);
-        if let Some(slot) =
-            self.members.find(&self.forest, id, user).filter(|slot| self.is_expired(turn.now, id, *slot))
-        {
-            self.remove_table_member(id, slot);
-        }
+        self.sweep_guests(turn, id, Guests::One(user));
+
         if self.is_global(id) {
             self.record_member(id, user, role.is_some() || (new, stays_reader) != (old, was_reader), mute);
         }
+
         self.trim_read(id, joins);
         self.announce_member(id, user, feed);
         if joins {
-            self.change_personal((id, user), feed, &|it| it.hidden_below *= u64::from(!is_own));
+            self.change_personal(id, user, feed, &|it| it.hidden_below *= u64::from(!is_own));
         }
         Ok(outcome)
     }
@@ -117,21 +149,24 @@ impl Chat {
         id: RoomId,
         feed: &mut Vec<u8>,
     ) -> Result<Outcome, Refusal> {
-        let (source, user) = (&mut Source::fetched(), entry.user);
+        let source = &mut Source::fetched();
+        let user = entry.user;
         if self.require_home(id).is_err()
             || self.standing(source, id, user).is_none_or(|member| !member.row.role().is_member())
         {
             return Ok(self.keep_unchanged(turn, id, entry)?);
         }
         self.check_restriction(turn, entry)?;
+
         let outcome = self.append(turn, entry, id, feed);
-        self.fence_member(id, (user, true), &outcome);
+        self.fence_member(id, user, true, &outcome);
+
         let mut member = self.member(source, id, user).unwrap_or_default();
         self.put_role(turn, id, &mut member.row, Role::None);
         self.store_member(id, user, &member);
         self.trim_read(id, false);
         self.announce_member(id, user, feed);
-        self.change_personal((id, user), feed, &|it| {
+        self.change_personal(id, user, feed, &|it| {
             *it = Personal { is_blocked: it.is_blocked, ..Personal::default() }
         });
         Ok(outcome)
@@ -153,11 +188,13 @@ impl Chat {
                 || tables::room_name(&self.forest, id) == REPORTS;
             return if is_fixed { Err(ErrorCode::Forbidden) } else { Ok(()) };
         }
+
         let outranks = actor.role == Role::Owner
             || (actor.role == Role::Moderator && (old.max(new) < Role::Moderator || only_adds));
         if !(outranks || is_own) || is_direct {
             return Err(ErrorCode::Forbidden);
         }
+
         if !is_own && turn.rules.mute_suspends_role {
             actor.require_voice(turn)?;
         }
@@ -172,7 +209,7 @@ impl Chat {
     /// Whether a direct room has exactly the users of its id. Release 2 let a server token change them, which that
     /// token may then undo.
     fn has_own_users(&self, id: RoomId) -> bool {
-        let rows = self.roster(&mut Source::fetched(), id, ("", ROSTER_STEP), &|_, role| role != Role::None);
+        let rows = self.roster(&mut Source::fetched(), id, "", ROSTER_STEP, &|_, role| role != Role::None);
         let mut users = BTreeSet::new();
         rows.iter().all(|(user, row)| users.insert(&**user) && row.role() == Role::Member)
             && direct_id(&users, self.details(id).is_encrypted()) == tables::room_name(&self.forest, id)
@@ -180,14 +217,18 @@ impl Chat {
 
     /// Sets a role. A new member has nothing unread.
     pub(in crate::chat) fn put_role(&self, turn: Turn, id: RoomId, row: &mut MemberRow, role: Role) {
-        let (head, ordinal) = (self.room_row(id).head, self.ordinal(id));
+        let head = self.room_row(id).head;
+        let ordinal = self.ordinal(id);
 
         let joins = role.is_member() && !row.role().is_member();
         let has_not_read =
             role.is_member() && if joins { turn.rules.joining_is_not_reading } else { row.has(HAS_NOT_READ) };
         if joins {
-            (row.joined, row.read, row.seen) = (turn.time.into(), head.into(), ordinal.into());
+            row.joined = turn.time.into();
+            row.read = head.into();
+            row.seen = ordinal.into();
         }
+
         row.role = role as u8;
         row.set(HAS_NOT_READ, has_not_read);
     }

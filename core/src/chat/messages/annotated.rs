@@ -2,12 +2,12 @@
 
 use alloc::vec::Vec;
 
-use super::reactions::Reaction;
-
 use crate::chat::history::budget::{BLOCKS_MAX, Needed};
-use crate::chat::history::pages::{self, Counted};
+use crate::chat::history::pages::{self, Counted, Paging};
+use crate::chat::ids::{Position, RoomId};
+use crate::chat::rows::annotations::Reaction;
 use crate::chat::rows::messages::Summary;
-use crate::chat::tables::{HAS_PARTS, RoomId, records};
+use crate::chat::tables::{HAS_PARTS, records};
 use crate::chat::{Chat, NEVER_FULL, history};
 use crate::machine::{PutAnswer, Unanswered};
 use crate::pool::Full;
@@ -30,31 +30,36 @@ impl Chat {
     /// and is halved until they fit.
     pub(in crate::chat) fn annotated_page(
         &self,
-        (id, user, order): (RoomId, &str, Order),
+        id: RoomId,
+        user: &str,
+        order: Order,
         query: &PageQuery<'_>,
         blocks: &mut dyn Blocks,
         answer: &mut dyn PutAnswer,
     ) -> Result<(), Unanswered> {
-        let (base, mut limit, mut shown) = (self.base(id), query.limit, REACTIONS_SHOWN);
+        let base = self.base(id);
+        let mut limit = query.limit;
+        let mut shown = REACTIONS_SHOWN;
         loop {
             let mut page = Bounded(Vec::new(), answer.remaining() / 2);
-            let most = BLOCKS_MAX - FOR_EDITS as u32;
-            pages::answer(
-                self,
-                (id, most, Counted::Messages, order),
-                &PageQuery { limit, ..*query },
-                blocks,
-                &mut page,
-            )?;
+            let paging =
+                Paging { blocks_max: BLOCKS_MAX - FOR_EDITS as u32, counted: Counted::Messages, order };
+            pages::answer(self, id, paging, &PageQuery { limit, ..*query }, blocks, &mut page)?;
+
             let mut reader = Reader::new(&page.0);
             AnswerHead::decode(&mut reader)?;
-            let (mut positions, mut needed) = (Vec::new(), Needed::default());
+
+            let mut positions = Vec::new();
+            let mut needed = Needed::default();
             while let Ok(RoomEvent::Message(message)) = RoomEvent::decode(&mut reader) {
-                positions.extend((message.kind == KIND_MESSAGE).then_some(base + message.seq));
+                positions.extend((message.kind == KIND_MESSAGE).then_some(Position(base + message.seq)));
             }
-            let (count, mut source) = (positions.len() as u32, Source::new(blocks));
-            let annotated = self.annotated(&mut source, (id, &positions), (user, shown));
+
+            let count = positions.len() as u32;
+            let mut source = Source::new(blocks);
+            let annotated = self.annotated(&mut source, id, &positions, user, shown);
             source.check()?;
+
             annotated.iter().filter_map(|it| it.edit).for_each(|edit| needed.add(self, id, edit));
             if needed.0.len() <= FOR_EDITS {
                 for message in annotated {
@@ -65,6 +70,7 @@ impl Chat {
                     return Ok(());
                 }
             }
+
             match (count, shown) {
                 (2.., _) => limit = count / 2,
                 (_, 1..) => shown /= 2,
@@ -78,14 +84,17 @@ impl Chat {
     fn annotated(
         &self,
         source: &mut Source<'_>,
-        (id, positions): (RoomId, &[u64]),
-        (user, shown): (&str, usize),
+        id: RoomId,
+        positions: &[Position],
+        user: &str,
+        shown: usize,
     ) -> Vec<Annotated> {
-        let (mut all, has_parts) = (Vec::new(), self.may_have(id, HAS_PARTS));
+        let mut all = Vec::new();
+        let has_parts = self.may_have(id, HAS_PARTS);
         for &position in positions {
-            let summary = if has_parts { self.summary(source, (id, position)) } else { Summary::default() };
-            let edit = self.latest_edit(source, (id, position), &summary);
-            let reactions = self.reactions(source, ((id, position), &summary), user, shown);
+            let summary = if has_parts { self.summary(source, id.at(position)) } else { Summary::default() };
+            let edit = self.latest_edit(source, id.at(position), &summary);
+            let reactions = self.reactions(source, id.at(position), &summary, user, shown);
             all.extend((edit.is_some() || !reactions.is_empty()).then_some(Annotated {
                 position,
                 edit,
@@ -98,8 +107,8 @@ impl Chat {
 
 /// The positions of a message and of its latest edit, and its reactions.
 pub(crate) struct Annotated {
-    pub(crate) position: u64,
-    pub(crate) edit: Option<u64>,
+    pub(crate) position: Position,
+    pub(crate) edit: Option<Position>,
     pub(crate) reactions: Vec<Reaction>,
 }
 
@@ -113,15 +122,19 @@ impl Annotated {
     ) -> Result<(), Unanswered> {
         let mut encode = |edit: Option<MessageEvent<'_>>| {
             let reactions = self.reactions.iter().map(|it| (it.text.get(), it.count, it.is_own)).collect();
-            Annotation { seq: self.position - chat.base(id), reactions, edit }.encode(out).expect(NEVER_FULL);
+            Annotation { seq: chat.seq_of(id.at(self.position)).0, reactions, edit }
+                .encode(out)
+                .expect(NEVER_FULL);
         };
+
         let Some(edit) = self.edit else {
             encode(None);
             return Ok(());
         };
+
         let decode =
             |record: &Record<'_>| records::event(&chat.forest, record).map(|edit| encode(Some(edit)));
-        history::read_one(chat, (id, edit), blocks, decode)
+        history::read_one(chat, id, edit.0, blocks, decode)
     }
 }
 

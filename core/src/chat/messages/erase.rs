@@ -10,18 +10,16 @@ use alloc::vec::Vec;
 
 pub(crate) use crate::chat::erasure_body::BODY_MAX;
 use crate::chat::erasure_body::encode_body;
-use crate::chat::rows::messages::{
-    ATTACHED, EDITED, ERASED, MENTIONS, MessageId, REACTED, REACTED_EARLIER, part_key,
-};
+use crate::chat::ids::{MessageId, Position, RoomId, Seq};
+use crate::chat::rows::messages::{ATTACHED, EDITED, ERASED, MENTIONS, REACTED, REACTED_EARLIER};
+use crate::chat::rows::notes::ErasingNote;
+use crate::chat::rows::packed::Packed as _;
 use crate::chat::rows::{Claim, Note, key_of};
-use crate::chat::tables::{
-    self, AnnotationRow, Counters, EDITS, RoomId, Row as _, SettingsRow, Text, number,
-};
+use crate::chat::tables::{AnnotationRow, Counters, Row as _, SettingsRow, Text, number};
 use crate::chat::{Chat, Done, NEVER_FULL, Turn};
 use crate::errors::ErrorCode;
 use crate::store::forest::Admits;
-use crate::store::history::Key as HistoryKey;
-use crate::store::rows::{Source, pack};
+use crate::store::rows::Source;
 use crate::wire::chat::{Erase, JSON, KIND_ERASURE, Key, Outcome, Publish};
 use crate::wire::rooms::{
     Finding, KIND_EDIT, KIND_HANDSHAKE, KIND_REACTION, KIND_ROOM, Role, ShardEvent, fingerprint,
@@ -34,7 +32,8 @@ impl Chat {
         &mut self,
         turn: Turn,
         erase: &Erase<'_>,
-        (role, finding): (Role, Finding),
+        role: Role,
+        finding: Finding,
         feed: &mut Vec<u8>,
     ) -> Done {
         turn.check_names(erase.room, erase.user)?;
@@ -43,76 +42,117 @@ impl Chat {
         let refused = |error| Outcome { epoch: room.epoch, ..turn.refused(error) };
         let mut body = [0; BODY_MAX];
         let entry = entry_of(erase, &mut body);
+
         if let Some(first) = self.first_result(turn, Some(id), &entry) {
             return first;
         }
+
         let is_of_client = role != Role::None || erase.user == erase.author;
         if is_of_client {
             self.require_role(turn, id, erase.user, role).map_err(|error| turn.refused(error))?;
         }
+
         self.require_mutable(id).map_err(refused)?;
         self.check_key(turn, &entry).map_err(refused)?;
-        // A message removed by retention is no longer served but stays in blocks until compaction, so it can
-        // still be erased. Epoch 0 means that the caller did not read the message and so has not checked its
-        // author.
-        let base = self.base(id);
-        let (first, head) = (self.first(id) - base, room.head - base);
-        // In a global room its id is gone, so the erasure would not reach the other regions.
-        if erase.seq == 0 || erase.seq < first && (erase.epoch == 0 || is_of_client && self.is_global(id)) {
-            return Err(Outcome { seq: first, ..refused(ErrorCode::PositionGone) });
-        }
-        if erase.seq > head {
-            return Err(Outcome { seq: head, ..refused(ErrorCode::PositionAhead) });
-        }
-        if erase.epoch != room.epoch {
-            return Err(refused(ErrorCode::EpochMismatch));
-        }
-        let position = base + erase.seq;
-        let key = HistoryKey { room: number(&self.forest, id), seq: position };
-        let (message, is_message) = match finding {
+        self.check_erasure_target(turn, id, erase, is_of_client)?;
+
+        // The target is a message, or else an entry whose message is its parent.
+        let target = self.entry_at(id, Seq(erase.seq));
+        let is_message = !matches!(finding, Finding::Entry { .. });
+        let message = match finding {
             Finding::Entry { kind: KIND_HANDSHAKE, .. } => return Err(refused(ErrorCode::NotErasable)),
-            Finding::Entry { parent, .. } => ((id, base.saturating_add(parent)), false),
-            _ => ((id, position), true),
+            Finding::Entry { parent, .. } => self.entry_at(id, Seq(parent)),
+            _ => target,
         };
-        let flags = self.flags_of(message);
+
+        let flags = self.message_flags(&mut Source::fetched(), message);
         let is_erased = finding == Finding::Erased
-            || self.forest.is_erasing(key)
+            || self.forest.is_erasing(self.history_key(target))
             || if is_message { flags & ERASED != 0 } else { self.erases_parts(message) };
+
         // An operator may repeat an erasure to have its bytes wiped.
         if turn.rules.skips_repeated_changes && is_of_client && is_erased {
             return self.keep_unchanged(turn, id, &entry).map_err(refused);
         }
+
         let needs_task = is_message && has_parts(flags);
         turn.check_reserve().map_err(refused)?;
-        self.reserve_erasure((id, position), erase.user, needs_task).map_err(refused)?;
-        let (tag, author) = (tables::name_tag(erase.room), (erase.tenant, erase.author));
-        self.erase_annotations((id, tag), position);
-        if is_message && self.has_rows() {
+        self.reserve_erasure(target, erase.user, needs_task).map_err(refused)?;
+
+        self.erase_annotations(target);
+        if is_message && turn.rules.rows {
             self.erase_rows(turn, message, flags, needs_task);
         }
-        self.erase_copies(message, position, erase.author, finding);
-        self.dedup.erase(&mut self.forest, (id, tag, position), author, erase.of);
+
+        self.erase_copies(message, target.position, erase.author, finding);
+        self.erase_key(target, erase.author, erase.of);
         if erase.now {
             self.hurry_wipes();
         }
+
         let was_counted =
-            is_message && !is_erased && !erase.author.is_empty() && self.has_rows() && self.has_members(id);
+            is_message && !is_erased && !erase.author.is_empty() && turn.rules.rows && self.has_members(id);
         Ok(if was_counted {
-            self.append_uncounting(turn, (erase, &entry), id, feed)
+            self.append_uncounting(turn, erase, &entry, id, feed)
         } else {
             self.append(turn, &entry, id, feed)
         })
+    }
+
+    /// Fetches what [`Self::erase`] reads of the entry or its message.
+    pub(in crate::chat) fn fetch_erase(
+        &self,
+        source: &mut Source<'_>,
+        id: RoomId,
+        erase: &Erase<'_>,
+        finding: Finding,
+    ) {
+        if let Finding::Entry { parent, texts, .. } = finding {
+            let message = self.entry_at(id, Seq(parent));
+            self.summary(source, message);
+            self.fetch_emoji(source, message, erase.author, texts[0]);
+        } else {
+            self.summary(source, self.entry_at(id, Seq(erase.seq)));
+        }
+    }
+
+    /// Checks the sequence and the epoch that an erasure names.
+    fn check_erasure_target(
+        &self,
+        turn: Turn,
+        id: RoomId,
+        erase: &Erase<'_>,
+        is_of_client: bool,
+    ) -> Result<(), Outcome> {
+        let room = self.room_row(id);
+        let first = self.first(id) - self.base(id);
+        let head = room.head - self.base(id);
+        let refused = |error, seq| Err(Outcome { epoch: room.epoch, seq, ..turn.refused(error) });
+
+        // A message that retention has removed stays in blocks until compaction, so it can still be erased. There are two
+        // exceptions. Epoch 0 means that the caller did not read the message, and so has not checked its author. In a global
+        // room the message's id is gone, so the erasure would not reach the other regions.
+        if erase.seq == 0 || erase.seq < first && (erase.epoch == 0 || is_of_client && self.is_global(id)) {
+            refused(ErrorCode::PositionGone, first)
+        } else if erase.seq > head {
+            refused(ErrorCode::PositionAhead, head)
+        } else if erase.epoch != room.epoch {
+            refused(ErrorCode::EpochMismatch, 0)
+        } else {
+            Ok(())
+        }
     }
 
     /// Appends the erasure of a message, which is no longer unread from then on.
     fn append_uncounting(
         &mut self,
         turn: Turn,
-        (erase, entry): (&Erase<'_>, &Publish<'_>),
+        erase: &Erase<'_>,
+        entry: &Publish<'_>,
         id: RoomId,
         feed: &mut Vec<u8>,
     ) -> Outcome {
-        self.log_erasure(id, self.base(id) + erase.seq, fingerprint(erase.author));
+        self.log_erasure(self.entry_at(id, Seq(erase.seq)), fingerprint(erase.author));
         let outcome = self.append(turn, entry, id, feed);
         ShardEvent::erasure(entry, (erase.seq, fingerprint(erase.author)), self.membership(id, None))
             .encode(feed)
@@ -120,30 +160,27 @@ impl Chat {
         outcome
     }
 
-    /// The flags of a message's summary, as they will be once its reactions have moved to disk.
-    fn flags_of(&self, message: MessageId) -> u64 {
-        let in_table = self.has_rows()
-            && self.annotations.slots_of(message.0, message.1, (EDITS + 1, u32::MAX)).next().is_some();
-        self.summary(&mut Source::fetched(), message).flags | if in_table { REACTED_EARLIER } else { 0 }
-    }
-
     /// The last check of an erasure. If it passes, the entry has joined the forest's pending erasures.
     pub(super) fn reserve_erasure(
         &mut self,
-        (id, position): MessageId,
+        entry: MessageId,
         user: &str,
         needs_task: bool,
     ) -> Result<(), ErrorCode> {
         if self.forest.admits() == Admits::Nothing {
             return Err(ErrorCode::StorageFull);
         }
-        let edits = self.table_edits(id, position).count();
+
+        let id = entry.room;
+        // The edits in the legacy table are erased together with their message.
+        let edits = self.legacy.annotations.edit_slots(entry).count();
         let fits = self.forest.admits_erasure(self.record_excess(id, user, JSON))
             && self.check_row_space(Claim::Reserve).is_ok()
             && (!needs_task || self.has_task_space(1))
             && (edits == 0 || self.forest.can_erase(1 + edits))
             && self.forest.claim_erasure(self.room_row(id).tenant.0.into(), user, needs_task)
-            && self.forest.erase(HistoryKey { room: number(&self.forest, id), seq: position });
+            && self.forest.erase(self.history_key(entry));
+
         if fits { Ok(()) } else { Err(ErrorCode::TooManyErasures) }
     }
 
@@ -157,13 +194,16 @@ impl Chat {
             // Older versions of rows have the emoji that were taken back.
             self.forest.rows.drop_removed_text();
         }
+
         if needs_task {
-            let cut = self.forest.first(number(&self.forest, message.0));
-            let end = if flags & REACTED_EARLIER == 0 { 0 } else { self.room_row(message.0).head + 1 };
-            self.forest.rows.put_note(
-                &key_of(Note::Erasing as u8, message, &[]),
-                &pack(&[turn.op, cut, message.1 + 1, end]),
-            );
+            let cut = Position(self.forest.first(number(&self.forest, message.room)));
+            let end = if flags & REACTED_EARLIER == 0 {
+                Position::NONE
+            } else {
+                self.next_entry(message.room).position
+            };
+            let note = ErasingNote { op: turn.op, cut, next: message.position.next(), end };
+            self.forest.rows.put_note(&key_of(Note::Erasing as u8, message, &[]), &note.pack());
             self.defer_erasures();
         }
     }
@@ -174,36 +214,35 @@ impl Chat {
     }
 
     /// Drops a message's rows in the table, and erases those edits. The caller has checked that the forest can.
-    fn erase_annotations(&mut self, (id, tag): (RoomId, u32), message: u64) {
-        let (tenant, room) = (self.room_row(id).tenant, number(&self.forest, id));
-        for slot in self.annotations.slots_of(id, message, (EDITS, u32::MAX)).collect::<Vec<u32>>() {
+    fn erase_annotations(&mut self, message: MessageId) {
+        for slot in self.legacy.annotations.all_slots(message).collect::<Vec<u32>>() {
             let row = *AnnotationRow::at(&self.forest, slot);
-            if let (seq @ 1.., Ok(key)) = (row.edit.get(), row.detail.bytes().try_into()) {
-                assert!(self.forest.erase(HistoryKey { room, seq }), "the caller checked the limit");
-                self.dedup.erase(&mut self.forest, (id, tag, seq), (tenant, row.user.get()), Key(key));
+            if let (position @ 1.., Ok(key)) = (row.edit.get(), row.detail.bytes().try_into()) {
+                let edit = message.room.at(Position(position));
+                let is_erased = self.forest.erase(self.history_key(edit));
+                assert!(is_erased, "the caller checked the limit");
+                self.erase_key(edit, row.user.get(), Key(key));
             }
-            self.annotations.remove(&mut self.forest, &mut self.quotas, slot);
+            self.legacy.annotations.remove(&mut self.forest, &mut self.quotas, slot);
         }
     }
 
     /// Removes what the tables and rows hold of an entry that is no message: its edit, its reaction, or its title and `meta`.
-    fn erase_copies(&mut self, message: MessageId, position: u64, author: &str, finding: Finding) {
-        let (id, Finding::Entry { kind, texts, .. }) = (message.0, finding) else { return };
+    fn erase_copies(&mut self, message: MessageId, position: Position, author: &str, finding: Finding) {
+        let Finding::Entry { kind, texts, .. } = finding else { return };
+        let id = message.room;
         if self.is_global(id) {
-            return self.retract((id, position));
+            return self.retract(id.at(position));
         }
+
         if kind == KIND_REACTION {
             self.remove_reaction(message, author, texts[0]);
             self.forest.rows.drop_removed_text();
         }
         if kind == KIND_EDIT {
-            let is_it = |slot: &u32| AnnotationRow::at(&self.forest, *slot).edit == position;
-            let slot = self.annotations.slots_of(id, message.1, (EDITS, EDITS)).find(is_it);
-            slot.into_iter()
-                .for_each(|slot| self.annotations.remove(&mut self.forest, &mut self.quotas, slot));
-            self.forest.rows.remove(&part_key(message, kind, position));
-            self.change_summary(message, &mut |summary| summary.last_edit = 0);
+            self.remove_edit(message, position);
         }
+
         if let Some(slot) = self.details(id).settings.get().checked_sub(1).filter(|_| kind == KIND_ROOM) {
             let row = SettingsRow::at_mut(&mut self.forest, slot);
             if fingerprint(row.title.get()) == texts[0] {
@@ -223,7 +262,11 @@ pub(super) fn has_parts(flags: u64) -> bool {
 
 /// The entry that announces an erasure.
 pub(in crate::chat) fn entry_of<'a>(erase: &Erase<'a>, buffer: &'a mut [u8; BODY_MAX]) -> Publish<'a> {
-    let (Erase { tenant, room, user, key, salt, .. }, body) = (*erase, encode_body(erase.seq, buffer));
-    let (kind, parent, expect_seq, content_type) = (KIND_ERASURE, 0, None, JSON);
+    let Erase { tenant, room, user, key, salt, .. } = *erase;
+    let body = encode_body(erase.seq, buffer);
+    let kind = KIND_ERASURE;
+    let parent = 0;
+    let expect_seq = None;
+    let content_type = JSON;
     Publish { tenant, room, user, key, kind, parent, expect_seq, salt, content_type, body }
 }

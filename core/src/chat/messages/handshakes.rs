@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use crate::chat::tables::RoomId;
+use crate::chat::ids::{RoomId, Seq};
 use crate::chat::{Chat, Refusal, Turn};
 use crate::wire::chat::{Outcome, Publish};
 
@@ -14,7 +14,8 @@ impl Chat {
         turn: Turn,
         entry: &Publish<'_>,
         id: RoomId,
-        (basis, is_fence): (Option<u64>, bool),
+        basis: Option<u64>,
+        is_fence: bool,
         feed: &mut Vec<u8>,
     ) -> Result<Outcome, Refusal> {
         self.reader(id, entry.user, turn.context.is_admin)?;
@@ -22,7 +23,7 @@ impl Chat {
         self.check_basis(id, basis.or(Some(0)))?;
         let outcome = self.append(turn, entry, id, feed);
         if is_fence {
-            self.put_fence(id, outcome.seq);
+            self.put_fence(id, Seq(outcome.seq));
         }
         Ok(outcome)
     }

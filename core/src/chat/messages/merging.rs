@@ -5,15 +5,16 @@
 use zerocopy::IntoBytes as _;
 
 use super::erase::has_parts;
+use crate::chat::ids::{MessageId, RoomId, Seq};
 use crate::chat::rows::global::{Trace, latest_key, ranked_key};
-use crate::chat::rows::messages::{ERASED, MessageId, part_key};
+use crate::chat::rows::messages::{ERASED, part_key};
 use crate::chat::state::{Chat, Turn};
-use crate::chat::tables::{self, Row as _, SettingsRow, Text};
+use crate::chat::tables::{Row as _, SettingsRow, Text};
 use crate::errors::ErrorCode;
 use crate::store::rows::Source;
-use crate::wire::chat::KIND_MESSAGE;
+use crate::wire::chat::{Command, KIND_MESSAGE};
 use crate::wire::global::{EntryId, Fact, Field};
-use crate::wire::rooms::{KIND_EDIT, KIND_REACTION, KIND_ROOM};
+use crate::wire::rooms::{Action, KIND_EDIT, KIND_REACTION, KIND_ROOM};
 
 /// The reactions of one user to one message that all regions may add together, and those that fit their row. Only a region
 /// that has lost entries can exceed its part.
@@ -26,17 +27,21 @@ impl Chat {
     pub(in crate::chat) fn merge_reaction(
         &mut self,
         message: MessageId,
-        (user, entry): (&str, EntryId),
+        user: &str,
+        entry: EntryId,
         fact: &Fact<'_>,
     ) -> bool {
         let source = &mut Source::fetched();
         if entry < self.setter_of(source, &latest_key(message, user, fact.number)) {
             return false;
         }
-        self.note_latest(message, (user, entry), fact.number);
-        let (own, is_on) = (self.own_emoji(source, message, user), fact.code > 0 && !fact.text.is_empty());
+
+        self.note_latest(message, user, entry, fact.number);
+        let own = self.own_emoji(source, message, user);
+        let is_on = fact.code > 0 && !fact.text.is_empty();
         let changes =
             is_on != own.contains(&fact.number.to_be_bytes()) && (!is_on || own.len() < STORED_REACTIONS_MAX);
+
         if changes {
             self.set_reaction(message, user, fact.number, is_on.then_some(fact.text.as_bytes()));
         }
@@ -47,7 +52,8 @@ impl Chat {
     pub(in crate::chat) fn note_latest(
         &mut self,
         message: MessageId,
-        (user, entry): (&str, EntryId),
+        user: &str,
+        entry: EntryId,
         emoji: u64,
     ) {
         let life = self.life_of(message);
@@ -55,12 +61,17 @@ impl Chat {
     }
 
     /// Whether an entry's content is gone, also if it went with its message.
-    pub(in crate::chat) fn has_lost_content(&self, source: &mut Source<'_>, id: u32, trace: &Trace) -> bool {
+    pub(in crate::chat) fn has_lost_content(
+        &self,
+        source: &mut Source<'_>,
+        id: RoomId,
+        trace: &Trace,
+    ) -> bool {
         trace.was_erased || trace.is_announced || self.is_of_erased(source, id, trace)
     }
 
-    pub(in crate::chat) fn is_of_erased(&self, source: &mut Source<'_>, id: u32, trace: &Trace) -> bool {
-        trace.is_part() && self.summary(source, (id, trace.parent)).flags & ERASED != 0
+    pub(in crate::chat) fn is_of_erased(&self, source: &mut Source<'_>, id: RoomId, trace: &Trace) -> bool {
+        trace.is_part() && self.summary(source, id.at(trace.parent)).flags & ERASED != 0
     }
 
     /// Erases an entry that a user has erased in another region.
@@ -72,23 +83,24 @@ impl Chat {
         trace: &Trace,
         user: &str,
     ) -> Result<(), ErrorCode> {
-        let ((id, position), flags) = (entry, self.summary(&mut Source::fetched(), entry).flags);
+        let flags = self.summary(&mut Source::fetched(), entry).flags;
         self.reserve_erasure(entry, user, has_parts(flags))?;
         if trace.kind == KIND_MESSAGE {
             self.erase_rows(turn, entry, flags, has_parts(flags));
         }
         self.retract(entry);
-        let (tag, tenant) = (tables::name_tag(tables::room_name(&self.forest, id)), self.room_row(id).tenant);
-        self.dedup.erase(&mut self.forest, (id, tag, position), (tenant, trace.author()), trace.key);
+        self.erase_key(entry, trace.author(), trace.key);
         Ok(())
     }
 
     /// Removes the edit, reaction, title or `meta` that an erased entry has set, unless a later entry has replaced it.
     #[cold]
     pub(super) fn retract(&mut self, entry: MessageId) {
-        let (source, (id, position)) = (&mut Source::fetched(), entry);
+        let source = &mut Source::fetched();
+        let MessageId { room: id, position } = entry;
         let Some(trace) = self.trace(source, entry) else { return };
-        let message = (id, trace.parent);
+
+        let message = id.at(trace.parent);
         match trace.kind {
             KIND_EDIT => {
                 self.forest.rows.remove(&part_key(message, KIND_EDIT, position));
@@ -108,14 +120,14 @@ impl Chat {
 
     /// The entries that have set a room's title and `meta`.
     #[inline(never)]
-    pub(in crate::chat) fn text_setters(&self, source: &mut Source<'_>, id: u32) -> [EntryId; 2] {
+    pub(in crate::chat) fn text_setters(&self, source: &mut Source<'_>, id: RoomId) -> [EntryId; 2] {
         [Field::Title, Field::Meta]
             .map(|field| self.setter_of(source, &self.version_key(id, &Fact::of(field, 0))))
     }
 
     /// Clears the title and `meta` that an entry has set. They outlive it, so it may have expired. Returns whether there
     /// was any such text.
-    pub(in crate::chat) fn retract_texts(&mut self, id: u32, entry: EntryId) -> bool {
+    pub(in crate::chat) fn retract_texts(&mut self, id: RoomId, entry: EntryId) -> bool {
         let Some(slot) = self.details(id).settings.get().checked_sub(1) else { return false };
         let [of_title, of_meta] = self.text_setters(&mut Source::fetched(), id);
         let mut had_text = false;
@@ -124,11 +136,53 @@ impl Chat {
             had_text |= !title.bytes().is_empty();
             *title = Text::new("");
         }
+
         if of_meta == entry {
             let meta = &mut SettingsRow::at_mut(&mut self.forest, slot).meta;
             had_text |= !meta.bytes().is_empty();
             *meta = Text::new("");
         }
         had_text
+    }
+
+    /// Fetches the entry that a client's command names.
+    #[cold]
+    pub(in crate::chat) fn fetch_named(&self, source: &mut Source<'_>, id: RoomId, action: &Action<'_>) {
+        let seq = match action.carrier() {
+            Command::Publish(entry) if entry.parent > 0 => entry.parent,
+            Command::Erase(erase) => erase.seq,
+            _ => return,
+        };
+        self.fetch_target(source, self.entry_at(id, Seq(seq)));
+    }
+
+    /// Fetches an entry, and all that its erasure would change.
+    #[inline(never)]
+    pub(in crate::chat) fn fetch_target(&self, source: &mut Source<'_>, entry: MessageId) {
+        self.summary(source, entry);
+        let Some(trace) = self.trace(source, entry) else { return };
+
+        let id = entry.room;
+        self.is_of_erased(source, id, &trace);
+        if trace.kind == KIND_REACTION {
+            let emoji = self.emoji_of(source, entry);
+            self.fetch_merged_reaction(source, id.at(trace.parent), trace.author(), emoji);
+        }
+
+        if trace.kind == KIND_ROOM {
+            self.text_setters(source, id);
+        }
+    }
+
+    #[inline(never)]
+    pub(in crate::chat) fn fetch_merged_reaction(
+        &self,
+        source: &mut Source<'_>,
+        message: MessageId,
+        user: &str,
+        emoji: u64,
+    ) {
+        self.setter_of(source, &latest_key(message, user, emoji));
+        self.fetch_emoji(source, message, user, emoji);
     }
 }

@@ -9,44 +9,45 @@ pub(super) mod erase;
 mod handshakes;
 mod merging;
 mod publish;
-mod reactions;
+pub(super) mod reactions;
 
-use super::tables::{AnnotationRow, Name, RoomId, Table, Text};
-use super::{Chat, Refusal, Turn};
+use super::ids::{MessageId, Position, RoomId, Seq};
+use super::{Chat, Refusal};
 use crate::errors::ErrorCode;
+use crate::store::rows::Source;
 use crate::wire::chat::Publish;
 
+/// The state of a room at which an edge has read the message that a command names.
+#[derive(Clone, Copy)]
+pub(crate) struct ReadAt {
+    pub(crate) epoch: u64,
+    pub(crate) head: Seq,
+}
+
 impl Chat {
-    /// Checks the message of an edit or a reaction, which the edge read at `epoch` and `head`. Returns its position.
-    fn target(&self, id: RoomId, seq: u64, (epoch, head): (u64, u64)) -> Result<u64, Refusal> {
-        let (room, details) = (self.room_row(id), self.details(id));
-        let (base, first) = (details.base.get(), self.first(id));
-        let position = base.saturating_add(seq);
-        if epoch != room.epoch {
+    /// Checks the message of an edit or a reaction.
+    fn target(&self, id: RoomId, seq: Seq, read_at: ReadAt) -> Result<MessageId, Refusal> {
+        let room = self.room_row(id);
+        let message = self.entry_at(id, seq);
+
+        if read_at.epoch != room.epoch {
             Err(ErrorCode::EpochMismatch.into())
-        } else if position < first {
-            Err(Refusal(ErrorCode::PositionGone, first - base))
-        } else if position > room.head {
-            Err(Refusal(ErrorCode::PositionAhead, room.head - base))
-        } else if details.last_erasure.get() > base.saturating_add(head) {
+        } else if !self.is_retained(message) {
+            Err(Refusal(ErrorCode::PositionGone, self.first(id) - self.base(id)))
+        } else if message.position > Position(room.head) {
+            Err(Refusal(ErrorCode::PositionAhead, room.head - self.base(id)))
+        } else if Position(self.details(id).last_erasure.get()) > self.entry_at(id, read_at.head).position {
+            // The message may have been erased since the edge read it.
             Err(ErrorCode::RoomChanged.into())
         } else {
-            Ok(position)
+            Ok(message)
         }
     }
 
-    /// Checks that the table of release 2 has space.
-    fn check_annotation(&self, turn: Turn, entry: &Publish<'_>) -> Result<(), ErrorCode> {
-        if self.annotations.slots.is_full() {
-            return Err(ErrorCode::TooManyAnnotations);
+    /// Fetches the summary that a reply or an edit changes.
+    pub(super) fn fetch_parent(&self, source: &mut Source<'_>, id: RoomId, entry: &Publish<'_>) {
+        if entry.parent > 0 {
+            self.summary(source, self.entry_at(id, Seq(entry.parent)));
         }
-        self.check_quota(turn, (Table::Annotations, 1), entry.tenant, entry.user)
-    }
-
-    fn add_annotation(&mut self, id: RoomId, entry: &Publish<'_>, message: u64, edit: u64, detail: &[u8]) {
-        let (room, detail, user) = ((id + 1).into(), Text::new(detail), Name::of_user(entry.user));
-        let row = AnnotationRow { room, message: message.into(), edit: edit.into(), detail, user };
-        self.annotations.insert(&mut self.forest, &row);
-        self.quotas.add(Table::Annotations, entry.tenant, entry.user, 1);
     }
 }

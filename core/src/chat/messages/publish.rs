@@ -2,9 +2,9 @@
 
 use alloc::vec::Vec;
 
+use crate::chat::ids::{Position, RoomId};
 use crate::chat::rows::Claim;
 use crate::chat::tables::records::{COUNTED_CONTENT_TYPE_MAX, name_excess};
-use crate::chat::tables::{RoomId, Table};
 use crate::chat::{Chat, Done, Refusal, Turn};
 use crate::errors::ErrorCode;
 use crate::shard::limits::Limits;
@@ -21,27 +21,33 @@ impl Chat {
     ) -> Done {
         turn.check_names(publish.room, publish.user)?;
         check_content(turn, publish, &self.limits)?;
+
         let id = self.require_room(turn, publish.tenant, publish.room)?;
         if let Some(first) = self.first_result(turn, Some(id), publish) {
             return first;
         }
+
         let actor = self.writer(turn, id, publish.user).map_err(|error| {
             // A forgotten key may have been committed before the user lost the right to write (H47).
             let may_search = matches!(error, ErrorCode::Muted | ErrorCode::Forbidden | ErrorCode::Blocked)
                 && self.check_key(turn, publish) == Err(ErrorCode::KeyTooOld);
             turn.refused(if may_search { ErrorCode::KeyTooOld } else { error })
         })?;
-        let (room, details) = (self.room_row(id), self.details(id));
+
+        let room = self.room_row(id);
+        let details = self.details(id);
         let head = room.head - details.base.get();
         let refused = |error| Outcome { epoch: room.epoch, ..turn.refused(error) };
+
         self.check_key(turn, publish).map_err(refused)?;
         let threaded = self.check_parent(turn, id, publish.parent);
         if let Some(&Guard { finding: Finding::Parent { epoch, is_message }, .. }) = guard
             && matches!(threaded, Ok(()) | Err(ErrorCode::ParentUnknown))
         {
-            let checked = self.check_found_parent(id, publish.parent, (epoch, is_message));
+            let checked = self.check_found_parent(id, publish.parent, epoch, is_message);
             checked.map_err(|Refusal(error, seq)| Outcome { seq, ..refused(error) })?;
         }
+
         threaded.map_err(refused)?;
         if publish.expect_seq.is_some_and(|seq| seq != head) {
             return Err(Outcome { seq: head, ..refused(ErrorCode::ExpectationFailed) });
@@ -56,9 +62,11 @@ impl Chat {
         }
         self.check_basis(id, guard.and_then(|it| it.basis)).map_err(|refusal| refusal.outcome(turn))?;
         self.check_copy(id, publish).map_err(refused)?;
+
         let uploads = guard.and_then(|it| it.attachments);
         uploads.map_or(Ok(()), |list| self.check_uploads(id, publish, list)).map_err(refused)?;
         self.pass_slow_mode(turn, id, publish.user, actor).map_err(|refusal| refusal.outcome(turn))?;
+
         let outcome = self.append(turn, publish, id, feed);
         uploads.inspect(|list| self.attach(id, publish, list));
         Ok(outcome)
@@ -69,9 +77,11 @@ impl Chat {
         &self,
         id: RoomId,
         parent: u64,
-        (epoch, is_message): (u64, bool),
+        epoch: u64,
+        is_message: bool,
     ) -> Result<(), Refusal> {
-        let (room, parent) = (self.room_row(id), parent.saturating_add(self.base(id)));
+        let room = self.room_row(id);
+        let parent = parent.saturating_add(self.base(id));
         let cause = if parent > room.head {
             UnfitParent::Ahead
         } else if parent < self.first(id) {
@@ -83,6 +93,7 @@ impl Chat {
         } else {
             UnfitParent::NoMessage
         };
+
         Err(Refusal(ErrorCode::ParentUnknown, cause as u64))
     }
 
@@ -91,17 +102,14 @@ impl Chat {
         if parent == 0 {
             return Ok(());
         }
-        let (room, parent) = (self.room_row(id), parent.saturating_add(self.base(id)));
+
+        let room = self.room_row(id);
+        let parent = parent.saturating_add(self.base(id));
         if !(self.first(id)..=room.head).contains(&parent) {
             return Err(ErrorCode::ParentUnknown);
         }
-        if self.has_rows() || self.threads.find(&self.forest, id, parent).is_some() {
-            return Ok(());
-        }
-        if self.threads.slots.is_full() {
-            return Err(ErrorCode::TooManyThreads);
-        }
-        self.check_quota(turn, (Table::Threads, 1), room.tenant, "")
+
+        self.check_thread_space(turn, id.at(Position(parent)))
     }
 }
 

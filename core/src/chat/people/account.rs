@@ -6,8 +6,8 @@ use zerocopy::IntoBytes as _;
 
 use crate::chat::answer::Page;
 use crate::chat::history::budget::{BLOCKS_MAX, BlockBudget, or_partial};
-use crate::chat::rows::people::Person;
-use crate::chat::tables::{self, RoomId, records};
+use crate::chat::ids::{Person, RoomId};
+use crate::chat::tables::{self, records};
 use crate::chat::{Chat, history};
 use crate::machine::Unanswered;
 use crate::store::history::reader::Blocks;
@@ -33,12 +33,14 @@ struct Walk<'a, 'b> {
 pub(super) fn answer(
     chat: &Chat,
     person: Person<'_>,
-    (search, at): (Search, Place),
+    search: Search,
+    at: Place,
     blocks: &mut dyn Blocks,
     page: Page<'_>,
 ) -> Result<(), Unanswered> {
     let offset = page.answer.len();
     page.answer.put(at.as_bytes()).map_err(|_| Unanswered::Malformed)?;
+
     let mut walk = Walk { chat, person, search, at, steps_left: STEPS_MAX, page };
     let source = &mut Source::new(blocks);
     while match walk.at.phase {
@@ -49,11 +51,13 @@ pub(super) fn answer(
     } {
         walk.at = Place { shard: at.shard, phase: walk.at.phase + 1, ..Place::default() };
     }
+
     source.check()?;
     if walk.at.phase > 2 {
         let mut budget = BlockBudget::new(blocks, BLOCKS_MAX);
         or_partial(walk.rooms(&mut budget), budget.is_exhausted)?;
     }
+
     walk.page.answer.patch(offset, walk.at.as_bytes());
     walk.page.set_numbers([chat.rooms.len().into(), 0]);
     walk.page.finish(false);
@@ -80,7 +84,7 @@ impl Walk<'_, '_> {
         if self.search != Search::Export || self.at.shard > 0 {
             return true;
         }
-        let texts = self.chat.profile(source, &person_id(self.person.0, self.person.1));
+        let texts = self.chat.profile(source, &person_id(self.person.tenant, self.person.user));
         self.put(&AccountItem::Profile(
             texts.each_ref().map(|text| core::str::from_utf8(text).unwrap_or_default()),
         ))
@@ -88,29 +92,36 @@ impl Walk<'_, '_> {
 
     fn memberships(&mut self, source: &mut Source<'_>) -> bool {
         let chat = self.chat;
-        let rooms = chat.rooms_of(source, self.person, (self.at.slot.get(), ITEMS_MAX as usize));
+        let rooms = chat.rooms_of(source, self.person, RoomId(self.at.slot.get()), ITEMS_MAX as usize);
         for (id, member) in &rooms {
-            let (state, room) = (chat.membership(*id, Some(member)), tables::room_name(&chat.forest, *id));
+            let state = chat.membership(*id, Some(member));
+            let room = tables::room_name(&chat.forest, *id);
             let item = AccountItem::Room {
                 room,
                 role: state.role,
                 epoch: chat.room_row(*id).epoch,
                 read: state.read,
             };
+
             let counts =
                 state.role.is_member() || (state.role == Role::Banned && self.search == Search::Export);
             if counts && !self.put(&item) {
                 return false;
             }
-            self.at.slot = (id + 1).into();
+
+            self.at.slot = (id.0 + 1).into();
         }
+
         rooms.len() < ITEMS_MAX as usize
     }
 
     /// A deletion removes those that it is given, so it always begins with the first.
     fn blocks(&mut self, source: &mut Source<'_>) -> bool {
-        let (is_export, skipped, mut seen, mut fits) =
-            (self.search == Search::Export, self.at.next.get(), 0, true);
+        let is_export = self.search == Search::Export;
+        let skipped = self.at.next.get();
+        let mut seen = 0;
+        let mut fits = true;
+
         if !is_export || self.at.shard == 0 {
             self.chat.scan_blocks(source, self.person, "", &mut |user, stamp| {
                 fits = seen < skipped || self.put(&AccountItem::Block { user, stamp });
@@ -118,29 +129,33 @@ impl Walk<'_, '_> {
                 fits
             });
         }
+
         self.at.next = seen.into();
         fits
     }
 
     fn rooms(&mut self, blocks: &mut dyn Blocks) -> Result<(), Unanswered> {
         while self.at.slot < self.chat.rooms.len() && self.search != Search::Departure {
-            let id = self.at.slot.get();
+            let id = RoomId(self.at.slot.get());
             self.steps_left = self.steps_left.saturating_sub(ROOM_STEPS);
             if self.steps_left == 0
-                || (self.chat.room_row(id).tenant == self.person.0
+                || (self.chat.room_row(id).tenant == self.person.tenant
                     && !self.chat.is_foreign(id)
                     && !self.entries(id, blocks)?)
             {
                 return Ok(());
             }
-            (self.at.slot, self.at.next) = ((id + 1).into(), 0.into());
+            self.at.slot = (id.0 + 1).into();
+            self.at.next = 0.into();
         }
+
         self.at = Place { shard: self.at.shard.get().saturating_add(1).into(), ..Place::default() };
         Ok(())
     }
 
     fn entries(&mut self, id: RoomId, blocks: &mut dyn Blocks) -> Result<bool, Unanswered> {
-        let (chat, head) = (self.chat, self.chat.room_row(id).head);
+        let chat = self.chat;
+        let head = self.chat.room_row(id).head;
         let keeps = self.search == Search::Erasure && chat.details(id).has(tables::IMMUTABLE);
         if self.search == Search::Erasure && self.at.next == 0 {
             let source = &mut Source::new(blocks);
@@ -150,12 +165,13 @@ impl Walk<'_, '_> {
                 return Ok(false);
             }
         }
+
         self.at.next = self.at.next.get().max(chat.first(id)).into();
         if self.at.next <= head {
-            let mut entries = history::ascending(chat, id, (self.at.next.get(), head), self.steps_left);
+            let mut entries = history::ascending(chat, id, self.at.next.get(), head, self.steps_left);
             history::read(chat, &mut entries, blocks, |record| {
                 let entry = records::entry(&chat.forest, record)?;
-                let is_found = entry.author == self.person.1 && has_text(&entry);
+                let is_found = entry.author == self.person.user && has_text(&entry);
                 if is_found
                     && !self.put(&if keeps {
                         AccountItem::Kept(entry.room)
@@ -173,6 +189,7 @@ impl Walk<'_, '_> {
                 Ok(self.steps_left > 0)
             })?;
         }
+
         Ok(self.at.next > head)
     }
 }

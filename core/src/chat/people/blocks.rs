@@ -6,12 +6,13 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use crate::chat::answer::Page;
-use crate::chat::rows::people::{Person, person_key};
+use crate::chat::ids::{Person, RoomId};
+use crate::chat::rows::packed::Packed as _;
+use crate::chat::rows::people::{BlockRow, person_key};
 use crate::chat::rows::{Claim, Note, Tag};
-use crate::chat::tables::RoomId;
 use crate::chat::{Chat, NEVER_FULL, SECOND, Turn, direct_id};
 use crate::errors::ErrorCode;
-use crate::store::rows::{Life, Source, concat, pack, unpack};
+use crate::store::rows::{Life, Source, concat};
 use crate::wire::people::{News, PersonEvent};
 
 const BLOCKS_MAX: u64 = 5_000;
@@ -22,7 +23,7 @@ const ENDS_KEPT: u64 = 3_600 * SECOND;
 
 impl Chat {
     #[inline(never)]
-    fn pair_rooms(&self, (tenant, blocker): Person<'_>, user: &str) -> [Option<RoomId>; 2] {
+    fn pair_rooms(&self, Person { tenant, user: blocker }: Person<'_>, user: &str) -> [Option<RoomId>; 2] {
         let mut users = BTreeSet::new();
         users.extend([blocker, user]);
         [false, true]
@@ -31,8 +32,8 @@ impl Chat {
 
     pub(super) fn fetch_block(&self, source: &mut Source<'_>, blocker: Person<'_>, user: &str) {
         self.block(source, blocker, user);
-        for name in [blocker.1, user, ""] {
-            self.counts(source, (blocker.0, name));
+        for name in [blocker.user, user, ""] {
+            self.counts(source, Person { tenant: blocker.tenant, user: name });
         }
         for id in self.pair_rooms(blocker, user).into_iter().flatten() {
             self.personal(source, id, user);
@@ -43,33 +44,37 @@ impl Chat {
         &mut self,
         turn: Turn,
         blocker: Person<'_>,
-        (user, is_on, stamp): (&str, bool, u64),
+        user: &str,
+        is_on: bool,
+        stamp: u64,
         feed: &mut Vec<u8>,
     ) -> Result<(), ErrorCode> {
         turn.check_user(user)?;
-        let ((was_on, last), is_copy) = (self.block(&mut Source::fetched(), blocker, user), stamp > 0);
-        if user == blocker.1 {
+        let BlockRow { is_on: was_on, stamp: last } = self.block(&mut Source::fetched(), blocker, user);
+        let is_copy = stamp > 0;
+        if user == blocker.user {
             return Err(ErrorCode::Malformed);
         }
         if (is_copy && stamp <= last) || (!is_copy && is_on == was_on) {
             return Ok(());
         }
+
         if is_on && !is_copy {
             if self.counts(&mut Source::fetched(), blocker).used >= BLOCKS_MAX {
                 return Err(ErrorCode::TooManyBlocks);
             }
-            turn.check_reserve().and(self.check_people_bytes(turn, blocker.0, 2))?;
+            turn.check_reserve().and(self.check_people_bytes(turn, blocker.tenant, 2))?;
         }
+
         self.check_row_space(Claim::Ordinary)?;
         let ended =
             Life { until_s: if is_copy { self.second_after(ENDS_KEPT) } else { 0 }, ..Life::default() };
-        let (key, value) = (
-            person_key(Tag::Block, blocker, user.as_bytes()),
-            pack(&[is_on.into(), if is_copy { stamp } else { turn.time }]),
-        );
+        let key = person_key(Tag::Block, blocker, user.as_bytes());
+        let value = BlockRow { is_on, stamp: if is_copy { stamp } else { turn.time } }.pack();
+
         self.forest.rows.put(&key, if is_on { Life::ENDLESS } else { ended }, &value);
         if is_on != was_on {
-            self.count_block(blocker, (user, is_on), (!is_copy).then_some(turn.time), feed);
+            self.count_block(blocker, user, is_on, (!is_copy).then_some(turn.time), feed);
         }
         Ok(())
     }
@@ -78,25 +83,32 @@ impl Chat {
     fn count_block(
         &mut self,
         blocker: Person<'_>,
-        (user, is_on): (&str, bool),
+        user: &str,
+        is_on: bool,
         version: Option<u64>,
         feed: &mut Vec<u8>,
     ) {
-        let (tenant, change) = (blocker.0, if is_on { 1 } else { -1 });
+        let tenant = blocker.tenant;
+        let change = if is_on { 1 } else { -1 };
         self.add_people_bytes(tenant, change * (BLOCK_BYTES + user.len() as i64));
-        self.change_counts((tenant, user), &|it| it.blocked_by = it.blocked_by.saturating_add_signed(change));
+        self.change_counts(Person { tenant, user }, &|it| {
+            it.blocked_by = it.blocked_by.saturating_add_signed(change)
+        });
+
         let counts = self.change_counts(blocker, &|it| {
             it.used = it.used.saturating_add_signed(change);
             it.version = version.unwrap_or(0);
         });
+
         if version.is_some() {
             // An edge that misses the event finds the version with the user's memberships.
             self.add_to_note(Note::Roles, 0);
             let news = News::Blocks(counts.version);
-            PersonEvent { tenant, room: "", user: blocker.1, news }.encode(feed).expect(NEVER_FULL);
+            PersonEvent { tenant, room: "", user: blocker.user, news }.encode(feed).expect(NEVER_FULL);
         }
+
         for id in self.pair_rooms(blocker, user).into_iter().flatten() {
-            self.change_personal((id, user), feed, &|personal| personal.is_blocked = is_on);
+            self.change_personal(id, user, feed, &|personal| personal.is_blocked = is_on);
         }
     }
 
@@ -109,10 +121,11 @@ impl Chat {
         after: &str,
         sink: &mut dyn FnMut(&str, u64) -> bool,
     ) {
-        let (prefix, from) = (person_key(Tag::Block, blocker, &[]), concat(&[after.as_bytes(), &[0]]));
-        source.scan(&self.forest, &prefix, &from, &mut |user, mut value| {
-            let [is_on, stamp] = unpack(&mut value);
-            is_on == 0 || sink(core::str::from_utf8(user).unwrap_or_default(), stamp)
+        let prefix = person_key(Tag::Block, blocker, &[]);
+        let from = concat(&[after.as_bytes(), &[0]]);
+        source.scan(&self.forest, &prefix, &from, &mut |user, value| {
+            let BlockRow { is_on, stamp } = BlockRow::unpack(value);
+            !is_on || sink(core::str::from_utf8(user).unwrap_or_default(), stamp)
         });
     }
 }
@@ -121,7 +134,8 @@ pub(super) fn list(
     chat: &Chat,
     source: &mut Source<'_>,
     blocker: Person<'_>,
-    (after, limit): (&str, u32),
+    after: &str,
+    limit: u32,
     mut page: Page<'_>,
 ) {
     let mut more = false;

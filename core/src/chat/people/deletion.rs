@@ -7,8 +7,9 @@ use alloc::vec::Vec;
 use zerocopy::{FromBytes as _, IntoBytes as _};
 
 use crate::chat::answer::Page;
-use crate::chat::rows::people::{Person, person_key};
-use crate::chat::rows::{Claim, Note, Tag, key_of, place_of};
+use crate::chat::ids::Person;
+use crate::chat::rows::people::person_key;
+use crate::chat::rows::{Claim, Note, Tag, tenant_of};
 use crate::chat::{Chat, Done, SECOND, Turn};
 use crate::errors::ErrorCode;
 use crate::store::rows::{Bytes, Life, Source, concat};
@@ -23,8 +24,13 @@ const TENANTS_MAX: u32 = 16;
 /// The bytes of a tenant and an id in a key.
 const QUEUE_PLACE: usize = 12;
 
-fn queue_key((tenant, user): Person<'_>, deletion: &Deletion) -> Bytes {
-    key_of(Tag::Queued as u8, (tenant.0, deletion.id.get()), user.as_bytes())
+fn queue_key(Person { tenant, user }: Person<'_>, deletion: &Deletion) -> Bytes {
+    concat(&[
+        &[Tag::Queued as u8],
+        &tenant.0.to_be_bytes(),
+        &deletion.id.get().to_be_bytes(),
+        user.as_bytes(),
+    ])
 }
 
 fn kept_key(person: Person<'_>, deletion: &Deletion, room: &str) -> Bytes {
@@ -42,20 +48,28 @@ impl Chat {
         &mut self,
         turn: Turn,
         subject: Subject<'_>,
-        (erases, shards, keep_s): (bool, u16, u32),
+        erases: bool,
+        shards: u16,
+        keep_s: u32,
         feed: &mut Vec<u8>,
     ) -> Done {
         self.check_device_removals().map_err(|error| turn.refused(error))?;
-        let (person, outcome) = ((subject.tenant, subject.user), self.revoke(turn, subject, keep_s, feed)?);
+        let person = Person { tenant: subject.tenant, user: subject.user };
+        let outcome = self.revoke(turn, subject, keep_s, feed)?;
         self.put_profile(person, [Some(""); 3]);
         self.remove_devices(person);
+
         match self.deletion(&mut Source::fetched(), person).filter(|earlier| !earlier.is_done()) {
             Some(earlier) if earlier.erases >= erases.into() => return Ok(outcome),
             Some(earlier) => self.forest.rows.remove(&queue_key(person, &earlier)),
             None => self.add_to_note(Note::Deletions, 1),
         }
-        let (id, shards, erases) = (turn.time.into(), shards.max(1).into(), erases.into());
+
+        let id = turn.time.into();
+        let shards = shards.max(1).into();
+        let erases = erases.into();
         let deletion = Deletion { id, shards, erases, ..Deletion::default() };
+
         self.forest.rows.put(&queue_key(person, &deletion), Life::ENDLESS, &[]);
         self.forest.rows.put(&person_key(Tag::Deletion, person, &[]), Life::ENDLESS, deletion.as_bytes());
         Ok(outcome)
@@ -66,21 +80,24 @@ impl Chat {
         subject: Subject<'_>,
         mut new: Deletion,
     ) -> Result<(), ErrorCode> {
-        let person = (subject.tenant, subject.user);
+        let person = Person { tenant: subject.tenant, user: subject.user };
         let is_at_step = |old: Deletion| (old.id, old.step) == (new.id, new.step) && !old.is_done();
         if !self.deletion(&mut Source::fetched(), person).is_some_and(is_at_step) {
             return Err(ErrorCode::ExpectationFailed);
         }
         self.check_row_space(Claim::Reserve)?;
+
         let [result, kept] =
             [1, 2].map(|times| Life { until_s: self.second_after(times * RESULT_KEPT), ..Life::default() });
         if crate::chat::is_room_id(subject.room) {
             self.forest.rows.put(&kept_key(person, &new, subject.room), kept, &[]);
         }
+
         if new.is_done() {
             self.forest.rows.remove(&queue_key(person, &new));
             self.add_to_note(Note::Deletions, -1);
         }
+
         new.step += 1;
         let life = if new.is_done() { result } else { Life::ENDLESS };
         self.forest.rows.put(&person_key(Tag::Deletion, person, &[]), life, new.as_bytes());
@@ -104,29 +121,34 @@ pub(super) fn describe(
             !more
         });
     }
+
     page.finish(more);
 }
 
 /// The op's time picks the first tenant, so that none waits for ever behind the others.
 pub(super) fn list(chat: &Chat, source: &mut Source<'_>, mut page: Page<'_>) {
-    let (mut from, mut heads) =
-        (chat.noted(Note::Deletions).filter(|count| *count > 0).map(|_| 0_u32), Vec::new());
+    let mut from = chat.noted(Note::Deletions).filter(|count| *count > 0).map(|_| 0_u32);
+    let mut heads = Vec::new();
     while let Some(tenant) = from.take() {
         source.scan(&chat.forest, &[Tag::Queued as u8], &tenant.to_be_bytes(), &mut |key, _| {
             heads.push(concat(&[key]));
-            from = place_of(key).0.checked_add(1);
+            from = tenant_of(key).0.checked_add(1);
             false
         });
     }
+
     let first = (chat.timestamp / SECOND) as usize;
     for at in 0..heads.len().min(TENANTS_MAX as usize) {
         let key = &heads[(first + at) % heads.len()];
-        let (tenant, user) = (place_of(key).0, key.get(QUEUE_PLACE..).unwrap_or_default());
-        if let Some(deletion) =
-            chat.deletion(source, (TenantId(tenant), core::str::from_utf8(user).unwrap_or_default()))
-        {
+        let tenant = tenant_of(key).0;
+        let user = key.get(QUEUE_PLACE..).unwrap_or_default();
+        if let Some(deletion) = chat.deletion(
+            source,
+            Person { tenant: TenantId(tenant), user: core::str::from_utf8(user).unwrap_or_default() },
+        ) {
             page.put([&concat(&[&tenant.to_le_bytes(), &[user.len() as u8], user]), deletion.as_bytes()]);
         }
     }
+
     page.finish(false);
 }

@@ -8,7 +8,8 @@ use alloc::vec::Vec;
 use zerocopy::{FromBytes as _, IntoBytes as _};
 
 use crate::chat::answer::Page;
-use crate::chat::rows::people::{Person, person_key};
+use crate::chat::ids::Person;
+use crate::chat::rows::people::person_key;
 use crate::chat::rows::{Claim, Tag};
 use crate::chat::{Chat, SECOND, Turn};
 use crate::errors::ErrorCode;
@@ -57,9 +58,9 @@ impl Chat {
         slots
     }
 
-    pub(super) fn fetch_devices(&self, source: &mut Source<'_>, (tenant, user): Person<'_>) {
+    pub(super) fn fetch_devices(&self, source: &mut Source<'_>, Person { tenant, user }: Person<'_>) {
         self.devices(source, &person_id(tenant, user));
-        self.counts(source, (tenant, ACCOUNT));
+        self.counts(source, Person { tenant, user: ACCOUNT });
     }
 
     /// Returns the place of a package that was claimed.
@@ -71,7 +72,7 @@ impl Chat {
         id: &DeviceId,
         change: &DeviceChange<'_>,
     ) -> Result<u8, ErrorCode> {
-        let slots = self.devices(&mut Source::fetched(), &person_id(person.0, person.1));
+        let slots = self.devices(&mut Source::fetched(), &person_id(person.tenant, person.user));
         let slot = match (slot_of(&slots, id), change) {
             (Some(slot), _) => slot,
             (None, DeviceChange::Remove) => return Ok(0),
@@ -80,6 +81,7 @@ impl Chat {
             }
             (None, _) => return Err(ErrorCode::DeviceUnknown),
         };
+
         let new = Device { id: *id, added: turn.time.into(), ..Device::default() };
         let (mut device, mut certificate) = Device::read_from_prefix(&slots[slot]).unwrap_or((new, &[]));
         let claimed = device.first;
@@ -87,14 +89,14 @@ impl Chat {
             DeviceChange::Remove => {
                 return self
                     .check_row_space(Claim::Reserve)
-                    .map(|()| self.put_device(person, (&slots, slot), &[]))
+                    .map(|()| self.put_device(person, &slots, slot, &[]))
                     .and(Ok(0));
             }
             DeviceChange::Set(update) if update.version <= device.version.get() => return Ok(0),
             DeviceChange::Set(update) => {
-                self.check_update(turn, person.0, update, &device)?;
+                self.check_update(turn, person.tenant, update, &device)?;
                 certificate = fields(update.fields).next().filter(|it| !it.is_empty()).unwrap_or(certificate);
-                self.put_packages((person, slot as u8), update, &mut device);
+                self.put_packages(person, slot as u8, update, &mut device);
             }
             // A full file must not keep a device out of a room.
             DeviceChange::Claim if device.count == 0 || self.forest.is_full() => return Ok(LAST_RESORT),
@@ -102,7 +104,8 @@ impl Chat {
                 self.check_row_space(Claim::Ordinary).map(|()| drop_oldest(&mut device, 1))?;
             }
         }
-        self.put_device(person, (&slots, slot), &concat(&[device.as_bytes(), certificate]));
+
+        self.put_device(person, &slots, slot, &concat(&[device.as_bytes(), certificate]));
         Ok(claimed)
     }
 
@@ -122,8 +125,9 @@ impl Chat {
             }
             count += 1;
         }
-        let (used, share) =
-            (self.counts(&mut Source::fetched(), (tenant, ACCOUNT)).used, self.tenant_bytes(turn) / 4);
+
+        let used = self.counts(&mut Source::fetched(), Person { tenant, user: ACCOUNT }).used;
+        let share = self.tenant_bytes(turn) / 4;
         if self.forest.is_full() {
             Err(ErrorCode::StorageFull)
         } else if (count > 2 && used >= share / 2) || (device.version == 0 && used >= share) {
@@ -133,12 +137,7 @@ impl Chat {
         }
     }
 
-    fn put_packages(
-        &mut self,
-        (person, slot): (Person<'_>, u8),
-        update: &DeviceUpdate<'_>,
-        device: &mut Device,
-    ) {
+    fn put_packages(&mut self, person: Person<'_>, slot: u8, update: &DeviceUpdate<'_>, device: &mut Device) {
         device.version = update.version.into();
         drop_oldest(device, if update.replaces { device.count } else { 0 });
         for (index, package) in fields(update.fields).skip(1).enumerate().filter(|(_, it)| !it.is_empty()) {
@@ -153,6 +152,7 @@ impl Chat {
                     Life { until_s: self.second_after(PACKAGE_KEPT), ..Life::default() },
                 )
             };
+
             let mut pieces = package.chunks(PIECE);
             for number in 0..=(package.len() / PIECE) as u8 {
                 self.forest.rows.put(
@@ -166,15 +166,17 @@ impl Chat {
 
     /// An empty row removes the device.
     #[inline(never)]
-    fn put_device(&mut self, person: Person<'_>, (slots, slot): (&Slots, usize), row: &[u8]) {
-        let (change, key) =
-            (charge(row) - charge(&slots[slot]), person_key(Tag::Device, person, &[slot as u8]));
-        self.change_counts((person.0, ACCOUNT), &|counts| {
+    fn put_device(&mut self, person: Person<'_>, slots: &Slots, slot: usize, row: &[u8]) {
+        let change = charge(row) - charge(&slots[slot]);
+        let key = person_key(Tag::Device, person, &[slot as u8]);
+        self.change_counts(Person { tenant: person.tenant, user: ACCOUNT }, &|counts| {
             counts.used = counts.used.saturating_add_signed(change);
         });
+
         if !row.is_empty() {
             return self.forest.rows.put(&key, Life::ENDLESS, row);
         }
+
         self.forest.rows.remove(&key);
         for number in 0..=(PACKAGE_MAX / PIECE) as u8 {
             self.forest.rows.remove(&person_key(Tag::Package, person, &[slot as u8, LAST_RESORT, number]));
@@ -190,15 +192,16 @@ impl Chat {
 
     #[cold]
     pub(super) fn remove_devices(&mut self, person: Person<'_>) {
-        let slots = self.devices(&mut Source::fetched(), &person_id(person.0, person.1));
+        let slots = self.devices(&mut Source::fetched(), &person_id(person.tenant, person.user));
         for slot in (0..DEVICES_MAX).filter(|slot| !slots[*slot].is_empty()) {
-            self.put_device(person, (&slots, slot), &[]);
+            self.put_device(person, &slots, slot, &[]);
         }
     }
 }
 
 fn drop_oldest(device: &mut Device, count: u8) {
-    (device.first, device.count) = (device.first.wrapping_add(count) % LAST_RESORT, device.count - count);
+    device.first = device.first.wrapping_add(count) % LAST_RESORT;
+    device.count -= count;
 }
 
 #[cold]
@@ -211,6 +214,7 @@ pub(super) fn list(chat: &Chat, source: &mut Source<'_>, ids: &[u8], mut page: P
             .for_each(|row| push_field(&mut item, row));
         page.put_with(|out| out.put_long(&item))
     });
+
     page.finish(!has_all);
 }
 
@@ -220,10 +224,11 @@ pub(super) fn package(
     chat: &Chat,
     source: &mut Source<'_>,
     person: Person<'_>,
-    (id, mut place): (&[u8], u8),
+    id: &[u8],
+    mut place: u8,
     mut page: Page<'_>,
 ) {
-    if let Some(slot) = slot_of(&chat.devices(source, &person_id(person.0, person.1)), id) {
+    if let Some(slot) = slot_of(&chat.devices(source, &person_id(person.tenant, person.user)), id) {
         let mut package = Vec::new();
         loop {
             source.scan(
@@ -241,5 +246,6 @@ pub(super) fn package(
         }
         page.put([&package, &[]]);
     }
+
     page.finish_both(false, place == LAST_RESORT);
 }

@@ -3,12 +3,13 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::chat::rows::messages::{MENTIONS, MessageId, Summary};
+use crate::chat::ids::{MessageId, Person, RoomId, Seq};
+use crate::chat::rows::messages::{MENTIONS, Summary};
+use crate::chat::rows::packed::{Packed as _, packed};
 use crate::chat::rows::{Claim, Tag, key_of};
-use crate::chat::tables::RoomId;
 use crate::chat::{Chat, Turn};
 use crate::errors::ErrorCode;
-use crate::store::rows::{Source, pack, unpack};
+use crate::store::rows::Source;
 use crate::wire::chat::{Command, Publish};
 use crate::wire::people::{MENTIONS_MAX, News, names};
 use crate::wire::rooms::{Action, Change, KIND_EDIT};
@@ -16,6 +17,13 @@ use crate::wire::rooms::{Action, Change, KIND_EDIT};
 /// The most that the rows of a mention take beyond twice the name, and what its author is charged beyond the name.
 const MENTION_BYTES: u64 = 330;
 const CHARGED_BYTES: u64 = 50;
+
+packed! {
+    struct MentionRow {
+        /// The message or the edit that added the mention.
+        added: Seq,
+    }
+}
 
 /// The entry of an action that can have mentions.
 fn entry_of<'a>(action: &'a Action<'_>) -> Option<&'a Publish<'a>> {
@@ -32,30 +40,29 @@ impl Chat {
         &self,
         source: &mut Source<'_>,
         message: MessageId,
-    ) -> Vec<(String, u64)> {
+    ) -> Vec<(String, Seq)> {
         let mut found = Vec::new();
         if self.summary(source, message).shows(MENTIONS) {
-            source.scan(
-                &self.forest,
-                &key_of(Tag::Mention as u8, message, &[]),
-                &[],
-                &mut |user, mut value| {
-                    found.push((
-                        core::str::from_utf8(user).unwrap_or_default().into(),
-                        unpack::<1>(&mut value)[0],
-                    ));
-                    true
-                },
-            );
+            source.scan(&self.forest, &key_of(Tag::Mention as u8, message, &[]), &[], &mut |user, value| {
+                found.push((
+                    core::str::from_utf8(user).unwrap_or_default().into(),
+                    MentionRow::unpack(value).added,
+                ));
+                true
+            });
         }
         found
     }
 
     /// The room of an entry, and the mentions that it replaces.
     #[inline(never)]
-    fn replaced(&self, source: &mut Source<'_>, entry: &Publish<'_>) -> Option<(RoomId, Vec<(String, u64)>)> {
+    fn replaced_mentions(
+        &self,
+        source: &mut Source<'_>,
+        entry: &Publish<'_>,
+    ) -> Option<(RoomId, Vec<(String, Seq)>)> {
         let id = self.rooms.find(&self.forest, entry.tenant, entry.room)?;
-        let message = (id, self.base(id).saturating_add(entry.parent));
+        let message = self.entry_at(id, Seq(entry.parent));
         Some((
             id,
             if entry.kind == KIND_EDIT && entry.parent > 0 {
@@ -70,9 +77,10 @@ impl Chat {
     pub(in crate::chat) fn fetch_mentions(&self, source: &mut Source<'_>, action: &Action<'_>, list: &[u8]) {
         let Some(entry) = entry_of(action) else { return };
         for user in names(list).take(MENTIONS_MAX) {
-            self.block(source, (entry.tenant, user), entry.user);
+            self.block(source, Person { tenant: entry.tenant, user }, entry.user);
         }
-        let Some((id, old)) = self.replaced(source, entry) else { return };
+
+        let Some((id, old)) = self.replaced_mentions(source, entry) else { return };
         for user in names(list).take(MENTIONS_MAX).chain(old.iter().map(|(user, _)| &**user)) {
             self.standing(source, id, user);
             self.personal(source, id, user);
@@ -88,11 +96,14 @@ impl Chat {
     ) -> Result<(), ErrorCode> {
         let entry =
             entry_of(action).filter(|_| names(list).count() <= MENTIONS_MAX).ok_or(ErrorCode::Malformed)?;
-        let (old, mut bytes) = (self.replaced(&mut Source::fetched(), entry).unwrap_or_default().1, 0);
+        let old = self.replaced_mentions(&mut Source::fetched(), entry).unwrap_or_default().1;
+        let mut bytes = 0;
+
         for user in names(list).chain(old.iter().map(|(user, _)| &**user)) {
             turn.check_user(user)?;
             bytes += MENTION_BYTES + 2 * user.len() as u64;
         }
+
         self.check_row_space(Claim::Bulk(bytes))
     }
 
@@ -101,31 +112,40 @@ impl Chat {
     pub(in crate::chat) fn put_mentions(
         &mut self,
         turn: Turn,
-        (action, seq): (&Action<'_>, u64),
+        action: &Action<'_>,
+        seq: Seq,
         list: &[u8],
         feed: &mut Vec<u8>,
     ) {
-        let (source, entry) = (&mut Source::fetched(), entry_of(action).expect("it was checked"));
-        let (id, old) = self.replaced(source, entry).expect("it has the entry");
-        let target = if entry.kind == KIND_EDIT { entry.parent } else { seq };
-        let (message, mut bytes) = ((id, self.base(id) + target), 0);
+        let source = &mut Source::fetched();
+        let entry = entry_of(action).expect("it was checked");
+        let (id, old) = self.replaced_mentions(source, entry).expect("it has the entry");
+        let target = if entry.kind == KIND_EDIT { Seq(entry.parent) } else { seq };
+        let message = self.entry_at(id, target);
+        let mut bytes = 0;
+
         for (user, _) in old.iter().filter(|(user, _)| names(list).all(|kept| kept != user)) {
             self.forest.rows.remove(&key_of(Tag::Mention as u8, message, user.as_bytes()));
-            self.list_mention((id, user), (target, false), feed);
+            self.list_mention(id, user, target, false, feed);
         }
         for user in
             names(list).filter(|user| *user != entry.user && old.iter().all(|(known, _)| known != user))
         {
-            let is_blocked =
-                !turn.context.is_admin && self.has_blocked(source, (entry.tenant, user), entry.user);
-            let (Ok(actor), false) = (self.reader(id, user, false), is_blocked) else { continue };
+            let is_blocked = !turn.context.is_admin
+                && self.has_blocked(source, Person { tenant: entry.tenant, user }, entry.user);
+            let Some(actor) = self.reader(id, user, false).ok().filter(|_| !is_blocked) else { continue };
             let life = self.life_of(message);
-            self.forest.rows.put(&key_of(Tag::Mention as u8, message, user.as_bytes()), life, &pack(&[seq]));
+            self.forest.rows.put(
+                &key_of(Tag::Mention as u8, message, user.as_bytes()),
+                life,
+                &MentionRow { added: seq }.pack(),
+            );
             bytes += CHARGED_BYTES + user.len() as u64;
             if actor.role.is_member() {
-                self.list_mention((id, user), (target, true), feed);
+                self.list_mention(id, user, target, true, feed);
             }
         }
+
         if bytes > 0 {
             let summary =
                 if target == seq { self.new_summary(message) } else { self.summary(source, message) };
@@ -135,10 +155,10 @@ impl Chat {
     }
 
     #[inline(never)]
-    fn list_mention(&mut self, (id, user): (RoomId, &str), (seq, is_on): (u64, bool), feed: &mut Vec<u8>) {
+    fn list_mention(&mut self, id: RoomId, user: &str, Seq(seq): Seq, is_on: bool, feed: &mut Vec<u8>) {
         let source = &mut Source::fetched();
-        let (mut personal, state) =
-            (self.personal(source, id, user), self.membership(id, self.standing(source, id, user).as_ref()));
+        let mut personal = self.personal(source, id, user);
+        let state = self.membership(id, self.standing(source, id, user).as_ref());
         personal.set_mention(seq, is_on);
         personal.mentions.retain(|seq| *seq > state.read);
         self.put_personal(id, user, &personal);

@@ -12,6 +12,7 @@ mod titles;
 use alloc::vec::Vec;
 
 use super::answer::{begin, refuse};
+use super::ids::Person;
 use super::{Chat, Done, Turn};
 use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};
@@ -31,18 +32,20 @@ impl Chat {
         change: &PersonChange<'_>,
         feed: &mut Vec<u8>,
     ) -> Done {
-        let (person, refused) = ((subject.tenant, subject.user), |error| turn.refused(error));
+        let person = Person { tenant: subject.tenant, user: subject.user };
+        let refused = |error| turn.refused(error);
         turn.check_user(subject.user).map_err(refused)?;
+
         let done = match *change {
             PersonChange::Profile(texts) => self.set_profile(turn, person, texts),
             PersonChange::Block { user, is_on, stamp } => {
-                self.set_block(turn, person, (user, is_on, stamp), feed)
+                self.set_block(turn, person, user, is_on, stamp, feed)
             }
             PersonChange::Inbox { hiding, is_silenced } => {
-                self.set_inbox(turn, subject, (hiding, is_silenced), feed)
+                self.set_inbox(turn, subject, hiding, is_silenced, feed)
             }
             PersonChange::Delete { erases, shards, keep_s } => {
-                return self.begin_deletion(turn, subject, (erases, shards, keep_s), feed);
+                return self.begin_deletion(turn, subject, erases, shards, keep_s, feed);
             }
             PersonChange::Device(ref id, ref change) => {
                 let place = self.change_device(turn, person, id, change).map_err(refused)?;
@@ -57,6 +60,7 @@ impl Chat {
                 Ok(())
             }
         };
+
         // An edge that has missed a split does not copy a block to all shards.
         let epoch = self.check_tenant(subject.tenant).unwrap_or(0).into();
         done.map(|()| Outcome { epoch, ..turn.outcome() }).map_err(refused)
@@ -69,7 +73,7 @@ impl Chat {
         subject: Subject<'_>,
         change: &PersonChange<'_>,
     ) {
-        let person = (subject.tenant, subject.user);
+        let person = Person { tenant: subject.tenant, user: subject.user };
         match *change {
             PersonChange::Block { user, .. } => self.fetch_block(source, person, user),
             PersonChange::Profile(_) => self.fetch_profile(source, person),
@@ -81,17 +85,20 @@ impl Chat {
             PersonChange::ClearTexts => self.fetch_setters(source, subject),
             PersonChange::Inbox { .. } | PersonChange::Progress(_) => {}
         }
+
         self.deletion(source, person);
     }
 
     /// Checks that a tenant's profiles and blocks take less than this many quarters of its share of bytes.
     fn check_people_bytes(&self, turn: Turn, tenant: TenantId, quarters: u64) -> Result<(), ErrorCode> {
-        let used = self.counts(&mut Source::fetched(), (tenant, "")).used;
+        let used = self.counts(&mut Source::fetched(), Person { tenant, user: "" }).used;
         if used < self.tenant_bytes(turn) / 4 * quarters { Ok(()) } else { Err(ErrorCode::QuotaExceeded) }
     }
 
     fn add_people_bytes(&mut self, tenant: TenantId, bytes: i64) {
-        self.change_counts((tenant, ""), &|counts| counts.used = counts.used.saturating_add_signed(bytes));
+        self.change_counts(Person { tenant, user: "" }, &|counts| {
+            counts.used = counts.used.saturating_add_signed(bytes)
+        });
     }
 }
 
@@ -112,28 +119,31 @@ pub(super) fn answer(
         ),
         _ => Ok(None),
     };
+
     let Ok(id) = room.inspect_err(|error| refuse(chat, *error, None, answer)) else { return Ok(()) };
     let Some(page) = begin(chat, None, id, answer) else { return Ok(()) };
+
     let source = &mut Source::new(blocks);
     match query {
         PeopleQuery::Account { tenant, user, search, from } => {
-            return account::answer(chat, (tenant, user), (search, from), blocks, page);
+            return account::answer(chat, Person { tenant, user }, search, from, blocks, page);
         }
         PeopleQuery::Profiles { ids } => profiles::list(chat, source, ids, page),
         PeopleQuery::Blocks { tenant, user, after, limit } => {
-            blocks::list(chat, source, (tenant, user), (after, limit), page);
+            blocks::list(chat, source, Person { tenant, user }, after, limit, page);
         }
         PeopleQuery::Deletion { tenant, user, after } => {
-            deletion::describe(chat, source, (tenant, user), after, page);
+            deletion::describe(chat, source, Person { tenant, user }, after, page);
         }
         PeopleQuery::Devices { ids } => devices::list(chat, source, ids, page),
         PeopleQuery::Package { tenant, user, place, device } => {
-            devices::package(chat, source, (tenant, user), (device, place as u8), page);
+            devices::package(chat, source, Person { tenant, user }, device, place as u8, page);
         }
         PeopleQuery::Deletions => deletion::list(chat, source, page),
         PeopleQuery::Recipients { limit, notices, .. } => {
-            recipients::list(chat, source, id.expect("it was found"), (limit, notices), page);
+            recipients::list(chat, source, id.expect("it was found"), limit, notices, page);
         }
     }
+
     Ok(source.check()?)
 }

@@ -3,7 +3,8 @@
 use alloc::vec::Vec;
 
 use crate::chat::answer::Page;
-use crate::chat::rows::people::{Person, person_key};
+use crate::chat::ids::Person;
+use crate::chat::rows::people::person_key;
 use crate::chat::rows::{Claim, Tag};
 use crate::chat::{Chat, Turn};
 use crate::errors::ErrorCode;
@@ -32,9 +33,9 @@ impl Chat {
         texts
     }
 
-    pub(super) fn fetch_profile(&self, source: &mut Source<'_>, (tenant, user): Person<'_>) {
+    pub(super) fn fetch_profile(&self, source: &mut Source<'_>, Person { tenant, user }: Person<'_>) {
         self.profile(source, &person_id(tenant, user));
-        self.counts(source, (tenant, ""));
+        self.counts(source, Person { tenant, user: "" });
     }
 
     pub(super) fn set_profile(
@@ -46,7 +47,8 @@ impl Chat {
         if texts.iter().zip(PROFILE_MAX).any(|(text, most)| text.is_some_and(|text| text.len() > most)) {
             return Err(ErrorCode::BodyTooLarge);
         }
-        let old = self.profile(&mut Source::fetched(), &person_id(person.0, person.1));
+
+        let old = self.profile(&mut Source::fetched(), &person_id(person.tenant, person.user));
         if texts.iter().flatten().all(|text| text.is_empty()) {
             self.check_row_space(Claim::Ordinary)?;
         } else if self.forest.is_full() {
@@ -54,9 +56,11 @@ impl Chat {
         } else {
             self.check_row_space(Claim::Bulk(EXTRA_BYTES))?;
         }
+
         if texts.iter().zip(&old).any(|(new, old)| new.is_some_and(|new| new.len() > old.len())) {
-            self.check_people_bytes(turn, person.0, 1)?;
+            self.check_people_bytes(turn, person.tenant, 1)?;
         }
+
         self.put_profile(person, texts);
         Ok(())
     }
@@ -64,7 +68,7 @@ impl Chat {
     /// A field that is removed leaves the disk like erased text, with all its earlier versions.
     #[cold]
     pub(super) fn put_profile(&mut self, person: Person<'_>, texts: [Option<&str>; 3]) {
-        let old = self.profile(&mut Source::fetched(), &person_id(person.0, person.1));
+        let old = self.profile(&mut Source::fetched(), &person_id(person.tenant, person.user));
         for (field, (new, old)) in (0..).zip(texts.iter().zip(&old)) {
             let Some(new) = new.map(str::as_bytes).filter(|new| new != old) else { continue };
             let mut pieces = new.chunks(PIECE);
@@ -75,7 +79,8 @@ impl Chat {
                     None => self.forest.rows.remove(&key),
                 }
             }
-            self.add_people_bytes(person.0, stored_size(new) - stored_size(old));
+
+            self.add_people_bytes(person.tenant, stored_size(new) - stored_size(old));
             if new.is_empty() {
                 self.forest.rows.drop_removed_text();
                 self.forest.note_removal();

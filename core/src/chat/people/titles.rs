@@ -1,9 +1,9 @@
 //! Who set a room's title and `meta`. Those outlive their entries, so history cannot always tell.
 
 use crate::chat::Chat;
+use crate::chat::ids::{Person, RoomId};
 use crate::chat::rows::Tag;
-use crate::chat::rows::people::Person;
-use crate::chat::tables::{self, RoomId, Row as _, SettingsRow, Text};
+use crate::chat::tables::{self, Row as _, SettingsRow, Text};
 use crate::store::rows::Source;
 use crate::wire::people::person_id;
 use crate::wire::rooms::Subject;
@@ -15,7 +15,7 @@ impl Chat {
         &self,
         source: &mut Source<'_>,
         id: RoomId,
-        (tenant, user): Person<'_>,
+        Person { tenant, user }: Person<'_>,
     ) -> [bool; 2] {
         let row = tables::settings(&self.forest, id).filter(|_| !self.details(id).has(tables::IMMUTABLE));
         let Some(row) = row else { return [false; 2] };
@@ -35,7 +35,7 @@ impl Chat {
 
     pub(super) fn clear_texts(&mut self, Subject { tenant, room, user }: Subject<'_>) {
         let Some(id) = self.rooms.find(&self.forest, tenant, room) else { return };
-        let [title, meta] = self.set_by(&mut Source::fetched(), id, (tenant, user));
+        let [title, meta] = self.set_by(&mut Source::fetched(), id, Person { tenant, user });
         if title || meta {
             let slot = self.details(id).settings.get() - 1;
             let row = SettingsRow::at_mut(&mut self.forest, slot);

@@ -17,7 +17,8 @@
 use core::cmp::Reverse;
 
 use super::seconds;
-use crate::chat::tables::{self, Counters, Mark, RoomId, Row as _, number};
+use crate::chat::ids::RoomId;
+use crate::chat::tables::{self, Counters, Mark, Row as _, number};
 use crate::chat::{Chat, SECOND};
 use crate::wire::codec::Malformed;
 
@@ -52,22 +53,27 @@ impl Chat {
         if self.retention.marks == 0 {
             return;
         }
-        let (now, marks) = (seconds(time), tables::marks(&self.forest, id));
+
+        let now = seconds(time);
+        let marks = tables::marks(&self.forest, id);
         if marks[0].until.get() > now {
             return;
         }
+
         let life =
             marks.iter().rev().find(|mark| mark.until.get() > 0).map_or(0, |mark| now - mark.until.get());
         let width = self.retention.width(self.policy(id).oldest_s(), life);
         let first = self.forest.first(number(&self.forest, id));
         let mark = Mark { until: now.saturating_add(width).into(), from: seq.into() };
+
         put_mark(tables::marks_mut(&mut self.forest, id), mark, first);
     }
 
     /// Sets the clock back. Messages with later times count as published now, and expired ones stay removed.
     pub(in crate::chat) fn set_retention_back(&mut self, time: u64) {
         let now = seconds(time);
-        for id in 0..if self.retention.marks > 0 { self.rooms.len() } else { 0 } {
+        let has_marks = self.retention.marks > 0;
+        for id in self.rooms.ids().take_while(|_| has_marks) {
             self.cut_off(id);
             let later = tables::marks(&self.forest, id).iter().take_while(|it| it.until.get() > now).count();
             if let Some(merged) = later.checked_sub(1) {
@@ -77,6 +83,7 @@ impl Chat {
                 marks[0].until = now.saturating_add(1).into();
             }
         }
+
         self.retention.clock = self.retention.clock.min(now);
         self.retention.write_clock(&mut self.forest);
     }
@@ -86,6 +93,7 @@ impl Chat {
         if self.retention.marks == 0 {
             return Ok(());
         }
+
         let marks = tables::marks(&self.forest, id);
         let used = marks.iter().position(|mark| mark.until.get() == 0).unwrap_or(marks.len());
         let (used, free) = marks.split_at(used);
@@ -95,6 +103,7 @@ impl Chat {
         let head = self.room_row(id).head;
         let are_there = used.iter().all(|mark| (1..=head).contains(&mark.from.get()));
         let are_free = free.iter().all(|mark| mark.from.get() == 0);
+
         self.retention.rooms += u32::from(!tables::policy(&self.forest, id).is_empty());
         if descends && are_there && are_free { Ok(()) } else { Err(Malformed) }
     }
@@ -117,6 +126,7 @@ fn put_mark(marks: &mut [Mark], mark: Mark, first: u64) {
             marks[left..].fill(Mark { until: 0.into(), from: 0.into() });
         }
     }
+
     marks.copy_within(..last, 1);
     marks[0] = mark;
 }

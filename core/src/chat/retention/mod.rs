@@ -11,7 +11,8 @@
 mod age;
 mod trimming;
 
-use super::tables::{self, RoomId, number};
+use super::ids::{MessageId, Position, RoomId};
+use super::tables::{self, number};
 use super::{Chat, Done, SECOND, Turn};
 use crate::errors::ErrorCode;
 use crate::shard::map::SYSTEM;
@@ -31,11 +32,16 @@ impl Chat {
         self.first_at(id, self.retention.clock)
     }
 
+    /// Whether retention has yet to remove an entry.
+    pub(super) fn is_retained(&self, entry: MessageId) -> bool {
+        entry.position >= Position(self.first(entry.room))
+    }
+
     /// Whether any room would have messages to cut once the shard clock reaches `time` (Unix nanoseconds).
     pub(super) fn has_expired_messages(&self, time: u64) -> bool {
         let clock = self.retention.clock.max(seconds(time));
         let is_behind = |id: RoomId| self.forest.first(number(&self.forest, id)) < self.first_at(id, clock);
-        self.retention.needs_sweep() && (0..self.rooms.len()).any(is_behind)
+        self.retention.needs_sweep() && self.rooms.ids().any(is_behind)
     }
 
     pub(super) fn first_at(&self, id: RoomId, clock: u32) -> u64 {
@@ -43,10 +49,13 @@ impl Chat {
         if !self.retention.is_any() || self.details(id).has(tables::IMMUTABLE) {
             return cut;
         }
-        let (policy, end) = (self.policy(id), self.room_row(id).head + 1);
+
+        let policy = self.policy(id);
+        let end = self.room_row(id).head + 1;
         let by_count = policy.most().map_or(0, |most| end.saturating_sub(most.into()));
         let by_age = policy.oldest_s().map_or(0, |age| self.first_since(id, age, end, clock));
         let wanted = by_count.max(by_age);
+
         if wanted > cut { cut.max(wanted.min(tables::held_from(&self.forest, id))) } else { cut }
     }
 
@@ -78,13 +87,14 @@ impl Chat {
         let room = number(&self.forest, id);
         if first > self.forest.first(room) {
             if self.stored.are_counted() {
-                let (before, end) = (self.forest.first(room), self.room_row(id).head + 1);
+                let before = self.forest.first(room);
+                let end = self.room_row(id).head + 1;
                 self.stored.cut(&mut self.forest, id, end - first, end - before);
             }
             self.forest.cut(room, first);
             self.cuts.note_cut(id, self.op);
             self.changes.stamp(&mut self.forest, id, self.timestamp, |row| &mut row.cut);
-            self.annotations.expire(&mut self.forest, &mut self.quotas, id, first);
+            self.legacy.annotations.expire(&mut self.forest, &mut self.quotas, id, first);
         }
     }
 
@@ -93,11 +103,13 @@ impl Chat {
         if !self.retention.needs_sweep() {
             return;
         }
+
         for _ in 0..SWEEP_STEPS.min(self.rooms.len()) {
-            let id = self.retention.hand % self.rooms.len();
+            let id = RoomId(self.retention.hand % self.rooms.len());
             self.cut_off(id);
-            self.retention.hand = (id + 1) % self.rooms.len();
+            self.retention.hand = (id.0 + 1) % self.rooms.len();
         }
+
         self.retention.clock = self.retention.clock.max(seconds(time));
         self.retention.write_clock(&mut self.forest);
     }
@@ -113,11 +125,14 @@ impl Chat {
         if retain.room.is_empty() {
             return self.retain_tenant(turn, retain);
         }
+
         let id = self.rooms.find(&self.forest, retain.tenant, retain.room);
         let id = id.ok_or_else(|| turn.refused(self.missing_room(retain.tenant, retain.room)))?;
         self.require_mutable(id).map_err(|error| turn.refused(error))?;
+
         // Cut under the old rules first, so that expired messages do not reappear.
         self.cut_off(id);
+
         let before = tables::policy(&self.forest, id);
         let policy = retain.change(before);
         tables::put_policy(&mut self.forest, id, policy);
@@ -130,10 +145,12 @@ impl Chat {
     /// Scans all rooms twice. This is rare, and takes a few milliseconds for 100,000 rooms.
     fn retain_tenant(&mut self, turn: Turn, retain: &Retain<'_>) -> Done {
         let before = self.retention.of_tenant(retain.tenant);
-        let (policy, tenants) = (retain.change(before), self.retention.tenants.len());
+        let policy = retain.change(before);
+        let tenants = self.retention.tenants.len();
         if before.is_empty() && !policy.is_empty() && tenants >= self.limits.tenants as usize {
             return Err(turn.refused(ErrorCode::TooManyPolicies));
         }
+
         self.cut_off_tenant(retain.tenant);
         let tenants = &mut self.retention.tenants;
         match tenants.binary_search_by_key(&retain.tenant, |it| it.0) {
@@ -142,6 +159,7 @@ impl Chat {
             Err(_) if policy.is_empty() => {}
             Err(at) => tenants.insert(at, (retain.tenant, policy)),
         }
+
         self.retention.write_tenants(&mut self.forest);
         // Cut now: on a full shard, no command may succeed that would advance the hand (H35).
         self.cut_off_tenant(retain.tenant);
@@ -151,11 +169,11 @@ impl Chat {
     /// Advances the clock to the current entry, and cuts every room.
     pub(super) fn cut_off_all(&mut self) {
         self.advance_retention(self.reset_time.unwrap_or(self.timestamp));
-        (0..self.rooms.len()).for_each(|id| self.cut_off(id));
+        self.rooms.ids().for_each(|id| self.cut_off(id));
     }
 
     pub(super) fn cut_off_tenant(&mut self, tenant: TenantId) {
-        for id in 0..self.rooms.len() {
+        for id in self.rooms.ids() {
             if self.room_row(id).tenant == tenant {
                 self.cut_off(id);
             }
@@ -166,7 +184,7 @@ impl Chat {
     pub(super) fn forget_retention(&mut self, id: RoomId) {
         if self.retention.marks > 0 {
             self.retention.rooms -= u32::from(!tables::policy(&self.forest, id).is_empty());
-            self.forest.slot_mut(tables::RETENTION, id).fill(0);
+            self.forest.slot_mut(tables::RETENTION, id.0).fill(0);
         }
     }
 
@@ -174,7 +192,8 @@ impl Chat {
     pub(super) fn retained(&self, tenant: TenantId, id: Option<RoomId>) -> Retained {
         let has_row = self.retention.marks > 0;
         let room = id.filter(|_| has_row).map_or(Policy::default(), |id| tables::policy(&self.forest, id));
-        let (of_tenant, shard) = (self.retention.of_tenant(tenant), self.shard_policy(tenant));
+        let of_tenant = self.retention.of_tenant(tenant);
+        let shard = self.shard_policy(tenant);
         let retained = Retained { room, tenant: of_tenant, shard, clock_s: self.retention.clock, late_s: 0 };
         let age_s = retained.effective().oldest_s();
         let late_s = age_s.map_or(0, |age| self.retention.width(Some(age), 0) + 1);
@@ -186,7 +205,8 @@ impl Chat {
     pub(super) fn write_retention(&self, into: &mut crate::store::forest::Forest) {
         self.retention.write_clock(into);
         self.retention.write_tenants(into);
-        let rows = (0..self.rooms.len()).filter(|_| self.retention.marks > 0);
+
+        let rows = self.rooms.ids().filter(|_| self.retention.marks > 0);
         let mut rooms = 0;
         for id in rows {
             let policy = tables::policy(&self.forest, id);
@@ -194,6 +214,7 @@ impl Chat {
             tables::put_policy(into, id, policy);
             tables::marks_mut(into, id).copy_from_slice(tables::marks(&self.forest, id));
         }
+
         assert_eq!(self.retention.rooms, rooms);
     }
 }

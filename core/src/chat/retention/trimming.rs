@@ -6,17 +6,19 @@
 use alloc::vec::Vec;
 
 use crate::chat::Chat;
+use crate::chat::ids::{Position, RoomId, Seq};
 use crate::chat::rows::members::ROSTER_STEP;
-use crate::chat::rows::{Note, key_of, place_of};
+use crate::chat::rows::notes::TrimmingNote;
+use crate::chat::rows::packed::Packed as _;
+use crate::chat::rows::{Note, key_of};
 use crate::chat::state::Step;
 use crate::chat::tables::{
-    self, CHUNKS, Chunk, Details, GlobalRow, HAS_NOT_READ, Hash, MemberRow, RoomId, Row as _, SettingsRow,
+    self, CHUNKS, Chunk, Details, GlobalRow, HAS_NOT_READ, Hash, MemberRow, Row as _, SettingsRow,
 };
-use crate::store::rows::{Source, concat, pack, unpack};
+use crate::store::rows::{Source, concat};
 
-/// The note of a task that has seen no member, and the first byte of one during which a marker has moved.
-const BEGINNING: [u64; 2] = [0, u64::MAX];
-const AGAIN: u8 = 1;
+/// The note of a task that has seen no member.
+const BEGINNING: TrimmingNote = TrimmingNote { repeats: false, lowest: Position(u64::MAX) };
 
 /// The lowest of some members' read markers. It is zero if one of them keeps the room's `first` entry.
 struct Markers {
@@ -34,8 +36,8 @@ impl Markers {
     fn add(&mut self, row: &MemberRow) -> bool {
         if row.role().is_member() {
             let keeps_all = row.read < self.first || row.has(HAS_NOT_READ);
-            (self.lowest, self.count) =
-                (if keeps_all { 0 } else { self.lowest.min(row.read.get()) }, self.count + 1);
+            self.lowest = if keeps_all { 0 } else { self.lowest.min(row.read.get()) };
+            self.count += 1;
         }
         self.lowest > 0
     }
@@ -51,22 +53,28 @@ impl Chat {
     pub(in crate::chat) fn trim_bytes(&mut self, id: RoomId, position: u64, bytes: u64) {
         let slot = Details::at(&self.forest, id).settings.get() - 1;
         let SettingsRow { retain_bytes, chunks, .. } = SettingsRow::at_mut(&mut self.forest, slot);
-        let (limit, mut has_dropped) = (retain_bytes.get(), false);
+        let limit = retain_bytes.get();
+        let mut has_dropped = false;
+
         if chunks[0].from.get() == 0 || chunks[0].bytes.get() >= limit.div_ceil(CHUNKS as u64 - 1) {
             has_dropped = chunks[CHUNKS - 1].from.get() > 0;
             chunks.copy_within(..CHUNKS - 1, 1);
             chunks[0] = Chunk { from: position.into(), bytes: 0.into() };
         }
+
         chunks[0].bytes = chunks[0].bytes.get().saturating_add(bytes).into();
-        let (mut sum, mut first) = (chunks[0].bytes.get(), chunks[0].from.get());
+        let mut sum = chunks[0].bytes.get();
+        let mut first = chunks[0].from.get();
         for chunk in chunks[1..].iter_mut().filter(|chunk| chunk.from.get() > 0) {
             sum = sum.saturating_add(chunk.bytes.get());
             if sum <= limit {
                 first = chunk.from.get();
             } else {
-                (*chunk, has_dropped) = (Chunk { from: 0.into(), bytes: 0.into() }, true);
+                *chunk = Chunk { from: 0.into(), bytes: 0.into() };
+                has_dropped = true;
             }
         }
+
         if has_dropped {
             if self.is_global(id) {
                 GlobalRow::at_mut(&mut self.forest, id).wanted_cut = first.into();
@@ -86,37 +94,52 @@ impl Chat {
         }
     }
 
+    /// Whether a room removes the entries that all members have read.
+    pub(in crate::chat) fn trims_read(&self, id: RoomId) -> bool {
+        self.details(id).has(tables::UNTIL_READ)
+    }
+
     /// Cuts what every member has read, if the room asks for that. A room without members keeps everything, and
     /// joining is not reading. A large room gets a task, which `restarts` if what it has seen may no longer hold.
     pub(in crate::chat) fn trim_read(&mut self, id: RoomId, restarts: bool) {
-        if !self.details(id).has(tables::UNTIL_READ) {
+        if !self.trims_read(id) {
             return;
         }
-        let (source, mut markers) = (&mut Source::fetched(), Markers::new(self.first(id), u64::MAX));
-        let key = key_of(Note::Trimming as u8, (id, self.base(id)), &[]);
+
+        let source = &mut Source::fetched();
+        let mut markers = Markers::new(self.first(id), u64::MAX);
+        let key = key_of(Note::Trimming as u8, self.entry_at(id, Seq(0)), &[]);
         if restarts {
             self.forest.rows.remove_note(&key);
         }
-        if !self.members.in_room(id, 0).all(|slot| markers.add(MemberRow::at(&self.forest, slot))) {
+
+        if !self.legacy.members.in_room(id, 0).all(|slot| markers.add(MemberRow::at(&self.forest, slot))) {
             return;
         }
+
         let all = markers.count + self.disk_census(source, id).members;
         if all <= markers.count + ROSTER_STEP as u64 {
-            self.scan_roster(source, (id, &[]), &mut |_, member| markers.add(&member.row));
+            self.scan_roster(source, id, &[], &mut |_, member| markers.add(&member.row));
         }
+
         if markers.count == all || markers.lowest == 0 {
             return self.cut(id, markers.first_kept());
         }
-        let note = match self.forest.rows.note(&key).and_then(<[u8]>::split_first) {
-            Some((_, progress)) => concat(&[&[AGAIN], progress]),
-            None if self.has_task_space(2) => pack(&BEGINNING),
+
+        let note = match self.forest.rows.note(&key) {
+            Some(mut last_user) => {
+                let note = TrimmingNote { repeats: true, ..TrimmingNote::take(&mut last_user) };
+                concat(&[&note.pack(), last_user])
+            }
+            None if self.has_task_space(2) => BEGINNING.pack(),
             // The next marker tries again.
             None => return,
         };
+
         self.forest.rows.put_note(&key, &note);
     }
 
-    /// Goes on with one room's task. Its note has whether to begin again, the lowest marker and the last user.
+    /// Continues the task of one room, which the timestamp picks.
     pub(in crate::chat) fn plan_trimming(
         &self,
         timestamp: u64,
@@ -128,22 +151,28 @@ impl Chat {
         else {
             return;
         };
+
         let (key, mut after) = notes().nth(nth).expect("it was counted");
-        let ((id, base), [again, lowest], mut note) = (place_of(&key[1..]), unpack(&mut after), None);
-        if self.is_current((id, base)) && self.details(id).has(tables::UNTIL_READ) {
-            let (mut markers, mut left) = (Markers::new(self.first(id), lowest), ROSTER_STEP);
-            self.scan_roster(source, (id, after), &mut |user, member| {
+        let TrimmingNote { repeats, lowest } = TrimmingNote::take(&mut after);
+
+        let mut note = None;
+        if let Some(id) = self.current_room(&key[1..]).filter(|id| self.trims_read(*id)) {
+            let mut markers = Markers::new(self.first(id), lowest.0);
+            let mut left = ROSTER_STEP;
+            self.scan_roster(source, id, after, &mut |user, member| {
                 left -= 1;
                 if markers.add(&member.row) && left == 0 {
-                    note = Some(concat(&[&pack(&[again, markers.lowest]), user.as_bytes()]));
+                    let progress = TrimmingNote { repeats, lowest: Position(markers.lowest) };
+                    note = Some(concat(&[&progress.pack(), user.as_bytes()]));
                 }
                 markers.lowest > 0 && left > 0
             });
             if note.is_none() {
-                steps.push(Step::Cut(id, markers.first_kept().min(self.room_row(id).head + 1)));
-                note = (again > 0).then(|| pack(&BEGINNING));
+                steps.push(Step::Cut(id, Position(markers.first_kept()).min(self.next_entry(id).position)));
+                note = repeats.then(|| BEGINNING.pack());
             }
         }
+
         steps.push(Step::Note(concat(&[key]), note));
     }
 }

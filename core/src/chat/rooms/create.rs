@@ -3,10 +3,11 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use crate::chat::ids::{Person, RoomId};
 use crate::chat::rows::global::unique_number;
 use crate::chat::rows::members::Member;
 use crate::chat::rows::{Claim, MEMBER_BYTES};
-use crate::chat::tables::{self, Details, GlobalRow, Name, Origin, Room, RoomId, Row as _, Table, Text};
+use crate::chat::tables::{self, Details, GlobalRow, Name, Origin, Room, Row as _, Table, Text};
 use crate::chat::{Chat, Done, NEVER_FULL, Refusal, Turn, is_room_name};
 use crate::errors::ErrorCode;
 use crate::store::rows::Source;
@@ -17,10 +18,22 @@ use crate::wire::global::Roles;
 use crate::wire::people::REPORTS;
 use crate::wire::rooms::{MemberList, Role, RoomKind, Settings, Subject};
 
+/// What a command asks of a room that it creates.
+#[derive(Clone, Copy)]
+pub(crate) struct NewRoom<'a> {
+    pub(crate) kind: RoomKind,
+    pub(crate) settings: &'a Settings<'a>,
+    pub(crate) members: MemberList<'a>,
+    /// The regions of a global room.
+    pub(crate) regions: Option<Roles>,
+    pub(crate) is_encrypted: bool,
+}
+
 impl Chat {
     pub(in crate::chat) fn open(&mut self, turn: Turn, subject: Subject<'_>, feed: &mut Vec<u8>) -> Done {
         let Subject { tenant, room: name, user } = subject;
         turn.check_names(name, user)?;
+
         let id = match self.rooms.find(&self.forest, tenant, name) {
             Some(id) => self.reader(id, user, turn.context.is_admin).map(|_| id),
             None if !is_room_name(name) && turn.rules.hides_direct_rooms => {
@@ -28,25 +41,45 @@ impl Chat {
             }
             None if !is_room_name(name) => Err(ErrorCode::RoomUnknown),
             None => {
-                let is_possible = self.check_new_room(turn, (tenant, name), self.creator(turn, user));
+                let is_possible = self.check_new_room(turn, tenant, name, self.creator(turn, user));
                 is_possible.map(|()| self.insert_room(turn, subject, feed))
             }
         };
+
         Ok(self.at_head(turn, id.map_err(|error| turn.refused(error))?))
+    }
+
+    /// Fetches the blocks that [`Self::create`] checks.
+    pub(in crate::chat) fn fetch_creation(
+        &self,
+        source: &mut Source<'_>,
+        creator: Subject<'_>,
+        members: MemberList<'_>,
+    ) {
+        for (name, _) in members.iter() {
+            self.fetch_may_add(source, creator, name);
+        }
+        for (blocker, user) in members.pair() {
+            self.block(source, Person { tenant: creator.tenant, user: blocker }, user);
+        }
     }
 
     pub(in crate::chat) fn create(
         &mut self,
         turn: Turn,
         entry: &Publish<'_>,
-        (existing, regions, is_encrypted): (Option<RoomId>, Option<Roles>, bool),
-        (kind, settings, members): (RoomKind, &Settings<'_>, MemberList<'_>),
+        existing: Option<RoomId>,
+        room: &NewRoom<'_>,
         feed: &mut Vec<u8>,
     ) -> Result<Outcome, Refusal> {
-        let (tenant, user, is_direct) = (entry.tenant, entry.user, kind == RoomKind::Direct);
+        let NewRoom { kind, settings, members, regions, is_encrypted } = *room;
+        let tenant = entry.tenant;
+        let user = entry.user;
+        let is_direct = kind == RoomKind::Direct;
         if is_room_name(entry.room) == is_direct || entry.room == REPORTS {
             return Err(ErrorCode::RoomNameInvalid.into());
         }
+
         if let Some(id) = existing {
             let known = if is_direct {
                 self.reader(id, user, turn.context.is_admin)
@@ -56,6 +89,7 @@ impl Chat {
             };
             return Ok(known.map(|()| self.unchanged(turn, id))?);
         }
+
         let mut roles: BTreeMap<&str, Role> =
             members.iter().filter(|(_, role)| *role != Role::None).collect();
         roles.keys().try_for_each(|member| turn.check_user(member))?;
@@ -63,27 +97,34 @@ impl Chat {
             .iter()
             .filter(|(_, role)| role.is_member())
             .try_for_each(|(name, _)| self.may_add(turn, entry, name))?;
+
         if !turn.context.is_admin {
             roles.insert(user, if is_direct { Role::Member } else { Role::Owner });
         }
+
         let creator = self.creator(turn, user);
         self.check_settings(None, settings)?;
-        self.check_new_room(turn, (tenant, entry.room), creator)?;
-        self.check_members_of(turn, (tenant, creator), roles.len() as u32)?;
+        self.check_new_room(turn, tenant, entry.room, creator)?;
+        self.check_member_space(turn, Person { tenant, user: creator }, roles.len() as u32)?;
         self.check_entry(turn, entry)?;
+
         let bytes: u64 = roles.keys().map(|name| MEMBER_BYTES + 2 * name.len() as u64).sum();
         self.check_row_space(Claim::Bulk(if regions.is_some() { 2 * bytes } else { bytes }))?;
         regions.map_or(Ok(()), |_| self.add_global_table())?;
+
         let id = self.insert_room(turn, Subject { tenant, room: entry.room, user }, feed);
         Details::at_mut(&mut self.forest, id).kind =
             kind as u8 | if is_encrypted { tables::ENCRYPTED } else { 0 };
+
         if let Some(roles) = regions {
             GlobalRow { room: unique_number(turn, &entry.salt), roles, ..GlobalRow::default() }
                 .put(&mut self.forest, id);
         }
+
         self.charge_members(id, entry, roles.len());
         self.put_settings(turn, id, settings);
         self.put_setter(turn, id, entry.user, settings);
+
         let outcome = self.append(turn, entry, id, feed);
         for (name, role) in roles {
             let mut member = Member::default();
@@ -91,9 +132,10 @@ impl Chat {
             self.store_member(id, name, &member);
             self.announce_member(id, name, feed);
         }
+
         for (blocker, user) in members.pair().filter(|_| is_direct) {
-            if self.has_blocked(&mut Source::fetched(), (tenant, blocker), user) {
-                self.change_personal((id, user), feed, &|personal| personal.is_blocked = true);
+            if self.has_blocked(&mut Source::fetched(), Person { tenant, user: blocker }, user) {
+                self.change_personal(id, user, feed, &|personal| personal.is_blocked = true);
             }
         }
         Ok(outcome)
@@ -106,8 +148,10 @@ impl Chat {
         if !self.stored.are_counted() {
             self.start_counting();
         }
+
         let mut shapes: Vec<_> = self.forest.tables().collect();
         shapes.push(GlobalRow::shape(self.limits.rooms));
+
         let has_it = self.forest.slots(GlobalRow::TABLE) > 0
             || (self.stored.are_counted() && self.forest.grow(self.forest.rooms(), &shapes, 1));
         if has_it { Ok(()) } else { Err(ErrorCode::StorageFull) }
@@ -117,7 +161,8 @@ impl Chat {
     pub(in crate::chat) fn check_new_room(
         &self,
         turn: Turn,
-        (tenant, room): (TenantId, &str),
+        tenant: TenantId,
+        room: &str,
         creator: &str,
     ) -> Result<(), ErrorCode> {
         self.check_range(tenant, room)?;
@@ -127,11 +172,13 @@ impl Chat {
         if self.forest.is_full() {
             return Err(ErrorCode::StorageFull);
         }
+
         if turn.rules.fair_shares {
             let excess = self.room_excess(turn, Subject { tenant, room, user: creator });
             return excess.map_or(Ok(()), |_| Err(ErrorCode::QuotaExceeded));
         }
-        self.check_quota(turn, (Table::Rooms, 1), tenant, creator)
+
+        self.check_table_quota(turn, Table::Rooms, tenant, creator)
     }
 
     /// The name under which a user's new room counts: none unless users have quotas.
@@ -147,23 +194,28 @@ impl Chat {
         subject: Subject<'_>,
         feed: &mut Vec<u8>,
     ) -> RoomId {
-        let (Subject { tenant, room: name, user }, epoch) = (subject, turn.op);
+        let Subject { tenant, room: name, user } = subject;
+        let epoch = turn.op;
         RoomEvent::Opened { tenant, room: name, epoch }.encode(feed).expect(NEVER_FULL);
+
         let id = self.rooms.add(tenant, name);
         self.prefetched.has_new_room = true;
+
         let before = self.details(id);
         let room = Room { tenant, epoch, head: before.base.get(), chain: Digest::ZERO };
-        if before.has(tables::DELETED) || id >= self.formatted.rooms {
+        if before.has(tables::DELETED) || id.0 >= self.formatted.rooms {
             tables::put_nameless_room(&mut self.forest, id, &room);
             Details::at_mut(&mut self.forest, id).flags = tables::RENAMED;
             Origin::at_mut(&mut self.forest, id).name = Text::new(name);
         } else {
             tables::put_room(&mut self.forest, id, &room, name.as_bytes());
         }
+
         let creator = self.creator(turn, user);
         if !creator.is_empty() {
             Origin::at_mut(&mut self.forest, id).creator = Name::of_user(creator);
         }
+
         self.quotas.add_room(tenant, name, creator, 1);
         self.changes.stamp(&mut self.forest, id, turn.time, |row| &mut row.created);
         id

@@ -5,12 +5,11 @@
 
 use alloc::vec::Vec;
 
+use crate::chat::ids::RoomId;
 use crate::chat::rows::Claim;
-use crate::chat::rows::Note;
-use crate::chat::tables::{self, DeletionRow, Details, Origin, Room, RoomId, Row as _, SettingsRow, Text};
+use crate::chat::tables::{self, DeletionRow, Details, Origin, Room, Row as _, SettingsRow, Text};
 use crate::chat::{Chat, Done, NEVER_FULL, Turn, presence};
 use crate::errors::ErrorCode;
-use crate::store::rows::Source;
 use crate::wire::rooms::{Role, ShardEvent, Subject};
 
 impl Chat {
@@ -21,20 +20,25 @@ impl Chat {
         epoch: u64,
         feed: &mut Vec<u8>,
     ) -> Done {
-        let (id, Subject { tenant, room: name, user }) = (self.checked_room(turn, subject)?, subject);
+        let id = self.checked_room(turn, subject)?;
+        let Subject { tenant, room: name, user } = subject;
         let refused = |error| turn.refused(error);
         self.require_role(turn, id, user, Role::Owner).and(self.require_mutable(id)).map_err(refused)?;
-        let (room, outcome) = (self.room_row(id), self.at_head(turn, id));
+
+        let room = self.room_row(id);
+        let outcome = self.at_head(turn, id);
         if room.epoch != epoch {
             return Err(refused(ErrorCode::EpochMismatch));
         }
         self.check_removal(id).map_err(refused)?;
+
         // A detached copy is nobody else's concern.
         if let Some(&row) = tables::global(&self.forest, id).filter(|it| !it.roles.is_detached(it.roles.own))
         {
             self.require_home(id).and(self.check_row_space(Claim::Reserve)).map_err(refused)?;
             self.put_ended(tenant, name, row.room, row.roles.own);
         }
+
         self.delete_unchecked(turn, id, name, feed);
         Ok(outcome)
     }
@@ -62,7 +66,10 @@ impl Chat {
         let Room { tenant, epoch, .. } = self.room_row(id);
         ShardEvent::Deleted { tenant, room: name, epoch }.encode(feed).expect(NEVER_FULL);
         self.remove_room(id, name, feed);
-        let (time, epoch, tenant) = (turn.time.into(), epoch.into(), tenant.0.into());
+
+        let time = turn.time.into();
+        let epoch = epoch.into();
+        let tenant = tenant.0.into();
         self.changes.note_deletion(
             &mut self.forest,
             id,
@@ -75,33 +82,34 @@ impl Chat {
         if self.has_only_state(id) {
             self.skip_position(id);
         }
+
         let room @ Room { tenant, .. } = self.room_row(id);
         self.presence.clear(&mut self.forest, id, |forest, user| {
-            presence::depart(forest, (&mut self.quotas, &mut self.long_names), (id, user), feed);
+            presence::depart(forest, &mut self.quotas, &mut self.long_names, id, user, feed);
         });
-        for slot in self.members.in_room(id, 0).collect::<Vec<u32>>() {
-            self.remove_table_member(id, slot);
-        }
-        if let roles @ 1.. = self.disk_census(&mut Source::fetched(), id).roles {
-            self.add_to_note(Note::Roles, -roles.cast_signed());
-        }
+        self.remove_members(id);
+
         let number = tables::number(&self.forest, id);
         self.forest.rows.end_room(number, room.head);
         self.cut(id, room.head + 1);
         self.forget_retention(id);
+
         if let Some(slot) = self.details(id).settings.get().checked_sub(1) {
             self.settings.release(slot);
             SettingsRow::clear(&mut self.forest, slot);
         }
+
         self.quotas.forget_threads(tenant, id);
         self.quotas.add_room(tenant, name, tables::creator(&self.forest, id).get(), -1);
         self.rooms.remove(tenant, name, id);
+
         if !self.details(id).has(tables::RENAMED) {
             tables::blank_name(&mut self.forest, id);
         }
         if self.is_global(id) {
             tables::GlobalRow::clear(&mut self.forest, id);
         }
+
         Origin::clear(&mut self.forest, id);
         *Details::at_mut(&mut self.forest, id) = Details::deleted(room.head);
     }

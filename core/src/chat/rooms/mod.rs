@@ -1,6 +1,6 @@
 //! Rooms, and the queries that describe them.
 
-mod create;
+pub(super) mod create;
 mod delete;
 mod reports;
 mod settings;
@@ -9,7 +9,8 @@ use zerocopy::IntoBytes as _;
 
 use super::Chat;
 use super::answer::Page;
-use super::tables::{self, RoomId};
+use super::ids::RoomId;
+use super::tables::{self};
 use crate::store::rows::Source;
 use crate::types::TenantId;
 use crate::wire::codec::Put as _;
@@ -24,10 +25,12 @@ pub(super) fn info(
     chat: &Chat,
     source: &mut Source<'_>,
     id: RoomId,
-    (user, copy): (&str, Option<CopyInfo>),
+    user: &str,
+    copy: Option<CopyInfo>,
     mut page: Page<'_>,
 ) {
-    let (details, row) = (chat.details(id), tables::settings(&chat.forest, id));
+    let details = chat.details(id);
+    let row = tables::settings(&chat.forest, id);
     let settings = Settings {
         title: row.map(|row| row.title.get()),
         meta: row.map(|row| row.meta.get()),
@@ -36,9 +39,11 @@ pub(super) fn info(
         retain_until_read: Some(details.has(tables::UNTIL_READ)),
         is_immutable: details.has(tables::IMMUTABLE),
     };
+
     let state = chat.membership(id, chat.member(source, id, user).as_ref());
     page.put_with(|out| RoomInfo { kind: details.kind(), settings, state }.encode(out));
-    let personal = chat.shown_personal(source, (id, user), &state);
+
+    let personal = chat.shown_personal(source, id, user, &state);
     if personal != Personal::default() || copy.is_some() || details.is_encrypted() {
         page.put_with(|out| personal.encode(out));
     }
@@ -47,22 +52,27 @@ pub(super) fn info(
     } else if details.is_encrypted() {
         page.put([chat.encryption(source, id, user).as_bytes(), &[]]);
     }
+
     page.finish(false);
 }
 
-pub(super) fn changed(chat: &Chat, tenant: TenantId, (since, from): (u64, u32), mut page: Page<'_>) {
+pub(super) fn changed(chat: &Chat, tenant: TenantId, since: u64, from: u32, mut page: Page<'_>) {
     let end = chat.rooms.len().min(from.saturating_add(SLOTS_MAX));
     let has_changed = |id: &RoomId| {
-        let (room, details) = (chat.room_row(*id), chat.details(*id));
+        let room = chat.room_row(*id);
+        let details = chat.details(*id);
         let is_empty = room.head == details.base.get();
         // The time of the last message is kept while a room has members. Retention has a bound for all rooms.
         let is_exact = details.last_message.get() == room.head && details.has_members();
         let latest = || if is_exact { details.last_time.get() } else { chat.latest_time(*id) };
         room.tenant == tenant && !is_empty && latest() >= since && !chat.is_foreign(*id)
     };
+
     let name = |id: RoomId| tables::room_name(&chat.forest, id).as_bytes();
-    let next = (from..end).filter(has_changed).find(|id| !page.put_with(|out| out.put_short(name(*id))));
-    let next = next.unwrap_or(end);
+    let next =
+        (from..end).map(RoomId).filter(has_changed).find(|id| !page.put_with(|out| out.put_short(name(*id))));
+    let next = next.map_or(end, |id| id.0);
+
     page.set_numbers([next.into(), 0]);
     page.finish(next < chat.rooms.len());
 }

@@ -2,7 +2,8 @@
 
 use alloc::vec::Vec;
 
-use crate::chat::tables::{Details, RoomId, Row as _};
+use crate::chat::ids::RoomId;
+use crate::chat::tables::{Details, Row as _};
 use crate::chat::{Chat, Refusal, Turn};
 use crate::errors::ErrorCode;
 use crate::wire::chat::{Outcome, Publish};
@@ -22,14 +23,16 @@ impl Chat {
             return Err(ErrorCode::RoomNameInvalid.into());
         }
         self.check_entry(turn, entry)?;
+
         let Some(id) = existing else {
             // The room does not count against its first reporter.
             let own = Turn { context: Context { is_admin: true, ..turn.context }, ..turn };
-            self.check_new_room(own, (entry.tenant, REPORTS), "")?;
+            self.check_new_room(own, entry.tenant, REPORTS, "")?;
             let id = self.insert_room(own, Subject { tenant: entry.tenant, room: REPORTS, user: "" }, feed);
             Details::at_mut(&mut self.forest, id).kind = RoomKind::Private as u8;
             return Ok(self.append(turn, entry, id, feed));
         };
+
         Ok(self.append(turn, entry, id, feed))
     }
 }

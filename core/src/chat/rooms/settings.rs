@@ -4,10 +4,13 @@ use alloc::vec::Vec;
 
 use zerocopy::FromZeros as _;
 
+use crate::chat::ids::{RoomId, StoredRoom};
 use crate::chat::rows::Tag;
-use crate::chat::tables::{self, Details, RoomId, Row as _, SettingsRow, Text};
+use crate::chat::rows::members::Guests;
+use crate::chat::tables::{self, Details, Row as _, SettingsRow, Text};
 use crate::chat::{Chat, Refusal, Turn};
 use crate::errors::ErrorCode;
+use crate::store::rows::Source;
 use crate::wire::chat::{Outcome, Publish};
 use crate::wire::global::UnfitRegions;
 use crate::wire::people::person_id;
@@ -28,6 +31,7 @@ impl Chat {
         let is_moderation =
             *settings == Settings { title, meta, slow_s: settings.slow_s, ..Settings::default() };
         let role = if is_moderation { Role::Moderator } else { Role::Owner };
+
         self.require_role(turn, id, entry.user, role)?;
         self.require_home(id)?;
         if settings.retain_until_read == Some(true) && self.is_global(id) {
@@ -38,15 +42,23 @@ impl Chat {
             return Ok(self.keep_unchanged(turn, id, entry)?);
         }
         self.check_entry(turn, entry)?;
+
         self.put_settings(turn, id, settings);
         self.put_setter(turn, id, entry.user, settings);
+
         let outcome = self.append(turn, entry, id, feed);
         self.trim_read(id, true);
         Ok(outcome)
     }
 
+    /// Fetches the read markers by which [`Self::update`] may trim the room.
+    pub(in crate::chat) fn fetch_update(&self, source: &mut Source<'_>, id: RoomId, settings: &Settings<'_>) {
+        self.fetch_roster(source, id, settings.retain_until_read == Some(true) || self.trims_read(id));
+    }
+
     fn has_settings(&self, id: RoomId, wanted: &Settings<'_>) -> bool {
-        let (details, row) = (self.details(id), tables::settings(&self.forest, id));
+        let details = self.details(id);
+        let row = tables::settings(&self.forest, id);
         wanted.title.is_none_or(|title| title == row.map_or("", |row| row.title.get()))
             && wanted.meta.is_none_or(|meta| meta == row.map_or("", |row| row.meta.get()))
             && wanted.slow_s.is_none_or(|seconds| seconds == details.slow_s.get())
@@ -64,12 +76,14 @@ impl Chat {
         if !is_within(settings.title, TITLE_MAX) || !is_within(settings.meta, META_MAX) {
             return Err(ErrorCode::BodyTooLarge);
         }
+
         let details = id.map_or_else(Details::new_zeroed, |id| self.details(id));
         let removes =
             settings.retain_bytes.is_some_and(|bytes| bytes > 0) || settings.retain_until_read == Some(true);
         if removes && (settings.is_immutable || details.has(tables::IMMUTABLE)) {
             return Err(ErrorCode::RoomImmutable);
         }
+
         let lacks_row = needs_row(settings) && details.settings.get() == 0;
         if lacks_row && self.settings.is_full() { Err(ErrorCode::TooManyRooms) } else { Ok(()) }
     }
@@ -84,7 +98,8 @@ impl Chat {
     ) {
         for (field, text) in (0..).zip([settings.title, settings.meta]) {
             if turn.rules.people && text.is_some_and(|text| !text.is_empty()) {
-                let (key, life) = (self.room_key(Tag::Setter, id, &[field]), self.life_in(id));
+                let key = self.room_key(Tag::Setter, id, &[field]);
+                let life = self.life_in(id);
                 let setter = person_id(self.room_row(id).tenant, user);
                 self.forest.rows.put(&key, life, &setter);
             }
@@ -94,13 +109,15 @@ impl Chat {
     pub(in crate::chat) fn put_settings(&mut self, turn: Turn, id: RoomId, settings: &Settings<'_>) {
         if needs_row(settings) && tables::settings(&self.forest, id).is_none() {
             let slot = self.settings.take();
-            SettingsRow::at_mut(&mut self.forest, slot).room = (id + 1).into();
+            SettingsRow::at_mut(&mut self.forest, slot).room = StoredRoom::of(id);
             Details::at_mut(&mut self.forest, id).settings = (slot + 1).into();
         }
+
         if settings.is_immutable {
             // What has expired must not reappear.
             self.cut_off(id);
         }
+
         let retain_bytes = if settings.is_immutable { Some(0) } else { settings.retain_bytes };
         let until_read = if settings.is_immutable { Some(false) } else { settings.retain_until_read };
         let details = Details::at_mut(&mut self.forest, id);
@@ -108,6 +125,7 @@ impl Chat {
         details.slow_s = settings.slow_s.map_or(details.slow_s, Into::into);
         details.set(tables::UNTIL_READ, until_read.unwrap_or(details.has(tables::UNTIL_READ)));
         details.set(tables::BY_BYTES, retain_bytes.map_or(details.has(tables::BY_BYTES), |bytes| bytes > 0));
+
         if let Some(slot) = details.settings.get().checked_sub(1) {
             let row = SettingsRow::at_mut(&mut self.forest, slot);
             row.title = settings.title.map_or(row.title, Text::new);
@@ -117,8 +135,9 @@ impl Chat {
                 row.chunks.zero();
             }
         }
-        if settings.slow_s.is_some() && !self.has_rows() {
-            self.sweep_all_guests(turn, id);
+
+        if settings.slow_s.is_some() {
+            self.sweep_guests(turn, id, Guests::All);
         }
     }
 }

@@ -4,30 +4,50 @@
 
 use zerocopy::IntoBytes as _;
 
-use super::messages::{ERASED, MessageId};
+use super::messages::ERASED;
+use super::packed::{Packed as _, packed};
 use super::{Tag, key_of};
 use crate::chat::Chat;
-use crate::store::rows::{Bytes, Life, Source, concat, pack, unpack};
+use crate::chat::ids::{MessageId, Position, RoomId};
+use crate::store::rows::{Bytes, Life, Source, concat};
 use crate::types::TenantId;
 use crate::wire::attachments::AttachmentId;
 
 /// The owner under which a whole tenant is counted. No fingerprint is zero.
 pub(crate) const TENANT: u64 = 0;
 
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Attachment {
-    pub(crate) size: u64,
-    /// The fingerprint of the user who has uploaded it.
-    pub(crate) owner: u64,
-    /// The second of the rows' clock from which no message may name it.
-    pub(crate) due_s: u64,
-    /// The position is zero while it is unused.
-    pub(crate) message: MessageId,
+packed! {
+    pub(crate) struct Attachment {
+        size: u64,
+        /// The fingerprint of the user who has uploaded it.
+        owner: u64,
+        /// The second of the rows' clock from which no message may name it.
+        due_s: u64,
+        room: RoomId,
+        /// The position of its message, or none while it is unused.
+        position: Position,
+    }
+
+    /// A row that lists an attachment by its due time or by its message.
+    pub(crate) struct AttachmentIndex {
+        tenant: TenantId,
+    }
+
+    /// What a user or a tenant has uploaded.
+    pub(crate) struct Uploaded {
+        bytes: u64,
+        /// The number of a user's unused uploads, or of all of a tenant's attachments.
+        count: u64,
+    }
 }
 
 impl Attachment {
     pub(crate) fn is_unused(&self) -> bool {
-        self.message.1 == 0
+        self.position == Position::NONE
+    }
+
+    pub(crate) fn message(&self) -> MessageId {
+        self.room.at(self.position)
     }
 }
 
@@ -55,40 +75,42 @@ impl Chat {
         tenant: TenantId,
         id: &AttachmentId,
     ) -> Option<Attachment> {
-        let row = self.row(source, &attachment_key(tenant, id))?;
-        let [size, owner, due_s, slot, position] = unpack(&mut &row[..]);
-        Some(Attachment { size, owner, due_s, message: (slot as u32, position) })
+        self.row(source, &attachment_key(tenant, id)).map(|row| Attachment::unpack(&row))
     }
 
     #[inline(never)]
     pub(in crate::chat) fn put_attachment(&mut self, tenant: TenantId, id: &AttachmentId, it: Attachment) {
-        let value = pack(&[it.size, it.owner, it.due_s, it.message.0.into(), it.message.1]);
-        self.forest.rows.put(&attachment_key(tenant, id), Life::ENDLESS, &value);
+        self.forest.rows.put(&attachment_key(tenant, id), Life::ENDLESS, &it.pack());
         let index = match it.is_unused() {
             true => due_key(it.due_s, id),
-            false => key_of(Tag::Attached as u8, it.message, id.as_bytes()),
+            false => key_of(Tag::Attached as u8, it.message(), id.as_bytes()),
         };
-        self.forest.rows.put(&index, Life::ENDLESS, &pack(&[tenant.0.into()]));
+        self.forest.rows.put(&index, Life::ENDLESS, &AttachmentIndex { tenant }.pack());
     }
 
-    /// An owner's bytes, with the number of a user's unused uploads or of a tenant's attachments.
     #[inline(never)]
     pub(in crate::chat) fn uploaded(
         &self,
         source: &mut Source<'_>,
         tenant: TenantId,
         owner: u64,
-    ) -> [u64; 2] {
-        unpack(&mut &self.row(source, &counts_key(tenant, owner)).unwrap_or_default()[..])
+    ) -> Uploaded {
+        Uploaded::unpack(&self.row_or_empty(source, &counts_key(tenant, owner)))
     }
 
     #[inline(never)]
     pub(in crate::chat) fn count_uploaded(&mut self, tenant: TenantId, owner: u64, bytes: i64, count: i64) {
-        let ([old_bytes, old_count], key) =
-            (self.uploaded(&mut Source::fetched(), tenant, owner), counts_key(tenant, owner));
-        match [old_bytes.saturating_add_signed(bytes), old_count.saturating_add_signed(count)] {
-            [0, 0] => self.forest.rows.remove(&key),
-            counts => self.forest.rows.put(&key, Life::ENDLESS, &pack(&counts)),
+        let old = self.uploaded(&mut Source::fetched(), tenant, owner);
+        let new = Uploaded {
+            bytes: old.bytes.saturating_add_signed(bytes),
+            count: old.count.saturating_add_signed(count),
+        };
+
+        let key = counts_key(tenant, owner);
+        if new == Uploaded::default() {
+            self.forest.rows.remove(&key);
+        } else {
+            self.forest.rows.put(&key, Life::ENDLESS, &new.pack());
         }
     }
 

@@ -6,13 +6,14 @@
 use zerocopy::IntoBytes as _;
 use zerocopy::little_endian::U64;
 
-use super::messages::MessageId;
+use super::packed::{Packed as _, packed};
 use super::people::person_key;
 use super::{Tag, key_of};
+use crate::chat::ids::{MessageId, Person, Position, RoomId, Seq};
 use crate::chat::names::{StoredName, is_long_name};
 use crate::chat::state::{Chat, SECOND, Turn};
-use crate::chat::tables::{self, GlobalRow, HAS_NOT_READ, RoomId, Row as _};
-use crate::store::rows::{Bytes, Life, Source, concat, pack, unpack};
+use crate::chat::tables::{self, GlobalRow, HAS_NOT_READ, Row as _};
+use crate::store::rows::{Bytes, Life, Source, concat, pack};
 use crate::types::TenantId;
 use crate::wire::chat::{KIND_ERASURE, KIND_MESSAGE, Key, MessageEvent};
 use crate::wire::entry::Digest;
@@ -25,16 +26,51 @@ const REMEMBERED: u64 = 400 * 86_400 * SECOND;
 const RANKED: u8 = 0x80;
 const LATEST: u8 = 0x81;
 
+/// The flags of a [`TraceHead`].
+const WAS_ERASED: u8 = 1;
+const IS_ANNOUNCED: u8 = 2;
+const HAS_TARGET: u8 = 4;
+const HAS_KEY: u8 = 8;
+
+packed! {
+    /// The start of a stored [`Trace`]. The id follows, then the target and the key if flagged, and then the author.
+    struct TraceHead {
+        kind: u8,
+        flags: u8,
+        parent: Position,
+        long_author: u64,
+    }
+
+    /// An entry in the merged order of a room, of a thread, or of a message's edits.
+    pub(crate) struct MergedEntry {
+        position: Position,
+        kind: u8,
+    }
+
+    /// How much of a run the copy has had.
+    struct RunEnd {
+        stamp: u64,
+    }
+
+    /// The numbers of a [`Fact`]. Its field and its user are in the row's key.
+    struct FactValue {
+        number: u64,
+        code: u8,
+    }
+}
+
 /// What execution needs to know of an entry, since it cannot read history.
 #[derive(Clone, Debug)]
 pub(crate) struct Trace {
     pub(crate) id: EntryId,
-    /// Its parent, or the entry that it erases. `parent` is the position of the former, or zero.
+    /// Its parent, or the entry that it erases.
     pub(crate) target: EntryId,
-    pub(crate) parent: u64,
+    /// The position of its parent, if it has one.
+    pub(crate) parent: Position,
     pub(crate) kind: u8,
-    /// It has arrived erased, and an entry has announced its erasure.
+    /// It has arrived erased.
     pub(crate) was_erased: bool,
+    /// An entry has announced its erasure.
     pub(crate) is_announced: bool,
     pub(crate) key: Key,
     /// The stored name, and the fingerprint of a long one.
@@ -74,18 +110,14 @@ pub(crate) fn latest_key(message: MessageId, user: &str, emoji: u64) -> Bytes {
 
 /// The key of a deleted room with this id, or the prefix of all that had its name.
 pub(crate) fn ended_key(tenant: TenantId, name: &str, room: &[u8]) -> Bytes {
-    person_key(Tag::Ended, (tenant, name), room)
+    person_key(Tag::Ended, Person { tenant, user: name }, room)
 }
 
 /// A fact from the end of its row's key, and from the end of its value. Only a member's has its text.
-pub(crate) fn decode_fact<'a>(key: &'a [u8], mut value: &[u8]) -> Option<Fact<'a>> {
-    let ((field, user), [number, code]) = (key.split_first()?, unpack(&mut value));
-    Some(Fact {
-        field: Field::from_code(*field)?,
-        code: code as u8,
-        number,
-        text: core::str::from_utf8(user).ok()?,
-    })
+pub(crate) fn decode_fact<'a>(key: &'a [u8], value: &[u8]) -> Option<Fact<'a>> {
+    let (field, user) = key.split_first()?;
+    let FactValue { number, code } = FactValue::unpack(value);
+    Some(Fact { field: Field::from_code(*field)?, code, number, text: core::str::from_utf8(user).ok()? })
 }
 
 /// A number that is never zero, and that a region which has lost entries does not get a second time.
@@ -105,48 +137,55 @@ impl Chat {
         let seq = self.room_row(id).head + 1 - self.base(id);
         let row = GlobalRow::at_mut(&mut self.forest, id);
         if row.run_since <= turn.session {
-            (row.run, row.run_since) = (unique_number(turn, salt).to_bytes(), turn.op.into());
+            row.run = unique_number(turn, salt).to_bytes();
+            row.run_since = turn.op.into();
             row.run[0] = row.roles.own;
         }
+
         let stamp = turn.now.max(row.highest.get().saturating_add(1));
         Provenance::new(EntryId { run: row.run, ..EntryId::at(stamp) }, seq, false)
     }
 
     /// The prefix of the merged order of a room, or of the thread whose parent has this position.
-    pub(in crate::chat) fn merged_key(&self, id: RoomId, parent: u64, entry: &[u8]) -> Bytes {
-        key_of(Tag::Merged as u8, (id, parent.max(self.base(id))), &concat(&[&[u8::from(parent > 0)], entry]))
+    pub(in crate::chat) fn merged_key(&self, id: RoomId, parent: Position, entry: &[u8]) -> Bytes {
+        let is_thread = parent != Position::NONE;
+        let owner = id.at(parent.max(Position(self.base(id))));
+        key_of(Tag::Merged as u8, owner, &concat(&[&[u8::from(is_thread)], entry]))
     }
 
+    /// This copy's entry that has a global id.
     #[inline(never)]
-    pub(in crate::chat) fn position_of(
+    pub(in crate::chat) fn find_entry(
         &self,
         source: &mut Source<'_>,
         id: RoomId,
         entry: EntryId,
-    ) -> Option<u64> {
-        let row =
-            (entry.stamp() > 0).then(|| self.row(source, &self.merged_key(id, 0, entry.as_bytes())))??;
-        Some(unpack::<1>(&mut &row[..])[0])
+    ) -> Option<MessageId> {
+        if entry.stamp() == 0 {
+            return None;
+        }
+        let row = self.row(source, &self.merged_key(id, Position::NONE, entry.as_bytes()))?;
+        Some(id.at(MergedEntry::unpack(&row).position))
     }
 
     #[inline(never)]
     pub(in crate::chat) fn trace(&self, source: &mut Source<'_>, entry: MessageId) -> Option<Trace> {
         let row = self.row(source, &key_of(Tag::Trace as u8, entry, &[]))?;
         let mut rest = &row[..];
-        let [kind, flags, parent, long_author] = unpack(&mut rest);
+        let TraceHead { kind, flags, parent, long_author } = TraceHead::take(&mut rest);
         let mut next =
             |is_there: bool| is_there.then(|| rest.split_off(..size_of::<EntryId>()).map(EntryId::of))?;
         let id = next(true)?;
-        let (target, key) =
-            (next(flags & 4 != 0).unwrap_or_default(), Key(next(flags & 8 != 0).unwrap_or(id).to_bytes()));
-        let (kind, was_erased, is_announced) = (kind as u8, flags & 1 != 0, flags & 2 != 0);
+        let target = next(flags & HAS_TARGET != 0).unwrap_or_default();
+        let key = Key(next(flags & HAS_KEY != 0).unwrap_or(id).to_bytes());
+
         Some(Trace {
             id,
             target,
             parent,
             kind,
-            was_erased,
-            is_announced,
+            was_erased: flags & WAS_ERASED != 0,
+            is_announced: flags & IS_ANNOUNCED != 0,
             key,
             author: concat(&[rest]),
             long_author,
@@ -155,31 +194,46 @@ impl Chat {
 
     /// Stores an entry's rows by position and by id. They last as long as the room's newest entry.
     #[inline(never)]
-    pub(in crate::chat) fn put_trace(&mut self, (id, position): MessageId, trace: &Trace) {
+    pub(in crate::chat) fn put_trace(&mut self, entry: MessageId, trace: &Trace) {
         let target = if trace.target.stamp() > 0 { trace.target.as_bytes() } else { &[] };
         let key = if trace.key.0 == trace.id.to_bytes() { &[] } else { &trace.key.0[..] };
-        let bits = [!key.is_empty(), !target.is_empty(), trace.is_announced, trace.was_erased];
-        let flags = bits.into_iter().fold(0, |flags, bit| flags << 1 | u64::from(bit));
-        let numbers = pack(&[trace.kind.into(), flags, trace.parent, trace.long_author]);
-        let (life, by_id) =
-            (self.life_of((id, self.room_row(id).head)), self.merged_key(id, 0, trace.id.as_bytes()));
-        let value = concat(&[&numbers, trace.id.as_bytes(), target, key, &trace.author]);
-        self.forest.rows.put(&key_of(Tag::Trace as u8, (id, position), &[]), life, &value);
-        self.forest.rows.put(&by_id, life, &pack(&[position, trace.kind.into()]));
+        let flag = |flag: u8, is_set: bool| if is_set { flag } else { 0 };
+        let flags = flag(WAS_ERASED, trace.was_erased)
+            | flag(IS_ANNOUNCED, trace.is_announced)
+            | flag(HAS_TARGET, !target.is_empty())
+            | flag(HAS_KEY, !key.is_empty());
+        let head =
+            TraceHead { kind: trace.kind, flags, parent: trace.parent, long_author: trace.long_author };
+
+        let life = self.life_of(self.newest_entry(entry.room));
+        let value = concat(&[&head.pack(), trace.id.as_bytes(), target, key, &trace.author]);
+        self.forest.rows.put(&key_of(Tag::Trace as u8, entry, &[]), life, &value);
+
+        let by_id = self.merged_key(entry.room, Position::NONE, trace.id.as_bytes());
+        self.forest.rows.put(
+            &by_id,
+            life,
+            &MergedEntry { position: entry.position, kind: trace.kind }.pack(),
+        );
     }
 
-    /// Writes the rows of the entry that has just become the head. Only an import gives `target`.
+    /// Writes the rows of the entry that has just become the head. Only an import gives `target`. `named` is the
+    /// entry's parent or the entry that it erases, or zero.
     #[cold]
     pub(in crate::chat) fn index_entry(
         &mut self,
         id: RoomId,
         entry: &MessageEvent<'_>,
-        (own, target): (EntryId, Option<EntryId>),
-        named: u64,
+        own: EntryId,
+        target: Option<EntryId>,
+        named: Seq,
     ) {
-        let (source, base, kind) = (&mut Source::fetched(), self.base(id), entry.kind);
-        let (position, parent) = (base + entry.seq, if entry.parent > 0 { base + entry.parent } else { 0 });
-        let other = (named > 0).then(|| self.trace(source, (id, base + named))).flatten();
+        let source = &mut Source::fetched();
+        let kind = entry.kind;
+        let position = self.entry_at(id, Seq(entry.seq)).position;
+        let parent =
+            if entry.parent > 0 { self.entry_at(id, Seq(entry.parent)).position } else { Position::NONE };
+        let other = (named > Seq(0)).then(|| self.trace(source, self.entry_at(id, named))).flatten();
         let is_in_order = target.is_none() || self.last_of_run(source, id, own) < own.stamp();
         let trace = Trace {
             id: own,
@@ -192,8 +246,10 @@ impl Chat {
             author: concat(&[StoredName::of(entry.author).as_bytes()]),
             long_author: if is_long_name(entry.author) { fingerprint(entry.author) } else { 0 },
         };
-        self.put_trace((id, position), &trace);
-        let (life, value) = (self.life_of((id, position)), pack(&[position, kind.into()]));
+
+        self.put_trace(id.at(position), &trace);
+        let life = self.life_of(id.at(position));
+        let value = MergedEntry { position, kind }.pack();
         match other {
             Some(_) if kind == KIND_MESSAGE => {
                 let key = self.merged_key(id, parent, own.as_bytes());
@@ -201,18 +257,21 @@ impl Chat {
             }
             // A message's erasure must find it as long as one of its parts is left.
             Some(it) => self.put_trace(
-                (id, base + named),
+                self.entry_at(id, named),
                 &Trace { is_announced: it.is_announced || kind == KIND_ERASURE, ..it },
             ),
             None => {}
         }
+
         if kind == KIND_EDIT && entry.erased.is_none() {
-            self.forest.rows.put(&ranked_key((id, parent), Some(own)), life, &value);
+            self.forest.rows.put(&ranked_key(id.at(parent), Some(own)), life, &value);
         }
         if is_in_order {
-            let (key, until_s) = (self.room_key(Tag::Run, id, &own.run), self.second_after(REMEMBERED));
-            self.forest.rows.put(&key, Life { until_s, ..life }, &pack(&[own.stamp()]));
+            let key = self.room_key(Tag::Run, id, &own.run);
+            let until_s = self.second_after(REMEMBERED);
+            self.forest.rows.put(&key, Life { until_s, ..life }, &RunEnd { stamp: own.stamp() }.pack());
         }
+
         self.raise_stamp(id, own);
     }
 
@@ -224,15 +283,15 @@ impl Chat {
     /// The last stamp that the copy has had of an entry's run.
     #[inline(never)]
     pub(in crate::chat) fn last_of_run(&self, source: &mut Source<'_>, id: RoomId, entry: EntryId) -> u64 {
-        unpack::<1>(&mut &self.row(source, &self.room_key(Tag::Run, id, &entry.run)).unwrap_or_default()[..])
-            [0]
+        RunEnd::unpack(&self.row_or_empty(source, &self.room_key(Tag::Run, id, &entry.run))).stamp
     }
 
     /// Notes that the copy has dropped an edit, a reaction or the erasure of an entry that it lacks. That entry has expired
     /// in some region, but another peer may still send it, with text that is outdated or erased.
     pub(in crate::chat) fn put_tombstone(&mut self, id: RoomId, entry: EntryId) {
-        let (key, until_s) = (self.room_key(Tag::Run, id, entry.as_bytes()), self.second_after(REMEMBERED));
-        let life = Life { until_s, ..self.life_of((id, self.room_row(id).head)) };
+        let key = self.room_key(Tag::Run, id, entry.as_bytes());
+        let until_s = self.second_after(REMEMBERED);
+        let life = Life { until_s, ..self.life_of(self.newest_entry(id)) };
         self.forest.rows.put(&key, life, &[0]);
     }
 
@@ -246,12 +305,12 @@ impl Chat {
         &self,
         source: &mut Source<'_>,
         message: MessageId,
-    ) -> Option<(EntryId, u64)> {
+    ) -> Option<(EntryId, Position)> {
         let mut found = None;
-        source.scan(&self.forest, &ranked_key(message, None), &[], &mut |key, mut value| {
+        source.scan(&self.forest, &ranked_key(message, None), &[], &mut |key, value| {
             found = Some((
                 EntryId::of(&EntryId::of(key).to_bytes().map(|byte| !byte)),
-                unpack::<1>(&mut value)[0],
+                MergedEntry::unpack(value).position,
             ));
             false
         });
@@ -264,34 +323,35 @@ impl Chat {
         EntryId::of(&self.row(source, key).unwrap_or_default())
     }
 
-    /// It has a hash in place of a position, which is neither zero nor the maximum, so that a number can be a cursor.
+    /// The key of a member's or a setting's version. It has a hash in place of a position. The hash is neither zero nor
+    /// the maximum, so that an export can use it as a cursor.
     #[inline(never)]
     pub(in crate::chat) fn version_key(&self, id: RoomId, fact: &Fact<'_>) -> Bytes {
         let rest = concat(&[&[fact.field as u8], fact.user().as_bytes()]);
         let Digest(hash) = Digest::of(&concat(&[GlobalRow::at(&self.forest, id).room.as_bytes(), &rest]));
-        key_of(Tag::Version as u8, (id, super::number_of(&hash) >> 1 | 1), &rest)
+        let cursor = super::number_of(&hash) >> 1 | 1;
+        concat(&[&[Tag::Version as u8], &id.to_be_bytes(), &cursor.to_be_bytes(), &rest])
     }
 
     /// Stores a member or a setting with the entry that has set it.
     #[inline(never)]
     pub(in crate::chat) fn put_version(&mut self, id: RoomId, fact: &Fact<'_>, entry: EntryId) {
-        let (key, life) = (self.version_key(id, fact), self.life_in(id));
+        let key = self.version_key(id, fact);
+        let life = self.life_in(id);
         self.forest.rows.put(
             &key,
             life,
-            &concat(&[entry.as_bytes(), &pack(&[fact.number, fact.code.into()])]),
+            &concat(&[entry.as_bytes(), &FactValue { number: fact.number, code: fact.code }.pack()]),
         );
     }
 
     /// Stores a fact of the room's newest entry.
     #[inline(never)]
     pub(in crate::chat) fn put_fact(&mut self, id: RoomId, fact: &Fact<'_>) {
-        let entry = (id, self.room_row(id).head);
-        let (key, life) = (
-            key_of(Tag::Fact as u8, entry, &concat(&[&[fact.field as u8], fact.user().as_bytes()])),
-            self.life_of(entry),
-        );
-        self.forest.rows.put(&key, life, &pack(&[fact.number, fact.code.into()]));
+        let entry = self.newest_entry(id);
+        let key = key_of(Tag::Fact as u8, entry, &concat(&[&[fact.field as u8], fact.user().as_bytes()]));
+        let life = self.life_of(entry);
+        self.forest.rows.put(&key, life, &FactValue { number: fact.number, code: fact.code }.pack());
     }
 
     /// The id of the entry that this region has just appended.
@@ -327,7 +387,7 @@ impl Chat {
     /// The fingerprint of a reaction's emoji.
     pub(in crate::chat) fn emoji_of(&self, source: &mut Source<'_>, entry: MessageId) -> u64 {
         let row = self.row(source, &key_of(Tag::Fact as u8, entry, &[Field::Reaction as u8]));
-        unpack::<1>(&mut &row.unwrap_or_default()[..])[0]
+        FactValue::unpack(&row.unwrap_or_default()).number
     }
 
     /// Remembers a deletion and the region that made it, so that no peer brings the room back.

@@ -2,17 +2,26 @@
 //!
 //! Invariant: a fact is in a table of release 2 or in a row, never in both. Readers look at the table first.
 
+pub(super) mod annotations;
 pub(super) mod attachments;
 mod fences;
 pub(super) mod global;
 pub(super) mod members;
 pub(super) mod messages;
+pub(super) mod notes;
+pub(super) mod packed;
 pub(super) mod people;
+mod threads;
 
-use super::tables::{Details, RoomId, Row as _};
+use self::attachments::Uploaded;
+use self::notes::SumNote;
+use self::packed::Packed as _;
+use super::ids::{MessageId, Position, RoomId};
+use super::tables::{Details, Row as _};
 use super::{Chat, SECOND};
 use crate::errors::ErrorCode;
-use crate::store::rows::{Bytes, Source, TEXT, concat, notes_max, pack, unpack};
+use crate::store::rows::{Bytes, Source, TEXT, concat, notes_max};
+use crate::types::TenantId;
 
 /// The first byte of a row's key.
 #[derive(Clone, Copy)]
@@ -115,16 +124,19 @@ pub(super) enum Claim {
 
 /// A key that begins with a room's slot and one of its positions.
 #[inline(never)]
-pub(super) fn key_of(tag: u8, (id, position): (RoomId, u64), rest: &[u8]) -> Bytes {
-    concat(&[&[tag], &id.to_be_bytes(), &position.to_be_bytes(), rest])
+pub(super) fn key_of(tag: u8, entry: MessageId, rest: &[u8]) -> Bytes {
+    concat(&[&[tag], &entry.room.to_be_bytes(), &entry.position.0.to_be_bytes(), rest])
 }
 
 /// The slot and the position with which some bytes of a key begin.
-pub(super) fn place_of(bytes: &[u8]) -> (RoomId, u64) {
-    (
-        bytes.first_chunk().map_or(RoomId::MAX, |id| u32::from_be_bytes(*id)),
-        number_of(bytes.get(4..).unwrap_or_default()),
-    )
+pub(super) fn message_of(bytes: &[u8]) -> MessageId {
+    let room = RoomId(bytes.first_chunk().map_or(u32::MAX, |slot| u32::from_be_bytes(*slot)));
+    room.at(Position(number_of(bytes.get(4..).unwrap_or_default())))
+}
+
+/// The tenant with which some bytes of a key begin.
+pub(super) fn tenant_of(bytes: &[u8]) -> TenantId {
+    TenantId(bytes.first_chunk().map_or(u32::MAX, |tenant| u32::from_be_bytes(*tenant)))
 }
 
 /// The number with which some bytes of a key begin.
@@ -133,6 +145,7 @@ pub(super) fn number_of(bytes: &[u8]) -> u64 {
 }
 
 impl Chat {
+    /// Whether the forest stores rows, which it does from the first op whose rules have them.
     pub(super) fn has_rows(&self) -> bool {
         self.forest.rows.is_enabled()
     }
@@ -144,6 +157,12 @@ impl Chat {
             "{key:?} was prefetched"
         );
         source.get(&self.forest, key)
+    }
+
+    /// A row's value. It is empty if the row is absent, or if the shard has no rows yet.
+    #[inline(never)]
+    pub(super) fn row_or_empty(&self, source: &mut Source<'_>, key: &[u8]) -> Bytes {
+        if self.has_rows() { self.row(source, key).unwrap_or_default() } else { Bytes::new() }
     }
 
     /// Whether a room may have the kind of rows that this flag stands for.
@@ -186,12 +205,12 @@ impl Chat {
     }
 
     pub(super) fn noted(&self, note: Note) -> Option<u64> {
-        self.forest.rows.note(&[note as u8]).map(|mut value| unpack::<1>(&mut value)[0])
+        self.forest.rows.note(&[note as u8]).map(|value| SumNote::unpack(value).sum)
     }
 
     pub(super) fn add_to_note(&mut self, note: Note, change: i64) {
         let sum = self.noted(note).unwrap_or(0).saturating_add_signed(change);
-        self.forest.rows.put_note(&[note as u8], &pack(&[sum]));
+        self.forest.rows.put_note(&[note as u8], &SumNote { sum }.pack());
     }
 
     /// How far the rows' clock is ahead of the shard's time. A reset of that time so changes no row.

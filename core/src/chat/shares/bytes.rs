@@ -1,6 +1,7 @@
 //! The shares of the data file. Bytes are counted once a command with terms has had an effect.
 
-use crate::chat::tables::{self, BytesRow, RoomId, Row as _, StoredBytes, number};
+use crate::chat::ids::RoomId;
+use crate::chat::tables::{self, BytesRow, Row as _, StoredBytes, number};
 use crate::chat::{Chat, Turn};
 use crate::wire::chat::{Command, KIND_MESSAGE, Publish};
 use crate::wire::rooms::{Action, KIND_EDIT, KIND_MEMBER, KIND_REACTION};
@@ -17,7 +18,8 @@ const SPARE_SHARE: u64 = 2;
 impl Chat {
     /// The bytes that tenants divide. They fit the file, with the reserves for checkpoints and compaction.
     pub(super) fn shared_bytes(&self) -> u64 {
-        let (file, tables) = (self.file_bytes(), self.forest.pages().bytes().len() as u64);
+        let file = self.file_bytes();
+        let tables = self.forest.pages().bytes().len() as u64;
         let reserved = 2 * (tables + self.forest.shape().interval_bytes_max);
         (file.saturating_sub(reserved) / 5 * 3).max(file / 16)
     }
@@ -37,7 +39,8 @@ impl Chat {
         let terms = turn.terms?;
         let (Action::Plain(Command::Publish(entry)) | Action::Entry(entry, _)) = action else { return None };
 
-        let (size, used) = (self.shared_bytes(), self.stored.of_tenant(entry.tenant));
+        let size = self.shared_bytes();
+        let used = self.stored.of_tenant(entry.tenant);
         let most = if turn.context.is_admin { u64::MAX } else { terms.of_user(size) };
         Some(if terms == Terms::REMOVED {
             Excess::Removed
@@ -58,11 +61,13 @@ impl Chat {
         if !self.is_extended() || !self.forest.grow(self.forest.rooms(), &shapes, SPARE_SHARE) {
             return;
         }
+
         self.long_names.slots.grow(self.forest.slots(tables::LongNameRow::TABLE));
-        for id in 0..self.rooms.len() {
+        for id in self.rooms.ids() {
             let entries = self.room_row(id).head + 1 - self.forest.first(number(&self.forest, id));
             BytesRow::at_mut(&mut self.forest, id).bytes = (entries * EARLIER_ENTRY).into();
         }
+
         self.stored = StoredBytes::restore(&self.forest, self.rooms.len()).expect("the rows are new");
     }
 
@@ -82,7 +87,7 @@ impl Chat {
 
     pub(in crate::chat) fn charge(&mut self, id: RoomId, entry: &Publish<'_>, bytes: u64) {
         if self.stored.are_counted() {
-            self.stored.charge(&mut self.forest, id, (entry.tenant, entry.user), bytes);
+            self.stored.charge(&mut self.forest, id, entry.tenant, entry.user, bytes);
         }
     }
 }

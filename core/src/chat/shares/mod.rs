@@ -7,7 +7,8 @@ mod bytes;
 mod report;
 mod reserve;
 
-use super::tables::{RoomId, Table};
+use super::ids::RoomId;
+use super::tables::Table;
 use super::{Chat, Turn};
 use crate::types::TenantId;
 use crate::wire::chat::{Command, Outcome};
@@ -46,12 +47,14 @@ impl Chat {
                 Excess::TenantRooms
             });
         }
+
         let percent =
             Some(turn.context.quotas.user_percent).filter(|it| *it > 0 && !turn.context.is_admin)?;
         let of_table = turn.terms.map_or(0, |_| turn.context.quotas.tenant_percent);
         let most = percent_of(percent_of(self.limits.rooms.into(), of_table), percent);
         let [all, direct] =
             [Table::Rooms, Table::DirectRooms].map(|it| u64::from(self.quotas.used(it, tenant, Some(user))));
+
         if room.starts_with(DIRECT) {
             (direct >= most && used >= limit - limit / SCARCE_PART).then_some(Excess::UserDirectRooms)
         } else {
@@ -64,11 +67,14 @@ impl Chat {
         if turn.terms.is_none() || self.presence.has_stay(id, user, turn.session) {
             return true;
         }
-        let (terms, size) = (turn.table_terms(), self.limits.present.into());
+
+        let terms = turn.table_terms();
+        let size = self.limits.present.into();
         if self.presence.has(id, user) {
             // A further edge takes a row that counts against nobody, so it must not be one of the sure shares.
             return u64::from(self.presence.stay_count()) < terms.divide(size).1;
         }
+
         let (used, limit) = self.table_share(Table::Present, tenant, terms);
         used < limit && u64::from(self.quotas.used(Table::Present, tenant, Some(user))) < terms.of_user(size)
     }
@@ -81,6 +87,7 @@ impl Chat {
             Action::Plain(Command::RoomOpen { .. })
                 | Action::Entry(_, Change::Create { .. } | Change::Report)
         );
+
         let of_rooms = adds_room.then(|| self.room_excess(turn, action.subject())).flatten();
         of_rooms.or(turn.excess).inspect(|excess| excess.put(&mut refusal));
         if turn.excess.is_some() {

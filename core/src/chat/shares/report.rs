@@ -18,6 +18,7 @@ impl Chat {
         if !has_quotas && turn.terms.is_none() {
             return;
         }
+
         let tenant = action.subject().tenant;
         let latest = (tenant, turn.table_terms(), turn.terms.unwrap_or(Terms::SOLE));
         match self.latest_terms.binary_search_by_key(&tenant, |it| it.0) {

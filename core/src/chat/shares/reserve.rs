@@ -3,9 +3,10 @@
 //! Those commands add entries too, and anyone can ban invented names from their own room without end.
 
 use crate::chat::rows::Tag;
+use crate::chat::rows::packed::{Packed as _, packed};
 use crate::chat::{Chat, SECOND, StoredName, Turn};
 use crate::errors::ErrorCode;
-use crate::store::rows::{Bytes, Life, Source, concat, pack, unpack};
+use crate::store::rows::{Bytes, Life, Source, concat};
 use crate::wire::chat::Command;
 use crate::wire::people::PersonChange;
 use crate::wire::rooms::{Action, Change, Role, RoomKind, Subject};
@@ -18,11 +19,13 @@ const ENTRIES_MIN: u64 = 100;
 /// The most that the row of a count takes.
 const ROW_BYTES: u64 = 128;
 
-/// The entries that a user has added from the reserve, and the second at which their day ends.
-#[derive(Clone, Copy)]
-pub(in crate::chat) struct Drawn {
-    entries: u64,
-    until_s: u64,
+packed! {
+    /// A user's use of the reserve.
+    pub(in crate::chat) struct ReserveUse {
+        entries: u64,
+        /// The second of the rows' clock at which the user's day ends.
+        until_s: u64,
+    }
 }
 
 fn key_of(Subject { tenant, user, .. }: Subject<'_>) -> Bytes {
@@ -41,39 +44,54 @@ impl Turn {
 
 impl Chat {
     /// The count of an action's user, if that kind of action can use the reserve.
-    pub(in crate::chat) fn drawn(&self, source: &mut Source<'_>, action: &Action<'_>) -> Option<Drawn> {
+    pub(in crate::chat) fn reserve_use(
+        &self,
+        source: &mut Source<'_>,
+        action: &Action<'_>,
+    ) -> Option<ReserveUse> {
         let is_change = matches!(
             action,
             Action::Entry(_, Change::Member { .. } | Change::Update(_) | Change::React { is_on: false, .. })
                 | Action::Person(_, PersonChange::Block { .. })
         );
+
         (self.has_rows() && (is_change || is_erasure(action))).then(|| {
             let row = self.row(source, &key_of(action.subject()));
-            let [entries, until_s] = row.map_or([0, self.second_after(DAY)], |row| unpack(&mut &row[..]));
-            Drawn { entries, until_s }
+            let unused = ReserveUse { entries: 0, until_s: self.second_after(DAY) };
+            row.map_or(unused, |row| ReserveUse::unpack(&row))
         })
     }
 
     /// Lets an action pass a share that is used up if it takes something away. Returns the count to raise if it succeeds.
     #[cold]
-    pub(in crate::chat) fn open_reserve(&self, turn: &mut Turn, action: &Action<'_>) -> Option<Drawn> {
+    pub(in crate::chat) fn open_reserve(&self, turn: &mut Turn, action: &Action<'_>) -> Option<ReserveUse> {
         turn.excess = turn.excess.filter(|_| !self.takes_away(action));
         // Without terms, an erasure may be an operator's.
         if turn.context.is_admin || (turn.terms.is_none() && is_erasure(action)) {
             return None;
         }
-        let drawn = self.drawn(&mut Source::fetched(), action)?;
-        if drawn.entries >= (self.file_bytes() / FILE_BYTES_PER_ENTRY).max(ENTRIES_MIN) {
+
+        let reserve_use = self.reserve_use(&mut Source::fetched(), action)?;
+        if reserve_use.entries >= (self.file_bytes() / FILE_BYTES_PER_ENTRY).max(ENTRIES_MIN) {
             turn.excess = Some(Excess::UserReserve);
         }
-        Some(drawn)
+
+        Some(reserve_use)
     }
 
     #[cold]
-    pub(in crate::chat) fn draw(&mut self, action: &Action<'_>, Drawn { entries, until_s }: Drawn) {
+    pub(in crate::chat) fn charge_reserve(
+        &mut self,
+        action: &Action<'_>,
+        ReserveUse { entries, until_s }: ReserveUse,
+    ) {
         if self.forest.rows.bytes_left() >= ROW_BYTES {
             let life = Life { until_s, ..Life::default() };
-            self.forest.rows.put(&key_of(action.subject()), life, &pack(&[entries + 1, until_s]));
+            self.forest.rows.put(
+                &key_of(action.subject()),
+                life,
+                &ReserveUse { entries: entries + 1, until_s }.pack(),
+            );
         }
     }
 

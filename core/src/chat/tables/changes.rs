@@ -10,7 +10,8 @@ use alloc::vec::Vec;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::{RoomId, Row as _, Slots, Text, require};
+use super::{Row as _, Slots, Text, require};
+use crate::chat::ids::RoomId;
 use crate::store::forest::Forest;
 use crate::store::pages::TableShape;
 use crate::types::TenantId;
@@ -109,8 +110,9 @@ impl Changes {
     }
 
     fn index(&mut self, id: RoomId, time: u64) {
-        let group = &mut self.groups[(id / GROUP) as usize];
-        (*group, self.latest) = (time.max(*group), time.max(self.latest));
+        let group = &mut self.groups[(id.0 / GROUP) as usize];
+        *group = time.max(*group);
+        self.latest = time.max(self.latest);
     }
 
     /// Lists a deletion. The oldest gives way in a full table, so that deleting always works.
@@ -118,9 +120,11 @@ impl Changes {
         if !self.are_tracked() {
             return;
         }
+
         if self.slots.is_full() {
             self.drop_oldest(forest);
         }
+
         let slot = self.slots.take();
         ChangeRow::clear(forest, id);
         row.put(forest, slot);
@@ -149,8 +153,9 @@ impl Changes {
             return Ok(());
         }
         self.latest = HorizonRow::all(forest).map(|(_, row)| row.0.get()).max().ok_or(Malformed)?;
+
         for (id, row) in ChangeRow::all(forest) {
-            require(id < rooms)?;
+            require(id.0 < rooms)?;
             self.index(id, row.created.get().max(row.entry.get()).max(row.cut.get()));
         }
         for (slot, row) in DeletionRow::all(forest) {
@@ -158,6 +163,7 @@ impl Changes {
             self.latest = self.latest.max(row.time.get());
             self.deletions.push_back((row.time.get(), slot));
         }
+
         self.deletions.make_contiguous().sort_unstable();
         Ok(())
     }

@@ -2,10 +2,10 @@
 //!
 //! Invariant: it is only a hint, and not part of the state. It may name a room that was not cut, but never misses one.
 
+use crate::chat::ids::RoomId;
+
 use alloc::vec;
 use alloc::vec::Vec;
-
-use super::RoomId;
 
 /// Beyond this many rooms, several share a cell.
 const CELLS_MAX: u32 = 16_384;
@@ -26,11 +26,11 @@ impl RecentCuts {
     }
 
     pub(crate) fn note_cut(&mut self, id: RoomId, op: u64) {
-        let cell = id as usize % self.ops.len();
+        let cell = id.index() % self.ops.len();
         self.ops[cell] = op;
     }
 
     pub(crate) fn may_be_after(&self, id: RoomId, op: u64) -> bool {
-        op < self.known_after || op < self.ops[id as usize % self.ops.len()]
+        op < self.known_after || op < self.ops[id.index() % self.ops.len()]
     }
 }

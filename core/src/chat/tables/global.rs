@@ -3,7 +3,8 @@
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
-use super::{RoomId, Row as _};
+use super::Row as _;
+use crate::chat::ids::RoomId;
 use crate::store::forest::Forest;
 use crate::wire::global::{Place, REGIONS_MAX, Roles};
 

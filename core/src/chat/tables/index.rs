@@ -66,6 +66,7 @@ impl Index {
             assert!(self.cells[hole] != 0, "a slot is removed from the index that holds it");
             hole = (hole + 1) & self.mask;
         }
+
         // Backward-shift deletion: move later entries into the hole, but never before their home cell.
         let mut at = (hole + 1) & self.mask;
         while self.cells[at] != 0 {
@@ -76,6 +77,7 @@ impl Index {
             }
             at = (at + 1) & self.mask;
         }
+
         self.cells[hole] = 0;
     }
 }
@@ -214,40 +216,41 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        /// Uses few hash values, so that every removal is inside a probe cluster, including one that wraps
-        /// around.
-        #[test]
-        fn an_index_finds_exactly_its_entries(steps in prop::collection::vec((0u32..16, any::<bool>()), 1..200)) {
-            let mut index = Index::new(16);
-            let mut model = BTreeMap::new();
-            for (key, put) in steps {
-                let hash = [0u32, 1, 30, 31][key as usize % 4];
-                match (put, model.contains_key(&key)) {
-                    (true, false) => { index.insert(hash, key); model.insert(key, hash); }
-                    (false, true) => { index.remove(hash, key); model.remove(&key); }
-                    _ => {}
-                }
-                for key in 0..16u32 {
+            /// Uses few hash values, so that every removal is inside a probe cluster, including one that wraps
+            /// around.
+            #[test]
+            fn an_index_finds_exactly_its_entries(steps in prop::collection::vec((0u32..16, any::<bool>()), 1..200)) {
+                let mut index = Index::new(16);
+                let mut model = BTreeMap::new();
+                for (key, put) in steps {
                     let hash = [0u32, 1, 30, 31][key as usize % 4];
-                    prop_assert_eq!(index.find(hash, |slot| slot == key).is_some(), model.contains_key(&key));
+                    match (put, model.contains_key(&key)) {
+                        (true, false) => { index.insert(hash, key); model.insert(key, hash); }
+                        (false, true) => { index.remove(hash, key); model.remove(&key); }
+                        _ => {}
+                    }
+                    for key in 0..16u32 {
+                        let hash = [0u32, 1, 30, 31][key as usize % 4];
+                        prop_assert_eq!(index.find(hash, |slot| slot == key).is_some(), model.contains_key(&key));
+                    }
                 }
             }
-        }
 
-        #[test]
-        fn the_lowest_free_slot_is_taken(releases in prop::collection::vec(0u32..130, 0..300)) {
-            let (mut slots, mut model) = (Slots::new(130), BTreeSet::new());
-            for slot in releases {
-                if model.remove(&slot) {
-                    slots.release(slot);
-                } else {
-                    let lowest = (0..).find(|slot| !model.contains(slot)).unwrap();
-                    prop_assert_eq!(slots.take(), lowest);
-                    model.insert(lowest);
+            #[test]
+            fn the_lowest_free_slot_is_taken(releases in prop::collection::vec(0u32..130, 0..300)) {
+    let mut slots = Slots::new(130);
+    let mut model = BTreeSet::new();
+                for slot in releases {
+                    if model.remove(&slot) {
+                        slots.release(slot);
+                    } else {
+                        let lowest = (0..).find(|slot| !model.contains(slot)).unwrap();
+                        prop_assert_eq!(slots.take(), lowest);
+                        model.insert(lowest);
+                    }
+                    prop_assert!(slots.iter().eq(model.iter().copied()));
+                    prop_assert_eq!(slots.taken() as usize, model.len());
                 }
-                prop_assert!(slots.iter().eq(model.iter().copied()));
-                prop_assert_eq!(slots.taken() as usize, model.len());
             }
         }
-    }
 }

@@ -3,7 +3,8 @@
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::{Hash, RoomId};
+use super::Hash;
+use crate::chat::ids::RoomId;
 use crate::wire::chat::Key;
 use crate::wire::entry::Digest;
 
@@ -73,7 +74,7 @@ impl KeyRow {
     pub(crate) fn is_of(&self, room: KeyScope) -> bool {
         let is_current =
             if self.has(NO_ENTRY) { self.number() == room.epoch } else { self.seq.get() > room.base };
-        self.room.get() == room.id && is_current && !self.has(FINAL)
+        RoomId(self.room.get()) == room.id && is_current && !self.has(FINAL)
     }
 
     pub(super) fn author(&self) -> u32 {

@@ -22,9 +22,8 @@ use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::keys_ahead::{AHEAD, KeysAhead};
-use super::{
-    CONTENT, Counters, Hash, Index, KeyRow, KeyScope, NAMED, NO_ENTRY, RoomId, Row as _, Slots, put_at,
-};
+use super::{CONTENT, Counters, Hash, Index, KeyRow, KeyScope, NAMED, NO_ENTRY, Row as _, Slots, put_at};
+use crate::chat::ids::MessageId;
 use crate::chat::names::{StoredName, UserName};
 use crate::errors::ErrorCode;
 use crate::prefetch::prefetch;
@@ -150,7 +149,8 @@ impl Dedup {
     }
 
     pub(crate) fn set_frozen(&mut self, until: u64, latest: u64) {
-        (self.frozen_until, self.latest) = (until, latest);
+        self.frozen_until = until;
+        self.latest = latest;
     }
 
     /// A key's date, or zero if it comes from the time before a reset.
@@ -170,6 +170,7 @@ impl Dedup {
         let horizon = self.horizon.max(refused_before);
         self.horizon = if horizon > latest { now } else { horizon };
         Counters::at_mut(forest, 0).horizon.set(self.horizon);
+
         for slot in self.author_slots.iter() {
             if self.authors[slot as usize].horizon > latest {
                 self.authors[slot as usize].horizon = now;
@@ -216,12 +217,14 @@ impl Dedup {
     /// The row of this author's key for a room's name. It is `Err` if it belongs to no existing room.
     pub(crate) fn find(
         &self,
-        (tag, room): (u32, Option<KeyScope>),
+        tag: u32,
+        room: Option<KeyScope>,
         tenant: TenantId,
         name: &str,
         key: Key,
     ) -> Option<Result<&KeyRow, &KeyRow>> {
-        let (author, former) = (self.author(tenant, name)?, Cell::new(NONE));
+        let author = self.author(tenant, name)?;
+        let former = Cell::new(NONE);
         let current = self.find_slot(tag, author, key, |slot, used| {
             // The index has no fixed order, so the lowest slot counts if names collide.
             former.set(if used.has(NAMED) && used.tag.get() == tag {
@@ -231,6 +234,7 @@ impl Dedup {
             });
             room.is_some_and(|room| used.is_of(room))
         });
+
         current.map(|slot| Ok(&self.used[slot as usize])).or(self.used.get(former.get() as usize).map(Err))
     }
 
@@ -262,7 +266,8 @@ impl Dedup {
     pub(crate) fn insert(
         &mut self,
         forest: &mut Forest,
-        (tenant, name): (TenantId, &str),
+        tenant: TenantId,
+        name: &str,
         tag: u32,
         mut used: KeyRow,
     ) {
@@ -288,6 +293,7 @@ impl Dedup {
             self.links.push(Links::unlinked(self.eviction_time(&used), tag));
             self.len() - 1
         };
+
         // The eviction may have removed the author.
         let author = author.filter(|author| self.author_slots.is_taken(*author)).unwrap_or_else(|| {
             let author = self.author_slots.take();
@@ -296,6 +302,7 @@ impl Dedup {
             self.write_author(forest, author);
             author
         });
+
         used.author.copy_from_slice(&author.to_le_bytes()[..3]);
         self.used[slot as usize] = used;
         used.put(forest, slot);
@@ -310,24 +317,28 @@ impl Dedup {
     pub(crate) fn erase(
         &mut self,
         forest: &mut Forest,
-        (room, tag, seq): (RoomId, u32, u64),
-        (tenant, name): (TenantId, &str),
+        entry: MessageId,
+        tag: u32,
+        tenant: TenantId,
+        name: &str,
         key: Key,
     ) {
         let is_target =
-            |used: &KeyRow| (used.room.get(), used.seq.get()) == (room, seq) && !used.has(NO_ENTRY);
+            |used: &KeyRow| used.room == entry.room.0 && used.seq == entry.position.0 && !used.has(NO_ENTRY);
         let slot = if name.is_empty() {
             (0..).zip(&self.used).find(|(_, used)| is_target(used)).map(|(slot, _)| slot)
         } else {
             self.author(tenant, name)
                 .and_then(|author| self.find_slot(tag, author, key, |_, used| is_target(used)))
         };
+
         slot.into_iter().for_each(|slot| self.erase_slot(forest, slot));
     }
 
     fn erase_slot(&mut self, forest: &mut Forest, slot: u32) {
         let used = &mut self.used[slot as usize];
-        (used.salt, used.content) = ([0; 16], [0; CONTENT]);
+        used.salt = [0; 16];
+        used.content = [0; CONTENT];
         used.tag = if used.has(NAMED) { used.tag } else { 0.into() };
         used.put(forest, slot);
     }
@@ -344,7 +355,8 @@ impl Dedup {
 
     /// Restores an author from a checkpoint, before their keys. Returns false if the row is invalid.
     pub(crate) fn restore_author(&mut self, slot: u32, row: &AuthorRow) -> bool {
-        let (tenant, Some(name)) = (TenantId(row.tenant.get()), row.name.checked()) else { return false };
+        let tenant = TenantId(row.tenant.get());
+        let Some(name) = row.name.checked() else { return false };
         if self.author(tenant, name).is_some() || !self.author_slots.take_at(slot) {
             return false;
         }
@@ -355,13 +367,15 @@ impl Dedup {
     /// Restores a key from a checkpoint. Call in slot order, then call [`Self::finish_restore`]. Returns false
     /// if the row is invalid. `room` is the one that is in its slot now.
     pub(crate) fn restore_used(&mut self, used: KeyRow, tag: u32, room: Option<KeyScope>) -> bool {
-        let (author, room) = (used.author(), room.filter(|room| used.is_of(*room)));
+        let author = used.author();
+        let room = room.filter(|room| used.is_of(*room));
         let possible = self.len() < self.limit
             && self.author_slots.is_taken(author)
             && self.authors[author as usize].keys < self.share
             && room.is_none_or(|room| {
                 self.find_slot(tag, author, Key(used.key), |_, it| it.is_of(room)).is_none()
             });
+
         if possible {
             self.used.push(used);
             self.links.push(Links::unlinked(self.eviction_time(&used), tag));
@@ -379,15 +393,18 @@ impl Dedup {
         let mut ages: Vec<(u32, u64, (u64, u32), u32)> =
             slots.map(|(slot, used)| (used.author(), self.eviction_time(used), used.order(), slot)).collect();
         ages.sort_unstable();
+
         for of_author in ages.chunk_by(|a, b| a.0 == b.0) {
             let (author, .., first) = of_author[0];
             for pair in of_author.windows(2) {
                 self.links[pair[0].3 as usize].left = pair[1].3;
             }
             let entry = &mut self.authors[author as usize];
-            (entry.first, entry.last) = (first, of_author.last().map_or(first, |newest| newest.3));
+            entry.first = first;
+            entry.last = of_author.last().map_or(first, |newest| newest.3);
             self.update_author_heap(author);
         }
+
         self.authors().all(|(_, author)| author.keys > 0)
     }
 
@@ -408,7 +425,9 @@ impl Dedup {
 
     fn put_author(&mut self, slot: u32, tenant: TenantId, name: UserName, horizon: u64) {
         self.author_index.insert(self.author_hash(tenant, name.as_bytes()), slot);
-        let (first, last, root) = (NONE, NONE, NONE);
+        let first = NONE;
+        let last = NONE;
+        let root = NONE;
         let author = Author { tenant, name, horizon, keys: 0, first, last, root, place: NONE };
         put_at(&mut self.authors, slot, author);
     }
@@ -425,15 +444,18 @@ impl Dedup {
         self.index.insert(self.hash(self.links[slot as usize].tag, author, &used.key), slot);
         self.authors[author as usize].keys += 1;
         self.ahead.count(self.authors[author as usize].tenant, &used, 1);
+
         let Author { last, root, .. } = self.authors[author as usize];
         if last == NONE {
-            (self.authors[author as usize].first, self.authors[author as usize].last) = (slot, slot);
+            self.authors[author as usize].first = slot;
+            self.authors[author as usize].last = slot;
         } else if self.links[last as usize].unix_ms <= self.links[slot as usize].unix_ms {
             self.links[last as usize].left = slot;
             self.authors[author as usize].last = slot;
         } else {
             self.authors[author as usize].root = self.merge(root, slot).0;
         }
+
         self.update_author_heap(author);
     }
 
@@ -449,8 +471,10 @@ impl Dedup {
     /// Removes the oldest key of an author. Returns its slot and time.
     fn remove_oldest(&mut self, author: u32) -> (u32, u64) {
         let slot = self.oldest(author);
-        let (used, links) = (self.used[slot as usize], self.links[slot as usize]);
+        let used = self.used[slot as usize];
+        let links = self.links[slot as usize];
         self.index.remove(self.hash(links.tag, author, &used.key), slot);
+
         if Key(used.key).is_opaque() {
             let Author { tenant, name, .. } = self.authors[author as usize];
             self.evicted = Some(Evicted { tenant, author: name, tag: links.tag, used });
@@ -462,14 +486,17 @@ impl Dedup {
         } else {
             self.authors[author as usize].root = self.merge(links.left, links.right).0;
         }
+
         let entry = &mut self.authors[author as usize];
         entry.keys -= 1;
         self.ahead.count(entry.tenant, &used, -1);
+
         if entry.keys > 0 {
             self.sift(author);
         } else {
             self.remove_from_author_heap(author);
         }
+
         (slot, self.credible(used.unix_ms()))
     }
 
@@ -495,6 +522,7 @@ impl Dedup {
             let root = a.min(b);
             return (root, self.links.get(root as usize).map_or(0, Links::rank));
         }
+
         let (older, newer) = if self.is_older(a, b) { (a, b) } else { (b, a) };
         let Links { unix_ms, tag, left, right, left_rank, .. } = self.links[older as usize];
         let (right, right_rank) = self.merge(right, newer);
@@ -503,6 +531,7 @@ impl Dedup {
         } else {
             Links { unix_ms, tag, left, right, left_rank, right_rank }
         };
+
         self.links[older as usize] = links;
         (older, links.rank())
     }
@@ -515,6 +544,7 @@ impl Dedup {
             self.set_place(at, self.by_age[(at - 1) / 2]);
             at = (at - 1) / 2;
         }
+
         loop {
             let children = [2 * at + 1, 2 * at + 2].into_iter().filter(|child| *child < self.by_age.len());
             let oldest = children.reduce(|left, right| {
@@ -526,6 +556,7 @@ impl Dedup {
             self.set_place(at, self.by_age[child]);
             at = child;
         }
+
         self.set_place(at, author);
     }
 
@@ -539,7 +570,8 @@ impl Dedup {
         }
     }
 
-    fn set_place(&mut self, at: usize, (unix_ms, author): (u64, u32)) {
+    fn set_place(&mut self, at: usize, element: (u64, u32)) {
+        let (unix_ms, author) = element;
         self.by_age[at] = (unix_ms, author);
         self.authors[author as usize].place = at as u32;
     }
@@ -582,65 +614,67 @@ mod tests {
 
     use zerocopy::FromZeros;
 
-    const ROOM: Option<KeyScope> = Some(KeyScope { id: 0, base: 0, epoch: 1 });
+    const ROOM: Option<KeyScope> = Some(KeyScope { id: crate::chat::ids::RoomId(0), base: 0, epoch: 1 });
     const NAMES: [&str; 12] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"];
 
     fn used(unix_ms: u64, number: u64) -> KeyRow {
         let mut random = [0; 10];
         random[..8].copy_from_slice(&number.to_le_bytes());
         // No message has op 0, because an all-zero row is free. Three keys per op.
-        let (op, index) = (U64::new(1 + number / 3), U32::new(number as u32 % 3));
+        let op = U64::new(1 + number / 3);
+        let index = U32::new(number as u32 % 3);
         KeyRow { key: Key::new(unix_ms, random).0, op, index, seq: 1.into(), ..KeyRow::new_zeroed() }
     }
 
     proptest! {
-        /// Compares the heaps, with a full table and many authors, against a linear-search model.
-        #[test]
-        fn the_oldest_key_is_evicted_first(inserts in prop::collection::vec((0usize..144, 0u64..300), 1..900)) {
-            let limits = Limits { keys: 128, ..Limits::tiny() };
-            let mut dedup = Dedup::new(&limits, 0);
-            let mut forest = Forest::new(forest_shape(&limits, &LAYOUT));
-            // Author, time and number of each key, by slot.
-            let mut model: Vec<(usize, u64, u64)> = Vec::new();
-            for (number, (author, unix_ms)) in inserts.into_iter().enumerate() {
-                // Some authors write far more than others.
-                let (author, number) = (author.isqrt(), number as u64);
-                dedup.insert(&mut forest, (TenantId(1), NAMES[author]), 0, used(unix_ms, number));
-                let key = (author, unix_ms, number);
-                let keys = model.iter().filter(|key| key.0 == author).count();
-                let over_share = keys == limits.keys_per_author() as usize;
-                if over_share || model.len() == 128 {
-                    let leaving = model.iter().enumerate().filter(|(_, key)| !over_share || key.0 == author);
-                    let (slot, _) = leaving.min_by_key(|(_, key)| (key.1, key.2)).unwrap();
-                    model[slot] = key;
-                } else {
-                    model.push(key);
+            /// Compares the heaps, with a full table and many authors, against a linear-search model.
+            #[test]
+            fn the_oldest_key_is_evicted_first(inserts in prop::collection::vec((0usize..144, 0u64..300), 1..900)) {
+                let limits = Limits { keys: 128, ..Limits::tiny() };
+                let mut dedup = Dedup::new(&limits, 0);
+                let mut forest = Forest::new(forest_shape(&limits, &LAYOUT));
+                // Author, time and number of each key, by slot.
+                let mut model: Vec<(usize, u64, u64)> = Vec::new();
+                for (number, (author, unix_ms)) in inserts.into_iter().enumerate() {
+                    // Some authors write far more than others.
+    let author = author.isqrt();
+    let number = number as u64;
+                    dedup.insert(&mut forest, TenantId(1), NAMES[author], 0, used(unix_ms, number));
+                    let key = (author, unix_ms, number);
+                    let keys = model.iter().filter(|key| key.0 == author).count();
+                    let over_share = keys == limits.keys_per_author() as usize;
+                    if over_share || model.len() == 128 {
+                        let leaving = model.iter().enumerate().filter(|(_, key)| !over_share || key.0 == author);
+                        let (slot, _) = leaving.min_by_key(|(_, key)| (key.1, key.2)).unwrap();
+                        model[slot] = key;
+                    } else {
+                        model.push(key);
+                    }
                 }
-            }
-            prop_assert_eq!(dedup.len() as usize, model.len());
-            for (slot, (author, unix_ms, number)) in model.into_iter().enumerate() {
-                let key = used(unix_ms, number);
-                prop_assert_eq!(dedup.used[slot].key, key.key);
-                let row = KeyRow::get(&forest, slot as u32).copied();
-                prop_assert_eq!(row, Some(dedup.used[slot]));
-                let found = dedup.find((0, ROOM), TenantId(1), NAMES[author], Key(key.key));
-                prop_assert_eq!(found.and_then(Result::ok).map(|found| found.key), Some(key.key));
-            }
-            let ranks = dedup.links.iter().map(Links::rank).max();
-            prop_assert!(ranks < Some(6), "right spines are logarithmic");
-            // After a restore the heaps have a different shape but evict the same keys.
-            let mut other = Dedup::new(&limits, 7);
-            other.restore_horizon(dedup.horizon);
-            prop_assert!(AuthorRow::all(&forest).all(|(slot, row)| other.restore_author(slot, row)));
-            prop_assert!(dedup.used.iter().all(|used| other.restore_used(*used, 0, ROOM)));
-            prop_assert!(other.finish_restore());
-            for (number, author) in (1_000..1_200).zip((0..NAMES.len()).cycle()) {
-                for dedup in [&mut dedup, &mut other] {
-                    dedup.insert(&mut forest, (TenantId(1), NAMES[author]), 0, used(number / 3 % 400, number));
+                prop_assert_eq!(dedup.len() as usize, model.len());
+                for (slot, (author, unix_ms, number)) in model.into_iter().enumerate() {
+                    let key = used(unix_ms, number);
+                    prop_assert_eq!(dedup.used[slot].key, key.key);
+                    let row = KeyRow::get(&forest, slot as u32).copied();
+                    prop_assert_eq!(row, Some(dedup.used[slot]));
+                    let found = dedup.find(0, ROOM, TenantId(1), NAMES[author], Key(key.key));
+                    prop_assert_eq!(found.and_then(Result::ok).map(|found| found.key), Some(key.key));
                 }
-                prop_assert_eq!(&dedup.used, &other.used);
-                prop_assert_eq!(dedup.horizon, other.horizon);
+                let ranks = dedup.links.iter().map(Links::rank).max();
+                prop_assert!(ranks < Some(6), "right spines are logarithmic");
+                // After a restore the heaps have a different shape but evict the same keys.
+                let mut other = Dedup::new(&limits, 7);
+                other.restore_horizon(dedup.horizon);
+                prop_assert!(AuthorRow::all(&forest).all(|(slot, row)| other.restore_author(slot, row)));
+                prop_assert!(dedup.used.iter().all(|used| other.restore_used(*used, 0, ROOM)));
+                prop_assert!(other.finish_restore());
+                for (number, author) in (1_000..1_200).zip((0..NAMES.len()).cycle()) {
+                    for dedup in [&mut dedup, &mut other] {
+                        dedup.insert(&mut forest, TenantId(1), NAMES[author], 0, used(number / 3 % 400, number));
+                    }
+                    prop_assert_eq!(&dedup.used, &other.used);
+                    prop_assert_eq!(dedup.horizon, other.horizon);
+                }
             }
         }
-    }
 }

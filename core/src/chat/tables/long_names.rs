@@ -62,9 +62,11 @@ impl LongNames {
         if !is_alias(stored.as_bytes()) {
             return;
         }
+
         let alias = Name::new(stored);
         let entry = self.by_alias.get_mut(&alias).expect("its row was counted");
         entry.uses -= 1;
+
         if entry.uses == 0 {
             self.slots.release(entry.slot);
             LongNameRow::clear(forest, entry.slot);
@@ -81,13 +83,16 @@ impl LongNames {
                 && self.slots.take_at(slot)
                 && self.by_alias.insert(Name::of_user(name.get()), Entry { slot, uses: 0 }).is_none()
         };
+
         if forest.slots(LongNameRow::TABLE) > 0 && !LongNameRow::all(forest).all(index) {
             return false;
         }
+
         for alias in stored.filter(|stored| is_alias(stored)) {
             let Some(entry) = self.by_alias.get_mut(&Name::new(alias)) else { return false };
             entry.uses += 1;
         }
+
         self.by_alias.values().all(|entry| entry.uses > 0)
     }
 }

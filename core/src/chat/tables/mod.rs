@@ -4,8 +4,7 @@
 //! Invariant: the forest holds the complete state at all times. A command that changes a row in memory also
 //! writes it here, and a free row is all zeros. A checkpoint therefore needs only the forest's pages.
 //!
-//! A room's slot is reused after deletion, but history cannot reuse a sequence. So all tables and history count in
-//! *positions*, which continue where the slot's previous room ended: position = `base` + sequence.
+//! All tables count in [positions](super::ids).
 
 mod annotations;
 mod changes;
@@ -37,6 +36,7 @@ pub(super) use self::{
     long_names::*, members::*, presence::*, quotas::*, retention::*, revocations::*, rooms::*, sizes::*,
     stored_bytes::*, threads::*,
 };
+use super::ids::RoomId;
 use super::names::StoredName;
 use crate::store::forest::Forest;
 use crate::store::pages::TableShape;
@@ -50,68 +50,75 @@ pub(super) const RETENTION: usize = 7;
 /// All room names, concatenated. Each row is a full page, so the bytes are contiguous.
 pub(super) const NAMES: usize = 9;
 
-/// Numbers the tables whose rows have a fixed size.
+/// Numbers the tables whose rows have a fixed size, and gives each the type of its slots.
 macro_rules! tables {
-    ($($row:ty = $number:literal,)*) => { $(impl Row for $row { const TABLE: usize = $number; })* };
+    ($($row:ident[$slot:ty] = $number:literal,)*) => {
+        $(impl Row for $row {
+            const TABLE: usize = $number;
+            type Slot = $slot;
+        })*
+    };
 }
 
 tables! {
-    KeyRow = 1,
-    AuthorRow = 2,
-    PersonRow = 3,
-    StayRow = 4,
-    Counters = 5,
-    ThreadRow = 6,
-    TenantRow = 8,
+    KeyRow[u32] = 1,
+    AuthorRow[u32] = 2,
+    PersonRow[u32] = 3,
+    StayRow[u32] = 4,
+    Counters[u32] = 5,
+    ThreadRow[u32] = 6,
+    TenantRow[u32] = 8,
     // The extended tables, which `format` does not create.
-    Details = 10,
-    Origin = 11,
-    SettingsRow = 12,
-    MemberRow = 13,
-    AnnotationRow = 14,
-    RevocationRow = 15,
-    LongNameRow = 16,
-    ChangeRow = 17,
-    DeletionRow = 18,
-    HorizonRow = 19,
-    BytesRow = 20,
-    GlobalRow = 21,
+    Details[RoomId] = 10,
+    Origin[RoomId] = 11,
+    SettingsRow[u32] = 12,
+    MemberRow[u32] = 13,
+    AnnotationRow[u32] = 14,
+    RevocationRow[u32] = 15,
+    LongNameRow[u32] = 16,
+    ChangeRow[RoomId] = 17,
+    DeletionRow[u32] = 18,
+    HorizonRow[u32] = 19,
+    BytesRow[RoomId] = 20,
+    GlobalRow[RoomId] = 21,
 }
 
 /// A row that is read and changed in place.
 pub(super) trait Row: FromBytes + IntoBytes + Immutable + KnownLayout + Sized + 'static {
     const TABLE: usize;
+    /// [`RoomId`] for a table that has a row for each room.
+    type Slot: From<u32> + Into<u32>;
 
     fn shape(slots: u32) -> TableShape {
         TableShape { slot_bytes: size_of::<Self>() as u32, slots }
     }
 
-    fn at(forest: &Forest, slot: u32) -> &Self {
-        Self::ref_from_bytes(forest.slot(Self::TABLE, slot))
+    fn at(forest: &Forest, slot: Self::Slot) -> &Self {
+        Self::ref_from_bytes(forest.slot(Self::TABLE, slot.into()))
             .unwrap_or_else(|_| panic!("rows have the size of their table"))
     }
 
-    fn at_mut(forest: &mut Forest, slot: u32) -> &mut Self {
-        Self::mut_from_bytes(forest.slot_mut(Self::TABLE, slot))
+    fn at_mut(forest: &mut Forest, slot: Self::Slot) -> &mut Self {
+        Self::mut_from_bytes(forest.slot_mut(Self::TABLE, slot.into()))
             .unwrap_or_else(|_| panic!("rows have the size of their table"))
     }
 
-    fn clear(forest: &mut Forest, slot: u32) {
+    fn clear(forest: &mut Forest, slot: Self::Slot) {
         Self::at_mut(forest, slot).zero();
     }
 
-    fn put(&self, forest: &mut Forest, slot: u32) {
-        forest.slot_mut(Self::TABLE, slot).copy_from_slice(self.as_bytes());
+    fn put(&self, forest: &mut Forest, slot: Self::Slot) {
+        forest.slot_mut(Self::TABLE, slot.into()).copy_from_slice(self.as_bytes());
     }
 
     /// The row in a slot, unless that is free.
-    fn get(forest: &Forest, slot: u32) -> Option<&Self> {
+    fn get(forest: &Forest, slot: Self::Slot) -> Option<&Self> {
         Some(Self::at(forest, slot)).filter(|row| !is_zero(row.as_bytes()))
     }
 
     /// The rows in use, in slot order.
-    fn all(forest: &Forest) -> impl Iterator<Item = (u32, &Self)> {
-        forest.used_slots(Self::TABLE).filter_map(|slot| Some((slot, Self::get(forest, slot)?)))
+    fn all(forest: &Forest) -> impl Iterator<Item = (Self::Slot, &Self)> {
+        forest.used_slots(Self::TABLE).filter_map(|slot| Some((slot.into(), Self::get(forest, slot.into())?)))
     }
 }
 
@@ -148,7 +155,8 @@ impl Name {
 impl<const N: usize> Text<N> {
     /// The caller has checked the length.
     pub(super) fn new(text: impl AsRef<[u8]>) -> Self {
-        let (text, mut bytes) = (text.as_ref(), [0; N]);
+        let text = text.as_ref();
+        let mut bytes = [0; N];
         bytes[..text.len()].copy_from_slice(text);
         Self { bytes, len: U16::new(text.len() as u16) }
     }

@@ -9,7 +9,8 @@ use alloc::vec::Vec;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::{Hash, Index, RoomId, Row as _, Slots, put_at};
+use super::{Hash, Index, Row as _, Slots, put_at};
+use crate::chat::ids::RoomId;
 use crate::chat::names::{StoredName, UserName};
 use crate::shard::limits::Limits;
 use crate::store::forest::Forest;
@@ -100,15 +101,18 @@ impl Presence {
         if known.is_some_and(|person| self.stay(person, session).is_some()) {
             return PresenceChange::Nothing;
         }
+
         let Some(name) = UserName::new(user).filter(|_| !self.stay_slots.is_full()) else {
             return PresenceChange::Refused;
         };
+
         let person = known.unwrap_or_else(|| {
             let slot = self.people_slots.take();
             self.put_person(slot, room, name);
-            PersonRow { room: room.into(), name }.put(forest, slot);
+            PersonRow { room: room.0.into(), name }.put(forest, slot);
             slot
         });
+
         let slot = self.stay_slots.take();
         self.put_stay(slot, person, session);
         StayRow { person: (person + 1).into(), session: session.into() }.put(forest, slot);
@@ -152,7 +156,7 @@ impl Presence {
         mut gone: impl FnMut(&mut Forest, &str),
     ) {
         for slot in 0..self.stays.len() as u32 {
-            if self.heads[room as usize] == NONE {
+            if self.heads[room.index()] == NONE {
                 return;
             }
             let person = self.people[self.stays[slot as usize].person as usize];
@@ -176,7 +180,7 @@ impl Presence {
     /// Users present in a room, in no particular order.
     pub(crate) fn in_room(&self, room: RoomId) -> impl Iterator<Item = &str> {
         let person = |slot: u32| self.people.get(slot as usize);
-        core::iter::successors(person(self.heads[room as usize]), move |now| person(now.next))
+        core::iter::successors(person(self.heads[room.index()]), move |now| person(now.next))
             .map(|person| person.user.as_str())
     }
 
@@ -192,7 +196,8 @@ impl Presence {
     /// Restores a person from a checkpoint, before any stay. The room must exist. Returns false if the row is
     /// invalid.
     pub(crate) fn restore_person(&mut self, slot: u32, row: &PersonRow) -> bool {
-        let (room, Some(user)) = (row.room.get(), row.name.checked()) else { return false };
+        let room = RoomId(row.room.get());
+        let Some(user) = row.name.checked() else { return false };
         if self.person(room, user).is_some() || !self.people_slots.take_at(slot) {
             return false;
         }
@@ -202,10 +207,12 @@ impl Presence {
 
     /// Restores a stay from a checkpoint. Returns false if the row is invalid.
     pub(crate) fn restore_stay(&mut self, slot: u32, row: &StayRow) -> bool {
-        let (person, session) = (row.person.get().wrapping_sub(1), row.session.get());
+        let person = row.person.get().wrapping_sub(1);
+        let session = row.session.get();
         let possible = self.people_slots.is_taken(person)
             && self.stay(person, session).is_none()
             && self.stay_slots.take_at(slot);
+
         if possible {
             self.put_stay(slot, person, session);
         }
@@ -233,13 +240,13 @@ impl Presence {
     }
 
     fn put_person(&mut self, slot: u32, room: RoomId, user: UserName) {
-        let next = self.heads[room as usize];
+        let next = self.heads[room.index()];
         let person = Person { room, user, sessions: 0, next, previous: NONE };
         put_at(&mut self.people, slot, person);
         if let Some(next) = self.people.get_mut(next as usize) {
             next.previous = slot;
         }
-        self.heads[room as usize] = slot;
+        self.heads[room.index()] = slot;
         self.people_index.insert(self.person_hash(room, user.as_bytes()), slot);
     }
 
@@ -255,9 +262,11 @@ impl Presence {
         self.stay_slots.release(slot);
         StayRow::clear(forest, slot);
         self.people[person as usize].sessions -= 1;
+
         if self.people[person as usize].sessions > 0 {
             return PresenceChange::Nothing;
         }
+
         self.remove_person(person);
         PersonRow::clear(forest, person);
         PresenceChange::User
@@ -267,17 +276,18 @@ impl Presence {
         let Person { room, user, next, previous, .. } = self.people[slot as usize];
         self.people_index.remove(self.person_hash(room, user.as_bytes()), slot);
         self.people_slots.release(slot);
+
         if let Some(next) = self.people.get_mut(next as usize) {
             next.previous = previous;
         }
         match self.people.get_mut(previous as usize) {
             Some(previous) => previous.next = next,
-            None => self.heads[room as usize] = next,
+            None => self.heads[room.index()] = next,
         }
     }
 
     fn person_hash(&self, room: RoomId, user: &[u8]) -> u32 {
-        Hash::new(self.seed).number(u64::from(room)).bytes(user).finish()
+        Hash::new(self.seed).number(u64::from(room.0)).bytes(user).finish()
     }
 
     fn stay_hash(&self, person: u32, session: u64) -> u32 {
@@ -290,7 +300,7 @@ impl Presence {
     /// Rewrites all rows, so that tests can compare them with the incrementally written ones.
     pub(crate) fn write_all(&self, forest: &mut Forest) {
         for (slot, person) in self.people() {
-            PersonRow { room: person.room.into(), name: person.user }.put(forest, slot);
+            PersonRow { room: person.room.0.into(), name: person.user }.put(forest, slot);
         }
         for slot in self.stay_slots.iter() {
             let Stay { person, session } = self.stays[slot as usize];

@@ -7,12 +7,14 @@ use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
 
+use super::Name;
 use super::user_sums::{UserSums, user_tag};
-use super::{Name, RoomId};
+use crate::chat::ids::RoomId;
 use crate::chat::names::StoredName;
+use crate::errors::ErrorCode;
 use crate::store::forest::Forest;
 use crate::types::TenantId;
-use crate::wire::rooms::DIRECT;
+use crate::wire::rooms::{Context, DIRECT};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Table {
@@ -80,6 +82,7 @@ impl QuotaUsage {
             self.tenants.insert(at, (tenant, Counts::default()));
             at
         });
+
         change(&mut self.tenants[at].1);
         if table == Table::Present {
             self.present.add(user_tag(tenant, &StoredName::of(user)), rows.into());
@@ -110,12 +113,12 @@ impl QuotaUsage {
     }
 
     pub(crate) fn add_threads(&mut self, tenant: TenantId, room: RoomId, threads: i32) {
-        self.threads[room as usize] = self.threads[room as usize].saturating_add_signed(threads);
+        self.threads[room.index()] = self.threads[room.index()].saturating_add_signed(threads);
         self.add(Table::Threads, tenant, "", threads);
     }
 
     pub(crate) fn forget_threads(&mut self, tenant: TenantId, room: RoomId) {
-        self.add_threads(tenant, room, -self.threads[room as usize].cast_signed());
+        self.add_threads(tenant, room, -self.threads[room.index()].cast_signed());
     }
 
     /// The same usage without the tenants that have no rows, for comparison.
@@ -140,5 +143,35 @@ impl QuotaUsage {
             None => self.find(tenant).ok().map(|at| &self.tenants[at].1),
         };
         counts.map_or(0, |counts| counts[table as usize])
+    }
+}
+
+/// A command's request for rows of a table.
+#[derive(Clone, Copy)]
+pub(crate) struct Demand<'a> {
+    pub(crate) context: Context,
+    pub(crate) tenant: TenantId,
+    /// The user whose quota the rows count against, or the empty name.
+    pub(crate) user: &'a str,
+    pub(crate) rows: u32,
+}
+
+impl Demand<'_> {
+    /// Checks that the rows keep the tenant and the user within their percentages of a table.
+    pub(crate) fn check_quota(
+        self,
+        forest: &Forest,
+        usage: &QuotaUsage,
+        table: Table,
+    ) -> Result<(), ErrorCode> {
+        let Self { context: Context { quotas, is_admin }, tenant, user, rows } = self;
+        let exceeds = |user: Option<&str>, percent: u8| {
+            let most = || (u64::from(table.size(forest)) * u64::from(percent)).div_ceil(100);
+            percent > 0 && u64::from(usage.used(table, tenant, user)) + u64::from(rows) > most()
+        };
+
+        let is_exceeded = exceeds(None, quotas.tenant_percent)
+            || (!user.is_empty() && !is_admin && exceeds(Some(user), quotas.user_percent));
+        if is_exceeded { Err(ErrorCode::QuotaExceeded) } else { Ok(()) }
     }
 }

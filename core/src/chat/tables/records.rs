@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 use zerocopy::{FromBytes as _, IntoBytes as _};
 
 use super::room_of;
+use crate::chat::ids::RoomId;
 use crate::chat::names::is_long_name;
 use crate::shard::limits::Limits;
 use crate::store::forest::Forest;
@@ -64,7 +65,8 @@ impl Scratch {
     /// so far that are not messages.
     pub(crate) fn record(
         &mut self,
-        (room, seq): (u32, u64),
+        room: u32,
+        seq: u64,
         Entry { message, origin }: &Entry<'_>,
         others: u64,
     ) -> Record<'_> {
@@ -74,6 +76,7 @@ impl Scratch {
         meta.extend_from_slice(&message.index.to_le_bytes());
         meta.extend_from_slice(&message.key.0);
         meta.push(message.kind);
+
         for text in [message.author, message.content_type] {
             meta.push(u8::try_from(text.len()).expect("names are short"));
             meta.extend_from_slice(text.as_bytes());
@@ -81,12 +84,14 @@ impl Scratch {
         if message.thread.seq > 0 || (message.parent > 0 && others > 0) {
             meta.extend_from_slice(&message.thread.seq.to_le_bytes());
         }
+
         if others > 0 {
             meta.extend_from_slice(&others.to_le_bytes());
         }
         if let Some((provenance, _)) = origin {
             meta.extend_from_slice(provenance.as_bytes());
         }
+
         content.clear();
         if let Some(digest) = &message.erased {
             content.extend_from_slice(&digest.0);
@@ -94,6 +99,7 @@ impl Scratch {
             content.extend_from_slice(&message.salt);
             content.extend_from_slice(message.body);
         }
+
         Record {
             room,
             seq,
@@ -125,6 +131,7 @@ pub(crate) fn others(record: &Record<'_>) -> u64 {
         meta.take(if record.parent == 0 { 0 } else { 8 })?;
         meta.u64()
     };
+
     read().unwrap_or(0)
 }
 
@@ -143,15 +150,21 @@ pub(crate) fn event<'a>(forest: &'a Forest, record: &Record<'a>) -> Result<Messa
 /// The same with its origin.
 pub(crate) fn entry<'a>(forest: &'a Forest, record: &Record<'a>) -> Result<Entry<'a>, Malformed> {
     let mut meta = Reader::new(record.meta);
-    let (op, index, key, kind) = (meta.u64()?, meta.u32()?, Key(meta.array()?), meta.u8()?);
-    let (author, content_type) = (meta.short_str()?, meta.short_str()?);
+    let op = meta.u64()?;
+    let index = meta.u32()?;
+    let key = Key(meta.array()?);
+    let kind = meta.u8()?;
+    let author = meta.short_str()?;
+    let content_type = meta.short_str()?;
     let provenance = take_provenance(&mut meta);
+
     // A record written before threads existed may have a parent but no thread number.
     let thread_seq = if record.parent == 0 || meta.is_empty() { 0 } else { meta.u64()? };
     if !meta.is_empty() && meta.u64()? == 0 {
         return Err(Malformed);
     }
     meta.finish()?;
+
     let (salt, body, erased) = match record.state {
         State::Whole => {
             let (salt, body) = record.content.split_first_chunk::<SALT>().ok_or(Malformed)?;
@@ -163,6 +176,7 @@ pub(crate) fn entry<'a>(forest: &'a Forest, record: &Record<'a>) -> Result<Entry
         }
         State::Anchor => return Err(Malformed),
     };
+
     let id = room_of(forest, record.room).ok_or(Malformed)?;
     let room = super::room(forest, id);
     let message = MessageEvent {
@@ -184,13 +198,14 @@ pub(crate) fn entry<'a>(forest: &'a Forest, record: &Record<'a>) -> Result<Entry
         thread: Thread { seq: thread_seq, ..Thread::default() },
         erased,
     };
+
     Ok(Entry { message, origin: provenance.and_then(|it| named(forest, id, it)) })
 }
 
 /// An origin with the name of its region.
 pub(crate) fn named<'a>(
     forest: &'a Forest,
-    id: u32,
+    id: RoomId,
     origin: &'a Provenance,
 ) -> Option<(&'a Provenance, &'a str)> {
     Some((origin, super::global(forest, id)?.roles.name(origin.id.region())))

@@ -6,6 +6,7 @@ use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, FromZeros as _, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::{Counters, RETENTION, Row as _};
+use crate::chat::ids::RoomId;
 use crate::shard::limits::Limits;
 use crate::store::forest::Forest;
 use crate::types::TenantId;
@@ -91,7 +92,8 @@ impl Retention {
 
     pub(crate) fn write_clock(&self, forest: &mut Forest) {
         let counters = Counters::at_mut(forest, 0);
-        (counters.clock, counters.hand) = (self.clock.into(), self.hand.into());
+        counters.clock = self.clock.into();
+        counters.hand = self.hand.into();
     }
 
     /// A mark's width in seconds, from the maximum age or, without one, from the room's lifetime.
@@ -100,24 +102,24 @@ impl Retention {
     }
 }
 
-pub(crate) fn put_policy(forest: &mut Forest, room: u32, policy: Policy) {
+pub(crate) fn put_policy(forest: &mut Forest, room: RoomId, policy: Policy) {
     let rules = [policy.messages, policy.age_s].map(u32::to_le_bytes);
-    forest.slot_mut(RETENTION, room)[..RULES].copy_from_slice(rules.as_flattened());
+    forest.slot_mut(RETENTION, room.0)[..RULES].copy_from_slice(rules.as_flattened());
 }
 
-pub(crate) fn policy(forest: &Forest, room: u32) -> Policy {
-    let row = forest.slot(RETENTION, room);
+pub(crate) fn policy(forest: &Forest, room: RoomId) -> Policy {
+    let row = forest.slot(RETENTION, room.0);
     let word = |at: usize| u32::from_le_bytes([row[at], row[at + 1], row[at + 2], row[at + 3]]);
     Policy { messages: word(0), age_s: word(4) }
 }
 
 /// A room's marks, the newest first.
-pub(crate) fn marks(forest: &Forest, room: u32) -> &[Mark] {
-    <[Mark]>::ref_from_bytes(&forest.slot(RETENTION, room)[RULES..])
+pub(crate) fn marks(forest: &Forest, room: RoomId) -> &[Mark] {
+    <[Mark]>::ref_from_bytes(&forest.slot(RETENTION, room.0)[RULES..])
         .expect("rows have the size of their table")
 }
 
-pub(crate) fn marks_mut(forest: &mut Forest, room: u32) -> &mut [Mark] {
-    let row = &mut forest.slot_mut(RETENTION, room)[RULES..];
+pub(crate) fn marks_mut(forest: &mut Forest, room: RoomId) -> &mut [Mark] {
+    let row = &mut forest.slot_mut(RETENTION, room.0)[RULES..];
     <[Mark]>::mut_from_bytes(row).expect("rows have the size of their table")
 }

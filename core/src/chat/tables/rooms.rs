@@ -10,6 +10,7 @@ use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, FromZeros as _, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::{Hash, Index, Mark, NAMES, Name, RETENTION, ROOMS, RULES, Row as _, Text, require};
+use crate::chat::ids::{RoomId, StoredRoom};
 use crate::prefetch::prefetch;
 use crate::shard::limits::Limits;
 use crate::store::forest::Forest;
@@ -27,9 +28,6 @@ pub(super) const ROOM: usize = ROOM_HEAD + 4;
 /// `ROOM_HEAD` plus the name itself, for shards whose limits have no name table.
 pub(super) const ROOM_WITH_NAME: usize = ROOM_HEAD + 1 + ROOM_NAME_MAX;
 
-/// A room's slot. A new room takes the lowest one that a deleted room has left, or else the next.
-pub(crate) type RoomId = u32;
-
 /// A room's state, without its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Room {
@@ -45,7 +43,7 @@ pub(crate) struct Room {
 pub(crate) struct Rooms {
     /// The number of slots that have ever been used, and those among them whose room was deleted.
     len: u32,
-    free: BTreeSet<RoomId>,
+    free: BTreeSet<u32>,
     index: Index,
     seed: u64,
     limit: u32,
@@ -62,7 +60,17 @@ impl Rooms {
 
     /// The rooms that exist.
     pub(crate) fn iter(&self) -> impl Iterator<Item = RoomId> {
-        (0..self.len).filter(|id| !self.free.contains(id))
+        self.ids().filter(|id| !self.free.contains(&id.0))
+    }
+
+    /// All slots that have ever been used, including those of deleted rooms.
+    pub(crate) fn ids(&self) -> impl Iterator<Item = RoomId> + use<> {
+        (0..self.len).map(RoomId)
+    }
+
+    /// Whether a slot has ever been used.
+    pub(crate) fn has_slot(&self, id: RoomId) -> bool {
+        id.0 < self.len
     }
 
     pub(crate) fn count(&self) -> u32 {
@@ -74,9 +82,11 @@ impl Rooms {
     }
 
     pub(crate) fn find(&self, forest: &Forest, tenant: TenantId, name: &str) -> Option<RoomId> {
-        self.index.find(self.hash(tenant, name.as_bytes()), |id| {
+        let slot = self.index.find(self.hash(tenant, name.as_bytes()), |slot| {
+            let id = RoomId(slot);
             room(forest, id).tenant == tenant && room_name_bytes(forest, id) == Some(name.as_bytes())
-        })
+        });
+        slot.map(RoomId)
     }
 
     /// Prefetches the room's index cell and returns its hash.
@@ -88,7 +98,7 @@ impl Rooms {
 
     /// The room that most likely has this hash.
     pub(crate) fn guess(&self, hash: u32) -> Option<RoomId> {
-        self.index.guess(hash)
+        self.index.guess(hash).map(RoomId)
     }
 
     /// Indexes a new room. The caller writes its rows, and guarantees that the name is valid and new and that the
@@ -97,12 +107,12 @@ impl Rooms {
         let id = self.free.pop_first().unwrap_or(self.len);
         self.index.insert(self.hash(tenant, name.as_bytes()), id);
         self.len = self.len.max(id + 1);
-        id
+        RoomId(id)
     }
 
     pub(crate) fn remove(&mut self, tenant: TenantId, name: &str, id: RoomId) {
-        self.index.remove(self.hash(tenant, name.as_bytes()), id);
-        self.free.insert(id);
+        self.index.remove(self.hash(tenant, name.as_bytes()), id.0);
+        self.free.insert(id.0);
     }
 
     /// Restores the next slot from a checkpoint, with its room unless that was deleted.
@@ -120,20 +130,23 @@ impl Rooms {
 }
 
 /// Reads an existing room.
-pub(crate) fn room(forest: &Forest, id: u32) -> Room {
-    let mut row = Reader::new(forest.slot(ROOMS, id));
+pub(crate) fn room(forest: &Forest, id: RoomId) -> Room {
+    let mut row = Reader::new(forest.slot(ROOMS, id.0));
     let mut read = || {
-        let (tenant, epoch, head) = (TenantId(row.u32()?), row.u64()?, row.u64()?);
+        let tenant = TenantId(row.u32()?);
+        let epoch = row.u64()?;
+        let head = row.u64()?;
         Ok::<_, Malformed>(Room { tenant, epoch, head, chain: Digest(row.array()?) })
     };
     read().expect("rows have the size of their table")
 }
 
 /// Writes a new room to row `id`. All earlier rooms must have been written.
-pub(crate) fn put_room(forest: &mut Forest, id: u32, room: &Room, name: &[u8]) {
+pub(crate) fn put_room(forest: &mut Forest, id: RoomId, room: &Room, name: &[u8]) {
     let begins = name_ends_before(forest, id);
     put_nameless_room(forest, id, room);
-    let rest = &mut forest.slot_mut(ROOMS, id)[ROOM_HEAD..];
+
+    let rest = &mut forest.slot_mut(ROOMS, id.0)[ROOM_HEAD..];
     if rest.len() > ROOM - ROOM_HEAD {
         rest.fill(0);
         rest[0] = u8::try_from(name.len()).expect("names are short");
@@ -149,48 +162,50 @@ fn put_names(forest: &mut Forest, mut at: usize, mut left: &[u8]) {
     while !left.is_empty() {
         let (now, later) = left.split_at(left.len().min(page - at % page));
         forest.slot_mut(NAMES, (at / page) as u32)[at % page..][..now.len()].copy_from_slice(now);
-        (at, left) = (at + now.len(), later);
+        at += now.len();
+        left = later;
     }
 }
 
 /// Writes a room's row but for the name, or the end of its name, which the next room's name needs.
-pub(crate) fn put_nameless_room(forest: &mut Forest, id: u32, room: &Room) {
-    let row = forest.slot_mut(ROOMS, id);
+pub(crate) fn put_nameless_room(forest: &mut Forest, id: RoomId, room: &Room) {
+    let row = forest.slot_mut(ROOMS, id.0);
     row[..4].copy_from_slice(&room.tenant.0.to_le_bytes());
     row[4..12].copy_from_slice(&room.epoch.to_le_bytes());
     put_head(forest, id, room.head, &room.chain);
 }
 
 /// Overwrites the name that `put_room` wrote with zeros.
-pub(crate) fn blank_name(forest: &mut Forest, id: u32) {
+pub(crate) fn blank_name(forest: &mut Forest, id: RoomId) {
     let len = room_name(forest, id).len();
-    if forest.slot(ROOMS, id).len() == ROOM {
+    if forest.slot(ROOMS, id.0).len() == ROOM {
         put_names(forest, name_ends_before(forest, id), &[0; ROOM_NAME_MAX][..len]);
     } else {
-        forest.slot_mut(ROOMS, id)[ROOM_HEAD..].fill(0);
+        forest.slot_mut(ROOMS, id.0)[ROOM_HEAD..].fill(0);
     }
 }
 
 /// Updates a room's head and chain value after a message is appended.
-pub(crate) fn put_head(forest: &mut Forest, id: u32, head: u64, chain: &Digest) {
-    let row = &mut forest.slot_mut(ROOMS, id)[4 + 8..ROOM_HEAD];
+pub(crate) fn put_head(forest: &mut Forest, id: RoomId, head: u64, chain: &Digest) {
+    let row = &mut forest.slot_mut(ROOMS, id.0)[4 + 8..ROOM_HEAD];
     row[..8].copy_from_slice(&head.to_le_bytes());
     row[8..].copy_from_slice(&chain.0);
 }
 
 /// The offset in `NAMES` where the names of the rooms before `id` end.
-fn name_ends_before(forest: &Forest, id: u32) -> usize {
-    let Some(before) = id.checked_sub(1) else { return 0 };
+fn name_ends_before(forest: &Forest, id: RoomId) -> usize {
+    let Some(before) = id.0.checked_sub(1) else { return 0 };
     let end = forest.slot(ROOMS, before)[ROOM_HEAD..].first_chunk();
     end.map_or(0, |end| u32::from_le_bytes(*end) as usize)
 }
 
 /// A room's name, or `None` if the row is invalid.
-pub(crate) fn room_name_bytes(forest: &Forest, id: u32) -> Option<&[u8]> {
+pub(crate) fn room_name_bytes(forest: &Forest, id: RoomId) -> Option<&[u8]> {
     if details(forest, id).has(RENAMED) {
         return Some(Origin::at(forest, id).name.bytes());
     }
-    let (_, name) = forest.slot(ROOMS, id).split_at(ROOM_HEAD);
+
+    let (_, name) = forest.slot(ROOMS, id.0).split_at(ROOM_HEAD);
     match name.first_chunk() {
         Some(end) if name.len() == ROOM - ROOM_HEAD => {
             let names = name_ends_before(forest, id)..u32::from_le_bytes(*end) as usize;
@@ -201,14 +216,14 @@ pub(crate) fn room_name_bytes(forest: &Forest, id: u32) -> Option<&[u8]> {
 }
 
 /// The name of an existing room.
-pub(crate) fn room_name(forest: &Forest, id: u32) -> &str {
+pub(crate) fn room_name(forest: &Forest, id: RoomId) -> &str {
     let name = room_name_bytes(forest, id).and_then(|name| core::str::from_utf8(name).ok());
     name.expect("names are checked where they come from")
 }
 
 /// Whether the name table is all zeros after the names of the first `rooms` rooms.
 pub(crate) fn is_blank_behind_names(forest: &Forest, rooms: u32) -> bool {
-    let end = name_ends_before(forest, rooms);
+    let end = name_ends_before(forest, RoomId(rooms));
     let mut rest = forest.used_slots(NAMES).map(|slot| {
         let page = forest.slot(NAMES, slot);
         &page[end.saturating_sub(slot as usize * page.len()).min(page.len())..]
@@ -218,8 +233,8 @@ pub(crate) fn is_blank_behind_names(forest: &Forest, rooms: u32) -> bool {
 
 /// Validates and reads a room and its name from a checkpoint. Returns `None` if the slot is free. All earlier
 /// rooms must have been validated.
-pub(crate) fn checked_room(forest: &Forest, id: u32) -> Result<Option<(Room, &str)>, Malformed> {
-    let Some(row) = Some(forest.slot(ROOMS, id)).filter(|row| !is_zero(row)) else { return Ok(None) };
+pub(crate) fn checked_room(forest: &Forest, id: RoomId) -> Result<Option<(Room, &str)>, Malformed> {
+    let Some(row) = Some(forest.slot(ROOMS, id.0)).filter(|row| !is_zero(row)) else { return Ok(None) };
     let name = room_name_bytes(forest, id).ok_or(Malformed)?;
     if row.len() == ROOM_WITH_NAME && !details(forest, id).has(RENAMED) {
         require(is_zero(&row[ROOM_HEAD + 1 + name.len()..]))?;
@@ -229,14 +244,14 @@ pub(crate) fn checked_room(forest: &Forest, id: u32) -> Result<Option<(Room, &st
 
 /// Prefetches what a publish reads: the room's row, the start of its name, its rules and its
 /// newest mark.
-pub(crate) fn prefetch_room(forest: &Forest, id: u32, limits: &Limits) {
-    prefetch(forest.slot(ROOMS, id));
-    prefetch(&forest.slot(ROOMS, id.saturating_sub(1))[ROOM_HEAD..ROOM]);
+pub(crate) fn prefetch_room(forest: &Forest, id: RoomId, limits: &Limits) {
+    prefetch(forest.slot(ROOMS, id.0));
+    prefetch(&forest.slot(ROOMS, id.0.saturating_sub(1))[ROOM_HEAD..ROOM]);
     if limits.marks > 0 {
-        prefetch(&forest.slot(RETENTION, id)[..RULES + size_of::<Mark>()]);
+        prefetch(&forest.slot(RETENTION, id.0)[..RULES + size_of::<Mark>()]);
     }
     if forest.slots(Details::TABLE) > 0 {
-        prefetch(forest.slot(Details::TABLE, id));
+        prefetch(forest.slot(Details::TABLE, id.0));
     }
 }
 
@@ -330,8 +345,7 @@ pub(crate) struct Chunk {
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct SettingsRow {
-    /// The room plus one.
-    pub(crate) room: U32,
+    pub(crate) room: StoredRoom,
     pub(crate) retain_bytes: U64,
     /// Newest first.
     pub(crate) chunks: [Chunk; CHUNKS],
@@ -340,20 +354,20 @@ pub(crate) struct SettingsRow {
 }
 
 /// A room's details, also in a shard without that table.
-pub(crate) fn details(forest: &Forest, id: u32) -> Details {
+pub(crate) fn details(forest: &Forest, id: RoomId) -> Details {
     if forest.slots(Details::TABLE) > 0 { *Details::at(forest, id) } else { Details::new_zeroed() }
 }
 
 /// What is subtracted from a room's positions to get its sequences.
-pub(crate) fn base(forest: &Forest, id: u32) -> u64 {
+pub(crate) fn base(forest: &Forest, id: RoomId) -> u64 {
     details(forest, id).base.get()
 }
 
-pub(crate) fn settings(forest: &Forest, id: u32) -> Option<&SettingsRow> {
+pub(crate) fn settings(forest: &Forest, id: RoomId) -> Option<&SettingsRow> {
     details(forest, id).settings.get().checked_sub(1).map(|slot| SettingsRow::at(forest, slot))
 }
 
 /// The user whose quota a room counts against, or the empty name.
-pub(crate) fn creator(forest: &Forest, id: u32) -> Name {
+pub(crate) fn creator(forest: &Forest, id: RoomId) -> Name {
     if forest.slots(Origin::TABLE) > 0 { Origin::at(forest, id).creator } else { Name::new_zeroed() }
 }

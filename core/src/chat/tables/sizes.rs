@@ -12,6 +12,7 @@ use super::{
     MemberRow, NAMES, Origin, PersonRow, ROOM, ROOM_WITH_NAME, ROOMS, RULES, RevocationRow, Row as _,
     SettingsRow, StayRow, TenantRow, ThreadRow, change_shapes, has_changes,
 };
+use crate::chat::ids::RoomId;
 use crate::shard::limits::{Limits, MARKS};
 use crate::store::forest::Forest;
 use crate::store::pages::TableShape;
@@ -29,6 +30,7 @@ pub(crate) fn shapes(limits: &Limits, page_bytes: usize) -> Vec<TableShape> {
     let names = limits.rooms as usize * ROOM_NAME_MAX;
     let (room, names) =
         if limits.names { (ROOM, names.div_ceil(page_bytes) as u32) } else { (ROOM_WITH_NAME, 0) };
+
     vec![
         table(room, limits.rooms),
         KeyRow::shape(limits.keys),
@@ -65,11 +67,13 @@ pub(crate) fn extended_shapes(
         AnnotationRow::shape(annotations),
         RevocationRow::shape(revocations),
     ]);
+
     shapes.extend(Some(forest.slots(LongNameRow::TABLE)).filter(|slots| *slots > 0).map(LongNameRow::shape));
     shapes.extend(change_shapes(rooms, deletions).into_iter().filter(|_| deletions > 0));
     if forest.slots(BytesRow::TABLE) > 0 {
         add_bytes_shape(&mut shapes, rooms);
     }
+
     shapes.extend((forest.slots(GlobalRow::TABLE) > 0).then(|| GlobalRow::shape(rooms)));
     shapes
 }
@@ -102,7 +106,9 @@ pub(crate) fn check_shapes(formatted: Limits, forest: &Forest) -> bool {
 fn extents(forest: &Forest) -> impl Iterator<Item = (usize, Range<u32>, u32)> {
     let formatted = &forest.shape().tables;
     let first = [ROOMS, ThreadRow::TABLE].map(|table| (table, formatted[table].slots));
-    let (mut ends, mut next) = ([0; 2], 0);
+    let mut ends = [0; 2];
+    let mut next = 0;
+
     first.into_iter().chain(forest.steps()).filter_map(move |(table, slots)| {
         let (end, slots) = match table {
             ROOMS => (&mut ends[0], slots),
@@ -110,7 +116,8 @@ fn extents(forest: &Forest) -> impl Iterator<Item = (usize, Range<u32>, u32)> {
             ThreadRow::TABLE => (&mut ends[1], slots.saturating_sub(1)),
             _ => return None,
         };
-        let (start, number) = (core::mem::replace(end, slots), next);
+        let start = core::mem::replace(end, slots);
+        let number = next;
         next += slots - start;
         Some((table, start..slots, number))
     })
@@ -122,8 +129,8 @@ fn number_in(forest: &Forest, table: usize, slot: u32) -> u32 {
 }
 
 /// A room's number in history.
-pub(crate) fn number(forest: &Forest, id: u32) -> u32 {
-    if id < forest.shape().tables[ROOMS].slots { id } else { number_in(forest, ROOMS, id) }
+pub(crate) fn number(forest: &Forest, id: RoomId) -> u32 {
+    if id.0 < forest.shape().tables[ROOMS].slots { id.0 } else { number_in(forest, ROOMS, id.0) }
 }
 
 /// The number in history of a thread slot's lane.
@@ -132,12 +139,12 @@ pub(crate) fn lane(forest: &Forest, slot: u32) -> u32 {
 }
 
 /// The room with this number in history, or `None` for a lane.
-pub(crate) fn room_of(forest: &Forest, number: u32) -> Option<u32> {
+pub(crate) fn room_of(forest: &Forest, number: u32) -> Option<RoomId> {
     if number < forest.shape().tables[ROOMS].slots {
-        return Some(number);
+        return Some(RoomId(number));
     }
     let mut rooms = extents(forest).filter(|extent| extent.0 == ROOMS);
-    rooms.find_map(|(_, slots, first)| slots.into_iter().nth(number.checked_sub(first)? as usize))
+    rooms.find_map(|(_, slots, first)| slots.into_iter().nth(number.checked_sub(first)? as usize)).map(RoomId)
 }
 
 /// The limits of `format`, with the sizes that the forest has now.

@@ -9,7 +9,8 @@ use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::user_sums::{UserSums, user_tag};
-use super::{RoomId, Row as _, require, room};
+use super::{Row as _, require, room};
+use crate::chat::ids::RoomId;
 use crate::store::forest::Forest;
 use crate::types::TenantId;
 use crate::wire::codec::Malformed;
@@ -44,11 +45,12 @@ impl StoredBytes {
         if forest.slots(BytesRow::TABLE) == 0 {
             return Ok(sums);
         }
+
         sums.users = Some(UserSums::default());
         for (id, row) in BytesRow::all(forest) {
             let bytes = row.bytes.get();
             let named = row.authors.iter().fold(0, |sum, it| it.bytes.get().saturating_add(sum));
-            require(id < rooms && named <= bytes && bytes <= u64::MAX / 2 - sums.total)?;
+            require(id.0 < rooms && named <= bytes && bytes <= u64::MAX / 2 - sums.total)?;
             sums.add(room(forest, id).tenant, bytes.cast_signed());
             for Author { tag, bytes } in row.authors {
                 sums.set(&mut Author { tag, bytes: U64::ZERO }, bytes.get());
@@ -73,15 +75,19 @@ impl StoredBytes {
         &mut self,
         forest: &mut Forest,
         id: RoomId,
-        (tenant, user): (TenantId, &str),
+        tenant: TenantId,
+        user: &str,
         bytes: u64,
     ) {
-        let (row, tag) = (BytesRow::at_mut(forest, id), user_tag(tenant, user));
+        let row = BytesRow::at_mut(forest, id);
+        let tag = user_tag(tenant, user);
         row.bytes += bytes;
         self.add(tenant, bytes.cast_signed());
+
         if let Some(own) = row.authors.iter_mut().find(|it| it.tag == tag) {
             return self.set(own, own.bytes.get() + bytes);
         }
+
         let least = row.authors.iter().fold(bytes, |least, it| least.min(it.bytes.get()));
         for author in &mut row.authors {
             self.set(author, author.bytes.get() - least);
@@ -95,7 +101,8 @@ impl StoredBytes {
     /// Follows a cut that leaves `kept` of a room's `entries`. Only history has their sizes, so they count as equal.
     pub(crate) fn cut(&mut self, forest: &mut Forest, id: RoomId, kept: u64, entries: u64) {
         let rest = |bytes: U64| (u128::from(bytes.get()) * u128::from(kept) / u128::from(entries)) as u64;
-        let (tenant, row) = (room(forest, id).tenant, BytesRow::at_mut(forest, id));
+        let tenant = room(forest, id).tenant;
+        let row = BytesRow::at_mut(forest, id);
         self.add(tenant, -(row.bytes.get() - rest(row.bytes)).cast_signed());
         row.bytes = rest(row.bytes).into();
         for author in &mut row.authors {
@@ -112,6 +119,7 @@ impl StoredBytes {
             self.tenants.insert(at, (tenant, 0));
             at
         });
+
         self.total = self.total.saturating_add_signed(bytes);
         self.tenants[at].1 = self.tenants[at].1.saturating_add_signed(bytes);
         if self.tenants[at].1 == 0 {

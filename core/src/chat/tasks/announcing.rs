@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use crate::chat::Chat;
 use crate::chat::rows::members::ROSTER_STEP;
-use crate::chat::rows::{Note, Tag, place_of};
+use crate::chat::rows::{Note, Tag};
 use crate::chat::state::Step;
 use crate::store::rows::{Source, concat};
 
@@ -16,22 +16,27 @@ impl Chat {
     pub(super) fn plan_announcing(&self, source: &mut Source<'_>, steps: &mut Vec<Step>) {
         let key = [Note::Announcing as u8];
         let Some(from) = self.forest.rows.note(&key) else { return };
-        let (mut left, mut next, first) = (ROSTER_STEP, None, steps.len());
+
+        let mut left = ROSTER_STEP;
+        let mut next = None;
+        let first = steps.len();
         source.scan(&self.forest, &[Tag::Roster as u8], from, &mut |key, value| {
             let has_end = (1..u64::MAX).contains(&self.decode_member(value).row.muted_until.get());
             left -= 1;
             if left == 0 {
                 next = Some(concat(&[key]));
-            } else if has_end && self.is_current(place_of(key)) {
-                steps.push(Step::Announce(place_of(key).0, concat(&[key.get(ROOM..).unwrap_or_default()])));
+            } else if has_end && let Some(id) = self.current_room(key) {
+                steps.push(Step::Announce(id, concat(&[key.get(ROOM..).unwrap_or_default()])));
             }
             left > 0
         });
+
         for step in &steps[first..] {
             if let Step::Announce(id, user) = step {
                 self.member(source, *id, core::str::from_utf8(user).unwrap_or_default());
             }
         }
+
         steps.push(Step::Note(concat(&[&key]), next));
     }
 }

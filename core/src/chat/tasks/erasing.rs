@@ -5,15 +5,17 @@
 
 use alloc::vec::Vec;
 
-use crate::chat::rows::messages::{MessageId, part_position};
-use crate::chat::rows::{Note, Tag, key_of, place_of};
+use crate::chat::ids::{MessageId, Position, Seq};
+use crate::chat::rows::messages::part_position;
+use crate::chat::rows::notes::ErasingNote;
+use crate::chat::rows::packed::Packed as _;
+use crate::chat::rows::{Note, Tag, key_of, message_of};
 use crate::chat::state::Step;
-use crate::chat::tables::{self, RoomId, number, records};
+use crate::chat::tables::records;
 use crate::chat::{Chat, StoredName, history};
 use crate::machine::Unanswered;
-use crate::store::history::Key as HistoryKey;
 use crate::store::history::reader::Blocks;
-use crate::store::rows::{Bytes, Source, concat, pack, unpack};
+use crate::store::rows::{Bytes, Source, concat};
 use crate::wire::chat::Key;
 use crate::wire::rooms::KIND_REACTION;
 
@@ -31,8 +33,7 @@ struct Quota {
 }
 
 impl Chat {
-    /// A note has the op of the erasure, the room's cut at that time, the span of history that is left to search,
-    /// and the next row to remove.
+    /// Continues the erasures that have an [`ErasingNote`].
     pub(super) fn plan_erasing(
         &self,
         space: u64,
@@ -45,15 +46,22 @@ impl Chat {
             if quota.rows == 0 || quota.erasures == 0 {
                 break;
             }
-            let (message, [op, cut, next, end]) = (place_of(&key[1..]), unpack(&mut cursor));
+
+            let message = message_of(&key[1..]);
+            let ErasingNote { op, cut, next, end } = ErasingNote::take(&mut cursor);
             let mut source = Source::new(blocks);
             let cursor = self.plan_removal(message, cursor, &mut source, &mut quota, steps);
+
             source.check()?;
-            let next = self.plan_search(message, (next, end), blocks, &mut quota, steps)?;
+            let next = self.plan_search(message, next, end, blocks, &mut quota, steps)?;
             let is_left = cursor.is_some() || next < end;
-            let note = concat(&[&pack(&[op, cut, next, end]), cursor.as_deref().unwrap_or(&[u8::MAX])]);
+            let note = concat(&[
+                &ErasingNote { op, cut, next, end }.pack(),
+                cursor.as_deref().unwrap_or(&[u8::MAX]),
+            ]);
+
             steps.push(Step::Note(concat(&[key]), is_left.then_some(note)));
-            if !is_left && cut < self.first(message.0) {
+            if !is_left && cut.0 < self.first(message.room) {
                 // The note has kept other rows of the room from expiring.
                 steps.push(Step::DropText);
             }
@@ -75,7 +83,8 @@ impl Chat {
             .into_iter()
             .filter(|tag| cursor.first() <= Some(tag))
         {
-            let (prefix, from) = (key_of(tag, message, &[]), cursor.strip_prefix(&[tag]).unwrap_or_default());
+            let prefix = key_of(tag, message, &[]);
+            let from = cursor.strip_prefix(&[tag]).unwrap_or_default();
             source.scan(&self.forest, &prefix, from, &mut |rest, value| {
                 if quota.rows == 0 || quota.erasures == 0 {
                     next = Some(concat(&[&[tag], rest]));
@@ -87,7 +96,7 @@ impl Chat {
                     steps.push(Step::DropText);
                 } else if let Some(position) = part_position(rest).filter(|_| tag == Tag::Part as u8) {
                     quota.erasures -= 1;
-                    steps.push(Step::Erase(message.0, position, concat(&[value])));
+                    steps.push(Step::Erase(message.room.at(position), concat(&[value])));
                 }
                 true
             });
@@ -101,40 +110,39 @@ impl Chat {
     /// Looks through history for reactions from before release 3. Returns the position that it has reached.
     fn plan_search(
         &self,
-        (id, message): MessageId,
-        (next, end): (u64, u64),
+        message: MessageId,
+        next: Position,
+        end: Position,
         blocks: &mut dyn Blocks,
         quota: &mut Quota,
         steps: &mut Vec<Step>,
-    ) -> Result<u64, Unanswered> {
-        let mut next = next.max(self.first(id));
+    ) -> Result<Position, Unanswered> {
+        let id = message.room;
+        let mut next = next.max(Position(self.first(id)));
         if next < end && quota.erasures > 0 {
-            let mut entries = history::ascending(self, id, (next, end - 1), SEARCHED_MAX);
+            let mut entries = history::ascending(self, id, next.0, end.0 - 1, SEARCHED_MAX);
             history::read(self, &mut entries, blocks, |record| {
                 let entry = records::event(&self.forest, record)?;
-                if entry.kind == KIND_REACTION && entry.parent + self.base(id) == message {
+                if entry.kind == KIND_REACTION && self.entry_at(id, Seq(entry.parent)) == message {
                     quota.erasures -= 1;
                     steps.push(Step::Erase(
-                        id,
-                        record.seq,
+                        id.at(Position(record.seq)),
                         concat(&[&entry.key.0, StoredName::of(entry.author).as_bytes()]),
                     ));
                 }
-                next = record.seq + 1;
+                next = Position(record.seq).next();
                 Ok(quota.erasures > 0)
             })?;
         }
         Ok(next)
     }
 
-    /// Erases the entry at a position. `keyed` has its idempotency key and its author.
-    pub(super) fn erase_part(&mut self, id: RoomId, position: u64, keyed: &[u8]) {
-        let is_erased = self.forest.erase(HistoryKey { room: number(&self.forest, id), seq: position });
+    /// Erases an edit or a reaction. `keyed` has its idempotency key and its author.
+    pub(super) fn erase_part(&mut self, part: MessageId, keyed: &[u8]) {
+        let is_erased = self.forest.erase(self.history_key(part));
         assert!(is_erased, "the plan keeps to the limit");
         if let Some((key, author)) = keyed.split_first_chunk() {
-            let tag = tables::name_tag(tables::room_name(&self.forest, id));
-            let author = (self.room_row(id).tenant, core::str::from_utf8(author).unwrap_or_default());
-            self.dedup.erase(&mut self.forest, (id, tag, position), author, Key(*key));
+            self.erase_key(part, core::str::from_utf8(author).unwrap_or_default(), Key(*key));
         }
         if self.forest.hurries() {
             self.hurry_wipes();

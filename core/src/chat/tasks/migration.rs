@@ -6,11 +6,12 @@ use alloc::borrow::ToOwned as _;
 use alloc::vec::Vec;
 
 use crate::chat::Chat;
-use crate::chat::rows::messages::{REACTED, REACTED_EARLIER, emoji_key};
+use crate::chat::ids::Position;
+use crate::chat::rows::messages::{REACTED, REACTED_EARLIER};
 use crate::chat::state::Step;
 use crate::chat::tables::{AnnotationRow, MemberRow, Row as _};
 use crate::store::rows::Source;
-use crate::wire::rooms::{KIND_EDIT, fingerprint, plain_emoji};
+use crate::wire::rooms::KIND_EDIT;
 
 /// An op moves one row for this many rooms that the shard can hold, within bounds.
 const ROOMS_PER_MOVE: u32 = 32;
@@ -20,24 +21,30 @@ const MOVE_BYTES: u64 = 768;
 
 impl Chat {
     pub(super) fn migrates(&self) -> bool {
-        self.members.len() + self.annotations.len() > 0
+        self.legacy.members.len() + self.legacy.annotations.len() > 0
     }
 
     /// A full file has no space for the second copy that a move makes at first.
     pub(super) fn plan_migration(&self, space: u64, source: &mut Source<'_>, steps: &mut Vec<Step>) {
         let pace = (self.limits.rooms / ROOMS_PER_MOVE).clamp(1, MOVES_MAX);
         let count = if self.forest.is_full() { 0 } else { (space / MOVE_BYTES).min(pace.into()) as usize };
-        for slot in self.members.slots.iter().take(count) {
-            self.disk_census(source, MemberRow::at(&self.forest, slot).room.get() - 1);
+        for slot in self.legacy.members.slots.iter().take(count) {
+            self.disk_census(source, MemberRow::at(&self.forest, slot).room.id());
             steps.push(Step::MoveMember(slot));
         }
-        for slot in self.annotations.slots.iter().take(count.saturating_sub(self.members.len() as usize)) {
+
+        for slot in self
+            .legacy
+            .annotations
+            .slots
+            .iter()
+            .take(count.saturating_sub(self.legacy.members.len() as usize))
+        {
             let row = AnnotationRow::at(&self.forest, slot);
-            let message = (row.room.get() - 1, row.message.get());
+            let message = row.message_id();
             self.summary(source, message);
             if row.edit == 0 {
-                self.own_emoji(source, message, row.user.get());
-                self.row(source, &emoji_key(message, fingerprint(&plain_emoji(row.detail.get()))));
+                self.fetch_emoji(source, message, row.user.get(), self.table_emoji(slot));
             }
             steps.push(Step::MoveAnnotation(slot));
         }
@@ -46,23 +53,29 @@ impl Chat {
     pub(super) fn move_member(&mut self, slot: u32) {
         let member = self.table_member(slot);
         let user = self.user_name(member.row.user.get()).to_owned();
-        self.store_member(member.row.room.get() - 1, &user, &member);
+        self.store_member(member.row.room.id(), &user, &member);
     }
 
     pub(super) fn move_annotation(&mut self, slot: u32) {
         let Some(&row) = AnnotationRow::get(&self.forest, slot) else { return };
-        let (message, user) = ((row.room.get() - 1, row.message.get()), row.user.get());
+        let message = row.message_id();
+        let user = row.user.get();
         if row.edit > 0 {
-            self.annotations.remove(&mut self.forest, &mut self.quotas, slot);
-            return self.add_part(message, (KIND_EDIT, row.edit.get()), row.detail.bytes(), user);
+            self.legacy.annotations.remove(&mut self.forest, &mut self.quotas, slot);
+            return self.add_part(message, KIND_EDIT, Position(row.edit.get()), row.detail.bytes(), user);
         }
+
         // Release 2 let a user add several forms of one emoji.
-        let (emoji, mut shown) = (fingerprint(&plain_emoji(row.detail.get())), row.detail);
-        for (slot, _) in self.table_reactions(message, user).into_iter().filter(|(_, other)| *other == emoji)
-        {
+        let emoji = self.table_emoji(slot);
+        let mut shown = row.detail;
+        for slot in self.legacy.annotations.own_slots(&self.forest, message, user) {
+            if self.table_emoji(slot) != emoji {
+                continue;
+            }
             shown = shown.max(AnnotationRow::at(&self.forest, slot).detail);
-            self.annotations.remove(&mut self.forest, &mut self.quotas, slot);
+            self.legacy.annotations.remove(&mut self.forest, &mut self.quotas, slot);
         }
+
         self.set_reaction(message, user, emoji, Some(shown.bytes()));
         self.change_summary(message, &mut |summary| summary.flags |= REACTED | REACTED_EARLIER);
     }

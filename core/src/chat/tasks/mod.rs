@@ -29,6 +29,7 @@ impl Chat {
         } else {
             has(Note::Trimming) || has(Note::Announcing)
         };
+
         self.has_rows()
             && (others
                 || (can_write
@@ -48,8 +49,10 @@ impl Chat {
         if !self.has_rows() {
             return Ok(steps);
         }
+
         let space = self.row_space(Claim::Bulk(0)).unwrap_or(0) / 2;
         self.plan_erasing(space, blocks, &mut steps)?;
+
         let mut source = Source::fetching(blocks, rows);
         if self.migrates() {
             self.plan_migration(space, &mut source, &mut steps);
@@ -61,6 +64,7 @@ impl Chat {
                 self.plan_shedding(space / 2, &mut source, &mut steps);
             }
         }
+
         source.check()?;
         Ok(steps)
     }
@@ -73,8 +77,8 @@ impl Chat {
                 Step::Note(key, None) => self.forest.rows.remove_note(key),
                 Step::Remove(key) => self.forest.rows.remove(key),
                 Step::DropText => self.forest.rows.drop_removed_text(),
-                Step::Erase(id, position, keyed) => self.erase_part(*id, *position, keyed),
-                Step::Cut(id, first) => self.cut(*id, *first),
+                Step::Erase(part, keyed) => self.erase_part(*part, keyed),
+                Step::Cut(id, first) => self.cut(*id, first.0),
                 Step::Announce(id, user) => {
                     self.announce_member(*id, core::str::from_utf8(user).unwrap_or_default(), feed);
                 }
@@ -85,6 +89,7 @@ impl Chat {
                 Step::MoveAnnotation(slot) => self.move_annotation(*slot),
             }
         }
+
         if !steps.is_empty() {
             self.defer_erasures();
         }

@@ -4,11 +4,14 @@
 
 use alloc::vec::Vec;
 
-use crate::chat::rows::{Note, Tag, place_of};
+use crate::chat::ids::RoomId;
+use crate::chat::rows::notes::SheddingNote;
+use crate::chat::rows::packed::Packed as _;
+use crate::chat::rows::{Note, Tag, tenant_of};
 use crate::chat::state::{Chat, Step};
-use crate::chat::tables::{self, ChangeRow, RoomId, Row as _};
+use crate::chat::tables::{self, ChangeRow, Row as _};
 use crate::shard::map::{DIRECTORY_ROOM, RANGES_ROOM, SYSTEM};
-use crate::store::rows::{Bytes, Source, concat, pack, unpack};
+use crate::store::rows::{Bytes, Source, concat};
 use crate::types::TenantId;
 use crate::wire::webhooks::webhook_of;
 
@@ -31,29 +34,34 @@ const TAGS: [(Tag, bool); 8] = [
 ];
 
 impl Chat {
-    /// The note has the next slot, whether this is the new shard, and then the next key.
+    /// Continues from the [`SheddingNote`].
     pub(super) fn plan_shedding(&self, space: u64, source: &mut Source<'_>, steps: &mut Vec<Step>) {
         let Some(mut cursor) = self.forest.rows.note(&[Note::Shedding as u8]) else { return };
-        let [slot, is_new] = unpack(&mut cursor);
-        let (mut id, most) = (slot as RoomId, steps.len() + ROOMS_MAX);
-        let end = self.rooms.len().min(id.saturating_add(SLOTS_MAX));
+        let SheddingNote { next: mut id, is_new } = SheddingNote::take(&mut cursor);
+
+        let most = steps.len() + ROOMS_MAX;
+        let end = RoomId(self.rooms.len().min(id.0.saturating_add(SLOTS_MAX)));
         while id < end && steps.len() < most {
-            if self.is_to_shed(id, is_new > 0) {
+            if self.is_to_shed(id, is_new) {
+                // This fetches the only row that the room's removal reads.
                 self.disk_census(source, id);
                 steps.push(Step::Shed(id));
             }
-            id += 1;
+            id.0 += 1;
         }
-        let next = if id < self.rooms.len() {
+
+        let next = if self.rooms.has_slot(id) {
             Some(concat(&[cursor]))
         } else {
             self.plan_rows(cursor, (space / TOMBSTONE_BYTES).min(ROWS_MAX), source, steps)
         };
+
         let is_done = next.is_none();
         steps.push(Step::Note(
             concat(&[&[Note::Shedding as u8]]),
-            next.map(|next| concat(&[&pack(&[id.into(), is_new]), &next])),
+            next.map(|next| concat(&[&SheddingNote { next: id, is_new }.pack(), &next])),
         ));
+
         if is_done {
             steps.push(Step::EndShedding);
         }
@@ -82,17 +90,19 @@ impl Chat {
         steps: &mut Vec<Step>,
     ) -> Option<Bytes> {
         let (tag, is_of_home) = TAGS.into_iter().find(|(tag, _)| cursor.first() <= Some(&(*tag as u8)))?;
-        let (prefix, mut next) = ([tag as u8], concat(&[&[tag as u8 + 1]]));
+        let prefix = [tag as u8];
+        let mut next = concat(&[&[tag as u8 + 1]]);
         source.scan(
             &self.forest,
             &prefix,
             cursor.strip_prefix(&prefix).unwrap_or_default(),
             &mut |rest, _| {
-                let tenant = place_of(rest).0;
+                let tenant = tenant_of(rest).0;
                 if self
                     .holding(TenantId(tenant))
                     .is_none_or(|it| if is_of_home { it.is_home } else { !it.buckets.0.is_empty() })
                 {
+                    // Skip to the next tenant. After the highest tenant, the carry gives the next tag.
                     next =
                         concat(&[&((u64::from(prefix[0]) << 32 | u64::from(tenant)) + 1).to_be_bytes()[3..]]);
                     return false;
@@ -117,6 +127,7 @@ impl Chat {
             // It keeps its slot, but is no longer served.
             return;
         }
+
         let name = alloc::string::String::from(tables::room_name(&self.forest, id));
         self.remove_room(id, &name, &mut Vec::new());
         if let Some(anchor) =

@@ -87,14 +87,14 @@ pub(super) fn assert_written(chat: &Chat) {
     // The counters that have a copy in memory are overwritten below.
     *Counters::at_mut(&mut fresh, 0) = *Counters::at(&chat.forest, 0);
     Counters::at_mut(&mut fresh, 0).set_release(chat.release);
-    for id in 0..chat.rooms.len() {
+    for id in chat.rooms.ids() {
         let name = tables::room_name_bytes(&chat.forest, id).expect("a room has a name");
         tables::put_room(&mut fresh, id, &tables::room(&chat.forest, id), name);
-        fresh.cut(id, chat.forest.first(id));
+        fresh.cut(id.0, chat.forest.first(id.0));
     }
     chat.dedup.write_all(&mut fresh);
     chat.presence.write_all(&mut fresh);
-    chat.threads.write_all(&chat.forest, &mut fresh);
+    chat.legacy.threads.write_all(&chat.forest, &mut fresh);
     chat.write_retention(&mut fresh);
     assert!(fresh.pages().bytes() == chat.forest.pages().bytes(), "a row was changed and not written");
 }

@@ -181,7 +181,7 @@ proptest! {
                 chat.prefetch(time, &mut [&command[..]].into_iter(), &mut 0, disk).unwrap();
                 chat.set_release(release);
                 chat.set_time(time, None);
-                let moves = chat.has_rows() && chat.members.len() + chat.annotations.len() > 0;
+                let moves = chat.has_rows() && chat.legacy.members.len() + chat.legacy.annotations.len() > 0;
                 let before = moves.then(|| answers(chat, disk, input));
                 chat.advance_tasks(&mut Vec::new());
                 prop_assert!(before.is_none_or(|before| before == answers(chat, disk, input)), "a move shows");

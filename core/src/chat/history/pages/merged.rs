@@ -8,12 +8,15 @@ use super::{COVERED_MAX, Counted, Timeline, event, put};
 use crate::chat::answer::{Page, begin};
 use crate::chat::history::ascending;
 use crate::chat::history::budget::BlockBudget;
+use crate::chat::ids::Position;
+use crate::chat::rows::global::MergedEntry;
+use crate::chat::rows::packed::Packed as _;
 use crate::chat::state::Chat;
 use crate::chat::tables::HAS_THREADS;
 use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};
 use crate::store::history::reader::Direction;
-use crate::store::rows::{Bytes, Source, concat, unpack};
+use crate::store::rows::{Bytes, Source, concat};
 use crate::wire::chat::KIND_MESSAGE;
 use crate::wire::global::{EntryId, Order};
 use crate::wire::page::{PageQuery, Span};
@@ -29,37 +32,46 @@ impl Timeline {
     pub(super) fn answer_merged(
         &self,
         chat: &Chat,
-        (query, order): (&PageQuery<'_>, Order),
+        query: &PageQuery<'_>,
+        order: Order,
         budget: &mut BlockBudget<'_>,
         answer: &mut dyn PutAnswer,
     ) -> Result<(), Unanswered> {
-        let start = budget.rows(|source| self.start(chat, source, (query.span, order)))?;
+        let start = budget.rows(|source| self.start(chat, source, query.span, order))?;
         let Some(mut page) = begin(chat, start.as_ref().err().copied(), Some(self.room), answer) else {
             return Ok(());
         };
+
         if self.parent > 0 {
             page.set_numbers([self.first, self.last]);
         }
+
         let Ok(start) = start else {
             page.finish(false);
             return Ok(());
         };
+
         let (older, until) = match query.span {
             Span::Newest | Span::Before(_) | Span::Until(_) => (query.limit, None),
             Span::Around(_) => (query.limit / 2, None),
             Span::From(_) => (0, None),
             Span::Since { until, .. } => (0, until),
         };
+
         let halves = [(Direction::Up, query.limit - older), (Direction::Down, older)];
-        let [up, down] =
-            budget.rows(|source| halves.map(|half| self.half(chat, source, (&start, until), half)))?;
+        let [up, down] = budget.rows(|source| {
+            halves.map(|(direction, limit)| self.half(chat, source, &start, until, direction, limit))
+        })?;
+
         // Each direction gets half of the blocks and bytes.
         let (kept, reserved) =
             if down.entries.is_empty() { (0, 0) } else { (budget.left() / 2, page.answer.remaining() / 2) };
         budget.most -= kept;
-        let has_newer = self.write_half(chat, &up, budget, (&mut page, reserved))?;
+
+        let has_newer = self.write_half(chat, &up, budget, &mut page, reserved)?;
         budget.most += kept;
-        let has_older = self.write_half(chat, &down, budget, (&mut page, 0))?;
+
+        let has_older = self.write_half(chat, &down, budget, &mut page, 0)?;
         page.finish_both(has_newer, has_older);
         Ok(())
     }
@@ -69,7 +81,8 @@ impl Timeline {
         &self,
         chat: &Chat,
         source: &mut Source<'_>,
-        (span, order): (Span, Order),
+        span: Span,
+        order: Order,
     ) -> Result<Bytes, ErrorCode> {
         let at_stamp = |stamp| Ok(concat(&[EntryId::at(stamp).as_bytes()]));
         let zero = if self.parent > 0 { 0 } else { chat.base(self.room) };
@@ -81,12 +94,18 @@ impl Timeline {
             Span::From(at) | Span::Before(at) if at == self.last + 1 => return at_stamp(u64::MAX),
             Span::From(at) | Span::Before(at) | Span::Around(at) => (at, &[]),
         };
+
         if at > self.last {
             return Err(ErrorCode::PositionAhead);
         }
-        let position =
-            if self.parent > 0 { chat.reply_position(source, (self.room, self.parent), at) } else { at };
-        let trace = chat.trace(source, (self.room, position)).filter(|_| at >= self.first);
+
+        let position = if self.parent > 0 {
+            chat.reply_position(source, self.room.at(Position(self.parent)), at)
+        } else {
+            Position(at)
+        };
+
+        let trace = chat.trace(source, self.room.at(position)).filter(|_| at >= self.first);
         Ok(concat(&[trace.ok_or(ErrorCode::PositionGone)?.id.as_bytes(), suffix]))
     }
 
@@ -96,26 +115,31 @@ impl Timeline {
         &self,
         chat: &Chat,
         source: &mut Source<'_>,
-        (start, until): (&[u8], Option<u64>),
-        (direction, mut left): (Direction, u32),
+        start: &[u8],
+        until: Option<u64>,
+        direction: Direction,
+        mut left: u32,
     ) -> Half {
-        let (mut half, mut covered, first) =
-            (Half { entries: Vec::new(), has_more: false }, 0, chat.first(self.room));
-        let sink = &mut |id: &[u8], mut value: &[u8]| {
-            let [position, kind] = unpack(&mut value);
+        let mut half = Half { entries: Vec::new(), has_more: false };
+        let mut covered = 0;
+        let first = chat.first(self.room);
+        let sink = &mut |id: &[u8], value: &[u8]| {
+            let MergedEntry { position: Position(position), kind } = MergedEntry::unpack(value);
             if until.is_some_and(|until| EntryId::of(id).stamp() >= until) {
                 return false;
             }
             half.has_more = position >= first && (left == 0 || covered == COVERED_MAX);
             if position >= first && !half.has_more {
-                let is_counted = self.counted == Counted::Entries || kind == u64::from(KIND_MESSAGE);
+                let is_counted = self.counted == Counted::Entries || kind == KIND_MESSAGE;
                 half.entries.pop_if(|(_, was_counted)| !*was_counted && covered > 1);
                 half.entries.push((position, is_counted));
-                (left, covered) = (left - u32::from(is_counted), covered + 1);
+                left -= u32::from(is_counted);
+                covered += 1;
             }
             !half.has_more
         };
-        let prefix = chat.merged_key(self.room, self.parent, &[]);
+
+        let prefix = chat.merged_key(self.room, Position(self.parent), &[]);
         match direction {
             Direction::Up => source.scan(&chat.forest, &prefix, start, sink),
             Direction::Down => source.scan_back(&chat.forest, &prefix, start, sink),
@@ -130,13 +154,16 @@ impl Timeline {
         chat: &Chat,
         half: &Half,
         budget: &mut BlockBudget<'_>,
-        (page, reserved): (&mut Page<'_>, usize),
+        page: &mut Page<'_>,
+        reserved: usize,
     ) -> Result<bool, Unanswered> {
-        let cursor = |position| ascending(chat, self.room, (position, position), 1);
+        let cursor = |position| ascending(chat, self.room, position, position, 1);
         for (nth, &(position, is_counted)) in half.entries.iter().enumerate() {
-            let (has_threads, mut is_put) = (chat.may_have(self.room, HAS_THREADS), false);
+            let has_threads = chat.may_have(self.room, HAS_THREADS);
+            let mut is_put = false;
             let thread = budget.rows(|source| {
-                has_threads.then(|| (position, chat.summary(source, (self.room, position))))
+                has_threads
+                    .then(|| (Position(position), chat.summary(source, self.room.at(Position(position)))))
             })?;
             let read = self.read(chat, cursor(position), budget, &mut |record| {
                 let mut entry = event(chat, record, thread.as_slice())?;
@@ -144,6 +171,7 @@ impl Timeline {
                 is_put = put(entry, page, reserved);
                 Ok(false)
             });
+
             read.inspect_err(|_| {
                 half.entries[nth + 1..]
                     .iter()
@@ -153,6 +181,7 @@ impl Timeline {
                 return Ok(true);
             }
         }
+
         Ok(half.has_more)
     }
 }

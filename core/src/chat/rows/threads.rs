@@ -1,0 +1,76 @@
+//! The replies to a message, which are numbered in rows or in a lane of the legacy table.
+//!
+//! Invariant: a thread stays where its first reply put it.
+
+use super::messages::Summary;
+use super::packed::{Packed as _, packed};
+use super::{THREADS, Tag, key_of};
+use crate::chat::ids::{MessageId, Position};
+use crate::chat::tables::{Demand, HAS_THREADS};
+use crate::chat::{Chat, Turn};
+use crate::errors::ErrorCode;
+use crate::store::rows::{Bytes, Life, Source};
+
+packed! {
+    struct ReplyRow {
+        position: Position,
+    }
+}
+
+fn reply_key(parent: MessageId, number: u64) -> Bytes {
+    key_of(Tag::Reply as u8, parent, &number.to_be_bytes())
+}
+
+impl Chat {
+    fn has_lane(&self, parent: MessageId) -> bool {
+        self.legacy.threads.find(&self.forest, parent.room, parent.position.0).is_some()
+    }
+
+    /// Checks that a message can get a reply. Only the legacy table limits the number of threads.
+    pub(in crate::chat) fn check_thread_space(&self, turn: Turn, parent: MessageId) -> Result<(), ErrorCode> {
+        if self.has_rows() || self.has_lane(parent) {
+            return Ok(());
+        }
+        let demand =
+            Demand { context: turn.context, tenant: self.room_row(parent.room).tenant, user: "", rows: 1 };
+        self.legacy.threads.check_space(&self.forest, &self.quotas, demand)
+    }
+
+    /// Adds the reply at a position to its parent's thread, and returns its number there.
+    pub(in crate::chat) fn add_reply(&mut self, parent: MessageId, position: Position, time: u64) -> u64 {
+        if self.has_rows() && !self.has_lane(parent) {
+            return self.add_reply_row(parent, position);
+        }
+
+        let thread =
+            self.legacy.threads.reply(&mut self.forest, parent.room, parent.position.0, position.0, time);
+        if thread.count.get() == 1 {
+            thread.count_usage(&self.forest, &mut self.quotas, 1);
+        }
+
+        thread.count.get()
+    }
+
+    fn add_reply_row(&mut self, parent: MessageId, position: Position) -> u64 {
+        let summary = self.summary(&mut Source::fetched(), parent);
+        let number = summary.replies + 1;
+        self.put_summary(parent, Summary { replies: number, last_reply: position, ..summary });
+
+        // Threads are counted by their first replies.
+        let class = if number == 1 { THREADS } else { 0 };
+        let life = Life { class, ..self.life_of(parent.room.at(position)) };
+        self.forest.rows.put(&reply_key(parent, number), life, &ReplyRow { position }.pack());
+        self.flag_room(parent.room, HAS_THREADS);
+        number
+    }
+
+    /// The position of a reply by its number in a thread without a lane, or none if retention has removed the reply.
+    pub(in crate::chat) fn reply_position(
+        &self,
+        source: &mut Source<'_>,
+        parent: MessageId,
+        number: u64,
+    ) -> Position {
+        ReplyRow::unpack(&self.row_or_empty(source, &reply_key(parent, number))).position
+    }
+}
