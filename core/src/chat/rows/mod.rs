@@ -13,7 +13,6 @@ pub(super) mod packed;
 pub(super) mod people;
 mod threads;
 
-use self::attachments::Uploaded;
 use self::notes::SumNote;
 use self::packed::Packed as _;
 use super::ids::{MessageId, Position, RoomId};
