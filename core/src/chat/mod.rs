@@ -20,7 +20,6 @@ pub mod export;
 mod fence;
 mod fetch;
 mod global;
-mod growth;
 mod guards;
 mod history;
 mod ids;

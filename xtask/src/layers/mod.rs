@@ -45,7 +45,7 @@ const CHAT: Order = &[
     &["global"],
     &["people"],
     &["tasks"],
-    &["capacity", "changes", "growth", "guards", "inbox", "rooms"],
+    &["capacity", "changes", "guards", "inbox", "rooms"],
     &["checkpoint", "inspect", "messages"],
     &["attachments", "fence", "members", "presence"],
     &["entries"],

@@ -1,5 +1,7 @@
 //! Adding the extended tables, and growing tables beyond the sizes of `format`.
 
+mod growth;
+
 use super::tables::{self, Row as _, TABLE_MAX, ThreadRow};
 use super::{Chat, Done, Turn, checkpoint, legacy};
 use crate::errors::ErrorCode;

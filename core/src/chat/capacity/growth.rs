@@ -2,8 +2,8 @@
 
 use alloc::vec::Vec;
 
-use super::tables::{self, TABLE_MAX};
-use super::{Chat, NEVER_FULL};
+use crate::chat::tables::{self, TABLE_MAX};
+use crate::chat::{Chat, NEVER_FULL};
 use crate::wire::rooms::{Action, Capacity, Context, RoomCommand};
 use crate::wire::shares::{Resource, percent_of};
 
@@ -20,7 +20,7 @@ const FILE_PART: u64 = 6;
 
 impl Chat {
     /// The memory that full tables take beyond those of `format`.
-    pub(super) fn added_memory(&self) -> u64 {
+    pub(in crate::chat) fn added_memory(&self) -> u64 {
         let now = tables::capacity(&self.forest);
         let first = self.formatted;
         u64::from(now.rooms - first.rooms) * ROOM
@@ -28,7 +28,7 @@ impl Chat {
             + u64::from(now.revocations) * REVOCATION
     }
 
-    pub(super) fn growth_command(&self, mut spare: u64) -> Option<Vec<u8>> {
+    pub(in crate::chat) fn growth_command(&self, mut spare: u64) -> Option<Vec<u8>> {
         let has_space = self.forest.pages().bytes().len() as u64 <= self.file_bytes() / FILE_PART;
         if !self.rules().automatic_growth || !self.is_extended() || !has_space {
             return None;
