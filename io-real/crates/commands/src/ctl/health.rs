@@ -27,9 +27,9 @@ pub(crate) fn not_caught_up(directory: &Directory, name: &str, nodes: &[Seen]) -
     if let Some(error) = &node.error {
         return Some(format!("waiting for node {name} to start ({error})"));
     }
-    let finding =
-        of_cluster(directory, nodes).unready.remove(name).filter(|it| it.cause != Finding::DRAINED)?;
-    Some(if finding.remedy.contains("tigerctl wait") { finding.text } else { finding.to_string() })
+    let verdict = of_cluster(directory, nodes);
+    let finding = verdict.unready.get(name).filter(|it| it.cause != Finding::DRAINED)?;
+    Some(if finding.remedy.contains("tigerctl wait") { finding.text.clone() } else { finding.to_string() })
 }
 
 /// The failed replicas and full disks, which hold the balancer up.

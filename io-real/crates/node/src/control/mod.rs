@@ -47,6 +47,7 @@ use std::time::Duration;
 use litemap::LiteMap;
 use mio::Waker;
 use serde_json::Value;
+use tigerchat_core::order::Collect as _;
 use tigerchat_runtime::channel::{self, SyncSender};
 use tigerchat_runtime::json::object_of;
 use tigerchat_runtime::net::tls::Credentials;
@@ -220,9 +221,8 @@ impl Control {
         }
         let (_changing, current) = (locked(&self.changing), self.current());
         let mut config = current.config.clone();
-        let mut ids = ids.clone();
         // A running replica keeps its id. The next start asks the other nodes.
-        ids.remove(&config.node.name);
+        let ids = ids.clone().into_iter().filter(|(name, _)| *name != config.node.name).collect_map();
         if !config.assign(&ids).map_err(Refusal::failed)? {
             return Ok(());
         }
@@ -252,15 +252,15 @@ impl Control {
 fn describe(config: &Config) -> Value {
     let node = |node: &Node| {
         let keys: Vec<String> = node.keys.iter().map(ToString::to_string).collect();
-        let mut fields = object!({
+        let fields = object!({
             "address": node.address.as_ref().map(ToString::to_string),
             "roles": node.roles(),
             "replica": node.replica.map(|id| id.0),
             "keys": keys,
             "commands": node.role.as_ref().map(|role| &role.commands),
         });
-        fields.as_object_mut().expect("an object").retain(|_, value| !value.is_null());
-        (node.name.clone(), fields)
+        let given = fields.as_object().expect("an object").iter().filter(|(_, value)| !value.is_null());
+        (node.name.clone(), object_of(given.map(|(name, value)| (name, value.clone()))))
     };
     object!({
         "file_sha256": config.digest.to_string(),
