@@ -47,7 +47,6 @@ impl Chat {
         self.rooms.find(&self.forest, SYSTEM, RANGES_ROOM).is_some()
     }
 
-    #[inline(never)]
     pub(super) fn room_of_ranges(&self, tenant: TenantId) -> Option<RoomId> {
         self.rooms.find(&self.forest, SYSTEM, &format!("{RANGES_ROOM}.{}", tenant.0))
     }
@@ -90,7 +89,6 @@ impl Chat {
     }
 
     /// Checks that a room's name may be read. It is `Behind` while nobody knows which shard will have it.
-    #[inline(never)]
     pub(super) fn check_owned(&self, tenant: TenantId, room: &str) -> Result<(), ErrorCode> {
         let Fence { phase, span: (first, last), is_shedding, .. } = self.fence;
         if (phase, tenant) == (Phase::Fenced, self.fence.tenant) && (first..=last).contains(&bucket_of(room))
@@ -101,7 +99,6 @@ impl Chat {
     }
 
     /// The same for what concerns a whole tenant. Returns the number of its last split here.
-    #[inline(never)]
     pub(super) fn check_tenant(&self, tenant: TenantId) -> Result<u32, ErrorCode> {
         match (self.fence.phase != Phase::None).then(|| self.holding(tenant)).flatten() {
             _ if (self.fence.phase, self.fence.tenant) == (Phase::Fenced, tenant) => Err(ErrorCode::Behind),

@@ -43,7 +43,6 @@ impl Chat {
         };
     }
 
-    #[inline(never)]
     pub(super) fn store_fence(&mut self) {
         let Fence { phase, to, op, tenant, span, shed_at, .. } = self.fence;
         let note = FenceNote {

@@ -82,7 +82,6 @@ enum Stage {
 
 impl Sweeps {
     /// The bytes of a tenant's attachments on its shards but one, as of their last sweeps.
-    #[inline(never)]
     pub(crate) fn stored(&self, env: &Env, tenant: TenantId, except: Option<ShardId>) -> u64 {
         let (shards, mut sum) = (env.routing.shards_of(tenant), 0_u64);
         for pass in self.passes.iter().filter(|it| Some(it.shard) != except && shards.contains(&it.shard)) {
@@ -95,7 +94,6 @@ impl Sweeps {
     }
 
     /// Starts over, as after a fork, whose ops are used again.
-    #[inline(never)]
     pub(crate) fn reset(&mut self) {
         self.passes.clear();
         self.offered.clear();
@@ -154,13 +152,11 @@ impl Sweeper<'_> {
         }
     }
 
-    #[inline(never)]
     fn keep(&mut self, pass: Pass, stage: Stage, wait: Duration) {
         self.all.passes.push(Pass { stage, due: self.env.now.mono.after(wait), ..pass });
     }
 
     /// The pause varies, so that edges take turns.
-    #[inline(never)]
     fn end(&mut self, mut pass: Pass) {
         let period = self.env.attachments.as_ref().map_or(Duration::ZERO, |it| it.sweep);
         let wait = period / 2 + period / 32 * (self.env.random.next_u32() % 16);
@@ -177,7 +173,6 @@ impl Sweeper<'_> {
         }
     }
 
-    #[inline(never)]
     fn read(&mut self, mut pass: Pass) {
         self.begin_step(&mut pass);
         let sweep = &Sweep {
@@ -237,7 +232,6 @@ impl Sweeper<'_> {
         }
     }
 
-    #[inline(never)]
     fn forget(&mut self, mut pass: Pass) {
         self.begin_step(&mut pass);
         let subject = Subject { tenant: TenantId(0), room: "", user: "" };
@@ -268,7 +262,6 @@ impl Sweeper<'_> {
         }
     }
 
-    #[inline(never)]
     fn read_next(&mut self, mut pass: Pass) {
         pass.cursor = core::mem::take(&mut pass.next);
         if pass.cursor.is_empty() {

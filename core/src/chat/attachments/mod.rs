@@ -81,7 +81,6 @@ impl Chat {
     }
 
     /// The part of an attachment's id that binds it to a room. It is the same in all copies of a global room.
-    #[inline(never)]
     fn scope_of(&self, id: RoomId) -> [u8; 8] {
         let room = self.room_row(id);
         let name = tables::room_name(&self.forest, id);

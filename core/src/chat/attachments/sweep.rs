@@ -39,7 +39,6 @@ struct Search<'a, 'b> {
     wants_op: bool,
 }
 
-#[cold]
 pub(in crate::chat) fn sweep(
     chat: &Chat,
     sweep: &Sweep,
@@ -105,7 +104,6 @@ impl Search<'_, '_> {
     }
 
     /// An attachment that is to be removed, by a key that ends with its id.
-    #[inline(never)]
     fn removal(&self, key: &[u8], value: &[u8]) -> Garbage {
         let id = AttachmentId::read_from_suffix(key).map(|it| it.1).unwrap_or_default();
         let tenant = AttachmentIndex::unpack(value).tenant;

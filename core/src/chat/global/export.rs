@@ -49,7 +49,6 @@ struct Items {
 
 impl Items {
     /// Returns false if it does not fit.
-    #[inline(never)]
     fn put(&mut self, item: &Item<'_>) -> bool {
         let before = self.bytes.len();
         item.encode(&mut self.bytes).expect(NEVER_FULL);

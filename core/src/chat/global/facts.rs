@@ -77,7 +77,6 @@ impl Chat {
         }
     }
 
-    #[inline(never)]
     fn record_settings(&mut self, id: RoomId, settings: &Settings<'_>) {
         let given = [
             (Field::Title, settings.title.map(|_| 0)),
@@ -93,7 +92,6 @@ impl Chat {
     }
 
     /// Whether a fact replaces the copy's value. The same entry may come again with its text erased.
-    #[inline(never)]
     pub(super) fn prevails(&self, id: RoomId, fact: &Fact<'_>, entry: EntryId) -> bool {
         let setter = self.setter_of(&mut Source::fetched(), &self.version_key(id, fact));
         let is_cleared = matches!(fact.field, Field::Title | Field::Meta) && fact.text.is_empty();

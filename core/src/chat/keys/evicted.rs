@@ -69,7 +69,6 @@ impl Chat {
     }
 
     /// The row of a key on disk. It counts as erased if its entry is, or if retention has removed that.
-    #[inline(never)]
     pub(in crate::chat) fn evicted(&self, source: &mut Source<'_>, publish: &Publish<'_>) -> Option<KeyRow> {
         let key = key_of(publish);
         let mut value = &self.row(source, &key)?[..];

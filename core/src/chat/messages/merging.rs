@@ -23,7 +23,6 @@ const STORED_REACTIONS_MAX: usize = 29;
 
 impl Chat {
     /// Applies a reaction if it is the last of its user and emoji. Returns whether that has changed the message.
-    #[cold]
     pub(in crate::chat) fn merge_reaction(
         &mut self,
         message: MessageId,
@@ -75,7 +74,6 @@ impl Chat {
     }
 
     /// Erases an entry that a user has erased in another region.
-    #[cold]
     pub(in crate::chat) fn erase_merged(
         &mut self,
         turn: Turn,
@@ -119,7 +117,6 @@ impl Chat {
     }
 
     /// The entries that have set a room's title and `meta`.
-    #[inline(never)]
     pub(in crate::chat) fn text_setters(&self, source: &mut Source<'_>, id: RoomId) -> [EntryId; 2] {
         [Field::Title, Field::Meta]
             .map(|field| self.setter_of(source, &self.version_key(id, &Fact::of(field, 0))))
@@ -157,7 +154,6 @@ impl Chat {
     }
 
     /// Fetches an entry, and all that its erasure would change.
-    #[inline(never)]
     pub(in crate::chat) fn fetch_target(&self, source: &mut Source<'_>, entry: MessageId) {
         self.summary(source, entry);
         let Some(trace) = self.trace(source, entry) else { return };
@@ -174,7 +170,6 @@ impl Chat {
         }
     }
 
-    #[inline(never)]
     pub(in crate::chat) fn fetch_merged_reaction(
         &self,
         source: &mut Source<'_>,

@@ -22,7 +22,6 @@ const BLOCK_BYTES: i64 = 80;
 const ENDS_KEPT: u64 = 3_600 * SECOND;
 
 impl Chat {
-    #[inline(never)]
     fn pair_rooms(&self, Person { tenant, user: blocker }: Person<'_>, user: &str) -> [Option<RoomId>; 2] {
         let mut users = BTreeSet::new();
         users.extend([blocker, user]);
@@ -113,7 +112,6 @@ impl Chat {
     }
 
     /// Passes the names and stamps of a user's blocks to `sink`, in order from the one after `after`.
-    #[inline(never)]
     pub(super) fn scan_blocks(
         &self,
         source: &mut Source<'_>,

@@ -38,7 +38,6 @@ fn kept_key(person: Person<'_>, deletion: &Deletion, room: &str) -> Bytes {
 }
 
 impl Chat {
-    #[inline(never)]
     pub(in crate::chat) fn deletion(&self, source: &mut Source<'_>, person: Person<'_>) -> Option<Deletion> {
         Deletion::read_from_bytes(&self.row(source, &person_key(Tag::Deletion, person, &[]))?).ok()
     }

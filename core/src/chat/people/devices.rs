@@ -46,7 +46,6 @@ fn charge(row: &[u8]) -> i64 {
 }
 
 impl Chat {
-    #[inline(never)]
     fn devices(&self, source: &mut Source<'_>, id: &PersonId) -> Slots {
         let mut slots = Slots::default();
         source.scan(&self.forest, &concat(&[&[Tag::Device as u8], id]), &[], &mut |slot, row| {
@@ -64,7 +63,6 @@ impl Chat {
     }
 
     /// Returns the place of a package that was claimed.
-    #[cold]
     pub(super) fn change_device(
         &mut self,
         turn: Turn,
@@ -165,7 +163,6 @@ impl Chat {
     }
 
     /// An empty row removes the device.
-    #[inline(never)]
     fn put_device(&mut self, person: Person<'_>, slots: &Slots, slot: usize, row: &[u8]) {
         let change = charge(row) - charge(&slots[slot]);
         let key = person_key(Tag::Device, person, &[slot as u8]);
@@ -190,7 +187,6 @@ impl Chat {
         if fits { Ok(()) } else { Err(ErrorCode::Overloaded) }
     }
 
-    #[cold]
     pub(super) fn remove_devices(&mut self, person: Person<'_>) {
         let slots = self.devices(&mut Source::fetched(), &person_id(person.tenant, person.user));
         for slot in (0..DEVICES_MAX).filter(|slot| !slots[*slot].is_empty()) {
@@ -204,7 +200,6 @@ fn drop_oldest(device: &mut Device, count: u8) {
     device.count -= count;
 }
 
-#[cold]
 pub(super) fn list(chat: &Chat, source: &mut Source<'_>, ids: &[u8], mut page: Page<'_>) {
     let has_all = ids.as_chunks().0.iter().all(|id| {
         let mut item = Vec::new();
@@ -219,7 +214,6 @@ pub(super) fn list(chat: &Chat, source: &mut Source<'_>, ids: &[u8], mut page: P
 }
 
 /// The answer has no item if the device is gone, and an empty one if it has no package.
-#[cold]
 pub(super) fn package(
     chat: &Chat,
     source: &mut Source<'_>,

@@ -23,7 +23,6 @@ fn stored_size(text: &[u8]) -> i64 {
 }
 
 impl Chat {
-    #[inline(never)]
     pub(super) fn profile(&self, source: &mut Source<'_>, id: &PersonId) -> [Vec<u8>; 3] {
         let mut texts = <[Vec<u8>; 3]>::default();
         source.scan(&self.forest, &concat(&[&[Tag::Profile as u8], id]), &[], &mut |place, piece| {

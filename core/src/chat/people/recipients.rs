@@ -71,7 +71,6 @@ pub(super) fn list(
 }
 
 /// Whether a user has hidden or silenced the room.
-#[inline(never)]
 fn is_quiet(chat: &Chat, source: &mut Source<'_>, id: RoomId, user: &str) -> bool {
     let row = chat.row(source, &chat.room_key(Tag::Quiet, id, StoredName::of(user).as_bytes()));
     row.is_some_and(|row| chat.ordinal(id) < QuietRow::unpack(&row).below)

@@ -10,7 +10,6 @@ use crate::wire::rooms::Subject;
 
 impl Chat {
     /// Whether a user set the title, and the `meta`, of a room that allows erasure.
-    #[inline(never)]
     pub(super) fn set_by(
         &self,
         source: &mut Source<'_>,

@@ -77,7 +77,6 @@ impl Chat {
         );
     }
 
-    #[inline(never)]
     pub(in crate::chat) fn remove_room(&mut self, id: RoomId, name: &str, feed: &mut Vec<u8>) {
         if self.has_only_state(id) {
             self.skip_position(id);

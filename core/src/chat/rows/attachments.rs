@@ -68,7 +68,6 @@ fn counts_key(tenant: TenantId, owner: u64) -> Bytes {
 }
 
 impl Chat {
-    #[inline(never)]
     pub(in crate::chat) fn attachment(
         &self,
         source: &mut Source<'_>,
@@ -78,7 +77,6 @@ impl Chat {
         self.row(source, &attachment_key(tenant, id)).map(|row| Attachment::unpack(&row))
     }
 
-    #[inline(never)]
     pub(in crate::chat) fn put_attachment(&mut self, tenant: TenantId, id: &AttachmentId, it: Attachment) {
         self.forest.rows.put(&attachment_key(tenant, id), Life::ENDLESS, &it.pack());
         let index = match it.is_unused() {
@@ -88,7 +86,6 @@ impl Chat {
         self.forest.rows.put(&index, Life::ENDLESS, &AttachmentIndex { tenant }.pack());
     }
 
-    #[inline(never)]
     pub(in crate::chat) fn uploaded(
         &self,
         source: &mut Source<'_>,
@@ -98,7 +95,6 @@ impl Chat {
         Uploaded::unpack(&self.row_or_empty(source, &counts_key(tenant, owner)))
     }
 
-    #[inline(never)]
     pub(in crate::chat) fn count_uploaded(&mut self, tenant: TenantId, owner: u64, bytes: i64, count: i64) {
         let old = self.uploaded(&mut Source::fetched(), tenant, owner);
         let new = Uploaded {

@@ -33,12 +33,10 @@ impl Chat {
         self.room_key(Tag::Basis, id, StoredName::of(user).as_bytes())
     }
 
-    #[inline(never)]
     fn basis_row(&self, source: &mut Source<'_>, id: RoomId, user: &str) -> Option<Bytes> {
         self.row(source, &self.basis_key(id, user))
     }
 
-    #[inline(never)]
     fn put_basis_row(&mut self, id: RoomId, user: &str, value: &[u8]) {
         let key = self.basis_key(id, user);
         let life = self.life_in(id);
@@ -85,7 +83,6 @@ impl Chat {
     }
 
     /// Makes the entry of a member change a fence.
-    #[inline(never)]
     pub(in crate::chat) fn fence_member(
         &mut self,
         id: RoomId,

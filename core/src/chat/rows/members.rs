@@ -161,7 +161,6 @@ impl Chat {
     }
 
     /// Fetches what reading a user's state needs, and storing it with the same role.
-    #[inline(never)]
     pub(in crate::chat) fn fetch_member(&self, source: &mut Source<'_>, id: RoomId, user: &str) {
         let Some(member) = self.standing(source, id, user) else { return };
         if member.is_in_table() {
@@ -174,7 +173,6 @@ impl Chat {
     }
 
     /// A user's row, without the erasures since it was stored.
-    #[inline(never)]
     pub(in crate::chat) fn standing(
         &self,
         source: &mut Source<'_>,
@@ -195,14 +193,12 @@ impl Chat {
     }
 
     /// A user's row, with the right number of unread messages.
-    #[inline(never)]
     pub(in crate::chat) fn member(&self, source: &mut Source<'_>, id: RoomId, user: &str) -> Option<Member> {
         let mut member = self.standing(source, id, user)?;
         self.count_erasures(source, id, user, &mut member);
         Some(member)
     }
 
-    #[inline(never)]
     pub(in crate::chat) fn table_member(&self, slot: u32) -> Member {
         self.without_ended_mute(Member {
             row: *MemberRow::at(&self.forest, slot),
@@ -211,7 +207,6 @@ impl Chat {
         })
     }
 
-    #[inline(never)]
     pub(in crate::chat) fn decode_member(&self, value: &[u8]) -> Member {
         let stored = MembershipRow::unpack(value);
         let lead = -self.clock_lead().cast_signed();
@@ -242,7 +237,6 @@ impl Chat {
     }
 
     /// Stores a changed copy. From release 3 on, that moves it to disk.
-    #[inline(never)]
     pub(in crate::chat) fn store_member(&mut self, id: RoomId, user: &str, member: &Member) {
         if self.has_rows() {
             if let MemberStorage::Table(slot) = member.storage {
@@ -316,7 +310,6 @@ impl Chat {
         self.add_to_note(Note::Roles, after.roles.wrapping_sub(before.roles).cast_signed());
     }
 
-    #[inline(never)]
     pub(in crate::chat) fn disk_census(&self, source: &mut Source<'_>, id: RoomId) -> Census {
         if !self.may_have(id, HAS_MEMBER_ROWS) {
             return Census::default();
@@ -324,7 +317,6 @@ impl Chat {
         Census::unpack(&self.row_or_empty(source, &self.room_key(Tag::Census, id, &[])))
     }
 
-    #[inline(never)]
     pub(in crate::chat) fn census(&self, source: &mut Source<'_>, id: RoomId) -> Census {
         let roles = self.legacy.members.in_room(id, 0).map(|slot| MemberRow::at(&self.forest, slot).role());
         roles.fold(self.disk_census(source, id), |census, role| census.with(role, 1))
@@ -487,7 +479,6 @@ impl Chat {
     }
 
     /// Counts the unread messages that were erased since the row was stored as seen. An erasure so visits no member.
-    #[inline(never)]
     pub(in crate::chat) fn count_erasures(
         &self,
         source: &mut Source<'_>,

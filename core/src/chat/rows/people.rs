@@ -59,7 +59,6 @@ pub(in crate::chat) fn person_key(tag: Tag, Person { tenant, user }: Person<'_>,
     concat(&[&[tag as u8], &person_id(tenant, user), rest])
 }
 
-#[inline(never)]
 fn decode_personal(mut value: &[u8]) -> Personal {
     let PersonalHead { flags, hidden_below } = PersonalHead::take(&mut value);
     let mut mentions = Vec::<u64>::new();
@@ -72,12 +71,10 @@ fn decode_personal(mut value: &[u8]) -> Personal {
 }
 
 impl Chat {
-    #[inline(never)]
     pub(in crate::chat) fn counts(&self, source: &mut Source<'_>, person: Person<'_>) -> Counts {
         Counts::unpack(&self.row_or_empty(source, &person_key(Tag::Counts, person, &[])))
     }
 
-    #[inline(never)]
     pub(in crate::chat) fn change_counts(
         &mut self,
         person: Person<'_>,
@@ -100,7 +97,6 @@ impl Chat {
     }
 
     /// Whether a block is in force, and the stamp of its last change.
-    #[inline(never)]
     pub(in crate::chat) fn block(
         &self,
         source: &mut Source<'_>,
@@ -119,7 +115,6 @@ impl Chat {
         self.block(source, blocker, user).is_on
     }
 
-    #[inline(never)]
     pub(in crate::chat) fn personal(&self, source: &mut Source<'_>, id: RoomId, user: &str) -> Personal {
         decode_personal(&self.row_or_empty(source, &self.user_key(Tag::Personal, id, user)))
     }
@@ -145,7 +140,6 @@ impl Chat {
     }
 
     /// A user's row with only the mentions that are unread and not erased.
-    #[inline(never)]
     pub(in crate::chat) fn shown_personal(
         &self,
         source: &mut Source<'_>,
@@ -167,7 +161,6 @@ impl Chat {
         Life::of(Owner::Room(number(&self.forest, id), self.base(id)))
     }
 
-    #[inline(never)]
     pub(in crate::chat) fn put_personal(&mut self, id: RoomId, user: &str, personal: &Personal) {
         let key = self.user_key(Tag::Personal, id, user);
         let life = self.life_in(id);
@@ -191,7 +184,6 @@ impl Chat {
     }
 
     /// Changes a user's own settings, and tells their edges unless there neither were nor are any.
-    #[inline(never)]
     pub(in crate::chat) fn change_personal(
         &mut self,
         id: RoomId,
@@ -218,7 +210,6 @@ impl Chat {
         self.announce_personal(id, user, News::Settings(Personal { mentions: Vec::new(), ..after }), feed);
     }
 
-    #[inline(never)]
     pub(in crate::chat) fn announce_personal(&self, id: RoomId, user: &str, news: News, feed: &mut Vec<u8>) {
         let tenant = self.room_row(id).tenant;
         let room = tables::room_name(&self.forest, id);

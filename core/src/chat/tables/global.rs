@@ -40,7 +40,6 @@ pub(crate) fn global(forest: &Forest, id: RoomId) -> Option<&GlobalRow> {
 }
 
 /// The position of the first entry that a peer may lack, which retention must keep.
-#[inline(never)]
 pub(crate) fn held_from(forest: &Forest, id: RoomId) -> u64 {
     let Some(row) = global(forest, id) else { return u64::MAX };
     let confirmed = (0..REGIONS_MAX).filter(|at| row.roles.is_linked(*at)).map(|at| row.confirmed[at].get());

@@ -76,7 +76,6 @@ impl Call<'_> {
         self.submit(Action::Person(Subject { user, ..self.subject() }, change), Guard { key, ..self.guard() })
     }
 
-    #[inline(never)]
     pub(super) fn ids_of(&self, users: &[u8]) -> Vec<u8> {
         let mut ids = Vec::new();
         names(users).for_each(|user| ids.extend_from_slice(&person_id(self.user.tenant, user)));
@@ -88,7 +87,6 @@ impl Call<'_> {
         self.ask(self.read_before(step, Question::People(query), read))
     }
 
-    #[inline(never)]
     pub(super) fn tell(&mut self, reply: PeopleReply<'_>) -> Served {
         self.reply(&Reply::People(reply, self.floor()))
     }

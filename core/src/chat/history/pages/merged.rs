@@ -110,7 +110,6 @@ impl Timeline {
     }
 
     /// Entries that do not count only mark how far the page reaches, so they are listed at its ends alone.
-    #[inline(never)]
     fn half(
         &self,
         chat: &Chat,
@@ -148,7 +147,6 @@ impl Timeline {
     }
 
     /// Returns whether there are entries beyond those that it has written.
-    #[inline(never)]
     fn write_half(
         &self,
         chat: &Chat,
