@@ -187,8 +187,11 @@ class Api:
     def describe_trait_impl(self, block: Item) -> Shapes:
         trait = json.dumps(self.normalize(block.crate, block.inner["trait"]))
         subject = json.dumps(self.normalize(block.crate, block.inner["for"]))
-        types = {it.name: it.inner["type"] for it in block.children(block.inner["items"]) if it.kind == "assoc_type"}
-        yield f"impl {trait} for {subject}", self.normalize(block.crate, types)
+        name = f"impl {trait} for {subject}"
+        yield name, True
+        yield from self.describe_all(
+            name, [it for it in block.children(block.inner["items"]) if it.kind == "assoc_type"]
+        )
 
     def trait_impls(self) -> Shapes:
         """Those of all crates, because an `impl` may stay behind when one of its types moves."""
