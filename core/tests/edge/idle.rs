@@ -27,9 +27,9 @@ fn until(harness: &mut Harness, most: u64, mut holds: impl FnMut(&mut Harness) -
     })
 }
 
-/// Silences the primary of an idle shard, and returns whether a publish is then answered within 300 ms.
+/// Silences the primary, and returns whether a publish is then answered within 300 ms.
 fn fails_over_in_time(harness: &mut Harness, client: ConnectionId) -> bool {
-    assert_eq!(idle(harness), [true; 3]);
+    assert_eq!(harness.cluster.primary(), Some(0));
     harness.cluster.crash(0);
     harness.publish(0, client, 10, &harness.key(1), "x");
     until(harness, 300, |harness| harness.frames(client).concat().contains(r#"{"id":10,"publish""#)).is_some()
@@ -74,26 +74,64 @@ fn h18_a_message_waits_no_longer_for_the_failover_of_an_idle_shard() {
         let mut harness = harness();
         let ada = harness.client(0, 1, "ada");
         harness.pass(2_000 + phase);
+        assert_eq!(idle(&harness), [true; 3]);
         assert!(fails_over_in_time(&mut harness, ada), "{phase} ms into the period");
+    }
+}
+
+/// Holds the primary's heartbeats back for this many milliseconds, and then delivers them.
+fn delay_heartbeats(harness: &mut Harness, delay: u64) {
+    harness.cluster.lost = vec![Command::Commit];
+    harness.cluster.missed = Some(Vec::new());
+    harness.pass(delay);
+
+    harness.cluster.lost.clear();
+    for late in harness.cluster.missed.take().unwrap() {
+        harness.cluster.deliver(replica(0), late.header.to().unwrap(), late);
     }
 }
 
 #[test]
 fn h18_late_heartbeats_just_before_idle_mode_do_not_delay_a_later_failover() {
+    for rest in [0, 100, 400, 2_000] {
+        let mut harness = harness();
+        let ada = harness.client(0, 1, "ada");
+        while idle(&harness) != [true; 3] {
+            delay_heartbeats(&mut harness, 60);
+            harness.pass(20);
+        }
+
+        harness.pass(rest);
+        assert_eq!(idle(&harness), [true; 3]);
+        assert!(fails_over_in_time(&mut harness, ada), "after {rest} ms in idle mode");
+    }
+}
+
+#[test]
+fn h18_late_heartbeats_do_not_delay_the_failover_of_a_shard_that_is_awake() {
     let mut harness = harness();
     let ada = harness.client(0, 1, "ada");
-    while idle(&harness) != [true; 3] {
-        (harness.cluster.lost, harness.cluster.missed) = (vec![Command::Commit], Some(Vec::new()));
-        harness.pass(60);
-        harness.cluster.lost.clear();
-        for late in harness.cluster.missed.take().unwrap() {
-            harness.cluster.deliver(replica(0), late.header.to().unwrap(), late);
-        }
-        harness.pass(20);
-    }
-    harness.pass(2_000);
-    assert_eq!(harness.cluster.primary(), Some(0));
+    harness.pass(200);
+    delay_heartbeats(&mut harness, 70);
+    delay_heartbeats(&mut harness, 150);
+
+    assert_eq!(idle(&harness), [false; 3]);
     assert!(fails_over_in_time(&mut harness, ada));
+}
+
+#[test]
+fn h17_an_edge_that_misses_a_healthy_primary_does_not_depose_it() {
+    let mut harness = harness();
+    let ada = harness.client(0, 1, "ada");
+    harness.pass(2_000);
+
+    // Without acknowledgements there is no reply, so the edge keeps searching.
+    harness.cluster.lost = vec![Command::PrepareOk];
+    harness.publish(0, ada, 10, &harness.key(1), "x");
+    harness.pass(1_000);
+
+    assert_eq!(seqs(&harness.frames(ada)), [0; 0]);
+    assert_eq!(harness.cluster.view(1).view, 0);
 }
 
 #[test]

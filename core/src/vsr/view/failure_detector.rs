@@ -11,7 +11,7 @@ pub(in crate::vsr) use self::state::Detector;
 use crate::machine::Machine;
 use crate::shard::membership::MEMBERS_MAX;
 use crate::types::ReplicaId;
-use crate::vsr::replica::{Adaptive, Replica};
+use crate::vsr::replica::{Adaptive, Replica, Timer};
 
 impl Adaptive {
     /// The measured value clamped to the bounds, or `first` if there is none.
@@ -34,6 +34,26 @@ impl<M: Machine> Replica<M> {
     /// The primary timeout, before jitter.
     pub(in crate::vsr) fn primary_timeout(&self) -> Duration {
         self.timeouts.primary_silent.hold(self.detector.heartbeat_bound().map(|bound| bound * 3))
+    }
+
+    /// Backup: shortens the wait for the primary, because an edge misses it too.
+    ///
+    /// The primary timeout is cautious: a single late heartbeat multiplies it, and a busy or idle shard has few samples
+    /// to lower it again. With a second witness and a client that waits, only lasting delays count. The next frame of
+    /// the primary restores the usual timeout.
+    pub(super) fn suspect_primary(&mut self) {
+        // Without a timer, this backup has already asked for a view change.
+        if !self.is_backup() || !self.timers.is_set(Timer::PrimarySilent) {
+            return;
+        }
+
+        let usual_gap = self.detector.heartbeat_mean().unwrap_or(self.timeouts.heartbeat);
+        let timeout = self.timeouts.primary_silent.hold(Some(usual_gap * 2));
+        // An idle primary sends its next heartbeat only after a ping has woken it.
+        let trip = self.detector.usual_trip(self.primary_of(self.view));
+
+        let silence = self.detector.with_jitter(timeout) + trip;
+        self.timers.set_if_earlier(Timer::PrimarySilent, self.deadline_in(silence));
     }
 
     /// The retransmission timeout. It follows the acknowledgement that completes a quorum or, without such

@@ -32,8 +32,10 @@ pub(in crate::vsr) struct Idle {
     period: Option<Duration>,
     /// When this replica last had a reason to be awake.
     active_at: Instant,
-    /// The period that ended last, and until when it still excuses a silent peer.
-    waking: (Duration, Instant),
+    /// The time between heartbeats when the shard was last idle.
+    last_period: Duration,
+    /// Until when a peer may still be silent for `last_period`, because it has not woken yet.
+    waking_until: Instant,
     /// Backup: the primary's last heartbeat announced a pause, which is no sample of its timing.
     is_gap_announced: bool,
 }
@@ -91,8 +93,13 @@ impl<M: Machine> Replica<M> {
             }
             _ => false,
         };
-        if is_reason {
-            self.wake();
+        if !is_reason {
+            return;
+        }
+
+        self.wake();
+        if matches!(from, Address::Edge(_)) {
+            self.suspect_primary();
         }
     }
 
@@ -100,8 +107,11 @@ impl<M: Machine> Replica<M> {
         let now = self.now.mono;
         self.idle.active_at = now;
         let Some(period) = self.idle.period.take() else { return };
+
         self.mark(Mark::IdleWoken);
-        self.idle.waking = (period, now.after(self.timeouts.ping * WAKING_PINGS));
+        self.idle.last_period = period;
+        self.idle.waking_until = now.after(self.timeouts.ping * WAKING_PINGS);
+
         self.timers.set_if_earlier(Timer::Ping, now);
         if self.is_primary() {
             self.timers.set_if_earlier(Timer::Heartbeat, now);
@@ -133,7 +143,9 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn follow_idle_primary(&mut self, flags: u16) {
         let period = Duration::from_millis(flags.into());
         self.sample_idle_heartbeat(period);
-        (self.idle.period, self.idle.is_gap_announced) = (Some(period), true);
+        self.idle.period = Some(period);
+        self.idle.is_gap_announced = true;
+
         self.view_change.withdraw();
         let silence = period * 2 + self.detector.with_jitter(self.primary_timeout());
         self.timers.set(Timer::PrimarySilent, self.deadline_in(silence));
@@ -142,7 +154,8 @@ impl<M: Machine> Replica<M> {
     /// Counts a punctual heartbeat for all those that it replaces. Otherwise a delay just before idle mode would keep the
     /// primary timeout long for as long as the shard idles.
     fn sample_idle_heartbeat(&mut self, period: Duration) {
-        let (gap, interval) = (self.detector.on_primary_seen(self.now.mono), self.timeouts.heartbeat);
+        let gap = self.detector.on_primary_seen(self.now.mono);
+        let interval = self.timeouts.heartbeat;
         if gap <= period + interval {
             let replaced = gap.as_nanos() / interval.as_nanos().max(1);
             (0..replaced.min(SAMPLES_MAX)).for_each(|_| self.detector.note_heartbeat(interval));
@@ -168,7 +181,7 @@ impl<M: Machine> Replica<M> {
 
     /// How much longer than usual a healthy peer may have been silent.
     pub(in crate::vsr) fn idle_allowance(&self) -> Duration {
-        let (ended, until) = self.idle.waking;
-        self.idle.period.unwrap_or(if self.now.mono < until { ended } else { Duration::ZERO })
+        let is_waking = self.now.mono < self.idle.waking_until;
+        self.idle.period.unwrap_or(if is_waking { self.idle.last_period } else { Duration::ZERO })
     }
 }

@@ -17,6 +17,7 @@ const LONGEST: u64 = 2_000_000_000;
 struct Estimate {
     mean: u64,
     deviation: u64,
+    latest: u64,
     samples: u32,
 }
 
@@ -24,11 +25,14 @@ impl Estimate {
     fn note(&mut self, sample: Duration) {
         let sample = u64::try_from(sample.as_nanos()).unwrap_or(LONGEST).min(LONGEST);
         if self.samples == 0 {
-            (self.mean, self.deviation) = (sample, sample / 2);
+            self.mean = sample;
+            self.deviation = sample / 2;
         } else {
             self.deviation = self.deviation - self.deviation / 4 + self.mean.abs_diff(sample) / 4;
             self.mean = self.mean - self.mean / 8 + sample / 8;
         }
+
+        self.latest = sample;
         self.samples = self.samples.saturating_add(1);
     }
 
@@ -93,7 +97,9 @@ impl Detector {
     /// Starts a view as a backup. `jitter`, in units of 1/1024, is sampled for each view, so that two backups
     /// do not time out together (H17).
     pub(in crate::vsr) fn begin_view_as_backup(&mut self, jitter: u32, now: Instant) {
-        (self.jitter, self.primary_seen_at, self.view_began) = (jitter, now, now);
+        self.jitter = jitter;
+        self.primary_seen_at = now;
+        self.view_began = now;
     }
 
     /// Starts the estimate of heartbeat gaps at their configured interval. A first sample has eight times the weight
@@ -163,6 +169,17 @@ impl Detector {
     /// A time that round trips to `peer` rarely exceed.
     pub(in crate::vsr::view) fn trip_bound(&self, peer: ReplicaId) -> Option<Duration> {
         self.trips.get(peer)?.bound()
+    }
+
+    /// The round trip to `peer`, or zero without a sample. It is the smaller of the mean and the latest sample, so that
+    /// a stall stops counting with the next pong.
+    pub(super) fn usual_trip(&self, peer: ReplicaId) -> Duration {
+        Duration::from_nanos(self.trips.get(peer).map_or(0, |trip| trip.mean.min(trip.latest)))
+    }
+
+    /// The mean gap between the primary's heartbeats.
+    pub(super) fn heartbeat_mean(&self) -> Option<Duration> {
+        self.heartbeats.mean()
     }
 
     /// A time that the gaps between the primary's heartbeats rarely exceed.
