@@ -159,7 +159,7 @@ impl Calls {
             return Err(Failure::QueueFull);
         }
         let mut target = Target::of(&params);
-        let is_write = ["inbox_set", "read", "report", "room_delete"].contains(&method);
+        let is_write = Fact::Conditional.holds_for(method) && !Fact::Queued.holds_for(method);
         let params = if is_write { cx.epochs.bind(params, &mut target) } else { params };
         let mut call = Call::new(cx, method, params, target);
         if let Some(params) = call.as_marker(cx, is_offline) {

@@ -53,6 +53,15 @@ fn h53_a_write_keeps_the_epoch_of_its_call_across_a_restart() {
 }
 
 #[test]
+fn a_handshake_is_bound_to_the_known_epoch() {
+    let mut client = acquainted();
+    client.reconnect_with(&["conditions", "encryption"]);
+    let handshake = params(json!({"room": "a", "basis": 1, "data": "AA=="}));
+    client.session.call(client.now, "handshake", handshake).unwrap();
+    assert_eq!(client.command("handshake")["epoch"], "3");
+}
+
+#[test]
 fn a_refused_epoch_is_forgotten() {
     let mut client = acquainted();
     let publish = client.write_to_a();
