@@ -49,7 +49,7 @@ impl fmt::Display for Address {
 
 /// The newest release (version of the state machine's rules) that this build supports. See
 /// `vsr/lifecycle/upgrade.rs`.
-pub const RELEASE: u32 = 3;
+pub const RELEASE: u32 = 4;
 
 /// The release at which every log starts, and the oldest that this build supports.
 pub const FIRST_RELEASE: u32 = 1;

@@ -156,6 +156,13 @@ groups:
         annotations:
           summary: "{{ $value }} erasures wait for a checkpoint of shard {{ $labels.shard }}."
           runbook_url: docs/operating/troubleshooting.md#many-erasures-are-pending
+      - alert: TigerChatRowsMissed
+        # Not `increase`, which would overlook a miss before the first scrape.
+        expr: max by (job, shard) (tigerchat_missed_rows_total) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Shard {{ $labels.shard }} has needed stored rows that it had not fetched, which is a bug."
+          runbook_url: docs/operating/troubleshooting.md#a-shard-has-missed-rows
       - alert: TigerChatPurgeOverdue
         # The default of `timeouts.purge`.
         expr: tigerchat_replica_unpurged_seconds > 3600

@@ -8,6 +8,7 @@ use super::members::roles_and_bans::MemberRequest;
 use super::messages::ReadAt;
 use super::messages::reactions::ReactionRequest;
 use super::rooms::create::NewRoom;
+use super::rows::MISSED_ROW;
 use super::state::Phase;
 use super::{Chat, Done, Turn, name_excess};
 use crate::errors::ErrorCode;
@@ -15,7 +16,24 @@ use crate::wire::chat::{CONTENT_TYPE_MAX, Command, JSON, Outcome, Publish, ROOM_
 use crate::wire::rooms::{Action, Change, Finding, Guard, Role, Subject};
 
 impl Chat {
+    /// Executes a command, or refuses it without any effect if it reads a row that was not fetched.
     pub(super) fn execute(
+        &mut self,
+        turn: Turn,
+        action: &Action<'_>,
+        guard: Option<&Guard<'_>>,
+        feed: &mut Vec<u8>,
+    ) -> Outcome {
+        self.begin_attempt(feed);
+        let outcome = self.attempt_command(turn, action, guard, feed);
+        if self.has_missed() {
+            self.undo_attempt(feed);
+            return turn.refused(MISSED_ROW);
+        }
+        outcome
+    }
+
+    fn attempt_command(
         &mut self,
         mut turn: Turn,
         action: &Action<'_>,
@@ -73,7 +91,7 @@ impl Chat {
             mentions.inspect(|list| self.put_mentions(turn, action, Seq(seq), list, feed));
             reserve_use.inspect(|reserve_use| self.charge_reserve(action, *reserve_use));
             self.advance_retention(turn.now);
-            if turn.terms.is_some() && !self.stored.are_counted() {
+            if turn.terms.is_some() && !self.stored.are_counted() && !self.has_missed() {
                 self.start_counting();
             }
         }

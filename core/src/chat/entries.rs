@@ -10,6 +10,7 @@ use super::ids::{Position, RoomId, Seq};
 use super::keys::FirstResult;
 use super::rows::Claim;
 use super::rows::members::Member;
+use super::rows::new_rows::NewRows;
 use super::tables::records::{self, global_excess};
 use super::tables::{self, Details, HAS_NOT_READ, Row as _, number};
 use super::{Chat, NEVER_FULL, Turn, chain};
@@ -209,6 +210,10 @@ impl Chat {
             details.last_time = entry.time.into();
         }
 
+        if entry.kind == KIND_ERASURE {
+            let first = Position(before.last_erasure.get()).next();
+            self.note_new_rows(NewRows::ErasuresFrom(id.at(first)));
+        }
         if before.has(tables::BY_BYTES) {
             self.trim_bytes(id, position, entry.body.len() as u64);
         }

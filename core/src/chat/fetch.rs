@@ -1,7 +1,8 @@
 //! The rows that an entry may read, which are fetched before it is executed.
 //!
 //! Invariant: their keys follow from the entry and the state before it. Whatever an earlier command of the entry makes
-//! necessary is either fetched regardless, or so new that it is in no block (I68).
+//! necessary is either fetched regardless, or so new that it is in no block (I68). Any other read is a
+//! [miss](super::misses).
 //!
 //! This module only dispatches. Each `fetch_*` function stands beside the rule or the accessor whose reads it predicts.
 
@@ -32,14 +33,17 @@ impl Chat {
         let mut rows = self.forest.rows.fetched.take().filter(|_| *done > 0).unwrap_or_default();
         if *done == 0 {
             self.prefetched = Default::default();
+            self.forest.rows.misses.new_rows.clear();
             self.prefetched.steps = self.plan_tasks(timestamp, blocks, &mut rows)?;
             self.prefetched.timestamp = Some(timestamp);
             *done = 1;
         }
 
-        if self.forest.rows.is_empty() {
+        if self.is_rowless() {
             return Ok(());
         }
+        // The entry with an upgrade is fetched under the earlier release, and so treats misses as that release does.
+        self.prefetched.refuses_misses = self.rules().refuses_missed_rows;
 
         let mut count = 1;
         let mut waiting = 0;
@@ -109,7 +113,7 @@ impl Chat {
         }
 
         if let Action::Global(subject, GlobalChange::Import(batch)) = *action {
-            self.prefetched.has_new_room |= self.fetch_import(&mut source, id, subject, batch);
+            self.fetch_import(&mut source, id, subject, batch);
         }
 
         self.reserve_use(&mut source, action);

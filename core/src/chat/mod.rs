@@ -32,6 +32,7 @@ mod long_names;
 pub mod lost;
 mod members;
 mod messages;
+mod misses;
 mod names;
 mod people;
 mod prefetch;
@@ -121,7 +122,9 @@ impl Machine for Chat {
 
     fn advance_tasks(&mut self, feed: &mut Vec<u8>) {
         self.ensure_fetched(self.timestamp, &[]);
+        self.begin_execution();
         self.run_tasks(feed);
+        self.end_execution();
     }
 
     fn set_release(&mut self, release: u32) {
@@ -130,6 +133,9 @@ impl Machine for Chat {
             if rules.keeps_system_rooms {
                 // The shard's retention stops applying to these rooms. What has expired must not reappear.
                 self.cut_off_tenant(SYSTEM);
+            }
+            if rules.refuses_missed_rows {
+                self.note_if_rowless();
             }
             self.release = release;
             Counters::at_mut(&mut self.forest, 0).set_release(release);
@@ -188,6 +194,7 @@ impl Machine for Chat {
         let mut decoded = core::iter::from_fn(decode).fuse().take(COMMANDS_MAX).peekable();
         let mut count = 0;
 
+        self.begin_execution();
         while decoded.peek().is_some() {
             let next = core::array::from_fn(|_| decoded.next());
             self.look_ahead(&next);
@@ -206,6 +213,7 @@ impl Machine for Chat {
             }
         }
 
+        self.end_execution();
         self.commands += u64::from(count);
         count
     }
@@ -245,7 +253,15 @@ impl Machine for Chat {
         blocks: &mut dyn Blocks,
         answer: &mut dyn PutAnswer,
     ) -> Result<(), Unanswered> {
-        queries::query(self, query, blocks, answer)
+        let misses = self.missed_rows();
+        let start = answer.len();
+        queries::query(self, query, blocks, answer)?;
+
+        // A query reads blocks, so it has a miss only if it calls a function that was meant for commands.
+        if self.missed_rows() != misses {
+            self.retract_answer(answer, start);
+        }
+        Ok(())
     }
 
     fn forest(&self) -> &Forest {
@@ -258,6 +274,7 @@ impl Machine for Chat {
 
     fn restore(&mut self, forest: Forest) -> Result<(), Malformed> {
         require(forest.shape() == self.forest.shape() && tables::check_shapes(self.formatted, &forest))?;
+        forest.rows.misses.add(self.missed_rows());
         *self = Self::over(self.formatted, self.seed, forest);
         checkpoint::restore(self)
     }

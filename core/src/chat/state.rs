@@ -212,8 +212,12 @@ pub(super) struct Prefetched {
     pub(super) steps: Vec<Step>,
     /// The salts and content digests of idempotency keys on disk.
     pub(super) digests: Map,
-    /// The entry has added a room, or the first rows of some kind to one. Those were not fetched, and need not be.
-    pub(super) has_new_room: bool,
+    /// Whether a [miss](super::misses) in this entry is taken back.
+    pub(super) refuses_misses: bool,
+    /// The number of misses before the current command or step.
+    pub(super) misses_before: u64,
+    /// The length of the feed before the current command or step.
+    pub(super) feed_before: usize,
 }
 
 /// A change that a [task](super::tasks) has planned.

@@ -3,6 +3,7 @@
 pub(crate) mod disk;
 mod erase;
 mod export;
+mod misses;
 mod model;
 mod pages;
 mod ranges;

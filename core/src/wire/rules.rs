@@ -84,11 +84,15 @@ pub(crate) struct Rules {
     pub(crate) moderators_clear_texts: bool,
     /// Reactions compare emoji in their plain form. Before, they compare bytes.
     pub(crate) plain_emoji: bool,
+
+    // Release 4.
+    /// A command that reads a row which was not fetched has no effect. Before, that row reads as absent.
+    pub(crate) refuses_missed_rows: bool,
 }
 
 /// The rules by release. A command carries a reference to them, which is cheaper to copy than the fields.
 static BY_RELEASE: [Rules; RELEASE as usize + 1] =
-    [Rules::derive(0), Rules::derive(1), Rules::derive(2), Rules::derive(3)];
+    [Rules::derive(0), Rules::derive(1), Rules::derive(2), Rules::derive(3), Rules::derive(4)];
 
 impl Rules {
     /// The rules of a release. Zero stands for an unknown release, which has no feature. A release that is newer than
@@ -131,6 +135,7 @@ impl Rules {
             erases_any_text: release >= 3,
             moderators_clear_texts: release >= 3,
             plain_emoji: release >= 3,
+            refuses_missed_rows: release >= 4,
         }
     }
 }

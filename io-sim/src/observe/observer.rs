@@ -110,6 +110,14 @@ impl Watch {
         views: &mut BTreeSet<u64>,
         mut emit: impl FnMut(What),
     ) {
+        // Clients retry a command that was refused for a miss, so no checker of their histories would notice it.
+        assert_eq!(
+            replica.machine().missed_rows(),
+            0,
+            "replica {} has read rows that were not fetched",
+            id.0
+        );
+
         for (load, fullest) in replica.loads().iter().zip(&mut self.fullest) {
             if load.holds > *fullest {
                 *fullest = load.holds;

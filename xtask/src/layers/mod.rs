@@ -45,6 +45,7 @@ const CHAT: Order = &[
     &["global"],
     &["people"],
     &["tasks"],
+    &["misses"],
     &["capacity", "changes", "guards", "inbox", "rooms"],
     &["checkpoint", "inspect", "messages"],
     &["attachments", "fence", "members", "presence"],

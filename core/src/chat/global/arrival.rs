@@ -29,9 +29,6 @@ use crate::wire::rooms::{
 /// How far another region's clock may be ahead.
 const AHEAD_MAX: u64 = 60 * SECOND;
 
-/// The latest edits of a message that are fetched, because earlier commands of the entry may erase some.
-const EDITS_FETCHED: usize = 16;
-
 /// An item, with the entry that it becomes.
 pub(crate) struct Arrival<'a> {
     pub(super) item: &'a Item<'a>,
@@ -396,12 +393,14 @@ impl Chat {
         self.append_as(turn, &entry, Stored { body: None, import: Some(import) }, id, feed);
     }
 
-    /// Fetches what [`Self::take_item`] reads, apart from mentions. Returns the item's target.
+    /// Fetches what [`Self::take_item`] reads, apart from mentions. For an edit, that includes the latest `edits` of its
+    /// message. Returns the item's target.
     pub(in crate::chat) fn fetch_item(
         &self,
         source: &mut Source<'_>,
         id: RoomId,
         item: &Item<'_>,
+        edits: usize,
     ) -> Option<MessageId> {
         if let Some(own) = self.find_entry(source, id, item.id()).filter(|_| item.has(IS_UNANNOUNCED)) {
             self.fetch_target(source, own);
@@ -429,7 +428,7 @@ impl Chat {
         self.fetch_target(source, target?);
         if item.head.kind == KIND_EDIT {
             self.setter_of(source, &latest_key(target?, "", 0));
-            source.cover(&self.forest, &ranked_key(target?, None), &[], EDITS_FETCHED);
+            source.cover(&self.forest, &ranked_key(target?, None), &[], edits);
         }
         target
     }

@@ -19,14 +19,15 @@ use crate::errors::ErrorCode;
 use crate::store::rows::Source;
 use crate::wire::chat::{KIND_ERASURE, KIND_MESSAGE, Outcome};
 use crate::wire::global::{
-    Batch, BatchHead, GlobalChange, IS_ERASED, IS_UNANNOUNCED, Intent, Item, KIND_STATE, PeerPosition, Place,
-    Roles,
+    Batch, BatchHead, GlobalChange, IS_ERASED, Intent, Item, KIND_STATE, PeerPosition, Place, Roles,
 };
 use crate::wire::people::MENTIONS_MAX;
 use crate::wire::rooms::{KIND_EDIT, KIND_MEMBER, KIND_REACTION, KIND_ROOM, RoomKind, Subject};
 
 /// The members and settings of a new room.
 const FACTS_MAX: usize = 256;
+/// The latest edits of a message that are fetched, because earlier commands of the entry may erase some.
+const EDITS_FETCHED: usize = 16;
 
 fn is_valid(item: &Item<'_>, regions: usize) -> bool {
     let kind = item.head.kind;
@@ -216,7 +217,7 @@ impl Chat {
         Ok(id)
     }
 
-    /// Returns whether an item may name an entry that is yet to be added, whose rows are in no block.
+    /// Fetches what [`Self::import`] reads.
     #[cold]
     pub(in crate::chat) fn fetch_import(
         &self,
@@ -224,26 +225,26 @@ impl Chat {
         id: Option<RoomId>,
         subject: Subject<'_>,
         batch: &[u8],
-    ) -> bool {
-        let Ok(batch) = Batch::decode(batch) else { return false };
+    ) {
+        let Ok(batch) = Batch::decode(batch) else { return };
         self.row(source, &ended_key(subject.tenant, subject.room, batch.head.after.room.as_bytes()));
 
         let id = id.filter(|id| self.is_global(*id));
-        let mut names_new = false;
+
         if let Some(id) = id {
             self.disk_census(source, id);
             self.text_setters(source, id);
         }
 
+        // Each item may erase an edit. If a batch could erase all fetched edits, every retry of it would be refused.
+        let edits = EDITS_FETCHED + if self.rules().refuses_missed_rows { batch.items().count() } else { 0 };
         for item in batch.items() {
-            let target = id.and_then(|id| self.fetch_item(source, id, &item));
-            names_new |= target.is_none() && (item.head.target.stamp() > 0 || item.has(IS_UNANNOUNCED));
+            let target = id.and_then(|id| self.fetch_item(source, id, &item, edits));
             let list = mention_list(&item);
             if !list.is_empty() || item.head.kind == KIND_EDIT {
                 let parent = target.map_or(0, |target| self.seq_of(target).0);
                 self.fetch_mentions(source, &Arrival::new(subject, &item).action(parent), &list);
             }
         }
-        names_new
     }
 }

@@ -209,6 +209,13 @@ impl Chat {
     /// Whether a direct room has exactly the users of its id. Release 2 let a server token change them, which that
     /// token may then undo.
     fn has_own_users(&self, id: RoomId) -> bool {
+        // No id has that many users, and the roster of such a room is not fetched.
+        if self.rules().refuses_missed_rows
+            && self.disk_census(&mut Source::fetched(), id).roles >= ROSTER_STEP as u64
+        {
+            return false;
+        }
+
         let rows = self.roster(&mut Source::fetched(), id, "", ROSTER_STEP, &|_, role| role != Role::None);
         let mut users = BTreeSet::new();
         rows.iter().all(|(user, row)| users.insert(&**user) && row.role() == Role::Member)

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use crate::chat::ids::{MessageId, Person, RoomId, Seq};
 use crate::chat::rows::messages::{MENTIONS, Summary};
+use crate::chat::rows::new_rows::NewRows;
 use crate::chat::rows::packed::{Packed as _, packed};
 use crate::chat::rows::{Claim, Tag, key_of};
 use crate::chat::{Chat, Turn};
@@ -149,6 +150,9 @@ impl Chat {
         if bytes > 0 {
             let summary =
                 if target == seq { self.new_summary(message) } else { self.summary(source, message) };
+            if summary.flags & MENTIONS == 0 {
+                self.note_new_rows(NewRows::Mentions(message));
+            }
             self.put_summary(message, Summary { flags: summary.flags | MENTIONS, ..summary });
             self.charge(id, entry, bytes);
         }

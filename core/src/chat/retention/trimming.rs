@@ -119,7 +119,8 @@ impl Chat {
 
         let all = markers.count + self.disk_census(source, id).members;
         if all <= markers.count + ROSTER_STEP as u64 {
-            self.scan_roster(source, id, &[], &mut |_, member| markers.add(&member.row));
+            // The roster need not have been fetched. If the scan sees fewer members than the census has, a task takes over.
+            self.scan_roster(&mut Source::partial(), id, &[], &mut |_, member| markers.add(&member.row));
         }
 
         if markers.count == all || markers.lowest == 0 {

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use crate::chat::ids::{Person, RoomId};
 use crate::chat::rows::global::unique_number;
 use crate::chat::rows::members::Member;
+use crate::chat::rows::new_rows::NewRows;
 use crate::chat::rows::{Claim, MEMBER_BYTES};
 use crate::chat::tables::{self, Details, GlobalRow, Name, Origin, Room, Row as _, Table, Text};
 use crate::chat::{Chat, Done, NEVER_FULL, Refusal, Turn, is_room_name};
@@ -154,6 +155,11 @@ impl Chat {
 
         let has_it = self.forest.slots(GlobalRow::TABLE) > 0
             || (self.stored.are_counted() && self.forest.grow(self.forest.rooms(), &shapes, 1));
+        if self.prefetched.refuses_misses {
+            // A table cannot be taken back, so its first rows must stay too. The command has changed nothing else yet.
+            self.forest.begin_undo_log();
+        }
+
         if has_it { Ok(()) } else { Err(ErrorCode::StorageFull) }
     }
 
@@ -199,7 +205,7 @@ impl Chat {
         RoomEvent::Opened { tenant, room: name, epoch }.encode(feed).expect(NEVER_FULL);
 
         let id = self.rooms.add(tenant, name);
-        self.prefetched.has_new_room = true;
+        self.note_new_rows(NewRows::Room(id));
 
         let before = self.details(id);
         let room = Room { tenant, epoch, head: before.base.get(), chain: Digest::ZERO };

@@ -6,6 +6,7 @@
 use zerocopy::IntoBytes as _;
 use zerocopy::little_endian::U64;
 
+use super::new_rows::NewRows;
 use super::packed::{Packed as _, packed};
 use super::people::person_key;
 use super::{Tag, key_of};
@@ -248,6 +249,8 @@ impl Chat {
         };
 
         self.put_trace(id.at(position), &trace);
+        // A later item of an import may name this entry by its id, from which the fetch could not derive the position.
+        self.note_new_rows(NewRows::EntriesFrom(id.at(position)));
         let life = self.life_of(id.at(position));
         let value = MergedEntry { position, kind }.pack();
         match other {

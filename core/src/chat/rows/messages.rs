@@ -81,7 +81,7 @@ impl Chat {
 
     /// The summary of a message that the current command has added. No block can have it.
     pub(in crate::chat) fn new_summary(&self, message: MessageId) -> Summary {
-        let row = Source::fetched().get(&self.forest, &key_of(Tag::Message as u8, message, &[]));
+        let row = Source::partial().get(&self.forest, &key_of(Tag::Message as u8, message, &[]));
         Summary::unpack(&row.unwrap_or_default())
     }
 

@@ -8,15 +8,17 @@ mod fences;
 pub(super) mod global;
 pub(super) mod members;
 pub(super) mod messages;
+pub(super) mod new_rows;
 pub(super) mod notes;
 pub(super) mod packed;
 pub(super) mod people;
 mod threads;
 
+use self::new_rows::NewRows;
 use self::notes::SumNote;
 use self::packed::Packed as _;
 use super::ids::{MessageId, Position, RoomId};
-use super::tables::{Details, Row as _};
+use super::tables::{Details, HAS_MEMBER_ROWS, Row as _};
 use super::{Chat, SECOND};
 use crate::errors::ErrorCode;
 use crate::store::rows::{Bytes, Source, TEXT, concat, notes_max};
@@ -98,7 +100,13 @@ pub(super) enum Note {
     /// The last split, and the task that follows it.
     Fence = 7,
     Shedding = 8,
+    /// The shard has never had a row. No task has a note then, so it needs no place among the single notes.
+    NoRows = 9,
 }
+
+/// The error for a [miss](super::misses). Released edges cannot decode a reply that has an unknown code, so it is an existing
+/// one, which tells clients that nothing was done and that they should retry after a pause.
+pub(super) const MISSED_ROW: ErrorCode = ErrorCode::Overloaded;
 
 /// The notes that exist at most once, and so always have a place.
 const SINGLE_NOTES: usize = 6;
@@ -151,11 +159,12 @@ impl Chat {
 
     #[inline(never)]
     pub(super) fn row(&self, source: &mut Source<'_>, key: &[u8]) -> Option<Bytes> {
-        debug_assert!(
-            self.prefetched.has_new_room || source.has(&self.forest, key),
-            "{key:?} was prefetched"
-        );
         source.get(&self.forest, key)
+    }
+
+    /// Whether the current command or step has read a row that was not fetched, and must be taken back.
+    pub(super) fn has_missed(&self) -> bool {
+        self.prefetched.refuses_misses && self.forest.rows.misses.count() != self.prefetched.misses_before
     }
 
     /// A row's value. It is empty if the row is absent, or if the shard has no rows yet.
@@ -172,7 +181,9 @@ impl Chat {
     fn flag_room(&mut self, id: RoomId, flag: u8) {
         if !self.may_have(id, flag) {
             Details::at_mut(&mut self.forest, id).set(flag, true);
-            self.prefetched.has_new_room = true;
+            if flag == HAS_MEMBER_ROWS {
+                self.note_new_rows(NewRows::Members(id));
+            }
         }
     }
 
@@ -191,6 +202,8 @@ impl Chat {
     pub(super) fn check_row_space(&self, claim: Claim) -> Result<(), ErrorCode> {
         let never_fits = |bytes| bytes + COMMAND_BYTES > self.forest.row_bytes(self.forest.admits()) / 2;
         match claim {
+            // Most commands come here before their first change. Stopping them saves rebuilding the indexes after an undo.
+            _ if self.has_missed() => Err(MISSED_ROW),
             _ if !self.has_rows() || self.row_space(claim).is_some() => Ok(()),
             Claim::Bulk(bytes) if never_fits(bytes) => Err(ErrorCode::StorageFull),
             _ if never_fits(0) => Err(ErrorCode::StorageFull),

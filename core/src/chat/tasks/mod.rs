@@ -72,6 +72,7 @@ impl Chat {
     pub(super) fn run_tasks(&mut self, feed: &mut Vec<u8>) {
         let steps = core::mem::take(&mut self.prefetched.steps);
         for step in &steps {
+            self.begin_attempt(feed);
             match step {
                 Step::Note(key, Some(value)) => self.forest.rows.put_note(key, value),
                 Step::Note(key, None) => self.forest.rows.remove_note(key),
@@ -87,6 +88,11 @@ impl Chat {
                 Step::EndShedding => self.end_shedding(),
                 Step::MoveMember(slot) => self.move_member(*slot),
                 Step::MoveAnnotation(slot) => self.move_annotation(*slot),
+            }
+            if self.has_missed() {
+                // A task's progress is stored after its steps, so the next op plans the remaining steps again.
+                self.undo_attempt(feed);
+                break;
             }
         }
 

@@ -4,6 +4,7 @@ use proptest::prelude::*;
 
 use super::disk::Disk;
 use super::*;
+use crate::types::RELEASE;
 use crate::wire::chat::{Erase, JSON, KIND_MESSAGE};
 use crate::wire::page::{PageQuery, Span};
 use crate::wire::retention::Retain;
@@ -156,6 +157,21 @@ fn assert_chains(chat: &Chat, disk: &mut Disk) {
 
 proptest! {
     #[test]
+    fn commands_that_share_an_entry_miss_no_row(
+        entries in prop::collection::vec(prop::collection::vec(input(), 1..12), 1..30),
+    ) {
+        let mut shard = Harness::new(Limits { keys: 8, ..Limits::tiny() });
+        for (number, inputs) in entries.into_iter().enumerate() {
+            shard.chat.set_release(if number < 6 { ROOMS_RELEASE } else { RELEASE });
+            let commands: Vec<u8> = inputs.iter().flat_map(|it| encode(&shard.chat, *it, shard.op)).collect();
+
+            shard.run_from_disk(&commands);
+
+            prop_assert_eq!(shard.chat.missed_rows(), 0);
+        }
+    }
+
+    #[test]
     fn h39_h49_restarts_and_refusals_have_no_effect(
         inputs in prop::collection::vec(input(), 1..250),
         names: bool,
@@ -175,7 +191,7 @@ proptest! {
                 twin.restore(forest).expect("its own checkpoint");
             }
             let (release, input) =
-                if op < upgrade { (ROOMS_RELEASE, input) } else { (STRICT_RELEASE, input.with_long_names()) };
+                if op < upgrade { (ROOMS_RELEASE, input) } else { (if op < upgrade + 40 { STRICT_RELEASE } else { RELEASE }, input.with_long_names()) };
             let (command, time) = (encode(&chat, input, op), NOW_MS * 1_000_000 + op * SECOND);
             for (chat, disk) in [(&mut chat, &mut disk), (&mut twin, &mut twin_disk)] {
                 chat.prefetch(time, &mut [&command[..]].into_iter(), &mut 0, disk).unwrap();
@@ -198,6 +214,7 @@ proptest! {
                 prop_assert_eq!(chat.forest.rows.bytes_left(), rows);
             }
             prop_assert!(chat.forest.pages().bytes() == twin.forest.pages().bytes());
+            prop_assert_eq!(chat.missed_rows() + twin.missed_rows(), 0);
             prop_assert!(chat.stored == twin.stored);
             prop_assert_eq!(chat.quotas.trimmed(), twin.quotas.trimmed());
             if op % 16 == 15 {

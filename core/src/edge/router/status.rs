@@ -59,7 +59,8 @@ impl Edge {
         serves && !self.connections.is_draining() && !self.awaits_clock_check()
     }
 
-    /// Whether the edge knows that its open shards run the newest release. A new shard takes a moment to reach it.
+    /// Whether the edge knows that its open shards have all features that clients can use. A new shard takes a moment
+    /// to reach the release that has them.
     #[must_use]
     pub fn has_all_features(&self) -> bool {
         self.shards.upstreams().all(|shard| shard.support.rules().guards)

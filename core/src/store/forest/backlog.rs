@@ -72,6 +72,8 @@ impl Forest {
         };
         rows::insert(claims, &tenant, &[&pack(&[of_tenant])]);
         rows::insert(claims, &user, &[&pack(&[of_user])]);
+        self.undo.record_claim(&tenant);
+        self.undo.record_claim(&user);
         true
     }
 }

@@ -26,6 +26,7 @@ mod pending;
 mod purge;
 mod space;
 pub mod tail;
+mod undo;
 mod work;
 
 use alloc::collections::BinaryHeap;
@@ -35,6 +36,7 @@ use alloc::vec::Vec;
 use self::growth::Growth;
 use self::pending::Erasures;
 use self::purge::Purge;
+use self::undo::{ForestChange, UndoLog};
 use self::work::{SWEPT, Work};
 use super::grid::GridShape;
 use super::grid::block::BlockRef;
@@ -145,6 +147,7 @@ pub struct Forest {
     cuts: Cuts,
     erasures: Erasures,
     purge: Purge,
+    undo: UndoLog,
     /// Number and op of the most recently frozen checkpoint.
     number: u64,
     op: u64,
@@ -222,6 +225,7 @@ impl Forest {
             },
             erasures: Erasures::default(),
             purge: Purge::default(),
+            undo: UndoLog::default(),
             number: 0,
             op: 0,
             tail: Vec::new(),
@@ -257,6 +261,7 @@ impl Forest {
     pub fn append(&mut self, record: &Record<'_>) {
         debug_assert!(record.size() <= self.shape.record_max as usize);
         self.active.append(record);
+        self.undo.record(ForestChange::Append { room: record.room });
     }
 
     /// Prefetches the room's cut and memtable slot before an append.
@@ -289,7 +294,7 @@ impl Forest {
 
     /// A slot of one of the caller's tables, for writing. Marks its page dirty.
     pub fn slot_mut(&mut self, table: usize, slot: u32) -> &mut [u8] {
-        self.pages.slot_mut(table + 1, slot)
+        self.logged_slot(table + 1, slot)
     }
 
     /// The room's first retained sequence.
@@ -305,7 +310,7 @@ impl Forest {
     pub fn cut(&mut self, room: u32, first: u64) {
         let before = self.first(room);
         if first > before {
-            self.pages.slot_mut(CUTS, room).copy_from_slice(&first.to_le_bytes());
+            self.logged_slot(CUTS, room).copy_from_slice(&first.to_le_bytes());
             if before == self.cuts.first[room as usize] {
                 self.cuts.moved.push(room);
                 self.note_removal();

@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 
 use super::Forest;
+use super::undo::ForestChange;
 use crate::store::history::Key;
 use crate::store::rows::Map;
 
@@ -54,6 +55,7 @@ impl Forest {
             Err(_) if known >= most => false,
             Err(at) => {
                 fresh.insert(at, key);
+                self.undo.record(ForestChange::Erasure(key));
                 self.erasures_seen += 1;
                 self.note_removal();
                 true

@@ -50,7 +50,7 @@ pub(super) struct Purge {
     requested: Option<u32>,
     /// The rows' clock at the oldest removal that waits for a purge, or zero. Then the same as of the last freeze, and for
     /// the running purge.
-    waiting_since: u64,
+    pub(super) waiting_since: u64,
     frozen_since: u64,
     running_since: u64,
     waiting: Expired,

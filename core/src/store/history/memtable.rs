@@ -156,6 +156,32 @@ impl Memtable {
         }
     }
 
+    /// Takes back the latest append, which was to this room. Its space in the arena stays unused.
+    #[cold]
+    pub(crate) fn remove_last(&mut self, room: u32) {
+        let (first, last) = self.ends(room).expect("the room has a message");
+        let record = record_at(&self.arena, last);
+        self.len -= 1;
+        self.bytes -= record.size();
+        if let Ok(entry) = self.index.find_entry(hash(record.key()), |place| *place == last) {
+            entry.remove();
+        }
+
+        if first == last {
+            let newest = self.active_rooms.pop();
+            assert_eq!(newest, Some(room), "appends are taken back in reverse order");
+            self.rooms[room as usize] = (NONE, NONE);
+            return;
+        }
+
+        let mut previous = first;
+        while self.after(previous) != last {
+            previous = self.after(previous);
+        }
+        self.link_mut(previous).0.next = NONE.into();
+        self.rooms[room as usize] = (first, previous);
+    }
+
     /// Prefetches the room's list ends and the likely place of its next message.
     pub fn prefetch_room(&self, room: u32) {
         prefetch(&self.rooms[room as usize]);

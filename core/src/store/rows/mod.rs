@@ -5,12 +5,14 @@
 //! whether a checkpoint has dropped it yet (I68).
 
 mod filter;
+mod misses;
 mod reader;
 mod row;
 mod run;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod undo;
 mod work;
 
 use alloc::collections::BTreeMap;
@@ -18,11 +20,13 @@ use alloc::vec::Vec;
 use core::ops::Bound;
 
 use self::filter::Bit;
+use self::misses::Misses;
 pub(crate) use self::reader::{Missing, Source};
 pub(crate) use self::row::{Bytes, Life, Owner, concat, pack, unpack};
 use self::row::{CLASSES, KEY_MAX, OVERHEAD, VALUE_MAX};
 use self::run::{Run, put_bytes};
 use self::tree::Tree;
+use self::undo::{RowChange, RowUndo};
 pub(super) use self::work::{Progress, Work};
 use super::grid::GridShape;
 use super::grid::block::{BLOCK_REF, BlockRef};
@@ -136,6 +140,8 @@ pub(crate) struct Rows {
     frozen: Frozen,
     /// What the entry that is being executed may read of earlier intervals.
     pub(crate) fetched: Option<Map>,
+    pub(crate) misses: Misses,
+    undo: RowUndo,
     /// A few small values that stay in memory, and are stored in the manifest.
     notes: Map,
     /// Nanoseconds. It never goes back.
@@ -204,14 +210,19 @@ impl Rows {
         let Memtable { rows, bytes, counts, .. } = &mut self.active;
         bytes[tree_of(key)] += OVERHEAD + key.len() + size;
         counts[row::class_of(life)] += 1;
-        if let Some(old) = insert(rows, key, &[life, value]) {
+        let old = insert(rows, key, &[life, value]);
+        if let Some(old) = &old {
             bytes[tree_of(key)] -= OVERHEAD + key.len() + old.len();
-            counts[row::class_of(&old)] -= 1;
+            counts[row::class_of(old)] -= 1;
         }
         debug_assert!(
             (bytes[PLAIN] + bytes[TEXTS]) as u64 <= self.budget,
             "the reserve covers the interval's rows"
         );
+
+        if self.undo.is_on {
+            self.undo.changes.push(RowChange::Row { key: concat(&[key]), old });
+        }
     }
 
     /// Requests a sweep that drops every older version of the texts that were removed so far.
@@ -230,7 +241,10 @@ impl Rows {
     /// Ends the lives of a room's rows. The end is not stored, so the caller repeats the call after it opens a forest.
     pub(crate) fn end_room(&mut self, room: u32, last: u64) {
         self.ends.resize(self.ends.len().max(room as usize + 1), RoomEnd::default());
-        self.ends[room as usize].now = last;
+        let old = core::mem::replace(&mut self.ends[room as usize].now, last);
+        if self.undo.is_on {
+            self.undo.changes.push(RowChange::End { room, old });
+        }
     }
 
     /// Replaces the holds: rooms in ascending order, each with the first sequence whose rows outlive a cut. A new hold
@@ -254,11 +268,18 @@ impl Rows {
     /// The caller keeps the number of notes within [`notes_max`].
     pub(crate) fn put_note(&mut self, key: &[u8], value: &[u8]) {
         assert!(8 + key.len() + value.len() <= NOTE_MAX, "notes are small");
-        insert(&mut self.notes, key, &[value]);
+        self.set_note(key, Some(value));
     }
 
     pub(crate) fn remove_note(&mut self, key: &[u8]) {
-        self.notes.remove(key);
+        self.set_note(key, None);
+    }
+
+    fn set_note(&mut self, key: &[u8], value: Option<&[u8]>) {
+        let old = undo::replace(&mut self.notes, key, value);
+        if self.undo.is_on {
+            self.undo.changes.push(RowChange::Note { key: concat(&[key]), old });
+        }
     }
 
     /// The stored rows of a class, including dead ones that no merge has dropped yet.

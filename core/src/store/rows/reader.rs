@@ -6,6 +6,7 @@
 use alloc::vec::Vec;
 use core::ops::Bound;
 
+use super::misses::ScannedRange;
 use super::row::{self, Body, Bytes, Life, Owner, StoredRow, concat};
 use super::run::{Cursor, IndexEntry, Run, is_past};
 use super::{Map, SECOND, filter, find, insert, is_held, range, tree_of};
@@ -13,7 +14,7 @@ use crate::store::forest::Forest;
 use crate::store::grid::block::BlockRef;
 use crate::store::history::reader::Blocks;
 
-/// Among fetched rows, a key that begins with this stands for a range that is complete.
+/// Among fetched rows, a key that begins with this records a call of [`Source::cover`].
 const COVERED: u8 = 0xff;
 /// The rows in memory that a descending scan takes at once.
 const WINDOW: usize = 128;
@@ -36,17 +37,24 @@ pub(crate) struct Source<'a> {
     /// Receives all that is read, for the execution of an entry.
     fetched: Option<&'a mut Map>,
     missing: Option<Missing>,
+    /// Whether a read of rows that were not fetched counts as a [miss](super::misses).
+    counts_misses: bool,
 }
 
 impl<'a> Source<'a> {
     /// For execution: only the rows that were fetched for the entry, so the result cannot depend on a cache.
     pub(crate) fn fetched() -> Self {
-        Self { blocks: None, fetched: None, missing: None }
+        Self { blocks: None, fetched: None, missing: None, counts_misses: true }
+    }
+
+    /// For a read during execution that is correct even if it lacks the rows of earlier intervals. It is never a miss.
+    pub(crate) fn partial() -> Self {
+        Self { counts_misses: false, ..Self::fetched() }
     }
 
     /// For queries: reads any row from `blocks`.
     pub(crate) fn new(blocks: &'a mut dyn Blocks) -> Self {
-        Self { blocks: Some(blocks), ..Self::fetched() }
+        Self { blocks: Some(blocks), ..Self::partial() }
     }
 
     /// Before execution: reads from `blocks`, and copies what it reads of earlier intervals to `into`.
@@ -59,27 +67,29 @@ impl<'a> Source<'a> {
         self.missing.map_or(Ok(()), Err)
     }
 
-    /// Whether a lookup of this key would be valid. It is not if execution asks for a row that was not fetched.
-    pub(crate) fn has(&self, forest: &Forest, key: &[u8]) -> bool {
-        let is_in = |map| find(map, key).is_some();
-        self.blocks.is_some()
-            || is_in(&forest.rows.active.rows)
-            || forest.rows.fetched.as_ref().is_none_or(is_in)
+    /// The map that receives what is read. After a block was missing, the caller acts on a wrong result, and may read rows
+    /// that a replica with a warmer cache does not read. Such rows must not count as fetched.
+    fn receiver(&mut self) -> Option<&mut Map> {
+        if self.missing.is_none() { self.fetched.as_deref_mut() } else { None }
     }
 
-    /// The value of a living row. `None` means that there is none only if [`Self::check`] and [`Self::has`] agree.
+    /// The value of a living row. `None` means that there is none only if [`Self::check`] passes and no miss is counted.
     pub(crate) fn get(&mut self, forest: &Forest, key: &[u8]) -> Option<Bytes> {
         let fetched =
             if self.blocks.is_some() { self.fetched.as_deref() } else { forest.rows.fetched.as_ref() };
         let hash = filter::hash(key);
-        if let Some(value) = forest.rows.active.find(key, hash).or_else(|| find(fetched?, key)) {
+        let found = forest.rows.active.find(key, hash).or_else(|| find(fetched?, key));
+        if self.counts_misses {
+            forest.rows.check_lookup(key, found.is_some());
+        }
+        if let Some(value) = found {
             return alive(forest, value).map(|value| concat(&[value]));
         }
 
         // Execution has no blocks, and must not see the frozen table either.
         self.blocks.as_ref()?;
         let value = self.stored(forest, key, hash)?;
-        if let Some(fetched) = &mut self.fetched {
+        if let Some(fetched) = self.receiver() {
             insert(fetched, key, &[&value]);
         }
         alive(forest, &value).map(|value| concat(&[value]))
@@ -130,7 +140,21 @@ impl<'a> Source<'a> {
 
     /// Passes the rows with a prefix to `sink` in key order, beginning at the key that is `prefix` followed by `from`.
     pub(crate) fn scan(&mut self, forest: &Forest, prefix: &[u8], from: &[u8], sink: &mut Sink<'_>) {
-        self.scan_until(forest, prefix, from, None, sink);
+        let mut end = Bytes::new();
+        self.scan_until(forest, prefix, from, None, &mut |key, value| {
+            let wants_more = sink(key, value);
+            if !wants_more {
+                end = concat(&[key, &[0]]);
+            }
+            wants_more
+        });
+
+        let scanned = ScannedRange { prefix, from, end: &end };
+        if self.counts_misses {
+            forest.rows.check_scan(&scanned);
+        } else if let Some(fetched) = self.receiver() {
+            scanned.record(fetched);
+        }
     }
 
     /// Passes the rows with a prefix to `sink` in descending order, from the row before `before`. It reads upward, in
@@ -139,6 +163,9 @@ impl<'a> Source<'a> {
         let rows = &forest.rows;
         let mut end = concat(&[prefix, before]);
         let mut dead_blocks = 0;
+        if self.counts_misses {
+            rows.check_scan(&ScannedRange { prefix, from: &[], end: before });
+        }
 
         while end.len() > prefix.len() && dead_blocks < DEAD_BLOCKS_MAX && self.missing.is_none() {
             // The window has at most one block of each run, and about `WINDOW` rows of each table in memory.
@@ -200,7 +227,7 @@ impl<'a> Source<'a> {
             if let Some(rest) = row.key.strip_prefix(prefix)
                 && let Some(value) = alive(forest, row.value)
             {
-                if let Some(fetched) = &mut self.fetched {
+                if let Some(fetched) = self.receiver() {
                     insert(fetched, row.key, &[row.value]);
                 }
                 if !sink(rest, value) {
@@ -249,15 +276,14 @@ impl<'a> Source<'a> {
 
     /// Fetches up to `limit` rows of a range, unless the entry has them already.
     pub(crate) fn cover(&mut self, forest: &Forest, prefix: &[u8], from: &[u8], mut limit: usize) {
-        let mark = concat(&[&[COVERED], prefix, from]);
+        // The order in which commands are fetched depends on the cache, so a lower limit must not stand for a higher one.
+        let mark = concat(&[&[COVERED], &limit.to_be_bytes(), prefix, from]);
         if self.fetched.as_ref().is_some_and(|fetched| find(fetched, &mark).is_none()) {
             self.scan(forest, prefix, from, &mut |_, _| {
                 limit -= 1;
                 limit > 0
             });
-            if self.missing.is_none()
-                && let Some(fetched) = &mut self.fetched
-            {
+            if let Some(fetched) = self.receiver() {
                 insert(fetched, &mark, &[]);
             }
         }

@@ -182,8 +182,11 @@ fn execution_sees_what_was_fetched_and_nothing_that_is_only_cached() {
     assert!(source.get(&forest, b"a").is_none() && matches!(source.check(), Err(Missing::Block(_))));
     Source::fetching(&mut disk, &mut fetched).get(&forest, b"a");
     forest.rows.fetched = Some(fetched);
+    forest.rows.misses.is_new = Some(|_, _| false);
     assert_eq!(Source::fetched().get(&forest, b"a").as_deref(), Some(&b"a"[..]));
-    assert!(!Source::fetched().has(&forest, b"b"));
+    assert_eq!(forest.rows.misses.count(), 0);
+    assert_eq!(Source::fetched().get(&forest, b"b"), None);
+    assert_eq!(forest.rows.misses.count(), 1);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 """The critical alerts for outages, on series that promtool replays."""
 
 import subprocess
+from pathlib import Path
 
 import yaml
 
@@ -52,6 +53,16 @@ def test_a_certificate_alerts_near_its_end_whatever_its_lifetime(tmp_path):
     quiet = [expiry(40, 820, []), expiry(29, 90, []), expiry(2, 6, [])]
     loud = [expiry(29, 820, ["warning"]), expiry(1, 6, ["warning"]), expiry(0, 90, ["warning", "critical"])]
     replay(tmp_path, quiet + loud)
+
+
+def test_a_missed_row_alerts_even_if_it_precedes_the_first_scrape(tmp_path: Path) -> None:
+    def misses(values: str, fires: bool) -> dict[str, object]:
+        series = [{"series": f'tigerchat_missed_rows_total{{instance="{it}",shard="1"}}', "values": values} for it in "ab"]
+        query = 'count(ALERTS{alertstate="firing",alertname="TigerChatRowsMissed"})'
+        test = {"expr": query, "eval_time": "8m", "exp_samples": [{"labels": "{}", "value": 1}] if fires else []}
+        return {"interval": "1m", "input_series": series, "promql_expr_test": [test]}
+
+    replay(tmp_path, [misses("0x9", False), misses("0 0 0 1x6", True), misses("1x9", True)])
 
 
 def replay(tmp_path, cases):

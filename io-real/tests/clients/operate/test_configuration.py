@@ -255,4 +255,4 @@ def test_a_release_is_not_held_once_the_directory_has_its_new_format(tmp_path):
         site["a"].settings = {**site.settings, "storage.hold_release": "true"}
         site.start().ctl("shard", "add")
         site.ctl("wait")
-        wait_until("the new shard is upgraded", lambda: "release 3" in site.ctl("members", "--shard", 2))
+        wait_until("the new shard is upgraded", lambda: "release 4" in site.ctl("members", "--shard", 2))

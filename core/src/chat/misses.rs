@@ -1,0 +1,80 @@
+//! The handling of a *miss*: a read of a row that the fetch did not predict, which is a bug. See
+//! `docs/internals/storage/missed-rows.md`.
+//!
+//! Invariant: from release 4 on, a command or a task's step with a miss has no effect, on every replica alike (I68).
+
+use alloc::vec::Vec;
+
+use super::answer::refuse;
+use super::rows::{MISSED_ROW, Note, new_rows};
+use super::{Chat, checkpoint};
+use crate::machine::PutAnswer;
+
+impl Chat {
+    /// The number of reads in this process of rows that were not fetched. Any value but zero shows a bug.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn missed_rows(&self) -> u64 {
+        self.forest.rows.misses.count()
+    }
+
+    /// Allows reads of the fetched rows.
+    pub(super) fn begin_execution(&mut self) {
+        self.forest.rows.misses.is_new = Some(new_rows::is_new);
+    }
+
+    pub(super) fn end_execution(&mut self) {
+        self.forest.rows.misses.is_new = None;
+        if self.prefetched.refuses_misses {
+            self.forest.end_undo_log();
+        } else if !self.forest.rows.is_empty() {
+            self.forest.rows.remove_note(&[Note::NoRows as u8]);
+        }
+    }
+
+    /// Notes that the shard has never had a row. After a checkpoint, that can no longer be known.
+    pub(super) fn note_if_rowless(&mut self) {
+        if self.forest.number() == 0 && self.forest.rows.is_empty() {
+            self.forest.rows.put_note(&[Note::NoRows as u8], &[]);
+        }
+    }
+
+    /// Whether the next entry needs no fetch, and so can have no miss. Replicas drop their last dead rows at different times,
+    /// so an empty store is not enough once a miss changes an outcome.
+    pub(super) fn is_rowless(&self) -> bool {
+        self.forest.rows.is_empty()
+            && (!self.rules().refuses_missed_rows || self.noted(Note::NoRows).is_some())
+    }
+
+    /// Begins a command or a step that [`Self::undo_attempt`] can take back.
+    pub(super) fn begin_attempt(&mut self, feed: &[u8]) {
+        if self.prefetched.refuses_misses {
+            self.prefetched.misses_before = self.missed_rows();
+            self.prefetched.feed_before = feed.len();
+            self.forest.begin_undo_log();
+        }
+    }
+
+    /// Takes back all changes and events since [`Self::begin_attempt`].
+    #[cold]
+    pub(super) fn undo_attempt(&mut self, feed: &mut Vec<u8>) {
+        feed.truncate(self.prefetched.feed_before);
+
+        // All state outside the forest is derived from it, as after a restart.
+        if self.forest.undo_changes() {
+            self.clear_indexes();
+            checkpoint::reindex(self).expect("the tables were valid before the attempt");
+        }
+        self.defer_erasures();
+        self.load_fence();
+    }
+
+    /// Replaces the answer that begins at `start` with a refusal. An answer cannot shrink, so its items become zeros.
+    #[cold]
+    pub(super) fn retract_answer(&self, answer: &mut dyn PutAnswer, start: usize) {
+        let mut refusal = Vec::new();
+        refuse(self, MISSED_ROW, None, &mut refusal);
+        refusal.resize(answer.len() - start, 0);
+        answer.patch(start, &refusal);
+    }
+}

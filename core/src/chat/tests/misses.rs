@@ -1,0 +1,435 @@
+//! Commands, tasks and queries that read rows which were not fetched.
+
+use zerocopy::{FromBytes as _, FromZeros as _, IntoBytes as _};
+
+use super::*;
+use crate::chat::global::{self, ExportQuery};
+use crate::chat::ids::RoomId;
+use crate::chat::rows::Tag;
+use crate::store::rows::{Bytes, Map};
+use crate::types::RELEASE;
+use crate::wire::attachments::{AttachmentChange, AttachmentId, Garbage, Upload};
+use crate::wire::chat::{ANSWER_HEAD, Erase, JSON};
+use crate::wire::global::{GlobalChange, PeerPosition, Region, RegionChange};
+use crate::wire::people::devices::{DeviceChange, DeviceUpdate};
+use crate::wire::people::{Deletion, PersonChange};
+use crate::wire::rooms::{
+    Change, Finding, Guard, KIND_EDIT, KIND_REACTION, Marker, MemberList, Role, RoomKind, Settings, Subject,
+    fingerprint,
+};
+
+const ANN: Subject<'static> = Subject { tenant: TENANT, room: "r", user: "ann" };
+const BOB: Subject<'static> = Subject { user: "bob", ..ANN };
+/// The user whose commands have a server token.
+const ADMIN: Subject<'static> = Subject { user: "admin", ..ANN };
+const BAN: Change<'static> = Change::Member { user: "bob", role: Some(Role::Banned), mute_s: None };
+
+#[derive(Debug, PartialEq)]
+struct Output {
+    outcome: Outcome,
+    feed: Vec<u8>,
+}
+
+#[derive(PartialEq)]
+struct Snapshot {
+    tables: Vec<u8>,
+    rest: String,
+}
+
+fn snapshot(chat: &Chat) -> Snapshot {
+    Snapshot {
+        tables: chat.forest.pages().bytes().to_vec(),
+        rest: format!("{} {:?}", chat.forest.describe(), chat.occupancy()),
+    }
+}
+
+fn encode(action: Action<'_>, guard: Option<Guard<'_>>) -> Vec<u8> {
+    let is_admin = action.subject().user == ADMIN.user || matches!(action, Action::Person(..));
+    let command = RoomCommand { context: Context { is_admin, ..Context::default() }, action };
+    let mut bytes = Vec::new();
+    Guarded { terms: None, guard, command }.encode(&mut bytes).unwrap();
+    bytes
+}
+
+/// A cache that has only the blocks which an earlier pass has asked for.
+struct ColdCache<'a> {
+    disk: &'a mut Disk,
+    loaded: Vec<BlockRef>,
+}
+
+impl Blocks for ColdCache<'_> {
+    fn get(&mut self, reference: &BlockRef) -> Option<&[u8]> {
+        if self.loaded.contains(reference) { self.disk.get(reference) } else { None }
+    }
+}
+
+impl Harness {
+    fn of_release(release: u32) -> Self {
+        let mut shard = Self::new(Limits { keys: 4, ..Limits::tiny() });
+        shard.chat.set_release(release);
+        shard
+    }
+
+    /// Moves all rows to disk, and begins the next op.
+    fn flush(&mut self) {
+        self.op += 1;
+        self.chat.forest.freeze(self.op, &[]);
+        self.disk.complete(&mut self.chat.forest);
+        self.op += 1;
+    }
+
+    /// Another replica, which has restarted from the last checkpoint.
+    fn replica(&mut self) -> Self {
+        let forest = self.disk.open(self.chat.forest.shape().clone(), self.chat.forest.newest().unwrap());
+        let mut chat = Chat::with_seed(self.chat.formatted, &LAYOUT, self.op);
+        chat.restore(forest).unwrap();
+        Self { chat, disk: self.disk.clone(), op: self.op, feed: Vec::new() }
+    }
+
+    /// Fetches with a cold cache, and returns the fetched rows.
+    fn fetch(&mut self, commands: &[u8]) -> Map {
+        let time = self.at().time;
+        let mut cache = ColdCache { disk: &mut self.disk, loaded: Vec::new() };
+        let mut done = 0;
+        while let Err(why) = self.chat.prefetch(time, &mut [commands].into_iter(), &mut done, &mut cache) {
+            let Unanswered::Needs(reference) = why else { panic!("{why:?}") };
+            cache.loaded.push(reference);
+        }
+
+        self.chat.set_time(time, None);
+        self.chat.forest.rows.fetched.clone().unwrap_or_default()
+    }
+
+    /// Returns the first command's outcome, and all events.
+    fn apply(&mut self, commands: &[u8]) -> Output {
+        assert!(self.chat.check(commands));
+        let mut reply = Vec::new();
+        let mut feed = Vec::new();
+        self.chat.apply(self.at(), 1, commands, &mut reply, &mut feed);
+        Output { outcome: Outcome::decode(&mut Reader::new(&reply)).unwrap(), feed }
+    }
+
+    /// Executes an entry that finds no row in the memtable.
+    pub(super) fn run_from_disk(&mut self, commands: &[u8]) -> Outcome {
+        self.flush();
+        self.fetch(commands);
+        self.chat.advance_tasks(&mut Vec::new());
+        self.apply(commands).outcome
+    }
+
+    fn omit_all(&mut self, fetched: &Map, tag: Tag) {
+        fetched.keys().filter(|key| key[0] == tag as u8).for_each(|key| self.chat.forest.rows.omit(key));
+    }
+
+    /// Executes a command that succeeds. Other replicas execute it too, each without one of the predicted rows or ranges.
+    #[track_caller]
+    fn probe(&mut self, command: &[u8]) -> Outcome {
+        self.flush();
+        self.chat.prefetch(self.at().time, &mut [command].into_iter(), &mut 0, &mut self.disk).unwrap();
+        self.chat.set_time(self.at().time, None);
+        let fetched = self.chat.forest.rows.fetched.clone().unwrap_or_default();
+        let expected = self.apply(command);
+        assert_eq!(expected.outcome.error, None);
+        assert_eq!(self.chat.missed_rows(), 0);
+
+        let mut needed: Vec<&Bytes> = Vec::new();
+        for key in fetched.keys() {
+            let mut other = self.replica();
+            assert_eq!(other.fetch(command), fetched, "a restart or a cold cache changes what is fetched");
+            other.chat.forest.rows.omit(key);
+            let before = snapshot(&other.chat);
+
+            let mut output = other.apply(command);
+            if other.chat.missed_rows() > 0 {
+                assert_eq!(output.outcome.error, Some(ErrorCode::Overloaded), "without {key:?}");
+                assert_eq!(output.feed, [0_u8; 0], "without {key:?}");
+                assert!(snapshot(&other.chat) == before, "the state has changed without {key:?}");
+                needed.push(key);
+
+                // The retry shows that the idempotency key is unused, and that the indexes are intact.
+                other.fetch(command);
+                output = other.apply(command);
+            }
+            assert_eq!(output, expected, "without {key:?}");
+            assert!(other.chat.forest.pages().bytes() == self.chat.forest.pages().bytes(), "without {key:?}");
+        }
+
+        assert!(fetched.is_empty() || !needed.is_empty(), "the command reads none of its rows");
+        expected.outcome
+    }
+
+    /// An entry with a new key. Keys without a time go to disk when the small table evicts them.
+    fn entry(&self, Subject { room, user, .. }: Subject<'static>, parent: u64) -> Publish<'static> {
+        let key = Key::opaque(&format!("{}", self.op));
+        Publish { room, user, parent, content_type: JSON, ..message(key, br#"{"emoji":"x"}"#) }
+    }
+
+    fn sending(&self, by: Subject<'static>, parent: u64, guard: Option<Guard<'_>>) -> Vec<u8> {
+        encode(Action::Plain(Command::Publish(self.entry(by, parent))), guard)
+    }
+
+    fn changing(
+        &self,
+        by: Subject<'static>,
+        parent: u64,
+        change: Change<'_>,
+        guard: Option<Guard<'_>>,
+    ) -> Vec<u8> {
+        encode(Action::Entry(Publish { kind: change.kind(), ..self.entry(by, parent) }, change), guard)
+    }
+
+    /// Creates ann's room with bob as a member, and returns its epoch.
+    fn create_team(&mut self, kind: RoomKind, guard: Option<Guard<'_>>) -> u64 {
+        let mut list = Vec::new();
+        let members = MemberList::encode([("bob", Role::Member)], &mut list).unwrap();
+        self.probe(&self.changing(
+            ANN,
+            0,
+            Change::Create { kind, settings: Settings::default(), members },
+            guard,
+        ))
+        .epoch
+    }
+
+    /// Ann's erasure of an entry of bob.
+    fn erasing(&self, epoch: u64, seq: u64, finding: Finding) -> Vec<u8> {
+        let Publish { tenant, room, user, key, salt, .. } = self.entry(ANN, 0);
+        let erase = Erase { tenant, room, user, key, epoch, seq, author: "bob", of: key, salt, now: true };
+        encode(Action::Moderate(erase), Some(Guard { finding, ..Guard::default() }))
+    }
+
+    /// Probes a message, a reply, an edit, a reaction, and their erasures. `after` follows each command.
+    fn probe_messages(&mut self, epoch: u64, after: &mut dyn FnMut(&mut Self)) {
+        let mentions = |list| Some(Guard { mentions: Some(list), ..Guard::default() });
+        let mut probe = |command: &dyn Fn(&Self) -> Vec<u8>| {
+            let seq = self.probe(&command(self)).seq;
+            after(self);
+            seq
+        };
+
+        let parent = probe(&|it| it.sending(BOB, 0, mentions(&b"\x03ann"[..])));
+        let head = probe(&|it| it.sending(ANN, parent, None));
+        let edit =
+            probe(&|it| it.changing(BOB, parent, Change::Edit { epoch, head }, mentions(&b"\x02cy"[..])));
+        let reaction = probe(&|it| {
+            it.changing(BOB, parent, Change::React { epoch, head, emoji: "x", is_on: true }, None)
+        });
+
+        let texts = [fingerprint("x"), 0];
+        probe(&|it| it.erasing(epoch, edit, Finding::Entry { kind: KIND_EDIT, parent, texts }));
+        probe(&|it| it.erasing(epoch, reaction, Finding::Entry { kind: KIND_REACTION, parent, texts }));
+        probe(&|it| it.erasing(epoch, parent, Finding::Nothing));
+        probe(&|it| it.sending(BOB, 0, None));
+    }
+}
+
+/// The outcome of a banned user's message whose ban was not fetched.
+fn publish_past_a_ban(release: u32) -> Outcome {
+    let mut shard = Harness::of_release(release);
+    shard.create_team(RoomKind::Open, None);
+    shard.run_from_disk(&shard.changing(ANN, 0, BAN, None));
+    let command = shard.sending(BOB, 0, None);
+    assert_eq!(shard.run_from_disk(&command).error, Some(ErrorCode::Banned));
+
+    let fetched = shard.fetch(&command);
+    shard.omit_all(&fetched, Tag::Membership);
+    let outcome = shard.apply(&command).outcome;
+    assert!(shard.chat.missed_rows() > 0);
+    outcome
+}
+
+#[test]
+fn a_missed_ban_gives_a_temporary_error() {
+    assert!(error(publish_past_a_ban(RELEASE)).entry().temporary);
+}
+
+#[test]
+fn release_3_counts_a_miss_and_replays_as_before() {
+    assert_eq!(publish_past_a_ban(STRICT_RELEASE).error, None);
+}
+
+#[test]
+fn a_miss_undoes_a_command_about_messages() {
+    let mut shard = Harness::of_release(RELEASE);
+    let epoch = shard.create_team(RoomKind::Open, None);
+    let first = shard.sending(ANN, 0, None);
+    shard.probe(&first);
+
+    shard.probe_messages(epoch, &mut |_| {});
+    shard.probe(&encode(Action::Read(ANN, Marker { epoch, seq: 3, ordinal: 2, own: 1 }), None));
+    assert!(shard.probe(&first).duplicate);
+}
+
+#[test]
+fn a_miss_undoes_a_command_about_rooms_and_members() {
+    let mut shard = Harness::of_release(RELEASE);
+    let epoch = shard.create_team(RoomKind::Open, None);
+    let settings =
+        Settings { title: Some("title"), slow_s: Some(1), retain_bytes: Some(20), ..Settings::default() };
+    let add = Change::Member { user: "cy", role: None, mute_s: None };
+
+    shard.probe(&encode(Action::Plain(Command::RoomOpen { tenant: TENANT, room: "r", user: "bob" }), None));
+    shard.probe(&encode(Action::Plain(Command::Enter { tenant: TENANT, room: "r", user: "bob" }), None));
+    for change in [Change::Update(settings), add, BAN] {
+        shard.probe(&shard.changing(ANN, 0, change, None));
+    }
+    shard.probe(&shard.sending(Subject { user: "guest", ..ANN }, 0, None));
+    shard.probe(&shard.changing(Subject { user: "cy", ..ANN }, 0, Change::Depart, None));
+    shard.probe(&encode(Action::Person(ANN, PersonChange::ClearTexts), None));
+    shard.probe(&encode(Action::Delete(ANN, epoch), None));
+
+    let basis = Some(Guard { basis: Some(1), ..Guard::default() });
+    shard.create_team(RoomKind::Private, basis);
+    shard.probe(&shard.changing(BOB, 0, Change::Handshake { is_fence: true }, basis));
+    shard.probe(&shard.changing(ANN, 0, add, None));
+}
+
+#[test]
+fn a_miss_undoes_a_command_about_a_user() {
+    let mut shard = Harness::of_release(RELEASE);
+    shard.create_team(RoomKind::Open, None);
+    let device = DeviceChange::Set(DeviceUpdate { version: 1, replaces: false, fields: &[] });
+    let mut probe = |change| shard.probe(&encode(Action::Person(BOB, change), None));
+
+    probe(PersonChange::Profile([Some("Bob"), None, None]));
+    probe(PersonChange::Block { user: "ann", is_on: true, stamp: 0 });
+    probe(PersonChange::Inbox { hiding: None, is_silenced: Some(true) });
+    probe(PersonChange::Device([1; 16], device));
+    probe(PersonChange::Device([1; 16], DeviceChange::Claim));
+    let id = probe(PersonChange::Delete { erases: true, shards: 1, keep_s: 60 }).time.into();
+    probe(PersonChange::Progress(Deletion { id, ..Deletion::default() }));
+}
+
+#[test]
+fn a_miss_undoes_a_command_about_attachments() {
+    let mut shard = Harness::of_release(RELEASE);
+    shard.create_team(RoomKind::Open, None);
+    let upload = Upload {
+        size: 1.into(),
+        tenant_most: 9.into(),
+        user_most: 9.into(),
+        keep_s: 60.into(),
+        ..Upload::new_zeroed()
+    };
+
+    let outcome = shard.probe(&encode(Action::Attachment(ANN, AttachmentChange::Upload(&upload)), None));
+    let (id, _) = AttachmentId::read_from_prefix(&outcome.chain.0).unwrap();
+    shard.probe(&shard.sending(ANN, 0, Some(Guard { attachments: Some(id.as_bytes()), ..Guard::default() })));
+    let garbage = Garbage { tenant: TENANT.0.into(), id, forgets: 1, ..Garbage::default() };
+    shard.probe(&encode(Action::Attachment(ADMIN, AttachmentChange::Forget(garbage.as_bytes())), None));
+}
+
+/// The second copy of a global room.
+struct Peer {
+    shard: Harness,
+    after: PeerPosition,
+}
+
+fn regions() -> [Region; 2] {
+    ["eu", "us"].map(|name| Region::new(name).unwrap())
+}
+
+impl Peer {
+    /// Creates the room at `home`, and its copy.
+    fn of(home: &mut Harness) -> Self {
+        let mut change = RegionChange { home: regions()[0], ..RegionChange::default() };
+        change.regions[..2].copy_from_slice(&regions());
+        home.create_team(RoomKind::Open, Some(Guard { regions: Some(&change), ..Guard::default() }));
+
+        let mut peer = Self { shard: Harness::of_release(RELEASE), after: PeerPosition::default() };
+        peer.catch_up(home);
+        peer
+    }
+
+    fn catch_up(&mut self, home: &mut Harness) {
+        let head = |shard: &Harness| shard.chat.room(TENANT, "r").map(|room| room.head);
+        for _ in 0..5 {
+            let query =
+                ExportQuery { tenant: TENANT, name: "r", ends: regions(), after: self.after, clock: 0 };
+            let mut answer = Vec::new();
+            global::export(&home.chat, query, &mut home.disk, &mut answer).unwrap();
+
+            let batch = &answer[ANSWER_HEAD + size_of::<PeerPosition>()..];
+            let outcome = self.shard.probe(&encode(Action::Global(ADMIN, GlobalChange::Import(batch)), None));
+            self.after = PeerPosition::read_from_prefix(&outcome.chain.0).unwrap().0;
+            if head(&self.shard) == head(home) {
+                return;
+            }
+        }
+        panic!("the peer does not catch up");
+    }
+}
+
+#[test]
+fn a_miss_undoes_a_whole_import() {
+    let mut home = Harness::of_release(RELEASE);
+    let mut peer = Peer::of(&mut home);
+    let epoch = home.chat.room(TENANT, "r").unwrap().epoch;
+
+    // First each item names entries on disk, and then entries of its own batch.
+    home.probe_messages(epoch, &mut |home| peer.catch_up(home));
+    home.probe_messages(epoch, &mut |_| {});
+    home.probe(&home.changing(ANN, 0, BAN, None));
+    peer.catch_up(&mut home);
+}
+
+#[test]
+fn a_miss_leaves_the_other_commands_of_its_entry() {
+    let mut shard = Harness::of_release(RELEASE);
+    shard.create_team(RoomKind::Open, None);
+    let ban = shard.changing(ANN, 0, BAN, None);
+    shard.flush();
+    let commands = [shard.sending(ANN, 0, None), ban, shard.sending(BOB, 0, None)].concat();
+
+    // The ban reads the census only after it has appended its entry.
+    let fetched = shard.fetch(&commands);
+    shard.omit_all(&fetched, Tag::Census);
+    shard.apply(&commands);
+    shard.flush();
+
+    let mut entries = Vec::new();
+    let mut sink = |it: MessageEvent<'_>| entries.push(format!("{} {}", it.seq, it.author));
+    shard.replica().chat.messages(TENANT, "r", &mut shard.disk, &mut sink).unwrap();
+    assert_eq!(entries, ["1 ann", "2 ann", "3 bob"]);
+}
+
+#[test]
+fn a_task_with_a_miss_stays_due() {
+    let mut shard = Harness::of_release(ROOMS_RELEASE);
+    shard.create_team(RoomKind::Open, None);
+    shard.chat.set_release(RELEASE);
+    shard.run_from_disk(&shard.sending(ADMIN, 0, None));
+    assert_eq!(shard.chat.legacy.members.len(), 1, "each op moves one member to disk");
+
+    shard.flush();
+    let fetched = shard.fetch(&[]);
+    shard.omit_all(&fetched, Tag::Census);
+    let before = snapshot(&shard.chat);
+    shard.chat.advance_tasks(&mut Vec::new());
+    assert!(snapshot(&shard.chat) == before && shard.chat.has_tasks());
+
+    shard.run_from_disk(&shard.sending(ADMIN, 0, None));
+    assert_eq!(shard.chat.legacy.members.len(), 0);
+    assert_eq!(shard.chat.occupancy().members, 2);
+}
+
+#[test]
+fn a_read_of_fetched_rows_outside_an_entry_is_a_miss() {
+    let mut shard = Harness::of_release(RELEASE);
+    shard.create_team(RoomKind::Open, None);
+
+    shard.chat.reader(RoomId(0), "bob", false).unwrap();
+
+    assert_eq!(shard.chat.missed_rows(), 1);
+}
+
+#[test]
+fn a_retracted_answer_has_only_the_error() {
+    let mut answer = vec![7; 3 + ANSWER_HEAD + 5];
+
+    Harness::of_release(RELEASE).chat.retract_answer(&mut answer, 3);
+
+    let mut reader = Reader::new(&answer[3..]);
+    assert_eq!(AnswerHead::decode(&mut reader).unwrap().error, Some(ErrorCode::Overloaded));
+    assert_eq!(reader.rest(), [0; 5]);
+}
