@@ -281,6 +281,7 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn execute_reconfigure(&mut self, body: &[u8]) {
         if let Ok(members) = Members::decode(&mut Reader::new(body)) {
             self.log_members(members);
+            self.record_seal();
         }
     }
 

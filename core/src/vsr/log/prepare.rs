@@ -30,6 +30,7 @@ impl<M: Machine> Replica<M> {
         let has_space = self.pipeline.entries_in_flight() < PIPELINE_MAX;
         has_space
             && !self.is_membership_unsettled()
+            && !self.is_draining_for_handover()
             && !self.leader_transfer.is_active()
             && self.time_is_known()
     }
@@ -76,6 +77,7 @@ impl<M: Machine> Replica<M> {
 
         draft.resize(ENTRY_HEADER);
         let mut upgrade = 0;
+        let is_handover = self.is_handover_next();
         while let Some(pending) = self.pipeline.pop(max - draft.len()) {
             match pending {
                 Pending::Request { client, number, payload, arrived } => {
@@ -87,7 +89,8 @@ impl<M: Machine> Replica<M> {
                     self.stages_mut().requests += 1;
                 }
                 Pending::Reconfigure { body } => {
-                    let request = own_request(RequestKind::Reconfigure, 0, 0, &body);
+                    let commit = if is_handover { self.commit_max } else { 0 };
+                    let request = own_request(RequestKind::Reconfigure, 0, commit, &body);
                     draft.extend(request.as_bytes()).expect("measured");
                     draft.extend(&body).expect("measured");
                     self.reconfiguration.was_proposed(op, &body);
@@ -105,6 +108,10 @@ impl<M: Machine> Replica<M> {
                     draft.extend(own_request(RequestKind::Upgrade, 0, 0, &[]).as_bytes()).expect("measured");
                     upgrade = 1;
                 }
+            }
+            // A handover has an entry to itself.
+            if is_handover || self.is_handover_next() {
+                break;
             }
         }
 

@@ -3,15 +3,38 @@
 //! Invariant: the old members never adopt the new membership. They prepare nothing after its entry, in any view, but stay
 //! a group that can repair and serve the log. A mirror becomes a voter only when it has that entry durable. So there are
 //! never two writers, and every quorum of the new members has all that the old ones committed.
+//!
+//! The old members become mirrors, which may keep only what their files prove to be committed. So the handover has an entry
+//! to itself, which is prepared when all earlier ones are committed, and states that commit number.
 
 use crate::io::Effects;
 use crate::machine::Machine;
 use crate::shard::SUFFIX_MAX;
+use crate::shard::membership::Members;
+use crate::vsr::log::pipeline::Pending;
 use crate::vsr::replica::Replica;
+use crate::wire::codec::Reader;
+use crate::wire::entry::{ENTRY_HEADER, RequestKind, Requests};
+
+/// Whether the body of a reconfiguration replaces all of these members.
+fn is_handover(body: &[u8], members: &Members) -> bool {
+    Members::decode(&mut Reader::new(body)).is_ok_and(|next| members.hands_over_to(&next))
+}
+
+/// The commit number that an entry states, if it is a handover by these members. It holds even if the entry itself was never
+/// committed. Version 0.1.2 wrote zero.
+pub(crate) fn commit_in_handover(entry: &[u8], members: &Members) -> Option<u64> {
+    Requests::new(&entry[ENTRY_HEADER..]).find_map(|(request, body)| {
+        let is_change = RequestKind::from_code(request.kind.get()) == Some(RequestKind::Reconfigure);
+        (is_change && is_handover(body, members)).then(|| request.session.get())
+    })
+}
 
 impl<M: Machine> Replica<M> {
     /// Whether this member has executed a handover, so that its group has ended.
-    pub(crate) fn is_sealed(&self) -> bool {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_sealed(&self) -> bool {
         self.reconfiguration.logged().is_some_and(|next| self.members.hands_over_to(next))
     }
 
@@ -29,6 +52,25 @@ impl<M: Machine> Replica<M> {
         if let Some(next) = next.filter(|_| !self.is_changing() && !self.is_upgrading()) {
             // If it is refused, the steward's next tick tries again.
             let _ = self.propose_members(&next);
+        }
+    }
+
+    /// Primary: whether the oldest queued request is a handover.
+    pub(in crate::vsr) fn is_handover_next(&self) -> bool {
+        let next = self.pipeline.queued().next();
+        matches!(next, Some(Pending::Reconfigure { body }) if is_handover(body, &self.members))
+    }
+
+    /// Primary: whether a handover holds the queue up until the entries in flight are committed.
+    pub(in crate::vsr) fn is_draining_for_handover(&self) -> bool {
+        self.is_handover_next() && self.commit_max < self.journal.head
+    }
+
+    /// Records the commit of the entry that is being executed, if it has sealed this member. No later entry will prove it.
+    pub(in crate::vsr) fn record_seal(&mut self) {
+        let op = self.commit_min() + 1;
+        if self.is_sealed() && self.superblock.wanted().commit < op {
+            self.superblock.change(|superblock| superblock.commit = op);
         }
     }
 

@@ -23,6 +23,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 pub(crate) use self::branch::RELATIVE;
+pub(crate) use self::handover::commit_in_handover;
 pub(in crate::vsr) use self::pull::Mirror;
 pub(crate) use self::pull::MirrorProgress;
 use self::serve::Follower;
