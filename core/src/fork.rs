@@ -4,11 +4,14 @@
 //! Invariant: a fork changes only the superblock and the slots beyond the log's end, and a crash leaves either the old
 //! replica or the new one. The new group has its own replica ids and history id, so the old one has no effect on it.
 
+mod mirror;
+
 use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;
 
-use crate::offline::{self, ReadAt, ReadError, Stopped};
+pub use self::mirror::{is_ahead, make_mirror, make_mirror_on};
+use crate::offline::{ReadAt, ReadError, Stopped};
 use crate::shard::SUFFIX_MAX;
 use crate::shard::lineage::{ForkPlan, Survivor};
 use crate::shard::membership::Members;
@@ -32,6 +35,8 @@ pub enum ForkError {
         found: u64,
     },
     Write,
+    /// The file may have the only copy of entries that a mirror cannot keep. Set it aside, and format a new one.
+    Ahead,
 }
 
 impl fmt::Display for ForkError {
@@ -44,6 +49,7 @@ impl fmt::Display for ForkError {
                 write!(f, "expected an intact log up to op {expected}, found one up to op {found}")
             }
             Self::Write => write!(f, "the file cannot be written"),
+            Self::Ahead => write!(f, "the file has entries that its shard may have lost"),
         }
     }
 }
@@ -129,45 +135,9 @@ fn failure(error: Failed) -> ForkError {
     }
 }
 
-/// Whether a file is that of a mirror of the log that these forks of its shard have led to.
-fn is_mirror_after(superblock: &Superblock, forks: &[ForkPlan]) -> bool {
-    superblock.members.is_mirror
-        && forks.last().is_none_or(|it| superblock.members.history == Some(it.fork.history()))
-}
-
-/// Makes the file of a stopped replica such a mirror. It keeps the entries that are certainly in that log. If its checkpoint
-/// is not, it starts from op 0, and a state transfer finds most blocks in place. It can be repeated after a crash.
-pub fn make_mirror(file: &mut dyn DataFile, sealing: Sealer, forks: &[ForkPlan]) -> Result<(), ForkError> {
-    let (_, old) =
-        offline::open(&mut |offset, into| file.read(offset, into).is_ok()).map_err(ForkError::Read)?;
-    if is_mirror_after(&old, forks) {
-        return Ok(());
-    }
-    let missed = forks.iter().rev().take_while(|it| Some(it.fork.history()) != old.members.history);
-    let shared = missed.map(|it| it.fork.op).min().unwrap_or(u64::MAX);
-    let (empty, keeps_state) =
-        (Superblock::born(old.config.clone(), Members::unknown()), old.checkpoint.op() <= shared);
-    // A file on which no replica has run has no entries.
-    if old.incarnation > 0 {
-        let stopped = keeps_state
-            .then(|| load(sealing, &mut |offset, into| file.read(offset, into).is_ok()).ok())
-            .flatten();
-        let last = stopped.map_or(0, |it| it.proven.min(it.executed()).min(shared)).max(old.checkpoint.op());
-        let (layout, slots) = (old.config.layout, u64::from(old.config.layout.wal_slots));
-        for op in last + 1..=old.checkpoint.op() + slots {
-            file.write(layout.slot_offset((op % slots) as u32), &[0; SECTOR])
-                .map_err(|_| ForkError::Write)?;
-        }
-    }
-    let changed = rotation::change(file, |new| {
-        if !keeps_state {
-            (new.checkpoint, new.transferring) = (empty.checkpoint, false);
-        }
-        (new.members, new.birth, new.suffix) = (empty.members, Birth::Born, vec![new.checkpoint.header]);
-        (new.commit, new.witness, new.members.is_mirror) = (0, 0, true);
-        // Its old group may have reached views that the forked log has not.
-        (new.view, new.log_view) = (0, 0);
-        new.members.history = forks.last().map(|it| it.fork.history()).or(old.members.history);
-    });
-    changed.map(drop).map_err(failure)
+/// Whether this superblock is the result of the plan's fork.
+#[doc(hidden)]
+#[must_use]
+pub fn is_applied(superblock: &Superblock, plan: &ForkPlan) -> bool {
+    superblock.config.replica == plan.first && superblock.members.history == Some(plan.fork.history())
 }

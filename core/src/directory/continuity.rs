@@ -103,7 +103,29 @@ impl Directory {
             .filter(|it| it.version > self.regions.promoted)
             .map(|it| &it.recovery);
         let first = since.filter(|it| it.plan.fork.shard == shard).min_by_key(|it| it.plan.fork.op)?;
-        Some((first.plan.fork.op, Some(first.generation).filter(|time| *time > 1 << 40)))
+        Some((first.plan.fork.op, first.promotion_time()))
+    }
+
+    /// Whether a shard's last fork is that of a promotion, and has served. A later loss of the directory's group may have
+    /// been the loss of that fork too.
+    pub(super) fn has_standing_promotion(&self, shard: ShardId) -> bool {
+        self.last_recovery(shard).is_some_and(|last| {
+            let mut later = self.continuity.recoveries.iter().filter(|it| it.version > last.version);
+            last.recovery.promotion_time().is_some()
+                && self.pending_fork(shard).is_none()
+                && !later.any(Recorded::loses_changes)
+        })
+    }
+
+    /// The forks that a file must not be [ahead of](crate::fork::is_ahead) if it is to be deleted. Every node has the
+    /// directory's own log, and the removal of a shard is an order to delete its data.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn forks_guarding_files(&self, shard: ShardId) -> Vec<ForkPlan> {
+        if shard == DIRECTORY || !self.shards.contains_key(&shard) {
+            return Vec::new();
+        }
+        self.forks_of(shard)
     }
 
     /// Tenant ids up to this one may have been given out by changes that a recovery of the directory has lost.
@@ -227,6 +249,33 @@ mod tests {
     use crate::directory::testing::cluster;
     use crate::shard::lineage::Survivor;
     use crate::types::ClusterId;
+
+    fn recover(directory: &mut Directory, shard: ShardId, time: u64) -> Change {
+        let source = (NodeId(0), &Survivor::default());
+        let fork = (shard, ClusterId(u128::MAX / 2));
+        let recovery = Recovery::plan(directory, &Observed::default(), fork, source, time).unwrap();
+        let through = recovery.plan.first;
+        directory.apply(&Change::Recover { recovery }).unwrap();
+        Change::Established { shard, through }
+    }
+
+    #[test]
+    fn old_members_are_cut_back_to_mirrors_only_for_a_promotion_that_stands() {
+        const SECONDS: u64 = 1_700_000_000;
+        let shard = ShardId(2);
+        for lost in [shard, DIRECTORY] {
+            let (mut directory, _) = cluster(&["", "", ""], 2);
+            let serves = recover(&mut directory, shard, SECONDS * 1_000_000_000);
+            assert!(!directory.mirror_terms(shard).cuts_on_rejoin());
+
+            directory.apply(&serves).unwrap();
+            assert!(directory.mirror_terms(shard).cuts_on_rejoin());
+
+            let serves = recover(&mut directory, lost, SECONDS);
+            directory.apply(&serves).unwrap();
+            assert!(!directory.mirror_terms(shard).cuts_on_rejoin());
+        }
+    }
 
     #[test]
     fn each_recovery_of_the_directory_skips_shard_numbers_and_tenant_ids() {

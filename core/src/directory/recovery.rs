@@ -70,6 +70,11 @@ impl Recovery {
         Self { plan, nodes, generation }
     }
 
+    /// The timestamp of the fork's op, if a promotion has forked this data shard. No time in seconds is that large.
+    pub(super) fn promotion_time(&self) -> Option<u64> {
+        Some(self.generation).filter(|time| *time > 1 << 40)
+    }
+
     /// Plans the recovery of a shard from a survivor on `source`. The directory's own group needs no file, so any survivor
     /// will do for it. The other replicas go to nodes that are up, as far as there are any.
     pub fn plan(

@@ -42,6 +42,26 @@ pub(crate) struct Handover {
     pub(crate) view: u64,
 }
 
+/// What the directory knows about the entries that a file may give up when it becomes a mirror.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MirrorTerms {
+    /// The shard's forks, oldest first.
+    pub(crate) forks: Vec<ForkPlan>,
+    /// For this many of the last forks, a rejoin saves what the old members have beyond them.
+    pub(crate) saved_forks: usize,
+    /// The config number of the last members that have completed a handover since the last fork.
+    pub(crate) handed_over: Option<u32>,
+}
+
+impl MirrorTerms {
+    /// Whether a rejoin cuts the old members' files back, and so relies on the shard's new group.
+    #[must_use]
+    pub fn cuts_on_rejoin(&self) -> bool {
+        self.saved_forks > 0
+    }
+}
+
 /// What a fork of one data file would keep.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]

@@ -73,7 +73,8 @@ pub enum Output {
     /// Open this replica's data file, or else do what [`Agent::if_missing`] says, formatting with `members`. Before it is
     /// opened, heed [`Agent::as_mirror`]. Report a failure, also a later one, with [`Agent::replica_stopped`].
     Start { config: ShardConfig, members: Members },
-    /// Stop the replica if it runs, and with `deletes`, delete its data file if there is one.
+    /// Stop the replica if it runs, and with `deletes`, delete its data file if there is one. Set the file aside instead if
+    /// it is [ahead of a fork](crate::fork::is_ahead).
     Stop { shard: ShardId, replica: ReplicaId, deletes: bool },
     /// Keep the data file of a replica that a recovery has left behind, if there is one, under a name that is never opened.
     SetAside { shard: ShardId, replica: ReplicaId },

@@ -21,7 +21,7 @@ pub use self::status::{MirrorReport, ShardCopy};
 pub(super) use self::steps::{later_view, next_step, waits};
 use super::codec::{fields, variants};
 use super::state::{Directory, NodeEntry, NodeId, NodeState, Placed, ShardEntry, require};
-use crate::shard::lineage::Handover;
+use crate::shard::lineage::{Handover, MirrorTerms};
 use crate::shard::map::DIRECTORY;
 use crate::types::{ClusterId, ReplicaId, ShardId};
 use crate::vsr::mirror::Copies;
@@ -172,6 +172,18 @@ impl Directory {
     /// Whether a replica is certain not to be a voter.
     pub(super) fn starts_as_mirror(&self, shard: ShardId, replica: ReplicaId) -> bool {
         (self.is_mirror(shard, replica) && !self.is_handing_over(shard)) || self.is_copying(shard)
+    }
+
+    /// The terms for [making mirrors](crate::fork::make_mirror_on) of a shard's files.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn mirror_terms(&self, shard: ShardId) -> MirrorTerms {
+        MirrorTerms {
+            forks: self.forks_of(shard),
+            // The members that a promotion has left behind start again only after a rejoin.
+            saved_forks: self.has_standing_promotion(shard).into(),
+            handed_over: self.regions.of(shard).and_then(|it| it.done).map(|it| it.config),
+        }
     }
 
     fn pending_handover(&self, shard: ShardId) -> Option<Handover> {

@@ -23,6 +23,7 @@ mod leadership;
 mod log;
 mod maintenance;
 mod members;
+mod mirrors;
 mod peers;
 mod reads;
 mod repair;

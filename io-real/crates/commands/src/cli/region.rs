@@ -52,7 +52,7 @@ pub(crate) struct Rejoin {
     /// The new file for the lost entries. The default is `lost-REGION-TIME.jsonl`.
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
-    /// Go ahead even if no majority of a shard's old files can be read, so that some lost entries may be missed.
+    /// Go ahead even if no majority of a shard's old files can be read, so that some lost entries may be missed, or if a shard has no leader.
     #[arg(long)]
     pub partial: bool,
 }

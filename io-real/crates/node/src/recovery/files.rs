@@ -6,8 +6,9 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use tigerchat_core::fork;
-use tigerchat_core::shard::lineage::{ForkPlan, Survivor};
+use tigerchat_core::fork::{self, ForkError};
+use tigerchat_core::shard::lineage::{ForkPlan, MirrorTerms, Survivor};
+use tigerchat_core::store::rotation::DataFile as _;
 use tigerchat_core::store::sealing::Sealer;
 use tigerchat_core::types::ShardId;
 use tigerchat_runtime::crypto::keys;
@@ -61,15 +62,16 @@ fn list_with_abandoned(config: &Config) -> Vec<(PathBuf, ShardId, u16)> {
     described.collect()
 }
 
+fn survivor(config: &Config, path: &Path) -> Result<Survivor, Failure> {
+    let mut file = DirectReader::open(path).in_file(path)?;
+    Ok(fork::assess(sealer(config, path)?, &mut |offset, into| file.read_exact_at(into, offset).is_ok())?)
+}
+
 pub(crate) fn assess(config: &Config, shard: ShardId) -> Vec<Assessed> {
-    let read = |path: &Path| -> Result<Survivor, Failure> {
-        let mut file = DirectReader::open(path).in_file(path)?;
-        Ok(fork::assess(sealer(config, path)?, &mut |offset, into| file.read_exact_at(into, offset).is_ok())?)
-    };
     let files = list_with_abandoned(config).into_iter().filter(|(_, of, _)| *of == shard);
     files
         .map(|(path, ..)| {
-            let result = read(&path).map_err(|error| error.to_string());
+            let result = survivor(config, &path).map_err(|error| error.to_string());
             Assessed::new(path.display().to_string(), path == config.recovered_file(shard), result)
         })
         .collect()
@@ -85,21 +87,53 @@ fn open_when_released(path: &Path) -> Result<OnDisk, Failure> {
     }
 }
 
-/// See [`fork::make_mirror`].
-pub fn make_mirror(config: &Config, path: &Path, forks: &[ForkPlan]) -> Result<(), Failure> {
+/// Makes a file [a mirror](fork::make_mirror_on), or sets it aside if that could destroy the only copy of an entry.
+pub fn make_mirror(config: &Config, path: &Path, terms: &MirrorTerms) -> Result<(), Failure> {
     let mut file = open_when_released(path)?;
-    Ok(fork::make_mirror(&mut file, sealer(config, path)?, forks).in_file(path)?)
+    let made = fork::make_mirror_on(&mut file, sealer(config, path)?, terms);
+    drop(file);
+
+    if made == Err(ForkError::Ahead) {
+        set_aside(path);
+        if is_absent(path) {
+            return Ok(());
+        }
+    }
+    Ok(made.in_file(path)?)
+}
+
+/// See [`fork::is_ahead`].
+pub fn is_ahead(config: &Config, path: &Path, forks: &[ForkPlan]) -> Result<bool, Failure> {
+    let mut file = open_when_released(path)?;
+    let read = &mut |offset, into: &mut [u8]| file.read(offset, into).is_ok();
+    Ok(fork::is_ahead(&sealer(config, path)?, read, forks).in_file(path)?)
+}
+
+/// The file that a plan forks, if this node has it.
+fn source_of(config: &Config, plan: &ForkPlan) -> Option<PathBuf> {
+    let upload = config.recovered_file(plan.fork.shard);
+    let is_source = |(path, of, id): &(PathBuf, ShardId, u16)| match plan.source {
+        Some(source) => *of == plan.fork.shard && [source.0, plan.first.0].contains(id) && *path != upload,
+        None => *path == upload,
+    };
+    let mut sources =
+        Vec::from_iter(list_with_abandoned(config).into_iter().filter(is_source).map(|it| it.0));
+    if sources.len() <= 1 {
+        return sources.pop();
+    }
+
+    // A mirror that was set aside has the same id as its successor, which may still be empty.
+    sources.into_iter().max_by_key(|path| {
+        let is_forked = superblock_of(path).is_ok_and(|it| fork::is_applied(&it, plan));
+        let usable = survivor(config, path).ok().filter(|it| it.head >= plan.fork.op);
+        (is_forked, usable.is_some(), !is_abandoned(path), usable.map(|it| (it.highest, it.view, it.head)))
+    })
 }
 
 /// Forks the plan's source, if it is here, and renames it to `target`. It can be repeated after a crash.
 pub fn fork(config: &Config, plan: &ForkPlan, target: &Path) -> Result<(), Failure> {
-    let (shard, upload) = (plan.fork.shard, config.recovered_file(plan.fork.shard));
-    let is_source = |(path, of, id): &(PathBuf, ShardId, u16)| match plan.source {
-        Some(source) => *of == shard && [source.0, plan.first.0].contains(id) && *path != upload,
-        None => *path == upload,
-    };
-    let sources = list_with_abandoned(config).into_iter().filter(is_source);
-    let Some((source, ..)) = sources.min_by_key(|(path, ..)| is_abandoned(path)) else { return Ok(()) };
+    let shard = plan.fork.shard;
+    let Some(source) = source_of(config, plan) else { return Ok(()) };
     let (sealing, mut file) = (sealer(config, &source)?, open_when_released(&source)?);
     let old = superblock_of(&source)?;
     let keys = old.envelope.zip(config.master_key_for(Some(old.envelope.is_some()))?);

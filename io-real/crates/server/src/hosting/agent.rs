@@ -266,15 +266,19 @@ impl Hosting {
             Output::Start { config, members } => {
                 let if_missing = driver.agent.if_missing(config.shard, config.replica);
                 let may_hold = !driver.agent.directory().is_extended();
-                let as_mirror = driver.agent.as_mirror(config.shard, config.replica);
+                let as_mirror = driver
+                    .agent
+                    .as_mirror(config.shard, config.replica)
+                    .map(|_| driver.agent.directory().mirror_terms(config.shard));
                 let file = self.reserve((config.shard, config.replica));
                 self.push(Task::Start(file, Start { config, members, if_missing, as_mirror, may_hold }));
             }
             Output::SetAside { shard, replica } => self.push(Task::SetAside(shard, replica)),
             Output::Stop { shard, replica, deletes } => {
+                let forks = driver.agent.directory().forks_guarding_files(shard);
                 self.remove((shard, replica), node, outside);
                 if deletes {
-                    self.push(Task::Delete(shard, replica));
+                    self.push(Task::Delete(shard, replica, forks));
                 }
             }
             Output::Note { text, is_problem: true } => warn!("directory: {}", text.escape_debug()),

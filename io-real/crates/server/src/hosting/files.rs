@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use tigerchat_core::directory::agent::IfMissing;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::FileId;
-use tigerchat_core::shard::lineage::ForkPlan;
+use tigerchat_core::shard::lineage::{ForkPlan, MirrorTerms};
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::superblock::ShardConfig;
 use tigerchat_core::types::{ClusterId, ReplicaId, ShardId};
@@ -36,7 +36,8 @@ pub(super) enum Task {
     /// It is answered with [`Message::Opened`] or [`Message::Missing`].
     Start(FileId, Start),
     SetAside(ShardId, ReplicaId),
-    Delete(ShardId, ReplicaId),
+    /// A file that is ahead of one of the forks is set aside instead.
+    Delete(ShardId, ReplicaId, Vec<ForkPlan>),
     /// It is answered with [`Message::Disk`].
     Measure,
 }
@@ -46,7 +47,7 @@ pub(super) struct Start {
     pub(super) config: ShardConfig,
     pub(super) members: Members,
     pub(super) if_missing: IfMissing,
-    pub(super) as_mirror: Option<Vec<ForkPlan>>,
+    pub(super) as_mirror: Option<MirrorTerms>,
     /// False once the directory tells edges that no earlier release is left, as after a restore or a recovery.
     pub(super) may_hold: bool,
 }
@@ -148,7 +149,7 @@ impl Worker {
                 Task::SetAside(shard, replica) => {
                     recovery::files::set_aside(&self.store.path(shard, replica));
                 }
-                Task::Delete(shard, replica) => self.delete(shard, replica),
+                Task::Delete(shard, replica, forks) => self.delete(shard, replica, &forks),
                 Task::Measure => self.measure(),
             }
         }
@@ -186,21 +187,36 @@ impl Worker {
             if if_missing != IfMissing::Format {
                 return Ok(None);
             }
-            let key = self.store.key(None)?;
-            capacity::check(path, config)?;
-            info!(file = %path.display(), bytes = config.layout.hot_size(), "formatting a new data file");
-            data_file::create_folder_of(path)?;
-            data_file::format(path, config, members, key.as_ref())?;
+            self.format(path, config, members)?;
         }
-        let superblock = data_file::superblock_of(path)?;
+        let mut superblock = data_file::superblock_of(path)?;
         if let Some(cause) = self.mismatch(path, &superblock.config, config.shard, config.replica) {
             return Err(numbered(ErrorCode::ConfigConflict, cause).into());
         }
-        as_mirror.iter().try_for_each(|forks| self.store.make_mirror(path, forks))?;
+
+        if let Some(terms) = &as_mirror {
+            self.store.make_mirror(path, terms)?;
+            // The file was set aside. A mirror has no vote, so it may begin again under its id.
+            if data_file::is_absent(path) {
+                self.format(path, config, Members::unknown())?;
+                self.store.make_mirror(path, terms)?;
+                superblock = data_file::superblock_of(path)?;
+            }
+        }
+
         let key = self.store.key(Some(superblock.envelope.is_some()))?;
         let mut plan = ReplicaPlan { key: key.as_ref(), ..self.store.plan() };
         plan.hold_release &= may_hold;
         Ok(Some(startup::open_replica(path, &plan, &|| read_clocks(self.started))?))
+    }
+
+    fn format(&self, path: &Path, config: &ShardConfig, members: Members) -> Result<(), Failure> {
+        let key = self.store.key(None)?;
+        capacity::check(path, config)?;
+        info!(file = %path.display(), bytes = config.layout.hot_size(), "formatting a new data file");
+        data_file::create_folder_of(path)?;
+        data_file::format(path, config, members, key.as_ref())?;
+        Ok(())
     }
 
     fn mismatch(
@@ -218,12 +234,23 @@ impl Worker {
         (expected != found).then(|| format!("expected {expected} in {}, found {found}", path.display()))
     }
 
-    fn delete(&self, shard: ShardId, replica: ReplicaId) {
+    fn delete(&self, shard: ShardId, replica: ReplicaId, forks: &[ForkPlan]) {
         let path = &self.store.path(shard, replica);
         let superblock = data_file::superblock_of(path).ok();
-        if let Some(cause) = superblock.and_then(|found| self.mismatch(path, &found.config, shard, replica)) {
+        if let Some(cause) =
+            superblock.as_ref().and_then(|found| self.mismatch(path, &found.config, shard, replica))
+        {
             return warn!("not deleting a data file: {cause}");
         }
+
+        if superblock.is_some() && !forks.is_empty() {
+            match self.store.is_ahead(path, forks) {
+                Ok(false) => {}
+                Ok(true) => return recovery::files::set_aside(path),
+                Err(error) => return warn!("not deleting a data file that may have lost entries: {error}"),
+            }
+        }
+
         let file = path.display();
         let removed =
             std::fs::remove_file(path).or_else(|error| disk::NewFile::remove_leftover(path).or(Err(error)));

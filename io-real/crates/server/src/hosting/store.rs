@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use tigerchat_core::directory::DirectoryLog;
 use tigerchat_core::directory::agent::Profile;
-use tigerchat_core::shard::lineage::ForkPlan;
+use tigerchat_core::shard::lineage::{ForkPlan, MirrorTerms};
 use tigerchat_core::types::{ReplicaId, ShardId};
 use tigerchat_node::config::Config;
 use tigerchat_node::recovery::files;
@@ -27,7 +27,12 @@ pub trait Store: Debug + Send {
     fn fork(&self, _plan: &ForkPlan, _target: &Path) -> Result<(), Failure> {
         Ok(())
     }
-    fn make_mirror(&self, _path: &Path, _forks: &[ForkPlan]) -> Result<(), Failure> {
+    /// Whether a file may have entries that these forks have lost.
+    fn is_ahead(&self, _path: &Path, _forks: &[ForkPlan]) -> Result<bool, Failure> {
+        Err("this node cannot compare a file with a fork".into())
+    }
+    /// Makes a file a mirror, or else sets it aside.
+    fn make_mirror(&self, _path: &Path, _terms: &MirrorTerms) -> Result<(), Failure> {
         Err("this node cannot host mirrors".into())
     }
     fn profile(&self) -> Profile {
@@ -51,8 +56,12 @@ impl Store for Config {
         files::fork(self, plan, target)
     }
 
-    fn make_mirror(&self, path: &Path, forks: &[ForkPlan]) -> Result<(), Failure> {
-        files::make_mirror(self, path, forks)
+    fn is_ahead(&self, path: &Path, forks: &[ForkPlan]) -> Result<bool, Failure> {
+        files::is_ahead(self, path, forks)
+    }
+
+    fn make_mirror(&self, path: &Path, terms: &MirrorTerms) -> Result<(), Failure> {
+        files::make_mirror(self, path, terms)
     }
 
     fn key(&self, is_encrypted: Option<bool>) -> Result<Option<MasterKey>, Failure> {

@@ -23,6 +23,7 @@ use tigerchat_runtime::stdout::printable;
 use super::{invalid, not_ready};
 use crate::cli::region::Rejoin;
 use crate::ctl::fleet::{Fleet, FleetError};
+use crate::ctl::shards::reported;
 use crate::{admin, cli};
 
 /// The old file with the most of a shard's log.
@@ -43,6 +44,9 @@ pub(super) fn run(fleet: &mut Fleet, cluster: &cli::Shard, args: &Rejoin) -> Res
     }
     if fleet.directory().standby().is_some_and(|it| it.lost.is_some()) {
         let up = await_stop(fleet, args)?;
+        if !args.partial {
+            await_leaders(fleet, args)?;
+        }
         let directory = fleet.directory().clone();
         let shards = old_shards(fleet, &up)?;
         let sources = shards.into_iter().map(|shard| source(fleet, &directory, &up, (shard, args.partial)));
@@ -93,6 +97,25 @@ fn await_stop(fleet: &mut Fleet, args: &Rejoin) -> Result<Vec<String>, FleetErro
         })
     })?;
     Ok(up)
+}
+
+/// Waits until each shard whose old files are to be cut back has a leader. Otherwise those files may be its only copy.
+fn await_leaders(fleet: &mut Fleet, args: &Rejoin) -> Result<(), FleetError> {
+    fleet.poll(*args.region.wait.timeout, &mut |fleet| {
+        let nodes = fleet.survey();
+        let directory = fleet.directory();
+        let observed = reported(directory, &nodes);
+
+        let mut cut = directory.data_shards().filter(|it| directory.mirror_terms(it.id).cuts_on_rejoin());
+        Ok(cut.find(|it| observed.leader(it).is_none()).map(|shard| {
+            format!(
+                "shard {} has no leader, so its old files may be the only copy: start its nodes or recover it, or else \
+                 copy those files and give --partial",
+                shard.id.0
+            )
+        }))
+    })?;
+    Ok(())
 }
 
 /// The directory's shards, and then those that only the old region knows.

@@ -1,0 +1,188 @@
+//! The entry of a handover, and what a data file keeps when it becomes a mirror.
+
+use super::*;
+use crate::fork::{self, ForkError};
+use crate::shard::lineage::{Fork, ForkPlan, MirrorTerms};
+use crate::store::rotation::DataFile;
+use crate::vsr::mirror::commit_in_handover;
+use crate::wire::entry::Requests;
+
+/// The last op with commands in these tests. The checkpoint is at op 16.
+const LAST: u64 = 26;
+
+/// The data file of a stopped replica.
+#[derive(Clone, PartialEq)]
+struct File {
+    bytes: Vec<u8>,
+    /// The writes that succeed before the process is killed.
+    writes_left: usize,
+}
+
+impl DataFile for File {
+    fn size(&mut self) -> Result<u64, DiskError> {
+        Ok(self.bytes.len() as u64)
+    }
+
+    fn read(&mut self, offset: u64, into: &mut [u8]) -> Result<(), DiskError> {
+        into.copy_from_slice(&self.bytes[offset as usize..][..into.len()]);
+        Ok(())
+    }
+
+    fn write(&mut self, offset: u64, sectors: &[u8]) -> Result<(), DiskError> {
+        self.writes_left = self.writes_left.checked_sub(1).ok_or(DiskError::Write)?;
+        self.bytes[offset as usize..][..sectors.len()].copy_from_slice(sectors);
+        Ok(())
+    }
+
+    fn flush(&mut self) -> Result<(), DiskError> {
+        Ok(())
+    }
+}
+
+impl File {
+    fn of(stored: Stored) -> Self {
+        Self { bytes: stored.file, writes_left: usize::MAX }
+    }
+
+    /// Makes it a mirror, and returns the op at which a promotion would fork it.
+    fn convert(&mut self, terms: &MirrorTerms) -> Result<u64, ForkError> {
+        fork::make_mirror_on(self, None, terms)?;
+        let mirror = Stored::started(self.bytes.clone());
+        Ok(mirror.one.mirror_progress().expect("it is a mirror").durable)
+    }
+
+    fn is_ahead(&mut self, terms: &MirrorTerms) -> bool {
+        fork::is_ahead(&None, &mut |offset, into| self.read(offset, into).is_ok(), &terms.forks).unwrap()
+    }
+
+    #[track_caller]
+    fn assert_refused_and_unchanged(&self, terms: &MirrorTerms) {
+        let mut copy = self.clone();
+        assert_eq!(copy.convert(terms), Err(ForkError::Ahead));
+        assert!(copy == *self, "the file has changed");
+    }
+}
+
+fn new_members() -> Members {
+    voters(3).handed_to(&[3, 4, 5].map(ReplicaId)).unwrap()
+}
+
+/// A backup that has the entry of a handover on disk, and does not know whether that is committed.
+fn with_handover(stated_commit: u64) -> Stored {
+    let mut stored = Stored::at(LAST);
+    append(&mut stored.one, &request(RequestKind::Reconfigure, stated_commit, 0, &encoded(&new_members())));
+    stored.act(|one, effects| one.write_entry(LAST + 1, effects));
+    stored.settle();
+    stored
+}
+
+fn mirror() -> File {
+    let mut file = File::of(with_handover(LAST));
+    fork::make_mirror(&mut file, None, &[]).unwrap();
+    file
+}
+
+fn after_switch() -> MirrorTerms {
+    MirrorTerms { handed_over: Some(0), ..MirrorTerms::default() }
+}
+
+fn after_recovery(op: u64) -> MirrorTerms {
+    let plan = ForkPlan::from_parts(Fork::new(ShardId(1), op, ClusterId(9)), None, ReplicaId(100), 3);
+    MirrorTerms { forks: vec![plan.unwrap()], ..MirrorTerms::default() }
+}
+
+fn after_rejoin(op: u64) -> MirrorTerms {
+    MirrorTerms { saved_forks: 1, ..after_recovery(op) }
+}
+
+#[test]
+fn a_handover_waits_for_earlier_commits_and_has_an_entry_to_itself() {
+    let mut one = serving();
+    want_entry(&mut one);
+    one.propose_members(&new_members()).unwrap();
+    one.enqueue(Pending::Expire { client: 2, session: 2 });
+    one.build_entries(&mut vec![]);
+    assert_eq!(one.journal.head, 2);
+    assert!(one.is_handover_next());
+
+    one.commit_max = 2;
+    one.build_entries(&mut vec![]);
+    assert_eq!(one.journal.head, 3);
+
+    let entry = one.journal.get(3).unwrap().entry.clone().unwrap();
+    assert_eq!(commit_in_handover(&entry, &one.members), Some(2));
+    assert_eq!(Requests::new(&entry[ENTRY_HEADER..]).count(), 1);
+}
+
+#[test]
+fn a_member_that_has_only_acknowledged_a_handover_keeps_every_command() {
+    assert_eq!(File::of(with_handover(LAST)).convert(&after_switch()), Ok(LAST));
+}
+
+#[test]
+fn a_sealed_member_keeps_its_whole_log_also_under_an_older_primary() {
+    for stated_commit in [LAST, 0] {
+        let mut stored = with_handover(stated_commit);
+        stored.one.commit_max = LAST + 1;
+        stored.act(One::execute_committed);
+        stored.settle();
+        assert_eq!(File::of(stored).convert(&after_switch()), Ok(LAST + 1));
+    }
+}
+
+#[test]
+fn a_member_that_has_lagged_keeps_only_what_is_certainly_committed() {
+    let pipeline = u64::from(config(0).pipeline);
+    assert_eq!(File::of(Stored::at(LAST)).convert(&after_switch()), Ok(LAST - pipeline));
+}
+
+#[test]
+fn a_conversion_that_is_killed_at_any_write_keeps_as_much_when_it_is_repeated() {
+    let original = File::of(with_handover(LAST));
+    for (terms, kept) in [(after_switch(), LAST), (after_rejoin(22), 22), (after_rejoin(10), 0)] {
+        let completes = |writes_left| {
+            let mut file = File { writes_left, ..original.clone() };
+            let first = fork::make_mirror_on(&mut file, None, &terms);
+            file.writes_left = usize::MAX;
+            assert_eq!(file.convert(&terms), Ok(kept), "killed after {writes_left} writes");
+            first.is_ok()
+        };
+        assert!((0..100).any(completes));
+    }
+}
+
+#[test]
+fn a_member_is_not_cut_back_for_a_handover_that_states_no_commit() {
+    File::of(with_handover(0)).assert_refused_and_unchanged(&after_switch());
+}
+
+#[test]
+fn a_member_is_not_cut_back_without_a_handover_or_a_rejoin() {
+    let file = File::of(Stored::at(LAST));
+    for terms in [MirrorTerms::default(), after_recovery(10), after_recovery(LAST)] {
+        file.assert_refused_and_unchanged(&terms);
+    }
+}
+
+#[test]
+fn a_mirror_that_is_ahead_of_a_fork_is_neither_changed_nor_deleted() {
+    let mut file = mirror();
+    for terms in [after_recovery(10), after_recovery(LAST - 1), after_rejoin(LAST - 1)] {
+        file.assert_refused_and_unchanged(&terms);
+        assert!(file.is_ahead(&terms));
+    }
+}
+
+#[test]
+fn a_damaged_slot_does_not_hide_that_a_mirror_is_ahead() {
+    let mut file = mirror();
+    file.bytes[config(0).layout.slot_offset(21) as usize] ^= 1;
+    file.assert_refused_and_unchanged(&after_recovery(20));
+}
+
+#[test]
+fn a_mirror_that_is_not_ahead_follows_a_fork_with_its_whole_log() {
+    let mut file = mirror();
+    assert!(!file.is_ahead(&after_recovery(LAST)));
+    assert_eq!(file.convert(&after_recovery(LAST)), Ok(LAST));
+}
