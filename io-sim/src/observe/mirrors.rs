@@ -1,7 +1,12 @@
 //! What a run with a standby region records about each shard's members and mirrors.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use tigerchat_core::fork;
+use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
+use tigerchat_core::store::sealing::{Sealer, Sealing};
+use tigerchat_core::store::superblock::Superblock;
 use tigerchat_core::types::ReplicaId;
 use tigerchat_core::vsr::replica::Status;
 use tigerchat_core::wire::entry::Digest;
@@ -48,6 +53,37 @@ pub enum MirrorEvent {
     Answered {
         after: Duration,
     },
+    /// A member has executed the handover at this op.
+    Sealed {
+        forks: usize,
+        op: u64,
+        by: ReplicaId,
+    },
+    /// The operator orders the fork that begins this log, from members that may have less than the mirrors.
+    Recovered {
+        forks: usize,
+    },
+    /// A file was made a mirror, at least in part. Its intact log now ends at `head`.
+    Converted {
+        file: StoredLog,
+        head: u64,
+    },
+    Deleted {
+        file: StoredLog,
+    },
+}
+
+/// What a stopped replica's file has before it is changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoredLog {
+    pub of: ReplicaId,
+    pub is_mirror: bool,
+    /// The log on which it last ran.
+    pub forks: usize,
+    /// The last op of its intact log.
+    pub head: u64,
+    /// The lowest op of the forks since it last ran.
+    pub forked_at: Option<u64>,
 }
 
 /// What has been recorded of one process of a replica.
@@ -81,6 +117,9 @@ impl World<'_> {
             by,
             is_mirror,
         }));
+        if replica.is_sealed() && state.commit != old.commit {
+            events.push(MirrorEvent::Sealed { forks, op: state.commit, by });
+        }
         if state.checkpoint != old.checkpoint {
             events.push(MirrorEvent::Checkpoint {
                 forks,
@@ -100,6 +139,34 @@ impl World<'_> {
             Recorded { commit: state.commit, checkpoint: state.checkpoint, is_complete: Some(is_complete) };
         self.cluster.seen.copies.insert(key, (forks, recorded));
         events.into_iter().for_each(|event| self.record(Record::Mirror(shard, event)));
+    }
+
+    /// The keys of a stopped replica's file.
+    pub(crate) fn sealer_of(&mut self, place: Place) -> Sealer {
+        self.read_keys(place);
+        self.processes[place].sealing.clone().map(|it| it as Arc<dyn Sealing>)
+    }
+
+    /// The last op that a fork of a stopped replica's file would keep.
+    pub(crate) fn stored_head(&mut self, place: Place) -> u64 {
+        let sealing = self.sealer_of(place);
+        let disk = self.processes[place].disk.as_ref().expect("replicas have disks");
+        fork::assess(sealing, &mut |offset, into| disk.read_now(offset, into).is_ok()).map_or(0, |it| it.head)
+    }
+
+    /// `None` for a replica that has not been recorded, and for a mirror of the current log.
+    pub(crate) fn stored_log(&mut self, place: Place) -> Option<StoredLog> {
+        let (shard, of) = self.key_at(place);
+        let (_, &(forks, _)) = self.cluster.seen.copies.iter().rfind(|(key, _)| key.0 == place)?;
+        let plans = self.agent(self.host_of(place))?.directory().forks_of(shard);
+        let forked_at = plans.iter().skip(forks).map(|it| it.fork.op).min();
+
+        let zone = self.processes[place].disk.as_ref()?.beginning(SUPERBLOCK_ZONE);
+        let is_mirror = Superblock::open(&zone).ok()?.members.is_mirror();
+        if is_mirror && forked_at.is_none() {
+            return None;
+        }
+        Some(StoredLog { of, is_mirror, forks, head: self.stored_head(place), forked_at })
     }
 
     pub(crate) fn record_answer(&mut self, place: Place) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tigerchat_core::clock::NodeClock;
 use tigerchat_core::directory::agent::{Agent, IfMissing, Output};
 use tigerchat_core::directory::{DirectoryLog, NodeId, Order};
+use tigerchat_core::fork;
 use tigerchat_core::io::Fatal;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::types::{Address, EdgeId, ReplicaId, ShardId};
@@ -13,6 +14,7 @@ use tigerchat_core::wire::frame::Frame;
 
 use crate::faults::cluster::REPLICAS;
 use crate::observe::history::What;
+use crate::observe::mirrors::MirrorEvent;
 use crate::observe::record::{Fault, Record};
 use crate::world::network::Place;
 use crate::world::places::Group;
@@ -163,21 +165,47 @@ impl World<'_> {
             }
             Output::Start { config, members } => self.start_replica(host, config, members),
             Output::SetAside { shard, replica } => {
-                self.file_on(host, (shard, replica)).into_iter().for_each(|place| self.lost.lose(place));
+                self.file_on(host, (shard, replica)).into_iter().for_each(|place| self.set_aside(place));
             }
             Output::Stop { shard, replica, deletes } => {
                 let Some(place) = self.guest(host, (shard, replica)) else { return };
                 self.end_place(place, false);
                 self.group_mut(shard).places.retain(|other| !deletes || *other != place);
                 if deletes && !self.lost.has_no_disk(place) {
-                    self.lost.lose(place);
-                    self.record(Record::Deleted { node, shard, replica });
+                    self.delete_file(host, place);
                 }
             }
             Output::Note { text, is_problem: false } => self.record(Record::Step { node, text }),
             Output::Note { text, .. } => self.record(Record::Note(format!("node {host} warns: {text}"))),
             other => panic!("the simulator cannot carry out {other:?}"),
         }
+    }
+
+    /// No run reads such a file again, so it only stops being its replica's.
+    pub(crate) fn set_aside(&mut self, place: Place) {
+        self.record(Record::Note(format!("the file of {:?} is set aside", self.key_at(place))));
+        self.lost.lose(place);
+    }
+
+    /// Deletes a stopped replica's file, or sets it aside if it is ahead of a fork.
+    fn delete_file(&mut self, host: Place, place: Place) {
+        let (shard, replica) = self.key_at(place);
+        let forks = self.agent(host).expect("it runs").directory().forks_guarding_files(shard);
+        if !forks.is_empty() {
+            let sealing = self.sealer_of(place);
+            let disk = self.processes[place].disk.as_ref().expect("replicas have disks");
+            if fork::is_ahead(&sealing, &mut |offset, into| disk.read_now(offset, into).is_ok(), &forks)
+                == Ok(true)
+            {
+                return self.set_aside(place);
+            }
+            if let Some(file) = self.stored_log(place) {
+                self.record(Record::Mirror(shard, MirrorEvent::Deleted { file }));
+            }
+        }
+
+        self.lost.lose(place);
+        self.record(Record::Deleted { node: NodeId(host as u16), shard, replica });
     }
 
     fn pass_order(&mut self, place: Place, order: &Order) {
@@ -208,9 +236,10 @@ impl World<'_> {
     /// Starts a replica, after formatting its data file if there is none.
     fn open_replica(&mut self, host: Place, config: ShardConfig, members: Members) {
         let key = (config.shard, config.replica);
-        let place = self.file_on(host, key).unwrap_or_else(|| self.format_file(host, config, members));
+        let place =
+            self.file_on(host, key).unwrap_or_else(|| self.format_file(host, config.clone(), members));
         assert!(!self.processes[place].is_up(), "node {host} starts {key:?} twice");
-        if !self.prepare_mirror(place) {
+        if !self.prepare_mirror(place, &config) {
             return;
         }
         self.start_place(place);

@@ -15,6 +15,7 @@ use tigerchat_core::types::{ClusterId, ShardId};
 use tigerchat_core::vsr::replica::ShardConfig;
 
 use crate::disk::offline::Offline;
+use crate::observe::mirrors::MirrorEvent;
 use crate::observe::record::{Fault, Phase, Record};
 use crate::world::World;
 use crate::world::network::Place;
@@ -101,7 +102,7 @@ impl World<'_> {
     }
 
     /// The two lost nodes are first cut off, so that they commit what the others lack. Sometimes they keep running.
-    fn lose_quorum(&mut self, kept: &[Place], lost: [Place; 2], random: &mut Random) {
+    pub(super) fn lose_quorum(&mut self, kept: &[Place], lost: [Place; 2], random: &mut Random) {
         self.record(Record::Fault { fault: Fault::LostQuorum, what: format!("machines {lost:?}") });
         self.network.relapse(None);
         for (one, other) in kept.iter().flat_map(|one| lost.map(|other| (*one, other))) {
@@ -161,6 +162,10 @@ impl World<'_> {
         else {
             return false;
         };
+        if directory.standby().is_some() {
+            let forks = directory.forks_of(shard.id).len() + 1;
+            self.record(Record::Mirror(shard.id, MirrorEvent::Recovered { forks }));
+        }
         let agent = self.agent_mut(place).expect("it runs");
         let answer = match shard.id {
             DIRECTORY => agent.recover_directory(&recovery, log),

@@ -2,14 +2,14 @@
 //!
 //! Invariant: the operator takes the steps of `tigerctl region`, from what the nodes within reach report.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tigerchat_core::directory::{NodeId, Recovery, RegionRequest, Request, ShardCopy, SplitStage};
-use tigerchat_core::fork;
+use tigerchat_core::fork::{self, ForkError};
 use tigerchat_core::shard::lineage::Survivor;
 use tigerchat_core::shard::map::DIRECTORY;
-use tigerchat_core::store::sealing::Sealing;
+use tigerchat_core::shard::membership::Members;
+use tigerchat_core::store::superblock::ShardConfig;
 use tigerchat_core::types::ClusterId;
 
 use crate::disk::offline::Offline;
@@ -77,26 +77,40 @@ impl World<'_> {
         Drill { world: self, random, active, standby, cut: Vec::new(), is_lost: false }.run();
     }
 
-    /// Makes a file a mirror if its agent says so. Returns false if the power fails in the middle.
-    pub(crate) fn prepare_mirror(&mut self, place: Place) -> bool {
-        let (host, (shard, replica)) = (self.host_of(place), self.key_at(place));
-        let Some(forks) = self.agent(host).and_then(|agent| agent.as_mirror(shard, replica)) else {
+    /// Makes a file a mirror if its agent says so, or replaces it with an empty mirror. Returns false if the power fails in
+    /// the middle.
+    pub(crate) fn prepare_mirror(&mut self, place: Place, config: &ShardConfig) -> bool {
+        let host = self.host_of(place);
+        let shard = config.shard;
+        let Some(agent) = self.agent(host).filter(|it| it.as_mirror(shard, config.replica).is_some()) else {
             return true;
         };
-        self.read_keys(place);
-        let (left, file) = (
-            if self.random.chance(50_000) { self.random.below(40) } else { u64::MAX },
-            &mut self.processes[place],
-        );
-        let (disk, sealing) =
-            (file.disk.as_mut().expect("it exists"), file.sealing.clone().map(|it| it as Arc<dyn Sealing>));
-        let made = fork::make_mirror(&mut Offline { disk, left, check: &|_, _| () }, sealing, &forks);
-        if let Err(error) = made {
-            assert!(left < u64::MAX, "node {host} cannot make {shard:?} a mirror: {error}");
-            self.crash(host, true);
-            self.start_after(host, STEP);
+        let terms = agent.directory().mirror_terms(shard);
+        let before = self.stored_log(place);
+
+        let sealing = self.sealer_of(place);
+        let left = if self.random.chance(50_000) { self.random.below(40) } else { u64::MAX };
+        let disk = self.processes[place].disk.as_mut().expect("it exists");
+        let made = fork::make_mirror_on(&mut Offline { disk, left, check: &|_, _| () }, sealing, &terms);
+        if let Some(file) = before {
+            let head = self.stored_head(place);
+            self.record(Record::Mirror(shard, MirrorEvent::Converted { file, head }));
         }
-        made.is_ok()
+
+        match made {
+            Ok(()) => true,
+            Err(ForkError::Ahead) => {
+                self.set_aside(place);
+                self.format_file(host, config.clone(), Members::unknown());
+                self.prepare_mirror(place, config)
+            }
+            Err(error) => {
+                assert!(left < u64::MAX, "node {host} cannot make {shard:?} a mirror: {error}");
+                self.crash(host, true);
+                self.start_after(host, STEP);
+                false
+            }
+        }
     }
 }
 
@@ -104,14 +118,18 @@ impl Drill<'_, '_> {
     fn run(&mut self) {
         let nodes = self.standby.nodes.iter().map(|node| self.world.cluster.setup.entry(*node)).collect();
         self.command(&self.standby.request(RegionRequest::Add { active: self.active.name.into(), nodes }));
+        if self.random.chance(200_000) && !self.world.stopped {
+            self.recover_behind_mirrors();
+        }
         for _ in 0..self.random.within(1..=4) {
             (0..self.world.hosts()).for_each(|host| self.world.break_connections(host));
-            match self.random.below(11) {
+            match self.random.below(13) {
                 _ if self.world.stopped => return,
                 0 => self.fall_behind(),
                 1 => self.add_shard(),
                 2 => self.switch_and_take_back(),
-                8.. => self.split(),
+                8..=10 => self.split(),
+                11.. => self.switch_and_lose(),
                 3 | 4 => {
                     std::mem::swap(&mut self.active, &mut self.standby);
                     self.command(&self.active.request(RegionRequest::Switch));
@@ -323,6 +341,35 @@ impl Drill<'_, '_> {
     fn switch_and_take_back(&mut self) {
         self.attempt(&self.standby.request(RegionRequest::Switch));
         (0..self.random.within(1..=10)).for_each(|_| self.pass(true));
+        self.command(&self.active.request(RegionRequest::Switch));
+    }
+
+    /// The new region is lost right after the last handover, before the old members have fetched anything from it.
+    fn switch_and_lose(&mut self) {
+        const LOOKS_PER_STEP: u32 = 20;
+
+        std::mem::swap(&mut self.active, &mut self.standby);
+        let switch = self.active.request(RegionRequest::Switch);
+        self.attempt(&switch);
+
+        for _ in 0..LOADED_STEPS * u64::from(LOOKS_PER_STEP) {
+            self.world.run_for(STEP / LOOKS_PER_STEP);
+            let directory = &self.world.cluster.seen.directory;
+            if directory.active_region() == Some(self.active.name)
+                && directory.data_shards().all(|it| !directory.is_displaced(it))
+            {
+                return self.lose_region(1);
+            }
+        }
+        self.command(&switch);
+    }
+
+    /// The active region recovers from the loss of two nodes, whose last commits only the mirrors have copied.
+    fn recover_behind_mirrors(&mut self) {
+        // The first node is in every configuration, so a node without data finds the directory there.
+        let mut kept = self.active.nodes.clone();
+        let lost = [(); 2].map(|()| kept.remove(1 + self.random.index(kept.len() - 1)));
+        self.world.lose_quorum(&kept, lost, self.random);
         self.command(&self.active.request(RegionRequest::Switch));
     }
 

@@ -1,10 +1,11 @@
 //! The `cluster-mirrors` checker (I71, I72, I73): mirrors hold prefixes of one log, across handovers too, one of them always has a state, a
-//! promotion keeps what was reported as copied, and a mirror that is out of contact answers no read.
+//! promotion keeps what was reported as copied or was handed over, no mirror destroys an entry that a fork has lost, and a mirror that is
+//! out of contact answers no read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use io_sim::observe::mirrors::MirrorEvent;
+use io_sim::observe::mirrors::{MirrorEvent, StoredLog};
 use io_sim::observe::record::Record;
 use tigerchat_core::types::{ReplicaId, ShardId};
 use tigerchat_core::wire::entry::Digest;
@@ -25,6 +26,12 @@ struct Shard {
     roots: BTreeMap<(usize, u64), Digest>,
     copied: BTreeMap<usize, u64>,
     complete: BTreeSet<ReplicaId>,
+    /// The op of the handover that a member has executed in a log, until its file is converted.
+    seals: BTreeMap<(usize, ReplicaId), u64>,
+    /// The op of each log's last completed handover.
+    handovers: BTreeMap<usize, u64>,
+    /// The logs that begin with an operator's recovery, and not with a promotion.
+    recovered: BTreeSet<usize>,
 }
 
 impl Shard {
@@ -34,6 +41,36 @@ impl Shard {
             forks -= 1;
         }
         (forks, op)
+    }
+
+    fn check_fork(&mut self, forks: usize, op: u64) -> Result<(), String> {
+        self.fork_ops.insert(forks, op);
+        if self.recovered.contains(&forks) {
+            return Ok(());
+        }
+
+        let copied = self.copied.get(&(forks - 1)).copied().unwrap_or(0);
+        require(op >= copied, || {
+            format!("it forked at op {op}, although op {copied} was reported as copied")
+        })?;
+
+        // The handover's own entry has no command.
+        let handover = self.handovers.get(&(forks - 1)).copied().unwrap_or(0);
+        require(op + 1 >= handover, || format!("it forked at op {op}, after a handover at op {handover}"))
+    }
+
+    fn check_conversion(&mut self, file: StoredLog, head: u64) -> Result<(), String> {
+        let describe = || format!("making a mirror has cut {file:?} back to op {head}");
+        // Only a rejoin saves entries, and only those of the members that a promotion has left behind.
+        if file.is_mirror || (file.forked_at.is_some() && self.recovered.contains(&(file.forks + 1))) {
+            return require(head >= file.head, describe);
+        }
+
+        let seal = self.seals.remove(&(file.forks, file.of));
+        let Some(handover) = seal.filter(|_| file.forked_at.is_none()) else { return Ok(()) };
+        self.handovers.insert(file.forks, handover);
+        // A member can execute an entry that its own disk does not have yet.
+        require(file.head < handover || head + 1 >= handover, describe)
     }
 
     fn check(&mut self, event: &MirrorEvent) -> Result<(), String> {
@@ -65,13 +102,19 @@ impl Shard {
                 self.copied.entry(forks).and_modify(|highest| *highest = op.max(*highest)).or_insert(op);
                 Ok(())
             }
-            MirrorEvent::Forked { forks, op } => {
-                self.fork_ops.insert(forks, op);
-                let copied = self.copied.get(&(forks - 1)).copied().unwrap_or(0);
-                require(op >= copied, || {
-                    format!("it forked at op {op}, although op {copied} was reported as copied")
-                })
+            MirrorEvent::Forked { forks, op } => self.check_fork(forks, op),
+            MirrorEvent::Sealed { forks, op, by } => {
+                self.seals.insert((forks, by), op);
+                Ok(())
             }
+            MirrorEvent::Recovered { forks } => {
+                self.recovered.insert(forks);
+                Ok(())
+            }
+            MirrorEvent::Converted { file, head } => self.check_conversion(file, head),
+            MirrorEvent::Deleted { file } => require(file.forked_at.is_none_or(|op| file.head <= op), || {
+                format!("a file with entries that a fork has lost was deleted: {file:?}")
+            }),
             MirrorEvent::Answered { after } => require(after <= STALE_MAX, || {
                 format!("a mirror answered a read after {after:?} without contact")
             }),
