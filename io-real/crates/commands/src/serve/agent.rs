@@ -60,8 +60,13 @@ fn delete_stray_file(config: &Config, directory: &Directory) {
     let Some((node, replica)) = config.node.id().zip(config.node.replica) else { return };
     let is_placed = directory.host_of(Address::Replica { shard: SHARD, replica }) == Some(node);
     let path = config.data_file(replica);
-    let is_empty =
-        |it: Superblock| it.config.cluster == config.cluster && it.members.is_unknown() && it.commit == 0;
+    // A mirror's superblock has no members either, and no commit number before its first checkpoint.
+    let is_empty = |it: Superblock| {
+        it.config.cluster == config.cluster
+            && it.members.is_unknown()
+            && !it.members.is_mirror()
+            && it.commit == 0
+    };
     if !is_placed
         && data_file::superblock_of(&path).is_ok_and(is_empty)
         && std::fs::remove_file(&path).is_ok()

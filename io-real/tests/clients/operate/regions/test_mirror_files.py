@@ -112,21 +112,24 @@ def test_a_mirror_that_was_set_aside_can_be_recovered_from_beside_its_empty_succ
 
 @pytest.mark.slow
 def test_the_furthest_mirror_is_set_aside_if_it_has_missed_the_promotion(site: Regions) -> None:
-    site.kill("yz")
-    publish_and_copy(site, "x")
-    site.kill("x" + MAIN)
-    site.resume("yz")
-    wait_until("the mirrors are open", lambda: all(mirror_ops(site)[name] for name in "yz"))
+    # A mirror with its node's own id has the name of the unused file that a starting node deletes.
+    furthest = min(WEST, key=lambda name: len(site.files(name, "shard-1-*")))
+    others = WEST.replace(furthest, "")
+    site.kill(others)
+    publish_and_copy(site, furthest)
+    site.kill(furthest + MAIN)
+    site.resume(others)
+    wait_until("the mirrors are open", lambda: all(mirror_ops(site)[name] for name in others))
 
     with subprocess.Popen(site.command("region", "promote", "west", "--accept-loss")) as promote:
         try:
             wait_until("the shard has forked", lambda: set(mirror_ops(site)) == set(MAIN))
         finally:
             promote.kill()
-    site.resume("x")
+    site.resume(furthest)
 
-    assert_set_aside_with_all_messages(site, "x")
-    assert not site.files("y", "*.abandoned") + site.files("z", "*.abandoned")
+    assert_set_aside_with_all_messages(site, furthest)
+    assert not any(site.files(name, "*.abandoned") for name in others)
 
 
 @pytest.mark.slow
