@@ -337,8 +337,9 @@ impl Chat {
         let erased = arrival
             .digest()
             .or_else(|| (flags & ERASED != 0).then(|| chain::salted(&entry.salt, entry.body)));
+        // The edits of an erased message do not matter, and a task may have removed those that were fetched.
         let winner = message
-            .filter(|_| entry.kind == KIND_EDIT)
+            .filter(|_| entry.kind == KIND_EDIT && flags & ERASED == 0)
             .and_then(|message| self.winning_edit(source, message));
         let mut is_superseded = flags & ERASED != 0 || winner.is_some_and(|(winner, _)| item.id() < winner);
 

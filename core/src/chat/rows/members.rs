@@ -17,7 +17,7 @@ use crate::chat::{Chat, SECOND, StoredName, Turn};
 use crate::errors::ErrorCode;
 use crate::store::rows::{Bytes, Life, Owner, Source, concat};
 use crate::types::TenantId;
-use crate::wire::rooms::{Role, fingerprint};
+use crate::wire::rooms::{Role, RoomKind, fingerprint};
 
 /// The rows of a roster that a command or a step of a task looks at.
 pub(crate) const ROSTER_STEP: usize = 256;
@@ -371,7 +371,10 @@ impl Chat {
         let is_small = self.disk_census(source, id).roles <= ROSTER_STEP as u64;
         // While the block of the census is missing, every room looks small.
         if is_small && walks && source.check().is_ok() {
-            source.cover(&self.forest, &self.room_key(Tag::Roster, id, &[]), &[], ROSTER_STEP);
+            // The check of a direct room's users skips guests, of which release 2 allowed any number.
+            let needs_all = self.rules().refuses_missed_rows && self.details(id).kind() == RoomKind::Direct;
+            let limit = if needs_all { usize::MAX } else { ROSTER_STEP };
+            source.cover(&self.forest, &self.room_key(Tag::Roster, id, &[]), &[], limit);
         }
     }
 

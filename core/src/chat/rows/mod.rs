@@ -100,7 +100,7 @@ pub(super) enum Note {
     /// The last split, and the task that follows it.
     Fence = 7,
     Shedding = 8,
-    /// The shard has never had a row. No task has a note then, so it needs no place among the single notes.
+    /// The shard has never had a row. Few other notes can exist then, so this one needs no reserved place.
     NoRows = 9,
 }
 
