@@ -411,6 +411,16 @@ impl Directory {
         self.is_extended
     }
 
+    /// The shard release that edges rely on, so that no shard may be held below it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lowest_release(&self) -> u32 {
+        /// The shard release of 0.1.2, which every node of an extended directory has run.
+        const EXTENDED: u32 = 3;
+
+        if self.is_extended { EXTENDED } else { crate::types::FIRST_RELEASE }
+    }
+
     /// The node of this name that has not been removed.
     #[must_use]
     pub fn node_named(&self, name: &str) -> Option<&NodeEntry> {

@@ -47,6 +47,8 @@ pub(in crate::vsr) struct Known {
 #[derive(Debug)]
 pub(in crate::vsr) struct Release {
     pub(in crate::vsr) binary: Releases,
+    /// A replica that holds its release still lets the shard rise to this one.
+    lowest_held: u32,
     reports: ByMember<MemberReport>,
     /// Op and release of the first entry in this view that was rejected as too new.
     beyond: Option<(u64, u32)>,
@@ -56,7 +58,13 @@ pub(in crate::vsr) struct Release {
 
 impl Release {
     pub(in crate::vsr) fn new(binary: Releases, members: impl Iterator<Item = ReplicaId>) -> Self {
-        Self { binary, reports: ByMember::new(members, &MemberReport::default()), beyond: None, needed: None }
+        Self {
+            binary,
+            lowest_held: 0,
+            reports: ByMember::new(members, &MemberReport::default()),
+            beyond: None,
+            needed: None,
+        }
     }
 
     pub(in crate::vsr) fn reshape(&mut self, members: impl Iterator<Item = ReplicaId>) {
@@ -91,10 +99,20 @@ impl<M: Machine> Replica<M> {
         self.journal.header(self.journal.head).map_or(self.release(), |head| head.release.get())
     }
 
+    /// Limits [`Releases::hold`] to this release and later ones. Call it before the first turn.
+    #[doc(hidden)]
+    pub fn hold_no_release_below(&mut self, release: u32) {
+        self.release.lowest_held = release;
+    }
+
     /// The release that our frames advertise.
     pub(in crate::vsr) fn advertised_release(&self) -> u32 {
         let binary = self.release.binary;
-        if binary.hold { self.release_of_head().min(binary.newest) } else { binary.newest }
+        if binary.hold {
+            self.release_of_head().max(self.release.lowest_held).min(binary.newest)
+        } else {
+            binary.newest
+        }
     }
 
     /// Records a member's release. Frames of two of its processes may interleave. The one that

@@ -1,6 +1,7 @@
 //! Exchanges with peers: replay protection, the rollback check, releases and checkpoint comparison.
 
 use super::*;
+use crate::vsr::mirror::{Copies, RELATIVE};
 use crate::vsr::view::do_view_change::{Suffix, decode_suffix};
 use crate::wire::flags::ping::ROLLBACK_CHECK_PENDING;
 
@@ -266,6 +267,26 @@ fn h60_an_upgrade_waits_until_nothing_else_is_in_flight() {
         upgrades,
         &[leave_view, learn_of_standby, transfer, |one| one.release.binary.hold = true],
     );
+}
+
+#[test]
+fn h60_a_release_is_held_only_from_the_lowest_that_the_directory_allows() {
+    let mut one = about_to_upgrade();
+    one.release.binary.newest = 4;
+    one.release.binary.hold = true;
+    assert_eq!(one.advertised_release(), 1);
+
+    one.hold_no_release_below(3);
+    assert_eq!(one.advertised_release(), 3);
+}
+
+#[test]
+fn h60_an_upgrade_waits_for_the_new_replicas_of_a_split() {
+    let mut one = about_to_upgrade();
+    assert!(one.mirrors_run(4));
+
+    one.set_copies(Copies { relatives: vec![ReplicaId(RELATIVE)], ..Copies::default() });
+    assert!(!one.mirrors_run(4));
 }
 
 #[test]

@@ -60,7 +60,7 @@ pub(crate) fn replica(args: &cli::Start) -> Result<(), Failure> {
     let protocol = ProtocolTimeouts::recommended();
     let plan = ReplicaPlan {
         mode: args.io,
-        hold_release: args.hold_release,
+        hold_from: args.hold_release.then_some(tigerchat_core::types::FIRST_RELEASE),
         key: key.as_ref(),
         timeouts,
         protocol,

@@ -109,7 +109,8 @@ pub fn plain_targets(replicas: &[At]) -> Result<Vec<(ReplicaId, Target)>, StartE
 #[derive(Debug)]
 pub struct ReplicaPlan<'a> {
     pub mode: Mode,
-    pub hold_release: bool,
+    /// If set, the shard stays at its release once it has reached at least this one.
+    pub hold_from: Option<u32>,
     pub key: Option<&'a MasterKey>,
     pub timeouts: Timeouts,
     pub protocol: ProtocolTimeouts,
@@ -177,13 +178,17 @@ fn read_replica(
     let pool = Pool::lazy(&pool_classes(config, FRAMES));
     let machine = Chat::with_seed(config.limits, &config.layout, u64::from_le_bytes(entropy()));
     let home = Some(disk::identity(&file)?);
-    let (timeouts, binary) = (plan.timeouts.clone(), Releases { hold: plan.hold_release, ..Releases::OURS });
+    let timeouts = plan.timeouts.clone();
+    let binary = Releases { hold: plan.hold_from.is_some(), ..Releases::OURS };
     let start =
         StartOptions { timeouts, binary, sealing, home, file_size, ..StartOptions::with_seed(entropy()) };
     let mut effects = Vec::new();
     let mut replica =
         Replica::open_with(&zone, machine, pool.clone(), start, plan.protocol, clock(), &mut effects)?;
     replica.identify_history();
+    if let Some(release) = plan.hold_from {
+        replica.hold_no_release_below(release);
+    }
     replica.grow_within(plan.memory_mib << 20, MEMORY_CLAIMS.clone(), capacity::memory(config));
     Ok(Opened { data: file, path: path.into(), replica, effects, line, pool })
 }

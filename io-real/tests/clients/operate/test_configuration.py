@@ -248,11 +248,19 @@ def test_shards_have_three_replicas_unless_init_is_told_otherwise(tmp_path):
     assert "needs as many" in refused("init", tmp_path / "few", "--shards=1", "--replicas=3", "--node=a=127.0.0.1")
 
 
-def test_a_release_is_not_held_once_the_directory_has_its_new_format(tmp_path):
+def test_a_new_shard_is_held_at_the_release_that_the_directory_needs(tmp_path):
     with Site(tmp_path / "cluster", "a", flags=["--shards", 1]) as site:
         site.start().ctl("tenant", "create", "first")
         site.stop("a")
         site["a"].settings = {**site.settings, "storage.hold_release": "true"}
         site.start().ctl("shard", "add")
         site.ctl("wait")
-        wait_until("the new shard is upgraded", lambda: "release 4" in site.ctl("members", "--shard", 2))
+        wait_until("the new shard is upgraded", lambda: "release 3" in site.ctl("members", "--shard", 2))
+        site.stop("a")
+        site.start().ctl("wait")
+        assert "release 3" in site.ctl("members", "--shard", 2)
+
+        site.stop("a")
+        site["a"].settings = dict(site.settings)
+        site.start().ctl("wait")
+        wait_until("the hold has ended", lambda: "release 4" in site.ctl("members", "--shard", 2))

@@ -66,7 +66,7 @@ impl Store for Folder {
         let (timeouts, protocol) = (Timeouts::default(), ProtocolTimeouts::recommended());
         ReplicaPlan {
             mode: self.mode,
-            hold_release: false,
+            hold_from: None,
             key: None,
             timeouts,
             protocol,

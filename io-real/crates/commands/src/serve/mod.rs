@@ -166,7 +166,7 @@ fn start(
     let mut reactor = Reactor::new(options, report).map_err(StartError::from)?;
     if let Some((path, key)) = &data_file {
         let mut plan = ReplicaPlan { key: key.as_ref(), ..config.plan() };
-        plan.hold_release &= !log.directory().is_extended();
+        plan.hold_from = plan.hold_from.and(Some(log.directory().lowest_release()));
         info!("{}", startup::add_replica(&mut reactor, path, &plan)?);
     }
     reactor.set_receipt_key(credentials);

@@ -265,13 +265,16 @@ impl Hosting {
             }
             Output::Start { config, members } => {
                 let if_missing = driver.agent.if_missing(config.shard, config.replica);
-                let may_hold = !driver.agent.directory().is_extended();
+                let lowest_release = driver.agent.directory().lowest_release();
                 let as_mirror = driver
                     .agent
                     .as_mirror(config.shard, config.replica)
                     .map(|_| driver.agent.directory().mirror_terms(config.shard));
                 let file = self.reserve((config.shard, config.replica));
-                self.push(Task::Start(file, Start { config, members, if_missing, as_mirror, may_hold }));
+                self.push(Task::Start(
+                    file,
+                    Start { config, members, if_missing, as_mirror, lowest_release },
+                ));
             }
             Output::SetAside { shard, replica } => self.push(Task::SetAside(shard, replica)),
             Output::Stop { shard, replica, deletes } => {

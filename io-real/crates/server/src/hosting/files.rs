@@ -48,8 +48,8 @@ pub(super) struct Start {
     pub(super) members: Members,
     pub(super) if_missing: IfMissing,
     pub(super) as_mirror: Option<MirrorTerms>,
-    /// False once the directory tells edges that no earlier release is left, as after a restore or a recovery.
-    pub(super) may_hold: bool,
+    /// The shard must reach this release even if the node holds releases, because edges rely on it.
+    pub(super) lowest_release: u32,
 }
 
 #[derive(Debug, Default)]
@@ -178,7 +178,7 @@ impl Worker {
     }
 
     fn open(&self, start: Start) -> Result<Option<Opened>, Failure> {
-        let Start { ref config, members, if_missing, as_mirror, may_hold } = start;
+        let Start { ref config, members, if_missing, as_mirror, lowest_release } = start;
         let path = &self.store.path(config.shard, config.replica);
         if let (IfMissing::Fork(plan), true) = (&if_missing, data_file::is_absent(path)) {
             self.store.fork(plan, path)?;
@@ -206,7 +206,7 @@ impl Worker {
 
         let key = self.store.key(Some(superblock.envelope.is_some()))?;
         let mut plan = ReplicaPlan { key: key.as_ref(), ..self.store.plan() };
-        plan.hold_release &= may_hold;
+        plan.hold_from = plan.hold_from.and(Some(lowest_release));
         Ok(Some(startup::open_replica(path, &plan, &|| read_clocks(self.started))?))
     }
 

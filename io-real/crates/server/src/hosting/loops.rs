@@ -290,7 +290,7 @@ mod tests {
         running.batch.push(Input::Order(Order::Directory(Arc::new(directory))));
         let plan = ReplicaPlan {
             mode: Mode::Buffered,
-            hold_release: false,
+            hold_from: None,
             key: None,
             timeouts,
             protocol,

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use tigerchat_core::directory::DirectoryLog;
 use tigerchat_core::directory::agent::Profile;
 use tigerchat_core::shard::lineage::{ForkPlan, MirrorTerms};
-use tigerchat_core::types::{ReplicaId, ShardId};
+use tigerchat_core::types::{FIRST_RELEASE, ReplicaId, ShardId};
 use tigerchat_node::config::Config;
 use tigerchat_node::recovery::files;
 use tigerchat_runtime::crypto::keys::MasterKey;
@@ -75,7 +75,7 @@ impl Store for Config {
     fn plan(&self) -> ReplicaPlan<'static> {
         ReplicaPlan {
             mode: self.values.choice("storage.io"),
-            hold_release: self.values.parsed("storage.hold_release"),
+            hold_from: self.values.parsed::<bool>("storage.hold_release").then_some(FIRST_RELEASE),
             key: None,
             memory_mib: self.memory_mib(),
             timeouts: self.timeouts.replica.clone(),
