@@ -27,6 +27,10 @@ use crate::world::{Event, World};
 pub const OLD: Releases = Releases { oldest: FIRST_RELEASE, newest: FIRST_RELEASE, hold: false };
 /// The binary that they are upgraded to.
 pub const NEW: Releases = Releases { oldest: FIRST_RELEASE, newest: FIRST_RELEASE + 1, hold: false };
+/// The binary of the previous shard release.
+const PREVIOUS: Releases = Releases { newest: Releases::OURS.newest - 1, ..Releases::OURS };
+/// The share of runs with a directory whose upgrade begins at [`PREVIOUS`].
+const FROM_PREVIOUS: Ppm = 500_000;
 
 /// The longest time allowed for the leader transfer, and then the longest downtime.
 const AWAY: Duration = Duration::from_millis(150);
@@ -62,10 +66,18 @@ impl Rolling {
 }
 
 /// The progress of the upgrade, as the operator sees it.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct UpgradeWatch {
     /// Some log has held an entry of the new release.
     has_begun: bool,
+    /// With a directory, the old binary is [`PREVIOUS`], so the upgrade meets mirrors and splits.
+    is_from_previous: bool,
+}
+
+impl UpgradeWatch {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self { has_begun: false, is_from_previous: Random::new(seed, "old binary", 0).chance(FROM_PREVIOUS) }
+    }
 }
 
 impl World<'_> {
@@ -80,7 +92,18 @@ impl World<'_> {
     }
 
     fn old_binary(&self) -> Releases {
-        if self.begins_at_second_release() { NEW } else { OLD }
+        if self.has_agents() && self.upgrade.is_from_previous {
+            PREVIOUS
+        } else if self.begins_at_second_release() {
+            NEW
+        } else {
+            OLD
+        }
+    }
+
+    /// The first release that the old binary cannot run.
+    fn first_new_release(&self) -> u32 {
+        self.old_binary().newest + 1
     }
 
     fn new_binary(&self) -> Releases {
@@ -93,7 +116,7 @@ impl World<'_> {
         self.schedule_fault(knobs.every, Trouble::Restart);
         let blindly = self.random.chance(knobs.blindly);
         let back =
-            blindly || self.random.chance(knobs.back) && !self.is_release_seen(self.new_binary().newest);
+            blindly || self.random.chance(knobs.back) && !self.is_release_seen(self.first_new_release());
         let (from, to) = if back {
             (self.new_binary(), self.old_binary())
         } else {
@@ -135,7 +158,7 @@ impl World<'_> {
             return;
         }
         let head = self.replica(place).and_then(|replica| replica.header(replica.observe().op));
-        if head.is_none_or(|head| head.release.get() < self.new_binary().newest) {
+        if head.is_none_or(|head| head.release.get() < self.first_new_release()) {
             return;
         }
         self.upgrade.has_begun = true;

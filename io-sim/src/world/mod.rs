@@ -282,7 +282,7 @@ impl<'a> World<'a> {
             region: None,
             seed,
             ledger: Ledger::new(seed),
-            upgrade: UpgradeWatch::default(),
+            upgrade: UpgradeWatch::new(seed),
             leak: None,
             stopped: false,
             events: 0,
