@@ -153,7 +153,12 @@ impl Steward {
         // A new group for the directory first passes its upgrades, which a member on a lost node would block.
         let upgrades = shard == DIRECTORY && self.base > 1 && !replica.machine().rules().history_ids;
         if let Some(wanted) = wanted {
-            replica.set_copies(directory.copies(wanted, replica.config().replica));
+            let copies = directory.copies(wanted, replica.config().replica);
+            let is_splitting = !copies.relatives.is_empty();
+            let lacks_members =
+                wanted.replicas.iter().any(|placed| replica.members().get(placed.id).is_none());
+            replica.set_awaits_replicas(is_splitting || lacks_members);
+            replica.set_copies(copies);
         }
         match wanted.filter(|_| is_primary && !upgrades) {
             Some(wanted) if directory.is_handing_over(shard) => {

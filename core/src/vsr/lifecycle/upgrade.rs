@@ -49,6 +49,8 @@ pub(in crate::vsr) struct Release {
     pub(in crate::vsr) binary: Releases,
     /// A replica that holds its release still lets the shard rise to this one.
     lowest_held: u32,
+    /// The directory has placed replicas that will copy this log, and that have not reported their releases here.
+    awaits_replicas: bool,
     reports: ByMember<MemberReport>,
     /// Op and release of the first entry in this view that was rejected as too new.
     beyond: Option<(u64, u32)>,
@@ -61,6 +63,7 @@ impl Release {
         Self {
             binary,
             lowest_held: 0,
+            awaits_replicas: false,
             reports: ByMember::new(members, &MemberReport::default()),
             beyond: None,
             needed: None,
@@ -103,6 +106,11 @@ impl<M: Machine> Replica<M> {
     #[doc(hidden)]
     pub fn hold_no_release_below(&mut self, release: u32) {
         self.release.lowest_held = release;
+    }
+
+    /// While this is set, the shard does not move past release 3, which every node that can host such replicas runs.
+    pub(crate) fn set_awaits_replicas(&mut self, awaits: bool) {
+        self.release.awaits_replicas = awaits;
     }
 
     /// The release that our frames advertise.
@@ -159,13 +167,16 @@ impl<M: Machine> Replica<M> {
     /// Whether every member recently advertised the release after that of the head.
     fn all_run_next(&self) -> bool {
         let next = self.release_of_head() + 1;
-        let (now, timeout) = (self.now.mono, self.peer_timeout());
+        let now = self.now.mono;
+        let timeout = self.peer_timeout();
         let recent = |id: ReplicaId| {
             id == self.me || self.release.reports.get(id).is_some_and(|report| now.since(report.at) < timeout)
         };
-        // Every binary that has mirrors runs release 3, so a new shard does not wait for them.
-        self.members.ids().all(|id| self.runs_release(id, next) && recent(id))
-            && (!Rules::of(next - 1).mirrors || self.mirrors_run(next))
+        let members_run = self.members.ids().all(|id| self.runs_release(id, next) && recent(id));
+        let others_run = self.mirrors_run(next) && !self.release.awaits_replicas;
+
+        // Every binary that has mirrors, splits and forks runs release 3, so up to that release only the members count.
+        members_run && (others_run || !Rules::of(next - 1).mirrors)
     }
 
     /// Proposes an upgrade if all members support it. Runs with each round of pings.

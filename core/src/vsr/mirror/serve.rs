@@ -59,12 +59,11 @@ impl<M: Machine> Replica<M> {
         if self.is_mirror() { self.journal.head } else { self.commit_min() }
     }
 
-    /// Whether every mirror has announced that it runs this release. A split's new replicas copy the log too.
+    /// Whether every mirror has announced that it runs this release.
     pub(in crate::vsr) fn mirrors_run(&self, release: u32) -> bool {
         let runs =
             |id: &ReplicaId| self.mirroring.followers.iter().any(|it| it.id == *id && it.release >= release);
-        let copies = &self.mirroring.copies;
-        copies.mirrors.iter().chain(&copies.relatives).all(runs)
+        self.mirroring.copies.mirrors.iter().all(runs)
     }
 
     /// Whether this member would know of a newer commit.

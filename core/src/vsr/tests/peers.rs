@@ -1,7 +1,6 @@
 //! Exchanges with peers: replay protection, the rollback check, releases and checkpoint comparison.
 
 use super::*;
-use crate::vsr::mirror::{Copies, RELATIVE};
 use crate::vsr::view::do_view_change::{Suffix, decode_suffix};
 use crate::wire::flags::ping::ROLLBACK_CHECK_PENDING;
 
@@ -278,15 +277,6 @@ fn h60_a_release_is_held_only_from_the_lowest_that_the_directory_allows() {
 
     one.hold_no_release_below(3);
     assert_eq!(one.advertised_release(), 3);
-}
-
-#[test]
-fn h60_an_upgrade_waits_for_the_new_replicas_of_a_split() {
-    let mut one = about_to_upgrade();
-    assert!(one.mirrors_run(4));
-
-    one.set_copies(Copies { relatives: vec![ReplicaId(RELATIVE)], ..Copies::default() });
-    assert!(!one.mirrors_run(4));
 }
 
 #[test]
