@@ -131,6 +131,15 @@ impl ForkPlan {
         Some(Self { fork, source, first, replicas: replicas.try_into().ok()? }).filter(Self::is_valid)
     }
 
+    /// Whether this survivor has the shard's history up to the fork's op. A file that has missed one of the shard's earlier
+    /// `forks` has other entries from there on.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn fits(&self, survivor: &Survivor, forks: &[Self]) -> bool {
+        let mut missed = forks.iter().filter(|plan| survivor.highest < plan.first && plan.first < self.first);
+        survivor.head >= self.fork.op && missed.all(|plan| plan.fork.op >= self.fork.op)
+    }
+
     pub(crate) fn is_valid(&self) -> bool {
         (1..MEMBERS_MAX).contains(&self.replicas.into())
             && self.first.0.checked_add(self.replicas.into()).is_some()

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::fork::{self, ForkError};
-use crate::shard::lineage::{Fork, ForkPlan, MirrorTerms};
+use crate::shard::lineage::{Fork, ForkPlan, MirrorTerms, Survivor};
 use crate::store::rotation::DataFile;
 use crate::vsr::mirror::commit_in_handover;
 use crate::wire::entry::Requests;
@@ -185,4 +185,25 @@ fn a_mirror_that_is_not_ahead_follows_a_fork_with_its_whole_log() {
     let mut file = mirror();
     assert!(!file.is_ahead(&after_recovery(LAST)));
     assert_eq!(file.convert(&after_recovery(LAST)), Ok(LAST));
+}
+
+#[test]
+fn a_file_of_an_abandoned_history_does_not_fit_a_later_fork() {
+    let survivor = |highest, head| Survivor {
+        highest: ReplicaId(highest),
+        head,
+        committed: head,
+        ..Survivor::default()
+    };
+    let shard = config(0);
+    let plan = |source: &Survivor, highest, earlier: &[ForkPlan]| {
+        ForkPlan::new((shard.shard, shard.cluster), source, ReplicaId(highest), 3, earlier).unwrap()
+    };
+    let earlier = [plan(&survivor(2, 10), 2, &[])];
+    let abandoned = survivor(2, 40);
+    let current = survivor(102, 30);
+
+    assert!(plan(&current, 102, &earlier).fits(&current, &earlier));
+    assert!(!plan(&current, 102, &earlier).fits(&abandoned, &earlier));
+    assert!(plan(&abandoned, 102, &earlier).fits(&abandoned, &earlier));
 }

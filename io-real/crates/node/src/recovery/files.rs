@@ -110,7 +110,7 @@ pub fn is_ahead(config: &Config, path: &Path, forks: &[ForkPlan]) -> Result<bool
 }
 
 /// The file that a plan forks, if this node has it.
-fn source_of(config: &Config, plan: &ForkPlan) -> Option<PathBuf> {
+fn source_of(config: &Config, plan: &ForkPlan, forks: &[ForkPlan]) -> Option<PathBuf> {
     let upload = config.recovered_file(plan.fork.shard);
     let is_source = |(path, of, id): &(PathBuf, ShardId, u16)| match plan.source {
         Some(source) => *of == plan.fork.shard && [source.0, plan.first.0].contains(id) && *path != upload,
@@ -118,6 +118,10 @@ fn source_of(config: &Config, plan: &ForkPlan) -> Option<PathBuf> {
     };
     let mut sources =
         Vec::from_iter(list_with_abandoned(config).into_iter().filter(is_source).map(|it| it.0));
+    // A file that cannot be read stays, so that the fork reports why.
+    sources.retain(|path| {
+        !is_abandoned(path) || survivor(config, path).ok().is_none_or(|it| plan.fits(&it, forks))
+    });
     if sources.len() <= 1 {
         return sources.pop();
     }
@@ -131,9 +135,10 @@ fn source_of(config: &Config, plan: &ForkPlan) -> Option<PathBuf> {
 }
 
 /// Forks the plan's source, if it is here, and renames it to `target`. It can be repeated after a crash.
-pub fn fork(config: &Config, plan: &ForkPlan, target: &Path) -> Result<(), Failure> {
+/// `forks` are the shard's forks, as far as they are known.
+pub fn fork(config: &Config, plan: &ForkPlan, forks: &[ForkPlan], target: &Path) -> Result<(), Failure> {
     let shard = plan.fork.shard;
-    let Some(source) = source_of(config, plan) else { return Ok(()) };
+    let Some(source) = source_of(config, plan, forks) else { return Ok(()) };
     let (sealing, mut file) = (sealer(config, &source)?, open_when_released(&source)?);
     let old = superblock_of(&source)?;
     let keys = old.envelope.zip(config.master_key_for(Some(old.envelope.is_some()))?);

@@ -89,7 +89,7 @@ pub fn fork_own_file(config: &Config) -> Result<(), Failure> {
     if superblock_of(target).is_ok_and(|found| found.config.replica == plan.first) {
         return Ok(());
     }
-    files::fork(config, &plan, target)
+    files::fork(config, &plan, &[], target)
 }
 
 /// Sets the files from before the last recovery aside. Call it once the new group serves: until then, another attempt may

@@ -265,6 +265,7 @@ impl Hosting {
             }
             Output::Start { config, members } => {
                 let if_missing = driver.agent.if_missing(config.shard, config.replica);
+                let forks = driver.agent.directory().forks_guarding_files(config.shard);
                 let lowest_release = driver.agent.directory().lowest_release();
                 let as_mirror = driver
                     .agent
@@ -273,7 +274,7 @@ impl Hosting {
                 let file = self.reserve((config.shard, config.replica));
                 self.push(Task::Start(
                     file,
-                    Start { config, members, if_missing, as_mirror, lowest_release },
+                    Start { config, members, if_missing, forks, as_mirror, lowest_release },
                 ));
             }
             Output::SetAside { shard, replica } => self.push(Task::SetAside(shard, replica)),

@@ -47,6 +47,8 @@ pub(super) struct Start {
     pub(super) config: ShardConfig,
     pub(super) members: Members,
     pub(super) if_missing: IfMissing,
+    /// The shard's forks, oldest first.
+    pub(super) forks: Vec<ForkPlan>,
     pub(super) as_mirror: Option<MirrorTerms>,
     /// The shard must reach this release even if the node holds releases, because edges rely on it.
     pub(super) lowest_release: u32,
@@ -178,10 +180,10 @@ impl Worker {
     }
 
     fn open(&self, start: Start) -> Result<Option<Opened>, Failure> {
-        let Start { ref config, members, if_missing, as_mirror, lowest_release } = start;
+        let Start { ref config, members, if_missing, forks, as_mirror, lowest_release } = start;
         let path = &self.store.path(config.shard, config.replica);
         if let (IfMissing::Fork(plan), true) = (&if_missing, data_file::is_absent(path)) {
-            self.store.fork(plan, path)?;
+            self.store.fork(plan, &forks, path)?;
         }
         if data_file::is_absent(path) {
             if if_missing != IfMissing::Format {

@@ -24,7 +24,7 @@ pub trait Store: Debug + Send {
     /// The plan without its key.
     fn plan(&self) -> ReplicaPlan<'static>;
     /// Makes the plan's source the file at `target`, if the node has it.
-    fn fork(&self, _plan: &ForkPlan, _target: &Path) -> Result<(), Failure> {
+    fn fork(&self, _plan: &ForkPlan, _forks: &[ForkPlan], _target: &Path) -> Result<(), Failure> {
         Ok(())
     }
     /// Whether a file may have entries that these forks have lost.
@@ -52,8 +52,8 @@ impl Store for Config {
         Ok(())
     }
 
-    fn fork(&self, plan: &ForkPlan, target: &Path) -> Result<(), Failure> {
-        files::fork(self, plan, target)
+    fn fork(&self, plan: &ForkPlan, forks: &[ForkPlan], target: &Path) -> Result<(), Failure> {
+        files::fork(self, plan, forks, target)
     }
 
     fn is_ahead(&self, path: &Path, forks: &[ForkPlan]) -> Result<bool, Failure> {
