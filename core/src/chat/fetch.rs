@@ -166,7 +166,7 @@ impl Chat {
             Action::Entry(_, Change::Update(ref settings)) => self.fetch_update(source, id, settings),
             Action::Read(_, marker) => self.fetch_marker(source, id, marker),
             Action::Delete(..) | Action::Entry(_, Change::Depart) => {
-                self.fetch_roster(source, id, self.trims_read(id))
+                self.fetch_roster(source, id, self.trims_read(id));
             }
             _ => {}
         }
@@ -178,7 +178,7 @@ impl Chat {
         }
         match (*action, action.carrier()) {
             (Action::Entry(entry, Change::React { emoji, .. }), _) => {
-                self.fetch_reaction(source, id, &entry, emoji)
+                self.fetch_reaction(source, id, &entry, emoji);
             }
             (_, Command::Publish(entry)) => self.fetch_parent(source, id, &entry),
             (_, Command::Erase(erase)) => self.fetch_erase(source, id, &erase, finding),

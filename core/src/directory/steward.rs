@@ -155,8 +155,7 @@ impl Steward {
         if let Some(wanted) = wanted {
             let copies = directory.copies(wanted, replica.config().replica);
             let is_splitting = !copies.relatives.is_empty();
-            let lacks_members =
-                wanted.replicas.iter().any(|placed| replica.members().get(placed.id).is_none());
+            let lacks_members = wanted.staying().any(|placed| replica.members().get(placed.id).is_none());
             replica.set_awaits_replicas(is_splitting || lacks_members);
             replica.set_copies(copies);
         }

@@ -101,6 +101,12 @@ impl Watch {
         self.checkpoint
     }
 
+    /// Clients retry a command that was refused for a miss, so no checker of their histories would notice it.
+    fn assert_no_missed_rows(id: ReplicaId, replica: &Replica<Chat>) {
+        let missed = replica.machine().missed_rows();
+        assert_eq!(missed, 0, "replica {} has read rows that were not fetched", id.0);
+    }
+
     /// Reports what changed since the last call, and adds to `views` the view in which the replica is normal.
     pub fn look(
         &mut self,
@@ -110,13 +116,7 @@ impl Watch {
         views: &mut BTreeSet<u64>,
         mut emit: impl FnMut(What),
     ) {
-        // Clients retry a command that was refused for a miss, so no checker of their histories would notice it.
-        assert_eq!(
-            replica.machine().missed_rows(),
-            0,
-            "replica {} has read rows that were not fetched",
-            id.0
-        );
+        Self::assert_no_missed_rows(id, replica);
 
         for (load, fullest) in replica.loads().iter().zip(&mut self.fullest) {
             if load.holds > *fullest {

@@ -168,7 +168,7 @@ impl Chat {
 
         match (kind, target) {
             (KIND_ERASURE, Some((at, trace))) => {
-                self.take_erasure(turn, at, &trace, &arrival.entry, Some(arrival.import(false, None)), feed)?
+                self.take_erasure(turn, at, &trace, &arrival.entry, Some(arrival.import(false, None)), feed)?;
             }
             (KIND_MEMBER | KIND_ROOM, _) => {
                 let is_superseded = !item.facts().any(|fact| self.prevails(id, &fact, item.id()));
@@ -361,7 +361,7 @@ impl Chat {
 
         match (message, erased) {
             (Some(message), None) => {
-                self.add_part(message, entry.kind, added.position, &entry.key.0, entry.user)
+                self.add_part(message, entry.kind, added.position, &entry.key.0, entry.user);
             }
             (None, Some(_)) => {
                 self.put_summary(added, Summary { flags: ERASED, ..Summary::default() });

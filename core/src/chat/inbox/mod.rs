@@ -8,9 +8,8 @@ use alloc::vec::Vec;
 use super::answer::Page;
 use super::history::budget::{BLOCKS_MAX, Needed};
 use super::ids::{Person, Position, RoomId};
-use super::rows::messages::Summary;
-
 use super::messages::annotated::Annotated;
+use super::rows::messages::Summary;
 use super::tables::{self, HAS_PARTS, records};
 use super::{Chat, NEVER_FULL, history, matches_pattern};
 use crate::machine::Unanswered;
@@ -20,7 +19,7 @@ use crate::store::rows::Source;
 use crate::types::TenantId;
 use crate::wire::chat::KIND_MESSAGE;
 use crate::wire::codec::Put as _;
-use crate::wire::rooms::{InboxItem, RoomKind};
+use crate::wire::rooms::{InboxItem, Membership, RoomKind};
 
 /// Sixteen users, and the one who opened their room.
 const DIRECT_USERS_MAX: usize = 17;
@@ -103,10 +102,7 @@ pub(super) fn answer(
         if let Some(annotated) = annotated {
             last_message(chat, id, &annotated, blocks, &mut last).inspect_err(|_| needed.announce(blocks))?;
         }
-        let room = tables::room_name(&chat.forest, id);
-        let kind = chat.details(id).kind();
-        let title = tables::settings(&chat.forest, id).map_or("", |settings| settings.title.get());
-        let item = InboxItem { room, kind, title, time, state, has_last: !last.is_empty() };
+        let item = item_of(chat, id, time, state, !last.is_empty());
         last.append(&mut rest);
         if !page.put_with(|out| item.encode(out).map(|()| out.append(&mut last))) {
             break;
@@ -117,6 +113,13 @@ pub(super) fn answer(
     let more = (page.count as usize) < rooms.len();
     page.finish_both(more, patterns.is_some());
     Ok(())
+}
+
+fn item_of(chat: &Chat, id: RoomId, time: u64, state: Membership, has_last: bool) -> InboxItem<'_> {
+    let room = tables::room_name(&chat.forest, id);
+    let kind = chat.details(id).kind();
+    let title = tables::settings(&chat.forest, id).map_or("", |settings| settings.title.get());
+    InboxItem { room, kind, title, time, state, has_last }
 }
 
 /// A room's last message with its latest edit.

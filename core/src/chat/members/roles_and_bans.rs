@@ -106,12 +106,8 @@ impl Chat {
         }
 
         let lowers = new == Role::Banned || (old.is_member() && new < old);
-        if turn.rules.restrictions_use_reserve && (lowers || (new == old && mute > Some(muted_until))) {
-            self.check_restriction(turn, entry)?;
-        } else {
-            self.check_entry(turn, entry)?;
-        }
-
+        let restricts = lowers || (new == old && mute > Some(muted_until));
+        self.check_member_entry(turn, entry, restricts)?;
         if row.is_none() {
             self.check_new_member(turn, id)?;
         }
@@ -138,6 +134,15 @@ impl Chat {
             self.change_personal(id, user, feed, &|it| it.hidden_below *= u64::from(!is_own));
         }
         Ok(outcome)
+    }
+
+    /// Checks that a member's entry fits. An entry that takes rights away may use the reserve.
+    fn check_member_entry(&self, turn: Turn, entry: &Publish<'_>, restricts: bool) -> Result<(), ErrorCode> {
+        if restricts && turn.rules.restrictions_use_reserve {
+            self.check_restriction(turn, entry)
+        } else {
+            self.check_entry(turn, entry)
+        }
     }
 
     /// Ends the membership of a user who is being deleted. A ban or a mute stays.

@@ -91,7 +91,7 @@ impl Chat {
         let change = if is_on { 1 } else { -1 };
         self.add_people_bytes(tenant, change * (BLOCK_BYTES + user.len() as i64));
         self.change_counts(Person { tenant, user }, &|it| {
-            it.blocked_by = it.blocked_by.saturating_add_signed(change)
+            it.blocked_by = it.blocked_by.saturating_add_signed(change);
         });
 
         let counts = self.change_counts(blocker, &|it| {

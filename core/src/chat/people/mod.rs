@@ -97,7 +97,7 @@ impl Chat {
 
     fn add_people_bytes(&mut self, tenant: TenantId, bytes: i64) {
         self.change_counts(Person { tenant, user: "" }, &|counts| {
-            counts.used = counts.used.saturating_add_signed(bytes)
+            counts.used = counts.used.saturating_add_signed(bytes);
         });
     }
 }

@@ -21,7 +21,7 @@ const ROW_BYTES: u64 = 128;
 
 packed! {
     /// A user's use of the reserve.
-    pub(in crate::chat) struct ReserveUse {
+    pub(crate) struct ReserveUse {
         entries: u64,
         /// The second of the rows' clock at which the user's day ends.
         until_s: u64,
