@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use io_sim::Recipe;
-use vopr::shrink::judge;
+use io_sim::{Recipe, Simulation};
+use vopr::shrink::{judge, judge_simulation};
 
 #[test]
 fn runs_that_once_failed_pass() {
@@ -73,4 +73,10 @@ fn matrix_seeds_that_once_failed_pass() {
     ] {
         assert_eq!(vopr::run::run_seed(&io_sim::Plan::MATRIX, seed, false).failure, None, "{cause}");
     }
+}
+
+#[test]
+fn a_survivor_that_has_finished_a_key_rotation_can_be_recovered() {
+    let recipe = "world plan=swarm,regions=2,shards=2 seed=180014100005 dice=180014100005\n";
+    assert_eq!(judge_simulation(&Simulation::parse(recipe).unwrap()), None);
 }

@@ -14,9 +14,10 @@ use tigerchat_core::store::rotation::{self, Failed};
 use tigerchat_core::store::sealing::Sealing as _;
 use tigerchat_core::store::superblock::Superblock;
 
+use crate::disk::Disk;
 use crate::disk::offline::Offline;
 use crate::world::World;
-use crate::world::cipher::Rotated;
+use crate::world::cipher::{Rotated, StandIn};
 use crate::world::network::Place;
 use crate::world::random::Ppm;
 
@@ -125,10 +126,7 @@ impl World<'_> {
     pub(crate) fn read_keys(&mut self, place: Place) {
         let process = &mut self.processes[place];
         let (Some(sealing), Some(disk)) = (&process.sealing, &process.disk) else { return };
-        let zone = disk.beginning(SUPERBLOCK_ZONE);
-        let named = Superblock::open(&zone).expect("a superblock survives any interruption").envelope;
-        let fits = sealing.so_far().find(|candidate| Some(candidate.envelope()) == named);
-        let fits = fits.expect("the superblock names keys that the disk had");
+        let fits = named_keys(sealing, disk);
         if sealing.before().is_some() && fits.before().is_none() && sealing.check() == fits.check() {
             fits.ledger().rotated.lock().expect("one thread").while_running += 1;
             // Unreadable sectors and lost writes may be under any key.
@@ -140,6 +138,14 @@ impl World<'_> {
         }
         process.sealing = Some(Arc::new(fits));
     }
+}
+
+/// The keys that a disk's superblock names now. A running replica may have finished a rotation since it loaded `sealing`.
+pub(crate) fn named_keys(sealing: &StandIn, disk: &Disk) -> StandIn {
+    let zone = disk.beginning(SUPERBLOCK_ZONE);
+    let named = Superblock::open(&zone).expect("a superblock survives any interruption").envelope;
+    let fits = sealing.so_far().find(|candidate| Some(candidate.envelope()) == named);
+    fits.expect("the superblock names keys that the disk had")
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use tigerchat_core::vsr::replica::ShardConfig;
 use crate::disk::offline::Offline;
 use crate::observe::mirrors::MirrorEvent;
 use crate::observe::record::{Fault, Phase, Record};
+use crate::operator::key_rotation::named_keys;
 use crate::world::World;
 use crate::world::network::Place;
 use crate::world::random::Random;
@@ -180,13 +181,9 @@ impl World<'_> {
         let files = kept.iter().flat_map(|host| self.files_on(*host)).map(|place| &self.processes[place]);
         let survivors = files.filter(|file| file.shard == shard).filter_map(|file| {
             let disk = file.disk.as_ref()?;
-            Some((
-                file.host,
-                fork::assess(file.sealing.clone().map(|it| it as Arc<dyn Sealing>), &mut |offset, into| {
-                    disk.read_now(offset, into).is_ok()
-                })
-                .ok()?,
-            ))
+            let sealing = file.sealing.as_ref().map(|it| Arc::new(named_keys(it, disk)) as Arc<dyn Sealing>);
+            let survivor = fork::assess(sealing, &mut |offset, into| disk.read_now(offset, into).is_ok());
+            Some((file.host, survivor.ok()?))
         });
         survivors.max_by_key(|(_, survivor)| survivor.rank(&[])).expect("two nodes cannot have all replicas")
     }
