@@ -57,7 +57,9 @@ def test_a_certificate_alerts_near_its_end_whatever_its_lifetime(tmp_path):
 
 def test_a_missed_row_alerts_even_if_it_precedes_the_first_scrape(tmp_path: Path) -> None:
     def misses(values: str, fires: bool) -> dict[str, object]:
-        series = [{"series": f'tigerchat_missed_rows_total{{instance="{it}",shard="1"}}', "values": values} for it in "ab"]
+        series = [
+            {"series": f'tigerchat_missed_rows_total{{instance="{it}",shard="1"}}', "values": values} for it in "ab"
+        ]
         query = 'count(ALERTS{alertstate="firing",alertname="TigerChatRowsMissed"})'
         test = {"expr": query, "eval_time": "8m", "exp_samples": [{"labels": "{}", "value": 1}] if fires else []}
         return {"interval": "1m", "input_series": series, "promql_expr_test": [test]}
