@@ -6,6 +6,7 @@
 //! | module | job |
 //! |---|---|
 //! | `state`, `log`, `codec` | the directory, its changes and their bytes |
+//! | `upgraded` | the part of the directory that version 0.1.2 does not know |
 //! | `roster` | edges, operators, tenants' public keys, and former keys |
 //! | `observed` | what nodes report about their replicas |
 //! | `requests` | an operator's requests, as changes |
@@ -35,6 +36,7 @@ mod state;
 mod steward;
 #[cfg(test)]
 mod testing;
+mod upgraded;
 
 pub use self::log::DirectoryLog;
 pub use self::observed::{Condition, NodeReport, Observed, ReplicaReport, Sighting};

@@ -15,6 +15,7 @@ use super::recovery::Recovery;
 use super::regions::{RegionChange, Regions};
 use super::roster::{PeerEntry, Roster, TenantKeys};
 use super::splits::{SplitChange, Splitting};
+use super::upgraded::{Trailing, Upgraded};
 use crate::order::Collect as _;
 use crate::shard::limits::{LIMITS, Limits};
 use crate::shard::map::{DIRECTORY, NODES, SYSTEM, ShardMap, TENANT_SHARDS_MAX, TenantShards, range_of};
@@ -320,6 +321,11 @@ pub enum Change {
         compactions: u64,
         dropped: Vec<(NodeId, (ShardId, ReplicaId))>,
     },
+    /// Every node runs this shard release, and knows the kinds of change that follow this one in the list.
+    #[doc(hidden)]
+    Upgrade {
+        release: u32,
+    },
 }
 fields!(TenantEntry: id, name, shards, is_dedicated, since, is_ready);
 variants!(Change:
@@ -348,6 +354,7 @@ variants!(Change:
     51 => Split { change },
     52 => Compact { nodes },
     53 => Snapshot { state, compactions, dropped },
+    60 => Upgrade { release },
 );
 
 impl Change {
@@ -389,10 +396,11 @@ pub struct Directory {
     pub(super) splitting: Splitting,
     is_extended: bool,
     pub roster: Roster,
+    pub(super) upgraded: Trailing<Upgraded>,
 }
 fields!(Directory:
     version, nodes, shards, tenants, settings, highest_shard, spreads, is_complete, continuity, regions,
-    splitting, is_extended, roster
+    splitting, is_extended, roster, upgraded
 );
 
 pub(super) fn require(holds: bool) -> Result<(), Malformed> {
@@ -409,16 +417,6 @@ impl Directory {
     #[must_use]
     pub fn is_extended(&self) -> bool {
         self.is_extended
-    }
-
-    /// The shard release that edges rely on, so that no shard may be held below it.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn lowest_release(&self) -> u32 {
-        /// The shard release of 0.1.2, which every node of an extended directory has run.
-        const EXTENDED: u32 = 3;
-
-        if self.is_extended { EXTENDED } else { crate::types::FIRST_RELEASE }
     }
 
     /// The node of this name that has not been removed.
@@ -496,6 +494,7 @@ impl Directory {
             self.exists()
                 != matches!(change, Change::Found { .. } | Change::Restore { .. } | Change::Snapshot { .. }),
         )?;
+        require(self.is_upgraded() || !change.needs_upgrade())?;
         self.version += 1;
         match change {
             Change::Found { nodes, shards, spreads, restored } => {
@@ -539,6 +538,7 @@ impl Directory {
             }
             Change::Configure { settings } => self.settings = settings.clone(),
             Change::Extend | Change::Recover { .. } => self.is_extended = true,
+            Change::Upgrade { release } => self.upgrade(*release)?,
             Change::Begun { .. } | Change::Established { .. } | Change::Compact { .. } => {}
             Change::Snapshot { state, .. } => return self.load(state),
             Change::Split { change } => self.apply_split(change)?,

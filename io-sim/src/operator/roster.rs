@@ -83,7 +83,7 @@ impl World<'_> {
         let is_dead = |node: &NodeEntry| {
             node.state != NodeState::Removed && self.cluster.machines[usize::from(node.id.0)].is_dead
         };
-        (!directory.is_extended() && !directory.nodes.values().any(is_dead))
-            .then(|| "the directory is not extended".into())
+        (!directory.is_upgraded() && !directory.nodes.values().any(is_dead))
+            .then(|| "the directory is not upgraded".into())
     }
 }

@@ -133,6 +133,9 @@ impl Agent {
         if self.is_proposing() || self.log.is_stuck() {
             return Err(unavailable("another change of the directory is in progress"));
         }
+        if change.needs_upgrade() {
+            self.require_upgraded()?;
+        }
         if change.needs_extension() {
             self.require_extended()?;
         }
@@ -220,7 +223,7 @@ impl Agent {
         let configured = self.config.tenants.iter().map(|(id, _)| id).filter(|_| !shards.is_empty());
         let Some(&id) = strays.iter().chain(configured).find(|id| directory.tenant(**id).is_none()) else {
             let is_done = strays.is_empty() && directory.tenants.iter().all(|tenant| tenant.is_ready);
-            let may_extend = !directory.is_extended() && !self.has_all_heartbeats();
+            let may_extend = !directory.is_upgraded() && !self.has_all_heartbeats();
             return (is_done && !may_extend).then(|| Step {
                 action: Action::Change(Change::Complete),
                 reason: "the directory is set up".into(),

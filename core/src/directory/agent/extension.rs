@@ -1,7 +1,7 @@
-//! The gate for the kinds of change that release 0.1.1 does not know.
+//! The gates for the kinds of change that versions 0.1.1 and 0.1.2 do not know.
 //!
-//! Invariant: no such change precedes [`Change::Extend`], and that is proposed only while no node is known to need the
-//! older format. A node of 0.1.1 stops applying the log at it.
+//! Invariant: no such change precedes [`Change::Extend`] or [`Change::Upgrade`], and each of those is proposed only while no
+//! node is known to need the older format. An older node stops applying the log at it.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -17,6 +17,7 @@ use crate::directory::observed::SILENT;
 use crate::directory::requests::Refusal;
 use crate::directory::roster::{KnownKey, TenantKeys};
 use crate::directory::state::{Change, NodeId, NodeState};
+use crate::directory::upgraded::{EXTENDED_RELEASE, UPGRADED_RELEASE};
 use crate::errors::ErrorCode;
 use crate::shard::map::DIRECTORY;
 use crate::types::{Address, Instant, TenantId};
@@ -41,7 +42,7 @@ pub struct Profile {
     pub tenants: Option<BTreeMap<TenantId, TenantKeys>>,
 }
 
-/// The processes that have sent a frame recently, until the directory is extended.
+/// The processes that have sent a frame recently, until the directory is upgraded.
 #[derive(Debug, Default)]
 pub(super) struct Processes(LiteMap<Address, Process>);
 
@@ -49,8 +50,10 @@ pub(super) struct Processes(LiteMap<Address, Process>);
 struct Process {
     at: Instant,
     incarnation: u64,
-    /// Its name, and whether it holds the release. An older binary sends neither.
-    support: Option<(String, bool)>,
+    /// The newest shard release that it has announced. Zero for a binary that announces none.
+    release: u32,
+    name: String,
+    holds_release: bool,
 }
 
 impl Agent {
@@ -59,10 +62,24 @@ impl Agent {
         self.profile = profile;
     }
 
-    /// Succeeds if every kind of change may be proposed. On the coordinator, the refusal names what is waited for.
+    /// Succeeds if the kinds of change of version 0.1.2 may be proposed. On the coordinator, the refusal names what is
+    /// waited for.
     pub fn require_extended(&self) -> Result<(), Refusal> {
-        match self.extension_obstacle() {
-            _ if self.directory().is_extended() => Ok(()),
+        self.require_release(EXTENDED_RELEASE)
+    }
+
+    /// Like [`Self::require_extended`], for every kind of change.
+    #[doc(hidden)]
+    pub fn require_upgraded(&self) -> Result<(), Refusal> {
+        self.require_release(UPGRADED_RELEASE)
+    }
+
+    fn require_release(&self, release: u32) -> Result<(), Refusal> {
+        if self.directory().lowest_release() >= release {
+            return Ok(());
+        }
+
+        match self.obstacle(release) {
             Some(cause) if self.has_all_heartbeats() => Err(Refusal::new(
                 ErrorCode::PlacementInvalid,
                 format!("this needs a finished upgrade of all nodes, but {cause}"),
@@ -73,25 +90,45 @@ impl Agent {
 
     /// Precedes each heartbeat.
     pub(super) fn send_support(&mut self, to: Address) {
+        if self.directory().is_upgraded() {
+            return;
+        }
+
+        let name = self.profile.name.clone();
+        let holds_release = self.profile.holds_release;
+        self.send(to, &Message::Release { name: name.clone(), holds_release, release: UPGRADED_RELEASE });
         if !self.directory().is_extended() {
-            let (name, holds_release) = (self.profile.name.clone(), self.profile.holds_release);
             self.send(to, &Message::Support { name, holds_release });
         }
     }
 
     pub(super) fn track_process(&mut self, from: Address, incarnation: u64, message: &Message) {
-        let (now, processes) = (self.now, &mut self.processes.0);
-        if self.log.directory().is_extended() {
+        let now = self.now;
+        let processes = &mut self.processes.0;
+        if self.log.directory().is_upgraded() {
             return processes.clear();
         }
+
         processes.retain(|_, process| now.since(process.at) < SILENT);
-        if processes.len() < PROCESSES_MAX || processes.contains_key(&from) {
-            let process = processes.entry(from).or_default();
-            let support = match message {
-                Message::Support { name, holds_release } => Some((name.clone(), *holds_release)),
-                _ => process.support.take().filter(|_| process.incarnation == incarnation),
-            };
-            *process = Process { at: now, incarnation, support };
+        if processes.len() >= PROCESSES_MAX && !processes.contains_key(&from) {
+            return;
+        }
+
+        let process = processes.entry(from).or_default();
+        if process.incarnation != incarnation {
+            *process = Process { incarnation, ..Process::default() };
+        }
+        process.at = now;
+
+        if let Message::Support { name, holds_release } | Message::Release { name, holds_release, .. } =
+            message
+        {
+            process.name.clone_from(name);
+            process.holds_release = *holds_release;
+            process.release = process.release.max(EXTENDED_RELEASE);
+        }
+        if let Message::Release { release, .. } = message {
+            process.release = *release;
         }
     }
 
@@ -100,10 +137,17 @@ impl Agent {
         self.leading(DIRECTORY).and_then(|report| report.leads_for) >= Some(SILENT)
     }
 
+    /// The change that opens the next gate, if nothing holds it back.
     pub(super) fn extend(&self) -> Option<Step> {
-        let is_due = !self.directory().is_extended() && (self.is_new_cluster() || self.has_all_heartbeats());
-        (is_due && self.extension_obstacle().is_none()).then(|| Step {
-            action: Action::Change(Change::Extend),
+        let directory = self.directory();
+        if directory.is_upgraded() || !(self.is_new_cluster() || self.has_all_heartbeats()) {
+            return None;
+        }
+
+        let release = if directory.is_extended() { UPGRADED_RELEASE } else { EXTENDED_RELEASE };
+        let change = if directory.is_extended() { Change::Upgrade { release } } else { Change::Extend };
+        self.obstacle(release).is_none().then(|| Step {
+            action: Action::Change(change),
             reason: "upgrade the format of the directory".into(),
         })
     }
@@ -113,31 +157,37 @@ impl Agent {
         self.directory().spreads && !self.directory().is_complete
     }
 
-    fn extension_obstacle(&self) -> Option<String> {
-        let (directory, is_new) = (self.directory(), self.is_new_cluster());
+    /// Why the directory may not yet have the format of this release.
+    fn obstacle(&self, release: u32) -> Option<String> {
+        let directory = self.directory();
+        let is_new = self.is_new_cluster();
         let running = || self.processes.0.iter().filter(|(_, process)| self.now.since(process.at) < SILENT);
-        let upgraded = || running().filter_map(|(_, process)| process.support.as_ref());
-        let own = (self.profile.name.clone(), self.profile.holds_release);
-        if let Some((name, _)) = upgraded().chain([&own]).find(|(_, holds_release)| *holds_release) {
+        let upgraded = || running().map(|(_, process)| process).filter(|process| process.release >= release);
+
+        let own_hold = self.profile.holds_release.then_some(&self.profile.name);
+        let other_hold = upgraded().find(|process| process.holds_release).map(|process| &process.name);
+        if let Some(name) = other_hold.or(own_hold) {
             return Some(format!("node {name} has storage.hold_release"));
         }
+
         let nodes = directory.nodes.values().filter(|node| node.state != NodeState::Removed);
         for node in nodes.filter(|node| Some(node.id) != self.node()) {
             match running().find(|(address, _)| **address == node.id.address()) {
-                Some((_, Process { support: Some(_), .. })) => {}
+                Some((_, process)) if process.release >= release => {}
                 Some(_) => return Some(format!("node {} runs an older release", node.name)),
                 None if is_new && directory.replicas_on(node.id).next().is_none() => {}
                 None => return Some(format!("node {} is down: start or remove it", node.name)),
             }
         }
-        let is_missing = |edge: &&String| !is_new && upgraded().all(|(name, _)| name != *edge);
+
+        let is_missing = |edge: &&String| !is_new && upgraded().all(|process| process.name != **edge);
         if let Some(edge) = self.profile.edges.iter().find(is_missing) {
             return Some(format!(
                 "edge {edge} is down or runs an older release: upgrade it, or delete it from [nodes]"
             ));
         }
         running()
-            .any(|(address, process)| NodeId::of(*address).is_none() && process.support.is_none())
+            .any(|(address, process)| NodeId::of(*address).is_none() && process.release < release)
             .then(|| "an edge runs an older release".into())
     }
 }

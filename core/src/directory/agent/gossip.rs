@@ -42,6 +42,7 @@ pub(super) enum Message {
         view: u64,
         to: ReplicaId,
     },
+    /// [`Self::Release`] as version 0.1.2 sends and reads it.
     Support {
         name: String,
         holds_release: bool,
@@ -53,6 +54,12 @@ pub(super) enum Message {
     Disk {
         disk: Disk,
     },
+    /// The newest shard release that the sender can run.
+    Release {
+        name: String,
+        holds_release: bool,
+        release: u32,
+    },
 }
 variants!(Message:
     1 => Heartbeat { log_end, report },
@@ -61,6 +68,7 @@ variants!(Message:
     4 => Support { name, holds_release },
     7 => Refetch { offset },
     8 => Disk { disk },
+    9 => Release { name, holds_release, release },
 );
 
 #[derive(Debug)]
