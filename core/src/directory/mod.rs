@@ -15,7 +15,7 @@
 //! | `splits` | the move of rooms to a new shard |
 //! | [`balancer`] | the next step from the wanted and the observed state |
 //! | [`health`] | the verdict on the cluster, also on one without a directory |
-//! | `steward` | beside each replica: membership, bucket ranges and the directory's log |
+//! | `steward`, `moves` | beside each replica: membership, bucket ranges and the directory's log |
 //! | [`agent`] | in each process: heartbeats, the cached log, hosting, and the coordinator |
 //!
 //! `docs/internals/directory.md` has the protocol.
@@ -26,6 +26,7 @@ mod codec;
 mod continuity;
 pub mod health;
 mod log;
+mod moves;
 mod observed;
 mod recovery;
 mod regions;

@@ -15,15 +15,15 @@ use core::time::Duration;
 use zerocopy::IntoBytes as _;
 
 use super::health::{Fact, ReplicaView, Watch};
+use super::moves::change_members;
 use super::observed::{Condition, ReplicaReport};
 use super::regions::MirrorReport;
 use super::splits::Duties;
-use super::state::{Directory, ShardEntry};
+use super::state::Directory;
 use crate::chat::Chat;
 use crate::io::{Effects, Event};
 use crate::machine::Machine as _;
 use crate::shard::map::{DIRECTORY, DIRECTORY_ROOM, FIRST_SHARD, RANGES_ROOM, SYSTEM};
-use crate::shard::membership::Change;
 use crate::types::{Address, EdgeId, Instant, Now, ReplicaId, ShardId};
 use crate::vsr::replica::{Replica, Status};
 use crate::wire::chat::{
@@ -163,7 +163,7 @@ impl Steward {
             Some(wanted) if directory.is_handing_over(shard) => {
                 replica.decide_handover(directory.is_displaced(wanted));
             }
-            Some(wanted) => change_members(now, wanted, replica, effects),
+            Some(wanted) => change_members(now, directory, wanted, replica, effects),
             None => {}
         }
         self.renew_acknowledgements(now.mono, replica);
@@ -396,38 +396,6 @@ impl Steward {
                 Vec::new()
             },
         }
-    }
-}
-
-/// Takes the next step from the membership toward the placement. A new replica votes before an old one leaves (H57).
-fn change_members(now: Now, wanted: &ShardEntry, replica: &mut Replica<Chat>, effects: &mut Effects) {
-    let (members, me) = (replica.members(), replica.config().replica);
-    // A member above the highest id comes from a newer directory.
-    let is_leaving =
-        |id: &ReplicaId| wanted.replica(*id).map_or(*id <= wanted.highest, |placed| placed.is_leaving);
-    let staying = || wanted.staying().map(|placed| placed.id);
-    let is_surplus = members.voters().count() > staying().count();
-    let surplus = members.voters().filter(|id| is_surplus && is_leaving(id));
-    let node_of = |id: ReplicaId| wanted.replica(id).map(|placed| placed.node);
-    let has_own_node =
-        |id: ReplicaId| members.voters().all(|other| other == id || node_of(other) != node_of(id));
-    let surplus = surplus.min_by_key(|id| (replica.is_caught_up(*id), has_own_node(*id), *id == me));
-    let standby = members.ids().find(|id| !members.is_voter(*id) && is_leaving(id));
-    let can_vote =
-        |id: &ReplicaId| members.get(*id).is_some() && !members.is_voter(*id) && replica.is_caught_up(*id);
-    let changes = [
-        standby.map(|id| Change::Remove { id }),
-        staying().find(|id| *id > members.highest).map(|id| Change::Standby { id, address: Vec::new() }),
-        surplus.filter(|id| *id != me).map(|id| Change::Remove { id }),
-        staying().find(can_vote).filter(|_| !is_surplus).map(|id| Change::Promote { id }),
-    ];
-    let successor = staying().find(|id| members.is_voter(*id) && replica.is_caught_up(*id));
-    if changes.iter().flatten().any(|change| replica.change_members(now, change).is_ok()) {
-        return;
-    }
-    if surplus == Some(me) && successor.is_some() {
-        // If it is refused, the next tick tries again.
-        let _ = replica.hand_over(now, successor, effects);
     }
 }
 

@@ -30,7 +30,6 @@ use tigerchat_core::types::{Instant, ShardId};
 use crate::disk::{Disk, Once};
 use crate::faults::Damage;
 use crate::nemesis::Trouble;
-use crate::world::process::Role;
 use crate::world::random::{Ppm, Random};
 use crate::world::{CLUSTER, SHARD, World};
 
@@ -279,16 +278,6 @@ impl World<'_> {
             .iter()
             .flat_map(|damage| &damage.victims)
             .any(|victim| usize::from(*victim) == self.host_of(place))
-            && !self.replaces_neighbor(place)
-    }
-
-    /// Whether a replica replaces one on its own machine. Both vote for a moment, and four voters tolerate only one fault.
-    fn replaces_neighbor(&self, place: usize) -> bool {
-        let (process, directory) = (&self.processes[place], &self.cluster.seen.directory);
-        let (Role::Replica(id), Some(shard)) = (process.role, directory.shards.get(&process.shard)) else {
-            return false;
-        };
-        shard.replicas.iter().any(|it| it.id < id && usize::from(it.node.0) == process.host)
     }
 
     /// Whether this replica may be the one to lose its entire disk. In runs with corruption it must be a victim.

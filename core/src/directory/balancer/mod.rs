@@ -90,12 +90,19 @@ pub fn finish(directory: &Directory, observed: &Observed) -> Option<Step> {
         let mut others = shard.staying().filter_map(|placed| observed.replica(shard.id, placed));
         let is_adopted =
             others.all(|other| other.config >= leader.config || !leader.caught_up.contains(&other.id));
-        // Overlapping moves can put two members on one node, whose loss may then end the quorum. Until one of them has left,
-        // the old replica keeps its own node from being ready. A full list must make space for repairs, though.
+        // Overlapping moves can put two members on one node. Until one of them has left, the old replica keeps its own node
+        // from being ready.
         let members = || shard.replicas.iter().filter(|it| !leader.excludes(it.id));
         let shares_node =
             members().any(|one| members().any(|other| one.id < other.id && one.node == other.node));
-        if shares_node && shard.replicas.len() < MEMBERS_MAX {
+
+        // On one node, the old voter leaves first. The move still ends only when the new replica votes.
+        let mut joining = members().filter(|it| !it.is_leaving && !leader.voters.contains(&it.id));
+        let awaits_vote =
+            joining.any(|new| shard.replicas.iter().any(|old| old.id < new.id && old.node == new.node));
+
+        // A full list must make space for repairs, though.
+        if (shares_node || awaits_vote) && shard.replicas.len() < MEMBERS_MAX {
             continue;
         }
         if let Some(left) =

@@ -206,29 +206,45 @@ impl Balancer<'_> {
     /// Takes back a move whose new replica does not vote yet and is no longer wanted, if the old one can stay.
     pub(super) fn cancel_move(&self, shard: &ShardEntry) -> Option<Step> {
         let (_, leader) = self.observed.leader(shard).filter(|_| self.directory.is_extended())?;
-        let is_active = |placed: &Placed| self.directory.nodes[&placed.node].state == NodeState::Active;
+        let is_active = |placed: &Placed| self.directory.is_active(placed.node);
+        let can_replace = |old: &Placed, new: &Placed| {
+            let report = self.observed.replica(shard.id, old);
+            let serves = report.is_some_and(|it| it.condition == Condition::Serving);
+            old.id < new.id && serves && leader.voters.contains(&old.id)
+        };
+
         // Only an id that the shard has used can be dropped. It becomes a standby whether or not it runs.
-        let (target, cause) =
-            shard.staying().filter(|it| leader.standbys.contains(&it.id)).find_map(|it| {
-                let cause =
-                    if is_active(it) { self.defect(shard, it)? } else { "the node is being removed".into() };
-                Some((it, cause))
-            })?;
+        let targets = || shard.staying().filter(|it| leader.standbys.contains(&it.id));
+        for target in targets() {
+            let mut on_node = shard.replicas.iter().filter(|old| old.node == target.node);
+            if let Some(source) =
+                on_node.find(|old| can_replace(old, target) && leader.caught_up.contains(&old.id))
+            {
+                return Some(self.cancellation(shard, source, target, "the old replica there still serves"));
+            }
+        }
+
+        let (target, cause) = targets().find_map(|it| {
+            let cause =
+                if is_active(it) { self.defect(shard, it)? } else { "the node is being removed".into() };
+            Some((it, cause))
+        })?;
         let source = shard.replicas.iter().find(|old| {
             let is_alone = shard.staying().all(|other| other.node != old.node);
-            let serves =
-                self.observed.replica(shard.id, old).is_some_and(|it| it.condition == Condition::Serving);
-            old.id < target.id && is_alone && serves && is_active(old) && leader.voters.contains(&old.id)
+            is_alone && is_active(old) && can_replace(old, target)
         })?;
-        let (title, from, to) = (title(shard.id), self.name(source.node), self.name(target.node));
-        Some(Step {
-            action: Action::Change(Change::CancelMove {
-                shard: shard.id,
-                source: source.id,
-                target: target.id,
-            }),
+        Some(self.cancellation(shard, source, target, &cause))
+    }
+
+    fn cancellation(&self, shard: &ShardEntry, source: &Placed, target: &Placed, cause: &str) -> Step {
+        let change = Change::CancelMove { shard: shard.id, source: source.id, target: target.id };
+        let title = title(shard.id);
+        let from = self.name(source.node);
+        let to = self.name(target.node);
+        Step {
+            action: Action::Change(change),
             reason: format!("cancel the move of {title} from node {from} to node {to}: {cause}"),
-        })
+        }
     }
 
     /// A new replica that has failed before it could vote, so that its move cannot end.

@@ -3,6 +3,7 @@
 import pytest
 
 from accidents import Fragile
+from servers import wait_until
 
 
 def test_a_shard_whose_files_are_all_missing_waits_for_them(tmp_path):
@@ -66,3 +67,28 @@ def test_the_operator_reaches_a_node_with_a_rotated_key_while_all_volumes_are_mi
         site.unmount("abc")
         site.resume("abc")
         assert site.reports("missing") == "unavailable"
+
+
+def test_a_disk_that_fails_again_during_its_replacement_is_one_fault(tmp_path):
+    with Fragile(tmp_path / "cluster", shards=2) as site:
+
+        def voters():
+            """Each membership of shard 2, as node a has recorded it."""
+            changes = [line["data"] for line in site.audit("a") if line["event"] == "members"]
+            return [set(change["voters"]) for change in changes if change["shard"] == 2]
+
+        def lose_file():
+            site.kill("c")
+            for path in site.files("c", "shard-2-*"):
+                path.unlink()
+
+        site.begin()
+        lose_file()
+        site.spawn("c")
+        wait_until("the replacement votes", lambda: 3 in voters()[-1])
+        lose_file()
+        assert site.publish(site.rooms[2], "three") == 3
+
+        site.resume("c")
+        wait_until("the second replacement votes", lambda: 4 in voters()[-1])
+        assert max(map(len, voters())) == 3

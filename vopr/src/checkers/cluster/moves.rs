@@ -1,11 +1,11 @@
-//! The `cluster-moves` checker (I61): a move never leaves a shard with fewer voters, a data file is deleted only after its
-//! member was removed, and at the end all replicas of a shard have the same rooms. A removal leaves enough nodes, and a
-//! repair waits for `replace_after`.
+//! The `cluster-moves` checker (I61): no node has two votes in a shard, and a move leaves a shard with fewer voters only to
+//! replace one on its own node. A data file is deleted only after its member was removed, and at the end all replicas of a
+//! shard have the same rooms. A removal leaves enough nodes, and a repair waits for `replace_after`.
 
 use std::collections::BTreeMap;
 
 use io_sim::cluster::record::{Record, Snapshot};
-use tigerchat_core::directory::NodeState;
+use tigerchat_core::directory::{Directory, NodeId, NodeState};
 use tigerchat_core::types::{ReplicaId, ShardId};
 
 use super::{Checker, Run, require};
@@ -13,13 +13,61 @@ use super::{Checker, Run, require};
 #[derive(Debug, Default)]
 pub(super) struct Moves {
     shards: BTreeMap<ShardId, Group>,
+    hosts: BTreeMap<(ShardId, ReplicaId), Host>,
 }
 
 #[derive(Debug)]
 struct Group {
     /// The number of voters that it began with.
     size: usize,
+    voters: Vec<ReplicaId>,
     members: Vec<ReplicaId>,
+}
+
+#[derive(Debug)]
+struct Host {
+    node: NodeId,
+    /// The replica was placed in a directory that could take a move back.
+    can_cancel: bool,
+}
+
+impl Moves {
+    fn note_hosts(&mut self, directory: &Directory) {
+        for shard in directory.shards.values() {
+            for placed in &shard.replicas {
+                let host = Host { node: placed.node, can_cancel: directory.is_extended() };
+                self.hosts.entry((shard.id, placed.id)).or_insert(host);
+            }
+        }
+    }
+
+    fn check_members(
+        &mut self,
+        shard: ShardId,
+        voters: &[ReplicaId],
+        standbys: &[ReplicaId],
+    ) -> Result<(), String> {
+        let size = self.shards.get(&shard).map_or(voters.len(), |group| group.size);
+        let group = Group { size, voters: voters.to_vec(), members: [voters, standbys].concat() };
+        let Some(before) = self.shards.insert(shard, group) else { return Ok(()) };
+
+        let host = |id: &ReplicaId| self.hosts.get(&(shard, *id));
+        let replaces = |new: &ReplicaId, old: &ReplicaId| {
+            old < new && host(new).zip(host(old)).is_some_and(|(new, old)| new.node == old.node)
+        };
+
+        for new in voters.iter().filter(|id| host(id).is_some_and(|it| it.can_cancel)) {
+            require(!voters.iter().any(|old| replaces(new, old)), || {
+                format!("replica {} gives its node a second vote in shard {}", new.0, shard.0)
+            })?;
+        }
+
+        let mut removed = before.voters.iter().filter(|id| !voters.contains(id));
+        let is_replaced_in_place = removed.all(|old| standbys.iter().any(|new| replaces(new, old)));
+        require(voters.len() >= size || is_replaced_in_place, || {
+            format!("shard {} is down to {} of {size} voters", shard.0, voters.len())
+        })
+    }
 }
 
 fn check_agreement(end: &Snapshot) -> Result<(), String> {
@@ -42,13 +90,7 @@ impl Checker for Moves {
 
     fn check(&mut self, run: &Run, record: &Record) -> Result<(), String> {
         match record {
-            Record::Members { shard, voters, standbys } => {
-                let size = self.shards.get(shard).map_or(voters.len(), |group| group.size);
-                self.shards.insert(*shard, Group { size, members: [&voters[..], standbys].concat() });
-                require(voters.len() >= size, || {
-                    format!("shard {} is down to {} of {size} voters", shard.0, voters.len())
-                })
-            }
+            Record::Members { shard, voters, standbys } => self.check_members(*shard, voters, standbys),
             Record::Deleted { node, shard, replica } if run.directory.shards.contains_key(shard) => {
                 require(self.shards.get(shard).is_some_and(|group| !group.members.contains(replica)), || {
                     format!(
@@ -58,6 +100,8 @@ impl Checker for Moves {
                 })
             }
             Record::Directory(directory) => {
+                self.note_hosts(directory);
+
                 let count = |state| directory.nodes.values().filter(|node| node.state == state).count();
                 let (active, needed) =
                     (count(NodeState::Active), self.shards.values().map(|group| group.size).max());
