@@ -16,7 +16,7 @@ use alloc::vec::Vec;
 
 pub use self::forecast::forecast;
 pub(super) use self::replicas::{mirror_defect, mirror_hosts, place};
-use super::observed::{Observed, Sighting};
+use super::observed::{Condition, Observed, Sighting};
 use super::state::{Change, Directory, NodeId, NodeState, ShardEntry};
 use crate::shard::map::DIRECTORY;
 use crate::shard::membership::MEMBERS_MAX;
@@ -176,6 +176,16 @@ impl Balancer<'_> {
         })
     }
 
+    /// Whether all replicas of a shard run, or a quorum of them serves. It then lacks a leader only during a view change,
+    /// or because the reports are from both sides of one.
+    fn can_elect(&self, shard: &ShardEntry) -> bool {
+        let reports = || shard.replicas.iter().filter_map(|placed| self.observed.replica(shard.id, placed));
+        let running = reports().filter(|it| matches!(it.condition, Condition::Starting | Condition::Serving));
+        let voters =
+            || reports().filter(|it| it.condition == Condition::Serving && it.voters.contains(&it.id));
+        running.count() == shard.replicas.len() || voters().any(|it| voters().count() >= it.quorum.into())
+    }
+
     fn note_waits(&mut self) {
         let (directory, observed) = (self.directory, self.observed);
         for node in directory.nodes.values().filter(|node| node.state != NodeState::Removed) {
@@ -205,6 +215,9 @@ impl Balancer<'_> {
             let wait = match observed.leader(shard) {
                 None if directory.is_handing_over(shard.id) || directory.is_lost(shard.replicas[0].node) => {
                     continue;
+                }
+                None if self.can_elect(shard) => {
+                    format!("{title} is choosing a leader. If that lasts, see `tigerctl status`")
                 }
                 None if shard.replicas.iter().any(|it| directory.is_established(shard.id, it.id)) => {
                     format!(
