@@ -219,10 +219,19 @@ fn write(
     new: &mut [Node],
     created: &mut Vec<PathBuf>,
 ) -> Result<(), InitError> {
+    disk::create_private_folder(dir).map_err(|error| InitError::Write(dir.into(), error))?;
     for node in new.iter_mut() {
         let folder = dir.join(&node.name);
-        disk::create_private_folder(&folder).map_err(|error| InitError::Write(folder.clone(), error))?;
+        let failed = |error: io::Error| match error.kind() {
+            io::ErrorKind::AlreadyExists => InitError::Exists(folder.clone()),
+            _ => InitError::Write(folder.clone(), error),
+        };
+        // A failure removes the folder, so it must be new. `plan` cannot see one that another process makes meanwhile, or
+        // one behind a missing parent, as in `missing/../cluster`.
+        disk::private_folder().create(&folder).map_err(failed)?;
         created.push(folder.clone());
+        disk::flush_folder_of(&folder).map_err(failed)?;
+
         node.keys.push(Signer::make_file(&folder.join("node.key")).map_err(InitError::Secret)?.public());
         if node.replica.is_some() {
             keys::make_file(&folder.join("master.key")).map_err(InitError::Secret)?;
