@@ -4,6 +4,7 @@
 //! Invariant: the byte is written only when it changes, so the flag does not disturb the measurement.
 
 use std::fs::File;
+use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
@@ -19,7 +20,7 @@ pub struct FlagWriter {
 
 impl FlagWriter {
     pub fn new(path: Option<&Path>) -> Result<Self, FileError> {
-        let make = |path: &Path| File::create(path).map_err(cannot("create", path));
+        let make = |path: &Path| create(path).map_err(cannot("create", path));
         Ok(Self { file: path.map(make).transpose()?, written: None })
     }
 
@@ -32,6 +33,16 @@ impl FlagWriter {
             let _ = file.write_all_at(&[u8::from(is_checkpointing)], 0);
         }
     }
+}
+
+/// Replaces the flag of an earlier run, but no other file: the argument beside it on the command line is a data file.
+fn create(path: &Path) -> io::Result<File> {
+    if path.metadata().is_ok_and(|file| file.len() > 1) {
+        return Err(io::Error::other(
+            "expected a new file or an earlier flag, found a file with other content",
+        ));
+    }
+    File::create(path)
 }
 
 /// The benchmark's side.
