@@ -3,6 +3,7 @@
 //! Invariant: the file can be opened at every moment of a rotation, even after a crash or power loss. Running the
 //! command again resumes it (`tigerchat_core::store::rotation`).
 
+use std::io::{IsTerminal as _, stdin};
 use std::path::Path;
 
 use tigerchat_core::store::rotation::{self, Failed};
@@ -15,6 +16,7 @@ use tigerchat_runtime::disk::{self, Mode, OnDisk};
 use tigerchat_runtime::error::{Failure, InFileExt as _};
 
 use crate::cli::{Key, KeyCommand, Rotate};
+use crate::ctl::terminal::{NotConfirmed, confirm};
 
 #[derive(Debug, thiserror::Error)]
 enum RotateError {
@@ -109,6 +111,7 @@ fn rotate(args: &Rotate) -> Result<(), Failure> {
     if envelope.before.is_some() {
         println!("{name}: resuming an unfinished key rotation");
     } else {
+        confirm_only_copy(&superblock)?;
         let both = key.another(&superblock.config, &envelope);
         rotation::replace(&mut file, both).in_file(path)?;
     }
@@ -127,6 +130,15 @@ fn rotate(args: &Rotate) -> Result<(), Failure> {
         );
     }
     Ok(())
+}
+
+/// A rotation rewrites every sector in place, and a drive that loses power may damage the one that it is writing.
+fn confirm_only_copy(superblock: &Superblock) -> Result<(), NotConfirmed> {
+    if superblock.members.list().len() != 1 {
+        return Ok(());
+    }
+    eprintln!("warning: this shard has no other replica to repair a sector that a power failure damages");
+    if stdin().is_terminal() { confirm("Do you have a current backup?") } else { Ok(()) }
 }
 
 fn reencrypt(file: &mut OnDisk, key: &MasterKey) -> Result<rotation::Counts, RotateError> {
