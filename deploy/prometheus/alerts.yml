@@ -255,6 +255,28 @@ groups:
         annotations:
           summary: "The webhook {{ $labels.webhook }} of {{ $labels.tenant }} is {{ $value | humanizeDuration }} behind."
           runbook_url: docs/operating/troubleshooting.md#a-webhook-lags
+      # The second part keeps the webhooks of edges that have disappeared, as in a lost region.
+      - alert: TigerChatWebhookUnsent
+        expr: max by (job, tenant, webhook) (tigerchat_webhook_is_sender or (0 * last_over_time(tigerchat_webhook_is_sender[1d]) unless on (job, instance) tigerchat_info)) == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "No edge sends the webhook {{ $labels.webhook }} of {{ $labels.tenant }}."
+          runbook_url: docs/operating/configuration-checks.md#a-webhook-has-no-sender
+      - alert: TigerChatSettingsDiffer
+        expr: max by (job) (tigerchat_settings_differ) == 1
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "Settings differ between the nodes of {{ $labels.job }}. `tigerctl status` names them."
+          runbook_url: docs/operating/configuration-checks.md#settings-that-differ
+      - alert: TigerChatFilesAbandoned
+        expr: tigerchat_abandoned_files > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} data files that erasures do not reach."
+          runbook_url: docs/operating/health.md#abandoned-files
       - alert: TigerChatStandbyLags
         expr: max by (job) (tigerchat_standby_mirrors_behind) > 0
         for: 2m

@@ -82,6 +82,7 @@ fn a_full_data_file_is_an_outage_and_advice_is_no_problem() {
     assert_eq!((verdict.state, verdict.advice.len(), verdict.ready.len()), (State::Healthy, 1, 3));
     view(&mut nodes[0]).facts.push(Fact::DataFileFull { shard: FIRST });
     assert!(summary(&nodes).starts_with("unavailable: shard 1 refuses messages"));
+    assert!(summary(&nodes).contains("`tigerctl tenant split TENANT --shard 1`"));
 }
 
 #[test]

@@ -20,6 +20,7 @@ fn serve_reloads_tokens_limits_and_log_level_and_keeps_its_connections() {
     fs::write(nodes.path("cluster/a/tokens"), "").unwrap();
     let token = nodes.add_token("bob", &["a"]);
     nodes.edit(&["a"], "[edge]\n", "[edge]\nmax_body_bytes = 64\n");
+    nodes.edit(&["a"], "close_removed_tokens = true\n", "");
     nodes.edit(&["a"], "level = \"info\"", "level = \"debug\"");
     nodes.edit(&["a"], "[timeouts]\n", "[timeouts]\nping = \"90ms\"\n");
     assert!(nodes.reload("a"));

@@ -5,7 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Finding, State, clocks};
+use super::{Configured, Finding, State, clocks, listed};
 use crate::chat::Chat;
 use crate::directory::codec::variants;
 use crate::types::ShardId;
@@ -50,6 +50,15 @@ pub enum Fact {
         refuses_keys: bool,
         can_reset: bool,
     },
+    /// The settings that must agree with those of other nodes.
+    #[doc(hidden)]
+    Configured {
+        configured: Configured,
+    },
+    /// The node has data files that no replica uses, so that erasures do not reach them.
+    AbandonedFiles {
+        names: Vec<String>,
+    },
     /// A recommendation. The same one from several nodes is shown once.
     Advice {
         text: String,
@@ -69,6 +78,8 @@ variants!(Fact:
     20 => ClockStep { by, is_ahead },
     21 => ClockDisputed {},
     22 => TimeAhead { shard, by, refuses_keys, can_reset },
+    80 => Configured { configured },
+    81 => AbandonedFiles { names },
 );
 
 pub(super) const FREE_SPACE: &str = "delete other files there, or enlarge the volume";
@@ -85,7 +96,10 @@ impl Fact {
             let (what, remedy) = match share.resource {
                 Resource::Rooms => ("rooms", "run `tigerctl capacity --rooms N`"),
                 Resource::Present => ("presence", "run `tigerctl capacity --present N`"),
-                Resource::Bytes => ("stored bytes", "shorten the history with `tigerctl retention set`"),
+                Resource::Bytes => (
+                    "stored bytes",
+                    "run `tigerctl tenant split`, shorten the history with `tigerctl retention set`",
+                ),
                 Resource::Connections => ("connections", "add an edge"),
             };
             let place = shard.map_or("an edge".into(), |shard| format!("shard {}", shard.0));
@@ -111,9 +125,11 @@ impl Fact {
         matches!(self, Self::DiskFull { .. } | Self::DataFileMissing | Self::Outdated | Self::KeyWithdrawn)
     }
 
-    /// What it means if `node` reports it.
-    pub(super) fn finding(&self, node: &str) -> Finding {
-        match self {
+    /// What it means if `node` reports it. `None` if that depends on the other nodes.
+    pub(super) fn finding(&self, node: &str) -> Option<Finding> {
+        Some(match self {
+            Self::Configured { .. } => return None,
+            Self::AbandonedFiles { names } => abandoned(node, names),
             Self::DiskFull { .. } => {
                 Finding::degraded("disk_full", &format!("the disk of node {node} is full"), FREE_SPACE)
             }
@@ -121,7 +137,11 @@ impl Fact {
                 State::Unavailable,
                 "data_file_full",
                 &format!("shard {} refuses messages, because its data file is at its limit", shard.0),
-                "shorten the history with `tigerctl retention set`",
+                &format!(
+                    "move rooms to a new shard with `tigerctl tenant split TENANT --shard {}`, or shorten the history \
+                     with `tigerctl retention set`",
+                    shard.0
+                ),
             ),
             Self::DataFileMissing => Finding::degraded(
                 "files_missing",
@@ -162,6 +182,13 @@ impl Fact {
                 clocks::ahead(shard, by, refuses_keys, can_reset)
             }
             Self::Advice { text, remedy } => Finding::new(State::Healthy, "advice", text, remedy),
-        }
+        })
     }
+}
+
+fn abandoned(node: &str, names: &[String]) -> Finding {
+    let names = listed(&Vec::from_iter(names.iter().map(String::as_str)));
+    let text = format!("node {node} has abandoned data files, which erasures do not reach ({names})");
+    let remedy = "when the cluster is healthy, save any lost messages with `tigerchat export --file`, and delete the files";
+    Finding::new(State::Healthy, Finding::FILES_ABANDONED, &text, remedy)
 }

@@ -9,12 +9,14 @@
 //! | `facts`, `clocks` | further observations, and what each means |
 //! | `nodes` | whether a node is ready |
 //! | `regions` | whether the standby region could take over |
+//! | `settings` | whether the nodes' configurations agree |
 //! | `shards` | whether a shard takes writes, and which of its replicas count |
 
 mod clocks;
 mod facts;
 mod nodes;
 mod regions;
+mod settings;
 mod shards;
 mod view;
 mod watch;
@@ -28,6 +30,8 @@ use core::fmt;
 pub use self::clocks::roughly;
 pub use self::facts::Fact;
 pub use self::nodes::unready;
+#[doc(hidden)]
+pub use self::settings::{Configured, SettingDigest, SettingScope};
 use self::shards::Shard;
 pub use self::view::{EdgeState, NodeView, Presence, ReplicaState, ReplicaView, Surveyed};
 pub use self::watch::{Watch, silence_max};
@@ -73,6 +77,12 @@ pub struct Finding {
 impl Finding {
     /// The cause for a node that would be ready if it were not drained.
     pub const DRAINED: &str = "node_drained";
+    #[doc(hidden)]
+    pub const SETTINGS_DIFFER: &str = "settings_differ";
+    #[doc(hidden)]
+    pub const WEBHOOK_UNSENT: &str = "webhook_unsent";
+    #[doc(hidden)]
+    pub const FILES_ABANDONED: &str = "files_abandoned";
 
     fn new(state: State, cause: &'static str, text: &str, remedy: &str) -> Self {
         Self { state, cause, text: text.into(), remedy: remedy.into() }
@@ -107,6 +117,16 @@ pub struct Verdict {
     pub leaders: Vec<(ShardId, Option<String>)>,
 }
 
+impl Verdict {
+    /// The first problem that must end before a further node is stopped. A rolling change of the configuration can leave a
+    /// webhook without a sender, and only its next steps correct that.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn obstacle_to_restart(&self) -> Option<&Finding> {
+        self.problems.iter().find(|problem| problem.cause != Finding::WEBHOOK_UNSENT)
+    }
+}
+
 /// Judges a cluster. Without a directory it has one shard, whose replicas have the ids of their nodes.
 #[must_use]
 pub fn assess(directory: &Directory, nodes: &[Surveyed]) -> Verdict {
@@ -128,7 +148,7 @@ pub fn assess(directory: &Directory, nodes: &[Surveyed]) -> Verdict {
     let (absent, present): (Vec<_>, Vec<_>) = nodes.iter().partition(|node| node.view().is_none());
     for node in absent.into_iter().chain(present) {
         let problem = nodes::problem(directory, &shards, node);
-        found.extend(node.facts().map(|fact| fact.finding(&node.name)));
+        found.extend(node.facts().filter_map(|fact| fact.finding(&node.name)));
         found.extend(problem.clone());
         found.extend(nodes::retirement(directory, &shards, node));
         ready.extend((problem.is_none() && node.view().is_some()).then(|| node.name.clone()));
@@ -150,6 +170,7 @@ pub fn assess(directory: &Directory, nodes: &[Surveyed]) -> Verdict {
             is_known.then(|| Finding::new(State::Unavailable, "no_edge", "no edge serves clients", remedy)),
         );
     }
+    found.extend(settings::findings(directory, nodes));
     let (mut problems, mut advice) = (Vec::<Finding>::new(), Vec::new());
     for finding in found {
         let list = if finding.state == State::Healthy { &mut advice } else { &mut problems };
@@ -189,6 +210,16 @@ pub fn all_silent(nodes: &[Surveyed]) -> Option<Finding> {
         }
     }
     Some(Finding::new(State::Unavailable, "node_down", text, remedy))
+}
+
+/// Names as in "a, b and c". Those beyond a limit are only counted.
+fn listed(names: &[&str]) -> String {
+    const NAMES_MAX: usize = 8;
+    match names {
+        [] | [_] => names.concat(),
+        [others @ .., last] if names.len() <= NAMES_MAX => format!("{} and {last}", others.join(", ")),
+        _ => format!("{} and {} more", names[..NAMES_MAX].join(", "), names.len() - NAMES_MAX),
+    }
 }
 
 /// What the directory has to complete before all tenants can write.

@@ -25,7 +25,7 @@ pub fn unready(directory: &Directory, node: &Surveyed) -> Option<Finding> {
         return of_edge("node_retiring", "stop it when it has left");
     }
     if let Some(fact) = node.facts().find(|fact| fact.makes_unready()) {
-        return Some(fact.finding(name));
+        return fact.finding(name);
     }
     if view.awaits_directory {
         return Some(Finding::degraded("setting_up", "the node waits for the directory", CHECK_LINKS));
@@ -142,7 +142,7 @@ pub(super) fn problem(directory: &Directory, shards: &[Shard<'_>], node: &Survey
     let own = own?;
     let text = match own.text.strip_prefix("the node ") {
         Some(predicate) => format!("node {name} {predicate}"),
-        None if node.facts().any(|fact| fact.finding(name) == own) => return Some(own),
+        None if node.facts().any(|fact| fact.finding(name).as_ref() == Some(&own)) => return Some(own),
         None => format!("node {name} is not ready, because {}", own.text),
     };
     Some(Finding { text, ..own })

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use super::facts::{FREE_SPACE, Fact};
 use super::view::{Presence, ReplicaState, ReplicaView, Surveyed};
-use super::{Finding, State};
+use super::{Finding, State, listed};
 use crate::directory::balancer::title;
 use crate::directory::state::{Directory, Placed, ShardEntry};
 use crate::shard::map::{DIRECTORY, FIRST_SHARD};
@@ -101,8 +101,7 @@ impl<'a> Shard<'a> {
                 names.insert(at, name);
             }
         }
-        let last = names.pop()?;
-        Some(if names.is_empty() { last.into() } else { format!("{} and {last}", names.join(", ")) })
+        (!names.is_empty()).then(|| listed(&names))
     }
 
     /// Why it takes no writes.

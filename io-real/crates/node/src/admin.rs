@@ -221,6 +221,10 @@ pub async fn snapshot(report: &SharedReport) -> Option<Snapshot> {
             if let Some(verdict) = health::verdict(report).await {
                 metrics::collect_verdict(&mut snapshot, &verdict);
             }
+            let own = report.lock().expect("nothing panics with the lock").own.clone();
+            if let Some(view) = own.as_ref().and_then(|own| own.node.view()) {
+                metrics::collect_facts(&mut snapshot, &view.facts);
+            }
             return Some(snapshot);
         }
         if began.elapsed() > FIRST_REPORT {

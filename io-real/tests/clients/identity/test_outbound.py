@@ -56,7 +56,7 @@ def test_keys_and_webhooks_use_the_proxy_and_the_systems_authorities(
 ):
     folder, keys = self_signed(tmp_path_factory.mktemp("tls"), "id.test"), [Key("ES256", kid) for kid in "abc"]
     monkeypatch.setenv("SSL_CERT_FILE", str(folder / "tls.pem"))
-    node, hooks = serve({"log.level": "trace"}), receiver()
+    node, hooks = serve({"log.level": "trace", "node.refuse_unsafe": "false"}), receiver()
     secure, plain, local = issuer(keys[:1], folder), issuer(keys[1:2]), issuer(keys[2:])
     proxy.ports = {
         "id.test:443": secure.server.server_port,

@@ -67,6 +67,30 @@ def test_a_missed_row_alerts_even_if_it_precedes_the_first_scrape(tmp_path: Path
     replay(tmp_path, [misses("0x9", False), misses("0 0 0 1x6", True), misses("1x9", True)])
 
 
+def warning(name, series, fires, after="8m"):
+    query = f'count(ALERTS{{alertstate="firing",alertname="TigerChat{name}"}})'
+    test = {"expr": query, "eval_time": after, "exp_samples": [{"labels": "{}", "value": 1}] if fires else []}
+    inputs = [{"series": f"tigerchat_{it}", "values": values} for it, values in series.items()]
+    return {"interval": "1m", "input_series": inputs, "promql_expr_test": [test]}
+
+
+def test_a_webhook_without_a_sender_alerts_unless_it_was_removed(tmp_path):
+    on_a, on_b = (f'webhook_is_sender{{instance="{it}",webhook="push"}}' for it in "ab")
+    a_runs = 'info{instance="a"}'
+    cases = [
+        ({on_a: "1 1 1 0x6", a_runs: STAYS}, True),
+        ({on_a: ENDS, a_runs: ENDS}, True),
+        ({on_a: ENDS, a_runs: ENDS, on_b: "0 0 0 1x6"}, False),
+        ({on_a: ENDS, a_runs: STAYS}, False),
+    ]
+    replay(tmp_path, [warning("WebhookUnsent", *it) for it in cases])
+
+
+def test_differences_and_abandoned_files_alert_only_if_they_last(tmp_path):
+    alerts = {"SettingsDiffer": {"settings_differ": "1x70"}, "FilesAbandoned": {"abandoned_files": "2x70"}}
+    replay(tmp_path, [warning(*it, *end) for it in alerts.items() for end in [(False, "50m"), (True, "65m")]])
+
+
 def replay(tmp_path, cases):
     tests = tmp_path / "tests.yml"
     tests.write_text(yaml.dump({"rule_files": [str(DEPLOY / "prometheus/alerts.yml")], "tests": cases}))

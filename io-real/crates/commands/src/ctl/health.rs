@@ -2,6 +2,7 @@
 
 use tigerchat_core::directory::health::{self, Finding, Presence, Surveyed, Verdict};
 use tigerchat_core::directory::{Directory, NodeId};
+use tigerchat_runtime::stdout::printable;
 
 use super::fleet::{Fleet, Seen};
 
@@ -37,4 +38,21 @@ pub(crate) fn failures(fleet: &mut Fleet) -> Vec<String> {
     let nodes = fleet.survey();
     let unready = of_cluster(fleet.directory(), &nodes).unready.into_values();
     unready.filter(|it| matches!(it.cause, "replica_failed" | "disk_full")).map(|it| it.text).collect()
+}
+
+/// The problems and the advice with one of these causes, as lines for a terminal.
+fn lines_about(causes: &[&str], directory: &Directory, nodes: &[Seen]) -> Vec<String> {
+    let verdict = of_cluster(directory, nodes);
+    let findings = verdict.problems.iter().chain(&verdict.advice).filter(|it| causes.contains(&it.cause));
+    findings.map(|finding| printable(&finding.to_string())).collect()
+}
+
+/// The settings that differ between nodes, and the webhooks that therefore have no sender.
+pub(crate) fn differences(directory: &Directory, nodes: &[Seen]) -> Vec<String> {
+    lines_about(&[Finding::WEBHOOK_UNSENT, Finding::SETTINGS_DIFFER], directory, nodes)
+}
+
+pub(crate) fn warn_of_differences(fleet: &mut Fleet) {
+    let nodes = fleet.survey();
+    differences(fleet.directory(), &nodes).iter().for_each(|line| eprintln!("warning: {line}"));
 }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use tigerchat_core::directory::health::State;
 use tigerchat_core::directory::{Condition, Directory, Placed};
 use tigerchat_node::audit::statement::Action;
+use tigerchat_runtime::stdout::printable;
 
 use super::fleet::{Fleet, FleetError, Seen, primary};
 use super::health::{not_caught_up, of_cluster};
@@ -80,13 +80,17 @@ pub(crate) fn undrain(fleet: &mut Fleet, name: &str) -> Result<(), FleetError> {
 
 pub(crate) fn wait(fleet: &mut Fleet, node: Option<&str>, timeout: Duration) -> Result<(), FleetError> {
     let Some(name) = node else {
+        let mut remaining = None;
         fleet.poll(timeout, &mut |fleet| {
             let nodes = fleet.survey();
-            Ok(Some(of_cluster(fleet.directory(), &nodes))
-                .filter(|it| it.state != State::Healthy)
-                .map(|it| it.summary))
+            let verdict = of_cluster(fleet.directory(), &nodes);
+            remaining = verdict.problems.first().map(ToString::to_string);
+            Ok(verdict.obstacle_to_restart().map(|it| format!("{}: {it}", it.state.name())))
         })?;
-        println!("the cluster is healthy");
+        match remaining {
+            Some(problem) => println!("all nodes are ready, but {}", printable(&problem)),
+            None => println!("the cluster is healthy"),
+        }
         return Ok(());
     };
     fleet.node(name)?;

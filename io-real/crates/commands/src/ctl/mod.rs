@@ -6,7 +6,7 @@ mod backup;
 mod clients;
 mod clock;
 pub(crate) mod fleet;
-mod health;
+pub(crate) mod health;
 mod maintenance;
 mod manual;
 mod placement;

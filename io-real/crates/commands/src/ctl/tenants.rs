@@ -17,6 +17,7 @@ use super::fleet::{Fleet, Seen};
 use super::{roster, terminal};
 use crate::cli::placement::{TenantCreate, TenantUpdate};
 use crate::init;
+use crate::serve::hazards;
 
 pub(crate) fn create(fleet: &mut Fleet, path: &Path, args: &TenantCreate) -> Result<(), Failure> {
     let name = &args.name;
@@ -169,6 +170,7 @@ pub(super) fn lacking(fleet: &Fleet, tenant: &Tenant) -> Result<usize, Failure> 
 }
 
 pub(super) fn set_keys(fleet: &mut Fleet, tenant: &Tenant) -> Result<(), Failure> {
+    hazards::check_tenant(&fleet.config, tenant)?;
     let (name, part) = (&tenant.name, tenant.public_part()?);
     fleet.change(&Action::TenantKeys { tenant: tenant.id.0, name: name.clone(), settings: part.settings })?;
     println!("tenant {name} is in the directory, keys: {}", part.digests.len());

@@ -49,6 +49,7 @@ impl Source {
         let Some(old) = &self.operator else { return Ok(()) };
         let log = self.archive.directory().cloned().unwrap_or_default();
         shared.tenants = Tenants::inherited(old, log.directory())?;
+        shared.refuses_unsafe = old.values.parsed("node.refuse_unsafe");
         let is_size = |key: &str| {
             key.starts_with("shard.") && !["shard.replicas", "shard.replication_quorum"].contains(&key)
         };

@@ -32,6 +32,7 @@ pub(crate) struct Shared {
     pub cluster: ClusterId,
     pub tenants: Tenants,
     pub settings: LiteMap<&'static str, String>,
+    pub refuses_unsafe: bool,
 }
 
 impl Shared {
@@ -46,6 +47,7 @@ impl Shared {
         Self {
             cluster,
             tenants: Tenants::new(),
+            refuses_unsafe: true,
             settings: settings.into_iter().chain(shards).collect_lite_map(),
         }
     }
@@ -60,7 +62,13 @@ impl Shared {
             // With this setting, a new node formats only what the directory places on it.
             settings.entry("cluster.shards").or_insert_with(|| "1".into());
         }
-        Ok(Self { cluster: config.cluster, tenants: Tenants::of(config, directory)?, settings })
+        let refuses_unsafe = config.values.parsed("node.refuse_unsafe");
+        Ok(Self {
+            cluster: config.cluster,
+            tenants: Tenants::of(config, directory)?,
+            settings,
+            refuses_unsafe,
+        })
     }
 
     pub(crate) fn render(&self, node: &Node, all: &[&Node]) -> String {
@@ -75,6 +83,12 @@ impl Shared {
              [cluster]\nid = \"{1}\"\n{shards}\n[node]\nname = \"{0}\"\nkey_file = \"node.key\"\n",
             node.name, self.cluster
         );
+        for (name, value, _) in safe_node(node) {
+            // An added node gets the operator's tenants, which only an operator with this setting has checked.
+            if name != "refuse_unsafe" || self.refuses_unsafe {
+                let _ = writeln!(text, "{name} = {value}");
+            }
+        }
         if let Some([peers, clients, admin]) = ports(node) {
             // Defaults are shown as comments, so that they follow when the node's address changes.
             let mark = if peers.port() == PEERS_PORT { "# " } else { "" };
@@ -118,11 +132,21 @@ impl Shared {
 }
 
 /// The settings under `[edge]` whose default is that of an earlier release: name, safe value, and what is allowed without.
-pub(crate) const SAFE_EDGE: [(&str, &str, &str); 3] = [
+pub(crate) const SAFE_EDGE: [(&str, &str, &str); 4] = [
+    ("close_removed_tokens", "true", "a client stays connected after its static token is removed"),
     ("fair_shares", "true", "one user can take all connections, or fill the data file"),
     ("immutable_rooms", "\"server\"", "any user can make messages permanent"),
     ("joins_per_minute", "6", "a user who may only read can add any number of entries"),
 ];
+
+/// The settings under `[node]` whose default is that of an earlier release, in the form of [`SAFE_EDGE`].
+pub(crate) fn safe_node(node: &Node) -> Vec<(&'static str, &'static str, &'static str)> {
+    let mut settings = vec![("refuse_unsafe", "true", "settings that expose users' data are accepted")];
+    if node.replica.is_some() {
+        settings.push(("max_downtime", "\"30d\"", "a boot with wrong clocks can expire messages"));
+    }
+    settings
+}
 
 /// A node's addresses for peers, clients and admin requests. The ports keep their distance, so nodes can share a host.
 pub(crate) fn ports(node: &Node) -> Option<[Endpoint; 3]> {

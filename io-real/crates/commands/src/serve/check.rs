@@ -15,16 +15,16 @@ use tigerchat_node::data_file::{is_absent, superblock_of};
 use tigerchat_runtime::crypto::jwt::Keyring;
 use tigerchat_runtime::error::{Failure, numbered};
 
-use super::{Loaded, agent, data_file};
+use super::{Loaded, agent, data_file, hazards};
 use crate::cli;
-use crate::init::template::SAFE_EDGE;
+use crate::init::template::{SAFE_EDGE, safe_node};
 
 pub(crate) fn run(args: &cli::Serve) -> Result<(), Failure> {
     let overrides = Overrides::from_process(args.flags());
     let mut config = Config::load(&args.config, &overrides)?;
     let log = config.read_directory();
     let known = newest_directory(&mut config, &overrides)?;
-    let Loaded { config, tokens, edge, credentials, certificate } =
+    let Loaded { config, tokens, edge, credentials, certificate, .. } =
         Loaded::new(config, &overrides, &Keyring::default())?;
     check_tenants(&config, credentials.as_ref(), known.directory())?;
     let redis = config.redis()?;
@@ -103,28 +103,17 @@ fn print_advice(config: &Config) {
     for (name, value, risk) in SAFE_EDGE.into_iter().filter(|(name, ..)| is_missing(name)) {
         println!("  advice     set {name} = {value} under [edge]: without it, {risk}");
     }
-    let listed =
-        |name| config.values.get(name).unwrap_or("").split(',').map(str::trim).filter(|it| !it.is_empty());
-    if listed("http.proxy_protocol_from").any(|it| listed("http.trusted_proxies").any(|other| other == it)) {
-        println!("  warning    a TCP balancer in trusted_proxies lets clients forge their addresses");
-    }
-    for tenant in &config.tenants {
-        let issued = || tenant.keys.iter().map(|key| &key.rules).filter(|rules| rules.issuer.is_some());
-        if issued().any(|a| issued().any(|b| a.issuer != b.issuer && a.user_prefix == b.user_prefix)) {
-            println!(
-                "  warning    two issuers of tenant {} can name the same user: give each a user_prefix",
-                tenant.name
-            );
+    for (name, value, risk) in safe_node(&config.node) {
+        if !config.values.is_given(&format!("node.{name}")) {
+            println!("  advice     set {name} = {value} under [node]: without it, {risk}");
         }
+    }
+    for hazard in hazards::all(config) {
+        println!("  warning    {}: {}", hazard.text, hazard.remedy);
     }
     let keys = config.tenants.iter().flat_map(|tenant| &tenant.keys);
     for key in keys.filter(|key| matches!(key.source, KeySource::Jwks { .. })) {
         let (rules, table) = (&key.rules, format!("[tenants.{}.keys.{}]", key.rules.tenant_name, key.name));
-        if rules.issuer.is_none() {
-            println!(
-                "  warning    set issuer under {table}: a provider may sign for all its customers with these keys"
-            );
-        }
         if rules.audience.is_none() && rules.required_claims.is_empty() {
             println!(
                 "  advice     set audience or required_claims under {table}: other applications' tokens may log in"

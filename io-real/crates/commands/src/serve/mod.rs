@@ -3,7 +3,9 @@
 mod agent;
 pub(crate) mod check;
 mod data_file;
+mod downtime;
 pub(crate) mod exit;
+pub(crate) mod hazards;
 mod reload;
 mod volume;
 
@@ -45,11 +47,7 @@ pub(crate) fn run(args: &cli::Serve) -> Result<(), Failure> {
     let overrides = Overrides::from_process(args.flags());
     let mut config = Config::load(&args.config, &overrides)?;
     logging::start(config.values.choice("log.level"), config.values.choice("log.format"));
-    if config.node.replica.is_none() && !config.node.edge {
-        let cause =
-            "this is an operator's configuration: `serve` needs a node with the role \"replica\" or \"edge\"";
-        return Err(config.node.origin.error(ErrorCode::ConfigConflict, cause).into());
-    }
+    require_node(&config)?;
     let log = agent::find_directory(&mut config, &overrides)?;
     let loaded = Loaded::new(config.clone(), &overrides, &Keyring::default()).map_err(exit::BadFile)?;
     let credentials = loaded.credentials.clone();
@@ -67,6 +65,9 @@ pub(crate) fn run(args: &cli::Serve) -> Result<(), Failure> {
     let versions = Versions::new(known.into());
     let (on_change, changes) = reload::watch(&versions);
     let timekeeper = Timekeeper::resume(&config.state_folder());
+    downtime::check(&config, credentials.as_ref())?;
+    let tokens = loaded.tokens.clone();
+    let compared = loaded.compared.clone();
     let mut reactor = start(loaded.serving(&certificate), log, on_change, Arc::clone(&report))?;
     reactor.timekeeper = timekeeper;
     let mut systemd = Notifier::from_environment(Arc::clone(&report));
@@ -85,6 +86,8 @@ pub(crate) fn run(args: &cli::Serve) -> Result<(), Failure> {
         config: config.clone(),
         credentials,
         keyring,
+        tokens,
+        compared,
         certificate,
         versions,
         handle: reactor.handle(),
@@ -106,6 +109,15 @@ pub(crate) fn run(args: &cli::Serve) -> Result<(), Failure> {
     result.map_err(|error| data_file::explain(&config, &error))?;
     info!("stopped");
     Ok(())
+}
+
+fn require_node(config: &Config) -> Result<(), Failure> {
+    if config.node.replica.is_some() || config.node.edge {
+        return Ok(());
+    }
+    let cause =
+        "this is an operator's configuration: `serve` needs a node with the role \"replica\" or \"edge\"";
+    Err(config.node.origin.error(ErrorCode::ConfigConflict, cause).into())
 }
 
 /// Plain links have no keys, and so neither a control service nor an audit log.

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use tigerchat_core::directory::Directory;
 use tigerchat_core::edge::TokenEntry;
-use tigerchat_core::order::Collect as _;
+use tigerchat_core::order::{self, Collect as _};
 use tigerchat_gateway::certificate::{self, Certificate, Served};
 use tigerchat_node::admin::SharedReport;
+use tigerchat_node::config::agreement::Compared;
 use tigerchat_node::config::nodes::Node;
 use tigerchat_node::config::tenant_names::TenantNames;
 use tigerchat_node::config::tenants::Tenant;
@@ -28,6 +29,8 @@ use tigerchat_server::hosting::OnChange;
 use tigerchat_server::reactor::{Handle, Nodes, Reload};
 use tracing::{error, info, warn};
 
+use super::hazards;
+
 /// The pause before nodes that have not answered are asked for their tenants again. It doubles between these.
 const ASK_AGAIN: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(8));
 
@@ -39,11 +42,13 @@ pub(super) struct Loaded {
     pub(super) tokens: Vec<TokenEntry>,
     pub(super) edge: Option<EdgeOptions>,
     pub(super) certificate: Option<Certificate>,
+    pub(super) compared: Compared,
 }
 
 impl Loaded {
     /// `keyring` is the one in use, whose fetched keys are kept.
     pub(super) fn new(config: Config, overrides: &Overrides, keyring: &Keyring) -> Result<Self, Failure> {
+        hazards::check(&config)?;
         let credentials = config.credentials(overrides)?;
         let files = config.certificate_files().filter(|_| config.node.edge);
         let certificate = files.map(|(chain, key)| certificate::load(&chain, &key)).transpose()?;
@@ -65,7 +70,8 @@ impl Loaded {
             config.add_store_and_search(edge)?;
             edge.gateway.quic_key = credentials.as_ref().map(|it| it.signer.derive("QUIC"));
         }
-        Ok(Self { config, credentials, tokens, edge, certificate: None })
+        let compared = Compared::of_tenants(&config, &tokens)?;
+        Ok(Self { config, credentials, tokens, edge, certificate: None, compared })
     }
 
     /// Gives the edge the certificate in use.
@@ -88,6 +94,9 @@ pub(super) struct Live {
     pub(super) config: Config,
     pub(super) credentials: Option<Arc<Credentials>>,
     pub(super) keyring: Arc<Keyring>,
+    pub(super) tokens: Vec<TokenEntry>,
+    /// The tenants, as they were when the edge last read their files.
+    pub(super) compared: Compared,
     pub(super) certificate: Arc<Served>,
     pub(super) versions: Versions,
     pub(super) handle: Handle,
@@ -171,16 +180,42 @@ impl Live {
         (self.records, self.has_all_records) = (Vec::new(), false);
         self.keyring = loaded.keyring();
         self.certificate.configure(loaded.certificate.clone());
-        let Loaded { config, credentials, tokens, edge, .. } = loaded.serving(&self.certificate);
+        let Loaded { config, credentials, tokens, edge, compared, .. } = loaded.serving(&self.certificate);
+        self.compared = compared;
         self.started.tenants.clone_from(&config.tenants);
         logging::set_level(config.values.choice("log.level"));
         if !pending.is_empty() {
             warn!("these changes take effect at the next start: {}", pending.join(", "));
         }
         let nodes = Some(self.apply(config, credentials));
-        self.handle.reload(Reload { nodes, tokens, edge });
+        self.handle.reload(Reload { nodes, tokens: tokens.clone(), edge });
         self.publish(&directory, None);
+        self.replace_tokens(tokens);
         Ok(())
+    }
+
+    /// Disconnects the users who have lost a static token. Call it once the event loop has been given the new tokens.
+    fn replace_tokens(&mut self, tokens: Vec<TokenEntry>) {
+        let old = std::mem::replace(&mut self.tokens, tokens);
+        let is_wanted: bool = self.config.values.parsed("edge.close_removed_tokens");
+        let Some(control) = self.control.as_ref().filter(|_| is_wanted) else { return };
+
+        order::sort_by_key(&mut self.tokens, |token| token.digest);
+        for token in old {
+            let found = self.tokens.binary_search_by_key(&token.digest, |new| new.digest);
+            if found
+                .is_ok_and(|at| self.tokens[at].tenant == token.tenant && self.tokens[at].user == token.user)
+            {
+                continue;
+            }
+            if let Err(error) =
+                control.disconnect(&Filter { tenant: Some(token.tenant.0), user: Some(token.user) })
+            {
+                return error!(
+                    "users of removed tokens may still be connected, see `tigerctl connections`: {error}"
+                );
+            }
+        }
     }
 
     /// Deleting a table does not revoke what an operator has put into the directory.
@@ -268,7 +303,13 @@ impl Live {
         let nodes = self.apply(config, credentials);
         if let Ok(Some(loaded)) = loaded {
             self.keyring = loaded.keyring();
-            self.handle.set_tenants(Reload { nodes: Some(nodes), tokens: loaded.tokens, edge: loaded.edge });
+            self.compared = loaded.compared;
+            self.handle.set_tenants(Reload {
+                nodes: Some(nodes),
+                tokens: loaded.tokens.clone(),
+                edge: loaded.edge,
+            });
+            self.replace_tokens(loaded.tokens);
             return Ok(());
         }
         self.handle.set_nodes(nodes);
@@ -278,9 +319,11 @@ impl Live {
     /// Records the tenants, and lets the control service show what is in force. `failure` is why `directory` is not.
     fn publish(&self, directory: &Directory, failure: Option<String>) {
         let (config, recorded) = (&self.config, self.config.record_tenants(directory));
+        locked(&self.report).facts.insert("hazards", hazards::advice(config));
         let Some((control, credentials)) = self.control.as_ref().zip(self.credentials.as_ref()) else {
             return;
         };
+        control.set_compared(Compared::in_force(&self.started, config, &self.compared));
         let (version, mut problems) =
             (if failure.is_none() { directory.version } else { 0 }, Vec::from_iter(failure));
         for tenant in config.listed_tenants().iter().filter(|tenant| config.disputed.contains(&tenant.id)) {

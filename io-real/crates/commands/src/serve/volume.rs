@@ -18,6 +18,7 @@ use tigerchat_node::config::Config;
 use tigerchat_node::control::client::{Remote, each, learn_replica_ids};
 use tigerchat_node::control::protocol::{NodeStatus, Request};
 use tigerchat_node::data_file::is_absent;
+use tigerchat_node::health::abandoned_files;
 use tigerchat_node::recovery::{files, single_shard};
 use tigerchat_node::restart;
 use tigerchat_runtime::error::{Failure, numbered};
@@ -28,6 +29,8 @@ use tigerchat_server::reactor::{Handle, LoopError};
 use super::data_file::explain;
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// The most abandoned files that a node reports.
+const ABANDONED_MAX: usize = 1024;
 
 pub(super) fn is_missing(config: &Config, replica: ReplicaId) -> bool {
     is_absent(&config.data_file(replica)) && config.expects_file(replica)
@@ -99,7 +102,9 @@ impl Watch {
         publish(report, "volume", missing.as_ref().map(|_| Fact::DataFileMissing));
         let waits = Arc::<AtomicBool>::default();
         let (shared, has_replica) = (Arc::clone(&waits), config.node.replica.is_some());
-        watch(config.clone(), credentials, move || has_replica && shared.load(Ordering::Relaxed), handle)?;
+        publish_abandoned(config, report);
+        let is_waiting = move || has_replica && shared.load(Ordering::Relaxed);
+        watch(config.clone(), credentials, is_waiting, Arc::clone(report), handle)?;
         Ok(Self { waits, missing, recovered: (!config.recoveries.is_empty()).then(|| config.clone()) })
     }
 
@@ -120,11 +125,18 @@ fn publish(report: &SharedReport, source: &'static str, fact: Option<Fact>) {
     report.lock().expect("nothing panics with the lock").facts.insert(source, Vec::from_iter(fact));
 }
 
-/// Starts the thread that stops the node once a restart is wanted.
+fn publish_abandoned(config: &Config, report: &SharedReport) {
+    let mut names = abandoned_files(config);
+    names.truncate(ABANDONED_MAX);
+    publish(report, "abandoned", (!names.is_empty()).then_some(Fact::AbandonedFiles { names }));
+}
+
+/// Starts the thread that reports abandoned files, and stops the node once a restart is wanted.
 fn watch(
     mut config: Config,
     credentials: Option<Arc<Credentials>>,
     waits: impl Fn() -> bool + Send + 'static,
+    report: SharedReport,
     handle: Handle,
 ) -> io::Result<()> {
     let (folder, replica) = (config.state_folder(), config.node.replica);
@@ -136,6 +148,7 @@ fn watch(
     let look = move || {
         while !restart::is_wanted() {
             std::thread::sleep(LOOK_EVERY);
+            publish_abandoned(&config, &report);
             let found = identity();
             known = known.or(found);
             if ((found != known && count(&config) > 0) || (waits() && count(&config) > present))

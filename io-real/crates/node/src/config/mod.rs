@@ -5,8 +5,9 @@
 //! the key files that it names. `tenants` reads the tenants, and `tokens` their keys and static tokens.
 //! `roles` reads what operators may do, and `replica_ids` the ids of replaced nodes. `directory` caches the
 //! directory of a cluster with many shards, and `roster` and `tenant_keys` join the file with it. `tenant_names` checks the
-//! file's tenants against the cluster.
+//! file's tenants against the cluster, and `agreement` lists what nodes compare with each other.
 
+pub mod agreement;
 mod attachments;
 mod begun;
 pub mod directory;
@@ -188,6 +189,10 @@ impl Config {
     pub fn data_file(&self, replica: ReplicaId) -> PathBuf {
         let default = || self.values.folder().join(format!("data/replica-{}.tigerchat", replica.0));
         self.values.path("storage.data_file").unwrap_or_else(default)
+    }
+
+    pub fn audit_folder(&self) -> PathBuf {
+        self.values.path("audit.folder").unwrap_or_else(|| self.state_folder().join("audit"))
     }
 
     /// The members that the shard began with.

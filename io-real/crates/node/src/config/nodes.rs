@@ -14,45 +14,54 @@ use tigerchat_runtime::shard::{SHARD, replica_address};
 use toml::de::{DeTable, DeValue};
 
 use super::PEERS_PORT;
+use super::agreement::Agreement::{Content, Own};
 use super::error::{ConfigError, Origin, unknown};
 use super::file::{ConfigFile, Entry, scalar};
 use super::roles::{self, Role};
 use super::settings::{Kind, is_node_name};
+use super::table::Field;
 
 /// The keys of a node's table, with their values and help.
-pub(crate) const FIELDS: [(&str, &str, &str); 7] = [
+pub(crate) const FIELDS: [Field; 7] = [
     (
         "address",
+        Own,
         "HOST or HOST:PORT",
         "Where peers reach the node. The default port is 7877. An operator needs none.",
     ),
     (
         "roles",
+        Content,
         "a list of \"replica\", \"edge\" and \"operator\"",
         "What the node runs, and what its keys allow.",
     ),
     (
         "replica",
+        Own,
         "0 to 65535",
         "The id of its replica or, with [many shards](../operating/shards.md), of the node. Required with the role `replica`.",
     ),
     (
         "zone",
+        Own,
         "1 to 63 of a-z, 0-9, - and _",
         "Its failure domain. The directory keeps a shard's replicas in different zones.",
     ),
     (
         "region",
+        Own,
         "1 to 63 of a-z, 0-9, - and _",
         "Its [region](../operating/regions.md), `main` by default. It cannot change.",
     ),
     (
         "keys",
+        Content,
         "a list of public keys of 64 hexadecimal digits",
         "The node's public key, and a second one during a rotation.",
     ),
     (
         "operator_role",
+        Content,
         "viewer, moderator, maintainer, admin or a name under `[operator_roles]`",
         "Limits the [commands](../operating/security.md#operator-roles) of an operator. Without it, all are allowed.",
     ),
@@ -116,7 +125,7 @@ impl Node {
         let (mut address, mut replica, mut roles, mut keys, mut role) = (None, None, None, None, None);
         let (mut zone, mut region) = (None, None);
         for Entry { name: field, value, origin } in file.entries(table) {
-            let Some((_, expected, _)) = FIELDS.iter().find(|(known, ..)| *known == field) else {
+            let Some((_, _, expected, _)) = FIELDS.iter().find(|(known, ..)| *known == field) else {
                 return Err(unknown(&origin, field, FIELDS.iter().map(|(known, ..)| *known)));
             };
             // The value is not quoted: a private key may stand where the public one belongs.

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use super::AllTimeouts;
+use super::agreement::Agreement;
 use super::nodes::FIELDS;
 use super::settings::{Kind, SETTINGS, Setting, Unset, show_duration};
 use super::tenants::{KEY_FIELDS, RULE_FIELDS, TENANT_FIELDS};
@@ -34,6 +35,8 @@ In a flag or a variable, the items of a list are separated by commas.
 SIGHUP reloads `[nodes]`, `[operator_roles]`, `[tenants]`, the key, certificate and tokens files, and the settings that are marked ↻. The others need a restart. `[shard]` must be
 the same on all nodes, and is used only when a data file is formatted; [sizing](../operating/sizing.md) lists the sizes. `[tenants]` has
 [its own page](tenant-settings.md).
+
+Nodes [compare](../operating/configuration-checks.md#settings-that-differ) the settings that are marked ≡.
 ";
 
 const TIMEOUTS_PAGE: &str = "\
@@ -52,13 +55,20 @@ const TENANTS_PAGE: &str = "\
 
 These tables belong in the [configuration](configuration.md). They are read from the file only, and SIGHUP reloads them. A key
 inherits the settings of the last section from its tenant. [Tenants and token keys](../operating/tenants.md) has examples.
+Edges [compare](../operating/configuration-checks.md#settings-that-differ) the settings that are marked ≡.
 ";
+
+impl Agreement {
+    fn mark(self) -> &'static str {
+        if self == Self::Own { "" } else { " ≡" }
+    }
+}
 
 fn configuration_page() -> String {
     let (mut page, mut current) = (format!("{GENERATED}{CONFIGURATION}"), "");
     for setting in SETTINGS.iter().filter(|setting| TIMEOUTS.iter().all(|timeout| timeout.key != setting.key))
     {
-        let Setting { key, kind, default, help } = setting;
+        let Setting { key, agreement, kind, default, help } = setting;
         let (section, name) = key.split_once('.').unwrap();
         if std::mem::replace(&mut current, section) != section {
             writeln!(
@@ -73,16 +83,16 @@ fn configuration_page() -> String {
             Unset::Derived(how) => (*how).to_owned(),
         };
         let reloads = if setting.reloads() { " ↻" } else { "" };
-        writeln!(page, "| `{name}`{reloads} | {kind} | {default} | {help} |").unwrap();
+        writeln!(page, "| `{name}`{reloads}{} | {kind} | {default} | {help} |", agreement.mark()).unwrap();
     }
     page += "\n## `[nodes.NAME]`\n\nOne table for each node and each operator, this node included. It is read from the file only.\n\n";
     page += "| setting | values | meaning |\n|---|---|---|\n";
-    for (name, values, help) in FIELDS {
-        writeln!(page, "| `{name}` | {values} | {help} |").unwrap();
+    for (name, agreement, values, help) in FIELDS {
+        writeln!(page, "| `{name}`{} | {values} | {help} |", agreement.mark()).unwrap();
     }
     page += "\n## `[operator_roles.NAME]`\n\n| setting | values | meaning |\n|---|---|---|\n";
-    for (name, values, help) in super::roles::ROLE_FIELDS {
-        writeln!(page, "| `{name}` | {values} | {help} |").unwrap();
+    for (name, agreement, values, help) in super::roles::ROLE_FIELDS {
+        writeln!(page, "| `{name}`{} | {values} | {help} |", agreement.mark()).unwrap();
     }
     page
 }
@@ -96,8 +106,8 @@ fn tenants_page() -> String {
         ("`[tenants.NAME.webhooks.NAME]`", WEBHOOK_FIELDS),
     ] {
         writeln!(page, "\n## {title}\n\n| setting | values | meaning |\n|---|---|---|").unwrap();
-        for (name, values, help) in fields {
-            writeln!(page, "| `{name}` | {values} | {help} |").unwrap();
+        for (name, agreement, values, help) in fields {
+            writeln!(page, "| `{name}`{} | {values} | {help} |", agreement.mark()).unwrap();
         }
     }
     page

@@ -3,6 +3,7 @@
 use tigerchat_core::errors::ErrorCode;
 use toml::de::DeTable;
 
+use super::agreement::Agreement::Content;
 use super::error::ConfigError;
 use super::file::ConfigFile;
 use super::nodes::list;
@@ -54,8 +55,12 @@ const BUILT_IN: [(&str, &[&str]); 4] = [
     ("admin", COMMANDS),
 ];
 
-pub(crate) const ROLE_FIELDS: &[Field] =
-    &[("commands", "a list of command names", "The `tigerctl` commands that keys with this role may run.")];
+pub(crate) const ROLE_FIELDS: &[Field] = &[(
+    "commands",
+    Content,
+    "a list of command names",
+    "The `tigerctl` commands that keys with this role may run.",
+)];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Role {

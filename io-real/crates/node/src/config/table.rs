@@ -9,12 +9,13 @@ use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::order::Collect as _;
 use toml::de::DeValue;
 
+use super::agreement::Agreement;
 use super::error::{ConfigError, Origin, unknown};
 use super::file::{ConfigFile, Entry, scalar};
 use super::settings::{Kind, is_node_name};
 
-/// A setting's name, values and help.
-pub(crate) type Field = (&'static str, &'static str, &'static str);
+/// A setting's name, agreement, values and help.
+pub(crate) type Field = (&'static str, Agreement, &'static str, &'static str);
 
 /// The table of a tenant, a key or a webhook. Its errors do not quote values, which may be secrets that were pasted by mistake.
 pub(super) struct Table<'a> {
@@ -91,7 +92,7 @@ impl<'a> Table<'a> {
 
     pub(super) fn invalid(&self, entry: &Entry<'_>, detail: &str) -> ConfigError {
         let field = self.known.concat().into_iter().find(|field| field.0 == entry.name);
-        let (name, expected, _) = field.expect("unknown fields were refused");
+        let (name, _, expected, _) = field.expect("unknown fields were refused");
         entry.origin.error(
             ErrorCode::ConfigValueInvalid,
             format!("{}.{name}: expected {expected}{detail}", self.path),

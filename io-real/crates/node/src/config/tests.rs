@@ -6,7 +6,7 @@ use tigerchat_core::errors::ErrorCode::{
 };
 
 use tigerchat_core::directory::{Change, DirectoryLog, NewShard, NodeEntry, NodeId, NodeState};
-use tigerchat_core::edge::EdgeLimits;
+use tigerchat_core::edge::{EdgeLimits, TokenEntry};
 use tigerchat_core::shard::map::DIRECTORY;
 use tigerchat_runtime::crypto::signing::Signer;
 
@@ -58,6 +58,19 @@ fn assert_refused(text: &str, code: ErrorCode, line: Option<usize>, cause: &str)
     let error = load(text).unwrap_err();
     assert!(matches!(error.origin, Origin::File(_, found) if found == line), "{error}");
     assert!(error.code == code && error.cause.contains(cause), "{error}");
+}
+
+#[test]
+fn the_reported_digest_of_a_secret_depends_on_the_nodes_key() {
+    let config = load_with(base(), &Overrides::default()).unwrap();
+    let token = TokenEntry { tenant: TenantId(1), user: "ada".into(), digest: Digest::of(b"password").0 };
+    let compared = agreement::Compared::of_tenants(&config, &[token]).unwrap();
+    let digest = |key: &[u8]| {
+        let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, key);
+        compared.report(&config, &key).settings["edge.tokens_file"].digest
+    };
+    assert_eq!(digest(b"one"), digest(b"one"));
+    assert_ne!(digest(b"one"), digest(b"other"));
 }
 
 #[test]

@@ -22,6 +22,14 @@ enum Identity<'a> {
     Url(&'a Url),
 }
 
+impl Tenant {
+    /// Whether a key of the file does not apply, because the directory has it or has withdrawn it.
+    pub(super) fn is_superseded(&self, key: &TenantKey) -> Result<bool, Failure> {
+        let may_be = key.origin != Origin::Directory && !self.superseded.is_empty();
+        Ok(may_be && key.digest()?.is_some_and(|digest| self.superseded.contains(&digest)))
+    }
+}
+
 impl Config {
     /// The tenant with this name or id.
     pub fn tenant(&self, name: &str) -> Result<&Tenant, ConfigError> {
@@ -64,8 +72,7 @@ impl Config {
         let (copies, others): (Vec<_>, Vec<_>) = self.tenants.iter().partition(|tenant| tenant.is_copy);
         let tenants = others.into_iter().chain(copies);
         for (tenant, key) in tenants.flat_map(|tenant| tenant.keys.iter().map(move |key| (tenant, key))) {
-            let may_be_superseded = key.origin != Origin::Directory && !tenant.superseded.is_empty();
-            if may_be_superseded && key.digest()?.is_some_and(|digest| tenant.superseded.contains(&digest)) {
+            if tenant.is_superseded(key)? {
                 continue;
             }
             // A copy may be older than this file, which has given its key to another tenant.

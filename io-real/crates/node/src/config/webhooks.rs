@@ -18,6 +18,7 @@ use tigerchat_runtime::net::webhooks::{Header, Target};
 use toml::de::DeValue;
 use zeroize::Zeroizing;
 
+use super::agreement::Agreement::{Content, Edges, Own};
 use super::file::scalar;
 use super::table::{Field, Table};
 use super::{Config, ConfigError, Origin};
@@ -30,21 +31,21 @@ const HEADERS_MAX: usize = 16;
 
 #[rustfmt::skip]
 pub(crate) const WEBHOOK_FIELDS: &[Field] = &[
-    ("url", "an https URL, or an http URL, without a password", "Required. Where events are posted."),
-    ("secret_file", "a path", "Required. One secret per line, each `whsec_` and 24 to 64 bytes in base64. Every secret signs every request."),
-    ("events", "a list of `message.created`, `message.erased`, `message.edited`, `reaction.changed`, `member.changed`, `room.changed` and `room.deleted`", "The events to send. By default all but `room.deleted`."),
-    ("headers_file", "a path", "Further headers of each request, one `Name: value` per line. It is kept secret like `secret_file`."),
-    ("timeout", "1s to 1m", "The time for one request. The default is `15s`."),
-    ("ca_file", "a path", "PEM certificates that replace the [system's authorities](../operating/outbound.md)."),
-    ("allow_http", "true or false", "Allows an http URL that is not on loopback, so that the network can read messages. The default is `false`."),
+    ("url", Content, "an https URL, or an http URL, without a password", "Required. Where events are posted."),
+    ("secret_file", Content, "a path", "Required. One secret per line, each `whsec_` and 24 to 64 bytes in base64. Every secret signs every request."),
+    ("events", Edges, "a list of `message.created`, `message.erased`, `message.edited`, `reaction.changed`, `member.changed`, `room.changed` and `room.deleted`", "The events to send. By default all but `room.deleted`."),
+    ("headers_file", Content, "a path", "Further headers of each request, one `Name: value` per line. It is kept secret like `secret_file`."),
+    ("timeout", Own, "1s to 1m", "The time for one request. The default is `15s`."),
+    ("ca_file", Own, "a path", "PEM certificates that replace the [system's authorities](../operating/outbound.md)."),
+    ("allow_http", Own, "true or false", "Allows an http URL that is not on loopback, so that the network can read messages. The default is `false`."),
 ];
 
 #[derive(Clone, Debug)]
 pub struct WebhookSettings {
-    name: String,
-    url: Url,
-    secret_file: PathBuf,
-    headers_file: Option<PathBuf>,
+    pub(super) name: String,
+    pub(super) url: Url,
+    pub(super) secret_file: PathBuf,
+    pub(super) headers_file: Option<PathBuf>,
     events: [bool; EVENT_TYPES.len()],
     timeout: Duration,
     ca_file: Option<PathBuf>,
@@ -117,7 +118,7 @@ fn invalid(path: &Path, cause: &str) -> Failure {
     Origin::file(path).error(ErrorCode::WebhookSecretInvalid, cause).into()
 }
 
-fn read_secret(path: &Path) -> Result<Zeroizing<String>, Failure> {
+pub(super) fn read_secret(path: &Path) -> Result<Zeroizing<String>, Failure> {
     let (text, exposed_mode) = key_file::read_text(path).map_err(|error| match error {
         KeyFileError::Invalid(_, cause) => invalid(path, &cause.to_string()),
         KeyFileError::Exposed(error) => invalid(path, &error.to_string()),

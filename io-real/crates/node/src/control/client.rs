@@ -141,7 +141,7 @@ impl Remote {
         loop {
             match channel.receive(Instant::now() + timeout)? {
                 Reply::Progress(value) => progress(value),
-                Reply::Refused(refusal) => return Err(LinkError::Refused(refusal.message)),
+                Reply::Refused(refusal) => return Err(LinkError::Refused(refusal.explain(&self.name))),
                 Reply::Done(value) => {
                     self.channel = Some(channel);
                     return Ok(value);

@@ -13,6 +13,7 @@
 //! | `frames`, `permits` | the action of a frame, and the actions whose frames may pass |
 //! | `on_loop`, `drain` | the work on the event loop, and whether a drain is safe |
 //! | `survey` | asking all nodes for their status |
+//! | `comparison` | the settings that must agree with those of other nodes |
 //! | `recorder` | the replicas' views, members and commit heads, for the audit log |
 //! | `witness` | sending the audit head to the other nodes |
 //! | `copies`, `catch_up` | the actions and keys that nodes keep for each other, and fetching what was missed |
@@ -22,6 +23,7 @@ mod backup;
 mod catch_up;
 mod changes;
 pub mod client;
+mod comparison;
 pub mod configuration;
 pub mod copies;
 mod directory;
@@ -54,6 +56,7 @@ use tigerchat_runtime::net::tls::Credentials;
 use tigerchat_runtime::object;
 use tigerchat_runtime::thread;
 
+use self::comparison::Comparison;
 use self::configuration::InForce;
 use self::copies::Copies;
 use self::on_loop::{Job, OnLoop, Turn};
@@ -89,6 +92,7 @@ pub struct Control {
     copies: Copies,
     current: Mutex<Arc<Current>>,
     in_force: Mutex<InForce>,
+    comparison: Mutex<Comparison>,
     permits: Mutex<Permits>,
     /// The number of open connections of each key's owner.
     connections: Mutex<LiteMap<String, usize>>,
@@ -123,7 +127,7 @@ impl Control {
         report: SharedReport,
     ) -> io::Result<(Arc<Self>, OnLoop)> {
         let values = &config.values;
-        let audit_folder = values.path("audit.folder").unwrap_or_else(|| config.state_folder().join("audit"));
+        let audit_folder = config.audit_folder();
         let (cluster, node, signer) =
             (config.cluster.to_string(), config.node.name.clone(), &credentials.signer);
         let file_bytes = values.parsed::<u64>("audit.file_kib") * 1024;
@@ -139,6 +143,7 @@ impl Control {
         let heads_every = values.parsed::<humantime::Duration>("audit.commit_head_every").into();
         let on_loop =
             OnLoop::new(queued, Recorder::new(audit.clone(), heads_every), config.timeouts.replica.ping);
+        let (settings_changed, settings_changes) = channel::bounded(1);
         let control = Arc::new(Self {
             audit,
             audit_folder,
@@ -147,6 +152,7 @@ impl Control {
             offered: Mutex::default(),
             current: Mutex::new(Arc::new(Current { config, credentials })),
             in_force: Mutex::default(),
+            comparison: Mutex::new(Comparison::new(settings_changed)),
             permits: Mutex::default(),
             connections: Mutex::default(),
             witnessed: Mutex::default(),
@@ -163,6 +169,8 @@ impl Control {
         control.update_keys(&|keys| keys.add_nodes(&control.current().config.nodes));
         let fetcher = Arc::clone(&control);
         thread::spawn_named("catch-up", move || fetcher.catch_up())?;
+        let comparer = Arc::clone(&control);
+        thread::spawn_named("comparison", move || comparer.follow_comparison_key(&settings_changes))?;
         Ok((control, on_loop))
     }
 

@@ -40,6 +40,8 @@ pub enum Request {
     BackedUp { name: String },
     /// Gives [`InForce`](super::configuration::InForce).
     Configuration,
+    /// Gives a node the key for the digests of its secret settings.
+    ComparisonKey,
     /// Gives the orders of the recoveries from before the cluster had a directory.
     Recoveries,
     /// Gives what each of the node's data files of a shard has, after any number of empty `Progress` replies.
@@ -80,6 +82,9 @@ pub struct Refusal {
     pub message: String,
 }
 
+/// How all releases begin the refusal of a request that they cannot decode.
+const UNKNOWN_REQUEST: &str = "unknown request";
+
 impl Refusal {
     pub fn new(code: ErrorCode, cause: impl std::fmt::Display) -> Self {
         Self { code: code.code(), message: numbered(code, cause) }
@@ -87,6 +92,20 @@ impl Refusal {
 
     pub(crate) fn failed(cause: impl std::fmt::Display) -> Self {
         Self::new(ErrorCode::ControlFailed, cause)
+    }
+
+    pub(crate) fn unknown_request(cause: impl std::fmt::Display) -> Self {
+        Self::new(ErrorCode::Unsupported, format_args!("{UNKNOWN_REQUEST}: {cause}"))
+    }
+
+    /// The message for the caller. A node that does not know a request, an action or a field lists its internal names.
+    pub(crate) fn explain(self, node: &str) -> String {
+        if !self.message.starts_with(&numbered(ErrorCode::Unsupported, UNKNOWN_REQUEST)) {
+            return self.message;
+        }
+        let cause =
+            format!("this command needs a newer version than the node runs: upgrade node {node} first");
+        numbered(ErrorCode::Unsupported, cause)
     }
 
     pub fn placed_by_directory() -> Self {
@@ -184,5 +203,24 @@ impl NodeStatus {
 
     pub fn is_leaving(&self) -> bool {
         self.draining || self.stopping
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_older_nodes_list_of_internal_names_becomes_the_advice_to_upgrade() {
+        let released =
+            "10007 unsupported: unknown request: unknown variant `await-upgrade`, expected one of `drain`";
+        let explained = Refusal { code: 10007, message: released.into() }.explain("b");
+        assert!(
+            explained.starts_with("10007 ") && explained.ends_with("upgrade node b first"),
+            "{explained}"
+        );
+
+        let other = Refusal::new(ErrorCode::Unsupported, "no store");
+        assert_eq!(other.clone().explain("b"), other.message);
     }
 }

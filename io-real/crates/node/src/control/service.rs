@@ -105,7 +105,7 @@ impl Control {
             let mut progress = |value| channel.send(&Reply::Progress(value), Instant::now() + IDLE).is_ok();
             let result = match serde_json::from_value(request) {
                 Ok(request) => self.answer_with(&mut upload, request, (&caller, key), &mut progress),
-                Err(error) => Err(Refusal::new(ErrorCode::Unsupported, format!("unknown request: {error}"))),
+                Err(error) => Err(Refusal::unknown_request(error)),
             };
             channel.send(&result.map_or_else(Reply::Refused, Reply::Done), Instant::now() + IDLE)?;
         }
@@ -136,6 +136,7 @@ impl Control {
             }
             Request::Upload(_) => Err(Refusal::failed("no upload has begun on this connection")),
             Request::Configuration => self.describe_in_force(),
+            Request::ComparisonKey => self.answer_comparison_key(caller),
             Request::Recoveries => Ok(json!(self.recoveries)),
             Request::Survivors { shard } => {
                 authorize(caller, &["recover"]).and_then(|()| self.survivors(ShardId(shard), progress))
@@ -155,8 +156,13 @@ impl Control {
             (turn.status(), turn.agent().map(|agent| (agent.report().encode(), agent.coordinates())))
         })?;
         let own = locked(&self.report).own.clone();
+        let mut view = own.and_then(|own| own.node.view().cloned());
+        if let Some(view) = &mut view {
+            // It is added here, because the event loop copies its facts ten times a second.
+            view.facts.extend(locked(&self.comparison).fact());
+        }
         Ok(NodeStatus {
-            health: own.and_then(|own| Some(BASE64.encode(&own.node.view()?.encode()))),
+            health: view.map(|view| BASE64.encode(&view.encode())),
             draining: status.draining || intends_drain,
             audit_problem: self.audit.state().problem.map(|problem| problem.to_string()),
             configuration_problems: locked(&self.in_force).problems.clone(),

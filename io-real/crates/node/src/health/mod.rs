@@ -2,6 +2,7 @@
 //!
 //! Invariant: the probes, systemd and `tigerctl` all read the view that the main loop has published last.
 
+mod abandoned;
 mod own;
 mod status;
 mod survey;
@@ -11,6 +12,7 @@ use tigerchat_core::directory::health::{Finding, Verdict};
 use tigerchat_runtime::json::object_of;
 use tigerchat_runtime::object;
 
+pub use self::abandoned::abandoned_files;
 pub use self::own::Observer;
 pub(crate) use self::own::Own;
 pub use self::status::presence;
@@ -27,6 +29,7 @@ pub fn to_json(verdict: &Verdict) -> Value {
         "problems": lines(&verdict.problems),
         "advice": lines(&verdict.advice),
         "findings": verdict.problems.iter().map(finding).collect::<Value>(),
+        "advice_findings": verdict.advice.iter().map(finding).collect::<Value>(),
         "readiness": object_of(ready.chain(verdict.unready.iter().map(|(name, it)| (name, it.cause)))),
         "leaders": object_of(verdict.leaders.iter().map(|(shard, node)| (shard.0.to_string(), node.clone()))),
     })

@@ -15,4 +15,4 @@ pub use self::host::Host;
 pub use self::placement::Placement;
 pub use self::replica::{collect_replica, quorum_contact};
 pub use self::snapshot::{Snapshot, Value, encode};
-pub(crate) use self::verdict::collect_verdict;
+pub(crate) use self::verdict::{collect_facts, collect_verdict};

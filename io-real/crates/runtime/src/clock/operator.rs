@@ -14,7 +14,7 @@ pub struct ClockStatus {
     /// How far it is ahead of the node's time. Zero while it is followed.
     pub step_ms: i64,
     /// The node's time is the cluster's.
-    pub(crate) agreed: bool,
+    pub agreed: bool,
 }
 
 pub fn status() -> ClockStatus {

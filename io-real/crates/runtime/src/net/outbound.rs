@@ -69,6 +69,10 @@ impl Url {
         &self.uri
     }
 
+    pub fn is_loopback(&self) -> bool {
+        self.is_loopback
+    }
+
     /// Whether the network cannot read or change a request: it has TLS, or stays on this machine.
     pub fn is_private(&self) -> bool {
         self.is_loopback || self.uri.scheme_str() == Some("https")

@@ -14,7 +14,7 @@ use tigerchat_runtime::error::Failure;
 
 pub(super) use self::status::{summary, to_json};
 use super::fleet::{Fleet, FleetError, Seen};
-use super::health::of_cluster;
+use super::health::{of_cluster, warn_of_differences};
 use super::shards::reported;
 use super::{placement, roster};
 use crate::cli;
@@ -34,6 +34,7 @@ pub(super) fn run(
         RegionCommand::Status(args) => return Ok(status::run(fleet, args.json)?),
         RegionCommand::Switch(args) => {
             require_standby(fleet, Some(&args.name))?;
+            warn_of_differences(fleet);
             fleet.change(&Action::RegionSwitch { region: args.name.clone() })?;
             settle(fleet, args)?;
             println!("{} is the active region", args.name);
@@ -117,6 +118,7 @@ fn add(fleet: &mut Fleet, shard: &cli::Shard, args: &Region, is_confirmed: bool)
     edges.iter().try_for_each(|edge| roster::set(fleet, edge))?;
     settle(fleet, args)?;
     println!("{name} is the standby of {active}, and has every shard");
+    warn_of_differences(fleet);
     Ok(())
 }
 

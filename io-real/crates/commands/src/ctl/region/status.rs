@@ -8,6 +8,7 @@ use tigerchat_core::directory::{Directory, MirrorReport, Placed, ShardCopy, Shar
 use tigerchat_runtime::object;
 
 use crate::ctl::fleet::{Fleet, FleetError, Seen};
+use crate::ctl::health::differences;
 use crate::ctl::shards::reported;
 use crate::ctl::terminal::table;
 
@@ -64,6 +65,7 @@ pub(in crate::ctl) fn to_json(directory: &Directory, nodes: &[Seen]) -> Value {
     object!({
         "active": directory.active_region(), "standby": standby.map(|it| &it.name),
         "lost": standby.is_some_and(|it| it.lost.is_some()), "shards": shards.collect::<Value>(),
+        "differences": differences(directory, nodes),
     })
 }
 
@@ -85,6 +87,7 @@ pub(super) fn run(fleet: &mut Fleet, is_json: bool) -> Result<ExitCode, FleetErr
         println!("{}", to_json(directory, &nodes));
     } else {
         summary(directory, &nodes).iter().chain(&obstacle).for_each(|line| println!("{line}"));
+        differences(directory, &nodes).iter().for_each(|line| println!("warning: {line}"));
         let heading = ["shard", "region", "commit", "copied", "lag_ops", "lag", "mirrors"];
         println!("\n{}", table(&heading, copies.iter().map(row).collect()).join("\n"));
     }

@@ -15,6 +15,7 @@ use tigerchat_runtime::net::outbound::Url;
 use toml::de::DeTable;
 
 pub(crate) use self::rules::RULE_FIELDS;
+use super::agreement::Agreement::{Content, Edges, Own};
 use super::attachments;
 use super::error::{ConfigError, Origin};
 use super::file::{ConfigFile, scalar};
@@ -30,30 +31,30 @@ const REFRESH: Duration = Duration::from_secs(300);
 
 #[rustfmt::skip]
 pub(crate) const TENANT_FIELDS: &[Field] = &[
-    ("id", "1 to 4294967295", "The number that the tenant's data is stored under. Required, except that `default` is always 1. Never change or reuse it."),
-    ("renamed_from", "a tenant's name", "The name that the cluster records for this id, when you [rename the tenant](../operating/tenants.md#names-and-ids)."),
-    ("tokens_file", "a path", "The tenant's static tokens, in the format of `edge.tokens_file`."),
-    ("quota_percent", "1 to 100", "Its share of each of the shard's tables. The default is 100 for a sole tenant, and otherwise 50. With `edge.fair_shares`, a given value also limits its stored bytes and connections."),
-    ("user_quota_percent", "1 to 100", "The [share](../operating/tenants.md#quotas) of one of its users. The default is 10."),
-    ("profiles", "user or server", "Who may change a user's [profile](../clients/people.md#profiles). With `server` it takes a server token. The default is `user`."),
-    ("attachment_size", "a size such as `25MiB`, up to `5GiB`", "The largest [attachment](../operating/attachments.md). The default is `25MiB`."),
-    ("attachment_types", "a list of 1 to 64 media types such as `application/pdf` or `image/*`", "The types that an upload may declare. By default all."),
-    ("attachment_bytes", "a size such as `100GiB`", "The bytes of all its attachments. The default is `100GiB`, and `0` turns uploads off."),
-    ("attachment_user_bytes", "a size such as `5GiB`", "The bytes of one user's attachments on one shard. The default is `5GiB`."),
-    ("keys", "tables such as `[tenants.NAME.keys.main]`", "The keys that sign its tokens."),
-    ("webhooks", "tables such as `[tenants.NAME.webhooks.push]`", "The receivers of its events."),
+    ("id", Content, "1 to 4294967295", "The number that the tenant's data is stored under. Required, except that `default` is always 1. Never change or reuse it."),
+    ("renamed_from", Own, "a tenant's name", "The name that the cluster records for this id, when you [rename the tenant](../operating/tenants.md#names-and-ids)."),
+    ("tokens_file", Content, "a path", "The tenant's static tokens, in the format of `edge.tokens_file`."),
+    ("quota_percent", Edges, "1 to 100", "Its share of each of the shard's tables. The default is 100 for a sole tenant, and otherwise 50. With `edge.fair_shares`, a given value also limits its stored bytes and connections."),
+    ("user_quota_percent", Edges, "1 to 100", "The [share](../operating/tenants.md#quotas) of one of its users. The default is 10."),
+    ("profiles", Edges, "user or server", "Who may change a user's [profile](../clients/people.md#profiles). With `server` it takes a server token. The default is `user`."),
+    ("attachment_size", Edges, "a size such as `25MiB`, up to `5GiB`", "The largest [attachment](../operating/attachments.md). The default is `25MiB`."),
+    ("attachment_types", Edges, "a list of 1 to 64 media types such as `application/pdf` or `image/*`", "The types that an upload may declare. By default all."),
+    ("attachment_bytes", Edges, "a size such as `100GiB`", "The bytes of all its attachments. The default is `100GiB`, and `0` turns uploads off."),
+    ("attachment_user_bytes", Edges, "a size such as `5GiB`", "The bytes of one user's attachments on one shard. The default is `5GiB`."),
+    ("keys", Content, "tables such as `[tenants.NAME.keys.main]`", "The keys that sign its tokens."),
+    ("webhooks", Content, "tables such as `[tenants.NAME.webhooks.push]`", "The receivers of its events."),
 ];
 
 #[rustfmt::skip]
 pub(crate) const KEY_FIELDS: &[Field] = &[
-    ("algorithm", "EdDSA, ES256, ES384, RS256, RS384, RS512, PS256, PS384, PS512 or HS256", "The only algorithm of the key. Required with `key_file`. With `jwks_url` it excludes keys of other types."),
-    ("key_file", "a path", "A public or private key, a certificate, a key set or an HS256 secret. A key has one of this, `public_key` and `jwks_url`."),
-    ("public_key", "a public key of the algorithm, as PEM, Base64, JSON or 64 hexadecimal digits", "The key itself, in place of `key_file`."),
-    ("kid", "a string", "With `key_file`: tokens that name another key id are not tried against this key. Of a key set, only this key is used."),
-    ("jwks_url", "an https URL, or an http URL, without a password", "Where the issuer publishes its keys."),
-    ("jwks_refresh", "3s to 1d", "How often they are fetched. The default is `5m`."),
-    ("ca_file", "a path", "PEM certificates that replace the [system's authorities](../operating/outbound.md) for `jwks_url`."),
-    ("allow_http", "true or false", "Allows an http `jwks_url` that is not on loopback, so that the network can forge keys. The default is `false`."),
+    ("algorithm", Edges, "EdDSA, ES256, ES384, RS256, RS384, RS512, PS256, PS384, PS512 or HS256", "The only algorithm of the key. Required with `key_file`. With `jwks_url` it excludes keys of other types."),
+    ("key_file", Content, "a path", "A public or private key, a certificate, a key set or an HS256 secret. A key has one of this, `public_key` and `jwks_url`."),
+    ("public_key", Content, "a public key of the algorithm, as PEM, Base64, JSON or 64 hexadecimal digits", "The key itself, in place of `key_file`."),
+    ("kid", Edges, "a string", "With `key_file`: tokens that name another key id are not tried against this key. Of a key set, only this key is used."),
+    ("jwks_url", Content, "an https URL, or an http URL, without a password", "Where the issuer publishes its keys."),
+    ("jwks_refresh", Own, "3s to 1d", "How often they are fetched. The default is `5m`."),
+    ("ca_file", Own, "a path", "PEM certificates that replace the [system's authorities](../operating/outbound.md) for `jwks_url`."),
+    ("allow_http", Own, "true or false", "Allows an http `jwks_url` that is not on loopback, so that the network can forge keys. The default is `false`."),
 ];
 
 #[derive(Clone, Debug)]

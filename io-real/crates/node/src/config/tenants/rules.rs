@@ -7,6 +7,7 @@ use tigerchat_core::chat::is_new_user_name;
 use tigerchat_core::edge::{Cap, ClaimCondition, TOKEN_LIFETIME_MAX, TokenRules};
 use toml::de::DeValue;
 
+use crate::config::agreement::Agreement::Edges;
 use crate::config::error::ConfigError;
 use crate::config::file::{Entry, scalar};
 use crate::config::table::{Field, Table};
@@ -18,19 +19,19 @@ const IAT_OFFSET_MAX: Duration = Duration::from_secs(900);
 /// The settings that a tenant gives to all its keys, and that a key may override.
 #[rustfmt::skip]
 pub(crate) const RULE_FIELDS: &[Field] = &[
-    ("issuer", "a string", "The `iss` that tokens must have. By default any."),
-    ("audience", "a string, or a list of strings", "Tokens must have one of them in `aud` or, without that, in `client_id`. By default they may have no `aud`, or `tigerchat`."),
-    ("required_claims", "a table such as `{ azp = [\"web\", \"ios\"], is_anonymous = false }`", "Each of these [claims](../operating/identity-providers.md#further-claims) must have one of its values."),
-    ("refused_claims", "a table such as `{ sts = \"pending\" }`", "None of these claims may have one of its values."),
-    ("iat_offset", "0s to 15m", "How far the issuer sets `iat` back. Revocations and `max_lifetime` add it. The default is `0s`."),
-    ("max_lifetime", "1s to 30d", "The longest time from `iat` to `exp`. The default is `1d`."),
-    ("default_cap", "a table such as `{ \"team.*\" = [\"read\", \"write\"] }`", "The rights of a user's token without `cap`. By default all."),
-    ("server_tokens", "true or false", "Whether the key may sign server tokens. The default is `false`."),
-    ("user_claim", "the name of a claim", "The claim that has the [user's name](../clients/tokens.md#user-names). The default is `sub`."),
-    ("tenant_claim", "the name of a claim", "The claim that is read in place of `tenant`, which is then ignored."),
-    ("cap_claim", "the name of a claim", "The same for `cap`."),
-    ("server_claim", "the name of a claim", "The same for `server`."),
-    ("user_prefix", "up to 64 bytes without spaces", "Precedes the name in each token, to keep the users of different issuers apart. By default none."),
+    ("issuer", Edges, "a string", "The `iss` that tokens must have. By default any."),
+    ("audience", Edges, "a string, or a list of strings", "Tokens must have one of them in `aud` or, without that, in `client_id`. By default they may have no `aud`, or `tigerchat`."),
+    ("required_claims", Edges, "a table such as `{ azp = [\"web\", \"ios\"], is_anonymous = false }`", "Each of these [claims](../operating/identity-providers.md#further-claims) must have one of its values."),
+    ("refused_claims", Edges, "a table such as `{ sts = \"pending\" }`", "None of these claims may have one of its values."),
+    ("iat_offset", Edges, "0s to 15m", "How far the issuer sets `iat` back. Revocations and `max_lifetime` add it. The default is `0s`."),
+    ("max_lifetime", Edges, "1s to 30d", "The longest time from `iat` to `exp`. The default is `1d`."),
+    ("default_cap", Edges, "a table such as `{ \"team.*\" = [\"read\", \"write\"] }`", "The rights of a user's token without `cap`. By default all."),
+    ("server_tokens", Edges, "true or false", "Whether the key may sign server tokens. The default is `false`."),
+    ("user_claim", Edges, "the name of a claim", "The claim that has the [user's name](../clients/tokens.md#user-names). The default is `sub`."),
+    ("tenant_claim", Edges, "the name of a claim", "The claim that is read in place of `tenant`, which is then ignored."),
+    ("cap_claim", Edges, "the name of a claim", "The same for `cap`."),
+    ("server_claim", Edges, "the name of a claim", "The same for `server`."),
+    ("user_prefix", Edges, "up to 64 bytes without spaces", "Precedes the name in each token, to keep the users of different issuers apart. By default none."),
 ];
 
 impl Table<'_> {
