@@ -14,6 +14,7 @@ use tigerchat_core::store::rotation;
 use tigerchat_core::store::sealing::KeyId;
 use tigerchat_core::store::superblock::Superblock;
 use tigerchat_node::config::{Config, Overrides};
+use tigerchat_node::health::abandoned_files;
 use tigerchat_runtime::crypto::keys::{self, MasterKey};
 use tigerchat_runtime::disk::{self, Mode, OnDisk};
 use tigerchat_runtime::error::{Failure, FileError, InFileExt as _, cannot, numbered};
@@ -30,6 +31,9 @@ enum RotateError {
     #[error("{}", numbered(ErrorCode::CannotCreate, format_args!("{}: {USE_TO}", .0)))]
     ReadOnly(FileError),
 }
+
+/// A data file that no replica can open meanwhile.
+type Locked = (PathBuf, OnDisk, Superblock);
 
 const USE_TO: &str = "create the new key with `tigerchat key make FILE`, and name it with --to";
 
@@ -49,6 +53,10 @@ pub(crate) fn run(args: &RotateMaster) -> Result<(), Failure> {
     let must_generate = replaced.is_some() && !next.exists();
     for path in args.key.iter().chain((!must_generate).then_some(&next)) {
         known.push(MasterKey::read(path)?);
+    }
+    let skipped = lock_abandoned(&config, &known, &mut files);
+    if files.is_empty() {
+        return Err(RotateError::NoFiles(config.state_folder()).into());
     }
     let (old, mut unlocking) = (&known[0], Vec::new());
     for (path, _, superblock) in &files {
@@ -78,11 +86,14 @@ pub(crate) fn run(args: &RotateMaster) -> Result<(), Failure> {
     } else if old.id() != new.id() {
         println!("give the node the key in {}, and start it", next.display());
     }
+    for error in skipped {
+        eprintln!("warning: an abandoned file was skipped, and still needs its former key: {error}");
+    }
     Ok(())
 }
 
 /// The node's encrypted data files. They are found by name, because the cached directory may be missing.
-fn lock_files(config: &Config) -> Result<Vec<(PathBuf, OnDisk, Superblock)>, Failure> {
+fn lock_files(config: &Config) -> Result<Vec<Locked>, Failure> {
     let folder = config.state_folder();
     let mut paths =
         Vec::from_iter(config.node.replica.map(|id| config.data_file(id)).filter(|path| path.exists()));
@@ -100,13 +111,32 @@ fn lock_files(config: &Config) -> Result<Vec<(PathBuf, OnDisk, Superblock)>, Fai
     order::sort(&mut paths);
     let mut files = Vec::new();
     for path in paths {
-        let mut file = OnDisk { file: disk::open(&path, Mode::Buffered)?.0 };
-        let superblock = rotation::superblock(&mut file).in_file(&path)?;
-        if superblock.envelope.is_some() && superblock.config.cluster == config.cluster {
-            files.push((path, file, superblock));
-        }
+        files.extend(lock(config, path)?);
     }
-    if files.is_empty() { Err(RotateError::NoFiles(folder).into()) } else { Ok(files) }
+    Ok(files)
+}
+
+/// Adds the abandoned files, which may have the only copy of lost messages. One that is damaged or has another key does not
+/// hold the rotation up. Returns the errors of those.
+fn lock_abandoned(config: &Config, known: &[MasterKey], files: &mut Vec<Locked>) -> Vec<Failure> {
+    let mut add = |name: &String| -> Result<(), Failure> {
+        let Some((path, file, superblock)) = lock(config, config.state_folder().join(name))? else {
+            return Ok(());
+        };
+        let is_its_key = |key: &&MasterKey| superblock.envelope.is_some_and(|it| it.master == key.id());
+        keys::sealer(&superblock, known.iter().find(is_its_key).or(known.first())).in_file(&path)?;
+        files.push((path, file, superblock));
+        Ok(())
+    };
+    abandoned_files(config).iter().filter_map(|name| add(name).err()).collect()
+}
+
+/// `None` for a file that is not encrypted, or belongs to another cluster.
+fn lock(config: &Config, path: PathBuf) -> Result<Option<Locked>, Failure> {
+    let mut file = OnDisk { file: disk::open(&path, Mode::Buffered)?.0 };
+    let superblock = rotation::superblock(&mut file).in_file(&path)?;
+    let is_ours = superblock.envelope.is_some() && superblock.config.cluster == config.cluster;
+    Ok(is_ours.then_some((path, file, superblock)))
 }
 
 /// The new key gets the old one's owner and mode, so that the node can read it after root has run the command.
@@ -116,6 +146,14 @@ fn install(next: &Path, path: &Path, former: &Path) -> io::Result<()> {
     fs::set_permissions(next, old.permissions())?;
     if !former.exists() {
         fs::hard_link(path, former)?;
+    }
+    let id = |path: &Path| MasterKey::read(path).ok().map(|key| key.id());
+    if former.is_symlink() || id(former) != id(path) {
+        let cause = format!(
+            "{} is not a copy of the former key: move it away, and repeat the command",
+            former.display()
+        );
+        return Err(io::Error::other(cause));
     }
     disk::flush_folder_of(former)?;
     fs::rename(next, path)?;
