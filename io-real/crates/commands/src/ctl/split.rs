@@ -108,13 +108,33 @@ fn cancel(fleet: &mut Fleet, tenant: TenantId, timeout: Duration) -> Result<(), 
 }
 
 /// Waits until the split that creates a shard has ended.
-pub(super) fn await_end(fleet: &mut Fleet, to: ShardId, timeout: Duration) -> Result<(), FleetError> {
+fn await_end(fleet: &mut Fleet, to: ShardId, timeout: Duration) -> Result<(), FleetError> {
     fleet
         .poll(timeout, &mut |fleet| {
             let nodes = fleet.survey();
             Ok(obstacle(fleet.directory(), &nodes, to))
         })
         .map(drop)
+}
+
+/// Waits until no split is about to move rooms. One that cannot finish its copies, or is being cancelled, moves none.
+pub(super) fn await_stable_rooms(fleet: &mut Fleet, timeout: Duration) -> Result<(), FleetError> {
+    let mut look = |fleet: &mut Fleet| {
+        let nodes = fleet.survey();
+        let directory = fleet.directory();
+        let Some(open) = directory.open_split() else { return Ok(None) };
+
+        let observed = reported(directory, &nodes);
+        let mut copies =
+            open.shard.iter().flat_map(|it| &it.replicas).chain(directory.mirrors_of(open.split.to));
+        let is_stalled =
+            open.stage == SplitStage::Copying && copies.any(|it| observed.live(it.node).is_none());
+        if is_stalled || open.stage == SplitStage::Cancelling {
+            return Ok(None);
+        }
+        Ok(obstacle(directory, &nodes, open.split.to))
+    };
+    fleet.poll(timeout, &mut look).map(drop)
 }
 
 fn obstacle(directory: &Directory, nodes: &[Seen], to: ShardId) -> Option<String> {
@@ -152,6 +172,10 @@ fn report(fleet: &mut Fleet, to: ShardId) -> Result<(), FleetError> {
         split.from.0,
         to.0
     );
+    eprintln!(
+        "note: the data files of both shards keep their size, and new messages reuse the free space in them"
+    );
+
     let observed = reported(directory, &nodes);
     for node in directory.nodes.values() {
         let mut ours =

@@ -61,10 +61,7 @@ pub(super) fn copy_all(
     preferred: Option<&str>,
     copy: &CopyShard<'_>,
 ) -> Result<Outcome, FleetError> {
-    fleet.survey();
-    if let Some(to) = fleet.directory().open_split().map(|it| it.split.to) {
-        crate::ctl::split::await_end(fleet, to, SPLIT_WITHIN)?;
-    }
+    crate::ctl::split::await_stable_rooms(fleet, SPLIT_WITHIN)?;
     let splits = fleet.directory().splits().len();
     let (mut pending, mut outcome) = (plan(fleet, preferred), Outcome::default());
     let (progress, has_directory) = (Mutex::new(Progress::new()), fleet.directory().exists());
