@@ -5,20 +5,23 @@
 //! replica or the new one. The new group has its own replica ids and history id, so the old one has no effect on it.
 
 mod mirror;
+mod successor;
 
 use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;
 
-pub use self::mirror::{is_ahead, make_mirror, make_mirror_on};
+pub use self::mirror::{is_ahead, make_mirror, make_mirror_on, must_keep};
+pub use self::successor::make_successor;
 use crate::offline::{ReadAt, ReadError, Stopped};
 use crate::shard::SUFFIX_MAX;
-use crate::shard::lineage::{ForkPlan, Survivor};
+use crate::shard::lineage::{ForkPlan, LogTail, Survivor};
 use crate::shard::membership::Members;
 use crate::store::layout::SECTOR;
 use crate::store::rotation::{self, DataFile, Failed};
 use crate::store::sealing::{Envelope, Sealer};
 use crate::store::superblock::{Birth, Superblock};
+use crate::types::ReplicaId;
 use crate::wire::entry::EntryHeader;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +40,8 @@ pub enum ForkError {
     Write,
     /// The file may have the only copy of entries that a mirror cannot keep. Set it aside, and format a new one.
     Ahead,
+    /// The source still ran after the plan was made, and no longer has the entries that the plan names.
+    Changed,
 }
 
 impl fmt::Display for ForkError {
@@ -50,14 +55,16 @@ impl fmt::Display for ForkError {
             }
             Self::Write => write!(f, "the file cannot be written"),
             Self::Ahead => write!(f, "the file has entries that its shard may have lost"),
+            Self::Changed => write!(f, "the log has changed since the recovery was planned: recover again"),
         }
     }
 }
 
 impl core::error::Error for ForkError {}
 
+/// Whether a file was formatted to join a shard, and has nothing of it yet.
 fn is_joining(superblock: &Superblock) -> bool {
-    superblock.members.is_unknown() && !superblock.members.is_mirror
+    superblock.members.is_unknown() && !superblock.members.is_mirror && superblock.commit == 0
 }
 
 fn load(sealing: Sealer, read: &mut ReadAt<'_>) -> Result<Stopped, ForkError> {
@@ -68,25 +75,44 @@ fn load(sealing: Sealer, read: &mut ReadAt<'_>) -> Result<Stopped, ForkError> {
     }
 }
 
+/// The headers of the checkpoint and of the intact log after it, in ascending order.
+fn intact_log(stopped: &Stopped) -> Vec<EntryHeader> {
+    let log = stopped.log().map(|(header, ..)| header).filter(|header| header.op.get() <= stopped.executed());
+    [stopped.superblock.checkpoint.header].into_iter().chain(log).collect()
+}
+
 /// The newest headers of the intact log, in descending order.
 fn suffix(stopped: &Stopped) -> Vec<EntryHeader> {
-    let log = stopped.log().map(|(header, ..)| header).filter(|header| header.op.get() <= stopped.executed());
-    let ascending: Vec<EntryHeader> = [stopped.superblock.checkpoint.header].into_iter().chain(log).collect();
-    ascending.into_iter().rev().take(SUFFIX_MAX).collect()
+    intact_log(stopped).into_iter().rev().take(SUFFIX_MAX).collect()
 }
 
 /// What a fork of this file would keep. It only reads, and the replica may be running.
 pub fn assess(sealing: Sealer, read: &mut ReadAt<'_>) -> Result<Survivor, ForkError> {
     let stopped = load(sealing, read)?;
-    let (last, Superblock { config, .. }) = (suffix(&stopped)[0], &stopped.superblock);
-    Ok(Survivor {
-        replica: config.replica,
-        highest: stopped.highest_id(),
+    let replica = stopped.superblock.config.replica;
+    Ok(survivor(replica, stopped.highest_id(), &suffix(&stopped), stopped.proven))
+}
+
+/// What a fork of a backup would keep. `saved` is the backup's superblock, and `restored` that of the file made from it.
+#[doc(hidden)]
+#[must_use]
+pub fn assess_backup(saved: &Superblock, restored: &Superblock) -> Survivor {
+    // The file counts its whole log as committed, but the shard may have replaced the entries that were in flight.
+    let proven = restored.commit.saturating_sub(saved.config.pipeline.into()).max(saved.commit);
+    survivor(saved.config.replica, saved.members.highest, &restored.suffix, proven)
+}
+
+fn survivor(replica: ReplicaId, highest: ReplicaId, suffix: &[EntryHeader], proven: u64) -> Survivor {
+    let last = &suffix[0];
+    Survivor {
+        replica,
+        highest,
         view: last.view.get(),
         head: last.op.get(),
-        committed: stopped.proven.min(last.op.get()),
+        committed: proven.min(last.op.get()),
         time: last.timestamp.get(),
-    })
+        tail: LogTail::of(suffix),
+    }
 }
 
 /// Forks the file of a stopped replica, unless that is done. All of its intact log counts as committed.
@@ -105,10 +131,15 @@ pub fn apply(
     if head < plan.fork.op {
         return Err(ForkError::TooShort { expected: plan.fork.op, found: head });
     }
+    // Other files rely on the plan's tail when they follow the fork or are deleted.
+    if !plan.tail.is_empty() && !intact_log(&stopped).iter().any(|header| plan.tail.ends_with(header)) {
+        return Err(ForkError::Changed);
+    }
+
     // A sole voter cannot start while a damaged slot may hold the next op.
     let layout = old.config.layout;
     let (slots, blank) = (u64::from(layout.wal_slots), vec![0; layout.slot_sectors as usize * SECTOR]);
-    let end = stopped.view().op + u64::from(stopped.head_uncertain || old.members.is_mirror);
+    let end = stopped.view().op + u64::from(stopped.head_uncertain || old.members.is_unknown());
     for op in head + 1..=end.min(old.checkpoint.op() + slots) {
         file.write(layout.slot_offset((op % slots) as u32), &blank).map_err(|_| ForkError::Write)?;
     }

@@ -106,6 +106,12 @@ impl Stopped {
             // An offline reader needs neither bootstrap nor a vote.
             zone = Superblock { birth: Birth::Born, disk: None, ..superblock.clone() }.zone();
         }
+        if superblock.members.is_unknown() && !superblock.members.is_mirror && superblock.commit > 0 {
+            // A former mirror that has yet to learn its members would wait for them.
+            let mut mirror = Superblock { suffix: vec![superblock.checkpoint.header], ..superblock.clone() };
+            mirror.members.is_mirror = true;
+            zone = mirror.zone();
+        }
         let pool = Pool::lazy(&pool_classes(&superblock.config, 0));
         let mut effects = Effects::new();
         let machine = Chat::new(superblock.config.limits, &superblock.config.layout);

@@ -126,14 +126,16 @@ impl Reborn {
         if old.transferring {
             return Err(Refused::Transferring);
         }
-        let superblock =
+        let mut superblock =
             Superblock { envelope: None, home: None, disk: None, view: old.log_view, ..old.clone() };
-        Ok(Self {
-            superblock,
-            sealing: None,
-            old: old.checkpoint.header,
-            headers: vec![old.checkpoint.header],
-        })
+        superblock.members.is_mirror = false;
+
+        // The backup may stand in for a shard that was split off later, whose other replicas begin at their own root.
+        if old.checkpoint.number == 0 {
+            superblock.checkpoint.header.shard = old.config.shard.0.into();
+        }
+        let headers = vec![superblock.checkpoint.header];
+        Ok(Self { superblock, sealing: None, old: old.checkpoint.header, headers })
     }
 
     /// Makes the restored file encrypted.
@@ -152,10 +154,13 @@ impl Reborn {
         let layout = self.superblock.config.layout;
         let fits = newest - self.superblock.checkpoint.op() < u64::from(layout.wal_slots)
             && entry.len() <= layout.entry_max();
+        // A mirror takes part in no view.
+        let knows_view =
+            header.view.get() <= self.superblock.log_view || self.superblock.members.is_unknown();
         let follows = header.op.get() == newest + 1
             && header.parent == self.old.digest()
             && header.cluster == self.old.cluster
-            && header.view.get() <= self.superblock.log_view;
+            && knows_view;
         if !fits || !follows {
             return Err(refused);
         }

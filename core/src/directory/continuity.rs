@@ -82,7 +82,16 @@ impl Directory {
     }
 
     fn plans(&self) -> impl Iterator<Item = ForkPlan> {
-        self.continuity.recoveries.iter().map(|it| it.recovery.plan)
+        self.continuity.recoveries.iter().map(|it| self.plan_of(it))
+    }
+
+    fn plan_of(&self, recorded: &Recorded) -> ForkPlan {
+        let tail = self.upgraded.0.fork_tails.iter().find(|(version, _)| *version == recorded.version);
+        ForkPlan { tail: tail.map(|(_, tail)| *tail).unwrap_or_default(), ..recorded.recovery.plan }
+    }
+
+    pub(super) fn last_fork(&self, shard: ShardId) -> Option<ForkPlan> {
+        self.last_recovery(shard).map(|it| self.plan_of(it))
     }
 
     fn last_recovery(&self, shard: ShardId) -> Option<&Recorded> {
@@ -156,9 +165,7 @@ impl Directory {
 
     /// A shard's fork that has not been seen to serve yet.
     pub(super) fn pending_fork(&self, shard: ShardId) -> Option<ForkPlan> {
-        self.last_recovery(shard)
-            .map(|it| it.recovery.plan)
-            .filter(|plan| !self.is_established(shard, plan.first))
+        self.last_fork(shard).filter(|plan| !self.is_established(shard, plan.first))
     }
 
     /// The replicas of a node that recoveries have left behind. Until a fork serves, another attempt may need them.
@@ -176,6 +183,10 @@ impl Directory {
         match change {
             Change::Begun { id } => self.continuity.beginning = *id,
             Change::Recover { recovery } => self.recover(recovery)?,
+            Change::RecoverWithTail { recovery, tail } => {
+                self.upgraded.0.fork_tails.push((self.version, *tail));
+                self.recover(recovery)?;
+            }
             Change::Established { shard, through } => self.establish(*shard, *through),
             Change::Found { shards, .. } | Change::Restore { shards, .. } => {
                 let existing = shards.iter().filter_map(|shard| Some((shard.id, shard.existing?)));

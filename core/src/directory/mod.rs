@@ -11,6 +11,7 @@
 //! | `observed` | what nodes report about their replicas |
 //! | `requests` | an operator's requests, as changes |
 //! | `continuity`, `recovery` | which shards have begun, and new groups for those without a quorum |
+//! | `recovery_planner` | all orders of one `tigerctl recover`, in any state of the regions |
 //! | `regions` | the standby region and its mirrors |
 //! | `splits` | the move of rooms to a new shard |
 //! | [`balancer`] | the next step from the wanted and the observed state |
@@ -29,6 +30,7 @@ mod log;
 mod moves;
 mod observed;
 mod recovery;
+mod recovery_planner;
 mod regions;
 mod requests;
 mod roster;
@@ -42,6 +44,8 @@ mod upgraded;
 pub use self::log::DirectoryLog;
 pub use self::observed::{Condition, NodeReport, Observed, ReplicaReport, Sighting};
 pub use self::recovery::{Recovery, quorum_answers};
+#[doc(hidden)]
+pub use self::recovery_planner::{ForkSource, RecoveryOrders, RecoveryPlanner};
 pub use self::regions::{MirrorReport, RegionChange, RegionRequest, ShardCopy, Standby};
 pub use self::requests::{Founding, Refusal, Request};
 pub use self::roster::{KnownKey, PeerEntry, Roster, TenantKeys};

@@ -10,7 +10,7 @@ use super::observed::{Condition, Observed, ReplicaReport};
 use super::requests::Refusal;
 use super::state::{Change, Directory, NodeId, NodeState, ShardEntry};
 use crate::errors::ErrorCode;
-use crate::shard::lineage::{Fork, ForkPlan, ID_STRIDE, Survivor};
+use crate::shard::lineage::{Fork, ForkPlan, ID_STRIDE, LogTail, Survivor};
 use crate::shard::map::DIRECTORY;
 use crate::types::{ClusterId, ReplicaId, ShardId};
 use crate::wire::codec::{Malformed, Reader};
@@ -30,8 +30,37 @@ pub struct Recovery {
     pub generation: u64,
 }
 fields!(Recovery: plan, nodes, generation);
-fields!(ForkPlan: fork, source, first, replicas);
 fields!(Fork: shard, op, id);
+
+/// Without the tail, which version 0.1.2 does not know.
+impl Field for ForkPlan {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.fork.put(out);
+        self.source.put(out);
+        self.first.put(out);
+        self.replicas.put(out);
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        Ok(Self {
+            fork: Field::take(reader)?,
+            source: Field::take(reader)?,
+            first: Field::take(reader)?,
+            replicas: Field::take(reader)?,
+            tail: LogTail::default(),
+        })
+    }
+}
+
+impl Field for LogTail {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.0.to_vec().put(out);
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        <Vec<u64> as Field>::take(reader)?.try_into().map(Self).map_err(|_| Malformed)
+    }
+}
 
 impl Field for ClusterId {
     fn put(&self, out: &mut Vec<u8>) {
@@ -61,6 +90,16 @@ impl Observed {
     #[must_use]
     pub fn has_quorum(&self, shard: &ShardEntry) -> bool {
         quorum_answers(shard.replicas.iter().filter_map(|placed| self.replica(shard.id, placed)))
+    }
+}
+
+impl Directory {
+    /// Whether a shard can continue by itself. Its mirrors may have become its voters, and a lost region has no vote.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn can_elect(&self, observed: &Observed, shard: &ShardEntry) -> bool {
+        let placed = self.placed(shard).filter(|it| !self.is_lost(it.node));
+        quorum_answers(placed.filter_map(|it| observed.replica(shard.id, it)))
     }
 }
 
@@ -109,7 +148,7 @@ impl Recovery {
                 .values()
                 .filter(|it| it.state != NodeState::Removed && !nodes.contains(&it.id) && is_near(it.id));
             let Some(best) = free.min_by_key(|it| {
-                let is_new = entry.replicas.iter().all(|placed| placed.node != it.id);
+                let is_new = directory.placed(entry).all(|placed| placed.node != it.id);
                 let is_down = observed.live(it.id).is_none();
                 (is_down, it.state != NodeState::Active, is_new, directory.replicas_on(it.id).count())
             }) else {
@@ -128,8 +167,12 @@ impl Recovery {
             nodes.len() as u8,
             &directory.forks_of(shard),
         );
-        let plan =
+        let mut plan =
             plan.ok_or_else(|| Refusal::new(ErrorCode::RecoveryImpossible, "no replica ids are left"))?;
+        if survivor.head > plan.fork.op && directory.is_upgraded() {
+            plan.tail = survivor.tail;
+        }
+
         let (promotions, time) = (directory.position().0 / PROMOTED, directory.position().0 % PROMOTED);
         let rank = if shard == DIRECTORY { promotions * PROMOTED } else { 0 };
         Ok(Self { plan, nodes, generation: rank + unix_seconds.max(time + 1) })
@@ -145,7 +188,20 @@ impl Recovery {
             return Ok(None);
         }
         without_quorum(directory, observed, self.plan.fork.shard)?;
-        let change = Change::Recover { recovery: self.clone() };
+        if let Some(node) = self.nodes.iter().find(|node| directory.is_lost(**node)) {
+            let name = &directory.nodes[node].name;
+            let cause =
+                format!("node {name} is in the region that a promotion has given up, and can get no replica");
+            return Err(Refusal::new(ErrorCode::RecoveryImpossible, cause));
+        }
+
+        let mut recovery = self.clone();
+        let tail = core::mem::take(&mut recovery.plan.tail);
+        let change = if tail.is_empty() {
+            Change::Recover { recovery }
+        } else {
+            Change::RecoverWithTail { recovery, tail }
+        };
         let cause = "the placement has changed since the recovery was planned: repeat the command";
         directory.clone().apply(&change).map_err(|_| Refusal::new(ErrorCode::RecoveryImpossible, cause))?;
         Ok(Some(change))
@@ -159,9 +215,7 @@ fn without_quorum<'a>(
 ) -> Result<&'a ShardEntry, Refusal> {
     match directory.shards.get(&shard) {
         None => Err(Refusal::new(ErrorCode::PlacementInvalid, format!("there is no shard {}", shard.0))),
-        Some(entry)
-            if quorum_answers(directory.placed(entry).filter_map(|it| observed.replica(shard, it))) =>
-        {
+        Some(entry) if directory.can_elect(observed, entry) => {
             Err(Refusal::new(ErrorCode::QuorumAnswers, format!("a quorum of shard {} answers", shard.0)))
         }
         Some(entry) => Ok(entry),

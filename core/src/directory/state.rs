@@ -18,6 +18,7 @@ use super::splits::{SplitChange, Splitting};
 use super::upgraded::{Trailing, Upgraded};
 use crate::order::Collect as _;
 use crate::shard::limits::{LIMITS, Limits};
+use crate::shard::lineage::LogTail;
 use crate::shard::map::{DIRECTORY, NODES, SYSTEM, ShardMap, TENANT_SHARDS_MAX, TenantShards, range_of};
 use crate::shard::membership::{MEMBERS_MAX, Members};
 use crate::store::layout::Layout;
@@ -326,6 +327,12 @@ pub enum Change {
     Upgrade {
         release: u32,
     },
+    /// [`Self::Recover`], with the entries that the fork keeps after its op.
+    #[doc(hidden)]
+    RecoverWithTail {
+        recovery: Recovery,
+        tail: LogTail,
+    },
 }
 fields!(TenantEntry: id, name, shards, is_dedicated, since, is_ready);
 variants!(Change:
@@ -355,6 +362,7 @@ variants!(Change:
     52 => Compact { nodes },
     53 => Snapshot { state, compactions, dropped },
     60 => Upgrade { release },
+    65 => RecoverWithTail { recovery, tail },
 );
 
 impl Change {
@@ -537,7 +545,9 @@ impl Directory {
                 shard.replicas.retain(|placed| placed.id != *replica);
             }
             Change::Configure { settings } => self.settings = settings.clone(),
-            Change::Extend | Change::Recover { .. } => self.is_extended = true,
+            Change::Extend | Change::Recover { .. } | Change::RecoverWithTail { .. } => {
+                self.is_extended = true
+            }
             Change::Upgrade { release } => self.upgrade(*release)?,
             Change::Begun { .. } | Change::Established { .. } | Change::Compact { .. } => {}
             Change::Snapshot { state, .. } => return self.load(state),

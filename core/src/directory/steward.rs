@@ -18,8 +18,8 @@ use super::health::{Fact, ReplicaView, Watch};
 use super::moves::change_members;
 use super::observed::{Condition, ReplicaReport};
 use super::regions::MirrorReport;
-use super::splits::Duties;
-use super::state::Directory;
+use super::splits::{Duties, has_missed_split, missing_range};
+use super::state::{Directory, ShardEntry};
 use crate::chat::Chat;
 use crate::io::{Effects, Event};
 use crate::machine::Machine as _;
@@ -152,12 +152,9 @@ impl Steward {
         let (wanted, stored) = (directory.hosted_shard(shard), self.stored(replica));
         // A new group for the directory first passes its upgrades, which a member on a lost node would block.
         let upgrades = shard == DIRECTORY && self.base > 1 && !replica.machine().rules().history_ids;
+        let upgrades = upgrades || upgrades_after_empty_restart(directory, replica);
         if let Some(wanted) = wanted {
-            let copies = directory.copies(wanted, replica.config().replica);
-            let is_splitting = !copies.relatives.is_empty();
-            let lacks_members = wanted.staying().any(|placed| replica.members().get(placed.id).is_none());
-            replica.set_awaits_replicas(is_splitting || lacks_members);
-            replica.set_copies(copies);
+            describe_copies(directory, wanted, replica);
         }
         match wanted.filter(|_| is_primary && !upgrades) {
             Some(wanted) if directory.is_handing_over(shard) => {
@@ -200,8 +197,15 @@ impl Steward {
     /// The commands whose effects the shard lacks.
     fn commands(&mut self, directory: &Directory, replica: &Replica<Chat>) -> Vec<u8> {
         let mut commands = Vec::new();
+        let shard = replica.config().shard;
+        let chat = replica.machine();
+        if let Some(room) = missing_range(directory, shard, chat).filter(|_| chat.rules().rooms) {
+            create(&room.name, room.title.as_deref(), &mut commands);
+            return commands;
+        }
+
         Duties::command(directory, replica, &mut |action| encode(action, &mut commands));
-        if commands.is_empty() && replica.machine().rules().rooms {
+        if commands.is_empty() && chat.rules().rooms && !has_missed_split(directory, shard, chat) {
             self.ranges(directory, replica, &mut commands);
             self.entry(replica, &mut commands);
         }
@@ -397,6 +401,29 @@ impl Steward {
             },
         }
     }
+}
+
+/// Whether a shard that was restarted empty is still below the cluster's release. Its first replica passes those upgrades
+/// alone, because a member or mirror on a lost node would block them.
+fn upgrades_after_empty_restart(directory: &Directory, replica: &Replica<Chat>) -> bool {
+    replica.release() < directory.lowest_release()
+        && replica.members().list().len() == 1
+        && directory.last_fork(replica.config().shard).is_some_and(|plan| plan.restarts_empty())
+}
+
+/// Gives a replica what the directory knows of its shard's other copies.
+fn describe_copies(directory: &Directory, wanted: &ShardEntry, replica: &mut Replica<Chat>) {
+    if upgrades_after_empty_restart(directory, replica) {
+        return replica.set_awaits_replicas(!directory.is_upgraded());
+    }
+
+    let mut copies = directory.copies(wanted, replica.config().replica);
+    copies.has_missed_split = has_missed_split(directory, wanted.id, replica.machine());
+
+    let is_splitting = !copies.relatives.is_empty();
+    let lacks_members = wanted.staying().any(|placed| replica.members().get(placed.id).is_none());
+    replica.set_awaits_replicas(is_splitting || lacks_members);
+    replica.set_copies(copies);
 }
 
 fn client(replica: &Replica<Chat>) -> EdgeId {

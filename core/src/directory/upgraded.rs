@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use super::codec::{Field, fields};
 use super::state::{Change, Directory, require};
+use crate::shard::lineage::LogTail;
 use crate::types::FIRST_RELEASE;
 use crate::wire::codec::{Malformed, Reader};
 
@@ -18,8 +19,10 @@ pub(super) const UPGRADED_RELEASE: u32 = 4;
 pub(super) struct Upgraded {
     /// Zero before [`Change::Upgrade`].
     release: u32,
+    /// The tails of forks, by the version that has made each.
+    pub(super) fork_tails: Vec<(u64, LogTail)>,
 }
-fields!(Upgraded: release);
+fields!(Upgraded: release, fork_tails);
 
 /// The last field of an encoding. It is left out while it has its default value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -38,25 +38,35 @@ fn is_unused(superblock: &Superblock) -> bool {
     superblock.incarnation == 0 && superblock.commit == 0 && superblock.checkpoint.op() == 0
 }
 
-/// Whether a file may have an entry after `op`. It looks at every slot, because a damaged one hides the rest of the log.
-fn has_entry_after(op: u64, superblock: &Superblock, sealing: &Sealer, read: &mut ReadAt<'_>) -> bool {
+/// Whether one of these forks may have lost an entry.
+fn is_lost(header: &EntryHeader, missed: &[ForkPlan]) -> bool {
+    !missed.iter().all(|plan| plan.keeps(header))
+}
+
+/// Whether a file may have an entry that matches. It looks at every slot, because a damaged one hides the rest of the log.
+fn may_have_entry(
+    matches: &dyn Fn(&EntryHeader) -> bool,
+    superblock: &Superblock,
+    sealing: &Sealer,
+    read: &mut ReadAt<'_>,
+) -> bool {
     let layout = &superblock.config.layout;
     let place = superblock.config.place(Zone::Wal).under(sealing.as_deref());
     let mut sector = vec![0; SECTOR];
     let mut scratch = Vec::new();
 
-    let may_be_later = |slot| {
+    let may_match = |slot| {
         let offset = layout.slot_offset(slot);
         if !read(offset, &mut sector) {
             return true;
         }
         let found = slot::look_at_first(place, layout, offset, &sector, &mut scratch);
-        matches!(found, SlotFound::Entry { header, .. } if header.op.get() > op)
+        matches!(found, SlotFound::Entry { header, .. } if matches(&header))
     };
-    superblock.checkpoint.op() > op || (0..layout.wal_slots).any(may_be_later)
+    matches(&superblock.checkpoint.header) || (0..layout.wal_slots).any(may_match)
 }
 
-/// Whether a file may have entries that these forks of its shard have lost. It must then be set aside, not deleted.
+/// Whether a file may have entries that these forks of its shard have lost.
 #[doc(hidden)]
 pub fn is_ahead(sealing: &Sealer, read: &mut ReadAt<'_>, forks: &[ForkPlan]) -> Result<bool, ForkError> {
     let (_, superblock) = offline::open(read).map_err(ForkError::Read)?;
@@ -64,7 +74,16 @@ pub fn is_ahead(sealing: &Sealer, read: &mut ReadAt<'_>, forks: &[ForkPlan]) -> 
     if missed.is_empty() || is_unused(&superblock) {
         return Ok(false);
     }
-    Ok(has_entry_after(last_shared_op(missed), &superblock, sealing, read))
+    Ok(may_have_entry(&|header| is_lost(header, missed), &superblock, sealing, read))
+}
+
+/// Whether a file that is to be deleted must be set aside instead: it [is ahead](is_ahead), and no rejoin has saved it.
+#[doc(hidden)]
+pub fn must_keep(sealing: &Sealer, read: &mut ReadAt<'_>, terms: &MirrorTerms) -> Result<bool, ForkError> {
+    let (_, superblock) = offline::open(read).map_err(ForkError::Read)?;
+    let is_saved = !superblock.members.is_unknown()
+        && missed_forks(&superblock, &terms.forks).len() <= terms.saved_forks;
+    Ok(!is_saved && is_ahead(sealing, read, &terms.forks)?)
 }
 
 /// Makes the file of a stopped replica a mirror of the log that these forks of its shard have led to. It can be repeated
@@ -100,7 +119,8 @@ pub fn make_mirror_on(
         }
     } else if !is_unused(&old) {
         let log = CertainLog::read(&old, last_shared_op(missed), &sealing, read)?;
-        if !may_cut(&old, &log, terms) && has_entry_after(log.through, &old, &sealing, read) {
+        let is_cut = |header: &EntryHeader| header.op.get() > log.through;
+        if !may_cut(&old, &log, terms) && may_have_entry(&is_cut, &old, &sealing, read) {
             return Err(ForkError::Ahead);
         }
         log.remove_other_entries(file, &old)?;
@@ -108,7 +128,7 @@ pub fn make_mirror_on(
 
     let empty = Superblock::born(old.config.clone(), Members::unknown());
     let changed = rotation::change(file, |new| {
-        if old.checkpoint.op() > last_shared_op(missed) {
+        if is_lost(&old.checkpoint.header, missed) {
             new.checkpoint = empty.checkpoint;
             new.transferring = false;
         }

@@ -7,9 +7,10 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::num::NonZeroU32;
 
-use super::membership::MEMBERS_MAX;
+use super::PIPELINE_MAX;
+use super::membership::{MEMBERS_MAX, Members};
 use crate::types::{ClusterId, ReplicaId, ShardId};
-use crate::wire::entry::Digest;
+use crate::wire::entry::{Digest, EntryHeader};
 
 /// The replica ids of a fork begin at a multiple of this, above any that the old group may still give out.
 pub const ID_STRIDE: u16 = 100;
@@ -60,6 +61,37 @@ impl MirrorTerms {
     pub fn cuts_on_rejoin(&self) -> bool {
         self.saved_forks > 0
     }
+
+    /// Whether a fork may have left entries behind, so that a file must be examined before it is deleted.
+    #[must_use]
+    pub fn has_forks(&self) -> bool {
+        !self.forks.is_empty()
+    }
+}
+
+/// The last entries of a log, which its file may not prove to be committed. Each is named by 64 bits of its digest.
+/// The newest comes first, and zero stands for none.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogTail(pub [u64; PIPELINE_MAX]);
+
+impl LogTail {
+    pub(crate) fn of(descending: &[EntryHeader]) -> Self {
+        Self(core::array::from_fn(|at| descending.get(at).map_or(0, Self::fingerprint)))
+    }
+
+    fn fingerprint(header: &EntryHeader) -> u64 {
+        (header.digest().half() as u64).max(1)
+    }
+
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0[0] == 0
+    }
+
+    pub(crate) fn ends_with(&self, header: &EntryHeader) -> bool {
+        self.0[0] == Self::fingerprint(header)
+    }
 }
 
 /// What a fork of one data file would keep.
@@ -75,18 +107,35 @@ pub struct Survivor {
     pub time: u64,
     /// The last op that it knows to be committed. The shard may have replaced later ones.
     pub committed: u64,
+    #[doc(hidden)]
+    pub tail: LogTail,
 }
 
 impl Survivor {
     /// The better source has the higher rank. `earlier` are the shard's forks so far.
     #[must_use]
     pub fn rank(&self, earlier: &[ForkPlan]) -> impl Ord + use<> {
-        (
-            earlier.iter().filter(|plan| plan.first <= self.highest).count(),
-            self.view,
-            self.head,
-            self.committed,
-        )
+        (self.extent(earlier), self.committed)
+    }
+
+    /// How far its log reaches, whatever it knows to be committed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn extent(&self, earlier: &[ForkPlan]) -> impl Ord + use<> {
+        (self.forks_passed(earlier), self.view, self.head)
+    }
+
+    /// The number of forks up to the last one whose log it has. A new member that is still fetching the entries before
+    /// its fork has less than the files that the fork has left behind.
+    pub(crate) fn forks_passed(&self, forks: &[ForkPlan]) -> usize {
+        let has_passed = |plan: &ForkPlan| plan.first <= self.highest && plan.fork.op <= self.head;
+        forks.iter().rposition(has_passed).map_or(0, |at| at + 1)
+    }
+
+    /// The last op that it certainly shares with the log that these forks have led to.
+    pub(crate) fn last_shared_op(&self, forks: &[ForkPlan]) -> u64 {
+        let missed = forks.iter().filter(|plan| plan.first > self.highest);
+        missed.map(|plan| plan.fork.op).fold(self.committed, u64::min)
     }
 }
 
@@ -95,11 +144,15 @@ impl Survivor {
 #[non_exhaustive]
 pub struct ForkPlan {
     pub fork: Fork,
-    /// The replica whose file is forked. `None` for a file that was made from a backup.
+    /// The replica whose file is forked. `None` for a file that was made from a backup, and `first` if the shard
+    /// restarts empty.
     pub source: Option<ReplicaId>,
     /// The id that this file gets. The other replicas have the following ids, and fetch the state from it.
     pub first: ReplicaId,
     pub replicas: u8,
+    /// The end of the source's log, if the fork keeps entries after its op.
+    #[doc(hidden)]
+    pub tail: LogTail,
 }
 
 impl ForkPlan {
@@ -113,8 +166,7 @@ impl ForkPlan {
         replicas: u8,
         earlier: &[Self],
     ) -> Option<Self> {
-        let missed = earlier.iter().filter(|plan| plan.first > survivor.highest);
-        let op = missed.map(|plan| plan.fork.op).fold(survivor.committed, u64::min);
+        let op = survivor.last_shared_op(earlier);
         let unused = highest.max(survivor.highest).0.checked_add(ID_STRIDE / 2)?;
         let first = ReplicaId(unused.checked_next_multiple_of(ID_STRIDE)?);
         Self::from_parts(Fork { shard, op, id }, Some(survivor.replica), first, replicas.into())
@@ -128,7 +180,29 @@ impl ForkPlan {
         first: ReplicaId,
         replicas: usize,
     ) -> Option<Self> {
-        Some(Self { fork, source, first, replicas: replicas.try_into().ok()? }).filter(Self::is_valid)
+        let replicas = replicas.try_into().ok()?;
+        Some(Self { fork, source, first, replicas, tail: LogTail::default() }).filter(Self::is_valid)
+    }
+
+    /// Whether the new group begins without any data.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn restarts_empty(&self) -> bool {
+        self.source == Some(self.first)
+    }
+
+    /// The members with which the first file of an empty restart is formatted: its only voter, and `replicas` in all.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn empty_members(&self, replicas: u8) -> Members {
+        let mut members = Members::forked(self.first, replicas, 1);
+        members.history = Some(self.fork.history());
+        members
+    }
+
+    /// Whether the fork keeps this entry of the log before it.
+    pub(crate) fn keeps(&self, header: &EntryHeader) -> bool {
+        header.op.get() <= self.fork.op || self.tail.0.contains(&LogTail::fingerprint(header))
     }
 
     /// Whether this survivor has the shard's history up to the fork's op. A file that has missed one of the shard's earlier

@@ -68,8 +68,15 @@ pub enum MirrorEvent {
         file: StoredLog,
         head: u64,
     },
+    /// A mirror's file was given to a member of a fork. Its intact log now ends at `head`.
+    Reused {
+        file: StoredLog,
+        head: u64,
+    },
     Deleted {
         file: StoredLog,
+        /// No region is lost.
+        has_rejoined: bool,
     },
 }
 

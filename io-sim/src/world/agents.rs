@@ -190,17 +190,19 @@ impl World<'_> {
     /// Deletes a stopped replica's file, or sets it aside if it is ahead of a fork.
     fn delete_file(&mut self, host: Place, place: Place) {
         let (shard, replica) = self.key_at(place);
-        let forks = self.agent(host).expect("it runs").directory().forks_guarding_files(shard);
-        if !forks.is_empty() {
+        let directory = self.agent(host).expect("it runs").directory();
+        let terms = directory.deletion_terms(shard, replica);
+        let has_rejoined = directory.standby().is_some_and(|it| it.lost.is_none());
+        if terms.has_forks() {
             let sealing = self.sealer_of(place);
             let disk = self.processes[place].disk.as_ref().expect("replicas have disks");
-            if fork::is_ahead(&sealing, &mut |offset, into| disk.read_now(offset, into).is_ok(), &forks)
+            if fork::must_keep(&sealing, &mut |offset, into| disk.read_now(offset, into).is_ok(), &terms)
                 == Ok(true)
             {
                 return self.set_aside(place);
             }
             if let Some(file) = self.stored_log(place) {
-                self.record(Record::Mirror(shard, MirrorEvent::Deleted { file }));
+                self.record(Record::Mirror(shard, MirrorEvent::Deleted { file, has_rejoined }));
             }
         }
 
@@ -225,6 +227,13 @@ impl World<'_> {
         let if_missing = self.agent(host).expect("it runs").if_missing(key.0, key.1);
         if let (IfMissing::Fork(plan), None) = (if_missing, self.file_on(host, key)) {
             self.fork_file(host, &config, &plan);
+        }
+        let mirror = self.agent(host).and_then(|it| it.reusable_mirror(key.0, key.1));
+        if let Some(source) = mirror.and_then(|id| self.file_on(host, (config.shard, id)))
+            && self.file_on(host, key).is_none()
+            && !self.reuse_mirror(source, &config)
+        {
+            return;
         }
         if if_missing == IfMissing::Format || self.file_on(host, key).is_some() {
             self.open_replica(host, config, members);

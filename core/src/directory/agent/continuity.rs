@@ -68,6 +68,7 @@ impl Agent {
         let founds =
             || directory.shards.get(&shard).is_some_and(|it| !self.first_members(it, replica).is_unknown());
         let fork = directory.pending_fork(shard).filter(|plan| plan.first == replica && shard != DIRECTORY);
+        let fork = fork.filter(|plan| !plan.restarts_empty());
         let is_behind = directory.position() < self.continuity.reached;
         // A lost generation may never come back, and the node must still be able to take new replicas.
         let will_catch_up = directory.position().0 == self.continuity.reached.0;
@@ -80,6 +81,15 @@ impl Agent {
         fork.map_or(IfMissing::Format, IfMissing::Fork)
     }
 
+    /// For [`IfMissing::Format`], the former mirror on this node whose file is [tried first](crate::fork::make_successor).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reusable_mirror(&self, shard: ShardId, replica: ReplicaId) -> Option<ReplicaId> {
+        self.directory()
+            .mirror_before(shard, replica)
+            .filter(|_| self.if_missing(shard, replica) == IfMissing::Format)
+    }
+
     /// If a replica's file must be [made a mirror](crate::fork::make_mirror), the forks of its shard. That waits while the
     /// replica may have become a voter: during a handover, and on a node that has lost a newer directory.
     #[must_use]
@@ -89,15 +99,13 @@ impl Agent {
             .then(|| directory.forks_of(shard))
     }
 
-    /// The directory's group starts empty after a recovery, because every node has its log. Its steward adds the others.
+    /// The directory's group starts empty after a recovery, because every node has its log, and so does a shard without any
+    /// copy. The steward of the first replica adds the others.
     pub(super) fn first_members(&self, shard: &ShardEntry, replica: ReplicaId) -> Members {
-        match self
-            .directory()
-            .pending_fork(shard.id)
-            .filter(|plan| (shard.id, plan.first) == (DIRECTORY, replica))
-        {
-            Some(plan) => Members::forked(plan.first, 1, 1),
-            None => shard.first_members(replica),
+        match self.directory().pending_fork(shard.id).filter(|plan| plan.first == replica) {
+            Some(plan) if shard.id == DIRECTORY => Members::forked(plan.first, 1, 1),
+            Some(plan) if plan.restarts_empty() => plan.empty_members(1),
+            _ => shard.first_members(replica),
         }
     }
 

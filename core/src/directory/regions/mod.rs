@@ -186,6 +186,34 @@ impl Directory {
         }
     }
 
+    /// The terms for [deleting](crate::fork::must_keep) a replica's file.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn deletion_terms(&self, shard: ShardId, replica: ReplicaId) -> MirrorTerms {
+        // A rejoin reads only the lost region, so it has saved nothing of a mirror that had voted in a handover.
+        let is_saved = self.has_standing_promotion(shard)
+            && self.standby().is_some_and(|it| it.lost.is_none())
+            && self.spent_mirrors(shard).iter().all(|it| it.id != replica);
+        MirrorTerms {
+            forks: self.forks_guarding_files(shard),
+            saved_forks: is_saved.into(),
+            handed_over: None,
+        }
+    }
+
+    fn spent_mirrors(&self, shard: ShardId) -> &[Placed] {
+        self.regions.of(shard).map_or(&[], |it| &it.spent)
+    }
+
+    /// The former mirror whose file a new member of a fork [can take](crate::fork::make_successor). Version 0.1.2 could not
+    /// start on the result.
+    pub(super) fn mirror_before(&self, shard: ShardId, replica: ReplicaId) -> Option<ReplicaId> {
+        let is_successor = self.last_fork(shard)?.ids().skip(1).any(|id| id == replica);
+        let node = self.shards.get(&shard)?.replica(replica)?.node;
+        let mirror = self.spent_mirrors(shard).iter().rfind(|it| it.node == node)?;
+        (is_successor && self.is_upgraded()).then_some(mirror.id)
+    }
+
     fn pending_handover(&self, shard: ShardId) -> Option<Handover> {
         self.regions.of(shard)?.pending
     }

@@ -8,8 +8,10 @@
 //! | `requests` | an operator's requests |
 //! | `steps` | what the coordinator does next |
 //! | `duties` | what a steward does and reports |
+//! | `recovered` | shards that are recovered from a copy from before a split |
 
 mod duties;
+mod recovered;
 mod requests;
 mod steps;
 #[cfg(test)]
@@ -19,6 +21,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 pub(super) use self::duties::Duties;
+pub(super) use self::recovered::{has_missed_split, missing_range};
 pub use self::requests::SplitPart;
 pub(super) use self::requests::{resolve, resolve_cancel};
 pub(super) use self::steps::next;

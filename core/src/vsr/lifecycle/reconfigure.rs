@@ -296,7 +296,9 @@ impl<M: Machine> Replica<M> {
     }
 
     fn log_members(&mut self, members: Members) {
-        if !self.is_mirror() && !self.superblock.wanted().members.hands_over_to(&members) {
+        // A former mirror that joins a fork has the old group's members in its checkpoint.
+        let own = &self.superblock.wanted().members;
+        if !self.is_mirror() && !own.is_unknown() && !own.hands_over_to(&members) {
             self.learn_members(&members);
         }
         self.reconfiguration.logged = Some(members);

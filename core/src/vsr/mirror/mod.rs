@@ -56,6 +56,8 @@ pub(crate) struct Copies {
     /// During a split, the other shard, and its replicas in this region with the bit [`RELATIVE`].
     pub(crate) other: ShardId,
     pub(crate) relatives: Vec<ReplicaId>,
+    /// The replica was recovered from a file from before a split, and still has rooms of the other shard.
+    pub(crate) has_missed_split: bool,
 }
 
 impl Copies {

@@ -125,6 +125,7 @@ impl<M: Machine> Replica<M> {
         self.status == Status::Recovering
             || self.state_lost
             || self.has_inherited_state()
+            || self.mirroring.copies.has_missed_split
             || self.mirror_progress().is_some_and(is_stale)
     }
 

@@ -51,6 +51,10 @@ impl File {
         Ok(mirror.one.mirror_progress().expect("it is a mirror").durable)
     }
 
+    fn assess(&mut self) -> Survivor {
+        fork::assess(None, &mut |offset, into| self.read(offset, into).is_ok()).unwrap()
+    }
+
     fn is_ahead(&mut self, terms: &MirrorTerms) -> bool {
         fork::is_ahead(&None, &mut |offset, into| self.read(offset, into).is_ok(), &terms.forks).unwrap()
     }
@@ -206,4 +210,80 @@ fn a_file_of_an_abandoned_history_does_not_fit_a_later_fork() {
     assert!(plan(&current, 102, &earlier).fits(&current, &earlier));
     assert!(!plan(&current, 102, &earlier).fits(&abandoned, &earlier));
     assert!(plan(&abandoned, 102, &earlier).fits(&abandoned, &earlier));
+}
+
+/// A recovery whose source has the log of `source`, and knows only op 20 to be committed.
+fn after_recovery_from(source: &mut File) -> MirrorTerms {
+    let mut terms = after_recovery(20);
+    terms.forks[0].tail = source.assess().tail;
+    terms
+}
+
+#[test]
+fn a_mirror_follows_a_recovery_that_keeps_its_entries_after_the_fork_op() {
+    for mut source in [File::of(Stored::at(LAST)), File::of(with_handover(LAST))] {
+        assert_eq!(mirror().convert(&after_recovery_from(&mut source)), Ok(LAST));
+    }
+    mirror().assert_refused_and_unchanged(&after_recovery_from(&mut File::of(Stored::at(LAST - 1))));
+}
+
+#[test]
+fn another_entry_with_the_same_op_is_not_kept() {
+    let terms = after_recovery_from(&mut File::of(with_handover(LAST)));
+    let mut other = File::of(with_handover(0));
+    assert!(other.is_ahead(&terms));
+    assert_eq!(fork::apply(&mut other, None, None, &terms.forks[0]), Err(ForkError::Changed));
+}
+
+#[test]
+fn a_source_may_have_grown_since_it_was_assessed() {
+    let terms = after_recovery_from(&mut File::of(Stored::at(LAST - 1)));
+    assert_eq!(fork::apply(&mut File::of(Stored::at(LAST)), None, None, &terms.forks[0]), Ok(()));
+}
+
+#[test]
+fn only_a_member_whose_entries_a_rejoin_has_saved_is_deleted_while_it_is_ahead() {
+    let must_keep = |mut file: File, terms| {
+        fork::must_keep(&None, &mut |offset, into| file.read(offset, into).is_ok(), &terms).unwrap()
+    };
+    assert!(!must_keep(File::of(Stored::at(LAST)), after_rejoin(20)));
+    assert!(must_keep(File::of(Stored::at(LAST)), after_recovery(20)));
+    assert!(must_keep(mirror(), after_rejoin(20)));
+}
+
+#[test]
+fn a_mirror_that_becomes_a_member_stays_a_source_at_every_write() {
+    let forks = after_recovery(LAST).forks;
+    let completes = |writes_left| {
+        let mut file = File { writes_left, ..mirror() };
+        let first = fork::make_successor(&mut file, None, None, ReplicaId(101), &forks);
+        assert_eq!(file.assess().committed, LAST);
+
+        file.writes_left = usize::MAX;
+        assert_eq!(fork::make_successor(&mut file, None, None, ReplicaId(101), &forks), Ok(true));
+        assert_eq!(file.assess().replica, ReplicaId(101));
+        first.is_ok()
+    };
+    assert!((0..10).any(completes));
+}
+
+#[test]
+fn a_file_with_lost_or_uncommitted_entries_does_not_become_a_member() {
+    for (original, op) in [(mirror(), LAST - 1), (File::of(Stored::at(LAST)), LAST)] {
+        let mut file = original.clone();
+        assert_eq!(
+            fork::make_successor(&mut file, None, None, ReplicaId(101), &after_recovery(op).forks),
+            Ok(false)
+        );
+        assert!(file == original, "the file has changed");
+    }
+}
+
+#[test]
+fn a_new_member_that_lags_is_a_worse_source_than_a_file_from_before_its_fork() {
+    let forks = after_recovery(20).forks;
+    let rank =
+        |highest, head| Survivor { highest: ReplicaId(highest), head, ..Survivor::default() }.rank(&forks);
+    assert!(rank(102, 19) < rank(2, 20));
+    assert!(rank(102, 21) > rank(2, 30));
 }

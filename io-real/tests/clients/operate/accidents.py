@@ -48,6 +48,14 @@ class Fragile(Site):
     def publish_everywhere(self, body, seq, node="a"):
         assert {self.publish(room, body, node) for room in self.rooms.values()} == {seq}
 
+    def fill(self, node, ops):
+        """Publishes one message at a time to a room of its own."""
+        self.call(node, "room_open", room="filler")
+        chat = self.chat(node)
+        with chat.socket:
+            for _ in range(ops):
+                wait_until("it is published", lambda: "publish" in chat.call("publish", room="filler", body="x"))
+
     def expect(self, *bodies):
         for room in self.rooms.values():
             assert self.history(room) == list(enumerate(bodies, 1))
@@ -80,6 +88,18 @@ class Fragile(Site):
 
     def files(self, name, pattern="*.tigerchat"):
         return sorted((self[name].folder / "data").glob(pattern))
+
+    def shard_files(self, name, shard):
+        first = self.files(name, "replica-*.tigerchat") if shard == 1 else []
+        return first + self.files(name, f"shard-{shard}-*.tigerchat")
+
+    def lose_shard(self, shard, names):
+        """Restarts these nodes without their files of one shard."""
+        self.kill(names)
+        for name in names:
+            for path in self.shard_files(name, shard):
+                path.unlink()
+        self.resume(names)
 
     def reports(self, text):
         """Waits until `status` has this text, and returns the state."""

@@ -68,3 +68,44 @@ def test_a_cluster_without_any_data_is_recovered_from_a_backup(tmp_path, shards)
         assert site.call("c", "connect", cluster=site.id)["error"]["code"] == 14008
         site.publish_everywhere("three", 3, node="c")
         site.expect("one", "two", "three")
+
+
+def test_a_shard_without_a_copy_restarts_empty_only_on_an_explicit_order(tmp_path):
+    with Fragile(tmp_path / "cluster", shards=2) as site:
+        site.begin().lose_shard(2, "abc")
+        site.lose_shard(1, "bc")
+        assert "--empty 2" in site.ctl("recover", "--yes", code=1)
+        assert "node a has a copy of shard 1" in site.ctl("recover", "--empty", 1, "--empty", 2, "--yes", code=1)
+        assert all(action["command"] != "recover" for name in "abc" for action in site.actions(name))
+
+        assert "shard 2 (tenants: default): restarts empty" in site.ctl("recover", "--empty", 2, "--yes")
+        site.heals()
+        assert site.call("a", "connect", cluster=site.id)["error"]["code"] == 14008
+        assert [site.publish(site.rooms[shard], "new") for shard in (1, 2)] == [3, 1]
+
+
+@pytest.mark.slow
+def test_a_cluster_without_a_directory_restarts_empty(tmp_path):
+    with Fragile(tmp_path / "cluster") as site:
+        site.begin().lose_shard(1, "abc")
+        site.ctl("recover", "--empty", 1, "--yes")
+        site.heals()
+        assert site.call("b", "connect", cluster=site.id)["error"]["code"] == 14008
+        site.publish_everywhere("new", 1)
+
+
+@pytest.mark.slow
+def test_a_forked_file_is_found_under_its_old_name(tmp_path):
+    with Fragile(tmp_path / "cluster", shards=2) as site:
+        (old,) = site.begin().shard_files("a", 2)
+        site.lose_shard(2, "bc")
+        site.ctl("recover", "--yes")
+
+        # As after a crash between the fork and the rename.
+        site.kill("a")
+        (new,) = site.shard_files("a", 2)
+        new.rename(old)
+        site.lose_shard(2, "bc")
+        site.resume("a")
+        site.ctl("recover", "--shard", 2, "--yes")
+        site.expect("one", "two")

@@ -5,7 +5,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tigerchat_core::directory::{DirectoryLog, NodeId, Observed, Recovery, Request, Sighting};
+use tigerchat_core::directory::{
+    DirectoryLog, ForkSource, NodeId, Observed, RecoveryOrders, RecoveryPlanner, Refusal, Request, Sighting,
+};
 use tigerchat_core::fork;
 use tigerchat_core::shard::lineage::{ForkPlan, Survivor};
 use tigerchat_core::shard::map::DIRECTORY;
@@ -142,8 +144,7 @@ impl World<'_> {
         let agents: Option<Vec<_>> = kept.iter().map(|place| Some((*place, self.agent(*place)?))).collect();
         let Some(agents) = agents else { return false };
         let observed = self.survey(kept);
-        let (newest, agent) =
-            *agents.iter().max_by_key(|(_, it)| it.directory().position()).expect("one is kept");
+        let (_, agent) = *agents.iter().max_by_key(|(_, it)| it.directory().position()).expect("one is kept");
         let (directory, log): (_, DirectoryLog) = (agent.directory().clone(), agent.log().clone());
         let Some(shard) = directory.shards.values().find(|it| observed.leader(it).is_none()) else {
             return true;
@@ -153,31 +154,61 @@ impl World<'_> {
             return false;
         }
         let coordinator = agents.iter().find(|(_, agent)| agent.coordinates()).map(|(place, _)| *place);
-        let (place, (source, survivor)) = match (shard.id, coordinator) {
-            (DIRECTORY, _) => (newest, (newest, Survivor::default())),
-            (shard, Some(place)) => (place, self.best_survivor(kept, shard)),
-            (_, None) => return false,
-        };
-        let fork = (shard.id, ClusterId(random.u64().into()));
-        let Ok(recovery) = Recovery::plan(&directory, &observed, fork, (NodeId(source as u16), &survivor), 1)
-        else {
+        if shard.id != DIRECTORY && coordinator.is_none() {
             return false;
-        };
-        if directory.standby().is_some() {
-            let forks = directory.forks_of(shard.id).len() + 1;
-            self.record(Record::Mirror(shard.id, MirrorEvent::Recovered { forks }));
         }
+        if let Ok(orders) = self.plan_recovery(log, kept, &[shard.id], random) {
+            self.order_recovery(orders, coordinator);
+        }
+        false
+    }
+
+    /// Plans what `tigerctl recover` would, from the files on these nodes.
+    pub(super) fn plan_recovery(
+        &mut self,
+        log: DirectoryLog,
+        kept: &[Place],
+        lost: &[ShardId],
+        random: &mut Random,
+    ) -> Result<RecoveryOrders, Refusal> {
+        let directory = log.directory().clone();
+        let mut new_id = || ClusterId(random.u64().into());
+        let mut planner = RecoveryPlanner::new(log, self.survey(kept), lost, new_id(), 1)?;
+        for &shard in lost.iter().filter(|shard| **shard != DIRECTORY) {
+            let best = self.best_survivor(kept, shard, &directory.forks_of(shard));
+            let (node, survivor) = best.expect("an accident leaves a copy");
+            planner.add(shard, new_id(), ForkSource::InPlace(NodeId(node as u16), &survivor))?;
+        }
+
+        let orders = planner.finish()?;
+        for &shard in lost.iter().filter(|_| directory.standby().is_some()) {
+            let forks = directory.forks_of(shard).len() + 1;
+            self.record(Record::Mirror(shard, MirrorEvent::Recovered { forks }));
+        }
+        Ok(orders)
+    }
+
+    /// Gives the first of these orders.
+    pub(super) fn order_recovery(&mut self, orders: RecoveryOrders, coordinator: Option<Place>) {
+        let recovery = orders.directory.as_ref().unwrap_or_else(|| &orders.shards[0]);
+        let first_node = orders.directory.as_ref().map(|it| Place::from(it.nodes[0].0));
+        let place = first_node.or(coordinator).expect("the directory is recovered first");
+
         let agent = self.agent_mut(place).expect("it runs");
-        let answer = match shard.id {
-            DIRECTORY => agent.recover_directory(&recovery, log),
+        let answer = match recovery.plan.fork.shard {
+            DIRECTORY => agent.recover_directory(recovery, orders.log),
             _ => agent.request(&Request::Recover(recovery.clone())).map(drop),
         };
         self.record(Record::Note(format!("the operator orders {recovery:?}: {answer:?}")));
         self.plan_turn(place, self.now);
-        false
     }
 
-    fn best_survivor(&self, kept: &[Place], shard: ShardId) -> (Place, Survivor) {
+    pub(super) fn best_survivor(
+        &self,
+        kept: &[Place],
+        shard: ShardId,
+        forks: &[ForkPlan],
+    ) -> Option<(Place, Survivor)> {
         let files = kept.iter().flat_map(|host| self.files_on(*host)).map(|place| &self.processes[place]);
         let survivors = files.filter(|file| file.shard == shard).filter_map(|file| {
             let disk = file.disk.as_ref()?;
@@ -185,7 +216,7 @@ impl World<'_> {
             let survivor = fork::assess(sealing, &mut |offset, into| disk.read_now(offset, into).is_ok());
             Some((file.host, survivor.ok()?))
         });
-        survivors.max_by_key(|(_, survivor)| survivor.rank(&[])).expect("two nodes cannot have all replicas")
+        survivors.max_by_key(|(_, survivor)| survivor.rank(forks))
     }
 
     /// Forks a machine's file, if it has the source. Sometimes the power fails in the middle.
@@ -209,7 +240,42 @@ impl World<'_> {
             return self.start_after(host, down);
         }
         forked.unwrap_or_else(|error| panic!("node {host} cannot fork {:?}: {error}", self.key_at(source)));
-        let target = self.format_file(host, config.clone(), Members::unknown());
+        self.rename_file(source, config);
+    }
+
+    /// Gives a former mirror's file to a new member, if it can be used. Returns false if the power fails in the middle.
+    pub(crate) fn reuse_mirror(&mut self, source: Place, config: &ShardConfig) -> bool {
+        let host = self.host_of(source);
+        let forks = self.agent(host).expect("it runs").directory().forks_of(config.shard);
+        let before = self.stored_log(source);
+        let sealing = self.sealer_of(source);
+        let crash = self.random.chance(200_000).then(|| self.random.below(9));
+
+        let file = &mut self.processes[source];
+        let envelope = file.sealing.as_ref().map(|it| it.envelope());
+        let disk = file.disk.as_mut().expect("it exists");
+        let offline = &mut Offline { disk, left: crash.unwrap_or(u64::MAX), check: &|_, _| () };
+        let made = fork::make_successor(offline, sealing, envelope, config.replica, &forks);
+        if let Some(file) = before.filter(|_| made == Ok(true)) {
+            let head = self.stored_head(source);
+            self.record(Record::Mirror(config.shard, MirrorEvent::Reused { file, head }));
+        }
+
+        if crash.is_some() {
+            self.crash(host, true);
+            self.start_after(host, STEP);
+            return false;
+        }
+        if made.unwrap_or_else(|error| panic!("node {host} cannot reuse {:?}: {error}", self.key_at(source)))
+        {
+            self.rename_file(source, config);
+        }
+        true
+    }
+
+    /// Moves a file to the place of its new replica id.
+    fn rename_file(&mut self, source: Place, config: &ShardConfig) {
+        let target = self.format_file(self.host_of(source), config.clone(), Members::unknown());
         let [old, new] = self.processes.get_disjoint_mut([source, target]).expect("a fork has a new id");
         std::mem::swap(&mut old.disk, &mut new.disk);
         std::mem::swap(&mut old.sealing, &mut new.sealing);

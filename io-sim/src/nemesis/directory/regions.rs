@@ -388,7 +388,41 @@ impl Drill<'_, '_> {
         self.command(&self.active.request(promote));
         self.separate(false);
         self.world.bring_machines_back();
+        if self.random.chance(250_000) && !self.world.stopped {
+            self.lose_promoted_region();
+        }
         self.is_lost = false;
         self.command(&self.standby.request(RegionRequest::Rejoin));
+    }
+
+    /// The promoted region is lost before the rejoin, and the operator recovers the old one from its files.
+    fn lose_promoted_region(&mut self) {
+        (0..30).for_each(|_| self.pass(false));
+        let directory = self.world.cluster.seen.directory.clone();
+        let old = self.standby.nodes.clone();
+        let knows = |node: &Place| {
+            self.world.agent(*node).is_some_and(|it| it.directory().position() == directory.position())
+        };
+        let has_files =
+            directory.data_shards().all(|it| self.world.best_survivor(&old, it.id, &[]).is_some());
+        if !old.iter().all(knows) || !has_files {
+            return;
+        }
+
+        self.world.record(Record::Fault { fault: Fault::LostRegion, what: self.active.name.into() });
+        self.separate(true);
+        self.active.machines.iter().for_each(|place| self.world.crash(*place, true));
+        std::mem::swap(&mut self.active, &mut self.standby);
+
+        let log = self.world.agent(old[0]).expect("it runs").log().clone();
+        let lost = Vec::from_iter(directory.shards.keys().copied());
+        let orders = self.world.plan_recovery(log, &old, &lost, self.random).expect("every shard has a file");
+        self.world.order_recovery(orders, None);
+        // The command waits for the directory, so a fault cannot make it lose its order unnoticed.
+        (0..10).for_each(|_| self.pass(false));
+        self.command(&self.active.request(RegionRequest::Switch));
+
+        self.separate(false);
+        self.world.bring_machines_back();
     }
 }

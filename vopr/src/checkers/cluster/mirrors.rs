@@ -1,4 +1,4 @@
-//! The `cluster-mirrors` checker (I71, I72, I73): mirrors hold prefixes of one log, across handovers too, one of them always has a state, a
+//! The `cluster-mirrors` checker (I71, I72, I73, I99): mirrors hold prefixes of one log, across handovers too, one of them always has a state, a
 //! promotion keeps what was reported as copied or was handed over, no mirror destroys an entry that a fork has lost, and a mirror that is
 //! out of contact answers no read.
 
@@ -43,6 +43,21 @@ impl Shard {
         (forks, op)
     }
 
+    /// Whether a log after `forks` has the same entry at `op`. A recovery keeps some entries after its fork op.
+    fn is_kept(&self, forks: usize, op: u64) -> bool {
+        let newest = self.fork_ops.keys().copied().max().unwrap_or(0);
+        let old = self.entries.get(&self.origin(forks, op));
+        newest > forks && old.is_some() && old == self.entries.get(&self.origin(newest, op))
+    }
+
+    fn check_deletion(&self, file: StoredLog, has_rejoined: bool) -> Result<(), String> {
+        let is_saved = has_rejoined && !file.is_mirror && !self.recovered.contains(&(file.forks + 1));
+        let is_behind = file.forked_at.is_none_or(|op| file.head <= op);
+        require(is_behind || is_saved || self.is_kept(file.forks, file.head), || {
+            format!("a file with entries that a fork has lost was deleted: {file:?}")
+        })
+    }
+
     fn check_fork(&mut self, forks: usize, op: u64) -> Result<(), String> {
         self.fork_ops.insert(forks, op);
         if self.recovered.contains(&forks) {
@@ -77,7 +92,10 @@ impl Shard {
         match *event {
             MirrorEvent::Executed { forks, op, digest, by: ReplicaId(by), is_mirror } => {
                 let key = self.origin(forks, op);
-                require(!is_mirror || self.entries.contains_key(&key), || {
+                // A mirror may replay what a recovery has kept before the new group does, which must then agree with it.
+                let is_inherited = self.recovered.contains(&forks)
+                    && self.entries.get(&self.origin(forks - 1, op)) == Some(&digest);
+                require(!is_mirror || is_inherited || self.entries.contains_key(&key), || {
                     format!("mirror {by} has op {op} before any member")
                 })?;
                 require(*self.entries.entry(key).or_insert(digest) == digest, || {
@@ -112,9 +130,10 @@ impl Shard {
                 Ok(())
             }
             MirrorEvent::Converted { file, head } => self.check_conversion(file, head),
-            MirrorEvent::Deleted { file } => require(file.forked_at.is_none_or(|op| file.head <= op), || {
-                format!("a file with entries that a fork has lost was deleted: {file:?}")
-            }),
+            MirrorEvent::Reused { file, head } => {
+                require(head == file.head, || format!("making a member has cut {file:?} back to op {head}"))
+            }
+            MirrorEvent::Deleted { file, has_rejoined } => self.check_deletion(file, has_rejoined),
             MirrorEvent::Answered { after } => require(after <= STALE_MAX, || {
                 format!("a mirror answered a read after {after:?} without contact")
             }),

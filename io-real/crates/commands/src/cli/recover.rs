@@ -14,6 +14,9 @@ pub(crate) struct Recover {
     /// A backup of this cluster, for the shards of which it has more than any survivor: a folder, or `s3://BUCKET/PREFIX`.
     #[arg(long, value_name = "DIR")]
     pub from: Option<PathBuf>,
+    /// Restart this shard without any data, because no copy of it is left. It is refused if one is found.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub empty: Vec<u32>,
     #[command(flatten)]
     pub keys: BackupKeys,
     /// Print what would be recovered and what may be lost, and change nothing.

@@ -235,7 +235,7 @@ impl Fleet {
     }
 
     /// Fetches what a node has of the directory beyond our copy, and adopts its nodes.
-    fn follow(&mut self, node: &str) {
+    pub(crate) fn follow(&mut self, node: &str) {
         let remote = self.remotes.iter_mut().find(|remote| remote.name == node);
         if let Some(log) = remote.and_then(|remote| remote.directory(&self.log).ok()) {
             self.assume(log);

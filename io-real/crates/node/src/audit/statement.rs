@@ -62,6 +62,10 @@ pub enum Action {
     },
     /// Sends a shard's backup to the operator, who can then read all of its messages.
     BackupFetch,
+    /// Sends a backup of a data file that need not be in use, for a recovery on another node.
+    SurvivorFetch {
+        file: String,
+    },
     /// Sends the entries of a replica that a promotion has lost.
     RegionExport {
         replica: u16,
@@ -246,7 +250,7 @@ impl Action {
             Self::Disconnect { .. } => &["disconnect"],
             Self::Replace { .. } => &["replace"],
             Self::Backup { .. } | Self::BackupDirectory { .. } => &["backup"],
-            Self::BackupFetch => &["backup-fetch"],
+            Self::BackupFetch | Self::SurvivorFetch { .. } => &["backup-fetch"],
             Self::BackupUpload { .. } => &["recover"],
             Self::CreateDirectory | Self::ShardAdd { .. } | Self::ShardRemove { .. } => &["shard"],
             Self::TenantCreate { .. } | Self::TenantSplit { .. } | Self::TenantSplitCancel { .. } => {

@@ -11,9 +11,11 @@ use std::path::{Path, PathBuf};
 
 use tigerchat_core::chat::forest_shape;
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::fork;
 use tigerchat_core::offline::{FileBlocks, ReadError, Stopped, Verified, verify_sealed};
 use tigerchat_core::restore::{Reborn, Refused};
 use tigerchat_core::sha256::Sha256;
+use tigerchat_core::shard::lineage::Survivor;
 use tigerchat_core::shard::map::FIRST_SHARD;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::forest::Opening;
@@ -153,6 +155,8 @@ pub struct Tip {
     pub head: u64,
     pub view: u64,
     pub time: u64,
+    /// What a recovery from the backup would keep.
+    pub survivor: Survivor,
 }
 
 /// A backup whose checksums match.
@@ -239,8 +243,13 @@ impl Backup {
         let mut log = Reborn::unchanged(&self.superblock).map_err(refused)?;
         let file = File::open(&path).map_err(cannot("read", &path))?;
         self.entries(file, &mut |entry| log.entry(entry).map(drop).map_err(refused))?;
-        let last = self.end_log(log)?.suffix[0];
-        Ok(Tip { head: last.op.get(), view: last.view.get(), time: last.timestamp.get() })
+        let survivor = fork::assess_backup(&self.superblock, &self.end_log(log)?);
+        Ok(Tip { head: survivor.head, view: survivor.view, time: survivor.time, survivor })
+    }
+
+    /// Lets the backup stand in for a shard that was split off from its own later.
+    pub fn set_shard(&mut self, shard: ShardId) {
+        self.superblock.config.shard = shard;
     }
 
     fn end_log(&self, log: Reborn) -> Result<Superblock, RestoreError> {

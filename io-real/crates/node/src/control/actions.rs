@@ -65,6 +65,7 @@ impl Control {
             Action::Backup { name } => self.back_up(&signed, &name, progress),
             Action::BackupDirectory { name, without } => self.back_up_directory(&signed, &name, &without),
             Action::BackupFetch => self.send_backup(&signed, progress),
+            Action::SurvivorFetch { file } => self.send_survivor(&signed, &file, progress),
             Action::BackupUpload { .. } => self.record(&signed).map(|()| Value::Null),
             Action::KeyPrepare => self.prepare_key(&signed),
             Action::KeySwitch => self.switch_key(&signed),

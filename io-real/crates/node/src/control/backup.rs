@@ -29,6 +29,7 @@ use crate::config::nodes::Node;
 use crate::config::settings::{Kind, is_node_name};
 use crate::config::{Config, Overrides};
 use crate::data_file::superblock_of;
+use crate::recovery::files;
 
 pub(super) const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 /// The most bytes of the child's error output that are reported.
@@ -65,7 +66,37 @@ impl Control {
     ) -> Result<Value, Refusal> {
         let refuse = |refusal| self.refuse(signed, refusal);
         self.require_shard(signed)?;
-        let mut command = self.backup_command(signed, Path::new("stream")).map_err(refuse)?;
+        let command = self.backup_command(signed, Path::new("stream")).map_err(refuse)?;
+        self.stream_backup(signed, command, progress)
+    }
+
+    /// Sends what a fork of one of the node's data files would keep, as a backup.
+    pub(super) fn send_survivor(
+        &self,
+        signed: &SignedStatement,
+        name: &str,
+        progress: &mut dyn FnMut(Value) -> bool,
+    ) -> Result<Value, Refusal> {
+        let config = &self.current().config;
+        let Some(file) = files::find(config, signed.statement.shard.map_or(FIRST_SHARD, ShardId), name)
+        else {
+            return Err(self.refuse(signed, Refusal::failed("the node has no such data file of the shard")));
+        };
+
+        let is_encrypted = superblock_of(&file).map_err(Refusal::failed)?.envelope.is_some();
+        let mut command =
+            command(config, &file, is_encrypted, Path::new("stream")).map_err(Refusal::failed)?;
+        command.arg("--without-damaged");
+        self.stream_backup(signed, command, progress)
+    }
+
+    fn stream_backup(
+        &self,
+        signed: &SignedStatement,
+        mut command: Command,
+        progress: &mut dyn FnMut(Value) -> bool,
+    ) -> Result<Value, Refusal> {
+        let refuse = |refusal| self.refuse(signed, refusal);
         command.arg("--stream");
         let _backing_up = self
             .backing_up

@@ -125,7 +125,11 @@ impl Upload {
     }
 
     fn convert(&self, config: &Config, key: Option<BackupKey>) -> Result<u64, Failure> {
-        let backup = Backup::open(&self.folder, &Trust::of_key(key), Some(self.sums))?;
+        let mut backup = Backup::open(&self.folder, &Trust::of_key(key), Some(self.sums))?;
+        // The operator has signed both numbers. A shard that was split off has a higher one than its source.
+        if backup.superblock().config.shard < self.shard {
+            backup.set_shard(self.shard);
+        }
         backup.require(config.cluster, self.shard)?;
         let out = config.recovered_file(self.shard);
         match fs::remove_file(&out) {

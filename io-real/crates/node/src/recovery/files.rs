@@ -9,8 +9,9 @@ use std::time::{Duration, Instant};
 use tigerchat_core::fork::{self, ForkError};
 use tigerchat_core::shard::lineage::{ForkPlan, MirrorTerms, Survivor};
 use tigerchat_core::store::rotation::DataFile as _;
-use tigerchat_core::store::sealing::Sealer;
-use tigerchat_core::types::ShardId;
+use tigerchat_core::store::sealing::{Envelope, Sealer};
+use tigerchat_core::store::superblock::ShardConfig;
+use tigerchat_core::types::{ReplicaId, ShardId};
 use tigerchat_runtime::crypto::keys;
 use tigerchat_runtime::disk::{self, DirectReader, Mode, OnDisk};
 use tigerchat_runtime::error::{Failure, InFileExt as _, cannot};
@@ -56,10 +57,28 @@ fn list_with_abandoned(config: &Config) -> Vec<(PathBuf, ShardId, u16)> {
             config.data_file(found.replica),
             config.recovered_file(found.shard),
         ];
-        let is_own = is_abandoned(&path) || own.iter().any(|own| own.file_name() == path.file_name());
+        let is_own = is_abandoned(&path)
+            || own.iter().any(|own| own.file_name() == path.file_name())
+            || awaits_rename(config, &path, &found);
         (is_own && found.cluster == config.cluster).then_some((path, found.shard, found.replica.0))
     });
     described.collect()
+}
+
+/// Whether a fork has given a file its new id, and the node stopped before it renamed the file.
+fn awaits_rename(config: &Config, path: &Path, found: &ShardConfig) -> bool {
+    let named = path.file_stem().and_then(|stem| stem.to_str()?.rsplit('-').next()?.parse().ok());
+    named.map(ReplicaId).filter(|old| *old < found.replica).is_some_and(|old| {
+        [config.replica_file(found.shard, old), config.data_file(old)]
+            .iter()
+            .any(|own| own.file_name() == path.file_name())
+    })
+}
+
+/// The file of a shard that [`assess`] has listed under this name.
+pub(crate) fn find(config: &Config, shard: ShardId, name: &str) -> Option<PathBuf> {
+    let files = list_with_abandoned(config).into_iter().filter(|(_, of, _)| *of == shard);
+    files.map(|(path, ..)| path).find(|path| path.display().to_string() == name)
 }
 
 fn survivor(config: &Config, path: &Path) -> Result<Survivor, Failure> {
@@ -102,11 +121,11 @@ pub fn make_mirror(config: &Config, path: &Path, terms: &MirrorTerms) -> Result<
     Ok(made.in_file(path)?)
 }
 
-/// See [`fork::is_ahead`].
-pub fn is_ahead(config: &Config, path: &Path, forks: &[ForkPlan]) -> Result<bool, Failure> {
+/// See [`fork::must_keep`].
+pub fn must_keep(config: &Config, path: &Path, terms: &MirrorTerms) -> Result<bool, Failure> {
     let mut file = open_when_released(path)?;
     let read = &mut |offset, into: &mut [u8]| file.read(offset, into).is_ok();
-    Ok(fork::is_ahead(&sealer(config, path)?, read, forks).in_file(path)?)
+    Ok(fork::must_keep(&sealer(config, path)?, read, terms).in_file(path)?)
 }
 
 /// The file that a plan forks, if this node has it.
@@ -130,7 +149,14 @@ fn source_of(config: &Config, plan: &ForkPlan, forks: &[ForkPlan]) -> Option<Pat
     sources.into_iter().max_by_key(|path| {
         let is_forked = superblock_of(path).is_ok_and(|it| fork::is_applied(&it, plan));
         let usable = survivor(config, path).ok().filter(|it| it.head >= plan.fork.op);
-        (is_forked, usable.is_some(), !is_abandoned(path), usable.map(|it| (it.highest, it.view, it.head)))
+        let has_tail = usable.is_some_and(|it| it.tail == plan.tail);
+        (
+            is_forked,
+            has_tail,
+            usable.is_some(),
+            !is_abandoned(path),
+            usable.map(|it| (it.highest, it.view, it.head)),
+        )
     })
 }
 
@@ -140,17 +166,50 @@ pub fn fork(config: &Config, plan: &ForkPlan, forks: &[ForkPlan], target: &Path)
     let shard = plan.fork.shard;
     let Some(source) = source_of(config, plan, forks) else { return Ok(()) };
     let (sealing, mut file) = (sealer(config, &source)?, open_when_released(&source)?);
-    let old = superblock_of(&source)?;
-    let keys = old.envelope.zip(config.master_key_for(Some(old.envelope.is_some()))?);
-    let envelope = keys.map(|(envelope, key)| key.rewrap_for(&key, plan.first, &old.config, &envelope));
-    fork::apply(&mut file, sealing, envelope.transpose()?, plan).in_file(&source)?;
+    fork::apply(&mut file, sealing, envelope_for(config, &source, plan.first)?, plan).in_file(&source)?;
     drop(file);
+    rename(&source, target)?;
+    info!(shard = shard.0, replica = plan.first.0, file = %source.display(), "recovered a shard from this data file");
+    Ok(())
+}
+
+/// Makes a former mirror's file [that of a new member](fork::make_successor), if it is here and can be used.
+pub fn reuse_mirror(
+    config: &Config,
+    mirror: ReplicaId,
+    new: &ShardConfig,
+    forks: &[ForkPlan],
+) -> Result<(), Failure> {
+    let source = &config.replica_file(new.shard, mirror);
+    if !superblock_of(source).is_ok_and(|it| ShardConfig { replica: new.replica, ..it.config } == *new) {
+        return Ok(());
+    }
+
+    let mut file = open_when_released(source)?;
+    let envelope = envelope_for(config, source, new.replica)?;
+    let made = fork::make_successor(&mut file, sealer(config, source)?, envelope, new.replica, forks);
+    drop(file);
+
+    if made.in_file(source)? {
+        rename(source, &config.replica_file(new.shard, new.replica))?;
+        info!(shard = new.shard.0, replica = new.replica.0, "a replica continues on its mirror's data file");
+    }
+    Ok(())
+}
+
+/// The keys of an encrypted file, wrapped for another replica id.
+fn envelope_for(config: &Config, path: &Path, replica: ReplicaId) -> Result<Option<Envelope>, Failure> {
+    let old = superblock_of(path)?;
+    let keys = old.envelope.zip(config.master_key_for(Some(old.envelope.is_some()))?);
+    Ok(keys.map(|(envelope, key)| key.rewrap_for(&key, replica, &old.config, &envelope)).transpose()?)
+}
+
+fn rename(source: &Path, target: &Path) -> Result<(), Failure> {
     if source.file_name() != target.file_name() {
         set_aside(target);
-        let renamed = disk::platform::rename_no_replace(&source, target);
-        renamed.and_then(|()| disk::flush_folder_of(target)).map_err(cannot("rename it", &source))?;
+        let renamed = disk::platform::rename_no_replace(source, target);
+        renamed.and_then(|()| disk::flush_folder_of(target)).map_err(cannot("rename it", source))?;
     }
-    info!(shard = shard.0, replica = plan.first.0, file = %source.display(), "recovered a shard from this data file");
     Ok(())
 }
 
@@ -163,11 +222,11 @@ pub fn set_aside(path: &Path) {
     match disk::platform::rename_no_replace(path, &aside).and_then(|()| disk::flush_folder_of(path)) {
         Ok(()) => warn!(
             file = %aside.display(),
-            "refused a data file from before a recovery: export what it has beyond the recovered shard, and delete it"
+            "set a data file aside, because it may have entries that its shard has lost: export those, and delete it"
         ),
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         Err(error) => {
-            warn!(file = %path.display(), "cannot rename a data file from before a recovery: {error}");
+            warn!(file = %path.display(), "cannot set a data file aside: {error}");
         }
     }
 }

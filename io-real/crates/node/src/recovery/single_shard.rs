@@ -18,7 +18,7 @@ use super::order::Order;
 use crate::config::Config;
 use crate::control::client::Remote;
 use crate::control::protocol::Request;
-use crate::data_file::superblock_of;
+use crate::data_file::{self, superblock_of};
 
 const FILE: &str = "recoveries.json";
 /// How long to wait for a node that neither answers nor refuses the connection.
@@ -89,7 +89,14 @@ pub fn fork_own_file(config: &Config) -> Result<(), Failure> {
     if superblock_of(target).is_ok_and(|found| found.config.replica == plan.first) {
         return Ok(());
     }
-    files::fork(config, &plan, &[], target)
+    if !plan.restarts_empty() {
+        return files::fork(config, &plan, &[], target);
+    }
+
+    files::set_aside(target);
+    data_file::create_folder_of(target)?;
+    let key = config.master_key_for(None)?;
+    Ok(data_file::format(target, &config.shard(plan.first), plan.empty_members(plan.replicas), key.as_ref())?)
 }
 
 /// Sets the files from before the last recovery aside. Call it once the new group serves: until then, another attempt may

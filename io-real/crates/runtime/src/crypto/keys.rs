@@ -183,6 +183,11 @@ impl MasterKey {
         }
     }
 
+    /// A key that is stored nowhere, for a temporary copy.
+    pub fn ephemeral() -> Self {
+        Self::new(&entropy(), "this process".into())
+    }
+
     fn from_variable(value: &[u8]) -> Result<Self, KeyError> {
         let key = str::from_utf8(value)
             .ok()

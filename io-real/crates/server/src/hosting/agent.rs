@@ -265,6 +265,7 @@ impl Hosting {
             }
             Output::Start { config, members } => {
                 let if_missing = driver.agent.if_missing(config.shard, config.replica);
+                let reusable_mirror = driver.agent.reusable_mirror(config.shard, config.replica);
                 let forks = driver.agent.directory().forks_guarding_files(config.shard);
                 let lowest_release = driver.agent.directory().lowest_release();
                 let as_mirror = driver
@@ -272,17 +273,16 @@ impl Hosting {
                     .as_mirror(config.shard, config.replica)
                     .map(|_| driver.agent.directory().mirror_terms(config.shard));
                 let file = self.reserve((config.shard, config.replica));
-                self.push(Task::Start(
-                    file,
-                    Start { config, members, if_missing, forks, as_mirror, lowest_release },
-                ));
+                let start =
+                    Start { config, members, if_missing, reusable_mirror, forks, as_mirror, lowest_release };
+                self.push(Task::Start(file, Box::new(start)));
             }
             Output::SetAside { shard, replica } => self.push(Task::SetAside(shard, replica)),
             Output::Stop { shard, replica, deletes } => {
-                let forks = driver.agent.directory().forks_guarding_files(shard);
+                let terms = driver.agent.directory().deletion_terms(shard, replica);
                 self.remove((shard, replica), node, outside);
                 if deletes {
-                    self.push(Task::Delete(shard, replica, forks));
+                    self.push(Task::Delete(shard, replica, terms));
                 }
             }
             Output::Note { text, is_problem: true } => warn!("directory: {}", text.escape_debug()),

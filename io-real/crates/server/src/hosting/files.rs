@@ -34,10 +34,10 @@ const STORE_RETRY: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) enum Task {
     /// It is answered with [`Message::Opened`] or [`Message::Missing`].
-    Start(FileId, Start),
+    Start(FileId, Box<Start>),
     SetAside(ShardId, ReplicaId),
-    /// A file that is ahead of one of the forks is set aside instead.
-    Delete(ShardId, ReplicaId, Vec<ForkPlan>),
+    /// A file that may have the only copy of lost entries is set aside instead.
+    Delete(ShardId, ReplicaId, MirrorTerms),
     /// It is answered with [`Message::Disk`].
     Measure,
 }
@@ -47,6 +47,8 @@ pub(super) struct Start {
     pub(super) config: ShardConfig,
     pub(super) members: Members,
     pub(super) if_missing: IfMissing,
+    /// The former mirror whose file is tried before a new one is formatted.
+    pub(super) reusable_mirror: Option<ReplicaId>,
     /// The shard's forks, oldest first.
     pub(super) forks: Vec<ForkPlan>,
     pub(super) as_mirror: Option<MirrorTerms>,
@@ -147,11 +149,11 @@ impl Worker {
             let Some(task) = queue.tasks.pop_front().filter(|_| !queue.is_ending) else { return };
             drop(queue);
             match task {
-                Task::Start(file, start) => self.start(file, start),
+                Task::Start(file, start) => self.start(file, *start),
                 Task::SetAside(shard, replica) => {
                     recovery::files::set_aside(&self.store.path(shard, replica));
                 }
-                Task::Delete(shard, replica, forks) => self.delete(shard, replica, &forks),
+                Task::Delete(shard, replica, terms) => self.delete(shard, replica, &terms),
                 Task::Measure => self.measure(),
             }
         }
@@ -180,10 +182,14 @@ impl Worker {
     }
 
     fn open(&self, start: Start) -> Result<Option<Opened>, Failure> {
-        let Start { ref config, members, if_missing, forks, as_mirror, lowest_release } = start;
+        let Start { ref config, members, if_missing, reusable_mirror, forks, as_mirror, lowest_release } =
+            start;
         let path = &self.store.path(config.shard, config.replica);
         if let (IfMissing::Fork(plan), true) = (&if_missing, data_file::is_absent(path)) {
             self.store.fork(plan, &forks, path)?;
+        }
+        if let Some(mirror) = reusable_mirror.filter(|_| data_file::is_absent(path)) {
+            self.store.reuse_mirror(mirror, config, &forks)?;
         }
         if data_file::is_absent(path) {
             if if_missing != IfMissing::Format {
@@ -236,7 +242,7 @@ impl Worker {
         (expected != found).then(|| format!("expected {expected} in {}, found {found}", path.display()))
     }
 
-    fn delete(&self, shard: ShardId, replica: ReplicaId, forks: &[ForkPlan]) {
+    fn delete(&self, shard: ShardId, replica: ReplicaId, terms: &MirrorTerms) {
         let path = &self.store.path(shard, replica);
         let superblock = data_file::superblock_of(path).ok();
         if let Some(cause) =
@@ -245,8 +251,8 @@ impl Worker {
             return warn!("not deleting a data file: {cause}");
         }
 
-        if superblock.is_some() && !forks.is_empty() {
-            match self.store.is_ahead(path, forks) {
+        if superblock.is_some() && terms.has_forks() {
+            match self.store.must_keep(path, terms) {
                 Ok(false) => {}
                 Ok(true) => return recovery::files::set_aside(path),
                 Err(error) => return warn!("not deleting a data file that may have lost entries: {error}"),

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use tigerchat_core::directory::DirectoryLog;
 use tigerchat_core::directory::agent::Profile;
 use tigerchat_core::shard::lineage::{ForkPlan, MirrorTerms};
+use tigerchat_core::store::superblock::ShardConfig;
 use tigerchat_core::types::{FIRST_RELEASE, ReplicaId, ShardId};
 use tigerchat_node::config::Config;
 use tigerchat_node::recovery::files;
@@ -27,8 +28,17 @@ pub trait Store: Debug + Send {
     fn fork(&self, _plan: &ForkPlan, _forks: &[ForkPlan], _target: &Path) -> Result<(), Failure> {
         Ok(())
     }
-    /// Whether a file may have entries that these forks have lost.
-    fn is_ahead(&self, _path: &Path, _forks: &[ForkPlan]) -> Result<bool, Failure> {
+    /// Makes a former mirror's file that of a new member, if it can be used.
+    fn reuse_mirror(
+        &self,
+        _mirror: ReplicaId,
+        _new: &ShardConfig,
+        _forks: &[ForkPlan],
+    ) -> Result<(), Failure> {
+        Ok(())
+    }
+    /// Whether a file may have the only copy of entries that a fork has lost.
+    fn must_keep(&self, _path: &Path, _terms: &MirrorTerms) -> Result<bool, Failure> {
         Err("this node cannot compare a file with a fork".into())
     }
     /// Makes a file a mirror, or else sets it aside.
@@ -56,8 +66,12 @@ impl Store for Config {
         files::fork(self, plan, forks, target)
     }
 
-    fn is_ahead(&self, path: &Path, forks: &[ForkPlan]) -> Result<bool, Failure> {
-        files::is_ahead(self, path, forks)
+    fn reuse_mirror(&self, mirror: ReplicaId, new: &ShardConfig, forks: &[ForkPlan]) -> Result<(), Failure> {
+        files::reuse_mirror(self, mirror, new, forks)
+    }
+
+    fn must_keep(&self, path: &Path, terms: &MirrorTerms) -> Result<bool, Failure> {
+        files::must_keep(self, path, terms)
     }
 
     fn make_mirror(&self, path: &Path, terms: &MirrorTerms) -> Result<(), Failure> {

@@ -11,7 +11,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from two_regions import LongLink, Regions
+from two_regions import MAIN, WEST, LongLink, Regions
 
 from operated import Writer
 from servers import BINARY
@@ -69,6 +69,23 @@ def seeding(site):
     print("seconds for 200 MB", timed(site, "region", "add", "west"))
 
 
+def promotion(site):
+    def used(name):
+        return int(subprocess.run(["du", "-sk", site[name].folder / "data"], capture_output=True).stdout.split()[0])
+
+    result(bench(site, "--windows", 256, "--size", 4000, "--messages", 15_000))
+    timed(site, "region", "add", "west")
+    site.kill(MAIN)
+    before = {name: used(name) for name in WEST}
+    most = before
+    with subprocess.Popen(site.command("region", "promote", "west", "--accept-loss", *WAIT)) as promote:
+        while promote.poll() is None:
+            most = {name: max(most[name], used(name)) for name in WEST}
+            time.sleep(0.05)
+    assert promote.returncode == 0
+    print("KiB of each data folder before", before, "and at most", most)
+
+
 def splits(site):
     result(bench(site, "--windows", 1024, "--rooms", 100, "--messages", 2_000_000))
     for flags in (["--shard", 1, "--all"], ["--shard", 2, "--all"], ["--shard", 3]):
@@ -76,7 +93,8 @@ def splits(site):
 
 
 def main():
-    parts, parser = {it.__name__: it for it in (standby, seeding, splits)}, argparse.ArgumentParser(description=__doc__)
+    parts = {it.__name__: it for it in (standby, seeding, promotion, splits)}
+    parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("part", choices=parts)
     parser.add_argument("--round-trip", type=float, default=0.150, help="between the regions, in seconds")
     parser.add_argument("--size", default="dev", help="of the data files")

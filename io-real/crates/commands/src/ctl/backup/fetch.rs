@@ -3,6 +3,7 @@
 //! Invariant: a shard stays in the folder only if it was read back and verified. No master key crosses the network: a node
 //! sends the key of its one stream, which is wrapped here.
 
+use std::cell::RefCell;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -36,6 +37,7 @@ use super::{print_json, text};
 use crate::backup::store::Destination;
 use crate::cli::ctl;
 use crate::ctl::fleet::{Fleet, FleetError};
+use crate::ctl::terminal::Progress;
 
 struct Fetch<'a> {
     folder: &'a Path,
@@ -107,6 +109,28 @@ pub(super) fn run(fleet: &mut Fleet, to: &Path, args: &ctl::Backup) -> Result<Ou
     Ok(outcome)
 }
 
+/// Copies one of a node's data files into an empty folder, under a key that only this process has.
+pub(in crate::ctl) fn fetch_survivor(
+    fleet: &mut Fleet,
+    node: &str,
+    shard: ShardId,
+    file: &str,
+    folder: &Path,
+) -> Result<Backup, Failure> {
+    let credentials =
+        fleet.config.credentials(&Overrides::from_process(Vec::new()))?.expect("the fleet has them");
+    let key = MasterKey::ephemeral();
+    let fetch = Fetch { folder, key: &key, credentials: &credentials, unwritable: OnceLock::new() };
+
+    fleet.node(node)?;
+    let remote = fleet.remotes.iter_mut().find(|remote| remote.name == node).expect("checked");
+    let progress = RefCell::new(Progress::new());
+    let action = Action::SurvivorFetch { file: file.into() };
+    let (backup, _) =
+        fetch.download(remote, Some(shard), action, folder, &|text| progress.borrow_mut().show(text))?;
+    Ok(backup)
+}
+
 /// For an operator's folder that has no backup key yet.
 fn make_key(path: &Path) -> Result<MasterKey, FleetError> {
     let key = keys::make_file(path).map_err(|error| {
@@ -155,10 +179,27 @@ impl Fetch<'_> {
         folder: &Path,
         show: &dyn Fn(&str),
     ) -> Result<Value, Failure> {
+        let (backup, bytes) = self.download(remote, shard, Action::BackupFetch, folder, show)?;
+        let tip = backup.verify()?;
+        let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_nanos(tip.time)).to_string();
+        Ok(
+            object!({"head": tip.head, "view": tip.view, "last_entry": time, "bytes": bytes, "sums_sha256": backup.sums.to_string()}),
+        )
+    }
+
+    /// Stores the backup that a node sends for an action. Also returns its size in bytes.
+    fn download(
+        &self,
+        remote: &mut Remote,
+        shard: Option<ShardId>,
+        action: Action,
+        folder: &Path,
+        show: &dyn Fn(&str),
+    ) -> Result<(Backup, u64), Failure> {
         let (id, node, fail) = (shard.unwrap_or(FIRST_SHARD), remote.name.clone(), cannot("write", folder));
         disk::create_private_folder(folder).map_err(fail)?;
         let (mut receiver, mut written) = (Receiver::new(folder), Ok(()));
-        let sent = remote.act_on::<Value>(shard, Action::BackupFetch, |piece| {
+        let sent = remote.act_on::<Value>(shard, action, |piece| {
             // Other replies only keep the connection alive. A piece that is skipped fails the checksums.
             if let (Ok(piece), Ok(())) = (serde_json::from_value(piece), &written) {
                 written = receiver.take(piece);
@@ -183,10 +224,6 @@ impl Fetch<'_> {
         let (_, sums) = snapshot.finish(folder, Some((self.key, &key)), Some(&self.credentials.signer))?;
         let backup = Backup::open(folder, &Trust::of_key(Some(key)), Some(sums))?;
         backup.require(self.credentials.cluster, id)?;
-        let tip = backup.verify()?;
-        let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_nanos(tip.time)).to_string();
-        Ok(
-            object!({"head": tip.head, "view": tip.view, "last_entry": time, "bytes": receiver.bytes, "sums_sha256": sums.to_string()}),
-        )
+        Ok((backup, receiver.bytes))
     }
 }

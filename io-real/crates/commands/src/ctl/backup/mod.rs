@@ -11,6 +11,7 @@ use tigerchat_core::errors::ErrorCode;
 use tigerchat_runtime::error::Failure;
 use tigerchat_runtime::stdout::printable;
 
+pub(super) use self::fetch::fetch_survivor;
 use self::sources::Outcome;
 use super::fleet::{Fleet, FleetError};
 use crate::cli::ctl;

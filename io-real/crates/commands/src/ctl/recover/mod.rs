@@ -1,35 +1,36 @@
 //! `tigerctl recover`: new groups for the shards that have lost their quorum.
 //!
-//! Invariant: nothing changes before the operator has seen what may be lost. Each step is derived from the cluster's
-//! state, so the command can be repeated.
+//! Invariant: no group changes before the whole plan is known to be possible, the operator has seen what may be lost,
+//! and every source is on its node. The plan is derived from the cluster's state, so the command can be repeated.
 
+mod choice;
 pub(super) mod orders;
 mod survey;
 
 use std::time::{Duration, SystemTime};
 
-use tigerchat_core::directory::NodeState;
-use tigerchat_core::errors::ErrorCode;
-use tigerchat_core::shard::lineage::Survivor;
+use tigerchat_core::directory::RecoveryPlanner;
 use tigerchat_core::shard::map::DIRECTORY;
 use tigerchat_core::types::ShardId;
 use tigerchat_node::backup::archive::Archive;
-use tigerchat_node::backup::restore::Backup;
 use tigerchat_runtime::error::{Failure, joined};
 use tigerchat_runtime::stdout::printable;
 
-use self::survey::{Source, title};
-use super::fleet::{Fleet, FleetError, Seen};
+use self::choice::{Candidate, Location, Search};
+use self::orders::{Orders, impossible};
+pub(super) use self::survey::title;
+use super::backup::fetch_survivor;
+use super::fleet::{Fleet, Seen};
 use super::terminal::{self, Progress};
 use crate::backup::{store, upload};
 use crate::cli::recover::Recover;
+use crate::dev::temporary_folder;
 
-/// Where a shard's state comes from.
-enum Origin {
-    /// The newest copy of the directory's log.
-    Log,
-    File(Source),
-    Backup(Backup),
+/// The recovery of a shard that holds rooms.
+struct Step {
+    shard: ShardId,
+    /// `None` if it restarts empty.
+    source: Option<Candidate>,
 }
 
 pub(crate) fn run(fleet: &mut Fleet, args: &Recover, yes: bool) -> Result<(), Failure> {
@@ -40,74 +41,111 @@ pub(crate) fn run(fleet: &mut Fleet, args: &Recover, yes: bool) -> Result<(), Fa
         .map(|local| Archive::of_cluster(&local.path, &fleet.config, &args.keys))
         .transpose()?;
     archive.iter().filter_map(Archive::directory).for_each(|log| fleet.assume(log.clone()));
+
     let (lost, nodes) = survey::lost_shards(fleet, &args.shard)?;
-    let (mut steps, mut hopeless) = (Vec::new(), Vec::new());
-    for shard in lost {
-        match choose(fleet, &nodes, shard, archive.as_ref())? {
-            Some(origin) => steps.push((shard, origin)),
-            None => hopeless.push(title(shard)),
-        }
+    if let Some(shard) = args.empty.iter().find(|it| !lost.contains(&ShardId(**it))) {
+        let cause = format!("--empty names shard {shard}, which is not among the shards to recover");
+        return Err(impossible(cause).into());
     }
-    if !steps.is_empty() {
-        warn_of_loss(&nodes, steps.iter().any(|(shard, _)| *shard != DIRECTORY));
+
+    let planner = orders::planner(fleet, &nodes, &lost)?;
+    let search = Search { nodes: &nodes, archive: archive.as_ref(), planner: planner.as_ref() };
+    if lost.contains(&DIRECTORY) {
+        describe_directory(fleet, &search)?;
     }
-    if !steps.is_empty() && !args.dry_run {
-        if !yes {
-            terminal::confirm("Accept that loss, and give up the old replicas permanently?")?;
-        }
-        carry_out(fleet, &nodes, steps, *args.timeout)?;
-    }
-    if hopeless.is_empty() {
+    let steps = choose(fleet, &search, &lost, &args.empty)?;
+    let orders = Orders::plan(fleet, &nodes, planner, &steps)?;
+
+    warn_of_loss(&nodes, !steps.is_empty());
+    if args.dry_run {
         return Ok(());
     }
-    let cause = format!(
-        "no usable copy of {} was found: start a node that has one, or give --from with a backup",
-        joined(&hopeless, ", ")
-    );
-    Err(FleetError::Refused(ErrorCode::RecoveryImpossible, cause).into())
+    if !yes {
+        terminal::confirm("Accept that loss, and give up the old replicas permanently?")?;
+    }
+
+    for (step, order) in steps.into_iter().zip(&orders.shards) {
+        deliver(fleet, step, &order.nodes[0])?;
+    }
+    carry_out(fleet, &nodes, &orders, *args.timeout)
 }
 
-/// Finds the best copy of a shard, and prints what it has.
+fn describe_directory(fleet: &mut Fleet, search: &Search<'_>) -> Result<(), Failure> {
+    // It needs no file, but a node that could not follow a recovery refuses the question.
+    survey::sources(fleet, search.nodes, DIRECTORY)?;
+
+    let version = fleet.directory().version;
+    println!(
+        "the directory: continues from version {version}. Later changes of nodes, tenants and keys are lost"
+    );
+    if let Some(region) = search.planner.and_then(RecoveryPlanner::reclaimed_region) {
+        let other = fleet.directory().active_region().unwrap_or_default();
+        let line =
+            format!("{region} becomes the active region again, and {other} is given up until it rejoins");
+        println!("{}", printable(&line));
+    }
+    Ok(())
+}
+
+/// Finds the best copy of each shard, and prints what it has.
 fn choose(
     fleet: &mut Fleet,
-    nodes: &[Seen],
-    shard: ShardId,
-    archive: Option<&Archive>,
-) -> Result<Option<Origin>, Failure> {
-    let (sources, unusable) = survey::sources(fleet, nodes, shard)?;
-    let name = title(shard);
-    unusable.iter().for_each(|line| println!("{name}: {}", printable(line)));
-    if shard == DIRECTORY {
-        let version = fleet.directory().version;
-        println!(
-            "{name}: continues from version {version}. Later changes of nodes, tenants and keys are lost"
-        );
-        return Ok(Some(Origin::Log));
-    }
-    let earlier = survey::earlier_forks(fleet, shard);
-    let best = sources.into_iter().filter(|it| !it.is_uploaded).max_by_key(|it| it.survivor.rank(&earlier));
-    if let Some(archive) = archive.filter(|archive| archive.has(shard)) {
-        let (backup, mut saved) = (archive.shard(shard)?, Survivor::default());
-        let tip = backup.verify()?;
-        (saved.highest, saved.view, saved.head) = (backup.superblock().members.highest, tip.view, tip.head);
-        if best.as_ref().is_none_or(|best| best.survivor.rank(&earlier) < saved.rank(&earlier)) {
-            describe(fleet, shard, "the backup", tip.head, tip.time);
-            return Ok(Some(Origin::Backup(backup)));
+    search: &Search<'_>,
+    lost: &[ShardId],
+    empty: &[u32],
+) -> Result<Vec<Step>, Failure> {
+    let mut steps = Vec::new();
+    let mut without_copy = Vec::new();
+    for &shard in lost.iter().filter(|shard| **shard != DIRECTORY) {
+        let source = search.best(fleet, shard)?;
+        match (&source, empty.contains(&shard.0)) {
+            (Some(it), false) => describe(fleet, shard, &it.name(shard), it.survivor.head, it.survivor.time),
+            (Some(it), true) => {
+                let cause = format!(
+                    "{} has a copy of {}: leave out --empty {}",
+                    it.name(shard),
+                    title(shard),
+                    shard.0
+                );
+                return Err(impossible(cause).into());
+            }
+            (None, true) => println!(
+                "{}: restarts empty. All its rooms are lost, and their names are free again",
+                heading(fleet, shard)
+            ),
+            (None, false) => without_copy.push(shard.0),
         }
+        steps.push(Step { shard, source });
     }
-    let Some(source) = best else { return Ok(None) };
-    describe(fleet, shard, &format!("node {}", source.node), source.survivor.head, source.survivor.time);
-    Ok(Some(Origin::File(source)))
+
+    if without_copy.is_empty() {
+        return Ok(steps);
+    }
+    let cause = format!(
+        "no usable copy of shard {} was found, so nothing was changed: start a node that has one, give --from with a \
+         backup, name the other shards with --shard, or give the data up with --empty {}",
+        joined(&without_copy, ", shard "),
+        joined(&without_copy, " --empty ")
+    );
+    Err(impossible(cause).into())
+}
+
+/// A shard with its tenants.
+fn heading(fleet: &Fleet, shard: ShardId) -> String {
+    let tenants: Vec<&str> = fleet.directory().tenants_on(shard).map(|tenant| tenant.name.as_str()).collect();
+    if tenants.is_empty() {
+        return title(shard);
+    }
+    printable(&format!("{} (tenants: {})", title(shard), tenants.join(", ")))
 }
 
 pub(super) fn describe(fleet: &Fleet, shard: ShardId, from: &str, head: u64, time: u64) {
     let time = humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + Duration::from_nanos(time));
-    let tenants: Vec<&str> = fleet.directory().tenants_on(shard).map(|tenant| tenant.name.as_str()).collect();
-    let tenants =
-        if tenants.is_empty() { String::new() } else { format!(" (tenants: {})", tenants.join(", ")) };
-    let line =
-        format!("{}{tenants}: continues from {from}, whose log ends at op {head} of {time}", title(shard));
-    println!("{}", printable(&line));
+    println!(
+        "{}: continues from {}, whose log ends at op {head} of {time}",
+        heading(fleet, shard),
+        printable(from)
+    );
 }
 
 fn warn_of_loss(nodes: &[Seen], has_rooms: bool) {
@@ -127,60 +165,40 @@ fn warn_of_loss(nodes: &[Seen], has_rooms: bool) {
     }
 }
 
-/// The nodes that answer and can be given a replica.
-fn hosts<'a>(fleet: &Fleet, nodes: &'a [Seen]) -> Result<Vec<&'a str>, FleetError> {
-    let directory = fleet.directory();
-    let is_listed = |name: &&str| {
-        !directory.exists() || directory.node_named(name).is_some_and(|it| it.state == NodeState::Active)
+/// Sends a shard's source to the first node of its new group, which makes a data file of it.
+fn deliver(fleet: &mut Fleet, step: Step, host: &str) -> Result<(), Failure> {
+    let Some(Candidate { location, of, survivor }) = step.source else { return Ok(()) };
+    let folder;
+    let mut backup = match location {
+        Location::InPlace { .. } => return Ok(()),
+        Location::Backup(backup) => *backup,
+        Location::Remote { node, file } => {
+            folder = temporary_folder()?;
+            let backup = fetch_survivor(fleet, &node, of, &file, folder.path())?;
+            let tip = backup.verify()?;
+            if (tip.view, tip.head) != (survivor.view, survivor.head) {
+                let cause = format!(
+                    "{file} on node {node} is still being written, so nothing was changed: repeat the command"
+                );
+                return Err(impossible(cause).into());
+            }
+            backup
+        }
     };
-    let up = nodes.iter().filter(|node| node.replica_id.is_some() && node.status.is_some());
-    let hosts: Vec<&str> = up.map(|node| node.name.as_str()).filter(is_listed).collect();
-    let cause =
-        "none of the directory's nodes answers: start one, even without its data, or use `tigerchat restore`";
-    Some(hosts)
-        .filter(|it| !it.is_empty())
-        .ok_or_else(|| FleetError::Refused(ErrorCode::RecoveryImpossible, cause.into()))
+
+    backup.set_shard(step.shard);
+    let mut progress = Progress::new();
+    for remote in fleet.remotes.iter_mut().filter(|remote| remote.name == host) {
+        upload::send(remote, &backup, &mut |text| progress.show(text))?;
+    }
+    Ok(())
 }
 
-/// Sends a shard of the backup to a node, which makes a data file of it.
-fn upload(fleet: &mut Fleet, nodes: &[Seen], node: &str, backup: &Backup) -> Result<Source, Failure> {
-    let (mut progress, config) = (Progress::new(), &backup.superblock().config);
-    for remote in fleet.remotes.iter_mut().filter(|remote| remote.name == node) {
-        upload::send(remote, backup, &mut |text| progress.show(text))?;
-    }
-    let (sources, unusable) = survey::sources(fleet, nodes, config.shard)?;
-    let source = sources.into_iter().find(|source| source.is_uploaded && source.node == node);
-    let mut source =
-        source.ok_or_else(|| FleetError::Refused(ErrorCode::RecoveryImpossible, unusable.join("; ")))?;
-    // The file counts its whole log as committed, but the shard may have replaced the entries that were in flight.
-    let certain = source.survivor.head.saturating_sub(config.pipeline.into());
-    source.survivor.committed = certain.max(backup.superblock().commit).min(source.survivor.head);
-    Ok(source)
-}
-
-fn carry_out(
-    fleet: &mut Fleet,
-    nodes: &[Seen],
-    steps: Vec<(ShardId, Origin)>,
-    timeout: Duration,
-) -> Result<(), Failure> {
-    let (hosts, mut given) = (hosts(fleet, nodes)?, Vec::new());
-    for (shard, origin) in steps {
-        given.push(match origin {
-            Origin::Log => {
-                let order = orders::recover_directory(fleet, hosts[0])?;
-                orders::wait(fleet, &order, nodes, timeout)?;
-                order
-            }
-            Origin::Backup(backup) => {
-                let source = upload(fleet, nodes, hosts[given.len() % hosts.len()], &backup)?;
-                orders::recover_shard(fleet, shard, &source)?
-            }
-            Origin::File(source) => orders::recover_shard(fleet, shard, &source)?,
-        });
-    }
-    for order in given {
-        let (name, down) = (title(ShardId(order.shard)), orders::wait(fleet, &order, nodes, timeout)?);
+fn carry_out(fleet: &mut Fleet, nodes: &[Seen], orders: &Orders, timeout: Duration) -> Result<(), Failure> {
+    orders.give(fleet, nodes, timeout)?;
+    for order in orders.directory.iter().chain(&orders.shards) {
+        let name = title(ShardId(order.shard));
+        let down = orders::wait(fleet, order, nodes, timeout)?;
         if down.is_empty() {
             println!("{name} is recovered");
         } else {

@@ -13,6 +13,7 @@ use tigerchat_node::recovery::order::{Assessed, Order};
 use tigerchat_node::recovery::single_shard;
 
 use crate::ctl::fleet::{Fleet, FleetError, Seen};
+use crate::ctl::shards::reported;
 
 /// A shard counts as lost only if no quorum answers for this long, which outlasts a restart.
 const OBSERVED_FOR: Duration = Duration::from_secs(3);
@@ -22,11 +23,11 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 #[derive(Clone, Debug)]
 pub(super) struct Source {
     pub(super) node: String,
-    pub(super) is_uploaded: bool,
+    pub(super) file: String,
     pub(super) survivor: Survivor,
 }
 
-pub(super) fn title(shard: ShardId) -> String {
+pub(in crate::ctl) fn title(shard: ShardId) -> String {
     if shard == DIRECTORY { "the directory".into() } else { format!("shard {}", shard.0) }
 }
 
@@ -35,6 +36,14 @@ pub(super) fn reports<'a>(fleet: &Fleet, nodes: &'a [Seen], shard: ShardId) -> V
     let entry = fleet.directory().shards.get(&shard);
     let all = nodes.iter().flat_map(|node| &node.report).flat_map(|report| &report.replicas);
     all.filter(|it| it.shard == shard && entry.is_none_or(|entry| entry.replica(it.id).is_some())).collect()
+}
+
+fn can_elect(fleet: &Fleet, nodes: &[Seen], shard: ShardId) -> bool {
+    let directory = fleet.directory();
+    match directory.shards.get(&shard) {
+        Some(entry) => directory.can_elect(&reported(directory, nodes), entry),
+        None => quorum_answers(reports(fleet, nodes, shard).into_iter()),
+    }
 }
 
 /// The shards to recover, with the directory first. Other shards cannot be recovered without it.
@@ -64,7 +73,7 @@ pub(super) fn lost_shards(
             lost.clone_from(&all);
         }
         is_final = asked_after >= OBSERVED_FOR / 2;
-        lost.retain(|shard| !quorum_answers(reports(fleet, &nodes, *shard).into_iter()));
+        lost.retain(|shard| !can_elect(fleet, &nodes, *shard));
         let serving = absent(&lost).map(title).or_else(|| lost.is_empty().then(|| "every shard".into()));
         if let Some(serving) = serving.filter(|_| is_final) {
             let cause =
@@ -92,21 +101,20 @@ pub(super) fn sources(
             continue;
         }
         let files = remote.ask::<Vec<Assessed>>(&Request::Survivors { shard: shard.0 });
-        for file in files.map_err(|error| FleetError::call(remote, error))? {
+        let files = files.map_err(|error| FleetError::call(remote, error))?;
+        for file in files.into_iter().filter(|it| !it.is_uploaded) {
             match file.survivor() {
                 Err(cause) => {
                     unusable.push(format!("{} on node {} cannot be used: {cause}", file.file, remote.name));
                 }
                 Ok(mut survivor) => {
                     // A running replica knows of more commits than its file shows.
-                    let report = running.iter().find(|it| it.id == survivor.replica && !file.is_uploaded);
+                    let report = running
+                        .iter()
+                        .find(|it| it.id == survivor.replica && !file.file.ends_with("abandoned"));
                     survivor.committed =
                         survivor.committed.max(report.map_or(0, |it| it.commit.min(survivor.head)));
-                    sources.push(Source {
-                        node: remote.name.clone(),
-                        is_uploaded: file.is_uploaded,
-                        survivor,
-                    });
+                    sources.push(Source { node: remote.name.clone(), file: file.file, survivor });
                 }
             }
         }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: nothing changes before every check has passed and the loss is accepted.
 
-use tigerchat_core::directory::{NodeState, ShardCopy};
+use tigerchat_core::directory::{Directory, NodeState, ShardCopy};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::shard::map::DIRECTORY;
 use tigerchat_node::audit::statement::Action;
@@ -10,7 +10,7 @@ use tigerchat_node::audit::statement::Action;
 use super::{not_ready, region_of};
 use crate::cli::region::Promote;
 use crate::ctl::fleet::{Fleet, FleetError, Seen};
-use crate::ctl::recover::{describe, orders};
+use crate::ctl::recover::{describe, orders, title};
 use crate::ctl::shards::reported;
 
 pub(super) fn run(fleet: &mut Fleet, args: &Promote) -> Result<(), FleetError> {
@@ -32,7 +32,8 @@ pub(super) fn run(fleet: &mut Fleet, args: &Promote) -> Result<(), FleetError> {
             return Ok(());
         }
         (false, _) => check(fleet, &nodes, args)?,
-        (true, true) => {}
+        (true, true) if args.partial => {}
+        (true, true) => require_quorums(&directory, &nodes)?,
     }
     // Each look at a node that is gone would wait for its timeout.
     fleet.remotes.retain(|it| region_of(&directory, &it.name) == Some(name));
@@ -61,6 +62,22 @@ pub(super) fn run(fleet: &mut Fleet, args: &Promote) -> Result<(), FleetError> {
     }
     let old = fleet.directory().standby().map_or("", |it| &it.name);
     println!("{name} is the active region. When {old} is back, run `tigerctl region rejoin {old}`");
+    Ok(())
+}
+
+/// Checks that a promotion can continue. Its groups begin with one voter, which may have acknowledged writes alone.
+fn require_quorums(directory: &Directory, nodes: &[Seen]) -> Result<(), FleetError> {
+    let observed = reported(directory, nodes);
+    for shard in directory.shards.values().filter(|it| !directory.is_displaced(it)) {
+        let first = shard.replicas[0].node;
+        if observed.live(first).is_none() && !directory.can_elect(&observed, shard) {
+            return Err(not_ready(format!(
+                "{} has no quorum without node {}: start that node, or if it is lost run `tigerctl recover`",
+                title(shard.id),
+                directory.nodes[&first].name
+            )));
+        }
+    }
     Ok(())
 }
 
