@@ -127,7 +127,7 @@ impl World<'_> {
             Some(1) => NodeMessage::Heartbeat,
             Some(2) => NodeMessage::Log,
             Some(3) => NodeMessage::Transfer,
-            Some(4) => NodeMessage::Support,
+            Some(4 | 9) => NodeMessage::Support,
             Some(7) => NodeMessage::Refetch,
             Some(8) => NodeMessage::Disk,
             Some(tag) => panic!("the coverage of agents' messages lacks the type {tag}"),
