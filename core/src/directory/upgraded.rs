@@ -10,6 +10,8 @@ use crate::shard::lineage::LogTail;
 use crate::types::FIRST_RELEASE;
 use crate::wire::codec::{Malformed, Reader};
 
+/// The shard release of 0.1.1, the first with a directory.
+const FOUNDED_RELEASE: u32 = 2;
 /// The shard release of 0.1.2, which every node of an extended directory has run.
 pub(super) const EXTENDED_RELEASE: u32 = 3;
 /// The shard release of 0.1.3, which every node of an upgraded directory has run.
@@ -62,7 +64,10 @@ impl Directory {
     #[doc(hidden)]
     #[must_use]
     pub fn lowest_release(&self) -> u32 {
-        if self.is_extended() { EXTENDED_RELEASE.max(self.upgraded.0.release) } else { FIRST_RELEASE }
+        if self.is_extended() {
+            return EXTENDED_RELEASE.max(self.upgraded.0.release);
+        }
+        if self.exists() { FOUNDED_RELEASE } else { FIRST_RELEASE }
     }
 
     /// Applies [`Change::Upgrade`]. This binary stops at the upgrade to a later release.

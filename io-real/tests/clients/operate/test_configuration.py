@@ -249,16 +249,18 @@ def test_shards_have_three_replicas_unless_init_is_told_otherwise(tmp_path):
 
 
 def test_a_new_shard_is_held_at_the_release_that_the_directory_needs(tmp_path):
-    with Site(tmp_path / "cluster", "a", flags=["--shards", 1]) as site:
-        site.start().ctl("tenant", "create", "first")
+    with Site(tmp_path / "cluster", "a") as site:
+        site.start()
+        wait_until("the first shard is upgraded", lambda: "release 4" in site.ctl("members").splitlines()[0])
         site.stop("a")
         site["a"].settings = {**site.settings, "storage.hold_release": "true"}
         site.start().ctl("shard", "add")
         site.ctl("wait")
-        wait_until("the new shard is upgraded", lambda: "release 3" in site.ctl("members", "--shard", 2))
+        wait_until("the new shard is upgraded", lambda: "release 2" in site.ctl("members", "--shard", 2))
         site.stop("a")
         site.start().ctl("wait")
-        assert "release 3" in site.ctl("members", "--shard", 2)
+        assert "release 2" in site.ctl("members", "--shard", 2)
+        assert "node a has storage.hold_release" in site.ctl("status")
 
         site.stop("a")
         site["a"].settings = dict(site.settings)

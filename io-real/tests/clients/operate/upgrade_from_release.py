@@ -6,7 +6,7 @@ import re
 import subprocess
 
 import pytest
-from two_regions import Regions
+from two_regions import MAIN, WEST, Regions
 
 import features
 import operated
@@ -17,6 +17,7 @@ from servers import wait_until
 from transports import Rest
 
 NEW = servers.BINARY
+RELEASED = os.environ["TIGERCHAT_OLD"].split(os.pathsep)
 # The shard release of 0.1.2, which has brought people, encryption, global rooms, splits and standby regions.
 FEATURES_RELEASE = 3
 
@@ -26,7 +27,7 @@ def release_of(binary):
 
 
 def cases():
-    for old in os.environ["TIGERCHAT_OLD"].split(os.pathsep):
+    for old in RELEASED:
         version = re.search(r"\d+\.\d+\.\d+", subprocess.check_output([old, "version"], text=True))[0]
         yield pytest.param(old, 3, False, id=f"{version}, three shards")
         yield pytest.param(old, 0, False, id=f"{version}, no directory")
@@ -148,3 +149,25 @@ def test_a_loaded_cluster_is_upgraded_goes_back_and_is_upgraded_again(tmp_path, 
             assert Rest(node, revoked).request("GET", "/rooms/load")[2]["error"]["name"] == "token_revoked"
             copies = node.folder / "data/actions.jsonl"
             wait_until("it has all actions", lambda it=copies: it.read_text().count('"event":"operator"') == actions)
+
+
+@pytest.mark.parametrize("old", [it for it in RELEASED if release_of(it) >= FEATURES_RELEASE])
+def test_a_hold_lasts_through_a_promotion_and_a_rejoin(tmp_path, monkeypatch, old):
+    for module in (servers, operated):
+        monkeypatch.setattr(module, "BINARY", old)
+    with Regions(tmp_path / "cluster") as site:
+        upgrade = Upgrade(site, 0, monkeypatch)
+        site.install_west()
+        site.region("add", "west")
+        upgrade.operate_with(NEW)
+        upgrade.roll(NEW, MAIN[0], hold=MAIN[0])
+        upgrade.roll(NEW, MAIN[1:] + WEST, hold=WEST[-1])
+        upgrade.load.finish()
+
+        site.kill(MAIN)
+        site.region("promote", "west", "--accept-loss")
+        site.resume(MAIN)
+        site.region("rejoin", "main", "--out", tmp_path / "lost.jsonl")
+
+        upgrade.shards = [0, 1]
+        assert upgrade.releases() == {release_of(old)}

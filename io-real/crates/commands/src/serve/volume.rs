@@ -94,6 +94,16 @@ impl Watch {
             remedy: "set cluster.bootstrap = false on every node, and restart them in turn".into(),
         });
         publish(report, "bootstrap", advice);
+
+        let hold = config.values.parsed::<bool>("storage.hold_release").then(|| Fact::Advice {
+            text: format!(
+                "node {} has storage.hold_release, which keeps upgrades from finishing",
+                config.node.name
+            ),
+            remedy: "remove that setting when you no longer need a way back".into(),
+        });
+        publish(report, "hold", hold);
+
         let missing = config
             .node
             .replica

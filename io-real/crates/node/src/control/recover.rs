@@ -55,7 +55,9 @@ impl Control {
         progress: &mut dyn FnMut(Value) -> bool,
     ) -> Result<Value, Refusal> {
         let current = self.current();
-        if current.config.values.parsed("storage.hold_release") {
+        let is_held = current.config.values.parsed("storage.hold_release");
+        // Every version that reads an extended directory can follow a recovery.
+        if is_held && !self.directory()?.is_some_and(|it| it.is_extended()) {
             return Err(impossible(
                 "an older release cannot follow a recovery: restart this node without storage.hold_release",
             ));
