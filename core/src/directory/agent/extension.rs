@@ -182,9 +182,9 @@ impl Agent {
 
         let is_missing = |edge: &&String| !is_new && upgraded().all(|process| process.name != **edge);
         if let Some(edge) = self.profile.edges.iter().find(is_missing) {
-            return Some(format!(
-                "edge {edge} is down or runs an older release: upgrade it, or delete it from [nodes]"
-            ));
+            let is_listed = directory.roster.peers.contains_key(edge);
+            let removal = if is_listed { "run `tigerctl node remove`" } else { "delete it from [nodes]" };
+            return Some(format!("edge {edge} is down or runs an older release: upgrade it, or {removal}"));
         }
         running()
             .any(|(address, process)| NodeId::of(*address).is_none() && process.release < release)
