@@ -239,8 +239,9 @@ impl<'a> Builds<'a> {
             arguments.extend(twice);
             let Some((seed, checker)) = first_failure(buggy, switch, &arguments)? else { break };
             let failing = seed.to_string();
-            let control: Vec<&str> =
-                ["--plan", &bug.plan, "--json", "--seed", &failing].into_iter().chain(twice).collect();
+            // `--seed` would leave out the runs of other plans that a swarm adds to some seeds.
+            let mut control = vec!["--plan", &bug.plan, "--json", "--start", &failing, "--seeds", "1"];
+            control.extend(twice);
             if first_failure(sound, None, &control)?.is_some() {
                 eprintln!("{}: seed {seed} also fails without this bug; ignored", bug.name);
             } else if bug.expects(&checker) {
