@@ -136,7 +136,7 @@ const (
 	ErrRoomChanged Code = 13016
 	// ErrBlocked: another user has blocked this user.
 	ErrBlocked Code = 13017
-	// ErrNotHome: only a global room's home region changes its members and settings, or deletes it.
+	// ErrNotHome: only a global room's home region changes its owners and settings, or deletes it.
 	ErrNotHome Code = 13018
 	// ErrRegionDetached: the region has been detached from this global room.
 	ErrRegionDetached Code = 13019
@@ -265,7 +265,7 @@ var registry = map[Code]registryEntry{
 	ErrMessageErased:         {"message_erased", false, "the message was erased"},
 	ErrRoomChanged:           {"room_changed", true, "a message of the room was erased while this command was on its way; nothing was done"},
 	ErrBlocked:               {"blocked", false, "another user has blocked this user"},
-	ErrNotHome:               {"not_home", false, "only a global room's home region changes its members and settings, or deletes it"},
+	ErrNotHome:               {"not_home", false, "only a global room's home region changes its owners and settings, or deletes it"},
 	ErrRegionDetached:        {"region_detached", false, "the region has been detached from this global room"},
 	ErrRoomEncrypted:         {"room_encrypted", false, "the room is end-to-end encrypted, and takes no plain text"},
 	ErrBasisStale:            {"basis_stale", false, "`basis` is not the room's latest fence"},

@@ -16,6 +16,10 @@ func (a API) OpenRoom(ctx context.Context, room string) (Room, error) {
 
 // CreateRoom creates a room, or fails with [ErrRoomExists].
 func (a API) CreateRoom(ctx context.Context, room string, description NewRoom) (Room, error) {
+	if description.Regions == nil {
+		// In JSON, the outer field hides the embedded one.
+		description.Regions = description.RoomSettings.Regions
+	}
 	return invoke[Room](ctx, a, "room_create", object{"room": room}, description)
 }
 

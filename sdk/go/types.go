@@ -159,6 +159,8 @@ type RoomSettings struct {
 	// takes them.
 	Detach string `json:"detach,omitzero"`
 	Home   string `json:"home,omitzero"`
+	// Regions adds regions to a global room in [API.UpdateRoom]. It lists the new regions, and all that are attached.
+	Regions []string `json:"regions,omitempty"`
 }
 
 // NewRoom describes a room to create. It is private by default.

@@ -32,6 +32,9 @@ const ROWS: &[(&str, u64)] = &[
     ("deleted copies", 16),
     ("detachments", 11),
     ("new homes", 6),
+    ("added regions", 7),
+    ("immutable rooms", 4),
+    ("confirmations", 600),
     ("partitions", 170),
     ("crashes of relays", 160),
     ("crashes of replicas", 140),
@@ -71,6 +74,13 @@ impl Activity {
             GlobalEvent::Deleted { .. } => "deleted copies",
             GlobalEvent::Acknowledged { request, .. } if request["home"].is_string() => "new homes",
             GlobalEvent::Acknowledged { request, .. } if request["detach"].is_string() => "detachments",
+            GlobalEvent::Acknowledged { request, .. } if request["immutable"] == true => "immutable rooms",
+            GlobalEvent::Acknowledged { method: "room_update", request, .. }
+                if request["regions"].is_array() =>
+            {
+                "added regions"
+            }
+            GlobalEvent::Confirmed { .. } => "confirmations",
             GlobalEvent::Fault(Fault::Partition { .. }) => "partitions",
             GlobalEvent::Fault(Fault::RelayCrash { .. }) => "crashes of relays",
             GlobalEvent::Replica(What::Crashed { .. }) => "crashes of replicas",

@@ -30,7 +30,13 @@ impl Chat {
             self.undo_attempt(feed);
             return turn.refused(MISSED_ROW);
         }
-        outcome
+
+        match action {
+            Action::Entry(entry, Change::Update(settings)) if settings.is_immutable => {
+                self.confirm_immutable(entry, outcome)
+            }
+            _ => outcome,
+        }
     }
 
     fn attempt_command(

@@ -7,6 +7,7 @@
 //! This module only dispatches. Each `fetch_*` function stands beside the rule or the accessor whose reads it predicts.
 
 use super::Chat;
+use super::global::erasures_in;
 use super::guards::keyed_entry;
 use super::ids::RoomId;
 use super::messages::erase::BODY_MAX;
@@ -46,6 +47,7 @@ impl Chat {
         self.prefetched.refuses_misses = self.rules().refuses_missed_rows;
 
         let mut count = 1;
+        let mut erasures = 0;
         let mut waiting = 0;
         let mut result = Ok(());
         for commands in requests {
@@ -53,8 +55,9 @@ impl Chat {
             while waiting < WAITING_MAX && !reader.is_empty() {
                 let Ok(command) = Guarded::decode(&mut reader) else { break };
                 count += 1;
+                erasures += erasures_in(&command.command.action);
                 if count > *done {
-                    let fetched = self.fetch_command(&command, blocks, &mut rows);
+                    let fetched = self.fetch_command(&command, erasures, blocks, &mut rows);
                     waiting += usize::from(fetched.is_err());
                     result = result.and(fetched);
                     *done += usize::from(waiting == 0);
@@ -78,9 +81,11 @@ impl Chat {
         }
     }
 
+    /// `erasures` counts those of the entry up to and including this command.
     fn fetch_command(
         &mut self,
         Guarded { guard, command, .. }: &Guarded<'_>,
+        erasures: usize,
         blocks: &mut dyn Blocks,
         rows: &mut Map,
     ) -> Result<(), Unanswered> {
@@ -95,6 +100,9 @@ impl Chat {
         }
         if let Some(list) = guard.and_then(|guard| guard.attachments) {
             self.fetch_uploads(&mut source, action.subject(), list);
+        }
+        if guard.is_some_and(|guard| guard.regions.is_some()) {
+            self.fetch_predecessors(&mut source, tenant, room);
         }
 
         if let Some(id) = id {
@@ -113,7 +121,7 @@ impl Chat {
         }
 
         if let Action::Global(subject, GlobalChange::Import(batch)) = *action {
-            self.fetch_import(&mut source, id, subject, batch);
+            self.fetch_import(&mut source, id, subject, batch, erasures);
         }
 
         self.reserve_use(&mut source, action);

@@ -36,7 +36,8 @@ impl Chat {
         keyed: Option<&Publish<'_>>,
     ) -> Result<(), Refusal> {
         let check_key = || keyed.map_or(Ok(()), |entry| self.check_key(turn, entry));
-        let is_refused = matches!(guard.finding, Finding::Refusal(..));
+        let is_refused = matches!(guard.finding, Finding::Refusal(..))
+            && !(guard.finding == Finding::ADDS_REGIONS && turn.rules.global_guarantees);
         if guard.epoch.or(guard.head).is_none() && guard.kind.is_none() && !is_refused {
             return if guard.key.is_some() { Ok(check_key()?) } else { Ok(()) };
         }
@@ -53,7 +54,7 @@ impl Chat {
         // A forgotten key may have been committed when the other conditions held.
         check_key()?;
         match guard.finding {
-            Finding::Refusal(error, seq) => Err(Refusal(error, seq)),
+            Finding::Refusal(error, seq) if is_refused => Err(Refusal(error, seq)),
             _ if guard.kind.is_some_and(|kind| kind != self.details(id).kind()) => {
                 Err(ErrorCode::Malformed.into())
             }

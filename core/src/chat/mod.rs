@@ -76,6 +76,7 @@ pub(crate) use self::names::{
 pub use self::names::{
     check_new_user_name, direct_room_id, is_new_user_name, is_room_id, is_room_name, is_user_name,
 };
+pub(crate) use self::retention::holds::LatePeer;
 pub use self::shape::{forest_shape, shape_is_sane};
 pub use self::state::Chat;
 pub(crate) use self::state::Phase;

@@ -234,7 +234,13 @@ fn readable(
 fn retention(chat: &Chat, tenant: TenantId, id: Option<RoomId>, answer: &mut dyn PutAnswer) {
     let Some(mut page) = begin(chat, None, id, answer) else { return };
     page.put_with(|out| chat.retained(tenant, id).encode(out));
-    page.finish(false);
+
+    let peers = match id {
+        Some(id) => chat.peers_of(id),
+        None => chat.late_peers(Some(tenant)).into_iter().map(|late| late.progress).collect(),
+    };
+    let has_all = peers.iter().all(|peer| page.put_with(|out| peer.encode(out)));
+    page.finish(!has_all);
 }
 
 fn revocations(chat: &Chat, from: u32, mut page: Page<'_>) {

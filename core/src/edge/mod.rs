@@ -51,8 +51,8 @@ pub use self::auth::{
 pub use self::codec::{Encoding, Record};
 pub use self::compat::loads;
 pub use self::config::{
-    AttachmentLimits, AttachmentStore, Attachments, EdgeConfig, EdgeLimits, EdgeTimeouts, InvalidRegions,
-    Regions, SignedUrl, TokenEntry, UrlValidity,
+    AttachmentLimits, AttachmentStore, Attachments, EdgeConfig, EdgeLimits, EdgeTimeouts, GlobalPolicy,
+    InvalidRegions, Regions, SignedUrl, TokenEntry, UrlValidity,
 };
 pub use self::connections::{ConnectionInfo, ConnectionMap, Rate, RateLimits};
 pub use self::env::{EdgeStats, EdgeTimer};

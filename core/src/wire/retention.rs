@@ -5,6 +5,8 @@
 //! from its tenant, and a tenant from the shard. The maximum value means "keep forever".
 
 use super::codec::{Malformed, Put, Reader};
+#[doc(hidden)]
+pub use super::global::{PeerProgress, PeerState};
 use crate::pool::Full;
 use crate::types::TenantId;
 

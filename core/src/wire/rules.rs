@@ -88,6 +88,9 @@ pub(crate) struct Rules {
     // Release 4.
     /// A command that reads a row which was not fetched has no effect. Before, that row reads as absent.
     pub(crate) refuses_missed_rows: bool,
+    /// Global rooms gain regions, merge equal creations, remember erasures, are moderated in any region, and confirm
+    /// `immutable` for all regions. Their retention does not wait for a peer that has never had them.
+    pub(crate) global_guarantees: bool,
 }
 
 /// The rules by release. A command carries a reference to them, which is cheaper to copy than the fields.
@@ -136,6 +139,7 @@ impl Rules {
             moderators_clear_texts: release >= 3,
             plain_emoji: release >= 3,
             refuses_missed_rows: release >= 4,
+            global_guarantees: release >= 4,
         }
     }
 }

@@ -103,16 +103,14 @@ fn imported_messages_are_unread_unless_they_are_erased_or_ones_own() {
 }
 
 #[test]
-fn a_deleted_users_erasures_travel_and_the_home_ends_the_membership() {
+fn a_deleted_users_erasures_and_departure_travel() {
     let all = &mut world::<2>();
     all[EU].send("bob", "mine");
     heal(all);
-    for (at, role) in [(US, "member"), (EU, "none")] {
-        all[at].ok("server", "user_delete", json!({"user": "bob", "erase": true}));
-        all[at].harness.pass(3_000);
-        assert_converged(all);
-        assert_eq!((all[EU].bodies(), all[US].info("bob")["role"].take()), (json!([null]), json!(role)));
-    }
+    all[US].ok("server", "user_delete", json!({"user": "bob", "erase": true}));
+    all[US].harness.pass(3_000);
+    assert_converged(all);
+    assert_eq!((all[EU].bodies(), all[EU].info("bob")["role"].take()), (json!([null]), json!("none")));
 }
 
 #[test]

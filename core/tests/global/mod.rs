@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use tigerchat_core::edge::Regions;
+use tigerchat_core::types::RELEASE;
 
 use crate::rooms::harness;
 use crate::support::gateway::Harness;
@@ -29,7 +30,13 @@ struct Region {
 }
 
 impl Region {
-    fn new(name: &'static str, harness: Harness) -> Self {
+    fn new(name: &'static str, mut harness: Harness) -> Self {
+        let is_upgraded = (0..100).any(|_| {
+            harness.pass(20);
+            harness.cluster.replica(0).machine().release() == RELEASE
+        });
+        assert!(is_upgraded);
+
         let mut region = Self { name, harness, users: BTreeMap::new(), restores: 0 };
         region.configure();
         region

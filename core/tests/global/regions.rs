@@ -28,8 +28,7 @@ fn a_room_needs_this_region_and_some_of_its_peers() {
 fn other_regions_name_the_home() {
     let [_, us] = &mut world();
     for (method, members) in [
-        ("member_set", json!({"user": "cy"})),
-        ("member_remove", json!({"user": "bob"})),
+        ("member_set", json!({"user": "cy", "role": "owner"})),
         ("room_update", json!({"title": "Mine"})),
         ("room_delete", json!({})),
     ] {
@@ -74,13 +73,14 @@ fn retention_waits_for_each_peer_until_it_is_detached() {
         let all = &mut NAMES
             .map(|name| Region::new(name, harness_with(Limits { room_messages, ..Limits::tiny() })));
         all[EU].ok("ada", "room_create", json!({"regions": NAMES, "retain_bytes": retain_bytes}));
+        heal(all);
         for _ in 0..9 {
             all[EU].send("ada", &"x".repeat(30));
         }
         carry(all, EU, US).unwrap();
         let info = all[EU].info("ada");
-        assert_eq!([&info["first"], &info["peers"][0]["lag"]], [&json!("1"), &json!(10)]);
-        assert!(info["peers"][0]["lag_ms"].as_u64().unwrap() >= 9);
+        assert_eq!([&info["first"], &info["peers"][0]["lag"]], [&json!("2"), &json!(9)]);
+        assert!(info["peers"][0]["lag_ms"].as_u64().unwrap() >= 8);
         assert_eq!(info["peers"][1], json!({"region": "us", "lag": 0, "lag_ms": 0}));
         assert_eq!(all[EU].error("ada", "room_update", json!({"detach": "ap"})), "forbidden");
         all[EU].ok("server", "room_update", json!({"detach": "ap"}));
@@ -167,6 +167,7 @@ fn after_loss() -> [Region; 3] {
     let mut all = keeping([1, 100, 100]);
     let backup = all[US].backup();
     create(&mut all);
+    heal(&mut all);
     all[EU].send("ada", "later");
     heal(&mut all);
     all[US].restore(&backup);

@@ -32,7 +32,7 @@ pub(super) struct Client {
 }
 
 /// A 64-bit number of the JSON protocol.
-fn number(value: &Value) -> Option<u64> {
+pub(super) fn number(value: &Value) -> Option<u64> {
     value.as_str()?.parse().ok()
 }
 
@@ -57,7 +57,7 @@ impl Run<'_> {
     pub(super) fn run_client(&mut self, id @ (region, name): ClientId) {
         let &mut Client { socket, dials_at, .. } = self.client(id);
         let Some(socket) = socket else {
-            if dials_at <= self.now {
+            if dials_at <= self.now && self.sites[region].is_upgraded {
                 let kind = if name == OPERATOR { "demo-server" } else { "demo" };
                 self.client(id).socket = Some(self.connect(region, region, &format!("{kind}:{name}")));
             }
@@ -95,7 +95,7 @@ impl Run<'_> {
                 let last = reply["messages"].as_array().and_then(|it| it.last());
                 last.into_iter().for_each(|entry| self.record_entry(id, room, entry));
             }
-            "room_info" => self.detach_dead_region(id.0, room, reply),
+            "room_info" => self.manage_regions(id.0, room, reply),
             "members" => {}
             _ => {
                 self.report.operations += 1;

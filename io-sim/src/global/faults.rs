@@ -6,7 +6,7 @@ use serde_json::json;
 use tigerchat_core::types::Instant;
 
 use super::clients::USERS;
-use super::workload::Room;
+use super::workload::{Room, Start};
 use super::{Run, Site};
 use crate::observe::global::{Fault, GlobalEvent, REGIONS};
 
@@ -21,6 +21,7 @@ pub(super) enum Step {
     Restore(usize),
     Death,
     Deletion,
+    Immutable,
 }
 
 impl Run<'_> {
@@ -58,6 +59,22 @@ impl Run<'_> {
             let latest = if random.chance(250_000) { Duration::ZERO } else { at };
             steps.push((random.duration(&(Duration::ZERO..=latest)), Step::BackUp(region)));
             steps.push((at, Step::Restore(region)));
+        }
+
+        // Equal creations stay apart if one is deleted or detached before they meet.
+        let keeps_copies = !steps.iter().any(|(_, step)| matches!(step, Step::Death | Step::Deletion));
+        for room in &mut self.rooms {
+            let other = (room.home + 1 + random.index(2)) % REGIONS.len();
+            room.start = match random.index(4) {
+                0 => Start::Without(other),
+                1 if keeps_copies => Start::AlsoIn(other),
+                _ => Start::Ordinary,
+            };
+        }
+
+        // A restored peer could change its own copy of an immutable room.
+        if keeps_copies && !steps.iter().any(|(_, step)| matches!(step, Step::Restore(_))) {
+            steps.push((random.duration(&(span / 2..=span)), Step::Immutable));
         }
         steps.sort();
         steps
@@ -105,6 +122,10 @@ impl Run<'_> {
                     self.cut(dead, other, NEVER);
                     self.cut(other, dead, NEVER);
                 }
+            }
+            Step::Immutable => {
+                let &Room { name, home, .. } = self.random.pick(&self.rooms);
+                self.call((home, USERS[0]), "room_update", json!({"room": name, "immutable": true}));
             }
             Step::Deletion => {
                 let &Room { name, home, .. } = self.random.pick(&self.rooms);

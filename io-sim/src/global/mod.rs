@@ -16,7 +16,7 @@ mod workload;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tigerchat_core::types::Instant;
+use tigerchat_core::types::{Instant, RELEASE};
 
 use self::backup::Backup;
 use self::clients::{Client, ClientId, OPERATOR, USERS};
@@ -26,6 +26,7 @@ use self::wan::Wan;
 use self::workload::Room;
 use crate::faults::{Drawn, Shape, Work};
 use crate::observe::global::{GlobalEvent, REGIONS};
+use crate::observe::history::What;
 use crate::observe::history::clients::{ClientEvent, ClientObserver};
 use crate::world::random::Random;
 use crate::{Recipe, RunReport};
@@ -34,7 +35,7 @@ const TICK: Duration = Duration::from_millis(4);
 /// The pause before a client or a relay connects again.
 const REDIAL: Duration = Duration::from_millis(60);
 /// The time in which a cluster usually bootstraps and reaches the newest release.
-const BOOTSTRAP: Duration = Duration::from_millis(800);
+const BOOTSTRAP: Duration = Duration::from_millis(1_200);
 
 struct Run<'a> {
     now: Instant,
@@ -94,8 +95,9 @@ pub(crate) fn run<'a>(recipe: &Recipe, observer: Option<&'a mut ClientObserver<'
     run.spread_regions();
     run.run_until(Instant(0).after(BOOTSTRAP));
     run.sites.iter_mut().for_each(|it| it.world.begin_faults());
+    let steps = run.plan_steps();
     run.create_rooms();
-    for (at, step) in run.plan_steps() {
+    for (at, step) in steps {
         run.run_until(Instant(0).after(BOOTSTRAP + at));
         run.take_step(step);
     }
@@ -158,6 +160,8 @@ impl<'a> Run<'a> {
             self.sites[region].run_until(self.now);
             for event in std::mem::take(&mut self.sites[region].world.region().events) {
                 self.changes += u64::from(!matches!(event, GlobalEvent::Replica(_)));
+                self.sites[region].is_upgraded |=
+                    matches!(event, GlobalEvent::Replica(What::Release { release: RELEASE, .. }));
                 self.record(region, event);
             }
         }

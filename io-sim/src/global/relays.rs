@@ -1,10 +1,13 @@
 //! The relays: two production [`Link`]s for each direction, one in the source's region and one in the destination's.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use serde_json::Value;
 use tigerchat_core::types::Instant;
 use tigerchat_relay_core::{Link, Output, Side};
 
+use super::clients::number;
 use super::wan::{CONNECT, Socket};
 use super::{REDIAL, Run};
 use crate::observe::global::{Fault, GlobalEvent, REGIONS};
@@ -18,6 +21,8 @@ pub(super) struct Relay {
     sockets: [Option<Socket>; 2],
     is_connected: [bool; 2],
     pub(super) dials_at: Instant,
+    /// The rooms of the confirmations that it has sent, by the ids of those commands.
+    confirming: BTreeMap<u64, String>,
 }
 
 impl Relay {
@@ -28,7 +33,15 @@ impl Relay {
 
     fn new(ends: [usize; 2], host: usize, dials_at: Instant) -> Self {
         let link = Link::new(REGIONS[ends[0]], REGIONS[ends[1]]);
-        Self { ends, host, link, sockets: [None; 2], is_connected: [false; 2], dials_at }
+        Self {
+            ends,
+            host,
+            link,
+            sockets: [None; 2],
+            is_connected: [false; 2],
+            dials_at,
+            confirming: BTreeMap::new(),
+        }
     }
 }
 
@@ -45,7 +58,7 @@ impl Run<'_> {
         for side in [Side::Source, Side::Destination] {
             let Relay { ends, host, sockets, dials_at, .. } = self.relays[at];
             let region = ends[side as usize];
-            if sockets[side as usize].is_none() && dials_at <= self.now {
+            if sockets[side as usize].is_none() && dials_at <= self.now && self.sites[region].is_upgraded {
                 self.relays[at].sockets[side as usize] = Some(self.connect(host, region, "demo-relay:relay"));
             }
             while let Some(frame) = self.relays[at].sockets[side as usize].and_then(|it| self.receive(it)) {
@@ -53,6 +66,7 @@ impl Run<'_> {
                 self.record_refusal(region, &frame, || {
                     format!("relay {}>{}", REGIONS[ends[0]], REGIONS[ends[1]])
                 });
+                self.record_confirmation(at, &frame);
                 let relay = &mut self.relays[at];
                 match frame["connect"]["cluster"].as_str() {
                     Some(cluster) => {
@@ -70,12 +84,27 @@ impl Run<'_> {
         }
     }
 
+    /// Reports a successful confirmation, unless its region has been restored since.
+    fn record_confirmation(&mut self, at: usize, reply: &Value) {
+        let Relay { ends: [from, peer], sockets: [source, _], .. } = self.relays[at];
+        let room = reply["id"].as_u64().and_then(|id| self.relays[at].confirming.remove(&id));
+        let is_current = source.is_some_and(|(_, restores, _)| restores == self.sites[from].restores);
+        if let Some((room, op)) = room.zip(number(&reply["confirm"]["op"])).filter(|_| is_current) {
+            self.record(from, GlobalEvent::Confirmed { room, peer, op });
+        }
+    }
+
     fn poll_relay(&mut self, at: usize) {
         let now = self.elapsed();
         while let Some(output) = self.relays[at].link.poll(now) {
             let Relay { ends: [from, to], sockets, .. } = self.relays[at];
             match output {
                 Output::Send(side, frame) => {
+                    if frame.starts_with(r#"{"confirm""#) {
+                        let command: Value = serde_json::from_str(&frame).expect("it is JSON");
+                        let room = command["confirm"]["room"].as_str().map(String::from);
+                        self.relays[at].confirming.extend(command["id"].as_u64().zip(room));
+                    }
                     self.send(
                         sockets[side as usize].expect("a link sends only while connected"),
                         Some(frame),

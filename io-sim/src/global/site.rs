@@ -27,6 +27,8 @@ pub(crate) struct Site {
     /// How far its wall clocks are ahead.
     pub(super) ahead: Duration,
     pub(super) restores: u64,
+    /// It has reached the newest release, which the checkers describe. Clients and relays wait for that.
+    pub(super) is_upgraded: bool,
 }
 
 impl Site {
@@ -47,7 +49,7 @@ impl Site {
             world.processes[*place].pool = Pool::lazy(&BUFFERS.map(|(size, count)| Class { size, count }));
         }
         world.processes.iter_mut().for_each(|it| it.skew.step(now.since(Instant(0)), false));
-        Self { world, begun: now, ahead: Duration::ZERO, restores: 0 }
+        Self { world, begun: now, ahead: Duration::ZERO, restores: 0, is_upgraded: false }
     }
 
     /// Clocks that are further ahead stay so.

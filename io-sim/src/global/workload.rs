@@ -1,6 +1,6 @@
 //! What the users and the operator do in global rooms.
 //!
-//! Invariant: no two rooms of one name are created independently, because those would never merge. A room is created again
+//! Invariant: rooms of one name that are created independently are equal, because others would never merge. A room is created again
 //! only by the cluster that has just deleted it, and that one then neither dies nor is restored.
 
 use serde_json::{Value, json};
@@ -20,30 +20,48 @@ pub(super) struct Room {
     pub(super) home: usize,
     /// The region that is to create it.
     pub(super) creator: Option<usize>,
+    pub(super) start: Start,
+}
+
+/// How a room is created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Start {
+    Ordinary,
+    /// The operator adds this region later.
+    Without(usize),
+    /// This region creates it at the same time.
+    AlsoIn(usize),
 }
 
 impl Room {
     pub(super) fn sample(random: &mut Random) -> Vec<Self> {
         let names = &["world", "team"][..*random.pick(&[1, 1, 2])];
         let homes = names.iter().map(|name| (name, random.index(REGIONS.len())));
-        homes.map(|(name, home)| Self { name, home, creator: Some(home) }).collect()
+        homes.map(|(name, home)| Self { name, home, creator: Some(home), start: Start::Ordinary }).collect()
     }
 }
 
 impl Run<'_> {
     pub(super) fn create_rooms(&mut self) {
         for at in 0..self.rooms.len() {
-            let Room { name, creator: Some(region), .. } = self.rooms[at] else { continue };
+            let Room { name, creator: Some(region), start, .. } = self.rooms[at] else { continue };
             if self.has_room(region, name) {
                 self.rooms[at].creator = None;
             } else if self.client((region, USERS[0])).calls.values().all(|it| it.0 != "room_create") {
-                let request = json!({
+                let regions = (0..REGIONS.len()).filter(|it| *it == region || start != Start::Without(*it));
+                let mut request = json!({
                     "room": name,
                     "kind": self.random.pick(&["open", "private"]),
                     "title": self.text(),
                     "members": [USERS[1], USERS[2], MENTIONED],
-                    "regions": REGIONS,
+                    "regions": Vec::from_iter(regions.map(|it| REGIONS[it])),
                 });
+                if let Start::AlsoIn(other) = start {
+                    // Each attempt must be equal too. A title would belong to two entries, of which one may be erased.
+                    request["kind"] = ["open", "private"][other % 2].into();
+                    request.as_object_mut().expect("it is an object").remove("title");
+                    self.call((other, USERS[0]), "room_create", request.clone());
+                }
                 self.call((region, USERS[0]), "room_create", request);
             }
         }
@@ -64,9 +82,27 @@ impl Run<'_> {
         self.rooms.iter_mut().find(|it| it.name == name).expect("the workload has no other")
     }
 
-    /// Takes the operator's next step, given a surviving region's `room_info`. Two regions may each name a new home.
-    pub(super) fn detach_dead_region(&mut self, region: usize, room: &str, info: &Value) {
+    /// Takes the operator's next step, given a surviving region's `room_info`.
+    pub(super) fn manage_regions(&mut self, region: usize, room: &str, info: &Value) {
         self.room(room).home = REGIONS.iter().position(|it| info["home"] == *it).expect("a room has a home");
+
+        let peers = || info["peers"].as_array().into_iter().flatten();
+        let is_missing =
+            |other: &usize| *other != region && peers().all(|it| it["region"] != REGIONS[*other]);
+        let missing = self.survivors().into_iter().find(is_missing);
+        match missing.filter(|_| info["home"] == REGIONS[region] && self.dead != Some(region)) {
+            Some(new) => {
+                let attached =
+                    peers().filter(|it| it["detached"] != true).filter_map(|it| it["region"].as_str());
+                let regions = Vec::from_iter(attached.chain([REGIONS[region], REGIONS[new]]));
+                self.call((region, OPERATOR), "room_update", json!({"room": room, "regions": regions}));
+            }
+            None => self.detach_dead_region(region, room, info),
+        }
+    }
+
+    /// Two regions may each name a new home.
+    fn detach_dead_region(&mut self, region: usize, room: &str, info: &Value) {
         let Some(dead) = self.dead.filter(|it| *it != region).map(|it| REGIONS[it]) else { return };
         let mut peers = info["peers"].as_array().into_iter().flatten();
         let is_attached = peers.any(|it| it["region"] == dead && it["detached"] != true);
@@ -83,7 +119,7 @@ impl Run<'_> {
 
     /// Makes one random call.
     pub(super) fn act(&mut self) {
-        let &Room { name: room, home, .. } = self.random.pick(&self.rooms);
+        let &Room { name: room, home, start, .. } = self.random.pick(&self.rooms);
         let (mut region, user) = (self.random.index(REGIONS.len()), *self.random.pick(&USERS));
         if !self.has_room(region, room) {
             return;
@@ -94,12 +130,14 @@ impl Run<'_> {
         let (user, method, mut request) =
             match (self.random.below(100), self.target(region, room, kind::MESSAGE)) {
                 (0..14, _) => {
-                    region = if self.random.chance(900_000) { home } else { region };
+                    region = if self.random.chance(650_000) { home } else { region };
                     let (method, request) = self.administration();
                     (USERS[0], method, request)
                 }
                 (14..18, _) => (user, "history", json!({"limit": 2})),
-                (18..24, _) if self.dead.is_some() => (OPERATOR, "room_info", json!({})),
+                (18..24, _) if self.dead.is_some() || start != Start::Ordinary => {
+                    (OPERATOR, "room_info", json!({}))
+                }
                 (24..36, _) => {
                     let kinds = [
                         kind::MESSAGE,
@@ -120,6 +158,9 @@ impl Run<'_> {
                     (user, "react", json!({"seq": seq, "emoji": emoji, "remove": remove}))
                 }
                 (74..82, Some((seq, _))) => (user, "publish", self.with_body(json!({"parent": seq}))),
+                (82..88, _) if user == USERS[2] => {
+                    (user, *self.random.pick(&["member_set", "member_remove"]), json!({"user": user}))
+                }
                 _ => (user, "publish", self.with_body(json!({}))),
             };
         request["room"] = room.into();

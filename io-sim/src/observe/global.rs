@@ -132,6 +132,12 @@ pub enum GlobalEvent {
     Expelled {
         user: &'static str,
     },
+    /// A relay has stored a peer's position in this region, at this op.
+    Confirmed {
+        room: String,
+        peer: usize,
+        op: u64,
+    },
     /// The report of a relay that reads this region.
     Relay {
         to: usize,

@@ -141,7 +141,7 @@ export const ErrorCode = Object.fromEntries([
   readonly room_changed: 13016;
   /** Permanent: another user has blocked this user. */
   readonly blocked: 13017;
-  /** Permanent: only a global room's home region changes its members and settings, or deletes it. */
+  /** Permanent: only a global room's home region changes its owners and settings, or deletes it. */
   readonly not_home: 13018;
   /** Permanent: the region has been detached from this global room. */
   readonly region_detached: 13019;

@@ -163,6 +163,8 @@ export interface NewRoom extends RoomSettings {
 }
 
 export interface RoomUpdate extends RoomSettings, Conditions {
+  /** Adds regions to a global room. It lists the new regions, and all that are attached. */
+  regions?: readonly string[];
   /** Removes a region from a global room permanently. */
   detach?: string;
   /** The new home of a global room whose home is detached. */
@@ -197,7 +199,7 @@ export interface RoomInfo extends Op, InboxFlags {
   unread?: number;
   /** In a global room: this cluster's region. */
   region?: string;
-  /** In a global room: the region that changes its members and settings. */
+  /** In a global room: the region that changes its owners and settings. */
   home?: string;
   peers?: Peer[];
   encrypted?: true;

@@ -256,7 +256,7 @@ impl RoomSettings {
     }
 
     /// In `room_create`, makes a global room of this cluster's region and some of its peers. It needs the feature
-    /// `global`.
+    /// `global`. In `room_update` it adds regions, and lists those that are attached too.
     pub fn regions(self, regions: &[&str]) -> Self {
         Self(self.0.with("regions", regions))
     }

@@ -161,7 +161,7 @@ pub struct RoomInfo {
     pub first: u64,
     /// In a global room, this cluster's region.
     pub region: Option<String>,
-    /// In a global room, the region that changes its members and settings.
+    /// In a global room, the region that changes its owners and settings.
     pub home: Option<String>,
     /// A global room's other regions.
     #[serde(default)]

@@ -205,6 +205,9 @@ pub struct RoomUpdateRequest {
     /// The new home of a global room whose home is detached.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub home: Option<String>,
+    /// Adds regions to a global room. It lists the new regions, and all that are attached.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub regions: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, serde::Serialize)]

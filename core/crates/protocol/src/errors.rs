@@ -111,7 +111,7 @@ registry! {
     MessageErased = 13015, "message_erased", false, "the message was erased", "send a new message instead";
     RoomChanged = 13016, "room_changed", true, "a message of the room was erased while this command was on its way; nothing was done", "retry with the same key";
     Blocked = 13017, "blocked", false, "another user has blocked this user", "do not write to that user, or add them to a room";
-    NotHome = 13018, "not_home", false, "only a global room's home region changes its members and settings, or deletes it", "send the command to the region in `home`";
+    NotHome = 13018, "not_home", false, "only a global room's home region changes its owners and settings, or deletes it", "send the command to the region in `home`";
     RegionDetached = 13019, "region_detached", false, "the region has been detached from this global room", "use another of the room's regions";
     RoomEncrypted = 13020, "room_encrypted", false, "the room is end-to-end encrypted, and takes no plain text", "use a client with encryption, which gives `basis`";
     BasisStale = 13021, "basis_stale", false, "`basis` is not the room's latest fence", "read the room up to `seq`, and encrypt again";

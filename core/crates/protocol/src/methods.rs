@@ -192,7 +192,7 @@ methods! {
          regions encrypted]
     RoomUpdate      room_update       Room       Manage        ()            (Keyed Queued Conditional)
         [room key idempotency_key title meta slow_mode retain_bytes retain_until_read immutable kind epoch
-         expect_seq detach home]
+         expect_seq detach home regions]
     RoomDelete      room_delete       Room       Manage        ()            (Keyed LateKey Conditional)
         [room key idempotency_key epoch expect_seq]
     RoomInfo        room_info         Room       Read          ()            (Repeatable)

@@ -8,10 +8,19 @@ use crate::errors::ErrorCode;
 use crate::wire::chat::Publish;
 
 impl Chat {
-    /// Checks that this region decides on a room's members and settings.
+    /// Checks that this region decides on a room's owners and settings.
     pub(in crate::chat) fn require_home(&self, id: RoomId) -> Result<(), ErrorCode> {
         let is_elsewhere = tables::global(&self.forest, id).is_some_and(|it| it.roles.home != it.roles.own);
         if is_elsewhere { Err(ErrorCode::NotHome) } else { Ok(()) }
+    }
+
+    /// Checks that this region may moderate a room, and let users join and leave. A peer of release 3 knows no ranks, so
+    /// a user who leaves here could undo a ban there.
+    pub(in crate::chat) fn require_moderating_region(&self, id: RoomId) -> Result<(), ErrorCode> {
+        let is_shared = self.rules().global_guarantees
+            && tables::global(&self.forest, id)
+                .is_some_and(|it| it.are_peers_upgraded() && !it.roles.is_detached(it.roles.own));
+        if is_shared { Ok(()) } else { self.require_home(id) }
     }
 
     /// Checks that an entry can reach a room's other regions, if it has any.

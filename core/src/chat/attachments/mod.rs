@@ -31,6 +31,11 @@ use crate::wire::rooms::{Subject, fingerprint};
 /// The most bytes of rows that naming one attachment writes. Its author is charged as much.
 const ROW_BYTES: u64 = 170;
 
+fn scope(tenant: u32, number: u64, name: &str) -> [u8; 8] {
+    let identity = concat(&[&tenant.to_le_bytes(), &number.to_le_bytes(), name.as_bytes()]);
+    *Digest::of(&identity).0.first_chunk().expect("32 bytes")
+}
+
 impl Chat {
     #[cold]
     pub(super) fn change_attachments(
@@ -86,8 +91,16 @@ impl Chat {
         let name = tables::room_name(&self.forest, id);
         let (tenant, number) =
             tables::global(&self.forest, id).map_or((room.tenant.0, room.epoch), |it| (0, it.room.get()));
-        let identity = concat(&[&tenant.to_le_bytes(), &number.to_le_bytes(), name.as_bytes()]);
-        *Digest::of(&identity).0.first_chunk().expect("32 bytes")
+        scope(tenant, number, name)
+    }
+
+    /// Whether a scope is that of a room, or of an equal creation with which the room has merged.
+    fn has_scope(&self, source: &mut Source<'_>, id: RoomId, wanted: [u8; 8]) -> bool {
+        if !self.is_global(id) {
+            return self.scope_of(id) == wanted;
+        }
+        let name = tables::room_name(&self.forest, id);
+        self.identity(source, id).ids.iter().any(|room| scope(0, room.get(), name) == wanted)
     }
 
     fn begin_upload(
@@ -231,7 +244,7 @@ pub(super) fn find(
     answer: &mut dyn PutAnswer,
 ) -> Result<(), Unanswered> {
     let source = &mut Source::new(blocks);
-    let is_own = id.scope == chat.scope_of(room);
+    let is_own = chat.has_scope(source, room, id.scope);
     let found = is_own.then(|| chat.attachment(source, chat.room_row(room).tenant, id)).flatten();
     let is_served = found.is_some_and(|it| it.room == room && chat.serves_attachment(source, &it));
     source.check()?;

@@ -151,6 +151,15 @@ impl Chat {
             .map(|it| it.0);
         let is_unseen = self.last_of_run(source, id, item.id()) < item.id().stamp();
 
+        if matches!(kind, KIND_EDIT | KIND_ERASURE)
+            && self.guarantees_immutable(id)
+            && !target.as_ref().is_some_and(|(_, it)| self.has_lost_content(source, id, it))
+        {
+            // The log has the item's text.
+            self.forest.note_removal();
+            return Ok(false);
+        }
+
         // An entry expires after its target. So one that has a target is new even if a copy that lacked the target has
         // dropped it from its run.
         let is_new = match kind {
@@ -193,6 +202,9 @@ impl Chat {
         if !has_target && matches!(kind, KIND_EDIT | KIND_REACTION | KIND_ERASURE) {
             self.check_row_space(if kind == KIND_ERASURE { Claim::Reserve } else { Claim::Ordinary })?;
             self.put_tombstone(id, item.head.target);
+            if kind == KIND_ERASURE {
+                self.record_dropped_erasure(id, item.head.target);
+            }
         }
 
         if kind == KIND_ERASURE && self.retract_texts(id, item.head.target) {
@@ -223,7 +235,7 @@ impl Chat {
 
     /// Takes an entry that the copy has. If the source has it erased and lacks the erasure, that may have been lost, so this
     /// region writes another.
-    fn take_again(
+    pub(super) fn take_again(
         &mut self,
         turn: Turn,
         known: MessageId,
@@ -254,7 +266,8 @@ impl Chat {
             );
         }
 
-        let trace = item.has(IS_UNANNOUNCED).then(|| self.trace(source, known)).flatten();
+        let erases = item.has(IS_UNANNOUNCED) && !self.guarantees_immutable(id);
+        let trace = erases.then(|| self.trace(source, known)).flatten();
         let Some(trace) =
             trace.filter(|it| it.kind != KIND_ERASURE && !self.has_lost_content(source, id, it))
         else {
@@ -409,6 +422,11 @@ impl Chat {
 
         self.last_of_run(source, id, item.id());
         self.has_tombstone(source, id, item.id());
+        self.has_erasure_record(
+            source,
+            id,
+            if item.head.kind == KIND_ERASURE { item.head.target } else { item.id() },
+        );
         self.fetch_member(source, id, item.author);
 
         let target = self.find_entry(source, id, item.head.target);

@@ -9,11 +9,13 @@ use serde_json::value::RawValue;
 use zerocopy::IntoBytes as _;
 use zerocopy::little_endian::U64;
 
+use super::erasure_records::RECORD_AUTHOR;
 use crate::chat::answer::{begin, refuse};
 use crate::chat::history;
 use crate::chat::history::budget::{BLOCKS_MAX, BlockBudget, or_partial};
 use crate::chat::ids::{RoomId, Seq};
-use crate::chat::rows::global::{decode_fact, ended_key, latest_key};
+use crate::chat::rows::erasure_records::ERASURE_RECORD;
+use crate::chat::rows::global::{DELETIONS_MAX, decode_fact, ended_key, latest_key};
 use crate::chat::rows::{Tag, key_of, number_of};
 use crate::chat::state::{Chat, NEVER_FULL};
 use crate::chat::tables::{self, GlobalRow, Row as _, records};
@@ -34,7 +36,6 @@ use crate::wire::rooms::{KIND_EDIT, Texts};
 /// The limits of a batch. Its first item may exceed the bytes.
 const ITEMS_MAX: u32 = 256;
 const BYTES_MAX: usize = 32 * 1024;
-const DELETIONS_MAX: usize = 256;
 /// What stands for a chain value in the place after the items of state.
 const AFTER_STATE: Digest = Digest([u8::MAX; 32]);
 
@@ -120,6 +121,8 @@ pub(crate) fn export(
         }
         if intent == Intent::Entries {
             chat.fill(id, &mut items, blocks)?;
+            // A peer that is new to the room has lost nothing.
+            items.is_gap &= row.confirmed[to] > 0 || after.place.seq > 0;
         }
     }
 
@@ -130,6 +133,7 @@ pub(crate) fn export(
     let bytes = if intent == Intent::Entries && items.bytes.is_empty() {
         Vec::new()
     } else {
+        copy.map_or(Ok(()), |(id, ..)| chat.put_identity(id, intent, &mut items, blocks))?;
         Batch { intent, head: &head, rest: &items.bytes }.to_bytes()
     };
 
@@ -158,6 +162,20 @@ pub(crate) fn export(
 }
 
 impl Chat {
+    fn put_identity(
+        &self,
+        id: RoomId,
+        intent: Intent,
+        items: &mut Items,
+        blocks: &mut dyn Blocks,
+    ) -> Result<(), Unanswered> {
+        let mut source = Source::new(blocks);
+        if self.rules().global_guarantees {
+            self.identity(&mut source, id).encode(intent, items.end, &mut items.bytes);
+        }
+        Ok(source.check()?)
+    }
+
     /// The ids of the deleted rooms that had a name.
     fn deleted_rooms(
         &self,
@@ -206,7 +224,7 @@ impl Chat {
         Ok(source.check()?)
     }
 
-    /// Adds the members and settings from a hash on.
+    /// Adds the members, the settings and the records of erasures from a hash on.
     fn put_state(&self, source: &mut Source<'_>, id: RoomId, from: u64, items: &mut Items) {
         let settings = tables::settings(&self.forest, id);
         source.scan(
@@ -214,6 +232,16 @@ impl Chat {
             &concat(&[&[Tag::Version as u8], &id.to_be_bytes()]),
             &from.to_be_bytes(),
             &mut |key, value| {
+                let place = Place { seq: U64::ZERO, tag: number_of(key).into() };
+                let origin = Provenance::new(EntryId::of(value), 0, false);
+                let head = ItemHead { place, origin, ..ItemHead::default() };
+                if let Some([ERASURE_RECORD, base @ ..]) = key.get(8..) {
+                    let head = ItemHead { flags: IS_UNANNOUNCED, ..head };
+                    let is_of_earlier_room = number_of(base) != self.base(id);
+                    return is_of_earlier_room
+                        || items.put(&Item { head, author: RECORD_AUTHOR, ..Item::default() });
+                }
+
                 let mut facts = Vec::new();
                 if let Some(fact) = key
                     .get(8..)
@@ -226,13 +254,7 @@ impl Chat {
                         &mut facts,
                     );
                 }
-                let place = Place { seq: U64::ZERO, tag: number_of(key).into() };
-                let origin = Provenance::new(EntryId::of(value), 0, false);
-                items.put(&Item {
-                    head: ItemHead { place, origin, ..ItemHead::default() },
-                    facts: &facts,
-                    ..Item::default()
-                })
+                items.put(&Item { head, facts: &facts, ..Item::default() })
             },
         );
     }

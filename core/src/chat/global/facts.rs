@@ -1,17 +1,18 @@
 //! The members and settings of a global room.
 //!
-//! Invariant: each has the value of the last entry in the merged order that has set it. Only the home writes them, but one
-//! that was restored or replaced is concurrent with its predecessor.
+//! Invariant: each has the value of the fact with the highest rank, and among those of the last in the merged order. A user
+//! who joins or leaves so never undoes a concurrent ban (I102).
 
 use alloc::vec::Vec;
 
 use crate::chat::ids::{RoomId, Seq};
 use crate::chat::names::is_user_name;
+use crate::chat::rows::global::{FactVersion, Rank};
 use crate::chat::state::{Chat, Turn};
 use crate::chat::tables::{self, GlobalRow, Row as _, STAYS_READER};
 use crate::store::rows::Source;
 use crate::wire::chat::{KIND_MESSAGE, Publish};
-use crate::wire::global::{EntryId, Fact, Field, Item, KIND_STATE};
+use crate::wire::global::{EntryId, Fact, Field, INITIAL, Item, KIND_STATE};
 use crate::wire::rooms::{
     Change, EMOJI_MAX, KIND_EDIT, KIND_MEMBER, KIND_REACTION, KIND_ROOM, META_MAX, Role, Settings, TITLE_MAX,
     fingerprint, plain_emoji,
@@ -52,18 +53,18 @@ impl Chat {
         let id = self.rooms.find(&self.forest, entry.tenant, entry.room).expect("it has the entry");
         match *change {
             Change::Create { settings, members, .. } => {
-                self.record_settings(id, &settings);
-                self.record_fact(
-                    id,
-                    &Fact::of(Field::Home, GlobalRow::at(&self.forest, id).roles.home.into()),
-                );
+                // An equal creation may come later in the merged order, and must not undo the changes before it.
+                let code = if self.rules().global_guarantees { INITIAL } else { 0 };
+                let home = GlobalRow::at(&self.forest, id).roles.home;
+                self.record_settings(id, &settings, code);
+                self.record_fact(id, &Fact { code, ..Fact::of(Field::Home, home.into()) });
                 members
                     .iter()
                     .filter(|(_, role)| *role != Role::None)
-                    .for_each(|(user, _)| self.record_member(id, user, true, None));
+                    .for_each(|(user, _)| self.record_member(id, user, Some(Rank::Initial), None));
             }
-            Change::Update(settings) => self.record_settings(id, &settings),
-            Change::Depart => self.record_member(id, entry.user, true, None),
+            Change::Update(settings) => self.record_settings(id, &settings, 0),
+            Change::Depart => self.record_member(id, entry.user, Some(Rank::Inherited), None),
             Change::React { emoji, is_on, .. } => {
                 let emoji = fingerprint(&plain_emoji(emoji));
                 self.put_fact(id, &Fact { code: is_on.into(), ..Fact::of(Field::Reaction, emoji) });
@@ -77,7 +78,7 @@ impl Chat {
         }
     }
 
-    fn record_settings(&mut self, id: RoomId, settings: &Settings<'_>) {
+    fn record_settings(&mut self, id: RoomId, settings: &Settings<'_>, code: u8) {
         let given = [
             (Field::Title, settings.title.map(|_| 0)),
             (Field::Meta, settings.meta.map(|_| 0)),
@@ -87,15 +88,17 @@ impl Chat {
         ];
 
         for (field, number) in given {
-            number.inspect(|number| self.record_fact(id, &Fact::of(field, *number)));
+            number.inspect(|number| self.record_fact(id, &Fact { code, ..Fact::of(field, *number) }));
         }
     }
 
     /// Whether a fact replaces the copy's value. The same entry may come again with its text erased.
     pub(super) fn prevails(&self, id: RoomId, fact: &Fact<'_>, entry: EntryId) -> bool {
-        let setter = self.setter_of(&mut Source::fetched(), &self.version_key(id, fact));
+        let current = self.version(&mut Source::fetched(), id, fact);
+        let rank = if self.rules().global_guarantees { fact.rank(entry) } else { current.rank };
+        let is_higher = current < FactVersion { rank, entry };
         let is_cleared = matches!(fact.field, Field::Title | Field::Meta) && fact.text.is_empty();
-        setter < entry || (setter == entry && is_cleared) || fact.field == Field::Detached
+        is_higher || (current.entry == entry && is_cleared) || fact.field == Field::Detached
     }
 
     /// Applies the members and settings of an imported item.
@@ -114,6 +117,9 @@ impl Chat {
                 }
                 Field::RetainBytes if self.details(id).has(tables::IMMUTABLE) => {}
                 _ => {
+                    if fact.field == Field::Immutable && fact.code != INITIAL {
+                        self.begin_immutable(id, 0);
+                    }
                     self.put_settings(turn, id, &as_settings(&fact));
                     self.put_setter(turn, id, item.author, &as_settings(&fact));
                 }

@@ -1,7 +1,7 @@
 //! The command `import`, which takes a batch item by item for as long as there is space.
 //!
 //! Invariant: a peer's copy is imported in its order and without gaps, so an entry follows all that its region had. The
-//! position moves with each item, and a refused command has moved nothing.
+//! position moves with each item, and a refused command has not moved it.
 
 use alloc::vec::Vec;
 
@@ -14,19 +14,20 @@ use crate::chat::names::{is_room_name, is_user_name};
 use crate::chat::rows::Claim;
 use crate::chat::rows::global::ended_key;
 use crate::chat::state::{Chat, Done, Turn};
-use crate::chat::tables::{self, Details, GlobalRow, Row as _};
+use crate::chat::tables::{self, CopyState, Details, GlobalRow, Row as _};
 use crate::errors::ErrorCode;
 use crate::store::rows::Source;
-use crate::wire::chat::{KIND_ERASURE, KIND_MESSAGE, Outcome};
+use crate::wire::chat::{Command, KIND_ERASURE, KIND_MESSAGE, Outcome};
 use crate::wire::global::{
-    Batch, BatchHead, GlobalChange, IS_ERASED, Intent, Item, KIND_STATE, PeerPosition, Place, Roles,
+    Batch, BatchHead, GlobalChange, IS_ERASED, IS_UNANNOUNCED, Intent, Item, KIND_STATE, PeerPosition, Place,
+    Roles, RoomIdentity,
 };
 use crate::wire::people::MENTIONS_MAX;
-use crate::wire::rooms::{KIND_EDIT, KIND_MEMBER, KIND_REACTION, KIND_ROOM, RoomKind, Subject};
+use crate::wire::rooms::{Action, KIND_EDIT, KIND_MEMBER, KIND_REACTION, KIND_ROOM, RoomKind, Subject};
 
 /// The members and settings of a new room.
 const FACTS_MAX: usize = 256;
-/// The latest edits of a message that are fetched, because earlier commands of the entry may erase some.
+/// The latest edits of a message that are fetched, apart from those that the entry may erase.
 const EDITS_FETCHED: usize = 16;
 
 fn is_valid(item: &Item<'_>, regions: usize) -> bool {
@@ -60,6 +61,22 @@ fn passed(batch: &Batch<'_>, at: Place) -> Result<usize, ErrorCode> {
         return Err(ErrorCode::ImportReplayed);
     }
     batch.items().position(|item| item.head.place == at).map(|nth| nth + 1).ok_or(ErrorCode::ImportMisplaced)
+}
+
+/// The most entries that a command erases.
+#[inline]
+pub(in crate::chat) fn erasures_in(action: &Action<'_>) -> usize {
+    match action {
+        Action::Plain(Command::Erase(_)) | Action::Moderate(_) => 1,
+        Action::Global(_, GlobalChange::Import(batch)) => erasures_in_batch(batch),
+        _ => 0,
+    }
+}
+
+#[cold]
+fn erasures_in_batch(batch: &[u8]) -> usize {
+    let erases = |item: &Item<'_>| item.head.kind == KIND_ERASURE || item.has(IS_UNANNOUNCED);
+    Batch::decode(batch).map_or(0, |batch| batch.items().filter(erases).count())
 }
 
 impl Chat {
@@ -99,11 +116,14 @@ impl Chat {
             return Err(ErrorCode::WrongShard);
         }
 
+        let theirs =
+            &if turn.rules.global_guarantees { RoomIdentity::of(batch) } else { RoomIdentity::bare(room) };
         let mut place = Place::default();
         let mut count = 0;
-        let has_ended = id.map_or(Ok(false), |id| self.take_end(turn, id, subject, batch, feed))?;
+        let has_ended = id.map_or(Ok(false), |id| self.take_end(turn, id, subject, batch, theirs, feed))?;
         if batch.intent != Intent::End && !has_ended {
-            place = self.place_in(id, subject, batch.head)?;
+            place = self.place_in(id, subject, batch.head, theirs)?;
+            id.map_or(Ok(()), |id| self.note_source(turn, id, &roles, theirs))?;
         }
 
         let skipped = if batch.intent == Intent::Entries { passed(batch, place)? } else { 0 };
@@ -114,13 +134,19 @@ impl Chat {
                 ..turn
             };
             let arrival = Arrival { clock: batch.head.clock.get(), ..Arrival::new(subject, &item) };
-            let copy = *id.insert(id.map_or_else(|| self.add_copy(turn, &arrival, batch.head, feed), Ok)?);
-            match self.take_item(turn, copy, &arrival, feed) {
+            let copy =
+                *id.insert(id.map_or_else(|| self.add_copy(turn, &arrival, batch.head, theirs, feed), Ok)?);
+            match self.take_arrival(turn, copy, &arrival, feed) {
                 Ok(is_appended) => (place, count) = (item.head.place, count + u32::from(is_appended)),
                 Err(error) if nth == 0 => return Err(error),
                 Err(_) => break,
             }
-            GlobalRow::at_mut(&mut self.forest, copy).imported[usize::from(roles.own)] = place;
+
+            let imported = &mut GlobalRow::at_mut(&mut self.forest, copy).imported[usize::from(roles.own)];
+            if core::mem::replace(imported, place).seq > place.seq {
+                self.return_dropped_erasures(turn, copy);
+            }
+            self.note_immutable_peer(copy, roles.own, &item);
         }
 
         let mut outcome = Outcome { seq: count.into(), ..turn.outcome() };
@@ -135,9 +161,10 @@ impl Chat {
         id: RoomId,
         subject: Subject<'_>,
         batch: &Batch<'_>,
+        theirs: &RoomIdentity,
         feed: &mut Vec<u8>,
     ) -> Result<bool, ErrorCode> {
-        let Some(&GlobalRow { room, roles, .. }) = tables::global(&self.forest, id) else { return Ok(false) };
+        let Some(&GlobalRow { roles, .. }) = tables::global(&self.forest, id) else { return Ok(false) };
         let source = &batch.head.roles;
         let Some(peer) =
             roles.find_peer(&source.regions[usize::from(source.own)]).filter(|at| !roles.is_detached(*at))
@@ -145,20 +172,24 @@ impl Chat {
             return Ok(false);
         };
 
-        let deleter = batch.deleter(room);
+        let own = self.identity(&mut Source::fetched(), id);
+        // Only a home that has lost entries can delete an immutable room.
+        let is_kept = turn.rules.global_guarantees && self.details(id).has(tables::IMMUTABLE);
+
+        let deleter = own.ids.iter().find_map(|room| batch.deleter(*room));
         if deleter.is_some_and(|home| roles.is_detached(home)) {
             // The peer has obeyed a home that was replaced, and needs the whole room again.
             self.cut_off(id);
             GlobalRow::at_mut(&mut self.forest, id).confirmed[peer].set(0);
             self.notify_relays(turn, id);
-        } else if let Some(home) = deleter {
+        } else if let Some(home) = deleter.filter(|_| !is_kept) {
             self.check_row_space(Claim::Reserve).and(self.check_removal(id))?;
-            self.put_ended(subject.tenant, subject.room, room, home);
+            self.put_ended(id, subject.room, home);
             self.delete_unchecked(turn, id, subject.room, feed);
             return Ok(true);
         }
 
-        if batch.intent == Intent::End && batch.head.after.room == room {
+        if batch.intent == Intent::End && own.shares_id(theirs) {
             self.detach(turn, id, 1 << if source.is_detached(source.own) { peer } else { roles.own.into() });
         }
         Ok(false)
@@ -170,25 +201,38 @@ impl Chat {
         id: Option<RoomId>,
         subject: Subject<'_>,
         head: &BatchHead,
+        theirs: &RoomIdentity,
     ) -> Result<Place, ErrorCode> {
-        if self
-            .row(&mut Source::fetched(), &ended_key(subject.tenant, subject.room, head.after.room.as_bytes()))
-            .is_some_and(|home| home.first().is_none_or(|home| !head.roles.is_detached(*home)))
-        {
-            return Err(ErrorCode::RoomDeleted);
+        let source = &mut Source::fetched();
+        for room in &theirs.ids {
+            let ended = self.row(source, &ended_key(subject.tenant, subject.room, room.as_bytes()));
+            if ended.is_some_and(|home| home.first().is_none_or(|home| !head.roles.is_detached(*home))) {
+                return Err(ErrorCode::RoomDeleted);
+            }
         }
 
         let Some(id) = id else { return Ok(Place::default()) };
-        let row = tables::global(&self.forest, id)
-            .filter(|row| row.room == head.after.room)
-            .ok_or(ErrorCode::RoomExists)?;
+        let row = tables::global(&self.forest, id).ok_or(ErrorCode::RoomExists)?;
+        let own = self.identity(source, id);
+        let is_detached = row.roles.is_detached(head.roles.own) || row.roles.is_detached(row.roles.own);
+        let is_equal = own.shares_id(theirs) || (own.can_merge(theirs) && !is_detached);
+        // In a peer of release 3, the later creation would undo the bans before it.
+        let merges = is_equal && row.are_peers_upgraded();
+        if !own.ids.contains(&head.after.room) && !merges {
+            return Err(ErrorCode::RoomExists);
+        }
 
-        if (row.roles.regions, row.roles.own) != (head.roles.regions, head.to) {
+        let has_same_regions = row.roles.regions == head.roles.regions
+            || (self.rules().global_guarantees && row.roles.agrees_with(&head.roles));
+        if !has_same_regions || row.roles.own != head.to {
             return Err(ErrorCode::BatchInvalid);
         }
 
-        let peer = head.roles.own.into();
-        if row.roles.is_linked(peer) { Ok(row.imported[peer]) } else { Err(ErrorCode::RegionDetached) }
+        if is_detached {
+            Err(ErrorCode::RegionDetached)
+        } else {
+            Ok(row.imported[usize::from(head.roles.own)])
+        }
     }
 
     /// Creates an empty copy, if its first item will fit.
@@ -197,6 +241,7 @@ impl Chat {
         turn: Turn,
         first: &Arrival<'_>,
         head: &BatchHead,
+        theirs: &RoomIdentity,
         feed: &mut Vec<u8>,
     ) -> Result<RoomId, ErrorCode> {
         if !matches!(first.item.head.kind, KIND_ROOM | KIND_STATE) {
@@ -210,10 +255,18 @@ impl Chat {
 
         let id = self.insert_room(turn, subject, feed);
         let roles = Roles { own: head.to, ..head.roles };
-        self.forest.rows.remove(&ended_key(subject.tenant, subject.room, head.after.room.as_bytes()));
+        for room in &theirs.ids {
+            self.forest.rows.remove(&ended_key(subject.tenant, subject.room, room.as_bytes()));
+        }
         Details::at_mut(&mut self.forest, id).kind = head.room_kind;
-        GlobalRow { room: head.after.room, roles, ..GlobalRow::default() }.put(&mut self.forest, id);
+
+        let mut row = GlobalRow { room: head.after.room, roles, ..GlobalRow::default() };
+        if turn.rules.global_guarantees {
+            *row.state_mut() = CopyState::new(theirs.creation.unwrap_or_default());
+        }
+        row.put(&mut self.forest, id);
         self.notify_relays(turn, id);
+        self.note_source(turn, id, &head.roles, theirs)?;
         Ok(id)
     }
 
@@ -225,19 +278,23 @@ impl Chat {
         id: Option<RoomId>,
         subject: Subject<'_>,
         batch: &[u8],
+        erasures: usize,
     ) {
         let Ok(batch) = Batch::decode(batch) else { return };
-        self.row(source, &ended_key(subject.tenant, subject.room, batch.head.after.room.as_bytes()));
+        for room in RoomIdentity::of(&batch).ids {
+            self.row(source, &ended_key(subject.tenant, subject.room, room.as_bytes()));
+        }
 
         let id = id.filter(|id| self.is_global(*id));
 
         if let Some(id) = id {
+            self.identity(source, id);
             self.disk_census(source, id);
             self.text_setters(source, id);
         }
 
-        // Each item may erase an edit. If a batch could erase all fetched edits, every retry of it would be refused.
-        let edits = EDITS_FETCHED + if self.rules().refuses_missed_rows { batch.items().count() } else { 0 };
+        // Each erasure of this batch, or of an earlier command of the entry, may remove one of the fetched edits.
+        let edits = EDITS_FETCHED + if self.rules().refuses_missed_rows { erasures } else { 0 };
         for item in batch.items() {
             let target = id.and_then(|id| self.fetch_item(source, id, &item, edits));
             let list = mention_list(&item);

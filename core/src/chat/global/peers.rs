@@ -6,14 +6,16 @@ use zerocopy::{FromBytes as _, IntoBytes as _};
 
 use crate::chat::history;
 use crate::chat::ids::RoomId;
+use crate::chat::rows::Claim;
 use crate::chat::state::{Chat, Refusal, Turn};
 use crate::chat::tables::{self, GlobalRow, Row as _};
 use crate::errors::ErrorCode;
 use crate::machine::Unanswered;
 use crate::store::history::reader::Blocks;
+use crate::store::rows::Source;
 use crate::wire::chat::{Outcome, Publish};
 use crate::wire::global::{
-    CopyInfo, Fact, Field, PeerPosition, REGIONS_MAX, Region, RegionChange, Roles, UnfitRegions,
+    CopyInfo, Fact, Field, PeerPosition, REGIONS_MAX, Region, RegionChange, Roles, RoomIdentity, UnfitRegions,
 };
 use crate::wire::rooms::{Change, RoomKind, Settings, Subject};
 
@@ -55,7 +57,7 @@ impl Chat {
         }
     }
 
-    /// Detaches a region, or names a new home. Like a ban, it works in a full file.
+    /// Adds regions, detaches one, or names a new home. Like a ban, the last two work in a full file.
     #[cold]
     pub(in crate::chat) fn update_regions(
         &mut self,
@@ -70,6 +72,9 @@ impl Chat {
         }
 
         let old = tables::global(&self.forest, id).ok_or(UnfitRegions::NotGlobal)?.roles;
+        if turn.rules.global_guarantees && change.regions[0].is_set() {
+            return self.add_regions(turn, entry, id, &change.regions, feed);
+        }
 
         let find = |region: &Region| {
             region.is_set().then(|| old.find(region).ok_or(UnfitRegions::Unknown)).transpose()
@@ -144,8 +149,53 @@ impl Chat {
             self.notify_relays(turn, id);
         }
 
+        if turn.rules.global_guarantees {
+            GlobalRow::at_mut(&mut self.forest, id).state_mut().present |= 1 << peer;
+        }
         self.release_hold(id);
         Ok(turn.outcome())
+    }
+
+    /// Stores what an accepted batch shows of its source: that it has the room, and its release, regions and ids.
+    pub(super) fn note_source(
+        &mut self,
+        turn: Turn,
+        id: RoomId,
+        roles: &Roles,
+        theirs: &RoomIdentity,
+    ) -> Result<(), ErrorCode> {
+        if !turn.rules.global_guarantees {
+            return Ok(());
+        }
+
+        let mut own = self.identity(&mut Source::fetched(), id);
+        let known = own.ids.len();
+        theirs.ids.iter().for_each(|room| own.add(*room));
+        if own.ids.len() > known {
+            self.check_row_space(Claim::Reserve)?;
+            self.put_merged_ids(id, &own.ids[1..]);
+        }
+
+        // Retention begins to wait for the source, and what has expired must not reappear.
+        self.cut_off(id);
+        self.adopt_regions(turn, id, roles);
+
+        let bit: u8 = 1 << roles.own;
+        let row = GlobalRow::at_mut(&mut self.forest, id);
+        let has_upgraded = theirs.creation.is_some() && row.state().upgraded & bit == 0;
+        if has_upgraded && (row.gaps > 0 || own.ids.len() > 1) {
+            // It has ignored the ranks of a room that has grown or merged, which the state corrects.
+            row.note_retraction();
+            self.notify_relays(turn, id);
+        }
+
+        let state = GlobalRow::at_mut(&mut self.forest, id).state_mut();
+        state.present |= bit;
+        state.upgraded = if theirs.creation.is_some() { state.upgraded | bit } else { state.upgraded & !bit };
+        if state.creation == 0 {
+            state.creation = theirs.creation.unwrap_or_default();
+        }
+        Ok(())
     }
 
     /// Puts the name of the home at the start of a refusal's chain value.

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use crate::chat::access::rights::Actor;
 use crate::chat::entries::Stored;
 use crate::chat::ids::RoomId;
+use crate::chat::rows::global::Rank;
 use crate::chat::rows::members::{Guests, ROSTER_STEP};
 use crate::chat::tables::records::as_reader;
 use crate::chat::tables::{self, HAS_NOT_READ, MemberRow, STAYS_READER};
@@ -76,11 +77,9 @@ impl Chat {
         let new = role.unwrap_or(if only_adds && old == Role::None { first } else { old });
         let needs_no_rank = (new <= old && new != Role::Banned) || (old, new) == (Role::None, first);
         let is_own = needs_no_rank && user == entry.user && !mutes && !turn.context.is_admin;
-        self.check_role_change(turn, id, actor, RoleChange { old, new, is_own, only_adds, mutes })?;
-
-        if !(only_adds && old.is_member()) {
-            self.require_home(id)?;
-        }
+        let change = RoleChange { old, new, is_own, only_adds, mutes };
+        self.check_role_change(turn, id, actor, change)?;
+        self.check_deciding_region(turn, id, change)?;
 
         let joins = new.is_member() && !old.is_member();
         if joins {
@@ -125,7 +124,9 @@ impl Chat {
         self.sweep_guests(turn, id, Guests::One(user));
 
         if self.is_global(id) {
-            self.record_member(id, user, role.is_some() || (new, stays_reader) != (old, was_reader), mute);
+            let sets_role = role.is_some() || (new, stays_reader) != (old, was_reader);
+            let rank = if is_own || role.is_none() { Rank::Inherited } else { Rank::Newest };
+            self.record_member(id, user, sets_role.then_some(rank), mute);
         }
 
         self.trim_read(id, joins);
@@ -134,6 +135,17 @@ impl Chat {
             self.change_personal(id, user, feed, &|it| it.hidden_below *= u64::from(!is_own));
         }
         Ok(outcome)
+    }
+
+    /// Only the home of a global room can tell that an owner is not the last. A server token may remove the last owner.
+    fn check_deciding_region(&self, turn: Turn, id: RoomId, change: RoleChange) -> Result<(), ErrorCode> {
+        if change.only_adds && change.old.is_member() {
+            Ok(())
+        } else if change.old.max(change.new) == Role::Owner && !turn.context.is_admin {
+            self.require_home(id)
+        } else {
+            self.require_moderating_region(id)
+        }
     }
 
     /// Checks that a member's entry fits. An entry that takes rights away may use the reserve.
@@ -156,7 +168,7 @@ impl Chat {
     ) -> Result<Outcome, Refusal> {
         let source = &mut Source::fetched();
         let user = entry.user;
-        if self.require_home(id).is_err()
+        if self.require_moderating_region(id).is_err()
             || self.standing(source, id, user).is_none_or(|member| !member.row.role().is_member())
         {
             return Ok(self.keep_unchanged(turn, id, entry)?);

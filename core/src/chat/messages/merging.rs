@@ -12,9 +12,9 @@ use crate::chat::state::{Chat, Turn};
 use crate::chat::tables::{Row as _, SettingsRow, Text};
 use crate::errors::ErrorCode;
 use crate::store::rows::Source;
-use crate::wire::chat::{Command, KIND_MESSAGE};
+use crate::wire::chat::{Command, KIND_MESSAGE, Publish};
 use crate::wire::global::{EntryId, Fact, Field};
-use crate::wire::rooms::{Action, KIND_EDIT, KIND_REACTION, KIND_ROOM};
+use crate::wire::rooms::{Action, Change, KIND_EDIT, KIND_REACTION, KIND_ROOM};
 
 /// The reactions of one user to one message that all regions may add together, and those that fit their row. Only a region
 /// that has lost entries can exceed its part.
@@ -142,9 +142,18 @@ impl Chat {
         had_text
     }
 
-    /// Fetches the entry that a client's command names.
+    /// Fetches the entry, the role or the room's ids that a client's command names.
     #[cold]
     pub(in crate::chat) fn fetch_named(&self, source: &mut Source<'_>, id: RoomId, action: &Action<'_>) {
+        match *action {
+            Action::Entry(_, Change::Member { user, .. })
+            | Action::Entry(Publish { user, .. }, Change::Depart) => {
+                self.rank_of_role(source, id, user);
+            }
+            Action::Delete(..) => drop(self.identity(source, id)),
+            _ => {}
+        }
+
         let seq = match action.carrier() {
             Command::Publish(entry) if entry.parent > 0 => entry.parent,
             Command::Erase(erase) => erase.seq,

@@ -9,6 +9,7 @@
 //! freed. If there are no requests, the primary appends entries for that purpose (`vsr/maintenance/reclaim.rs`).
 
 mod age;
+pub(super) mod holds;
 mod trimming;
 
 use super::ids::{MessageId, Position, RoomId};
@@ -50,13 +51,21 @@ impl Chat {
             return cut;
         }
 
+        let wanted = self.first_by_rules(id, clock);
+        if wanted > cut {
+            cut.max(wanted.min(tables::held_from(&self.forest, id, self.rules())))
+        } else {
+            cut
+        }
+    }
+
+    /// The oldest position that a room's limits of number and age allow, or zero.
+    fn first_by_rules(&self, id: RoomId, clock: u32) -> u64 {
         let policy = self.policy(id);
         let end = self.room_row(id).head + 1;
         let by_count = policy.most().map_or(0, |most| end.saturating_sub(most.into()));
         let by_age = policy.oldest_s().map_or(0, |age| self.first_since(id, age, end, clock));
-        let wanted = by_count.max(by_age);
-
-        if wanted > cut { cut.max(wanted.min(tables::held_from(&self.forest, id))) } else { cut }
+        by_count.max(by_age)
     }
 
     pub(super) fn policy(&self, id: RoomId) -> Policy {

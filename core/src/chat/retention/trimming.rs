@@ -79,7 +79,7 @@ impl Chat {
             if self.is_global(id) {
                 GlobalRow::at_mut(&mut self.forest, id).wanted_cut = first.into();
             }
-            self.cut(id, first.min(tables::held_from(&self.forest, id)));
+            self.cut(id, first.min(tables::held_from(&self.forest, id, self.rules())));
         }
     }
 
@@ -89,7 +89,11 @@ impl Chat {
         if self.details(id).has(tables::BY_BYTES) {
             self.cut(
                 id,
-                GlobalRow::at(&self.forest, id).wanted_cut.get().min(tables::held_from(&self.forest, id)),
+                GlobalRow::at(&self.forest, id).wanted_cut.get().min(tables::held_from(
+                    &self.forest,
+                    id,
+                    self.rules(),
+                )),
             );
         }
     }

@@ -3,15 +3,18 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use zerocopy::IntoBytes as _;
+use zerocopy::little_endian::U64;
+
 use crate::chat::ids::{Person, RoomId};
-use crate::chat::rows::global::unique_number;
+use crate::chat::rows::global::{DELETIONS_MAX, ended_key, unique_number};
 use crate::chat::rows::members::Member;
 use crate::chat::rows::new_rows::NewRows;
 use crate::chat::rows::{Claim, MEMBER_BYTES};
-use crate::chat::tables::{self, Details, GlobalRow, Name, Origin, Room, Row as _, Table, Text};
+use crate::chat::tables::{self, CopyState, Details, GlobalRow, Name, Origin, Room, Row as _, Table, Text};
 use crate::chat::{Chat, Done, NEVER_FULL, Refusal, Turn, is_room_name};
 use crate::errors::ErrorCode;
-use crate::store::rows::Source;
+use crate::store::rows::{Source, concat, pack};
 use crate::types::TenantId;
 use crate::wire::chat::{Outcome, Publish, RoomEvent};
 use crate::wire::entry::Digest;
@@ -117,9 +120,13 @@ impl Chat {
         Details::at_mut(&mut self.forest, id).kind =
             kind as u8 | if is_encrypted { tables::ENCRYPTED } else { 0 };
 
-        if let Some(roles) = regions {
-            GlobalRow { room: unique_number(turn, &entry.salt), roles, ..GlobalRow::default() }
-                .put(&mut self.forest, id);
+        if let Some(regions) = regions {
+            let mut row =
+                GlobalRow { room: unique_number(turn, &entry.salt), roles: regions, ..GlobalRow::default() };
+            if turn.rules.global_guarantees {
+                *row.state_mut() = CopyState::new(self.creation_fingerprint(entry, room, &roles));
+            }
+            row.put(&mut self.forest, id);
         }
 
         self.charge_members(id, entry, roles.len());
@@ -140,6 +147,48 @@ impl Chat {
             }
         }
         Ok(outcome)
+    }
+
+    /// Fetches the deleted rooms that [`Self::creation_fingerprint`] reads. Earlier commands of the entry may void some.
+    #[cold]
+    pub(in crate::chat) fn fetch_predecessors(&self, source: &mut Source<'_>, tenant: TenantId, name: &str) {
+        source.cover(&self.forest, &ended_key(tenant, name, &[]), &[], 2 * DELETIONS_MAX);
+    }
+
+    /// A number that is the same for equal creations of a global room in different regions. It covers the deleted rooms of
+    /// this name, so that a room never merges with a copy of its predecessor.
+    #[cold]
+    fn creation_fingerprint(
+        &self,
+        entry: &Publish<'_>,
+        room: &NewRoom<'_>,
+        members: &BTreeMap<&str, Role>,
+    ) -> U64 {
+        let mut digest = Digest::ZERO;
+        let mut add = |part: &[u8]| digest = Digest::of(&concat(&[&digest.0, part]));
+
+        let Settings { title, meta, slow_s, retain_bytes, is_immutable, .. } = *room.settings;
+        add(room.regions.unwrap_or_default().regions.as_bytes());
+        add(title.unwrap_or_default().as_bytes());
+        add(meta.unwrap_or_default().as_bytes());
+        add(&[room.kind as u8, is_immutable.into()]);
+        add(&pack(&[slow_s.unwrap_or(0).into(), retain_bytes.unwrap_or(0), members.len() as u64]));
+        for (user, role) in members {
+            add(&concat(&[&[*role as u8], user.as_bytes()]));
+        }
+
+        let mut count = 0;
+        Source::fetched().scan(
+            &self.forest,
+            &ended_key(entry.tenant, entry.room, &[]),
+            &[],
+            &mut |deleted, _| {
+                add(deleted);
+                count += 1;
+                count < DELETIONS_MAX
+            },
+        );
+        U64::from_bytes(*digest.0.first_chunk().expect("32 bytes")) | 1
     }
 
     /// Adds the table of global rooms unless the shard has it, which copies all others.

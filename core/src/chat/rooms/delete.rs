@@ -21,7 +21,7 @@ impl Chat {
         feed: &mut Vec<u8>,
     ) -> Done {
         let id = self.checked_room(turn, subject)?;
-        let Subject { tenant, room: name, user } = subject;
+        let Subject { room: name, user, .. } = subject;
         let refused = |error| turn.refused(error);
         self.require_role(turn, id, user, Role::Owner).and(self.require_mutable(id)).map_err(refused)?;
 
@@ -36,7 +36,7 @@ impl Chat {
         if let Some(&row) = tables::global(&self.forest, id).filter(|it| !it.roles.is_detached(it.roles.own))
         {
             self.require_home(id).and(self.check_row_space(Claim::Reserve)).map_err(refused)?;
-            self.put_ended(tenant, name, row.room, row.roles.own);
+            self.put_ended(id, name, row.roles.own);
         }
 
         self.delete_unchecked(turn, id, name, feed);

@@ -31,13 +31,15 @@ pub(super) fn info(
 ) {
     let details = chat.details(id);
     let row = tables::settings(&chat.forest, id);
+    let is_unconfirmed = tables::global(&chat.forest, id)
+        .is_some_and(|it| it.state().has(tables::CopyState::MADE_IMMUTABLE) && it.awaits_immutable());
     let settings = Settings {
         title: row.map(|row| row.title.get()),
         meta: row.map(|row| row.meta.get()),
         slow_s: Some(details.slow_s.get()),
         retain_bytes: row.map(|row| row.retain_bytes.get()),
         retain_until_read: Some(details.has(tables::UNTIL_READ)),
-        is_immutable: details.has(tables::IMMUTABLE),
+        is_immutable: details.has(tables::IMMUTABLE) && !is_unconfirmed,
     };
 
     let state = chat.membership(id, chat.member(source, id, user).as_ref());

@@ -7,7 +7,7 @@ use zerocopy::FromZeros as _;
 use crate::chat::ids::{RoomId, StoredRoom};
 use crate::chat::rows::Tag;
 use crate::chat::rows::members::Guests;
-use crate::chat::tables::{self, Details, Row as _, SettingsRow, Text};
+use crate::chat::tables::{self, CopyState, Details, Row as _, SettingsRow, Text};
 use crate::chat::{Chat, Refusal, Turn};
 use crate::errors::ErrorCode;
 use crate::store::rows::Source;
@@ -33,7 +33,11 @@ impl Chat {
         let role = if is_moderation { Role::Moderator } else { Role::Owner };
 
         self.require_role(turn, id, entry.user, role)?;
-        self.require_home(id)?;
+        if is_moderation {
+            self.require_moderating_region(id)?;
+        } else {
+            self.require_home(id)?;
+        }
         if settings.retain_until_read == Some(true) && self.is_global(id) {
             return Err(UnfitRegions::UntilRead.into());
         }
@@ -43,6 +47,9 @@ impl Chat {
         }
         self.check_entry(turn, entry)?;
 
+        if settings.is_immutable {
+            self.begin_immutable(id, CopyState::MADE_IMMUTABLE);
+        }
         self.put_settings(turn, id, settings);
         self.put_setter(turn, id, entry.user, settings);
 
@@ -54,6 +61,14 @@ impl Chat {
     /// Fetches the read markers by which [`Self::update`] may trim the room.
     pub(in crate::chat) fn fetch_update(&self, source: &mut Source<'_>, id: RoomId, settings: &Settings<'_>) {
         self.fetch_roster(source, id, settings.retain_until_read == Some(true) || self.trims_read(id));
+    }
+
+    /// Notes that a global room is about to become immutable, which its peers have yet to learn.
+    pub(in crate::chat) fn begin_immutable(&mut self, id: RoomId, further_flags: u8) {
+        if self.rules().global_guarantees && self.is_global(id) && !self.details(id).has(tables::IMMUTABLE) {
+            let state = tables::GlobalRow::at_mut(&mut self.forest, id).state_mut();
+            state.flags |= CopyState::BECAME_IMMUTABLE | further_flags;
+        }
     }
 
     fn has_settings(&self, id: RoomId, wanted: &Settings<'_>) -> bool {

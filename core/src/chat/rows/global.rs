@@ -13,19 +13,23 @@ use super::{Tag, key_of};
 use crate::chat::ids::{MessageId, Person, Position, RoomId, Seq};
 use crate::chat::names::{StoredName, is_long_name};
 use crate::chat::state::{Chat, SECOND, Turn};
-use crate::chat::tables::{self, GlobalRow, HAS_NOT_READ, Row as _};
+use crate::chat::tables::{self, CopyState, GlobalRow, HAS_NOT_READ, Row as _};
 use crate::store::rows::{Bytes, Life, Source, concat, pack};
 use crate::types::TenantId;
 use crate::wire::chat::{KIND_ERASURE, KIND_MESSAGE, Key, MessageEvent};
 use crate::wire::entry::Digest;
-use crate::wire::global::{EntryId, Fact, Field, Provenance};
+use crate::wire::global::{EntryId, Fact, Field, INITIAL, Provenance, RoomIdentity};
 use crate::wire::rooms::{KIND_EDIT, KIND_REACTION, fingerprint};
 
-/// How long a run, a tombstone and a deleted room are remembered, which bounds the age of a backup that a peer may restore.
-const REMEMBERED: u64 = 400 * 86_400 * SECOND;
+/// How long a run, a tombstone, an erasure and a deleted room are remembered, which bounds the age of a backup that a peer may restore.
+pub(super) const REMEMBERED: u64 = 400 * 86_400 * SECOND;
 /// The kinds of part that rank a message's edits, and that name a user's last reaction with an emoji.
 const RANKED: u8 = 0x80;
 const LATEST: u8 = 0x81;
+/// Among a room's runs, the key of the ids that it has merged with. No run or entry id begins with this byte.
+const MERGED_IDS: u8 = 0x80;
+/// The most deleted rooms of one name that are read.
+pub(crate) const DELETIONS_MAX: usize = 256;
 
 /// The flags of a [`TraceHead`].
 const WAS_ERASED: u8 = 1;
@@ -58,6 +62,25 @@ packed! {
         number: u64,
         code: u8,
     }
+}
+
+/// How a change of a role compares with concurrent changes in other regions.
+#[derive(Clone, Copy)]
+pub(crate) enum Rank {
+    /// The creation has set it, so any other change prevails.
+    Initial,
+    /// The change would not have ended a ban, as when a user leaves. It keeps the rank of the role that it replaces, and so
+    /// yields to whatever a moderator has decided since.
+    Inherited,
+    /// A moderator has named the role, and the merged order decides.
+    Newest,
+}
+
+/// The version of a member or a setting. The higher one prevails.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct FactVersion {
+    pub(crate) rank: u64,
+    pub(crate) entry: EntryId,
 }
 
 /// What execution needs to know of an entry, since it cannot read history.
@@ -249,6 +272,10 @@ impl Chat {
         };
 
         self.put_trace(id.at(position), &trace);
+        if kind == KIND_ERASURE || trace.was_erased {
+            self.put_erasure_record(id, if trace.was_erased { own } else { trace.target });
+        }
+
         // A later item of an import may name this entry by its id, from which the fetch could not derive the position.
         self.note_new_rows(NewRows::EntriesFrom(id.at(position)));
         let life = self.life_of(id.at(position));
@@ -336,6 +363,25 @@ impl Chat {
         concat(&[&[Tag::Version as u8], &id.to_be_bytes(), &cursor.to_be_bytes(), &rest])
     }
 
+    /// The version of the value that a fact is about.
+    #[inline(never)]
+    pub(in crate::chat) fn version(
+        &self,
+        source: &mut Source<'_>,
+        id: RoomId,
+        fact: &Fact<'_>,
+    ) -> FactVersion {
+        let row = self.row(source, &self.version_key(id, fact)).unwrap_or_default();
+        let entry = EntryId::of(&row);
+        let FactValue { number, code } =
+            FactValue::unpack(row.get(size_of::<EntryId>()..).unwrap_or_default());
+        FactVersion { rank: Fact { code, number, ..*fact }.rank(entry), entry }
+    }
+
+    pub(in crate::chat) fn rank_of_role(&self, source: &mut Source<'_>, id: RoomId, user: &str) -> u64 {
+        self.version(source, id, &Fact { text: user, ..Fact::of(Field::Member, 0) }).rank
+    }
+
     /// Stores a member or a setting with the entry that has set it.
     #[inline(never)]
     pub(in crate::chat) fn put_version(&mut self, id: RoomId, fact: &Fact<'_>, entry: EntryId) {
@@ -376,13 +422,21 @@ impl Chat {
         &mut self,
         id: RoomId,
         user: &str,
-        sets_role: bool,
+        role: Option<Rank>,
         mute: Option<u64>,
     ) {
-        if sets_role {
+        if let Some(rank) = role {
+            let rank = match rank {
+                _ if !self.rules().global_guarantees => 0,
+                Rank::Initial => INITIAL.into(),
+                Rank::Inherited => {
+                    self.rank_of_role(&mut Source::fetched(), id, user).max(u64::from(INITIAL) + 1)
+                }
+                Rank::Newest => 0,
+            };
             let code =
                 self.standing(&mut Source::fetched(), id, user).unwrap_or_default().row.role & !HAS_NOT_READ;
-            self.record_fact(id, &Fact { code, text: user, ..Fact::of(Field::Member, 0) });
+            self.record_fact(id, &Fact { code, text: user, ..Fact::of(Field::Member, rank) });
         }
         mute.inspect(|until| self.record_fact(id, &Fact { text: user, ..Fact::of(Field::Mute, *until) }));
     }
@@ -394,8 +448,30 @@ impl Chat {
     }
 
     /// Remembers a deletion and the region that made it, so that no peer brings the room back.
-    pub(in crate::chat) fn put_ended(&mut self, tenant: TenantId, name: &str, room: U64, home: u8) {
+    pub(in crate::chat) fn put_ended(&mut self, id: RoomId, name: &str, home: u8) {
+        let tenant = self.room_row(id).tenant;
         let life = Life { until_s: self.second_after(REMEMBERED), ..Life::default() };
-        self.forest.rows.put(&ended_key(tenant, name, room.as_bytes()), life, &[home]);
+        for room in self.identity(&mut Source::fetched(), id).ids {
+            self.forest.rows.put(&ended_key(tenant, name, room.as_bytes()), life, &[home]);
+        }
+    }
+
+    #[inline(never)]
+    pub(in crate::chat) fn identity(&self, source: &mut Source<'_>, id: RoomId) -> RoomIdentity {
+        let row = GlobalRow::at(&self.forest, id);
+        let mut identity =
+            RoomIdentity { creation: Some(row.state().creation), ..RoomIdentity::bare(row.room) };
+        if row.state().has(CopyState::HAS_MERGED) {
+            let merged = self.row_or_empty(source, &self.room_key(Tag::Run, id, &[MERGED_IDS]));
+            merged.as_chunks().0.iter().for_each(|room| identity.add(U64::from_bytes(*room)));
+        }
+        identity
+    }
+
+    pub(in crate::chat) fn put_merged_ids(&mut self, id: RoomId, merged: &[U64]) {
+        let key = self.room_key(Tag::Run, id, &[MERGED_IDS]);
+        let life = self.life_in(id);
+        self.forest.rows.put(&key, life, merged.as_bytes());
+        GlobalRow::at_mut(&mut self.forest, id).state_mut().flags |= CopyState::HAS_MERGED;
     }
 }

@@ -4,6 +4,7 @@
 
 pub(super) mod annotations;
 pub(super) mod attachments;
+pub(super) mod erasure_records;
 mod fences;
 pub(super) mod global;
 pub(super) mod members;

@@ -341,16 +341,20 @@ impl Peer {
         peer
     }
 
+    fn next_import(&self, home: &mut Harness) -> Vec<u8> {
+        let query = ExportQuery { tenant: TENANT, name: "r", ends: regions(), after: self.after, clock: 0 };
+        let mut answer = Vec::new();
+        global::export(&home.chat, query, &mut home.disk, &mut answer).unwrap();
+
+        let batch = &answer[ANSWER_HEAD + size_of::<PeerPosition>()..];
+        encode(Action::Global(ADMIN, GlobalChange::Import(batch)), None)
+    }
+
     fn catch_up(&mut self, home: &mut Harness) {
         let head = |shard: &Harness| shard.chat.room(TENANT, "r").map(|room| room.head);
         for _ in 0..5 {
-            let query =
-                ExportQuery { tenant: TENANT, name: "r", ends: regions(), after: self.after, clock: 0 };
-            let mut answer = Vec::new();
-            global::export(&home.chat, query, &mut home.disk, &mut answer).unwrap();
-
-            let batch = &answer[ANSWER_HEAD + size_of::<PeerPosition>()..];
-            let outcome = self.shard.probe(&encode(Action::Global(ADMIN, GlobalChange::Import(batch)), None));
+            let import = self.next_import(home);
+            let outcome = self.shard.probe(&import);
             self.after = PeerPosition::read_from_prefix(&outcome.chain.0).unwrap().0;
             if head(&self.shard) == head(home) {
                 return;
@@ -371,6 +375,38 @@ fn a_miss_undoes_a_whole_import() {
     home.probe_messages(epoch, &mut |_| {});
     home.probe(&home.changing(ANN, 0, BAN, None));
     peer.catch_up(&mut home);
+}
+
+#[test]
+fn an_import_misses_no_edit_after_its_entry_has_erased_many() {
+    let mut home = Harness::of_release(RELEASE);
+    let mut shard = Harness::new(Limits { erasures: 256, ..Limits::tiny() });
+    shard.chat.set_release(RELEASE);
+    Peer::of(&mut home);
+    let mut peer = Peer { shard, after: PeerPosition::default() };
+    let parent = home.run_from_disk(&home.sending(BOB, 0, None)).seq;
+    peer.catch_up(&mut home);
+
+    let edit = |shard: &mut Harness| {
+        let room = shard.chat.room(TENANT, "r").unwrap();
+        let change = Change::Edit { epoch: room.epoch, head: room.head };
+        shard.run_from_disk(&shard.changing(BOB, parent, change, None))
+    };
+    let mut commands = Vec::new();
+    for _ in 0..20 {
+        let Outcome { epoch, seq, .. } = edit(&mut peer.shard);
+        commands.extend(peer.shard.erasing(
+            epoch,
+            seq,
+            Finding::Entry { kind: KIND_EDIT, parent, texts: [0; 2] },
+        ));
+    }
+    edit(&mut home);
+    commands.extend(peer.next_import(&mut home));
+
+    peer.shard.run_from_disk(&commands);
+    assert_eq!(peer.shard.chat.missed_rows(), 0);
+    assert_eq!(peer.shard.chat.room(TENANT, "r").unwrap().head, parent + 2 * 20 + 1);
 }
 
 #[test]

@@ -15,6 +15,7 @@
 mod clocks;
 mod facts;
 mod nodes;
+mod peers;
 mod regions;
 mod settings;
 mod shards;

@@ -7,6 +7,7 @@ use core::time::Duration;
 use litemap::LiteMap;
 
 use super::facts::Fact;
+use super::peers::PeerWatch;
 use super::view::{ReplicaState, ReplicaView};
 use crate::chat::Chat;
 use crate::machine::Machine as _;
@@ -32,6 +33,7 @@ pub struct Watch {
     caught_up: Option<(Instant, bool)>,
     /// On the primary, when each member last followed closely, and the commit number of that time.
     followed: LiteMap<ReplicaId, (Instant, u64)>,
+    peers: PeerWatch,
 }
 
 impl Watch {
@@ -77,7 +79,11 @@ impl Watch {
             Fact::of_shard_time(replica).filter(|_| view.leads || view.state == ReplicaState::CaughtUp),
         ];
         let shares = if view.leads { replica.machine().shares() } else { Vec::new() };
-        (view, facts.into_iter().flatten().chain(Fact::of_shares(&shares, Some(shard))).collect())
+        let peers = if view.leads { self.peers.look(now, replica.machine(), shard) } else { Vec::new() };
+        (
+            view,
+            facts.into_iter().flatten().chain(Fact::of_shares(&shares, Some(shard))).chain(peers).collect(),
+        )
     }
 
     fn state(&mut self, now: Instant, replica: &Replica<Chat>, has_quorum: bool) -> ReplicaState {

@@ -251,7 +251,9 @@ pub(super) fn room_update<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     let settings = settings(members, false)?;
     if let Some(change) = global::region_change(members)? {
         if settings != NewSettings::default() || members.text("kind")?.is_some() {
-            return Err(Refusal::malformed("`detach` and `home` cannot be combined with other settings"));
+            return Err(Refusal::malformed(
+                "`regions`, `detach` and `home` cannot be combined with other settings",
+            ));
         }
         return Ok(Request::Global(GlobalRequest::Update(change.into(), key(members)?)));
     }

@@ -45,7 +45,9 @@ pub(crate) fn authorize(auth: &Auth, user: User, command: &mut Command<'_>) -> R
             }
         }
         Request::Global(GlobalRequest::Update(..)) if !user.is_admin => {
-            return forbid("only a server token that acts as itself may detach a region or name a new home");
+            return forbid(
+                "only a server token that acts as itself may add or detach a region, or name a new home",
+            );
         }
         Request::People(PeopleRequest::Export { .. })
             if user.is_admin && !user.may_everywhere(Right::Read) =>

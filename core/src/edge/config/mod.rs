@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 pub use self::attachments::{AttachmentLimits, AttachmentStore, Attachments, SignedUrl, UrlValidity};
 pub use self::limits::EdgeLimits;
 pub(crate) use self::limits::{GATHER, QUERY, READS_MAX};
-pub use self::regions::{InvalidRegions, Regions};
+pub use self::regions::{GlobalPolicy, InvalidRegions, Regions};
 pub use self::timeouts::EdgeTimeouts;
 use crate::types::{ClusterId, EdgeId, ReplicaId, ShardId, TenantId};
 

@@ -5,9 +5,21 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
+use crate::types::TenantId;
 use crate::wire::global::Region;
 
 const PEERS_MAX: usize = 64;
+
+/// A tenant's restrictions on new rooms.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GlobalPolicy {
+    pub tenant: TenantId,
+    /// Only a server token may create a global room.
+    pub needs_server: bool,
+    /// Only global rooms may be created under the names that begin with this.
+    pub prefix: Option<String>,
+}
 
 /// The cluster's own name is the first.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use rand_chacha::rand_core::SeedableRng as _;
 pub(crate) use self::clock::TrueTime;
 use self::routing::Routing;
 use super::codec::Encoder;
-use super::config::{Attachments, EdgeConfig, EdgeTimeouts, GATHER, Regions};
+use super::config::{Attachments, EdgeConfig, EdgeTimeouts, GATHER, GlobalPolicy, Regions};
 use crate::errors::REGISTRY;
 use crate::io::EdgeEffects;
 use crate::metrics::Histogram;
@@ -56,6 +56,7 @@ pub(crate) struct Env {
     pub(crate) timeouts: EdgeTimeouts,
     pub(crate) routing: Routing,
     pub(crate) regions: Option<Regions>,
+    pub(crate) global_policies: Vec<GlobalPolicy>,
     pub(crate) attachments: Option<Attachments>,
     /// The replicas on this edge's node, whose feeds need no network.
     pub(crate) local_replicas: Vec<Address>,
@@ -87,6 +88,7 @@ impl Env {
             routing: Routing::new(config.shard),
             local_replicas: Vec::new(),
             regions: None,
+            global_policies: Vec::new(),
             attachments: None,
             encoder: Encoder::new(config.cluster),
             config,

@@ -23,7 +23,11 @@ pub(crate) fn refusal_of_write(error: ErrorCode, outcome: &Outcome, action: &Act
             return Refusal { cause: super::global::explain_regions(seq), ..error.into() };
         }
         (ErrorCode::RoomExists, Action::Global(..)) => {
-            Some("this region has another room of that name, which is never merged")
+            Some("this region has another room of that name, which was not created equal")
+        }
+        (ErrorCode::OutcomeUnknown, Action::Entry(_, Change::Update(_))) => {
+            let cause = "this region's copy is immutable, but a peer has yet to confirm that; `room_info` shows which one lags";
+            return Refusal::because(error, cause);
         }
         (ErrorCode::RoomDeleted, Action::Global(..)) => None,
         (ErrorCode::BodyTooLarge, Action::Global(..)) => {

@@ -6,14 +6,14 @@ use zerocopy::{FromBytes as _, IntoBytes as _};
 use super::{CREATION_FIELDS, Call};
 use crate::chat::global_excess;
 use crate::edge::api::{Consistency, GlobalRequest, Refusal, RelayReply, Reply, Served, ShardOp, to_text};
-use crate::edge::config::Regions;
+use crate::edge::config::{GlobalPolicy, Regions};
 use crate::edge::upstream::{Answer, Question, Step};
 use crate::errors::ErrorCode;
-use crate::wire::chat::{JSON, Outcome};
+use crate::wire::chat::{JSON, Key, Outcome};
 use crate::wire::global::{
     Batch, Fact, Field, GlobalChange, GlobalQuery, IS_ERASED, PeerPosition, Region, RegionChange,
 };
-use crate::wire::rooms::{Action, Change, Guard, MemberList, Settings};
+use crate::wire::rooms::{Action, Change, Finding, Guard, MemberList, Settings};
 
 /// The names of a new room's members, which must fit one batch.
 const NAMES_MAX: usize = 12 * 1024;
@@ -25,12 +25,7 @@ impl Call<'_> {
     pub(crate) fn global(&mut self, request: &GlobalRequest) -> Served {
         let subject = self.subject();
         match *request {
-            GlobalRequest::Update(ref change, key) => self.submit_change(
-                key,
-                0,
-                Change::Update(Settings::default()),
-                Guard { regions: Some(change), ..self.guard() },
-            ),
+            GlobalRequest::Update(ref change, key) => self.update_regions(change, key),
             GlobalRequest::Export { to, after } => {
                 let (ends, clock) = ([self.own_region(&to)?, to], self.env.now.wall.0);
                 let query =
@@ -57,6 +52,26 @@ impl Call<'_> {
         }
     }
 
+    fn update_regions(&mut self, change: &RegionChange, key: Option<Key>) -> Served {
+        let mut guard = Guard { regions: Some(change), ..self.guard() };
+        if change.regions[0].is_set() {
+            self.check_configured(&change.regions)?;
+            guard.finding = Finding::ADDS_REGIONS;
+        }
+        self.submit_change(key, 0, Change::Update(Settings::default()), guard)
+    }
+
+    /// The tenant's restrictions. They do not apply in a cluster that has no region.
+    fn global_policy(&self) -> Option<&GlobalPolicy> {
+        self.env.regions.as_ref()?;
+        self.env.global_policies.iter().find(|it| it.tenant == self.user.tenant)
+    }
+
+    /// Whether only a global room may be created under the command's name.
+    pub(super) fn is_name_reserved(&self) -> bool {
+        self.global_policy().and_then(|it| it.prefix.as_deref()).is_some_and(|it| self.room.starts_with(it))
+    }
+
     fn regions(&self) -> Result<&Regions, Refusal> {
         let cause = "this cluster has no region: its configuration lacks `[global_rooms]`";
         self.env.regions.as_ref().ok_or(Refusal::because(ErrorCode::RegionInvalid, cause))
@@ -74,8 +89,21 @@ impl Call<'_> {
     }
 
     pub(super) fn regions_of_new(&self, regions: &[Region]) -> Result<RegionChange, Refusal> {
+        if !self.user.is_admin && self.global_policy().is_some_and(|it| it.needs_server) {
+            let cause = "in this tenant, only a server token that acts as itself may create a global room";
+            return Err(Refusal::because(ErrorCode::Forbidden, cause));
+        }
+        self.check_configured(regions)?;
+
         let mut change = RegionChange { home: *self.regions()?.own(), ..RegionChange::default() };
-        if !regions.contains(&change.home) {
+        change.regions[..regions.len()].copy_from_slice(regions);
+        Ok(change)
+    }
+
+    /// Checks that a list has this cluster's region, and otherwise only its peers.
+    fn check_configured(&self, regions: &[Region]) -> Served {
+        let own = self.regions()?.own();
+        if !regions.contains(own) {
             return Err(Refusal::because(
                 ErrorCode::RegionInvalid,
                 "`regions` lacks this cluster's own `region`, which `status` shows",
@@ -83,10 +111,8 @@ impl Call<'_> {
         }
         regions
             .iter()
-            .filter(|it| **it != change.home)
-            .try_for_each(|peer| self.own_region(peer).map(drop))?;
-        change.regions[..regions.len()].copy_from_slice(regions);
-        Ok(change)
+            .filter(|it| it.is_set() && *it != own)
+            .try_for_each(|peer| self.own_region(peer).map(drop))
     }
 
     /// The most bytes for the body of a global room's first entry.
@@ -140,11 +166,17 @@ pub(super) fn imported(room: &str, outcome: &Outcome, at: ShardOp) -> Reply<'sta
 
 /// The cause that the outcome of a refused change of regions has in its `seq`.
 pub(super) fn explain_regions(seq: u64) -> Option<&'static str> {
-    use crate::wire::global::UnfitRegions::{Home, NotGlobal, Own, Unknown, UntilRead};
+    use crate::wire::global::UnfitRegions::{
+        Home, NotGlobal, Omitted, Outdated, Own, Returning, TooMany, Unknown, UntilRead,
+    };
     let causes = [
         (NotGlobal, "the room is not global"),
         (Unknown, "the room has no such region"),
         (Own, "a region cannot detach itself; do that in another one"),
+        (Omitted, "`regions` must list all attached regions; remove one with `detach`"),
+        (Returning, "a detached region cannot return; give its cluster another name"),
+        (TooMany, "a room can have 4 regions, including those that are detached"),
+        (Outdated, "a peer is not known to run shard release 4; upgrade it, and restart its relay"),
         (Home, "the old home must be detached, and the new one must not be"),
         (
             UntilRead,

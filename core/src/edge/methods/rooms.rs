@@ -20,29 +20,34 @@ use crate::wire::rooms::{
 
 impl Call<'_> {
     pub(crate) fn open_room(&mut self, then: Waiting) -> Served {
-        if self.check_new_name().is_ok() {
-            self.submit_open(then)
+        if self.check_new_name().is_ok() && !self.is_name_reserved() {
+            self.submit_open(then, None)
         } else {
             self.look_up(Step::Open(then), 0, 0)
         }
     }
 
-    /// Opens a room whose name is older than the rule for new ones.
+    /// Opens a room that must not be created: its name is reserved, or older than the rule for new ones.
     pub(super) fn open_existing(&mut self, then: Waiting, answer: Answer<'_>) -> Served {
         if answer.head.error == Some(ErrorCode::RoomUnknown) {
             self.check_new_name()?;
+            let cause = "the name is reserved for a global room, which has not reached this region";
+            return Err(Refusal::because(ErrorCode::RoomUnknown, cause));
         }
         self.check_answer(&answer)?;
-        self.submit_open(then)
+
+        // The room may be deleted meanwhile.
+        let guard = Guard { epoch: Some(answer.head.epoch), ..Guard::default() };
+        self.submit_open(then, self.is_name_reserved().then_some(guard))
     }
 
     fn check_new_name(&self) -> Served {
         check_path_segment(self.room).map_err(|cause| Refusal::because(ErrorCode::RoomNameInvalid, cause))
     }
 
-    fn submit_open(&mut self, then: Waiting) -> Served {
+    fn submit_open(&mut self, then: Waiting, guard: Option<Guard<'_>>) -> Served {
         let Subject { tenant, room, user } = self.subject();
-        Ok(self.submit_for(then, (Action::Plain(ChatCommand::RoomOpen { tenant, room, user }), None))?)
+        Ok(self.submit_for(then, (Action::Plain(ChatCommand::RoomOpen { tenant, room, user }), guard))?)
     }
 
     pub(crate) fn create_room(&mut self, room: &NewRoom<'_>, key: Option<Key>) -> Served {
@@ -51,6 +56,11 @@ impl Call<'_> {
             return Err(ErrorCode::RoomNameInvalid.into());
         }
         self.check_new_name()?;
+        if room.regions.is_empty() && self.is_name_reserved() {
+            let cause = "the name is reserved for global rooms, so it needs `regions`";
+            return Err(Refusal::because(ErrorCode::RoomNameInvalid, cause));
+        }
+
         let others = room.members.iter().filter(|(name, _)| user.is_admin || ***name != *user.name);
         let owner = (!user.is_admin).then_some((&*user.name, Role::Owner));
         let all = owner.into_iter().chain(others.map(|(name, role)| (&**name, *role)));

@@ -99,6 +99,8 @@ impl Edge {
                 && outcome.error.is_some_and(hides_first_result)
             {
                 self.give_up(alloc::vec![*waiter], ErrorCode::OutcomeUnknown);
+            } else if waiter.what == Waiting::Reply(Method::RoomUpdate) {
+                self.on_update_outcome(shard, *waiter, &outcome, commands.clone());
             } else {
                 self.on_outcome(shard, *waiter, &outcome, commands.clone());
             }
@@ -108,7 +110,13 @@ impl Edge {
     }
 
     /// Forwards the outcome of the command that `command` is at. Few outcomes need that to be decoded.
-    fn on_outcome(&mut self, shard: ShardId, waiter: Waiter, outcome: &Outcome, command: Reader<'_>) {
+    pub(super) fn on_outcome(
+        &mut self,
+        shard: ShardId,
+        waiter: Waiter,
+        outcome: &Outcome,
+        command: Reader<'_>,
+    ) {
         let Waiter { connection, id, what } = waiter;
         let action = || RoomCommand::decode(&mut command.clone()).expect("this edge encoded it").action;
         match what {

@@ -7,6 +7,7 @@
 //! | `frames`, `answers` | a shard's outcomes and feed, and its answers to reads |
 //! | `changes`, `people` | commands that use several shards |
 //! | `attachments` | uploads and sweeps |
+//! | `immutable` | updates that wait for the peers of a global room |
 //! | `splits` | rooms that move to another shard |
 //! | `turn` | timers, and the end of a turn |
 //! | `settings`, `topology`, `status` | the IO layer's calls between turns |
@@ -17,6 +18,7 @@ mod changes;
 mod clients;
 mod commands;
 mod frames;
+mod immutable;
 mod lines;
 mod people;
 mod settings;
@@ -28,6 +30,7 @@ mod tests;
 mod topology;
 mod turn;
 
+use self::immutable::UnconfirmedUpdates;
 pub use self::status::LOADS;
 use super::api::ReplyTo;
 use super::auth::{Auth, User};
@@ -61,6 +64,7 @@ pub struct Edge {
     shards: Shards,
     gathers: Gathers,
     polls: Polls,
+    unconfirmed: UnconfirmedUpdates,
     block_copies: BlockCopies,
     deletions: Deletions,
     sweeps: Sweeps,
@@ -99,6 +103,7 @@ impl Edge {
             webhooks: Webhooks::default(),
             gathers: Gathers::default(),
             polls: Polls::default(),
+            unconfirmed: UnconfirmedUpdates::default(),
             block_copies: BlockCopies::default(),
             deletions: Deletions::default(),
             sweeps: Sweeps::default(),

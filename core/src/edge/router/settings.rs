@@ -12,7 +12,7 @@ use crate::clock::ClockState;
 use crate::edge::api::Refusal;
 use crate::edge::auth::{TokenVerifier, User};
 use crate::edge::codec::Encoding;
-use crate::edge::config::{EdgeLimits, Regions, TokenEntry};
+use crate::edge::config::{EdgeLimits, GlobalPolicy, Regions, TokenEntry};
 use crate::edge::connections::{Rate, RateLimits};
 use crate::edge::fanout::Bus;
 use crate::edge::webhooks::{Delivery, DeliveryOutcome, Refused, Webhook};
@@ -92,6 +92,12 @@ impl Edge {
     /// Names the cluster and its peers. Without that, it can neither create global rooms nor exchange their entries.
     pub fn set_regions(&mut self, regions: Option<Regions>) {
         self.env.regions = regions;
+    }
+
+    /// Sets who may create global rooms, and which names are reserved for them. By default nothing is restricted.
+    #[doc(hidden)]
+    pub fn restrict_global_rooms(&mut self, policies: &[GlobalPolicy]) {
+        self.env.global_policies = policies.into();
     }
 
     /// Sets or removes the external bus. Signals that come through the replicas are accepted either way.

@@ -180,6 +180,7 @@ impl Edge {
 
     fn sweep(&mut self) {
         self.sweep_at = self.env.next_tick(SWEEP_EVERY);
+        self.repeat_unconfirmed();
         self.each_shard(|edge, shard| {
             edge.fanout(shard).retry_refused_reports();
             let upstream = &mut edge.shards.get_mut(shard).upstream;

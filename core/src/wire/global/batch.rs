@@ -19,6 +19,10 @@ pub(crate) const IS_ERASED: u8 = 1;
 pub(crate) const IS_UNANNOUNCED: u8 = 2;
 /// The source does not know whom this edit mentions, because mentions expire with their message.
 pub(crate) const LACKS_MENTIONS: u8 = 4;
+/// The content of this item of state is the room's [identity](super::RoomIdentity).
+pub(super) const IS_IDENTITY: u8 = 8;
+/// The rank of what a room's creation has set. A role has it as its `number`, and a setting as its `code`.
+pub(crate) const INITIAL: u8 = 1;
 
 /// A place in another region's copy.
 #[derive(
@@ -150,6 +154,11 @@ impl<'a> Item<'a> {
         self.head.flags & flag != 0
     }
 
+    /// Whether it is the item of state that stands for the erasure of the entry with its id.
+    pub(crate) fn is_erasure_record(&self) -> bool {
+        self.head.kind == KIND_STATE && self.has(IS_UNANNOUNCED)
+    }
+
     pub(crate) fn facts(&self) -> impl Iterator<Item = Fact<'a>> + use<'a> {
         let mut facts = Reader::new(self.facts);
         core::iter::from_fn(move || Fact::decode(&mut facts).ok())
@@ -158,7 +167,7 @@ impl<'a> Item<'a> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Field {
-    /// `text` is the user, and `code` their role with its flags.
+    /// `text` is the user, and `code` their role with its flags. `number` is the rank, or zero for that of the entry.
     Member,
     Title,
     Meta,
@@ -206,6 +215,16 @@ impl<'a> Fact<'a> {
     /// The user whom it is about, or the empty name.
     pub(crate) fn user(&self) -> &'a str {
         if matches!(self.field, Field::Member | Field::Mute) { self.text } else { "" }
+    }
+
+    /// Of two facts about one value, the higher rank prevails. It follows the merged order, unless the fact gives its own.
+    pub(crate) fn rank(&self, entry: EntryId) -> u64 {
+        let given = if self.field == Field::Member { self.number } else { self.code.into() };
+        if given > 0 {
+            given
+        } else {
+            entry.stamp().saturating_mul(REGIONS_MAX as u64) | entry.region() as u64
+        }
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) -> Result<(), Full> {

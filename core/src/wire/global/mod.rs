@@ -2,13 +2,17 @@
 
 mod batch;
 mod entry;
+mod identity;
+mod progress;
 mod regions;
 mod requests;
 
 pub(crate) use self::batch::{
-    Batch, BatchHead, Fact, Field, IS_ERASED, IS_UNANNOUNCED, Intent, Item, ItemHead, KIND_STATE,
+    Batch, BatchHead, Fact, Field, INITIAL, IS_ERASED, IS_UNANNOUNCED, Intent, Item, ItemHead, KIND_STATE,
     LACKS_MENTIONS, PeerPosition, Place,
 };
 pub(crate) use self::entry::{Entry, EntryId, Provenance};
+pub(crate) use self::identity::RoomIdentity;
+pub use self::progress::{PeerProgress, PeerState};
 pub(crate) use self::regions::{CopyInfo, REGIONS_MAX, Region, RegionChange, Roles, UnfitRegions};
 pub(crate) use self::requests::{GlobalChange, GlobalQuery, Order};

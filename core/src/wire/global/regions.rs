@@ -81,13 +81,24 @@ impl Roles {
             && !self.is_detached(at)
             && !self.is_detached(self.own)
     }
+
+    /// A bit for each region with which this copy exchanges entries.
+    pub(crate) fn linked(&self) -> u8 {
+        (0..REGIONS_MAX).filter(|at| self.is_linked(*at)).map(|at| 1 << at).sum()
+    }
+
+    /// Whether two copies have the same regions, apart from those that only one of them knows to be added.
+    pub(crate) fn agrees_with(&self, other: &Self) -> bool {
+        let shared = self.count().min(other.count());
+        self.regions[..shared] == other.regions[..shared]
+    }
 }
 
 /// The part of `room_create` or `room_update` that is about regions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C)]
 pub(crate) struct RegionChange {
-    /// Those of a new room, sorted.
+    /// Those of a new room, or those that an existing room is to have attached. They are sorted.
     pub(crate) regions: [Region; REGIONS_MAX],
     pub(crate) detach: Region,
     pub(crate) home: Region,
@@ -101,6 +112,10 @@ pub(crate) enum UnfitRegions {
     Own = 3,
     Home = 4,
     UntilRead = 5,
+    Omitted = 6,
+    Returning = 7,
+    TooMany = 8,
+    Outdated = 9,
 }
 
 /// The last item of the answer that describes a global room.

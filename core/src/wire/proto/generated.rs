@@ -362,6 +362,8 @@ pub struct RoomUpdateRequest {
     pub detach: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "17")]
     pub home: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "18")]
+    pub regions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RoomDeleteRequest {
@@ -1758,7 +1760,7 @@ source!(RoomCreateRequest: room key idempotency_key kind members title meta slow
 source!(NewMember: user role);
 source!(DirectOpenRequest: users encrypted);
 source!(RoomInfoRequest: room floors consistency epoch);
-source!(RoomUpdateRequest: room key idempotency_key title meta slow_mode retain_bytes retain_until_read immutable kind epoch expect_seq detach home);
+source!(RoomUpdateRequest: room key idempotency_key title meta slow_mode retain_bytes retain_until_read immutable kind epoch expect_seq detach home regions);
 source!(RoomDeleteRequest: room key idempotency_key epoch expect_seq);
 source!(MembersRequest: room after limit floors consistency);
 source!(MemberSetRequest: room key idempotency_key user role muted epoch expect_seq);

@@ -116,6 +116,10 @@ impl<'a> Texts<'a> {
 }
 
 impl Finding {
+    /// Marks a change of regions that release 3 would take for an empty one. That release gives the error, and later ones
+    /// execute the command.
+    pub(crate) const ADDS_REGIONS: Self = Self::Refusal(ErrorCode::UpgradePending, 0);
+
     /// What the shard must know to erase an entry.
     pub(crate) fn of(entry: &MessageEvent<'_>) -> Self {
         let body = || Texts::of(entry.body);

@@ -115,7 +115,7 @@ def test_a_damaged_misplaced_or_replayed_batch_changes_nothing(eu, us, room):
 
 
 def test_a_refusal_names_the_home(us, room):
-    status, _, reply = us.rest.request("PUT", f"/rooms/{room}/members/ada")
+    status, _, reply = us.rest.request("PATCH", f"/rooms/{room}", {"title": "Ours"})
     assert (status, reply["error"]["name"], reply["error"]["home"]) == (409, "not_home", "eu")
     with pytest.raises(Refused) as refused:
         us.grpc.call("RoomDelete", room=room)

@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 
 use crate::auditor::{Auditor, SIGNAL_MAX};
 use crate::call::{Call, Login, Token, WRITES};
-use crate::global::RELAY_METHODS;
+use crate::global::{RELAY_METHODS, changes_regions};
 use crate::people::reports::REPORTS;
 use crate::request::SETTINGS;
 use crate::shards::Floors;
@@ -280,7 +280,12 @@ impl Generator {
 
     /// Makes the combinations of members that global rooms need.
     fn adapt_to_regions(&mut self, context: Context<'_>, call: &mut Call) {
-        if call.gives("detach") || call.gives("home") {
+        if call.method == "room_update" && call.is_set("immutable") && context.setup.regions.is_some() {
+            // The room may be global when the call arrives, and no peer would ever confirm the update.
+            call.members.as_object_mut().expect("it has one").remove("immutable");
+        }
+
+        if changes_regions(call) {
             let keeps_settings = self.percent(10);
             let members = call.members.as_object_mut().expect("it has one");
             members.retain(|name, _| name != "kind" && (keeps_settings || !SETTINGS.contains(&&**name)));
@@ -472,13 +477,27 @@ impl Generator {
     ) -> Option<Value> {
         let (configured, is_global) = (context.setup.regions.as_ref(), room.regions.is_some());
         match (call.method, name) {
+            ("room_update", "regions") => {
+                let fits = is_global && call.is_admin() && !call.gives("detach");
+                self.percent(if fits { 70 } else { 2 }).then(|| {
+                    let is_attached = |peer: &String| {
+                        room.regions.as_ref().is_some_and(|it| it.peers.get(peer) == Some(&false))
+                    };
+                    let peers = configured.iter().flat_map(|it| it.peers.keys());
+                    let peers = peers.filter(|peer| self.percent(if is_attached(peer) { 95 } else { 40 }));
+                    peers
+                        .map(String::as_str)
+                        .chain([configured.map_or(UNKNOWN_REGION, |it| it.own.as_str())])
+                        .collect()
+                })
+            }
             (_, "regions") => self.percent(if configured.is_some() { 45 } else { 2 }).then(|| {
                 let mut names = Vec::from_iter(configured.filter(|_| self.percent(95)).map(|it| &it.own));
                 names.extend(configured.iter().flat_map(|it| it.peers.keys()).filter(|_| self.percent(50)));
                 let unknown = (names.is_empty() || self.percent(5)).then_some(UNKNOWN_REGION);
                 names.into_iter().map(String::as_str).chain(unknown).collect()
             }),
-            (_, "detach") if !self.percent(if is_global && call.is_admin() { 70 } else { 4 }) => None,
+            (_, "detach") if !self.percent(if is_global && call.is_admin() { 55 } else { 4 }) => None,
             (_, "home") if !self.percent(if is_global { 8 } else { 1 }) => None,
             (_, "to" | "detach" | "home") => {
                 let regions = room.regions.as_ref().filter(|_| self.percent(85)).or(configured);

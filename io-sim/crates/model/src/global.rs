@@ -1,5 +1,5 @@
-//! Global rooms, as far as one cluster shows them. No peer ever answers, so nothing is imported or confirmed, and the
-//! merged order is that of arrival.
+//! Global rooms, as far as one cluster shows them. No peer ever answers, so nothing is imported or confirmed, the
+//! merged order is that of arrival, and retention does not wait.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,11 +39,10 @@ impl Regions {
         (named.contains(&*regions.own) && regions.peers.len() + 1 == count && (2..=4).contains(&count))
             .then_some(regions)
     }
+}
 
-    /// Whether a peer lacks all entries, so that none expires.
-    pub(crate) fn holds_retention(&self) -> bool {
-        self.peers.values().any(|is_detached| !is_detached)
-    }
+pub(crate) fn changes_regions(call: &Call) -> bool {
+    call.method == "room_update" && ["regions", "detach", "home"].iter().any(|name| call.gives(name))
 }
 
 pub(crate) fn check_request(call: &Call, setup: &Setup, refusals: &mut Refusals) {
@@ -52,7 +51,8 @@ pub(crate) fn check_request(call: &Call, setup: &Setup, refusals: &mut Refusals)
         refusals.when(Regions::of_creation(setup, call).is_none(), INVALID);
         refusals.when(call.names("members").map(str::len).sum::<usize>() > NAMES_MAX, "malformed");
     }
-    let changes_regions = call.gives("detach") || call.gives("home");
+    let changes_regions = changes_regions(call);
+    refusals.when(call.gives("regions") && (call.gives("detach") || call.gives("home")), "malformed");
     refusals.when(changes_regions && SETTINGS.iter().any(|name| call.gives(name)), "malformed");
     refusals.when(changes_regions && !call.is_admin(), "forbidden");
     let is_peer = setup.regions.as_ref().is_some_and(|it| it.peers.contains_key(call.text("to")));
@@ -76,6 +76,22 @@ pub(crate) fn check_update(room: &Room, call: &Call, refusals: &mut Refusals) {
     // The home is this region, which is not detached.
     refusals.when(call.gives("home"), INVALID);
     refusals.when(room.regions.is_some() && call.is_set("retain_until_read"), INVALID);
+
+    let named = BTreeSet::from_iter(call.names("regions"));
+    let can_have_them = room.regions.as_ref().is_some_and(|it| {
+        let detached = it.peers.values().filter(|is_detached| **is_detached).count();
+        named.len() + detached <= 4
+            && it.peers.iter().all(|(peer, is_detached)| named.contains(&**peer) != *is_detached)
+    });
+    refusals.when(call.gives("regions") && !can_have_them, INVALID);
+}
+
+/// Returns whether an update names a region that the room lacked.
+pub(crate) fn add_regions(room: &mut Room, call: &Call) -> bool {
+    let Some(Regions { own, peers }) = &mut room.regions else { return false };
+    let before = peers.len();
+    peers.extend(call.names("regions").filter(|it| *it != own.as_str()).map(|it| (it.to_owned(), false)));
+    peers.len() > before
 }
 
 /// Returns whether the peer was still attached.
@@ -116,7 +132,8 @@ pub(crate) fn check_info(room: &Room, result: &Value) -> Verdict {
     found.sort();
     let expected = Vec::from_iter(room.regions.iter().flat_map(|it| it.peers.clone()));
     require!(found == expected, "expected the peers {expected:?}");
-    listed.iter().filter(|it| it["detached"] != true).try_for_each(|it| it.has("lag", room.head()))
+    let retained = (room.head() + 1).saturating_sub(result.number("first"));
+    listed.iter().filter(|it| it["detached"] != true).try_for_each(|it| it.has("lag", retained))
 }
 
 pub(crate) fn check_origin(room: &Room, entry: &Entry, item: &Value) -> Verdict {

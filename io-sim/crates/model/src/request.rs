@@ -33,8 +33,10 @@ fn check_members(call: &Call, setup: &Setup, refusals: &mut Refusals) {
     match call.method {
         "room_create" => refusals.when(call.room().starts_with('@'), "room_name_invalid"),
         "room_update" => {
-            refusals
-                .when(!SETTINGS.iter().chain(&["detach", "home"]).any(|name| call.gives(name)), "malformed");
+            refusals.when(
+                !SETTINGS.iter().chain(&["regions", "detach", "home"]).any(|name| call.gives(name)),
+                "malformed",
+            );
             refusals.when(call.members["immutable"] == false, "malformed");
         }
         "revoke" => refusals.when(call.gives("user") == call.is_set("all"), "malformed"),

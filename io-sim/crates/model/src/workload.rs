@@ -506,9 +506,10 @@ impl Workload {
         if frame["error"]["temporary"] == true && !["slow_mode", "too_many_erasures"].contains(&name) {
             self.covered.insert(format!("error.{name}"));
             let Client { is_early, attempt, .. } = &mut self.clients[index];
-            // A lost replica keeps its shard at release 1.
+            // A lost replica keeps its shard at an earlier release. No feature tells that a room can gain regions.
+            let adds_regions = |call: &Call| call.method == "room_update" && call.gives("regions");
             if attempt
-                .take_if(|_| *is_early && name == "upgrade_pending")
+                .take_if(|it| (*is_early || adds_regions(&it.call)) && name == "upgrade_pending")
                 .is_some_and(|it| it.follows_unknown)
             {
                 return self.next_scene(now);

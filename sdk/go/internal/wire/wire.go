@@ -128,6 +128,8 @@ type RoomUpdateRequest struct {
 	Detach *string `json:"detach,omitzero"`
 	// The new home of a global room whose home is detached.
 	Home *string `json:"home,omitzero"`
+	// Adds regions to a global room. It lists the new regions, and all that are attached.
+	Regions []string `json:"regions,omitzero"`
 }
 
 type RoomDeleteRequest struct {

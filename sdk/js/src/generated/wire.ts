@@ -192,6 +192,8 @@ export interface RoomUpdateRequest {
   detach?: string;
   /** The new home of a global room whose home is detached. */
   home?: string;
+  /** Adds regions to a global room. It lists the new regions, and all that are attached. */
+  regions?: readonly string[];
 }
 
 export interface RoomDeleteRequest {

@@ -1,4 +1,4 @@
-//! The `global-access` checker (I79): a user who is banned, or removed from a private room, is sent nothing that follows that
+//! The `global-access` checker (I79, I102): a user who is banned, or removed from a private room, is sent nothing that follows that
 //! entry in their region's copy, unless they have been admitted again.
 
 use io_sim::observe::global::{GlobalEvent, Id, kind};
@@ -12,9 +12,11 @@ pub(super) fn check(run: &Run, region: usize, event: &GlobalEvent) -> Result<(),
         return Ok(());
     };
     let is_private = copy.room.is_some_and(|it| run.originals[&it].body["kind"] == "private");
-    // `None` unless the entry changes this user's role.
+    // `None` unless the entry changes this user's role. A user's own step yields to a concurrent change.
     let removes = |change: &Original| {
-        let role = change.body["role"].as_str().filter(|_| change.body["user"] == *user)?;
+        let role = change.body["role"]
+            .as_str()
+            .filter(|_| change.body["user"] == *user && change.entry.author != *user)?;
         Some(role == "banned" || (is_private && role == "none"))
     };
     // Across a gap, an admission arrives without its entry.

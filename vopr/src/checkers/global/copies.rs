@@ -15,6 +15,10 @@ pub(super) struct Run {
     pub(super) condemned: BTreeMap<Id, usize>,
     /// The entries that have expired in some copy.
     expired: BTreeSet<Id>,
+    /// The first entry of each creation, by the room's name and the request. Equal creations make one room.
+    creations: BTreeMap<String, Id>,
+    /// Some room has gained a region.
+    has_grown: bool,
 }
 
 #[derive(Debug, Default)]
@@ -25,6 +29,8 @@ pub(super) struct Region {
     /// What it has ever had, and what has ever expired there, also before a restore.
     pub(super) ever_had: BTreeSet<Id>,
     pub(super) ever_expired: BTreeSet<Id>,
+    /// What has expired in a copy for which this region had never confirmed a position.
+    pub(super) unawaited: BTreeSet<Id>,
 }
 
 /// What a restore brings back.
@@ -41,6 +47,10 @@ pub(super) struct RoomCopy {
     pub(super) room: Option<Id>,
     pub(super) epoch: u64,
     pub(super) first: u64,
+    /// The peers that have confirmed a position.
+    pub(super) confirmed: BTreeSet<usize>,
+    /// A client was told here that the room is immutable.
+    pub(super) is_immutable: bool,
     /// Both include the entries that have expired.
     pub(super) entries: BTreeMap<u64, Entry>,
     pub(super) seqs: BTreeMap<Id, u64>,
@@ -132,15 +142,17 @@ impl Run {
         *is_restored || state.deleted.iter().any(|it| self.may_return(*it))
     }
 
-    /// Retention waits neither for a dead region, nor for one that later loses the entry.
-    pub(super) fn is_gone(&self, region: usize, id: Id) -> bool {
-        (self.has_lost_entries(region) || self.dead == Some(region)) && self.expired.contains(&id)
+    /// Retention waits neither for a dead region, nor for one that has never had the room or later loses the entry.
+    fn is_gone(&self, region: usize, id: Id) -> bool {
+        ((self.has_lost_entries(region) || self.dead == Some(region)) && self.expired.contains(&id))
+            || self.regions[region].unawaited.contains(&id)
     }
 
     /// Whether a copy may have been sent the members and settings in place of entries.
     pub(super) fn may_have_gap(&self) -> bool {
-        let has_losses = (0..REGIONS.len()).any(|it| self.has_lost_entries(it));
-        !self.expired.is_empty() && (has_losses || self.has_erased_expired_settings())
+        let has_losses =
+            (0..REGIONS.len()).any(|it| self.has_lost_entries(it) || !self.regions[it].unawaited.is_empty());
+        self.has_grown || (!self.expired.is_empty() && (has_losses || self.has_erased_expired_settings()))
     }
 
     /// A copy in which they have expired clears their texts without an entry, and its peers then read its state.
@@ -161,10 +173,17 @@ impl Run {
             }
             GlobalEvent::Appended { room, entry } | GlobalEvent::Rewritten { room, entry } => {
                 let copy = copies.get_mut(room).expect("it was created");
+                let mut request = body_of(entry);
+                let creation = request.get("members").is_some().then(|| {
+                    request["home"].take();
+                    *self.creations.entry(format!("{room} {request}")).or_insert(entry.id)
+                });
+                self.has_grown |= creation.is_none() && request.get("regions").is_some();
+
                 let original = self.originals.entry(entry.id).or_insert_with(|| Original {
                     entry: entry.clone(),
                     body: body_of(entry),
-                    room: copy.room.or(body_of(entry).get("members").map(|_| entry.id)),
+                    room: copy.room.or(creation),
                     target: copy.target_of(entry),
                     before: copy.seqs.keys().copied().collect(),
                 });
@@ -175,10 +194,24 @@ impl Run {
             }
             GlobalEvent::Trimmed { room, first } => {
                 let copy = copies.get_mut(room).expect("it was created");
-                let expired = copy.entries.range(copy.first..*first).map(|(_, it)| it.id);
-                self.expired.extend(expired.clone());
-                region.ever_expired.extend(expired);
+                let expired = Vec::from_iter(copy.entries.range(copy.first..*first).map(|(_, it)| it.id));
+                self.expired.extend(&expired);
+                region.ever_expired.extend(&expired);
                 copy.first = *first;
+
+                let confirmed = copy.confirmed.clone();
+                for peer in (0..REGIONS.len()).filter(|it| *it != at && !confirmed.contains(it)) {
+                    self.regions[peer].unawaited.extend(&expired);
+                }
+            }
+            GlobalEvent::Confirmed { room, peer, op } => {
+                if let Some(copy) = copies.get_mut(room).filter(|it| it.epoch < *op) {
+                    copy.confirmed.insert(*peer);
+                }
+            }
+            GlobalEvent::Acknowledged { request, .. } if request["immutable"] == true => {
+                let copy = request["room"].as_str().and_then(|room| copies.get_mut(room));
+                copy.expect("an immutable room stays").is_immutable = true;
             }
             GlobalEvent::DeletionRequested { room } => {
                 self.condemned.extend(copies[room].room.map(|it| (it, at)));

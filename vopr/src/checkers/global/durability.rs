@@ -17,7 +17,9 @@ pub(super) fn check(run: &Run, region: usize, event: &GlobalEvent) -> Result<(),
             let is_stored = stored.is_some_and(|it| {
                 it.entry.body.is_none() || request.get("body").is_none_or(|body| *body == it.body)
             });
-            require(is_stored, || {
+            // While retention waits for no peer, an entry can expire before its copy is inspected.
+            let is_unseen = stored.is_none() && seq < copy.first;
+            require(is_stored || is_unseen, || {
                 format!("{request} was acknowledged as entry {seq} of {copy}, which is another")
             })
         }

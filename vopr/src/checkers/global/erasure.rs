@@ -41,15 +41,8 @@ fn is_covered(run: &Run, erased: &BTreeSet<Id>, id: Id) -> bool {
 
 fn check_answers(run: &Run, erased: &BTreeSet<Id>, audit: &Audit) -> Result<(), String> {
     let copy = run.copy(audit.region, &audit.room);
-    // A restored copy cannot get an erasure that has expired with its target.
-    let known = erased
-        .iter()
-        .copied()
-        .filter(|it| !run.is_gone(audit.region, *it))
-        .chain(erased_in(run, copy))
-        .collect();
     for event in audit.merged.iter().chain(&audit.current) {
-        require(event["body"].is_null() || !is_covered(run, &known, id_of(event)), || {
+        require(event["body"].is_null() || !is_covered(run, erased, id_of(event)), || {
             format!("{copy} serves {event}, which is erased")
         })?;
     }

@@ -3,11 +3,13 @@
 //! Invariant: they compare copies by the ids of entries alone, and know nothing of version vectors or positions.
 
 mod access;
+mod bans;
 mod convergence;
 mod copies;
 mod durability;
 mod erasure;
 mod identity;
+mod immutable;
 mod lag;
 mod order;
 mod retention;
@@ -27,10 +29,12 @@ use super::storage::checkpoint;
 /// Checks a region's next event, which the run has not taken in yet. The error describes the violation.
 type Check = fn(&Run, usize, &GlobalEvent) -> Result<(), String>;
 
-const CHECKS: [(&str, Check); 8] = [
+const CHECKS: [(&str, Check); 10] = [
     ("global-identity", identity::check),
     ("global-order", order::check),
     ("global-access", access::check),
+    ("global-bans", bans::check),
+    ("global-immutable", immutable::check),
     ("global-erasure", erasure::check),
     ("global-retention", retention::check),
     ("global-lag", lag::check),

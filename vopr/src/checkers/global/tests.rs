@@ -17,6 +17,9 @@ impl History {
             history.see(region, &GlobalEvent::Created { room: ROOM.into(), epoch: 1 }).unwrap();
             history.add(region, 1, kind::SETTINGS, r#"{"kind":"open","members":[]}"#).unwrap();
             history.add(region, 2, kind::MESSAGE, "0").unwrap();
+            for peer in 0..REGIONS.len() {
+                history.see(region, &GlobalEvent::Confirmed { room: ROOM.into(), peer, op: 2 }).unwrap();
+            }
         }
         history
     }

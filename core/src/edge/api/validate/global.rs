@@ -11,7 +11,7 @@ use crate::edge::api::opaque::from_text;
 use crate::edge::api::refusal::Refusal;
 use crate::wire::global::{PeerPosition, REGIONS_MAX, Region, RegionChange};
 
-/// The regions of a new room, sorted.
+/// The field `regions`, sorted.
 pub(super) fn regions(members: &dyn Arguments<'_>) -> Result<Vec<Region>, Refusal> {
     let (wrong, mut regions) =
         (Refusal::of_member("regions", "must list the names of 2 to 4 different regions"), Vec::new());
@@ -25,6 +25,16 @@ pub(super) fn regions(members: &dyn Arguments<'_>) -> Result<Vec<Region>, Refusa
 
 pub(super) fn region_change(members: &dyn Arguments<'_>) -> Given<RegionChange> {
     let (detach, home) = (region(members, "detach")?, region(members, "home")?);
+    let wanted = regions(members)?;
+    if !wanted.is_empty() {
+        if detach.or(home).is_some() {
+            return Err(Refusal::of_member("regions", "cannot be combined with `detach` or `home`"));
+        }
+        let mut change = RegionChange::default();
+        change.regions[..wanted.len()].copy_from_slice(&wanted);
+        return Ok(Some(change));
+    }
+
     Ok(detach.or(home).map(|_| RegionChange {
         detach: detach.unwrap_or_default(),
         home: home.unwrap_or_default(),

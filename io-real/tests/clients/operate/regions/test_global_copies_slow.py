@@ -48,7 +48,7 @@ def test_rejoin_repeats_lost_erasures_and_leaves_members_to_the_home(tmp_path):
         site.resume(MAIN)
         printed = site.region("rejoin", "main", "--out", tmp_path / "lost.jsonl")
         assert "ban bob in room ours of tenant 1: done" in printed, printed
-        assert "ban bob in room theirs of tenant 1: left out, because its home" in printed, printed
+        assert "ban bob in room theirs of tenant 1: done" in printed, printed
         assert "ban bob in room new of tenant 1: done" in printed, printed
         assert [body for _, body in merged(eu, "new")] == [None]
         assert "delete_room gone of tenant 1: NOT DONE" in printed, printed

@@ -126,11 +126,15 @@ pub(super) fn update(room: &mut Room, call: &Call) -> Option<Content> {
         body["detach"] = peer.into();
         global::detach(room, peer)
     });
+    let grows = global::add_regions(room, call);
+    if grows {
+        body["regions"] = json!(BTreeSet::from_iter(call.names("regions")));
+    }
     if room.settings.slow_mode != before.slow_mode {
         let last_messages = room.users.values_mut().filter_map(|it| it.last_message.as_mut());
         last_messages.for_each(|(_, was_slowed)| *was_slowed = false);
     }
-    (detaches || room.settings != before).then_some((SETTINGS, 0, body))
+    (detaches || grows || room.settings != before).then_some((SETTINGS, 0, body))
 }
 
 /// Changes the settings that a command mentions, and returns them as its entry has them.
@@ -171,9 +175,7 @@ pub(super) fn retain(room: &mut Room, setup: &Setup, trims: bool) {
     let Settings { retain_bytes, retain_until_read, is_immutable, .. } = room.settings;
     let bytes = || room.entries.iter().map(|entry| entry.body.to_string().len() as u64).sum::<u64>();
     let kept = if retain_bytes > 0 && bytes() > retain_bytes { Some(0) } else { setup.kept };
-    if let Some(kept) =
-        kept.filter(|_| !is_immutable && !room.regions.as_ref().is_some_and(Regions::holds_retention))
-    {
+    if let Some(kept) = kept.filter(|_| !is_immutable) {
         room.removed.1 = room.removed.1.max(room.head().saturating_sub(kept));
     }
     let read = room.members().map(|(_, it)| if it.has_read { it.marker } else { 0 }).min();
