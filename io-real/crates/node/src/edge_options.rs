@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tigerchat_core::edge::{
-    Attachments, Edge, EdgeLimits, PRESENCE_COUNTS_ABOVE, Rate, RateLimits, Regions, SIGNALS_PER_SECOND,
+    Attachments, Edge, EdgeLimits, GlobalPolicy, PRESENCE_COUNTS_ABOVE, Rate, RateLimits, Regions,
+    SIGNALS_PER_SECOND,
 };
 use tigerchat_core::store::superblock::ShardConfig;
 use tigerchat_core::types::TenantId;
@@ -28,6 +29,7 @@ pub struct EdgeOptions {
     pub(crate) presence_counts_above: u32,
     pub(crate) restricts_immutable: bool,
     pub(crate) reserved_profiles: Vec<TenantId>,
+    pub(crate) global_policies: Vec<GlobalPolicy>,
     /// The time over which a stopping edge disconnects its clients.
     pub drain: Duration,
     /// Event loops, the edge's own included. A reload does not change it.
@@ -75,6 +77,7 @@ impl EdgeOptions {
             presence_counts_above: PRESENCE_COUNTS_ABOVE,
             restricts_immutable: false,
             reserved_profiles: Vec::new(),
+            global_policies: Vec::new(),
             drain: Duration::ZERO,
             loops: 1,
             keyring: Arc::default(),
@@ -113,6 +116,7 @@ impl EdgeOptions {
         edge.set_fair_shares(&self.fair_shares);
         edge.restrict_immutable(self.restricts_immutable);
         edge.reserve_profiles(&self.reserved_profiles);
+        edge.restrict_global_rooms(&self.global_policies);
         edge.set_regions(self.regions.clone());
         edge.set_attachments(self.attachments.as_ref().map(|(settings, _)| settings.clone()));
     }

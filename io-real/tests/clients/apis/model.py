@@ -31,7 +31,8 @@ def judge(start_cluster, seed, calls, shards=0, bucket=None):
     """Makes calls on a new cluster, which loses a primary halfway. Returns what was judged."""
     key = Key("HS256")
     table = '[tenants.default.keys.model]\nalgorithm = "HS256"\nkey_file = "model"\nserver_tokens = true\n'
-    settings = NO_RATE_LIMITS | {"edge.joins_per_minute": 0} | relaying.settings("eu", "us", "ap", "sa", "af")
+    settings = NO_RATE_LIMITS | {"edge.joins_per_minute": 0, "edge.global_rooms": "user"}
+    settings |= relaying.settings("eu", "us", "ap", "sa", "af")
     flags = [f"--shards={shards}"] if shards else []
 
     def prepare(node):

@@ -173,7 +173,7 @@ def test_the_example_of_the_manual(pair: tuple[Region, Region, Path], config: Pa
     variables = {}
     for region in pair[:2]:
         variables[f"{region.name.upper()}_URL"] = f"http://127.0.0.1:{region['a'].port}"
-        variables[f"{region.name.upper()}_TOKEN"] = region["a"].mint("ada")
+        variables[f"{region.name.upper()}_TOKEN"] = region.token
 
     with Relay(config):
         Example.of("global-rooms.md").check(project, **variables)

@@ -104,7 +104,12 @@ impl Shared {
         }
         if node.edge {
             text += "\n[edge]\ntokens_file = \"tokens\"\n";
-            SAFE_EDGE.iter().for_each(|(name, value, _)| text += &format!("{name} = {value}\n"));
+            for (name, value, _) in SAFE_EDGE {
+                // A node that joins or restores an older cluster must not refuse the rooms that its application creates.
+                if !name.starts_with("global_") || self.refuses_unsafe {
+                    let _ = writeln!(text, "{name} = {value}");
+                }
+            }
             let _ = writeln!(text, "\n[tls]\ncertificate_file = \"{CERTIFICATE}\"\nkey_file = \"{KEY}\"");
             text += "\n[log]\nlevel = \"info\"\nformat = \"text\"\n";
         }
@@ -132,9 +137,11 @@ impl Shared {
 }
 
 /// The settings under `[edge]` whose default is that of an earlier release: name, safe value, and what is allowed without.
-pub(crate) const SAFE_EDGE: [(&str, &str, &str); 4] = [
+pub(crate) const SAFE_EDGE: [(&str, &str, &str); 6] = [
     ("close_removed_tokens", "true", "a client stays connected after its static token is removed"),
     ("fair_shares", "true", "one user can take all connections, or fill the data file"),
+    ("global_prefix", "\"global:\"", "a local room can take the name of a global room"),
+    ("global_rooms", "\"server\"", "any user can create rooms in the peers' regions"),
     ("immutable_rooms", "\"server\"", "any user can make messages permanent"),
     ("joins_per_minute", "6", "a user who may only read can add any number of entries"),
 ];

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use tigerchat_core::edge::{EdgeLimits, Rate, RateLimits, Regions};
+use tigerchat_core::edge::{EdgeLimits, GlobalPolicy, Rate, RateLimits, Regions};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::ReplicaId;
 use tigerchat_gateway::http::origin::Origins;
@@ -91,9 +91,24 @@ impl Config {
             }),
             webhooks: base.webhooks,
             regions: self.regions.clone(),
+            global_policies: self.tenants.iter().map(|tenant| self.global_policy(tenant)).collect(),
             attachments: base.attachments,
             gateway,
         })
+    }
+
+    fn global_policy(&self, tenant: &tenants::Tenant) -> GlobalPolicy {
+        GlobalPolicy {
+            tenant: tenant.id,
+            needs_server: tenant
+                .reserves_global_rooms
+                .unwrap_or(self.values.text("edge.global_rooms") == "server"),
+            prefix: tenant
+                .global_prefix
+                .as_deref()
+                .or(self.values.get("edge.global_prefix"))
+                .map(String::from),
+        }
     }
 
     fn outbound_connections(&self) -> usize {

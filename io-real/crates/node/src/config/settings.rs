@@ -55,6 +55,7 @@ pub enum Kind {
     PathPrefix,
     Region,
     Regions,
+    RoomPrefix,
     Url,
     Location,
     /// The dotted names of settings or tables.
@@ -138,6 +139,8 @@ const GENERAL: &[Setting] = &[
     setting("edge.ping_interval", Own, Kind::Duration(Duration::from_secs(1), Duration::from_secs(3_600)), Value("25s"), "A WebSocket client that is silent for this long is pinged. It is closed after twice as long plus 5 s."),
     setting("edge.presence_counts_above", Edges, Kind::Integer(0, TABLE_MAX), Value("1000"), "The number of present users above which subscribers that ask for it get counts in place of names."),
     setting("edge.immutable_rooms", Edges, Kind::Choice(&["server", "owner"]), Value("owner"), "Who may make a room immutable, after which nobody can erase its messages. `init` writes `server`: only a server token."),
+    setting("edge.global_rooms", Edges, Kind::Choice(&["server", "user"]), Value("user"), "Who may create a global room. `init` writes `server`: only a server token."),
+    setting("edge.global_prefix", Edges, Kind::RoomPrefix, Derived("none"), "The names that are [reserved for global rooms](../clients/global-rooms.md#create-a-room). `init` writes `global:`."),
     setting("edge.joins_per_minute", Edges, Kind::Integer(0, 1_000_000), Value("0"), "How often a user may join or leave one room, or 0 for no limit. Each adds an entry. `init` writes 6."),
     setting("edge.handshakes_per_minute", Edges, Kind::Integer(0, 1_000_000), Value("120"), "A user's handshakes in one encrypted room, or 0 for no limit."),
     setting("edge.claims_per_minute", Edges, Kind::Integer(0, 1_000_000), Value("1200"), "A user's claims of key packages, or 0 for no limit."),
@@ -250,6 +253,7 @@ impl Kind {
                     && !text.chars().any(|it| it.is_whitespace() || it.is_control())
             }
             Self::Names => items(text).all(is_setting_or_table),
+            Self::RoomPrefix => tigerchat_core::chat::is_room_name(text),
             Self::NodeName => is_node_name(text),
             Self::Count => text != "default" && text.parse::<Count>().is_ok(),
             Self::Age => text != "default" && text.parse::<Age>().is_ok(),
@@ -313,6 +317,7 @@ impl fmt::Display for Kind {
             Self::Origins => f.write_str("a list of origins such as `https://app.example.com`, or `*`"),
             Self::Networks => f.write_str("a list of addresses or networks such as `10.0.0.0/8`"),
             Self::Region => f.write_str("1 to 30 of a-z, 0-9 and -"),
+            Self::RoomPrefix => f.write_str("the start of a room's name"),
             Self::Regions => f.write_str("a list of regions"),
             Self::Names => {
                 f.write_str("a list of settings or tables, such as `http.origins` or `tenants.acme`")

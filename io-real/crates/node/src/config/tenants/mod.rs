@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use jsonwebtoken::Algorithm;
+use tigerchat_core::chat::is_room_name;
 use tigerchat_core::edge::TokenRules;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::TenantId;
@@ -37,6 +38,8 @@ pub(crate) const TENANT_FIELDS: &[Field] = &[
     ("quota_percent", Edges, "1 to 100", "Its share of each of the shard's tables. The default is 100 for a sole tenant, and otherwise 50. With `edge.fair_shares`, a given value also limits its stored bytes and connections."),
     ("user_quota_percent", Edges, "1 to 100", "The [share](../operating/tenants.md#quotas) of one of its users. The default is 10."),
     ("profiles", Edges, "user or server", "Who may change a user's [profile](../clients/people.md#profiles). With `server` it takes a server token. The default is `user`."),
+    ("global_rooms", Edges, "user or server", "Who may create a [global room](../clients/global-rooms.md#create-a-room). The default is `edge.global_rooms`."),
+    ("global_prefix", Edges, "the start of a room's name", "The names that are reserved for global rooms. The default is `edge.global_prefix`."),
     ("attachment_size", Edges, "a size such as `25MiB`, up to `5GiB`", "The largest [attachment](../operating/attachments.md). The default is `25MiB`."),
     ("attachment_types", Edges, "a list of 1 to 64 media types such as `application/pdf` or `image/*`", "The types that an upload may declare. By default all."),
     ("attachment_bytes", Edges, "a size such as `100GiB`", "The bytes of all its attachments. The default is `100GiB`, and `0` turns uploads off."),
@@ -67,6 +70,8 @@ pub struct Tenant {
     pub(super) quota_percent: Option<u8>,
     pub(super) user_quota_percent: Option<u8>,
     pub(super) reserves_profiles: Option<bool>,
+    pub(super) reserves_global_rooms: Option<bool>,
+    pub(super) global_prefix: Option<String>,
     pub(super) attachments: attachments::Given,
     pub(super) renamed_from: Option<String>,
     /// Its table as it was written, and the settings that the directory has added to that.
@@ -137,6 +142,8 @@ impl Tenant {
             quota_percent: None,
             user_quota_percent: None,
             reserves_profiles: None,
+            reserves_global_rooms: None,
+            global_prefix: None,
             attachments: attachments::Given::default(),
             renamed_from: None,
             table: toml::Table::new(),
@@ -190,9 +197,12 @@ impl Tenant {
         let percent =
             |field| table.get(field, |text| text.parse().ok().filter(|percent| (1..=100).contains(percent)));
         let (quota_percent, user_quota_percent) = (percent("quota_percent")?, percent("user_quota_percent")?);
+        let needs_server =
+            |field| table.get(field, |text| matches!(text, "user" | "server").then(|| text == "server"));
         Ok(Self {
-            reserves_profiles: table
-                .get("profiles", |text| matches!(text, "user" | "server").then(|| text == "server"))?,
+            reserves_profiles: needs_server("profiles")?,
+            reserves_global_rooms: needs_server("global_rooms")?,
+            global_prefix: table.get("global_prefix", |text| is_room_name(text).then(|| text.into()))?,
             attachments: attachments::Given::read(table)?,
             renamed_from: table.parsed("renamed_from")?,
             tokens_file,
