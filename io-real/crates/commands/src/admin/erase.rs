@@ -27,6 +27,8 @@ use tigerchat_runtime::error::{Failure, numbered};
 use tigerchat_runtime::net::client::Client;
 use zerocopy::IntoBytes;
 
+use super::peers::Copies;
+use super::rooms::Source;
 use super::{AdminError, IO, Operator, PAUSE, TIMEOUT, ask};
 use crate::cli;
 
@@ -116,8 +118,12 @@ impl Refused {
 pub(crate) fn run(args: &cli::Erase) -> Result<(), Failure> {
     let (first, last) = range(args)?;
     let tenant = super::cluster::tenant_id(&args.shard, &args.tenant)?;
-    let mut operator = Operator::of_room(&args.shard, tenant, &args.room)?;
+    let mut source = Source { operator: Operator::of_room(&args.shard, tenant, &args.room)?, session: None };
+    let copies = Copies::read(&mut source, tenant, &args.room)?;
+    let mut operator = source.operator;
+
     let (mut session, mut op, mut count) = (None, 0, 0);
+    let mut last_erasure = 0;
     let mut failed = None;
     let target =
         Target { tenant, room: &args.room, epoch: None, is_range: args.from.is_some(), now: args.now };
@@ -125,6 +131,7 @@ pub(crate) fn run(args: &cli::Erase) -> Result<(), Failure> {
         let error = match operator.erase(target, seq, &mut session) {
             Ok(Ok(outcome)) => {
                 (op, count) = (outcome.op, count + 1);
+                last_erasure = outcome.seq;
                 continue;
             }
             // A range skips the records of earlier erasures.
@@ -139,14 +146,15 @@ pub(crate) fn run(args: &cli::Erase) -> Result<(), Failure> {
         break;
     }
     let room = &args.room;
+    let place = if copies.is_global() { " in this region" } else { "" };
     if args.from.is_none() {
-        println!("message {first} of room {room} is erased as of op {op}, and is no longer served");
+        println!("message {first} of room {room} is erased as of op {op}, and is no longer served{place}");
     } else if count == 0 {
         println!("room {room} has no message to erase from {first} to {last}");
         return Ok(());
     } else {
         println!(
-            "{count} of messages {first} to {last} of room {room} are erased as of op {op}, and are no longer served"
+            "{count} of messages {first} to {last} of room {room} are erased as of op {op}, and are no longer served{place}"
         );
     }
     // Even if the rest of a range failed, the erased part must leave the disks.
@@ -158,7 +166,9 @@ pub(crate) fn run(args: &cli::Erase) -> Result<(), Failure> {
             "the bytes on disk are overwritten as the shard continues (docs/operating/erasure.md); --now does it at once"
         );
     }
-    Ok(failed.map_or(Ok(()), Err)?)
+
+    let followed = copies.follow_erasure(args, tenant, first, last_erasure);
+    failed.map_or(followed, |error| Err(error.into()))
 }
 
 /// The first and last sequence numbers to erase.

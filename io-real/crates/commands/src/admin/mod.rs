@@ -9,6 +9,7 @@ mod cluster;
 pub(crate) mod erase;
 mod error;
 mod members_output;
+mod peers;
 pub(crate) mod remedies;
 pub(crate) mod retention;
 pub(crate) mod revoke;

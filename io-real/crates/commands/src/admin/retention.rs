@@ -3,6 +3,7 @@
 //! Invariant: the output is read from the primary, after any change, so it shows the rules in force. A change sets
 //! absolute values, so it is safe to retry.
 
+use std::collections::BTreeMap;
 use std::thread::sleep;
 use std::time::Instant;
 
@@ -12,18 +13,27 @@ use tigerchat_core::types::TenantId;
 use tigerchat_core::wire::chat::{AnswerHead, Command as ChatCommand, Outcome, Query};
 use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::entry::RequestKind;
-use tigerchat_core::wire::retention::{FOREVER, INHERITED, Policy, Retain, Retained};
+use tigerchat_core::wire::retention::{FOREVER, INHERITED, PeerProgress, Policy, Retain, Retained};
 use tigerchat_node::retention::{InvalidRule, age_text};
 use tigerchat_runtime::error::{Failure, numbered};
 use tigerchat_runtime::object;
 
 use super::cluster::tenant_id;
 use super::erase::Session;
+use super::peers::decode_peers;
 use super::{AdminError, Operator, PAUSE, TIMEOUT};
 use crate::cli;
 
 /// The author of the change.
 const OPERATOR: &str = "operator";
+
+/// One shard's answer.
+struct ShardRules {
+    shard: u32,
+    head: AnswerHead,
+    retained: Retained,
+    peers: Vec<PeerProgress>,
+}
 
 pub(crate) fn run(command: &cli::RetentionCommand) -> Result<(), Failure> {
     match command {
@@ -51,26 +61,50 @@ fn set(args: &cli::RetentionSet) -> Result<(), Failure> {
     apply_and_show(tenant, &args.of, Some(&commands))
 }
 
-/// Applies the change, if there is one, and shows the result. Each of a tenant's shards has a copy of its default.
-fn apply_and_show(tenant: TenantId, args: &cli::RetentionOf, change: Option<&[u8]>) -> Result<(), Failure> {
+/// Applies the change, if there is one, and reads the result. Each of a tenant's shards has a copy of its default.
+fn apply(
+    tenant: TenantId,
+    args: &cli::RetentionOf,
+    change: Option<&[u8]>,
+) -> Result<Vec<ShardRules>, Failure> {
     let mut found = Vec::new();
     let mut work = |mut operator: Operator| {
         change.map_or(Ok(()), |commands| operator.retain(tenant, args, commands))?;
-        found.push((operator.cluster.shard, operator.retained(tenant, args)?));
+        found.push(operator.retained(tenant, args)?);
         Ok(())
     };
     match &args.room {
         Some(room) => work(Operator::of_room(&args.shard, tenant, room)?)?,
         None => Operator::on_each(&args.shard, tenant, &mut work)?,
     }
-    let (first, (head, retained)) = &found[0];
+    Ok(found)
+}
+
+fn apply_and_show(tenant: TenantId, args: &cli::RetentionOf, change: Option<&[u8]>) -> Result<(), Failure> {
+    let found = apply(tenant, args, change)?;
+    let mut held = BTreeMap::<String, u64>::new();
+    for peer in found.iter().flat_map(|shard| &shard.peers).filter(|peer| peer.held > 0) {
+        *held.entry(peer.region.clone()).or_default() += peer.held;
+    }
+
+    let ShardRules { shard: first, head, retained, .. } = &found[0];
     if args.json {
-        println!("{}", as_json(tenant, args, head, retained));
+        let mut value = as_json(tenant, args, head, retained);
+        for (region, count) in held {
+            value["held_for"][region] = json!(count);
+        }
+        println!("{value}");
     } else {
         print!("{}", as_text(args, head, retained));
+        for (region, count) in held {
+            println!(
+                "{count} expired entries are kept until region {region} has them: repair its relay, or detach it"
+            );
+        }
     }
-    let differs = found.iter().find(|(_, (_, other))| other.tenant != retained.tenant);
-    Ok(differs.map_or(Ok(()), |(other, _)| Err(Differs { first: first.0, other: other.0 }))?)
+
+    let differs = found.iter().find(|other| other.retained.tenant != retained.tenant);
+    Ok(differs.map_or(Ok(()), |other| Err(Differs { first: *first, other: other.shard }))?)
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -150,11 +184,7 @@ impl Operator {
         })
     }
 
-    fn retained(
-        &mut self,
-        tenant: TenantId,
-        args: &cli::RetentionOf,
-    ) -> Result<(AnswerHead, Retained), AdminError> {
+    fn retained(&mut self, tenant: TenantId, args: &cli::RetentionOf) -> Result<ShardRules, AdminError> {
         let (room, mut query) = (args.room.as_deref().unwrap_or(""), Vec::new());
         Query::Retention { tenant, room }.encode(&mut query).expect("a Vec is never full");
         self.with_retries(tenant, args, |operator, session| {
@@ -164,7 +194,9 @@ impl Operator {
             if let Some(error) = head.error {
                 return Ok(Err(error));
             }
-            Ok(Ok((head, Retained::decode(&mut reader)?)))
+            let retained = Retained::decode(&mut reader)?;
+            let peers = decode_peers(&head, &mut reader)?;
+            Ok(Ok(ShardRules { shard: operator.cluster.shard.0, head, retained, peers }))
         })
     }
 

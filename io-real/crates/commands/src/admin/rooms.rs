@@ -47,7 +47,7 @@ impl Source {
     }
 
     /// The head of the answer, which may hold a permanent error, and its items.
-    fn ask(&mut self, query: &[u8]) -> Result<(AnswerHead, Vec<u8>), AdminError> {
+    pub(super) fn ask(&mut self, query: &[u8]) -> Result<(AnswerHead, Vec<u8>), AdminError> {
         let end = Instant::now() + TIMEOUT;
         loop {
             let error = match self.ask_once(query) {

@@ -106,6 +106,12 @@ pub(crate) struct Erase {
     /// Overwrite the message on every replica's disk and wait for confirmation.
     #[arg(long)]
     pub now: bool,
+    /// How long --now waits for the peers of a global room.
+    #[arg(long, value_name = "TIME", default_value = "30s")]
+    pub peer_timeout: humantime::Duration,
+    /// Do not wait for those peers.
+    #[arg(long, requires = "now")]
+    pub this_region: bool,
 }
 
 #[derive(Debug, Args)]
