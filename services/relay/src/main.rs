@@ -39,6 +39,9 @@ enum Command {
         /// Do it. Without this, the rooms are only counted
         #[arg(long)]
         yes: bool,
+        /// Do it even if the region still answers, and has entries that this region lacks
+        #[arg(long, requires = "yes")]
+        accept_loss: bool,
     },
     /// Runs two regions and a relay on loopback, with a page that can cut their link
     Demo(demo::Arguments),
@@ -58,7 +61,9 @@ fn main() -> ExitCode {
             Command::Init(arguments) => init::run(&arguments),
             Command::Check { file, offline } => check::run(&file.config, offline).await,
             Command::Run(file) => run::run(&file.config).await,
-            Command::Detach { region, file, yes } => detach::run(&file.config, &region, yes).await,
+            Command::Detach { region, file, yes, accept_loss } => {
+                detach::run(&file.config, &region, yes, accept_loss).await
+            }
             Command::Demo(arguments) => demo::run(&arguments).await,
         }
     })
