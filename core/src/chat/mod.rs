@@ -66,6 +66,8 @@ use crate::wire::codec::{Malformed, Reader};
 use crate::wire::rooms::{Action, Guarded};
 use crate::wire::rules::Rules;
 
+#[doc(hidden)]
+pub use self::attachments::comparison;
 pub(crate) use self::buckets::Holding;
 pub use self::erasure_body::erased_seq;
 pub use self::inspect::{RoomView, Usage};

@@ -143,6 +143,7 @@ fn attachment_query(
             let room = readable(chat, asker, tenant, room, blocks, answer)?;
             room.map_or(Ok(()), |room| attachments::find(chat, room, id, seq, blocks, answer))
         }
+        AttachmentQuery::List { cursor } => attachments::list(chat, cursor, blocks, answer),
         AttachmentQuery::Sweep { sweep, cursor } => attachments::sweep(chat, sweep, cursor, blocks, answer),
     }
 }

@@ -59,4 +59,6 @@ pub use self::env::{EdgeStats, EdgeTimer};
 pub use self::fanout::{Bus, PRESENCE_COUNTS_ABOVE, SIGNALS_PER_SECOND};
 pub use self::router::Edge;
 pub use self::sweeps::Removal;
+#[doc(hidden)]
+pub use self::sweeps::{LookedUp, Lookup, StoreMatch, StoreReport};
 pub use self::webhooks::{Delivery, DeliveryOutcome, WEBHOOK_EVENTS, Webhook, WebhookStatus};

@@ -8,6 +8,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::codec::{Malformed, Put, Reader};
 use super::hex::Hex;
+use super::rooms::{Action, Context, RoomCommand, Subject};
+use super::stores::RecordChange;
 use crate::pool::Full;
 use crate::types::TenantId;
 
@@ -20,7 +22,19 @@ pub(crate) const GLOBAL: u8 = 0x80;
 
 /// An id has all that is needed to find and serve its object, also in another region and after its room is gone.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    FromBytes,
+    IntoBytes,
+    Immutable,
+    KnownLayout,
+    Unaligned,
 )]
 #[repr(C)]
 pub struct AttachmentId {
@@ -77,6 +91,11 @@ pub(crate) enum UploadLimit {
     Unused = 3,
 }
 
+/// The values of [`Garbage::removes`] besides zero. The second is for a file that nobody has erased, whose removal an edge
+/// may postpone.
+pub(crate) const REMOVE: u8 = 1;
+pub(crate) const REMOVE_OR_POSTPONE: u8 = 2;
+
 /// What a sweep has found. Each part is optional.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
@@ -96,6 +115,10 @@ pub(crate) struct Garbage {
 }
 
 impl Garbage {
+    pub(crate) fn object(&self) -> String {
+        self.id.object(TenantId(self.tenant.get()))
+    }
+
     pub(crate) fn all(list: &[u8]) -> &[Self] {
         <[Self]>::ref_from_bytes(list).unwrap_or_default()
     }
@@ -107,16 +130,33 @@ pub enum AttachmentChange<'a> {
     Upload(&'a Upload),
     /// Drops the rows of encoded [`Garbage`], as far as the interval has space. The outcome's `seq` counts the items.
     Forget(&'a [u8]),
+    /// Like `Forget`, but the items that may be postponed become due after the delay.
+    Postpone {
+        garbage: &'a [u8],
+        delay_s: u32,
+    },
+    Record(&'a RecordChange),
 }
 
 impl<'a> AttachmentChange<'a> {
+    /// The command for a change that concerns no single room.
+    pub(crate) fn of_shard(self) -> RoomCommand<'a> {
+        let subject = Subject { tenant: TenantId(0), room: "", user: "" };
+        let context = Context { is_admin: true, ..Context::default() };
+        RoomCommand { context, action: Action::Attachment(subject, self) }
+    }
+
     #[cold]
     pub(crate) fn encode(&self, out: &mut impl Put) -> Result<(), Full> {
         let (code, bytes) = match *self {
             Self::Upload(upload) => (1, upload.as_bytes()),
             Self::Forget(garbage) => (2, garbage),
+            Self::Postpone { garbage, .. } => (3, garbage),
+            Self::Record(change) => (4, change.as_bytes()),
         };
-        out.put_u8(code).and_then(|()| out.put_long(bytes))
+        out.put_u8(code)?;
+        out.put_long(bytes)?;
+        if let Self::Postpone { delay_s, .. } = *self { out.put_u32(delay_s) } else { Ok(()) }
     }
 
     #[cold]
@@ -124,6 +164,8 @@ impl<'a> AttachmentChange<'a> {
         match (fields.u8()?, fields.long()?) {
             (1, upload) => Upload::ref_from_bytes(upload).map(Self::Upload).map_err(|_| Malformed),
             (2, garbage) => Ok(Self::Forget(garbage)),
+            (3, garbage) => Ok(Self::Postpone { garbage, delay_s: fields.u32()? }),
+            (4, change) => RecordChange::ref_from_bytes(change).map(Self::Record).map_err(|_| Malformed),
             _ => Err(Malformed),
         }
     }
@@ -152,11 +194,15 @@ pub(crate) enum AttachmentQuery<'a> {
     Find { tenant: TenantId, room: &'a str, id: &'a AttachmentId, seq: u64 },
     /// Three items: the next cursor, each tenant's stored bytes, and [`Garbage`]. The first and the last cursor are empty.
     /// The head has `older` if an upload is due by the edge's time, but not yet by the shard's.
+    /// From release 4, a fourth item describes the shard's store.
     Sweep { sweep: &'a Sweep, cursor: &'a [u8] },
+    /// An [`AttachmentPage`](super::stores::AttachmentPage). The head has `older` if the shard is under a directory.
+    List { cursor: &'a [u8] },
 }
 
 const FIND: u8 = 31;
 const SWEEP: u8 = 32;
+const LIST: u8 = 45;
 
 impl<'a> AttachmentQuery<'a> {
     #[cold]
@@ -169,6 +215,7 @@ impl<'a> AttachmentQuery<'a> {
                 out.put_short(room.as_bytes())?;
                 out.put_u64(seq)
             }
+            Self::List { cursor } => out.put_u8(LIST).and_then(|()| out.put(cursor)),
             Self::Sweep { sweep, cursor } => {
                 out.put_u8(SWEEP)?;
                 out.put(sweep.as_bytes())?;
@@ -185,6 +232,7 @@ impl<'a> AttachmentQuery<'a> {
                 let (tenant, room, seq) = (TenantId(fields.u32()?), fields.short_str()?, fields.u64()?);
                 fields.finish().map(|()| Self::Find { tenant, room, id, seq })
             }
+            Some((&LIST, cursor)) if cursor.len() <= CURSOR_MAX => Ok(Self::List { cursor }),
             Some((&SWEEP, rest)) => {
                 let (sweep, cursor) = Sweep::ref_from_prefix(rest).map_err(|_| Malformed)?;
                 if cursor.len() <= CURSOR_MAX { Ok(Self::Sweep { sweep, cursor }) } else { Err(Malformed) }

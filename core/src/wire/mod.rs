@@ -25,6 +25,8 @@ pub mod shares;
 pub(crate) mod signal;
 #[doc(hidden)]
 pub mod splits;
+#[doc(hidden)]
+pub mod stores;
 pub mod webhooks;
 
 pub(crate) use tigerchat_protocol::hex;

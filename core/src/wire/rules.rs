@@ -91,6 +91,8 @@ pub(crate) struct Rules {
     /// Global rooms gain regions, merge equal creations, remember erasures, are moderated in any region, and confirm
     /// `immutable` for all regions. Their retention does not wait for a peer that has never had them.
     pub(crate) global_guarantees: bool,
+    /// The shard records its store of attachments, lists them, and can postpone their removal.
+    pub(crate) recorded_stores: bool,
 }
 
 /// The rules by release. A command carries a reference to them, which is cheaper to copy than the fields.
@@ -140,6 +142,7 @@ impl Rules {
             plain_emoji: release >= 3,
             refuses_missed_rows: release >= 4,
             global_guarantees: release >= 4,
+            recorded_stores: release >= 4,
         }
     }
 }

@@ -191,7 +191,7 @@ impl ApiClients {
             let peers = ["us", "ap", "sa", "af"].map(String::from);
             edge.set_regions(Some(Regions::new("eu", &peers).expect("the names are valid")));
         }
-        edge.set_attachments(self.store.as_ref().and_then(Store::settings));
+        edge.set_attachments(self.store.as_ref().and_then(|store| store.settings(edge.config().edge)));
         accept_signed_tokens(edge);
     }
 

@@ -3,10 +3,14 @@
 //! Invariant: an attachment is named at most once, by its uploader, in its room, and before it is due. Once it is not
 //! served and cannot be named, that never changes, so any replica's state may decide the removal of its object (I95).
 
+pub mod comparison;
+mod delay;
+mod record;
 mod sweep;
 
 use zerocopy::IntoBytes as _;
 
+pub(super) use self::record::list;
 pub(super) use self::sweep::sweep;
 use super::answer::{begin, refuse};
 use super::ids::{Position, RoomId};
@@ -22,7 +26,8 @@ use crate::store::history::reader::Blocks;
 use crate::store::rows::{Source, concat};
 use crate::types::TenantId;
 use crate::wire::attachments::{
-    ATTACHMENTS_MAX, AttachmentChange, AttachmentId, GLOBAL, Garbage, UNUSED_MAX, Upload, UploadLimit,
+    ATTACHMENTS_MAX, AttachmentChange, AttachmentId, GLOBAL, Garbage, REMOVE_OR_POSTPONE, UNUSED_MAX, Upload,
+    UploadLimit,
 };
 use crate::wire::chat::{Outcome, Publish};
 use crate::wire::entry::Digest;
@@ -49,7 +54,12 @@ impl Chat {
                 let room = self.checked_room(turn, subject)?;
                 self.begin_upload(turn, room, subject, upload).map_err(|refusal| refusal.outcome(turn))
             }
-            AttachmentChange::Forget(garbage) => self.forget_garbage(turn, Garbage::all(garbage)),
+            AttachmentChange::Forget(garbage) => self.forget_garbage(turn, Garbage::all(garbage), None),
+            _ if !turn.rules.recorded_stores => Err(turn.refused(ErrorCode::UpgradePending)),
+            AttachmentChange::Postpone { garbage, delay_s } => {
+                self.forget_garbage(turn, Garbage::all(garbage), Some(delay_s))
+            }
+            AttachmentChange::Record(change) => self.record_store(turn, change),
         }
     }
 
@@ -61,11 +71,18 @@ impl Chat {
         change: AttachmentChange<'_>,
     ) {
         match change {
-            AttachmentChange::Upload(_) => self.fetch_counts(source, tenant, fingerprint(user)),
-            AttachmentChange::Forget(garbage) => {
+            AttachmentChange::Upload(_) => {
+                self.fetch_counts(source, tenant, fingerprint(user));
+                self.store_record(source);
+            }
+            AttachmentChange::Record(_) => {
+                self.store_record(source);
+            }
+            AttachmentChange::Forget(garbage) | AttachmentChange::Postpone { garbage, .. } => {
                 for Garbage { tenant, id, .. } in Garbage::all(garbage) {
                     if let Some(attachment) = self.attachment(source, TenantId(tenant.get()), id) {
                         self.fetch_counts(source, TenantId(tenant.get()), attachment.owner);
+                        self.is_postponed(source, TenantId(tenant.get()), attachment.owner, id);
                     }
                 }
             }
@@ -116,6 +133,7 @@ impl Chat {
         let size = upload.size.get();
         let of_tenant = self.uploaded(source, tenant, TENANT);
         let of_user = self.uploaded(source, tenant, owner);
+        let locations = self.store_record(source).locations;
         let exceeded = |limit: UploadLimit| Err(Refusal(ErrorCode::QuotaExceeded, limit as u64));
 
         if of_tenant.bytes.saturating_add(size) > upload.tenant_most.get() {
@@ -141,6 +159,7 @@ impl Chat {
 
         let mut outcome = Outcome { time: turn.now, epoch: self.room_row(room).epoch, ..turn.outcome() };
         id.write_to_prefix(&mut outcome.chain.0).expect("an id is shorter than a chain value");
+        locations.write_to_suffix(&mut outcome.chain.0).expect("they fit after the id");
         Ok(outcome)
     }
 
@@ -188,7 +207,7 @@ impl Chat {
     }
 
     /// The outcome is a duplicate if another edge has been first with all of them.
-    fn forget_garbage(&mut self, turn: Turn, garbage: &[Garbage]) -> Done {
+    fn forget_garbage(&mut self, turn: Turn, garbage: &[Garbage], delay_s: Option<u32>) -> Done {
         let mut outcome = Outcome { duplicate: !garbage.is_empty(), ..turn.outcome() };
         for it in garbage {
             match self.check_row_space(Claim::Bulk(0)) {
@@ -199,6 +218,11 @@ impl Chat {
 
             let tenant = TenantId(it.tenant.get());
             let id = &it.id;
+            if let Some(delay_s) = delay_s.filter(|_| it.removes == REMOVE_OR_POSTPONE) {
+                outcome.duplicate &= !self.postpone(tenant, id, delay_s);
+                continue;
+            }
+
             if let Some(attachment) =
                 self.attachment(&mut Source::fetched(), tenant, id).filter(|_| it.forgets > 0)
             {
@@ -207,6 +231,9 @@ impl Chat {
                 self.count_uploaded(tenant, attachment.owner, bytes, -i64::from(attachment.is_unused()));
                 self.forest.rows.remove(&attachment_key(tenant, id));
                 self.forest.rows.remove(&key_of(Tag::Attached as u8, attachment.message(), id.as_bytes()));
+                if turn.rules.recorded_stores {
+                    self.forget_delay(tenant, attachment.owner, id);
+                }
                 outcome.duplicate = false;
             }
 

@@ -1,14 +1,15 @@
-//! The search for garbage: first the uploads that are due, then erased messages, and then the rooms that were cut.
+//! The search for garbage: first the uploads that are due, then erased messages, the rooms that were cut, and the postponed
+//! attachments of erased users.
 //!
 //! Invariant: an object is removed only by the shard that has its bucket. The other side of a split just drops its rows.
 
 use alloc::vec::Vec;
 
-use zerocopy::{FromBytes as _, IntoBytes as _};
+use zerocopy::IntoBytes as _;
 
 use crate::chat::answer::{begin, refuse};
-use crate::chat::ids::RoomId;
-use crate::chat::rows::attachments::{AttachmentIndex, TENANT, Uploaded};
+use crate::chat::ids::{MessageId, Position, RoomId};
+use crate::chat::rows::attachments::{AttachmentIndex, TENANT, Uploaded, id_of};
 use crate::chat::rows::packed::Packed as _;
 use crate::chat::rows::{Tag, key_of, message_of, number_of, tenant_of};
 use crate::chat::state::Phase;
@@ -19,7 +20,7 @@ use crate::machine::{PutAnswer, Unanswered};
 use crate::store::history::reader::Blocks;
 use crate::store::rows::{Bytes, Source, concat};
 use crate::types::TenantId;
-use crate::wire::attachments::{ATTACHMENTS_MAX, AttachmentId, Garbage, Sweep};
+use crate::wire::attachments::{ATTACHMENTS_MAX, Garbage, REMOVE, REMOVE_OR_POSTPONE, Sweep};
 use crate::wire::codec::Put as _;
 
 /// What one page examines at most: slots, and those among them whose rows are read.
@@ -28,6 +29,10 @@ const SEEKS_MAX: u32 = 32;
 const DUE: u8 = Tag::Due as u8;
 const DETACHED: u8 = Tag::Detached as u8;
 const ATTACHED: u8 = Tag::Attached as u8;
+const POSTPONED: u8 = Tag::Postponed as u8;
+const ERASED_OWNER: u8 = Tag::ErasedOwner as u8;
+/// The bytes of a tenant and an owner in a key.
+const OWNER_BYTES: usize = 12;
 
 struct Search<'a, 'b> {
     chat: &'a Chat,
@@ -52,10 +57,11 @@ pub(in crate::chat) fn sweep(
     }
 
     let Some(mut page) = begin(chat, None, None, answer) else { return Ok(()) };
-    let half = page.answer.remaining() / 2;
+    let mut source = Source::new(blocks);
+    let store = if chat.rules().recorded_stores { chat.describe_store(&mut source) } else { Vec::new() };
+    let half = page.answer.remaining().saturating_sub(store.len()) / 2;
     let left = (sweep.space.get() as usize).min(half) / size_of::<Garbage>();
-    let mut search =
-        Search { chat, source: Source::new(blocks), sweep, garbage: Vec::new(), left, wants_op: false };
+    let mut search = Search { chat, source, sweep, garbage: Vec::new(), left, wants_op: false };
     let mut stored = Vec::new();
     let mut next = None;
     let prefix = concat(&[&[Tag::Uploaded as u8], &TENANT.to_be_bytes()]);
@@ -66,13 +72,15 @@ pub(in crate::chat) fn sweep(
     }
 
     // Without any attachment, no room needs a visit.
-    let last = if stored.is_empty() { DETACHED } else { ATTACHED };
+    let last = if stored.is_empty() { DETACHED } else { ERASED_OWNER };
     let (first, mut from) = cursor.split_first().map_or((DUE, cursor), |(tag, from)| (*tag, from));
-    for tag in first..=last {
+    for tag in [DUE, DETACHED, ATTACHED, ERASED_OWNER].into_iter().filter(|tag| (first..=last).contains(tag))
+    {
         next = match tag {
             DUE => search.due(from),
             DETACHED => search.detached(from),
-            _ => search.cut(from),
+            ATTACHED => search.cut(from),
+            _ => search.of_erased_owners(from),
         };
         if let Some(key) = &mut next {
             key.insert(0, tag);
@@ -82,7 +90,7 @@ pub(in crate::chat) fn sweep(
     }
 
     search.source.check()?;
-    for part in [&next.unwrap_or_default()[..], &stored, &search.garbage] {
+    for part in [&next.unwrap_or_default()[..], &stored, &search.garbage, &store] {
         page.put_with(|out| out.put_long(part));
     }
 
@@ -92,20 +100,23 @@ pub(in crate::chat) fn sweep(
 
 /// Each search continues from a key without its tag, and returns the next one unless it has ended.
 impl Search<'_, '_> {
-    /// Up to `most` keys after a prefix, each with its value.
-    #[inline(never)]
     fn rows(&mut self, prefix: &[u8], from: &[u8], most: usize) -> Vec<(Bytes, Bytes)> {
-        let mut rows = Vec::new();
-        self.source.scan(&self.chat.forest, prefix, from, &mut |key, value| {
-            rows.push((concat(&[key]), concat(&[value])));
-            rows.len() < most
-        });
-        rows
+        self.chat.first_rows(&mut self.source, prefix, from, most)
+    }
+
+    /// Lets the edge postpone the removal of a file of this message, unless the message was erased.
+    fn allow_delay(&mut self, garbage: &mut Garbage, message: MessageId) {
+        if self.chat.rules().recorded_stores
+            && garbage.removes == REMOVE
+            && !self.chat.is_detached(&mut self.source, message)
+        {
+            garbage.removes = REMOVE_OR_POSTPONE;
+        }
     }
 
     /// An attachment that is to be removed, by a key that ends with its id.
     fn removal(&self, key: &[u8], value: &[u8]) -> Garbage {
-        let id = AttachmentId::read_from_suffix(key).map(|it| it.1).unwrap_or_default();
+        let id = id_of(key);
         let tenant = AttachmentIndex::unpack(value).tenant;
         let has_split = self.chat.fence.phase != Phase::None;
         let buckets = has_split.then(|| self.chat.buckets_of(tenant)).flatten();
@@ -133,13 +144,20 @@ impl Search<'_, '_> {
 
             // One that has been forgotten is removed again, because its URL could still be used after the first time.
             let mut garbage = Garbage { due_s: due_s.into(), ..self.removal(&key, &value) };
-            match chat.attachment(&mut self.source, TenantId(garbage.tenant.get()), &garbage.id) {
+            let tenant = TenantId(garbage.tenant.get());
+            match chat.attachment(&mut self.source, tenant, &garbage.id) {
                 Some(it) if chat.serves_attachment(&mut self.source, &it) => {
                     garbage.removes = 0;
                     garbage.forgets = 0;
                 }
                 // This cluster was restored from a backup, and the original may have used the upload since.
                 Some(it) if it.is_unused() && garbage.id.origin != self.sweep.origin => garbage.removes = 0,
+                Some(it)
+                    if !it.is_unused()
+                        && !chat.is_postponed(&mut self.source, tenant, it.owner, &garbage.id) =>
+                {
+                    self.allow_delay(&mut garbage, it.message());
+                }
                 _ => {}
             }
 
@@ -167,6 +185,22 @@ impl Search<'_, '_> {
         None
     }
 
+    fn of_erased_owners(&mut self, from: &[u8]) -> Option<Bytes> {
+        let (first_owner, first_id) = from.split_at(from.len().min(OWNER_BYTES));
+        let owners = self.rows(&[ERASED_OWNER], first_owner, SEEKS_MAX as usize + 1);
+
+        for (owner, _) in owners.iter().take(SEEKS_MAX as usize) {
+            let from = if owner[..] == *first_owner { first_id } else { &[] };
+            for (id, value) in self.rows(&concat(&[&[POSTPONED], owner]), from, self.left + 1) {
+                if self.left == 0 {
+                    return Some(concat(&[owner, &id]));
+                }
+                self.add(&self.removal(&id, &value));
+            }
+        }
+        owners.get(SEEKS_MAX as usize).map(|(owner, _)| owner.clone())
+    }
+
     /// A deleted room is cut at its end, and the positions of its slot continue.
     fn cut(&mut self, from: &[u8]) -> Option<Bytes> {
         let chat = self.chat;
@@ -188,7 +222,9 @@ impl Search<'_, '_> {
                     if self.left == 0 {
                         return Some(concat(&[&id.to_be_bytes(), key]));
                     }
-                    self.add(&self.removal(key, value));
+                    let mut garbage = self.removal(key, value);
+                    self.allow_delay(&mut garbage, id.at(Position(number_of(key))));
+                    self.add(&garbage);
                 }
             }
             from = &[];

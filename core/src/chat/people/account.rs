@@ -44,7 +44,7 @@ pub(super) fn answer(
     let mut walk = Walk { chat, person, search, at, steps_left: STEPS_MAX, page };
     let source = &mut Source::new(blocks);
     while match walk.at.phase {
-        0 => walk.profile(source),
+        0 => walk.profile(source) && walk.delayed_files(source),
         1 => walk.memberships(source),
         2 => walk.blocks(source),
         _ => false,
@@ -88,6 +88,14 @@ impl Walk<'_, '_> {
         self.put(&AccountItem::Profile(
             texts.each_ref().map(|text| core::str::from_utf8(text).unwrap_or_default()),
         ))
+    }
+
+    /// Texts without a room stand for the files whose removal is delayed. So an edge of any version ends that delay.
+    fn delayed_files(&mut self, source: &mut Source<'_>) -> bool {
+        let has_files = self.search == Search::Erasure
+            && self.chat.rules().recorded_stores
+            && self.chat.has_files(source, self.person.tenant, self.person.user);
+        !has_files || self.put(&AccountItem::Texts(""))
     }
 
     fn memberships(&mut self, source: &mut Source<'_>) -> bool {

@@ -52,6 +52,9 @@ impl Chat {
                 return Ok(Outcome { seq: place.into(), ..turn.outcome() });
             }
             PersonChange::Progress(deletion) => self.advance_deletion(subject, deletion),
+            PersonChange::ClearTexts if subject.room.is_empty() && turn.rules.recorded_stores => {
+                return self.erase_delayed_files(turn, subject);
+            }
             PersonChange::ClearTexts if self.has_moved(subject.tenant, subject.room) => {
                 Err(ErrorCode::WrongShard)
             }
@@ -76,6 +79,9 @@ impl Chat {
         let person = Person { tenant: subject.tenant, user: subject.user };
         match *change {
             PersonChange::Block { user, .. } => self.fetch_block(source, person, user),
+            PersonChange::ClearTexts if subject.room.is_empty() => {
+                self.has_files(source, subject.tenant, subject.user);
+            }
             PersonChange::Profile(_) => self.fetch_profile(source, person),
             PersonChange::Device(..) => self.fetch_devices(source, person),
             PersonChange::Delete { .. } => {

@@ -2,7 +2,9 @@
 //!
 //! Invariant: none ends with its message or its room. Only a sweep removes them, after the object has left the store.
 
-use zerocopy::IntoBytes as _;
+use alloc::vec::Vec;
+
+use zerocopy::{FromBytes as _, IntoBytes as _};
 
 use super::messages::ERASED;
 use super::packed::{Packed as _, packed};
@@ -21,7 +23,7 @@ packed! {
         size: u64,
         /// The fingerprint of the user who has uploaded it.
         owner: u64,
-        /// The second of the rows' clock from which no message may name it.
+        /// The second of the rows' clock from which no message may name it. Once it is postponed, the end of the delay.
         due_s: u64,
         room: RoomId,
         /// The position of its message, or none while it is unused.
@@ -67,7 +69,29 @@ fn counts_key(tenant: TenantId, owner: u64) -> Bytes {
     concat(&[&[Tag::Uploaded as u8], &owner.to_be_bytes(), &tenant.0.to_be_bytes()])
 }
 
+/// The id with which a key ends.
+pub(crate) fn id_of(key: &[u8]) -> AttachmentId {
+    AttachmentId::read_from_suffix(key).map(|it| it.1).unwrap_or_default()
+}
+
 impl Chat {
+    /// Up to `most` keys after a prefix, each with its value.
+    #[inline(never)]
+    pub(in crate::chat) fn first_rows(
+        &self,
+        source: &mut Source<'_>,
+        prefix: &[u8],
+        from: &[u8],
+        most: usize,
+    ) -> Vec<(Bytes, Bytes)> {
+        let mut rows = Vec::new();
+        source.scan(&self.forest, prefix, from, &mut |key, value| {
+            rows.push((concat(&[key]), concat(&[value])));
+            rows.len() < most
+        });
+        rows
+    }
+
     pub(in crate::chat) fn attachment(
         &self,
         source: &mut Source<'_>,
@@ -114,6 +138,11 @@ impl Chat {
     #[cold]
     pub(in crate::chat) fn detach_files(&mut self, message: MessageId) {
         self.forest.rows.put(&key_of(Tag::Detached as u8, message, &[]), Life::ENDLESS, &[]);
+    }
+
+    /// Whether a message that still has attachments was erased. Unlike the message's summary, this outlasts a cut.
+    pub(in crate::chat) fn is_detached(&self, source: &mut Source<'_>, message: MessageId) -> bool {
+        self.row(source, &key_of(Tag::Detached as u8, message, &[])).is_some()
     }
 
     pub(in crate::chat) fn is_erased_message(&self, source: &mut Source<'_>, message: MessageId) -> bool {

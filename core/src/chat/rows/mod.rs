@@ -78,6 +78,12 @@ pub(super) enum Tag {
     /// An attachment by its id, and the bytes of a tenant's or a user's attachments.
     Attachment = 31,
     Uploaded = 32,
+    /// The store of the shard's attachments.
+    Store = 40,
+    /// An attachment whose removal is delayed, by its owner.
+    Postponed = 41,
+    /// An erased user who still has attachments.
+    ErasedOwner = 42,
     /// An emoji with its count.
     Emoji = TEXT,
     /// A piece of a profile's field.

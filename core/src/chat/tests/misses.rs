@@ -8,7 +8,7 @@ use crate::chat::ids::RoomId;
 use crate::chat::rows::Tag;
 use crate::store::rows::{Bytes, Map};
 use crate::types::RELEASE;
-use crate::wire::attachments::{AttachmentChange, AttachmentId, Garbage, Upload};
+use crate::wire::attachments::{AttachmentChange, AttachmentId, Garbage, REMOVE_OR_POSTPONE, Upload};
 use crate::wire::chat::{ANSWER_HEAD, Erase, JSON};
 use crate::wire::global::{GlobalChange, PeerPosition, Region, RegionChange};
 use crate::wire::people::devices::{DeviceChange, DeviceUpdate};
@@ -17,6 +17,7 @@ use crate::wire::rooms::{
     Change, Finding, Guard, KIND_EDIT, KIND_REACTION, Marker, MemberList, Role, RoomKind, Settings, Subject,
     fingerprint,
 };
+use crate::wire::stores::RecordChange;
 
 const ANN: Subject<'static> = Subject { tenant: TENANT, room: "r", user: "ann" };
 const BOB: Subject<'static> = Subject { user: "bob", ..ANN };
@@ -316,6 +317,11 @@ fn a_miss_undoes_a_command_about_attachments() {
     let (id, _) = AttachmentId::read_from_prefix(&outcome.chain.0).unwrap();
     shard.probe(&shard.sending(ANN, 0, Some(Guard { attachments: Some(id.as_bytes()), ..Guard::default() })));
     let garbage = Garbage { tenant: TENANT.0.into(), id, forgets: 1, ..Garbage::default() };
+    let postponed = Garbage { removes: REMOVE_OR_POSTPONE, ..garbage };
+    let change = AttachmentChange::Postpone { garbage: postponed.as_bytes(), delay_s: 60 };
+    shard.probe(&encode(Action::Attachment(ADMIN, change), None));
+    shard.probe(&encode(Action::Person(Subject { room: "", ..ANN }, PersonChange::ClearTexts), None));
+    shard.probe(&encode(RecordChange::new_zeroed().command().action, None));
     shard.probe(&encode(Action::Attachment(ADMIN, AttachmentChange::Forget(garbage.as_bytes())), None));
 }
 

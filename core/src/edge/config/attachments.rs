@@ -7,6 +7,7 @@ use core::fmt::Debug;
 use core::time::Duration;
 
 use crate::types::TenantId;
+use crate::wire::stores::StoreIdentity;
 
 /// Signs the URLs of objects. Times are Unix seconds, and no call may block.
 pub trait AttachmentStore: Debug + Send + Sync {
@@ -40,13 +41,26 @@ pub struct Attachments {
     pub sweep: Duration,
     /// A tenant that is not listed has no attachments.
     pub tenants: Vec<(TenantId, AttachmentLimits)>,
+    /// How long the objects of expired messages and deleted rooms stay. An erasure does not wait.
+    pub keep_deleted: Duration,
+    /// With it, the edge checks whose the store is, and the IO layer must answer its lookups.
+    #[doc(hidden)]
+    pub identity: Option<StoreIdentity>,
 }
 
 impl Attachments {
     #[must_use]
     pub fn new(store: Arc<dyn AttachmentStore>) -> Self {
         let [url_lifetime, unused, sweep] = [300, 86_400, 30].map(Duration::from_secs);
-        Self { store, url_lifetime, unused, sweep, tenants: Vec::new() }
+        Self {
+            store,
+            url_lifetime,
+            unused,
+            sweep,
+            tenants: Vec::new(),
+            keep_deleted: Duration::ZERO,
+            identity: None,
+        }
     }
 
     pub(crate) fn limits(&self, tenant: TenantId) -> Option<&AttachmentLimits> {

@@ -19,6 +19,7 @@ use crate::metrics::Histogram;
 use crate::pool::Pool;
 use crate::shard::lineage::Lineage;
 use crate::types::{Address, ClusterId, Instant, Now};
+use crate::wire::stores::Origin;
 
 /// The reason for an edge's next deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -122,7 +123,7 @@ impl Env {
 
     /// Tells this cluster's uploads from those of the cluster whose backup it was restored from.
     pub(crate) fn origin(&self) -> u16 {
-        self.config.cluster.0 as u16
+        Origin::of(self.config.cluster).0
     }
 
     pub(crate) fn lineage(&self) -> &Lineage {

@@ -1,9 +1,12 @@
 //! Uploads, which depend on all of a tenant's shards, and the IO layer's part in sweeps.
 
+use alloc::string::String;
+use alloc::vec::Vec;
+
 use super::Edge;
 use crate::edge::api::{ReplyTo, Served};
 use crate::edge::config::{AttachmentLimits, Attachments};
-use crate::edge::sweeps::{Removal, Sweeper};
+use crate::edge::sweeps::{LookedUp, Lookup, Removal, StoreReport, StoreResult, Sweeper};
 use crate::types::{ShardId, TenantId};
 use crate::wire::chat::Outcome;
 use crate::wire::rooms::Action;
@@ -11,7 +14,8 @@ use crate::wire::rooms::Action;
 impl Edge {
     /// Sets or removes the store of attachments. Without one, the edge neither signs URLs nor sweeps.
     pub fn set_attachments(&mut self, attachments: Option<Attachments>) {
-        if attachments.is_none() {
+        let identity = |settings: &Attachments| settings.identity;
+        if attachments.as_ref().map(identity) != self.env.attachments.as_ref().map(identity) {
             self.sweeps.reset();
         }
         self.env.attachments = attachments;
@@ -24,7 +28,31 @@ impl Edge {
 
     /// Reports how many objects of a removal may still exist. It takes effect in the next turn.
     pub fn removal_ended(&mut self, ticket: u64, failures: usize) {
-        self.sweeps.note_end(ticket, failures);
+        self.removal_ended_with(ticket, failures, Vec::new());
+    }
+
+    /// Like [`Self::removal_ended`]. The store keeps a version of each object in `locked`, which are not among the failures.
+    #[doc(hidden)]
+    pub fn removal_ended_with(&mut self, ticket: u64, failures: usize, locked: Vec<String>) {
+        self.sweeps.note_end(ticket, StoreResult::Removed { failures, locked });
+    }
+
+    /// The next objects to read. Call it after each turn, until it returns `None`.
+    #[doc(hidden)]
+    pub fn next_lookup(&mut self) -> Option<Lookup> {
+        self.sweeps.next_lookup()
+    }
+
+    /// Reports every object of a lookup, or `None` if the store has failed for any.
+    #[doc(hidden)]
+    pub fn lookup_ended(&mut self, ticket: u64, results: Option<Vec<LookedUp>>) {
+        self.sweeps.note_end(ticket, StoreResult::LookedUp(results));
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn store_report(&self) -> StoreReport {
+        self.sweeps.report()
     }
 
     /// Each tenant's bytes of attachments as of the last sweeps, and its limits.
@@ -46,6 +74,7 @@ impl Edge {
         outcome: &Outcome,
     ) -> Served {
         let user = self.connections.user(to.connection)?;
+        self.sweeps.confirm_upload(&self.env, shard, outcome)?;
         self.call(shard, to, &user, "").finish_upload(action, outcome)
     }
 }

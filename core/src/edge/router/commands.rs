@@ -72,6 +72,7 @@ impl Edge {
         let (user, shard) = self.admit(connection, &mut command)?;
         let (user, room) = (&user, &*command.room);
         self.take_own_rate(user, &command)?;
+        self.sweeps.check_store(shard, &command.request)?;
         let mut call = Call { conditions: command.conditions, ..self.call(shard, to, user, room) };
         match command.request {
             Request::Publish(message, mentions, attachments) => {

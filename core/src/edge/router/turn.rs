@@ -34,7 +34,7 @@ impl Edge {
             }
         }
         if self.sweeps.has_ended() {
-            self.sweeper().end_removals();
+            self.sweeper().resume();
         }
         self.each_shard(Self::end_shard_turn);
         let (touched, mut batches) = (self.connections.touched().len(), Batches::default());

@@ -31,7 +31,8 @@ pub enum PersonChange<'a> {
     },
     /// Replaces a deletion that is still at this step. The command's room, if any, has kept entries of the user.
     Progress(Deletion),
-    /// Clears the title and `meta` of the command's room, if the user set them.
+    /// Clears the title and `meta` of the command's room, if the user set them. Without a room, it ends the delay before
+    /// the user's files are removed.
     ClearTexts,
     Device(DeviceId, DeviceChange<'a>),
 }

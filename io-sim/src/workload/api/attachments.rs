@@ -1,7 +1,8 @@
 //! The store of the model's attachments, which is slow, refuses, loses answers and has outages. Clients put each file
-//! there at once, and sometimes again after it was removed.
+//! there at once, and sometimes again after it was removed. Until the faults end, it may lock objects or have another owner.
 //!
 //! Invariant: at rest, its objects are exactly those of the messages that are served, and edges count their bytes (I95, I96).
+//! No edge removes an object while another cluster owns it (I101).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,10 +10,11 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tigerchat_core::edge::{
-    AttachmentLimits, AttachmentStore, Attachments, Edge, Removal, SignedUrl, UrlValidity,
+    AttachmentLimits, AttachmentStore, Attachments, LookedUp, SignedUrl, UrlValidity,
 };
-use tigerchat_core::types::{Instant, TenantId};
+use tigerchat_core::types::{EdgeId, Instant, TenantId};
 use tigerchat_core::wire::chat::KIND_MESSAGE;
+use tigerchat_core::wire::stores::{OWNER_MARKERS, StoreIdentity};
 use tigerchat_model::AttachmentRules;
 
 use super::{TENANTS, number, text};
@@ -22,11 +24,12 @@ use crate::observe::observer::read_room;
 use crate::world::clock::wall;
 use crate::world::network::Place;
 use crate::world::random::{Ppm, Random};
-use crate::world::{Event, World};
+use crate::world::{CLUSTER, Event, World};
 
 /// The share of the model's runs that have a store, among those whose clocks are right.
 const WITH_STORE: Ppm = 400_000;
 const PUTS_AGAIN: Ppm = 300_000;
+const BORROWED: Ppm = 300_000;
 const URL_LIFETIME: Duration = Duration::from_secs(1);
 /// The time for the last uploads to become due, and for a few sweeps.
 const CATCH_UP: Duration = Duration::from_secs(40);
@@ -59,6 +62,11 @@ pub(crate) struct Store {
     random: Random,
     latency: Duration,
     refusals: Ppm,
+    /// The share of removals that find their object locked.
+    locks: Ppm,
+    /// Another cluster owns the objects, and hands them over when the faults end.
+    is_borrowed: bool,
+    keep_deleted: Duration,
     down_until: Instant,
     /// The ids of its objects.
     objects: BTreeSet<String>,
@@ -68,12 +76,20 @@ pub(crate) struct Store {
     is_over: bool,
 }
 
-/// A removal on its way to the store, or with its failures on the way back.
+/// A request on its way to the store, or its result on the way back.
 #[derive(Debug)]
 pub struct Attempt {
     edge: (Place, u64),
-    removal: Removal,
-    failures: Option<usize>,
+    ticket: u64,
+    step: Step,
+}
+
+#[derive(Debug)]
+enum Step {
+    LookUp(Vec<String>),
+    LookedUp(Option<Vec<LookedUp>>),
+    Remove(Vec<String>),
+    Removed { failures: usize, locked: Vec<String> },
 }
 
 fn id_of(object: &str) -> &str {
@@ -92,6 +108,9 @@ impl Store {
             },
             latency: Duration::from_millis(*random.pick(&[1, 30, 300])),
             refusals: *random.pick(&[0, 100_000, 400_000]),
+            locks: *random.pick(&[0, 300_000]),
+            is_borrowed: random.chance(BORROWED),
+            keep_deleted: Duration::from_secs(*random.pick(&[0, 2])),
             down_until: Instant(0),
             objects: BTreeSet::new(),
             uploads: BTreeMap::new(),
@@ -100,7 +119,7 @@ impl Store {
         })
     }
 
-    pub(super) fn settings(&self) -> Option<Attachments> {
+    pub(super) fn settings(&self, edge: EdgeId) -> Option<Attachments> {
         let (mut settings, mut limits) = (Attachments::new(Arc::new(Signer)), AttachmentLimits::default());
         let AttachmentRules { size, types, tenant_bytes, user_bytes, unused } = self.rules;
         (limits.size, limits.tenant_bytes, limits.user_bytes) = (size, tenant_bytes, user_bytes);
@@ -108,6 +127,8 @@ impl Store {
         (settings.url_lifetime, settings.unused, settings.sweep) =
             (URL_LIFETIME, unused, Duration::from_millis(500));
         settings.tenants = TENANTS.map(|tenant| (tenant, limits.clone())).into();
+        settings.keep_deleted = self.keep_deleted;
+        settings.identity = Some(StoreIdentity::new(CLUSTER, &edge.0.to_string(), "store", "files"));
         (!self.is_over).then_some(settings)
     }
 
@@ -118,6 +139,27 @@ impl Store {
             self.objects.insert(id.into());
             self.uploads.insert(id.into(), expires);
         }
+    }
+
+    /// All edges have the same store, so they find each other's markers. They also find every sample, because no operator
+    /// would adopt the store otherwise.
+    fn look_up(&mut self, objects: Vec<String>, now: Instant, is_healed: bool) -> Option<Vec<LookedUp>> {
+        let fails = now < self.down_until || (!is_healed && self.random.chance(self.refusals));
+        let result = |object: String| {
+            let is_foreign = self.is_borrowed && !is_healed && object.starts_with(OWNER_MARKERS);
+            LookedUp {
+                object,
+                content: Some(if is_foreign { "another".into() } else { CLUSTER.to_string() }),
+            }
+        };
+        (!fails).then(|| objects.into_iter().map(result).collect())
+    }
+
+    fn remove_all(&mut self, objects: Vec<String>, now: Instant, is_healed: bool) -> Step {
+        let (locked, free): (Vec<_>, Vec<_>) =
+            objects.into_iter().partition(|_| !is_healed && self.random.chance(self.locks));
+        let failures = free.iter().filter(|it| !self.remove(id_of(it), now, is_healed)).count();
+        Step::Removed { failures, locked }
     }
 
     /// Returns whether the edge learns of a success. An object fails at most a few times more after the faults.
@@ -146,16 +188,15 @@ impl World<'_> {
         self.users.api.as_ref().is_some_and(|api| api.store.is_some())
     }
 
-    /// Sends the removals that an edge has offered in its turn.
+    /// Sends the lookups and removals that an edge has offered in its turn.
     pub(crate) fn send_removals(&mut self, place: Place) {
-        while let Some(removal) =
-            self.has_store().then(|| self.edge_at(place).and_then(Edge::next_removal)).flatten()
+        while self.has_store()
+            && let Some(edge) = self.edge_at(place)
         {
-            self.send_attempt(Box::new(Attempt {
-                edge: (place, self.processes[place].life),
-                removal,
-                failures: None,
-            }));
+            let lookup = edge.next_lookup().map(|it| (it.ticket, Step::LookUp(it.objects)));
+            let next = lookup.or_else(|| edge.next_removal().map(|it| (it.ticket, Step::Remove(it.objects))));
+            let Some((ticket, step)) = next else { return };
+            self.send_attempt(Box::new(Attempt { edge: (place, self.processes[place].life), ticket, step }));
         }
     }
 
@@ -167,17 +208,26 @@ impl World<'_> {
 
     pub(crate) fn on_removal(&mut self, mut attempt: Box<Attempt>) {
         let ((place, life), now, is_healed) = (attempt.edge, self.now, self.healed);
-        let Some(failures) = attempt.failures else {
-            let (store, objects) = (self.store(), attempt.removal.objects.iter());
-            attempt.failures = Some(objects.filter(|it| !store.remove(id_of(it), now, is_healed)).count());
-            return self.send_attempt(attempt);
+        attempt.step = match attempt.step {
+            Step::LookUp(objects) => Step::LookedUp(self.store().look_up(objects, now, is_healed)),
+            Step::Remove(objects) if self.store().is_borrowed && !is_healed => {
+                let what = format!("an edge removes {objects:?}, which another cluster owns");
+                return self.observe_client(ClientEvent::Model(ModelEvent::Violated(what)));
+            }
+            Step::Remove(objects) => self.store().remove_all(objects, now, is_healed),
+            _ if self.processes[place].life != life => return,
+            Step::LookedUp(results) => {
+                let Some(edge) = self.edge_at(place) else { return };
+                edge.lookup_ended(attempt.ticket, results);
+                return self.plan_turn(place, now);
+            }
+            Step::Removed { failures, locked } => {
+                let Some(edge) = self.edge_at(place) else { return };
+                edge.removal_ended_with(attempt.ticket, failures, locked);
+                return self.plan_turn(place, now);
+            }
         };
-        if self.processes[place].life == life
-            && let Some(edge) = self.edge_at(place)
-        {
-            edge.removal_ended(attempt.removal.ticket, failures);
-            self.plan_turn(place, now);
-        }
+        self.send_attempt(attempt);
     }
 
     /// Waits until the store has no garbage, judges its objects, and takes it from the edges.
