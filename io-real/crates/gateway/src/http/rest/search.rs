@@ -50,14 +50,22 @@ pub(super) async fn ask(
         service.ask(headers, &body.bytes)
     });
     let answer = asking.await.map_err(|_| unavailable())?;
-    match (SEARCH_FAILS.swap(answer.is_err(), Ordering::Relaxed), &answer) {
-        (false, Err(error)) => tracing::warn!("{}: {error}", ErrorCode::SearchUnavailable),
-        (true, Ok(_)) => tracing::info!("the search service answers again"),
+    let answer = answer.map(|it| it.map_err(|error| ApiError::in_json(&error).unwrap_or_else(unavailable)));
+
+    let failure = match &answer {
+        Err(error) => Some(error.to_string()),
+        Ok(Err(error)) if error.code == ErrorCode::SearchUnavailable => {
+            Some("the service cannot search".into())
+        }
+        Ok(_) => None,
+    };
+    match (SEARCH_FAILS.swap(failure.is_some(), Ordering::Relaxed), failure) {
+        (false, Some(cause)) => tracing::warn!("{}: {cause}", ErrorCode::SearchUnavailable),
+        (true, None) => tracing::info!("the search service answers again"),
         _ => {}
     }
-    let result = answer
-        .map_err(|_| unavailable())?
-        .map_err(|error| ApiError::in_json(&error).unwrap_or_else(unavailable))?;
+
+    let result = answer.map_err(|_| unavailable())??;
     Ok(([(CONTENT_TYPE, JSON)], Bytes::from_owner(caller.hold_response(result, false)?)).into_response())
 }
 
