@@ -241,6 +241,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot use the store of attachments."
           runbook_url: docs/operating/attachments.md#the-store-fails
+      - alert: TigerChatAttachmentStoreDiffers
+        expr: tigerchat_attachment_store_differs == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has another store of attachments than its cluster."
+          runbook_url: docs/operating/attachment-store.md#an-edge-has-another-store
+      - alert: TigerChatAttachmentRemovalsWait
+        expr: max by (job) (tigerchat_attachment_removals_waiting) == 1
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "Erased or expired files stay in the store. `tigerctl status` has the cause."
+          runbook_url: docs/operating/attachment-store.md#after-a-restore
       - alert: TigerChatAttachmentsNearLimit
         expr: max by (job, tenant) (tigerchat_attachment_bytes / (tigerchat_attachment_limit_bytes > 0)) > 0.8
         for: 15m

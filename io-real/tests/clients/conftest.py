@@ -8,6 +8,7 @@ import manual
 import servers
 import stores
 from issuers import KeySetServer
+from model_store import ModelStore
 from receiver import Receiver
 
 
@@ -20,6 +21,12 @@ def pytest_itemcollected(item):
 def seaweed(tmp_path_factory):
     """It takes seconds to start, so the tests share it, each with its own prefix."""
     with stores.Seaweed(tmp_path_factory.mktemp("seaweed")) as store:
+        yield store
+
+
+@pytest.fixture
+def model_store():
+    with ModelStore() as store:
         yield store
 
 

@@ -26,6 +26,7 @@ mod moved;
 mod probe;
 pub mod program;
 mod rotate_master;
+mod scratch;
 mod serve;
 mod sign;
 mod start;

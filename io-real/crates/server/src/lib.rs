@@ -16,3 +16,4 @@ mod services;
 pub mod signals;
 pub mod startup;
 pub mod status_log;
+mod store_advice;

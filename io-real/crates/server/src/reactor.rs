@@ -466,7 +466,9 @@ impl Reactor {
         let mut report = self.report.lock().expect("nothing panics with the lock");
         (self.reported, report.at) = (Some(now), Some(now));
         (report.metrics, report.placement) = (Some(Arc::new(metrics)), placement);
-        report.facts.insert("services", front.map(|front| front.services.facts()).unwrap_or_default());
+        report
+            .facts
+            .insert("services", front.map(|front| front.services.facts(front.edge())).unwrap_or_default());
     }
 
     /// Sends clients away, and lets the disks finish.

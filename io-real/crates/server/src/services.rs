@@ -17,6 +17,7 @@ use tigerchat_runtime::net::objects::removals::Status;
 use tigerchat_runtime::net::redis::RedisBus;
 
 use crate::outside::read_clocks;
+use crate::store_advice;
 
 /// The most key sets that a node's status names.
 const FACTS_MAX: usize = 4;
@@ -74,7 +75,7 @@ impl Services {
     }
 
     /// They are advice, so that an outage elsewhere blocks no command that waits for a healthy cluster.
-    pub(crate) fn facts(&self) -> Vec<Fact> {
+    pub(crate) fn facts(&self, edge: &Edge) -> Vec<Fact> {
         let of_keys = self.key_sets().filter_map(|KeySetStatus { tenant, name, keys, failure }| {
             let effect = if keys == 0 { "refuses their tokens" } else { "uses cached ones" };
             let text =
@@ -85,12 +86,10 @@ impl Services {
             text: format!("an edge cannot use Redis: {cause}"),
             remedy: "check the server and [redis]".into(),
         });
-        let of_store = self.store.as_ref().and_then(|store| store.failure()).map(|cause| Fact::Advice {
-            text: format!("an edge cannot use the store of attachments: {cause}"),
-            remedy: "check the store and [attachments]".into(),
-        });
+        let of_store =
+            self.store.iter().flat_map(|it| store_advice::facts(&it.findings(), edge.store_report()));
         let of_search = (self.has_search && SEARCH_FAILS.load(Ordering::Relaxed)).then(|| Fact::Advice {
-            text: "an edge's last search did not reach the search service".into(),
+            text: "an edge's last search did not reach the search service, or found it unavailable".into(),
             remedy: "check tigerchat-search and `search.url`".into(),
         });
         of_keys.take(FACTS_MAX).chain(of_redis).chain(of_store).chain(of_search).collect()
@@ -112,7 +111,7 @@ impl Services {
                 "attachment_store_failing",
                 "1 if the last request to the store failed.",
                 &[],
-                store.failure().is_some(),
+                store.findings().failure().is_some(),
             );
             out.add(
                 "attachment_removals_total",

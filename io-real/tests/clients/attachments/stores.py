@@ -81,9 +81,12 @@ class Bucket:
         self.store, self.name = store, name
 
     def objects(self):
-        listing = self.store.request("GET", "chat?list-type=2")
+        """All but the markers."""
+        bucket, prefix = self.name.split("/")
+        listing = self.store.request("GET", f"{bucket}?list-type=2")
         assert "<IsTruncated>false" in listing, listing
-        return set(re.findall(f"<Key>{self.name.removeprefix('chat/')}/(.*?)</Key>", listing))
+        names = re.findall(f"<Key>{prefix}/(.*?)</Key>", listing)
+        return {name for name in names if "/tigerchat/" not in name}
 
     def attachments(self):
         return {name.rsplit("/", 1)[1] for name in self.objects()}

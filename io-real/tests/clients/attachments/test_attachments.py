@@ -7,6 +7,7 @@ import subprocess
 import pytest
 
 from clients import Chat, curl, node_script
+from model_store import ModelStore
 from operated import Site, tigerchat
 from servers import BINARY, PATIENCE, free_ports, wait_until
 from stores import SECRET, describe, put, transfer
@@ -180,7 +181,7 @@ def test_each_tenant_has_its_limits_and_a_refusal_names_them(tmp_path, seaweed):
         assert refused(ada, 1) == ("attachment_user_bytes", "2000")
         path = site["a"].folder / "tigerchat.toml"
         path.write_text(path.read_text().replace("/files", "/file"))
-        assert "to change it, stop all edges" in site["a"].reload()
+        assert "to change it, restart the node" in site["a"].reload()
         ok(ada, "erase", room="r", seq=seq)
         wait_until("she has space again", lambda: "upload" in ada.call("upload", room="r", **describe(bytes(1000))))
 
@@ -192,6 +193,14 @@ def test_chat_works_without_a_store_and_without_search(serve):
     ok(ada, "room_open", room="r")
     assert "[attachments]" in refusal(ada, "upload", room="r", **describe(PNG))["message"]
     assert ok(ada, "publish", room="r", body=1, attachments=[])["seq"]
+
+
+def test_a_search_service_that_cannot_search_is_in_the_status(tmp_path):
+    with ModelStore() as service, Site(tmp_path, "a", settings={"search.url": service.url}) as site:
+        service.answer = lambda *_: (503, {"Content-Type": "application/json"}, b'{"error":{"code":18019}}')
+        url, token = f"http://127.0.0.1:{site.start()['a'].port}/v1/search", site["a"].mint("ada")
+        assert json.loads(curl("--json", '{"query":"a"}', "--oauth2-bearer", token, url))["error"]["code"] == 18019
+        wait_until("the status says so", lambda: "found it unavailable" in json.dumps(site.status()))
 
 
 def test_a_search_service_that_is_down_is_an_error_and_in_the_status(tmp_path):

@@ -1,9 +1,10 @@
-"""Backups in a real SeaweedFS."""
+"""Backups in a real SeaweedFS, and in a model of S3 that locks and fails."""
 
 import os
 
 import pytest
 
+from model_store import ModelStore
 from operated import tigerchat
 from stores import SECRET
 from test_backups import continues, fill, new_site, refused_init, restored_site
@@ -11,7 +12,16 @@ from test_backups import continues, fill, new_site, refused_init, restored_site
 
 @pytest.fixture
 def bucket(seaweed, monkeypatch, tmp_path):
-    bucket = seaweed.bucket()
+    yield from in_environment(seaweed.bucket(), monkeypatch, tmp_path)
+
+
+@pytest.fixture
+def model(monkeypatch, tmp_path):
+    with ModelStore() as store:
+        yield from in_environment(store.bucket(), monkeypatch, tmp_path)
+
+
+def in_environment(bucket, monkeypatch, tmp_path):
     for name in [name for name in os.environ if name.startswith("AWS_")]:
         monkeypatch.delenv(name)
     (tmp_path / "tmp").mkdir()
@@ -78,3 +88,52 @@ def test_a_large_backup_is_sent_in_parts_and_restored_on_a_host(tmp_path, bucket
     with new_site(tmp_path / "new", None, names="a") as new:
         tigerchat("restore", "--from", f"s3://{bucket.name}", *keys, "--config", new["a"].folder / "tigerchat.toml")
         assert new.start().chat("a").call("room_open", room="r")["room_open"]["head"] == "1200"
+
+
+def test_a_shared_prefix_restores_the_wanted_clusters_newest_backup(tmp_path, model):
+    location = f"s3://{model.name}"
+    with new_site(tmp_path / "old", None, names="a") as old:
+        histories = fill(old.start(), None)
+        (done,) = old.rows("backup", "--to", location)
+    with restored_site(tmp_path / "copy", location, old, names="a") as copy:
+        continues(copy, histories)
+        assert copy.rows("backup", "--to", location, "--keep", 1)[0]["removed"] == []
+
+    with restored_site(tmp_path / "new", location, old, names="a") as new:
+        continues(new, histories)
+    keys = ["--backup-key", old.folder / "operator/backup.key", "--signed-by", done["signed_by"]]
+    restored = tigerchat("init", tmp_path / "by-key", "--node=a=127.0.0.1", "--restore", location, *keys)
+    assert f"lineage 1, as of op {done['shards'][0]['head']}," in restored
+    assert f"of cluster {new.id}" in refused_init(
+        tmp_path / "none", location, "--old-operator", new.folder / "operator"
+    )
+
+
+def test_a_locked_backup_is_removed_once_its_lock_has_ended(tmp_path, model):
+    store = model.store
+    store.is_versioned = store.locks_new = True
+    with new_site(tmp_path / "old", None, names="a") as old:
+        old.start()
+
+        def back_up():
+            return old.rows("backup", "--to", f"s3://{model.name}", "--keep", 1)[0]["folder"].removeprefix("s3://")
+
+        def stored():
+            return {name.rsplit("/", 1)[0] for name in store.with_bytes()}
+
+        first = back_up()
+        store.uploads.add(f"{first}/blocks")
+        assert {first, back_up()} == stored() and not store.uploads
+        store.locked.clear()
+        assert {back_up()} == stored()
+
+
+@pytest.mark.parametrize("failures", [2, pytest.param(6, marks=pytest.mark.slow)])
+def test_a_backup_outlasts_an_outage_and_needs_no_tmp(tmp_path, model, monkeypatch, failures):
+    with new_site(tmp_path / "old", None, names="a") as old:
+        old.start()
+        monkeypatch.setenv("TMPDIR", str(tmp_path / "absent"))
+        model.store.failing_puts = failures
+        printed = old.ctl("backup", "--to", f"s3://{model.name}")
+    assert "verified" in printed and "a backup has no attachments" in printed
+    assert model.store.failing_puts == 0 and any(name.endswith("/SHA256SUMS") for name in model.objects())

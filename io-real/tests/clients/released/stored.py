@@ -96,14 +96,25 @@ class Stored(Regions):
 
 
 class Outside(contextlib.AbstractContextManager):
-    """An object store that only takes removals, and a receiver of webhooks. It answers all with one status."""
+    """An object store that has every attachment, and a receiver of webhooks. It answers all writes with one status."""
 
     def __init__(self, status: int) -> None:
         self.removed: set[str] = set()
         self.events: list[Json] = []
+        self.markers: dict[str, bytes] = {}
         outside = self
 
         class Handler(BaseHTTPRequestHandler):
+            def do_PUT(self) -> None:
+                outside.markers[self.path.split("?")[0]] = self.rfile.read(int(self.headers["Content-Length"]))
+                self.answer()
+
+            def do_GET(self) -> None:
+                content = outside.markers.get(self.path.split("?")[0]) if "/tigerchat/" in self.path else b"file"
+                self.send_response(200 if content else 404)
+                self.end_headers()
+                self.wfile.write(content or b"<Code>NoSuchKey</Code>")
+
             def do_DELETE(self) -> None:
                 outside.removed.add(self.path.split("?")[0])
                 self.answer()
@@ -125,6 +136,11 @@ class Outside(contextlib.AbstractContextManager):
     def __exit__(self, *error: Any) -> None:
         self.server.shutdown()
         self.server.server_close()
+
+    def hand_over(self, attachment: str) -> None:
+        """Makes the cluster that uses this store the owner of all that an attachment's cluster has uploaded."""
+        (cluster,) = [content for name, content in self.markers.items() if "/clusters/" in name]
+        self.markers[f"/chat/files/tigerchat/owners/{attachment[6:8]}{attachment[4:6]}"] = cluster
 
     def serve(self, site: Stored) -> None:
         """Configures the cluster's node, which must not have started, to use this store and receiver."""

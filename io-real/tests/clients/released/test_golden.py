@@ -64,6 +64,10 @@ def test_every_kind_of_row_keeps_its_effect(tmp_path: Path, source: str) -> None
         assert call.bodies("world") == ["kept", "late"]
 
         # Work that was due is finished.
+        if source == "backup":
+            wait_until("the restored cluster asks", lambda: site["a"].metric("attachment_removals_waiting"))
+            assert recorded["attachments"]["erased"]["object"] not in outside.removed
+            outside.hand_over(recorded["attachments"]["erased"]["id"])
         assert_attachments_continue(call, outside, recorded["attachments"])
         for user in recorded["queued"]:
             call.await_deletion(user)

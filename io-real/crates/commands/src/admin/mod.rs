@@ -4,6 +4,7 @@
 //! Invariant: a membership change names the config number that it is based on, so a retry after a lost reply cannot
 //! apply it twice.
 
+pub(crate) mod attachments;
 pub(crate) mod capacity;
 mod cluster;
 pub(crate) mod erase;

@@ -2,12 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use tempfile::{Builder, TempDir};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::order::{self, Collect as _};
 use tigerchat_node::audit::actions::ACTIONS_FILE;
@@ -15,6 +12,7 @@ use tigerchat_node::audit::files::{self, each_line};
 use tigerchat_node::audit::statement::Action;
 use tigerchat_node::audit::verify::{self, Copied, Log, Trust};
 use tigerchat_node::config::{Config, Overrides};
+use tigerchat_runtime::disk;
 use tigerchat_runtime::error::{Failure, FileError, cannot};
 
 use super::fetch::{fetch, saved_logs};
@@ -22,6 +20,7 @@ use super::report::{Files, Report};
 use crate::cli::audit::AuditVerify;
 use crate::ctl::fleet::{Fleet, FleetError};
 use crate::ctl::trust::remembered_keys;
+use crate::scratch::temporary_folder;
 
 /// A running node's folder and the copies are read at different times, so a cut tail has to be seen this often.
 const ATTEMPTS: usize = 3;
@@ -32,19 +31,10 @@ const ACKNOWLEDGED_MAX: usize = 128;
 #[error("found no audit files in {0}")]
 struct NoFiles(PathBuf);
 
-/// A container may have no `/tmp`, and no writable file system but `/dev/shm`.
-fn temporary_folder(config: &Path) -> Result<TempDir, Failure> {
-    let create = |parent: &Path| Builder::new().permissions(Permissions::from_mode(0o700)).tempdir_in(parent);
-    let (usual, mut others) =
-        (std::env::temp_dir(), config.parent().into_iter().chain([Path::new("/dev/shm")]));
-    let folder = create(&usual).or_else(|error| others.find_map(|parent| create(parent).ok()).ok_or(error));
-    Ok(folder.map_err(cannot("create a temporary folder (TMPDIR names another place)", &usual))?)
-}
-
 pub(super) fn check(path: &Path, args: &AuditVerify) -> Result<ExitCode, Failure> {
     let mut fleet = (!args.offline).then(|| Fleet::load(path)).transpose()?;
     let mut trust = trust(path, fleet.as_mut(), args)?;
-    let copies = temporary_folder(path)?;
+    let copies = temporary_folder(disk::folder_of(path))?;
     let mut attempts = if args.offline { 1 } else { ATTEMPTS };
     loop {
         let (mut found, mut report) = (Vec::new(), Report::new(copies.path()));

@@ -4,6 +4,7 @@
 //! block verified by digest, and the log entries after it. If the superblock names another log or checkpoint once
 //! the copy is done, the command retries and copies what changed. Format: `docs/reference/backup-format.md`.
 
+mod prune;
 pub(crate) mod restore;
 pub(crate) mod store;
 pub(crate) mod upload;

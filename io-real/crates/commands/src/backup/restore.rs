@@ -12,10 +12,11 @@ use tigerchat_runtime::crypto::entropy;
 use tigerchat_runtime::error::Failure;
 use tigerchat_runtime::input::parse;
 
+use super::store::{self, Wanted};
 use crate::cli::Restore;
 
 pub(crate) fn run(args: &Restore) -> Result<(), Failure> {
-    let local = super::store::fetch(&args.from)?;
+    let local = store::fetch(&args.from, Wanted::SignedBy(args.keys.signed_by.as_ref()))?;
     let from = &local.path;
     let (is_of_cluster, trust) = (has_many_shards(from), Trust::new(&args.keys, args.key.clone()));
     let Some(path) = &args.config else {

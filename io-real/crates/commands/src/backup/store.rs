@@ -12,19 +12,23 @@ use tempfile::TempDir;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::sha256::Sha256;
 use tigerchat_core::types::ClusterId;
-use tigerchat_node::backup::{SUMS, digest_of};
+use tigerchat_node::backup::{SIGNATURE, SUMS, digest_of};
+use tigerchat_node::config::Config;
+use tigerchat_runtime::crypto::signing::{PublicKey, Signed, signer_of};
 use tigerchat_runtime::disk;
 use tigerchat_runtime::error::{Failure, cannot};
-use tigerchat_runtime::net::objects::{Bucket, Location, Objects as _, StoreError};
+use tigerchat_runtime::net::objects::{Bucket, Location, StoreError};
 
 use crate::ctl::fleet::FleetError;
 use crate::ctl::terminal::Progress;
-use crate::dev::temporary_folder;
+use crate::scratch::temporary_folder;
 
 /// The end of the name of a backup that lacks shards.
-const PARTIAL: &str = "-partial";
+pub(super) const PARTIAL: &str = "-partial";
 /// The length of the time with which a name begins.
 const TIME: usize = "2026-01-31t23-59-59.999z".len();
+/// The bytes of a checksum file that are read to find its signer.
+const SUMS_MAX: u64 = 1 << 20;
 
 /// A backup as a folder on this machine.
 pub(crate) struct Local {
@@ -42,16 +46,34 @@ pub(crate) struct Destination {
     pub(crate) folder: TempDir,
 }
 
-/// The objects of each backup, by its name, which sorts by time.
-fn backups(objects: &[(String, u64)]) -> BTreeMap<&str, Vec<(&str, u64)>> {
-    let is_name = |name: &&str| {
-        let is_like =
-            |(byte, model): (u8, u8)| if model == b'0' { byte.is_ascii_digit() } else { byte == model };
+/// Whose backup is chosen under a prefix, which several clusters may share.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Wanted<'a> {
+    Of(ClusterId),
+    /// Those that this key has signed, or any without a key.
+    SignedBy(Option<&'a PublicKey>),
+}
+
+/// The files and sizes of each backup, by its name, which sorts by time.
+pub(super) type Backups<'a> = BTreeMap<&'a str, Vec<(&'a str, u64)>>;
+
+/// The name of the backup that an object belongs to, and its file there.
+pub(super) fn backup_of(object: &str) -> Option<(&str, &str)> {
+    let is_like = |(byte, model): (u8, u8)| if model == b'0' { byte.is_ascii_digit() } else { byte == model };
+    object.split_once('/').filter(|(name, _)| {
         name.len() > TIME && name.bytes().zip(*b"0000-00-00t00-00-00.000z-").all(is_like) && is_plain(name)
-    };
-    let mut all = BTreeMap::<_, Vec<_>>::new();
+    })
+}
+
+/// The cluster id in a backup's name.
+pub(super) fn cluster_of(name: &str) -> &str {
+    name[TIME + 1..].trim_end_matches(PARTIAL)
+}
+
+pub(super) fn backups(objects: &[(String, u64)]) -> Backups<'_> {
+    let mut all = Backups::new();
     for (object, size) in objects {
-        if let Some((name, file)) = object.split_once('/').filter(|(name, _)| is_name(name)) {
+        if let Some((name, file)) = backup_of(object) {
             all.entry(name).or_default().push((file, *size));
         }
     }
@@ -59,47 +81,74 @@ fn backups(objects: &[(String, u64)]) -> BTreeMap<&str, Vec<(&str, u64)>> {
 }
 
 /// Whether a store's name is safe as a relative path, and in a terminal.
-fn is_plain(path: &str) -> bool {
+pub(super) fn is_plain(path: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-".contains(&byte);
     path.split('/').all(|part| !part.is_empty() && !part.starts_with('.') && part.bytes().all(is_allowed))
 }
 
-fn is_finished(files: &[(&str, u64)]) -> bool {
+pub(super) fn is_finished(files: &[(&str, u64)]) -> bool {
     files.iter().any(|(file, _)| *file == SUMS)
 }
 
-/// The names of a cluster's backups that are older than its `keep` newest whole ones.
-fn surplus<'a>(all: &BTreeMap<&'a str, Vec<(&str, u64)>>, mark: &str, keep: usize) -> Vec<&'a str> {
-    let own = all.iter().rev().filter(|(name, _)| name[TIME..].trim_end_matches(PARTIAL) == mark);
-    let mut kept = 0;
-    let older = own.skip_while(|(name, files)| {
-        let is_kept = kept < keep;
-        kept += usize::from(is_finished(files) && !name.ends_with(PARTIAL));
-        is_kept
-    });
-    older.map(|(name, _)| *name).collect()
+/// The name of the newest backup that is wanted and has all its shards.
+fn choose<'a>(bucket: &Bucket, all: &Backups<'a>, wanted: Wanted<'_>) -> Result<&'a str, Failure> {
+    let mut others: Vec<&str> = Vec::new();
+    for (name, files) in
+        all.iter().rev().filter(|(name, files)| is_finished(files) && !name.ends_with(PARTIAL))
+    {
+        // Only each cluster's newest counts, so that a wrong signature never leads to an older backup unnoticed.
+        if others.iter().any(|other| cluster_of(other) == cluster_of(name)) {
+            continue;
+        }
+
+        let is_wanted = match wanted {
+            Wanted::Of(cluster) => cluster_of(name) == cluster.to_string(),
+            Wanted::SignedBy(Some(key)) => signer(bucket, name, files)?.as_ref() == Some(key),
+            Wanted::SignedBy(None) => true,
+        };
+        if is_wanted {
+            return Ok(name);
+        }
+        others.push(name);
+    }
+
+    let whose = match (wanted, others.first()) {
+        // The restore names the key that has signed it.
+        (Wanted::SignedBy(_), Some(newest)) => return Ok(newest),
+        (Wanted::SignedBy(_), None) => String::new(),
+        (Wanted::Of(cluster), _) => format!(" of cluster {cluster}"),
+    };
+    let cause = format!("{} has no finished backup{whose} with all its shards", bucket.location());
+    Err(FleetError::Refused(ErrorCode::BackupIncomplete, cause).into())
+}
+
+fn signer(bucket: &Bucket, name: &str, files: &[(&str, u64)]) -> Result<Option<PublicKey>, Failure> {
+    let read = |wanted: &str| -> Result<String, Failure> {
+        let size = files.iter().find(|(file, _)| *file == wanted).map_or(0, |(_, size)| *size);
+        let mut bytes = Vec::new();
+        bucket.get(&format!("{name}/{wanted}"), size.min(SUMS_MAX), &mut bytes, &mut drop)?;
+        Ok(String::from_utf8_lossy(&bytes).into())
+    };
+    Ok(signer_of(&read(SIGNATURE)?, Signed::Sums(&read(SUMS)?)).ok())
 }
 
 /// The folder that an argument names, or a copy of a backup in a store: the one that is named, or else the newest whole one.
-pub(crate) fn fetch(from: &Path) -> Result<Local, Failure> {
+pub(crate) fn fetch(from: &Path, wanted: Wanted<'_>) -> Result<Local, Failure> {
     let Some(location) = Location::of_argument(from)? else {
         return Ok(Local { path: from.into(), _copy: None });
     };
     let bucket = Bucket::from_environment(location)?;
     let (objects, location) = (bucket.list()?, bucket.location());
     let mut files: Vec<_> = objects.iter().map(|(file, size)| (file.as_str(), *size)).collect();
+    let all = backups(&objects);
     let mut prefix = String::new();
     if !is_finished(&files) {
-        let newest = backups(&objects)
-            .into_iter()
-            .rfind(|(name, files)| is_finished(files) && !name.ends_with(PARTIAL));
-        let cause = || format!("{location} has no finished backup with all its shards");
-        let (name, its_files) =
-            newest.ok_or_else(|| FleetError::Refused(ErrorCode::BackupIncomplete, cause()))?;
-        (prefix, files) = (format!("{name}/"), its_files);
+        let name = choose(&bucket, &all, wanted)?;
+        prefix = format!("{name}/");
+        files.clone_from(&all[name]);
     }
     eprintln!("reading the backup {location}{}", prefix.trim_end_matches('/'));
-    let (copy, mut progress) = (temporary_folder()?, Progress::new());
+    let (copy, mut progress) = (temporary_folder(Path::new("."))?, Progress::new());
     for (file, size) in files.into_iter().filter(|(file, _)| is_plain(file)) {
         let path = copy.path().join(file);
         let created = disk::create_private_folder(disk::folder_of(&path))
@@ -114,10 +163,9 @@ pub(crate) fn fetch(from: &Path) -> Result<Local, Failure> {
     }
     if let Some(file) = first_damaged(copy.path(), "") {
         let mut cause = format!("{location}{prefix}{file} is missing or damaged");
-        let all = backups(&objects);
-        if let Some((name, _)) =
-            all.range(..prefix.trim_end_matches('/')).rfind(|(_, files)| is_finished(files))
-        {
+        let damaged = prefix.trim_end_matches('/');
+        let mut earlier = all.range(..damaged).filter(|(name, _)| cluster_of(name) == cluster_of(damaged));
+        if let Some((name, _)) = earlier.rfind(|(_, files)| is_finished(files)) {
             cause += &format!(": the backup before it is {location}{name}");
         }
         return Err(FleetError::Refused(ErrorCode::BackupIncomplete, cause).into());
@@ -143,11 +191,15 @@ fn first_damaged(folder: &Path, prefix: &str) -> Option<String> {
 
 impl Destination {
     /// `None` if the argument is a folder. A store that cannot be used is found out before any node is asked.
-    pub(crate) fn open(to: &Path, cluster: ClusterId) -> Result<Option<Self>, Failure> {
+    pub(crate) fn open(to: &Path, config: &Config) -> Result<Option<Self>, Failure> {
         let Some(location) = Location::of_argument(to)? else { return Ok(None) };
         let bucket = Bucket::from_environment(location)?;
         bucket.list()?;
-        Ok(Some(Self { bucket, mark: format!("-{cluster}"), folder: temporary_folder()? }))
+        Ok(Some(Self {
+            bucket,
+            mark: format!("-{}", config.cluster),
+            folder: temporary_folder(config.values.folder())?,
+        }))
     }
 
     /// Copies the folder to the store, reads it back, and returns its location.
@@ -176,20 +228,9 @@ impl Destination {
         Ok(format!("{}{name}", self.bucket.location()))
     }
 
-    /// Removes this cluster's backups but for the newest, and returns their locations.
-    pub(crate) fn prune(&self, keep: usize) -> Result<Vec<String>, StoreError> {
-        let objects = self.bucket.list()?;
-        let (all, mut removed) = (backups(&objects), Vec::new());
-        for name in surplus(&all, &self.mark, keep) {
-            for file in [SUMS]
-                .into_iter()
-                .chain(all[name].iter().map(|(file, _)| *file).filter(|file| is_plain(file)))
-            {
-                self.bucket.remove(&format!("{name}/{file}"))?;
-            }
-            removed.push(format!("{}{name}", self.bucket.location()));
-        }
-        Ok(removed)
+    /// Removes this cluster's backups but for the newest, and returns their locations. `sent` is the result of `send`.
+    pub(crate) fn prune(&self, sent: &str, keep: usize) -> Result<Vec<String>, StoreError> {
+        super::prune::prune(&self.bucket, sent.rsplit('/').next().unwrap_or_default(), keep)
     }
 }
 
@@ -222,28 +263,6 @@ impl Write for Hashed {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_whole_backups_of_the_cluster_count_and_only_its_older_ones_go() {
-        let name = |day: u8, end: &str| format!("2026-01-{day:02}t00-00-00.000z-{end}");
-        let objects = [
-            (name(1, "aa"), "log"),
-            (name(2, "aa-partial"), SUMS),
-            (name(3, "aa"), SUMS),
-            (name(4, "bb"), SUMS),
-            (name(5, "aa"), SUMS),
-            (name(6, "aa-partial"), SUMS),
-            (name(7, "aa"), "log"),
-            (name(8, "aa"), SUMS),
-            ("monday-aa".into(), SUMS),
-        ];
-        let objects = objects.map(|(name, file)| (format!("{name}/{file}"), 1));
-        assert_eq!(
-            surplus(&backups(&objects), "-aa", 2),
-            [name(3, "aa"), name(2, "aa-partial"), name(1, "aa")]
-        );
-        assert_eq!(surplus(&backups(&objects), "-aa", 4), [""; 0]);
-    }
 
     #[test]
     fn a_name_in_a_store_cannot_leave_the_folder() {

@@ -98,6 +98,9 @@ pub(crate) enum CtlCommand {
     /// its own moment. A shard without a leader is copied from a survivor. If a shard cannot be copied, the others are
     /// kept, and the exit code is 1.
     Backup(Backup),
+    /// Compares the store of attachments with the shards, takes it over after a restore, or adopts another.
+    #[command(subcommand)]
+    Attachments(super::attachments::AttachmentsCommand),
     /// Confirms a step of the clocks, or sets back shards whose time is ahead.
     #[command(subcommand)]
     Clock(ClockCommand),

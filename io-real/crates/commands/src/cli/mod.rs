@@ -1,6 +1,7 @@
 //! The command line. Its doc comments are the `--help` text and the source of `docs/reference/cli.md`.
 
 mod admin;
+pub(crate) mod attachments;
 pub(crate) mod audit;
 mod backup;
 mod bench;

@@ -2,6 +2,7 @@
 //!
 //! Commands on nodes use the control channel, through `fleet`. Commands on the shard are those of [`super::admin`].
 
+mod attachments;
 mod backup;
 mod clients;
 mod clock;
@@ -60,6 +61,7 @@ pub(crate) fn run(Ctl { yes, config, command }: Ctl) -> Result<ExitCode, Failure
         Command::Region(command) => return region::run(&mut fleet()?, &shard, &command, yes),
         Command::Rebalance(args) => rebalance::run(&mut fleet()?, &args)?,
         Command::Backup(args) => backup::run(&mut fleet()?, &args)?,
+        Command::Attachments(command) => return attachments::run(&mut fleet()?, &shard, &command, yes),
         Command::Clock(ClockCommand::Confirm) => clock::confirm(&mut fleet()?, yes)?,
         Command::Clock(ClockCommand::Reset) => clock::reset(&mut fleet()?)?,
         Command::Rooms(args) => admin::rooms::list(&shard, &args)?,

@@ -22,7 +22,7 @@ use tigerchat_node::edge_options::EdgeOptions;
 use tigerchat_runtime::crypto::entropy;
 use tigerchat_runtime::disk;
 use tigerchat_runtime::error::numbered;
-use tigerchat_runtime::net::objects::{Objects, StoreError, content_disposition};
+use tigerchat_runtime::net::objects::{Objects, Probed, StoreError, content_disposition};
 
 const PATH: &str = "/dev/files/";
 const SWEEP: Duration = Duration::from_secs(2);
@@ -89,6 +89,19 @@ impl AttachmentStore for Folder {
 }
 
 impl Objects for Folder {
+    /// The folder is inside its cluster's own, so it has no markers.
+    fn first_line(&self, object: &str) -> Result<Option<String>, StoreError> {
+        Ok(self.file(object).exists().then(String::new))
+    }
+
+    fn probe(&self, _: bool) -> Result<Probed, StoreError> {
+        self.remove("probe").map(|()| Probed::Usable { is_public: false })
+    }
+
+    fn name(&self) -> String {
+        self.path.display().to_string()
+    }
+
     fn remove(&self, object: &str) -> Result<(), StoreError> {
         let path = self.file(object);
         match std::fs::remove_file(&path).and_then(|()| disk::flush_folder_of(&path)) {

@@ -28,9 +28,15 @@ pub(crate) struct Source {
 
 impl Source {
     pub(crate) fn open(args: &cli::Init) -> Result<Option<Self>, Failure> {
-        let Some(local) = args.restore.as_deref().map(store::fetch).transpose()? else { return Ok(None) };
-        let folder = &local.path;
+        let Some(from) = &args.restore else { return Ok(None) };
         let operator = args.old_operator.as_deref().map(load).transpose()?;
+        let wanted = match &operator {
+            Some(config) => store::Wanted::Of(config.cluster),
+            None => store::Wanted::SignedBy(args.keys.signed_by.as_ref()),
+        };
+        let local = store::fetch(from, wanted)?;
+        let folder = &local.path;
+
         let archive = match &operator {
             Some(config) => {
                 let mut adopted = config.clone();

@@ -50,6 +50,15 @@ pub enum Action {
         node: String,
         replica: u16,
     },
+    /// Lists the objects in the node's store of attachments.
+    StoreList,
+    /// Makes the cluster the owner of the objects whose ids have this origin.
+    StoreTakeOver {
+        origin: u16,
+    },
+    StoreRemove {
+        objects: Vec<String>,
+    },
     Backup {
         name: String,
     },
@@ -228,6 +237,12 @@ pub enum Action {
         tenant: u32,
         room: String,
     },
+    /// Lists the ids of a shard's attachments.
+    Attachments,
+    /// Records the store that has this marker.
+    StoreAdopt {
+        marker: String,
+    },
     WebhookOrder {
         tenant: u32,
         webhook: String,
@@ -251,6 +266,8 @@ impl Action {
             Self::Replace { .. } => &["replace"],
             Self::Backup { .. } | Self::BackupDirectory { .. } => &["backup"],
             Self::BackupFetch | Self::SurvivorFetch { .. } => &["backup-fetch"],
+            Self::StoreList | Self::Attachments => &["backup", "recover"],
+            Self::StoreTakeOver { .. } | Self::StoreRemove { .. } | Self::StoreAdopt { .. } => &["recover"],
             Self::BackupUpload { .. } => &["recover"],
             Self::CreateDirectory | Self::ShardAdd { .. } | Self::ShardRemove { .. } => &["shard"],
             Self::TenantCreate { .. } | Self::TenantSplit { .. } | Self::TenantSplitCancel { .. } => {

@@ -533,6 +533,12 @@ fn check(
     if !broken.is_empty() {
         return Err(invalid(out, Invalid::Chains(broken)));
     }
+    if stopped.chat().has_attachments(&mut blocks) {
+        eprintln!(
+            "{name}: the backup has no files of attachments. `tigerctl attachments check` counts those that the store lacks, and a \
+             new cluster removes none before `tigerctl attachments take-over`"
+        );
+    }
     if stopped.chat().ages() {
         eprintln!(
             "{name}: warning: age-based retention is set, so the new cluster's first command removes the messages that \

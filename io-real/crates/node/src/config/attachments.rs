@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tigerchat_core::edge::{AttachmentLimits, Attachments};
 use tigerchat_runtime::crypto::jwt::jwks;
 use tigerchat_runtime::error::Failure;
-use tigerchat_runtime::net::objects::{Bucket, Credentials, Endpoint, Location};
+use tigerchat_runtime::net::objects::{Bucket, Credentials, EdgeStore, Endpoint, Location};
 use tigerchat_runtime::net::outbound::{Route, Url};
 use tigerchat_runtime::net::search::Search;
 use toml::de::DeValue;
@@ -115,16 +115,35 @@ impl Config {
         Ok(())
     }
 
-    /// In another place, the removal of an existing attachment would seem to succeed.
+    /// Until a shard has recorded its store, a removal in another place would seem to succeed.
     pub fn check_same_store(&self, new: &Self) -> Result<(), ConfigError> {
         let key = "attachments.location";
         match [self, new].map(|it| it.values.optional::<Location>(key)) {
             [Some(old), Some(other)] if old != other => {
-                let cause = format!("{key} was {old}: to change it, stop all edges and move the objects");
+                let cause = format!("{key} was {old}: to change it, restart the node");
                 Err(new.values.conflict(&[key], cause))
             }
             _ => Ok(()),
         }
+    }
+
+    /// The store of attachments, with the files that its settings name.
+    pub(crate) fn edge_store(&self) -> Result<Option<EdgeStore>, Failure> {
+        let values = &self.values;
+        let Some(location) = values.optional("attachments.location") else { return Ok(None) };
+        let own: Endpoint = values.parsed("attachments.endpoint");
+        let public = values.optional("attachments.public_endpoint").unwrap_or_else(|| own.clone());
+        let region = values.text("attachments.region");
+        let credentials = Credentials::find(values.path("attachments.credentials_file").as_deref())?;
+        let authorities =
+            values.path("attachments.ca_file").as_deref().map(jwks::read_authorities).transpose()?;
+
+        Ok(Some(EdgeStore {
+            bucket: Arc::new(Bucket::new(location, [&own, &public], region, credentials, authorities)),
+            cluster: self.cluster,
+            node: self.node.name.clone(),
+            keeps_versions: values.parsed("attachments.keep_versions"),
+        }))
     }
 
     /// Adds the store of attachments and the search service, with the files that they name.
@@ -135,18 +154,16 @@ impl Config {
             let url: Url = endpoint.url();
             options.gateway.search = Some(Search::new(&Route::new(url, authorities("search.ca_file")?)));
         }
-        let Some(location) = values.optional("attachments.location") else { return Ok(()) };
-        let own: Endpoint = values.parsed("attachments.endpoint");
-        let public = values.optional("attachments.public_endpoint").unwrap_or_else(|| own.clone());
-        let credentials = Credentials::find(values.path("attachments.credentials_file").as_deref())?;
-        let (region, authorities) = (values.text("attachments.region"), authorities("attachments.ca_file")?);
-        let store = Arc::new(Bucket::new(location, [&own, &public], region, credentials, authorities));
-        let mut settings = Attachments::new(Arc::clone(&store) as _);
+
+        let Some(store) = self.edge_store()? else { return Ok(()) };
+        let mut settings = Attachments::new(Arc::clone(&store.bucket) as _);
+        settings.identity = Some(store.identity());
+        settings.keep_deleted = self.duration("attachments.keep_deleted");
         settings.url_lifetime = self.duration("attachments.url_lifetime");
         settings.unused = self.duration("attachments.keep_unused");
         settings.sweep = self.duration("attachments.sweep_every");
         settings.tenants = self.tenants.iter().map(|it| (it.id, it.attachments.limits())).collect();
-        options.attachments = Some((settings, store));
+        options.attachments = Some((settings, Arc::new(store)));
         Ok(())
     }
 }

@@ -42,11 +42,7 @@ impl Control {
                 self.record(&signed)?;
                 clock::confirm(step_ms).map(|()| Value::Null).map_err(Refusal::failed)
             }
-            Action::ClockReset => {
-                self.record(&signed)?;
-                clock::locked().reset_shards();
-                Ok(Value::Null)
-            }
+            Action::ClockReset => self.reset_clock(&signed),
             Action::AcknowledgeLoss { .. } => {
                 self.commit_action(LOSS_ACKNOWLEDGED, json!(signed)).map(|()| Value::Null)
             }
@@ -67,6 +63,9 @@ impl Control {
             Action::BackupFetch => self.send_backup(&signed, progress),
             Action::SurvivorFetch { file } => self.send_survivor(&signed, &file, progress),
             Action::BackupUpload { .. } => self.record(&signed).map(|()| Value::Null),
+            Action::StoreList => self.list_store(&signed, progress),
+            Action::StoreTakeOver { origin } => self.take_over_store(&signed, origin),
+            Action::StoreRemove { objects } => self.remove_objects(&signed, &objects, progress),
             Action::KeyPrepare => self.prepare_key(&signed),
             Action::KeySwitch => self.switch_key(&signed),
             Action::AwaitUpgrade => self.await_upgrade(),
@@ -92,6 +91,12 @@ impl Control {
             | Action::Rebalance { .. } => self.change_directory(&signed),
             _ => self.require_shard(&signed).and_then(|()| self.permit(signed, key)),
         }
+    }
+
+    fn reset_clock(&self, signed: &SignedStatement) -> Result<Value, Refusal> {
+        self.record(signed)?;
+        clock::locked().reset_shards();
+        Ok(Value::Null)
     }
 
     fn undrain(&self, signed: &SignedStatement) -> Result<Value, Refusal> {

@@ -9,6 +9,7 @@ use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::entry::REQUEST_HEADER;
 use tigerchat_core::wire::frame::{Command, FrameHeader};
 use tigerchat_core::wire::rooms::{self, Asker, RoomCommand, RoomQuery};
+use tigerchat_core::wire::stores::{AttachmentPage, RecordChange, witness_marker};
 use tigerchat_core::wire::webhooks::{Order, webhook_of};
 
 use crate::audit::statement::Action;
@@ -69,6 +70,9 @@ fn command(commands: &[u8]) -> Option<Action> {
                 (webhook_of(it.room)?, Order::decode(it.body)?);
             Action::WebhookOrder { tenant: tenant.0, webhook: webhook.into(), room: room.into(), seq, skip }
         }
+        rooms::Action::Attachment(..) => Action::StoreAdopt {
+            marker: witness_marker(RecordChange::of(&command.action)?.new.witness.get()),
+        },
         rooms::Action::Grow(sizes) => Action::Capacity { sizes: sizes.to_array() },
         rooms::Action::Revoke(it, keep_s) => {
             Action::Revoke { tenant: it.tenant.0, user: it.user.into(), keep_s }
@@ -88,6 +92,7 @@ fn command(commands: &[u8]) -> Option<Action> {
 fn query(query: &[u8]) -> Needs {
     match (Query::decode(query), RoomQuery::decode(query)) {
         (Ok(Query::Retention { .. }), _) | (_, Ok(RoomQuery::Capacity)) => Needs::Nothing,
+        _ if AttachmentPage::is_query(query) => Needs::Permit(Action::Attachments),
         (Ok(Query::History { tenant, room, .. }), _) => {
             Needs::Permit(Action::ReadRoom { tenant: tenant.0, room: room.into() })
         }

@@ -12,6 +12,7 @@
 //! | `recover` | assessing survivors, and ordering a recovery |
 //! | `frames`, `permits` | the action of a frame, and the actions whose frames may pass |
 //! | `on_loop`, `drain` | the work on the event loop, and whether a drain is safe |
+//! | `store` | listing the store of attachments, and changing it |
 //! | `survey` | asking all nodes for their status |
 //! | `comparison` | the settings that must agree with those of other nodes |
 //! | `recorder` | the replicas' views, members and commit heads, for the audit log |
@@ -36,6 +37,7 @@ pub mod recorder;
 mod recover;
 mod roster;
 mod service;
+mod store;
 mod survey;
 mod upload;
 mod witness;

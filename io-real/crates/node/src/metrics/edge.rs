@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tigerchat_core::edge::Edge;
+use tigerchat_core::edge::{Edge, StoreMatch};
 use tigerchat_core::errors::REGISTRY;
 use tigerchat_gateway::monitoring::http_refusals;
 
@@ -51,6 +51,13 @@ pub fn collect_edge(out: &mut Snapshot, edge: &Edge) {
             bytes,
         );
         out.add("attachment_limit_bytes", "The most that it may have.", &labels, limits.tenant_bytes);
+    }
+    if edge.attachment_bytes().next().is_some() {
+        let report = edge.store_report();
+        let help = "1 if the edge's store is not the cluster's.";
+        out.add("attachment_store_differs", help, &[], report.store > StoreMatch::Same);
+        let help = "1 if removals wait for a takeover or for locked versions.";
+        out.add("attachment_removals_waiting", help, &[], report.has_foreign || report.has_locked);
     }
 
     let (shard, (view, primary)): (Label<'_>, _) = (("shard", &edge.config().shard.0), edge.leader());

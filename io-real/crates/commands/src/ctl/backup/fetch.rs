@@ -48,7 +48,7 @@ struct Fetch<'a> {
 }
 
 pub(super) fn run(fleet: &mut Fleet, to: &Path, args: &ctl::Backup) -> Result<Outcome, Failure> {
-    let store = Destination::open(to, fleet.config.cluster)?;
+    let store = Destination::open(to, &fleet.config)?;
     if store.is_none() && args.keep.is_some() {
         return Err(FleetError::Refused(
             ErrorCode::ConfigConflict,
@@ -79,8 +79,11 @@ pub(super) fn run(fleet: &mut Fleet, to: &Path, args: &ctl::Backup) -> Result<Ou
     let is_whole = outcome.missing.is_empty();
     let name =
         store.as_ref().map_or_else(|| Ok(folder.display().to_string()), |store| store.send(is_whole))?;
-    let pruned =
-        store.as_ref().zip(args.keep).filter(|_| is_whole).map(|(store, keep)| store.prune(keep as usize));
+    let pruned = store
+        .as_ref()
+        .zip(args.keep)
+        .filter(|_| is_whole)
+        .map(|(store, keep)| store.prune(&name, keep as usize));
     let removed =
         pruned.transpose().inspect_err(|_| eprintln!("{name} is complete, but older backups remain"))?;
     let (signer, id) = (credentials.signer.public().to_string(), KeyId(&key.id()).to_string());

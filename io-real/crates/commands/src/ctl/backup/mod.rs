@@ -33,6 +33,11 @@ pub(crate) fn run(fleet: &mut Fleet, args: &ctl::Backup) -> Result<(), Failure> 
             text(done, "node")
         );
     }
+    if !args.json {
+        println!(
+            "a backup has no attachments: their files are only in the store (docs/operating/attachments.md)"
+        );
+    }
     if outcome.missing.is_empty() {
         return Ok(());
     }

@@ -35,7 +35,11 @@ struct Step {
 
 pub(crate) fn run(fleet: &mut Fleet, args: &Recover, yes: bool) -> Result<(), Failure> {
     fleet.assume(fleet.config.read_directory());
-    let local = args.from.as_deref().map(store::fetch).transpose()?;
+    let local = args
+        .from
+        .as_deref()
+        .map(|from| store::fetch(from, store::Wanted::Of(fleet.config.cluster)))
+        .transpose()?;
     let archive = local
         .as_ref()
         .map(|local| Archive::of_cluster(&local.path, &fleet.config, &args.keys))

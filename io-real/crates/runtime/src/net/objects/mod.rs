@@ -2,32 +2,40 @@
 //!
 //! Invariant: no error or log line has a signed URL or a credential.
 
+mod edge_store;
 mod place;
 pub mod removals;
 mod transfer;
+mod versions;
 
 use std::io::Read as _;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use data_encoding::BASE64;
 use jiff::Timestamp;
+use md5::{Digest as _, Md5};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rustls::pki_types::CertificateDer;
 use rusty_s3::Method;
+pub use tigerchat_core::chat::comparison::StoredObject;
 use tigerchat_core::edge::{AttachmentStore, SignedUrl, UrlValidity};
 use tigerchat_core::errors::ErrorCode;
-use ureq::http::{Request, Response, StatusCode};
+use ureq::http::{Request, Response};
 use ureq::{Agent, Body};
 
+pub use self::edge_store::EdgeStore;
 pub use self::place::{Credentials, Endpoint, Location};
 use super::outbound::{self, Route};
 use crate::error::numbered;
 
 /// The lifetime of the URL of this process's own request. It allows for clocks that differ.
 const OWN_LIFETIME_S: u64 = 900;
-const REMOVAL_TIMEOUT: Duration = Duration::from_secs(15);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// The bytes of an error's response that are searched for its code.
 const ERROR_MAX: u64 = 4096;
+/// The bytes that are read of a marker.
+const MARKER_MAX: u64 = 256;
 /// The type of every stored object, so that not even a public bucket serves a page.
 const STORED_TYPE: &str = "application/octet-stream";
 
@@ -40,12 +48,30 @@ pub enum StoreError {
     /// Another attempt would get the same answer.
     #[error("{}", numbered(ErrorCode::StoreFailed, .0))]
     Refused(String),
+    /// An object is hidden, but the store refuses to remove its versions.
+    #[error("{}", numbered(ErrorCode::StoreFailed, .0))]
+    VersionKept(String),
 }
 
-/// A store of attachments, whose objects an edge can remove.
-pub trait Objects: AttachmentStore {
-    /// It blocks. An object that is absent counts as removed.
+/// A store of attachments, as sweeps use it. Every call but `name` blocks.
+pub trait Objects: std::fmt::Debug + Send + Sync {
+    /// An object that is absent counts as removed.
     fn remove(&self, object: &str) -> Result<(), StoreError>;
+    /// The start of an object's first line, or `None` if it is absent.
+    fn first_line(&self, object: &str) -> Result<Option<String>, StoreError>;
+    /// Tries to read, and in a thorough probe also to write and to remove.
+    fn probe(&self, is_thorough: bool) -> Result<Probed, StoreError>;
+    /// The edge and its store, for messages.
+    fn name(&self) -> String;
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum Probed {
+    Readable,
+    /// A thorough probe has succeeded.
+    Usable {
+        is_public: bool,
+    },
 }
 
 /// The objects under one prefix of a bucket.
@@ -58,6 +84,13 @@ pub struct Bucket {
     region: String,
     credentials: Credentials,
     agent: Agent,
+    /// Whether failed requests are repeated. An edge repeats its work in a later sweep instead.
+    retries: bool,
+    has_answered: AtomicBool,
+    /// An answer has shown that a deletion only hides an object.
+    is_versioned: AtomicBool,
+    /// The store refuses an upload that does not name its checksum's algorithm, as some do under Object Lock.
+    wants_algorithm: AtomicBool,
 }
 
 /// Pairs that a signature covers, sorted by name.
@@ -70,9 +103,25 @@ struct Call<'a> {
     object: Option<&'a str>,
     query: Signed<'a>,
     body: &'a [u8],
+    /// The headers with the body's checksum, in place of its MD5.
+    checksum: Option<Signed<'a>>,
     /// The first and the last byte to read.
     range: Option<(u64, u64)>,
     timeout: Duration,
+}
+
+impl<'a> Call<'a> {
+    fn new(method: Method, object: &'a str) -> Self {
+        Self {
+            method,
+            object: Some(object),
+            query: &[],
+            body: &[],
+            checksum: None,
+            range: None,
+            timeout: REQUEST_TIMEOUT,
+        }
+    }
 }
 
 impl Bucket {
@@ -84,9 +133,20 @@ impl Bucket {
         credentials: Credentials,
         authorities: Option<Vec<CertificateDer<'static>>>,
     ) -> Self {
-        let agent = Route::new(own.url(), authorities).agent(REMOVAL_TIMEOUT, removals::THREADS);
+        let agent = Route::new(own.url(), authorities).agent(REQUEST_TIMEOUT, removals::THREADS);
         let [own, public] = [own, public].map(|endpoint| endpoint.of_bucket(&location.bucket));
-        Self { location, own, public, region: region.into(), credentials, agent }
+        Self {
+            location,
+            own,
+            public,
+            region: region.into(),
+            credentials,
+            agent,
+            retries: false,
+            has_answered: false.into(),
+            is_versioned: false.into(),
+            wants_algorithm: false.into(),
+        }
     }
 
     pub fn location(&self) -> &Location {
@@ -130,45 +190,84 @@ impl Bucket {
         let url = call.object.map_or_else(|| self.own.clone(), |object| self.url(&self.own, object));
         let validity =
             UrlValidity { from_s: Timestamp::now().as_second().cast_unsigned(), seconds: OWN_LIFETIME_S };
-        let url = self.sign(call.method, url, validity, [call.query, &[]]);
+
+        // Object Lock requires a checksum, and only this one is known to every store, also for the parts of an upload.
+        let md5 = matches!(call.method, Method::Put).then(|| BASE64.encode(&Md5::digest(call.body)));
+        let md5 = md5.as_deref().map(|md5| ("content-md5", md5));
+        let checksum = call.checksum.unwrap_or(md5.as_slice());
+        let url = self.sign(call.method, url, validity, [call.query, checksum]);
+
         let failed =
             |cause: &dyn std::fmt::Display| self.failed(call.method, call.object.unwrap_or_default(), cause);
         let mut request =
             Request::builder().method(call.method.to_str()).uri(url).header("content-type", STORED_TYPE);
+        for &(name, value) in checksum {
+            request = request.header(name, value);
+        }
         if let Some((first, last)) = call.range {
             request = request.header("range", format!("bytes={first}-{last}"));
         }
         let request = request.body(call.body).map_err(|error| failed(&error))?;
         let request = self.agent.configure_request(request).timeout_global(Some(call.timeout));
-        let request = request.timeout_connect(Some(REMOVAL_TIMEOUT)).build();
+        let request = request.timeout_connect(Some(REQUEST_TIMEOUT)).build();
         let mut response = self.agent.run(request).map_err(|error| failed(&outbound::explained(&error)))?;
+        self.has_answered.store(true, Ordering::Relaxed);
+        let is_marker = response.headers().get("x-amz-delete-marker").is_some_and(|it| it == "true");
+        self.is_versioned.fetch_or(is_marker, Ordering::Relaxed);
         if response.status().is_success() {
             return Ok(Some(response));
         }
+
         let mut text = String::new();
         let _ = response.body_mut().as_reader().take(ERROR_MAX).read_to_string(&mut text);
-        match (response.status(), error_code(&text)) {
-            (StatusCode::NOT_FOUND, "NoSuchKey") => Ok(None),
-            (status, code) => {
-                let error = failed(&format_args!("the store answered {} {code}", status.as_u16()));
-                let is_final = status.is_redirection() || matches!(status.as_u16(), 400..=407);
-                Err(match error {
-                    StoreError::Failed(cause) if is_final => StoreError::Refused(cause),
-                    error => error,
-                })
-            }
+        let status = response.status().as_u16();
+        let code = error_code(&text);
+        let cause = self.describe(
+            call.method,
+            call.object.unwrap_or_default(),
+            &format_args!("the store answered {status} {code}"),
+        );
+        match (status, code) {
+            (404, "NoSuchKey" | "NoSuchVersion" | "NoSuchUpload") => Ok(None),
+            (400, "RequestTimeout" | "BadDigest") => Err(StoreError::Failed(cause)),
+            (300..=407 | 501, _) => Err(StoreError::Refused(cause)),
+            _ => Err(StoreError::Failed(cause)),
         }
     }
 
-    fn failed(&self, method: Method, object: &str, cause: &dyn std::fmt::Display) -> StoreError {
-        StoreError::Failed(format!("{method} {}{object} at {}: {cause}", self.location, self.own.authority()))
+    /// The start of an object's first line, or `None` if it is absent.
+    pub fn first_line(&self, object: &str) -> Result<Option<String>, StoreError> {
+        let Some(mut response) = self.send(&Call::new(Method::Get, object))? else { return Ok(None) };
+        let mut start = Vec::new();
+        let read = response.body_mut().as_reader().take(MARKER_MAX).read_to_end(&mut start);
+        read.map_err(|error| self.failed(Method::Get, object, &error))?;
+        Ok(Some(String::from_utf8_lossy(&start).lines().next().unwrap_or_default().into()))
     }
+
+    fn failed(&self, method: Method, object: &str, cause: &dyn std::fmt::Display) -> StoreError {
+        StoreError::Failed(self.describe(method, object, cause))
+    }
+
+    fn describe(&self, method: Method, object: &str, cause: &dyn std::fmt::Display) -> String {
+        format!("{method} {}{object} at {}: {cause}", self.location, self.own.authority())
+    }
+}
+
+/// The contents of the XML elements with this name. In a store's answers, they neither nest nor have attributes.
+fn elements<'a>(xml: &'a str, name: &str) -> Vec<&'a str> {
+    let start = format!("<{name}>");
+    let end = format!("</{name}>");
+    xml.split(start.as_str()).skip(1).filter_map(|rest| Some(rest.split_once(end.as_str())?.0)).collect()
+}
+
+/// The content of the first such element, which is empty if there is none.
+fn element<'a>(xml: &'a str, name: &str) -> &'a str {
+    elements(xml, name).first().copied().unwrap_or_default()
 }
 
 /// The code in an error's XML. The rest may quote the request.
 fn error_code(xml: &str) -> &str {
-    let code =
-        xml.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>")).unwrap_or_default().0;
+    let code = element(xml, "Code");
     if code.len() <= 64 && code.bytes().all(|byte| byte.is_ascii_alphanumeric()) { code } else { "" }
 }
 
@@ -187,11 +286,18 @@ pub fn content_disposition(name: &str) -> String {
     format!("attachment; filename*=UTF-8''{}", utf8_percent_encode(&name, ESCAPED))
 }
 
+/// The algorithm is named only where that is needed, because a bucket's CORS rules must allow each header.
+fn checksum_headers(sha256: &str, names_algorithm: bool) -> Vec<(&'static str, &str)> {
+    let mut headers = vec![("x-amz-checksum-sha256", sha256)];
+    headers.extend(names_algorithm.then_some(("x-amz-sdk-checksum-algorithm", "SHA256")));
+    headers
+}
+
 impl AttachmentStore for Bucket {
     fn sign_upload(&self, object: &str, validity: UrlValidity, size: u64, sha256: &[u8; 32]) -> SignedUrl {
         let (size, sha256) = (size.to_string(), BASE64.encode(sha256));
-        let headers =
-            [("content-length", &*size), ("content-type", STORED_TYPE), ("x-amz-checksum-sha256", &sha256)];
+        let mut headers = vec![("content-length", &*size), ("content-type", STORED_TYPE)];
+        headers.extend(checksum_headers(&sha256, self.wants_algorithm.load(Ordering::Relaxed)));
         let url = self.sign(Method::Put, self.url(&self.public, object), validity, [&[], &headers]);
         SignedUrl {
             url,
@@ -206,20 +312,6 @@ impl AttachmentStore for Bucket {
             ("response-content-type", content_type),
         ];
         self.sign(Method::Get, self.url(&self.public, object), validity, [&query, &[]])
-    }
-}
-
-impl Objects for Bucket {
-    fn remove(&self, object: &str) -> Result<(), StoreError> {
-        let call = Call {
-            method: Method::Delete,
-            object: Some(object),
-            query: &[],
-            body: &[],
-            range: None,
-            timeout: REMOVAL_TIMEOUT,
-        };
-        self.send(&call).map(drop)
     }
 }
 

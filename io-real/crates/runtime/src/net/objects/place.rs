@@ -176,13 +176,14 @@ impl Bucket {
         let credentials = Credentials::find(file.as_deref().map(Path::new))?;
         let authorities =
             variable("AWS_CA_BUNDLE").map(|path| jwks::read_authorities(Path::new(&path))).transpose()?;
-        Ok(Self::new(
+        let bucket = Self::new(
             location,
             [&endpoint; 2],
             region.as_deref().unwrap_or(Self::REGION),
             credentials,
             authorities,
-        ))
+        );
+        Ok(Self { retries: true, ..bucket })
     }
 }
 

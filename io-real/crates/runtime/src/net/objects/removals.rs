@@ -1,33 +1,44 @@
-//! The threads that remove the objects of attachments.
+//! The threads that look up and remove the objects of attachments, and probe their store.
 //!
-//! Invariant: the event loop only queues removals and collects their outcomes, so a store that hangs delays no message.
+//! Invariant: the event loop only queues jobs and collects their outcomes, so a store that hangs delays no message.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
 
 use mio::Waker;
-use tigerchat_core::edge::{Edge, Removal};
+use tigerchat_core::edge::{Edge, LookedUp, Lookup, Removal};
 
-use super::{Objects, StoreError};
+use super::{Objects, Probed, StoreError};
 use crate::channel::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
 use crate::thread;
 
 /// The requests that are in flight at once.
 pub const THREADS: usize = 8;
-/// Removals that wait. The edge offers a further one again in a later sweep.
+/// Jobs that wait. The edge offers a further one again in a later sweep.
 const QUEUE: usize = 256;
-/// Removing this object, which never exists, shows whether the store can be reached and accepts the credentials.
-const PROBE: &str = "probe";
 const PROBE_EVERY: Duration = Duration::from_secs(30);
+/// The pause after a probe has failed, which doubles up to the usual pause.
+const PROBE_RETRY: Duration = Duration::from_secs(1);
+/// A thorough probe writes, which adds a version in a versioned bucket. So only one probe in this many is thorough.
+const THOROUGH_EVERY: u32 = 120;
 
-/// A removal's ticket, and the number of its objects that may remain.
-type Ended = (u64, usize);
+#[derive(Debug)]
+enum Job {
+    LookUp(Lookup),
+    Remove(Removal),
+}
+
+#[derive(Debug)]
+enum Ended {
+    LookedUp { ticket: u64, results: Option<Vec<LookedUp>> },
+    Removed { ticket: u64, failures: usize, locked: Vec<String> },
+}
 
 #[derive(Debug)]
 pub struct Removals {
-    /// Dropping it ends the thread, after the removals that it has queued.
-    queue: Option<SyncSender<Removal>>,
+    /// Dropping it ends the thread, after the jobs that it has queued.
+    queue: Option<SyncSender<Job>>,
     outcomes: (Sender<Ended>, Receiver<Ended>),
     waker: Arc<Waker>,
     status: Arc<Status>,
@@ -37,105 +48,214 @@ pub struct Removals {
 pub struct Status {
     pub removed: AtomicU64,
     pub failed: AtomicU64,
-    failure: Mutex<Option<String>>,
+    findings: Mutex<Findings>,
+}
+
+/// What the requests to the store have shown.
+#[derive(Clone, Debug, Default)]
+pub struct Findings {
+    /// The edge and its store, for messages.
+    pub name: String,
+    pub is_public: bool,
+    /// The store's last refusal to remove a version.
+    pub kept_version: String,
+    probe_failure: Option<String>,
+    sweep_failure: Option<String>,
+}
+
+impl Findings {
+    /// Why the last probe or the last request of a sweep has failed, if one has.
+    pub fn failure(&self) -> Option<&str> {
+        self.probe_failure.as_deref().or(self.sweep_failure.as_deref())
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("nothing panics with the lock")
 }
 
 impl Status {
-    /// Why the last removal has failed, if it has.
-    pub fn failure(&self) -> Option<String> {
-        self.failure.lock().expect("nothing panics with the lock").clone()
+    pub fn findings(&self) -> Findings {
+        lock(&self.findings).clone()
     }
 
-    fn note(&self, error: Option<StoreError>) {
-        let mut failure = self.failure.lock().expect("nothing panics with the lock");
-        match (&*failure, &error) {
-            (None, Some(error)) => tracing::warn!("the store of attachments fails: {error}"),
-            (Some(_), None) => tracing::info!("the store of attachments works again"),
+    fn note(&self, change: &dyn Fn(&mut Findings)) {
+        let mut findings = lock(&self.findings);
+        let has_failed = findings.failure().is_some();
+        change(&mut findings);
+
+        match findings.failure() {
+            Some(error) if !has_failed => tracing::warn!("the store of attachments fails: {error}"),
+            None if has_failed => tracing::info!("the store of attachments works again"),
             _ => {}
         }
-        *failure = error.map(|error| error.to_string());
     }
 }
 
 impl Removals {
-    /// `waker` wakes the edge's loop when a removal has ended.
+    /// `waker` wakes the edge's loop when a job has ended.
     pub fn new(waker: Arc<Waker>) -> Self {
         Self { queue: None, outcomes: channel::unbounded(), waker, status: Arc::default() }
     }
 
-    /// Returns what the removals report to, if there is a store.
+    /// Returns what the jobs report to, if there is a store.
     pub fn configure(&mut self, store: Option<Arc<dyn Objects>>) -> Option<Arc<Status>> {
         self.queue = None;
-        let store = store?;
-        let (queue, queued) = channel::bounded::<Removal>(QUEUE);
-        let (outcomes, waker, status) =
-            (self.outcomes.0.clone(), Arc::clone(&self.waker), Arc::clone(&self.status));
-        let run = move || {
-            let mut pause = Duration::ZERO;
-            loop {
-                match queued.recv_timeout(std::mem::replace(&mut pause, PROBE_EVERY)) {
-                    Ok(removal) => {
-                        let _ =
-                            outcomes.send((removal.ticket, remove_all(&*store, &removal.objects, &status)));
-                        let _ = waker.wake();
-                    }
-                    Err(RecvTimeoutError::Timeout) => status.note(store.remove(PROBE).err()),
-                    Err(RecvTimeoutError::Disconnected) => return,
-                }
-            }
-        };
-        match thread::spawn_named("attachments", run) {
+        let worker =
+            Worker { store: store?, status: Arc::clone(&self.status), light_probes: 0, retry: PROBE_RETRY };
+        self.status.note(&|it| it.name = worker.store.name());
+
+        let (queue, jobs) = channel::bounded(QUEUE);
+        let outcomes = self.outcomes.0.clone();
+        let waker = Arc::clone(&self.waker);
+        match thread::spawn_named("attachments", move || worker.run(&jobs, &outcomes, &waker)) {
             Ok(_) => self.queue = Some(queue),
             Err(error) => {
-                self.status.note(Some(StoreError::Failed(format!("cannot start a thread: {error}"))));
+                self.status.note(&|it| it.probe_failure = Some(format!("cannot start a thread: {error}")))
             }
         }
         Some(Arc::clone(&self.status))
     }
 
-    /// Tells the edge the outcomes so far. Call it before a turn.
+    /// Gives the edge the outcomes so far. Call it before a turn.
     pub fn collect(&self, edge: &mut Edge) {
-        self.outcomes.1.try_iter().for_each(|(ticket, failures)| edge.removal_ended(ticket, failures));
+        for ended in self.outcomes.1.try_iter() {
+            match ended {
+                Ended::LookedUp { ticket, results } => edge.lookup_ended(ticket, results),
+                Ended::Removed { ticket, failures, locked } => {
+                    edge.removal_ended_with(ticket, failures, locked)
+                }
+            }
+        }
     }
 
-    /// Starts the removals that the edge has offered in a turn.
+    /// Starts the jobs that the edge has offered in a turn.
     pub fn start(&self, edge: &mut Edge) {
+        while let Some(lookup) = edge.next_lookup() {
+            let ticket = lookup.ticket;
+            if !self.enqueue(Job::LookUp(lookup)) {
+                edge.lookup_ended(ticket, None);
+            }
+        }
+
         while let Some(removal) = edge.next_removal() {
-            let (ticket, count) = (removal.ticket, removal.objects.len());
-            if self.queue.as_ref().is_none_or(|queue| queue.try_send(removal).is_err()) {
+            let ticket = removal.ticket;
+            let count = removal.objects.len();
+            if !self.enqueue(Job::Remove(removal)) {
                 edge.removal_ended(ticket, count);
             }
         }
     }
+
+    fn enqueue(&self, job: Job) -> bool {
+        self.queue.as_ref().is_some_and(|queue| queue.try_send(job).is_ok())
+    }
 }
 
-/// Returns the number of objects that may remain. If the first round fails as a whole, the store is taken to be down.
-fn remove_all(store: &dyn Objects, objects: &[String], status: &Status) -> usize {
-    let (next, removed, has_failed) = (AtomicUsize::new(0), AtomicUsize::new(0), AtomicBool::new(false));
-    let work = || {
-        while let Some(object) = objects.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let Err(error) = store.remove(object) else {
-                removed.fetch_add(1, Ordering::Relaxed);
-                continue;
-            };
-            status.note(Some(error));
-            has_failed.store(true, Ordering::Relaxed);
-            if removed.load(Ordering::Relaxed) == 0 {
-                return;
+struct Worker {
+    store: Arc<dyn Objects>,
+    status: Arc<Status>,
+    /// The probes that are left before the next thorough one.
+    light_probes: u32,
+    retry: Duration,
+}
+
+impl Worker {
+    /// The first probe precedes all jobs, because it writes the markers that they read.
+    fn run(mut self, jobs: &Receiver<Job>, outcomes: &Sender<Ended>, waker: &Waker) {
+        loop {
+            let pause = self.probe();
+            let next_probe = Instant::now() + pause;
+
+            while let Some(left) = next_probe.checked_duration_since(Instant::now()) {
+                let ended = match jobs.recv_timeout(left) {
+                    Ok(Job::LookUp(lookup)) => self.look_up(lookup),
+                    Ok(Job::Remove(removal)) => self.remove(&removal),
+                    Err(RecvTimeoutError::Timeout) => break,
+                    Err(RecvTimeoutError::Disconnected) => return,
+                };
+                let _ = outcomes.send(ended);
+                let _ = waker.wake();
             }
         }
-    };
-    std::thread::scope(|scope| {
-        for _ in 1..THREADS.min(objects.len()) {
-            let _ = thread::spawn_scoped(scope, Box::new(work));
-        }
-        work();
-    });
-    if !has_failed.into_inner() {
-        status.note(None);
     }
-    let removed = removed.into_inner();
-    status.removed.fetch_add(removed as u64, Ordering::Relaxed);
-    status.failed.fetch_add((objects.len() - removed) as u64, Ordering::Relaxed);
-    objects.len() - removed
+
+    /// Returns the pause before the next probe.
+    fn probe(&mut self) -> Duration {
+        let is_thorough = self.light_probes == 0 || self.status.findings().failure().is_some();
+        match self.store.probe(is_thorough) {
+            Ok(Probed::Readable) => self.light_probes = self.light_probes.saturating_sub(1),
+            Ok(Probed::Usable { is_public }) => {
+                self.light_probes = THOROUGH_EVERY - 1;
+                self.retry = PROBE_RETRY;
+                self.status.note(&|it| {
+                    it.is_public = is_public;
+                    it.probe_failure = None;
+                    it.sweep_failure = None;
+                });
+            }
+            Err(error) => {
+                self.status.note(&|it| it.probe_failure = Some(error.to_string()));
+                let pause = self.retry;
+                self.retry = PROBE_EVERY.min(2 * pause);
+                return pause;
+            }
+        }
+        PROBE_EVERY
+    }
+
+    fn look_up(&self, Lookup { ticket, objects, removals }: Lookup) -> Ended {
+        let read =
+            |object: String| self.store.first_line(&object).map(|content| LookedUp { object, content });
+        let results: Result<Vec<_>, _> = objects.into_iter().map(read).collect();
+
+        if let Err(error) = &results {
+            self.status.note(&|it| it.sweep_failure = Some(error.to_string()));
+            self.status.failed.fetch_add(removals as u64, Ordering::Relaxed);
+        }
+        Ended::LookedUp { ticket, results: results.ok() }
+    }
+
+    /// If the first round fails as a whole, the store is taken to be down.
+    fn remove(&self, Removal { ticket, objects, .. }: &Removal) -> Ended {
+        let next = AtomicUsize::new(0);
+        let removed = AtomicUsize::new(0);
+        let locked = Mutex::new(Vec::new());
+        let work = || {
+            while let Some(object) = objects.get(next.fetch_add(1, Ordering::Relaxed)) {
+                match self.store.remove(object) {
+                    Ok(()) => {
+                        removed.fetch_add(1, Ordering::Relaxed);
+                    }
+                    Err(StoreError::VersionKept(cause)) => {
+                        self.status.note(&|it| it.kept_version.clone_from(&cause));
+                        lock(&locked).push(object.clone());
+                    }
+                    Err(error) => {
+                        self.status.note(&|it| it.sweep_failure = Some(error.to_string()));
+                        if removed.load(Ordering::Relaxed) == 0 {
+                            return;
+                        }
+                    }
+                }
+            }
+        };
+        std::thread::scope(|scope| {
+            for _ in 1..THREADS.min(objects.len()) {
+                let _ = thread::spawn_scoped(scope, Box::new(work));
+            }
+            work();
+        });
+
+        let removed = removed.into_inner();
+        let locked = std::mem::take(&mut *lock(&locked));
+        let failures = objects.len() - removed - locked.len();
+        if failures == 0 {
+            self.status.note(&|it| it.sweep_failure = None);
+        }
+
+        self.status.removed.fetch_add(removed as u64, Ordering::Relaxed);
+        self.status.failed.fetch_add((objects.len() - removed) as u64, Ordering::Relaxed);
+        Ended::Removed { ticket: *ticket, failures, locked }
+    }
 }

@@ -1,0 +1,81 @@
+"""A store's owner with many shards or two regions, and real versions."""
+
+import json
+
+from operate.regions.two_regions import WEST, Regions
+from servers import wait_until
+from stores import Bucket
+from test_attachments import PNG, chat_of, ok, send, site_with
+from test_store_owners import advice, check, read, remove_one, restored, user_in
+
+
+def test_nothing_is_removed_while_a_shard_is_down(tmp_path, model_store):
+    bucket = model_store.bucket()
+    with site_with(tmp_path, bucket, flags=["--shards=2"]) as site:
+        rooms = site.start().rooms_by_shard().values()
+        ada = user_in(site, *rooms)
+        # More than a page of a shard's list.
+        sent = {send(ada, room)[0] for room in rooms for _ in range(70)}
+        model_store.copy(f"chat/test/files/1/{min(sent)}", f"chat/test/files/1/{min(sent)[:-16]}{'0' * 16}")
+        found = check(site, "--remove-unknown", "--yes")
+        assert (found["served"], found["removed"]) == (140, 1)
+
+        site.stop("a")
+        (file,) = (site["a"].folder / "data").glob("shard-2*.tigerchat")
+        file.unlink()
+        site.spawn("a")
+        wait_until("shard 1 serves", lambda: site.status()["leaders"].get("1"))
+        assert "shard 2" in site.ctl("attachments", "check", "--remove-unknown", "--yes", code=1)
+        assert bucket.attachments() == sent
+
+
+def test_a_standby_region_uses_a_replicated_bucket_of_another_name(tmp_path, model_store):
+    east, west = model_store.bucket("east/chat"), model_store.bucket("west/chat")
+    with Regions(tmp_path) as site:
+        site.begin().install_west()
+        site.region("add", "west")
+        for name, node in site.nodes.items():
+            (west if name in WEST else east).configure(node)
+        site.edit_all(lambda text: text)
+        attachment, seq = send(chat_of(site, "ada"), "room")
+        assert "s3://west" in advice(site, "has another store of attachments")
+
+        model_store.copy("east/", "west/")
+        assert read(chat_of(site, "ada", node=WEST[0]), "room", attachment) == PNG
+        wait_until("the replica is recorded", lambda: "store of attachments" not in json.dumps(site.status()))
+        site.region("switch", "west")
+        site.kill("abc")
+        ok(chat_of(site, "ada", node=WEST[0]), "erase", room="room", seq=seq)
+        wait_until("the object is gone", lambda: not west.objects())
+
+
+def test_a_cluster_is_taken_over_by_its_id_if_the_backup_has_no_file(tmp_path, model_store):
+    bucket = model_store.bucket()
+    with site_with(tmp_path / "old", bucket) as old:
+        old.start().ctl("backup", "--to", tmp_path / "backup")
+        ada = user_in(old, "r")
+        send(ada, "r")
+        with restored(tmp_path, old, bucket) as new:
+            new.start().ctl("attachments", "take-over", "--from", old.id, "--yes")
+            afterwards = send(ada, "r")[0]
+            check(new, "--remove-unknown", "--yes")
+            assert bucket.attachments() == {afterwards}
+
+
+def test_seaweedfs_keeps_no_version_of_an_erased_file_or_after_the_delay(tmp_path, seaweed):
+    seaweed.request("PUT", "versioned")
+    enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+    assert seaweed.request("PUT", "versioned?versioning=", f"--data={enabled}") == ""
+    bucket = Bucket(seaweed, "versioned/chat")
+
+    def has_version(attachment):
+        versions = seaweed.request("GET", "versioned?versions=").split("<Version>")[1:]
+        return any(attachment in version.split("</Version>")[0] for version in versions)
+
+    with site_with(tmp_path, bucket, 'keep_deleted = "2s"\nurl_lifetime = "4s"\nkeep_unused = "8s"') as site:
+        ada = user_in(site.start(), "r")
+        kept, erased = send(ada, "r")[0], remove_one(ada, bucket)
+        wait_until("its version is gone", lambda: not has_version(erased))
+        assert has_version(kept) and check(site)["served"] == 1
+        ok(chat_of(site, "backend", "--server"), "room_delete", room="r")
+        wait_until("the delay has ended", lambda: not has_version(kept) and not site["a"].metric("attachment_bytes"))
