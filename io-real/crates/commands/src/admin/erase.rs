@@ -161,6 +161,7 @@ pub(crate) fn run(args: &cli::Erase) -> Result<(), Failure> {
     if args.now {
         operator.clear(op, session)?;
         operator.cluster.await_split();
+        crate::ctl::health::warn_of_abandoned_files(&args.shard);
     } else {
         println!(
             "the bytes on disk are overwritten as the shard continues (docs/operating/erasure.md); --now does it at once"

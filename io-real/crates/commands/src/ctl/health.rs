@@ -5,6 +5,7 @@ use tigerchat_core::directory::{Directory, NodeId};
 use tigerchat_runtime::stdout::printable;
 
 use super::fleet::{Fleet, Seen};
+use crate::cli;
 
 fn surveyed(nodes: &[Seen]) -> Vec<Surveyed> {
     let presence = |node: &Seen| node.presence.clone().unwrap_or(Presence::Down);
@@ -55,4 +56,20 @@ pub(crate) fn differences(directory: &Directory, nodes: &[Seen]) -> Vec<String> 
 pub(crate) fn warn_of_differences(fleet: &mut Fleet) {
     let nodes = fleet.survey();
     differences(fleet.directory(), &nodes).iter().for_each(|line| eprintln!("warning: {line}"));
+}
+
+/// Names the abandoned files of all shards, because a split may have moved a room since its file was abandoned. Without
+/// keys, the nodes cannot be asked.
+pub(crate) fn warn_of_abandoned_files(shard: &cli::Shard) {
+    let Some(mut fleet) = shard.config.as_deref().and_then(|path| Fleet::load(path).ok()) else { return };
+    let nodes = fleet.survey();
+    for line in lines_about(&[Finding::FILES_ABANDONED], fleet.directory(), &nodes) {
+        eprintln!("warning: {line}");
+    }
+    for node in nodes.iter().filter(|node| node.replica_id.is_some() && node.status.is_none()) {
+        eprintln!(
+            "warning: node {} does not answer, so it was not checked for abandoned data files",
+            node.name
+        );
+    }
 }

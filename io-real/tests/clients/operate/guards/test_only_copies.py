@@ -116,6 +116,9 @@ def test_abandoned_files_are_reported_until_they_are_deleted(tmp_path):
         assert [site[name].metric("abandoned_files") for name in "abc"] == [0, 1, 1]
         site.heals()
 
+        erase = site.command("erase", "--room", "room", "--seq", 1, "--now", "--yes")
+        warnings = subprocess.run(erase, check=True, capture_output=True, text=True, timeout=PATIENCE).stderr
         for file in files.values():
+            assert file.name in warnings
             file.unlink()
         wait_until("the advice ends", lambda: not site.status()["advice"])
