@@ -4,6 +4,7 @@
 mod bugs;
 mod cargo_output;
 mod compare;
+mod destruction;
 mod dist;
 mod errors;
 mod gate;

@@ -1,10 +1,10 @@
-//! Checks for long files and functions, unfinished work, lints silenced without a reason, machine-specific paths and
-//! the order of modules.
+//! Checks for long files and functions, unfinished work, lints silenced without a reason, machine-specific paths,
+//! the order of modules and the inventory of destruction.
 
 use std::fs;
 
 use crate::repository::{Outcome, files, root, verdict};
-use crate::{layers, lengths, sizes};
+use crate::{destruction, layers, lengths, sizes};
 
 const MAX_FILE_BYTES: u64 = 1_000_000;
 
@@ -41,6 +41,7 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
         }
     }
     problems.extend(layers::check(&texts));
+    problems.extend(destruction::check(&texts));
     Ok(verdict("tidy", &problems))
 }
 
