@@ -171,3 +171,14 @@ def test_a_hold_lasts_through_a_promotion_and_a_rejoin(tmp_path, monkeypatch, ol
 
         upgrade.shards = [0, 1]
         assert upgrade.releases() == {release_of(old)}
+
+
+@pytest.mark.parametrize("old", [it for it in RELEASED if release_of(it) < FEATURES_RELEASE])
+def test_a_node_that_does_not_know_a_command_is_named_for_an_upgrade(tmp_path, monkeypatch, old):
+    for module in (servers, operated):
+        monkeypatch.setattr(module, "BINARY", old)
+    with Regions(tmp_path, shards=1, names="a") as site:
+        site.start().program.unlink()
+        site.program.symlink_to(NEW)
+        refusal = site.ctl("tenant", "split", "default", "--shard", 1, code=1)
+        assert "upgrade node a first" in refusal and "variant" not in refusal
