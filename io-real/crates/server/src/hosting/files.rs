@@ -251,7 +251,11 @@ impl Worker {
             return warn!("not deleting a data file: {cause}");
         }
 
-        if superblock.is_some() && terms.has_forks() {
+        if terms.has_forks() && !data_file::is_absent(path) {
+            // The failure may be temporary, and nothing shows that the file is not ahead of the fork.
+            if superblock.is_none() {
+                return recovery::files::set_aside(path);
+            }
             match self.store.must_keep(path, terms) {
                 Ok(false) => {}
                 Ok(true) => return recovery::files::set_aside(path),

@@ -6,6 +6,7 @@ import shutil
 import subprocess
 
 import pytest
+from two_regions import MAIN, Regions
 
 from accidents import Fragile
 from configured import config, refused
@@ -122,3 +123,18 @@ def test_abandoned_files_are_reported_until_they_are_deleted(tmp_path):
             assert file.name in warnings
             file.unlink()
         wait_until("the advice ends", lambda: not site.status()["advice"])
+
+
+@pytest.mark.slow
+def test_an_unreadable_mirror_that_has_missed_a_promotion_is_set_aside(tmp_path):
+    with Regions(tmp_path) as site:
+        site.begin().install_west()
+        site.region("add", "west")
+        site.kill("z" + MAIN)
+        (mirror,) = site.files("z", "shard-1-*") or site.files("z", "replica-*")
+        mirror.write_text("unreadable")
+        site.region("promote", "west", "--accept-loss")
+
+        site.resume("z")
+        site.reports(f"{mirror.name}.abandoned")
+        assert mirror.with_name(f"{mirror.name}.abandoned").read_text() == "unreadable"
