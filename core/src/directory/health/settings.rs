@@ -101,8 +101,8 @@ struct Comparison<'a> {
     reporters: Vec<Reporter<'a>>,
     /// All that any node reports.
     scopes: BTreeMap<&'a str, SettingScope>,
-    /// An edge may run without a report, because it was not asked or has an older release.
-    has_unknown_edge: bool,
+    /// The nodes that may run an edge without a report, because they were not asked or have an older release.
+    unknown: Vec<&'a Surveyed>,
 }
 
 pub(super) fn findings(directory: &Directory, nodes: &[Surveyed]) -> Vec<Finding> {
@@ -137,14 +137,15 @@ fn advice(text: &str, remedy: &str) -> Finding {
 impl<'a> Comparison<'a> {
     fn new(directory: &'a Directory, nodes: &'a [Surveyed]) -> Self {
         let mut comparison =
-            Self { directory, reporters: Vec::new(), scopes: BTreeMap::new(), has_unknown_edge: false };
+            Self { directory, reporters: Vec::new(), scopes: BTreeMap::new(), unknown: Vec::new() };
         for node in nodes {
             let Some(reporter) = Reporter::of(directory, node) else {
-                comparison.has_unknown_edge |= match &node.presence {
+                let may_have_edge = match &node.presence {
                     Presence::Up(view) => view.edge != EdgeState::Absent,
                     Presence::Unasked | Presence::Refuses(_) => true,
                     Presence::Down => false,
                 };
+                comparison.unknown.extend(may_have_edge.then_some(node));
                 continue;
             };
 
@@ -200,7 +201,11 @@ impl<'a> Comparison<'a> {
     fn missing_sender(&self, name: &str) -> Option<Finding> {
         let holders = self.select(&|node| node.get(name).is_some());
         let is_standby = holders.first()?.is_standby;
-        if self.has_unknown_edge || holders.iter().any(|node| node.is_standby != is_standby) {
+        let may_be_in_other_region =
+            |node: &&Surveyed| node.id.is_none_or(|id| self.directory.is_standby(id) != is_standby);
+        if self.unknown.iter().any(may_be_in_other_region)
+            || holders.iter().any(|node| node.is_standby != is_standby)
+        {
             return None;
         }
 

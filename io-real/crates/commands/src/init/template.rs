@@ -32,6 +32,8 @@ pub(crate) struct Shared {
     pub cluster: ClusterId,
     pub tenants: Tenants,
     pub settings: LiteMap<&'static str, String>,
+    /// The operator's file has `node.refuse_unsafe`. Otherwise its tenants may be unsafe, and the cluster may go back to
+    /// 0.1.2, so a node gets none of the safe settings that are newer.
     pub refuses_unsafe: bool,
 }
 
@@ -84,8 +86,7 @@ impl Shared {
             node.name, self.cluster
         );
         for (name, value, _) in safe_node(node) {
-            // An added node gets the operator's tenants, which only an operator with this setting has checked.
-            if name != "refuse_unsafe" || self.refuses_unsafe {
+            if self.refuses_unsafe {
                 let _ = writeln!(text, "{name} = {value}");
             }
         }
@@ -106,7 +107,8 @@ impl Shared {
             text += "\n[edge]\ntokens_file = \"tokens\"\n";
             for (name, value, _) in SAFE_EDGE {
                 // A node that joins or restores an older cluster must not refuse the rooms that its application creates.
-                if !name.starts_with("global_") || self.refuses_unsafe {
+                let is_newer = name.starts_with("global_") || name == "close_removed_tokens";
+                if !is_newer || self.refuses_unsafe {
                     let _ = writeln!(text, "{name} = {value}");
                 }
             }

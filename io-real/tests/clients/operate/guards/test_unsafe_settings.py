@@ -105,3 +105,11 @@ def test_after_a_long_stop_a_node_needs_the_clusters_time_or_a_confirmation(tmp_
         site.resume("c")
         site.heals()
         site.expect("one", "two")
+
+
+def test_a_node_that_is_added_to_an_earlier_cluster_gets_no_newer_setting(tmp_path):
+    site = Site(tmp_path, "a")
+    edit(site, "operator", lambda text: text.replace("refuse_unsafe = true\n", ""))
+    tigerchat("init", site.folder, "--add", f"--node=b=127.0.0.1:{site['a'].port + 3}")
+    for name in ("refuse_unsafe", "max_downtime", "close_removed_tokens"):
+        assert name in config(site, "a").read_text() and name not in config(site, "b").read_text()
