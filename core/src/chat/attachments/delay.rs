@@ -4,6 +4,7 @@
 
 use zerocopy::IntoBytes as _;
 
+use crate::chat::ids::MessageId;
 use crate::chat::rows::attachments::{Attachment, AttachmentIndex, attachment_key, due_key};
 use crate::chat::rows::packed::Packed as _;
 use crate::chat::rows::{Claim, Tag, key_of};
@@ -47,17 +48,31 @@ impl Chat {
         rows.put(&attachment_key(tenant, id), Life::ENDLESS, &Attachment { due_s, ..old }.pack());
         rows.put(&due_key(due_s, id), Life::ENDLESS, &index);
         rows.put(&owner_key(Tag::Postponed, tenant, old.owner, id.as_bytes()), Life::ENDLESS, &index);
+        rows.put(&key_of(Tag::Expired as u8, old.message(), id.as_bytes()), Life::ENDLESS, &index);
         true
     }
 
     /// Drops the delay's rows for an attachment that has just been forgotten.
-    pub(super) fn forget_delay(&mut self, tenant: TenantId, owner: u64, id: &AttachmentId) {
+    pub(super) fn forget_delay(&mut self, tenant: TenantId, attachment: &Attachment, id: &AttachmentId) {
+        let owner = attachment.owner;
         let source = &mut Source::fetched();
         if self.is_postponed(source, tenant, owner, id) {
+            self.forest.rows.remove(&key_of(Tag::Expired as u8, attachment.message(), id.as_bytes()));
             self.forest.rows.remove(&owner_key(Tag::Postponed, tenant, owner, id.as_bytes()));
         }
         if self.uploaded(source, tenant, owner).bytes == 0 {
             self.forest.rows.remove(&owner_key(Tag::ErasedOwner, tenant, owner, &[]));
+        }
+    }
+
+    /// Ends the delay for a message that is erased after it has expired. Its summary, which showed whether it has files, is
+    /// gone by then.
+    pub(in crate::chat) fn erase_expired_files(&mut self, turn: Turn, message: MessageId) {
+        if turn.rules.recorded_stores
+            && !self.is_retained(message)
+            && self.store_record(&mut Source::fetched()).is_set()
+        {
+            self.detach_files(message);
         }
     }
 

@@ -232,7 +232,7 @@ impl Chat {
                 self.forest.rows.remove(&attachment_key(tenant, id));
                 self.forest.rows.remove(&key_of(Tag::Attached as u8, attachment.message(), id.as_bytes()));
                 if turn.rules.recorded_stores {
-                    self.forget_delay(tenant, attachment.owner, id);
+                    self.forget_delay(tenant, &attachment, id);
                 }
                 outcome.duplicate = false;
             }

@@ -33,7 +33,7 @@ impl Chat {
             && !self.first_rows(&mut Source::new(blocks), &[Tag::Attachment as u8], &[], 1).is_empty()
     }
 
-    pub(super) fn store_record(&self, source: &mut Source<'_>) -> StoreRecord {
+    pub(in crate::chat) fn store_record(&self, source: &mut Source<'_>) -> StoreRecord {
         StoreRecord::read_from_bytes(&self.row_or_empty(source, RECORD_KEY)).unwrap_or_default()
     }
 

@@ -169,7 +169,8 @@ impl Search<'_, '_> {
     fn detached(&mut self, from: &[u8]) -> Option<Bytes> {
         for (key, _) in self.rows(&[DETACHED], from, self.left + 1) {
             let message = message_of(&key);
-            let attached = self.rows(&key_of(ATTACHED, message, &[]), &[], ATTACHMENTS_MAX);
+            let mut attached = self.rows(&key_of(ATTACHED, message, &[]), &[], ATTACHMENTS_MAX);
+            attached.extend(self.rows(&key_of(Tag::Expired as u8, message, &[]), &[], ATTACHMENTS_MAX));
             if self.left <= attached.len() {
                 return Some(key);
             }

@@ -82,6 +82,7 @@ impl Chat {
         self.erase_annotations(target);
         if is_message && turn.rules.rows {
             self.erase_rows(turn, message, flags, needs_task);
+            self.erase_expired_files(turn, message);
         }
 
         self.erase_copies(message, target.position, erase.author, finding);
@@ -113,6 +114,7 @@ impl Chat {
             self.fetch_emoji(source, message, erase.author, texts[0]);
         } else {
             self.summary(source, self.entry_at(id, Seq(erase.seq)));
+            self.store_record(source);
         }
     }
 

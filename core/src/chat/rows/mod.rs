@@ -84,6 +84,8 @@ pub(super) enum Tag {
     Postponed = 41,
     /// An erased user who still has attachments.
     ErasedOwner = 42,
+    /// An attachment whose removal is delayed, by its message.
+    Expired = 43,
     /// An emoji with its count.
     Emoji = TEXT,
     /// A piece of a profile's field.

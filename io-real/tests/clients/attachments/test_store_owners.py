@@ -198,3 +198,15 @@ def test_a_delay_lets_a_backup_undo_a_deletion_but_no_erasure(tmp_path, model_st
     with restored(tmp_path, old, bucket) as new:
         assert read(chat_of(new.start(), "ada"), "team", kept) == PNG
         assert set(check(new, code=1)["missing"]) == {f"1/{erased}", f"1/{of_bob}"}
+
+
+def test_erasing_an_expired_message_ends_the_delay(tmp_path, model_store):
+    bucket = model_store.bucket()
+    with site_with(tmp_path, bucket, 'keep_deleted = "7d"') as site:
+        ada = user_in(site.start(), "r", "short")
+        (erased, seq), (expired, _), (kept, _) = [send(ada, "short") for _ in range(3)]
+        site.ctl("retention", "set", "--room", "short", "--messages", 1, "--yes")
+        remove_one(ada, bucket)
+        assert bucket.attachments() == {erased, expired, kept}
+        site.ctl("erase", "--room", "short", "--seq", seq, "--now", "--yes")
+        wait_until("its file is gone", lambda: bucket.attachments() == {expired, kept})
