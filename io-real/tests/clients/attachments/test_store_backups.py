@@ -115,17 +115,20 @@ def test_a_locked_backup_is_removed_once_its_lock_has_ended(tmp_path, model):
     with new_site(tmp_path / "old", None, names="a") as old:
         old.start()
 
-        def back_up():
-            return old.rows("backup", "--to", f"s3://{model.name}", "--keep", 1)[0]["folder"].removeprefix("s3://")
+        def back_up(*flags):
+            (done,) = old.rows("backup", "--to", f"s3://{model.name}", "--keep", 1, *flags)
+            return done["folder"].removeprefix("s3://")
 
         def stored():
             return {name.rsplit("/", 1)[0] for name in store.with_bytes()}
 
         first = back_up()
         store.uploads.add(f"{first}/blocks")
-        assert {first, back_up()} == stored() and not store.uploads
+        assert {first, back_up("--remove-versions")} == stored() and not store.uploads
         store.locked.clear()
-        assert {back_up()} == stored()
+        store.locks_new = False
+        assert {first, back_up()} < stored()
+        assert {back_up("--remove-versions")} == stored()
 
 
 @pytest.mark.parametrize("failures", [2, pytest.param(6, marks=pytest.mark.slow)])

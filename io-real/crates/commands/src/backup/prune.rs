@@ -17,7 +17,12 @@ fn oldest_kept<'a>(all: &Backups<'a>, new: &'a str, keep: usize) -> &'a str {
 }
 
 /// Keeps the newest complete backups of the cluster whose backup `new` is. Returns the locations of the others.
-pub(super) fn prune(bucket: &Bucket, new: &str, keep: usize) -> Result<Vec<String>, StoreError> {
+pub(super) fn prune(
+    bucket: &Bucket,
+    new: &str,
+    keep: usize,
+    with_versions: bool,
+) -> Result<Vec<String>, StoreError> {
     let objects = bucket.list()?;
     let all = backups(&objects);
     let oldest = oldest_kept(&all, new, keep);
@@ -34,10 +39,8 @@ pub(super) fn prune(bucket: &Bucket, new: &str, keep: usize) -> Result<Vec<Strin
 
     let is_old_object =
         |object: &str| is_plain(object) && backup_of(object).is_some_and(|(name, _)| is_old(name));
-    if let Err(error) = remove_versions(bucket, &is_old_object) {
-        eprintln!(
-            "warning: the store keeps versions of removed backups, and the next --keep tries again: {error}"
-        );
+    if let Err(error) = prune_versions(bucket, &is_old_object, with_versions) {
+        eprintln!("warning: the store keeps versions of removed backups: {error}");
     }
     if let Err(error) = bucket.abort_uploads(&is_old_object) {
         eprintln!("warning: the store may keep parts of interrupted backups: {error}");
@@ -54,13 +57,21 @@ pub(super) fn prune(bucket: &Bucket, new: &str, keep: usize) -> Result<Vec<Strin
     Ok(removed)
 }
 
-/// It covers the versions that were still locked at an earlier attempt.
-fn remove_versions(bucket: &Bucket, is_old: &dyn Fn(&str) -> bool) -> Result<(), StoreError> {
+/// Removes or reports the versions of old backups, also those that were still locked at an earlier attempt.
+fn prune_versions(bucket: &Bucket, is_old: &dyn Fn(&str) -> bool, removes: bool) -> Result<(), StoreError> {
     let mut hidden = Vec::new();
     bucket.each_hidden(&mut |object| hidden.push(object.name))?;
+    hidden.retain(|object| is_old(object));
+    if !removes && !hidden.is_empty() {
+        eprintln!(
+            "the bucket keeps {} files of removed backups as old versions: --remove-versions removes them",
+            hidden.len()
+        );
+        return Ok(());
+    }
 
     let mut result = Ok(());
-    for object in hidden.iter().filter(|object| is_old(object)) {
+    for object in &hidden {
         match bucket.remove(object) {
             kept @ Err(StoreError::VersionKept(_)) => result = kept,
             other => other?,

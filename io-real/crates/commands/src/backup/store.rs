@@ -229,8 +229,13 @@ impl Destination {
     }
 
     /// Removes this cluster's backups but for the newest, and returns their locations. `sent` is the result of `send`.
-    pub(crate) fn prune(&self, sent: &str, keep: usize) -> Result<Vec<String>, StoreError> {
-        super::prune::prune(&self.bucket, sent.rsplit('/').next().unwrap_or_default(), keep)
+    pub(crate) fn prune(
+        &self,
+        sent: &str,
+        keep: usize,
+        with_versions: bool,
+    ) -> Result<Vec<String>, StoreError> {
+        super::prune::prune(&self.bucket, sent.rsplit('/').next().unwrap_or_default(), keep, with_versions)
     }
 }
 

@@ -253,6 +253,9 @@ pub(crate) struct Backup {
     /// With --to s3://...: afterwards, remove this cluster's backups there that are older than the newest N.
     #[arg(long, value_name = "N", requires = "to", value_parser = clap::value_parser!(u32).range(1..))]
     pub keep: Option<u32>,
+    /// With --keep: also remove the versions that a versioned bucket keeps of this cluster's removed backups.
+    #[arg(long, requires = "keep")]
+    pub remove_versions: bool,
     /// Back up all shards. This is the default.
     #[arg(long)]
     pub all: bool,

@@ -83,7 +83,7 @@ pub(super) fn run(fleet: &mut Fleet, to: &Path, args: &ctl::Backup) -> Result<Ou
         .as_ref()
         .zip(args.keep)
         .filter(|_| is_whole)
-        .map(|(store, keep)| store.prune(&name, keep as usize));
+        .map(|(store, keep)| store.prune(&name, keep as usize, args.remove_versions));
     let removed =
         pruned.transpose().inspect_err(|_| eprintln!("{name} is complete, but older backups remain"))?;
     let (signer, id) = (credentials.signer.public().to_string(), KeyId(&key.id()).to_string());
