@@ -40,6 +40,7 @@ def test_a_standby_region_uses_a_replicated_bucket_of_another_name(tmp_path, mod
         attachment, seq = send(chat_of(site, "ada"), "room")
         assert "s3://west" in advice(site, "has another store of attachments")
 
+        assert "active region" in site.ctl("attachments", "adopt", WEST[0], "--yes", code=1)
         model_store.copy("east/", "west/")
         assert read(chat_of(site, "ada", node=WEST[0]), "room", attachment) == PNG
         wait_until("the replica is recorded", lambda: "store of attachments" not in json.dumps(site.status()))

@@ -259,6 +259,11 @@ fn take_over(fleet: &mut Fleet, shard: &cli::Shard, args: &TakeOver, yes: bool) 
 }
 
 fn adopt(fleet: &mut Fleet, shard: &cli::Shard, args: &Adopt, yes: bool) -> Result<(), Failure> {
+    if fleet.node(&args.node)?.id().is_some_and(|id| fleet.directory().is_standby(id)) {
+        let cause = format!("expected an edge of the active region, found {} of the standby", args.node);
+        return Err(conflict(cause).into());
+    }
+
     let survey = Survey::take(fleet, shard, Some(&args.node))?;
     let Survey { node, location, .. } = &survey;
     if !survey.comparison.has_witness(survey.store.witness) {

@@ -24,7 +24,7 @@ use super::fleet::{Fleet, Seen};
 use super::terminal::{self, Progress};
 use crate::backup::{store, upload};
 use crate::cli::recover::Recover;
-use crate::dev::temporary_folder;
+use crate::scratch::temporary_folder;
 
 /// The recovery of a shard that holds rooms.
 struct Step {
@@ -177,7 +177,7 @@ fn deliver(fleet: &mut Fleet, step: Step, host: &str) -> Result<(), Failure> {
         Location::InPlace { .. } => return Ok(()),
         Location::Backup(backup) => *backup,
         Location::Remote { node, file } => {
-            folder = temporary_folder()?;
+            folder = temporary_folder(fleet.config.values.folder())?;
             let backup = fetch_survivor(fleet, &node, of, &file, folder.path())?;
             let tip = backup.verify()?;
             if (tip.view, tip.head) != (survivor.view, survivor.head) {

@@ -40,7 +40,10 @@ impl Bucket {
 
         // Each further deletion of a hidden object would add a marker.
         let is_visible = match listed {
-            Err(StoreError::Refused(_)) => matches!(self.first_line(object), Ok(Some(_))),
+            Err(StoreError::Refused(_)) => match self.first_line(object) {
+                Err(StoreError::Refused(_)) => false,
+                read => read?.is_some(),
+            },
             _ => versions.iter().any(|it| !it.object.is_hidden),
         };
         if is_visible {
