@@ -5,6 +5,8 @@
 //! replica or the new one. The new group has its own replica ids and history id, so the old one has no effect on it.
 
 mod mirror;
+#[doc(hidden)]
+pub mod reconcile;
 mod successor;
 
 use alloc::vec;

@@ -194,6 +194,29 @@ impl Stopped {
         missing.collect()
     }
 
+    /// Visits the executed entries that the log still has, newest first, until `visit` returns false. Those up to the
+    /// checkpoint are included as long as their digests link them to it.
+    pub(crate) fn walk_back(
+        &self,
+        sealing: Option<&dyn Sealing>,
+        read: &mut ReadAt<'_>,
+        visit: &mut dyn FnMut(&EntryHeader, &[u8]) -> bool,
+    ) {
+        let last = self.log().find(|(header, ..)| header.op.get() == self.executed());
+        let mut expected = last.map_or(self.superblock.checkpoint.header, |(header, ..)| header).digest();
+        for op in (1..=self.executed()).rev() {
+            let mut entry = Vec::new();
+            match self.examine(op, sealing, read, &mut entry) {
+                Some(SlotFound::Entry { header, .. })
+                    if header.digest() == expected && visit(&header, &entry) =>
+                {
+                    expected = header.parent;
+                }
+                _ => return,
+            }
+        }
+    }
+
     /// Reads and classifies the slot of an op.
     fn examine(
         &self,

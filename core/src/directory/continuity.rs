@@ -81,6 +81,11 @@ impl Directory {
         self.plans().filter(|plan| plan.fork.shard == shard).collect()
     }
 
+    /// Every recovery with its version, oldest first.
+    pub(super) fn recoveries(&self) -> impl Iterator<Item = (u64, &Recovery)> {
+        self.continuity.recoveries.iter().map(|it| (it.version, &it.recovery))
+    }
+
     fn plans(&self) -> impl Iterator<Item = ForkPlan> {
         self.continuity.recoveries.iter().map(|it| self.plan_of(it))
     }

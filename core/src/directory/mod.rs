@@ -12,6 +12,7 @@
 //! | `requests` | an operator's requests, as changes |
 //! | `continuity`, `recovery` | which shards have begun, and new groups for those without a quorum |
 //! | `recovery_planner` | all orders of one `tigerctl recover`, in any state of the regions |
+//! | `lost` | where two histories have parted |
 //! | `regions` | the standby region and its mirrors |
 //! | `splits` | the move of rooms to a new shard |
 //! | [`balancer`] | the next step from the wanted and the observed state |
@@ -27,6 +28,7 @@ mod codec;
 mod continuity;
 pub mod health;
 mod log;
+mod lost;
 mod moves;
 mod observed;
 mod recovery;

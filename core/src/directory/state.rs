@@ -489,6 +489,7 @@ impl Directory {
                 .filter(|(_, ids)| !ids.is_empty())
                 .collect_map(),
             splits: self.splitting.done.clone(),
+            is_restored: self.has_restored_shards(),
             is_standby: false,
             is_migrating: self.exists() && !self.spreads && !self.is_complete,
             is_complete: self.is_complete,

@@ -19,7 +19,8 @@ use super::upstream::{Answer, NOBODY, NewRead, Purpose, Question, Waiter, Waitin
 use crate::errors::ErrorCode;
 use crate::types::{Instant, ShardId, TenantId};
 use crate::wire::chat::{Erase, JSON, Key, MessageEvent, Outcome, Publish};
-use crate::wire::people::{AccountItem, Deletion, PeopleQuery, PersonChange, Place, Search};
+use crate::wire::people::repair::{Deleted, Repair};
+use crate::wire::people::{AccountItem, Deletion, PeopleQuery, PersonChange, Place, Search, person_id};
 use crate::wire::rooms::{
     Action, Change, Context, Finding, Guard, Guarded, KIND_MEMBER, Role, RoomCommand, Subject,
 };
@@ -215,7 +216,28 @@ impl Deleter<'_> {
                 _ => next = None,
             }
         }
+
+        // After a fork, the note shows whether this shard or the first one has lost the deletion.
+        let is_last_page = next.is_some() && end.shard != job.state.place.shard;
+        if is_last_page && shard != job.home && head.thread[1] > 0 {
+            if self.note(shard, &job) { pending += 1 } else { next = None }
+        }
         self.await_removals(job, pending, next);
+    }
+
+    fn note(&mut self, shard: ShardId, job: &Job) -> bool {
+        let subject = Subject { tenant: job.tenant, room: "", user: &job.user };
+        let deleted = Deleted {
+            person: person_id(job.tenant, &job.user),
+            time: job.state.id,
+            erases: job.state.erases,
+        };
+        self.submit(
+            shard,
+            job,
+            Action::Person(subject, PersonChange::Repair(Repair::NoteDeletion(deleted))),
+            None,
+        )
     }
 
     fn remove(&mut self, shard: ShardId, job: &Job, item: AccountItem<'_>) -> bool {

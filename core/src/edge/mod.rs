@@ -12,6 +12,7 @@
 //! | `router` | [`Edge`], which routes events between the components |
 //! | `methods` | the commands that read or change a shard, by feature |
 //! | `changes` | the commands of the change stream, which read all shards and wait |
+//! | `comparison` | the repair of blocks and deletions after a fork |
 //! | `deletions` | the work of deleting users, which any edge can take over |
 //! | `sweeps` | the removal of attachments that are no longer served |
 //! | `shards` | the open shards, each with its part of the components below |
@@ -30,6 +31,7 @@ mod api;
 mod auth;
 mod changes;
 mod codec;
+mod comparison;
 mod compat;
 mod config;
 mod connections;

@@ -168,6 +168,10 @@ impl Shards {
         self.served.insert(tenant);
     }
 
+    pub(crate) fn served(&self) -> &BTreeSet<TenantId> {
+        &self.served
+    }
+
     /// Whether one of a tenant's shards is known, or else likely, to execute no guards.
     pub(crate) fn has_lenient_shard(&self, env: &Env, tenant: TenantId) -> bool {
         let is_lenient = |id: &ShardId| match self.upstream(*id).map(|shard| &shard.support) {

@@ -247,6 +247,57 @@ impl Fork {
     }
 }
 
+/// What tells the entries that a fork has kept from those that were written after it.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ForkPoint {
+    /// The last op that was certainly kept.
+    pub op: u64,
+    /// The last op that may have been kept.
+    pub last_kept: u64,
+    /// Unix nanoseconds after every command that was kept, and before every new one.
+    pub time: u64,
+}
+
+impl ForkPoint {
+    /// A command's time is its op's timestamp plus its index, which is below this.
+    const INDEX_MAX: u64 = 1 << 16;
+
+    /// The fork of a promotion, whose op has this timestamp.
+    #[must_use]
+    pub fn exact(op: u64, timestamp: u64) -> Self {
+        Self { op, last_kept: op, time: timestamp.saturating_add(Self::INDEX_MAX) }
+    }
+
+    /// The fork of a recovery that was ordered at this time. It also keeps the ops that were in flight.
+    #[must_use]
+    pub fn recovered(op: u64, unix_seconds: u64) -> Self {
+        Self {
+            op,
+            last_kept: op.saturating_add(PIPELINE_MAX as u64),
+            time: unix_seconds.saturating_mul(1_000_000_000),
+        }
+    }
+
+    /// The earliest of a shard's forks that a file has missed.
+    #[must_use]
+    pub fn missed_by(survivor: &Survivor, forks: &[(ForkPlan, Self)]) -> Option<Self> {
+        let missed = forks.iter().filter(|(plan, _)| plan.first > survivor.highest);
+        // A mirror can have learned the new ids before it found that it was ahead.
+        missed.min_by_key(|(_, point)| point.op).or(forks.last()).map(|(_, point)| *point)
+    }
+
+    /// The timestamp of the fork's op, if it is known.
+    pub(crate) fn exact_time(&self) -> Option<u64> {
+        (self.op == self.last_kept).then(|| self.time.saturating_sub(Self::INDEX_MAX))
+    }
+
+    /// Whether an entry of the current log is from before the fork.
+    pub(crate) fn has_kept(&self, op: u64, time: u64) -> bool {
+        op <= self.op || (op <= self.last_kept && time <= self.time)
+    }
+}
+
 /// All forks of a cluster, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lineage(Vec<Fork>);

@@ -66,6 +66,8 @@ pub struct ShardMap {
     pub replicas: BTreeMap<ShardId, Vec<ReplicaId>>,
     pub(crate) mirrors: BTreeMap<ShardId, Vec<ReplicaId>>,
     pub(crate) splits: Splits,
+    /// The shards began as those of a backup, each from a moment of its own.
+    pub(crate) is_restored: bool,
     /// The edge is in the standby region, and so sends no webhooks.
     pub(crate) is_standby: bool,
     /// Tenants that are not listed are on the first shard, as they were before the cluster had a directory.

@@ -93,6 +93,9 @@ pub(crate) struct Rules {
     pub(crate) global_guarantees: bool,
     /// The shard records its store of attachments, lists them, and can postpone their removal.
     pub(crate) recorded_stores: bool,
+    /// The commands that repair a shard after a fork are executed. A profile has the time of its last change, and the
+    /// first shard remembers the end of a block.
+    pub(crate) repairs: bool,
 }
 
 /// The rules by release. A command carries a reference to them, which is cheaper to copy than the fields.
@@ -143,6 +146,7 @@ impl Rules {
             refuses_missed_rows: release >= 4,
             global_guarantees: release >= 4,
             recorded_stores: release >= 4,
+            repairs: release >= 4,
         }
     }
 }

@@ -47,7 +47,7 @@ impl<'a> SplitStep<'a> {
 
 /// The tenant of a query that names no room. The epoch in its answer is the number of the shard's last split of that tenant.
 pub(crate) fn listed_tenant(query: &[u8]) -> Option<TenantId> {
-    use PeopleQuery::{Account, Blocks, Deletion, Devices, Package, Profiles};
+    use PeopleQuery::{Account, Blocks, Deletion, Devices, Package, Profiles, Repair};
     use RoomQuery::{Changed, Inbox, InboxOf, Memberships};
     let (_, query) = Asker::split(query);
     if let Ok(
@@ -58,7 +58,11 @@ pub(crate) fn listed_tenant(query: &[u8]) -> Option<TenantId> {
     }
     match PeopleQuery::decode(query) {
         Ok(
-            Account { tenant, .. } | Blocks { tenant, .. } | Deletion { tenant, .. } | Package { tenant, .. },
+            Account { tenant, .. }
+            | Blocks { tenant, .. }
+            | Deletion { tenant, .. }
+            | Package { tenant, .. }
+            | Repair { tenant, .. },
         ) => Some(tenant),
         Ok(Profiles { ids } | Devices { ids }) => {
             ids.first_chunk().map(|tenant| TenantId(u32::from_be_bytes(*tenant)))

@@ -80,7 +80,7 @@ const EDGE: Order = &[
     &["mod"],
     &["compat"],
     &["router"],
-    &["methods", "changes", "deletions", "sweeps"],
+    &["methods", "changes", "comparison", "deletions", "sweeps"],
     &["shards"],
     &["fanout", "webhooks"],
     &["upstream"],

@@ -196,6 +196,7 @@ registry! {
     SplitCancelled = 17037, "split_cancelled", false, "the split was cancelled, and all rooms are where they were", "correct the cause that the message names, and repeat the command";
     AuditAltered = 17040, "audit_altered", false, "a line of an audit log was edited, removed, moved or signed by an unknown key", "keep the files as evidence, and compare them with an archived copy";
     AuditTruncated = 17041, "audit_truncated", false, "an audit log lacks lines that another node has witnessed", "keep the files as evidence; if they are a copy, take a newer one";
+    LossUnsettled = 17050, "loss_unsettled", false, "some changes that a recovery or a promotion has lost are not repeated yet", "correct the causes in the plan and repeat the command, or give --skip";
     ConfigUnreadable = 18001, "config_unreadable", false, "the configuration file cannot be read, or is not TOML", "correct the path or the line that is named; `tigerchat init` writes a configuration";
     ConfigKeyUnknown = 18002, "config_key_unknown", false, "the configuration has a setting that does not exist", "correct or remove it; docs/reference/configuration.md lists the settings";
     ConfigValueInvalid = 18003, "config_value_invalid", false, "a setting has a value of the wrong type or outside its range", "use a value in the range that is named";

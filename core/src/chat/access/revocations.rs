@@ -17,22 +17,53 @@ use crate::wire::rooms::{ShardEvent, Subject};
 const SWEEP_EVERY: u32 = 64;
 /// A full table merges one in this many of a tenant's rows.
 const MERGED_PART: usize = 64;
+/// A repeated revocation outlasts the longest token, which is valid for 30 days.
+const REPEAT_KEPT_MS: u64 = 31 * 86_400_000;
 
 impl Chat {
     pub(in crate::chat) fn revoke(
         &mut self,
         turn: Turn,
-        Subject { tenant, user, .. }: Subject<'_>,
+        subject: Subject<'_>,
         keep_s: u32,
         feed: &mut Vec<u8>,
     ) -> Done {
+        let now = (turn.now / 1_000_000).max(1);
+        let user = self.admit_revocation(turn, subject, feed).map_err(|error| turn.refused(error))?;
+        self.put_revocation(subject.tenant, user, now, now + 1_000 * u64::from(keep_s), feed);
+        Ok(Outcome { time: turn.now, ..turn.outcome() })
+    }
+
+    /// Repeats a revocation that a fork has lost. Tokens that were issued after it stay valid.
+    pub(in crate::chat) fn revoke_again(
+        &mut self,
+        turn: Turn,
+        subject: Subject<'_>,
+        before_ms: u64,
+        feed: &mut Vec<u8>,
+    ) -> Result<(), ErrorCode> {
+        let user = self.admit_revocation(turn, subject, feed)?;
+        let slot = self.revocations.index.get(&(subject.tenant, user));
+        let current = slot.map_or(1, |slot| RevocationRow::at(&self.forest, *slot).before.get());
+        let before = before_ms.min(turn.now / 1_000_000).max(current);
+        self.put_revocation(subject.tenant, user, before, before + REPEAT_KEPT_MS, feed);
+        Ok(())
+    }
+
+    /// Checks a revocation, and makes space for its row.
+    fn admit_revocation(
+        &mut self,
+        turn: Turn,
+        Subject { tenant, user, .. }: Subject<'_>,
+        feed: &mut Vec<u8>,
+    ) -> Result<Name, ErrorCode> {
         if !turn.context.is_admin {
-            return Err(turn.refused(ErrorCode::Forbidden));
+            return Err(ErrorCode::Forbidden);
         }
 
         // An operator who repeats a lost revocation has only the alias of a long name.
         if !(user.is_empty() || is_alias(user.as_bytes()) && turn.rules.long_names) {
-            turn.check_user(user).map_err(|error| turn.refused(error))?;
+            turn.check_user(user)?;
         }
 
         let key = (tenant, Name::of_user(user));
@@ -48,11 +79,9 @@ impl Chat {
             if turn.rules.revocations_always_fit && self.revocations.slots.is_full() {
                 self.merge_revocations(feed);
             }
-            self.check_revocation(turn, tenant).map_err(|error| turn.refused(error))?;
+            self.check_revocation(turn, tenant)?;
         }
-
-        self.put_revocation(tenant, key.1, now, now + 1_000 * u64::from(keep_s), feed);
-        Ok(Outcome { time: turn.now, ..turn.outcome() })
+        Ok(key.1)
     }
 
     fn put_revocation(&mut self, tenant: TenantId, user: Name, before: u64, until: u64, feed: &mut Vec<u8>) {

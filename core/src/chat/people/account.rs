@@ -59,13 +59,13 @@ pub(super) fn answer(
     }
 
     walk.page.answer.patch(offset, walk.at.as_bytes());
-    walk.page.set_numbers([chat.rooms.len().into(), 0]);
+    walk.page.set_numbers([chat.rooms.len().into(), chat.rules().repairs.into()]);
     walk.page.finish(false);
     Ok(())
 }
 
 /// Whether an entry still has text that its author wrote.
-fn has_text(entry: &MessageEvent<'_>) -> bool {
+pub(super) fn has_text(entry: &MessageEvent<'_>) -> bool {
     match Finding::of(entry) {
         Finding::Nothing | Finding::Entry { kind: KIND_EDIT | KIND_REACTION, .. } => true,
         Finding::Entry { texts, .. } => texts.iter().any(|text| ![0, fingerprint("")].contains(text)),

@@ -8,31 +8,47 @@ use alloc::vec::Vec;
 use crate::chat::answer::Page;
 use crate::chat::ids::{Person, RoomId};
 use crate::chat::rows::packed::Packed as _;
-use crate::chat::rows::people::{BlockRow, person_key};
-use crate::chat::rows::{Claim, Note, Tag};
+use crate::chat::rows::people::{BlockRow, id_key, person_key};
+use crate::chat::rows::{Claim, Note, Tag, tenant_of};
 use crate::chat::{Chat, NEVER_FULL, SECOND, Turn, direct_id};
 use crate::errors::ErrorCode;
 use crate::store::rows::{Life, Source, concat};
-use crate::wire::people::{News, PersonEvent};
+use crate::wire::people::{News, PersonEvent, PersonId, person_id};
 
 const BLOCKS_MAX: u64 = 5_000;
 /// What a block's rows take beyond the name.
 const BLOCK_BYTES: i64 = 80;
-/// How long a copy remembers the end of a block, so that an older copy that arrives late has no effect.
+/// How long a copy remembers the end of a block, so that an older copy that arrives late has no effect. From release 4 on
+/// the first shard does too, so that a comparison does not take such a copy for a lost block.
 const ENDS_KEPT: u64 = 3_600 * SECOND;
 
+/// A user who blocks another. A repair gives no name unless the two have a direct room on this shard.
+#[derive(Clone, Copy)]
+pub(super) struct Blocker<'a> {
+    pub(super) id: PersonId,
+    pub(super) name: &'a str,
+}
+
+impl<'a> From<Person<'a>> for Blocker<'a> {
+    fn from(person: Person<'a>) -> Self {
+        Self { id: person_id(person.tenant, person.user), name: person.user }
+    }
+}
+
 impl Chat {
-    fn pair_rooms(&self, Person { tenant, user: blocker }: Person<'_>, user: &str) -> [Option<RoomId>; 2] {
+    fn pair_rooms(&self, blocker: Blocker<'_>, user: &str) -> [Option<RoomId>; 2] {
         let mut users = BTreeSet::new();
-        users.extend([blocker, user]);
-        [false, true]
-            .map(|is_encrypted| self.rooms.find(&self.forest, tenant, &direct_id(&users, is_encrypted)))
+        users.extend([blocker.name, user]);
+        [false, true].map(|is_encrypted| {
+            self.rooms.find(&self.forest, tenant_of(&blocker.id), &direct_id(&users, is_encrypted))
+        })
     }
 
-    pub(super) fn fetch_block(&self, source: &mut Source<'_>, blocker: Person<'_>, user: &str) {
-        self.block(source, blocker, user);
-        for name in [blocker.user, user, ""] {
-            self.counts(source, Person { tenant: blocker.tenant, user: name });
+    pub(super) fn fetch_block(&self, source: &mut Source<'_>, blocker: Blocker<'_>, user: &str) {
+        self.row_or_empty(source, &id_key(Tag::Block, &blocker.id, user.as_bytes()));
+        self.counts_of(source, &blocker.id);
+        for name in [user, ""] {
+            self.counts(source, Person { tenant: tenant_of(&blocker.id), user: name });
         }
         for id in self.pair_rooms(blocker, user).into_iter().flatten() {
             self.personal(source, id, user);
@@ -66,35 +82,67 @@ impl Chat {
         }
 
         self.check_row_space(Claim::Ordinary)?;
-        let ended =
-            Life { until_s: if is_copy { self.second_after(ENDS_KEPT) } else { 0 }, ..Life::default() };
+        let ended = Life {
+            until_s: if is_copy || turn.rules.repairs { self.second_after(ENDS_KEPT) } else { 0 },
+            ..Life::default()
+        };
         let key = person_key(Tag::Block, blocker, user.as_bytes());
         let value = BlockRow { is_on, stamp: if is_copy { stamp } else { turn.time } }.pack();
 
         self.forest.rows.put(&key, if is_on { Life::ENDLESS } else { ended }, &value);
         if is_on != was_on {
-            self.count_block(blocker, user, is_on, (!is_copy).then_some(turn.time), feed);
+            self.count_block(blocker.into(), user, is_on, (!is_copy).then_some(turn.time), feed);
         }
         Ok(())
+    }
+
+    /// Sets a block like a copy, on any shard.
+    pub(super) fn repair_block(
+        &mut self,
+        blocker: Blocker<'_>,
+        user: &str,
+        is_on: bool,
+        stamp: u64,
+        is_home: bool,
+        feed: &mut Vec<u8>,
+    ) {
+        let source = &mut Source::fetched();
+        let key = id_key(Tag::Block, &blocker.id, user.as_bytes());
+        let old = BlockRow::unpack(&self.row_or_empty(source, &key));
+        if stamp <= old.stamp {
+            return;
+        }
+
+        let ended = Life { until_s: self.second_after(ENDS_KEPT), ..Life::default() };
+        self.forest.rows.put(
+            &key,
+            if is_on { Life::ENDLESS } else { ended },
+            &BlockRow { is_on, stamp }.pack(),
+        );
+        if is_on != old.is_on {
+            // Any other version makes edges read the list again.
+            let version = is_home.then(|| self.counts_of(source, &blocker.id).version + 1);
+            self.count_block(blocker, user, is_on, version, feed);
+        }
     }
 
     /// Updates all that follows from a block. The list has a `version` only on the tenant's first shard.
     fn count_block(
         &mut self,
-        blocker: Person<'_>,
+        blocker: Blocker<'_>,
         user: &str,
         is_on: bool,
         version: Option<u64>,
         feed: &mut Vec<u8>,
     ) {
-        let tenant = blocker.tenant;
+        let tenant = tenant_of(&blocker.id);
         let change = if is_on { 1 } else { -1 };
         self.add_people_bytes(tenant, change * (BLOCK_BYTES + user.len() as i64));
         self.change_counts(Person { tenant, user }, &|it| {
             it.blocked_by = it.blocked_by.saturating_add_signed(change);
         });
 
-        let counts = self.change_counts(blocker, &|it| {
+        let counts = self.change_counts_of(&blocker.id, &|it| {
             it.used = it.used.saturating_add_signed(change);
             it.version = version.unwrap_or(0);
         });
@@ -102,8 +150,10 @@ impl Chat {
         if version.is_some() {
             // An edge that misses the event finds the version with the user's memberships.
             self.add_to_note(Note::Roles, 0);
+        }
+        if version.is_some() && !blocker.name.is_empty() {
             let news = News::Blocks(counts.version);
-            PersonEvent { tenant, room: "", user: blocker.user, news }.encode(feed).expect(NEVER_FULL);
+            PersonEvent { tenant, room: "", user: blocker.name, news }.encode(feed).expect(NEVER_FULL);
         }
 
         for id in self.pair_rooms(blocker, user).into_iter().flatten() {

@@ -8,13 +8,13 @@ use zerocopy::{FromBytes as _, IntoBytes as _};
 
 use crate::chat::answer::Page;
 use crate::chat::ids::Person;
-use crate::chat::rows::people::person_key;
+use crate::chat::rows::people::{id_key, person_key};
 use crate::chat::rows::{Claim, Note, Tag, tenant_of};
 use crate::chat::{Chat, Done, SECOND, Turn};
 use crate::errors::ErrorCode;
 use crate::store::rows::{Bytes, Life, Source, concat};
 use crate::types::TenantId;
-use crate::wire::people::Deletion;
+use crate::wire::people::{Deletion, PersonId, person_id};
 use crate::wire::rooms::Subject;
 
 const RESULT_KEPT: u64 = 30 * 86_400 * SECOND;
@@ -39,7 +39,17 @@ fn kept_key(person: Person<'_>, deletion: &Deletion, room: &str) -> Bytes {
 
 impl Chat {
     pub(in crate::chat) fn deletion(&self, source: &mut Source<'_>, person: Person<'_>) -> Option<Deletion> {
-        Deletion::read_from_bytes(&self.row(source, &person_key(Tag::Deletion, person, &[]))?).ok()
+        self.deletion_of(source, &person_id(person.tenant, person.user))
+    }
+
+    pub(super) fn deletion_of(&self, source: &mut Source<'_>, person: &PersonId) -> Option<Deletion> {
+        Deletion::read_from_bytes(&self.row(source, &id_key(Tag::Deletion, person, &[]))?).ok()
+    }
+
+    /// Stores a finished deletion.
+    pub(super) fn put_result(&mut self, key: &[u8], deletion: &Deletion) {
+        let life = Life { until_s: self.second_after(RESULT_KEPT), ..Life::default() };
+        self.forest.rows.put(key, life, deletion.as_bytes());
     }
 
     /// The revocation's event makes the edges look for work.
@@ -55,8 +65,9 @@ impl Chat {
         self.check_device_removals().map_err(|error| turn.refused(error))?;
         let person = Person { tenant: subject.tenant, user: subject.user };
         let outcome = self.revoke(turn, subject, keep_s, feed)?;
-        self.put_profile(person, [Some(""); 3]);
-        self.remove_devices(person);
+        let owner = &person_id(person.tenant, person.user);
+        self.put_profile(owner, [Some(""); 3]);
+        self.remove_devices(owner, 0..=u64::MAX);
 
         match self.deletion(&mut Source::fetched(), person).filter(|earlier| !earlier.is_done()) {
             Some(earlier) if earlier.erases >= erases.into() => return Ok(outcome),

@@ -4,13 +4,14 @@
 //! place is used again, so a user's rows are bounded and no removal visits them.
 
 use alloc::vec::Vec;
+use core::ops::RangeInclusive;
 
 use zerocopy::{FromBytes as _, IntoBytes as _};
 
 use crate::chat::answer::Page;
 use crate::chat::ids::Person;
-use crate::chat::rows::people::person_key;
-use crate::chat::rows::{Claim, Tag};
+use crate::chat::rows::people::{id_key, person_key};
+use crate::chat::rows::{Claim, Tag, tenant_of};
 use crate::chat::{Chat, SECOND, Turn};
 use crate::errors::ErrorCode;
 use crate::store::rows::{Bytes, Life, Source, concat};
@@ -57,9 +58,9 @@ impl Chat {
         slots
     }
 
-    pub(super) fn fetch_devices(&self, source: &mut Source<'_>, Person { tenant, user }: Person<'_>) {
-        self.devices(source, &person_id(tenant, user));
-        self.counts(source, Person { tenant, user: ACCOUNT });
+    pub(super) fn fetch_devices(&self, source: &mut Source<'_>, person: &PersonId) {
+        self.devices(source, person);
+        self.counts(source, Person { tenant: tenant_of(person), user: ACCOUNT });
     }
 
     /// Returns the place of a package that was claimed.
@@ -70,7 +71,8 @@ impl Chat {
         id: &DeviceId,
         change: &DeviceChange<'_>,
     ) -> Result<u8, ErrorCode> {
-        let slots = self.devices(&mut Source::fetched(), &person_id(person.tenant, person.user));
+        let owner = &person_id(person.tenant, person.user);
+        let slots = self.devices(&mut Source::fetched(), owner);
         let slot = match (slot_of(&slots, id), change) {
             (Some(slot), _) => slot,
             (None, DeviceChange::Remove) => return Ok(0),
@@ -87,7 +89,7 @@ impl Chat {
             DeviceChange::Remove => {
                 return self
                     .check_row_space(Claim::Reserve)
-                    .map(|()| self.put_device(person, &slots, slot, &[]))
+                    .map(|()| self.put_device(owner, &slots, slot, &[]))
                     .and(Ok(0));
             }
             DeviceChange::Set(update) if update.version <= device.version.get() => return Ok(0),
@@ -103,7 +105,7 @@ impl Chat {
             }
         }
 
-        self.put_device(person, &slots, slot, &concat(&[device.as_bytes(), certificate]));
+        self.put_device(owner, &slots, slot, &concat(&[device.as_bytes(), certificate]));
         Ok(claimed)
     }
 
@@ -163,10 +165,10 @@ impl Chat {
     }
 
     /// An empty row removes the device.
-    fn put_device(&mut self, person: Person<'_>, slots: &Slots, slot: usize, row: &[u8]) {
+    fn put_device(&mut self, person: &PersonId, slots: &Slots, slot: usize, row: &[u8]) {
         let change = charge(row) - charge(&slots[slot]);
-        let key = person_key(Tag::Device, person, &[slot as u8]);
-        self.change_counts(Person { tenant: person.tenant, user: ACCOUNT }, &|counts| {
+        let key = id_key(Tag::Device, person, &[slot as u8]);
+        self.change_counts(Person { tenant: tenant_of(person), user: ACCOUNT }, &|counts| {
             counts.used = counts.used.saturating_add_signed(change);
         });
 
@@ -176,7 +178,7 @@ impl Chat {
 
         self.forest.rows.remove(&key);
         for number in 0..=(PACKAGE_MAX / PIECE) as u8 {
-            self.forest.rows.remove(&person_key(Tag::Package, person, &[slot as u8, LAST_RESORT, number]));
+            self.forest.rows.remove(&id_key(Tag::Package, person, &[slot as u8, LAST_RESORT, number]));
         }
     }
 
@@ -187,9 +189,12 @@ impl Chat {
         if fits { Ok(()) } else { Err(ErrorCode::Overloaded) }
     }
 
-    pub(super) fn remove_devices(&mut self, person: Person<'_>) {
-        let slots = self.devices(&mut Source::fetched(), &person_id(person.tenant, person.user));
-        for slot in (0..DEVICES_MAX).filter(|slot| !slots[*slot].is_empty()) {
+    /// Removes the devices that were added at these times.
+    pub(super) fn remove_devices(&mut self, person: &PersonId, added: RangeInclusive<u64>) {
+        let slots = self.devices(&mut Source::fetched(), person);
+        let is_meant =
+            |row: &[u8]| Device::read_from_prefix(row).is_ok_and(|(it, _)| added.contains(&it.added.get()));
+        for slot in (0..DEVICES_MAX).filter(|slot| is_meant(&slots[*slot])) {
             self.put_device(person, &slots, slot, &[]);
         }
     }

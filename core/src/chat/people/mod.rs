@@ -7,6 +7,7 @@ mod devices;
 mod mentions;
 mod profiles;
 mod recipients;
+mod repair;
 mod titles;
 
 use alloc::vec::Vec;
@@ -20,7 +21,7 @@ use crate::store::history::reader::Blocks;
 use crate::store::rows::Source;
 use crate::types::TenantId;
 use crate::wire::chat::Outcome;
-use crate::wire::people::{PeopleQuery, PersonChange};
+use crate::wire::people::{PeopleQuery, PersonChange, person_id};
 use crate::wire::rooms::Subject;
 
 impl Chat {
@@ -34,7 +35,9 @@ impl Chat {
     ) -> Done {
         let person = Person { tenant: subject.tenant, user: subject.user };
         let refused = |error| turn.refused(error);
-        turn.check_user(subject.user).map_err(refused)?;
+        if !matches!(change, PersonChange::Repair(_)) {
+            turn.check_user(subject.user).map_err(refused)?;
+        }
 
         let done = match *change {
             PersonChange::Profile(texts) => self.set_profile(turn, person, texts),
@@ -51,6 +54,7 @@ impl Chat {
                 let place = self.change_device(turn, person, id, change).map_err(refused)?;
                 return Ok(Outcome { seq: place.into(), ..turn.outcome() });
             }
+            PersonChange::Repair(repair) => self.repair(turn, subject, repair, feed),
             PersonChange::Progress(deletion) => self.advance_deletion(subject, deletion),
             PersonChange::ClearTexts if subject.room.is_empty() && turn.rules.recorded_stores => {
                 return self.erase_delayed_files(turn, subject);
@@ -77,16 +81,18 @@ impl Chat {
         change: &PersonChange<'_>,
     ) {
         let person = Person { tenant: subject.tenant, user: subject.user };
+        let id = &person_id(person.tenant, person.user);
         match *change {
-            PersonChange::Block { user, .. } => self.fetch_block(source, person, user),
             PersonChange::ClearTexts if subject.room.is_empty() => {
                 self.has_files(source, subject.tenant, subject.user);
             }
-            PersonChange::Profile(_) => self.fetch_profile(source, person),
-            PersonChange::Device(..) => self.fetch_devices(source, person),
+            PersonChange::Repair(ref repair) => self.fetch_repair(source, subject, repair),
+            PersonChange::Block { user, .. } => self.fetch_block(source, person.into(), user),
+            PersonChange::Profile(_) => self.fetch_profile(source, id),
+            PersonChange::Device(..) => self.fetch_devices(source, id),
             PersonChange::Delete { .. } => {
-                self.fetch_profile(source, person);
-                self.fetch_devices(source, person);
+                self.fetch_profile(source, id);
+                self.fetch_devices(source, id);
             }
             PersonChange::ClearTexts => self.fetch_setters(source, subject),
             PersonChange::Inbox { .. } | PersonChange::Progress(_) => {}
@@ -116,6 +122,7 @@ pub(super) fn answer(
     answer: &mut dyn PutAnswer,
 ) -> Result<(), Unanswered> {
     let room = match query {
+        PeopleQuery::Repair { tenant, query } => return repair::answer(chat, tenant, query, blocks, answer),
         _ if !chat.rules().people || !chat.is_extended() => Err(ErrorCode::UpgradePending),
         PeopleQuery::Recipients { tenant, room, .. } => chat.check_owned(tenant, room).and(
             chat.rooms
@@ -145,6 +152,7 @@ pub(super) fn answer(
         PeopleQuery::Package { tenant, user, place, device } => {
             devices::package(chat, source, Person { tenant, user }, device, place as u8, page);
         }
+        PeopleQuery::Repair { .. } => unreachable!("it has been answered"),
         PeopleQuery::Deletions => deletion::list(chat, source, page),
         PeopleQuery::Recipients { limit, notices, .. } => {
             recipients::list(chat, source, id.expect("it was found"), limit, notices, page);

@@ -4,8 +4,8 @@ use alloc::vec::Vec;
 
 use crate::chat::answer::Page;
 use crate::chat::ids::Person;
-use crate::chat::rows::people::person_key;
-use crate::chat::rows::{Claim, Tag};
+use crate::chat::rows::people::id_key;
+use crate::chat::rows::{Claim, Tag, number_of, tenant_of};
 use crate::chat::{Chat, Turn};
 use crate::errors::ErrorCode;
 use crate::store::rows::{Life, Source, concat};
@@ -32,9 +32,14 @@ impl Chat {
         texts
     }
 
-    pub(super) fn fetch_profile(&self, source: &mut Source<'_>, Person { tenant, user }: Person<'_>) {
-        self.profile(source, &person_id(tenant, user));
-        self.counts(source, Person { tenant, user: "" });
+    pub(super) fn fetch_profile(&self, source: &mut Source<'_>, person: &PersonId) {
+        self.profile(source, person);
+        self.counts(source, Person { tenant: tenant_of(person), user: "" });
+    }
+
+    /// When a profile was last set. It is zero for one from before release 4.
+    pub(super) fn profile_time(&self, source: &mut Source<'_>, person: &PersonId) -> u64 {
+        number_of(&self.row_or_empty(source, &id_key(Tag::Kept, person, &[])))
     }
 
     pub(super) fn set_profile(
@@ -47,7 +52,8 @@ impl Chat {
             return Err(ErrorCode::BodyTooLarge);
         }
 
-        let old = self.profile(&mut Source::fetched(), &person_id(person.tenant, person.user));
+        let id = &person_id(person.tenant, person.user);
+        let old = self.profile(&mut Source::fetched(), id);
         if texts.iter().flatten().all(|text| text.is_empty()) {
             self.check_row_space(Claim::Ordinary)?;
         } else if self.forest.is_full() {
@@ -60,26 +66,35 @@ impl Chat {
             self.check_people_bytes(turn, person.tenant, 1)?;
         }
 
-        self.put_profile(person, texts);
+        self.put_profile(id, texts);
         Ok(())
     }
 
     /// A field that is removed leaves the disk like erased text, with all its earlier versions.
     #[cold]
-    pub(super) fn put_profile(&mut self, person: Person<'_>, texts: [Option<&str>; 3]) {
-        let old = self.profile(&mut Source::fetched(), &person_id(person.tenant, person.user));
+    pub(super) fn put_profile(&mut self, person: &PersonId, texts: [Option<&str>; 3]) {
+        let old = self.profile(&mut Source::fetched(), person);
+        if self.rules().repairs {
+            let key = id_key(Tag::Kept, person, &[]);
+            if texts.iter().flatten().any(|text| !text.is_empty()) {
+                self.forest.rows.put(&key, Life::ENDLESS, &self.timestamp.to_be_bytes());
+            } else if texts.iter().zip(&old).all(|(new, old)| new.is_some() || old.is_empty()) {
+                self.forest.rows.remove(&key);
+            }
+        }
+
         for (field, (new, old)) in (0..).zip(texts.iter().zip(&old)) {
             let Some(new) = new.map(str::as_bytes).filter(|new| new != old) else { continue };
             let mut pieces = new.chunks(PIECE);
             for number in 0..new.len().max(old.len()).div_ceil(PIECE) {
-                let key = person_key(Tag::Profile, person, &[field, number as u8]);
+                let key = id_key(Tag::Profile, person, &[field, number as u8]);
                 match pieces.next() {
                     Some(piece) => self.forest.rows.put(&key, Life::ENDLESS, piece),
                     None => self.forest.rows.remove(&key),
                 }
             }
 
-            self.add_people_bytes(person.tenant, stored_size(new) - stored_size(old));
+            self.add_people_bytes(tenant_of(person), stored_size(new) - stored_size(old));
             if new.is_empty() {
                 self.forest.rows.drop_removed_text();
                 self.forest.note_removal();

@@ -50,7 +50,8 @@ pub(super) enum Tag {
     /// A block, and the counts of a user or a tenant.
     Block = 13,
     Counts = 14,
-    /// A user's deletion, its place in the tenant's queue, and an immutable room that it has found.
+    /// A user's deletion, its place in the tenant's queue, and an immutable room that it has found. The last tag also has
+    /// the time of a profile and a tenant's last comparison, under shorter keys.
     Deletion = 15,
     Queued = 16,
     Kept = 17,

@@ -11,7 +11,7 @@ use crate::chat::ids::{Person, RoomId, Seq};
 use crate::chat::tables::{self, number};
 use crate::chat::{Chat, NEVER_FULL, SECOND, StoredName};
 use crate::store::rows::{Bytes, Life, Owner, Source, concat, pack, unpack};
-use crate::wire::people::{News, PersonEvent, Personal, person_id};
+use crate::wire::people::{News, PersonEvent, PersonId, Personal, person_id};
 use crate::wire::rooms::Membership;
 
 /// A value takes no further mention beyond this size.
@@ -56,7 +56,11 @@ packed! {
 
 #[inline(never)]
 pub(in crate::chat) fn person_key(tag: Tag, Person { tenant, user }: Person<'_>, rest: &[u8]) -> Bytes {
-    concat(&[&[tag as u8], &person_id(tenant, user), rest])
+    id_key(tag, &person_id(tenant, user), rest)
+}
+
+pub(in crate::chat) fn id_key(tag: Tag, person: &PersonId, rest: &[u8]) -> Bytes {
+    concat(&[&[tag as u8], person, rest])
 }
 
 fn decode_personal(mut value: &[u8]) -> Personal {
@@ -72,7 +76,11 @@ fn decode_personal(mut value: &[u8]) -> Personal {
 
 impl Chat {
     pub(in crate::chat) fn counts(&self, source: &mut Source<'_>, person: Person<'_>) -> Counts {
-        Counts::unpack(&self.row_or_empty(source, &person_key(Tag::Counts, person, &[])))
+        self.counts_of(source, &person_id(person.tenant, person.user))
+    }
+
+    pub(in crate::chat) fn counts_of(&self, source: &mut Source<'_>, person: &PersonId) -> Counts {
+        Counts::unpack(&self.row_or_empty(source, &id_key(Tag::Counts, person, &[])))
     }
 
     pub(in crate::chat) fn change_counts(
@@ -80,8 +88,16 @@ impl Chat {
         person: Person<'_>,
         change: &dyn Fn(&mut Counts),
     ) -> Counts {
-        let mut counts = self.counts(&mut Source::fetched(), person);
-        let key = person_key(Tag::Counts, person, &[]);
+        self.change_counts_of(&person_id(person.tenant, person.user), change)
+    }
+
+    pub(in crate::chat) fn change_counts_of(
+        &mut self,
+        person: &PersonId,
+        change: &dyn Fn(&mut Counts),
+    ) -> Counts {
+        let mut counts = self.counts_of(&mut Source::fetched(), person);
+        let key = id_key(Tag::Counts, person, &[]);
         change(&mut counts);
 
         if counts == Counts::default() {

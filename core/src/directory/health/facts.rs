@@ -189,6 +189,6 @@ impl Fact {
 fn abandoned(node: &str, names: &[String]) -> Finding {
     let names = listed(&Vec::from_iter(names.iter().map(String::as_str)));
     let text = format!("node {node} has abandoned data files, which erasures do not reach ({names})");
-    let remedy = "when the cluster is healthy, save any lost messages with `tigerchat export --file`, and delete the files";
+    let remedy = "when the cluster is healthy, run `tigerctl reconcile`, save any lost messages with `tigerchat export --file`, and delete the files";
     Finding::new(State::Healthy, Finding::FILES_ABANDONED, &text, remedy)
 }

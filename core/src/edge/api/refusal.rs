@@ -88,7 +88,18 @@ impl Refusal {
     }
 
     pub(crate) fn action(&self, usual: &'static str) -> &'static str {
-        if self.is_not_committed { "send it with a new key" } else { usual }
+        match (self.error, self.member) {
+            _ if self.is_not_committed => "send it with a new key",
+            (ErrorCode::ClusterReplaced, Some("after")) => {
+                "discard the cursor, and rebuild your copy from `start`"
+            }
+            _ => usual,
+        }
+    }
+
+    /// For a cursor of the change stream that is of another history.
+    pub(crate) fn void_cursor(cause: &'static str) -> Self {
+        Self { member: Some("after"), ..Self::because(ErrorCode::ClusterReplaced, cause) }
     }
 
     pub(crate) fn recovered(error: ErrorCode) -> Self {

@@ -121,6 +121,7 @@ impl Edge {
                 self.sender(shard).on_answer(hook, it, &read.query, answer);
             }
             (Purpose::Changes(id), answer) => self.on_changes(id, shard, answer),
+            (Purpose::Comparison(number), answer) => self.comparer().on_answer(number, answer),
             (Purpose::Deletions, answer) => self.deleter().on_list(shard, answer),
             (Purpose::Deletion(number), answer) => self.deleter().on_page(shard, number, answer),
             (Purpose::Sweep(number), answer) => self.sweeper().on_page(number, answer),

@@ -12,9 +12,10 @@ impl Edge {
     pub(super) fn begin_poll(&mut self, to: ReplyTo, user: &User, range: &ChangeRange<'_>) -> Served {
         if let After::Cursor(cursor) = &range.after {
             let forks = self.shards.forks_since(&self.env, user.tenant, cursor.cluster)?;
-            let forks = forks.ok_or(ErrorCode::ClusterReplaced)?;
+            let forks = forks
+                .ok_or(Refusal::void_cursor("is a cursor of another cluster, or from before a restore"))?;
             if cursor.parts.iter().any(|part| forks.get(&part.shard).is_some_and(|fork| *fork < part.op)) {
-                return Err(Refusal::recovered(ErrorCode::ClusterReplaced));
+                return Err(Refusal::void_cursor("includes changes that a recovery or a promotion has lost"));
             }
         }
         let poll = Poll::new(&self.env, self.polls.next_id(user.tenant)?, to, range)?;

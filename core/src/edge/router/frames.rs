@@ -128,6 +128,7 @@ impl Edge {
                 return self.give_up(alloc::vec![waiter], ErrorCode::OutcomeUnknown);
             }
             Waiting::Copy => return self.end_copy(id, outcome.error),
+            Waiting::Comparison => return self.comparer().on_outcome(id, outcome.error),
             Waiting::Deletion => return self.deleter().on_outcome(id, outcome, &action()),
             Waiting::Sweep => return self.sweeper().on_outcome(id, outcome),
             Waiting::Reply(Method::Block | Method::Unblock) | Waiting::Nobody
@@ -142,7 +143,15 @@ impl Edge {
         // Lines are answered in order, so only the last one in flight can wait for a search.
         let may_search = client.transport() != Transport::Line || client.in_flight() == 0;
         let served = match (what, outcome.error) {
-            (Waiting::Enter | Waiting::Nobody | Waiting::Copy | Waiting::Deletion | Waiting::Sweep, _) => {
+            (
+                Waiting::Enter
+                | Waiting::Nobody
+                | Waiting::Copy
+                | Waiting::Comparison
+                | Waiting::Deletion
+                | Waiting::Sweep,
+                _,
+            ) => {
                 return client.touch();
             }
             (Waiting::Join, None) => return self.finish_join(shard, connection, action().subject().room),
@@ -270,6 +279,7 @@ impl Edge {
         if let ShardEvent::Revoked { tenant, user, before_ms } = event {
             // It may be the start of a user's deletion.
             self.deleter().list_soon(shard);
+            self.comparisons.notify(&self.env, tenant);
             return self.on_revocation(tenant, Some(user).filter(|user| !user.is_empty()), before_ms);
         }
         let Shard { upstream, inboxes, webhooks, .. } = self.shards.get_mut(shard);

@@ -35,6 +35,7 @@ pub use self::status::LOADS;
 use super::api::ReplyTo;
 use super::auth::{Auth, User};
 use super::changes::Polls;
+use super::comparison::Comparisons;
 use super::config::{EdgeConfig, EdgeTimeouts};
 use super::connections::{Connections, RateLimiter};
 use super::deletions::Deletions;
@@ -66,6 +67,7 @@ pub struct Edge {
     polls: Polls,
     unconfirmed: UnconfirmedUpdates,
     block_copies: BlockCopies,
+    comparisons: Comparisons,
     deletions: Deletions,
     sweeps: Sweeps,
     /// What the node knows about its time.
@@ -105,6 +107,7 @@ impl Edge {
             polls: Polls::default(),
             unconfirmed: UnconfirmedUpdates::default(),
             block_copies: BlockCopies::default(),
+            comparisons: Comparisons::default(),
             deletions: Deletions::default(),
             sweeps: Sweeps::default(),
             clock: None,

@@ -2,6 +2,7 @@
 
 use super::Edge;
 use crate::edge::api::{Refusal, ReplyTo, Served};
+use crate::edge::comparison::Comparer;
 use crate::edge::deletions::Deleter;
 use crate::edge::methods::{Call, reply_to_write};
 use crate::edge::upstream::{Answer, Held, NOBODY, Step, Waiter, Waiting};
@@ -14,6 +15,15 @@ use crate::wire::rooms::{Action, Context, RoomCommand};
 impl Edge {
     pub(super) fn deleter(&mut self) -> Deleter<'_> {
         Deleter { env: &mut self.env, rooms: &self.rooms, shards: &mut self.shards, all: &mut self.deletions }
+    }
+
+    pub(super) fn comparer(&mut self) -> Comparer<'_> {
+        Comparer {
+            env: &mut self.env,
+            rooms: &self.rooms,
+            shards: &mut self.shards,
+            all: &mut self.comparisons,
+        }
     }
 
     pub(super) fn shard_of(&self, tenant: TenantId, place: Place) -> Result<ShardId, Refusal> {

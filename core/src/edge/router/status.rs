@@ -66,10 +66,15 @@ impl Edge {
         self.shards.upstreams().all(|shard| shard.support.rules().guards)
     }
 
-    /// The age in seconds of the oldest deletion of a user that this edge knows to be unfinished, or zero.
+    /// The age in seconds of the oldest deletion of a user that this edge knows to be unfinished, or zero. A comparison
+    /// after a fork counts as a deletion, because it finishes those that the fork has undone.
     #[must_use]
     pub fn deletion_age_s(&self) -> u64 {
-        self.deletions.oldest().map_or(0, |time| self.env.now.wall.0.saturating_sub(time) / 1_000_000_000)
+        let age_s = self
+            .deletions
+            .oldest()
+            .map_or(0, |time| self.env.now.wall.0.saturating_sub(time) / 1_000_000_000);
+        age_s.max(self.comparisons.age(self.env.now.mono).as_secs())
     }
 
     /// Whether a shard refused this edge because it has reached its edge limit.

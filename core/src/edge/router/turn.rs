@@ -194,6 +194,7 @@ impl Edge {
             self.sweeper().run();
         }
         self.block_copies.sweep(&self.connections);
+        self.comparer().run();
         self.shards.close_idle(&self.env, &self.rooms);
         for connection in self.connections.sweep(&self.env) {
             self.close(connection, CloseCode::SLOW_CONSUMER);

@@ -30,8 +30,9 @@ pub(crate) enum Waiting {
     Join,
     /// A line client's presence, which its next `users` must include. It has no answer.
     Enter,
-    /// The copy of a block, or a write for a user's deletion or for a sweep. The waiter's `id` is the number of that work.
+    /// The copy of a block, or a write for a comparison, a deletion or a sweep. The waiter's `id` is the number of that work.
     Copy,
+    Comparison,
     Deletion,
     Sweep,
     /// No client is notified, as for presence commands.
@@ -79,6 +80,8 @@ pub(crate) enum Purpose {
     /// The shard's unfinished deletions of users, and a page for the one with this number.
     Deletions,
     Deletion(u64),
+    /// The request with this number, in the comparison after a fork.
+    Comparison(u64),
     /// A page of garbage, for the sweep's step with this number.
     Sweep(u64),
     /// A page of a connected user's memberships.

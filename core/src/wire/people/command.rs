@@ -4,6 +4,7 @@ use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, Unaligned};
 
 use super::devices::{DeviceChange, DeviceId};
+use super::repair::Repair;
 use crate::pool::Full;
 use crate::wire::codec::{Malformed, Put, Reader};
 use crate::wire::rooms::{flag, long_str, optional, put_optional};
@@ -35,6 +36,7 @@ pub enum PersonChange<'a> {
     /// the user's files are removed.
     ClearTexts,
     Device(DeviceId, DeviceChange<'a>),
+    Repair(Repair<'a>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,6 +118,7 @@ impl<'a> PersonChange<'a> {
             Self::Progress(deletion) => out.put_u8(5).and_then(|()| out.put(deletion.as_bytes())),
             Self::ClearTexts => out.put_u8(6),
             Self::Device(id, change) => out.put_u8(7).and(out.put(&id)).and(change.encode(out)),
+            Self::Repair(repair) => out.put_u8(20).and(out.put(&repair.to_bytes()?)),
         }
     }
 
@@ -139,6 +142,7 @@ impl<'a> PersonChange<'a> {
             5 => Self::Progress(Deletion::decode(fields)?),
             6 => Self::ClearTexts,
             7 => Self::Device(fields.array()?, DeviceChange::decode(fields)?),
+            20 => Self::Repair(Repair::decode(fields)?),
             _ => return Err(Malformed),
         })
     }

@@ -4,6 +4,7 @@
 mod command;
 pub(crate) mod devices;
 mod query;
+pub(crate) mod repair;
 
 pub(crate) use tigerchat_protocol::names::REPORTS;
 

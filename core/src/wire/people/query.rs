@@ -17,7 +17,8 @@ pub(crate) enum PeopleQuery<'a> {
     Profiles { ids: &'a [u8] },
     /// The names of the users whom one has blocked.
     Blocks { tenant: TenantId, user: &'a str, after: &'a str, limit: u32 },
-    /// The next [`Place`], and the [`AccountItem`]s before it. The head's first thread field is the number of room slots.
+    /// The next [`Place`], and the [`AccountItem`]s before it. The head's thread fields are the number of room slots,
+    /// and 1 if the shard takes a note of a deletion.
     Account { tenant: TenantId, user: &'a str, search: Search, from: Place },
     /// A user's [`Deletion`](super::Deletion) if there is one, and the names of the rooms that it has kept.
     Deletion { tenant: TenantId, user: &'a str, after: &'a str },
@@ -30,6 +31,8 @@ pub(crate) enum PeopleQuery<'a> {
     Devices { ids: &'a [u8] },
     /// A device's key package at this place, or else its last-resort one. The head has `older` for that.
     Package { tenant: TenantId, user: &'a str, place: u32, device: &'a [u8] },
+    /// An encoded [`RepairQuery`](super::repair::RepairQuery).
+    Repair { tenant: TenantId, query: &'a [u8] },
 }
 
 /// What a user's data is searched for.
@@ -54,6 +57,7 @@ impl<'a> PeopleQuery<'a> {
             Self::Recipients { tenant, room, limit, notices } => (25, tenant, room, limit, notices),
             Self::Devices { ids } => (29, TenantId(0), "", 0, ids),
             Self::Package { tenant, user, place, device } => (30, tenant, user, place, device),
+            Self::Repair { tenant, query } => (40, tenant, "", 0, query),
         }
     }
 
@@ -93,6 +97,7 @@ impl<'a> PeopleQuery<'a> {
             25 => Self::Recipients { tenant, room: name, limit: number, notices: bytes },
             29 => Self::Devices { ids: bytes },
             30 => Self::Package { tenant, user: name, place: number, device: bytes },
+            40 => Self::Repair { tenant, query: bytes },
             _ => return Err(Malformed),
         })
     }

@@ -11,7 +11,7 @@ pub(crate) mod erase;
 mod error;
 mod members_output;
 mod peers;
-pub(crate) mod remedies;
+pub(crate) mod repairs;
 pub(crate) mod retention;
 pub(crate) mod revoke;
 pub(crate) mod rooms;

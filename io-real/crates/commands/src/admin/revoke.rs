@@ -13,7 +13,7 @@ use crate::cli::{self, ctl};
 
 /// How long a revocation outlives the tokens that it covers, for clocks that differ. Edges use the same margin.
 const MARGIN_S: u32 = 60;
-pub(super) const KEEP_S: u32 = TOKEN_LIFETIME_MAX.as_secs() as u32 + MARGIN_S;
+const KEEP_S: u32 = TOKEN_LIFETIME_MAX.as_secs() as u32 + MARGIN_S;
 
 pub(crate) fn run(shard: &cli::Shard, args: &ctl::Revoke) -> Result<(), Failure> {
     let (tenant, user) = (tenant_id(shard, &args.tenant)?, args.user.as_deref().unwrap_or_default());

@@ -73,6 +73,10 @@ pub(crate) enum CtlCommand {
     Replace(ReplaceNode),
     /// Bring back shards that have lost their quorum, from the survivors or from a backup.
     Recover(super::recover::Recover),
+    /// Repeats the erasures, bans and other restrictions that a recovery or a promotion has lost, from the files that it left behind.
+    ///
+    /// It prints its plan first, and on a terminal it asks.
+    Reconcile(super::reconcile::Reconcile),
     /// Shows each shard with its leader, replicas, load and tenants, and each node with what it hosts.
     Shards(Listing),
     /// Adds or removes shards.

@@ -9,6 +9,7 @@ mod chat;
 pub(crate) mod ctl;
 mod node;
 pub(crate) mod placement;
+pub(crate) mod reconcile;
 pub(crate) mod recover;
 #[cfg(test)]
 mod reference;

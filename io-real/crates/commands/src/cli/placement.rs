@@ -152,6 +152,9 @@ pub(crate) struct RotateKey {
     /// Return while both keys are trusted. The same command without this flag finishes.
     #[arg(long, requires = "to")]
     pub no_wait: bool,
+    /// Do not wait until the standby region has the new key. After a promotion, that region would trust only the old one.
+    #[arg(long)]
+    pub without_standby: bool,
     #[command(flatten)]
     pub wait: Timeout,
 }

@@ -18,7 +18,7 @@ pub(crate) enum RegionCommand {
     Switch(Region),
     /// Makes the standby the active region after the loss of the other. What has not been copied is lost.
     Promote(Promote),
-    /// Makes a region that was lost the standby. It saves the lost entries, and repeats their erasures, bans and revocations.
+    /// Makes a region that was lost the standby. It saves the lost entries, and repeats what took access away or protected data.
     Rejoin(Rejoin),
     /// Removes the standby region and its nodes permanently. They may be down, and their files stay.
     Remove(Region),
@@ -49,10 +49,12 @@ pub(crate) struct Promote {
 pub(crate) struct Rejoin {
     #[command(flatten)]
     pub region: Region,
-    /// The new file for the lost entries. The default is `lost-REGION-TIME.jsonl`.
+    /// The file for the lost entries. The default is `lost-REGION-TIME.jsonl`.
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
-    /// Go ahead even if no majority of a shard's old files can be read, so that some lost entries may be missed, or if a shard has no leader.
+    #[command(flatten)]
+    pub choices: super::reconcile::Choices,
+    /// Go ahead even if no majority of a shard's old files can be read, so that some lost entries may be missed.
     #[arg(long)]
     pub partial: bool,
 }

@@ -12,6 +12,7 @@ mod maintenance;
 mod manual;
 mod placement;
 mod rebalance;
+pub(crate) mod reconcile;
 mod recover;
 mod region;
 mod replace;
@@ -40,12 +41,23 @@ pub(crate) fn run(Ctl { yes, config, command }: Ctl) -> Result<ExitCode, Failure
     }
     let (fleet, shard) = (|| Fleet::load(&config), shard(&config));
     match command {
-        Command::Status(args) => return Ok(status::run(&mut fleet()?, &args)),
+        Command::Status(args) => {
+            let fleet = &mut fleet()?;
+            reconcile::advise(fleet);
+            return Ok(status::run(fleet, &args));
+        }
         Command::Drain(args) => maintenance::drain(&mut fleet()?, &args)?,
         Command::Undrain(args) => maintenance::undrain(&mut fleet()?, &args.node)?,
         Command::Wait(args) => maintenance::wait(&mut fleet()?, args.node.as_deref(), *args.timeout)?,
         Command::Replace(args) => replace::run(&mut fleet()?, &shard, &args)?,
-        Command::Recover(args) => recover::run(&mut fleet()?, &args, yes)?,
+        Command::Recover(args) => {
+            let fleet = &mut fleet()?;
+            recover::run(fleet, &args, yes).inspect_err(|_| reconcile::advise(fleet))?;
+            if !args.dry_run {
+                reconcile::after_fork(fleet, &shard, yes);
+            }
+        }
+        Command::Reconcile(args) => reconcile::run(&mut fleet()?, &shard, &args, yes)?,
         Command::Shards(args) => shards::show(&mut fleet()?, args.json)?,
         Command::Shard(ShardCommand::Add(args)) => placement::add_shards(&mut fleet()?, &shard, &args, yes)?,
         Command::Shard(ShardCommand::Remove(args)) => placement::remove_shard(&mut fleet()?, args.shard)?,

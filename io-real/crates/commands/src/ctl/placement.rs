@@ -153,6 +153,7 @@ pub(crate) fn remove_node(fleet: &mut Fleet, args: &NodeChange) -> Result<(), Fl
         })
     })?;
     println!("node {name} is removed: stop it. Tables [nodes.{name}] no longer apply, and can stay");
+    roster::report_standby(fleet);
     roster::print_problems(fleet)
 }
 

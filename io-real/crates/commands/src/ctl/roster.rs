@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::Value;
-use tigerchat_core::directory::PeerEntry;
+use tigerchat_core::directory::{NodeId, PeerEntry};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::order::Collect as _;
 use tigerchat_node::audit::statement::Action;
@@ -21,6 +21,7 @@ use crate::cli::placement::RotateKey;
 
 /// How long a command without `--timeout` waits for the nodes.
 const ADOPTED_WITHIN: Duration = Duration::from_secs(30);
+const STANDBY_WITHIN: Duration = Duration::from_secs(2);
 
 pub(super) fn require_extended(fleet: &mut Fleet) -> Result<(), FleetError> {
     fleet.require_directory()?;
@@ -40,6 +41,35 @@ pub(super) fn await_adoption(fleet: &mut Fleet, timeout: Duration) -> Result<(),
         }))
     };
     fleet.poll(timeout, &mut look).map(drop)
+}
+
+/// Waits until most nodes of the standby have our version of the directory, so that a promotion keeps it.
+fn await_standby(fleet: &mut Fleet, timeout: Duration, advice: &str) -> Result<(), FleetError> {
+    let version = fleet.directory().version;
+    // A lost region cannot be promoted, and takes this directory when it rejoins.
+    let Some(standby) = fleet.directory().standby().filter(|it| it.lost.is_none()).cloned() else {
+        return Ok(());
+    };
+
+    let mut look = |fleet: &mut Fleet| {
+        let mut nodes = fleet.survey();
+        nodes.retain(|node| node.replica_id.is_some_and(|id| standby.nodes.contains(&NodeId(id))));
+        let current =
+            nodes.iter().filter(|node| node.report.as_ref().is_some_and(|it| it.version >= version));
+        Ok((2 * current.count() <= nodes.len())
+            .then(|| format!("the standby {} lacks this change{advice}", standby.name)))
+    };
+    fleet.poll(timeout, &mut look).map(drop)
+}
+
+/// Call it after a change that may take access away. Such a change is urgent, so it is made even without the standby.
+pub(super) fn report_standby(fleet: &mut Fleet) {
+    if let Err(FleetError::TimedOut { obstacle, .. }) = await_standby(fleet, STANDBY_WITHIN, "") {
+        println!(
+            "warning: {obstacle}, and gets it when it is back. A promotion before that repeats the change only if it runs \
+             from this folder, and otherwise the rejoin does"
+        );
+    }
 }
 
 /// Names the nodes whose files need an edit after a change.
@@ -80,7 +110,12 @@ pub(super) fn set(fleet: &mut Fleet, node: &Node) -> Result<(), FleetError> {
     if node.entry().is_none() {
         require_extended(fleet)?;
     }
-    fleet.change(&addition(node)).map(drop)
+
+    let is_known = fleet.directory().roster.known.iter().any(|it| it.name == node.name);
+    if fleet.change(&addition(node))? && is_known {
+        report_standby(fleet);
+    }
+    Ok(())
 }
 
 pub(super) fn addition(node: &Node) -> Action {
@@ -111,6 +146,7 @@ pub(super) fn is_peer(fleet: &Fleet, name: &str) -> bool {
 pub(super) fn remove_peer(fleet: &mut Fleet, name: &str) -> Result<(), FleetError> {
     require_extended(fleet)?;
     fleet.change(&Action::PeerRemove { node: name.into() })?;
+    report_standby(fleet);
     await_adoption(fleet, ADOPTED_WITHIN)?;
     println!("{name} is removed, and its keys are withdrawn");
     Ok(())
@@ -135,6 +171,11 @@ pub(crate) fn rotate_key(fleet: &mut Fleet, path: &Path, args: &RotateKey) -> Re
     node.keys.retain(|key| *key != new);
     node.keys.push(new);
     set_keys(fleet, &node)?;
+    if !args.without_standby {
+        let advice =
+            format!(", so a promotion would lock {name} out: start its nodes, or give --without-standby");
+        await_standby(fleet, timeout, &advice)?;
+    }
     await_adoption(fleet, timeout)?;
     match &args.to {
         Some(file) => {
@@ -161,6 +202,13 @@ pub(crate) fn rotate_key(fleet: &mut Fleet, path: &Path, args: &RotateKey) -> Re
         "{name} has the key {new}. Its old key is withdrawn, and still verifies receipts and audit logs"
     );
     println!("a backup that the old key has signed now needs --signed-by with that key");
+    if is_own {
+        println!(
+            "warning: copies of this folder no longer work. Replace them now, or give each place an operator of its own, \
+             above all a standby region (docs/operating/regions.md)"
+        );
+    }
+    report_standby(fleet);
     Ok(print_problems(fleet)?)
 }
 

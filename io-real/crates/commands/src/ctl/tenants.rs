@@ -160,6 +160,7 @@ pub(crate) fn update(fleet: &mut Fleet, args: &TenantUpdate, is_confirmed: bool)
         ))?;
     }
     set_keys(fleet, &tenant)?;
+    roster::report_standby(fleet);
     Ok(roster::await_adoption(fleet, *args.wait.timeout)?)
 }
 

@@ -17,6 +17,7 @@ use super::tenants::Tenants;
 use super::{InitError, OPERATOR};
 use crate::backup::store;
 use crate::cli;
+use crate::ctl::reconcile::result_line;
 
 pub(crate) struct Source {
     archive: Archive,
@@ -37,7 +38,7 @@ impl Source {
         let local = store::fetch(from, wanted)?;
         let folder = &local.path;
 
-        let archive = match &operator {
+        let mut archive = match &operator {
             Some(config) => {
                 let mut adopted = config.clone();
                 adopted.adopt(config.read_directory().directory());
@@ -45,6 +46,13 @@ impl Source {
             }
             None => Archive::open(folder, Trust::new(&args.keys, None))?,
         };
+        let steps =
+            operator.as_ref().map(|it| archive.amend_directory(&it.read_directory())).unwrap_or_default();
+        if !steps.is_empty() {
+            println!("the old operator's folder has changes from after the backup:");
+            steps.iter().for_each(|step| println!("{}", result_line(step)));
+        }
+
         let size = if is_dev(&archive.first()?.superblock().config) { Size::Dev } else { Size::Standard };
         let shards = archive.directory().map(|log| log.directory().data_shards().count() as u32);
         Ok(Some(Self { archive, _local: local, operator, args: cli::Init { size, shards, ..args.clone() } }))

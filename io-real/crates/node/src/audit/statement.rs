@@ -79,6 +79,16 @@ pub enum Action {
     RegionExport {
         replica: u16,
     },
+    /// Sends what a file from before a fork shows to be lost, with or without the entries. `fork` has the numbers of a `ForkPoint`.
+    LostExport {
+        file: String,
+        fork: [u64; 3],
+        entries: bool,
+    },
+    /// Marks such a file, or a lost copy of the directory, as dealt with.
+    LostSettle {
+        file: String,
+    },
     /// Announces the backup that follows on the same connection, by the digest of its checksum file.
     BackupUpload {
         sums_sha256: String,
@@ -223,7 +233,11 @@ pub enum Action {
         user: String,
         keep_s: u32,
     },
-    /// Repeats a ban, a removal, a mute or a deletion that a promotion has lost.
+    /// Reads a tenant's blocks, devices, revocations and deletions, to compare them with lost ones.
+    ReadUsers {
+        tenant: u32,
+    },
+    /// Repeats a change that a fork has lost.
     RegionReapply {
         what: String,
         tenant: u32,
@@ -288,6 +302,9 @@ impl Action {
             | Self::RegionPromote { .. }
             | Self::RegionRejoin { .. }
             | Self::RegionExport { .. }
+            | Self::LostExport { .. }
+            | Self::LostSettle { .. }
+            | Self::ReadUsers { .. }
             | Self::RegionReapply { .. } => &["region"],
             Self::Rebalance { .. } => &["rebalance"],
             Self::Standby { .. } => &["standby"],

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use litemap::LiteMap;
 use tigerchat_core::directory::DirectoryLog;
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::fork::reconcile::{Step, amend_backup};
 use tigerchat_core::shard::map::FIRST_SHARD;
 use tigerchat_core::types::{ClusterId, ShardId};
 use tigerchat_core::wire::entry::Digest;
@@ -97,6 +98,11 @@ impl Archive {
 
     pub fn directory(&self) -> Option<&DirectoryLog> {
         self.directory.as_ref()
+    }
+
+    /// See [`amend_backup`]. The backup's files stay as they are.
+    pub fn amend_directory(&mut self, later: &DirectoryLog) -> Vec<Step> {
+        self.directory.as_mut().map(|log| amend_backup(log, later)).unwrap_or_default()
     }
 
     pub fn has(&self, shard: ShardId) -> bool {

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use tigerchat_core::chat::Limits;
 use tigerchat_core::directory::agent::Profile;
 use tigerchat_core::directory::{Directory, DirectoryLog, NodeEntry, Sizes};
+use tigerchat_core::fork::reconcile::plan_directory;
 use tigerchat_core::order::Collect as _;
 use tigerchat_core::shard::lineage::Lineage;
 use tigerchat_core::shard::map::{DIRECTORY, FIRST_SHARD};
@@ -25,6 +26,8 @@ use crate::data_file::{Size, shard_config};
 
 /// The cache is the magic, the version, the SHA-256 of the rest, the cluster's id and the log.
 const FILE: &str = "directory.cache";
+/// The end of the name of a replaced cache that has lost changes.
+const LOST: &str = ".lost";
 const MAGIC: &[u8; 8] = b"TCHATDIR";
 const VERSION: u32 = 1;
 
@@ -54,7 +57,39 @@ impl Config {
 
     /// Replaces the cached log by what [`DirectoryLog::bytes`] returned.
     pub fn write_directory(&self, log: &[u8]) -> io::Result<()> {
+        if let Some(new) = DirectoryLog::decode(log).ok().filter(|it| it.directory().position().0 > 0) {
+            self.keep_if_lost(&self.read_directory(), &new)?;
+        }
         write_cache(&self.state_folder(), self.cluster, log)
+    }
+
+    /// Keeps a copy that is about to be replaced, if a recovery has given up changes of it that matter.
+    fn keep_if_lost(&self, old: &DirectoryLog, new: &DirectoryLog) -> io::Result<()> {
+        if plan_directory(old, new, None).is_empty() {
+            return Ok(());
+        }
+        let name = format!("directory-{:016x}{LOST}", Digest::of(old.bytes()).short());
+        replace_file(&self.state_folder(), &name, &encode(old.bytes(), self.cluster))
+    }
+
+    /// The names of the copies that were kept so.
+    pub fn lost_directories(&self) -> Vec<String> {
+        let entries = std::fs::read_dir(self.state_folder()).into_iter().flatten().flatten();
+        let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+        names.filter(|name| name.starts_with("directory-") && name.ends_with(LOST)).collect()
+    }
+
+    fn lost_directory_path(&self, name: &str) -> Option<PathBuf> {
+        self.lost_directories().iter().any(|it| it == name).then(|| self.state_folder().join(name))
+    }
+
+    /// It is empty if it cannot be read.
+    pub fn read_lost_directory(&self, name: &str) -> DirectoryLog {
+        self.lost_directory_path(name).map(|path| read_log(&path, self.cluster)).unwrap_or_default()
+    }
+
+    pub(crate) fn forget_lost_directory(&self, name: &str) -> io::Result<()> {
+        self.lost_directory_path(name).map_or(Ok(()), std::fs::remove_file)
     }
 
     /// The folder and name of the copy that outlives the data volume. It only tells the node whom to ask and trust.
@@ -88,6 +123,11 @@ impl Config {
         let Some(new) = DirectoryLog::decode(log).ok().filter(|_| !spare.bytes().starts_with(log)) else {
             return;
         };
+        if let Err(error) = self.keep_if_lost(&spare, &new) {
+            tracing::warn!("cannot keep a copy of the directory that has lost changes: {error}");
+            return;
+        }
+
         let (old, new) = (spare.directory(), new.directory());
         let has_changed = (&old.nodes, &old.tenants, &old.roster) != (&new.nodes, &new.tenants, &new.roster);
         if (has_changed || recoveries(new) != recoveries(&Directory::default()))

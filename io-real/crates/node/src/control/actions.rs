@@ -38,10 +38,7 @@ impl Control {
         match action {
             Action::Drain { over_ms, force } => self.drain(&signed, Duration::from_millis(over_ms), force),
             Action::Undrain => self.undrain(&signed),
-            Action::ClockConfirm { step_ms } => {
-                self.record(&signed)?;
-                clock::confirm(step_ms).map(|()| Value::Null).map_err(Refusal::failed)
-            }
+            Action::ClockConfirm { step_ms } => self.confirm_clock(&signed, step_ms),
             Action::ClockReset => self.reset_clock(&signed),
             Action::AcknowledgeLoss { .. } => {
                 self.commit_action(LOSS_ACKNOWLEDGED, json!(signed)).map(|()| Value::Null)
@@ -70,6 +67,10 @@ impl Control {
             Action::KeySwitch => self.switch_key(&signed),
             Action::AwaitUpgrade => self.await_upgrade(),
             Action::Recover { order, directory } => self.recover(&signed, order, directory.as_deref()),
+            Action::LostExport { file, fork, entries } => {
+                self.send_witness(&signed, &file, fork, entries, progress)
+            }
+            Action::LostSettle { file } => self.settle_witness(&signed, &file),
             Action::RegionExport { replica } => self.send_lost(&signed, replica, progress),
             Action::CreateDirectory
             | Action::TenantKeys { .. }
@@ -91,6 +92,11 @@ impl Control {
             | Action::Rebalance { .. } => self.change_directory(&signed),
             _ => self.require_shard(&signed).and_then(|()| self.permit(signed, key)),
         }
+    }
+
+    fn confirm_clock(&self, signed: &SignedStatement, step_ms: i64) -> Result<Value, Refusal> {
+        self.record(signed)?;
+        clock::confirm(step_ms).map(|()| Value::Null).map_err(Refusal::failed)
     }
 
     fn reset_clock(&self, signed: &SignedStatement) -> Result<Value, Refusal> {

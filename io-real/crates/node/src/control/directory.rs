@@ -41,6 +41,6 @@ pub(super) fn not_coordinating() -> Refusal {
     Refusal::new(ErrorCode::DirectoryUnavailable, "this node does not lead the directory")
 }
 
-fn send(bytes: &[u8], progress: &mut dyn FnMut(Value) -> bool) -> Value {
+pub(super) fn send(bytes: &[u8], progress: &mut dyn FnMut(Value) -> bool) -> Value {
     json!(bytes.chunks(PIECE).all(|piece| progress(json!(BASE64.encode(piece)))))
 }

@@ -1,7 +1,7 @@
 //! What an operator's frame does. The command line and the node both derive the action from the frame, so the audit log
 //! shows what the shard receives, and not what a client claims.
 
-use tigerchat_core::chat::lost::RemedyKind;
+use tigerchat_core::fork::reconcile::{Reading, read_by, repeated_by};
 use tigerchat_core::shard::map::SYSTEM;
 use tigerchat_core::shard::membership::Change;
 use tigerchat_core::wire::chat::{Command as ChatCommand, Query};
@@ -78,7 +78,7 @@ fn command(commands: &[u8]) -> Option<Action> {
             Action::Revoke { tenant: it.tenant.0, user: it.user.into(), keep_s }
         }
         other => {
-            let (kind, it) = RemedyKind::of(&other)?;
+            let (kind, it) = repeated_by(&other)?;
             Action::RegionReapply {
                 what: kind.name().into(),
                 tenant: it.tenant.0,
@@ -99,7 +99,14 @@ fn query(query: &[u8]) -> Needs {
         (_, Ok(RoomQuery::Changed { tenant, .. } | RoomQuery::Info { tenant, .. })) => {
             Needs::Permit(Action::Rooms { tenant: tenant.0 })
         }
-        _ => Needs::Forbidden,
+        _ => match read_by(query) {
+            Some(Reading::Progress) => Needs::Nothing,
+            Some(Reading::Room(tenant, room)) => {
+                Needs::Permit(Action::ReadRoom { tenant: tenant.0, room: room.into() })
+            }
+            Some(Reading::Users(tenant)) => Needs::Permit(Action::ReadUsers { tenant: tenant.0 }),
+            None => Needs::Forbidden,
+        },
     }
 }
 

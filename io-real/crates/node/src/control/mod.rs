@@ -30,6 +30,7 @@ pub mod copies;
 mod directory;
 mod drain;
 pub mod frames;
+mod lost;
 pub mod on_loop;
 pub mod permits;
 pub mod protocol;

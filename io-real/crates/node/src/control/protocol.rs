@@ -48,6 +48,10 @@ pub enum Request {
     Survivors { shard: u32 },
     /// Gives the shards of the node's data files.
     StoredShards,
+    /// Gives [`Witnesses`](crate::recovery::lost::Witnesses), after any number of empty `Progress` replies.
+    Witnesses,
+    /// Gives one of their directories, like `Directory`.
+    LostDirectory { name: String },
     /// Sends a piece of the log from which the directory is to be recovered, in Base64.
     OfferDirectory { offset: usize, piece: String },
     /// Records an action, and carries it out or permits its frames.

@@ -8,7 +8,7 @@ use tigerchat_core::directory::DirectoryLog;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::shard::lineage::ID_STRIDE;
 use tigerchat_core::shard::map::{DIRECTORY, FIRST_SHARD};
-use tigerchat_core::types::{ReplicaId, ShardId};
+use tigerchat_core::types::ShardId;
 use tigerchat_core::wire::entry::Digest;
 use tigerchat_runtime::channel::{self, RecvTimeoutError};
 use tigerchat_runtime::thread;
@@ -18,7 +18,7 @@ use super::{Control, locked};
 use crate::audit::statement::SignedStatement;
 use crate::config::replica_ids::ReplicaIds;
 use crate::recovery::order::Order;
-use crate::recovery::{files, lost, single_shard};
+use crate::recovery::{files, single_shard};
 use crate::restart;
 
 /// The time between two replies that keep the operator waiting.
@@ -33,7 +33,10 @@ fn impossible(cause: &str) -> Refusal {
 type Reading = Box<dyn FnOnce(&dyn Fn(Value)) -> Result<Value, Refusal> + Send>;
 
 /// Reads data files on another thread. What that sends is passed on, and `null` while it sends nothing.
-fn in_background(progress: &mut dyn FnMut(Value) -> bool, read: Reading) -> Result<Value, Refusal> {
+pub(super) fn in_background(
+    progress: &mut dyn FnMut(Value) -> bool,
+    read: Reading,
+) -> Result<Value, Refusal> {
     let (sender, values) = channel::bounded(16);
     let reader = thread::spawn(move || read(&|value| drop(sender.send(value))));
     loop {
@@ -71,32 +74,6 @@ impl Control {
 
     pub(super) fn stored_shards(&self) -> Value {
         files::list(&self.current().config).iter().map(|(_, shard, _)| shard.0).collect()
-    }
-
-    /// Sends the lines of [`lost::export`] for one of this node's files, and then its last op.
-    pub(super) fn send_lost(
-        &self,
-        signed: &SignedStatement,
-        replica: u16,
-        progress: &mut dyn FnMut(Value) -> bool,
-    ) -> Result<Value, Refusal> {
-        let (current, shard) = (self.current(), ShardId(signed.statement.shard.unwrap_or_default()));
-        let directory =
-            self.directory()?.filter(|it| current.config.node.id().is_some_and(|id| it.is_lost(id)));
-        let Some(fork) = directory.and_then(|it| it.promoted_at(shard)) else {
-            return Err(self.refuse(
-                signed,
-                Refusal::new(ErrorCode::RegionNotReady, "this node knows of no promotion of that shard"),
-            ));
-        };
-        self.record(signed)?;
-        let path = current.config.replica_file(shard, ReplicaId(replica));
-        in_background(
-            progress,
-            Box::new(move |send| {
-                lost::export(&current.config, &path, fork, send).map(Value::from).map_err(Refusal::failed)
-            }),
-        )
     }
 
     /// Takes a piece of the operator's copy of the directory. It has no effect until an action names its digest.

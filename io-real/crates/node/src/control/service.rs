@@ -142,6 +142,12 @@ impl Control {
                 authorize(caller, &["recover"]).and_then(|()| self.survivors(ShardId(shard), progress))
             }
             Request::StoredShards => authorize(caller, &["recover"]).map(|()| self.stored_shards()),
+            Request::Witnesses => {
+                authorize(caller, &["recover"]).and_then(|()| self.list_witnesses(progress))
+            }
+            Request::LostDirectory { name } => {
+                authorize(caller, &["recover"]).map(|()| self.send_lost_directory(&name, progress))
+            }
             Request::OfferDirectory { offset, piece } => {
                 authorize(caller, &["recover"]).and_then(|()| self.take_offer(offset, &piece))
             }

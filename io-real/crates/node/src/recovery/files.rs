@@ -35,12 +35,12 @@ pub fn list(config: &Config) -> Vec<(PathBuf, ShardId, u16)> {
     Vec::from_iter(list_with_abandoned(config).into_iter().filter(|(path, ..)| !is_abandoned(path)))
 }
 
-fn is_abandoned(path: &Path) -> bool {
+pub(super) fn is_abandoned(path: &Path) -> bool {
     path.extension().is_some_and(|it| it == "abandoned")
 }
 
 /// A file that one recovery has left behind may be all that remains for the next.
-fn list_with_abandoned(config: &Config) -> Vec<(PathBuf, ShardId, u16)> {
+pub(super) fn list_with_abandoned(config: &Config) -> Vec<(PathBuf, ShardId, u16)> {
     let all =
         std::fs::read_dir(config.state_folder()).into_iter().flatten().flatten().map(|entry| entry.path());
     let configured = config.values.path("storage.data_file");
@@ -81,7 +81,7 @@ pub(crate) fn find(config: &Config, shard: ShardId, name: &str) -> Option<PathBu
     files.map(|(path, ..)| path).find(|path| path.display().to_string() == name)
 }
 
-fn survivor(config: &Config, path: &Path) -> Result<Survivor, Failure> {
+pub(super) fn survivor(config: &Config, path: &Path) -> Result<Survivor, Failure> {
     let mut file = DirectReader::open(path).in_file(path)?;
     Ok(fork::assess(sealer(config, path)?, &mut |offset, into| file.read_exact_at(into, offset).is_ok())?)
 }

@@ -1,24 +1,105 @@
-//! The entries that a promotion has lost, from a data file of the old region, as the lines that `region rejoin` saves.
+//! The witnesses of what a fork has lost: data files from before it, and replaced copies of the directory.
+//!
+//! Invariant: a witness is offered until an operator's command has settled it. Settling deletes no data file.
 
-use std::path::Path;
+use std::io;
+use std::path::{Path, PathBuf};
 
 use data_encoding::HEXLOWER;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tigerchat_core::chat::lost::{LostSink, Remedy};
-use tigerchat_core::offline::{FileBlocks, Stopped};
-use tigerchat_core::wire::chat::MessageEvent;
-use tigerchat_runtime::disk::DirectReader;
+use tigerchat_core::chat::lost::{LostChange, LostKind, LostSink};
+use tigerchat_core::fork::ForkError;
+use tigerchat_core::fork::reconcile::read_lost;
+use tigerchat_core::offline::Stopped;
+use tigerchat_core::shard::lineage::ForkPoint;
+use tigerchat_core::types::TenantId;
+use tigerchat_core::wire::chat::{MessageEvent, USER_NAME_MAX};
+use tigerchat_runtime::disk::{self, DirectReader};
 use tigerchat_runtime::error::{Failure, InFileExt as _};
 use tigerchat_runtime::object;
 
-use super::files::sealer;
+use super::files::{is_abandoned, list_with_abandoned, sealer, survivor};
+use super::order::Assessed;
 use crate::config::Config;
+use crate::data_file::superblock_of;
 use crate::export::HistoryError;
 
-struct Lines<'a>(&'a dyn Fn(Value));
+/// A node's witnesses that are not settled.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Witnesses {
+    /// The files that were set aside, each with its shard.
+    pub files: Vec<(u32, Assessed)>,
+    pub directories: Vec<String>,
+}
+
+fn marker_of(path: &Path) -> PathBuf {
+    disk::with_suffix(path, ".reconciled")
+}
+
+/// A marker may outlive its file, and a later file may get the same name.
+fn identity(path: &Path) -> io::Result<String> {
+    let found = superblock_of(path).map_err(|error| io::Error::other(error.to_string()))?;
+    Ok(format!(
+        "{} {} {} {}\n",
+        found.config.replica.0,
+        found.view,
+        found.commit,
+        found.checkpoint.header.digest()
+    ))
+}
+
+fn is_settled(path: &Path) -> bool {
+    std::fs::read_to_string(marker_of(path)).is_ok_and(|text| identity(path).is_ok_and(|it| it == text))
+}
+
+pub(crate) fn witnesses(config: &Config) -> Witnesses {
+    let mut found = Witnesses { files: Vec::new(), directories: config.lost_directories() };
+    for (path, shard, _) in list_with_abandoned(config) {
+        if is_abandoned(&path) && !is_settled(&path) {
+            let result = survivor(config, &path).map_err(|error| error.to_string());
+            // A file that never had its shard's log has lost nothing.
+            if result != Err(ForkError::Empty.to_string()) {
+                found.files.push((shard.0, Assessed::new(path.display().to_string(), false, result)));
+            }
+        }
+    }
+    found
+}
+
+/// The data file of this name, if it was set aside or the node's region is lost.
+pub(crate) fn find(config: &Config, name: &str, is_region_lost: bool) -> Option<PathBuf> {
+    let mut paths = list_with_abandoned(config).into_iter().map(|(path, ..)| path);
+    paths.find(|path| path == Path::new(name) && (is_region_lost || is_abandoned(path)))
+}
+
+pub fn settle(config: &Config, name: &str) -> io::Result<()> {
+    match find(config, name, false) {
+        Some(path) => disk::replace_file(&marker_of(&path), identity(&path)?.as_bytes()),
+        None => config.forget_lost_directory(name),
+    }
+}
+
+/// Which lines an export has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Content {
+    Changes,
+    Everything,
+    /// The entries, and the changes that the command of version 0.1.2 can repeat.
+    Released,
+}
+
+struct Lines<'a> {
+    content: Content,
+    send: &'a dyn Fn(Value),
+}
 
 impl LostSink for Lines<'_> {
     fn entry(&mut self, it: &MessageEvent<'_>) {
+        if self.content == Content::Changes {
+            return;
+        }
+
         let mut line = object!({
             "tenant": it.tenant.0, "room": it.room, "epoch": it.epoch, "seq": it.seq, "op": it.op, "time": it.time.to_string(),
             "author": it.author, "key": HEXLOWER.encode(&it.key.0), "kind": it.kind, "parent": it.parent,
@@ -29,35 +110,68 @@ impl LostSink for Lines<'_> {
             Ok(text) => line["body"] = text.into(),
             Err(_) => line["body_hex"] = HEXLOWER.encode(it.body).into(),
         }
-        self.0(line);
+        (self.send)(line);
     }
 
-    fn remedy(&mut self, Remedy { kind, subject, epoch, number, returned }: Remedy<'_>) {
-        self.0(object!({
-            "reapply": kind.name(), "tenant": subject.tenant.0, "room": subject.room, "user": subject.user, "epoch": epoch,
-            "number": number,
-            "id": returned.map(|id| HEXLOWER.encode(&id.0)),
-        }));
+    fn change(&mut self, change: LostChange) {
+        let is_released = match change.kind {
+            LostKind::Ban | LostKind::Remove | LostKind::Mute | LostKind::DeleteRoom | LostKind::Revoke => {
+                true
+            }
+            // That command does not check that the sequence still names the same entry.
+            LostKind::Erase => change.time == 0 || change.id.is_some(),
+            LostKind::DeleteUser => !change.user.is_empty(),
+            _ => false,
+        };
+        if self.content == Content::Released && !is_released {
+            return;
+        }
+
+        let mut line = object!({
+            "reapply": change.kind.name(), "tenant": change.tenant.0, "room": change.room, "user": change.user,
+            "epoch": change.epoch, "number": change.number, "time": change.time.to_string(), "id": Value::Null,
+        });
+        line[id_field(&change.room)] = change.id.map(|id| HEXLOWER.encode(&id)).into();
+        (self.send)(line);
     }
 }
 
-/// `fork` is the last shared op, with its timestamp. Returns the file's last op.
+fn id_field(room: &str) -> &'static str {
+    if room.is_empty() { "person" } else { "id" }
+}
+
+/// Reads a line that has `reapply`.
+pub fn parse_change(line: &Value) -> Option<LostChange> {
+    let name = |field: &str| line[field].as_str().filter(|it| it.len() <= USER_NAME_MAX);
+    let room = name("room")?;
+    let id = line[id_field(room)].as_str().map(|id| u128::from_str_radix(id, 16)).transpose().ok()?;
+    Some(LostChange {
+        kind: LostKind::named(line["reapply"].as_str()?)?,
+        tenant: TenantId(line["tenant"].as_u64()?.try_into().ok()?),
+        room: room.into(),
+        user: name("user")?.into(),
+        epoch: line["epoch"].as_u64()?,
+        number: line["number"].as_u64()?,
+        time: line["time"].as_str()?.parse().ok()?,
+        id: id.map(u128::to_be_bytes),
+    })
+}
+
+/// Sends what a file has beyond a fork. Returns its last op.
 pub(crate) fn export(
     config: &Config,
     path: &Path,
-    fork: (u64, Option<u64>),
+    fork: ForkPoint,
+    content: Content,
     send: &dyn Fn(Value),
 ) -> Result<u64, Failure> {
-    let (mut file, sealing) = (DirectReader::open(path).in_file(path)?, sealer(config, path)?);
+    let mut file = DirectReader::open(path).in_file(path)?;
+    let sealing = sealer(config, path)?;
     let mut read = |offset, into: &mut [u8]| file.read_exact_at(into, offset).is_ok();
     let stopped = Stopped::read_sealed(sealing.clone(), &mut read).in_file(path)?;
-    let mut blocks = FileBlocks::new(&stopped.superblock.config, &mut read).under(sealing.as_deref());
-    if stopped.executed() > fork.0 {
-        stopped
-            .chat()
-            .lost_since(fork, &mut blocks, &mut Lines(send))
-            .map_err(HistoryError::from)
-            .in_file(path)?;
-    }
+
+    read_lost(&stopped, fork, sealing.as_deref(), &mut read, &mut Lines { content, send })
+        .map_err(HistoryError::from)
+        .in_file(path)?;
     Ok(stopped.executed())
 }

@@ -7,7 +7,7 @@ from relaying import caller, carry, merged, settings
 from servers import Node
 
 
-def test_rejoin_repeats_lost_erasures_and_leaves_members_to_the_home(tmp_path):
+def test_rejoin_repeats_lost_erasures_and_bans_in_global_rooms(tmp_path):
     with (
         Node(tmp_path / "us", settings("us", "eu")) as peer,
         Regions(tmp_path / "eu", settings=settings("eu", "us")) as site,
@@ -46,13 +46,18 @@ def test_rejoin_repeats_lost_erasures_and_leaves_members_to_the_home(tmp_path):
         carry(us, eu, "ours")
         carry(us, eu, "new")
         site.resume(MAIN)
-        printed = site.region("rejoin", "main", "--out", tmp_path / "lost.jsonl")
+        printed = site.region("rejoin", "main", "--out", tmp_path / "lost.jsonl", code=1)
         assert "ban bob in room ours of tenant 1: done" in printed, printed
         assert "ban bob in room theirs of tenant 1: done" in printed, printed
         assert "ban bob in room new of tenant 1: done" in printed, printed
         assert [body for _, body in merged(eu, "new")] == [None]
         assert "delete_room gone of tenant 1: NOT DONE" in printed, printed
         assert us("history", room="late")["messages"][1]["origin"]["id"] in printed, printed
+
+        # The old files are kept until the relays have caught up.
+        carry(us, eu, "late")
+        site.region("rejoin", "main", "--out", tmp_path / "lost.jsonl", "--skip", "waiting")
+        assert [body for _, body in merged(eu, "late")] == [None]
 
         for room, *_ in rooms:
             carry(us, eu, room)

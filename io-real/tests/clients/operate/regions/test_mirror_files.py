@@ -143,6 +143,6 @@ def test_a_rejoin_waits_while_the_old_files_are_the_only_copy(site: Regions) -> 
     site.resume(WEST + MAIN)
 
     out = site.folder / "lost.jsonl"
-    arguments = ["region", "rejoin", "main", "--out", out, "--timeout", "2s"]
+    arguments = ["region", "rejoin", "main", "--out", out, "--partial", "--timeout", "2s"]
     wait_until("the rejoin names its reason", lambda: "may be the only copy" in site.ctl(*arguments, code=1))
     assert not out.exists()

@@ -92,8 +92,8 @@ class Loss:
         assert len(entries) == 10
         assert {it.get("body") for it in entries if it["kind"] == 1} == {'"lost"', None, '"lost again"'}
         assert printed.count("left out") == 1 and "ban flo in room team of tenant 1: left out" in printed, printed
-        assert "delete_room used of tenant 1: kept" in printed and "role reader of flo" in printed, printed
-        assert self.bodies("a", "team") == [None, "new", "newer"] and self.bodies("a", "used") == [None, "new"]
+        assert "delete_room used of tenant 1: done (kept" in printed, printed
+        assert self.bodies("a", "team") == [None, "new", "newer"] and self.bodies("a", "used") == ["new"]
         for room in ("old", "again"):
             assert site.call("x", "room_info", self.token, room=room)["error"]["name"] == "room_unknown"
         for user, error in [("bob", "banned"), ("cy", "not_member"), ("dee", "muted")]:
@@ -132,5 +132,5 @@ def test_a_standby_takes_over_with_and_without_loss(tmp_path):
         site.publish_everywhere("three", 3, "x")
         site.expect("one", "two", "three")
         recorded = {action["command"] for name in MAIN + WEST for action in site.actions(name)}
-        steps = "add switch promote export reapply rejoin remove".split()
-        assert {f"region-{step}" for step in steps} <= recorded
+        steps = "add switch promote reapply rejoin remove".split()
+        assert {f"region-{step}" for step in steps} | {"lost-export"} <= recorded

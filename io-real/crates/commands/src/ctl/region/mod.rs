@@ -39,8 +39,11 @@ pub(super) fn run(
             settle(fleet, args)?;
             println!("{} is the active region", args.name);
         }
-        RegionCommand::Promote(args) => promote::run(fleet, args)?,
-        RegionCommand::Rejoin(args) => rejoin::run(fleet, shard, args)?,
+        RegionCommand::Promote(args) => {
+            promote::run(fleet, args).inspect_err(|_| super::reconcile::advise(fleet))?;
+            super::reconcile::after_fork(fleet, shard, is_confirmed);
+        }
+        RegionCommand::Rejoin(args) => rejoin::run(fleet, shard, args, is_confirmed)?,
         RegionCommand::Remove(Region { name, .. }) => {
             fleet.require_directory()?;
             if fleet.change(&Action::RegionRemove { region: name.clone() })? {

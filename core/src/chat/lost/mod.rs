@@ -1,0 +1,393 @@
+//! What a file from before a fork shows of the changes that its shard has lost. `fork::reconcile` decides what to do.
+//!
+//! Invariant: a finding describes the file's last state, so a change that was taken back before the loss is not found.
+
+mod kinds;
+mod rooms;
+
+use alloc::collections::BTreeSet;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use self::kinds::{Loss, Topic, loss_of};
+use super::Chat;
+use super::rows::global::ended_key;
+use super::tables::{DeletionRow, RevocationRow, Row as _};
+use crate::machine::Unanswered;
+use crate::order::Collect as _;
+use crate::shard::lineage::ForkPoint;
+use crate::shard::map::SYSTEM;
+use crate::store::history::reader::Blocks;
+use crate::store::rows::Source;
+use crate::types::TenantId;
+use crate::wire::chat::MessageEvent;
+use crate::wire::codec::Reader;
+use crate::wire::people::repair::{Repair, UserTable};
+use crate::wire::people::{PersonChange, person_id};
+use crate::wire::retention::Policy;
+use crate::wire::rooms::{Action, Change, RoomCommand, Subject};
+
+/// Receives the results of a search.
+pub trait LostSink {
+    fn entry(&mut self, entry: &MessageEvent<'_>);
+    fn change(&mut self, change: LostChange);
+}
+
+/// The kinds, in the order in which they are repeated: first what stops further loss, and last what forbids erasures.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LostKind {
+    /// The number has the rule for messages in its high half, and that for age in the low. The time is zero if no lost
+    /// command is known to have set the rule.
+    Retention,
+    RetainBytes,
+    RetainUntilRead,
+    /// The number is the role's code.
+    Role,
+    Ban,
+    /// The number is that of the room's remaining owners.
+    Remove,
+    /// The number is its end in Unix seconds.
+    Mute,
+    /// The id is the blocker's.
+    Block,
+    /// The file has all devices of the tenant, as of the time. Each follows as a [`Self::Device`].
+    Devices,
+    Device,
+    /// The number is the entry's sequence.
+    Erase,
+    DeleteRoom,
+    /// The number is the last sequence that was removed.
+    Cut,
+    /// The number is 1 if the user's entries are erased too.
+    DeleteUser,
+    Revoke,
+    Immutable,
+    /// The user is a description, and the number a count.
+    Other,
+}
+
+impl LostKind {
+    const NAMES: [(Self, &str); 17] = [
+        (Self::Retention, "retention"),
+        (Self::RetainBytes, "retain_bytes"),
+        (Self::RetainUntilRead, "retain_until_read"),
+        (Self::Role, "role"),
+        (Self::Ban, "ban"),
+        (Self::Remove, "remove"),
+        (Self::Mute, "mute"),
+        (Self::Block, "block"),
+        (Self::Devices, "remove_device"),
+        (Self::Device, "device"),
+        (Self::Erase, "erase"),
+        (Self::DeleteRoom, "delete_room"),
+        (Self::Cut, "cut"),
+        (Self::DeleteUser, "delete_user"),
+        (Self::Revoke, "revoke"),
+        (Self::Immutable, "immutable"),
+        (Self::Other, "other"),
+    ];
+
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        Self::NAMES[self as usize].1
+    }
+
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        Self::NAMES.iter().find(|it| it.1 == name).map(|it| it.0)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LostChange {
+    pub kind: LostKind,
+    pub tenant: TenantId,
+    pub room: String,
+    pub user: String,
+    pub epoch: u64,
+    pub number: u64,
+    /// Unix nanoseconds: of a change that concerns no room, or of an erased entry that may be from after the fork. For a global
+    /// room's members and settings, the stamp of the last lost change.
+    pub time: u64,
+    /// With a room, the id of a lost entry that a peer may return under another epoch and sequence. It is zero for a global
+    /// room whose entries went with its deletion. Without a room, the id of a user.
+    pub id: Option<[u8; 16]>,
+}
+
+impl LostChange {
+    pub(crate) fn of(kind: LostKind, Subject { tenant, room, user }: Subject<'_>) -> Self {
+        Self { kind, tenant, room: room.into(), user: user.into(), epoch: 0, number: 0, time: 0, id: None }
+    }
+
+    pub(crate) fn of_policy(tenant: TenantId, room: &str, policy: Policy) -> Self {
+        let number = u64::from(policy.messages) << 32 | u64::from(policy.age_s);
+        Self { number, ..Self::of(LostKind::Retention, Subject { tenant, room, user: "" }) }
+    }
+
+    pub(crate) fn policy(&self) -> Policy {
+        Policy { messages: (self.number >> 32) as u32, age_s: self.number as u32 }
+    }
+
+    pub(crate) fn subject(&self) -> Subject<'_> {
+        Subject { tenant: self.tenant, room: &self.room, user: &self.user }
+    }
+}
+
+/// What a file's log still has of the ops after a fork.
+#[derive(Debug, Default)]
+pub(crate) struct LostLog {
+    /// The timestamp of the fork's op, if the log reaches back to it. Otherwise any kind of command may be lost.
+    pub(crate) fork_time: Option<u64>,
+    /// The encoded commands that may have to be repeated.
+    commands: Vec<u8>,
+    topics: Vec<Topic>,
+    reports: Vec<LostChange>,
+}
+
+impl LostLog {
+    /// Takes the commands of one request.
+    pub(crate) fn add(&mut self, commands: &[u8]) {
+        let mut reader = Reader::new(commands);
+        while let Ok(command) = RoomCommand::decode(&mut reader) {
+            let tenant = command.action.subject().tenant;
+            match loss_of(&command.action) {
+                // The cluster keeps its own rooms up to date.
+                _ if tenant == SYSTEM && !command.action.subject().room.is_empty() => {}
+                Loss::Repeat(topic) => {
+                    self.topics.extend((!self.topics.contains(&topic)).then_some(topic));
+                    if !matches!(command.action, Action::Global(..)) {
+                        command.encode(&mut self.commands).expect("it was decoded");
+                    }
+                }
+                Loss::Report(what) => self.count(tenant, what, 1),
+                Loss::Nothing => {}
+            }
+        }
+    }
+
+    pub(crate) fn count(&mut self, tenant: TenantId, what: &str, number: u64) {
+        match self.reports.iter_mut().find(|it| it.tenant == tenant && it.user == what) {
+            Some(report) => report.number += number,
+            None => {
+                let subject = Subject { tenant, room: "", user: what };
+                self.reports.push(LostChange { number, ..LostChange::of(LostKind::Other, subject) });
+            }
+        }
+    }
+
+    fn concerns(&self, topic: Topic) -> bool {
+        // A deletion also revokes.
+        self.fork_time.is_none()
+            || self.topics.contains(&topic)
+            || (topic == Topic::Revocations && self.topics.contains(&Topic::DeletedUsers))
+    }
+
+    fn actions(&self) -> impl Iterator<Item = Action<'_>> {
+        let mut reader = Reader::new(&self.commands);
+        core::iter::from_fn(move || Some(RoomCommand::decode(&mut reader).ok()?.action))
+    }
+}
+
+/// One search of a file.
+struct Search<'a> {
+    chat: &'a Chat,
+    fork: ForkPoint,
+    log: &'a LostLog,
+    /// No change up to this time is lost.
+    since: u64,
+    /// The users whom the log's commands change, as retention may have removed the entries that name them.
+    members: Vec<Subject<'a>>,
+    blocks: &'a mut dyn Blocks,
+    sink: &'a mut dyn LostSink,
+}
+
+impl Chat {
+    /// Reports the entries after a fork, and the other changes.
+    #[cold]
+    pub(crate) fn lost_since(
+        &self,
+        fork: ForkPoint,
+        log: &LostLog,
+        blocks: &mut dyn Blocks,
+        sink: &mut dyn LostSink,
+    ) -> Result<(), Unanswered> {
+        let member = |action| match action {
+            Action::Entry(_, Change::Member { user, .. }) => Some(Subject { user, ..action.subject() }),
+            _ => None,
+        };
+        let members = log.actions().filter_map(member).collect();
+        let since = log.fork_time.or(fork.exact_time()).unwrap_or(0);
+        let mut search = Search { chat: self, fork, log, since, members, blocks, sink };
+
+        let rooms = search.entries()?;
+        for topic in Topic::ALL.into_iter().filter(|topic| log.concerns(*topic)) {
+            match topic {
+                Topic::Retention => search.retention(),
+                Topic::Rooms => rooms.iter().try_for_each(|room| search.room(room))?,
+                Topic::DeletedRooms => search.deleted_rooms()?,
+                Topic::Blocks => search.users(UserTable::Blocks, LostKind::Block)?,
+                Topic::Devices => search.users(UserTable::Devices, LostKind::Device)?,
+                Topic::DeletedUsers => search.users(UserTable::Deletions, LostKind::DeleteUser)?,
+                Topic::Revocations => search.revocations(),
+            }
+        }
+
+        log.reports.iter().for_each(|report| search.sink.change(report.clone()));
+        Ok(())
+    }
+}
+
+impl Search<'_> {
+    fn tenants(&self) -> BTreeSet<TenantId> {
+        let chat = self.chat;
+        let mut tenants = chat.rooms.iter().map(|id| chat.room_row(id).tenant).collect_set();
+        tenants.extend(chat.revocations.index.keys().map(|(tenant, _)| *tenant));
+        tenants.extend(self.log.actions().map(|action| action.subject().tenant));
+        tenants.remove(&SYSTEM);
+        tenants
+    }
+
+    /// The time after which a row or a revocation may be lost. The repair of an earlier fork keeps its original time.
+    fn earliest(&self) -> u64 {
+        let time = |action| match action {
+            Action::Person(_, PersonChange::Repair(Repair::Block { stamp, is_on: true, .. })) => Some(stamp),
+            Action::Person(_, PersonChange::Repair(Repair::DeleteUser { deleted, .. })) => {
+                Some(deleted.time.get())
+            }
+            Action::Person(_, PersonChange::Repair(Repair::Revoke { before_ms })) => {
+                Some(before_ms.saturating_mul(1_000_000))
+            }
+            _ => None,
+        };
+        self.log.actions().filter_map(time).map(|time| time.saturating_sub(1)).fold(self.since, u64::min)
+    }
+
+    /// A rule has no time, so without a complete log every rule is reported.
+    fn retention(&mut self) {
+        let chat = self.chat;
+        let is_rule = |action: &Action<'_>| loss_of(action) == Loss::Repeat(Topic::Retention);
+        let named = Vec::from_iter(self.log.actions().filter(is_rule).map(|it| it.subject()));
+        let is_named = |tenant, room: &str| named.iter().any(|it| it.tenant == tenant && it.room == room);
+        let time = |tenant, room: &str| if is_named(tenant, room) { chat.timestamp } else { 0 };
+        let is_partial = self.log.fork_time.is_none();
+
+        for tenant in self.tenants().into_iter().filter(|it| is_partial || is_named(*it, "")) {
+            let change = LostChange::of_policy(tenant, "", chat.retention.of_tenant(tenant));
+            self.sink.change(LostChange { time: time(tenant, ""), ..change });
+        }
+        for id in chat.rooms.iter() {
+            let room = self.in_room(id, LostKind::Retention, "");
+            let policy = chat.retained(room.tenant, Some(id)).room;
+            let may_be_lost = (is_partial && !policy.is_empty()) || is_named(room.tenant, &room.room);
+            if may_be_lost && room.tenant != SYSTEM && room.epoch <= self.fork.last_kept {
+                self.sink.change(LostChange {
+                    epoch: room.epoch,
+                    time: time(room.tenant, &room.room),
+                    ..LostChange::of_policy(room.tenant, &room.room, policy)
+                });
+            }
+        }
+    }
+
+    fn deleted_rooms(&mut self) -> Result<(), Unanswered> {
+        let chat = self.chat;
+        let mut deleted = Vec::new();
+        for &(_, slot) in chat.changes.deletions.iter().filter(|(time, _)| *time > self.since) {
+            let row = DeletionRow::at(&chat.forest, slot);
+            deleted.push((
+                Subject { tenant: TenantId(row.tenant.get()), room: row.name.get(), user: "" },
+                row.epoch.get(),
+            ));
+        }
+
+        // A shard lists its deletions only once something has needed the change stream.
+        for action in self.log.actions() {
+            let subject = Subject { user: "", ..action.subject() };
+            let id = chat.rooms.find(&chat.forest, subject.tenant, subject.room);
+            let with_epoch = |epoch| id.filter(|id| chat.room_row(*id).epoch == epoch);
+            match action {
+                _ if chat.check_owned(subject.tenant, subject.room).is_err() => {}
+                Action::Delete(_, epoch)
+                    if with_epoch(epoch).is_none() && !deleted.contains(&(subject, epoch)) =>
+                {
+                    deleted.push((subject, epoch));
+                }
+                Action::Person(_, PersonChange::Repair(Repair::Cut { epoch, through }))
+                    if with_epoch(epoch).is_some_and(|id| chat.first(id) - chat.base(id) > through) =>
+                {
+                    self.sink.change(LostChange {
+                        epoch,
+                        number: through,
+                        ..LostChange::of(LostKind::Cut, subject)
+                    });
+                }
+                _ => {}
+            }
+        }
+
+        let mut source = Source::new(self.blocks);
+        for (subject, epoch) in deleted.into_iter().filter(|(it, _)| it.tenant != SYSTEM) {
+            let is_shared = epoch <= self.fork.last_kept;
+            let mut id = None;
+            source.scan(&chat.forest, &ended_key(subject.tenant, subject.room, &[]), &[], &mut |_, _| {
+                id = (!is_shared).then_some([0; 16]);
+                false
+            });
+            if is_shared || id.is_some() {
+                self.sink.change(LostChange { epoch, id, ..LostChange::of(LostKind::DeleteRoom, subject) });
+            }
+        }
+        Ok(source.check()?)
+    }
+
+    /// A device's removal leaves no row, so all devices that are left are reported.
+    fn users(&mut self, table: UserTable, kind: LostKind) -> Result<(), Unanswered> {
+        let chat = self.chat;
+        let since = self.earliest();
+        let tenants = self.tenants();
+        let revoked = RevocationRow::all(&chat.forest).filter(|(_, row)| row.before >= since / 1_000_000);
+        let names = Vec::from_iter(
+            revoked.map(|(_, it)| (person_id(TenantId(it.tenant.get()), it.user.get()), it.user.get())),
+        );
+
+        let mut source = Source::new(self.blocks);
+        for tenant in tenants.into_iter().filter(|it| chat.holding(*it).is_none_or(|it| it.is_home)) {
+            let subject = Subject { tenant, room: "", user: "" };
+            if table == UserTable::Devices {
+                self.sink.change(LostChange {
+                    time: chat.timestamp,
+                    ..LostChange::of(LostKind::Devices, subject)
+                });
+            }
+
+            chat.scan_users(&mut source, tenant, table, &[], &mut |row| {
+                let user = match table {
+                    UserTable::Blocks if row.flag && row.time > since => row.name.as_str(),
+                    UserTable::Deletions if row.name.is_empty() && row.time > since => {
+                        names.iter().find(|(id, _)| *id == row.person).map_or("", |(_, name)| name)
+                    }
+                    UserTable::Devices => "",
+                    UserTable::Blocks | UserTable::Deletions => return true,
+                };
+                let change = LostChange::of(kind, Subject { user, ..subject });
+                self.sink.change(LostChange {
+                    id: Some(row.person),
+                    time: row.time,
+                    number: row.flag.into(),
+                    ..change
+                });
+                true
+            });
+        }
+        Ok(source.check()?)
+    }
+
+    fn revocations(&mut self) {
+        let since_ms = self.earliest() / 1_000_000;
+        for (_, row) in RevocationRow::all(&self.chat.forest).filter(|(_, row)| row.before >= since_ms) {
+            let subject = Subject { tenant: TenantId(row.tenant.get()), room: "", user: row.user.get() };
+            let time = row.before.get().saturating_mul(1_000_000);
+            self.sink.change(LostChange { time, ..LostChange::of(LostKind::Revoke, subject) });
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! The lost entries of each room, and the erasures, roles and settings that they record.
+//!
+//! Invariant: a sequence names only an entry that the fork may have kept, because the new log gives later ones to others. Peers
+//! return the later entries of a global room, so those are named by their ids.
+
+use alloc::collections::BTreeSet;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde_json::Value;
+
+use super::{LostChange, LostKind, Search};
+use crate::chat::ids::{Position, RoomId};
+use crate::chat::tables::{self, records};
+use crate::chat::{SECOND, history};
+use crate::machine::Unanswered;
+use crate::shard::map::SYSTEM;
+use crate::store::rows::Source;
+use crate::wire::chat::KIND_ERASURE;
+use crate::wire::global::Entry;
+use crate::wire::rooms::{KIND_MEMBER, KIND_ROOM, Role, Subject};
+
+/// What the lost entries of one room have changed.
+pub(super) struct Touched {
+    id: RoomId,
+    /// The position of the first of them.
+    first: u64,
+    /// In a global room, the highest stamp of a change of members or settings.
+    stamp: u64,
+    erased: Vec<u64>,
+    users: BTreeSet<String>,
+    settings: BTreeSet<String>,
+}
+
+impl Touched {
+    fn add(&mut self, entry: &Entry<'_>) {
+        if let (Some((origin, _)), KIND_MEMBER | KIND_ROOM) = (entry.origin, entry.kind) {
+            self.stamp = self.stamp.max(origin.id.stamp());
+        }
+
+        let body = || serde_json::from_slice::<Value>(entry.body).unwrap_or_default();
+        match entry.kind {
+            KIND_ERASURE => {
+                self.erased.extend(body()["erased"].as_str().and_then(|seq| seq.parse::<u64>().ok()))
+            }
+            KIND_MEMBER => self.users.extend(body()["user"].as_str().map(String::from)),
+            // The first entry is the room's creation.
+            KIND_ROOM if body().get("kind").is_none() => {
+                self.settings.extend(body().as_object().into_iter().flat_map(|it| it.keys().cloned()));
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Search<'_> {
+    pub(super) fn in_room(&self, id: RoomId, kind: LostKind, user: &str) -> LostChange {
+        let row = self.chat.room_row(id);
+        let subject = Subject { tenant: row.tenant, room: tables::room_name(&self.chat.forest, id), user };
+        LostChange { epoch: row.epoch, ..LostChange::of(kind, subject) }
+    }
+
+    /// The op and the time of an entry.
+    fn commit_of(&mut self, id: RoomId, position: u64) -> Result<(u64, u64), Unanswered> {
+        history::read_one(self.chat, id, position, self.blocks, |record| {
+            records::event(&self.chat.forest, record).map(|entry| (entry.op, entry.time))
+        })
+    }
+
+    /// Reports all lost entries.
+    pub(super) fn entries(&mut self) -> Result<Vec<Touched>, Unanswered> {
+        let chat = self.chat;
+        let mut rooms = Vec::new();
+        for id in chat.rooms.iter().filter(|id| chat.room_row(*id).tenant != SYSTEM) {
+            let head = chat.room_row(id).head;
+            let mut first = head + 1;
+            while first > chat.first(id) {
+                let (op, time) = self.commit_of(id, first - 1)?;
+                if op <= self.fork.op {
+                    self.since = self.since.max(time);
+                    break;
+                }
+                first -= 1;
+            }
+
+            let mut touched = Touched {
+                id,
+                first,
+                stamp: 0,
+                erased: Vec::new(),
+                users: BTreeSet::new(),
+                settings: BTreeSet::new(),
+            };
+            for position in first..=head {
+                history::read_one(chat, id, position, self.blocks, |record| {
+                    let entry = records::entry(&chat.forest, record)?;
+                    self.sink.entry(&entry);
+                    touched.add(&entry);
+                    Ok(())
+                })?;
+            }
+
+            if first == chat.first(id) && first > chat.base(id) + 1 {
+                let is_here =
+                    |it: &&Subject<'_>| chat.rooms.find(&chat.forest, it.tenant, it.room) == Some(id);
+                touched.users.extend(self.members.iter().filter(is_here).map(|it| String::from(it.user)));
+            }
+            if first <= head || !touched.users.is_empty() {
+                rooms.push(touched);
+            }
+        }
+        Ok(rooms)
+    }
+
+    fn global_id(&mut self, id: RoomId, position: u64) -> Result<Option<[u8; 16]>, Unanswered> {
+        let mut source = Source::new(self.blocks);
+        let trace = self.chat.trace(&mut source, id.at(Position(position)));
+        source.check()?;
+        Ok(trace.map(|it| it.id.to_bytes()))
+    }
+
+    pub(super) fn room(&mut self, touched: &Touched) -> Result<(), Unanswered> {
+        let id = touched.id;
+        let epoch = self.chat.room_row(id).epoch;
+        let first_id = if epoch > self.fork.op { self.global_id(id, touched.first)? } else { None };
+        if epoch > self.fork.last_kept && first_id.is_none() {
+            return Ok(());
+        }
+
+        for &seq in &touched.erased {
+            self.erasure(touched, seq)?;
+        }
+
+        let room = LostChange { id: first_id, time: touched.stamp, ..self.in_room(id, LostKind::Other, "") };
+        let mut report = |kind, user: &str, number| {
+            self.sink.change(LostChange { kind, user: user.into(), number, ..room.clone() });
+        };
+        let mut source = Source::new(self.blocks);
+
+        for user in &touched.users {
+            let standing = self.chat.describe_standing(&mut source, id, user);
+            source.check()?;
+            match Role::from_code(standing.role)? {
+                Role::Banned => report(LostKind::Ban, user, 0),
+                Role::None => report(LostKind::Remove, user, standing.owners.get()),
+                role => report(LostKind::Role, user, role as u64),
+            }
+            if standing.muted_until > self.chat.timestamp {
+                report(LostKind::Mute, user, standing.muted_until.get() / SECOND);
+            }
+        }
+
+        for setting in &touched.settings {
+            let standing = self.chat.describe_standing(&mut source, id, "");
+            match LostKind::named(setting) {
+                Some(kind @ LostKind::RetainBytes) => report(kind, "", standing.retain_bytes.get()),
+                Some(kind @ LostKind::RetainUntilRead) => {
+                    report(kind, "", standing.retains_until_read.into())
+                }
+                Some(kind @ LostKind::Immutable) if standing.is_immutable > 0 => report(kind, "", 1),
+                _ => report(LostKind::Other, setting, 0),
+            }
+        }
+        Ok(source.check()?)
+    }
+
+    fn erasure(&mut self, &Touched { id, first, .. }: &Touched, seq: u64) -> Result<(), Unanswered> {
+        let position = self.chat.base(id).saturating_add(seq);
+        let mut change = LostChange { number: seq, ..self.in_room(id, LostKind::Erase, "") };
+        if (first..=self.chat.room_row(id).head).contains(&position) {
+            let (op, time) = self.commit_of(id, position)?;
+            change.id = self.global_id(id, position)?;
+            change.time = time;
+            if op > self.fork.last_kept && change.id.is_none() {
+                return Ok(());
+            }
+        } else if first == self.chat.first(id) {
+            // Retention has removed the entry, so only the current shard can tell whether it is from before the fork.
+            change.time = self.chat.timestamp;
+        }
+
+        self.sink.change(change);
+        Ok(())
+    }
+}

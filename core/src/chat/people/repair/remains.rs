@@ -1,0 +1,197 @@
+//! The search for what a fork has brought back of deleted users. One pass over the rooms serves many users.
+//!
+//! Invariant: it finds nothing that is newer than its user's deletion, because the name may have a new user (I97).
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use zerocopy::{FromBytes as _, IntoBytes as _};
+
+use crate::chat::answer::Page;
+use crate::chat::history::budget::{BLOCKS_MAX, BlockBudget, or_partial};
+use crate::chat::ids::RoomId;
+use crate::chat::people::account::has_text;
+use crate::chat::rows::Tag;
+use crate::chat::rows::people::id_key;
+use crate::chat::tables::{self, records};
+use crate::chat::{Chat, history};
+use crate::machine::Unanswered;
+use crate::store::history::reader::Blocks;
+use crate::store::rows::Source;
+use crate::types::TenantId;
+use crate::wire::chat::{Erase, JSON, Key, MessageEvent, Publish, USER_NAME_MAX};
+use crate::wire::codec::Put as _;
+use crate::wire::people::repair::{DELETED_MAX, Deleted, RemainsPlace, admin_command, member_body};
+use crate::wire::people::{Deletion, person_id};
+use crate::wire::rooms::{Action, Change, Finding, Guard, KIND_MEMBER};
+
+/// The entries and members that one answer examines, so that it does not delay commits. A room counts as several.
+const STEPS_MAX: u32 = 2048;
+const ROOM_STEPS: u32 = 8;
+const MEMBERS_AT_ONCE: usize = 128;
+const COMMANDS_MAX: u32 = 32;
+/// The space that is kept for the place, and for its length and that of a command.
+const PLACE_BYTES: usize = size_of::<RemainsPlace>() + USER_NAME_MAX + 8;
+
+struct Search<'a, 'b> {
+    chat: &'a Chat,
+    tenant: TenantId,
+    deleted: Vec<Deleted>,
+    salt: [u8; 16],
+    at: RemainsPlace,
+    last_member: String,
+    steps_left: u32,
+    page: Page<'b>,
+}
+
+pub(super) fn answer(
+    chat: &Chat,
+    tenant: TenantId,
+    deleted: &[u8],
+    place: &[u8],
+    salt: [u8; 16],
+    blocks: &mut dyn Blocks,
+    page: Page<'_>,
+) -> Result<(), Unanswered> {
+    let source = &mut Source::new(blocks);
+    let given = <[Deleted]>::ref_from_bytes(deleted).unwrap_or_default().iter().take(DELETED_MAX as usize);
+    let deleted = Vec::from_iter(given.filter(|it| !has_passed(chat, source, it)).copied());
+    source.check()?;
+
+    let (at, name) = RemainsPlace::read_from_prefix(place).unwrap_or_default();
+    let last_member = core::str::from_utf8(name).unwrap_or_default().into();
+    let mut search = Search { chat, tenant, deleted, salt, at, last_member, steps_left: STEPS_MAX, page };
+    let mut budget = BlockBudget::new(blocks, BLOCKS_MAX);
+    or_partial(search.rooms(&mut budget), budget.is_exhausted)?;
+
+    let more = search.has_more();
+    let place = [search.at.as_bytes(), search.last_member.as_bytes()].concat();
+    search.page.put_with(|out| out.put_long(&place));
+    search.page.finish(more);
+    Ok(())
+}
+
+/// Whether this shard's history has the deletion itself, so that nothing can be left of the user.
+fn has_passed(chat: &Chat, source: &mut Source<'_>, deleted: &Deleted) -> bool {
+    let mut has_passed = false;
+    source.scan(&chat.forest, &id_key(Tag::Deletion, &deleted.person, &[]), &[], &mut |_, value| {
+        let own = Deletion::read_from_bytes(value).unwrap_or_default();
+        let is_repeat = own.step == 0 && own.is_done();
+        has_passed = !is_repeat && own.id.get() >= deleted.time.get() && own.erases >= deleted.erases;
+        !has_passed
+    });
+    has_passed
+}
+
+impl Search<'_, '_> {
+    fn has_more(&self) -> bool {
+        !self.deleted.is_empty() && self.at.slot < self.chat.rooms.len()
+    }
+
+    fn deletion_of(&self, user: &str) -> Option<Deleted> {
+        let person = person_id(self.tenant, user);
+        self.deleted.iter().find(|it| it.person == person).copied()
+    }
+
+    fn put(&mut self, action: Action<'_>, guard: Guard<'_>) -> bool {
+        let command = admin_command(action, Some(guard));
+        self.page.count < COMMANDS_MAX
+            && self.page.answer.remaining() >= command.len() + PLACE_BYTES
+            && self.page.put_with(|out| out.put_long(&command))
+    }
+
+    fn rooms(&mut self, blocks: &mut BlockBudget<'_>) -> Result<(), Unanswered> {
+        while self.has_more() && self.steps_left > 0 {
+            let id = RoomId(self.at.slot.get());
+            if self.chat.room_row(id).tenant == self.tenant && !self.chat.is_foreign(id) {
+                if self.at.next == 0 && !blocks.rows(|source| self.members(source, id))? {
+                    break;
+                }
+                if !self.entries(id, blocks)? {
+                    break;
+                }
+            }
+
+            self.at = RemainsPlace { slot: (id.0 + 1).into(), next: 0.into() };
+            self.last_member.clear();
+            self.steps_left = self.steps_left.saturating_sub(ROOM_STEPS);
+        }
+        Ok(())
+    }
+
+    /// Returns whether all have been passed.
+    fn members(&mut self, source: &mut Source<'_>, id: RoomId) -> bool {
+        let members = self.chat.roster(source, id, &self.last_member, MEMBERS_AT_ONCE, &|_, _| true);
+        self.steps_left = self.steps_left.saturating_sub(members.len() as u32);
+
+        for (user, row) in &members {
+            if let Some(deleted) = self.deletion_of(user).filter(|_| row.role().is_member())
+                && self.chat.standing(source, id, user).is_some_and(|it| it.row.joined <= deleted.time.get())
+                && !self.put_departure(id, user, deleted)
+            {
+                return false;
+            }
+            self.last_member.clone_from(user);
+        }
+        members.len() < MEMBERS_AT_ONCE
+    }
+
+    fn put_departure(&mut self, id: RoomId, user: &str, deleted: Deleted) -> bool {
+        let room = tables::room_name(&self.chat.forest, id);
+        let epoch = self.chat.room_row(id).epoch;
+        let body = member_body(user, "role", r#""none""#);
+        let entry = Publish {
+            tenant: self.tenant,
+            room,
+            user,
+            key: key_of(deleted, room, 0),
+            kind: KIND_MEMBER,
+            parent: 0,
+            expect_seq: None,
+            salt: self.salt,
+            content_type: JSON,
+            body: body.as_bytes(),
+        };
+        self.put(Action::Entry(entry, Change::Depart), Guard { epoch: Some(epoch), ..Guard::default() })
+    }
+
+    /// Returns whether all have been passed.
+    fn entries(&mut self, id: RoomId, blocks: &mut dyn Blocks) -> Result<bool, Unanswered> {
+        let chat = self.chat;
+        let head = chat.room_row(id).head;
+        self.at.next = self.at.next.get().max(chat.first(id)).into();
+        if self.at.next > head
+            || chat.require_mutable(id).is_err()
+            || self.deleted.iter().all(|it| it.erases == 0)
+        {
+            return Ok(true);
+        }
+
+        let mut entries = history::ascending(chat, id, self.at.next.get(), head, self.steps_left.max(1));
+        history::read(chat, &mut entries, blocks, |record| {
+            let fits = self.put_erasure(&*records::entry(&chat.forest, record)?);
+            self.at.next += u64::from(fits);
+            self.steps_left = self.steps_left.saturating_sub(1);
+            Ok(fits)
+        })?;
+        Ok(self.at.next > head)
+    }
+
+    /// Returns false if the entry needs an erasure that does not fit.
+    fn put_erasure(&mut self, entry: &MessageEvent<'_>) -> bool {
+        let is_covered = |it: &Deleted| it.erases > 0 && entry.time <= it.time.get() && has_text(entry);
+        let Some(deleted) = self.deletion_of(entry.author).filter(is_covered) else { return true };
+
+        let MessageEvent { tenant, room, epoch, seq, author, key: of, .. } = *entry;
+        let key = key_of(deleted, room, seq);
+        let erase =
+            Erase { tenant, room, user: author, key, epoch, seq, author, of, salt: self.salt, now: false };
+        self.put(Action::Moderate(erase), Guard { finding: Finding::of(entry), ..Guard::default() })
+    }
+}
+
+/// With the same key on every edge, a late command finds its first result.
+fn key_of(deleted: Deleted, room: &str, seq: u64) -> Key {
+    Key::opaque(&format!("repeated deletion {} {room} {seq}", deleted.time))
+}

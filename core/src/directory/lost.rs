@@ -1,0 +1,49 @@
+//! Where the histories of a shard, or of the directory itself, have parted.
+
+use alloc::vec::Vec;
+
+use super::log::DirectoryLog;
+use super::state::{Change, Directory};
+use crate::shard::lineage::{ForkPlan, ForkPoint};
+use crate::shard::map::{DIRECTORY, FIRST_SHARD};
+use crate::types::ShardId;
+
+#[doc(hidden)]
+impl Directory {
+    /// A shard's forks, oldest first.
+    #[must_use]
+    pub fn fork_points(&self, shard: ShardId) -> Vec<(ForkPlan, ForkPoint)> {
+        let own = self.recoveries().map(|(_, it)| it).filter(|it| it.plan.fork.shard == shard);
+        own.map(|it| match it.promotion_time() {
+            Some(time) => (it.plan, ForkPoint::exact(it.plan.fork.op, time)),
+            None => (it.plan, ForkPoint::recovered(it.plan.fork.op, it.generation)),
+        })
+        .collect()
+    }
+
+    /// The last version in common with an older copy, if a recovery has given up later versions of that copy.
+    #[must_use]
+    pub fn last_shared_with(&self, old: &Self) -> Option<u64> {
+        let first_unknown = |one: &Self, other: &Self| {
+            let known = other.forks_of(DIRECTORY);
+            let mut own = one.recoveries().filter(|(_, it)| it.plan.fork.shard == DIRECTORY);
+            own.find(|(_, it)| known.iter().all(|plan| plan.fork != it.plan.fork)).map(|(version, _)| version)
+        };
+
+        let parted = first_unknown(self, old)?.min(first_unknown(old, self).unwrap_or(u64::MAX));
+        (parted <= old.version && self.supersedes(old)).then(|| parted.saturating_sub(1))
+    }
+
+    /// Whether the cluster began with the shards of a backup.
+    #[must_use]
+    pub fn has_restored_shards(&self) -> bool {
+        self.spreads && self.shards.get(&FIRST_SHARD).is_some_and(|it| it.founders == 0)
+    }
+}
+
+impl DirectoryLog {
+    /// The changes after a version. `None` if some have been compacted.
+    pub(crate) fn changes_after(&self, version: u64) -> Option<Vec<Change>> {
+        (version + 1..=self.directory().version).map(|it| Change::decode(self.entry(it)?).ok()).collect()
+    }
+}

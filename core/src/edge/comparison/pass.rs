@@ -1,0 +1,280 @@
+//! The steps of one comparison, as a stack of tasks. Each task is one request, whose answer may add at most a page of tasks.
+//!
+//! Invariant: a shard gets a command only after it has answered a query of this pass, which proves its release.
+
+use alloc::vec;
+use alloc::vec::Vec;
+
+use zerocopy::IntoBytes as _;
+
+use crate::types::{ClusterId, ShardId, TenantId};
+use crate::wire::chat::{AnswerHead, USER_NAME_MAX};
+use crate::wire::codec::{Malformed, Reader};
+use crate::wire::people::repair::{
+    Comparison, DELETED_MAX, Deleted, ROWS_MAX, Repair, RepairQuery, UserRow, UserTable,
+};
+use crate::wire::rooms::{Guarded, Subject};
+
+pub(super) enum Request {
+    Query(Vec<u8>),
+    Command(Vec<u8>),
+}
+
+#[derive(Debug)]
+pub(super) enum Task {
+    Claim,
+    Finish(ClusterId),
+    List {
+        shard: ShardId,
+        from: Vec<u8>,
+        listing: Listing,
+    },
+    Remains {
+        shard: ShardId,
+        deleted: Vec<Deleted>,
+        place: Vec<u8>,
+    },
+    /// Sets a block, once the blocker's name has been looked for from the room `slot` on.
+    SetBlock {
+        shard: ShardId,
+        row: UserRow,
+        slot: u32,
+    },
+    Commit {
+        shard: ShardId,
+        command: Vec<u8>,
+    },
+}
+
+#[derive(Debug)]
+pub(super) enum Listing {
+    /// The deletions that have passed another shard, which the first may have lost.
+    NotedDeletions,
+    Deletions,
+    BlocksOf(Deleted),
+    /// A copy is read before the first shard, so that a concurrent change never makes it look newer.
+    CopiedBlocks,
+    /// The first shard's blocks for a page of a copy, which ends before the key `end`.
+    OwnBlocks {
+        copy: ShardId,
+        rows: Vec<UserRow>,
+        end: Option<Vec<u8>>,
+    },
+}
+
+#[derive(Debug)]
+pub(super) struct Pass {
+    pub(super) tenant: TenantId,
+    pub(super) shards: Vec<ShardId>,
+    pub(super) record: Comparison,
+    /// The last is next. Without any, the next request reads the record.
+    pub(super) tasks: Vec<Task>,
+    forked: Vec<ShardId>,
+}
+
+fn list(shard: ShardId, listing: Listing) -> Task {
+    Task::List { shard, from: Vec::new(), listing }
+}
+
+/// The lowest stamp that takes effect lets every later change by the user win.
+fn end_block(shard: ShardId, row: UserRow) -> Task {
+    Task::SetBlock { shard, row: UserRow { flag: false, time: row.time.saturating_add(1), ..row }, slot: 0 }
+}
+
+impl Pass {
+    pub(super) fn new(tenant: TenantId, shards: Vec<ShardId>) -> Self {
+        Self { tenant, shards, record: Comparison::default(), tasks: Vec::new(), forked: Vec::new() }
+    }
+
+    fn home(&self) -> ShardId {
+        self.shards[0]
+    }
+
+    fn command(&self, user: &str, repair: Repair<'_>) -> Vec<u8> {
+        repair.command(Subject { tenant: self.tenant, room: "", user })
+    }
+
+    /// Deletions come before blocks, so that a deleted user's blocks are not taken for lost ones.
+    pub(super) fn begin(&mut self, cluster: ClusterId, forked: Vec<ShardId>) {
+        let home = self.home();
+        let copies = &self.shards[1..];
+        self.tasks = vec![Task::Finish(cluster)];
+        if !forked.is_empty() || self.record.has_repeats > 0 {
+            self.tasks.extend(copies.iter().map(|copy| list(*copy, Listing::CopiedBlocks)));
+            self.tasks.extend([list(home, Listing::Deletions), Task::Claim]);
+        }
+        if forked.contains(&home) {
+            self.tasks.extend(copies.iter().map(|copy| list(*copy, Listing::NotedDeletions)));
+            self.tasks.push(Task::Claim);
+        }
+        self.forked = forked;
+    }
+
+    pub(super) fn request(&self, salt: [u8; 16]) -> (ShardId, Request) {
+        let ask = |shard, query: RepairQuery<'_>| (shard, Request::Query(query.to_bytes()));
+        let store = |record| (self.home(), Request::Command(self.command("", Repair::Compare(record))));
+        let Some(task) = self.tasks.last() else { return ask(self.home(), RepairQuery::Comparison) };
+
+        match task {
+            Task::Claim => store(Comparison { is_claimed: 1, ..self.record }),
+            Task::Finish(cluster) => {
+                store(Comparison { cluster: cluster.0.into(), is_claimed: 0, has_repeats: 0, ..self.record })
+            }
+            Task::List { shard, from, listing: Listing::NotedDeletions | Listing::Deletions } => {
+                ask(*shard, RepairQuery::Rows { table: UserTable::Deletions, from, limit: DELETED_MAX })
+            }
+            Task::List { shard, from, .. } => {
+                ask(*shard, RepairQuery::Rows { table: UserTable::Blocks, from, limit: ROWS_MAX })
+            }
+            Task::Remains { shard, deleted, place } => {
+                ask(*shard, RepairQuery::Remains { deleted: deleted.as_bytes(), place, salt })
+            }
+            Task::SetBlock { shard, row, slot } => {
+                ask(*shard, RepairQuery::Blocker { blocker: row.person, user: &row.name, from: *slot })
+            }
+            Task::Commit { shard, command } => (*shard, Request::Command(command.clone())),
+        }
+    }
+
+    /// Replaces the last task with those that follow from its answer. After an error the pass must start over.
+    pub(super) fn on_answer(&mut self, head: &AnswerHead, items: Reader<'_>) -> Result<(), Malformed> {
+        match self.tasks.pop().ok_or(Malformed)? {
+            Task::List { shard, from, listing } => {
+                let rows = UserRow::decode_all(items)?;
+                let next = if head.more { Some(rows.last().ok_or(Malformed)?.next_key()) } else { None };
+                self.on_rows(shard, from, listing, rows, next);
+            }
+            Task::Remains { shard, deleted, .. } => self.on_remains(shard, deleted, head.more, items)?,
+            Task::SetBlock { shard, row, .. } if head.more => {
+                self.tasks.push(Task::SetBlock { shard, row, slot: head.thread[0] as u32 });
+            }
+            Task::SetBlock { shard, row, .. } => {
+                let name = core::str::from_utf8(items.rest()).ok().filter(|it| it.len() <= USER_NAME_MAX);
+                let command = self.command(name.ok_or(Malformed)?, row.as_block(shard == self.home()));
+                self.tasks.push(Task::Commit { shard, command });
+            }
+            Task::Claim | Task::Finish(_) | Task::Commit { .. } => return Err(Malformed),
+        }
+        Ok(())
+    }
+
+    fn on_remains(
+        &mut self,
+        shard: ShardId,
+        deleted: Vec<Deleted>,
+        more: bool,
+        mut items: Reader<'_>,
+    ) -> Result<(), Malformed> {
+        let mut commands = Vec::from_iter(core::iter::from_fn(|| items.long().ok()));
+        let place = commands.pop().ok_or(Malformed)?.into();
+        if more {
+            self.tasks.push(Task::Remains { shard, deleted, place });
+        }
+
+        for command in commands.into_iter().rev() {
+            Guarded::decode(&mut Reader::new(command))?;
+            self.tasks.push(Task::Commit { shard, command: command.into() });
+        }
+        Ok(())
+    }
+
+    fn list_next(&mut self, shard: ShardId, next: Option<Vec<u8>>, listing: Listing) {
+        if let Some(from) = next {
+            self.tasks.push(Task::List { shard, from, listing });
+        }
+    }
+
+    fn on_rows(
+        &mut self,
+        shard: ShardId,
+        from: Vec<u8>,
+        listing: Listing,
+        rows: Vec<UserRow>,
+        next: Option<Vec<u8>>,
+    ) {
+        match listing {
+            Listing::NotedDeletions => {
+                self.list_next(shard, next, listing);
+                for row in rows {
+                    let repair = Repair::DeleteUser { deleted: row.as_deleted(), adds_erasure: false };
+                    self.tasks
+                        .push(Task::Commit { shard: self.home(), command: self.command(&row.name, repair) });
+                }
+            }
+            Listing::Deletions => {
+                self.list_next(shard, next, listing);
+                self.search_for(&Vec::from_iter(rows.iter().map(UserRow::as_deleted)));
+            }
+            Listing::BlocksOf(deleted) => {
+                self.list_next(shard, next.filter(|key| key.starts_with(&deleted.person)), listing);
+                for row in rows {
+                    if row.person == deleted.person && row.flag && row.time <= deleted.time.get() {
+                        self.tasks.push(end_block(shard, row));
+                    }
+                }
+            }
+            Listing::CopiedBlocks => {
+                self.list_next(self.home(), Some(from), Listing::OwnBlocks { copy: shard, rows, end: next });
+            }
+            Listing::OwnBlocks { copy, rows: copied, end } => {
+                let end = end.into_iter().chain(next).min();
+                let covered = |rows: &[UserRow]| {
+                    rows.partition_point(|it| end.as_ref().is_none_or(|end| it.key() < *end))
+                };
+                self.list_next(copy, end.clone(), Listing::CopiedBlocks);
+                self.compare_blocks(copy, &rows[..covered(&rows)], &copied[..covered(&copied)]);
+            }
+        }
+    }
+
+    /// A user's blocks end before their memberships, through which the blocker's name is found.
+    fn search_for(&mut self, deleted: &[Deleted]) {
+        let is_searched = |shard: &&ShardId| self.record.has_repeats > 0 || self.forked.contains(shard);
+        for &shard in self.shards.iter().filter(is_searched) {
+            self.tasks.push(Task::Remains { shard, deleted: deleted.into(), place: Vec::new() });
+            for user in deleted {
+                self.tasks.push(Task::List {
+                    shard,
+                    from: user.person.into(),
+                    listing: Listing::BlocksOf(*user),
+                });
+            }
+        }
+    }
+
+    /// Compares the rows that the first shard and a copy have in one range of keys.
+    fn compare_blocks(&mut self, copy: ShardId, own: &[UserRow], copied: &[UserRow]) {
+        fn find<'a>(rows: &'a [UserRow], row: &UserRow) -> Option<&'a UserRow> {
+            rows.iter().find(|it| it.person == row.person && it.name == row.name)
+        }
+
+        for row in own.iter().filter(|row| row.flag) {
+            let other = find(copied, row);
+            if other.is_none_or(|it| !it.flag) {
+                let time = other.map_or(0, |it| it.time.saturating_add(1)).max(row.time);
+                self.tasks.push(Task::SetBlock {
+                    shard: copy,
+                    row: UserRow { time, ..row.clone() },
+                    slot: 0,
+                });
+            }
+        }
+
+        for row in copied.iter().filter(|row| row.flag) {
+            let other = find(own, row);
+            if other.is_some_and(|it| it.flag) {
+                continue;
+            }
+            let may_be_lost = self.forked.contains(&self.home()) && other.is_none_or(|it| it.time < row.time);
+            if may_be_lost {
+                self.tasks.extend(self.shards.iter().map(|&shard| Task::SetBlock {
+                    shard,
+                    row: row.clone(),
+                    slot: 0,
+                }));
+            } else {
+                self.tasks.push(end_block(copy, row.clone()));
+            }
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! The verdicts on lost bans, removals, mutes and roles.
+//!
+//! Invariant: nobody gains a right, except the successor of a room's last owner.
+
+use alloc::format;
+use alloc::string::ToString as _;
+use alloc::vec::Vec;
+
+use super::rooms::{Case, OPERATOR};
+use super::{Planner, Step, Unreadable, Verdict};
+use crate::chat::lost::{LostChange, LostKind};
+use crate::shard::lineage::ForkPoint;
+use crate::wire::codec::Malformed;
+use crate::wire::people::repair::member_body;
+use crate::wire::rooms::{Change, Role};
+
+const SECOND: u64 = 1_000_000_000;
+
+impl Planner<'_> {
+    pub(super) fn judge_member(&mut self, case: Case<'_>) -> Result<Verdict, Unreadable> {
+        let user = case.change.user.as_str();
+        let current = Role::from_code(case.now.role)?;
+        let wanted = match case.change.kind {
+            LostKind::Mute => return self.judge_mute(case),
+            LostKind::Ban => Role::Banned,
+            LostKind::Remove => Role::None,
+            LostKind::Role => Role::from_code(case.change.number as u8)?,
+            _ => return Err(Malformed.into()),
+        };
+
+        if wanted == current {
+            return Ok(Verdict::InForce);
+        }
+        if self.is_set_since(case, "role")? {
+            return Ok(Verdict::SET_SINCE);
+        }
+
+        // Anyone may write in an open room, so a reader there has fewer rights than a visitor.
+        let silences = wanted == Role::Reader && current == Role::None && case.now.is_open > 0;
+        Ok(match wanted {
+            Role::None if current == Role::Banned => Verdict::LeftOut("it would lift a ban"),
+            // Unlike the role `none`, a departure leaves a concurrent ban in place, and works in a direct room.
+            Role::None => self.append(case, user, Change::Depart, &member_body(user, "role", r#""none""#)),
+            _ if wanted == Role::Banned || wanted < current || silences => self.set_role(case, wanted),
+            _ => Verdict::Report,
+        })
+    }
+
+    /// Users cannot escape a restriction by joining or leaving. But a removal does not end a membership that began later.
+    fn is_set_since(&mut self, case: Case<'_>, field: &str) -> Result<bool, Unreadable> {
+        let user = case.change.user.as_str();
+        let is_new_member = case.change.kind == LostKind::Remove && case.now.joined > case.fork.time;
+        let mut decisions = self.newer(case)?.decisions.iter();
+        Ok(decisions.any(|it| {
+            it.body["user"] == user
+                && it.overrules(case.change, field)
+                && (it.author != user || is_new_member)
+        }))
+    }
+
+    fn set_role(&mut self, case: Case<'_>, role: Role) -> Verdict {
+        let user = case.change.user.as_str();
+        let body = member_body(user, "role", &format!(r#""{}""#, role.name()));
+        self.append(case, OPERATOR, Change::Member { user, role: Some(role), mute_s: None }, &body)
+    }
+
+    fn judge_mute(&mut self, case: Case<'_>) -> Result<Verdict, Unreadable> {
+        let end_s = case.change.number;
+        let seconds = u32::try_from(end_s.saturating_sub(self.now / SECOND)).unwrap_or(u32::MAX);
+        if case.now.muted_until.get() / SECOND >= end_s {
+            return Ok(Verdict::InForce);
+        }
+        if seconds == 0 {
+            return Ok(Verdict::LeftOut("it has ended"));
+        }
+        if self.is_set_since(case, "muted")? {
+            return Ok(Verdict::SET_SINCE);
+        }
+
+        let user = case.change.user.as_str();
+        let value = if seconds == u32::MAX { "true".into() } else { seconds.to_string() };
+        let change = Change::Member { user, role: None, mute_s: Some(seconds) };
+        Ok(self.append(case, OPERATOR, change, &member_body(user, "muted", &value)))
+    }
+
+    /// Corrects a room's steps if they would leave it without an owner, although it has one in both histories.
+    pub(super) fn keep_an_owner(
+        &mut self,
+        fork: ForkPoint,
+        changes: &[&LostChange],
+        steps: &mut [Step],
+    ) -> Result<(), Unreadable> {
+        let mut deposed = Vec::new();
+        let mut successors = Vec::new();
+        let mut owners = 0;
+        for (at, change) in changes.iter().enumerate() {
+            match (change.kind, &steps[at].verdict) {
+                (LostKind::Role | LostKind::Ban | LostKind::Remove, Verdict::Repeat { .. }) => {
+                    if let Some(case) = self.case(fork, change)?.filter(|it| it.now.role == Role::Owner as u8)
+                    {
+                        owners = case.now.owners.get();
+                        deposed.push(at);
+                    }
+                }
+                (LostKind::Role, Verdict::Report) if change.number == Role::Owner as u64 => {
+                    successors.push(at)
+                }
+                _ => {}
+            }
+        }
+        if deposed.is_empty() || owners > deposed.len() as u64 {
+            return Ok(());
+        }
+
+        let mut appointed = Vec::new();
+        for at in successors {
+            let Some(case) = self.case(fork, changes[at])? else { continue };
+            let user = case.change.user.as_str();
+            let has_left = case.now.role == Role::None as u8
+                && self.newer(case)?.decisions.iter().any(|it| it.body["user"] == user);
+            if !has_left {
+                steps[at].verdict =
+                    self.set_role(case, Role::Owner).with_note("the room would have no owner otherwise");
+                appointed.push(at);
+            }
+        }
+
+        // The successor comes first, so that an interrupted run leaves an owner.
+        if let Some(&first) = appointed.first() {
+            steps[..=first].rotate_right(1);
+            return Ok(());
+        }
+        for at in
+            deposed.into_iter().filter(|at| changes[*at].kind != LostKind::Ban && changes[*at].number > 0)
+        {
+            steps[at].verdict = Verdict::Waits("the room would have no owner: appoint one".into());
+        }
+        Ok(())
+    }
+}

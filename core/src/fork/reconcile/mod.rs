@@ -1,0 +1,318 @@
+//! The one procedure after a fork: from the witnesses of what was lost, a plan that repeats what took access away or protected
+//! data, and lists the rest. See `docs/internals/lost-changes.md`.
+//!
+//! Invariant: planning only reads. A step reaches only what existed at the fork, and is left out if the same thing has been
+//! decided since (I97). So the procedure can run at any time, and any number of times.
+//!
+//! | module | job |
+//! |---|---|
+//! | `witness` | reads a data file from before the fork |
+//! | `rooms`, `members`, `people`, `retention` | compare its findings with the current shards |
+//! | `directory` | compares a lost copy of the directory with the current one |
+//! | `permits` | recognizes the procedure's requests, for the audit log |
+
+mod directory;
+mod members;
+mod people;
+mod permits;
+mod retention;
+mod rooms;
+mod witness;
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec;
+use alloc::vec::Vec;
+
+pub use self::directory::{amend_backup, plan_directory};
+pub use self::permits::{Reading, read_by, repeated_by};
+use self::rooms::Newer;
+pub use self::witness::read_lost;
+use crate::chat::lost::{LostChange, LostKind};
+use crate::directory::{Directory, Request};
+use crate::errors::ErrorCode;
+use crate::order;
+use crate::shard::lineage::ForkPoint;
+use crate::shard::map::{FIRST_SHARD, ShardMap};
+use crate::types::{ClusterId, ShardId, TenantId};
+use crate::wire::chat::{ANSWER_HEAD, AnswerHead};
+use crate::wire::codec::{Malformed, Reader};
+use crate::wire::entry::Digest;
+use crate::wire::people::PersonChange;
+use crate::wire::people::repair::{Comparison, RepairQuery, take};
+use crate::wire::rooms::{Action, Role, RoomCommand};
+
+/// The current shards, as the caller reaches them.
+pub trait Shards {
+    /// The answer to a linearizable query.
+    fn query(&mut self, shard: ShardId, query: &[u8]) -> Result<Vec<u8>, Unreadable>;
+    fn random(&mut self) -> [u8; 16];
+}
+
+/// Why the current state is unknown, in words for the operator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unreadable(pub String);
+
+impl From<Malformed> for Unreadable {
+    fn from(_: Malformed) -> Self {
+        Self("a node sent a malformed answer".into())
+    }
+}
+
+/// What one file shows to be lost.
+#[derive(Clone, Debug)]
+pub struct Witness {
+    pub shard: ShardId,
+    pub fork: ForkPoint,
+    pub changes: Vec<LostChange>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Order {
+    Command { shard: ShardId, command: Vec<u8> },
+    Directory(Request),
+}
+
+impl Order {
+    fn repairs_one_of(&self, shards: &[ShardId]) -> bool {
+        let Self::Command { shard, command } = self else { return false };
+        let action = RoomCommand::decode(&mut Reader::new(command)).map(|it| it.action);
+        shards.contains(shard) && matches!(action, Ok(Action::Person(_, PersonChange::Repair(_))))
+    }
+
+    /// The room that it changes, if any.
+    #[must_use]
+    pub fn room(&self) -> Option<(TenantId, String)> {
+        let Self::Command { command, .. } = self else { return None };
+        let subject = RoomCommand::decode(&mut Reader::new(command)).ok()?.action.subject();
+        (!subject.room.is_empty()).then(|| (subject.tenant, subject.room.into()))
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The note says how the orders differ from the lost change, if they do.
+    Repeat {
+        orders: Vec<Order>,
+        note: &'static str,
+    },
+    InForce,
+    /// It stays lost, for this reason.
+    LeftOut(&'static str),
+    /// It stays lost, because it neither took access away nor protected data.
+    Report,
+    /// It is owed, but cannot be repeated now. Its witness must be kept.
+    Waits(String),
+}
+
+impl Verdict {
+    const SET_SINCE: Self = Self::LeftOut("it has been set again since");
+
+    fn command(shard: ShardId, command: Vec<u8>) -> Self {
+        Self::Repeat { orders: vec![Order::Command { shard, command }], note: "" }
+    }
+
+    fn with_note(self, note: &'static str) -> Self {
+        match self {
+            Self::Repeat { orders, .. } => Self::Repeat { orders, note },
+            other => other,
+        }
+    }
+
+    /// What a shard's permanent refusal of an order means.
+    #[must_use]
+    pub fn of_refusal(error: ErrorCode) -> Self {
+        match error {
+            ErrorCode::EpochMismatch | ErrorCode::RoomUnknown | ErrorCode::RoomDeleted => rooms::GONE,
+            ErrorCode::RoomImmutable => rooms::IMMUTABLE,
+            ErrorCode::PositionGone => Self::InForce,
+            _ => Self::Waits(format!("{} {}", error.code(), error.entry().message)),
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Step {
+    /// The lost change in words. It has users' text.
+    pub what: String,
+    pub verdict: Verdict,
+}
+
+impl Step {
+    /// The name by which an operator leaves it out. It is the same in every plan.
+    #[must_use]
+    pub fn id(&self) -> String {
+        format!("{:08x}", Digest::of(self.what.as_bytes()).short() >> 32)
+    }
+}
+
+struct Answer {
+    head: AnswerHead,
+    bytes: Vec<u8>,
+}
+
+impl Answer {
+    fn items(&self) -> Reader<'_> {
+        Reader::new(&self.bytes[ANSWER_HEAD..])
+    }
+}
+
+pub struct Planner<'a> {
+    shards: &'a mut dyn Shards,
+    directory: &'a Directory,
+    map: ShardMap,
+    /// Unix nanoseconds.
+    now: u64,
+    /// What the room of the last change has got since the fork, once that has been read.
+    newer: Option<Newer>,
+    /// The shards that have answered from release 3, which takes no repairs.
+    held: Vec<ShardId>,
+    steps: Vec<Step>,
+}
+
+impl core::fmt::Debug for Planner<'_> {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("Planner").finish_non_exhaustive()
+    }
+}
+
+impl<'a> Planner<'a> {
+    /// The directory is empty in a cluster that has none.
+    pub fn new(shards: &'a mut dyn Shards, directory: &'a Directory, now: u64) -> Self {
+        let mut map = directory.shard_map();
+        map.is_migrating |= !directory.exists();
+        Self { shards, directory, map, now, newer: None, held: Vec::new(), steps: Vec::new() }
+    }
+
+    /// The steps for the shards, in the order in which they are to be carried out.
+    #[must_use]
+    pub fn plan(mut self, witnesses: &[Witness]) -> Vec<Step> {
+        self.compare_retention(witnesses);
+        for witness in witnesses {
+            let mut changes = Vec::from_iter(witness.changes.iter().filter(|it| it.kind != LostKind::Device));
+
+            // A deletion's own erasures come first, so that the edges do not make them at the same time.
+            let place = |it: &LostChange| (it.room.is_empty() && it.kind >= LostKind::DeleteUser, it.tenant);
+            order::sort_by(&mut changes, |a, b| {
+                (place(a), &a.room, a.kind).cmp(&(place(b), &b.room, b.kind))
+            });
+            for group in changes.chunk_by(|a, b| a.tenant == b.tenant && a.room == b.room) {
+                self.plan_group(witness, group);
+            }
+        }
+
+        for step in &mut self.steps {
+            if matches!(&step.verdict, Verdict::Repeat { orders, .. } if orders.iter().any(|it| it.repairs_one_of(&self.held)))
+            {
+                step.verdict = Verdict::Waits(
+                    "it needs shard release 4: finish the upgrade, or repeat it yourself and skip it".into(),
+                );
+            }
+        }
+        self.steps
+    }
+
+    /// The tenants whose shards the edges have yet to compare. `cluster` is the id that clients see.
+    pub fn uncompared(
+        &mut self,
+        tenants: &[TenantId],
+        cluster: ClusterId,
+    ) -> Result<Vec<TenantId>, Unreadable> {
+        let mut due = Vec::new();
+        for &tenant in tenants {
+            let answer = self.ask(self.home(tenant), tenant, RepairQuery::Comparison)?;
+            let record: Comparison = take(&mut answer.items())?;
+            due.extend(record.is_due(cluster, self.map.shards_of(tenant).len()).then_some(tenant));
+        }
+        Ok(due)
+    }
+
+    /// Plans the changes of one room, or those of a tenant that concern no room.
+    fn plan_group(&mut self, witness: &Witness, group: &[&LostChange]) {
+        self.newer = None;
+        let mut verdicts = Vec::new();
+        for change in group {
+            let verdict = match change.kind {
+                LostKind::Other => Ok(Verdict::Report),
+                _ if self.map.shards_of(change.tenant).is_empty() => {
+                    Ok(Verdict::LeftOut("its tenant is lost too"))
+                }
+                // It would make the waiting erasures impossible.
+                LostKind::Immutable if verdicts.iter().any(|it| matches!(it, Verdict::Waits(_))) => {
+                    Ok(Verdict::Waits("it follows the room's other changes".into()))
+                }
+                _ if change.room.is_empty() => self.judge_for_tenant(witness, change),
+                _ => self.judge_in_room(witness.fork, change),
+            };
+            verdicts.push(verdict.unwrap_or_else(|Unreadable(cause)| Verdict::Waits(cause)));
+        }
+
+        let mut steps = Vec::from_iter(
+            group.iter().zip(verdicts).map(|(it, verdict)| Step { what: describe(it), verdict }),
+        );
+        if let Err(Unreadable(cause)) = self.keep_an_owner(witness.fork, group, &mut steps) {
+            steps.iter_mut().for_each(|step| step.verdict = Verdict::Waits(cause.clone()));
+        }
+        self.steps.append(&mut steps);
+    }
+
+    fn home(&self, tenant: TenantId) -> ShardId {
+        self.map.shards_of(tenant).first().copied().unwrap_or(FIRST_SHARD)
+    }
+
+    fn read(&mut self, shard: ShardId, query: &[u8]) -> Result<Answer, Unreadable> {
+        let bytes = self.shards.query(shard, query)?;
+        let head = AnswerHead::decode(&mut Reader::new(&bytes))?;
+        match head.error {
+            None | Some(ErrorCode::PositionGone) => Ok(Answer { head, bytes }),
+            Some(error) => Err(Unreadable(format!("shard {}: {error}", shard.0))),
+        }
+    }
+
+    fn ask(
+        &mut self,
+        shard: ShardId,
+        tenant: TenantId,
+        query: RepairQuery<'_>,
+    ) -> Result<Answer, Unreadable> {
+        let answer = self.read(shard, &query.for_tenant(tenant))?;
+        if answer.head.older && !self.held.contains(&shard) {
+            self.held.push(shard);
+        }
+        Ok(answer)
+    }
+}
+
+/// Stands for a user whose name no file has.
+fn unnamed(id: [u8; 16]) -> String {
+    format!("user #{:08x}", u128::from_be_bytes(id) as u32)
+}
+
+fn describe(change: &LostChange) -> String {
+    let LostChange { kind, tenant, room, user, number, id, .. } = change;
+    let name = kind.name();
+    let what = match (kind, id) {
+        (LostKind::Other, _) if tenant.0 == 0 => return format!("{user} ({number})"),
+        (LostKind::Other, _) if room.is_empty() => format!("{user} ({number})"),
+        (LostKind::Other, _) => format!("{user} of room {room}"),
+        (LostKind::Erase, Some(id)) => {
+            format!("erase the entry {:032x} of room {room}", u128::from_be_bytes(*id))
+        }
+        (LostKind::Erase, None) => format!("erase entry {number} of room {room}"),
+        (LostKind::Role, _) => {
+            format!("role {} of {user} in room {room}", Role::from_code(*number as u8).map_or("", Role::name))
+        }
+        (LostKind::Retention, _) => retention::describe(change),
+        (LostKind::RetainBytes | LostKind::RetainUntilRead, _) => format!("{name} {number} of room {room}"),
+        (LostKind::Ban | LostKind::Remove | LostKind::Mute, _) => format!("{name} {user} in room {room}"),
+        (LostKind::DeleteRoom | LostKind::Cut | LostKind::Immutable, _) => format!("{name} {room}"),
+        (LostKind::Block, Some(id)) => format!("block of {user} by {}", unnamed(*id)),
+        (LostKind::DeleteUser, Some(id)) if user.is_empty() => format!("{name} {}", unnamed(*id)),
+        _ if user.is_empty() => format!("{name} all users"),
+        _ if user.starts_with(char::is_control) => {
+            format!("{name} a user with a long name (SHA-256 {})", user.get(1..9).unwrap_or_default())
+        }
+        _ => format!("{name} {user}"),
+    };
+    format!("{what} of tenant {}", tenant.0)
+}

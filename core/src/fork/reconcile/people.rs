@@ -1,0 +1,163 @@
+//! The verdicts on lost revocations, blocks, removals of devices and deletions of users.
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use super::{Order, Planner, Step, Unreadable, Verdict, Witness, unnamed};
+use crate::chat::lost::{LostChange, LostKind};
+use crate::edge::TOKEN_LIFETIME_MAX;
+use crate::order;
+use crate::types::{ShardId, TenantId};
+use crate::wire::chat::USER_NAME_MAX;
+use crate::wire::codec::Malformed;
+use crate::wire::people::repair::{
+    Deleted, ROWS_MAX, Repair, RepairQuery, UserRow, UserTable, admin_command,
+};
+use crate::wire::rooms::{Action, Subject};
+
+impl Planner<'_> {
+    pub(super) fn judge_for_tenant(
+        &mut self,
+        witness: &Witness,
+        change: &LostChange,
+    ) -> Result<Verdict, Unreadable> {
+        let home = self.home(change.tenant);
+        let was_home =
+            witness.shard == home || self.map.splits.ancestry(home).any(|it| it.from == witness.shard);
+        match change.kind {
+            // Each shard's file speaks for its own copy of the rule, unless the tenant has been split.
+            LostKind::Retention if !self.map.splits.has(change.tenant) => {
+                self.judge_retention(change, &[witness.shard])
+            }
+            LostKind::Retention => {
+                self.judge_retention(change, &Vec::from(self.map.shards_of(change.tenant)))
+            }
+            // The other shards have only copies, which the edges compare.
+            _ if !was_home => Ok(Verdict::InForce),
+            LostKind::Revoke => self.judge_revocation(change),
+            LostKind::Block => self.judge_block(change),
+            LostKind::DeleteUser => self.judge_user(witness, change),
+            LostKind::Devices => self.plan_devices(witness, change).map(|()| Verdict::InForce),
+            _ => Err(Malformed.into()),
+        }
+    }
+
+    fn row(
+        &mut self,
+        shard: ShardId,
+        tenant: TenantId,
+        table: UserTable,
+        key: &[u8],
+    ) -> Result<Option<UserRow>, Unreadable> {
+        let answer = self.ask(shard, tenant, RepairQuery::Rows { table, from: key, limit: 1 })?;
+        Ok(UserRow::decode_all(answer.items())?.pop().filter(|row| row.key() == key))
+    }
+
+    fn judge_revocation(&mut self, change: &LostChange) -> Result<Verdict, Unreadable> {
+        let home = self.home(change.tenant);
+        let before_ms = change.time / 1_000_000;
+        let answer = self.ask(home, change.tenant, RepairQuery::Revocation { user: &change.user })?;
+        if answer.head.thread[0] >= before_ms {
+            return Ok(Verdict::InForce);
+        }
+        if self.held.contains(&home) {
+            let keep_s = TOKEN_LIFETIME_MAX.as_secs() as u32 + 60;
+            let command = admin_command(Action::Revoke(change.subject(), keep_s), None);
+            return Ok(Verdict::command(home, command).with_note("also for newer tokens"));
+        }
+        Ok(Verdict::command(home, Repair::Revoke { before_ms }.command(change.subject())))
+    }
+
+    fn judge_user(&mut self, witness: &Witness, change: &LostChange) -> Result<Verdict, Unreadable> {
+        let home = self.home(change.tenant);
+        let person = change.id.ok_or(Malformed)?;
+        let erases = change.number > 0;
+
+        // The old group may have deleted the user while the new one served already. Shards fork at different times.
+        let forks =
+            self.map.shards_of(change.tenant).iter().flat_map(|shard| self.directory.fork_points(*shard));
+        let time = forks.map(|(_, fork)| fork.time).fold(witness.fork.time, u64::max).min(change.time);
+
+        let current = self.row(home, change.tenant, UserTable::Deletions, &person)?;
+        if current.is_some_and(|it| it.time >= time && (it.flag || !erases)) {
+            return Ok(Verdict::InForce);
+        }
+
+        let deleted = Deleted { person, time: time.into(), erases: erases.into() };
+        let command = Repair::DeleteUser { deleted, adds_erasure: true }.command(change.subject());
+        let note = if erases { "with the erasure of what they wrote before the fork" } else { "" };
+        Ok(Verdict::command(home, command).with_note(note))
+    }
+
+    fn judge_block(&mut self, change: &LostChange) -> Result<Verdict, Unreadable> {
+        let tenant = change.tenant;
+        let home = self.home(tenant);
+        let row = UserRow {
+            person: change.id.ok_or(Malformed)?,
+            name: change.user.clone(),
+            time: change.time,
+            flag: true,
+        };
+        if self.row(home, tenant, UserTable::Deletions, &row.person)?.is_some_and(|it| it.time > row.time) {
+            return Ok(Verdict::LeftOut("the blocker has been deleted since"));
+        }
+
+        let mut orders = Vec::new();
+        for shard in Vec::from(self.map.shards_of(tenant)) {
+            match self.row(shard, tenant, UserTable::Blocks, &row.key())? {
+                Some(current) if current.flag => {}
+                Some(current) if current.time >= row.time => return Ok(Verdict::SET_SINCE),
+                _ => orders.push(self.block_on(shard, tenant, &row)?),
+            }
+        }
+        Ok(if orders.is_empty() { Verdict::InForce } else { Verdict::Repeat { orders, note: "" } })
+    }
+
+    /// The order has the blocker's name if the shard has a direct room of the two users.
+    fn block_on(&mut self, shard: ShardId, tenant: TenantId, row: &UserRow) -> Result<Order, Unreadable> {
+        let query = |from| RepairQuery::Blocker { blocker: row.person, user: &row.name, from };
+        let mut answer = self.ask(shard, tenant, query(0))?;
+        while answer.head.more {
+            answer = self.ask(shard, tenant, query(answer.head.thread[0] as u32))?;
+        }
+
+        let name = core::str::from_utf8(answer.items().rest()).ok().filter(|it| it.len() <= USER_NAME_MAX);
+        let subject = Subject { tenant, room: "", user: name.ok_or(Malformed)? };
+        Ok(Order::Command { shard, command: row.as_block(shard == self.home(tenant)).command(subject) })
+    }
+
+    /// Adds a step for each device from before the fork that the file no longer has.
+    fn plan_devices(&mut self, witness: &Witness, list: &LostChange) -> Result<(), Unreadable> {
+        let tenant = list.tenant;
+        let home = self.home(tenant);
+        let listed = witness.changes.iter().filter(|it| it.kind == LostKind::Device && it.tenant == tenant);
+        let mut kept = Vec::from_iter(listed.map(|it| (it.id, it.time)));
+        order::sort(&mut kept);
+
+        let mut next = Some(Vec::new());
+        while let Some(from) = next {
+            let answer = self.ask(
+                home,
+                tenant,
+                RepairQuery::Rows { table: UserTable::Devices, from: &from, limit: ROWS_MAX },
+            )?;
+            let rows = UserRow::decode_all(answer.items())?;
+            next = rows.last().filter(|_| answer.head.more).map(UserRow::next_key);
+
+            for UserRow { person: owner, time: added, .. } in rows {
+                if added <= witness.fork.time.min(list.time)
+                    && kept.binary_search(&(Some(owner), added)).is_err()
+                {
+                    let what = format!(
+                        "remove_device added at {added} by {} of tenant {}",
+                        unnamed(owner),
+                        tenant.0
+                    );
+                    let command = Repair::RemoveDevice { owner, added }.command(list.subject());
+                    self.steps.push(Step { what, verdict: Verdict::command(home, command) });
+                }
+            }
+        }
+        Ok(())
+    }
+}

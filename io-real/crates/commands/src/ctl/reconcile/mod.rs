@@ -1,0 +1,177 @@
+//! `tigerctl reconcile`, which `recover`, `region promote` and `region rejoin` also run. It gathers the witnesses of the
+//! cluster's forks, and shows and carries out the plan of [`tigerchat_core::fork::reconcile`].
+//!
+//! Invariant: witnesses are settled only when every step is done, left out for a reason, or skipped by the operator.
+
+mod saved;
+mod steps;
+mod witnesses;
+
+use std::io::{IsTerminal as _, stdin};
+use std::path::Path;
+use std::time::Duration;
+
+use tigerchat_core::chat::lost::LostKind;
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::fork::reconcile::{Planner, Step, Unreadable, Verdict, plan_directory};
+use tigerchat_node::config::Overrides;
+use tigerchat_runtime::clock::system_time;
+use tigerchat_runtime::error::{Failure, joined};
+use tigerchat_runtime::stdout::printable;
+
+use self::saved::Saved;
+pub(crate) use self::steps::result_line;
+use self::witnesses::Evidence;
+pub(super) use self::witnesses::OldFile;
+use super::fleet::{Fleet, FleetError};
+use super::shards::reported;
+use super::terminal;
+use crate::admin::repairs::Sessions;
+use crate::cli;
+use crate::cli::reconcile::{Choices, Reconcile};
+
+/// How long the command waits for the edges' comparison, which continues without it.
+const COMPARED_WITHIN: Duration = Duration::from_secs(30);
+
+pub(super) struct Procedure<'a> {
+    pub(super) cluster: &'a cli::Shard,
+    pub(super) choices: &'a Choices,
+    pub(super) out: Option<&'a Path>,
+    pub(super) is_confirmed: bool,
+}
+
+pub(super) fn run(
+    fleet: &mut Fleet,
+    cluster: &cli::Shard,
+    args: &Reconcile,
+    is_confirmed: bool,
+) -> Result<(), Failure> {
+    Procedure { cluster, choices: &args.choices, out: args.out.as_deref(), is_confirmed }
+        .run(fleet, Vec::new())
+}
+
+/// The fork itself has succeeded, so what cannot be done now is a warning. Its witness keeps it due.
+pub(super) fn after_fork(fleet: &mut Fleet, cluster: &cli::Shard, is_confirmed: bool) {
+    if let Err(error) = run(fleet, cluster, &Reconcile::default(), is_confirmed) {
+        eprintln!("warning: run `tigerctl reconcile` to repeat the lost changes: {error}");
+    }
+}
+
+/// Names the lost changes of the directory that the operator's folder has.
+pub(super) fn advise(fleet: &Fleet) {
+    if !fleet.config.lost_directories().is_empty() {
+        eprintln!(
+            "warning: this folder has changes of the directory that a fork has lost: run `tigerctl reconcile`"
+        );
+    }
+}
+
+fn now() -> u64 {
+    system_time().as_nanos() as u64
+}
+
+fn is_repeat(step: &Step) -> bool {
+    matches!(step.verdict, Verdict::Repeat { .. })
+}
+
+impl Procedure<'_> {
+    /// `old` are the files of a lost region.
+    pub(super) fn run(&self, fleet: &mut Fleet, old: Vec<OldFile>) -> Result<(), Failure> {
+        let nodes = fleet.survey();
+        let saved = self.out.filter(|_| !self.choices.dry_run).map(Saved::open).transpose()?;
+        let evidence = Evidence::gather(fleet, &nodes, old, saved)?;
+
+        let observed = reported(fleet.directory(), &nodes);
+        let down = fleet.directory().data_shards().filter(|it| !observed.has_quorum(it));
+        let mut sessions = Sessions::new(self.cluster, &Vec::from_iter(down.map(|it| it.id)))?;
+        let mut plan = self.plan(fleet, &evidence, &mut sessions)?;
+        steps::show(&plan);
+        if self.choices.dry_run {
+            await_comparison(fleet, &evidence, &mut sessions, Duration::ZERO);
+            println!("nothing was changed");
+            return Ok(());
+        }
+
+        if plan.iter().any(is_repeat) && !self.is_confirmed && stdin().is_terminal() {
+            terminal::confirm("Carry out this plan?")?;
+
+            // Users have continued while the operator read the plan.
+            let approved = std::mem::replace(&mut plan, self.plan(fleet, &evidence, &mut sessions)?);
+            for step in plan.iter_mut().filter(|it| is_repeat(it)) {
+                if !approved.iter().any(|it| is_repeat(it) && it.what == step.what) {
+                    step.verdict = Verdict::Waits("it was not in the plan".into());
+                }
+            }
+            for step in plan.iter().filter(|it| !is_repeat(it) && !approved.contains(it)) {
+                println!("{}", result_line(step));
+            }
+        }
+
+        steps::carry_out(fleet, &mut sessions, &mut plan);
+        await_comparison(fleet, &evidence, &mut sessions, COMPARED_WITHIN);
+        let waiting = plan.iter().filter(|it| matches!(it.verdict, Verdict::Waits(_))).count();
+        if waiting > 0 {
+            let cause = format!(
+                "{waiting} of the steps are NOT DONE, so the old files stay as they are: correct the causes and repeat the \
+                 command, or give up those steps with --skip"
+            );
+            return Err(FleetError::Refused(ErrorCode::LossUnsettled, cause).into());
+        }
+        evidence.settle(fleet)
+    }
+
+    fn plan(
+        &self,
+        fleet: &Fleet,
+        evidence: &Evidence,
+        sessions: &mut Sessions,
+    ) -> Result<Vec<Step>, Failure> {
+        let credentials = fleet.config.credentials(&Overrides::from_process(Vec::new()))?;
+        let own_key = credentials.map(|it| it.signer.public().to_bytes());
+
+        let mut plan = evidence.unread.clone();
+        for lost in &evidence.directories {
+            // The newest copy comes first, and decides.
+            for step in plan_directory(lost, fleet.log(), own_key) {
+                plan.extend(plan.iter().all(|it| it.what != step.what).then_some(step));
+            }
+        }
+        plan.extend(Planner::new(sessions, fleet.directory(), now()).plan(&evidence.witnesses));
+        steps::skip(&mut plan, &self.choices.skip)?;
+        Ok(plan)
+    }
+}
+
+/// Waits until the edges have compared the shards' blocks, and removed what is left of deleted users.
+fn await_comparison(fleet: &mut Fleet, evidence: &Evidence, sessions: &mut Sessions, timeout: Duration) {
+    let directory = fleet.directory();
+    let base = evidence.first_forks.last().map_or(fleet.config.cluster, |(plan, _)| plan.fork.id);
+    let cluster = directory.lineage().cluster(base);
+    if cluster == fleet.config.cluster && !directory.has_restored_shards() {
+        return;
+    }
+
+    let mut tenants = Vec::from_iter(directory.tenants.iter().filter(|it| it.is_ready).map(|it| it.id));
+    if !directory.exists() {
+        let changes = evidence.witnesses.iter().flat_map(|it| &it.changes);
+        tenants.extend(changes.filter(|it| it.kind == LostKind::DeleteUser).map(|it| it.tenant));
+        tenants.dedup();
+    }
+
+    let mut state = None;
+    let _ = fleet.poll(timeout, &mut |fleet| {
+        match Planner::new(sessions, fleet.directory(), now()).uncompared(&tenants, cluster) {
+            Ok(due) => tenants = due,
+            Err(Unreadable(cause)) => {
+                state =
+                    Some(format!("the edges compare blocks and deleted users as soon as they can ({cause})"));
+                return Ok(None);
+            }
+        }
+        let ids = joined(&Vec::from_iter(tenants.iter().map(|it| it.0)), ", ");
+        state = (!tenants.is_empty())
+            .then(|| format!("the edges still compare the blocks and deleted users of tenant {ids}"));
+        Ok(state.clone())
+    });
+    state.inspect(|state| println!("{}", printable(state)));
+}

@@ -1,0 +1,151 @@
+"""What a promotion and a rejoin repeat of the lost changes, by docs/operating/lost-changes.md."""
+
+import os
+import pty
+import re
+import shutil
+import subprocess
+
+import pytest
+from two_regions import MAIN, WEST, Regions
+
+from servers import PATIENCE, wait_until
+from test_reconcile import Users, replace_token_key
+
+OLD_DEVICE, KEPT_DEVICE, NEW_DEVICE = (digit * 32 for digit in "123")
+
+
+def with_standby(site):
+    site.begin().install_west()
+    site.region("add", "west")
+    return Users(site)
+
+
+def cut_off_west(site, users):
+    wait_until(
+        "all is copied",
+        lambda: all((it["copied"] or 0) >= users.ops.get(it["shard"], 1) for it in site.copies()["shards"]),
+    )
+    site.kill(WEST)
+
+
+def promote(site, users, **options):
+    site.kill(MAIN)
+    site.resume(WEST)
+    site.await_mirrors()
+    users.node = "x"
+    return site.region("promote", "west", "--accept-loss", **options)
+
+
+def add_device(users, device):
+    users.ok("device_set", "ada", device=device, version=1, certificate="Y2VydA==")
+
+
+def answer_on_terminal(site, answer, *arguments):
+    keyboard, terminal = pty.openpty()
+    with open(keyboard), open(terminal):
+        os.write(keyboard, answer)
+        return subprocess.run(
+            site.command(*arguments), stdin=terminal, capture_output=True, text=True, timeout=PATIENCE
+        )
+
+
+def lose_restrictions(site, users):
+    for name in ("zed", "yan"):
+        users.ok("publish", name, room=site.rooms[1], body=f"old {name}")
+    users.ok("room_create", "ada", room="team", members=["bob", "cy", "dee"])
+    for room in ("legal", "busy"):
+        users.ok("room_create", room=room)
+    for number in range(10):
+        users.ok("publish", room="busy", body=number)
+    site.ctl("--yes", "retention", "set", "--messages", 1000)
+    add_device(users, OLD_DEVICE)
+    add_device(users, KEPT_DEVICE)
+    users.ok("direct_open", "ada", users=["eve"])
+
+    cut_off_west(site, users)
+    users.delete("zed")
+    users.delete("yan")
+    users.ok("member_set", "ada", room="team", user="bob", role="owner")
+    users.ok("member_set", "ada", room="team", user="cy", role="reader")
+    users.ok("member_set", "ada", room="team", user="dee", role="banned")
+    users.ok("member_remove", "ada", room="team", user="ada")
+    users.ok("room_update", room="legal", immutable=True, title="Hold")
+    users.ok("room_delete", room="busy")
+    users.ok("device_remove", "ada", user="ada", device=OLD_DEVICE)
+    users.ok("block", "ada", user="eve")
+    users.ok("user_set", "ada", name="Ada")
+    site.ctl("--yes", "retention", "set", "--messages", "forever")
+
+
+def test_a_rejoin_repeats_restrictions_and_spares_what_is_newer(tmp_path):
+    with Regions(tmp_path) as site:
+        users = with_standby(site)
+        lose_restrictions(site, users)
+        promote(site, users)
+
+        # Only one of the deletions is repeated by hand. Both names get new users.
+        users.delete("zed")
+        for name in ("zed", "yan"):
+            users.sign_up(name)
+            users.ok("room_create", name, room=name)
+            users.ok("publish", name, room=site.rooms[1], body=f"new {name}")
+            users.ok("user_set", name, name="Newcomer")
+        users.ok("publish", room="busy", body="new")
+        add_device(users, NEW_DEVICE)
+
+        site.resume(MAIN)
+        out = tmp_path / "lost.jsonl"
+        rejoin = ["rejoin", "main", "--out", out]
+        plan = site.region(*rejoin, "--dry-run")
+        assert "delete_user yan" in plan and "delete_user zed" not in plan and not out.exists(), plan
+        assert "title of room legal of tenant 1: lost" in plan and "changes of profiles (1)" in plan, plan
+        assert "nothing was changed" in answer_on_terminal(site, b"n\n", "region", *rejoin).stderr
+        assert "old yan" in users.bodies(site.rooms[1])
+
+        saved = out.read_bytes()
+        out.write_text("other\n")
+        assert "give --out with another name" in site.region(*rejoin, code=1) and out.read_text() == "other\n"
+        out.write_bytes(saved[: len(saved) // 2])
+        assert "--skip: expected" in site.region(*rejoin, "--skip", "typo", code=1)
+        site.region(*rejoin, "--skip", re.search(r"(\w+)  ban dee", plan)[1])
+        assert out.read_bytes() == saved
+
+        assert users.bodies(site.rooms[1]) == ["one", "two", None, None, "new zed", "new yan"]
+        for name in ("zed", "yan"):
+            assert users.roles(name) == {name: "owner"}
+            assert "Newcomer" in str(users.ok("users", name, users=[name]))
+        assert users.roles("team") == {"bob": "owner", "cy": "reader", "dee": "member"}
+        assert users.error("room_delete", room="legal") == "room_immutable"
+        assert [it["body"] for it in users.ok("history", room="busy")["messages"]] == ["new"]
+        devices = str(users.ok("devices", users=["ada"]))
+        assert [it in devices for it in (OLD_DEVICE, KEPT_DEVICE, NEW_DEVICE)] == [False, True, True]
+        assert users.is_blocked("eve", "ada")
+        assert site.rows("retention", "show")[0]["of_tenant"]["messages"] == "forever"
+
+
+@pytest.mark.parametrize("folder", ["copy", pytest.param("operator", marks=pytest.mark.slow)])
+def test_withdrawn_keys_are_withdrawn_again(tmp_path, folder):
+    with Regions(tmp_path) as site:
+        users = with_standby(site)
+        site.ctl("tenant", "create", "acme", "--shards", 1)
+        shutil.copytree(tmp_path / "operator", tmp_path / "copy")
+        leaked = site["a"].mint("backend", "--server", "--tenant", "acme")
+
+        cut_off_west(site, users)
+        assert "the standby west lacks this change" in replace_token_key(site, "acme")
+        assert "--without-standby" in site.ctl("node", "rotate-key", "a", "--timeout", "1s", code=1)
+        site.ctl("node", "rotate-key", "a", "--without-standby")
+        site.ctl("tenant", "create", "late", "--shards", 1)
+
+        printed = promote(site, users, operator=folder)
+        assert ("error" in site.call("x", "connect", leaked)) == (folder == "operator"), printed
+        site.spawn("a")
+        site.resume("bc")
+        printed += site.region("rejoin", "main", "--out", tmp_path / "lost.jsonl", operator=folder)
+
+        assert "keys of tenant acme: done" in printed and "the new tenant late" in printed, printed
+        assert site.call("x", "connect", leaked)["error"]["code"] == 10005
+        assert "connect" in site.call("x", "connect", site["a"].mint("ada", "--tenant", "acme"))
+        site.heals()
+        assert "copies of this folder no longer work" in site.ctl("node", "rotate-key", "operator")

@@ -1,0 +1,151 @@
+"""What a recovery and a restore repeat of the lost changes, by docs/operating/lost-changes.md."""
+
+import pytest
+
+from accidents import Fragile
+from operated import make_key
+from servers import wait_until
+from test_backups import restored_site
+
+FOES = [f"foe{number}" for number in range(6)]
+
+
+class Users:
+    """Calls by users, or by the backend if none is named."""
+
+    def __init__(self, site):
+        self.site, self.node, self.ops = site, "a", {}
+        self.tokens = {None: site["a"].mint("backend", "--server")}
+
+    def call(self, method, caller=None, /, **fields):
+        if caller not in self.tokens:
+            self.tokens[caller] = self.site["a"].mint(caller)
+        return Fragile.call(self.site, self.node, method, self.tokens[caller], **fields)
+
+    def ok(self, method, caller=None, /, **fields):
+        reply = self.call(method, caller, **fields)
+        assert method in reply, reply
+        self.ops[reply[method].get("shard")] = int(reply[method].get("op", 0))
+        return reply[method]
+
+    def error(self, method, caller=None, /, **fields):
+        return self.call(method, caller, **fields).get("error", {}).get("name")
+
+    def delete(self, user):
+        self.ok("user_delete", user=user, erase=True)
+        wait_until("the user is deleted", lambda: self.ok("user_deletion", user=user)["state"] == "done")
+
+    def sign_up(self, user):
+        wait_until("a new token is valid", lambda: self.tokens.pop(user) and not self.error("whoami", user))
+
+    def bodies(self, room):
+        entries = self.ok("history", room=room, consistency="linearizable")["messages"]
+        return [it.get("body") for it in entries if it["kind"] == 1]
+
+    def roles(self, room):
+        return {it["user"]: it["role"] for it in self.ok("members", room=room, consistency="linearizable")["members"]}
+
+    def is_blocked(self, user, by):
+        opened = self.call("direct_open", user, users=[by])
+        return "error" in opened or bool(self.error("publish", user, room=opened["direct_open"]["room"], body="hi"))
+
+
+def replace_token_key(site, tenant):
+    key = site.folder / f"operator/{tenant}.token.key"
+    key.unlink()
+    make_key(key)
+    return site.ctl("--yes", "tenant", "update", tenant)
+
+
+@pytest.mark.parametrize("lost", [2, pytest.param(1, marks=pytest.mark.slow)])
+def test_the_other_shard_gives_blocks_deletions_and_retention_back(tmp_path, lost):
+    with Fragile(tmp_path / "cluster", shards=2, names="a") as site:
+        users = Users(site.begin())
+        direct = {foe: users.ok("direct_open", "ada", users=[foe]) for foe in FOES}
+        assert {it["shard"] for it in direct.values()} == {1, 2}
+        for room in site.rooms.values():
+            users.ok("member_set", room=room, user="zed", role="member")
+            users.ok("publish", "zed", room=room, body="old")
+        for foe in FOES:
+            users.ok("block", "bob", user=foe)
+        site.ctl("--yes", "retention", "set", "--messages", 1000)
+        site.ctl("backup", "--to", tmp_path / "backup")
+
+        for foe in FOES:
+            users.ok("block", "ada", user=foe)
+            users.ok("unblock", "bob", user=foe)
+        revoked = users.tokens["zed"]
+        users.delete("zed")
+        users.sign_up("zed")
+        users.ok("publish", "zed", room=site.rooms[3 - lost], body="new")
+        site.ctl("--yes", "retention", "set", "--messages", "forever")
+        cursor = users.ok("changes", after="now")["cursor"]
+
+        site.kill("a")
+        (file,) = site.files("a", "shard-2-*" if lost == 2 else "replica-*")
+        file.unlink()
+        site.resume("a")
+        site.ctl("recover", "--from", tmp_path / "backup", "--yes")
+
+        assert users.ok("blocks", "ada")["users"] == FOES
+        assert all(users.error("publish", foe, room=it["room"], body="hi") for foe, it in direct.items())
+        # The first shard's list decides, and the end of a block is not repeated.
+        assert {users.is_blocked(foe, "bob") for foe in FOES} == {lost == 1}
+        assert users.bodies(site.rooms[lost]) == ["one", "two", None]
+        assert users.bodies(site.rooms[3 - lost]) == ["one", "two", None, "new"]
+        assert "zed" not in users.roles(site.rooms[lost])
+        assert site.call("a", "connect", revoked)["error"]["name"] == "token_revoked"
+        assert site.rows("retention", "show")[0]["of_tenant"]["messages"] == "forever"
+        error = users.call("changes", after=cursor)["error"]
+        assert error["code"] == 14008 and "rebuild your copy from `start`" in error["action"]
+
+
+def test_a_file_that_was_set_aside_shows_what_a_recovery_has_lost(tmp_path):
+    with Fragile(tmp_path / "cluster") as site:
+        users = Users(site.begin())
+        users.ok("member_set", room="room", user="zed", role="member")
+        site.kill("a")
+        users.node = "b"
+        users.ok("erase", room="room", seq="2")
+        users.ok("erase", room="room", seq=users.ok("publish", room="room", body="lost")["seq"])
+        users.ok("member_set", room="room", user="eve", role="banned")
+        users.ok("block", "ada", user="eve")
+        users.delete("zed")
+
+        site.kill("bc")
+        site.resume("a")
+        assert "run `tigerctl reconcile` if b, c return" in site.ctl("recover", "--yes")
+        # The second has the sequence of the message that was lost and erased.
+        for body in ("new", "newer"):
+            site.publish("room", body)
+        site.resume("bc")
+        site.heals()
+        wait_until("the old files are set aside", lambda: all(site.files(it, "*.abandoned") for it in "bc"))
+        site.reports("tigerctl reconcile")
+
+        assert "ban eve in room room of tenant 1: done" in site.ctl("reconcile")
+        assert users.bodies("room") == ["one", None, "new", "newer"]
+        assert users.roles("room") == {"eve": "banned"} and users.is_blocked("eve", "ada")
+
+        users.ok("unblock", "ada", user="eve")
+        assert "no change that is still lost" in site.ctl("reconcile")
+        assert not users.is_blocked("eve", "ada") and site.files("b", "*.abandoned")
+
+
+def test_a_restore_keeps_a_key_withdrawn_and_compares_its_shards(tmp_path):
+    with Fragile(tmp_path / "old", shards=2, names="a") as old:
+        users = Users(old.begin())
+        for foe in FOES:
+            users.ok("block", "ada", user=foe)
+        old.ctl("tenant", "create", "acme", "--shards", 1)
+        leaked = old["a"].mint("backend", "--server", "--tenant", "acme")
+        old.ctl("backup", "--to", tmp_path / "backup")
+        replace_token_key(old, "acme")
+
+    (tmp_path / "backup/shard-2").rename(tmp_path / "left-out")
+    with restored_site(tmp_path / "new", tmp_path / "backup", old, "--partial", names="a") as new:
+        users = Users(new.start())
+        assert Fragile.call(new, "a", "connect", leaked)["error"]["code"] == 10005
+        assert "connect" in Fragile.call(new, "a", "connect", new["a"].mint("ada", "--tenant", "acme"))
+        wait_until("the shards are compared", lambda: "edges" not in new.ctl("reconcile", "--dry-run"))
+        assert all(users.is_blocked(foe, "ada") for foe in FOES)
