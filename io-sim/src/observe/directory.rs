@@ -33,6 +33,8 @@ pub(crate) struct Seen {
     /// Since when no frame passes between the regions.
     pub(crate) separated_at: Option<Instant>,
     messages: BTreeSet<NodeMessage>,
+    /// The blocked user and the stamp of each block that a tenant had when one of its shards forked.
+    pub(crate) blocks_before_fork: BTreeSet<(TenantId, (String, u64))>,
     /// The new shards of all splits, also of cancelled ones.
     pub(crate) split_shards: BTreeSet<ShardId>,
     /// The map at the start of the first split.
@@ -150,6 +152,7 @@ impl World<'_> {
         }
         let directory = DirectoryLog::decode(log).expect("an agent stores a valid log").directory().clone();
         if directory.position() > self.cluster.seen.directory.position() {
+            self.note_blocks_before_fork(&directory);
             let [was, is] = [&self.cluster.seen.directory, &directory]
                 .map(|it| it.open_split().map(|it| (it.split, it.stage)));
             self.cluster.seen.split_shards.extend(is.map(|(split, _)| split.to));

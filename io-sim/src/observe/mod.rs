@@ -1,5 +1,6 @@
 //! The record of a run that checkers and traces read.
 
+mod blocks;
 pub(crate) mod directory;
 pub(crate) mod disk_audit;
 pub(crate) mod durability;

@@ -226,6 +226,13 @@ pub enum Record {
     },
     /// This node must still be able to go back to the previous release.
     ReleaseHeld(NodeId),
+    /// After an accident: the blocked users from before a fork on a tenant's first shard, and all those on another shard.
+    Blocks {
+        tenant: TenantId,
+        shard: ShardId,
+        listed: Vec<String>,
+        copied: Vec<String>,
+    },
     /// A version that no machine had before.
     Directory(Arc<Directory>),
     /// A configuration that no replica of the shard had before.

@@ -163,6 +163,7 @@ impl World<'_> {
     }
 
     pub(crate) fn wake_resident(&mut self, user: usize) {
+        let is_upgraded = self.cluster.seen.directory.is_upgraded();
         let (now, phase, client) = (self.now, self.cluster.phase, self.resident(user));
         if client.wake_at > now {
             return;
@@ -174,6 +175,7 @@ impl World<'_> {
                 Phase::Faults | Phase::Healing if client.steps < STEPS_MAX => {
                     client.steps += client.app.step(now);
                 }
+                Phase::Accident if is_upgraded && client.app.block(now) => {}
                 Phase::Outage(_) | Phase::Accident => client.steps += client.app.step(now),
                 _ => {}
             }

@@ -57,6 +57,7 @@ impl World<'_> {
         self.enter(Phase::Aftermath);
         self.bring_machines_back();
         self.settle_cluster();
+        self.record_block_copies();
         if self.cluster.setup.standby_nodes > 0 {
             // A mirror counts as current while it is up to this far behind.
             self.run_for(Duration::from_secs(5));

@@ -21,6 +21,7 @@ use crate::world::random::Random;
 
 const OPEN_ROOMS: u64 = 8;
 const PRIVATE_ROOMS: u32 = 4;
+const BLOCKS_MAX: u32 = 12;
 const LAST_ROOMS: u32 = 2;
 /// With this many commands unanswered, a client waits.
 const PENDING_MAX: usize = 24;
@@ -42,6 +43,7 @@ enum Pending {
         sent: Value,
     },
     List,
+    Block,
     Changes,
 }
 
@@ -70,6 +72,7 @@ pub(super) struct App {
     alone: BTreeSet<String>,
     created: u32,
     published: u32,
+    blocked: u32,
     /// The backend's cursor.
     after: Value,
 }
@@ -95,6 +98,7 @@ impl App {
             alone: BTreeSet::new(),
             created: 0,
             published: 0,
+            blocked: 0,
             after: "start".into(),
         }
     }
@@ -144,6 +148,18 @@ impl App {
             let room = format!("last-{}{number}", self.user.name);
             self.call(now, "room_open", &json!({"room": room}), Pending::OpenLast(room));
         }
+    }
+
+    /// Sometimes blocks a user whom nobody else knows. Returns whether it has.
+    pub(super) fn block(&mut self, now: Instant) -> bool {
+        let may = self.user != BACKEND && self.blocked < BLOCKS_MAX && self.pending.len() < PENDING_MAX;
+        let blocks = may && self.random.chance(150_000);
+        if blocks {
+            self.blocked += 1;
+            let params = json!({"user": format!("{}-foe{}", self.user.name, self.blocked)});
+            self.call(now, "block", &params, Pending::Block);
+        }
+        blocks
     }
 
     fn create(&mut self, now: Instant) {
@@ -265,6 +281,8 @@ impl App {
                 (pending, Err(failure)) => self.fail(format!("{pending:?}: {failure}")),
             },
             Output::Answered(ticket, result) => match (self.resolve(ticket), result) {
+                // The checker reads the result from the shards.
+                (Pending::Block, _) => {}
                 (Pending::Open(room), Ok(_)) => self.learn(now, &room),
                 (Pending::OpenLast(room), Ok(_)) => {
                     self.rooms.insert(room.clone(), Room::default());

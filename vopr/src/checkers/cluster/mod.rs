@@ -3,6 +3,7 @@
 //! Invariant: they read only the run's records. Of the directory they use its fields and its list of splits, and nothing
 //! that it computes.
 
+mod blocks;
 mod changes;
 mod delivery;
 mod history;
@@ -113,6 +114,7 @@ impl Suite {
                 Box::new(history::History::default()),
                 Box::new(mirrors::Mirrors::default()),
                 Box::new(splits::Splits::default()),
+                Box::new(blocks::Blocks),
                 Box::new(verdict::Verdict::default()),
             ],
         }
