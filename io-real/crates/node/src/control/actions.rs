@@ -40,9 +40,7 @@ impl Control {
             Action::Undrain => self.undrain(&signed),
             Action::ClockConfirm { step_ms } => self.confirm_clock(&signed, step_ms),
             Action::ClockReset => self.reset_clock(&signed),
-            Action::AcknowledgeLoss { .. } => {
-                self.commit_action(LOSS_ACKNOWLEDGED, json!(signed)).map(|()| Value::Null)
-            }
+            Action::AcknowledgeLoss { .. } => self.acknowledge_loss(&signed),
             Action::Connections { tenant, user } => {
                 self.record(&signed)?;
                 self.list_connections(&Filter { tenant, user }, progress)
@@ -92,6 +90,10 @@ impl Control {
             | Action::Rebalance { .. } => self.change_directory(&signed),
             _ => self.require_shard(&signed).and_then(|()| self.permit(signed, key)),
         }
+    }
+
+    fn acknowledge_loss(&self, signed: &SignedStatement) -> Result<Value, Refusal> {
+        self.commit_action(LOSS_ACKNOWLEDGED, json!(signed)).map(|()| Value::Null)
     }
 
     fn confirm_clock(&self, signed: &SignedStatement, step_ms: i64) -> Result<Value, Refusal> {
