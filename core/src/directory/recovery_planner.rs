@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use super::{Change, Directory, DirectoryLog, NodeId, Observed, Recovery, Refusal, RegionChange};
 use crate::errors::ErrorCode;
-use crate::shard::lineage::Survivor;
+use crate::shard::lineage::{LogTail, Survivor};
 use crate::shard::map::DIRECTORY;
 use crate::types::{ClusterId, ShardId};
 
@@ -40,6 +40,8 @@ pub struct RecoveryPlanner {
     observed: Observed,
     /// The nodes that can get the directory or an upload. They are in one region.
     hosts: Vec<NodeId>,
+    /// The sources may commit until they are forked, and so leave any tail behind.
+    has_running_sources: bool,
     /// The id of the directory's fork, if its group is lost.
     directory_fork: Option<ClusterId>,
     unix_seconds: u64,
@@ -50,7 +52,7 @@ impl RecoveryPlanner {
     /// Begins the plan for the `lost` shards, among which may be the directory. `id` must be random.
     pub fn new(
         log: DirectoryLog,
-        observed: Observed,
+        mut observed: Observed,
         lost: &[ShardId],
         id: ClusterId,
         unix_seconds: u64,
@@ -67,6 +69,7 @@ impl RecoveryPlanner {
         };
 
         let mut planned = log.clone();
+        let mut has_running_sources = false;
         if let Some(region) = directory.standby().filter(|_| directory.is_lost(host)) {
             if !directory.shards.keys().all(|shard| lost.contains(shard)) {
                 let cause = format!(
@@ -76,6 +79,11 @@ impl RecoveryPlanner {
                 );
                 return Err(Refusal::new(ErrorCode::RecoveryImpossible, cause));
             }
+
+            // A region that has never learned of the promotion still runs its replicas, whose votes were given up.
+            for node in observed.nodes.values_mut() {
+                has_running_sources |= !core::mem::take(&mut node.report.replicas).is_empty();
+            }
             append(
                 &mut planned,
                 &Change::Region { change: RegionChange::Promote { name: region.name.clone(), id } },
@@ -83,7 +91,16 @@ impl RecoveryPlanner {
         }
 
         let directory_fork = lost.contains(&DIRECTORY).then_some(id);
-        Ok(Self { original: log, planned, observed, hosts, directory_fork, unix_seconds, shards: Vec::new() })
+        Ok(Self {
+            original: log,
+            planned,
+            observed,
+            hosts,
+            has_running_sources,
+            directory_fork,
+            unix_seconds,
+            shards: Vec::new(),
+        })
     }
 
     fn directory(&self) -> &Directory {
@@ -115,6 +132,7 @@ impl RecoveryPlanner {
         let mut recovery =
             Recovery::plan(self.directory(), &self.observed, (shard, id), first, self.unix_seconds)?;
         match source {
+            ForkSource::InPlace(..) if self.has_running_sources => recovery.plan.tail = LogTail::default(),
             ForkSource::InPlace(..) => {}
             ForkSource::Upload(_) => recovery.plan.source = None,
             ForkSource::Empty => recovery.plan.source = Some(recovery.plan.first),

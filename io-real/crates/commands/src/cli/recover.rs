@@ -17,6 +17,9 @@ pub(crate) struct Recover {
     /// Restart this shard without any data, because no copy of it is left. It is refused if one is found.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub empty: Vec<u32>,
+    /// Make this region the active one again, because the region that was promoted over it is lost.
+    #[arg(long, value_name = "REGION")]
+    pub reclaim: Option<String>,
     #[command(flatten)]
     pub keys: BackupKeys,
     /// Print what would be recovered and what may be lost, and change nothing.

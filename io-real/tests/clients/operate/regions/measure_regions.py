@@ -69,21 +69,26 @@ def seeding(site):
     print("seconds for 200 MB", timed(site, "region", "add", "west"))
 
 
-def promotion(site):
-    def used(name):
-        return int(subprocess.run(["du", "-sk", site[name].folder / "data"], capture_output=True).stdout.split()[0])
+def disk_kib(site, name):
+    return int(subprocess.run(["du", "-sk", site[name].folder / "data"], capture_output=True).stdout.split()[0])
 
-    result(bench(site, "--windows", 256, "--size", 4000, "--messages", 15_000))
+
+def promotion(site):
+    result(bench(site, "--windows", 64, "--size", 4000, "--messages", 50_000))
     timed(site, "region", "add", "west")
-    site.kill(MAIN)
-    before = {name: used(name) for name in WEST}
-    most = before
-    with subprocess.Popen(site.command("region", "promote", "west", "--accept-loss", *WAIT)) as promote:
-        while promote.poll() is None:
-            most = {name: max(most[name], used(name)) for name in WEST}
-            time.sleep(0.05)
-    assert promote.returncode == 0
-    print("KiB of each data folder before", before, "and at most", most)
+    nodes = {"main": MAIN, "west": WEST}
+    for old, new in [("main", "west"), ("west", "main"), ("main", "west")]:
+        site.kill(nodes[old])
+        before = most = {name: disk_kib(site, name) for name in nodes[new]}
+        with subprocess.Popen(site.command("region", "promote", new, "--accept-loss", *WAIT)) as promote:
+            while promote.poll() is None:
+                most = {name: max(kib, disk_kib(site, name)) for name, kib in most.items()}
+                time.sleep(0.05)
+        assert promote.returncode == 0
+        print("KiB of each data folder before", before, "and at most", most, flush=True)
+
+        site.resume(nodes[old])
+        timed(site, "region", "rejoin", old, "--out", site.folder / f"lost-{time.time_ns()}.jsonl")
 
 
 def splits(site):

@@ -47,6 +47,14 @@ def prepare(site, command):
     return ["main", "--out", site.folder / "lost.jsonl"]
 
 
+def take_over(site, region):
+    return (
+        attempt(site, "region", "promote", region, "--accept-loss")
+        or attempt(site, "recover", "--yes")
+        or attempt(site, "recover", "--reclaim", region, "--yes")
+    )
+
+
 def reunite(site):
     """A region that returns can bring a promotion with it, so the lost one is looked up each time."""
     status = site.copies()
@@ -76,10 +84,7 @@ def test_the_other_region_has_all_that_was_copied(tmp_path, command, step, survi
         if command == "promote":
             site.resume(NODES[survivor])
 
-        wait_until(
-            "the survivor takes over",
-            lambda: attempt(site, "region", "promote", survivor, "--accept-loss") or attempt(site, "recover", "--yes"),
-        )
+        wait_until("the survivor takes over", lambda: take_over(site, survivor))
         assert site.publish("other", "first", NODES[survivor][0]) == 1
         site.expect("one", "two", *LATER)
 

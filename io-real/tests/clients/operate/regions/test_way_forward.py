@@ -84,7 +84,8 @@ def test_the_old_region_has_the_only_files_before_a_rejoin(site, is_west_up):
     if is_west_up:
         site.resume(WEST)
 
-    printed = site.ctl("recover", "--yes")
+    flags = [] if is_west_up else ["--reclaim", "main"]
+    printed = site.ctl("recover", *flags, "--yes")
     assert ("main becomes the active region again" in printed) != is_west_up
     site.publish("room", "last", "x" if is_west_up else "a")
     site.expect("one", "two", *LATER, "last")
@@ -93,6 +94,21 @@ def test_the_old_region_has_the_only_files_before_a_rejoin(site, is_west_up):
         site.resume(WEST)
     site.region("rejoin", "main" if is_west_up else "west", "--partial", "--out", site.folder / "lost.jsonl")
     site.expect("one", "two", *LATER, "last")
+
+
+@pytest.mark.slow
+def test_a_region_that_never_learned_of_the_promotion_is_reclaimed_on_an_explicit_order(site):
+    site.kill(MAIN)
+    site.region("promote", "west", "--accept-loss")
+    promoted = site.call("x", "connect")["connect"]["cluster"]
+    site.kill(WEST)
+    site.resume(MAIN)
+    site.publish_everywhere("three", 3)
+
+    assert "--reclaim main" in site.ctl("recover", "--yes", code=1)
+    site.ctl("recover", "--reclaim", "main", "--yes")
+    assert site.call("a", "connect", cluster=promoted)["error"]["code"] == 14008
+    site.expect("one", "two", "three")
 
 
 @pytest.mark.slow

@@ -40,7 +40,7 @@ def test_both_sides_of_a_split_come_from_an_older_backup(tmp_path):
 
 @pytest.mark.slow
 def test_a_backup_from_before_the_directory_outlasts_two_splits(tmp_path):
-    with Fragile(tmp_path / "cluster", settings={"storage.encrypt": "false"}) as site:
+    with Fragile(tmp_path / "cluster", settings={"storage.encrypt": "false", "timeouts.purge": "10s"}) as site:
         site.start().fill("a", 140)
         publish_and_back_up(site, tmp_path / "old")
         split(site, "--shard", 1)

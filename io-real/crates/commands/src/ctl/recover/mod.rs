@@ -53,6 +53,7 @@ pub(crate) fn run(fleet: &mut Fleet, args: &Recover, yes: bool) -> Result<(), Fa
     }
 
     let planner = orders::planner(fleet, &nodes, &lost)?;
+    check_reclaim(planner.as_ref().and_then(RecoveryPlanner::reclaimed_region), args.reclaim.as_deref())?;
     let search = Search { nodes: &nodes, archive: archive.as_ref(), planner: planner.as_ref() };
     if lost.contains(&DIRECTORY) {
         describe_directory(fleet, &search)?;
@@ -60,7 +61,7 @@ pub(crate) fn run(fleet: &mut Fleet, args: &Recover, yes: bool) -> Result<(), Fa
     let steps = choose(fleet, &search, &lost, &args.empty)?;
     let orders = Orders::plan(fleet, &nodes, planner, &steps)?;
 
-    warn_of_loss(&nodes, !steps.is_empty());
+    warn_of_loss(&nodes, steps.iter().any(|step| step.source.is_some()));
     if args.dry_run {
         return Ok(());
     }
@@ -72,6 +73,19 @@ pub(crate) fn run(fleet: &mut Fleet, args: &Recover, yes: bool) -> Result<(), Fa
         deliver(fleet, step, &order.nodes[0])?;
     }
     carry_out(fleet, &nodes, &orders, *args.timeout)
+}
+
+/// The promoted region may only be out of reach, so giving it up takes an explicit order.
+fn check_reclaim(needed: Option<&str>, ordered: Option<&str>) -> Result<(), Failure> {
+    let cause = match needed {
+        _ if needed == ordered => return Ok(()),
+        Some(region) => format!(
+            "only {region} answers, which a promotion has given up: start a node of the other region, even without its \
+             data, or give that region up with --reclaim {region}"
+        ),
+        None => "--reclaim applies only while no node of a promoted region answers: leave it out".into(),
+    };
+    Err(impossible(cause).into())
 }
 
 fn describe_directory(fleet: &mut Fleet, search: &Search<'_>) -> Result<(), Failure> {
@@ -113,10 +127,7 @@ fn choose(
                 );
                 return Err(impossible(cause).into());
             }
-            (None, true) => println!(
-                "{}: restarts empty. All its rooms are lost, and their names are free again",
-                heading(fleet, shard)
-            ),
+            (None, true) => describe_empty(fleet, shard),
             (None, false) => without_copy.push(shard.0),
         }
         steps.push(Step { shard, source });
@@ -132,6 +143,21 @@ fn choose(
         joined(&without_copy, " --empty ")
     );
     Err(impossible(cause).into())
+}
+
+fn describe_empty(fleet: &Fleet, shard: ShardId) {
+    println!(
+        "{}: restarts empty. All its rooms are lost, and their names are free again",
+        heading(fleet, shard)
+    );
+
+    let directory = fleet.directory();
+    if !directory.exists() || directory.tenants_on(shard).any(|tenant| tenant.shards[0] == shard) {
+        println!(
+            "{}: its profiles, blocks and revocations are lost too, so revoked tokens are valid again",
+            title(shard)
+        );
+    }
 }
 
 /// A shard with its tenants.

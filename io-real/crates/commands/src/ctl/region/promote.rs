@@ -24,7 +24,8 @@ pub(super) fn run(fleet: &mut Fleet, args: &Promote) -> Result<(), FleetError> {
     match (directory.standby().is_some_and(|it| it.lost.is_some()), directory.active_region() == Some(name)) {
         (true, false) => {
             return Err(not_ready(format!(
-                "a promotion has given up {name}: run `tigerctl region rejoin {name}`"
+                "a promotion has given up {name}: run `tigerctl region rejoin {name}`, or if the other region is lost, \
+                 `tigerctl recover --reclaim {name}`"
             )));
         }
         (false, true) if is_settled => {
