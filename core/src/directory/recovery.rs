@@ -169,13 +169,23 @@ impl Recovery {
         );
         let mut plan =
             plan.ok_or_else(|| Refusal::new(ErrorCode::RecoveryImpossible, "no replica ids are left"))?;
-        if survivor.head > plan.fork.op && directory.is_upgraded() {
+        // A source that proves its whole log committed needs no tail. A promotion has no head, only a report.
+        if survivor.head != plan.fork.op && directory.is_upgraded() {
             plan.tail = survivor.tail;
         }
 
         let (promotions, time) = (directory.position().0 / PROMOTED, directory.position().0 % PROMOTED);
         let rank = if shard == DIRECTORY { promotions * PROMOTED } else { 0 };
         Ok(Self { plan, nodes, generation: rank + unix_seconds.max(time + 1) })
+    }
+
+    pub(super) fn into_change(mut self) -> Change {
+        let tail = core::mem::take(&mut self.plan.tail);
+        if tail.is_empty() {
+            Change::Recover { recovery: self }
+        } else {
+            Change::RecoverWithTail { recovery: self, tail }
+        }
     }
 
     /// The change for this recovery, or `None` if the directory has it.
@@ -195,13 +205,7 @@ impl Recovery {
             return Err(Refusal::new(ErrorCode::RecoveryImpossible, cause));
         }
 
-        let mut recovery = self.clone();
-        let tail = core::mem::take(&mut recovery.plan.tail);
-        let change = if tail.is_empty() {
-            Change::Recover { recovery }
-        } else {
-            Change::RecoverWithTail { recovery, tail }
-        };
+        let change = self.clone().into_change();
         let cause = "the placement has changed since the recovery was planned: repeat the command";
         directory.clone().apply(&change).map_err(|_| Refusal::new(ErrorCode::RecoveryImpossible, cause))?;
         Ok(Some(change))

@@ -118,7 +118,7 @@ pub fn make_mirror_on(
             return Err(ForkError::Ahead);
         }
     } else if !is_unused(&old) {
-        let log = CertainLog::read(&old, last_shared_op(missed), &sealing, read)?;
+        let log = CertainLog::read(&old, missed, &sealing, read)?;
         let is_cut = |header: &EntryHeader| header.op.get() > log.through;
         if !may_cut(&old, &log, terms) && may_have_entry(&is_cut, &old, &sealing, read) {
             return Err(ForkError::Ahead);
@@ -172,10 +172,11 @@ struct CertainLog {
 impl CertainLog {
     fn read(
         superblock: &Superblock,
-        shared: u64,
+        missed: &[ForkPlan],
         sealing: &Sealer,
         read: &mut ReadAt<'_>,
     ) -> Result<Self, ForkError> {
+        let shared = last_shared_op(missed);
         if superblock.checkpoint.op() > shared {
             return Ok(Self::default());
         }
@@ -186,10 +187,14 @@ impl CertainLog {
             Err(error) => return Err(ForkError::Read(error)),
         };
 
+        // The entry that a fork names proves all before it, also those that this member never saw committed.
+        let named = stopped.log().find(|(header, ..)| missed.iter().any(|plan| plan.tail.ends_with(header)));
+        let proven = stopped.proven.max(named.map_or(0, |(header, ..)| header.op.get()));
+
         let last =
             stopped.log().last().and_then(|(header, ..)| stopped.entry(&header, sealing.as_deref(), read));
         let stated = last.and_then(|entry| commit_in_handover(&entry, &superblock.members));
-        let through = stopped.proven.max(stated.unwrap_or(0)).min(shared);
+        let through = proven.max(stated.unwrap_or(0)).min(shared);
 
         let mut log = Self { through, has_handover_without_commit: stated == Some(0), ..Self::default() };
         for (header, _, is_intact) in stopped.log().take_while(|(header, ..)| header.op.get() <= through) {

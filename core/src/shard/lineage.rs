@@ -80,7 +80,7 @@ impl LogTail {
         Self(core::array::from_fn(|at| descending.get(at).map_or(0, Self::fingerprint)))
     }
 
-    fn fingerprint(header: &EntryHeader) -> u64 {
+    pub(crate) fn fingerprint(header: &EntryHeader) -> u64 {
         (header.digest().half() as u64).max(1)
     }
 
@@ -150,7 +150,7 @@ pub struct ForkPlan {
     /// The id that this file gets. The other replicas have the following ids, and fetch the state from it.
     pub first: ReplicaId,
     pub replicas: u8,
-    /// The end of the source's log, if the fork keeps entries after its op.
+    /// The end of the source's log, if the fork keeps entries after its op. A promotion names the entry of its op.
     #[doc(hidden)]
     pub tail: LogTail,
 }

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::directory::{Condition, Directory, Observed, Placed, ReplicaReport, ShardEntry};
+use crate::types::ReplicaId;
 use crate::vsr::mirror::{LAG_MAX, MirrorProgress};
 
 /// The config number in the report of a mirror. No membership has it.
@@ -25,6 +26,8 @@ pub struct MirrorReport {
     pub has_state: bool,
     /// The version of the directory that it acts on.
     pub version: u64,
+    /// The fingerprint of the entry at `op`. It is zero from version 0.1.2.
+    pub(super) fingerprint: u64,
 }
 
 impl MirrorReport {
@@ -37,6 +40,7 @@ impl MirrorReport {
             lag: (report.load < u32::MAX).then(|| Duration::from_millis(report.load.into())),
             has_state: report.condition == Condition::Serving,
             version: report.ranges_through,
+            fingerprint: report.caught_up.iter().fold(0, |high: u64, part| high << 16 | u64::from(part.0)),
         })
     }
 
@@ -49,6 +53,9 @@ impl MirrorReport {
             config: OF_MIRROR,
             load: progress.lag.and_then(|lag| lag.as_millis().try_into().ok()).unwrap_or(u32::MAX),
             ranges_through: if progress.is_stopping { 0 } else { version },
+            caught_up: [48_u32, 32, 16, 0]
+                .map(|shift| ReplicaId((progress.fingerprint >> shift) as u16))
+                .into(),
             ..ReplicaReport::default()
         }
     }

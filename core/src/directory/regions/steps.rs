@@ -160,13 +160,18 @@ impl Planner<'_> {
         {
             return self.wait("is promoted when its mirrors have stopped following");
         }
-        let survivor = Survivor {
+        let mut survivor = Survivor {
             replica: source.id,
             highest: self.shard.highest,
             committed: report.op,
             time: report.time,
             ..Survivor::default()
         };
+        // It lets the old members keep their logs up to the fork in a rejoin. A mirror in a handover may still advance.
+        if !self.directory.is_handing_over(self.shard.id) {
+            survivor.tail.0[0] = report.fingerprint;
+        }
+
         let id = Digest::of(&(promotion.0 ^ u128::from(self.shard.id.0)).to_le_bytes()).half();
         self.recover(id, source.node, &survivor, format!("fork {} at op {}", title(self.shard.id), report.op))
     }
@@ -198,7 +203,7 @@ impl Planner<'_> {
             (node, survivor),
             survivor.time,
         ) {
-            Ok(recovery) => Ok(Step { action: Action::Change(Change::Recover { recovery }), reason }),
+            Ok(recovery) => Ok(Step { action: Action::Change(recovery.into_change()), reason }),
             Err(refusal) => self.wait(&format!("cannot get a new group: {}", refusal.cause)),
         }
     }

@@ -13,6 +13,7 @@ use super::window::Window;
 use super::{LAG_MAX, PROBE_EVERY, SILENT};
 use crate::io::{Effect, Effects, Fatal};
 use crate::machine::Machine;
+use crate::shard::lineage::LogTail;
 use crate::types::{Instant, ReplicaId};
 use crate::vsr::replica::{Ignored, Replica, Status};
 use crate::wire::entry::EntryHeader;
@@ -53,6 +54,8 @@ pub(crate) struct MirrorProgress {
     /// The op through which its log is durable, and the timestamp of its last entry.
     pub(crate) durable: u64,
     pub(crate) time: u64,
+    /// The [fingerprint](LogTail) of its last durable entry.
+    pub(crate) fingerprint: u64,
     /// It follows no member, but is still writing.
     pub(crate) is_stopping: bool,
     /// It has all that was committed this long ago. `None` if it has not caught up since its start.
@@ -108,6 +111,7 @@ impl<M: Machine> Replica<M> {
         Some(MirrorProgress {
             durable: self.writes.durable_op(),
             time: self.journal.header(self.journal.head).map_or(0, |head| head.timestamp.get()),
+            fingerprint: self.journal.header(self.writes.durable_op()).map_or(0, LogTail::fingerprint),
             is_stopping: self.mirroring.copies.members.is_empty()
                 && self.writes.durable_op() < self.journal.head,
             lag: sources.current_at.map(|at| self.now.mono.since(at)),

@@ -287,3 +287,10 @@ fn a_new_member_that_lags_is_a_worse_source_than_a_file_from_before_its_fork() {
     assert!(rank(102, 19) < rank(2, 20));
     assert!(rank(102, 21) > rank(2, 30));
 }
+
+#[test]
+fn a_rejoin_keeps_the_log_up_to_the_entry_that_the_promotion_names() {
+    let mut terms = after_rejoin(LAST);
+    terms.forks[0].tail = mirror().assess().tail;
+    assert_eq!(File::of(Stored::at(LAST)).convert(&terms), Ok(LAST));
+}
