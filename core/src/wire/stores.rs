@@ -23,11 +23,13 @@ pub const MARKERS: &str = "tigerchat/";
 pub const CLUSTER_MARKERS: &str = "tigerchat/clusters/";
 /// With an [`Origin`], the marker that names the owner of that origin's objects.
 pub const OWNER_MARKERS: &str = "tigerchat/owners/";
+/// The prefix of each [`witness_marker`].
+pub const WITNESS_MARKERS: &str = "tigerchat/edges/";
 
 /// The marker that an edge writes into its store.
 #[must_use]
 pub fn witness_marker(witness: u64) -> String {
-    format!("{MARKERS}edges/{witness:016x}")
+    format!("{WITNESS_MARKERS}{witness:016x}")
 }
 
 /// The low bits of the original id of the cluster that took an upload.

@@ -80,3 +80,26 @@ def test_seaweedfs_keeps_no_version_of_an_erased_file_or_after_the_delay(tmp_pat
         assert has_version(kept) and check(site)["served"] == 1
         ok(chat_of(site, "backend", "--server"), "room_delete", room="r")
         wait_until("the delay has ended", lambda: not has_version(kept) and not site["a"].metric("attachment_bytes"))
+
+
+@pytest.mark.slow
+def test_the_marker_of_an_edge_that_is_gone_is_renewed(tmp_path, model_store):
+    bucket = model_store.bucket()
+
+    def markers():
+        return {version.id for name, version in model_store.visible().items() if "/edges/" in name}
+
+    with Site(tmp_path, "ae") as site:
+        for name in "ae":
+            bucket.configure(site[name])
+        user_in(site.start(), "r")
+        remove_one(chat_of(site, "ada", node="e"), bucket)
+        site.stop("e")
+        remove_one(chat_of(site, "ada"), bucket)
+        before = markers()
+
+        # A failure brings the hourly renewal forward.
+        model_store.denied = {"GET"}
+        wait_until("the probe fails", lambda: "the store of attachments fails" in site["a"].log.read_text())
+        model_store.denied = set()
+        wait_until("both markers are new", lambda: len(markers() - before) == 2)

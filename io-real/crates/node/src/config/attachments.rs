@@ -143,6 +143,7 @@ impl Config {
             cluster: self.cluster,
             node: self.node.name.clone(),
             keeps_versions: values.parsed("attachments.keep_versions"),
+            found_witnesses: std::sync::Mutex::default(),
         }))
     }
 

@@ -2,15 +2,17 @@
 //!
 //! Invariant: only [`EdgeStore::take_over`] replaces the marker of an owner.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tigerchat_core::types::ClusterId;
-use tigerchat_core::wire::stores::{CLUSTER_MARKERS, Origin, StoreIdentity, witness_marker};
+use tigerchat_core::wire::stores::{CLUSTER_MARKERS, Origin, StoreIdentity, WITNESS_MARKERS, witness_marker};
 
 use super::{Bucket, Objects, Probed, StoreError};
 
 /// Removing this object, which never exists, shows whether the credentials may remove objects.
 const PROBE: &str = "probe";
+/// The most markers of other edges that one edge renews. Each shard records one, and many share it.
+const RENEWED_MAX: usize = 256;
 
 #[derive(Debug)]
 pub struct EdgeStore {
@@ -19,6 +21,8 @@ pub struct EdgeStore {
     pub node: String,
     /// The operator leaves old versions to the bucket's own rules.
     pub keeps_versions: bool,
+    /// The markers of edges that this one has looked up and found. It starts empty.
+    pub found_witnesses: Mutex<Vec<String>>,
 }
 
 impl EdgeStore {
@@ -55,6 +59,30 @@ impl EdgeStore {
         Ok(())
     }
 
+    fn found_witnesses(&self) -> MutexGuard<'_, Vec<String>> {
+        self.found_witnesses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn note_found(&self, object: &str) {
+        let mut found = self.found_witnesses();
+        let is_new = object.starts_with(WITNESS_MARKERS) && found.iter().all(|it| it != object);
+        if is_new && found.len() < RENEWED_MAX {
+            found.push(object.into());
+        }
+    }
+
+    /// A shard's recorded marker can outlive its edge, and a rule of the bucket would then expire it. One that is gone stays
+    /// gone, because this may no longer be the same store.
+    fn renew_found_witnesses(&self) -> Result<(), StoreError> {
+        let found = self.found_witnesses().clone();
+        for name in found {
+            if self.first_line(&name)?.is_some() {
+                self.write_marker(&name)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Whether the store serves the edge's marker without a signature.
     fn is_public(&self) -> bool {
         let url = self.bucket.url(&self.bucket.own, &self.witness());
@@ -73,6 +101,10 @@ impl Objects for EdgeStore {
             Err(StoreError::Refused(_)) if matches!(self.bucket.first_line(&self.witness()), Ok(Some(_))) => {
                 Ok(None)
             }
+            Ok(Some(line)) => {
+                self.note_found(object);
+                Ok(Some(line))
+            }
             result => result,
         }
     }
@@ -83,6 +115,8 @@ impl Objects for EdgeStore {
         }
 
         self.write_markers()?;
+        self.renew_found_witnesses()?;
+
         // Sweeps report the versions that the store keeps of real objects.
         match self.remove(PROBE) {
             Ok(()) | Err(StoreError::VersionKept(_)) => Ok(Probed::Usable { is_public: self.is_public() }),
