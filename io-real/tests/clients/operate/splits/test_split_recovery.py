@@ -52,3 +52,25 @@ def test_a_backup_from_before_the_directory_outlasts_two_splits(tmp_path):
         assert site.ctl("recover", "--from", tmp_path / "old", "--yes").count("is recovered") == 1
         assert_rooms_continue(site)
         wait_until("the other shard's text is gone", lambda: shards_with(site, "text of one") == {1})
+
+
+@pytest.mark.slow
+def test_the_only_file_from_before_a_split_is_not_forked_for_one_side(tmp_path):
+    with Fragile(tmp_path / "cluster", shards=1) as site:
+        publish_and_back_up(site.start(), tmp_path / "backup")
+        site.stop("a")
+        [file] = site.files("a", "replica-*.tigerchat")
+        old = file.read_bytes()
+        site.resume("a")
+        site.heals()
+        split(site, "--shard", 1)
+
+        site.kill("abc")
+        site.wipe("bc")
+        site.files("a", "shard-2-*")[0].unlink()
+        file.write_bytes(old)
+        site.resume("abc")
+
+        assert "add --shard 2" in site.ctl("recover", "--shard", 1, "--yes", code=1)
+        site.ctl("recover", "--yes")
+        assert_rooms_continue(site)

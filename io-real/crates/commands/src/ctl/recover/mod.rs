@@ -59,6 +59,7 @@ pub(crate) fn run(fleet: &mut Fleet, args: &Recover, yes: bool) -> Result<(), Fa
         describe_directory(fleet, &search)?;
     }
     let steps = choose(fleet, &search, &lost, &args.empty)?;
+    check_other_sides(fleet, &nodes, &steps)?;
     let orders = Orders::plan(fleet, &nodes, planner, &steps)?;
 
     warn_of_loss(&nodes, steps.iter().any(|step| step.source.is_some()));
@@ -86,6 +87,35 @@ fn check_reclaim(needed: Option<&str>, ordered: Option<&str>) -> Result<(), Fail
         None => "--reclaim applies only while no node of a promoted region answers: leave it out".into(),
     };
     Err(impossible(cause).into())
+}
+
+/// A file from before a split gives up the other side's rooms when it is forked. It may be their only copy, unless that side
+/// has a quorum or is recovered too.
+fn check_other_sides(fleet: &Fleet, nodes: &[Seen], steps: &[Step]) -> Result<(), Failure> {
+    let directory = fleet.directory();
+    let is_left_out = |shard: &ShardId| {
+        steps.iter().all(|step| step.shard != *shard) && !survey::can_elect(fleet, nodes, *shard)
+    };
+
+    for other in directory.data_shards().map(|it| it.id).filter(is_left_out) {
+        for split in directory.ancestry(other) {
+            let step = steps.iter().find(|step| step.shard == split.from);
+            let Some(source) = step.and_then(|step| step.source.as_ref()) else { continue };
+
+            if matches!(source.location, Location::InPlace { .. })
+                && directory.predates(&source.survivor, &split)
+            {
+                let cause = format!(
+                    "the file of {} is from before a split, and may be the only copy of shard {1} too: start that shard's \
+                     nodes, or add --shard {1}",
+                    title(split.from),
+                    other.0
+                );
+                return Err(impossible(cause).into());
+            }
+        }
+    }
+    Ok(())
 }
 
 fn describe_directory(fleet: &mut Fleet, search: &Search<'_>) -> Result<(), Failure> {

@@ -38,7 +38,7 @@ pub(super) fn reports<'a>(fleet: &Fleet, nodes: &'a [Seen], shard: ShardId) -> V
     all.filter(|it| it.shard == shard && entry.is_none_or(|entry| entry.replica(it.id).is_some())).collect()
 }
 
-fn can_elect(fleet: &Fleet, nodes: &[Seen], shard: ShardId) -> bool {
+pub(super) fn can_elect(fleet: &Fleet, nodes: &[Seen], shard: ShardId) -> bool {
     let directory = fleet.directory();
     match directory.shards.get(&shard) {
         Some(entry) => directory.can_elect(&reported(directory, nodes), entry),
