@@ -30,12 +30,22 @@ impl Control {
         progress: &mut dyn FnMut(Value) -> bool,
     ) -> Result<Value, Refusal> {
         self.check_statement(&signed, caller, key)?;
-        let action = signed.statement.action.clone();
+        let action = &signed.statement.action;
         authorize(caller, action.commands()).map_err(|refusal| self.refuse(&signed, refusal))?;
         if action.changes_members() && self.directory()?.is_some() {
             return Err(self.refuse(&signed, Refusal::placed_by_directory()));
         }
-        match action {
+        self.carry_out(signed, key, progress)
+    }
+
+    /// Carries out an action that its caller may take.
+    fn carry_out(
+        &self,
+        signed: SignedStatement,
+        key: &PublicKey,
+        progress: &mut dyn FnMut(Value) -> bool,
+    ) -> Result<Value, Refusal> {
+        match signed.statement.action.clone() {
             Action::Drain { over_ms, force } => self.drain(&signed, Duration::from_millis(over_ms), force),
             Action::Undrain => self.undrain(&signed),
             Action::ClockConfirm { step_ms } => self.confirm_clock(&signed, step_ms),
