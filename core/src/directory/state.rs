@@ -547,7 +547,7 @@ impl Directory {
             }
             Change::Configure { settings } => self.settings = settings.clone(),
             Change::Extend | Change::Recover { .. } | Change::RecoverWithTail { .. } => {
-                self.is_extended = true
+                self.is_extended = true;
             }
             Change::Upgrade { release } => self.upgrade(*release)?,
             Change::Begun { .. } | Change::Established { .. } | Change::Compact { .. } => {}

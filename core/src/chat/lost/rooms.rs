@@ -41,7 +41,7 @@ impl Touched {
         let body = || serde_json::from_slice::<Value>(entry.body).unwrap_or_default();
         match entry.kind {
             KIND_ERASURE => {
-                self.erased.extend(body()["erased"].as_str().and_then(|seq| seq.parse::<u64>().ok()))
+                self.erased.extend(body()["erased"].as_str().and_then(|seq| seq.parse::<u64>().ok()));
             }
             KIND_MEMBER => self.users.extend(body()["user"].as_str().map(String::from)),
             // The first entry is the room's creation.
@@ -155,7 +155,7 @@ impl Search<'_> {
             match LostKind::named(setting) {
                 Some(kind @ LostKind::RetainBytes) => report(kind, "", standing.retain_bytes.get()),
                 Some(kind @ LostKind::RetainUntilRead) => {
-                    report(kind, "", standing.retains_until_read.into())
+                    report(kind, "", standing.retains_until_read.into());
                 }
                 Some(kind @ LostKind::Immutable) if standing.is_immutable > 0 => report(kind, "", 1),
                 _ => report(LostKind::Other, setting, 0),

@@ -184,7 +184,7 @@ impl Comparer<'_> {
             None => job.has_news = false,
             Some(Task::Claim) => {}
             Some(_) if self.env.now.mono.since(job.changed_at) >= RENEW_EVERY => {
-                job.pass.tasks.push(Task::Claim)
+                job.pass.tasks.push(Task::Claim);
             }
             Some(_) => {}
         }

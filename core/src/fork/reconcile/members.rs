@@ -103,7 +103,7 @@ impl Planner<'_> {
                     }
                 }
                 (LostKind::Role, Verdict::Report) if change.number == Role::Owner as u64 => {
-                    successors.push(at)
+                    successors.push(at);
                 }
                 _ => {}
             }

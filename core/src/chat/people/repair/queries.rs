@@ -53,7 +53,7 @@ pub(in crate::chat::people) fn answer(
             chat.scan_users(source, tenant, table, from, &mut |row| {
                 more = page.count >= limit.min(ROWS_MAX) || !page.put_with(|out| row.encode(out));
                 !more
-            })
+            });
         }
         RepairQuery::Blocker { blocker, user, from } => {
             more = find_blocker(chat, source, &blocker, Person { tenant, user }, RoomId(from), &mut page);

@@ -101,10 +101,10 @@ impl Copies {
             (true, true) => return Err(Unerased::Expired { first: self.first, regions }.into()),
             (true, false) => eprintln!("note: {}", Unerased::Expired { first: self.first, regions }),
             (false, true) => {
-                println!("no longer served in {regions}, whose disks are clean within their timeouts.purge")
+                println!("no longer served in {regions}, whose disks are clean within their timeouts.purge");
             }
             (false, false) => {
-                println!("the text is served in {regions} until the relay has carried the erasure")
+                println!("the text is served in {regions} until the relay has carried the erasure");
             }
         }
         Ok(())

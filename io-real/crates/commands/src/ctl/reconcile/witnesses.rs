@@ -147,7 +147,7 @@ impl Evidence {
             self.names.push((Some(node.clone()), assessed.file.clone()));
             match assessed.survivor() {
                 Ok(survivor) => {
-                    files.push(OldFile { node, file: assessed.file, shard: ShardId(shard), survivor })
+                    files.push(OldFile { node, file: assessed.file, shard: ShardId(shard), survivor });
                 }
                 Err(cause) => self.cannot_read(&node, &assessed.file, cause),
             }

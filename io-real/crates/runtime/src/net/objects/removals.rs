@@ -111,7 +111,7 @@ impl Removals {
         match thread::spawn_named("attachments", move || worker.run(&jobs, &outcomes, &waker)) {
             Ok(_) => self.queue = Some(queue),
             Err(error) => {
-                self.status.note(&|it| it.probe_failure = Some(format!("cannot start a thread: {error}")))
+                self.status.note(&|it| it.probe_failure = Some(format!("cannot start a thread: {error}")));
             }
         }
         Some(Arc::clone(&self.status))
@@ -123,7 +123,7 @@ impl Removals {
             match ended {
                 Ended::LookedUp { ticket, results } => edge.lookup_ended(ticket, results),
                 Ended::Removed { ticket, failures, locked } => {
-                    edge.removal_ended_with(ticket, failures, locked)
+                    edge.removal_ended_with(ticket, failures, locked);
                 }
             }
         }
