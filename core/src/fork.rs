@@ -13,7 +13,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;
 
-pub use self::mirror::{is_ahead, make_mirror, make_mirror_on, must_keep};
+pub use self::mirror::{is_ahead, make_mirror, make_mirror_on};
 pub use self::successor::make_successor;
 use crate::offline::{ReadAt, ReadError, Stopped};
 use crate::shard::SUFFIX_MAX;

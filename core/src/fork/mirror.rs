@@ -66,7 +66,7 @@ fn may_have_entry(
     matches(&superblock.checkpoint.header) || (0..layout.wal_slots).any(may_match)
 }
 
-/// Whether a file may have entries that these forks of its shard have lost.
+/// Whether a file may have entries that these forks of its shard have lost. It must then be set aside, not deleted.
 #[doc(hidden)]
 pub fn is_ahead(sealing: &Sealer, read: &mut ReadAt<'_>, forks: &[ForkPlan]) -> Result<bool, ForkError> {
     let (_, superblock) = offline::open(read).map_err(ForkError::Read)?;
@@ -75,15 +75,6 @@ pub fn is_ahead(sealing: &Sealer, read: &mut ReadAt<'_>, forks: &[ForkPlan]) -> 
         return Ok(false);
     }
     Ok(may_have_entry(&|header| is_lost(header, missed), &superblock, sealing, read))
-}
-
-/// Whether a file that is to be deleted must be set aside instead: it [is ahead](is_ahead), and no rejoin has saved it.
-#[doc(hidden)]
-pub fn must_keep(sealing: &Sealer, read: &mut ReadAt<'_>, terms: &MirrorTerms) -> Result<bool, ForkError> {
-    let (_, superblock) = offline::open(read).map_err(ForkError::Read)?;
-    let is_saved = !superblock.members.is_unknown()
-        && missed_forks(&superblock, &terms.forks).len() <= terms.saved_forks;
-    Ok(!is_saved && is_ahead(sealing, read, &terms.forks)?)
 }
 
 /// Makes the file of a stopped replica a mirror of the log that these forks of its shard have led to. It can be repeated

@@ -61,12 +61,6 @@ impl MirrorTerms {
     pub fn cuts_on_rejoin(&self) -> bool {
         self.saved_forks > 0
     }
-
-    /// Whether a fork may have left entries behind, so that a file must be examined before it is deleted.
-    #[must_use]
-    pub fn has_forks(&self) -> bool {
-        !self.forks.is_empty()
-    }
 }
 
 /// The last entries of a log, which its file may not prove to be committed. Each is named by 64 bits of its digest.

@@ -75,8 +75,6 @@ pub enum MirrorEvent {
     },
     Deleted {
         file: StoredLog,
-        /// No region is lost.
-        has_rejoined: bool,
     },
 }
 

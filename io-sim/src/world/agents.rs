@@ -191,18 +191,17 @@ impl World<'_> {
     fn delete_file(&mut self, host: Place, place: Place) {
         let (shard, replica) = self.key_at(place);
         let directory = self.agent(host).expect("it runs").directory();
-        let terms = directory.deletion_terms(shard, replica);
-        let has_rejoined = directory.standby().is_some_and(|it| it.lost.is_none());
-        if terms.has_forks() {
+        let forks = directory.forks_guarding_files(shard);
+        if !forks.is_empty() {
             let sealing = self.sealer_of(place);
             let disk = self.processes[place].disk.as_ref().expect("replicas have disks");
-            if fork::must_keep(&sealing, &mut |offset, into| disk.read_now(offset, into).is_ok(), &terms)
+            if fork::is_ahead(&sealing, &mut |offset, into| disk.read_now(offset, into).is_ok(), &forks)
                 == Ok(true)
             {
                 return self.set_aside(place);
             }
             if let Some(file) = self.stored_log(place) {
-                self.record(Record::Mirror(shard, MirrorEvent::Deleted { file, has_rejoined }));
+                self.record(Record::Mirror(shard, MirrorEvent::Deleted { file }));
             }
         }
 

@@ -186,21 +186,6 @@ impl Directory {
         }
     }
 
-    /// The terms for [deleting](crate::fork::must_keep) a replica's file.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn deletion_terms(&self, shard: ShardId, replica: ReplicaId) -> MirrorTerms {
-        // A rejoin reads only the lost region, so it has saved nothing of a mirror that had voted in a handover.
-        let is_saved = self.has_standing_promotion(shard)
-            && self.standby().is_some_and(|it| it.lost.is_none())
-            && self.spent_mirrors(shard).iter().all(|it| it.id != replica);
-        MirrorTerms {
-            forks: self.forks_guarding_files(shard),
-            saved_forks: is_saved.into(),
-            handed_over: None,
-        }
-    }
-
     fn spent_mirrors(&self, shard: ShardId) -> &[Placed] {
         self.regions.of(shard).map_or(&[], |it| &it.spent)
     }

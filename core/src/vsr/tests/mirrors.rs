@@ -242,16 +242,6 @@ fn a_source_may_have_grown_since_it_was_assessed() {
 }
 
 #[test]
-fn only_a_member_whose_entries_a_rejoin_has_saved_is_deleted_while_it_is_ahead() {
-    let must_keep = |mut file: File, terms| {
-        fork::must_keep(&None, &mut |offset, into| file.read(offset, into).is_ok(), &terms).unwrap()
-    };
-    assert!(!must_keep(File::of(Stored::at(LAST)), after_rejoin(20)));
-    assert!(must_keep(File::of(Stored::at(LAST)), after_recovery(20)));
-    assert!(must_keep(mirror(), after_rejoin(20)));
-}
-
-#[test]
 fn a_mirror_that_becomes_a_member_stays_a_source_at_every_write() {
     let forks = after_recovery(LAST).forks;
     let completes = |writes_left| {

@@ -50,10 +50,9 @@ impl Shard {
         newest > forks && old.is_some() && old == self.entries.get(&self.origin(newest, op))
     }
 
-    fn check_deletion(&self, file: StoredLog, has_rejoined: bool) -> Result<(), String> {
-        let is_saved = has_rejoined && !file.is_mirror && !self.recovered.contains(&(file.forks + 1));
+    fn check_deletion(&self, file: StoredLog) -> Result<(), String> {
         let is_behind = file.forked_at.is_none_or(|op| file.head <= op);
-        require(is_behind || is_saved || self.is_kept(file.forks, file.head), || {
+        require(is_behind || self.is_kept(file.forks, file.head), || {
             format!("a file with entries that a fork has lost was deleted: {file:?}")
         })
     }
@@ -133,7 +132,7 @@ impl Shard {
             MirrorEvent::Reused { file, head } => {
                 require(head == file.head, || format!("making a member has cut {file:?} back to op {head}"))
             }
-            MirrorEvent::Deleted { file, has_rejoined } => self.check_deletion(file, has_rejoined),
+            MirrorEvent::Deleted { file } => self.check_deletion(file),
             MirrorEvent::Answered { after } => require(after <= STALE_MAX, || {
                 format!("a mirror answered a read after {after:?} without contact")
             }),

@@ -121,11 +121,11 @@ pub fn make_mirror(config: &Config, path: &Path, terms: &MirrorTerms) -> Result<
     Ok(made.in_file(path)?)
 }
 
-/// See [`fork::must_keep`].
-pub fn must_keep(config: &Config, path: &Path, terms: &MirrorTerms) -> Result<bool, Failure> {
+/// See [`fork::is_ahead`].
+pub fn is_ahead(config: &Config, path: &Path, forks: &[ForkPlan]) -> Result<bool, Failure> {
     let mut file = open_when_released(path)?;
     let read = &mut |offset, into: &mut [u8]| file.read(offset, into).is_ok();
-    Ok(fork::must_keep(&sealer(config, path)?, read, terms).in_file(path)?)
+    Ok(fork::is_ahead(&sealer(config, path)?, read, forks).in_file(path)?)
 }
 
 /// The file that a plan forks, if this node has it.

@@ -279,10 +279,10 @@ impl Hosting {
             }
             Output::SetAside { shard, replica } => self.push(Task::SetAside(shard, replica)),
             Output::Stop { shard, replica, deletes } => {
-                let terms = driver.agent.directory().deletion_terms(shard, replica);
+                let forks = driver.agent.directory().forks_guarding_files(shard);
                 self.remove((shard, replica), node, outside);
                 if deletes {
-                    self.push(Task::Delete(shard, replica, terms));
+                    self.push(Task::Delete(shard, replica, forks));
                 }
             }
             Output::Note { text, is_problem: true } => warn!("directory: {}", text.escape_debug()),

@@ -37,7 +37,7 @@ pub(super) enum Task {
     Start(FileId, Box<Start>),
     SetAside(ShardId, ReplicaId),
     /// A file that may have the only copy of lost entries is set aside instead.
-    Delete(ShardId, ReplicaId, MirrorTerms),
+    Delete(ShardId, ReplicaId, Vec<ForkPlan>),
     /// It is answered with [`Message::Disk`].
     Measure,
 }
@@ -153,7 +153,7 @@ impl Worker {
                 Task::SetAside(shard, replica) => {
                     recovery::files::set_aside(&self.store.path(shard, replica));
                 }
-                Task::Delete(shard, replica, terms) => self.delete(shard, replica, &terms),
+                Task::Delete(shard, replica, forks) => self.delete(shard, replica, &forks),
                 Task::Measure => self.measure(),
             }
         }
@@ -242,7 +242,7 @@ impl Worker {
         (expected != found).then(|| format!("expected {expected} in {}, found {found}", path.display()))
     }
 
-    fn delete(&self, shard: ShardId, replica: ReplicaId, terms: &MirrorTerms) {
+    fn delete(&self, shard: ShardId, replica: ReplicaId, forks: &[ForkPlan]) {
         let path = &self.store.path(shard, replica);
         let superblock = data_file::superblock_of(path).ok();
         if let Some(cause) =
@@ -251,12 +251,12 @@ impl Worker {
             return warn!("not deleting a data file: {cause}");
         }
 
-        if terms.has_forks() && !data_file::is_absent(path) {
+        if !forks.is_empty() && !data_file::is_absent(path) {
             // The failure may be temporary, and nothing shows that the file is not ahead of the fork.
             if superblock.is_none() {
                 return recovery::files::set_aside(path);
             }
-            match self.store.must_keep(path, terms) {
+            match self.store.is_ahead(path, forks) {
                 Ok(false) => {}
                 Ok(true) => return recovery::files::set_aside(path),
                 Err(error) => return warn!("not deleting a data file that may have lost entries: {error}"),

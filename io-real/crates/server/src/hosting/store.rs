@@ -38,7 +38,7 @@ pub trait Store: Debug + Send {
         Ok(())
     }
     /// Whether a file may have the only copy of entries that a fork has lost.
-    fn must_keep(&self, _path: &Path, _terms: &MirrorTerms) -> Result<bool, Failure> {
+    fn is_ahead(&self, _path: &Path, _forks: &[ForkPlan]) -> Result<bool, Failure> {
         Err("this node cannot compare a file with a fork".into())
     }
     /// Makes a file a mirror, or else sets it aside.
@@ -70,8 +70,8 @@ impl Store for Config {
         files::reuse_mirror(self, mirror, new, forks)
     }
 
-    fn must_keep(&self, path: &Path, terms: &MirrorTerms) -> Result<bool, Failure> {
-        files::must_keep(self, path, terms)
+    fn is_ahead(&self, path: &Path, forks: &[ForkPlan]) -> Result<bool, Failure> {
+        files::is_ahead(self, path, forks)
     }
 
     fn make_mirror(&self, path: &Path, terms: &MirrorTerms) -> Result<(), Failure> {
