@@ -56,6 +56,12 @@ pub struct MirrorTerms {
 }
 
 impl MirrorTerms {
+    /// The terms for one file, which gives up lost entries only if a rejoin has saved them.
+    #[must_use]
+    pub fn for_file(&self, is_saved: bool) -> Self {
+        Self { saved_forks: if is_saved { self.saved_forks } else { 0 }, ..self.clone() }
+    }
+
     /// Whether a rejoin cuts the old members' files back, and so relies on the shard's new group.
     #[must_use]
     pub fn cuts_on_rejoin(&self) -> bool {

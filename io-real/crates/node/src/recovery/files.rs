@@ -17,6 +17,7 @@ use tigerchat_runtime::disk::{self, DirectReader, Mode, OnDisk};
 use tigerchat_runtime::error::{Failure, InFileExt as _, cannot};
 use tracing::{info, warn};
 
+use super::lost::{is_settled, marker_of};
 use super::order::Assessed;
 use crate::config::Config;
 use crate::data_file::{is_absent, superblock_of};
@@ -109,6 +110,7 @@ fn open_when_released(path: &Path) -> Result<OnDisk, Failure> {
 /// Makes a file [a mirror](fork::make_mirror_on), or sets it aside if that could destroy the only copy of an entry.
 pub fn make_mirror(config: &Config, path: &Path, terms: &MirrorTerms) -> Result<(), Failure> {
     let mut file = open_when_released(path)?;
+    let terms = &terms.for_file(is_settled(path));
     let made = fork::make_mirror_on(&mut file, sealer(config, path)?, terms);
     drop(file);
 
@@ -118,7 +120,9 @@ pub fn make_mirror(config: &Config, path: &Path, terms: &MirrorTerms) -> Result<
             return Ok(());
         }
     }
-    Ok(made.in_file(path)?)
+    made.in_file(path)?;
+    let _ = std::fs::remove_file(marker_of(path));
+    Ok(())
 }
 
 /// See [`fork::is_ahead`].
@@ -219,6 +223,8 @@ pub fn set_aside(path: &Path) {
         disk::with_suffix(path, &suffix)
     };
     let Some(aside) = (1..1000).map(named).find(|aside| is_absent(aside)) else { return };
+    // A file that a rejoin has settled stays so.
+    let _ = std::fs::rename(marker_of(path), marker_of(&aside));
     match disk::platform::rename_no_replace(path, &aside).and_then(|()| disk::flush_folder_of(path)) {
         Ok(()) => warn!(
             file = %aside.display(),

@@ -33,7 +33,7 @@ pub struct Witnesses {
     pub directories: Vec<String>,
 }
 
-fn marker_of(path: &Path) -> PathBuf {
+pub(super) fn marker_of(path: &Path) -> PathBuf {
     disk::with_suffix(path, ".reconciled")
 }
 
@@ -49,7 +49,7 @@ fn identity(path: &Path) -> io::Result<String> {
     ))
 }
 
-fn is_settled(path: &Path) -> bool {
+pub(super) fn is_settled(path: &Path) -> bool {
     std::fs::read_to_string(marker_of(path)).is_ok_and(|text| identity(path).is_ok_and(|it| it == text))
 }
 
@@ -74,7 +74,8 @@ pub(crate) fn find(config: &Config, name: &str, is_region_lost: bool) -> Option<
 }
 
 pub fn settle(config: &Config, name: &str) -> io::Result<()> {
-    match find(config, name, false) {
+    // A rejoin also settles the files that are to become mirrors.
+    match find(config, name, true) {
         Some(path) => disk::replace_file(&marker_of(&path), identity(&path)?.as_bytes()),
         None => config.forget_lost_directory(name),
     }

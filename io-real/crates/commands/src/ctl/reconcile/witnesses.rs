@@ -33,7 +33,7 @@ pub(in crate::ctl) struct OldFile {
 }
 
 /// What the files have in common of which only the best is read.
-#[derive(PartialEq)]
+#[derive(Clone, Copy, PartialEq)]
 struct History {
     shard: ShardId,
     forks: usize,
@@ -111,6 +111,9 @@ impl Evidence {
             let fork = ForkPoint::missed_by(&file.survivor, &forks);
             if !read.contains(&history) && evidence.read(fleet, file, fork, &mut saved)? {
                 read.push(history);
+            }
+            if read.contains(&history) && !history.is_set_aside && fork.is_some() {
+                evidence.names.push((Some(file.node.clone()), file.file.clone()));
             }
         }
 
