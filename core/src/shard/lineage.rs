@@ -62,6 +62,12 @@ impl MirrorTerms {
         Self { saved_forks: if is_saved { self.saved_forks } else { 0 }, ..self.clone() }
     }
 
+    /// Whether a file with this checkpoint still has a state when it is cut back to the last fork.
+    #[must_use]
+    pub fn keeps_checkpoint(&self, header: &EntryHeader) -> bool {
+        self.forks.last().is_none_or(|plan| plan.keeps(header))
+    }
+
     /// Whether a rejoin cuts the old members' files back, and so relies on the shard's new group.
     #[must_use]
     pub fn cuts_on_rejoin(&self) -> bool {
