@@ -134,6 +134,11 @@ impl Planner<'_> {
         let mut kept = Vec::from_iter(listed.map(|it| (it.id, it.time)));
         order::sort(&mut kept);
 
+        // A recovery that goes back behind an earlier fork may continue a history that the file never had.
+        let forks = self.directory.fork_points(witness.shard).into_iter().map(|(_, it)| it);
+        let undone = forks.filter(|it| it.op >= witness.fork.op && it.time < witness.fork.time);
+        let shared_until = undone.map(|it| it.exact_time().map_or(0, |_| it.time)).min();
+
         let mut next = Some(Vec::new());
         while let Some(from) = next {
             let answer = self.ask(
@@ -154,7 +159,12 @@ impl Planner<'_> {
                         tenant.0
                     );
                     let command = Repair::RemoveDevice { owner, added }.command(list.subject());
-                    self.steps.push(Step { what, verdict: Verdict::command(home, command) });
+                    let verdict = if shared_until.is_some_and(|until| added > until) {
+                        Verdict::LeftOut("the old file may never have had that device")
+                    } else {
+                        Verdict::command(home, command)
+                    };
+                    self.steps.push(Step { what, verdict });
                 }
             }
         }
