@@ -107,8 +107,10 @@ impl Planner<'_> {
 
             let source = *tenant.shards.iter().min_by_key(last_fork).expect("it has several");
             let step = self.retained(source, tenant.id, "").and_then(|retained| {
-                let change =
-                    LostChange { time: self.now, ..LostChange::of_policy(tenant.id, "", retained.tenant) };
+                // A source without any rule may have lost it itself.
+                let has_forked = self.map.is_restored || last_fork(&&source).is_some();
+                let time = if has_forked && retained.tenant.is_empty() { 0 } else { self.now };
+                let change = LostChange { time, ..LostChange::of_policy(tenant.id, "", retained.tenant) };
                 let what = format!("{}, as on shard {}", super::describe(&change), source.0);
                 Ok(Step { what, verdict: self.judge_retention(&change, &tenant.shards)? })
             });
