@@ -31,6 +31,8 @@ pub struct Witnesses {
     /// The files that were set aside, each with its shard.
     pub files: Vec<(u32, Assessed)>,
     pub directories: Vec<String>,
+    /// The abandoned files that are not offered again.
+    pub settled: Vec<String>,
 }
 
 pub(super) fn marker_of(path: &Path) -> PathBuf {
@@ -54,9 +56,11 @@ pub(super) fn is_settled(path: &Path) -> bool {
 }
 
 pub(crate) fn witnesses(config: &Config) -> Witnesses {
-    let mut found = Witnesses { files: Vec::new(), directories: config.lost_directories() };
+    let mut found = Witnesses { directories: config.lost_directories(), ..Witnesses::default() };
     for (path, shard, _) in list_with_abandoned(config) {
-        if is_abandoned(&path) && !is_settled(&path) {
+        if is_abandoned(&path) && is_settled(&path) {
+            found.settled.push(path.display().to_string());
+        } else if is_abandoned(&path) {
             let result = survivor(config, &path).map_err(|error| error.to_string());
             // A file that never had its shard's log has lost nothing.
             if result != Err(ForkError::Empty.to_string()) {

@@ -51,6 +51,8 @@ pub(super) struct Evidence {
     pub(super) first_forks: Vec<(ForkPlan, ForkPoint)>,
     /// The names of the witnesses to settle, each after its node. That is `None` for the operator's folder.
     names: Vec<(Option<String>, String)>,
+    /// The files that an earlier command has settled.
+    settled: Vec<String>,
 }
 
 fn explain(remote: &Remote, error: LinkError) -> FleetError {
@@ -117,6 +119,12 @@ impl Evidence {
             }
         }
 
+        for file in evidence.settled.iter().filter(|_| saved.is_some()) {
+            println!(
+                "NOT SAVED: {} was reconciled before. Use `tigerchat export --file` before you delete it",
+                printable(file)
+            );
+        }
         saved.map(Saved::finish).transpose()?;
         Ok(evidence)
     }
@@ -141,6 +149,7 @@ impl Evidence {
         }
 
         let found: Witnesses = remote.ask(&Request::Witnesses)?;
+        self.settled.extend(found.settled.iter().map(|file| format!("{file} on node {}", remote.name)));
         for name in found.directories {
             let bytes = remote.fetch(&Request::LostDirectory { name: name.clone() })?;
             self.add_directory(DirectoryLog::decode(&bytes).unwrap_or_default(), Some(&remote.name), name);
