@@ -139,6 +139,14 @@ fn publish_abandoned(config: &Config, report: &SharedReport) {
     let mut names = abandoned_files(config);
     names.truncate(ABANDONED_MAX);
     publish(report, "abandoned", (!names.is_empty()).then_some(Fact::AbandonedFiles { names }));
+
+    // `reconcile` asks only the nodes with replicas.
+    let is_owed = config.node.replica.is_some() && !config.lost_directories().is_empty();
+    let advice = is_owed.then(|| Fact::Advice {
+        text: "a fork has lost changes of the directory, so a withdrawn key may be valid again".into(),
+        remedy: "run `tigerctl reconcile`".into(),
+    });
+    publish(report, "lost", advice);
 }
 
 /// Starts the thread that reports abandoned files, and stops the node once a restart is wanted.
