@@ -18,7 +18,7 @@ STEPS = [
     ("promote", "fork shard 1"),
     ("promote", "recovered a shard from"),
     ("promote", "of the recovered shard 1 votes"),
-    ("rejoin", "region-export"),
+    ("rejoin", "lost-export"),
     ("rejoin", "region-rejoin"),
     ("rejoin", "replica-0.tigerchat"),
 ]
