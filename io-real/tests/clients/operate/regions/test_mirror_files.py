@@ -146,3 +146,22 @@ def test_a_rejoin_waits_while_the_old_files_are_the_only_copy(site: Regions) -> 
     arguments = ["region", "rejoin", "main", "--out", out, "--partial", "--timeout", "2s"]
     wait_until("the rejoin names its reason", lambda: "may be the only copy" in site.ctl(*arguments, code=1))
     assert not out.exists()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("cause", ["its node is down", "its checkpoint is past the fork"])
+def test_a_rejoin_keeps_an_old_file_that_it_cannot_cut_back_safely(site: Regions, cause: str) -> None:
+    site.kill(WEST)
+    publish_and_copy(site, "")
+    # A file proves an entry committed only by later ones.
+    site.fill("a", 20 if cause == "its node is down" else 450)
+    site.kill(MAIN)
+    site.resume(WEST)
+    site.await_mirrors()
+    site.region("promote", "west", "--accept-loss")
+
+    absent = "c" if cause == "its node is down" else ""
+    site.resume(MAIN.replace(absent, ""))
+    site.region("rejoin", "main", "--out", site.folder / "lost.jsonl")
+    site.resume(absent)
+    assert_set_aside_with_all_messages(site, "c")
