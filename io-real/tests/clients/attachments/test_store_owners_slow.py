@@ -3,6 +3,7 @@
 import json
 
 from operate.regions.two_regions import WEST, Regions
+from operated import Site
 from servers import wait_until
 from stores import Bucket
 from test_attachments import PNG, chat_of, ok, send, site_with
@@ -82,7 +83,6 @@ def test_seaweedfs_keeps_no_version_of_an_erased_file_or_after_the_delay(tmp_pat
         wait_until("the delay has ended", lambda: not has_version(kept) and not site["a"].metric("attachment_bytes"))
 
 
-@pytest.mark.slow
 def test_the_marker_of_an_edge_that_is_gone_is_renewed(tmp_path, model_store):
     bucket = model_store.bucket()
 
