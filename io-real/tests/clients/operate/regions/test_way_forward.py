@@ -21,7 +21,8 @@ def site(tmp_path, request):
 
 
 def inodes(site, nodes):
-    return {name: [path.stat().st_ino for path in site.shard_files(name, 1)] for name in nodes}
+    """Until its first restart, a node may also have an unused file with its own id, which is listed first."""
+    return {name: site.shard_files(name, 1)[-1].stat().st_ino for name in nodes}
 
 
 def abandoned(site, nodes):
