@@ -27,7 +27,7 @@ def conflict(eu, us, ap):
         region.ok("publish", room=ROOM, parent=draft, body=f"reply in {region.name}")
     eu.ok("member_set", room=ROOM, user="ada", role="banned")
     assert "publish" in ap.call("a", "publish", room=ROOM, body="before the ban arrived")
-    assert ap.call("a", "member_remove", ap.token, room=ROOM, user="ada")["error"]["home"] == "eu"
+    assert ap.call("a", "room_delete", ap.token, room=ROOM)["error"]["home"] == "eu"
 
 
 def drill(mesh, during_cut=lambda: None):
