@@ -401,16 +401,18 @@ fn an_import_misses_no_edit_after_its_entry_has_erased_many() {
     let mut commands = Vec::new();
     for _ in 0..20 {
         let Outcome { epoch, seq, .. } = edit(&mut peer.shard);
-        commands.extend(peer.shard.erasing(
-            epoch,
-            seq,
-            Finding::Entry { kind: KIND_EDIT, parent, texts: [0; 2] },
-        ));
+        let Publish { tenant, room, user, key: of, salt, .. } = peer.shard.entry(BOB, 0);
+        let key = Key::opaque(&format!("erasure of {seq}"));
+        let erase = Erase { tenant, room, user, key, epoch, seq, author: user, of, salt, now: true };
+
+        let finding = Finding::Entry { kind: KIND_EDIT, parent, texts: [0; 2] };
+        let guard = Guard { finding, ..Guard::default() };
+        commands.extend(encode(Action::Plain(Command::Erase(erase)), Some(guard)));
     }
     edit(&mut home);
     commands.extend(peer.next_import(&mut home));
 
-    peer.shard.run_from_disk(&commands);
+    assert_eq!(peer.shard.run_from_disk(&commands).error, None);
     assert_eq!(peer.shard.chat.missed_rows(), 0);
     assert_eq!(peer.shard.chat.room(TENANT, "r").unwrap().head, parent + 2 * 20 + 1);
 }
