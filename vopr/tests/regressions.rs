@@ -45,6 +45,7 @@ fn cluster_seeds_that_once_failed_pass() {
             180_012_001_080,
             "the longest log is that of a former member, which crashes before it runs as a mirror",
         ),
+        (180_016_001_625, "a new shard's election needs a replica that has not reached the fence"),
     ] {
         assert_eq!(vopr::cluster::run_seed(seed, false).failure, None, "{cause}");
     }

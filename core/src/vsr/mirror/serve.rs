@@ -56,7 +56,23 @@ impl<M: Machine> Replica<M> {
 
     /// The op through which this replica's own log is certainly the committed one.
     pub(in crate::vsr) fn committed_through(&self) -> u64 {
-        if self.is_mirror() { self.journal.head } else { self.commit_min() }
+        if self.is_mirror() { self.journal.head } else { self.executed_or_inherited() }
+    }
+
+    /// The last executed op, or a later one that this member has copied as a mirror. After a restart, a member executes
+    /// nothing until its group has a primary. That may need the vote of a mirror which still lacks those entries.
+    fn executed_or_inherited(&self) -> u64 {
+        let executed = self.commit_min();
+        let Some(handover) = self.mirroring.copies.handover else { return executed };
+
+        let has_taken_over = self.members.number > handover.config && self.view >= handover.view;
+        if self.status != Status::ViewChange || !has_taken_over {
+            return executed;
+        }
+
+        let is_inherited =
+            |op: &u64| self.journal.header(*op).is_some_and(|it| it.view.get() < handover.view);
+        (executed + 1..=self.journal.head).take_while(is_inherited).last().unwrap_or(executed)
     }
 
     /// Whether every mirror has announced that it runs this release.
@@ -83,7 +99,7 @@ impl<M: Machine> Replica<M> {
         let mut frame = self.frame(command);
         let (flags, head) = match &self.mirror {
             Some(mirror) => (self.mirror_flags(mirror), self.writes.durable_op()),
-            None => (if self.is_current() { CURRENT } else { 0 }, self.commit_min()),
+            None => (if self.is_current() { CURRENT } else { 0 }, self.executed_or_inherited()),
         };
         let (state, purge) = (
             if self.has_complete_state() { HAS_STATE } else { 0 },
