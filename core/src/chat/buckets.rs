@@ -8,10 +8,10 @@ use core::fmt;
 use core::ops::RangeInclusive;
 
 use super::ids::RoomId;
-use super::state::{Chat, Fence, Phase};
+use super::state::{Chat, Fence, Phase, Turn};
 use super::tables::{self};
 use crate::errors::ErrorCode;
-use crate::shard::map::{RANGES_ROOM, SYSTEM, bucket_of};
+use crate::shard::map::{DIRECTORY_ROOM, RANGES_ROOM, SYSTEM, bucket_of};
 use crate::shard::splits::Buckets;
 use crate::types::TenantId;
 
@@ -37,6 +37,14 @@ impl Holding {
 impl fmt::Display for Holding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {} {}", self.buckets, self.split, u32::from(self.is_home))
+    }
+}
+
+impl Turn {
+    /// Whether this room has the directory's log or a range of buckets, and may therefore use the reserve of a full file.
+    pub(super) fn is_for_placement(&self, tenant: TenantId, room: &str) -> bool {
+        let kind = room.split('.').next().unwrap_or(room);
+        self.rules.placement_uses_reserve && tenant == SYSTEM && [DIRECTORY_ROOM, RANGES_ROOM].contains(&kind)
     }
 }
 

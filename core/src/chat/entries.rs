@@ -43,11 +43,19 @@ impl Chat {
     /// The checks that every new entry must pass.
     pub(super) fn check_entry(&self, turn: Turn, entry: &Publish<'_>) -> Result<(), ErrorCode> {
         self.check_key(turn, entry).and(turn.check_bytes())?;
-        if self.forest.is_full() {
-            Err(ErrorCode::StorageFull)
-        } else {
-            self.check_row_space(Claim::Ordinary)
+        self.check_file_space(turn, entry)?;
+        self.check_row_space(Claim::Ordinary)
+    }
+
+    /// Refuses an entry in a full file, unless a split needs it and it fits in the reserve of erasures.
+    pub(super) fn check_file_space(&self, turn: Turn, entry: &Publish<'_>) -> Result<(), ErrorCode> {
+        if !self.forest.is_full() {
+            return Ok(());
         }
+
+        let bytes = entry.body.len() + entry.user.len() + entry.content_type.len();
+        let fits = turn.is_for_placement(entry.tenant, entry.room) && self.forest.admits_erasure(bytes);
+        if fits { Ok(()) } else { Err(ErrorCode::StorageFull) }
     }
 
     /// The checks of an entry that takes access away. In a full file it shares the reserve of erasures.

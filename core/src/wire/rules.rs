@@ -96,6 +96,8 @@ pub(crate) struct Rules {
     /// The commands that repair a shard after a fork are executed. A profile has the time of its last change, and the
     /// first shard remembers the end of a block.
     pub(crate) repairs: bool,
+    /// A full file still takes the directory's first entry and the ranges of buckets, so that it can be split.
+    pub(crate) placement_uses_reserve: bool,
 }
 
 /// The rules by release. A command carries a reference to them, which is cheaper to copy than the fields.
@@ -147,6 +149,7 @@ impl Rules {
             global_guarantees: release >= 4,
             recorded_stores: release >= 4,
             repairs: release >= 4,
+            placement_uses_reserve: release >= 4,
         }
     }
 }

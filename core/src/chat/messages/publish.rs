@@ -52,9 +52,7 @@ impl Chat {
         if publish.expect_seq.is_some_and(|seq| seq != head) {
             return Err(Outcome { seq: head, ..refused(ErrorCode::ExpectationFailed) });
         }
-        if self.forest.is_full() {
-            return Err(refused(ErrorCode::StorageFull));
-        }
+        self.check_file_space(turn, publish).map_err(refused)?;
         turn.check_bytes().map_err(refused)?;
         self.check_row_space(Claim::Ordinary).map_err(refused)?;
         if details.others.get() > 0 && publish.content_type.len() > COUNTED_CONTENT_TYPE_MAX {

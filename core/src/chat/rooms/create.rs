@@ -224,7 +224,7 @@ impl Chat {
         if self.rooms.is_full() {
             return Err(ErrorCode::TooManyRooms);
         }
-        if self.forest.is_full() {
+        if self.forest.is_full() && !(turn.is_for_placement(tenant, room) && self.forest.admits_erasure(0)) {
             return Err(ErrorCode::StorageFull);
         }
 
