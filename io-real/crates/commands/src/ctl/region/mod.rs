@@ -5,12 +5,15 @@ mod rejoin;
 mod status;
 
 use std::process::ExitCode;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use tigerchat_core::directory::{Directory, ShardCopy, balancer};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_node::audit::statement::Action;
 use tigerchat_node::config::nodes::Node;
 use tigerchat_runtime::error::Failure;
+use tigerchat_runtime::net::error::LinkError;
 
 pub(super) use self::status::{summary, to_json};
 use super::fleet::{Fleet, FleetError, Seen};
@@ -22,6 +25,10 @@ use crate::cli::region::{Region, RegionCommand};
 
 /// Nodes in one action, whose size is limited. The first must have one for each replica of a shard.
 const NODES_AT_ONCE: usize = 7;
+/// How long a switch waits for mirrors that lag.
+const CATCH_UP_WITHIN: Duration = Duration::from_secs(10);
+/// Each refusal is a line in the audit log.
+const ASK_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) fn run(
     fleet: &mut Fleet,
@@ -35,7 +42,7 @@ pub(super) fn run(
         RegionCommand::Switch(args) => {
             require_standby(fleet, Some(&args.name))?;
             warn_of_differences(fleet);
-            fleet.change(&Action::RegionSwitch { region: args.name.clone() })?;
+            begin_switch(fleet, args)?;
             settle(fleet, args)?;
             println!("{} is the active region", args.name);
         }
@@ -123,6 +130,25 @@ fn add(fleet: &mut Fleet, shard: &cli::Shard, args: &Region, is_confirmed: bool)
     println!("{name} is the standby of {active}, and has every shard");
     warn_of_differences(fleet);
     Ok(())
+}
+
+/// The coordinator learns a moment later than `status` or `region add` that a mirror has caught up, so it is asked again.
+fn begin_switch(fleet: &mut Fleet, args: &Region) -> Result<(), FleetError> {
+    let action = Action::RegionSwitch { region: args.name.clone() };
+    let not_ready = format!("{} ", ErrorCode::RegionNotReady.code());
+    let has_mirrors = fleet.directory().standby().is_some_and(|it| it.lost.is_none());
+    let deadline = Instant::now() + CATCH_UP_WITHIN.min(*args.wait.timeout);
+
+    loop {
+        match fleet.change(&action) {
+            Err(FleetError::Call { source: LinkError::Refused(message), .. })
+                if has_mirrors && message.starts_with(&not_ready) && Instant::now() < deadline =>
+            {
+                sleep(ASK_EVERY);
+            }
+            outcome => return outcome.map(drop),
+        }
+    }
 }
 
 /// Waits until every shard has its voters in the active region, and its mirrors in the other.
