@@ -1,5 +1,6 @@
 //! The stored form of the directory's log. `golden-1.log` has every kind of change of release 0.1.1. `golden-roster.log`
-//! continues it with those of the configuration, and `golden-recovery.log` or `golden-regions.log` continues both. None is ever edited.
+//! continues it with those of the configuration, and `golden-recovery.log`, `golden-regions.log` or `golden-upgraded.log`
+//! continues both. None is ever edited.
 
 mod health;
 
@@ -76,6 +77,14 @@ fn the_golden_recovery_cancels_a_move_and_gives_a_shard_a_new_group() {
     let plan = directory.forks_of(shard)[0];
     assert_eq!((plan.fork.op, plan.fork.id, plan.source), (77, ClusterId(9), Some(ReplicaId(1))));
     assert_eq!([101, 102].map(|id| directory.is_established(shard, ReplicaId(id))), [true, false]);
+}
+
+#[test]
+fn the_golden_upgrade_lets_a_recovery_record_the_end_of_its_log() {
+    let log = round_trip(&[GOLDEN, ROSTER, include_bytes!("golden-upgraded.log")].concat());
+    let directory = log.directory();
+    assert_eq!(directory.lowest_release(), 4);
+    assert!(directory.forks_of(ShardId(2))[0].tail.0.into_iter().eq(1..=16));
 }
 
 #[test]
