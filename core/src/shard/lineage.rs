@@ -56,16 +56,13 @@ pub struct MirrorTerms {
 }
 
 impl MirrorTerms {
-    /// The terms for one file, which gives up lost entries only if a rejoin has saved them.
+    /// The terms for the file with this checkpoint. It gives up lost entries only if a rejoin has settled it, and if it
+    /// still has a state afterwards. Otherwise all old files could be empty at once, before any has fetched the new state.
     #[must_use]
-    pub fn for_file(&self, is_saved: bool) -> Self {
-        Self { saved_forks: if is_saved { self.saved_forks } else { 0 }, ..self.clone() }
-    }
-
-    /// Whether a file with this checkpoint still has a state when it is cut back to the last fork.
-    #[must_use]
-    pub fn keeps_checkpoint(&self, header: &EntryHeader) -> bool {
-        self.forks.last().is_none_or(|plan| plan.keeps(header))
+    pub fn for_file(&self, checkpoint: &EntryHeader, is_settled: bool) -> Self {
+        let keeps_state = self.forks.last().is_none_or(|plan| plan.keeps(checkpoint));
+        let saved_forks = if is_settled && keeps_state { self.saved_forks } else { 0 };
+        Self { saved_forks, ..self.clone() }
     }
 
     /// Whether a rejoin cuts the old members' files back, and so relies on the shard's new group.

@@ -169,6 +169,17 @@ fn a_member_is_not_cut_back_without_a_handover_or_a_rejoin() {
 }
 
 #[test]
+fn a_rejoin_cuts_back_only_a_settled_file_that_keeps_its_checkpoint() {
+    let mut file = File::of(with_handover(LAST));
+    let (_, superblock) = crate::offline::open(&mut |offset, into| file.read(offset, into).is_ok()).unwrap();
+    let checkpoint = &superblock.checkpoint.header;
+
+    file.assert_refused_and_unchanged(&after_rejoin(22).for_file(checkpoint, false));
+    file.assert_refused_and_unchanged(&after_rejoin(10).for_file(checkpoint, true));
+    assert_eq!(file.convert(&after_rejoin(22).for_file(checkpoint, true)), Ok(22));
+}
+
+#[test]
 fn a_mirror_that_is_ahead_of_a_fork_is_neither_changed_nor_deleted() {
     let mut file = mirror();
     for terms in [after_recovery(10), after_recovery(LAST - 1), after_rejoin(LAST - 1)] {

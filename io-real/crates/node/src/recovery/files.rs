@@ -110,8 +110,7 @@ fn open_when_released(path: &Path) -> Result<OnDisk, Failure> {
 /// Makes a file [a mirror](fork::make_mirror_on), or sets it aside if that could destroy the only copy of an entry.
 pub fn make_mirror(config: &Config, path: &Path, terms: &MirrorTerms) -> Result<(), Failure> {
     let mut file = open_when_released(path)?;
-    let keeps_state = terms.keeps_checkpoint(&superblock_of(path)?.checkpoint.header);
-    let terms = &terms.for_file(is_settled(path) && keeps_state);
+    let terms = &terms.for_file(&superblock_of(path)?.checkpoint.header, is_settled(path));
     let made = fork::make_mirror_on(&mut file, sealer(config, path)?, terms);
     drop(file);
 
