@@ -30,3 +30,6 @@ pub mod stores;
 pub mod webhooks;
 
 pub(crate) use tigerchat_protocol::hex;
+
+#[doc(hidden)]
+pub use self::people::PersonChange;

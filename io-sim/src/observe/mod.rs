@@ -10,6 +10,8 @@ pub(crate) mod interner;
 pub(crate) mod leak_check;
 pub mod mirrors;
 pub mod observer;
+#[doc(hidden)]
+pub mod reconciliation;
 pub mod record;
 pub mod situations;
 pub mod trace;

@@ -11,6 +11,7 @@ use tigerchat_core::types::{ReplicaId, ShardId, TenantId};
 use tigerchat_core::wire::entry::Digest;
 
 use super::history::{Final, What};
+use super::reconciliation::Reconciliation;
 
 /// The phases of a run, in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -313,6 +314,8 @@ pub enum Record {
         shard: ShardId,
         bodies: Vec<String>,
     },
+    #[doc(hidden)]
+    Reconciled(Box<Reconciliation>),
 }
 
 impl fmt::Display for Record {

@@ -1,11 +1,13 @@
 //! Simulated operators: membership changes, erasure, retention, leader transfers, upgrades and key rotation.
 
+pub(crate) mod console;
 pub(crate) mod erase;
 pub(crate) mod key_rotation;
 pub(crate) mod leader_transfer;
 pub(crate) mod membership;
 pub(crate) mod placement;
 mod purge;
+mod reconcile;
 pub(crate) mod retention;
 mod rivals;
 mod rolling;

@@ -13,7 +13,7 @@ use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 use zerocopy::IntoBytes;
 
 use crate::world::network::Place;
-use crate::world::{CLUSTER, SHARD, World};
+use crate::world::{CLUSTER, World};
 
 /// The progress of an operator's requests.
 #[derive(Debug)]
@@ -82,9 +82,10 @@ impl World<'_> {
         let pool = Pool::new(&[Class { size: 512, count: 1 }]);
         let mut draft = pool.draft(payload.len()).expect("its only buffer");
         draft.extend(&payload).expect("a command is short");
-        let header = FrameHeader::new(Command::Request, CLUSTER, SHARD);
+        let shard = self.shard_at(primary);
+        let header = FrameHeader::new(Command::Request, CLUSTER, shard);
         let mut frame = Frame { header, payload: Some(draft.seal()) };
-        let to = Address::Replica { shard: SHARD, replica: self.id_at(primary) };
+        let to = Address::Replica { shard, replica: self.id_at(primary) };
         frame.seal(Address::Edge(operator.client), to, 1, self.events);
         let bytes = [frame.header.as_bytes(), frame.body()].concat();
         let other = self.core.iter().copied().find(|place| *place != primary);

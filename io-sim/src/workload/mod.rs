@@ -12,6 +12,7 @@ pub(crate) mod keys;
 pub(crate) mod presence;
 pub(crate) mod reads;
 pub(crate) mod residents;
+pub(crate) mod restrictions;
 pub(crate) mod scripted;
 pub(crate) mod sessions;
 pub mod tenants;

@@ -184,6 +184,7 @@ impl World<'_> {
     /// No run reads such a file again, so it only stops being its replica's.
     pub(crate) fn set_aside(&mut self, place: Place) {
         self.record(Record::Note(format!("the file of {:?} is set aside", self.key_at(place))));
+        self.cluster.settled_files.remove(&place);
         self.lost.lose(place);
     }
 

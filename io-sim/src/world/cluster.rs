@@ -3,6 +3,7 @@
 //! Invariant: only the data files, the cached directory and the clock's anchor survive the end of a node's process.
 
 use std::cell::RefMut;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,6 +31,8 @@ pub(crate) struct Cluster {
     pub(crate) operator: Operator,
     pub(crate) faults: Faults,
     pub(crate) seen: Seen,
+    /// The old files whose lost changes a rejoin has repeated, until they become mirrors or are set aside.
+    pub(crate) settled_files: BTreeSet<Place>,
 }
 
 #[derive(Default)]
@@ -70,6 +73,7 @@ impl Cluster {
             residents,
             operator,
             seen,
+            settled_files: BTreeSet::new(),
         }
     }
 }

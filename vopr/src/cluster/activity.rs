@@ -3,6 +3,7 @@
 use std::fmt;
 
 use io_sim::cluster::record::{ClientEvent, Fault, NodeMessage, Phase, Record};
+use io_sim::observe::reconciliation::{Reconciliation, RestrictionKind};
 use serde::ser::{Serialize, Serializer};
 use tigerchat_core::directory::NodeState;
 use tigerchat_core::errors::ErrorCode;
@@ -41,10 +42,11 @@ pub(crate) enum Count {
     Splits,
     Compactions,
     StrayRetries,
+    Reconciliations,
 }
 
 /// In the order of [`Count`]: its name, and its minimum in 100 runs, which is about a third of the usual number.
-const ROWS: [(&str, u64); 29] = [
+const ROWS: [(&str, u64); 30] = [
     ("runs", 0),
     ("acknowledged messages", 7_500),
     ("messages acknowledged during an outage", 1_400),
@@ -74,7 +76,16 @@ const ROWS: [(&str, u64); 29] = [
     ("splits", 4),
     ("compactions of the directory", 5),
     ("retries refused by the wrong shard", 100),
+    ("rejoins that repeat every restriction", 1),
 ];
+
+/// Whether a rejoin had each kind of restriction to repeat, and a newer message to spare.
+fn covers_every_kind(found: &Reconciliation) -> bool {
+    let kinds = [RestrictionKind::Ban, RestrictionKind::Erasure, RestrictionKind::UserDeletion];
+    let was_owed =
+        |kind: RestrictionKind| found.restrictions.iter().any(|it| it.kind == kind && it.is_in_old_file());
+    kinds.into_iter().all(was_owed) && !found.newer.is_empty()
+}
 
 /// The counts of one run, taken from its records.
 #[derive(Debug, Default)]
@@ -128,6 +139,7 @@ impl Activity {
             Record::Sent(NodeMessage::Transfer) => &[Count::Transfer],
             Record::Sent(NodeMessage::Support) => &[Count::Support],
             Record::Sent(NodeMessage::Refetch) => &[Count::Refetch],
+            Record::Reconciled(found) if covers_every_kind(found) => &[Count::Reconciliations],
             Record::Refused => &[Count::Refusals],
             Record::StrayRetry(Some(ErrorCode::WrongShard)) => &[Count::StrayRetries],
             _ => &[],

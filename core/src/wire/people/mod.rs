@@ -10,7 +10,8 @@ pub(crate) use tigerchat_protocol::names::REPORTS;
 
 use alloc::vec::Vec;
 
-pub(crate) use self::command::{Deletion, Hiding, PersonChange, Place};
+pub use self::command::PersonChange;
+pub(crate) use self::command::{Deletion, Hiding, Place};
 pub(crate) use self::query::{AccountItem, Notice, PeopleQuery, Recipient, Search};
 use super::codec::{Malformed, Put, Reader};
 use super::entry::Digest;

@@ -9,14 +9,17 @@ use tigerchat_core::fork::{self, ForkError};
 use tigerchat_core::shard::lineage::Survivor;
 use tigerchat_core::shard::map::DIRECTORY;
 use tigerchat_core::shard::membership::Members;
-use tigerchat_core::store::superblock::ShardConfig;
+use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
+use tigerchat_core::store::superblock::{ShardConfig, Superblock};
 use tigerchat_core::types::ClusterId;
 
 use crate::disk::offline::Offline;
 use crate::faults::FrameFaults;
 use crate::observe::mirrors::MirrorEvent;
 use crate::observe::record::{Fault, Phase, Record};
+use crate::operator::console::Console;
 use crate::operator::splits;
+use crate::workload::restrictions::Moderation;
 use crate::world::World;
 use crate::world::network::Place;
 use crate::world::random::Random;
@@ -91,6 +94,10 @@ impl World<'_> {
         let sealing = self.sealer_of(place);
         let left = if self.random.chance(50_000) { self.random.below(40) } else { u64::MAX };
         let disk = self.processes[place].disk.as_mut().expect("it exists");
+        let superblock = Superblock::open(&disk.beginning(SUPERBLOCK_ZONE))
+            .expect("a superblock survives any interruption");
+        let terms =
+            terms.for_file(&superblock.checkpoint.header, self.cluster.settled_files.contains(&place));
         let made = fork::make_mirror_on(&mut Offline { disk, left, check: &|_, _| () }, sealing, &terms);
         if let Some(file) = before {
             let head = self.stored_head(place);
@@ -98,7 +105,10 @@ impl World<'_> {
         }
 
         match made {
-            Ok(()) => true,
+            Ok(()) => {
+                self.cluster.settled_files.remove(&place);
+                true
+            }
             Err(ForkError::Ahead) => {
                 self.set_aside(place);
                 self.format_file(host, config.clone(), Members::unknown());
@@ -114,7 +124,7 @@ impl World<'_> {
     }
 }
 
-impl Drill<'_, '_> {
+impl<'w> Drill<'_, 'w> {
     fn run(&mut self) {
         let nodes = self.standby.nodes.iter().map(|node| self.world.cluster.setup.entry(*node)).collect();
         self.command(&self.standby.request(RegionRequest::Add { active: self.active.name.into(), nodes }));
@@ -134,9 +144,17 @@ impl Drill<'_, '_> {
                     std::mem::swap(&mut self.active, &mut self.standby);
                     self.command(&self.active.request(RegionRequest::Switch));
                 }
-                _ => self.lose_region(20),
+                _ => {
+                    let moderation = Moderation::begin(&mut self.console());
+                    self.lose_region(20, moderation);
+                }
             }
         }
+    }
+
+    /// Reaches the shards of the active region.
+    fn console(&mut self) -> Console<'_, 'w> {
+        Console::new(self.world, &self.active.nodes)
     }
 
     fn within_reach(&self) -> Vec<Place> {
@@ -302,7 +320,7 @@ impl Drill<'_, '_> {
         (0..5).for_each(|_| self.pass(false));
         self.separate(false);
         if self.random.chance(500_000) {
-            self.lose_region(20);
+            self.lose_region(20, None);
         } else {
             self.command(&self.active.request(RegionRequest::Switch));
         }
@@ -317,10 +335,14 @@ impl Drill<'_, '_> {
 
     /// In half of them the active region is lost, at any stage.
     fn split(&mut self) {
-        if let Some(request) = splits::choose(&self.world.cluster.seen.directory, self.random) {
+        let request = splits::choose(&self.world.cluster.seen.directory, self.random);
+        let survives = self.random.chance(500_000);
+        let moderation = if survives { None } else { Moderation::begin(&mut self.console()) };
+
+        if let Some(request) = request {
             self.attempt(&request);
         }
-        if self.random.chance(500_000) {
+        if survives {
             return self.command(&self.active.request(RegionRequest::Switch));
         }
         let stage = Some(*self.random.pick(&[
@@ -335,7 +357,7 @@ impl Drill<'_, '_> {
             }
             self.pass(false);
         }
-        self.lose_region(3);
+        self.lose_region(3, moderation);
     }
 
     fn switch_and_take_back(&mut self) {
@@ -348,6 +370,7 @@ impl Drill<'_, '_> {
     fn switch_and_lose(&mut self) {
         const LOOKS_PER_STEP: u32 = 20;
 
+        let moderation = Moderation::begin(&mut self.console());
         std::mem::swap(&mut self.active, &mut self.standby);
         let switch = self.active.request(RegionRequest::Switch);
         self.attempt(&switch);
@@ -358,7 +381,7 @@ impl Drill<'_, '_> {
             if directory.active_region() == Some(self.active.name)
                 && directory.data_shards().all(|it| !directory.is_displaced(it))
             {
-                return self.lose_region(1);
+                return self.lose_region(1, moderation);
             }
         }
         self.command(&switch);
@@ -374,23 +397,43 @@ impl Drill<'_, '_> {
     }
 
     /// The active region is first cut off, so that it commits what the mirrors lack. Sometimes it keeps running.
-    fn lose_region(&mut self, within_steps: u64) {
+    fn lose_region(&mut self, within_steps: u64, mut moderation: Option<Moderation>) {
         (0..self.random.below(within_steps)).for_each(|_| self.pass(true));
         self.world.record(Record::Fault { fault: Fault::LostRegion, what: self.active.name.into() });
         self.separate(true);
+        if let Some(moderation) = &mut moderation {
+            moderation.restrict(&mut self.console());
+        }
         (0..self.random.below(15)).for_each(|_| self.pass(false));
         if self.random.chance(600_000) {
             self.active.machines.iter().for_each(|place| self.world.crash(*place, true));
         }
+
         std::mem::swap(&mut self.active, &mut self.standby);
         self.is_lost = true;
         let promote = RegionRequest::Promote(ClusterId(self.random.u64().into()));
         self.command(&self.active.request(promote));
         self.separate(false);
         self.world.bring_machines_back();
+
         if self.random.chance(250_000) && !self.world.stopped {
+            // The old region would continue with its own restrictions.
+            moderation = None;
             self.lose_promoted_region();
         }
+        if !self.world.stopped {
+            self.rejoin(moderation);
+        }
+    }
+
+    fn rejoin(&mut self, moderation: Option<Moderation>) {
+        let mut console = Console::new(self.world, &self.active.nodes);
+        let moderation = moderation.and_then(|it| it.resume(&mut console));
+        let old_heads = console.reconcile(&self.standby.nodes);
+        if let Some(moderation) = moderation {
+            moderation.record(&mut console, &old_heads);
+        }
+
         self.is_lost = false;
         self.command(&self.standby.request(RegionRequest::Rejoin));
     }

@@ -13,6 +13,7 @@ mod mirrors;
 mod moves;
 mod ownership;
 mod placement;
+mod reconcile;
 mod roster;
 mod splits;
 #[cfg(test)]
@@ -115,6 +116,7 @@ impl Suite {
                 Box::new(mirrors::Mirrors::default()),
                 Box::new(splits::Splits::default()),
                 Box::new(blocks::Blocks),
+                Box::new(reconcile::Reconcile),
                 Box::new(verdict::Verdict::default()),
             ],
         }

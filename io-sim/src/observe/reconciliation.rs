@@ -1,0 +1,57 @@
+//! What a run records after the operator has repeated the changes that a promotion has lost.
+
+use tigerchat_core::types::{ShardId, TenantId};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestrictionKind {
+    Ban,
+    Erasure,
+    UserDeletion,
+}
+
+/// A command that the old region acknowledged while it was cut off.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Restriction {
+    pub kind: RestrictionKind,
+    pub shard: ShardId,
+    pub op: u64,
+    /// The last op of the shard's old file, if the operator has read one.
+    pub old_head: Option<u64>,
+    /// Whether it is in force in the promoted region. `None` if its room or message cannot be found.
+    pub holds: Option<bool>,
+}
+
+impl Restriction {
+    #[must_use]
+    pub fn is_in_old_file(&self) -> bool {
+        self.old_head.is_some_and(|head| head >= self.op)
+    }
+}
+
+/// A message that the promoted region acknowledged before the procedure.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewerMessage {
+    pub author: String,
+    pub seq: u64,
+    /// Unix nanoseconds.
+    pub time: u64,
+    /// `None` if the message cannot be found.
+    pub is_erased: Option<bool>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reconciliation {
+    pub tenant: TenantId,
+    pub restrictions: Vec<Restriction>,
+    pub newer: Vec<NewerMessage>,
+    /// The files that the operator has read, and the result of each step.
+    pub notes: Vec<String>,
+}
+
+impl Reconciliation {
+    /// Whether everything has been found.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.restrictions.iter().all(|it| it.holds.is_some())
+            && self.newer.iter().all(|it| it.is_erased.is_some())
+    }
+}

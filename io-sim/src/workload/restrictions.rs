@@ -1,0 +1,258 @@
+//! A moderator whose ban, erasure and deletion of a user a promotion loses, and the users who write before and after it.
+//!
+//! Invariant: no resident enters the room, and each promotion has new users, so nothing else changes their entries.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tigerchat_core::fork::reconcile::Shards as _;
+use tigerchat_core::types::{ShardId, TenantId};
+use tigerchat_core::wire::PersonChange;
+use tigerchat_core::wire::chat::{AnswerHead, Command, Erase, JSON, KIND_MESSAGE, Key, Outcome, Publish};
+use tigerchat_core::wire::codec::Reader;
+use tigerchat_core::wire::rooms::{
+    Action, Asker, Change, Context, MemberItem, Role, RoomCommand, RoomQuery, Subject,
+};
+
+use super::residents::{self, BACKEND};
+use crate::observe::observer::read_room;
+use crate::observe::reconciliation::{NewerMessage, Reconciliation, Restriction, RestrictionKind};
+use crate::observe::record::Record;
+use crate::operator::console::Console;
+
+const ROOM: &str = "moderated";
+const MODERATOR: &str = "moderator";
+const REVOKED_FOR_S: u32 = 3_600;
+/// The time that the mirrors get to copy the first messages.
+const COPIED_WITHIN: Duration = Duration::from_millis(600);
+const READS_MAX: u32 = 50;
+const READ_PAUSE: Duration = Duration::from_millis(200);
+
+struct Message {
+    author: String,
+    key: Key,
+    outcome: Outcome,
+}
+
+/// A tenant's [`ROOM`].
+#[derive(Clone, Copy)]
+struct ModeratedRoom {
+    tenant: TenantId,
+}
+
+fn commit(console: &mut Console<'_, '_>, shard: ShardId, action: Action<'_>) -> Option<Outcome> {
+    let context = Context { is_admin: true, ..Context::default() };
+    let mut command = Vec::<u8>::new();
+    RoomCommand { context, action }.encode(&mut command).expect("a Vec is never full");
+    console.commit(shard, &command)
+}
+
+fn new_key(console: &mut Console<'_, '_>) -> Key {
+    Key::opaque(&console.random.u64().to_string())
+}
+
+impl ModeratedRoom {
+    fn shard(self, console: &Console<'_, '_>) -> Option<ShardId> {
+        console.world.cluster.seen.directory.shard_map().shard_of(self.tenant, ROOM)
+    }
+
+    fn entry<'a>(self, console: &mut Console<'_, '_>, user: &'a str, body: &'a str) -> Publish<'a> {
+        Publish {
+            tenant: self.tenant,
+            room: ROOM,
+            user,
+            key: new_key(console),
+            kind: KIND_MESSAGE,
+            parent: 0,
+            expect_seq: None,
+            salt: console.random.bytes(),
+            content_type: JSON,
+            body: body.as_bytes(),
+        }
+    }
+
+    fn publish(self, console: &mut Console<'_, '_>, author: &str) -> Option<Message> {
+        let shard = self.shard(console)?;
+        let entry = self.entry(console, author, r#""hello""#);
+        let outcome = commit(console, shard, Action::Plain(Command::Publish(entry)))?;
+        Some(Message { author: author.into(), key: entry.key, outcome })
+    }
+
+    /// `None` if the message cannot be found.
+    fn is_erased(self, console: &Console<'_, '_>, message: &Message) -> Option<bool> {
+        let shard = self.shard(console)?;
+        let chat = console.world.replica(console.primary(shard)?)?.machine();
+
+        let mut is_erased = None;
+        read_room(chat, (self.tenant, ROOM), &mut console.world.blocks_of(shard), |entry| {
+            if entry.chain == message.outcome.chain {
+                is_erased = Some(entry.erased.is_some());
+            }
+        });
+        is_erased
+    }
+
+    /// `None` if the members cannot be read.
+    fn is_banned(self, console: &mut Console<'_, '_>, user: &str) -> Option<bool> {
+        let members = RoomQuery::Members { tenant: self.tenant, room: ROOM, after: "", limit: 100 };
+        let mut query = Vec::<u8>::new();
+        Asker::TRUSTED.encode(&mut query).and(members.encode(&mut query)).expect("a Vec is never full");
+
+        let shard = self.shard(console)?;
+        let answer = console.query(shard, &query).ok()?;
+        let mut items = Reader::new(&answer);
+        let head = AnswerHead::decode(&mut items).expect("an answer has a head");
+
+        let mut listed = (0..head.count).map(|_| MemberItem::decode(&mut items).expect("it is counted"));
+        let is_banned = listed.any(|it| it.user == user && it.role == Role::Banned);
+        head.error.is_none().then_some(is_banned)
+    }
+}
+
+struct Acknowledged {
+    kind: RestrictionKind,
+    shard: ShardId,
+    op: u64,
+}
+
+/// The messages and restrictions around one promotion.
+pub(crate) struct Moderation {
+    room: ModeratedRoom,
+    /// This message is erased, and its author is banned.
+    spam: Message,
+    /// The author of this message is deleted, with their entries.
+    farewell: Message,
+    acknowledged: Vec<Acknowledged>,
+    newer: Vec<Message>,
+}
+
+impl Moderation {
+    /// Writes the messages from before the fork. `None` if the shard does not take them.
+    pub(crate) fn begin(console: &mut Console<'_, '_>) -> Option<Self> {
+        // The backend's checker expects only the residents' entries in its change stream.
+        let tenants = console.world.cluster.seen.directory.tenants.iter().map(|it| it.id);
+        let tenants = Vec::from_iter(tenants.filter(|it| residents::owns(*it) && *it != BACKEND.tenant));
+        let tenant = *tenants.get(console.random.index(tenants.len().max(1)))?;
+
+        let room = ModeratedRoom { tenant };
+        let shard = room.shard(console)?;
+        commit(console, shard, Action::Plain(Command::RoomOpen { tenant, room: ROOM, user: MODERATOR }))?;
+
+        let now_ms = console.world.now.0 / 1_000_000;
+        let spam = room.publish(console, &format!("eve{now_ms}"))?;
+        let farewell = room.publish(console, &format!("zed{now_ms}"))?;
+        console.world.run_for(COPIED_WITHIN);
+        Some(Self { room, spam, farewell, acknowledged: Vec::new(), newer: Vec::new() })
+    }
+
+    /// Commits the restrictions in a region that is cut off, up to the first that fails.
+    pub(crate) fn restrict(&mut self, console: &mut Console<'_, '_>) {
+        for restrict in [Self::ban, Self::erase, Self::delete_user] {
+            let Some(acknowledged) = restrict(self, console) else { return };
+            self.acknowledged.push(acknowledged);
+        }
+    }
+
+    fn ban(&self, console: &mut Console<'_, '_>) -> Option<Acknowledged> {
+        let user = self.spam.author.as_str();
+        let change = Change::Member { user, role: Some(Role::Banned), mute_s: None };
+        let body = format!(r#"{{"user":"{user}","role":"{}"}}"#, Role::Banned.name());
+        let entry = Publish { kind: change.kind(), ..self.room.entry(console, MODERATOR, &body) };
+
+        let shard = self.room.shard(console)?;
+        let outcome = commit(console, shard, Action::Entry(entry, change))?;
+        Some(Acknowledged { kind: RestrictionKind::Ban, shard, op: outcome.op })
+    }
+
+    fn erase(&self, console: &mut Console<'_, '_>) -> Option<Acknowledged> {
+        let erase = Erase {
+            tenant: self.room.tenant,
+            room: ROOM,
+            user: MODERATOR,
+            key: new_key(console),
+            epoch: self.spam.outcome.epoch,
+            seq: self.spam.outcome.seq,
+            author: &self.spam.author,
+            of: self.spam.key,
+            salt: console.random.bytes(),
+            now: false,
+        };
+
+        let shard = self.room.shard(console)?;
+        let outcome = commit(console, shard, Action::Moderate(erase))?;
+        Some(Acknowledged { kind: RestrictionKind::Erasure, shard, op: outcome.op })
+    }
+
+    fn delete_user(&self, console: &mut Console<'_, '_>) -> Option<Acknowledged> {
+        // Only shard release 4 can repeat a deletion up to the fork.
+        if !console.world.cluster.seen.directory.is_upgraded() {
+            return None;
+        }
+
+        let map = console.world.cluster.seen.directory.shard_map();
+        let shards = map.shards_of(self.room.tenant);
+        let subject = Subject { tenant: self.room.tenant, room: "", user: &self.farewell.author };
+        let change =
+            PersonChange::Delete { erases: true, shards: shards.len() as u16, keep_s: REVOKED_FOR_S };
+
+        let shard = *shards.first()?;
+        let outcome = commit(console, shard, Action::Person(subject, change))?;
+        Some(Acknowledged { kind: RestrictionKind::UserDeletion, shard, op: outcome.op })
+    }
+
+    /// Lets both users write in the promoted region. `None` if the fork has lost their first messages too, so that
+    /// nothing is left to restrict.
+    pub(crate) fn resume(mut self, console: &mut Console<'_, '_>) -> Option<Self> {
+        self.room.is_erased(console, &self.farewell)?;
+        for author in [&self.farewell.author, &self.spam.author] {
+            let Some(message) = self.room.publish(console, author) else { break };
+            self.newer.push(message);
+        }
+        Some(self)
+    }
+
+    /// Records what holds after the operator's procedure, which has read the old files up to `old_heads`.
+    pub(crate) fn record(&self, console: &mut Console<'_, '_>, old_heads: &BTreeMap<ShardId, u64>) {
+        if self.acknowledged.iter().any(|it| it.kind == RestrictionKind::UserDeletion) {
+            console.await_comparison(self.room.tenant);
+        }
+
+        // The shard may be in a view change.
+        let mut found = self.inspect(console, old_heads);
+        for _ in 0..READS_MAX {
+            if found.is_complete() {
+                break;
+            }
+            console.world.run_for(READ_PAUSE);
+            found = self.inspect(console, old_heads);
+        }
+        console.world.record(Record::Reconciled(Box::new(found)));
+    }
+
+    fn inspect(&self, console: &mut Console<'_, '_>, old_heads: &BTreeMap<ShardId, u64>) -> Reconciliation {
+        let mut restrictions = Vec::new();
+        for &Acknowledged { kind, shard, op } in &self.acknowledged {
+            let holds = match kind {
+                RestrictionKind::Ban => self.room.is_banned(console, &self.spam.author),
+                RestrictionKind::Erasure => self.room.is_erased(console, &self.spam),
+                RestrictionKind::UserDeletion => self.room.is_erased(console, &self.farewell),
+            };
+            restrictions.push(Restriction {
+                kind,
+                shard,
+                op,
+                old_head: old_heads.get(&shard).copied(),
+                holds,
+            });
+        }
+
+        let describe = |message: &Message| NewerMessage {
+            author: message.author.clone(),
+            seq: message.outcome.seq,
+            time: message.outcome.time,
+            is_erased: self.room.is_erased(console, message),
+        };
+        let newer = self.newer.iter().map(describe).collect();
+        Reconciliation { tenant: self.room.tenant, restrictions, newer, notes: console.notes.clone() }
+    }
+}

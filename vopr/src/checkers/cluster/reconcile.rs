@@ -1,0 +1,45 @@
+//! The `cluster-reconcile` checker (I97): after the procedure that precedes a rejoin, each acknowledged restriction that an old
+//! file has is in force, and each message from after the fork is intact.
+
+use io_sim::observe::reconciliation::Reconciliation;
+use io_sim::observe::record::Record;
+
+use super::{Checker, Run, require};
+
+#[derive(Debug)]
+pub(super) struct Reconcile;
+
+fn judge(found: &Reconciliation) -> Result<(), String> {
+    for restriction in found.restrictions.iter().filter(|it| it.is_in_old_file()) {
+        require(restriction.holds == Some(true), || {
+            format!("a lost restriction is not in force: {restriction:?}")
+        })?;
+    }
+    for message in &found.newer {
+        require(message.is_erased == Some(false), || {
+            format!("a message from after the fork is gone: {message:?}")
+        })?;
+    }
+    Ok(())
+}
+
+impl Checker for Reconcile {
+    fn name(&self) -> &'static str {
+        "cluster-reconcile"
+    }
+
+    fn covers_accidents(&self) -> bool {
+        true
+    }
+
+    fn check(&mut self, _: &Run, record: &Record) -> Result<(), String> {
+        let Record::Reconciled(found) = record else { return Ok(()) };
+        judge(found).map_err(|what| {
+            format!(
+                "tenant {}: {what}. The operator's steps:\n  {}",
+                found.tenant.0,
+                found.notes.join("\n  ")
+            )
+        })
+    }
+}
