@@ -316,6 +316,8 @@ pub enum Record {
     },
     #[doc(hidden)]
     Reconciled(Box<Reconciliation>),
+    /// The operator gives up all data of a shard that has lost its quorum.
+    RestartedEmpty(ShardId),
 }
 
 impl fmt::Display for Record {

@@ -43,10 +43,11 @@ pub(crate) enum Count {
     Compactions,
     StrayRetries,
     Reconciliations,
+    EmptyRestarts,
 }
 
 /// In the order of [`Count`]: its name, and its minimum in 100 runs, which is about a third of the usual number.
-const ROWS: [(&str, u64); 30] = [
+const ROWS: [(&str, u64); 31] = [
     ("runs", 0),
     ("acknowledged messages", 7_500),
     ("messages acknowledged during an outage", 1_400),
@@ -77,6 +78,7 @@ const ROWS: [(&str, u64); 30] = [
     ("compactions of the directory", 5),
     ("retries refused by the wrong shard", 100),
     ("rejoins that repeat every restriction", 1),
+    ("orders to restart a shard empty", 1),
 ];
 
 /// Whether a rejoin had each kind of restriction to repeat, and a newer message to spare.
@@ -140,6 +142,7 @@ impl Activity {
             Record::Sent(NodeMessage::Support) => &[Count::Support],
             Record::Sent(NodeMessage::Refetch) => &[Count::Refetch],
             Record::Reconciled(found) if covers_every_kind(found) => &[Count::Reconciliations],
+            Record::RestartedEmpty(_) => &[Count::EmptyRestarts],
             Record::Refused => &[Count::Refusals],
             Record::StrayRetry(Some(ErrorCode::WrongShard)) => &[Count::StrayRetries],
             _ => &[],

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tigerchat_core::directory::{
-    DirectoryLog, ForkSource, NodeId, Observed, RecoveryOrders, RecoveryPlanner, Refusal, Request, Sighting,
+    Directory, DirectoryLog, ForkSource, NodeId, Observed, RecoveryOrders, RecoveryPlanner, Refusal, Request,
+    Sighting,
 };
 use tigerchat_core::fork;
 use tigerchat_core::shard::lineage::{ForkPlan, Survivor};
@@ -22,13 +23,15 @@ use crate::observe::record::{Fault, Phase, Record};
 use crate::operator::key_rotation::named_keys;
 use crate::world::World;
 use crate::world::network::Place;
-use crate::world::random::Random;
+use crate::world::random::{Ppm, Random};
 
 /// The operator's pause between two steps, and the most steps.
 const STEP: Duration = Duration::from_millis(200);
 const STEPS_MAX: u32 = 300;
 /// Longer than a node takes to count as down.
 const NOTICED: Duration = Duration::from_secs(2);
+/// The share of lost shards that the operator gives up, as with `recover --empty`.
+const RESTARTS_EMPTY: Ppm = 200_000;
 
 impl World<'_> {
     pub(crate) fn run_accident(&mut self) {
@@ -176,6 +179,12 @@ impl World<'_> {
         let mut new_id = || ClusterId(random.u64().into());
         let mut planner = RecoveryPlanner::new(log, self.survey(kept), lost, new_id(), 1)?;
         for &shard in lost.iter().filter(|shard| **shard != DIRECTORY) {
+            if self.gives_up(&directory, shard) {
+                planner.add(shard, new_id(), ForkSource::Empty)?;
+                self.record(Record::RestartedEmpty(shard));
+                continue;
+            }
+
             let best = self.best_survivor(kept, shard, &directory.forks_of(shard));
             let (node, survivor) = best.expect("an accident leaves a copy");
             planner.add(shard, new_id(), ForkSource::InPlace(NodeId(node as u16), &survivor))?;
@@ -187,6 +196,12 @@ impl World<'_> {
             self.record(Record::Mirror(shard, MirrorEvent::Recovered { forks }));
         }
         Ok(orders)
+    }
+
+    /// Whether the operator restarts a lost shard without its data. Every attempt of one recovery decides the same.
+    fn gives_up(&self, directory: &Directory, shard: ShardId) -> bool {
+        let mut random = Random::new(self.cluster.setup.seed, "empty restart", shard.0.into());
+        directory.is_upgraded() && directory.standby().is_none() && random.chance(RESTARTS_EMPTY)
     }
 
     /// Gives the first of these orders.

@@ -2,10 +2,10 @@
 //!
 //! It is the only checker that continues through an accident, in which acknowledged messages may be lost.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use io_sim::cluster::record::{ClientEvent, Entry, Phase, Record, Snapshot, User};
-use tigerchat_core::types::TenantId;
+use tigerchat_core::types::{ShardId, TenantId};
 
 use super::{Checker, Run, require};
 
@@ -23,6 +23,8 @@ pub(super) struct History {
     bodies: BTreeMap<Position, String>,
     /// The messages from before the accident, which every replica had.
     safe: Vec<Position>,
+    /// The shards whose data the operator has given up.
+    emptied: BTreeSet<ShardId>,
     /// What each subscriber has received since it was last notified of a break.
     shown: BTreeMap<(User, String), Vec<Entry>>,
 }
@@ -64,8 +66,9 @@ impl History {
         }
         for (position @ (_, tenant, room, seq), body) in &self.bodies {
             let shard = run.owner(*tenant, room).and_then(|shard| run.directory.shards.get(&shard));
+            let is_given_up = shard.is_some_and(|it| self.emptied.contains(&it.id));
             let may_be_lost = shard.is_some_and(|it| it.highest.0 >= RECOVERED)
-                && self.safe.binary_search(position).is_err();
+                && (is_given_up || self.safe.binary_search(position).is_err());
             require(may_be_lost || has(*tenant, room, *seq, body), || {
                 format!("entry {seq} of {room}, {body}, is lost")
             })?;
@@ -93,6 +96,7 @@ impl Checker for History {
         match record {
             Record::Client(user, event) => self.on_client(*user, event)?,
             Record::Phase(Phase::Accident) => self.safe = self.bodies.keys().cloned().collect(),
+            Record::RestartedEmpty(shard) => _ = self.emptied.insert(*shard),
             Record::Unsettled { placement, clients } if run.phase.is_accident() => {
                 return Err(format!("the cluster did not come back: {placement:?} {clients:?}"));
             }
