@@ -1,19 +1,18 @@
-//! The ids of a global room's erased entries, which outlive the entries and their erasures.
+//! The ids of a global room's erased entries, which last as long as the room.
 //!
 //! Invariant: they are stored among the versions of members and settings, so a peer that gets the room's state in place of
 //! expired entries gets them too (I80).
 
 use zerocopy::IntoBytes as _;
 
-use super::global::REMEMBERED;
 use super::{Tag, number_of};
 use crate::chat::ids::RoomId;
 use crate::chat::state::Chat;
-use crate::store::rows::{Bytes, Life, Source, concat};
+use crate::store::rows::{Bytes, Source, concat};
 use crate::wire::entry::Digest;
 use crate::wire::global::EntryId;
 
-/// What a record's key has in the place of a field. The room's base follows, because a record outlives its room too.
+/// What a record's key has in the place of a field. The room's base follows, which tells the rooms of one slot apart.
 pub(crate) const ERASURE_RECORD: u8 = 0x80;
 
 impl Chat {
@@ -35,7 +34,7 @@ impl Chat {
     pub(in crate::chat) fn put_erasure_record(&mut self, id: RoomId, entry: EntryId) {
         if self.rules().global_guarantees && entry.stamp() > 0 {
             let key = self.erasure_record_key(id, entry);
-            let life = Life { until_s: self.second_after(REMEMBERED), ..self.life_of(self.newest_entry(id)) };
+            let life = self.life_in(id);
             self.forest.rows.put(&key, life, entry.as_bytes());
         }
     }

@@ -21,8 +21,8 @@ use crate::wire::entry::Digest;
 use crate::wire::global::{EntryId, Fact, Field, INITIAL, Provenance, RoomIdentity};
 use crate::wire::rooms::{KIND_EDIT, KIND_REACTION, fingerprint};
 
-/// How long a run, a tombstone, an erasure and a deleted room are remembered, which bounds the age of a backup that a peer may restore.
-pub(super) const REMEMBERED: u64 = 400 * 86_400 * SECOND;
+/// How long a run and a tombstone are remembered. A peer that restores an older backup can bring expired entries back.
+const REMEMBERED: u64 = 400 * 86_400 * SECOND;
 /// The kinds of part that rank a message's edits, and that name a user's last reaction with an emoji.
 const RANKED: u8 = 0x80;
 const LATEST: u8 = 0x81;
@@ -450,7 +450,12 @@ impl Chat {
     /// Remembers a deletion and the region that made it, so that no peer brings the room back.
     pub(in crate::chat) fn put_ended(&mut self, id: RoomId, name: &str, home: u8) {
         let tenant = self.room_row(id).tenant;
-        let life = Life { until_s: self.second_after(REMEMBERED), ..Life::default() };
+        // The records of the room's erasures end with it, so this row must outlast every backup.
+        let life = if self.rules().global_guarantees {
+            Life::ENDLESS
+        } else {
+            Life { until_s: self.second_after(REMEMBERED), ..Life::default() }
+        };
         for room in self.identity(&mut Source::fetched(), id).ids {
             self.forest.rows.put(&ended_key(tenant, name, room.as_bytes()), life, &[home]);
         }
