@@ -51,6 +51,17 @@ pub trait Machine {
     /// Announces an entry's op, and the shard that has prepared it. It is called before each entry.
     fn set_origin(&mut self, _shard: ShardId, _op: u64) {}
 
+    /// Announces the id of this replica's log, which a restore or a fork changes. It is not part of the state, and may
+    /// affect only queries. Zero stands for none.
+    #[doc(hidden)]
+    fn set_history(&mut self, _id: u32) {}
+
+    /// The command that records the announced id, while the state needs it and has another.
+    #[doc(hidden)]
+    fn history_command(&self) -> Option<Vec<u8>> {
+        None
+    }
+
     /// The last op that a split's new shard shares with this log. `None` before its fence, and zero if it may have nothing.
     fn fence_of(&self, _shard: ShardId) -> Option<u64> {
         None

@@ -87,6 +87,7 @@ const EXCEPTIONS: &[ErrorCode] = &[
     ErrorCode::NotHome,
     ErrorCode::RegionDetached,
     ErrorCode::StampAhead,
+    ErrorCode::PeersAwaited,
     ErrorCode::ImportReplayed,
     ErrorCode::ImportMisplaced,
 ];

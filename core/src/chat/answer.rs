@@ -64,6 +64,11 @@ impl Page<'_> {
         self.answer.patch(at + 8, &numbers[1].to_le_bytes());
     }
 
+    /// Turns the answer into a refusal. Its reader ignores the items.
+    pub(super) fn set_error(&mut self, error: ErrorCode) {
+        self.answer.patch(self.start, &error.code().to_le_bytes());
+    }
+
     /// Overwrites the epoch of an answer that is about no room.
     pub(super) fn set_epoch(&mut self, number: u64) {
         self.answer.patch(self.start + EPOCH_AT, &number.to_le_bytes());

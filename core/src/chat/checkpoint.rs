@@ -260,7 +260,9 @@ fn check_rooms(chat: &Chat) -> Result<(), Malformed> {
         for (id, row) in GlobalRow::all(&chat.forest) {
             let head = chat.room_row(room_of_row(chat, id)?).head;
             require(chat.has_rows() && row.room != 0 && row.roles.is_valid() && row.wanted_cut <= head)?;
-            require(row.confirmed.iter().all(|seq| *seq <= head - chat.base(id)))?;
+            let mut peers =
+                row.confirmed.iter().enumerate().filter(|(at, _)| *at != usize::from(row.roles.own));
+            require(peers.all(|(_, seq)| *seq <= head - chat.base(id)))?;
         }
     }
 

@@ -16,6 +16,7 @@ use crate::errors::ErrorCode;
 use crate::shard::map::{RANGES_ROOM, SYSTEM};
 use crate::types::{ShardId, TenantId};
 use crate::wire::chat::Command;
+use crate::wire::global::GlobalChange;
 use crate::wire::people::PersonChange;
 use crate::wire::rooms::{Action, Subject};
 use crate::wire::splits::SplitStep;
@@ -134,8 +135,10 @@ impl Chat {
     pub(super) fn is_fenced_off(&self, action: &Action<'_>) -> bool {
         let Subject { tenant, room, .. } = action.subject();
         match action {
-            // Each shard has its own presence.
-            Action::Split(..) | Action::Plain(Command::Enter { .. } | Command::Leave { .. }) => false,
+            // Each shard has its own presence and its own log.
+            Action::Split(..)
+            | Action::Global(_, GlobalChange::History(_))
+            | Action::Plain(Command::Enter { .. } | Command::Leave { .. }) => false,
             _ if self.fence.phase == Phase::Branched => true,
             Action::Person(_, PersonChange::Progress(_)) => self.check_tenant(tenant).is_err(),
             _ if room.is_empty() => self.check_tenant(tenant).is_err(),

@@ -70,6 +70,7 @@ use crate::wire::rules::Rules;
 pub use self::attachments::comparison;
 pub(crate) use self::buckets::Holding;
 pub use self::erasure_body::erased_seq;
+pub(crate) use self::global::AwaitedPeer;
 pub use self::inspect::{RoomView, Usage};
 pub use self::keys::KEY_AHEAD_MS;
 pub(crate) use self::names::{
@@ -156,6 +157,14 @@ impl Machine for Chat {
         self.op = op;
         self.cuts.begin_op(op);
         self.note_origin(shard);
+    }
+
+    fn set_history(&mut self, id: u32) {
+        self.history_id = id;
+    }
+
+    fn history_command(&self) -> Option<Vec<u8>> {
+        self.must_record_history().then(|| global::history_command(self.history_id))
     }
 
     fn fence_of(&self, shard: ShardId) -> Option<u64> {

@@ -109,6 +109,10 @@ fn dispatch(
     };
 
     let Some(id) = readable(chat, asker, tenant, room, blocks, answer)? else { return Ok(()) };
+    if shows_text(query, asker) && refuses_text(chat, id, answer) {
+        return Ok(());
+    }
+
     match (query, asker) {
         (Some(Query::History { from, limit, .. }), _) => {
             return history::from_sequence(chat, id, from, limit, blocks, answer);
@@ -126,6 +130,24 @@ fn dispatch(
     Ok(())
 }
 
+/// Whether the entries of an answer go to a client or a webhook. Edges and operators must still read them to erase them.
+fn shows_text(query: Option<Query<'_>>, asker: Option<Asker<'_>>) -> bool {
+    match query {
+        Some(Query::Page(_)) => true,
+        Some(Query::History { .. }) => !asker.is_some_and(|it| it == Asker::TRUSTED || it.wants_annotations),
+        _ => false,
+    }
+}
+
+/// Writes a refusal if the room withholds its text, and returns whether it has.
+fn refuses_text(chat: &Chat, id: RoomId, answer: &mut dyn PutAnswer) -> bool {
+    let withholds = chat.withholds(id);
+    if withholds {
+        refuse(chat, ErrorCode::PeersAwaited, None, answer);
+    }
+    withholds
+}
+
 #[cold]
 fn attachment_query(
     chat: &Chat,
@@ -141,6 +163,7 @@ fn attachment_query(
         }
         AttachmentQuery::Find { tenant, room, id, seq } => {
             let room = readable(chat, asker, tenant, room, blocks, answer)?;
+            let room = room.filter(|room| !refuses_text(chat, *room, answer));
             room.map_or(Ok(()), |room| attachments::find(chat, room, id, seq, blocks, answer))
         }
         AttachmentQuery::List { cursor } => attachments::list(chat, cursor, blocks, answer),

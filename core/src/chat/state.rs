@@ -62,6 +62,8 @@ pub struct Chat {
     pub(super) prefetched: Prefetched,
     /// Commands executed by this process. Not part of the state.
     pub(super) commands: u64,
+    /// The id of this replica's log, or zero. Not part of the state.
+    pub(super) history_id: u32,
 }
 
 impl Chat {
@@ -95,6 +97,7 @@ impl Chat {
             scratch: Scratch::new(&limits),
             prefetched: Prefetched::default(),
             commands: 0,
+            history_id: 0,
         }
     }
 

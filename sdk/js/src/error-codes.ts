@@ -4,7 +4,7 @@
 export const ErrorCode = Object.fromEntries([
   "malformed unknown_method not_connected already_connected unauthenticated forbidden unsupported internal route_unknown method_not_allowed upgrade_required request_invalid request_timeout token_expired token_revoked signing_key_pending",
   "frame_too_large body_too_large too_many_in_flight overloaded too_many_subscriptions too_many_rooms too_many_connections too_many_present storage_full too_many_threads too_many_erasures too_many_policies rate_limited too_many_members too_many_annotations quota_exceeded message_limit slow_mode too_many_revocations signal_too_large too_many_blocks too_many_devices attachment_too_large",
-  "no_leader outcome_unknown behind going_away too_many_edges upgrade_pending wrong_shard tenant_unplaced clock_uncertain stamp_ahead",
+  "no_leader outcome_unknown behind going_away too_many_edges upgrade_pending wrong_shard tenant_unplaced clock_uncertain stamp_ahead peers_awaited",
   "room_unknown key_conflict key_too_old key_from_future expectation_failed room_name_invalid user_name_invalid not_erasable not_member room_exists banned muted room_immutable last_owner message_erased room_changed blocked not_home region_detached room_encrypted basis_stale not_encrypted device_unknown attachment_unknown attachment_type_refused",
   "position_gone epoch_mismatch position_ahead not_subscribed already_subscribed position_conflict range_empty cluster_replaced room_deleted position_retracted position_diverged cursor_expired import_replayed import_misplaced",
   "key_invalid body_missing parent_unknown kind_unknown content_type_invalid body_unfit batch_invalid region_invalid",
@@ -107,6 +107,8 @@ export const ErrorCode = Object.fromEntries([
   readonly clock_uncertain: 12009;
   /** Temporary: the other region's clock is more than a minute ahead of this one's. */
   readonly stamp_ahead: 12010;
+  /** Temporary: this region has been restored or recovered, and the global room may still lack erasures that its peers have. */
+  readonly peers_awaited: 12011;
   /** Permanent: no room of that name exists. */
   readonly room_unknown: 13001;
   /** Permanent: the idempotency key was already used with different content; seq is the original message. */

@@ -2,7 +2,8 @@
 //!
 //! Invariant: a pass gives each entry between its two times once and in order, unless it gives a gap or a later pass gives
 //! the room's deletion (I67). It leaves out rooms that were created after its end, so a deletion precedes the next room of
-//! that name.
+//! that name. A global room that withholds its text is left out too, and is given from its start afterwards. A consumer
+//! that may already have a part of that room waits instead.
 
 use alloc::vec::Vec;
 
@@ -75,12 +76,38 @@ fn check(chat: &Chat, query: &ChangesQuery<'_>, at: &Position) -> Result<(), Err
         return Err(ErrorCode::PositionAhead);
     }
 
+    check_withheld(chat, query, at)?;
+
     let horizon = tables::deletion_horizon(&chat.forest, query.tenant);
     if deletions_after(at).is_some_and(|time| time < horizon) {
         Err(ErrorCode::CursorExpired)
     } else {
         Ok(())
     }
+}
+
+/// Refuses a consumer for which leaving out a room would repeat or lose entries.
+fn check_withheld(chat: &Chat, query: &ChangesQuery<'_>, at: &Position) -> Result<(), ErrorCode> {
+    let Some(note) = chat.history_note() else { return Ok(()) };
+    if has_read_before(at, note.waited_until) {
+        // It is no longer known which rooms were left out.
+        return Err(ErrorCode::CursorExpired);
+    }
+
+    let is_withheld = |id: RoomId| {
+        chat.withholds(id)
+            && chat.room_row(id).tenant == query.tenant
+            && tables::room_name(&chat.forest, id).starts_with(query.prefix)
+            && !chat.is_foreign(id)
+    };
+    let needs_all = has_read_before(at, note.forked_at) || chat.is_other_history(chat.history_id);
+    if needs_all && chat.rooms.ids().any(is_withheld) { Err(ErrorCode::PeersAwaited) } else { Ok(()) }
+}
+
+/// Whether a consumer's last pass, or else its unfinished first pass, ends before a time.
+fn has_read_before(at: &Position, time: u64) -> bool {
+    let end = if at.since.time > 0 { at.since.time } else { at.until.time };
+    (1..time).contains(&end.get())
 }
 
 /// The time after which a pass has yet to give the deletions. The first pass gives none.
@@ -174,6 +201,16 @@ impl Pass<'_, '_> {
             && ChangeRow::at(&self.chat.forest, id).created <= self.at.until.time
             && tables::room_name(&self.chat.forest, id).starts_with(self.query.prefix)
             && !self.chat.is_foreign(id)
+            && !(self.query.scope == Scope::All && self.chat.withholds(id))
+            && self.caught_up_at(id) <= self.at.until.time.get()
+    }
+
+    /// The time until which this consumer's passes have left a room out, or zero.
+    fn caught_up_at(&self, id: RoomId) -> u64 {
+        let row = tables::global(&self.chat.forest, id).filter(|_| self.query.scope == Scope::All);
+        let has_waited =
+            || self.chat.history_note().is_some_and(|note| has_read_before(&self.at, note.forked_at));
+        row.filter(|_| !has_waited()).map_or(0, tables::GlobalRow::caught_up_at)
     }
 
     /// Gives a room's changes. Returns whether they are complete.
@@ -248,7 +285,7 @@ impl Pass<'_, '_> {
         let head = chat.room_row(id).head;
         let times = ChangeRow::at(&chat.forest, id);
 
-        if since == 0 || times.created > since {
+        if since == 0 || times.created > since || self.caught_up_at(id) > since {
             return Ok(start);
         }
 

@@ -60,7 +60,7 @@ impl Chat {
         }
 
         self.check_row_space(Claim::Reserve)?;
-        self.put_erasure_record(id, erased);
+        self.record_dropped_erasure(id, erased);
         GlobalRow::at_mut(&mut self.forest, id).gaps |= 1;
         if self.retract_texts(id, erased) {
             GlobalRow::at_mut(&mut self.forest, id).note_retraction();

@@ -18,7 +18,7 @@ use crate::chat::rows::erasure_records::ERASURE_RECORD;
 use crate::chat::rows::global::{DELETIONS_MAX, decode_fact, ended_key, latest_key};
 use crate::chat::rows::{Tag, key_of, number_of};
 use crate::chat::state::{Chat, NEVER_FULL};
-use crate::chat::tables::{self, GlobalRow, Row as _, records};
+use crate::chat::tables::{self, CopyState, GlobalRow, Row as _, records};
 use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};
 use crate::store::history::reader::Blocks;
@@ -70,6 +70,13 @@ fn tag_of(row: &GlobalRow, chain: &Digest) -> U64 {
     let mut tag = *chain.0.first_chunk().expect("32 bytes");
     tag[0] = if row.gaps > 0 { !(row.roles.detached | (row.gaps >> 1) << REGIONS_MAX) } else { u8::MAX };
     U64::from_bytes(tag)
+}
+
+/// Whether a place in a peer's copy is the head that the peer has named. If that entry has expired, its chain value no
+/// longer counts.
+pub(super) fn is_at_head(place: Place, head: Place) -> bool {
+    let expired = Place { tag: (place.tag.get() | !0xff).into(), ..place };
+    place == head || (place.seq > 0 && expired == head)
 }
 
 /// A relay's request for the next batch of a room.
@@ -171,7 +178,14 @@ impl Chat {
     ) -> Result<(), Unanswered> {
         let mut source = Source::new(blocks);
         if self.rules().global_guarantees {
-            self.identity(&mut source, id).encode(intent, items.end, &mut items.bytes);
+            let row = GlobalRow::at(&self.forest, id);
+            let room = self.room_row(id);
+            let chain = if self.first(id) > room.head { AFTER_STATE } else { room.chain };
+
+            let mut identity = self.identity(&mut source, id);
+            identity.head = Place { seq: (room.head - self.base(id)).into(), tag: tag_of(row, &chain) };
+            identity.has_dropped_erasures = row.state().has(CopyState::HAS_DROPPED_ERASURES);
+            identity.encode(intent, items.end, &mut items.bytes);
         }
         Ok(source.check()?)
     }
@@ -200,7 +214,7 @@ impl Chat {
         let room = self.room_row(id);
         let at = base.saturating_add(seq.get());
         let row = GlobalRow::at(&self.forest, id);
-        let has_state = first > base + 1 || row.gaps > 0;
+        let has_state = first > base + 1 || row.gaps > 0 || row.state().has(CopyState::HAS_DROPPED_ERASURES);
         let after_state = tag_of(row, &AFTER_STATE);
         let is_valid = match at {
             _ if at < first => at + 1 == first && after_state == if seq > 0 { tag | !0xff } else { tag },

@@ -67,6 +67,9 @@ impl Chat {
 
         row.roles.regions = roles.regions;
         row.state_mut().upgraded |= added;
+        if row.state().awaited != 0 {
+            row.state_mut().awaited |= added;
+        }
         if self.guarantees_immutable(id) {
             row.state_mut().immutable |= added;
         }

@@ -63,6 +63,11 @@ fn passed(batch: &Batch<'_>, at: Place) -> Result<usize, ErrorCode> {
     batch.items().position(|item| item.head.place == at).map(|nth| nth + 1).ok_or(ErrorCode::ImportMisplaced)
 }
 
+/// Each entry of an import has its own index and time.
+fn after_entries(turn: Turn, count: u32) -> Turn {
+    Turn { index: turn.index.saturating_add(count), time: turn.time.saturating_add(count.into()), ..turn }
+}
+
 /// The most entries that a command erases.
 #[inline]
 pub(in crate::chat) fn erasures_in(action: &Action<'_>) -> usize {
@@ -89,6 +94,7 @@ impl Chat {
         feed: &mut Vec<u8>,
     ) -> Done {
         let done = match change {
+            GlobalChange::History(id) => self.record_history(turn, id),
             _ if !turn.context.is_admin => Err(ErrorCode::Forbidden),
             _ if !is_room_name(subject.room) => Err(ErrorCode::RoomNameInvalid),
             GlobalChange::Import(batch) => self.import(turn, subject, batch, feed),
@@ -128,11 +134,7 @@ impl Chat {
 
         let skipped = if batch.intent == Intent::Entries { passed(batch, place)? } else { 0 };
         for (nth, item) in batch.items().skip(skipped).enumerate() {
-            let turn = Turn {
-                index: turn.index.saturating_add(count),
-                time: turn.time.saturating_add(count.into()),
-                ..turn
-            };
+            let turn = after_entries(turn, count);
             let arrival = Arrival { clock: batch.head.clock.get(), ..Arrival::new(subject, &item) };
             let copy =
                 *id.insert(id.map_or_else(|| self.add_copy(turn, &arrival, batch.head, theirs, feed), Ok)?);
@@ -147,6 +149,10 @@ impl Chat {
                 self.return_dropped_erasures(turn, copy);
             }
             self.note_immutable_peer(copy, roles.own, &item);
+        }
+
+        if let Some(id) = id.filter(|_| batch.intent != Intent::End && !has_ended) {
+            place = self.compare_with(after_entries(turn, count), id, roles.own, theirs);
         }
 
         let mut outcome = Outcome { seq: count.into(), ..turn.outcome() };

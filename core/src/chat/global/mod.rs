@@ -8,6 +8,9 @@ mod growth;
 mod immutable;
 mod import;
 mod peers;
+mod withholding;
 
 pub(super) use self::export::{ExportQuery, export};
 pub(super) use self::import::erasures_in;
+pub(crate) use self::withholding::AwaitedPeer;
+pub(super) use self::withholding::history_command;

@@ -104,6 +104,7 @@ impl Chat {
             self.record_fact(id, &Fact::of(Field::Home, new.home.into()));
         }
 
+        self.stop_awaiting_detached(turn, id);
         self.release_hold(id);
         Ok(outcome)
     }
@@ -113,6 +114,7 @@ impl Chat {
         let detached = &mut GlobalRow::at_mut(&mut self.forest, id).roles.detached;
         if bits & !*detached != 0 {
             *detached |= bits;
+            self.stop_awaiting_detached(turn, id);
             self.release_hold(id);
             self.notify_relays(turn, id);
         }

@@ -80,7 +80,7 @@ pub(super) fn answer(
         }
 
         let id = all[at].0;
-        let last = last_of(chat, &mut source, id);
+        let last = if chat.withholds(id) { None } else { last_of(chat, &mut source, id) };
         last.iter()
             .flat_map(|last| last.edit.into_iter().chain([last.position]))
             .for_each(|at| needed.add(chat, id, at));
@@ -118,7 +118,8 @@ pub(super) fn answer(
 fn item_of(chat: &Chat, id: RoomId, time: u64, state: Membership, has_last: bool) -> InboxItem<'_> {
     let room = tables::room_name(&chat.forest, id);
     let kind = chat.details(id).kind();
-    let title = tables::settings(&chat.forest, id).map_or("", |settings| settings.title.get());
+    let settings = tables::settings(&chat.forest, id).filter(|_| !chat.withholds(id));
+    let title = settings.map_or("", |settings| settings.title.get());
     InboxItem { room, kind, title, time, state, has_last }
 }
 

@@ -9,6 +9,7 @@ use crate::chat::history::budget::{BLOCKS_MAX, BlockBudget, or_partial};
 use crate::chat::ids::{Person, RoomId};
 use crate::chat::tables::{self, records};
 use crate::chat::{Chat, history};
+use crate::errors::ErrorCode;
 use crate::machine::Unanswered;
 use crate::store::history::reader::Blocks;
 use crate::store::rows::Source;
@@ -180,6 +181,11 @@ impl Walk<'_, '_> {
             history::read(chat, &mut entries, blocks, |record| {
                 let entry = records::entry(&chat.forest, record)?;
                 let is_found = entry.author == self.person.user && has_text(&entry);
+                if is_found && self.search == Search::Export && chat.withholds(id) {
+                    // An export without these entries would pass for a complete one.
+                    self.page.set_error(ErrorCode::PeersAwaited);
+                    return Ok(false);
+                }
                 if is_found
                     && !self.put(&if keeps {
                         AccountItem::Kept(entry.room)

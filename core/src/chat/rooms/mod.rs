@@ -33,9 +33,10 @@ pub(super) fn info(
     let row = tables::settings(&chat.forest, id);
     let is_unconfirmed = tables::global(&chat.forest, id)
         .is_some_and(|it| it.state().has(tables::CopyState::MADE_IMMUTABLE) && it.awaits_immutable());
+    let texts = row.filter(|_| !chat.withholds(id));
     let settings = Settings {
-        title: row.map(|row| row.title.get()),
-        meta: row.map(|row| row.meta.get()),
+        title: texts.map(|row| row.title.get()),
+        meta: texts.map(|row| row.meta.get()),
         slow_s: Some(details.slow_s.get()),
         retain_bytes: row.map(|row| row.retain_bytes.get()),
         retain_until_read: Some(details.has(tables::UNTIL_READ)),

@@ -112,6 +112,8 @@ pub(super) enum Note {
     Shedding = 8,
     /// The shard has never had a row. Few other notes can exist then, so this one needs no reserved place.
     NoRows = 9,
+    /// The id of the log, in a shard that has had a global room. It takes the place of a task.
+    History = 10,
 }
 
 /// The error for a [miss](super::misses). Released edges cannot decode a reply that has an unknown code, so it is an existing
@@ -223,7 +225,9 @@ impl Chat {
 
     /// Whether another task can be noted, if it may take one in `share` of the notes.
     pub(super) fn has_task_space(&self, share: usize) -> bool {
-        self.forest.rows.note_count() + SINGLE_NOTES < notes_max(&self.forest.shape().grid) / share
+        // The log's id is never removed, and would use up a small share.
+        let exempt = usize::from(share > 1 && self.noted(Note::History).is_some());
+        self.forest.rows.note_count() - exempt + SINGLE_NOTES < notes_max(&self.forest.shape().grid) / share
     }
 
     pub(super) fn noted(&self, note: Note) -> Option<u64> {

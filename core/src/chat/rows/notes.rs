@@ -42,6 +42,15 @@ packed! {
         shed_at: u64,
     }
 
+    /// The log that the state belongs to.
+    pub(crate) struct HistoryNote {
+        id: u64,
+        /// The timestamp at which the state learned of its last restore or fork, or zero.
+        forked_at: u64,
+        /// The timestamp until which global rooms were waiting because of an earlier one.
+        waited_until: u64,
+    }
+
     /// A note that is a single sum.
     pub(super) struct SumNote {
         sum: u64,

@@ -26,7 +26,7 @@ pub(crate) struct GlobalRow {
     /// The position at which retention by bytes would cut.
     pub(crate) wanted_cut: U64,
     /// By region: how far its copy has been imported, and the sequence up to which it has this one. The place of this
-    /// region itself holds the [`CopyState`].
+    /// region itself holds the [`CopyState`], and its sequence holds [`Self::caught_up_at`].
     pub(crate) imported: [Place; REGIONS_MAX],
     pub(crate) confirmed: [U64; REGIONS_MAX],
 }
@@ -44,7 +44,11 @@ pub(crate) struct CopyState {
     /// A bit for each region whose copy has been imported up to the entry that made it immutable.
     pub(crate) immutable: u8,
     pub(crate) flags: u8,
-    unused: [u8; 4],
+    /// A bit for each attached peer with which the copy has not caught up since a restore or a fork.
+    pub(crate) awaited: u8,
+    /// A bit for each peer whose copy has been imported from its start since then.
+    pub(crate) restarted: u8,
+    unused: [u8; 2],
 }
 
 impl CopyState {
@@ -73,6 +77,15 @@ impl GlobalRow {
 
     pub(crate) fn state_mut(&mut self) -> &mut CopyState {
         zerocopy::transmute_mut!(&mut self.imported[usize::from(self.roles.own)])
+    }
+
+    /// The timestamp at which the copy last stopped withholding its text, or zero.
+    pub(crate) fn caught_up_at(&self) -> u64 {
+        self.confirmed[usize::from(self.roles.own)].get()
+    }
+
+    pub(crate) fn set_caught_up_at(&mut self, time: u64) {
+        self.confirmed[usize::from(self.roles.own)].set(time);
     }
 
     pub(crate) fn are_peers_upgraded(&self) -> bool {

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::facts::Fact;
-use crate::chat::{Chat, LatePeer};
+use crate::chat::{AwaitedPeer, Chat, LatePeer};
 use crate::types::{Instant, ShardId};
 
 /// A peer is reported if two scans in a row find it late for the same room. A working relay confirms within a second.
@@ -29,11 +29,26 @@ impl PeerWatch {
                     .any(|it| it.epoch == peer.epoch && it.progress.region == peer.progress.region)
             };
 
-            self.advice = late.iter().filter(was_late).take(ADVICE_MAX).map(|it| advice(it, shard)).collect();
+            let awaited = chat.awaited_peers(ADVICE_MAX);
+            let lagging = late.iter().filter(was_late).map(|it| advice(it, shard));
+            self.advice =
+                awaited.iter().map(|it| awaited_advice(it, shard)).chain(lagging).take(ADVICE_MAX).collect();
             self.late = late;
             self.scan_at = now.after(SCAN_EVERY);
         }
         self.advice.clone()
+    }
+}
+
+fn awaited_advice(AwaitedPeer { tenant, region, rooms }: &AwaitedPeer, shard: ShardId) -> Fact {
+    Fact::Advice {
+        text: format!(
+            "global rooms of tenant {} on shard {} are unreadable until they have the erasures of region {region} ({rooms} left)",
+            tenant.0, shard.0
+        ),
+        remedy: format!(
+            "run the relay from {region}, or if that region is gone or this is a drill run `tigerchat-relay detach {region}`"
+        ),
     }
 }
 

@@ -281,7 +281,12 @@ impl<'a> Call<'a> {
     /// not know the client's floor.
     fn look_up(&mut self, step: Step, from: u64, limit: u32) -> Served {
         let query = Query::History { tenant: self.user.tenant, room: self.room, from, limit };
-        let read = self.read_before(step, Question::Chat(query), &Consistency::default());
+        // A room that withholds its text still takes writes. Only a report passes on the text that it has read.
+        let is_for_write = !matches!(step, Step::Report { .. });
+        let mut read = self.read_before(step, Question::Chat(query), &Consistency::default());
+        if let Some(asker) = &mut read.asker {
+            asker.wants_annotations = is_for_write;
+        }
         self.ask(NewRead { linearizable: true, ..read })
     }
 

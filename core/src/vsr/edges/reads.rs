@@ -180,6 +180,7 @@ impl<M: Machine> Replica<M> {
             head.encode(&mut draft).expect("an entry holds an answer's head");
             self.mark(Mark::ReadBehind);
         } else {
+            self.pass_history_id();
             let mut found =
                 Found { own, forest: Some(self.machine.forest()), rows: &mut self.blocks.rows, wants };
             if let Err(why) = self.machine.query(query.body(), &mut found, &mut draft) {

@@ -66,18 +66,25 @@ impl<M: Machine> Replica<M> {
         if proposal == growth.proposed {
             return;
         }
-        let Some(mut draft) = self.pool.draft(REQUEST_HEADER + proposal.2.len()) else { return };
-        for part in [own_request(RequestKind::Commands, 0, 0, &proposal.2).as_bytes(), &proposal.2] {
-            draft.extend(part).expect("measured");
-        }
-        if self.pipeline.enqueue(Pending::Request {
-            client: 0,
-            number: 0,
-            payload: draft.seal(),
-            arrived: self.now.mono,
-        }) {
+        if self.propose_own(0, &proposal.2)
+            && let Some(growth) = &mut self.growth
+        {
             growth.proposed = proposal;
         }
+    }
+
+    /// Queues commands without a session. Returns false if there is no space.
+    pub(super) fn propose_own(&mut self, number: u64, commands: &[u8]) -> bool {
+        let Some(mut draft) = self.pool.draft(REQUEST_HEADER + commands.len()) else { return false };
+        for part in [own_request(RequestKind::Commands, 0, 0, commands).as_bytes(), commands] {
+            draft.extend(part).expect("measured");
+        }
+        self.pipeline.enqueue(Pending::Request {
+            client: 0,
+            number,
+            payload: draft.seal(),
+            arrived: self.now.mono,
+        })
     }
 
     pub(in crate::vsr) fn execute_own(&mut self, at: &mut At, commands: &[u8]) {

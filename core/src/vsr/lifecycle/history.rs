@@ -20,6 +20,9 @@ use crate::wire::rules::Rules;
 /// A peer of another history is reported for this long after its last frame.
 pub(crate) const REPORTED: Duration = Duration::from_secs(5);
 
+/// Distinguishes the request that records the id from the primary's other requests in the pipeline.
+const RECORD_NUMBER: u64 = 1;
+
 #[derive(Debug, Default)]
 pub(in crate::vsr) struct Histories {
     identifies: bool,
@@ -40,6 +43,22 @@ impl<M: Machine> Replica<M> {
 
     pub(in crate::vsr) fn history_id(&self) -> Option<HistoryId> {
         self.superblock.wanted().members.history
+    }
+
+    pub(in crate::vsr) fn pass_history_id(&mut self) {
+        let id = self.history_id().map_or(0, HistoryId::bits);
+        self.machine.set_history(id);
+    }
+
+    /// Primary: queues the command by which the state learns of a restore or a fork. Returns false if that command is due
+    /// and has no space. No request may overtake it.
+    pub(in crate::vsr) fn record_history_id(&mut self) -> bool {
+        self.pass_history_id();
+        let Some(command) = self.machine.history_command() else { return true };
+        if self.state_lost || self.commit_min() < self.progress.view_start() {
+            return false;
+        }
+        self.pipeline.admitted(0) == Some(RECORD_NUMBER) || self.propose_own(RECORD_NUMBER, &command)
     }
 
     pub(in crate::vsr) fn derive_history_id(&mut self, upgrade: &EntryHeader) {

@@ -48,6 +48,10 @@ impl<M: Machine> Replica<M> {
             return self.ignore(Ignored::NotNow);
         }
 
+        if !self.record_history_id() {
+            return self.ignore(Ignored::NoRoom);
+        }
+
         let client = edge.0;
         let number = request.number.get();
         let admitted = if request.kind.get() == RequestKind::Register as u32 {

@@ -38,6 +38,7 @@ impl<M: Machine> Replica<M> {
     /// Primary: batches queued requests into entries while the pipeline and the log have space.
     pub(in crate::vsr) fn build_entries(&mut self, effects: &mut Effects) {
         self.reconsider_upgrade();
+        self.record_history_id();
 
         // Reset, so that only a lack of buffers counts as starvation.
         let mut starved = self.fitness.starved.take();

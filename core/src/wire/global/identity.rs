@@ -14,6 +14,9 @@ use super::{Batch, Intent, Item, ItemHead, KIND_STATE, Place};
 /// The kinds of record. Lower numbers are regions that have deleted a room.
 const CREATION: u8 = 0x80;
 const MERGED_ID: u8 = 0x81;
+const HEAD_SEQ: u8 = 0x82;
+const HEAD_TAG: u8 = 0x83;
+const DROPPED_ERASURES: u8 = 0x84;
 
 #[derive(Clone, Debug)]
 pub(crate) struct RoomIdentity {
@@ -21,6 +24,10 @@ pub(crate) struct RoomIdentity {
     pub(crate) creation: Option<U64>,
     /// The id of this copy, and then those of the equal creations that it has merged with.
     pub(crate) ids: Vec<U64>,
+    /// In a batch: the place of a peer that has all of the source's copy.
+    pub(crate) head: Place,
+    /// In a batch: the source knows of erasures that only its state carries.
+    pub(crate) has_dropped_erasures: bool,
 }
 
 impl RoomIdentity {
@@ -29,7 +36,7 @@ impl RoomIdentity {
 
     /// All that release 3 knows of a room.
     pub(crate) fn bare(id: U64) -> Self {
-        Self { creation: None, ids: vec![id] }
+        Self { creation: None, ids: vec![id], head: Place::default(), has_dropped_erasures: false }
     }
 
     pub(crate) fn of(batch: &Batch<'_>) -> Self {
@@ -45,6 +52,9 @@ impl RoomIdentity {
             match kind {
                 CREATION => identity.creation = Some(U64::from_bytes(number)),
                 MERGED_ID => identity.add(U64::from_bytes(number)),
+                HEAD_SEQ => identity.head.seq = U64::from_bytes(number),
+                HEAD_TAG => identity.head.tag = U64::from_bytes(number),
+                DROPPED_ERASURES => identity.has_dropped_erasures = true,
                 _ => {}
             }
         }
@@ -70,10 +80,20 @@ impl RoomIdentity {
 
     /// Appends it to the rest of a batch. `end` is the place of the last item.
     pub(crate) fn encode(&self, intent: Intent, end: Place, rest: &mut Vec<u8>) {
-        let mut records = [self.creation.unwrap_or_default().as_bytes(), &[CREATION]].concat();
+        let mut records = Vec::new();
+        let mut put = |number: U64, kind: u8| {
+            records.extend_from_slice(number.as_bytes());
+            records.push(kind);
+        };
+
+        put(self.creation.unwrap_or_default(), CREATION);
         for id in &self.ids[1..] {
-            records.extend_from_slice(id.as_bytes());
-            records.push(MERGED_ID);
+            put(*id, MERGED_ID);
+        }
+        put(self.head.seq, HEAD_SEQ);
+        put(self.head.tag, HEAD_TAG);
+        if self.has_dropped_erasures {
+            put(U64::ZERO, DROPPED_ERASURES);
         }
 
         if intent == Intent::Entries {

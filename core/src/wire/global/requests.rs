@@ -20,17 +20,27 @@ pub enum GlobalChange<'a> {
     Import(&'a [u8]),
     /// A region's name, and its position.
     Confirm(&'a [u8]),
+    /// The id of the shard's log. Only the primary proposes it, and it names no room.
+    #[doc(hidden)]
+    History(u32),
 }
 
 impl<'a> GlobalChange<'a> {
     pub(crate) fn encode(&self, out: &mut impl Put) -> Result<(), Full> {
-        let (Self::Import(bytes) | Self::Confirm(bytes)) = self;
-        out.put_u8(matches!(self, Self::Confirm(_)).into()).and_then(|()| out.put_long(bytes))
+        match *self {
+            Self::Import(bytes) => out.put_u8(0).and_then(|()| out.put_long(bytes)),
+            Self::Confirm(bytes) => out.put_u8(1).and_then(|()| out.put_long(bytes)),
+            Self::History(id) => out.put_u8(2).and_then(|()| out.put_u32(id)),
+        }
     }
 
     pub(crate) fn decode(fields: &mut Reader<'a>) -> Result<Self, Malformed> {
-        let is_confirm = crate::wire::rooms::flag(fields)?;
-        fields.long().map(if is_confirm { Self::Confirm } else { Self::Import })
+        match fields.u8()? {
+            0 => fields.long().map(Self::Import),
+            1 => fields.long().map(Self::Confirm),
+            2 => fields.u32().map(Self::History),
+            _ => Err(Malformed),
+        }
     }
 }
 

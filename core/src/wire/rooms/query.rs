@@ -19,7 +19,8 @@ pub struct Asker<'a> {
     pub user: &'a str,
     /// The user has every right in every room of the tenant.
     pub is_admin: bool,
-    /// A page is followed by the [`Annotation`]s of its messages.
+    /// A page is followed by the [`Annotation`]s of its messages. `Query::History` has none. There it marks an edge's
+    /// read before a write, whose text reaches no client.
     pub wants_annotations: bool,
 }
 

@@ -120,6 +120,8 @@ impl Link<'_> {
                     .ok_or_else(|| Code::PeerProtocol.error("expected `seq` in an error"))
             }
             Some(ErrorCode::PositionAhead) => Ok(Read::Missing),
+            // A user still gets the hits of other rooms.
+            Some(ErrorCode::PeersAwaited) if user.is_some() => Ok(Read::NoneBefore(u64::MAX)),
             kind if is_room_closed(kind) => Ok(Read::NoneBefore(u64::MAX)),
             _ => Err(refused.error),
         }

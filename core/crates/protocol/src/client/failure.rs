@@ -60,7 +60,7 @@ impl ServerError {
         use ErrorCode::{KeyTooOld, RateLimited, RoomChanged, SlowMode, TooManyInFlight, UpgradePending};
         match self.kind() {
             Some(RateLimited | RoomChanged | SlowMode | TooManyInFlight | UpgradePending) => false,
-            Some(ErrorCode::ClockUncertain | ErrorCode::StampAhead) => false,
+            Some(ErrorCode::ClockUncertain | ErrorCode::StampAhead | ErrorCode::PeersAwaited) => false,
             Some(KeyTooOld) => self.committed != Some(false),
             _ => self.temporary,
         }

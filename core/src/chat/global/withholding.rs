@@ -1,0 +1,168 @@
+//! The wait of a copy that may have lost erasures in a restore or a fork.
+//!
+//! Invariant: clients get none of its text until it has imported each attached peer's copy up to the head (I104). Writes and
+//! exports to peers continue, so two restored regions never block each other.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::export::is_at_head;
+use crate::chat::ids::RoomId;
+use crate::chat::rows::Note;
+use crate::chat::rows::notes::HistoryNote;
+use crate::chat::rows::packed::Packed as _;
+use crate::chat::state::{Chat, NEVER_FULL, Turn};
+use crate::chat::tables::{self, GlobalRow, Row as _};
+use crate::errors::ErrorCode;
+use crate::types::TenantId;
+use crate::wire::chat::Outcome;
+use crate::wire::global::{GlobalChange, Place, REGIONS_MAX, RoomIdentity};
+use crate::wire::rooms::{Action, Context, RoomCommand, Subject};
+
+/// A peer for which some of a tenant's rooms wait.
+#[derive(Debug)]
+pub(crate) struct AwaitedPeer {
+    pub(crate) tenant: TenantId,
+    pub(crate) region: String,
+    pub(crate) rooms: u32,
+}
+
+#[cold]
+pub(in crate::chat) fn history_command(id: u32) -> Vec<u8> {
+    let subject = Subject { tenant: TenantId(0), room: "", user: "" };
+    let action = Action::Global(subject, GlobalChange::History(id));
+    let mut bytes = Vec::new();
+    RoomCommand { context: Context::default(), action }.encode(&mut bytes).expect(NEVER_FULL);
+    bytes
+}
+
+impl Chat {
+    pub(in crate::chat) fn history_note(&self) -> Option<HistoryNote> {
+        self.forest.rows.note(&[Note::History as u8]).map(HistoryNote::unpack)
+    }
+
+    pub(in crate::chat) fn must_record_history(&self) -> bool {
+        self.forest.slots(GlobalRow::TABLE) > 0
+            && self.history_id != 0
+            && self.history_note().is_none_or(|note| note.id != u64::from(self.history_id))
+            && self.can_record_history()
+    }
+
+    fn can_record_history(&self) -> bool {
+        self.rules().global_guarantees && (self.history_note().is_some() || self.has_task_space(1))
+    }
+
+    pub(in crate::chat) fn is_other_history(&self, id: u32) -> bool {
+        id != 0 && self.history_note().is_some_and(|note| note.id != u64::from(id))
+    }
+
+    /// Stores the id of the log. If the state comes from another log, all global rooms begin to wait.
+    pub(super) fn record_history(&mut self, turn: Turn, history: u32) -> Result<Outcome, ErrorCode> {
+        if turn.session != 0 || !self.can_record_history() {
+            return Err(ErrorCode::Forbidden);
+        }
+
+        let mut note = self.history_note().unwrap_or_default();
+        if self.is_other_history(history) {
+            note.forked_at = turn.time;
+            let copies: Vec<RoomId> = self.rooms.ids().filter(|id| self.is_global(*id)).collect();
+            for id in copies {
+                let peers = self.erasing_peers(id);
+                let row = GlobalRow::at_mut(&mut self.forest, id);
+                let waited_until = if row.state().awaited == 0 { row.caught_up_at() } else { turn.time };
+                note.waited_until = note.waited_until.max(waited_until);
+
+                row.state_mut().awaited |= peers;
+                row.state_mut().restarted = 0;
+                self.notify_relays(turn, id);
+            }
+        }
+
+        note.id = history.into();
+        self.forest.rows.put_note(&[Note::History as u8], &note.pack());
+        Ok(turn.outcome())
+    }
+
+    /// A bit for each region whose erasures the copy takes.
+    fn erasing_peers(&self, id: RoomId) -> u8 {
+        if self.guarantees_immutable(id) { 0 } else { GlobalRow::at(&self.forest, id).roles.linked() }
+    }
+
+    /// Whether clients may get no text of a room. Only queries may ask, because this replica knows of a restore before
+    /// the state does.
+    pub(in crate::chat) fn withholds(&self, id: RoomId) -> bool {
+        let Some(row) = tables::global(&self.forest, id) else { return false };
+        row.state().awaited != 0 || (self.is_other_history(self.history_id) && self.erasing_peers(id) != 0)
+    }
+
+    /// Ends the wait for a peer if an import has reached its head. Returns the place at which the peer must continue.
+    pub(super) fn compare_with(&mut self, turn: Turn, id: RoomId, peer: u8, theirs: &RoomIdentity) -> Place {
+        let bit: u8 = 1 << peer;
+        let row = GlobalRow::at(&self.forest, id);
+        let place = row.imported[usize::from(peer)];
+        if row.state().awaited & bit == 0 {
+            return place;
+        }
+
+        if theirs.has_dropped_erasures && row.state().restarted & bit == 0 {
+            // The peer sends its state only to a copy that starts over.
+            let row = GlobalRow::at_mut(&mut self.forest, id);
+            row.state_mut().restarted |= bit;
+            row.imported[usize::from(peer)] = Place::default();
+            return Place::default();
+        }
+
+        // A peer of release 3 never names its head.
+        if theirs.creation.is_none() || is_at_head(place, theirs.head) {
+            self.keep_awaiting(turn, id, !bit);
+        }
+        place
+    }
+
+    pub(super) fn stop_awaiting_detached(&mut self, turn: Turn, id: RoomId) {
+        let linked = GlobalRow::at(&self.forest, id).roles.linked();
+        self.keep_awaiting(turn, id, linked);
+    }
+
+    /// Ends the wait for all regions but `peers`.
+    fn keep_awaiting(&mut self, turn: Turn, id: RoomId, peers: u8) {
+        let awaited = GlobalRow::at(&self.forest, id).state().awaited;
+        if awaited == 0 {
+            return;
+        }
+
+        let row = GlobalRow::at_mut(&mut self.forest, id);
+        row.state_mut().awaited = awaited & peers;
+        if awaited & peers == 0 {
+            // The change stream has left the room out, and now gives it from its start.
+            row.set_caught_up_at(turn.time);
+            self.notify_relays(turn, id);
+        }
+    }
+
+    /// Sums up the waiting rooms for at most `limit` peers. It visits every room of a shard that has had a global one.
+    #[cold]
+    pub(crate) fn awaited_peers(&self, limit: usize) -> Vec<AwaitedPeer> {
+        let mut peers: Vec<AwaitedPeer> = Vec::new();
+        if self.forest.slots(GlobalRow::TABLE) == 0 {
+            return peers;
+        }
+
+        for id in self.rooms.ids() {
+            let Some(row) = tables::global(&self.forest, id) else { continue };
+            let is_awaited = |at: &usize| row.state().awaited & (1_u8 << *at) != 0 && !self.is_foreign(id);
+            for at in (0..REGIONS_MAX).filter(is_awaited) {
+                let tenant = self.room_row(id).tenant;
+                let region = row.roles.name(at);
+                match peers.iter().position(|it| it.tenant == tenant && it.region == region) {
+                    Some(known) => peers[known].rooms += 1,
+                    None if peers.len() < limit => {
+                        peers.push(AwaitedPeer { tenant, region: region.into(), rooms: 1 })
+                    }
+                    None => {}
+                }
+            }
+        }
+        peers
+    }
+}
