@@ -40,6 +40,7 @@ const ROWS: &[(&str, u64)] = &[
     ("crashes of replicas", 140),
     ("checkpoints", 850),
     ("restores", 25),
+    ("reads that awaited peers", 1),
     ("replayed imports", 2_600),
     ("imports from a clock far ahead", 80),
     ("compared messages", 2_100),
@@ -88,6 +89,7 @@ impl Activity {
             GlobalEvent::Restored { .. } => "restores",
             GlobalEvent::Refused { error, .. } if error == "import_replayed" => "replayed imports",
             GlobalEvent::Refused { error, .. } if error == "stamp_ahead" => "imports from a clock far ahead",
+            GlobalEvent::Refused { error, .. } if error == "peers_awaited" => "reads that awaited peers",
             GlobalEvent::End(audits) => {
                 for audit in audits {
                     self.totals.add("compared messages", audit.current.len() as u64);

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use tigerchat_core::machine::Machine as _;
 use tigerchat_core::offline::Stopped;
 use tigerchat_core::restore::Reborn;
 use tigerchat_core::store::grid::block::{self, BlockRef};
@@ -23,10 +24,11 @@ pub(crate) struct Backup {
 }
 
 impl World<'_> {
-    /// `None` unless the primary's file has all that is committed.
+    /// `None` unless the primary's file has all that is committed, and its state has recorded the id of the log.
     pub(crate) fn back_up(&self) -> Option<Backup> {
         let (place, copies) = (self.primary()?, &self.region.as_ref()?.copies);
         self.view_of(place).filter(|it| it.commit == copies.op && it.commit > 0)?;
+        self.replica(place).filter(|it| it.machine().history_command().is_none())?;
         let disk = self.processes[place].disk.as_ref()?;
         let mut read = |offset, into: &mut [u8]| disk.read_now(offset, into).is_ok();
         let file = Stopped::read(&mut read).ok().filter(|it| it.executed() >= copies.op)?;

@@ -6,6 +6,7 @@ import signal
 import pytest
 from mesh import Mesh
 from test_partition import ROOM, drill, seq_of
+from test_restored_copies import is_withheld
 
 from servers import wait_until
 
@@ -45,7 +46,7 @@ def write_what_will_be_lost(eu, us, secret, node):
 
 
 def gets_it_back(mesh, eu):
-    assert "of eu" not in str(eu.merged(ROOM))
+    assert is_withheld(eu, "history", room=ROOM)
     eu.ok("publish", room=ROOM, body="new")
     mesh.cut()
     assert [it["body"] for it in mesh.converged(ROOM)] == ["kept", None, "of us", "of eu", "new"]

@@ -18,7 +18,7 @@ pub(super) struct Run {
     /// The first entry of each creation, by the room's name and the request. Equal creations make one room.
     creations: BTreeMap<String, Id>,
     /// Some room has gained a region.
-    has_grown: bool,
+    pub(super) has_grown: bool,
 }
 
 #[derive(Debug, Default)]

@@ -27,7 +27,7 @@ pub(super) fn check(run: &Run, region: usize, event: &GlobalEvent) -> Result<(),
     }
 }
 
-fn erased_in(run: &Run, copy: &RoomCopy) -> impl Iterator<Item = Id> {
+pub(super) fn erased_in(run: &Run, copy: &RoomCopy) -> impl Iterator<Item = Id> {
     copy.entries.values().filter_map(|it| match it.kind {
         kind::ERASURE => run.originals[&it.id].target,
         _ => it.body.is_none().then_some(it.id),

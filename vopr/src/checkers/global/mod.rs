@@ -15,6 +15,7 @@ mod order;
 mod retention;
 #[cfg(test)]
 mod tests;
+mod withholding;
 
 use io_sim::observe::global::{GlobalEvent, REGIONS};
 use io_sim::observe::history::{Observation, Violation};
@@ -45,6 +46,7 @@ const CHECKS: [(&str, Check); 10] = [
 #[derive(Debug, Default)]
 pub(super) struct Suite {
     run: Run,
+    withholding: withholding::Withholding,
     /// For each region's current cluster, the checkers that compare its replicas.
     replicas: [Option<[Box<dyn Checker>; 4]>; REGIONS.len()],
 }
@@ -66,7 +68,9 @@ impl Suite {
             check(&self.run, region, event).map_err(|what| Violation { checker, what })?;
         }
         self.run.apply(region, event);
-        Ok(())
+        self.withholding
+            .observe(&self.run, region, event)
+            .map_err(|what| Violation { checker: "global-withholding", what })
     }
 
     fn replicas(&mut self, region: usize) -> impl Iterator<Item = &mut Box<dyn Checker>> {

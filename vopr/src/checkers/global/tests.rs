@@ -110,6 +110,23 @@ fn a_body_that_outlives_its_erasure_is_found() {
 }
 
 #[test]
+fn a_restored_copy_may_be_read_only_once_it_has_the_erasures_of_its_peers() {
+    let mut history = History::new();
+    let mut entry = history.0.run.copy(0, ROOM).entries[&2].clone();
+    entry.body = None;
+    let erased = GlobalEvent::Rewritten { room: ROOM.into(), entry };
+    let read = GlobalEvent::Received { user: "bob", room: ROOM.into(), epoch: 1, seq: 2 };
+
+    history.see(0, &GlobalEvent::BackedUp).unwrap();
+    history.see(1, &erased).unwrap();
+    history.see(0, &GlobalEvent::Restored { backup: 0 }).unwrap();
+    assert_eq!(history.see(0, &read), Err("global-withholding"));
+
+    history.see(0, &erased).unwrap();
+    assert_eq!(history.see(0, &read), Ok(()));
+}
+
+#[test]
 fn retention_waits_for_all_but_a_dead_region() {
     let mut history = History::new();
     (0..2).for_each(|region| history.add(region, 3, kind::MESSAGE, "1").unwrap());
