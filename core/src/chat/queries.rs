@@ -82,12 +82,8 @@ fn dispatch(
         Ok(GlobalQuery::Export { tenant, room, ends, after, clock })
             if asker.is_some_and(|it| it.is_admin) =>
         {
-            return global::export(
-                chat,
-                ExportQuery { tenant, name: room, ends, after, clock },
-                blocks,
-                answer,
-            );
+            let query = ExportQuery { tenant, name: room, ends, after, clock };
+            return global::export(chat, query, blocks, answer);
         }
         Ok(GlobalQuery::Page(page, order)) => (Some(Query::Page(page)), order),
         _ => (Query::decode(query).ok(), Order::Arrival),
@@ -109,7 +105,7 @@ fn dispatch(
     };
 
     let Some(id) = readable(chat, asker, tenant, room, blocks, answer)? else { return Ok(()) };
-    if shows_text(query, asker) && refuses_text(chat, id, answer) {
+    if shows_text(query, asker) && refuses_text(chat, asker, id, answer) {
         return Ok(());
     }
 
@@ -140,10 +136,12 @@ fn shows_text(query: Option<Query<'_>>, asker: Option<Asker<'_>>) -> bool {
 }
 
 /// Writes a refusal if the room withholds its text, and returns whether it has.
-fn refuses_text(chat: &Chat, id: RoomId, answer: &mut dyn PutAnswer) -> bool {
+fn refuses_text(chat: &Chat, asker: Option<Asker<'_>>, id: RoomId, answer: &mut dyn PutAnswer) -> bool {
     let withholds = chat.withholds(id);
     if withholds {
-        refuse(chat, ErrorCode::PeersAwaited, None, answer);
+        // An operator's command first asks without an asker, and asks again as trusted after `forbidden`.
+        let error = if asker.is_some() { ErrorCode::PeersAwaited } else { ErrorCode::Forbidden };
+        refuse(chat, error, None, answer);
     }
     withholds
 }
@@ -163,7 +161,7 @@ fn attachment_query(
         }
         AttachmentQuery::Find { tenant, room, id, seq } => {
             let room = readable(chat, asker, tenant, room, blocks, answer)?;
-            let room = room.filter(|room| !refuses_text(chat, *room, answer));
+            let room = room.filter(|room| !refuses_text(chat, asker, *room, answer));
             room.map_or(Ok(()), |room| attachments::find(chat, room, id, seq, blocks, answer))
         }
         AttachmentQuery::List { cursor } => attachments::list(chat, cursor, blocks, answer),

@@ -72,6 +72,7 @@ def test_two_restored_regions_catch_up_or_detach_room_by_room(eu, us, tmp_path):
         assert home.bodies("idle") == peer.bodies("idle") == ["one", "two"]
 
         assert is_withheld(home, "history", room="drill")
+        assert "two" in home.ctl("tail", "drill", "--no-follow", "--json")
         home.relay("erase", room="drill", seq=2)
         home.relay("room_update", room="drill", detach="us")
         assert home.bodies("drill") == [None, "two"]
