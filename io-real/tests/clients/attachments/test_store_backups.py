@@ -4,6 +4,7 @@ import os
 
 import pytest
 
+from accidents import Fragile
 from model_store import ModelStore
 from operated import tigerchat
 from stores import SECRET
@@ -140,3 +141,21 @@ def test_a_backup_outlasts_an_outage_and_needs_no_tmp(tmp_path, model, monkeypat
         printed = old.ctl("backup", "--to", f"s3://{model.name}")
     assert "verified" in printed and "a backup has no attachments" in printed
     assert model.store.failing_puts == 0 and any(name.endswith("/SHA256SUMS") for name in model.objects())
+
+
+@pytest.mark.slow
+def test_a_backup_of_a_survivor_that_is_behind_removes_no_earlier_one(tmp_path, model):
+    back_up = ("backup", "--to", f"s3://{model.name}", "--keep", 1)
+    with Fragile(tmp_path / "site") as site:
+        site.begin().kill("c")
+        site.publish_everywhere("three", 3)
+        (earlier,) = site.rows(*back_up)
+        site.kill("ab")
+        site.wipe("ab")
+        site.resume("c")
+
+        (later,) = site.rows(*back_up)
+        assert not later["shards"][0]["current"] and not later.get("removed")
+        site.resume("ab")
+        site.ctl("recover", "--from", earlier["folder"], "--yes")
+        site.expect("one", "two", "three")

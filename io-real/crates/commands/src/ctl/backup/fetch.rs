@@ -79,10 +79,17 @@ pub(super) fn run(fleet: &mut Fleet, to: &Path, args: &ctl::Backup) -> Result<Ou
     let is_whole = outcome.missing.is_empty();
     let name =
         store.as_ref().map_or_else(|| Ok(folder.display().to_string()), |store| store.send(is_whole))?;
+
+    // A replica that is behind can lack messages of which an earlier backup has the only copy.
+    let is_current = outcome.taken.values().all(|done| done["current"] == true);
+    if args.keep.is_some() && !is_current {
+        eprintln!("--keep removes nothing, because an earlier backup may have messages that this one lacks");
+    }
+
     let pruned = store
         .as_ref()
         .zip(args.keep)
-        .filter(|_| is_whole)
+        .filter(|_| is_whole && is_current)
         .map(|(store, keep)| store.prune(&name, keep as usize, args.remove_versions));
     let removed =
         pruned.transpose().inspect_err(|_| eprintln!("{name} is complete, but older backups remain"))?;
