@@ -2,6 +2,7 @@
 
 import json
 
+from model_store import ModelStore
 from operate.regions.two_regions import WEST, Regions
 from operated import Site
 from servers import wait_until
@@ -103,3 +104,16 @@ def test_the_marker_of_an_edge_that_is_gone_is_renewed(tmp_path, model_store):
         wait_until("the probe fails", lambda: "the store of attachments fails" in site["a"].log.read_text())
         model_store.denied = set()
         wait_until("both markers are new", lambda: len(markers() - before) == 2)
+
+
+def test_a_copy_of_the_store_at_another_endpoint_is_named(tmp_path, model_store):
+    with ModelStore() as copy, Site(tmp_path, "ae") as site:
+        model_store.bucket().configure(site["a"])
+        copy.bucket().configure(site["e"])
+        attachment, _ = send(user_in(site.start(), "r"), "r")
+        advice(site, "has another store of attachments")
+        with copy.lock:
+            copy.versions |= {name: [version] for name, version in model_store.visible().items()}
+
+        assert read(chat_of(site, "ada", node="e"), "r", attachment) == PNG
+        assert "one value on a, and another on e" in advice(site, "attachments.endpoint")

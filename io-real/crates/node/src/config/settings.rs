@@ -184,7 +184,7 @@ const GENERAL: &[Setting] = &[
     setting("redis.prefix", Edges, Kind::Word, Value("tigerchat"), "The start of all channel and key names."),
     setting("redis.events", Edges, BOOLEAN, Value("false"), "Also publish the committed events of all rooms, private ones included."),
     setting("attachments.location", Edges, Kind::Location, Derived("off"), "Where [attachments](../operating/attachments.md) are stored. The cluster records it, and a reload can only set or remove it."),
-    setting("attachments.endpoint", Own, Kind::Url, Derived("none"), "The store's URL. Put `{bucket}` into its host if the store wants the bucket there, and not in the path."),
+    setting("attachments.endpoint", Edges, Kind::Url, Derived("none"), "The store's URL. Put `{bucket}` into its host if the store wants the bucket there, and not in the path."),
     setting("attachments.public_endpoint", Own, Kind::Url, Derived("`endpoint`"), "The same, as clients reach it."),
     setting("attachments.region", Own, Kind::Word, Value(Bucket::REGION), "The store's region."),
     setting("attachments.credentials_file", Own, Kind::Path, Derived("`AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`"), "A file with `aws_access_key_id` and `aws_secret_access_key`, readable by its owner only."),

@@ -55,7 +55,8 @@ def test_an_edge_without_a_section_is_named_and_stays_ready(tmp_path, receiver):
         site["a"].configure(f"[attachments]\n{store}\n", s3="aws_access_key_id = a\naws_secret_access_key = b\n")
         site["a"].configure('[global_rooms]\nregion = "eu"\n')
         site.start()
-        texts = [f"{it} is set on a, but is not set on e" for it in ("attachments.location", "global_rooms.region")]
+        settings = ("attachments.location", "attachments.endpoint", "global_rooms.region")
+        texts = [f"{it} is set on a, but is not set on e" for it in settings]
         expect(site, *texts)
         assert f"advice: {texts[0]}" in site.ctl("status")
         wait_until("the edge reports it too", lambda: site["e"].metric("settings_differ") == 1)

@@ -164,6 +164,7 @@ fn canonical(kind: Kind, text: &str) -> String {
         Kind::Duration(..) => humantime::parse_duration(text).ok().map(|it| it.as_nanos().to_string()),
         Kind::Age => text.parse::<Age>().ok().map(|age| age.0.to_string()),
         Kind::Location => text.parse::<Location>().ok().map(|location| location.to_string()),
+        Kind::Url => Some(text.trim_end_matches('/').into()),
         _ if kind.is_list() => Some(unordered(items(text).map(Into::into).collect())),
         _ => None,
     };
