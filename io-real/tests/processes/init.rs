@@ -99,8 +99,8 @@ fn check_config_names_the_file_and_line_or_the_variable() {
         error.contains("18003 config_value_invalid: environment variable TIGERCHAT_EDGE_MAX_QUERIES"),
         "{error}"
     );
-    let checked = nodes.run(&format!("{check} --set listen.line=[::]:7879")).unwrap();
-    assert!(checked.contains("line       [::]:7879"), "{checked}");
+    let checked = nodes.run(&format!("{check} --set listen.line=127.0.0.1:7879")).unwrap();
+    assert!(checked.contains("line       127.0.0.1:7879"), "{checked}");
 
     nodes.edit(&["a"], "[node]\n", "[node]\nnmae = 1\n");
     let error = nodes.run(check).unwrap_err();

@@ -83,6 +83,13 @@ fn of_edge(config: &Config) -> Vec<Hazard> {
         ));
     }
 
+    if config.listen().line.is_some_and(|line| !line.is_loopback()) {
+        hazards.push(Hazard::new(
+            "listen.line has no TLS, so the network can read tokens and messages",
+            "use listen.line_tls, or an address on loopback",
+        ));
+    }
+
     let has_login = values.is_given("redis.password_file") || values.is_given("redis.certificate_file");
     if !has_login && values.optional::<Endpoint>("redis.address").is_some_and(|it| !it.is_loopback()) {
         hazards.push(Hazard::new(
