@@ -171,7 +171,8 @@ pub(crate) fn rotate_key(fleet: &mut Fleet, path: &Path, args: &RotateKey) -> Re
     node.keys.retain(|key| *key != new);
     node.keys.push(new);
     set_keys(fleet, &node)?;
-    if !args.without_standby {
+    let refuses_unsafe: bool = fleet.config.values.parsed("node.refuse_unsafe");
+    if refuses_unsafe && !args.without_standby {
         let advice =
             format!(", so a promotion would lock {name} out: start its nodes, or give --without-standby");
         await_standby(fleet, timeout, &advice)?;

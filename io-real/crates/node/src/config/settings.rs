@@ -95,7 +95,7 @@ const GENERAL: &[Setting] = &[
     setting("node.key_file", Own, Kind::Path, Value("node.key"), "The node's private key, as `tigerchat key make-signing` writes it."),
     setting("node.loops", Own, Kind::Integer(1, 256), Derived("the number of cores"), "Event loops that share the node's replicas. The first also runs the links."),
     setting("node.may_differ", Own, Kind::Names, Derived("none"), "What this node leaves out of the [comparison with other nodes](../operating/configuration-checks.md#settings-that-differ)."),
-    setting("node.refuse_unsafe", Own, BOOLEAN, Value("false"), "Refuse [settings that expose users' data](../operating/configuration-checks.md#unsafe-settings). `init` writes `true`."),
+    setting("node.refuse_unsafe", Own, BOOLEAN, Value("false"), "Refuse [settings that expose users' data](../operating/configuration-checks.md#unsafe-settings). For an operator, `node rotate-key` also waits for the standby region. `init` writes `true`."),
     setting("node.max_downtime", Own, Kind::Age, Value("forever"), "After a longer stop, which may be [a wrong clock](../operating/clocks.md#after-a-long-stop), the node starts only if the cluster runs. `init` writes `30d`."),
     setting("listen.peers", Own, Kind::Endpoint, Derived("the node's `address`"), "Where the node accepts peer links and operator commands. Set it if peers reach the node through NAT or a proxy."),
     setting("listen.clients", Own, Kind::Endpoint, Derived("the node's host, port 7878"), "Where the edge accepts WebSocket and HTTP clients."),

@@ -149,3 +149,15 @@ def test_withdrawn_keys_are_withdrawn_again(tmp_path, folder):
         assert "connect" in site.call("x", "connect", site["a"].mint("ada", "--tenant", "acme"))
         site.heals()
         assert "copies of this folder no longer work" in site.ctl("node", "rotate-key", "operator")
+
+
+@pytest.mark.slow
+def test_a_rotation_only_warns_of_the_standby_without_the_setting(tmp_path):
+    with Regions(tmp_path) as site:
+        with_standby(site)
+        config = tmp_path / "operator/tigerchat.toml"
+        config.write_text(config.read_text().replace("refuse_unsafe = true\n", ""))
+
+        site.kill(WEST)
+        printed = site.ctl("node", "rotate-key", "a")
+        assert "Its old key is withdrawn" in printed and "the standby west lacks this change" in printed
