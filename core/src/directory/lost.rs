@@ -34,6 +34,12 @@ impl Directory {
         (parted <= old.version && self.supersedes(old)).then(|| parted.saturating_sub(1))
     }
 
+    /// Whether a promotion has left a shard in the lost region, without a fork. It starts again when that region rejoins.
+    #[must_use]
+    pub fn is_left_behind(&self, shard: ShardId) -> bool {
+        self.shards.get(&shard).and_then(|it| it.replicas.first()).is_some_and(|it| self.is_lost(it.node))
+    }
+
     /// Whether the cluster began with the shards of a backup.
     #[must_use]
     pub fn has_restored_shards(&self) -> bool {

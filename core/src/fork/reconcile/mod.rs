@@ -260,6 +260,12 @@ impl<'a> Planner<'a> {
         self.map.shards_of(tenant).first().copied().unwrap_or(FIRST_SHARD)
     }
 
+    /// A tenant's shards, without those that answer only after the rejoin. Those have not forked, and so have lost nothing.
+    fn running_shards(&self, tenant: TenantId) -> Vec<ShardId> {
+        let shards = self.map.shards_of(tenant).iter().copied();
+        shards.filter(|shard| !self.directory.is_left_behind(*shard)).collect()
+    }
+
     fn read(&mut self, shard: ShardId, query: &[u8]) -> Result<Answer, Unreadable> {
         let bytes = self.shards.query(shard, query)?;
         let head = AnswerHead::decode(&mut Reader::new(&bytes))?;

@@ -29,9 +29,7 @@ impl Planner<'_> {
             LostKind::Retention if !self.map.splits.has(change.tenant) => {
                 self.judge_retention(change, &[witness.shard])
             }
-            LostKind::Retention => {
-                self.judge_retention(change, &Vec::from(self.map.shards_of(change.tenant)))
-            }
+            LostKind::Retention => self.judge_retention(change, &self.running_shards(change.tenant)),
             // The other shards have only copies, which the edges compare.
             _ if !was_home => Ok(Verdict::InForce),
             LostKind::Revoke => self.judge_revocation(change),
@@ -103,7 +101,7 @@ impl Planner<'_> {
         }
 
         let mut orders = Vec::new();
-        for shard in Vec::from(self.map.shards_of(tenant)) {
+        for shard in self.running_shards(tenant) {
             match self.row(shard, tenant, UserTable::Blocks, &row.key())? {
                 Some(current) if current.flag => {}
                 Some(current) if current.time >= row.time => return Ok(Verdict::SET_SINCE),

@@ -95,24 +95,21 @@ impl Planner<'_> {
         let lineage = self.directory.lineage();
         let last_fork = |shard: &&ShardId| lineage.forks().iter().rposition(|fork| fork.shard == **shard);
 
-        for tenant in self
-            .directory
-            .tenants
-            .iter()
-            .filter(|it| it.is_ready && it.shards.len() > 1 && !in_files.contains(&it.id))
-        {
-            if !self.map.is_restored && tenant.shards.iter().all(|shard| last_fork(&shard).is_none()) {
+        for tenant in self.directory.tenants.iter().filter(|it| it.is_ready && !in_files.contains(&it.id)) {
+            let shards = self.running_shards(tenant.id);
+            let may_differ = self.map.is_restored || shards.iter().any(|shard| last_fork(&shard).is_some());
+            if shards.len() < 2 || !may_differ {
                 continue;
             }
 
-            let source = *tenant.shards.iter().min_by_key(last_fork).expect("it has several");
+            let source = *shards.iter().min_by_key(last_fork).expect("it has several");
             let step = self.retained(source, tenant.id, "").and_then(|retained| {
                 // A source without any rule may have lost it itself.
                 let has_forked = self.map.is_restored || last_fork(&&source).is_some();
                 let time = if has_forked && retained.tenant.is_empty() { 0 } else { self.now };
                 let change = LostChange { time, ..LostChange::of_policy(tenant.id, "", retained.tenant) };
                 let what = format!("{}, as on shard {}", super::describe(&change), source.0);
-                Ok(Step { what, verdict: self.judge_retention(&change, &tenant.shards)? })
+                Ok(Step { what, verdict: self.judge_retention(&change, &shards)? })
             });
             self.steps.push(step.unwrap_or_else(|Unreadable(cause)| Step {
                 what: format!("retention on each shard of tenant {}", tenant.id.0),

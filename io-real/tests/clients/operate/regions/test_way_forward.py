@@ -154,3 +154,19 @@ def test_a_backup_does_not_wait_for_a_split_that_waits_for_the_standby(site, tmp
     site.lose_shard(1, MAIN)
     site.ctl("recover", "--from", tmp_path / "backup", "--yes")
     site.expect("one", "two")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("site", [2], indirect=True)
+def test_a_rejoin_starts_the_shard_that_a_partial_promotion_left_behind(site):
+    wait_until("the mirrors are current", lambda: all(it["copied"] == it["commit"] for it in site.copies()["shards"]))
+    site.kill(MAIN)
+    site.lose_shard(2, WEST)
+    site.await_mirrors()
+    assert "shard 2: cannot be promoted" in site.region("promote", "west", "--accept-loss", "--partial")
+    site.publish(site.rooms[1], "three", "x")
+
+    site.resume(MAIN)
+    site.region("rejoin", "main", "--out", site.folder / "lost.jsonl")
+    site.publish(site.rooms[2], "three", "x")
+    site.expect("one", "two", "three")

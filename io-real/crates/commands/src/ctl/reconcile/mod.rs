@@ -158,6 +158,10 @@ fn await_comparison(fleet: &mut Fleet, evidence: &Evidence, sessions: &mut Sessi
         tenants.dedup();
     }
 
+    // The edges cannot finish before the rejoin has started such a shard.
+    let is_blocked = directory.data_shards().any(|it| directory.is_left_behind(it.id));
+    let timeout = if is_blocked { Duration::ZERO } else { timeout };
+
     let mut state = None;
     let _ = fleet.poll(timeout, &mut |fleet| {
         match Planner::new(sessions, fleet.directory(), now()).uncompared(&tenants, cluster) {
