@@ -64,10 +64,12 @@ pub enum LostKind {
     Immutable,
     /// The user is a description, and the number a count.
     Other,
+    /// No change: the file is of release 3, so a profile without a time may have been set after the fork.
+    UndatedProfiles,
 }
 
 impl LostKind {
-    const NAMES: [(Self, &str); 17] = [
+    const NAMES: [(Self, &str); 18] = [
         (Self::Retention, "retention"),
         (Self::RetainBytes, "retain_bytes"),
         (Self::RetainUntilRead, "retain_until_read"),
@@ -85,6 +87,7 @@ impl LostKind {
         (Self::Revoke, "revoke"),
         (Self::Immutable, "immutable"),
         (Self::Other, "other"),
+        (Self::UndatedProfiles, "undated_profiles"),
     ];
 
     #[must_use]
@@ -346,13 +349,23 @@ impl Search<'_> {
         let since = self.earliest();
         let tenants = self.tenants();
         let revoked = RevocationRow::all(&chat.forest).filter(|(_, row)| row.before >= since / 1_000_000);
-        let names = Vec::from_iter(
+        let mut names = Vec::from_iter(
             revoked.map(|(_, it)| (person_id(TenantId(it.tenant.get()), it.user.get()), it.user.get())),
         );
+        // A revocation has only the alias of a long name.
+        let log = self.log;
+        for action in log.actions() {
+            if let Action::Person(Subject { tenant, user, .. }, PersonChange::Delete { .. }) = action {
+                names.push((person_id(tenant, user), user));
+            }
+        }
 
         let mut source = Source::new(self.blocks);
         for tenant in tenants.into_iter().filter(|it| chat.holding(*it).is_none_or(|it| it.is_home)) {
             let subject = Subject { tenant, room: "", user: "" };
+            if table == UserTable::Deletions && !chat.rules().repairs {
+                self.sink.change(LostChange::of(LostKind::UndatedProfiles, subject));
+            }
             if table == UserTable::Devices {
                 self.sink.change(LostChange {
                     time: chat.timestamp,

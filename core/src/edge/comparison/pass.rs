@@ -11,9 +11,9 @@ use crate::types::{ClusterId, ShardId, TenantId};
 use crate::wire::chat::{AnswerHead, USER_NAME_MAX};
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::people::repair::{
-    Comparison, DELETED_MAX, Deleted, ROWS_MAX, Repair, RepairQuery, UserRow, UserTable,
+    Comparison, DELETED_MAX, Deleted, ROWS_MAX, RemainsPage, Repair, RepairQuery, UserRow, UserTable,
 };
-use crate::wire::rooms::{Guarded, Subject};
+use crate::wire::rooms::Subject;
 
 pub(super) enum Request {
     Query(Vec<u8>),
@@ -163,16 +163,14 @@ impl Pass {
         shard: ShardId,
         deleted: Vec<Deleted>,
         more: bool,
-        mut items: Reader<'_>,
+        items: Reader<'_>,
     ) -> Result<(), Malformed> {
-        let mut commands = Vec::from_iter(core::iter::from_fn(|| items.long().ok()));
-        let place = commands.pop().ok_or(Malformed)?.into();
+        let page = RemainsPage::decode(items)?;
         if more {
-            self.tasks.push(Task::Remains { shard, deleted, place });
+            self.tasks.push(Task::Remains { shard, deleted, place: page.next_place.into() });
         }
 
-        for command in commands.into_iter().rev() {
-            Guarded::decode(&mut Reader::new(command))?;
+        for command in page.commands.into_iter().rev() {
             self.tasks.push(Task::Commit { shard, command: command.into() });
         }
         Ok(())

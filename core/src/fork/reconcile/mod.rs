@@ -8,9 +8,11 @@
 //! |---|---|
 //! | `witness` | reads a data file from before the fork |
 //! | `rooms`, `members`, `people`, `retention` | compare its findings with the current shards |
+//! | `deletion` | repeats a user's deletion with the commands of release 3 |
 //! | `directory` | compares a lost copy of the directory with the current one |
 //! | `permits` | recognizes the procedure's requests, for the audit log |
 
+mod deletion;
 mod directory;
 mod members;
 mod people;
@@ -41,6 +43,12 @@ use crate::wire::entry::Digest;
 use crate::wire::people::PersonChange;
 use crate::wire::people::repair::{Comparison, RepairQuery, take};
 use crate::wire::rooms::{Action, Role, RoomCommand};
+
+const AWAITS_RELEASE: &str =
+    "it needs shard release 4: finish the upgrade, or repeat it yourself and skip it";
+const AWAITS_REJOIN: &str = "that shard starts only when its region has rejoined";
+const UNDATED_PROFILE: &str =
+    "release 3 does not record whether it was set after the fork: clear it with `user_set`, or skip this";
 
 /// The current shards, as the caller reaches them.
 pub trait Shards {
@@ -119,6 +127,24 @@ impl Verdict {
         }
     }
 
+    /// Whether it waits only because of release 3. A rejoin may then go ahead, if it keeps the witnesses.
+    #[must_use]
+    pub fn may_follow_rejoin(&self) -> bool {
+        matches!(self, Self::Waits(cause) if [AWAITS_RELEASE, AWAITS_REJOIN, UNDATED_PROFILE].contains(&cause.as_str()))
+    }
+
+    /// The verdict that ends a step with these orders after one was refused, or `None` if the step continues.
+    #[must_use]
+    pub fn after_refusal(error: ErrorCode, orders: &[Order]) -> Option<Self> {
+        let room = orders.first().and_then(Order::room);
+        match Self::of_refusal(error) {
+            Self::InForce => None,
+            // One room that is gone or immutable does not end a user's deletion.
+            Self::LeftOut(_) if orders.iter().any(|it| it.room() != room) => None,
+            verdict => Some(verdict),
+        }
+    }
+
     /// What a shard's permanent refusal of an order means.
     #[must_use]
     pub fn of_refusal(error: ErrorCode) -> Self {
@@ -189,7 +215,8 @@ impl<'a> Planner<'a> {
     pub fn plan(mut self, witnesses: &[Witness]) -> Vec<Step> {
         self.compare_retention(witnesses);
         for witness in witnesses {
-            let mut changes = Vec::from_iter(witness.changes.iter().filter(|it| it.kind != LostKind::Device));
+            let mut changes = Vec::from_iter(&witness.changes);
+            changes.retain(|it| !matches!(it.kind, LostKind::Device | LostKind::UndatedProfiles));
 
             // A deletion's own erasures come first, so that the edges do not make them at the same time.
             let place = |it: &LostChange| (it.room.is_empty() && it.kind >= LostKind::DeleteUser, it.tenant);
@@ -204,11 +231,10 @@ impl<'a> Planner<'a> {
         for step in &mut self.steps {
             if matches!(&step.verdict, Verdict::Repeat { orders, .. } if orders.iter().any(|it| it.repairs_one_of(&self.held)))
             {
-                step.verdict = Verdict::Waits(
-                    "it needs shard release 4: finish the upgrade, or repeat it yourself and skip it".into(),
-                );
+                step.verdict = Verdict::Waits(AWAITS_RELEASE.into());
             }
         }
+        deletion::drop_duplicate_orders(&mut self.steps);
         self.steps
     }
 

@@ -3,7 +3,7 @@
 use alloc::format;
 use alloc::vec::Vec;
 
-use super::{Order, Planner, Step, Unreadable, Verdict, Witness, unnamed};
+use super::{Order, Planner, Step, UNDATED_PROFILE, Unreadable, Verdict, Witness, unnamed};
 use crate::chat::lost::{LostChange, LostKind};
 use crate::edge::TOKEN_LIFETIME_MAX;
 use crate::order;
@@ -51,7 +51,7 @@ impl Planner<'_> {
         Ok(UserRow::decode_all(answer.items())?.pop().filter(|row| row.key() == key))
     }
 
-    fn judge_revocation(&mut self, change: &LostChange) -> Result<Verdict, Unreadable> {
+    pub(super) fn judge_revocation(&mut self, change: &LostChange) -> Result<Verdict, Unreadable> {
         let home = self.home(change.tenant);
         let before_ms = change.time / 1_000_000;
         let answer = self.ask(home, change.tenant, RepairQuery::Revocation { user: &change.user })?;
@@ -82,6 +82,18 @@ impl Planner<'_> {
         }
 
         let deleted = Deleted { person, time: time.into(), erases: erases.into() };
+        let is_held = self.held.contains(&home);
+        let is_undated = is_held || witness.changes.iter().any(|it| it.kind == LostKind::UndatedProfiles);
+
+        // The repair would take a profile without a time for an old one.
+        let keeps_profile = is_undated && self.has_profile(home, &person)?;
+        if keeps_profile {
+            self.postpone(change, "the profile", UNDATED_PROFILE);
+        }
+        if is_held || keeps_profile {
+            return self.delete_piecewise(change, deleted);
+        }
+
         let command = Repair::DeleteUser { deleted, adds_erasure: true }.command(change.subject());
         let note = if erases { "with the erasure of what they wrote before the fork" } else { "" };
         Ok(Verdict::command(home, command).with_note(note))

@@ -2,8 +2,9 @@
 
 use crate::chat::lost::LostKind;
 use crate::types::TenantId;
+use crate::wire::people::devices::DeviceChange;
 use crate::wire::people::repair::{Repair, RepairQuery};
-use crate::wire::people::{PeopleQuery, PersonChange};
+use crate::wire::people::{PeopleQuery, PersonChange, PersonId};
 use crate::wire::rooms::{Action, Change, Role, Settings, Subject};
 
 /// The kind and the subject of the lost change that a command repeats.
@@ -26,6 +27,13 @@ pub fn repeated_by<'a>(action: &Action<'a>) -> Option<(LostKind, Subject<'a>)> {
             }
         }
         Action::Delete(..) => (LostKind::DeleteRoom, ""),
+        // The pieces of a deletion in release 3.
+        Action::Moderate(erase) if erase.user == erase.author => (LostKind::DeleteUser, subject.user),
+        Action::Person(
+            _,
+            PersonChange::Block { is_on: false, stamp: 1.., .. }
+            | PersonChange::Device(_, DeviceChange::Remove),
+        ) => (LostKind::DeleteUser, subject.user),
         // The command of version 0.1.2 sends this.
         Action::Person(_, PersonChange::Delete { .. }) => (LostKind::DeleteUser, subject.user),
         Action::Person(_, PersonChange::Repair(repair)) => match repair {
@@ -51,13 +59,23 @@ pub enum Reading<'a> {
 
 #[must_use]
 pub fn read_by(query: &[u8]) -> Option<Reading<'_>> {
-    let Ok(PeopleQuery::Repair { tenant, query }) = PeopleQuery::decode(query) else { return None };
+    let (tenant, query) = match PeopleQuery::decode(query).ok()? {
+        PeopleQuery::Repair { tenant, query } => (tenant, query),
+        // Further ids could be of other tenants.
+        PeopleQuery::Profiles { ids } | PeopleQuery::Devices { ids }
+            if ids.len() == size_of::<PersonId>() =>
+        {
+            return Some(Reading::Users(TenantId(u32::from_be_bytes(*ids.first_chunk()?))));
+        }
+        _ => return None,
+    };
+
     match RepairQuery::decode(query).ok()? {
         RepairQuery::Comparison => Some(Reading::Progress),
         RepairQuery::Standing { room, .. } => Some(Reading::Room(tenant, room)),
-        RepairQuery::Rows { .. } | RepairQuery::Blocker { .. } | RepairQuery::Revocation { .. } => {
-            Some(Reading::Users(tenant))
-        }
-        RepairQuery::Remains { .. } => None,
+        RepairQuery::Rows { .. }
+        | RepairQuery::Blocker { .. }
+        | RepairQuery::Revocation { .. }
+        | RepairQuery::Remains { .. } => Some(Reading::Users(tenant)),
     }
 }

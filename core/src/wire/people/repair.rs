@@ -244,6 +244,23 @@ pub(crate) struct RemainsPlace {
     pub(crate) next: U64,
 }
 
+/// The answer to [`RepairQuery::Remains`].
+pub(crate) struct RemainsPage<'a> {
+    pub(crate) commands: Vec<&'a [u8]>,
+    pub(crate) next_place: &'a [u8],
+}
+
+impl<'a> RemainsPage<'a> {
+    pub(crate) fn decode(mut items: Reader<'a>) -> Result<Self, Malformed> {
+        let mut commands = Vec::from_iter(core::iter::from_fn(|| items.long().ok()));
+        let next_place = commands.pop().ok_or(Malformed)?;
+        for command in &commands {
+            Guarded::decode(&mut Reader::new(command))?;
+        }
+        Ok(Self { commands, next_place })
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RepairQuery<'a> {
     /// The tenant's [`Comparison`].

@@ -36,9 +36,7 @@ pub(in crate::chat::people) fn answer(
 ) -> Result<(), Unanswered> {
     let query = match RepairQuery::decode(query) {
         _ if !chat.rules().people || !chat.is_extended() => Err(ErrorCode::UpgradePending),
-        Ok(RepairQuery::Comparison | RepairQuery::Remains { .. }) if !chat.rules().repairs => {
-            Err(ErrorCode::UpgradePending)
-        }
+        Ok(RepairQuery::Comparison) if !chat.rules().repairs => Err(ErrorCode::UpgradePending),
         Ok(query @ RepairQuery::Standing { room, .. }) => chat.check_owned(tenant, room).and(Ok(query)),
         other => other.map_err(|_| ErrorCode::Malformed),
     };

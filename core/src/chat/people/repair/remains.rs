@@ -68,7 +68,7 @@ pub(super) fn answer(
     let more = search.has_more();
     let place = [search.at.as_bytes(), search.last_member.as_bytes()].concat();
     search.page.put_with(|out| out.put_long(&place));
-    search.page.finish(more);
+    search.page.finish_both(more, !chat.rules().repairs);
     Ok(())
 }
 

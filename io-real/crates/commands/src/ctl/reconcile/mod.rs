@@ -38,6 +38,7 @@ pub(super) struct Procedure<'a> {
     pub(super) choices: &'a Choices,
     pub(super) out: Option<&'a Path>,
     pub(super) is_confirmed: bool,
+    pub(super) is_rejoin: bool,
 }
 
 pub(super) fn run(
@@ -46,7 +47,7 @@ pub(super) fn run(
     args: &Reconcile,
     is_confirmed: bool,
 ) -> Result<(), Failure> {
-    Procedure { cluster, choices: &args.choices, out: args.out.as_deref(), is_confirmed }
+    Procedure { cluster, choices: &args.choices, out: args.out.as_deref(), is_confirmed, is_rejoin: false }
         .run(fleet, Vec::new())
 }
 
@@ -110,14 +111,25 @@ impl Procedure<'_> {
         steps::carry_out(fleet, &mut sessions, &mut plan);
         await_comparison(fleet, &evidence, &mut sessions, COMPARED_WITHIN);
         let waiting = plan.iter().filter(|it| matches!(it.verdict, Verdict::Waits(_))).count();
-        if waiting > 0 {
-            let cause = format!(
-                "{waiting} of the steps are NOT DONE, so the old files stay as they are: correct the causes and repeat the \
-                 command, or give up those steps with --skip"
-            );
-            return Err(FleetError::Refused(ErrorCode::LossUnsettled, cause).into());
+        if waiting == 0 {
+            return evidence.settle(fleet);
         }
-        evidence.settle(fleet)
+
+        // Nodes set unsettled files aside. Those would bring a skipped step back, so --skip must cover all that waits.
+        let postponed = plan.iter().filter(|it| it.verdict.may_follow_rejoin()).count();
+        if self.is_rejoin && postponed == waiting && self.choices.skip.is_empty() {
+            println!(
+                "warning: {waiting} of the steps are NOT DONE, so the old files are set aside: run `tigerctl reconcile` \
+                 after the upgrade"
+            );
+            return Ok(());
+        }
+
+        let cause = format!(
+            "{waiting} of the steps are NOT DONE, so the old files stay as they are: correct the causes and repeat the \
+             command, or give up those steps with --skip"
+        );
+        Err(FleetError::Refused(ErrorCode::LossUnsettled, cause).into())
     }
 
     fn plan(

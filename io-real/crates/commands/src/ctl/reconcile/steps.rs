@@ -102,7 +102,7 @@ fn give_all(fleet: &mut Fleet, sessions: &mut Sessions, what: &str, orders: &[Or
             Order::Command { shard, command } => {
                 let refusal =
                     sessions.commit(*shard, command).map_err(|Unreadable(cause)| Verdict::Waits(cause))?;
-                refusal.map(Verdict::of_refusal).filter(|it| *it != Verdict::InForce).map_or(Ok(()), Err)?;
+                refusal.and_then(|error| Verdict::after_refusal(error, orders)).map_or(Ok(()), Err)?;
             }
         }
     }

@@ -189,8 +189,10 @@ impl Evidence {
                     FleetError::Refused(ErrorCode::Unsupported, format!("node {node} needs a newer tigerctl"))
                 };
                 let change = lost::parse_change(&line).ok_or_else(cause)?;
-                let is_change =
-                    !matches!(change.kind, LostKind::Device | LostKind::Devices | LostKind::Other);
+                let is_change = !matches!(
+                    change.kind,
+                    LostKind::Device | LostKind::Devices | LostKind::Other | LostKind::UndatedProfiles
+                );
                 changes.push(change);
                 if !is_change {
                     return Ok(());

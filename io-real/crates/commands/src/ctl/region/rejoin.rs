@@ -1,7 +1,7 @@
 //! `tigerctl region rejoin`.
 //!
 //! Invariant: the old region's files change only after their lost entries are durable in the operator's file, and every
-//! lost change has been dealt with. So a command that fails can be repeated.
+//! lost change has been dealt with. Otherwise their nodes set them aside. So a command that fails can be repeated.
 
 use tigerchat_core::directory::{Directory, NodeId};
 use tigerchat_core::shard::map::DIRECTORY;
@@ -41,7 +41,8 @@ pub(super) fn run(
 
         let default = || format!("lost-{name}-{}.jsonl", system_time().as_secs()).into();
         let path = args.out.clone().unwrap_or_else(default);
-        Procedure { cluster, choices: &args.choices, out: Some(&path), is_confirmed }.run(fleet, files)?;
+        Procedure { cluster, choices: &args.choices, out: Some(&path), is_confirmed, is_rejoin: true }
+            .run(fleet, files)?;
         if args.choices.dry_run {
             return Ok(());
         }
