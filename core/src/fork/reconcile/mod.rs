@@ -29,7 +29,7 @@ use alloc::vec::Vec;
 pub use self::directory::{amend_backup, plan_directory};
 pub use self::permits::{Reading, read_by, repeated_by};
 use self::rooms::Newer;
-pub use self::witness::read_lost;
+pub use self::witness::{is_covered, read_lost};
 use crate::chat::lost::{LostChange, LostKind};
 use crate::directory::{Directory, Request};
 use crate::errors::ErrorCode;

@@ -3,10 +3,16 @@
 use crate::chat::lost::{LostLog, LostSink};
 use crate::machine::Unanswered;
 use crate::offline::{FileBlocks, ReadAt, Stopped};
-use crate::shard::lineage::ForkPoint;
+use crate::shard::lineage::{ForkPoint, Survivor};
 use crate::shard::map::SYSTEM;
 use crate::store::sealing::Sealing;
 use crate::wire::entry::{ENTRY_HEADER, RequestKind, Requests};
+
+/// Whether an old member's file need not be read: it ends within the fork, or another member's file reaches as far.
+#[must_use]
+pub fn is_covered(file: &Survivor, fork_op: u64, others: &[Survivor]) -> bool {
+    file.head <= fork_op || others.iter().any(|other| other.extent(&[]) >= file.extent(&[]))
+}
 
 /// Reports what a file has beyond a fork.
 pub fn read_lost(

@@ -1,7 +1,7 @@
 //! The sessions through which the procedure after a fork reads and repairs the shards.
 
 use tigerchat_core::errors::ErrorCode;
-use tigerchat_core::fork::reconcile::{Shards, Unreadable};
+use tigerchat_core::fork::reconcile::{Shards, Unreadable, read_by};
 use tigerchat_core::types::ShardId;
 use tigerchat_core::wire::chat::{AnswerHead, Outcome};
 use tigerchat_core::wire::codec::Reader;
@@ -25,6 +25,8 @@ pub(crate) struct Sessions {
     cluster: Cluster,
     /// A shard that has failed is not tried again, because each attempt would wait for its timeout.
     links: Vec<(ShardId, Result<Link, Unreadable>)>,
+    /// The shards whose leader would not answer the planner's own queries, each with that node's name.
+    older_leaders: Vec<(ShardId, String)>,
 }
 
 fn unreadable(shard: ShardId, cause: &dyn std::fmt::Display) -> Unreadable {
@@ -34,7 +36,11 @@ fn unreadable(shard: ShardId, cause: &dyn std::fmt::Display) -> Unreadable {
 impl Sessions {
     pub(crate) fn new(cluster: &cli::Shard, without_quorum: &[ShardId]) -> Result<Self, Failure> {
         let failed = without_quorum.iter().map(|&shard| (shard, Err(unreadable(shard, &"it has no quorum"))));
-        Ok(Self { cluster: Cluster::new(cluster)?, links: failed.collect() })
+        Ok(Self { cluster: Cluster::new(cluster)?, links: failed.collect(), older_leaders: Vec::new() })
+    }
+
+    pub(crate) fn note_older_leader(&mut self, shard: ShardId, node: &str) {
+        self.older_leaders.push((shard, node.into()));
     }
 
     fn open(&self, shard: ShardId) -> Result<Link, AdminError> {
@@ -78,6 +84,16 @@ impl Sessions {
 
 impl Shards for Sessions {
     fn query(&mut self, shard: ShardId, query: &[u8]) -> Result<Vec<u8>, Unreadable> {
+        if let Some((_, node)) = self.older_leaders.iter().find(|(other, _)| *other == shard)
+            && read_by(query).is_some()
+        {
+            let cause = format!(
+                "its leader, node {node}, runs an older version: upgrade that node, or make an upgraded one the \
+                 leader with `tigerctl transfer-leader`"
+            );
+            return Err(unreadable(shard, &cause));
+        }
+
         self.on_shard(shard, |link| {
             link.operator.until_answered_in(&mut link.reader, AdminError::Refused, |operator, session| {
                 let answer = operator.exchange(session, Command::Query, query, Command::Answer)?;

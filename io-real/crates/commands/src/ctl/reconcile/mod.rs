@@ -12,8 +12,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use tigerchat_core::chat::lost::LostKind;
+use tigerchat_core::directory::Directory;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::fork::reconcile::{Planner, Step, Unreadable, Verdict, plan_directory};
+use tigerchat_core::shard::map::FIRST_SHARD;
+use tigerchat_core::types::ShardId;
 use tigerchat_node::config::Overrides;
 use tigerchat_runtime::clock::system_time;
 use tigerchat_runtime::error::{Failure, joined};
@@ -23,7 +26,7 @@ use self::saved::Saved;
 pub(crate) use self::steps::result_line;
 use self::witnesses::Evidence;
 pub(super) use self::witnesses::OldFile;
-use super::fleet::{Fleet, FleetError};
+use super::fleet::{Fleet, FleetError, Seen, primary};
 use super::shards::reported;
 use super::terminal;
 use crate::admin::repairs::Sessions;
@@ -82,9 +85,7 @@ impl Procedure<'_> {
         let saved = self.out.filter(|_| !self.choices.dry_run).map(Saved::open).transpose()?;
         let evidence = Evidence::gather(fleet, &nodes, old, saved)?;
 
-        let observed = reported(fleet.directory(), &nodes);
-        let down = fleet.directory().data_shards().filter(|it| !observed.has_quorum(it));
-        let mut sessions = Sessions::new(self.cluster, &Vec::from_iter(down.map(|it| it.id)))?;
+        let mut sessions = self.sessions(fleet.directory(), &nodes, &evidence)?;
         let mut plan = self.plan(fleet, &evidence, &mut sessions)?;
         steps::show(&plan);
         if self.choices.dry_run {
@@ -130,6 +131,32 @@ impl Procedure<'_> {
              command, or give up those steps with --skip"
         );
         Err(FleetError::Refused(ErrorCode::LossUnsettled, cause).into())
+    }
+
+    fn sessions(
+        &self,
+        directory: &Directory,
+        nodes: &[Seen],
+        evidence: &Evidence,
+    ) -> Result<Sessions, Failure> {
+        let observed = reported(directory, nodes);
+        let down = directory.data_shards().filter(|it| !observed.has_quorum(it));
+        let mut sessions = Sessions::new(self.cluster, &Vec::from_iter(down.map(|it| it.id)))?;
+
+        let mut leaders: Vec<(ShardId, &String)> = Vec::new();
+        for shard in directory.data_shards() {
+            leaders.extend(observed.leader(shard).map(|(node, _)| (shard.id, &directory.nodes[&node].name)));
+        }
+        if !directory.exists() {
+            leaders.extend(primary(nodes).map(|(node, _)| (FIRST_SHARD, &node.name)));
+        }
+
+        for (shard, node) in leaders {
+            if evidence.older_nodes.contains(node) {
+                sessions.note_older_leader(shard, node);
+            }
+        }
+        Ok(sessions)
     }
 
     fn plan(

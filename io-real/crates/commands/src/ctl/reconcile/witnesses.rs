@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 
 use serde_json::Value;
 use tigerchat_core::chat::lost::LostKind;
-use tigerchat_core::directory::DirectoryLog;
+use tigerchat_core::directory::{Directory, DirectoryLog};
 use tigerchat_core::errors::ErrorCode;
-use tigerchat_core::fork::reconcile::{Step, Verdict, Witness};
+use tigerchat_core::fork::reconcile::{Step, Verdict, Witness, is_covered};
 use tigerchat_core::order;
 use tigerchat_core::shard::lineage::{ForkPlan, ForkPoint, Survivor};
 use tigerchat_core::shard::map::FIRST_SHARD;
@@ -32,6 +32,12 @@ pub(in crate::ctl) struct OldFile {
     pub(in crate::ctl) survivor: Survivor,
 }
 
+impl OldFile {
+    fn is_set_aside(&self) -> bool {
+        self.file.ends_with("abandoned")
+    }
+}
+
 /// What the files have in common of which only the best is read.
 #[derive(Clone, Copy, PartialEq)]
 struct History {
@@ -53,19 +59,12 @@ pub(super) struct Evidence {
     names: Vec<(Option<String>, String)>,
     /// The files that an earlier command has settled.
     settled: Vec<String>,
+    /// The nodes of version 0.1.2 or earlier, which can neither search their files nor answer the planner.
+    pub(super) older_nodes: Vec<String>,
 }
 
-fn explain(remote: &Remote, error: LinkError) -> FleetError {
-    match error {
-        LinkError::Refused(message) if message.starts_with(&ErrorCode::Unsupported.code().to_string()) => {
-            let cause = format!(
-                "node {} runs an older version: upgrade it, or use the tigerctl of that version",
-                remote.name
-            );
-            FleetError::Refused(ErrorCode::UpgradePending, cause)
-        }
-        _ => FleetError::call(remote, error),
-    }
+fn is_unknown_request(error: &LinkError) -> bool {
+    matches!(error, LinkError::Refused(message) if message.starts_with(&ErrorCode::Unsupported.code().to_string()))
 }
 
 impl Evidence {
@@ -87,7 +86,11 @@ impl Evidence {
         let mut silent = Vec::new();
         for node in nodes.iter().filter(|node| node.replica_id.is_some()) {
             match fleet.remotes.iter_mut().find(|it| it.name == node.name && node.status.is_some()) {
-                Some(remote) => evidence.ask(remote, &mut files).map_err(|error| explain(remote, error))?,
+                Some(remote) => match evidence.ask(remote, &mut files) {
+                    Ok(()) => {}
+                    Err(error) if is_unknown_request(&error) => evidence.older_nodes.push(node.name.clone()),
+                    Err(error) => return Err(FleetError::call(remote, error).into()),
+                },
                 None => silent.push(&node.name),
             }
         }
@@ -97,6 +100,7 @@ impl Evidence {
                 joined(&silent, ", ")
             );
         }
+        evidence.leave_out_older_nodes(fleet.directory(), &mut files)?;
         order::sort_by_key(&mut evidence.directories, |log| Reverse(log.directory().position()));
 
         // Of the files that have missed the same fork, the best has all that the others have.
@@ -108,7 +112,7 @@ impl Evidence {
             let history = History {
                 shard: file.shard,
                 forks: forks.iter().filter(|(plan, _)| plan.first <= file.survivor.highest).count(),
-                is_set_aside: file.file.ends_with("abandoned"),
+                is_set_aside: file.is_set_aside(),
             };
             let fork = ForkPoint::missed_by(&file.survivor, &forks);
             if !read.contains(&history) && evidence.read(fleet, file, fork, &mut saved)? {
@@ -127,6 +131,37 @@ impl Evidence {
         }
         saved.map(Saved::finish).transpose()?;
         Ok(evidence)
+    }
+
+    /// An older node cuts its file back at a rejoin, so other files must have all that the fork has lost of it.
+    fn leave_out_older_nodes(
+        &self,
+        directory: &Directory,
+        files: &mut Vec<OldFile>,
+    ) -> Result<(), FleetError> {
+        let unreadable = Vec::from_iter(files.extract_if(.., |it| self.older_nodes.contains(&it.node)));
+        for file in unreadable {
+            let others = files.iter().filter(|it| it.shard == file.shard && !it.is_set_aside());
+            let others = Vec::from_iter(others.map(|it| it.survivor));
+            let fork_op = directory.promoted_at(file.shard).map_or(0, |(op, _)| op);
+
+            if !is_covered(&file.survivor, fork_op, &others) {
+                let cause = format!(
+                    "node {0} runs an older version, and has lost ops of shard {1} that no upgraded node has. A rejoin \
+                     would remove them unread: start {0} with this version, and repeat the command",
+                    file.node, file.shard.0
+                );
+                return Err(FleetError::Refused(ErrorCode::UpgradePending, cause));
+            }
+        }
+
+        if !self.older_nodes.is_empty() {
+            println!(
+                "run `tigerctl reconcile` after the upgrade of {}, for the files that they may have set aside",
+                joined(&self.older_nodes, ", ")
+            );
+        }
+        Ok(())
     }
 
     fn cannot_read(&mut self, node: &str, name: &str, cause: String) {
