@@ -31,7 +31,7 @@ use crate::wire::entry::Digest;
 use crate::wire::rooms::{Action, Context, ROOMS_RELEASE, RoomCommand, STRICT_RELEASE};
 
 /// One-sector blocks and two runs per level, so that a few hundred messages exercise every path.
-pub(super) const LAYOUT: Layout =
+pub(crate) const LAYOUT: Layout =
     Layout { wal_slots: 16, slot_sectors: 2, block_sectors: 1, blocks_max: 2000, grid_step: 16 };
 
 const TENANT: TenantId = TenantId(7);

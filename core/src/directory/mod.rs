@@ -40,7 +40,7 @@ mod splits;
 mod state;
 mod steward;
 #[cfg(test)]
-mod testing;
+pub(crate) mod testing;
 mod upgraded;
 
 pub use self::log::DirectoryLog;

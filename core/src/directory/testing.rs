@@ -18,7 +18,7 @@ pub(super) fn sizes() -> Sizes {
     )
 }
 
-pub(super) fn node(id: u16, zone: &str) -> NodeEntry {
+pub(crate) fn node(id: u16, zone: &str) -> NodeEntry {
     NodeEntry { id: NodeId(id), name: format!("n{id}"), zone: zone.into(), ..NodeEntry::default() }
 }
 
@@ -36,7 +36,7 @@ pub(super) fn founding(zones: &[&str], shards: u32) -> Founding {
 }
 
 /// A complete directory, and the reports of a healthy cluster in which each shard's first replica leads.
-pub(super) fn cluster(zones: &[&str], shards: u32) -> (Directory, Observed) {
+pub(crate) fn cluster(zones: &[&str], shards: u32) -> (Directory, Observed) {
     let (mut directory, mut observed) = (Directory::default(), Observed::default());
     directory.apply(&founding(zones, shards).change().unwrap()).unwrap();
     directory.apply(&Change::Complete).unwrap();

@@ -16,6 +16,12 @@ use crate::store::history::reader::Blocks;
 pub(crate) struct Disk(BTreeMap<u64, (BlockRef, Vec<u8>)>);
 
 impl Disk {
+    /// Writes a checkpoint, which gives the next interval its space for rows.
+    pub(crate) fn flush(&mut self, chat: &mut Chat, op: u64) {
+        chat.forest.freeze(op, &[]);
+        self.complete(&mut chat.forest);
+    }
+
     /// Runs up to `steps` steps of the due or running checkpoint. Reads and writes complete at once.
     pub(crate) fn work(&mut self, forest: &mut Forest, steps: u32) {
         if forest.is_due() {

@@ -74,8 +74,7 @@ impl Harness {
     /// Moves all rows to disk, and begins the next op.
     fn flush(&mut self) {
         self.op += 1;
-        self.chat.forest.freeze(self.op, &[]);
-        self.disk.complete(&mut self.chat.forest);
+        self.disk.flush(&mut self.chat, self.op);
         self.op += 1;
     }
 

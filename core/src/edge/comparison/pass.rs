@@ -276,3 +276,35 @@ impl Pass {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOME: ShardId = ShardId(1);
+    const COPY: ShardId = ShardId(2);
+
+    fn block(name: &str, time: u64, flag: bool) -> UserRow {
+        UserRow { person: [1; 16], name: name.into(), time, flag }
+    }
+
+    /// The shards on which eve's block is set, and to what, if the copy has it and the first shard has this row.
+    fn repairs(forked: ShardId, own: UserRow) -> Vec<(ShardId, bool)> {
+        let mut pass = Pass { forked: vec![forked], ..Pass::new(TenantId(1), vec![HOME, COPY]) };
+        pass.compare_blocks(COPY, &[own], &[block("eve", 10, true)]);
+
+        let of_eve = |task: &Task| match task {
+            Task::SetBlock { shard, row, .. } if row.name == "eve" => Some((*shard, row.flag)),
+            _ => None,
+        };
+        pass.tasks.iter().filter_map(of_eve).collect()
+    }
+
+    #[test]
+    fn the_last_copy_of_a_block_ends_only_on_evidence_about_that_pair() {
+        assert_eq!(repairs(HOME, block("bob", 20, true)), [(HOME, true), (COPY, true)]);
+        assert_eq!(repairs(HOME, block("eve", 5, false)), [(HOME, true), (COPY, true)]);
+        assert_eq!(repairs(HOME, block("eve", 20, false)), [(COPY, false)]);
+        assert_eq!(repairs(COPY, block("bob", 20, true)), [(COPY, false)]);
+    }
+}

@@ -300,6 +300,27 @@ mod tests {
     }
 
     #[test]
+    fn an_operators_lost_demotion_or_removal_stays_due_after_a_change_of_keys() {
+        let admin =
+            PeerEntry { name: "dee".into(), keys: vec![[1; 32]], is_operator: true, ..PeerEntry::default() };
+        let after = |change: Change| {
+            let mut directory = with_keys(&[]);
+            directory.apply(&Change::SetPeer { peer: admin.clone() }).unwrap();
+            directory.apply(&change).unwrap();
+            directory
+        };
+        let current = after(Change::SetPeer { peer: PeerEntry { keys: vec![[2; 32]], ..admin.clone() } });
+
+        let viewer = PeerEntry { role: Some(("viewer".into(), Vec::new())), ..admin.clone() };
+        for change in
+            [Change::SetPeer { peer: viewer }, Change::RemovePeer { name: "dee".into(), keys: Vec::new() }]
+        {
+            let pair = Pair { lost: &after(change), current: &current, is_set_since: true, own_key: None };
+            assert!(matches!(pair.peer("dee".into()).verdict, Verdict::Waits(_)));
+        }
+    }
+
+    #[test]
     fn a_lost_withdrawal_is_repeated_unless_the_keys_have_been_set_since() {
         assert!(matches!(verdict(&[&[1]]), Verdict::Repeat { .. }));
         assert_eq!(verdict(&[&[1], &[2]]), Verdict::InForce);

@@ -19,6 +19,8 @@ mod people;
 mod permits;
 mod retention;
 mod rooms;
+#[cfg(test)]
+mod tests;
 mod witness;
 
 use alloc::format;

@@ -1,5 +1,7 @@
 """What a recovery and a restore repeat of the lost changes, by docs/operating/lost-changes.md."""
 
+import shutil
+
 import pytest
 
 from accidents import Fragile
@@ -128,8 +130,36 @@ def test_a_file_that_was_set_aside_shows_what_a_recovery_has_lost(tmp_path):
         assert users.roles("room") == {"eve": "banned"} and users.is_blocked("eve", "ada")
 
         users.ok("unblock", "ada", user="eve")
-        assert "no change that is still lost" in site.ctl("reconcile")
+        # A copy of the volume or a new master key changes the files' times.
+        for path in site.files("b", "*.abandoned") + site.files("c", "*.abandoned"):
+            path.touch()
+        printed = site.ctl("reconcile", "--out", tmp_path / "lost.jsonl")
+        assert "no change that is still lost" in printed and "NOT SAVED" in printed
         assert not users.is_blocked("eve", "ada") and site.files("b", "*.abandoned")
+
+
+@pytest.mark.slow
+def test_a_witness_whose_export_fails_does_not_keep_the_others_from_being_tried(tmp_path):
+    with Fragile(tmp_path, names="a") as site:
+        site.begin().stop("a")
+        (file,) = site.files("a")
+        for replica in (7, 8):
+            shutil.copy(file, file.with_name(f"shard-1-replica-{replica}.tigerchat.abandoned"))
+        # This role may list the files, but not export them.
+        site.add_operator("dee", "lister", '[operator_roles.lister]\ncommands = ["recover"]\n')
+
+        printed = site.start().ctl("reconcile", operator="dee", code=1)
+        assert printed.count("abandoned on a: NOT DONE") == 2 and "17050" in printed, printed
+
+
+@pytest.mark.slow
+def test_status_names_a_lost_copy_of_the_directory(tmp_path):
+    with Fragile(tmp_path, shards=1, names="a") as site:
+        site.start().stop("a")
+        (cache,) = site.files("a", "directory.cache")
+        shutil.copy(cache, cache.with_name("directory-1.lost"))
+        site.resume("a")
+        site.reports("a fork has lost changes of the directory")
 
 
 def test_a_restore_keeps_a_key_withdrawn_and_compares_its_shards(tmp_path):

@@ -6,6 +6,7 @@ import re
 import subprocess
 
 import pytest
+from test_lost_changes import cut_off_west, promote, with_standby
 from two_regions import MAIN, WEST, Regions
 
 import features
@@ -171,6 +172,50 @@ def test_a_hold_lasts_through_a_promotion_and_a_rejoin(tmp_path, monkeypatch, ol
 
         upgrade.shards = [0, 1]
         assert upgrade.releases() == {release_of(old)}
+
+
+@pytest.mark.parametrize("old", [it for it in RELEASED if release_of(it) >= FEATURES_RELEASE])
+def test_a_region_that_is_lost_during_the_upgrade_rejoins(tmp_path, monkeypatch, old):
+    def restart_upgraded(names, hold):
+        monkeypatch.setattr(servers, "BINARY", NEW)
+        site.kill(names)
+        for name in names:
+            site[name].settings = site.settings | {"storage.hold_release": json.dumps(hold)}
+        site.resume(names)
+
+    for module in (servers, operated):
+        monkeypatch.setattr(module, "BINARY", old)
+    with Regions(tmp_path / "cluster") as site:
+        users = with_standby(site)
+        users.ok("member_set", room="room", user="zed", role="member")
+        users.ok("publish", "zed", room="room", body="old")
+        cut_off_west(site, users)
+        # The node that stays on the old binary has no op that the others lack.
+        site.kill("c")
+        users.delete("zed")
+        users.ok("block", "ada", user="eve")
+        promote(site, users)
+        users.ok("publish", "zed", room="room", body="new")
+
+        site.resume(MAIN)
+        site.program.unlink()
+        site.program.symlink_to(NEW)
+        rejoin = ["rejoin", "main", "--out", tmp_path / "lost.jsonl"]
+        assert "that no upgraded node has" in site.region(*rejoin, code=1)
+        restart_upgraded("ab", hold=True)
+        assert "tigerctl transfer-leader" in site.region(*rejoin, code=1)
+
+        restart_upgraded(WEST, hold=True)
+        printed = site.region(*rejoin)
+        assert "delete_user zed of tenant 1: done" in printed and "the old files are set aside" in printed, printed
+        assert users.bodies("room") == ["one", "two", None, "new"] and "zed" not in users.roles("room")
+        wait_until("the token is revoked", lambda: users.error("whoami", "zed") == "token_revoked")
+        site.reports("tigerctl reconcile")
+
+        restart_upgraded(MAIN + WEST, hold=False)
+        wait_until("the shard is upgraded", lambda: site.rows("members")[0]["release"] == release_of(NEW))
+        site.ctl("reconcile")
+        assert users.is_blocked("eve", "ada") and users.bodies("room")[-1] == "new"
 
 
 @pytest.mark.parametrize("old", [it for it in RELEASED if release_of(it) < FEATURES_RELEASE])
