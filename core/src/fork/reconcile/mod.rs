@@ -43,7 +43,7 @@ use crate::wire::chat::{ANSWER_HEAD, AnswerHead};
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::entry::Digest;
 use crate::wire::people::PersonChange;
-use crate::wire::people::repair::{Comparison, RepairQuery, take};
+use crate::wire::people::repair::{Comparison, Repair, RepairQuery, take};
 use crate::wire::rooms::{Action, Role, RoomCommand};
 
 const AWAITS_RELEASE: &str =
@@ -88,6 +88,16 @@ impl Order {
         let Self::Command { shard, command } = self else { return false };
         let action = RoomCommand::decode(&mut Reader::new(command)).map(|it| it.action);
         shards.contains(shard) && matches!(action, Ok(Action::Person(_, PersonChange::Repair(_))))
+    }
+
+    fn erases_a_user(&self) -> bool {
+        let Self::Command { command, .. } = self else { return false };
+        match RoomCommand::decode(&mut Reader::new(command)).map(|it| it.action) {
+            Ok(Action::Person(_, PersonChange::Repair(Repair::DeleteUser { deleted, .. }))) => {
+                deleted.erases > 0
+            }
+            _ => false,
+        }
     }
 
     /// The room that it changes, if any.
@@ -172,6 +182,12 @@ impl Step {
     pub fn id(&self) -> String {
         format!("{:08x}", Digest::of(self.what.as_bytes()).short() >> 32)
     }
+
+    /// Whether it erases a user's entries on every shard. It must follow all other steps, which may make rooms immutable.
+    #[must_use]
+    pub fn erases_a_user(&self) -> bool {
+        matches!(&self.verdict, Verdict::Repeat { orders, .. } if orders.iter().any(Order::erases_a_user))
+    }
 }
 
 struct Answer {
@@ -237,7 +253,11 @@ impl<'a> Planner<'a> {
             }
         }
         deletion::drop_duplicate_orders(&mut self.steps);
-        self.steps
+
+        let (mut last, mut steps): (Vec<Step>, Vec<Step>) =
+            self.steps.into_iter().partition(Step::erases_a_user);
+        steps.append(&mut last);
+        steps
     }
 
     /// The tenants whose shards the edges have yet to compare. `cluster` is the id that clients see.

@@ -179,3 +179,39 @@ def test_a_restore_keeps_a_key_withdrawn_and_compares_its_shards(tmp_path):
         assert "connect" in Fragile.call(new, "a", "connect", new["a"].mint("ada", "--tenant", "acme"))
         wait_until("the shards are compared", lambda: "edges" not in new.ctl("reconcile", "--dry-run"))
         assert all(users.is_blocked(foe, "ada") for foe in FOES)
+
+
+def recover_on_a(site, users):
+    site.kill("bc")
+    site.resume("a")
+    site.ctl("recover", "--yes")
+    users.node = "a"
+
+
+def return_old_files(site):
+    site.resume("bc")
+    site.heals()
+    patterns = ["replica-*.abandoned"] + ["shard-2-*.abandoned"] * site.is_sharded
+    wait_until("the old files are set aside", lambda: all(site.files(node, it) for node in "bc" for it in patterns))
+
+
+@pytest.mark.slow
+def test_a_repeated_deletion_spares_an_immutable_room_on_another_shard(tmp_path):
+    with Fragile(tmp_path / "cluster", shards=2) as site:
+        users = Users(site.begin())
+        legal = next(it for it in "ghijkl" if users.ok("room_create", room=it, members=["zed"])["shard"] == 2)
+        users.ok("publish", "zed", room=legal, body="evidence")
+        for number in range(10):
+            users.ok("publish", "zed", room=site.rooms[2], body=number)
+
+        site.kill("a")
+        users.node = "b"
+        users.ok("room_update", room=legal, immutable=True)
+        users.delete("zed")
+        recover_on_a(site, users)
+        return_old_files(site)
+
+        printed = site.ctl("reconcile")
+        protected = printed.index(f"immutable {legal} of tenant 1: done")
+        assert protected < printed.index("delete_user zed of tenant 1: done")
+        assert users.bodies(legal) == ["evidence"]

@@ -64,16 +64,20 @@ pub(super) fn skip(plan: &mut [Step], ids: &[String]) -> Result<(), FleetError> 
 pub(super) fn carry_out(fleet: &mut Fleet, sessions: &mut Sessions, plan: &mut [Step]) {
     let version = fleet.directory().version;
     let mut failed_room = None;
+    let mut is_any_waiting = plan.iter().any(|step| matches!(step.verdict, Verdict::Waits(_)));
     for step in plan {
         let Verdict::Repeat { orders, .. } = &step.verdict else { continue };
         let room = orders.first().and_then(Order::room);
         let result = if room.is_some() && room == failed_room {
             Err(Verdict::Waits("it follows the room's other changes".into()))
+        } else if is_any_waiting && step.erases_a_user() {
+            Err(Verdict::Waits("it follows all other steps, which may make a room immutable".into()))
         } else {
             give_all(fleet, sessions, &step.what, orders)
         };
 
         if let Err(verdict) = result {
+            is_any_waiting |= matches!(verdict, Verdict::Waits(_));
             failed_room = room.filter(|_| matches!(verdict, Verdict::Waits(_)));
             step.verdict = verdict;
         }
