@@ -20,7 +20,7 @@ use crate::shard::map::SYSTEM;
 use crate::store::history::reader::Blocks;
 use crate::store::rows::Source;
 use crate::types::TenantId;
-use crate::wire::chat::MessageEvent;
+use crate::wire::chat::{Command, Erase, MessageEvent};
 use crate::wire::codec::Reader;
 use crate::wire::people::repair::{Repair, UserTable};
 use crate::wire::people::{PersonChange, person_id};
@@ -185,9 +185,30 @@ impl LostLog {
             || (topic == Topic::Revocations && self.topics.contains(&Topic::DeletedUsers))
     }
 
-    fn actions(&self) -> impl Iterator<Item = Action<'_>> {
+    fn decoded(&self) -> impl Iterator<Item = RoomCommand<'_>> {
         let mut reader = Reader::new(&self.commands);
-        core::iter::from_fn(move || Some(RoomCommand::decode(&mut reader).ok()?.action))
+        core::iter::from_fn(move || RoomCommand::decode(&mut reader).ok())
+    }
+
+    fn actions(&self) -> impl Iterator<Item = Action<'_>> {
+        self.decoded().map(|command| command.action)
+    }
+}
+
+/// An erasure that the log has.
+struct LoggedErasure<'a> {
+    erase: Erase<'a>,
+    /// The shard has refused it unless its user was a moderator.
+    needs_moderator: bool,
+}
+
+impl<'a> LoggedErasure<'a> {
+    fn of(command: &RoomCommand<'a>) -> Option<Self> {
+        match command.action {
+            Action::Plain(Command::Erase(erase)) => Some(Self { erase, needs_moderator: false }),
+            Action::Moderate(erase) => Some(Self { erase, needs_moderator: !command.context.is_admin }),
+            _ => None,
+        }
     }
 }
 
@@ -200,6 +221,8 @@ struct Search<'a> {
     since: u64,
     /// The users whom the log's commands change, as retention may have removed the entries that name them.
     members: Vec<Subject<'a>>,
+    /// The log's erasures, for the same reason.
+    erasures: Vec<LoggedErasure<'a>>,
     blocks: &'a mut dyn Blocks,
     sink: &'a mut dyn LostSink,
 }
@@ -219,8 +242,9 @@ impl Chat {
             _ => None,
         };
         let members = log.actions().filter_map(member).collect();
+        let erasures = log.decoded().filter_map(|command| LoggedErasure::of(&command)).collect();
         let since = log.fork_time.or(fork.exact_time()).unwrap_or(0);
-        let mut search = Search { chat: self, fork, log, since, members, blocks, sink };
+        let mut search = Search { chat: self, fork, log, since, members, erasures, blocks, sink };
 
         let rooms = search.entries()?;
         for topic in Topic::ALL.into_iter().filter(|topic| log.concerns(*topic)) {

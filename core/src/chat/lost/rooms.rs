@@ -9,11 +9,12 @@ use alloc::vec::Vec;
 
 use serde_json::Value;
 
-use super::{LostChange, LostKind, Search};
+use super::{LoggedErasure, LostChange, LostKind, Search};
 use crate::chat::ids::{Position, RoomId};
 use crate::chat::tables::{self, records};
 use crate::chat::{SECOND, history};
 use crate::machine::Unanswered;
+use crate::order;
 use crate::shard::map::SYSTEM;
 use crate::store::rows::Source;
 use crate::wire::chat::KIND_ERASURE;
@@ -30,6 +31,8 @@ pub(super) struct Touched {
     erased: Vec<u64>,
     users: BTreeSet<String>,
     settings: BTreeSet<String>,
+    /// Lost entries may have expired whose commands the log no longer has.
+    has_gap: bool,
 }
 
 impl Touched {
@@ -90,6 +93,7 @@ impl Search<'_> {
                 erased: Vec::new(),
                 users: BTreeSet::new(),
                 settings: BTreeSet::new(),
+                has_gap: false,
             };
             for position in first..=head {
                 history::read_one(chat, id, position, self.blocks, |record| {
@@ -101,15 +105,48 @@ impl Search<'_> {
             }
 
             if first == chat.first(id) && first > chat.base(id) + 1 {
-                let is_here =
-                    |it: &&Subject<'_>| chat.rooms.find(&chat.forest, it.tenant, it.room) == Some(id);
-                touched.users.extend(self.members.iter().filter(is_here).map(|it| String::from(it.user)));
+                self.add_expired(&mut touched)?;
             }
-            if first <= head || !touched.users.is_empty() {
+            if first <= head || touched.has_gap || !touched.users.is_empty() || !touched.erased.is_empty() {
                 rooms.push(touched);
             }
         }
         Ok(rooms)
+    }
+
+    /// Adds what the log and the members show of lost entries that retention has removed.
+    fn add_expired(&mut self, touched: &mut Touched) -> Result<(), Unanswered> {
+        let chat = self.chat;
+        let id = touched.id;
+        let is_here = |tenant, room: &str| chat.rooms.find(&chat.forest, tenant, room) == Some(id);
+        let mut source = Source::new(self.blocks);
+
+        let members = self.members.iter().filter(|it| is_here(it.tenant, it.room));
+        touched.users.extend(members.map(|it| String::from(it.user)));
+
+        let epoch = chat.room_row(id).epoch;
+        let expired = 1..touched.first - chat.base(id);
+        for &LoggedErasure { erase, needs_moderator } in &self.erasures {
+            if erase.epoch == epoch && expired.contains(&erase.seq) && is_here(erase.tenant, erase.room) {
+                let role = Role::from_code(chat.describe_standing(&mut source, id, erase.user).role)?;
+                if !needs_moderator || matches!(role, Role::Moderator | Role::Owner) {
+                    touched.erased.push(erase.seq);
+                }
+            }
+        }
+        order::sort(&mut touched.erased);
+        touched.erased.dedup();
+
+        touched.has_gap = self.log.fork_time.is_none();
+        if touched.has_gap {
+            chat.scan_roster(&mut source, id, &[], &mut |user, member| {
+                if member.row.role() == Role::Banned || member.row.muted_until.get() > chat.timestamp {
+                    touched.users.insert(user.into());
+                }
+                true
+            });
+        }
+        Ok(source.check()?)
     }
 
     fn global_id(&mut self, id: RoomId, position: u64) -> Result<Option<[u8; 16]>, Unanswered> {
@@ -136,6 +173,12 @@ impl Search<'_> {
             self.sink.change(LostChange { kind, user: user.into(), number, ..room.clone() });
         };
         let mut source = Source::new(self.blocks);
+
+        let was_used = touched.first <= self.chat.room_row(id).head
+            || self.chat.details(id).last_time.get() > self.since;
+        if touched.has_gap && was_used {
+            report(LostKind::Other, "any erasures, removals and roles in expired entries", 0);
+        }
 
         for user in &touched.users {
             let standing = self.chat.describe_standing(&mut source, id, user);

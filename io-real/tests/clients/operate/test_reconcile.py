@@ -215,3 +215,31 @@ def test_a_repeated_deletion_spares_an_immutable_room_on_another_shard(tmp_path)
         protected = printed.index(f"immutable {legal} of tenant 1: done")
         assert protected < printed.index("delete_user zed of tenant 1: done")
         assert users.bodies(legal) == ["evidence"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_in_log", [True, False])
+def test_a_lost_restriction_outlasts_the_expiry_of_its_entry(tmp_path, is_in_log):
+    with Fragile(tmp_path / "cluster") as site:
+        users = Users(site.begin())
+        site.ctl("--yes", "retention", "set", "--messages", 10)
+        users.ok("room_create", "ada", room="team", members=["bob", "eve"])
+        secret = users.ok("publish", "bob", room="team", body="secret")["seq"]
+        kept = users.ok("publish", "bob", room="team", body="kept")["seq"]
+        site.fill("a", 20)
+
+        site.kill("a")
+        users.node = "b"
+        users.ok("erase", "ada", room="team", seq=secret)
+        assert users.error("erase", "eve", room="team", seq=kept)
+        users.ok("member_set", room="team", user="eve", role="banned")
+        for number in range(12):
+            users.ok("publish", room="team", body=number)
+        site.fill("b", 0 if is_in_log else 300)
+        recover_on_a(site, users)
+        return_old_files(site)
+
+        printed = site.ctl("reconcile")
+        assert users.roles("team")["eve"] == "banned"
+        assert ("in expired entries of room team" in printed) != is_in_log
+        assert users.bodies("team") == [None if is_in_log else "secret", "kept"]
