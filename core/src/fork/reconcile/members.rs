@@ -50,6 +50,11 @@ impl Planner<'_> {
     fn is_set_since(&mut self, case: Case<'_>, field: &str) -> Result<bool, Unreadable> {
         let user = case.change.user.as_str();
         let is_new_member = case.change.kind == LostKind::Remove && case.now.joined > case.fork.time;
+        // The entry of that join may have expired. In a global room, it may be a lost one that a peer has returned.
+        if is_new_member && case.now.is_global == 0 {
+            return Ok(true);
+        }
+
         let mut decisions = self.newer(case)?.decisions.iter();
         Ok(decisions.any(|it| {
             it.body["user"] == user

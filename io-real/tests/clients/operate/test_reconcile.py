@@ -243,3 +243,25 @@ def test_a_lost_restriction_outlasts_the_expiry_of_its_entry(tmp_path, is_in_log
         assert users.roles("team")["eve"] == "banned"
         assert ("in expired entries of room team" in printed) != is_in_log
         assert users.bodies("team") == [None if is_in_log else "secret", "kept"]
+
+
+@pytest.mark.slow
+def test_a_lost_removal_spares_a_newer_membership_whose_entry_has_expired(tmp_path):
+    with Fragile(tmp_path / "cluster") as site:
+        users = Users(site.begin())
+        site.ctl("--yes", "retention", "set", "--messages", 10)
+        users.ok("room_create", "ada", room="team", members=["bob"])
+        site.fill("a", 20)
+
+        site.kill("a")
+        users.node = "b"
+        users.ok("member_remove", room="team", user="bob")
+        recover_on_a(site, users)
+        users.ok("member_remove", room="team", user="bob")
+        users.ok("member_set", room="team", user="bob", role="moderator")
+        for number in range(12):
+            users.ok("publish", room="team", body=number)
+        return_old_files(site)
+
+        assert "remove bob in room team of tenant 1: left out" in site.ctl("reconcile")
+        assert users.roles("team")["bob"] == "moderator"
