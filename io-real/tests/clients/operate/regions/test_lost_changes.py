@@ -100,6 +100,8 @@ def test_a_rejoin_repeats_restrictions_and_spares_what_is_newer(tmp_path):
         plan = site.region(*rejoin, "--dry-run")
         assert "delete_user yan" in plan and "delete_user zed" not in plan and not out.exists(), plan
         assert "title of room legal of tenant 1: lost" in plan and "changes of profiles (1)" in plan, plan
+        assert "the files of main have not been read" in site.ctl("reconcile", "--dry-run")
+        assert "region rejoin main" in site.ctl("--yes", "region", "remove", "main", code=1)
         assert "nothing was changed" in answer_on_terminal(site, b"n\n", "region", *rejoin).stderr
         assert "old yan" in users.bodies(site.rooms[1])
 

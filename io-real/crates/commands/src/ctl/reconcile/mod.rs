@@ -51,7 +51,15 @@ pub(super) fn run(
     is_confirmed: bool,
 ) -> Result<(), Failure> {
     Procedure { cluster, choices: &args.choices, out: args.out.as_deref(), is_confirmed, is_rejoin: false }
-        .run(fleet, Vec::new())
+        .run(fleet, Vec::new())?;
+
+    if let Some(standby) = fleet.directory().standby().filter(|it| it.lost.is_some()) {
+        let name = printable(&standby.name);
+        println!(
+            "the files of {name} have not been read: `tigerctl region rejoin {name}` repeats their lost changes"
+        );
+    }
+    Ok(())
 }
 
 /// The fork itself has succeeded, so what cannot be done now is a warning. Its witness keeps it due.

@@ -53,6 +53,7 @@ pub(super) fn run(
         RegionCommand::Rejoin(args) => rejoin::run(fleet, shard, args, is_confirmed)?,
         RegionCommand::Remove(Region { name, .. }) => {
             fleet.require_directory()?;
+            rejoin::check_removal(fleet, name)?;
             if fleet.change(&Action::RegionRemove { region: name.clone() })? {
                 println!(
                     "the region {name} is removed: stop its nodes, and delete their data, which erasures no longer reach"

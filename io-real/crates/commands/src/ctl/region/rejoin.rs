@@ -57,6 +57,22 @@ pub(super) fn run(
     Ok(())
 }
 
+/// Refuses the removal of a lost region that can rejoin, because no command reads its files afterwards.
+pub(super) fn check_removal(fleet: &mut Fleet, name: &str) -> Result<(), FleetError> {
+    let mut nodes = fleet.survey();
+    nodes.retain(|node| node.replica_id.is_some_and(|id| fleet.directory().is_lost(NodeId(id))));
+    let up = nodes.iter().filter(|node| node.report.is_some()).count();
+    let is_standby = fleet.directory().standby().is_some_and(|it| it.name == name);
+
+    if is_standby && 2 * up > nodes.len() {
+        return Err(not_ready(format!(
+            "{name} may have the only copy of lost messages, erasures and bans: run `tigerctl region rejoin {name}` \
+             first, or stop its nodes to give those up"
+        )));
+    }
+    Ok(())
+}
+
 /// Waits until most of the region's nodes are up, and those have stopped their replicas. Returns their names.
 fn await_stop(fleet: &mut Fleet, args: &Rejoin) -> Result<Vec<String>, FleetError> {
     let (version, mut up) = (fleet.directory().version, Vec::new());
