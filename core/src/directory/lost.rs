@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use super::log::DirectoryLog;
 use super::state::{Change, Directory};
 use crate::shard::lineage::{ForkPlan, ForkPoint};
-use crate::shard::map::{DIRECTORY, FIRST_SHARD};
+use crate::shard::map::DIRECTORY;
 use crate::types::ShardId;
 
 #[doc(hidden)]
@@ -43,7 +43,7 @@ impl Directory {
     /// Whether the cluster began with the shards of a backup.
     #[must_use]
     pub fn has_restored_shards(&self) -> bool {
-        self.spreads && self.shards.get(&FIRST_SHARD).is_some_and(|it| it.founders == 0)
+        self.spreads && self.tenants.iter().any(|tenant| tenant.since == 1)
     }
 }
 
