@@ -5,7 +5,7 @@
 
 use crate::chat::ids::RoomId;
 use crate::chat::state::Chat;
-use crate::chat::tables::{self, CopyState, GlobalRow, Row as _};
+use crate::chat::tables::{self, GlobalRow, Row as _};
 use crate::errors::ErrorCode;
 use crate::wire::chat::{Outcome, Publish};
 use crate::wire::global::{Field, Item};
@@ -28,11 +28,5 @@ impl Chat {
         if sets_it && self.rules().global_guarantees {
             GlobalRow::at_mut(&mut self.forest, id).state_mut().immutable |= 1 << peer;
         }
-    }
-
-    /// Whether this region has confirmed that the room is immutable. Only a peer that has lost entries still edits or erases.
-    pub(super) fn guarantees_immutable(&self, id: RoomId) -> bool {
-        let row = GlobalRow::at(&self.forest, id);
-        row.state().has(CopyState::MADE_IMMUTABLE) && !row.awaits_immutable()
     }
 }

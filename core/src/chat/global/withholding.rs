@@ -9,7 +9,6 @@ use alloc::vec::Vec;
 use super::export::is_at_head;
 use crate::chat::ids::RoomId;
 use crate::chat::rows::Note;
-use crate::chat::rows::notes::HistoryNote;
 use crate::chat::rows::packed::Packed as _;
 use crate::chat::state::{Chat, NEVER_FULL, Turn};
 use crate::chat::tables::{self, GlobalRow, Row as _};
@@ -37,10 +36,6 @@ pub(in crate::chat) fn history_command(id: u32) -> Vec<u8> {
 }
 
 impl Chat {
-    pub(in crate::chat) fn history_note(&self) -> Option<HistoryNote> {
-        self.forest.rows.note(&[Note::History as u8]).map(HistoryNote::unpack)
-    }
-
     pub(in crate::chat) fn must_record_history(&self) -> bool {
         self.forest.slots(GlobalRow::TABLE) > 0
             && self.history_id != 0
@@ -50,10 +45,6 @@ impl Chat {
 
     fn can_record_history(&self) -> bool {
         self.rules().global_guarantees && (self.history_note().is_some() || self.has_task_space(1))
-    }
-
-    pub(in crate::chat) fn is_other_history(&self, id: u32) -> bool {
-        id != 0 && self.history_note().is_some_and(|note| note.id != u64::from(id))
     }
 
     /// Stores the id of the log. If the state comes from another log, all global rooms begin to wait.
@@ -81,18 +72,6 @@ impl Chat {
         note.id = history.into();
         self.forest.rows.put_note(&[Note::History as u8], &note.pack());
         Ok(turn.outcome())
-    }
-
-    /// A bit for each region whose erasures the copy takes.
-    fn erasing_peers(&self, id: RoomId) -> u8 {
-        if self.guarantees_immutable(id) { 0 } else { GlobalRow::at(&self.forest, id).roles.linked() }
-    }
-
-    /// Whether clients may get no text of a room. Only queries may ask, because this replica knows of a restore before
-    /// the state does.
-    pub(in crate::chat) fn withholds(&self, id: RoomId) -> bool {
-        let Some(row) = tables::global(&self.forest, id) else { return false };
-        row.state().awaited != 0 || (self.is_other_history(self.history_id) && self.erasing_peers(id) != 0)
     }
 
     /// Ends the wait for a peer if an import has reached its head. Returns the place at which the peer must continue.
@@ -157,7 +136,7 @@ impl Chat {
                 match peers.iter().position(|it| it.tenant == tenant && it.region == region) {
                     Some(known) => peers[known].rooms += 1,
                     None if peers.len() < limit => {
-                        peers.push(AwaitedPeer { tenant, region: region.into(), rooms: 1 })
+                        peers.push(AwaitedPeer { tenant, region: region.into(), rooms: 1 });
                     }
                     None => {}
                 }

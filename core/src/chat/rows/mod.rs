@@ -14,6 +14,7 @@ pub(super) mod notes;
 pub(super) mod packed;
 pub(super) mod people;
 mod threads;
+mod withheld;
 
 use self::new_rows::NewRows;
 use self::notes::SumNote;

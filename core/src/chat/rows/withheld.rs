@@ -1,0 +1,36 @@
+//! Whether a copy of a global room withholds its text. `global/withholding.rs` begins and ends that wait.
+
+use super::Note;
+use super::notes::HistoryNote;
+use super::packed::Packed as _;
+use crate::chat::ids::RoomId;
+use crate::chat::state::Chat;
+use crate::chat::tables::{self, CopyState, GlobalRow, Row as _};
+
+impl Chat {
+    /// Whether clients may get no text of a room. Only queries may ask, because this replica knows of a restore before
+    /// the state does.
+    pub(in crate::chat) fn withholds(&self, id: RoomId) -> bool {
+        let Some(row) = tables::global(&self.forest, id) else { return false };
+        row.state().awaited != 0 || (self.is_other_history(self.history_id) && self.erasing_peers(id) != 0)
+    }
+
+    pub(in crate::chat) fn history_note(&self) -> Option<HistoryNote> {
+        self.forest.rows.note(&[Note::History as u8]).map(HistoryNote::unpack)
+    }
+
+    pub(in crate::chat) fn is_other_history(&self, id: u32) -> bool {
+        id != 0 && self.history_note().is_some_and(|note| note.id != u64::from(id))
+    }
+
+    /// A bit for each region whose erasures the copy takes.
+    pub(in crate::chat) fn erasing_peers(&self, id: RoomId) -> u8 {
+        if self.guarantees_immutable(id) { 0 } else { GlobalRow::at(&self.forest, id).roles.linked() }
+    }
+
+    /// Whether this region has confirmed that the room is immutable. Only a peer that has lost entries still edits or erases.
+    pub(in crate::chat) fn guarantees_immutable(&self, id: RoomId) -> bool {
+        let row = GlobalRow::at(&self.forest, id);
+        row.state().has(CopyState::MADE_IMMUTABLE) && !row.awaits_immutable()
+    }
+}
