@@ -96,6 +96,8 @@ impl Order {
             Ok(Action::Person(_, PersonChange::Repair(Repair::DeleteUser { deleted, .. }))) => {
                 deleted.erases > 0
             }
+            // A piece of a deletion in release 3.
+            Ok(Action::Moderate(erase)) => erase.user == erase.author,
             _ => false,
         }
     }
@@ -143,6 +145,12 @@ impl Verdict {
     #[must_use]
     pub fn may_follow_rejoin(&self) -> bool {
         matches!(self, Self::Waits(cause) if [AWAITS_RELEASE, AWAITS_REJOIN, UNDATED_PROFILE].contains(&cause.as_str()))
+    }
+
+    /// Whether it waits, and may yet make a room immutable. No step that waits because of release 3 does that.
+    #[must_use]
+    pub fn delays_erasures(&self) -> bool {
+        matches!(self, Self::Waits(_)) && !self.may_follow_rejoin()
     }
 
     /// The verdict that ends a step with these orders after one was refused, or `None` if the step continues.

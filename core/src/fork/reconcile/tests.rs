@@ -392,3 +392,19 @@ fn a_file_must_be_read_if_it_alone_has_lost_ops() {
     assert!(is_covered(&Survivor { committed: 12, ..file(2, 12) }, 10, &[file(2, 11), file(2, 12)]));
     assert!(!is_covered(&file(2, 12), 10, &[file(2, 11), file(1, 13)]));
 }
+
+#[test]
+fn release_3_erases_a_user_after_the_steps_of_all_files() {
+    let deletion = lose(|old| old.act(Action::Person(ZED, DELETE)));
+    let immutable = LostChange::of(LostKind::Immutable, Subject { room: "old", user: "", ..ZED });
+    let protection =
+        Witness { changes: vec![LostChange { epoch: 2, number: 1, ..immutable }], ..deletion.clone() };
+
+    let mut shard = Shard::new(3);
+    shard.act(Action::Person(ZED, PROFILE));
+    let steps = plan(&[&shard], &Directory::default(), &[deletion, protection]);
+
+    assert!(steps.iter().any(|it| it.what.starts_with("immutable")), "{steps:?}");
+    assert!(steps.last().unwrap().erases_a_user(), "{steps:?}");
+    assert!(steps.iter().all(|it| !it.verdict.delays_erasures()), "{steps:?}");
+}

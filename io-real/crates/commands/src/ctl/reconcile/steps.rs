@@ -64,7 +64,7 @@ pub(super) fn skip(plan: &mut [Step], ids: &[String]) -> Result<(), FleetError> 
 pub(super) fn carry_out(fleet: &mut Fleet, sessions: &mut Sessions, plan: &mut [Step]) {
     let version = fleet.directory().version;
     let mut failed_room = None;
-    let mut is_any_waiting = plan.iter().any(|step| matches!(step.verdict, Verdict::Waits(_)));
+    let mut is_any_waiting = plan.iter().any(|step| step.verdict.delays_erasures());
     for step in plan {
         let Verdict::Repeat { orders, .. } = &step.verdict else { continue };
         let room = orders.first().and_then(Order::room);
@@ -77,7 +77,7 @@ pub(super) fn carry_out(fleet: &mut Fleet, sessions: &mut Sessions, plan: &mut [
         };
 
         if let Err(verdict) = result {
-            is_any_waiting |= matches!(verdict, Verdict::Waits(_));
+            is_any_waiting |= verdict.delays_erasures();
             failed_room = room.filter(|_| matches!(verdict, Verdict::Waits(_)));
             step.verdict = verdict;
         }
