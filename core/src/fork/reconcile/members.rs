@@ -3,31 +3,66 @@
 //! Invariant: nobody gains a right, except the successor of a room's last owner.
 
 use alloc::format;
-use alloc::string::ToString as _;
+use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
 use super::rooms::{Case, OPERATOR};
 use super::{Planner, Step, Unreadable, Verdict};
 use crate::chat::lost::{LostChange, LostKind};
 use crate::shard::lineage::ForkPoint;
+use crate::types::TenantId;
 use crate::wire::codec::Malformed;
 use crate::wire::people::repair::member_body;
 use crate::wire::rooms::{Change, Role};
 
 const SECOND: u64 = 1_000_000_000;
 
+/// A user in a room.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Member {
+    tenant: TenantId,
+    room: String,
+    user: String,
+}
+
+fn wanted_role(change: &LostChange) -> Result<Role, Unreadable> {
+    match change.kind {
+        LostKind::Ban => Ok(Role::Banned),
+        LostKind::Remove => Ok(Role::None),
+        LostKind::Role => Ok(Role::from_code(change.number as u8)?),
+        _ => Err(Malformed.into()),
+    }
+}
+
 impl Planner<'_> {
-    pub(super) fn judge_member(&mut self, case: Case<'_>) -> Result<Verdict, Unreadable> {
-        let user = case.change.user.as_str();
-        let current = Role::from_code(case.now.role)?;
-        let wanted = match case.change.kind {
-            LostKind::Mute => return self.judge_mute(case),
-            LostKind::Ban => Role::Banned,
-            LostKind::Remove => Role::None,
-            LostKind::Role => Role::from_code(case.change.number as u8)?,
-            _ => return Err(Malformed.into()),
+    /// Judges by what the plan's earlier steps will leave, so that one file's demotion does not lift another's ban.
+    pub(super) fn judge_member(&mut self, mut case: Case<'_>) -> Result<Verdict, Unreadable> {
+        let change = case.change;
+        let member = Member { tenant: change.tenant, room: change.room.clone(), user: change.user.clone() };
+        if let Some(planned) = self.planned.get(&member) {
+            case.now.role = planned.role;
+            case.now.muted_until = planned.muted_until;
+        }
+
+        let mut planned = case.now;
+        let verdict = if change.kind == LostKind::Mute {
+            planned.muted_until.set(change.number.saturating_mul(SECOND));
+            self.judge_mute(case)?
+        } else {
+            let wanted = wanted_role(change)?;
+            planned.role = wanted as u8;
+            self.judge_role(case, wanted)?
         };
 
+        if matches!(verdict, Verdict::Repeat { .. }) {
+            self.planned.insert(member, planned);
+        }
+        Ok(verdict)
+    }
+
+    fn judge_role(&mut self, case: Case<'_>, wanted: Role) -> Result<Verdict, Unreadable> {
+        let user = case.change.user.as_str();
+        let current = Role::from_code(case.now.role)?;
         if wanted == current {
             return Ok(Verdict::InForce);
         }

@@ -23,12 +23,14 @@ mod rooms;
 mod tests;
 mod witness;
 
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 
 pub use self::directory::{amend_backup, plan_directory};
+use self::members::Member;
 pub use self::permits::{Reading, read_by, repeated_by};
 use self::rooms::Newer;
 pub use self::witness::{is_covered, read_lost};
@@ -43,7 +45,7 @@ use crate::wire::chat::{ANSWER_HEAD, AnswerHead};
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::entry::Digest;
 use crate::wire::people::PersonChange;
-use crate::wire::people::repair::{Comparison, Repair, RepairQuery, take};
+use crate::wire::people::repair::{Comparison, Repair, RepairQuery, Standing, take};
 use crate::wire::rooms::{Action, Role, RoomCommand};
 
 const AWAITS_RELEASE: &str =
@@ -219,6 +221,8 @@ pub struct Planner<'a> {
     newer: Option<Newer>,
     /// The shards that have answered from release 3, which takes no repairs.
     held: Vec<ShardId>,
+    /// The roles and mutes that the steps so far will leave.
+    planned: BTreeMap<Member, Standing>,
     steps: Vec<Step>,
 }
 
@@ -233,7 +237,16 @@ impl<'a> Planner<'a> {
     pub fn new(shards: &'a mut dyn Shards, directory: &'a Directory, now: u64) -> Self {
         let mut map = directory.shard_map();
         map.is_migrating |= !directory.exists();
-        Self { shards, directory, map, now, newer: None, held: Vec::new(), steps: Vec::new() }
+        Self {
+            shards,
+            directory,
+            map,
+            now,
+            newer: None,
+            held: Vec::new(),
+            planned: BTreeMap::new(),
+            steps: Vec::new(),
+        }
     }
 
     /// The steps for the shards, in the order in which they are to be carried out.

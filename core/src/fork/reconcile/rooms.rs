@@ -26,6 +26,8 @@ pub(super) const OPERATOR: &str = "operator";
 /// The shard takes an erasure under its entry's author for that user's own, and would check their rights.
 const OTHER_OPERATOR: &str = "cluster-operator";
 const PAGE: u64 = 200;
+/// The end of a repeated change's key. Its author is no evidence, because a backend may have the same name.
+const REPEATED: [u8; 4] = *b"redo";
 
 /// A lost change, and its room as it is now.
 #[derive(Clone, Copy)]
@@ -50,12 +52,16 @@ pub(super) struct Decision {
     pub(super) body: Value,
     /// Its stamp, if it came from a peer.
     imported: Option<u64>,
+    /// This procedure has made it, perhaps from a file that lacks later changes.
+    is_repeated: bool,
 }
 
 impl Decision {
     /// Whether it has set a field after a lost change. A peer also returns the entries from before that change.
     pub(super) fn overrules(&self, change: &LostChange, field: &str) -> bool {
-        self.body.get(field).is_some() && self.imported.is_none_or(|stamp| stamp > change.time)
+        !self.is_repeated
+            && self.body.get(field).is_some()
+            && self.imported.is_none_or(|stamp| stamp > change.time)
     }
 }
 
@@ -186,7 +192,8 @@ impl Planner<'_> {
             let imported = entry.origin.filter(|_| id == Some(entry.key.0)).map(|(it, _)| it.id.stamp());
             if [KIND_MEMBER, KIND_ROOM].contains(&entry.kind) && !case.fork.has_kept(entry.op, entry.time) {
                 let body = serde_json::from_slice(entry.body).unwrap_or_default();
-                newer.decisions.push(Decision { author: entry.author.into(), body, imported });
+                let is_repeated = entry.key.is_opaque() && entry.key.0.ends_with(&REPEATED);
+                newer.decisions.push(Decision { author: entry.author.into(), body, imported, is_repeated });
             }
         })?;
         Ok(self.newer.insert(newer))
@@ -194,7 +201,9 @@ impl Planner<'_> {
 
     /// A key without a time, because a long plan may outlast one that has a time.
     fn new_key(&mut self) -> Key {
-        Key::opaque(&format!("{:x}", u128::from_le_bytes(self.shards.random())))
+        let mut key = Key::opaque(&format!("{:x}", u128::from_le_bytes(self.shards.random())));
+        key.0[size_of::<Key>() - REPEATED.len()..].copy_from_slice(&REPEATED);
+        key
     }
 
     /// The verdict that adds an entry to the room.

@@ -12,7 +12,7 @@ use crate::shard::limits::Limits;
 use crate::shard::lineage::{ForkPlan, Survivor};
 use crate::wire::chat::{Command, JSON, KIND_MESSAGE, Key, MessageEvent, Outcome, Publish};
 use crate::wire::people::devices::{DeviceChange, DeviceUpdate};
-use crate::wire::people::repair::{ROWS_MAX, Standing, UserRow, UserTable, admin_command, member_body};
+use crate::wire::people::repair::{ROWS_MAX, UserRow, UserTable, admin_command, member_body};
 use crate::wire::retention::Retain;
 use crate::wire::rooms::{Change, KIND_MEMBER, Subject};
 
@@ -184,7 +184,9 @@ impl Shards for Running<'_> {
 
 /// The steps that are not in force.
 fn plan(shards: &[&Shard], directory: &Directory, witnesses: &[Witness]) -> Vec<Step> {
-    let mut running = Running { shards, randoms: 0 };
+    // A later plan must not repeat the keys of an earlier one.
+    let randoms = shards.first().map_or(0, |it| u128::from(it.op) << 32);
+    let mut running = Running { shards, randoms };
     let mut steps = Planner::new(&mut running, directory, time_of(1_000)).plan(witnesses);
     steps.retain(|step| step.verdict != Verdict::InForce);
     steps
@@ -407,4 +409,21 @@ fn release_3_erases_a_user_after_the_steps_of_all_files() {
     assert!(steps.iter().any(|it| it.what.starts_with("immutable")), "{steps:?}");
     assert!(steps.last().unwrap().erases_a_user(), "{steps:?}");
     assert!(steps.iter().all(|it| !it.verdict.delays_erasures()), "{steps:?}");
+}
+
+#[test]
+fn a_repeated_demotion_does_not_overrule_the_ban_in_a_later_file() {
+    let mut shard = Shard::new(3);
+    for role in [Role::Reader, Role::Banned] {
+        shard.reconcile(&lose(|old| old.set_role("old", role)));
+        assert_eq!(shard.role("old"), role);
+    }
+}
+
+#[test]
+fn a_demotion_does_not_lift_a_ban_of_the_same_plan() {
+    let witnesses = [Role::Banned, Role::Reader].map(|role| lose(|old| old.set_role("old", role)));
+    let mut steps = plan(&[&Shard::new(3)], &Directory::default(), &witnesses);
+    steps.retain(|it| matches!(it.verdict, Verdict::Repeat { .. }));
+    assert!(steps.iter().map(|it| it.what.as_str()).eq(["ban zed in room old of tenant 1"]), "{steps:?}");
 }
