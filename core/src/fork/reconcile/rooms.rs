@@ -264,6 +264,9 @@ impl Planner<'_> {
         let mut through = self.last_where(case, &|entry| fork.has_kept(entry.op, entry.time))?;
         if change.kind == LostKind::Cut {
             through = through.min(change.number);
+        } else if now.first.get() > now.head.get() && now.last_time.get() > fork.time {
+            // All entries have expired, also those from after the fork.
+            return Ok(Verdict::LeftOut("the room has been used since: check its members and bans"));
         } else if now.head == through {
             let guard = Guard { epoch: Some(change.epoch), head: Some(through), ..Guard::default() };
             return Ok(Verdict::command(

@@ -221,6 +221,8 @@ pub(crate) struct Standing {
     pub(crate) epoch: U64,
     pub(crate) first: U64,
     pub(crate) head: U64,
+    /// The time of the last message, also if that has expired. It is zero if the room has never had members.
+    pub(crate) last_time: U64,
     pub(crate) owners: U64,
     pub(crate) retain_bytes: U64,
     pub(crate) retains_until_read: u8,

@@ -265,3 +265,24 @@ def test_a_lost_removal_spares_a_newer_membership_whose_entry_has_expired(tmp_pa
 
         assert "remove bob in room team of tenant 1: left out" in site.ctl("reconcile")
         assert users.roles("team")["bob"] == "moderator"
+
+
+@pytest.mark.slow
+def test_a_lost_deletion_spares_a_room_whose_newer_messages_have_expired(tmp_path):
+    with Fragile(tmp_path / "cluster") as site:
+        users = Users(site.begin())
+        users.ok("room_create", room="team", members=["bob"], retain_until_read=True)
+        site.fill("a", 20)
+
+        site.kill("a")
+        users.node = "b"
+        users.ok("room_delete", room="team")
+        recover_on_a(site, users)
+        seq = users.ok("publish", room="team", body="new")["seq"]
+        for user in users.roles("team"):
+            users.ok("read", user, room="team", seq=seq)
+        wait_until("the message has expired", lambda: not users.bodies("team"))
+        return_old_files(site)
+
+        assert "delete_room team of tenant 1: left out" in site.ctl("reconcile")
+        assert "bob" in users.roles("team")

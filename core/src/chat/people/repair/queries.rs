@@ -165,6 +165,7 @@ impl Chat {
             epoch: room.epoch.into(),
             first: (self.first(id) - self.base(id)).into(),
             head: (room.head - self.base(id)).into(),
+            last_time: details.last_time,
             owners: self.census(source, id).owners.into(),
             retain_bytes: tables::settings(&self.forest, id).map_or(0, |it| it.retain_bytes.get()).into(),
             retains_until_read: details.has(tables::UNTIL_READ).into(),
