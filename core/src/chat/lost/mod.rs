@@ -20,7 +20,7 @@ use crate::shard::map::SYSTEM;
 use crate::store::history::reader::Blocks;
 use crate::store::rows::Source;
 use crate::types::TenantId;
-use crate::wire::chat::{Command, Erase, MessageEvent};
+use crate::wire::chat::{Command, Erase, Key, MessageEvent};
 use crate::wire::codec::Reader;
 use crate::wire::people::repair::{Repair, UserTable};
 use crate::wire::people::{PersonChange, person_id};
@@ -115,11 +115,23 @@ pub struct LostChange {
     /// With a room, the id of a lost entry that a peer may return under another epoch and sequence. It is zero for a global
     /// room whose entries went with its deletion. Without a room, the id of a user.
     pub id: Option<[u8; 16]>,
+    /// The key of an erased entry that has expired from the file, if the log has it. The user is then its author.
+    pub key: Option<Key>,
 }
 
 impl LostChange {
     pub(crate) fn of(kind: LostKind, Subject { tenant, room, user }: Subject<'_>) -> Self {
-        Self { kind, tenant, room: room.into(), user: user.into(), epoch: 0, number: 0, time: 0, id: None }
+        Self {
+            kind,
+            tenant,
+            room: room.into(),
+            user: user.into(),
+            epoch: 0,
+            number: 0,
+            time: 0,
+            id: None,
+            key: None,
+        }
     }
 
     pub(crate) fn of_policy(tenant: TenantId, room: &str, policy: Policy) -> Self {

@@ -220,6 +220,17 @@ impl Search<'_> {
         } else if first == self.chat.first(id) {
             // Retention has removed the entry, so only the current shard can tell whether it is from before the fork.
             change.time = self.chat.timestamp;
+
+            let logged = self.erasures.iter().map(|it| it.erase).find(|it| {
+                it.seq == seq
+                    && it.epoch == change.epoch
+                    && it.tenant == change.tenant
+                    && it.room == change.room
+            });
+            if let Some(erase) = logged {
+                change.user = erase.author.into();
+                change.key = Some(erase.of);
+            }
         }
 
         self.sink.change(change);

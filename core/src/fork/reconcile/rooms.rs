@@ -242,7 +242,9 @@ impl Planner<'_> {
         let mut verdict = Verdict::InForce;
         self.visit(case, seq, seq, &mut |planner, entry| {
             // The sequence of a lost entry may belong to another entry now.
-            let is_same = change.id.is_some() || entry.op <= fork.op || entry.time == change.time;
+            let has_key =
+                entry.op <= fork.last_kept && change.key == Some(entry.key) && entry.author == change.user;
+            let is_same = change.id.is_some() || entry.op <= fork.op || entry.time == change.time || has_key;
             if is_same && entry.erased.is_none() {
                 let command = planner.erasure(case, entry);
                 verdict =

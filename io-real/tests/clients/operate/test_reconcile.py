@@ -286,3 +286,26 @@ def test_a_lost_deletion_spares_a_room_whose_newer_messages_have_expired(tmp_pat
 
         assert "delete_room team of tenant 1: left out" in site.ctl("reconcile")
         assert "bob" in users.roles("team")
+
+
+@pytest.mark.slow
+def test_an_expired_erasure_reaches_the_last_message_that_a_recovery_has_kept(tmp_path):
+    with Fragile(tmp_path / "cluster") as site:
+        users = Users(site.begin())
+        site.ctl("--yes", "retention", "set", "--messages", 10)
+        users.ok("room_create", room="team", members=["bob"])
+        # Without c, the acknowledgment shows that a has the message.
+        site.kill("c")
+        secret = users.ok("publish", room="team", body="secret")["seq"]
+        site.kill("a")
+
+        site.resume("c")
+        users.node = "b"
+        users.ok("erase", room="team", seq=secret)
+        for number in range(12):
+            users.ok("publish", room="team", body=number)
+        recover_on_a(site, users)
+        return_old_files(site)
+
+        site.ctl("reconcile")
+        assert users.bodies("team") == [None]

@@ -14,7 +14,7 @@ use tigerchat_core::fork::reconcile::read_lost;
 use tigerchat_core::offline::Stopped;
 use tigerchat_core::shard::lineage::ForkPoint;
 use tigerchat_core::types::TenantId;
-use tigerchat_core::wire::chat::{MessageEvent, USER_NAME_MAX};
+use tigerchat_core::wire::chat::{Key, MessageEvent, USER_NAME_MAX};
 use tigerchat_runtime::disk::{self, DirectReader};
 use tigerchat_runtime::error::{Failure, InFileExt as _};
 use tigerchat_runtime::object;
@@ -137,6 +137,9 @@ impl LostSink for Lines<'_> {
             "epoch": change.epoch, "number": change.number, "time": change.time.to_string(), "id": Value::Null,
         });
         line[id_field(&change.room)] = change.id.map(|id| HEXLOWER.encode(&id)).into();
+        if let Some(key) = change.key {
+            line["key"] = HEXLOWER.encode(&key.0).into();
+        }
         (self.send)(line);
     }
 }
@@ -150,6 +153,7 @@ pub fn parse_change(line: &Value) -> Option<LostChange> {
     let name = |field: &str| line[field].as_str().filter(|it| it.len() <= USER_NAME_MAX);
     let room = name("room")?;
     let id = line[id_field(room)].as_str().map(|id| u128::from_str_radix(id, 16)).transpose().ok()?;
+    let key = line["key"].as_str().map(|key| u128::from_str_radix(key, 16)).transpose().ok()?;
     Some(LostChange {
         kind: LostKind::named(line["reapply"].as_str()?)?,
         tenant: TenantId(line["tenant"].as_u64()?.try_into().ok()?),
@@ -159,6 +163,7 @@ pub fn parse_change(line: &Value) -> Option<LostChange> {
         number: line["number"].as_u64()?,
         time: line["time"].as_str()?.parse().ok()?,
         id: id.map(u128::to_be_bytes),
+        key: key.map(|key| Key(key.to_be_bytes())),
     })
 }
 
