@@ -309,3 +309,15 @@ def test_an_expired_erasure_reaches_the_last_message_that_a_recovery_has_kept(tm
 
         site.ctl("reconcile")
         assert users.bodies("team") == [None]
+
+
+@pytest.mark.slow
+def test_an_abandoned_file_without_a_superblock_stays_due(tmp_path):
+    with Fragile(tmp_path, names="a") as site:
+        (file,) = site.begin().files("a")
+        file.with_name("damaged.abandoned").write_text("not a data file")
+
+        printed = site.ctl("reconcile", code=1)
+        (step,) = [line for line in printed.splitlines() if "damaged.abandoned on a: NOT DONE" in line]
+        site.ctl("reconcile", "--skip", step.split()[0])
+        assert site.files("a", "damaged.abandoned")

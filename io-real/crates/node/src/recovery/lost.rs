@@ -24,11 +24,12 @@ use super::order::Assessed;
 use crate::config::Config;
 use crate::data_file::superblock_of;
 use crate::export::HistoryError;
+use crate::health::abandoned_files;
 
 /// A node's witnesses that are not settled.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Witnesses {
-    /// The files that were set aside, each with its shard.
+    /// The files that were set aside, each with its shard, or zero if that is unknown.
     pub files: Vec<(u32, Assessed)>,
     pub directories: Vec<String>,
     /// The abandoned files that are not offered again.
@@ -66,6 +67,14 @@ pub(crate) fn witnesses(config: &Config) -> Witnesses {
             if result != Err(ForkError::Empty.to_string()) {
                 found.files.push((shard.0, Assessed::new(path.display().to_string(), false, result)));
             }
+        }
+    }
+
+    // A file without a readable superblock shows no shard, but may have had lost changes.
+    let paths = abandoned_files(config).into_iter().map(|name| config.state_folder().join(name));
+    for path in paths.filter(|path| is_abandoned(path)) {
+        if let Err(error) = superblock_of(&path) {
+            found.files.push((0, Assessed::new(path.display().to_string(), false, Err(error.to_string()))));
         }
     }
     found
