@@ -117,3 +117,17 @@ def test_a_copy_of_the_store_at_another_endpoint_is_named(tmp_path, model_store)
 
         assert read(chat_of(site, "ada", node="e"), "r", attachment) == PNG
         assert "one value on a, and another on e" in advice(site, "attachments.endpoint")
+
+
+def test_nothing_is_removed_while_an_abandoned_file_may_have_its_message(tmp_path, model_store):
+    with site_with(tmp_path, model_store.bucket()) as site:
+        sent, _ = send(user_in(site.start(), "r"), "r")
+        model_store.copy(f"chat/test/files/1/{sent}", f"chat/test/files/1/{sent[:-16]}{'0' * 16}")
+        abandoned = site["a"].folder / "data/replica-7.tigerchat.abandoned"
+        abandoned.touch()
+        advice(site, abandoned.name)
+        assert abandoned.name in site.ctl("attachments", "check", "--remove-unknown", "--yes", code=1)
+
+        abandoned.unlink()
+        wait_until("the file is no longer reported", lambda: abandoned.name not in json.dumps(site.status()))
+        assert check(site, "--remove-unknown", "--yes")["removed"] == 1

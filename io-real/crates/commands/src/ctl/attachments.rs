@@ -14,6 +14,7 @@ use tigerchat_runtime::object;
 use tigerchat_runtime::stdout::printable;
 
 use super::fleet::{Fleet, FleetError};
+use super::health::abandoned_files;
 use super::terminal::{Progress, confirm};
 use crate::admin::attachments::{self as shards, ShardRecord};
 use crate::cli;
@@ -203,6 +204,11 @@ fn remove(fleet: &mut Fleet, survey: &Survey, objects: &[String], yes: bool) -> 
             let cause = "no coordinator confirms that all shards were listed, so nothing is removed";
             return Err(FleetError::Refused(ErrorCode::DirectoryUnavailable, cause.into()).into());
         }
+    }
+    if let Some(line) = abandoned_files(fleet).first() {
+        let cause =
+            format!("nothing is removed, because an old data file may have these objects' messages: {line}");
+        return Err(conflict(cause).into());
     }
     if !yes {
         confirm(&format!("Remove {} unknown objects from {} permanently?", objects.len(), survey.location))?;

@@ -62,14 +62,20 @@ pub(crate) fn warn_of_differences(fleet: &mut Fleet) {
 /// keys, the nodes cannot be asked.
 pub(crate) fn warn_of_abandoned_files(shard: &cli::Shard) {
     let Some(mut fleet) = shard.config.as_deref().and_then(|path| Fleet::load(path).ok()) else { return };
-    let nodes = fleet.survey();
-    for line in lines_about(&[Finding::FILES_ABANDONED], fleet.directory(), &nodes) {
+    for line in abandoned_files(&mut fleet) {
         eprintln!("warning: {line}");
     }
+}
+
+/// A line for each node that has abandoned files, or may have some.
+pub(crate) fn abandoned_files(fleet: &mut Fleet) -> Vec<String> {
+    let nodes = fleet.survey();
+    let mut lines = lines_about(&[Finding::FILES_ABANDONED], fleet.directory(), &nodes);
     for node in nodes.iter().filter(|node| node.replica_id.is_some() && node.status.is_none()) {
-        eprintln!(
-            "warning: node {} does not answer, so it was not checked for abandoned data files",
+        lines.push(format!(
+            "node {} does not answer, so it was not checked for abandoned data files",
             node.name
-        );
+        ));
     }
+    lines
 }
