@@ -70,7 +70,7 @@ fn of_edge(config: &Config) -> Vec<Hazard> {
     let networks = |key| items(values.get(key).unwrap_or_default()).filter_map(parse_network);
     let proxies = Vec::from_iter(networks("http.trusted_proxies"));
     let mut balancers = networks("http.proxy_protocol_from");
-    if balancers.any(|balancer| proxies.contains(&balancer)) {
+    if balancers.any(|balancer| proxies.iter().any(|proxy| proxy.contains(&balancer))) {
         let text = "a TCP balancer in trusted_proxies lets clients forge their addresses";
         hazards.push(Hazard::new(text, "list it only in http.proxy_protocol_from"));
     }

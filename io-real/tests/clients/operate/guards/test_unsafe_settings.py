@@ -25,6 +25,7 @@ MISTAKES = {
     "name your client as azp": lambda text: text + provider("one", 'issuer = "1"', 'audience = "account"'),
     "give each a user_prefix": lambda text: text + provider("one", 'issuer = "1"') + provider("two", 'issuer = "2"'),
     "forge their addresses": lambda text: text + BALANCER,
+    "a TCP balancer in trusted_proxies": lambda text: text + BALANCER.replace("127.0.0.9/32", "127.0.0.0/24"),
     "Redis is used without a login": lambda text: text + '[redis]\naddress = "redis.invalid:6379"\n',
     "use listen.line_tls": lambda text: text.replace("[listen]\n", '[listen]\nline = "0.0.0.0:7879"\n'),
     "has no TLS": lambda text: without(text, "tls").replace('clients = "127.0.0.1', 'clients = "0.0.0.0'),
