@@ -94,8 +94,10 @@ fn check_withheld(chat: &Chat, query: &ChangesQuery<'_>, at: &Position) -> Resul
         return Err(ErrorCode::CursorExpired);
     }
 
+    // A detached copy is never given again, so it holds up no consumer.
     let is_withheld = |id: RoomId| {
         chat.withholds(id)
+            && !chat.is_detached_copy(id)
             && chat.room_row(id).tenant == query.tenant
             && tables::room_name(&chat.forest, id).starts_with(query.prefix)
             && !chat.is_foreign(id)

@@ -24,6 +24,8 @@ pub(crate) struct AwaitedPeer {
     pub(crate) tenant: TenantId,
     pub(crate) region: String,
     pub(crate) rooms: u32,
+    /// This region has been detached from those rooms, so no relay ends their wait.
+    pub(crate) is_detached: bool,
 }
 
 #[cold]
@@ -98,9 +100,13 @@ impl Chat {
         place
     }
 
+    /// A copy that is itself detached never gets the erasures, and so withholds its text until it is deleted. An immutable
+    /// one cannot be deleted, and stops waiting.
     pub(super) fn stop_awaiting_detached(&mut self, turn: Turn, id: RoomId) {
-        let linked = GlobalRow::at(&self.forest, id).roles.linked();
-        self.keep_awaiting(turn, id, linked);
+        let roles = GlobalRow::at(&self.forest, id).roles;
+        if !self.is_detached_copy(id) || self.details(id).has(tables::IMMUTABLE) {
+            self.keep_awaiting(turn, id, roles.linked());
+        }
     }
 
     /// Ends the wait for all regions but `peers`.
@@ -133,10 +139,14 @@ impl Chat {
             for at in (0..REGIONS_MAX).filter(is_awaited) {
                 let tenant = self.room_row(id).tenant;
                 let region = row.roles.name(at);
-                match peers.iter().position(|it| it.tenant == tenant && it.region == region) {
+                let is_detached = self.is_detached_copy(id);
+                let is_same = |it: &AwaitedPeer| {
+                    it.tenant == tenant && it.region == region && it.is_detached == is_detached
+                };
+                match peers.iter().position(is_same) {
                     Some(known) => peers[known].rooms += 1,
                     None if peers.len() < limit => {
-                        peers.push(AwaitedPeer { tenant, region: region.into(), rooms: 1 });
+                        peers.push(AwaitedPeer { tenant, region: region.into(), rooms: 1, is_detached });
                     }
                     None => {}
                 }

@@ -15,6 +15,11 @@ impl Chat {
         row.state().awaited != 0 || (self.is_other_history(self.history_id) && self.erasing_peers(id) != 0)
     }
 
+    /// Whether this region has been detached from a global room.
+    pub(in crate::chat) fn is_detached_copy(&self, id: RoomId) -> bool {
+        tables::global(&self.forest, id).is_some_and(|row| row.roles.is_detached(row.roles.own))
+    }
+
     pub(in crate::chat) fn history_note(&self) -> Option<HistoryNote> {
         self.forest.rows.note(&[Note::History as u8]).map(HistoryNote::unpack)
     }

@@ -40,7 +40,19 @@ impl PeerWatch {
     }
 }
 
-fn awaited_advice(AwaitedPeer { tenant, region, rooms }: &AwaitedPeer, shard: ShardId) -> Fact {
+fn awaited_advice(AwaitedPeer { tenant, region, rooms, is_detached }: &AwaitedPeer, shard: ShardId) -> Fact {
+    if *is_detached {
+        return Fact::Advice {
+            text: format!(
+                "global rooms of tenant {} on shard {} are unreadable, because this region was detached before they had the erasures of region {region} ({rooms} left)",
+                tenant.0, shard.0
+            ),
+            remedy:
+                "delete the rooms whose `room_info` has `detached`; `tigerchat export` can save them first"
+                    .into(),
+        };
+    }
+
     Fact::Advice {
         text: format!(
             "global rooms of tenant {} on shard {} are unreadable until they have the erasures of region {region} ({rooms} left)",

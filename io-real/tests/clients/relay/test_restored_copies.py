@@ -1,7 +1,7 @@
 """A restored copy of a global room withholds its text until it has the erasures of its peers."""
 
 import pytest
-from test_guarantees import cluster, create, heal
+from test_guarantees import announce, cluster, create, heal
 
 from clients import Chat
 from relaying import carry
@@ -89,3 +89,21 @@ def test_the_wait_includes_an_erasure_that_left_no_entry_at_the_peer(eu, us, tmp
         assert carry(eu.relay, us.relay, "short") == 0
         carry(us.relay, copy.relay, "short")
         assert copy.bodies("short") == [None, "last"]
+
+
+def test_a_restored_copy_that_learns_of_its_detachment_still_withholds_erased_text(eu, us, tmp_path):
+    create(eu, "parted")
+    [seq] = eu.write("parted", "secret")
+    heal("parted", eu, us)
+    with us.restored(tmp_path) as copy:
+        eu.relay("erase", room="parted", seq=seq)
+        heal("parted", eu, us)
+        eu.relay("room_update", room="parted", detach="us")
+
+        announce(eu, copy, "parted")
+        assert copy.info("parted")["detached"]
+        assert is_withheld(copy, "history", room="parted")
+        wait_until("status gives the cause", lambda: "this region was detached" in copy.ctl("status"))
+
+        copy.relay("room_delete", room="parted")
+        wait_until("the advice has ended", lambda: "this region was detached" not in copy.ctl("status"))
