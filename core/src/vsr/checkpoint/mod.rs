@@ -188,6 +188,11 @@ impl<M: Machine> Replica<M> {
         self.checkpointing.suspended = Some(Offline::Begins);
     }
 
+    /// Whether this replica only reads a stopped replica's file.
+    pub(in crate::vsr) fn is_offline(&self) -> bool {
+        self.checkpointing.suspended.is_some()
+    }
+
     /// Whether a checkpoint should start now: one is due and the op after it is committed.
     pub(super) fn checkpoint_is_next(&self) -> bool {
         self.checkpointing.due && self.commit_max > self.commit_min()

@@ -53,6 +53,11 @@ impl<M: Machine> Replica<M> {
     /// Primary: queues the command by which the state learns of a restore or a fork. Returns false if that command is due
     /// and has no space. No request may overtake it.
     pub(in crate::vsr) fn record_history_id(&mut self) -> bool {
+        if self.is_offline() {
+            // A sole voter leads even then, and would append an entry that is in no file.
+            return true;
+        }
+
         self.pass_history_id();
         let Some(command) = self.machine.history_command() else { return true };
         if self.state_lost || self.commit_min() < self.progress.view_start() {
