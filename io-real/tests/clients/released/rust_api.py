@@ -128,7 +128,8 @@ class Api:
         elif item.kind == "enum":
             variants = item.children(inner["variants"])
             yield from self.describe_all(path, variants)
-            if item.is_exhaustive() and not inner["has_stripped_variants"]:
+            # Every release adds error codes. Those that exist are compared one by one.
+            if item.is_exhaustive() and not inner["has_stripped_variants"] and item.name != "ErrorCode":
                 yield f"{path}: all variants", sorted(it.name for it in variants)
         elif item.kind == "trait":
             yield from self.describe_trait(path, item)
