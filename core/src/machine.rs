@@ -52,9 +52,9 @@ pub trait Machine {
     fn set_origin(&mut self, _shard: ShardId, _op: u64) {}
 
     /// Announces the id of this replica's log, which a restore or a fork changes. It is not part of the state, and may
-    /// affect only queries. Zero stands for none.
+    /// affect only queries. Zero stands for none. `is_restored` holds until a restored replica's first restart.
     #[doc(hidden)]
-    fn set_history(&mut self, _id: u32) {}
+    fn set_history(&mut self, _id: u32, _is_restored: bool) {}
 
     /// The command that records the announced id, while the state needs it and has another.
     #[doc(hidden)]

@@ -137,7 +137,7 @@ impl Chat {
         match action {
             // Each shard has its own presence and its own log.
             Action::Split(..)
-            | Action::Global(_, GlobalChange::History(_))
+            | Action::Global(_, GlobalChange::History { .. })
             | Action::Plain(Command::Enter { .. } | Command::Leave { .. }) => false,
             _ if self.fence.phase == Phase::Branched => true,
             Action::Person(_, PersonChange::Progress(_)) => self.check_tenant(tenant).is_err(),

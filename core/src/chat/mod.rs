@@ -141,6 +141,7 @@ impl Machine for Chat {
             if rules.refuses_missed_rows {
                 self.note_if_rowless();
             }
+            self.had_copies_at_upgrade = self.forest.slots(tables::GlobalRow::TABLE) > 0;
             self.release = release;
             Counters::at_mut(&mut self.forest, 0).set_release(release);
         }
@@ -159,12 +160,14 @@ impl Machine for Chat {
         self.note_origin(shard);
     }
 
-    fn set_history(&mut self, id: u32) {
+    fn set_history(&mut self, id: u32, is_restored: bool) {
         self.history_id = id;
+        self.is_restored = is_restored;
     }
 
     fn history_command(&self) -> Option<Vec<u8>> {
-        self.must_record_history().then(|| global::history_command(self.history_id))
+        self.must_record_history()
+            .then(|| global::history_command(self.history_id, self.is_from_older_backup()))
     }
 
     fn fence_of(&self, shard: ShardId) -> Option<u64> {

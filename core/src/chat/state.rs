@@ -64,6 +64,10 @@ pub struct Chat {
     pub(super) commands: u64,
     /// The id of this replica's log, or zero. Not part of the state.
     pub(super) history_id: u32,
+    /// Whether this is the first run of a restored replica. Not part of the state.
+    pub(super) is_restored: bool,
+    /// Whether this process has upgraded a state with global rooms. Not part of the state.
+    pub(super) had_copies_at_upgrade: bool,
 }
 
 impl Chat {
@@ -98,6 +102,8 @@ impl Chat {
             prefetched: Prefetched::default(),
             commands: 0,
             history_id: 0,
+            is_restored: false,
+            had_copies_at_upgrade: false,
         }
     }
 

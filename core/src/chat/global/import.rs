@@ -94,7 +94,7 @@ impl Chat {
         feed: &mut Vec<u8>,
     ) -> Done {
         let done = match change {
-            GlobalChange::History(id) => self.record_history(turn, id),
+            GlobalChange::History { id, is_restored } => self.record_history(turn, id, is_restored),
             _ if !turn.context.is_admin => Err(ErrorCode::Forbidden),
             _ if !is_room_name(subject.room) => Err(ErrorCode::RoomNameInvalid),
             GlobalChange::Import(batch) => self.import(turn, subject, batch, feed),

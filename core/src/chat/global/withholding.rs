@@ -29,9 +29,9 @@ pub(crate) struct AwaitedPeer {
 }
 
 #[cold]
-pub(in crate::chat) fn history_command(id: u32) -> Vec<u8> {
+pub(in crate::chat) fn history_command(id: u32, is_restored: bool) -> Vec<u8> {
     let subject = Subject { tenant: TenantId(0), room: "", user: "" };
-    let action = Action::Global(subject, GlobalChange::History(id));
+    let action = Action::Global(subject, GlobalChange::History { id, is_restored });
     let mut bytes = Vec::new();
     RoomCommand { context: Context::default(), action }.encode(&mut bytes).expect(NEVER_FULL);
     bytes
@@ -50,13 +50,18 @@ impl Chat {
     }
 
     /// Stores the id of the log. If the state comes from another log, all global rooms begin to wait.
-    pub(super) fn record_history(&mut self, turn: Turn, history: u32) -> Result<Outcome, ErrorCode> {
+    pub(super) fn record_history(
+        &mut self,
+        turn: Turn,
+        history: u32,
+        is_restored: bool,
+    ) -> Result<Outcome, ErrorCode> {
         if turn.session != 0 || !self.can_record_history() {
             return Err(ErrorCode::Forbidden);
         }
 
         let mut note = self.history_note().unwrap_or_default();
-        if self.is_other_history(history) {
+        if is_restored || self.is_other_history(history) {
             note.forked_at = turn.time;
             let copies: Vec<RoomId> = self.rooms.ids().filter(|id| self.is_global(*id)).collect();
             for id in copies {

@@ -70,7 +70,7 @@ pub(super) fn loss_of(action: &Action<'_>) -> Loss {
         Action::Global(_, change) => match change {
             // The peer sends the entries again, unless it has failed too.
             GlobalChange::Import(_) => Repeat(Topic::Rooms),
-            GlobalChange::Confirm(_) | GlobalChange::History(_) => Nothing,
+            GlobalChange::Confirm(_) | GlobalChange::History { .. } => Nothing,
         },
         Action::Attachment(_, change) => match change {
             AttachmentChange::Upload(_) => Report("uploads"),

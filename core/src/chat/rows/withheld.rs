@@ -12,7 +12,14 @@ impl Chat {
     /// the state does.
     pub(in crate::chat) fn withholds(&self, id: RoomId) -> bool {
         let Some(row) = tables::global(&self.forest, id) else { return false };
-        row.state().awaited != 0 || (self.is_other_history(self.history_id) && self.erasing_peers(id) != 0)
+        let will_wait = self.is_other_history(self.history_id) || self.is_from_older_backup();
+        row.state().awaited != 0 || (will_wait && self.erasing_peers(id) != 0)
+    }
+
+    /// Whether the global rooms come from a backup of release 3, which has no id that would show the restore.
+    pub(in crate::chat) fn is_from_older_backup(&self) -> bool {
+        let has_older_copies = self.had_copies_at_upgrade || !self.rules().global_guarantees;
+        self.is_restored && has_older_copies && self.history_note().is_none()
     }
 
     /// Whether this region has been detached from a global room.

@@ -47,7 +47,11 @@ impl<M: Machine> Replica<M> {
 
     pub(in crate::vsr) fn pass_history_id(&mut self) {
         let id = self.history_id().map_or(0, HistoryId::bits);
-        self.machine.set_history(id);
+        let is_first_run = self.superblock.durable().lineage > 0 && self.incarnation() == 1;
+
+        // A shard that is held at an earlier release could never end the wait.
+        let may_wait = Rules::of(self.advertised_release()).global_guarantees && !self.is_offline();
+        self.machine.set_history(id, is_first_run && may_wait);
     }
 
     /// Primary: queues the command by which the state learns of a restore or a fork. Returns false if that command is due

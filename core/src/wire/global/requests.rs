@@ -22,7 +22,11 @@ pub enum GlobalChange<'a> {
     Confirm(&'a [u8]),
     /// The id of the shard's log. Only the primary proposes it, and it names no room.
     #[doc(hidden)]
-    History(u32),
+    History {
+        id: u32,
+        /// The state has no id yet, and comes from a backup.
+        is_restored: bool,
+    },
 }
 
 impl<'a> GlobalChange<'a> {
@@ -30,7 +34,11 @@ impl<'a> GlobalChange<'a> {
         match *self {
             Self::Import(bytes) => out.put_u8(0).and_then(|()| out.put_long(bytes)),
             Self::Confirm(bytes) => out.put_u8(1).and_then(|()| out.put_long(bytes)),
-            Self::History(id) => out.put_u8(2).and_then(|()| out.put_u32(id)),
+            Self::History { id, is_restored } => {
+                out.put_u8(2)?;
+                out.put_u32(id)?;
+                out.put_u8(is_restored.into())
+            }
         }
     }
 
@@ -38,7 +46,7 @@ impl<'a> GlobalChange<'a> {
         match fields.u8()? {
             0 => fields.long().map(Self::Import),
             1 => fields.long().map(Self::Confirm),
-            2 => fields.u32().map(Self::History),
+            2 => Ok(Self::History { id: fields.u32()?, is_restored: fields.u8()? != 0 }),
             _ => Err(Malformed),
         }
     }

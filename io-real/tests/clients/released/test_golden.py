@@ -61,6 +61,10 @@ def test_every_kind_of_row_keeps_its_effect(tmp_path: Path, source: str) -> None
 
         # The batch has two messages that this copy has never seen. A tombstone keeps the erased one out.
         call("import", room="world", batch=recorded["batch"])
+        if source == "backup":
+            assert call.refusal("history", room="world") == "peers_awaited"
+            call("room_update", room="world", detach="eu", home="us")
+            call("room_update", room="world", detach="ap")
         assert call.bodies("world") == ["kept", "late"]
 
         # Work that was due is finished.
