@@ -24,7 +24,9 @@ class Backend:
         def final_reply() -> Json | None:
             with contextlib.closing(Rest(self.node, self.token)) as rest:
                 reply = rest.request("POST", "/rpc", {"id": 1, "as": user, method: fields})[2]
-            return None if reply.get("error", {}).get("temporary") else reply
+            error = reply.get("error", {})
+            # No relay runs here, so a wait for peers does not end by itself.
+            return None if error.get("temporary") and error["name"] != "peers_awaited" else reply
 
         return wait_until(f"{method} is answered", final_reply)
 

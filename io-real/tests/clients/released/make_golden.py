@@ -33,14 +33,14 @@ def released_binary() -> None:
     assert "0.1.2" in tigerchat("version")
 
 
-def keep(name: str, folder: Path, recorded: Json) -> None:
+def keep(name: str, folder: Path, recorded: Json, version: str = "0.1.2") -> None:
     def select(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
         # The file `clock` counts only until the machine restarts.
         return None if member.issym() or member.name.endswith((".log", "/clock")) else member
 
     (folder / "recorded.json").write_text(json.dumps(recorded, indent=1))
-    GOLDEN.mkdir(exist_ok=True)
-    with tarfile.open(GOLDEN / f"{name}.tar.xz", "x:xz") as archive:
+    (GOLDEN / version).mkdir(exist_ok=True)
+    with tarfile.open(GOLDEN / version / f"{name}.tar.xz", "x:xz") as archive:
         archive.add(folder, ".", filter=select)
 
 

@@ -19,15 +19,15 @@ from features import Backend, Json
 from operated import tigerchat
 from servers import BINARY, NO_RATE_LIMITS, ROOT, Member, free_ports, wait_until
 
-GOLDEN = ROOT / "io-real/tests/golden/0.1.2"
+GOLDEN = ROOT / "io-real/tests/golden"
 # The date at which the clusters were written, in Unix seconds: 2025-01-01.
 WRITTEN = 1_735_689_600
 HOUR = 3600
 
 
-def unpack(name: str, folder: Path) -> Json:
-    """Returns what the released version answered when it wrote the archive."""
-    with tarfile.open(GOLDEN / f"{name}.tar.xz") as archive:
+def unpack(name: str, folder: Path, version: str = "0.1.2") -> Json:
+    """Returns what that version answered when it wrote the archive."""
+    with tarfile.open(GOLDEN / version / f"{name}.tar.xz") as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(folder)
     for file in folder.rglob("*.tigerchat"):
