@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tigerchat_core::chat::lost::{LostChange, LostSink};
+use tigerchat_core::chat::lost::{ChangeSink, LostChange};
 use tigerchat_core::fork;
 use tigerchat_core::fork::reconcile::{Order, Planner, Verdict, Witness, read_lost};
 use tigerchat_core::offline::Stopped;
@@ -29,7 +29,7 @@ const PLANS_MAX: u32 = 8;
 
 struct Changes(Vec<LostChange>);
 
-impl LostSink for Changes {
+impl ChangeSink for Changes {
     fn entry(&mut self, _: &MessageEvent<'_>) {}
 
     fn change(&mut self, change: LostChange) {

@@ -3,6 +3,7 @@
 //! Invariant: a finding describes the file's last state, so a change that was taken back before the loss is not found.
 
 mod kinds;
+mod released;
 mod rooms;
 
 use alloc::collections::BTreeSet;
@@ -10,6 +11,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use self::kinds::{Loss, Topic, loss_of};
+pub use self::released::{LostSink, Remedy, RemedyKind};
 use super::Chat;
 use super::rows::global::ended_key;
 use super::tables::{DeletionRow, RevocationRow, Row as _};
@@ -28,7 +30,7 @@ use crate::wire::retention::Policy;
 use crate::wire::rooms::{Action, Change, RoomCommand, Subject};
 
 /// Receives the results of a search.
-pub trait LostSink {
+pub trait ChangeSink {
     fn entry(&mut self, entry: &MessageEvent<'_>);
     fn change(&mut self, change: LostChange);
 }
@@ -236,18 +238,18 @@ struct Search<'a> {
     /// The log's erasures, for the same reason.
     erasures: Vec<LoggedErasure<'a>>,
     blocks: &'a mut dyn Blocks,
-    sink: &'a mut dyn LostSink,
+    sink: &'a mut dyn ChangeSink,
 }
 
 impl Chat {
     /// Reports the entries after a fork, and the other changes.
     #[cold]
-    pub(crate) fn lost_since(
+    pub(crate) fn search_lost(
         &self,
         fork: ForkPoint,
         log: &LostLog,
         blocks: &mut dyn Blocks,
-        sink: &mut dyn LostSink,
+        sink: &mut dyn ChangeSink,
     ) -> Result<(), Unanswered> {
         let member = |action| match action {
             Action::Entry(_, Change::Member { user, .. }) => Some(Subject { user, ..action.subject() }),

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::chat::Chat;
-use crate::chat::lost::{LostLog, LostSink};
+use crate::chat::lost::{ChangeSink, LostLog, LostSink, Remedy};
 use crate::chat::tests::LAYOUT;
 use crate::chat::tests::disk::Disk;
 use crate::directory::testing::{cluster, node};
@@ -107,7 +107,7 @@ impl Shard {
     /// What it shows as a file whose log does not reach back to the fork.
     fn witness(&self, fork: ForkPoint) -> Witness {
         let mut witness = Witness { shard: FIRST_SHARD, fork, changes: Vec::new() };
-        self.chat.lost_since(fork, &LostLog::default(), &mut self.disk.clone(), &mut witness).unwrap();
+        self.chat.search_lost(fork, &LostLog::default(), &mut self.disk.clone(), &mut witness).unwrap();
         witness
     }
 
@@ -154,7 +154,7 @@ impl Shard {
     }
 }
 
-impl LostSink for Witness {
+impl ChangeSink for Witness {
     fn entry(&mut self, _: &MessageEvent<'_>) {}
 
     fn change(&mut self, change: LostChange) {
@@ -426,4 +426,34 @@ fn a_demotion_does_not_lift_a_ban_of_the_same_plan() {
     let mut steps = plan(&[&Shard::new(3)], &Directory::default(), &witnesses);
     steps.retain(|it| matches!(it.verdict, Verdict::Repeat { .. }));
     assert!(steps.iter().map(|it| it.what.as_str()).eq(["ban zed in room old of tenant 1"]), "{steps:?}");
+}
+
+#[derive(Default)]
+struct Remedies {
+    entries: usize,
+    found: Vec<String>,
+}
+
+impl LostSink for Remedies {
+    fn entry(&mut self, _: &MessageEvent<'_>) {
+        self.entries += 1;
+    }
+
+    fn remedy(&mut self, remedy: Remedy<'_>) {
+        self.found.push(format!("{} {}", remedy.kind.name(), remedy.subject.user));
+    }
+}
+
+#[test]
+fn the_released_search_still_gives_lost_entries_and_their_remedies() {
+    let mut shard = Shard::new(3);
+    let fork = shard.op;
+    shard.set_role("old", Role::Banned);
+
+    for time in [None, Some(time_of(fork))] {
+        let mut remedies = Remedies::default();
+        shard.chat.lost_since((fork, time), &mut shard.disk.clone(), &mut remedies).unwrap();
+        assert_eq!(remedies.entries, 1);
+        assert_eq!(remedies.found, ["ban zed"]);
+    }
 }

@@ -1,6 +1,6 @@
 //! The reading of a data file that a fork has left behind.
 
-use crate::chat::lost::{LostLog, LostSink};
+use crate::chat::lost::{ChangeSink, LostLog};
 use crate::machine::Unanswered;
 use crate::offline::{FileBlocks, ReadAt, Stopped};
 use crate::shard::lineage::{ForkPoint, Survivor};
@@ -20,7 +20,7 @@ pub fn read_lost(
     fork: ForkPoint,
     sealing: Option<&dyn Sealing>,
     read: &mut ReadAt<'_>,
-    sink: &mut dyn LostSink,
+    sink: &mut dyn ChangeSink,
 ) -> Result<(), Unanswered> {
     if stopped.executed() <= fork.op {
         return Ok(());
@@ -47,5 +47,5 @@ pub fn read_lost(
     }
 
     let mut blocks = FileBlocks::new(&stopped.superblock.config, read).under(sealing);
-    stopped.chat().lost_since(fork, &log, &mut blocks, sink)
+    stopped.chat().search_lost(fork, &log, &mut blocks, sink)
 }

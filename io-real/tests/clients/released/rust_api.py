@@ -15,6 +15,8 @@ from typing import Any
 Json = dict[str, Any]
 Shapes = Iterator[tuple[str, Any]]
 TYPES = {"struct", "enum", "union", "trait"}
+# Every release adds error codes. Those that exist are compared one by one.
+GROW_WITH_ERROR_CODES = ("::ErrorCode: all variants", "::Edge::refusals: signature")
 # Programs on stable Rust cannot name these traits.
 UNSTABLE_TRAITS = {"Freeze", "UnsafeUnpin", "TrivialClone"}
 
@@ -128,8 +130,7 @@ class Api:
         elif item.kind == "enum":
             variants = item.children(inner["variants"])
             yield from self.describe_all(path, variants)
-            # Every release adds error codes. Those that exist are compared one by one.
-            if item.is_exhaustive() and not inner["has_stripped_variants"] and item.name != "ErrorCode":
+            if item.is_exhaustive() and not inner["has_stripped_variants"]:
                 yield f"{path}: all variants", sorted(it.name for it in variants)
         elif item.kind == "trait":
             yield from self.describe_trait(path, item)
@@ -213,7 +214,7 @@ def breaks(released: Api, current: Api) -> Iterator[str]:
     for name, shape in released.shapes(paths).items():
         if name not in shapes:
             yield f"missing: {name}"
-        elif shape != shapes[name]:
+        elif shape != shapes[name] and not name.endswith(GROW_WITH_ERROR_CODES):
             texts = [json.dumps(it, indent=1).splitlines() for it in (shape, shapes[name])]
             yield "\n".join([f"changed: {name}", *difflib.unified_diff(*texts, "released", "current", lineterm="")])
 

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tigerchat_core::chat::lost::{LostChange, LostKind, LostSink};
+use tigerchat_core::chat::lost::{ChangeSink, LostChange, LostKind};
 use tigerchat_core::fork::ForkError;
 use tigerchat_core::fork::reconcile::read_lost;
 use tigerchat_core::offline::Stopped;
@@ -108,7 +108,7 @@ struct Lines<'a> {
     send: &'a dyn Fn(Value),
 }
 
-impl LostSink for Lines<'_> {
+impl ChangeSink for Lines<'_> {
     fn entry(&mut self, it: &MessageEvent<'_>) {
         if self.content == Content::Changes {
             return;
