@@ -25,6 +25,7 @@ fn swarm_seeds_that_once_failed_pass() {
         (180_006_012_271, "an edge repeats a stored message in a new session, after its room's deletion"),
         (180_009_011_989, "an edge follows a dead replica while a terminal's last lines commit"),
         (180_010_002_045, "a replayed follow request brings back an old filter"),
+        (180_018_000_383, "a global room of release 3 is to gain a region"),
     ] {
         assert_eq!(judge(&Recipe::of(&io_sim::Plan::SWARM, seed)), None, "{cause}");
     }

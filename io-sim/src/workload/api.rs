@@ -367,6 +367,15 @@ impl World<'_> {
         }
     }
 
+    /// Tells the model which ops may be of release 3.
+    pub(crate) fn report_release(&mut self, place: Place) {
+        let is_used =
+            self.users.api.as_ref().is_some_and(|api| api.has_regions) && self.shard_at(place) >= SHARD;
+        if is_used && let Some(view) = self.view_of(place).filter(|view| view.release == STRICT_RELEASE) {
+            self.api().workloads.iter_mut().for_each(|workload| workload.note_release_3(view.op));
+        }
+    }
+
     /// Checks that no history starts earlier than after an earlier op. Between two of its reads, the model would miss that.
     pub(crate) fn check_firsts(&mut self, place: Place) {
         let Some(chat) = self.replica(place).map(Replica::machine).filter(|chat| chat.ages()) else { return };

@@ -33,6 +33,7 @@ impl World<'_> {
     pub(crate) fn inspect_for_workloads(&mut self, place: Place) {
         self.count_voters(place);
         self.report_revocations(place);
+        self.report_release(place);
         if self.shard_at(place) == SHARD {
             self.verify_wipe(place);
             self.report_shares(place);

@@ -86,6 +86,12 @@ pub(crate) fn check_update(room: &Room, call: &Call, refusals: &mut Refusals) {
     refusals.when(call.gives("regions") && !can_have_them, INVALID);
 }
 
+/// A room of release 3 gains no region until it has learned that its peers are upgraded, and here they never answer.
+pub(crate) fn check_peer_releases(room: &Room, call: &Call, setup: &Setup, refusals: &mut Refusals) {
+    let has_peers = room.regions.as_ref().is_some_and(|it| it.peers.values().any(|is_detached| !is_detached));
+    refusals.perhaps(call.gives("regions") && has_peers && room.epoch <= setup.release_3_through, INVALID);
+}
+
 /// Returns whether an update names a region that the room lacked.
 pub(crate) fn add_regions(room: &mut Room, call: &Call) -> bool {
     let Some(Regions { own, peers }) = &mut room.regions else { return false };

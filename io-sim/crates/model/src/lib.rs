@@ -92,6 +92,8 @@ pub struct Setup {
     /// Earlier scenes may have left rooms in that share.
     has_earlier_rooms: bool,
     has_full_revocations: bool,
+    /// The last op that may be of release 3.
+    release_3_through: u64,
     /// As the logins have announced them.
     regions: Option<global::Regions>,
 }

@@ -192,6 +192,12 @@ impl Workload {
         self.setup.has_tenant_share = true;
     }
 
+    /// Reports that a shard still ran release 3 when its log had this op.
+    #[doc(hidden)]
+    pub fn note_release_3(&mut self, op: u64) {
+        self.setup.release_3_through = self.setup.release_3_through.max(op);
+    }
+
     /// Makes no further revocation, because a full table would merge it with others and so end more tokens.
     pub fn end_revocations(&mut self) {
         (self.setup.has_full_revocations, self.setup.deletes_in_faults) = (true, false);

@@ -16,7 +16,7 @@ use crate::json::Members as _;
 use crate::people::{People, reports};
 use crate::refusals::Refusals;
 use crate::state::{Entry, HANDSHAKE, MESSAGE, Room, State, UsedKey};
-use crate::{Setup, Verdict, attachments, request, require};
+use crate::{Setup, Verdict, attachments, global, request, require};
 
 /// The errors of a shard with small tables. They have no effect, and any write may get them.
 pub(crate) const SHORTAGES: [&str; 6] = [
@@ -185,7 +185,11 @@ fn refusals(state: &State, write: Write<'_>) -> Refusals {
             let removed = (earlier.map_or(0, |it| it.removed.0), room.removed.1);
             refusals_in(&Room { removed, ..room.clone() }, people, call, write.when)
         }
-        Ok(room) => refusals_in(room, people, call, write.when),
+        Ok(room) => {
+            let mut refusals = refusals_in(room, people, call, write.when);
+            global::check_peer_releases(room, call, write.setup, &mut refusals);
+            refusals
+        }
     };
     refusals.perhaps(
         matches!(call.method, "read" | "inbox_set") && state.rooms.get(call.room()).is_some_and(is_stranger),
