@@ -40,7 +40,7 @@ const ROWS: &[(&str, u64)] = &[
     ("crashes of replicas", 140),
     ("checkpoints", 850),
     ("restores", 25),
-    ("reads that awaited peers", 1),
+    ("reads that awaited peers", 65),
     ("replayed imports", 2_600),
     ("imports from a clock far ahead", 80),
     ("compared messages", 2_100),

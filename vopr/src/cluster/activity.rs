@@ -77,8 +77,8 @@ const ROWS: [(&str, u64); 31] = [
     ("splits", 4),
     ("compactions of the directory", 5),
     ("retries refused by the wrong shard", 100),
-    ("rejoins that repeat every restriction", 1),
-    ("orders to restart a shard empty", 1),
+    ("rejoins that repeat every restriction", 3),
+    ("orders to restart a shard empty", 3),
 ];
 
 /// Whether a rejoin had each kind of restriction to repeat, and a newer message to spare.
