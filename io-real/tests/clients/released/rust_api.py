@@ -6,6 +6,7 @@ Unlike cargo-semver-checks, it follows re-exports into other crates, so an item 
 
 import difflib
 import json
+import re
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -15,8 +16,6 @@ from typing import Any
 Json = dict[str, Any]
 Shapes = Iterator[tuple[str, Any]]
 TYPES = {"struct", "enum", "union", "trait"}
-# Every release adds error codes. Those that exist are compared one by one.
-GROW_WITH_ERROR_CODES = ("::ErrorCode: all variants", "::Edge::refusals: signature")
 # Programs on stable Rust cannot name these traits.
 UNSTABLE_TRAITS = {"Freeze", "UnsafeUnpin", "TrivialClone"}
 
@@ -205,6 +204,17 @@ class Api:
                     yield from self.describe_trait_impl(Item(crate, int(number)))
 
 
+def only_adds_error_codes(name: str, released: Any, current: Any) -> bool:
+    """Every release adds codes, which also lengthens the array that has a count for each."""
+    if name.endswith("::ErrorCode: all variants"):
+        return set(released) <= set(current)
+
+    if name.endswith("::Edge::refusals: signature"):
+        length = re.compile(r'"len": "\d+"')
+        return length.sub("", json.dumps(released)) == length.sub("", json.dumps(current))
+    return False
+
+
 def breaks(released: Api, current: Api) -> Iterator[str]:
     for path in sorted(released.public.keys() - current.public.keys()):
         yield f"missing: {path}"
@@ -214,7 +224,7 @@ def breaks(released: Api, current: Api) -> Iterator[str]:
     for name, shape in released.shapes(paths).items():
         if name not in shapes:
             yield f"missing: {name}"
-        elif shape != shapes[name] and not name.endswith(GROW_WITH_ERROR_CODES):
+        elif shape != shapes[name] and not only_adds_error_codes(name, shape, shapes[name]):
             texts = [json.dumps(it, indent=1).splitlines() for it in (shape, shapes[name])]
             yield "\n".join([f"changed: {name}", *difflib.unified_diff(*texts, "released", "current", lineterm="")])
 
