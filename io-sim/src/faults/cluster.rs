@@ -10,6 +10,7 @@ use tigerchat_core::directory::{NodeEntry, NodeId, Sizes};
 use tigerchat_core::types::{Address, ReplicaId, TenantId};
 use tigerchat_core::vsr::replica::ShardConfig;
 
+use super::mix::{Mix, Operation, Workload};
 use super::simulation::Topology;
 use super::{ClockSteps, Clocks, Drawn, Plan, Shape};
 use crate::world::CLUSTER;
@@ -26,8 +27,6 @@ pub(crate) const CREATED: [TenantId; 2] = [TenantId(13), TenantId(14)];
 pub(crate) const PACE: u32 = 4;
 /// The share of runs that keep their corruption. No disk is wiped in them, because it might hold the last intact copy.
 const WITH_CORRUPTION: Ppm = 350_000;
-/// The share of accidents that a standby region takes the place of.
-const WITH_STANDBY: Ppm = 250_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NodeSetup {
@@ -41,6 +40,7 @@ pub(crate) struct NodeSetup {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Setup {
     pub(crate) seed: u64,
+    pub(crate) mix: Mix,
     pub(crate) nodes: Vec<NodeSetup>,
     pub(crate) has_edge_node: bool,
     /// `None` for a single-shard cluster that the operator migrates.
@@ -87,19 +87,23 @@ impl Setup {
 
     pub(super) fn sample(plan: &Plan, seed: u64, topology: &Topology) -> Self {
         let mut random = Random::new(seed, "cluster setup", 0);
+        let mix = topology.mix.clone().unwrap_or_else(|| Mix::sample(seed));
+        let has_standby = mix.does(Operation::Switch) || mix.does(Operation::Promotion);
+        let loses_nodes = mix.does(Operation::Recovery) || mix.does(Operation::Remount);
         let mut has = |part, chance| random.chance(chance) && topology.has(part);
         let is_faulty = plan.crashes > 0 || plan.partitions > 0;
-        let is_ahead = has("directory.wrong-time", plan.clocks / 2);
+        // Only the residents have no keys or tokens with the true time.
+        let is_ahead = has("directory.wrong-time", plan.clocks) && mix.workloads.is_empty();
         let mut setup = Self {
             seed,
             has_faults: is_faulty && topology.has("directory.faults"),
             rests: has("directory.rest", 20_000),
             restarts: has("directory.restarts", 300_000) && is_faulty,
-            has_accident: has("directory.accident", 500_000) && is_faulty,
+            has_accident: (has_standby || loses_nodes) && topology.has("directory.accident"),
             has_rivals: has("directory.rivals", 500_000),
-            // Their keys and tokens have the true time.
-            has_users: has("directory.users", 600_000) && !is_ahead,
-            has_model: has("directory.model", 600_000) && !is_ahead,
+            has_users: mix.has(Workload::Users) && topology.has("directory.users"),
+            has_model: mix.has(Workload::Model) && topology.has("directory.model"),
+            mix,
             ahead_s: *random.pick(&STEPS[2..]) * i64::from(is_ahead),
             has_edge_node: random.chance(300_000),
             joins_first_shard: random.chance(500_000),
@@ -109,7 +113,7 @@ impl Setup {
         setup.sample_shards(topology, &mut Random::new(seed, "cluster setup", 1));
         setup.sample_nodes(topology, &mut Random::new(seed, "cluster setup", 2));
         let mut random = Random::new(seed, "cluster setup", 4);
-        if topology.regions.map_or(setup.has_accident && random.chance(WITH_STANDBY), |regions| regions > 1) {
+        if topology.regions.map_or(setup.has_accident && has_standby, |regions| regions > 1) {
             (setup.has_accident, setup.standby_nodes) =
                 (true, REPLICAS + usize::from(random.chance(200_000)));
             setup.nodes.extend((0..setup.standby_nodes).map(|at| NodeSetup {
@@ -118,7 +122,8 @@ impl Setup {
                 is_late: true,
             }));
         }
-        let splits = topology.splits.unwrap_or(*random.pick(&[0, 0, 0, 0, 0, 0, 1, 3]));
+        let drawn_splits = if setup.mix.does(Operation::Split) { *random.pick(&[1, 3]) } else { 0 };
+        let splits = topology.splits.unwrap_or(drawn_splits);
         setup.splits = if topology.has("directory.splits") { splits.into() } else { 0 };
         // The users' checkers compare ops, so their tenants must have one shard.
         setup.has_users &= setup.first_shards.unwrap_or(1) == 1;

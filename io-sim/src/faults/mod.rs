@@ -10,6 +10,8 @@ mod clocks;
 pub(crate) mod cluster;
 mod links;
 mod long;
+#[doc(hidden)]
+pub mod mix;
 mod plans;
 pub mod recipe;
 pub mod simulation;

@@ -9,6 +9,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 
 use super::cluster::Setup;
+use super::mix::Mix;
 use super::recipe::Recipe;
 use super::{Drawn, Plan};
 
@@ -50,6 +51,9 @@ pub struct Topology {
     pub regions: Option<u8>,
     /// The most splits during the faults.
     pub splits: Option<u8>,
+    /// Exactly these workloads and operations.
+    #[doc(hidden)]
+    pub mix: Option<Mix>,
     /// Some of the [`PARTS`].
     pub without: BTreeSet<&'static str>,
 }
@@ -102,13 +106,17 @@ impl Simulation {
                 _ if name == Plan::GLOBAL.name || Plan::APPLICATIONS.iter().any(|plan| plan.name == name) => {
                     return Err(format!("its regions have no directory, so {part} does not apply to {name}"));
                 }
+                Some(("with", names)) => {
+                    topology.mix = Some(Mix::parse(names)?);
+                    continue;
+                }
                 Some(("nodes", text)) => (&mut topology.nodes, NODES, text),
                 Some(("shards", text)) => (&mut topology.shards, SHARDS, text),
                 Some(("splits", text)) => (&mut topology.splits, 0..=4, text),
                 Some(("regions", text)) => (&mut topology.regions, 1..=2, text),
                 _ => {
                     return Err(format!(
-                        "expected nodes=N, shards=N, regions=N or splits=N after the plan, not {part}"
+                        "expected nodes=N, shards=N, regions=N, splits=N or with=NAMES after the plan, not {part}"
                     ));
                 }
             };
@@ -157,7 +165,7 @@ impl Simulation {
 
 impl fmt::Display for Simulation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some(Topology { nodes, shards, regions, splits, without }) = &self.topology else {
+        let Some(Topology { nodes, shards, regions, splits, mix, without }) = &self.topology else {
             return self.recipe.fmt(f);
         };
         let plan = self.recipe.plan.name;
@@ -166,6 +174,7 @@ impl fmt::Display for Simulation {
         name.extend(shards.map(|shards| format!(",shards={shards}")));
         name.extend(regions.map(|regions| format!(",regions={regions}")));
         name.extend(splits.map(|splits| format!(",splits={splits}")));
+        name.extend(mix.iter().map(|mix| format!(",with={mix}")));
         f.write_str(&self.recipe.to_string().replacen(plan, &name, 1))?;
         without.iter().try_for_each(|part| writeln!(f, "without {part}"))
     }
@@ -177,7 +186,9 @@ mod tests {
 
     #[test]
     fn a_simulation_round_trips() {
-        for name in ["swarm", "cluster", "storage,shards=4", "swarm,nodes=6,shards=1"] {
+        for name in
+            ["swarm", "cluster", "storage,shards=4", "swarm,nodes=6,shards=1", "calm,with=model+split"]
+        {
             let mut simulation = Simulation::named(name, 7).unwrap();
             simulation.recipe.off.insert(1);
             simulation.topology.iter_mut().for_each(|topology| topology.without.extend(&PARTS[..2]));
@@ -211,7 +222,7 @@ mod tests {
     fn an_invalid_size_is_refused_with_its_line() {
         for (text, complaint) in [
             ("\nworld plan=swarm,nodes=2 seed=1", "line 2: nodes=2: expected 3 to 7"),
-            ("world plan=cluster,zones=2 seed=1", "expected nodes=N, shards=N, regions=N or splits=N"),
+            ("world plan=cluster,zones=2 seed=1", "expected nodes=N, shards=N, regions=N, splits=N"),
             ("world plan=drills,shards=2 seed=1", "shards=2 does not apply"),
             ("world plan=swarm seed=1\nwithout directory.rest", "line 2: unknown knob"),
         ] {

@@ -14,4 +14,6 @@ pub mod observer;
 pub mod reconciliation;
 pub mod record;
 pub mod situations;
+#[doc(hidden)]
+pub mod tally;
 pub mod trace;

@@ -9,6 +9,8 @@ pub mod erasures;
 pub(crate) mod greed;
 pub(crate) mod inspection;
 pub(crate) mod keys;
+#[doc(hidden)]
+pub mod notices;
 pub(crate) mod presence;
 pub(crate) mod reads;
 pub(crate) mod residents;

@@ -18,6 +18,8 @@ use super::webhooks::WebhookEvent;
 use super::{CallId, UserId};
 use crate::observe::global::{GlobalEvent, REGIONS};
 use crate::observe::record::Record;
+use crate::observe::tally::Tally;
+use crate::workload::notices::Notice;
 use crate::world::World;
 
 /// Receives each [`ClientEvent`] with its virtual time. Returning `Break` stops the run.
@@ -185,6 +187,10 @@ pub enum ClientEvent {
     /// A region of a run with global rooms, and what happened there.
     Global(usize, GlobalEvent),
     Application(ApplicationEvent),
+    #[doc(hidden)]
+    Notice(Notice),
+    #[doc(hidden)]
+    Tally(Tally),
 }
 
 /// A frame of one of the reference model's clients, or a result of the model.
@@ -222,6 +228,8 @@ impl fmt::Display for ClientEvent {
             Self::Cluster(_, record) => record.fmt(f),
             Self::Global(region, event) => write!(f, "{}: {event}", REGIONS[*region]),
             Self::Application(event) => event.fmt(f),
+            Self::Notice(notice) => write!(f, "operation: {notice:?}"),
+            Self::Tally(tally) => write!(f, "tally: {tally:?}"),
             Self::Idled { changed_view: false } => f.write_str("the idle shard keeps its view"),
             Self::Idled { changed_view: true } => f.write_str("the idle shard has changed its view"),
             Self::IdleFailover { detection } => {
