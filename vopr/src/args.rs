@@ -8,6 +8,9 @@ const EXAMPLES: &str = "\
 Examples:
   vopr                                 run 1000 seeds on all cores
   vopr --seeds 30000                   run as many seeds as the nightly job
+  vopr --seeds 30000 --journal j       the same; after a stop, this command resumes
+  vopr --part 1/2 --journal j1         run half of the seeds, and the other half elsewhere
+  vopr --merge j1 j2                   report on both halves
   vopr --tables                        also print what the seeds covered
   vopr --minutes 10 --stop-at-first    run for ten minutes, or until the first failure
   vopr --seed 4711                     run one seed and print every event
@@ -30,13 +33,16 @@ Plans:
   edge      edge crashes, broken client connections and malformed client input
   drills    one scripted fault sequence per run, mostly from past bugs; no other faults
   calm      no faults
-  cluster   the faults of swarm with many shards and a directory. swarm adds one to every fifth seed
-  global    three clusters with global rooms, relays and restores. swarm adds one to every twentieth seed
-  encrypted devices in an encrypted room, with crashes, restores and a hostile member. swarm adds as many
-  matrix    the Matrix bridge and a model homeserver, with crashes of all three. swarm adds as many
+  cluster   the faults of swarm with many shards, all workloads and operations; every fifth seed of swarm
+  global    one shard with global rooms, relays and restores; every fortieth seed of swarm
+  encrypted one shard with the devices of an encrypted room and a hostile member; as many seeds of swarm
+  matrix    one shard with the Matrix bridge and a model homeserver; as many seeds of swarm
 
 The plans above cluster, except drills, also run with a directory, 3 to 7 nodes and 1 to 8 shards:
 --plan storage,nodes=5,shards=4
+The seed then draws workloads and operations, unless they are named: --plan cluster,with=model+split
+  workloads   users, model, views, devices, bridge, relays
+  operations  split, upgrade, remount, recovery, switch, promotion, restore, copy
 
 A seed determines a whole run: cluster, workload and faults. The same seed and build give the same history
 on every machine, so the seed is enough to replay a failure in the build that the report names.

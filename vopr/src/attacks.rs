@@ -5,16 +5,16 @@ use std::fmt;
 
 use io_sim::FrameCounts;
 use io_sim::nemesis::link_attacks::Attack;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::coverage::snake;
 
 /// Counts by the name of the attack.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Attacks(BTreeMap<String, Tried>);
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Tried {
     runs: u64,
     frames: u64,

@@ -7,6 +7,8 @@ use io_sim::nemesis::crash_points::{Pair, Point, Side, Strike, pairs};
 use serde::{Serialize, Serializer};
 use tigerchat_core::wire::frame::Command;
 
+use crate::swarm::saved::{Counts, counted};
+
 /// The number of injections for each combination of point, side and fault.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Boundaries {
@@ -99,6 +101,16 @@ impl fmt::Display for Boundaries {
             writeln!(f)?;
         }
         Ok(())
+    }
+}
+
+impl Counts for Boundaries {
+    fn to_counts(&self) -> Vec<u64> {
+        pairs().into_iter().map(|(point, side, strike)| self.count(point, side, strike)).collect()
+    }
+
+    fn from_counts(counts: &[u64]) -> Self {
+        Self::new(counted(pairs(), counts).collect())
     }
 }
 

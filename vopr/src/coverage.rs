@@ -1,15 +1,20 @@
 //! Message coverage: which network fault hit which message type.
 
+pub(crate) mod meetings;
+
 use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Serialize;
 use tigerchat_core::wire::frame::Command;
 
+use self::meetings::Meetings;
 use crate::attacks::Attacks;
 use crate::cluster::activity::Clusters;
+use crate::exceptions::Exceptions;
 use crate::model_coverage::ModelCoverage;
 use crate::situations::Situations;
+use crate::swarm::saved::{Counts, padded};
 
 /// The possible outcomes for a message, in column order.
 pub const FATES: [&str; 8] =
@@ -53,6 +58,10 @@ pub struct Coverage {
     pub(crate) matrix: crate::matrix::Totals,
     #[serde(skip)]
     pub(crate) model: ModelCoverage,
+    #[serde(skip)]
+    pub(crate) meetings: Meetings,
+    #[serde(skip)]
+    pub(crate) exceptions: Exceptions,
 }
 
 impl Coverage {
@@ -70,6 +79,8 @@ impl Coverage {
         self.attacks.merge(&other.attacks);
         self.situations.merge(&other.situations);
         self.model.merge(&other.model);
+        self.meetings.merge(&other.meetings);
+        self.exceptions.merge(&other.exceptions);
         self.clusters.merge(&other.clusters);
         self.global.merge(&other.global);
         self.encrypted.merge(&other.encrypted);
@@ -154,6 +165,23 @@ impl fmt::Display for Coverage {
             writeln!(f)?;
         }
         if self.attacks.is_empty() { Ok(()) } else { write!(f, "\n{}", self.attacks) }
+    }
+}
+
+/// Only the counts of messages.
+impl Counts for Coverage {
+    fn to_counts(&self) -> Vec<u64> {
+        let fates = |command| self.counts.get(&name_of(command)).copied().unwrap_or_default();
+        Command::ALL.into_iter().flat_map(fates).collect()
+    }
+
+    fn from_counts(counts: &[u64]) -> Self {
+        let rows = Command::ALL.into_iter().zip(counts.chunks(FATES.len()));
+        let sent = rows.filter(|(_, fates)| fates.iter().any(|count| *count > 0));
+        Self {
+            counts: sent.map(|(command, fates)| (name_of(command), padded(fates))).collect(),
+            ..Self::default()
+        }
     }
 }
 

@@ -15,6 +15,7 @@ pub mod cluster;
 pub mod coverage;
 pub mod distribution;
 pub mod encrypted;
+mod exceptions;
 pub mod global;
 pub mod junit;
 mod loss;

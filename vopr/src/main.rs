@@ -2,23 +2,25 @@
 #![forbid(unsafe_code)]
 
 use std::io::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{CommandFactory, Parser};
-use io_sim::{Plan, Recipe, Simulation};
+use io_sim::{Recipe, Simulation};
 use tigerchat_core::wire::entry::Digest;
 use vopr::args::Args;
+use vopr::junit;
 use vopr::progress::Progress;
 use vopr::report::Report;
 use vopr::run::{asked_for, catch_panics, follow_scenario, follow_simulation, run_simulation};
 use vopr::shrink::{Limits, judge_simulation, shrink_simulation};
 use vopr::stats::Floors;
-use vopr::swarm::{self, Failure, Harvest, Orders, SeedResult};
+use vopr::swarm::journal::{Header, Journal, JournalError};
+use vopr::swarm::seeds::{self, Part};
+use vopr::swarm::{Failure, Harvest, Orders, SeedResult, Swarm};
 use vopr::tell::Event;
 use vopr::trace::{Heading, Recorder};
-use vopr::{cluster, encrypted, global, junit, matrix};
 
 /// Runs make many small allocations and access tens of megabytes at random. mimalloc is fast at the former
 /// and uses huge pages.
@@ -35,6 +37,18 @@ struct Cli {
     /// Also print the coverage tables and distributions
     #[arg(long, conflicts_with_all = ["json", "digests", "shrink"])]
     tables: bool,
+
+    /// Record each seed's result in this file, and skip the seeds that it has, so that a stopped swarm resumes
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["seed", "scenario"])]
+    journal: Option<PathBuf>,
+
+    /// Run only one machine's share of the seeds, such as 2/4
+    #[arg(long, value_name = "I/N", conflicts_with_all = ["seed", "scenario"])]
+    part: Option<Part>,
+
+    /// Report on the seeds from these journals, and run nothing. Fails if a seed is in none
+    #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with_all = ["seed", "scenario", "journal", "part", "minutes"])]
+    merge: Vec<PathBuf>,
 }
 
 impl Cli {
@@ -63,7 +77,7 @@ fn main() -> ExitCode {
 /// Runs a scenario, a seed or a swarm of a plan.
 fn run(cli: &Cli) -> bool {
     let (args, twice) = (&cli.args, cli.args.check_determinism);
-    let of = |seed| Simulation::named(&args.plan, seed).expect("the plan was checked");
+    let of = |seed| seeds::simulation(&args.plan, seed).expect("the plan was checked");
     match (&args.scenario, args.seed) {
         (Some(file), _) => from_file(cli, file),
         (None, Some(seed)) => one(cli, &of(seed)),
@@ -71,11 +85,6 @@ fn run(cli: &Cli) -> bool {
             let problem = "--trace and --shrink need a single run: pass --seed S or --scenario FILE";
             Cli::command().error(clap::error::ErrorKind::MissingRequiredArgument, problem).exit()
         }
-        (None, None) if args.plan == Plan::SWARM.name => many(cli, &|seed| {
-            [cluster::add_to, global::add_to, encrypted::add_to, matrix::add_to]
-                .iter()
-                .fold(run_simulation(&of(seed), twice), |result, add_to| add_to(result, twice))
-        }),
         (None, None) => many(cli, &|seed| run_simulation(&of(seed), twice)),
     }
 }
@@ -84,16 +93,58 @@ fn run(cli: &Cli) -> bool {
 fn many(cli: &Cli, one: &(dyn Fn(u64) -> SeedResult + Sync)) -> bool {
     let args = &cli.args;
     let orders = orders(args);
-    let mut progress = Progress::new(&orders);
-    let harvest = swarm::run(&orders, one, |harvest, result| progress.update(harvest, result));
-    progress.finish();
-    let report = Report::new(args, &harvest, Floors::of(&args.plan), progress.elapsed());
+    let mut swarm = Swarm::new(orders.clone(), cli.part);
+    let header = Header::new(&args.plan, args.check_determinism);
+    for path in &cli.merge {
+        or_exit(path, Journal::read(path, &header, |result| swarm.add(&result)));
+    }
+
+    let began = Instant::now();
+    let ran = if cli.merge.is_empty() { run_swarm(cli, &orders, &mut swarm, one) } else { 0 };
+    let left = swarm.seeds_left().unwrap_or(0);
+    let harvest = swarm.finish();
+
+    let mut report = Report::new(args, &harvest, Floors::of(&args.plan), began.elapsed());
+    report.seeds_per_second = f64::from(ran) / report.seconds.max(0.001);
+    if left > 0 && !cli.merge.is_empty() {
+        report.missed.push(format!("the journals lack {left} of the {} seeds", left + report.seeds as u64));
+    } else if left > 0 && cli.journal.is_some() {
+        eprintln!("{left} seeds are left; the same command resumes");
+    }
+
     print(&match (args.digests, args.json) {
         (true, _) => digests(&harvest),
         (_, true) => format!("{}\n", report.to_json()),
         _ => cli.text_of(&report),
     });
     write_junit(args, &report) && report.passed()
+}
+
+/// Runs the seeds that the `--journal` lacks, and returns their number.
+fn run_swarm(cli: &Cli, orders: &Orders, swarm: &mut Swarm, one: &(dyn Fn(u64) -> SeedResult + Sync)) -> u32 {
+    let header = Header::new(&cli.args.plan, cli.args.check_determinism);
+    let path = cli.journal.as_deref();
+    let mut journal =
+        path.map(|path| or_exit(path, Journal::open(path, &header, |result| swarm.add(&result))));
+
+    let mut progress = Progress::of_seeds(orders, swarm.seeds_left());
+    let mut ran = 0;
+    swarm.run(one, |harvest, result| {
+        progress.update(harvest, result);
+        let Some(result) = result else { return };
+        ran += 1;
+        if let Some((journal, path)) = journal.as_mut().zip(path) {
+            or_exit(path, journal.append(result));
+        }
+    });
+    progress.finish();
+    ran
+}
+
+fn or_exit<T>(journal: &Path, result: Result<T, JournalError>) -> T {
+    result.unwrap_or_else(|error| {
+        Cli::command().error(clap::error::ErrorKind::Io, format!("{}: {error}", journal.display())).exit()
+    })
 }
 
 /// One line per seed.

@@ -5,6 +5,8 @@ use std::fmt;
 use serde::{Serialize, Serializer};
 use tigerchat_core::vsr::diagnostics::marks::{Mark, Marks};
 
+use crate::swarm::saved::{Counts, padded};
+
 /// Marks that no seed can reach, with the reason. Reaching one fails the swarm: the reason is then wrong.
 pub const UNREACHABLE: &[(Mark, &str)] = &[
     (Mark::PrepareUnlinked, "a backup in normal status has a prefix of its primary's log"),
@@ -132,6 +134,16 @@ impl fmt::Display for Reached {
             }
         }
         Ok(())
+    }
+}
+
+impl Counts for Reached {
+    fn to_counts(&self) -> Vec<u64> {
+        self.seeds.clone()
+    }
+
+    fn from_counts(counts: &[u64]) -> Self {
+        Self { seeds: padded::<{ Mark::ALL.len() }>(counts).to_vec() }
     }
 }
 

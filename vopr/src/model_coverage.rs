@@ -8,6 +8,8 @@ use io_sim::observe::history::clients::{ClientEvent, ModelEvent};
 use tigerchat_core::edge::Edge;
 use tigerchat_core::errors::{ErrorCode, REGISTRY};
 
+use crate::swarm::saved::{Counts, counted};
+
 /// The swarm size from which a gap is a failure.
 const JUDGED_FROM: usize = 1_000;
 /// The same for the errors in `SELDOM`.
@@ -138,6 +140,17 @@ impl ModelCoverage {
             .difference(&self.0)
             .map(|name| format!("never judged by the reference model: {name}"))
             .collect()
+    }
+}
+
+/// Only what a swarm must cover.
+impl Counts for ModelCoverage {
+    fn to_counts(&self) -> Vec<u64> {
+        Self::complete().0.iter().map(|name| self.0.contains(name).into()).collect()
+    }
+
+    fn from_counts(counts: &[u64]) -> Self {
+        Self(counted(Self::complete().0, counts).map(|(name, _)| name).collect())
     }
 }
 

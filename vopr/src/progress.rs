@@ -30,8 +30,14 @@ pub struct Progress {
 impl Progress {
     #[must_use]
     pub fn new(orders: &Orders) -> Self {
+        Self::of_seeds(orders, (orders.seeds.end < u64::MAX).then(|| orders.seeds.end - orders.seeds.start))
+    }
+
+    /// For a swarm that runs only `total` of its seeds.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_seeds(orders: &Orders, total: Option<u64>) -> Self {
         let now = Instant::now();
-        let total = (orders.seeds.end < u64::MAX).then(|| orders.seeds.end - orders.seeds.start);
         Self {
             bar: std::io::stderr().is_terminal().then(|| bar(total)),
             total,

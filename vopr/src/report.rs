@@ -1,5 +1,6 @@
 //! The report of a swarm, as text or JSON.
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 use std::time::Duration;
 
@@ -11,8 +12,10 @@ use crate::args::Args;
 use crate::attacks::Attacks;
 use crate::boundaries::Boundaries;
 use crate::cluster::{self, activity::Clusters};
+use crate::coverage::meetings::Meetings;
 use crate::coverage::{self, Coverage};
 use crate::distribution::Distribution;
+use crate::exceptions::Exceptions;
 use crate::marks::Reached;
 use crate::situations::Situations;
 use crate::stats::{Floors, Stats, Work};
@@ -74,7 +77,9 @@ impl Report {
     pub fn new(args: &Args, harvest: &Harvest, floors: Floors, elapsed: Duration) -> Self {
         let seeds = harvest.runs.len();
         let work = Work::of(&harvest.runs);
-        let mut below = work.significantly_below(floors, &harvest.runs);
+        // The other kinds of run have minimums of their own.
+        let own_runs = harvest.runs_of(&args.plan);
+        let mut below = Work::of(&own_runs).significantly_below(floors, &own_runs);
         if [Plan::SWARM.name, cluster::PLAN].contains(&&*args.plan) {
             below.extend(harvest.coverage.clusters.below());
         }
@@ -97,7 +102,7 @@ impl Report {
             boundaries: harvest.boundaries.clone(),
             marks: harvest.marks.clone(),
             stories: harvest.stories.clone(),
-            missed: if judged { missed(harvest) } else { Vec::new() },
+            missed: if judged { missed(harvest, own_runs.len()) } else { Vec::new() },
             view_change_ms: Distribution::of(harvest.view_changes.iter().map(milliseconds)),
             back_ms: Distribution::of(
                 harvest.runs.iter().filter_map(|run| run.back.as_ref()).map(milliseconds),
@@ -131,23 +136,40 @@ impl Report {
             global: &'a global::Totals,
             encrypted: &'a encrypted::Totals,
             matrix: &'a matrix::Totals,
+            meetings: &'a Meetings,
+            exceptions: &'a Exceptions,
+            failed_by_checker: BTreeMap<&'a str, Vec<u64>>,
         }
-        let Coverage { attacks, situations, clusters, global, encrypted, matrix, .. } = &self.coverage;
-        let json = Json { report: self, attacks, situations, clusters, global, encrypted, matrix };
+        let Coverage {
+            attacks, situations, clusters, global, encrypted, matrix, meetings, exceptions, ..
+        } = &self.coverage;
+        let json = Json {
+            report: self,
+            attacks,
+            situations,
+            clusters,
+            global,
+            encrypted,
+            matrix,
+            meetings,
+            exceptions,
+            failed_by_checker: self.failed_by_checker(),
+        };
         serde_json::to_string(&json).expect("a report always serializes")
     }
 }
 
-/// The failures of all coverage tables.
-fn missed(harvest: &Harvest) -> Vec<String> {
+/// The failures of all coverage tables. Required shares are of the `ordinary` runs, which have one shard.
+fn missed(harvest: &Harvest, ordinary: usize) -> Vec<String> {
     let seeds = harvest.runs.len();
     let mut missed = harvest.coverage.missing(seeds);
     missed.extend(harvest.coverage.attacks.missing().filter(|_| seeds >= coverage::JUDGED_FROM));
-    missed.extend(harvest.coverage.situations.rare(seeds));
+    missed.extend(harvest.coverage.situations.rare(ordinary));
+    missed.extend(harvest.coverage.meetings.missing(seeds));
     missed.extend(harvest.coverage.model.missing(seeds));
     missed.extend(harvest.boundaries.missing(seeds));
     missed.extend(harvest.marks.missing(seeds));
-    missed.extend(harvest.marks.rare(seeds));
+    missed.extend(harvest.marks.rare(ordinary));
     missed.extend(harvest.stories.missing(seeds));
     missed
 }
@@ -166,17 +188,7 @@ fn describe_failures(args: &Args, harvest: &Harvest) -> Vec<Told> {
         checker: checker.clone(),
         what: failure.map(|failure| failure.what.clone()).unwrap_or_default(),
         events: failure.map(|failure| failure.events.clone()).unwrap_or_default(),
-        replay: if cluster::is_checker(checker) && args.plan == Plan::SWARM.name {
-            Args { plan: cluster::PLAN.into(), ..args.clone() }.replay(seed)
-        } else if checker.starts_with(encrypted::PREFIX) {
-            Args { plan: Plan::ENCRYPTED.name.into(), ..args.clone() }.replay(seed)
-        } else if checker.starts_with(matrix::PREFIX) {
-            Args { plan: Plan::MATRIX.name.into(), ..args.clone() }.replay(seed)
-        } else if checker.starts_with(global::PREFIX) {
-            Args { plan: Plan::GLOBAL.name.into(), ..args.clone() }.replay(seed)
-        } else {
-            args.replay(seed)
-        },
+        replay: args.replay(seed),
     };
     harvest
         .listed
@@ -273,6 +285,10 @@ impl Report {
         if !self.stories.is_empty() {
             write!(f, "\n{}", self.stories)?;
         }
+        write!(f, "\n{}", self.coverage.meetings)?;
+        if !self.coverage.exceptions.is_empty() {
+            write!(f, "\n{}", self.coverage.exceptions)?;
+        }
         Ok(())
     }
 
@@ -288,6 +304,9 @@ impl Report {
         for failure in self.failures.iter().take(PRINTED_MAX) {
             write!(f, "{failure}")?;
         }
+        if self.failed > 1 {
+            self.write_checkers(f)?;
+        }
         for problem in &self.below {
             writeln!(f, "TOO LITTLE ACTIVITY: {problem}")?;
         }
@@ -299,6 +318,27 @@ impl Report {
             0 => Ok(()),
             failed => writeln!(f, "FAILED: {failed} of {} seeds: {}", self.seeds, self.failed_seeds()),
         }
+    }
+
+    fn failed_by_checker(&self) -> BTreeMap<&str, Vec<u64>> {
+        let mut groups: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
+        for failure in &self.failures {
+            groups.entry(&failure.checker).or_default().push(failure.seed);
+        }
+        groups
+    }
+
+    /// One line for each checker that failed, the most frequent first.
+    fn write_checkers(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut groups = Vec::from_iter(self.failed_by_checker());
+        groups.sort_by_key(|(_, seeds)| std::cmp::Reverse(seeds.len()));
+
+        for (checker, seeds) in groups {
+            let first = Vec::from_iter(seeds.iter().take(PRINTED_MAX).map(u64::to_string)).join(", ");
+            let more = if seeds.len() > PRINTED_MAX { ", ..." } else { "" };
+            writeln!(f, "{checker} failed in {} of {} seeds: {first}{more}", seeds.len(), self.seeds)?;
+        }
+        Ok(())
     }
 
     /// The failing seeds with their checkers. `.ci/nightly` parses this list from the report's last line.
@@ -392,6 +432,14 @@ mod tests {
     }
 
     #[test]
+    fn failures_are_grouped_by_checker() {
+        let mut report = report(&[17, 18, 19], BUSY);
+        report.failures[1].checker = "access".into();
+        let groups = "agreement failed in 2 of 100 seeds: 17, 19\naccess failed in 1 of 100 seeds: 18\n";
+        assert!(report.summary().contains(groups), "{report}");
+    }
+
+    #[test]
     fn a_summary_is_short_and_ends_with_the_violation() {
         let passing = report(&[], BUSY).summary();
         assert!(passing.lines().count() <= 20 && passing.ends_with("all checks passed\n"), "{passing}");
@@ -466,6 +514,7 @@ mod tests {
             harvest.coverage.add(&coverage::name_of(command), [1; coverage::FATES.len()]);
         }
         harvest.coverage.attacks = Attacks::each_once();
+        harvest.coverage.meetings = Meetings::complete();
         harvest.coverage.model = crate::model_coverage::ModelCoverage::complete();
         let all = Situations::of_run(Situation::ALL.iter().copied());
         (0..1_000).for_each(|_| harvest.coverage.situations.merge(&all));

@@ -34,7 +34,9 @@ use crate::cluster::{
     self,
     activity::{Activity, Count},
 };
+use crate::coverage::meetings::{self, Meetings};
 use crate::coverage::{Coverage, name_of};
+use crate::exceptions::Exceptions;
 use crate::loss::Losses;
 use crate::marks::Reached;
 use crate::model_coverage::ModelCoverage;
@@ -69,6 +71,8 @@ struct Attempt {
     view_changes: Vec<Duration>,
     back: Option<Duration>,
     effort: Effort,
+    meetings: Meetings,
+    exceptions: Exceptions,
     model: ModelCoverage,
     activity: Activity,
     global: global::Totals,
@@ -202,11 +206,15 @@ fn attempt(
 ) -> Result<Attempt, String> {
     let (drawn, _) = run.configure();
     let (setup, slots) = (setup_of(&drawn), drawn.shape.wal_slots.into());
+    // A run that panicked has left its own.
+    Exceptions::take_noted();
+
     // After a panic, only the follower's records are read, and they cannot be left inconsistent.
     catch(AssertUnwindSafe(|| {
         let (judge, follower) = (Judge::new(setup), RefCell::new(follower));
         let (mut changes, mut back, mut effort) = (Changes::default(), Back::default(), Effort::default());
         let (mut losses, mut model) = (Losses::default(), ModelCoverage::default());
+        let mut tracker = meetings::Tracker::default();
         let mut observer = |seen: &Observation| {
             follower.borrow_mut()(Event::Observation(seen));
             losses.observe(seen);
@@ -219,6 +227,7 @@ fn attempt(
         let (mut encrypted, mut matrix) = (encrypted::Totals::default(), matrix::Totals::default());
         let mut clients = |at, event: &ClientEvent| {
             match event {
+                ClientEvent::Tally(tally) => tracker.observe(*tally),
                 ClientEvent::Cluster(_, record) => activity.observe(record),
                 ClientEvent::Global(region, event) => global.observe(*region, event),
                 ClientEvent::Application(ApplicationEvent::End(counts, _))
@@ -247,6 +256,8 @@ fn attempt(
             view_changes: changes.took,
             back: back.took,
             effort,
+            meetings: tracker.meetings,
+            exceptions: Exceptions::take_noted(),
             model,
             activity,
             global: global.totals,
@@ -321,6 +332,9 @@ fn simulator_checks(report: &RunReport) -> Result<(), Violation> {
 fn replay_failure(run: &Simulation, checker: &str, what: &str) -> Failure {
     let mut last: VecDeque<String> = VecDeque::with_capacity(EVENTS + 1);
     let mut remember = |event: Event<'_>| {
+        if matches!(event, Event::Client(_, ClientEvent::Tally(_))) {
+            return;
+        }
         last.push_back(event.describe());
         if last.len() > EVENTS {
             last.pop_front();
@@ -351,6 +365,8 @@ fn fill(result: &mut SeedResult, attempt: &Attempt) {
     result.coverage = coverage(&attempt.report);
     result.coverage.attacks = Attacks::of_run(&attempt.report.frames);
     result.coverage.situations = Situations::of_run(attempt.findings.situations.iter().copied());
+    result.coverage.meetings.clone_from(&attempt.meetings);
+    result.coverage.exceptions.clone_from(&attempt.exceptions);
     result.coverage.model.clone_from(&attempt.model);
     result.coverage.clusters = attempt.activity.table();
     result.coverage.global.clone_from(&attempt.global);

@@ -8,6 +8,7 @@ use io_sim::observe::situations::Situation;
 use serde::{Serialize, Serializer};
 
 use crate::coverage::{JUDGED_FROM, snake};
+use crate::swarm::saved::{Counts, counted};
 
 /// The percentage of seeds that must reach each situation.
 const PERCENT_MIN: usize = 5;
@@ -53,6 +54,20 @@ impl fmt::Display for Situations {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{:>7}  situations reached", "seeds")?;
         self.counts().try_for_each(|(name, seeds)| writeln!(f, "{seeds:>7}  {name}"))
+    }
+}
+
+impl Counts for Situations {
+    fn to_counts(&self) -> Vec<u64> {
+        self.counts().map(|(_, seeds)| seeds as u64).collect()
+    }
+
+    fn from_counts(counts: &[u64]) -> Self {
+        Self(
+            counted(Situation::ALL.iter(), counts)
+                .map(|(situation, seeds)| (*situation, seeds as usize))
+                .collect(),
+        )
     }
 }
 

@@ -6,6 +6,8 @@ use std::fmt;
 use io_sim::drills;
 use serde::Serialize;
 
+use crate::swarm::saved::{Counts, padded};
+
 /// The swarm size from which a drill that never completed is a failure. Few runs have a drill.
 pub const JUDGED_FROM: usize = 10_000;
 
@@ -61,6 +63,18 @@ impl fmt::Display for Stories {
             writeln!(f, "{name:<34}{worlds:>8}{to_the_end:>12}")?;
         }
         Ok(())
+    }
+}
+
+impl Counts for Stories {
+    fn to_counts(&self) -> Vec<u64> {
+        let played = drills::names().map(|name| self.played.get(name).copied().unwrap_or_default());
+        played.flat_map(|played| [played.worlds, played.to_the_end]).collect()
+    }
+
+    fn from_counts(counts: &[u64]) -> Self {
+        let played = counts.chunks(2).map(padded).map(|[worlds, to_the_end]| Played { worlds, to_the_end });
+        Self { played: drills::names().zip(played).filter(|(_, played)| played.worlds > 0).collect() }
     }
 }
 

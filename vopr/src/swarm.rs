@@ -3,15 +3,23 @@
 //! Invariant: the report depends only on which seeds ran. Threads take seeds in ascending order from one
 //! counter, and results are sorted by seed.
 
-use std::collections::BTreeMap;
+#[doc(hidden)]
+pub mod journal;
+pub(crate) mod saved;
+#[doc(hidden)]
+pub mod seeds;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use serde::{Deserialize, Serialize};
 use tigerchat_core::wire::entry::Digest;
 
+use self::seeds::Part;
 use crate::boundaries::Boundaries;
 use crate::coverage::Coverage;
 use crate::marks::Reached;
@@ -37,7 +45,7 @@ pub struct SeedResult {
 }
 
 /// A violation found in one run.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
     /// The checker's name, or a built-in check such as `panic` or `determinism`.
     pub checker: String,
@@ -90,53 +98,116 @@ pub struct Harvest {
 pub fn run(
     orders: &Orders,
     one: &(dyn Fn(u64) -> SeedResult + Sync),
-    mut progress: impl FnMut(&Harvest, Option<&SeedResult>),
+    progress: impl FnMut(&Harvest, Option<&SeedResult>),
 ) -> Harvest {
-    let next = AtomicU64::new(orders.seeds.start);
-    let enough = AtomicBool::new(false);
-    let (finished, results) = mpsc::sync_channel(orders.jobs);
-    let mut harvest = Harvest { cpu: Some(Duration::ZERO), ..Harvest::default() };
-    let mut by_seed = BTreeMap::new();
-    thread::scope(|scope| {
-        for _ in 0..orders.jobs {
-            let (next, enough, finished) = (&next, &enough, finished.clone());
-            scope.spawn(move || {
-                while let Some(seed) = take(orders, next, enough) {
-                    let result = one(seed);
-                    if orders.stop_at_first && result.failure.is_some() {
-                        enough.store(true, Ordering::Relaxed);
-                    }
-                    // The receiver lives as long as the scope.
-                    if finished.send(result).is_err() {
-                        return;
-                    }
-                }
-            });
+    let mut swarm = Swarm::new(orders.clone(), None);
+    swarm.run(one, progress);
+    swarm.finish()
+}
+
+/// A swarm whose results come from its own runs and from journals.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Swarm {
+    orders: Orders,
+    part: Option<Part>,
+    harvest: Harvest,
+    by_seed: BTreeMap<u64, Measured>,
+}
+
+/// What a harvest lists for each seed.
+#[derive(Debug)]
+struct Measured {
+    stats: Stats,
+    cpu: Option<Duration>,
+    view_changes: Vec<Duration>,
+    digest: Option<Digest>,
+}
+
+impl Swarm {
+    #[must_use]
+    pub fn new(orders: Orders, part: Option<Part>) -> Self {
+        let harvest = Harvest { cpu: Some(Duration::ZERO), ..Harvest::default() };
+        Self { orders, part, harvest, by_seed: BTreeMap::new() }
+    }
+
+    /// Takes a result, unless its seed is not of this swarm or has one already.
+    pub fn add(&mut self, result: &SeedResult) {
+        let &SeedResult { seed, stats, cpu, digest, .. } = result;
+        let is_own = self.orders.seeds.contains(&seed) && self.part.is_none_or(|part| part.has(seed));
+        if is_own && !self.by_seed.contains_key(&seed) {
+            self.by_seed
+                .insert(seed, Measured { stats, cpu, view_changes: result.view_changes.clone(), digest });
+            self.harvest.add(result);
         }
-        drop(finished);
-        loop {
-            match results.recv_timeout(Duration::from_millis(100)) {
-                Ok(mut result) => {
-                    let changes = std::mem::take(&mut result.view_changes);
-                    by_seed.insert(result.seed, (result.stats, result.cpu, changes, result.digest));
-                    harvest.add(&result);
-                    progress(&harvest, Some(&result));
+    }
+
+    /// The number of its seeds that have no result, or `None` if only time limits it.
+    #[must_use]
+    pub fn seeds_left(&self) -> Option<u64> {
+        let Range { start, end } = self.orders.seeds;
+        let own_below = |seed| self.part.map_or(seed, |part| part.seeds_below(seed));
+        (end < u64::MAX).then(|| own_below(end) - own_below(start) - self.by_seed.len() as u64)
+    }
+
+    /// Runs the seeds that have no result, like [`run`].
+    pub fn run(
+        &mut self,
+        one: &(dyn Fn(u64) -> SeedResult + Sync),
+        mut progress: impl FnMut(&Harvest, Option<&SeedResult>),
+    ) {
+        let orders = self.orders.clone();
+        let part = self.part;
+        let done: BTreeSet<u64> = self.by_seed.keys().copied().collect();
+        let is_due = |seed: &u64| !done.contains(seed) && part.is_none_or(|part| part.has(*seed));
+
+        let next = AtomicU64::new(orders.seeds.start);
+        let enough = AtomicBool::new(orders.stop_at_first && self.harvest.failed > 0);
+        let work = |finished: mpsc::SyncSender<SeedResult>| {
+            for seed in std::iter::from_fn(|| take(&orders, &next, &enough)).filter(is_due) {
+                let result = one(seed);
+                if orders.stop_at_first && result.failure.is_some() {
+                    enough.store(true, Ordering::Relaxed);
                 }
-                Err(mpsc::RecvTimeoutError::Timeout) => progress(&harvest, None),
-                Err(mpsc::RecvTimeoutError::Disconnected) => break,
+                // The receiver lives as long as the scope.
+                if finished.send(result).is_err() {
+                    return;
+                }
             }
+        };
+
+        let (finished, results) = mpsc::sync_channel(orders.jobs);
+        thread::scope(|scope| {
+            for finished in std::iter::repeat_n(finished, orders.jobs) {
+                scope.spawn(move || work(finished));
+            }
+            loop {
+                match results.recv_timeout(Duration::from_millis(100)) {
+                    Ok(result) => {
+                        self.add(&result);
+                        progress(&self.harvest, Some(&result));
+                    }
+                    Err(mpsc::RecvTimeoutError::Timeout) => progress(&self.harvest, None),
+                    Err(mpsc::RecvTimeoutError::Disconnected) => break,
+                }
+            }
+        });
+    }
+
+    #[must_use]
+    pub fn finish(self) -> Harvest {
+        let mut harvest = self.harvest;
+        for (seed, measured) in self.by_seed {
+            harvest.digests.push((seed, measured.digest));
+            harvest.runs.push(measured.stats);
+            harvest.cpus.push(measured.cpu);
+            harvest.view_changes.extend(measured.view_changes);
         }
-    });
-    for (seed, (stats, cpu, changes, digest)) in by_seed {
-        harvest.digests.push((seed, digest));
-        harvest.runs.push(stats);
-        harvest.cpus.push(cpu);
-        harvest.view_changes.extend(changes);
+        if self.orders.stop_at_first {
+            harvest.keep_first();
+        }
+        harvest
     }
-    if orders.stop_at_first {
-        harvest.keep_first();
-    }
-    harvest
 }
 
 /// The next seed, or `None` if the swarm should stop.
@@ -152,6 +223,13 @@ impl Harvest {
     /// The runs whose CPU time is known, with that time.
     pub fn costs(&self) -> impl Iterator<Item = (&Stats, Duration)> {
         self.runs.iter().zip(&self.cpus).filter_map(|(run, cpu)| Some((run, (*cpu)?)))
+    }
+
+    /// The statistics of the runs that `plan` has not given to another plan.
+    pub(crate) fn runs_of(&self, plan: &str) -> Vec<Stats> {
+        let is_own =
+            |at: usize| self.digests.get(at).is_none_or(|(seed, _)| seeds::plan_of(plan, *seed) == plan);
+        (0..self.runs.len()).filter(|at| is_own(*at)).map(|at| self.runs[at]).collect()
     }
 
     fn add(&mut self, result: &SeedResult) {

@@ -5,6 +5,8 @@ use std::fmt;
 
 use serde::ser::{Serialize, Serializer};
 
+use crate::swarm::saved::{Counts, counted};
+
 /// From this many runs on, a missed minimum fails the swarm.
 pub(crate) const JUDGED_FROM: u64 = 100;
 
@@ -59,5 +61,17 @@ impl<P: Counted> Serialize for Totals<P> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let rows = self.rows().map(|(name, sum, _)| (name.replace(' ', "_"), sum));
         serializer.collect_map([("runs".into(), self.runs)].into_iter().chain(rows))
+    }
+}
+
+impl<P: Counted + Default> Counts for Totals<P> {
+    fn to_counts(&self) -> Vec<u64> {
+        [self.runs].into_iter().chain(self.rows().map(|(_, sum, _)| sum)).collect()
+    }
+
+    fn from_counts(counts: &[u64]) -> Self {
+        let Some((&runs, sums)) = counts.split_first() else { return Self::default() };
+        let names = P::ROWS.iter().map(|(name, _)| *name);
+        Self { runs, sums: counted(names, sums).collect(), plan: P::default() }
     }
 }

@@ -25,6 +25,23 @@ pub enum Feature {
     GlobalRooms,
 }
 
+impl Feature {
+    pub const ALL: [Self; 12] = [
+        Self::Members,
+        Self::Edits,
+        Self::Erasure,
+        Self::People,
+        Self::UserDeletion,
+        Self::ChangeStream,
+        Self::Attachments,
+        Self::Webhooks,
+        Self::Views,
+        Self::EncryptedRooms,
+        Self::Bridge,
+        Self::GlobalRooms,
+    ];
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tally {
     /// A use has succeeded, and was judged.

@@ -8,6 +8,8 @@ use serde::ser::{Serialize, Serializer};
 use tigerchat_core::directory::NodeState;
 use tigerchat_core::errors::ErrorCode;
 
+use crate::swarm::saved::{Counts, padded};
+
 /// From this many cluster runs on, a missed minimum fails the swarm.
 const JUDGED_FROM: u64 = 100;
 
@@ -202,6 +204,16 @@ impl fmt::Display for Clusters {
 impl Serialize for Clusters {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_map(ROWS.iter().map(|(name, _)| name.replace(' ', "_")).zip(self.0))
+    }
+}
+
+impl Counts for Clusters {
+    fn to_counts(&self) -> Vec<u64> {
+        self.0.to_vec()
+    }
+
+    fn from_counts(counts: &[u64]) -> Self {
+        Self(padded(counts))
     }
 }
 

@@ -14,11 +14,6 @@ const SHARE: u64 = 5;
 /// The name of every check that fails in a cluster run begins with this.
 const PREFIX: &str = "cluster-";
 
-/// Whether a failure with this checker's name comes from a cluster run.
-pub(crate) fn is_checker(name: &str) -> bool {
-    name.starts_with(PREFIX)
-}
-
 /// Adds the cluster run that the seed has in the `swarm` plan, if any. The ordinary run's digest, statistics and failure stay.
 #[must_use]
 pub fn add_to(mut ordinary: SeedResult, twice: bool) -> SeedResult {
@@ -61,33 +56,13 @@ pub fn print_seed(seed: u64, print: &mut dyn FnMut(&str)) {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
-    use clap::Parser as _;
-
     use super::*;
-    use crate::args::Args;
-    use crate::report::Report;
-    use crate::stats::{Floors, Stats};
-    use crate::swarm::Harvest;
+    use crate::stats::Stats;
 
     #[test]
     fn h60_every_fifth_seed_also_has_a_reproducible_cluster_run() {
         let runs = [4, 5].map(|seed| add_to(SeedResult { seed, ..SeedResult::default() }, true));
         assert_eq!(runs.each_ref().map(|run| run.coverage.clusters.runs()), [0, 1]);
         assert_eq!((&runs[1].failure, runs[1].digest, runs[1].stats), (&None, None, Stats::default()));
-    }
-
-    #[test]
-    fn a_failure_in_a_swarm_replays_with_the_cluster_plan() {
-        let harvest =
-            Harvest { failed: 1, listed: [(5, "cluster-moves".into())].into(), ..Harvest::default() };
-        let report = Report::new(&Args::parse_from(["vopr"]), &harvest, Floors::default(), Duration::ZERO);
-        let text = report.summary();
-        assert!(
-            text.contains("replay: cargo run -p vopr -- --seed 5 --plan cluster\n")
-                && text.contains("--plan cluster --shrink"),
-            "{text}"
-        );
     }
 }
