@@ -14,6 +14,8 @@
 extern crate alloc;
 
 pub mod chat;
+#[doc(hidden)]
+pub mod checksum;
 pub mod clock;
 pub mod directory;
 pub mod edge;

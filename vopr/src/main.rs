@@ -71,6 +71,7 @@ fn main() -> ExitCode {
         Cli::command().error(clap::error::ErrorKind::Io, problem).exit();
     }
     catch_panics();
+    tigerchat_core::checksum::use_cheap_one_for_simulation();
     if run(&cli) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 

@@ -10,7 +10,7 @@
 
 use alloc::vec::Vec;
 
-use crate::sha256::Sha256;
+use crate::checksum;
 
 use super::layout::{PAYLOAD, SECTOR};
 use super::sealing::{BOUND, Sealing};
@@ -279,7 +279,7 @@ fn tag(place: Place<'_>, offset: u64, sector: &[u8]) -> [u8; 16] {
     head[20..28].copy_from_slice(&offset.to_le_bytes());
     head[28..28 + SECTOR - SALT].copy_from_slice(&sector[SALT..]);
     head[28 + SECTOR - SALT..].copy_from_slice(&filled.to_le_bytes());
-    let digest = Sha256::of_parts([&head, &sector[..filled as usize]]);
+    let digest = checksum::of([&head, &sector[..filled as usize]]);
     let (tag, _) = digest.split_first_chunk::<16>().expect("32 bytes hold 16");
     *tag
 }

@@ -10,6 +10,7 @@ use zerocopy::little_endian::{U16, U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::entry::{Digest, ENTRY_HEADER, REQUEST_HEADER};
+use crate::checksum;
 use crate::pool::SharedBuffer;
 use crate::types::{Address, ClusterId, EdgeId, ReplicaId, ShardId};
 
@@ -213,7 +214,7 @@ impl FrameHeader {
     /// addresses. `payload_max` is the largest payload to accept, in bytes.
     pub fn decode(bytes: &[u8; FRAME_HEADER], payload_max: usize) -> Result<Self, FrameError> {
         let header = Self::read_from_bytes(bytes).expect("any 256 bytes are a header");
-        if Digest::of(&bytes[SIGNED]) != header.digest {
+        if Digest(checksum::of([&bytes[SIGNED]])) != header.digest {
             return Err(FrameError::HeaderDigest);
         }
         if header.version != FRAME_VERSION || header.signature != [0; 64] {
@@ -304,7 +305,7 @@ impl Frame {
         if !payload.is_empty() && header.payload_digest == Digest::ZERO {
             header.payload_digest = payload_digest(header.command(), payload);
         }
-        header.digest = Digest::of(&header.as_bytes()[SIGNED]);
+        header.digest = Digest(checksum::of([&header.as_bytes()[SIGNED]]));
     }
 
     /// Joins a decoded header and its payload, checking the payload's size and digest. An entry's

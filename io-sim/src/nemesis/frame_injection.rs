@@ -9,10 +9,10 @@
 
 use std::collections::VecDeque;
 
+use tigerchat_core::checksum;
 use tigerchat_core::io::DiskOp;
 use tigerchat_core::store::layout::Layout;
 use tigerchat_core::vsr::replica::Status;
-use tigerchat_core::wire::entry::Digest;
 use tigerchat_core::wire::frame::{Command, FRAME_HEADER, FrameHeader};
 use zerocopy::FromBytes;
 use zerocopy::little_endian::{U32, U64, U128};
@@ -296,8 +296,8 @@ fn forged(tampering: Tampering, frame: &Bytes, role: &Role, random: &mut Random)
         }
         (Tampering::UnknownMember | Tampering::OwnName, Role::Edge(_)) => return None,
     }
-    let digest = Digest::of(&bytes[COVERED]);
-    bytes[..digest.0.len()].copy_from_slice(&digest.0);
+    let digest = checksum::of([&bytes[COVERED]]);
+    bytes[..digest.len()].copy_from_slice(&digest);
     Some(bytes.into())
 }
 

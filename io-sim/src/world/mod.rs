@@ -726,7 +726,8 @@ pub(crate) fn zone_of(layout: &Layout, op: &DiskOp) -> Option<Zone> {
     }
 }
 
-/// The first eight bytes of a frame's digest, or the frame's length if it is shorter.
+/// A summary of a frame's header. It leaves out the checksum, which depends on the build.
 fn beginning(bytes: &[u8]) -> u64 {
-    bytes.first_chunk().map_or(bytes.len() as u64, |digest| u64::from_le_bytes(*digest))
+    let (words, _) = bytes.get(size_of::<Digest>()..FRAME_HEADER).unwrap_or_default().as_chunks();
+    words.iter().fold(bytes.len() as u64, |sum, word| sum.rotate_left(7) ^ u64::from_le_bytes(*word))
 }
