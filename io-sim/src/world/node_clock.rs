@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use tigerchat_core::chat::Chat;
 use tigerchat_core::clock::{NodeClock, Standing};
+use tigerchat_core::directory::health::Fact;
 use tigerchat_core::types::{Instant, Now, UnixNanos};
-use tigerchat_core::vsr::replica::Replica;
 
 use crate::observe::record::{Fault, Record};
+use crate::observe::tally::Tally;
 use crate::world::World;
 use crate::world::clock::{Skew, wall};
 use crate::world::network::Place;
@@ -100,30 +100,33 @@ impl World<'_> {
         });
     }
 
-    /// Follows the manual if the machines have booted with different times, and a dead one leaves none with a majority.
+    /// Follows the manual if `status` reports a dispute of clocks that cannot end by itself, because a dead machine leaves no
+    /// time with a majority.
     pub(crate) fn end_dispute_of_clocks(&mut self) {
-        if self.cluster.machines.iter().any(|it| it.is_dead) {
-            for mut clock in (0..self.cluster.machines.len()).map(|host| self.clock(host)) {
-                if clock.node.state().standing == Standing::Disputed {
-                    clock.read(self.now);
-                    clock.node.confirm();
-                }
+        if !self.cluster.machines.iter().any(|it| it.is_dead) {
+            return;
+        }
+        for host in 0..self.cluster.machines.len() {
+            let reported = Fact::of_clock(self.clock(host).node.state());
+            if self.processes[host].is_up() && reported == Some(Fact::ClockDisputed) {
+                self.clock(host).read(self.now);
+                self.clock(host).node.confirm();
+                self.tally(Tally::Excused("disputed-clock-confirmed"));
             }
         }
     }
 
-    /// Follows the manual if clocks that were set back have stopped the shard's time, and later keys may have used up their
-    /// share of its table. No key can leave it before its date.
+    /// Follows the manual if the primary reports that the shard's time is ahead or that the clocks disagree, and later keys
+    /// may have used up their share of its table. No key can leave it before its date.
     pub(crate) fn correct_late_clocks(&mut self) {
-        let keys = |it: &Replica<Chat>| (it.machine().usage().keys, it.config().limits.keys);
-        let is_full = self
-            .primary()
-            .and_then(|place| self.replica(place))
-            .map(keys)
-            .is_some_and(|(used, all)| 8 * used >= 3 * all);
-        if !is_full || self.has_agents() {
+        let Some(primary) = self.primary().and_then(|place| self.replica(place)) else { return };
+        let is_reported = primary.time_ahead().is_some() || !primary.clocks_agree();
+        let is_full = 8 * primary.machine().usage().keys >= 3 * primary.config().limits.keys;
+        if !is_reported || !is_full || self.has_agents() {
             return;
         }
+
+        self.tally(Tally::Excused("late-clocks-corrected"));
         for place in 0..self.hosts() {
             let skew = &mut self.processes[place].skew;
             let behind = wall(self.now).0.saturating_sub(skew.read(self.now).wall.0);
