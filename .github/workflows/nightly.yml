@@ -9,6 +9,65 @@ permissions:
   contents: read
 
 jobs:
+  swarm:
+    runs-on: ubuntu-latest
+    container: rust:1.95-bookworm
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [1, 2, 3, 4]
+    env:
+      # The same for all parts, and for a job that is run again.
+      NIGHTLY_START: ${{ github.run_number }}000000
+      NIGHTLY_PARTS: worlds
+      NIGHTLY_SHARE: ${{ matrix.part }}/4
+    steps:
+      - uses: actions/checkout@v4
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - name: Resume an earlier attempt
+        uses: actions/cache/restore@v4
+        with:
+          path: target/nightly/journals
+          key: swarm-${{ github.run_id }}-${{ matrix.part }}-${{ github.run_attempt }}
+          restore-keys: swarm-${{ github.run_id }}-${{ matrix.part }}-
+      - run: .ci/nightly
+        timeout-minutes: 180
+      - name: Save the journal for the next attempt
+        if: always()
+        uses: actions/cache/save@v4
+        with:
+          path: target/nightly/journals
+          key: swarm-${{ github.run_id }}-${{ matrix.part }}-${{ github.run_attempt }}
+      - name: Keep the journal and the traces of failed seeds
+        if: always()
+        uses: actions/upload-artifact@v4
+        with:
+          name: swarm-${{ matrix.part }}
+          path: target/nightly
+          overwrite: true
+
+  # Only the whole range is large enough for all checks of coverage.
+  swarm-report:
+    needs: swarm
+    if: ${{ !cancelled() }}
+    runs-on: ubuntu-latest
+    container: rust:1.95-bookworm
+    env:
+      NIGHTLY_START: ${{ github.run_number }}000000
+      NIGHTLY_PARTS: merged
+      NIGHTLY_PROFILE: test
+    steps:
+      - uses: actions/checkout@v4
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: swarm-*
+          merge-multiple: true
+          path: target/nightly
+      - run: .ci/nightly
+      - if: always()
+        run: cat target/nightly/merged.log
+
   nightly:
     runs-on: ubuntu-latest
     timeout-minutes: 360
@@ -42,6 +101,8 @@ jobs:
           key: fuzz-corpus-${{ github.run_id }}-${{ github.run_attempt }}
           restore-keys: fuzz-corpus-
       - run: .ci/nightly
+        env:
+          NIGHTLY_WITHOUT: worlds
       - name: Save the fuzz corpus
         if: always()
         uses: actions/cache/save@v4
