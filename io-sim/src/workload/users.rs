@@ -39,6 +39,7 @@ use crate::world::clock::wall;
 use crate::world::connections::Connections;
 use crate::world::network::Place;
 use crate::world::random::{Ppm, Random};
+use crate::world::sockets::Sockets;
 use crate::world::{Event, World};
 
 /// The timeout after which a user retries a call.
@@ -81,6 +82,7 @@ pub struct Users {
     pub(crate) greed: Option<Greed>,
     pub(crate) webhooks: Option<Webhooks>,
     pub(crate) edge_options: EdgeOptions,
+    pub(crate) sockets: Sockets,
     pub(crate) random: Random,
     pub operations: u64,
 }
@@ -106,6 +108,8 @@ pub(crate) enum Kind {
     Prober,
     /// Takes all that its shares allow.
     Greedy,
+    /// Is a workload with its own client code, on [`Sockets`].
+    Sockets,
 }
 
 #[derive(Debug)]
@@ -257,6 +261,7 @@ impl Users {
             interner: Interner::default(),
             erasers: Erasers::new(drawn, seed),
             random: Random::new(seed, "users", 1),
+            sockets: Sockets::default(),
             operations: 0,
         }
     }
@@ -307,7 +312,8 @@ impl Users {
             | Kind::Model
             | Kind::Resident
             | Kind::Prober
-            | Kind::Greedy => true,
+            | Kind::Greedy
+            | Kind::Sockets => true,
         }
     }
 
@@ -324,9 +330,13 @@ impl Users {
             Kind::Line => {
                 self.rooms.first() == Some(room) && user.attachment.as_ref().is_some_and(|it| it.joined)
             }
-            Kind::Hostile | Kind::Session | Kind::Model | Kind::Resident | Kind::Prober | Kind::Greedy => {
-                false
-            }
+            Kind::Hostile
+            | Kind::Session
+            | Kind::Model
+            | Kind::Resident
+            | Kind::Prober
+            | Kind::Greedy
+            | Kind::Sockets => false,
         };
         let present = |room: &String| {
             self.users.iter().filter(|user| is_here(user, room)).map(|user| user.name.clone()).collect()
@@ -480,6 +490,7 @@ impl World<'_> {
             Kind::Session => return self.wake_session(user),
             Kind::Greedy => return self.wake_greedy(user),
             Kind::Model => return self.wake_model(user),
+            Kind::Sockets => return self.wake_socket_user(user),
             _ => {}
         }
         let busy = self.users.left > 0;
@@ -496,7 +507,13 @@ impl World<'_> {
             (Some(Attachment { open: false, .. }), _)
             | (
                 _,
-                Kind::Visitor | Kind::Session | Kind::Model | Kind::Resident | Kind::Prober | Kind::Greedy,
+                Kind::Visitor
+                | Kind::Session
+                | Kind::Model
+                | Kind::Resident
+                | Kind::Prober
+                | Kind::Greedy
+                | Kind::Sockets,
             ) => {}
             (Some(_), Kind::App) => self.act(user),
             (Some(_), Kind::Line) => self.type_line(user),
@@ -593,6 +610,9 @@ impl World<'_> {
         if let (Kind::Prober, Input::Bytes(bytes)) = (self.users.users[user].kind, &input) {
             return self.on_probe_output(connection, bytes);
         }
+        if self.users.users[user].kind == Kind::Sockets {
+            return self.on_socket_input(user, connection, &input);
+        }
         let Some(attachment) = self.users.users[user]
             .attachment
             .as_mut()
@@ -657,7 +677,7 @@ impl World<'_> {
             Kind::Session | Kind::Resident => self.on_session_open(user),
             Kind::Model => self.on_model_open(user),
             Kind::Greedy => self.on_greedy_open(user),
-            Kind::Prober => {}
+            Kind::Prober | Kind::Sockets => {}
         }
     }
 

@@ -98,7 +98,7 @@ impl World<'_> {
         self.users.webhooks.iter().for_each(|webhooks| webhooks.apply(&mut started));
         self.users.api.iter().for_each(|api| api.apply(&mut started));
         self.users.greed.iter().for_each(|greed| greed.apply(&mut started));
-        if self.cluster.setup.has_backend {
+        if self.cluster.setup.has_backend || self.users.sockets.are_used() {
             crate::workload::api::accept_signed_tokens(&mut started);
         }
         self.region.iter().for_each(|region| region.configure(&mut started));

@@ -20,6 +20,7 @@ pub(crate) mod queue;
 pub mod random;
 mod routing;
 pub(crate) mod setup;
+pub(crate) mod sockets;
 mod turn;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -43,7 +43,7 @@ impl World<'_> {
                     input = &input[end + 1..];
                 }
             }
-            Kind::Hostile | Kind::Prober => input = &[],
+            Kind::Hostile | Kind::Prober | Kind::Sockets => input = &[],
         }
         input.to_vec()
     }
