@@ -39,11 +39,25 @@ impl ScratchCopy {
         let listed = String::from_utf8(listed.stdout)?;
         let tracked: BTreeSet<&str> = listed.split('\0').filter(|path| !path.is_empty()).collect();
         for path in tracked.iter().filter(|path| !written(path)) {
+            if root.join(path).is_dir() {
+                self.link(path, &fs::read_link(root.join(path))?)?;
+                continue;
+            }
             // A tracked file may have been removed from the working tree.
             let Ok(wanted) = fs::read(root.join(path)) else { continue };
             self.write(path, &wanted)?;
         }
         self.remove_untracked(&self.tree, &tracked, written)
+    }
+
+    /// Copies a link to a folder as a link, so that a change in that folder shows under both names.
+    fn link(&self, path: &str, target: &Path) -> Outcome<()> {
+        let link = self.tree.join(path);
+        if !link.is_symlink() {
+            fs::create_dir_all(link.parent().ok_or("a link has no parent folder")?)?;
+            std::os::unix::fs::symlink(target, link)?;
+        }
+        Ok(())
     }
 
     /// Writes one file of the copy, unless it already has that content.
@@ -65,7 +79,7 @@ impl ScratchCopy {
         for entry in fs::read_dir(folder)? {
             let path = entry?.path();
             let name = path.strip_prefix(&self.tree)?.to_string_lossy().replace('\\', "/");
-            if path.is_dir() {
+            if path.is_dir() && !path.is_symlink() {
                 self.remove_untracked(&path, tracked, written)?;
             } else if !tracked.contains(name.as_str()) && name != "Cargo.lock" && !written(&name) {
                 fs::remove_file(path)?;

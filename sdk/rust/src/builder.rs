@@ -26,8 +26,20 @@ pub struct Builder {
     connect_timeout: Duration,
 }
 
+impl Client {
+    /// Connects to one edge with a fixed token. [`Client::builder`] has all other options.
+    pub async fn connect(edge: &str, token: &str) -> Result<Self> {
+        Self::builder([edge]).token(token).connect().await
+    }
+
+    /// Begins a client for any of these edges, such as `wss://chat.example.com`.
+    pub fn builder(edges: impl IntoIterator<Item = impl Into<String>>) -> Builder {
+        Builder::new(edges.into_iter().map(Into::into).collect())
+    }
+}
+
 impl Builder {
-    pub(crate) fn new(edges: Vec<String>) -> Self {
+    fn new(edges: Vec<String>) -> Self {
         let mut config = Config::default();
         (config.edges, config.takes_notices) = (edges.len(), true);
         let connect_timeout = Duration::from_secs(15);

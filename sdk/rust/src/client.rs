@@ -12,8 +12,8 @@ use crate::params::Params;
 use crate::replies::Empty;
 use crate::shared::Shared;
 use crate::{
-    Builder, Commands, Connected, Failure, Json, Membership, Pending, QueuedWrite, Receipt, Result,
-    ServerError, State, SubscribeOptions, Subscription, Ticket,
+    Commands, Connected, Failure, Json, Membership, Pending, QueuedWrite, Receipt, Result, ServerError,
+    State, SubscribeOptions, Subscription, Ticket,
 };
 
 /// One user's connection to a cluster, which it keeps up by itself. Most of its methods are in [`Commands`].
@@ -31,16 +31,6 @@ impl Drop for Owner {
 }
 
 impl Client {
-    /// Connects to one edge with a fixed token. [`Client::builder`] has all other options.
-    pub async fn connect(edge: &str, token: &str) -> Result<Self> {
-        Self::builder([edge]).token(token).connect().await
-    }
-
-    /// Begins a client for any of these edges, such as `wss://chat.example.com`.
-    pub fn builder(edges: impl IntoIterator<Item = impl Into<String>>) -> Builder {
-        Builder::new(edges.into_iter().map(Into::into).collect())
-    }
-
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
         Self(Arc::new(Owner(shared)))
     }

@@ -21,6 +21,7 @@ mod params;
 mod pending;
 mod people;
 mod replies;
+mod runtime;
 #[cfg(test)]
 mod schema_tests;
 mod shared;

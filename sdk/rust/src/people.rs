@@ -6,7 +6,7 @@ use serde::Deserialize;
 use tigerchat_protocol::client::json;
 
 use crate::params::Params;
-use crate::{Commands, Entry, Error, Failure, Json, Result, Role};
+use crate::{Commands, Entry, Error, Failure, Json, Result, Role, runtime};
 
 /// The most names in one `users`.
 const NAMES_MAX: usize = 100;
@@ -181,7 +181,7 @@ pub(crate) async fn finished_deletion(commands: &(impl Commands + ?Sized), user:
         match deletion.state {
             DeletionState::Done => return Ok(deletion),
             DeletionState::None => return Err(Error::NoDeletion),
-            _ => tokio::time::sleep(pause).await,
+            _ => runtime::sleep(pause).await,
         }
         pause = longest.min(2 * pause);
     }

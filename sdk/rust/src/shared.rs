@@ -10,7 +10,9 @@ use tokio::sync::{Notify, oneshot, watch};
 
 #[cfg(feature = "http")]
 use crate::http::Access;
-use crate::{Failure, Json, Membership, Pending, QueuedWrite, Receipt, ServerError, State, Ticket, Update};
+use crate::{
+    Failure, Json, Membership, Pending, QueuedWrite, Receipt, ServerError, State, Ticket, Update, runtime,
+};
 
 type Outcome<T> = oneshot::Sender<Result<T, Failure>>;
 /// The channels that report when a command is stored, and its outcome.
@@ -46,7 +48,7 @@ pub(crate) struct Shared {
     pub(crate) access: Access,
     /// The number of untaken updates at which a subscription is paused.
     backlog_max: usize,
-    origin: tokio::time::Instant,
+    origin: runtime::Instant,
 }
 
 #[derive(Debug)]
@@ -118,7 +120,7 @@ impl Shared {
             #[cfg(feature = "http")]
             access,
             backlog_max,
-            origin: tokio::time::Instant::now(),
+            origin: runtime::Instant::now(),
         }
     }
 
@@ -137,7 +139,7 @@ impl Shared {
         Instant(0).after(self.origin.elapsed())
     }
 
-    pub(crate) fn tokio_time(&self, at: Instant) -> tokio::time::Instant {
+    pub(crate) fn tokio_time(&self, at: Instant) -> runtime::Instant {
         self.origin + at.since(Instant(0))
     }
 

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use super::view::{Model, View, backoff};
 use crate::shared::Blocked;
-use crate::{Client, Commands, ListQuery, Result};
+use crate::{Client, Commands, ListQuery, Result, runtime};
 
 const PAGE_MAX: u32 = 1000;
 /// A view's first page waits this long for the list, whose shard may be unavailable.
@@ -24,8 +24,9 @@ pub(super) fn share(client: &Client) -> Arc<Blocked> {
     inner.blocked = Arc::downgrade(&blocked);
     drop(inner);
     let client = client.clone();
-    tokio::spawn(async move {
+    runtime::spawn(async move {
         tokio::select! {
+            biased;
             () = list.closed() => {}
             () = follow(&client, &list) => {}
         }
@@ -35,7 +36,7 @@ pub(super) fn share(client: &Client) -> Arc<Blocked> {
 
 /// Gives a view the list before its first page, so that no message appears unmarked.
 pub(super) async fn mark_first(view: &View<impl Model>, blocked: &Blocked) {
-    let _ = tokio::time::timeout(WAIT, blocked.clone().wait_for(Option::is_some)).await;
+    let _ = runtime::timeout(WAIT, blocked.clone().wait_for(Option::is_some)).await;
     mark(view, blocked);
 }
 
@@ -63,7 +64,7 @@ async fn follow(client: &Client, list: &watch::Sender<Option<Arc<BTreeSet<String
             failures = 0;
             let _ = changes.changed().await;
         } else {
-            let _ = tokio::time::timeout(backoff(failures), changes.changed()).await;
+            let _ = runtime::timeout(backoff(failures), changes.changed()).await;
             failures += 1;
         }
     }

@@ -10,7 +10,7 @@ use super::blocks;
 use super::inbox_state::{InboxState, InboxValue};
 use super::view::{Model, View};
 use crate::shared::Blocked;
-use crate::{Client, Commands, InboxQuery, Result};
+use crate::{Client, Commands, InboxQuery, Result, runtime};
 
 const PAGE_MAX: usize = 100;
 /// The pause after a listing, for each of its pages. It bounds the reads that busy rooms cause.
@@ -61,8 +61,9 @@ impl Client {
         let (client, inbox) = (self.clone(), InboxView { view: view.clone(), changes });
         let query = if options.is_hidden { InboxQuery::default().hidden() } else { InboxQuery::default() };
         let blocked = blocks::share(self);
-        tokio::spawn(async move {
+        runtime::spawn(async move {
             tokio::select! {
+                biased;
                 () = view.run(&client, || follow(&client, &view, &query, &blocked)) => {}
                 () = blocks::keep_marking(&view, &blocked) => {}
             }
@@ -110,7 +111,7 @@ async fn follow(
         }
         view.change(|state| state.end_listing(pages));
         view.caught_up();
-        tokio::time::sleep(pause).await;
+        runtime::sleep(pause).await;
         while !view.lock().is_stale {
             view.wake.notified().await;
         }

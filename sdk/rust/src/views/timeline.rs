@@ -12,7 +12,7 @@ use super::timeline_state::{Side, TimelineState, TimelineValue};
 use super::view::{Model, View};
 use crate::params::Params;
 use crate::shared::Event;
-use crate::{Client, Commands, Failure, Marker, Pending, PublishOptions, Receipt};
+use crate::{Client, Commands, Failure, Marker, Pending, PublishOptions, Receipt, runtime};
 
 const PAGE_MAX: u32 = 200;
 
@@ -75,7 +75,7 @@ impl Client {
         let (client, room, page_size) = (self.clone(), room.into(), page_size.min(limit));
         let (turn, loads) = Default::default();
         let reader = Arc::new(Reader { client, view, room, thread, page_size, turn, loads });
-        tokio::spawn(reader.clone().run(blocks::share(self)));
+        runtime::spawn(reader.clone().run(blocks::share(self)));
         Timeline { reader, changes }
     }
 }
@@ -150,7 +150,8 @@ impl Timeline {
         // The client may already know of a later room. Unlike `epoch`, this member works with any server.
         let params = Params::room(room).with("known_epoch", &epoch).with("seq", &seq);
         let read = client.call::<Marker>("read", &params);
-        let task = tokio::spawn(async move { read.await.map(drop).inspect_err(|_| view.lock().marked = 0) });
+        let task =
+            runtime::spawn(async move { read.await.map(drop).inspect_err(|_| view.lock().marked = 0) });
         Pending::new(async { task.await.map_err(|_| Failure::Closed)? }).unstored()
     }
 }

@@ -14,7 +14,7 @@ use super::view::{View, ViewStatus, failure_of};
 use crate::shared::Blocked;
 use crate::{
     Client, Commands, Discontinuity, Entry, ErrorCode, Failure, HistoryQuery, Page, Pending, Position,
-    Result, Start, SubscribeOptions, Update,
+    Result, Start, SubscribeOptions, Update, runtime,
 };
 
 #[derive(Debug)]
@@ -33,6 +33,7 @@ pub(super) struct Reader {
 impl Reader {
     pub(super) async fn run(self: Arc<Self>, blocked: Arc<Blocked>) {
         tokio::select! {
+            biased;
             () = self.view.run(&self.client, || self.follow(&blocked)) => {}
             () = blocks::keep_marking(&self.view, &blocked) => {}
         }
@@ -104,8 +105,9 @@ impl Reader {
     /// It has a task of its own, so that an application that does not await it cannot hold the turn.
     pub(super) fn load(self: Arc<Self>, side: Side) -> Pending<()> {
         let finished = self.loads[side as usize].load(Relaxed);
-        let task = tokio::spawn(async move {
+        let task = runtime::spawn(async move {
             tokio::select! {
+                biased;
                 () = self.view.dropped() => None,
                 failure = self.load_once(side, finished) => failure,
             }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
 use crate::shared::{Event, Inner, Listener};
-use crate::{Client, Error, ErrorCode, Failure, Result, State};
+use crate::{Client, Error, ErrorCode, Failure, Result, State, runtime};
 
 const BACKOFF_FIRST: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
@@ -117,9 +117,8 @@ impl<M: Model> View<M> {
                 if let Err(failure) = follow().await.or_else(|error| self.recover(failure_of(error))) {
                     return failure;
                 }
-                let _ =
-                    tokio::time::timeout(backoff(self.failures.fetch_add(1, Relaxed)), self.wake.notified())
-                        .await;
+                let _ = runtime::timeout(backoff(self.failures.fetch_add(1, Relaxed)), self.wake.notified())
+                    .await;
             }
         };
         let failure = tokio::select! {
@@ -170,5 +169,5 @@ pub(super) fn failure_of(error: Error) -> Failure {
 /// A random wait below a limit that doubles with each failure.
 pub(super) fn backoff(failures: u32) -> Duration {
     let limit = BACKOFF_FIRST.saturating_mul(2_u32.saturating_pow(failures)).min(BACKOFF_MAX);
-    limit * getrandom::u32().unwrap_or(u32::MAX) / u32::MAX
+    limit * runtime::random() / u32::MAX
 }

@@ -1,0 +1,61 @@
+//! The Rust SDK above its driver, on a deterministic runtime and without TLS or sockets.
+//!
+//! `sdk` is a link to the SDK's sources, so the simulator runs the client and the views that applications run. This crate
+//! is internal to the simulator.
+
+#![forbid(unsafe_code)]
+#![expect(unexpected_cfgs, reason = "the SDK's features are always off here")]
+
+#[path = "sdk/attachments.rs"]
+mod attachments;
+#[path = "sdk/changes.rs"]
+mod changes;
+#[path = "sdk/client.rs"]
+mod client;
+#[path = "sdk/commands.rs"]
+mod commands;
+#[path = "sdk/conditions.rs"]
+mod conditions;
+#[path = "sdk/devices.rs"]
+mod devices;
+#[path = "sdk/error.rs"]
+mod error;
+#[path = "sdk/global.rs"]
+mod global;
+#[path = "sdk/params.rs"]
+mod params;
+#[path = "sdk/pending.rs"]
+mod pending;
+#[path = "sdk/people.rs"]
+mod people;
+#[path = "sdk/replies.rs"]
+mod replies;
+#[expect(dead_code, reason = "only the SDK's own driver sets timers and aborts")]
+#[path = "sdk/shared.rs"]
+mod shared;
+#[path = "sdk/subscription.rs"]
+mod subscription;
+#[path = "sdk/views/mod.rs"]
+pub mod views;
+
+mod process;
+mod runtime;
+
+pub use tigerchat_protocol::client::*;
+pub use tigerchat_protocol::errors::ErrorCode;
+
+pub use crate::attachments::*;
+pub use crate::changes::*;
+pub use crate::client::*;
+pub use crate::commands::*;
+pub use crate::conditions::*;
+pub use crate::devices::*;
+pub use crate::error::*;
+pub use crate::global::*;
+pub use crate::params::*;
+pub use crate::pending::*;
+pub use crate::people::*;
+pub use crate::process::Process;
+pub use crate::replies::*;
+pub use crate::runtime::Entered;
+pub use crate::subscription::*;
