@@ -38,7 +38,6 @@ impl World<'_> {
             self.verify_wipe(place);
             self.report_shares(place);
             self.check_firsts(place);
-            self.inspect_session_rooms(place);
             self.inspect_copies(place);
         }
         self.inspect_control_rooms(place);
@@ -92,7 +91,7 @@ impl World<'_> {
     }
 }
 
-fn appended(room: &str, message: &MessageEvent<'_>) -> TeamEvent {
+pub(super) fn appended(room: &str, message: &MessageEvent<'_>) -> TeamEvent {
     let MessageEvent { epoch, seq, op, author, key, kind, parent, body, .. } = *message;
     let entry = Entry { room: room.to_owned(), epoch, seq, op, author: author.to_owned(), key, kind, parent };
     TeamEvent::Appended { entry, body: String::from_utf8_lossy(body).into_owned() }

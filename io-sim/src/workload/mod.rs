@@ -19,6 +19,7 @@ pub(crate) mod scripted;
 pub(crate) mod sessions;
 pub mod tenants;
 pub mod users;
+pub(crate) mod views;
 pub mod webhooks;
 
 // A released path, which had no public items.

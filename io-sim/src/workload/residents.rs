@@ -16,9 +16,11 @@ use tigerchat_core::wire::entry::Digest;
 
 use self::app::App;
 use crate::faults::cluster::{CREATED, EXISTING, PACE, Setup};
+use crate::faults::mix::Workload;
 use crate::observe::record::{Phase, Record, User};
 use crate::workload::api::ApiClients;
 use crate::workload::users::{self, Kind};
+use crate::workload::views::Views;
 use crate::world::random::Random;
 use crate::world::{Event, World};
 
@@ -110,6 +112,9 @@ impl World<'_> {
         if setup.has_model {
             users.api =
                 Some(ApiClients::new(&self.drawn, Random::new(seed, "model", 0), &mut users.users, false));
+        }
+        if setup.mix.has(Workload::Views) && users.views.is_none() {
+            Views::add_to(users, &self.drawn, setup.edges().len(), seed);
         }
         // Its tenants would have no shards.
         users.greed = None;

@@ -32,8 +32,8 @@ use crate::workload::greed::Greed;
 use crate::workload::keys::Keys;
 use crate::workload::presence::{Roster, Style};
 use crate::workload::reads::Readers;
-use crate::workload::sessions::Sessions;
 use crate::workload::tenants;
+use crate::workload::views::Views;
 use crate::workload::webhooks::Webhooks;
 use crate::world::clock::wall;
 use crate::world::connections::Connections;
@@ -77,7 +77,7 @@ pub struct Users {
     pub(crate) erasers: Erasers,
     pub(crate) keys: Keys,
     pub(crate) crowd: Option<Crowd>,
-    pub(crate) sessions: Option<Sessions>,
+    pub(crate) views: Option<Box<Views>>,
     pub(crate) api: Option<ApiClients>,
     pub(crate) greed: Option<Greed>,
     pub(crate) webhooks: Option<Webhooks>,
@@ -98,8 +98,6 @@ pub(crate) enum Kind {
     Hostile,
     /// Belongs to a crowd, and only subscribes.
     Visitor,
-    /// Is an application on top of the client session.
-    Session,
     /// Is a client of the reference model's workload.
     Model,
     /// Is a client session of a run with a directory.
@@ -237,14 +235,13 @@ impl Users {
         let edge_options = EdgeOptions::sample(drawn, seed, crowd.is_some());
         Style::sample_all(seed, edge_options, &mut users);
         let is_plain = crowd.is_none();
-        let sessions = if is_plain { Sessions::sample(drawn, seed, &mut users) } else { None };
-        let api =
-            if is_plain && sessions.is_none() { ApiClients::sample(drawn, seed, &mut users) } else { None };
-        Self {
+        let has_views = is_plain && Views::are_drawn(drawn, seed);
+        let api = if is_plain && !has_views { ApiClients::sample(drawn, seed, &mut users) } else { None };
+        let mut all = Self {
             webhooks: Webhooks::sample(drawn, seed, api.is_some()).filter(|_| crowd.is_none()),
             greed: api.as_ref().and_then(|api| Greed::sample(drawn, seed, api, &mut users)),
             api,
-            sessions,
+            views: None,
             keys,
             crowd,
             edge_options,
@@ -263,7 +260,11 @@ impl Users {
             random: Random::new(seed, "users", 1),
             sockets: Sockets::default(),
             operations: 0,
+        };
+        if has_views {
+            Views::add_to(&mut all, drawn, drawn.shape.edges.into(), seed);
         }
+        all
     }
 
     #[must_use]
@@ -282,7 +283,7 @@ impl Users {
         self.left == 0
             && self.users.iter().all(|user| self.is_served(user))
             && self.crowd.as_ref().is_none_or(|crowd| crowd.is_done(&self.users))
-            && self.sessions.as_ref().is_none_or(Sessions::are_done)
+            && self.views.as_deref().is_none_or(Views::are_done)
             && self.api.as_ref().is_none_or(ApiClients::are_done)
             && self.greed.as_ref().is_none_or(Greed::is_done)
     }
@@ -308,7 +309,6 @@ impl Users {
             Kind::Line => user.attachment.as_ref().is_some_and(|attachment| attachment.joined),
             Kind::Hostile
             | Kind::Visitor
-            | Kind::Session
             | Kind::Model
             | Kind::Resident
             | Kind::Prober
@@ -330,13 +330,9 @@ impl Users {
             Kind::Line => {
                 self.rooms.first() == Some(room) && user.attachment.as_ref().is_some_and(|it| it.joined)
             }
-            Kind::Hostile
-            | Kind::Session
-            | Kind::Model
-            | Kind::Resident
-            | Kind::Prober
-            | Kind::Greedy
-            | Kind::Sockets => false,
+            Kind::Hostile | Kind::Model | Kind::Resident | Kind::Prober | Kind::Greedy | Kind::Sockets => {
+                false
+            }
         };
         let present = |room: &String| {
             self.users.iter().filter(|user| is_here(user, room)).map(|user| user.name.clone()).collect()
@@ -487,7 +483,6 @@ impl World<'_> {
             Kind::Resident => return self.wake_resident(user),
             kind if kind == Kind::Prober || self.is_in_accident() => return,
             Kind::Visitor => return self.wake_crowd(),
-            Kind::Session => return self.wake_session(user),
             Kind::Greedy => return self.wake_greedy(user),
             Kind::Model => return self.wake_model(user),
             Kind::Sockets => return self.wake_socket_user(user),
@@ -507,13 +502,7 @@ impl World<'_> {
             (Some(Attachment { open: false, .. }), _)
             | (
                 _,
-                Kind::Visitor
-                | Kind::Session
-                | Kind::Model
-                | Kind::Resident
-                | Kind::Prober
-                | Kind::Greedy
-                | Kind::Sockets,
+                Kind::Visitor | Kind::Model | Kind::Resident | Kind::Prober | Kind::Greedy | Kind::Sockets,
             ) => {}
             (Some(_), Kind::App) => self.act(user),
             (Some(_), Kind::Line) => self.type_line(user),
@@ -642,7 +631,7 @@ impl World<'_> {
             }
         }
         match self.users.users[user].kind {
-            Kind::Session | Kind::Resident => self.after_session_input(user, is_closed),
+            Kind::Resident => self.after_session_input(user, is_closed),
             Kind::Model if is_closed => self.on_model_close(user),
             _ => {}
         }
@@ -674,7 +663,7 @@ impl World<'_> {
                 self.type_line(user);
             }
             Kind::Hostile => self.send_garbage(user),
-            Kind::Session | Kind::Resident => self.on_session_open(user),
+            Kind::Resident => self.on_session_open(user),
             Kind::Model => self.on_model_open(user),
             Kind::Greedy => self.on_greedy_open(user),
             Kind::Prober | Kind::Sockets => {}

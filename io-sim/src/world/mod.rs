@@ -71,7 +71,7 @@ use crate::workload::api::attachments;
 use crate::workload::residents;
 use crate::workload::users::Users;
 use crate::workload::webhooks::{self, Attempt};
-use crate::workload::{api, sessions, tenants};
+use crate::workload::{api, tenants, views};
 use crate::world::cipher::Ledger;
 use crate::world::clock::wall;
 use crate::world::cluster::Cluster;
@@ -464,8 +464,8 @@ impl<'a> World<'a> {
         for replica in replicas.iter_mut().filter(|_| self.users.api.is_some()) {
             replica.rooms.retain(|room| !api::is_model_room(&room.room));
         }
-        for replica in replicas.iter_mut().filter(|_| self.users.sessions.is_some()) {
-            replica.rooms.retain(|room| !sessions::is_session_room(&room.room));
+        for replica in replicas.iter_mut().filter(|_| self.users.views.is_some()) {
+            replica.rooms.retain(|room| tenants::split(&room.room).0 != views::TENANT);
         }
         for replica in replicas.iter_mut().filter(|_| self.users.webhooks.is_some()) {
             replica.rooms.retain(|room| !webhooks::is_control_room(tenants::split(&room.room).1));

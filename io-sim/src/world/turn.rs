@@ -78,6 +78,7 @@ impl World<'_> {
             self.watch_edge(place);
             return Vec::new();
         };
+        self.inspect_view_rooms(place);
         if self.has_agents() {
             self.record_replica(place);
         }

@@ -125,6 +125,8 @@ impl Suite {
                 Box::new(model::Model),
                 Box::new(session::outbox::Outbox::default()),
                 Box::new(session::resume::Resume::default()),
+                Box::new(session::reported::Reported("conduct")),
+                Box::new(session::reported::Reported("views")),
                 Box::new(client::webhooks::Webhooks::default()),
                 Box::new(bounds::Bounds),
                 Box::new(storms::Storms::default()),

@@ -224,6 +224,7 @@ impl fmt::Display for ClientEvent {
             Self::Model(event) => write!(f, "model: {event:?}"),
             Self::ShareUsed { .. } => write!(f, "shares: {self:?}"),
             Self::Webhook(event) => write!(f, "webhooks: {event:?}"),
+            Self::Session(SessionEvent::Note(what)) => write!(f, "sessions: {what}"),
             Self::Session(event) => write!(f, "sessions: {event:?}"),
             Self::Cluster(_, record) => record.fmt(f),
             Self::Global(region, event) => write!(f, "{}: {event}", REGIONS[*region]),

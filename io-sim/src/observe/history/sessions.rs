@@ -1,6 +1,6 @@
 //! Observations of the applications that run on the client session, and the history of their rooms.
 //!
-//! A message is identified by its body, which no other message of the run has.
+//! A message or an edit is identified by its body, which no other of the run has. An erased entry has an empty body.
 
 use super::UserId;
 use super::teams::TeamEvent;
@@ -45,8 +45,12 @@ pub enum Feed {
     },
     /// The session reported that the room was deleted.
     Deleted,
-    /// The session reported a restored cluster, which no run has.
+    /// The session reported a restored cluster.
     Restored,
+    /// The session reported that a recovery has retracted the entries from this one on.
+    Retracted {
+        from: u64,
+    },
     /// The session ended it, with this error number or else 0.
     Failed {
         code: u32,
@@ -77,4 +81,35 @@ pub enum SessionEvent {
         room: String,
         step: Feed,
     },
+    /// The message is in a pipeline, and so may be overtaken.
+    #[doc(hidden)]
+    Pipelined {
+        body: String,
+    },
+    /// A store has gone back in time, and has lost this unresolved message.
+    #[doc(hidden)]
+    Abandoned {
+        body: String,
+    },
+    /// A store has gone back to a time when it had this message, possibly without the key under which it was last sent.
+    #[doc(hidden)]
+    Requeued {
+        body: String,
+        lacks_key: bool,
+    },
+    /// The current bodies of a room's messages, after healing.
+    #[doc(hidden)]
+    Audited {
+        room: String,
+        bodies: Vec<String>,
+    },
+    /// The workload has found a violation.
+    #[doc(hidden)]
+    Violated {
+        checker: &'static str,
+        what: String,
+    },
+    /// A frame or a step, for the reader of a replay.
+    #[doc(hidden)]
+    Note(String),
 }

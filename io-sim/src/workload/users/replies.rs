@@ -20,7 +20,7 @@ impl World<'_> {
                     input = &input[end + 1..];
                 }
             }
-            Kind::App | Kind::Visitor | Kind::Session | Kind::Resident | Kind::Model | Kind::Greedy => {
+            Kind::App | Kind::Visitor | Kind::Resident | Kind::Model | Kind::Greedy => {
                 while let Some((text, end)) = client_codec::first_frame(input) {
                     // `io-real` consumes the pong that answers a WebSocket ping, so none is sent.
                     if let Some(payload) = text {
@@ -49,7 +49,7 @@ impl World<'_> {
     }
 
     fn on_frame(&mut self, user: usize, payload: &[u8]) {
-        if matches!(self.users.users[user].kind, Kind::Session | Kind::Resident) {
+        if self.users.users[user].kind == Kind::Resident {
             return self.on_session_frame(user, payload);
         }
         // The user may have closed the connection because of an earlier frame of the same read.

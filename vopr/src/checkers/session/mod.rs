@@ -2,4 +2,5 @@
 
 mod model;
 pub mod outbox;
+pub(super) mod reported;
 pub mod resume;

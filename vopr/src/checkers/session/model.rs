@@ -3,26 +3,31 @@
 use std::collections::BTreeMap;
 
 use io_sim::observe::history::teams::TeamEvent;
+use tigerchat_core::client::EntryKind;
 
 /// One incarnation of a room.
 #[derive(Debug, Default)]
 pub(super) struct Room {
-    bodies: BTreeMap<u64, String>,
+    /// After a fork, a position has a body on each side.
+    bodies: BTreeMap<u64, Vec<String>>,
     pub(super) head: u64,
     /// Retention has removed the entries below this one.
     pub(super) first: u64,
     pub(super) is_deleted: bool,
+    pub(super) has_changed_members: bool,
 }
 
 impl Room {
-    /// Whether entry `seq` can be this message. An entry is not reported if it is removed in the turn that adds it.
+    /// Whether entry `seq` can be this message. An entry is not reported if it is removed in the turn that adds it, and
+    /// has no body if it is erased by then.
     pub(super) fn may_hold(&self, seq: u64, body: &str) -> bool {
         let may_be_unreported = seq < self.first || self.is_deleted;
-        self.bodies.get(&seq).map_or(may_be_unreported, |stored| stored == body)
+        let fits = |stored: &String| stored == body || stored.is_empty() || body.is_empty();
+        self.bodies.get(&seq).map_or(may_be_unreported, |stored| stored.iter().any(fits))
     }
 
     pub(super) fn find(&self, body: &str) -> Option<u64> {
-        self.bodies.iter().find(|(_, stored)| *stored == body).map(|(seq, _)| *seq)
+        self.bodies.iter().find(|(_, stored)| stored.iter().any(|it| it == body)).map(|(seq, _)| *seq)
     }
 }
 
@@ -35,8 +40,9 @@ impl Rooms {
         match event {
             TeamEvent::Appended { entry, body } => {
                 let room = self.get(&entry.room, entry.epoch);
-                room.bodies.insert(entry.seq, body.clone());
+                room.bodies.entry(entry.seq).or_default().push(body.clone());
                 room.head = entry.seq;
+                room.has_changed_members |= EntryKind::from(entry.kind) == EntryKind::Member;
             }
             TeamEvent::Trimmed { room, epoch, first } => {
                 let room = self.get(room, *epoch);

@@ -1,12 +1,15 @@
 //! The `outbox` checker (I55). A message is in a room at most once and after the earlier ones of its author, and
 //! its application is told the truth about it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use io_sim::faults::mix::Operation;
 use io_sim::observe::history::clients::ClientEvent;
 use io_sim::observe::history::sessions::{Outcome, SessionEvent};
 use io_sim::observe::history::teams::{Entry, TeamEvent};
 use io_sim::observe::history::{Final, UserId, Violation};
+use io_sim::workload::notices::Notice;
+use tigerchat_core::client::EntryKind;
 use tigerchat_core::errors::ErrorCode;
 
 use super::model::Rooms;
@@ -18,16 +21,24 @@ const NAME: &str = "outbox";
 struct Message {
     user: UserId,
     room: String,
-    body: String,
+    /// Its place among all messages, unless a pipeline or an old store may change their order.
+    rank: Option<usize>,
     outcome: Option<Outcome>,
+    /// It is in a store, and must get an outcome.
+    is_owed: bool,
+    /// It may be on both sides of a fork. An audit shows that the room has it once in the end.
+    spans_fork: bool,
+    /// Its store has gone back to before its key was saved.
+    has_lost_key: bool,
 }
 
 #[derive(Debug, Default)]
 pub struct Outbox {
     rooms: Rooms,
-    /// In the order in which they were queued.
-    messages: Vec<Message>,
-    by_body: BTreeMap<String, usize>,
+    by_body: BTreeMap<String, Message>,
+    queued: usize,
+    /// The operations that have forked a shard, while nodes may still serve its old history.
+    forking: BTreeSet<Operation>,
 }
 
 impl Checker for Outbox {
@@ -36,18 +47,40 @@ impl Checker for Outbox {
     }
 
     fn observe_client(&mut self, event: &ClientEvent) -> Result<(), Violation> {
-        let ClientEvent::Session(event) = event else { return Ok(()) };
         match event {
-            SessionEvent::Queued { user, room, body } => {
-                self.by_body.insert(body.clone(), self.messages.len());
-                self.messages.push(Message {
-                    user: *user,
-                    room: room.clone(),
-                    body: body.clone(),
-                    outcome: None,
-                });
+            ClientEvent::Session(event) => return self.on_event(event),
+            ClientEvent::Notice(Notice::Forked(fork)) => {
+                self.forking.insert(fork.cause);
+                self.by_body.values_mut().for_each(|message| message.spans_fork = true);
+            }
+            ClientEvent::Notice(Notice::Ended(operation, _)) => _ = self.forking.remove(operation),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
+        let Some((body, _)) = self.by_body.iter().find(|(_, it)| it.is_owed) else { return Ok(()) };
+        violated(NAME, format!("message {body} never got an outcome"))
+    }
+}
+
+impl Outbox {
+    fn on_event(&mut self, event: &SessionEvent) -> Result<(), Violation> {
+        match event {
+            SessionEvent::Queued { user, room, body } => self.queued(*user, room, body),
+            SessionEvent::Pipelined { body } => self.message(body)?.rank = None,
+            SessionEvent::Abandoned { body } => self.message(body)?.is_owed = false,
+            SessionEvent::Requeued { body, lacks_key } => {
+                let message = self.message(body)?;
+                message.rank = None;
+                message.outcome = None;
+                message.is_owed = true;
+                message.has_lost_key |= lacks_key;
             }
             SessionEvent::Resolved { body, outcome } => return self.resolved(body, *outcome),
+            SessionEvent::Audited { room, bodies } => return self.audited(room, bodies),
+            SessionEvent::Violated { checker: NAME, what } => return violated(NAME, what),
             SessionEvent::History(change) => {
                 if let TeamEvent::Appended { entry, body } = change {
                     self.appended(entry, body)?;
@@ -59,62 +92,106 @@ impl Checker for Outbox {
         Ok(())
     }
 
-    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
-        let Some(Message { body, .. }) = self.messages.iter().find(|it| it.outcome.is_none()) else {
-            return Ok(());
-        };
-        violated(NAME, format!("message {body} never got an outcome"))
+    fn message(&mut self, body: &str) -> Result<&mut Message, Violation> {
+        let unknown = || Violation { checker: NAME, what: format!("message {body} was never queued") };
+        self.by_body.get_mut(body).ok_or_else(unknown)
     }
-}
 
-impl Outbox {
+    /// A refused message may be queued again.
+    fn queued(&mut self, user: UserId, room: &str, body: &str) {
+        let earlier = self.by_body.get(body);
+        let message = Message {
+            user,
+            room: room.into(),
+            rank: Some(self.queued),
+            outcome: None,
+            is_owed: true,
+            spans_fork: !self.forking.is_empty() || earlier.is_some_and(|it| it.spans_fork),
+            has_lost_key: earlier.is_some_and(|it| it.has_lost_key),
+        };
+        self.by_body.insert(body.into(), message);
+        self.queued += 1;
+    }
+
     fn appended(&mut self, entry: &Entry, body: &str) -> Result<(), Violation> {
         let Entry { room, epoch, seq, .. } = entry;
-        let Some(at) = self.by_body.get(body).copied().filter(|at| self.messages[*at].room == *room) else {
+        if body.is_empty() || !matches!(entry.kind.into(), EntryKind::Message | EntryKind::Edit) {
+            return Ok(());
+        }
+        let Some(message) = self.by_body.get(body).filter(|it| it.room == *room) else {
             return violated(NAME, format!("entry {seq} of {room} is {body}, which nobody sent there"));
         };
-        if let Some(first) = self.rooms.get(room, *epoch).find(body) {
-            return violated(NAME, format!("message {body} is in {room} twice, at {first} and {seq}"));
+
+        if let Some(first) = self.rooms.get(room, *epoch).find(body).filter(|_| !message.spans_fork) {
+            return message.contradict(format!("message {body} is in {room} twice, at {first} and {seq}"));
         }
-        if self.messages[at].outcome == Some(Outcome::Refused) {
-            return violated(NAME, format!("message {body} was refused, and then stored in {room}"));
+        if message.outcome == Some(Outcome::Refused) {
+            return message.contradict(format!("message {body} was refused, and then stored in {room}"));
+        }
+        Ok(())
+    }
+
+    fn audited(&mut self, room: &str, bodies: &[String]) -> Result<(), Violation> {
+        let mut seen = BTreeSet::new();
+        for body in bodies {
+            let message = self.message(body)?;
+            if !seen.insert(body) || message.outcome == Some(Outcome::Refused) {
+                message.contradict(format!("{room} ends with {body}, twice or despite its refusal"))?;
+            }
         }
         Ok(())
     }
 
     fn resolved(&mut self, body: &str, outcome: Outcome) -> Result<(), Violation> {
-        let Some(at) = self.by_body.get(body).copied() else {
-            return violated(NAME, format!("message {body} got an outcome, but was never queued"));
-        };
-        self.messages[at].outcome = Some(outcome);
-        let Message { user, room, .. } = &self.messages[at];
+        let message = self.message(body)?;
+        message.outcome = Some(outcome);
+        message.is_owed = false;
+
+        let message = &self.by_body[body];
+        let room = &message.room;
         let is_true = match outcome {
             Outcome::Stored { epoch, seq } => self.rooms.get(room, epoch).may_hold(seq, body),
+            _ if message.spans_fork => true,
+            // The workload checks that any other error has followed an attempt with an unknown outcome.
             Outcome::Uncertain { code } => {
-                code == ErrorCode::KeyFromFuture.code()
-                    || code == ErrorCode::RoomUnknown.code()
+                code != ErrorCode::KeyTooOld.code()
                     || self.rooms.incarnations(room).any(|room| room.first > 1 || room.is_deleted)
             }
             _ => self.rooms.incarnations(room).all(|room| room.find(body).is_none()),
         };
         if !is_true {
-            return violated(
-                NAME,
-                format!("message {body} got {outcome:?}, which the history of {room} contradicts"),
-            );
+            return message.contradict(format!(
+                "message {body} got {outcome:?}, which the history of {room} contradicts"
+            ));
         }
-        let Outcome::Stored { epoch, seq } = outcome else { return Ok(()) };
-        let is_misplaced = |(other, it): &(usize, &Message)| match it.outcome {
-            Some(Outcome::Stored { epoch: its_epoch, seq: its_seq })
-                if (it.user, &it.room) == (*user, room) =>
-            {
-                other.cmp(&at) != (its_epoch, its_seq).cmp(&(epoch, seq))
-            }
-            _ => false,
+
+        let Some((other, _)) = self.by_body.iter().find(|(_, other)| message.is_swapped_with(other)) else {
+            return Ok(());
         };
-        self.messages.iter().enumerate().find(is_misplaced).map_or(Ok(()), |(_, other)| {
-            violated(NAME, format!("messages {body} and {} are in {room} in the wrong order", other.body))
-        })
+        violated(NAME, format!("messages {body} and {other} are in {room} in the wrong order"))
+    }
+}
+
+impl Message {
+    /// A violation, unless the client could not know of the message's earlier attempt.
+    fn contradict(&self, what: String) -> Result<(), Violation> {
+        if !self.has_lost_key {
+            return violated(NAME, what);
+        }
+        crate::exceptions::note("outbox-restored-without-key");
+        Ok(())
+    }
+
+    /// Its epoch and position, if they must follow from its rank.
+    fn place(&self) -> Option<(u64, u64)> {
+        let Some(Outcome::Stored { epoch, seq }) = self.outcome else { return None };
+        (self.rank.is_some() && !self.spans_fork).then_some((epoch, seq))
+    }
+
+    fn is_swapped_with(&self, other: &Self) -> bool {
+        let places =
+            self.place().zip(other.place()).filter(|_| self.user == other.user && self.room == other.room);
+        places.is_some_and(|(own, others)| own.cmp(&others) != self.rank.cmp(&other.rank))
     }
 }
 
@@ -156,6 +233,17 @@ mod tests {
         assert!(after([appended(1, "a"), resolved("a", Outcome::Refused)]).contains("contradicts"));
         assert!(after([resolved("a", Outcome::Refused), appended(1, "a")]).contains("then stored"));
         assert!(after([appended(1, "a"), stored("a", 1)]).contains("b never got an outcome"));
+    }
+
+    #[test]
+    fn an_old_store_may_repeat_a_message_only_if_it_lacks_the_key() {
+        let repeated = |lacks_key| {
+            let requeued = SessionEvent::Requeued { body: "a".into(), lacks_key };
+            let abandoned = SessionEvent::Abandoned { body: "b".into() };
+            after([appended(1, "a"), stored("a", 1), abandoned, requeued, appended(2, "a"), stored("a", 2)])
+        };
+        assert_eq!(repeated(true), "");
+        assert!(repeated(false).contains("twice"));
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use io_sim::observe::history::clients::ClientEvent;
 use io_sim::observe::history::sessions::{Feed, SessionEvent};
 use io_sim::observe::history::{Final, UserId, Violation};
+use io_sim::workload::notices::Notice;
 use tigerchat_core::errors::ErrorCode;
 
 use super::model::Rooms;
@@ -27,6 +28,8 @@ struct Cursor {
 pub struct Resume {
     rooms: Rooms,
     cursors: BTreeMap<(UserId, String), Cursor>,
+    /// A shard has lost the end of its history. The audit of each subscription's copy then shows that it was told enough.
+    is_forked: bool,
 }
 
 impl Checker for Resume {
@@ -37,6 +40,10 @@ impl Checker for Resume {
     fn observe_client(&mut self, event: &ClientEvent) -> Result<(), Violation> {
         match event {
             ClientEvent::Session(SessionEvent::History(change)) => self.rooms.observe(change),
+            ClientEvent::Session(SessionEvent::Violated { checker: NAME, what }) => {
+                return violated(NAME, what);
+            }
+            ClientEvent::Notice(Notice::Forked(_)) => self.is_forked = true,
             ClientEvent::Session(SessionEvent::Feed { user, room, step }) => {
                 let key = (*user, room.clone());
                 let before = self.cursors.remove(&key);
@@ -88,11 +95,21 @@ impl Resume {
             Feed::Skipped { from, to } => {
                 (from == at.next && from <= to, Some(Cursor { next: to + 1, skipped_to: to, ..at }))
             }
-            Feed::Deleted => {
-                (self.rooms.get(name, at.epoch).is_deleted, Some(Cursor { is_deleted: true, ..at }))
-            }
+            Feed::Deleted => (
+                self.rooms.get(name, at.epoch).is_deleted || self.is_forked,
+                Some(Cursor { is_deleted: true, ..at }),
+            ),
+            Feed::Retracted { from } => (self.is_forked && from < at.next, Some(Cursor { next: from, ..at })),
+            Feed::Restored => (self.is_forked, Some(Cursor::default())),
             Feed::Failed { code, .. } => {
-                (at.is_deleted || (at.epoch == 0 && code == ErrorCode::RoomUnknown.code()), None)
+                let is_real = match ErrorCode::from_code(code) {
+                    Some(ErrorCode::RoomUnknown) => at.epoch == 0,
+                    Some(ErrorCode::NotMember | ErrorCode::Banned) => {
+                        self.rooms.incarnations(name).any(|room| room.has_changed_members || room.first > 1)
+                    }
+                    _ => false,
+                };
+                (at.is_deleted || is_real, None)
             }
             Feed::Dropped => (true, None),
             _ => (false, None),
@@ -148,6 +165,8 @@ mod tests {
         let skipped = || feed(Feed::Skipped { from: 1, to: 1 });
         assert_eq!(after([trimmed(2), skipped(), subscribed(2), entry(2, "b")]), "");
         assert!(after([skipped(), subscribed(2)]).contains("got Subscribed"));
+        assert!(after([feed(Feed::Restored)]).contains("got Restored"));
+        assert!(after([entry(1, "a"), feed(Feed::Retracted { from: 1 })]).contains("got Retracted"));
         assert!(after([feed(Feed::Deleted)]).contains("got Deleted"));
         assert!(after([feed(Feed::Failed { code: 14009, reason: String::new() })]).contains("got Failed"));
     }

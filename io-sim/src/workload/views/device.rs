@@ -1,0 +1,240 @@
+//! The driver of an application's client: its process, its store, its tokens and its connection.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tigerchat_client_sim::{Backoff, Cause, Config, Output, Process, Session, State};
+use tigerchat_core::types::Instant;
+
+use super::conduct::Conduct;
+use super::proxy::{Command, Input, Proxy};
+use super::store::Store;
+use super::turn::{CONDUCT, OUTBOX, Turn};
+use super::{BACKEND, TENANT};
+use crate::world::clock::wall;
+use crate::world::random::Random;
+use crate::world::sockets::signed_token;
+
+/// The lifetime of a short token, in seconds.
+const TOKEN_LIFETIME_S: u64 = 3;
+
+pub(super) struct Device {
+    /// Its index among the run's users.
+    pub(super) user: usize,
+    pub(super) config: Config,
+    pub(super) process: Process,
+    pub(super) store: Store,
+    pub(super) proxy: Proxy,
+    pub(super) conduct: Conduct,
+    /// How often a connection had another cluster id than the one before it.
+    pub(super) cluster_changes: u32,
+    pub(super) is_closed: bool,
+    backlog: usize,
+    /// When the token source answers.
+    token_at: Option<Instant>,
+    has_connected: bool,
+    /// When the session last had nothing more to do.
+    idle_at: Option<Instant>,
+}
+
+impl Device {
+    pub(super) fn new(user: usize, edges: usize, random: &mut Random) -> Self {
+        // Runs last a few seconds, so all times are shorter than in production.
+        let mut config = Config::default();
+        config.edges = edges;
+        config.reconnect = Backoff { first: Duration::from_millis(20), max: Duration::from_millis(400) };
+        config.reply_timeout = Duration::from_millis(*random.pick(&[700, 1500, 3000]));
+        config.call_timeout = Duration::from_millis(*random.pick(&[1000, 4000]));
+        config.outbox_max = *random.pick(&[6, 24, 24]);
+        config.pipeline = *random.pick(&[1, 1, 1, 3]);
+        config.verify_chain = Some(TENANT);
+        config.has_token_source = true;
+        config.takes_notices = true;
+
+        let backlog = *random.pick(&[4, 8, 1024]);
+        let process = Process::start(config.clone(), random.bytes(), Instant(0), Vec::new(), backlog);
+        Self {
+            user,
+            process: process.expect("the store is empty"),
+            store: Store::new(user, config.pipeline),
+            proxy: Proxy::new(*random.pick(&[0, 4, 12])),
+            conduct: Conduct::new(edges, None),
+            config,
+            cluster_changes: 0,
+            is_closed: false,
+            backlog,
+            token_at: None,
+            has_connected: false,
+            idle_at: None,
+        }
+    }
+
+    /// Replaces the process with a new one on the same store.
+    pub(super) fn restart(&mut self, turn: &mut Turn<'_, '_>) {
+        self.proxy.hang_up(turn);
+        let seed = turn.scene.random.bytes();
+        let process = Process::start(self.config.clone(), seed, turn.now(), self.store.load(), self.backlog);
+
+        self.process = process.expect("the store is valid");
+        self.conduct = Conduct::new(self.config.edges, self.config.cluster.clone());
+        self.is_closed = false;
+        self.token_at = None;
+        self.has_connected = false;
+        self.idle_at = None;
+    }
+
+    pub(super) fn close(&mut self, turn: &mut Turn<'_, '_>) {
+        self.is_closed = true;
+        let end = if turn.percent(50) { Session::close } else { Session::log_out };
+        self.input(turn, end);
+    }
+
+    /// Requires that the next write reaches the store with these fields, unless the outbox is full.
+    pub(super) fn expect_write(&mut self, fields: Value) {
+        if self.process.client().pending_writes() < self.config.outbox_max {
+            self.store.expected.push(fields);
+        }
+    }
+
+    /// Checks that nothing was due before now. Other inputs would hide a timer that the session has failed to ask for.
+    pub(super) fn check_deadline(&mut self, turn: &mut Turn<'_, '_>) {
+        let before = Instant(turn.now().0.saturating_sub(1));
+        if self.idle_at.take().is_some_and(|at| at < before) {
+            let outputs = self.process.input(|session| session.advance(before));
+            if !outputs.is_empty() {
+                turn.violate(CONDUCT, format_args!("had {outputs:?} due before the deadline that it gave"));
+            }
+        }
+    }
+
+    /// Passes on the inputs that have arrived, and advances the session. Returns whether anything happened.
+    pub(super) fn exchange(&mut self, turn: &mut Turn<'_, '_>) -> bool {
+        let now = turn.now();
+        let mut is_active = self.input(turn, |_| {});
+        if self.token_at.take_if(|at| *at <= now).is_some() {
+            let token = self.token(turn);
+            is_active |= self.input(turn, |session| session.on_token(now, token));
+        }
+
+        while let Some(input) = self.proxy.receive(turn) {
+            is_active = true;
+            match input {
+                Input::Opened => self.input(turn, |session| session.on_open(now)),
+                Input::Closed(cause) => self.input(turn, |session| session.on_close(now, cause)),
+                Input::Frame(frame, value) => {
+                    turn.note(format_args!("<- {frame}"));
+                    let command = self.conduct.on_frame(now, &value);
+                    self.store.on_frame(&value, command.as_ref());
+                    self.input(turn, |session| session.on_frame(now, frame.as_bytes()))
+                }
+            };
+        }
+        self.input(turn, |session| session.advance(now)) || is_active
+    }
+
+    /// Ends a turn, and returns when the next is due.
+    pub(super) fn rest(&mut self, turn: &mut Turn<'_, '_>) -> Option<Instant> {
+        self.idle_at = Some(turn.now());
+        judge(turn, CONDUCT, self.conduct.on_idle(turn.now()));
+
+        let counted = self.process.client().pending_writes();
+        let stored = self.store.writes().count();
+        if counted != stored && !self.is_closed {
+            turn.violate(OUTBOX, format_args!("counts {counted} pending writes, but stores {stored}"));
+        }
+        if let Some(fields) = self.store.expected.pop() {
+            turn.violate(OUTBOX, format_args!("has not stored {fields}"));
+        }
+        [self.process.deadline(), self.token_at, self.proxy.deadline()].into_iter().flatten().min()
+    }
+
+    fn token(&mut self, turn: &mut Turn<'_, '_>) -> Result<String, String> {
+        let is_faulty = !turn.scene.is_at_rest;
+        if is_faulty && turn.percent(10) {
+            return Err("the token source is down".into());
+        }
+
+        self.conduct.on_token();
+        let mut claims = json!({"sub": turn.name, "server": turn.name == BACKEND});
+        // Three bad tokens end a client that has never connected.
+        if is_faulty && self.has_connected && turn.percent(10) {
+            return Ok("an error page".into());
+        }
+        if is_faulty && turn.world.drawn.clocks.is_none() && self.has_connected && turn.percent(50) {
+            claims["exp"] = json!(wall(turn.now()).0 / 1_000_000_000 + TOKEN_LIFETIME_S);
+            return Ok(format!("t{}.{claims}", TENANT.0));
+        }
+        Ok(signed_token(TENANT, claims))
+    }
+
+    /// Gives the session input, and carries out its outputs. Returns whether it had any.
+    fn input(&mut self, turn: &mut Turn<'_, '_>, input: impl FnOnce(&mut Session)) -> bool {
+        let outputs = self.process.input(input);
+        let has_outputs = !outputs.is_empty();
+        outputs.into_iter().for_each(|output| self.carry_out(turn, output));
+        has_outputs
+    }
+
+    fn carry_out(&mut self, turn: &mut Turn<'_, '_>, output: Output) {
+        match output {
+            Output::NeedToken => {
+                self.conduct.on_token_request();
+                self.token_at = Some(turn.within_ms(30));
+            }
+            Output::Dial(edge) => {
+                judge(turn, CONDUCT, self.conduct.on_dial(turn.now(), edge));
+                self.proxy.dial(turn, self.user, edge);
+            }
+            Output::HangUp => {
+                self.conduct.on_hang_up();
+                self.store.on_hang_up();
+                self.proxy.hang_up(turn);
+            }
+            Output::Send(frame) => self.send(turn, frame),
+            Output::Save(write) => {
+                let verdict = self.store.save(turn, write);
+                judge(turn, OUTBOX, verdict);
+            }
+            Output::Remove(ticket) => judge(turn, OUTBOX, self.store.remove(ticket)),
+            Output::Written(ticket, result) => {
+                let verdict = self.store.on_outcome(turn, ticket, &result);
+                judge(turn, OUTBOX, verdict);
+            }
+            Output::State(state) => self.on_state(turn, state),
+            Output::Answered(..) | Output::Room(..) | Output::Inbox(..) => {}
+        }
+    }
+
+    fn send(&mut self, turn: &mut Turn<'_, '_>, frame: String) {
+        turn.note(format_args!("-> {frame}"));
+        let command = Command::parse(&frame);
+        if let Some(command) = &command {
+            judge(turn, OUTBOX, self.store.on_command(command, self.conduct.has_feature("conditions")));
+            judge(turn, CONDUCT, self.conduct.on_command(turn.now(), command));
+        } else {
+            self.conduct.on_pong();
+        }
+        self.proxy.send(turn, frame, command);
+    }
+
+    fn on_state(&mut self, turn: &mut Turn<'_, '_>, state: State) {
+        match state {
+            State::Connected(connected) => {
+                let before = self.config.cluster.replace(connected.cluster);
+                self.cluster_changes += u32::from(before.is_some() && before != self.config.cluster);
+                self.has_connected = true;
+            }
+            State::Closed(_) if self.is_closed => {}
+            State::Closed(_) | State::Reconnecting(Cause::Protocol) => {
+                turn.violate(CONDUCT, format_args!("gives up on a correct server: {state:?}"));
+            }
+            _ => turn.note(format_args!("is {state:?}")),
+        }
+    }
+}
+
+fn judge(turn: &mut Turn<'_, '_>, checker: &'static str, verdict: Result<(), String>) {
+    if let Err(what) = verdict {
+        turn.violate(checker, what);
+    }
+}

@@ -1,0 +1,272 @@
+//! A subscription, and the copy of its room that the application makes from it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+use tigerchat_client_sim::json::Hex;
+use tigerchat_client_sim::{
+    Discontinuity, Entry, Error, ErrorCode, Failure, Pending, Position, Start, SubscribeOptions,
+    Subscription, Update,
+};
+use tigerchat_core::wire::chat::KIND_MESSAGE;
+
+use super::device::Device;
+use super::proxy::ALTERED;
+use super::truth::Truth;
+use super::turn::{RESUME, Turn, number, ready, text};
+use crate::observe::history::UserId;
+use crate::observe::history::sessions::{Feed, SessionEvent};
+
+enum Source {
+    Opening(Pending<Subscription>),
+    Open(Subscription),
+    Ended,
+}
+
+pub(super) struct Follower {
+    pub(super) room: &'static str,
+    /// The application takes no updates, so the client pauses the subscription.
+    pub(super) is_stalled: bool,
+    /// Its name for the `resume` checker.
+    reader: UserId,
+    options: SubscribeOptions,
+    source: Source,
+    position: Option<Position>,
+    /// The first entry that the copy must have, unless retention has removed it.
+    from: Option<u64>,
+    /// The chain value of each entry.
+    copy: BTreeMap<u64, [u8; 32]>,
+    is_live: bool,
+    present: Option<BTreeSet<String>>,
+    /// The number of present users, while no single changes arrive.
+    count: Option<u64>,
+    /// The device's counters when it subscribed.
+    cluster_changes: u32,
+    restores: u32,
+}
+
+impl Follower {
+    pub(super) fn open(
+        turn: &mut Turn<'_, '_>,
+        device: &Device,
+        room: &'static str,
+        thread: Option<u64>,
+    ) -> Self {
+        let last = if thread.is_some() { Start::Now } else { Start::Last(3) };
+        let mut options =
+            SubscribeOptions::from(turn.pick(&[Start::Now, last, Start::After(Position::default())]));
+        options.thread = thread;
+        options.list_presence = turn.percent(50);
+        options.presence_counts = turn.percent(30);
+        options.markers = turn.percent(25);
+
+        let mut follower = Self {
+            room,
+            is_stalled: false,
+            reader: UserId(turn.unique_number()),
+            options,
+            source: Source::Ended,
+            position: None,
+            from: matches!(options.start, Start::After(_)).then_some(1),
+            copy: BTreeMap::new(),
+            is_live: false,
+            present: None,
+            count: None,
+            cluster_changes: device.cluster_changes,
+            restores: 0,
+        };
+        follower.resume(turn, device);
+        follower
+    }
+
+    /// Whether its position belongs to the cluster id that the device has stored.
+    pub(super) fn survives_restart(&self, device: &Device) -> bool {
+        self.cluster_changes == device.cluster_changes
+    }
+
+    /// Whether its position belongs to a cluster id that the client still knows.
+    pub(super) fn may_resume(&self, device: &Device) -> bool {
+        self.restores == device.conduct.restores
+    }
+
+    /// Replaces the subscription with one from the stored position.
+    pub(super) fn resume(&mut self, turn: &mut Turn<'_, '_>, device: &Device) {
+        self.options.start = self.position.map_or(self.options.start, Start::After);
+        self.source = Source::Opening(device.process.client().subscribe(self.room, self.options));
+        self.restores = device.conduct.restores;
+        self.is_live = false;
+
+        turn.note(format_args!("follows {} as {:?} with {:?}", self.room, self.reader, self.options));
+        let after = match self.options.start {
+            Start::After(position) => Some((position.epoch.unwrap_or(0), position.seq)),
+            _ => None,
+        };
+        self.report(turn, Feed::Requested { after });
+    }
+
+    pub(super) fn end(&mut self, turn: &mut Turn<'_, '_>) {
+        self.source = Source::Ended;
+        self.report(turn, Feed::Dropped);
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        matches!(self.source, Source::Ended)
+    }
+
+    /// A thread has gaps, so only the audit judges its copy.
+    fn report(&self, turn: &mut Turn<'_, '_>, step: Feed) {
+        if self.options.thread.is_none() {
+            turn.report(SessionEvent::Feed { user: self.reader, room: self.room.into(), step });
+        }
+    }
+
+    pub(super) fn take_updates(&mut self, turn: &mut Turn<'_, '_>) {
+        while !self.is_stalled {
+            let step = match &mut self.source {
+                Source::Opening(pending) => {
+                    ready(pending).map(|opened| opened.map(|it| self.source = Source::Open(it)))
+                }
+                Source::Open(subscription) => ready(subscription.next())
+                    .map(|update| update.expect("an error comes last").map(|it| self.on_update(turn, it))),
+                Source::Ended => None,
+            };
+            match step {
+                None => return,
+                Some(Ok(())) => {}
+                Some(Err(error)) => self.on_error(turn, &error),
+            }
+        }
+    }
+
+    fn on_error(&mut self, turn: &mut Turn<'_, '_>, error: &Error) {
+        match error {
+            Error::Failed(Failure::Closed | Failure::LoggedOut) => self.end(turn),
+            Error::Failed(Failure::ChainBroken { seq }) if turn.scene.altered.contains(seq) => self.end(turn),
+            _ if self.options.markers && error.code() == Some(ErrorCode::Unsupported) => self.end(turn),
+            _ => {
+                let Some(refusal) = error.server_error().filter(|it| !it.temporary) else {
+                    turn.violate(
+                        RESUME,
+                        format_args!("{:?} of {} ends with {error}", self.reader, self.room),
+                    );
+                    return self.end(turn);
+                };
+                self.source = Source::Ended;
+                self.report(turn, Feed::Failed { code: refusal.code, reason: error.to_string() });
+            }
+        }
+    }
+
+    fn on_update(&mut self, turn: &mut Turn<'_, '_>, update: Update) {
+        match update {
+            Update::Subscribed { epoch, next, head } => {
+                let earlier = if let Start::Last(entries) = self.options.start { entries } else { 0 };
+                self.from.get_or_insert((head + 1).saturating_sub(earlier.into()));
+
+                let chain = self.position.filter(|last| last.seq + 1 == next).and_then(|last| last.chain);
+                self.position = Some(Position { epoch: Some(epoch), seq: next - 1, chain });
+                self.is_live = false;
+                self.count = None;
+                self.report(turn, Feed::Subscribed { epoch, next });
+            }
+            Update::Entry(entry) => self.on_entry(turn, &entry),
+            Update::Discontinuity(discontinuity) => self.on_discontinuity(turn, discontinuity),
+            Update::Live => self.is_live = true,
+            Update::Present(users) if self.options.list_presence => {
+                self.present = Some(users.into_iter().collect())
+            }
+            Update::Presence { user, present: true } => _ = self.present.as_mut().map(|it| it.insert(user)),
+            Update::Presence { user, present: false } => _ = self.present.as_mut().map(|it| it.remove(&user)),
+            Update::PresenceCount { users, counts_only } if self.options.presence_counts => {
+                self.count = counts_only.then_some(users);
+            }
+            Update::Marker { .. } if self.options.markers => {}
+            Update::Signal { .. } => {}
+            _ => turn.violate(RESUME, format_args!("gets {update:?} with {:?}", self.options)),
+        }
+    }
+
+    fn on_entry(&mut self, turn: &mut Turn<'_, '_>, entry: &Entry) {
+        let last = self.position.replace(entry.position()).unwrap_or_default();
+        let body = entry.body.as_ref().map(ToString::to_string).unwrap_or_default();
+        let is_verifiable = last.seq + 1 == entry.seq && (last.chain.is_some() || last.seq == 0);
+        if entry.seq <= last.seq || (is_verifiable && body.contains(ALTERED)) {
+            turn.violate(
+                RESUME,
+                format_args!("gets entry {} of {}, {body}, at {last:?}", entry.seq, self.room),
+            );
+        }
+
+        self.copy.insert(entry.seq, entry.chain);
+        self.report(
+            turn,
+            Feed::Entry { epoch: entry.epoch, seq: entry.seq, body: body.replace(ALTERED, "mtext") },
+        );
+    }
+
+    fn on_discontinuity(&mut self, turn: &mut Turn<'_, '_>, discontinuity: Discontinuity) {
+        let step = match discontinuity {
+            Discontinuity::Retention { from, to } => {
+                // A fork can bring the entries back, but the application knows that it lacks them.
+                self.from = Some(to + 1);
+                self.copy.clear();
+                Feed::Skipped { from, to }
+            }
+            Discontinuity::Deleted => Feed::Deleted,
+            Discontinuity::Retracted { from } => {
+                self.copy.retain(|seq, _| *seq < from);
+                self.from = self.from.min(Some(from));
+                self.position =
+                    self.position.map(|at| Position { seq: at.seq.min(from - 1), chain: None, ..at });
+                Feed::Retracted { from }
+            }
+            _ => {
+                self.copy.clear();
+                self.from = None;
+                self.position = None;
+                Feed::Restored
+            }
+        };
+        self.report(turn, step);
+    }
+
+    fn follows(&self, entry: &Value) -> bool {
+        let parent = number(&entry["parent"]);
+        match self.options.thread {
+            None => true,
+            Some(thread) if entry["kind"] == KIND_MESSAGE => parent == thread,
+            Some(thread) => parent.max(number(&entry["body"]["erased"])) >= thread,
+        }
+    }
+
+    pub(super) fn compare(&self, truth: &Truth) -> Result<(), String> {
+        let name = format!("the subscription {:?} to {}", self.reader, self.room);
+        let room =
+            truth.rooms.get(self.room).ok_or(format!("{name} continues without access to the room"))?;
+        if !self.is_live || self.position.and_then(|at| at.epoch) != Some(room.epoch) {
+            return Err(format!("{name} is not live in epoch {}, at {:?}", room.epoch, self.position));
+        }
+
+        let owed = room.entries.iter().filter(|it| Some(number(&it["seq"])) >= self.from && self.follows(it));
+        let owed = BTreeSet::from_iter(owed.map(|it| (number(&it["seq"]), text(&it["chain"]).to_owned())));
+        let held = BTreeSet::from_iter(
+            self.copy.range(room.first..).map(|(seq, chain)| (*seq, Hex(chain).to_string())),
+        );
+        if let Some(entry) = owed.symmetric_difference(&held).next() {
+            let verb = if owed.contains(entry) { "lacks" } else { "should not have" };
+            return Err(format!("{name} {verb} the entry {entry:?}"));
+        }
+
+        let is_right = match self.count {
+            Some(count) => count == room.present.len() as u64,
+            None => !self.options.list_presence || self.present.as_ref() == Some(&room.present),
+        };
+        if !is_right {
+            return Err(format!(
+                "{name} lists {:?} and counts {:?}, but {:?} are present",
+                self.present, self.count, room.present
+            ));
+        }
+        Ok(())
+    }
+}

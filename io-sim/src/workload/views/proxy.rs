@@ -1,0 +1,267 @@
+//! A proxy in front of an application, for what the protocol allows but a short run seldom has.
+//!
+//! Invariant: no answer of the proxy is false. A command that it refuses as not executed is not forwarded, and a key that
+//! it calls forgotten is never forwarded again.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use serde_json::{Value, json};
+use tigerchat_client_sim::{Cause, ErrorCode};
+use tigerchat_core::types::{ConnectionId, Instant};
+
+use super::turn::{Turn, items, number, text};
+use crate::world::sockets::SocketInput;
+
+/// How the keys end that an application chooses itself.
+pub(super) const OWN_KEY: &str = "ffffffff";
+/// How a body begins that the proxy has changed.
+pub(super) const ALTERED: &str = "altered";
+
+/// A command, as the proxy and the checkers read it.
+#[derive(Clone, Debug)]
+pub(super) struct Command {
+    pub(super) id: u64,
+    pub(super) method: String,
+    pub(super) params: Value,
+}
+
+impl Command {
+    /// `None` for the answer to a ping.
+    pub(super) fn parse(frame: &str) -> Option<Self> {
+        let mut fields: BTreeMap<String, Value> =
+            serde_json::from_str(frame).expect("a client sends objects");
+        let id = number(&fields.remove("id")?);
+        let (method, params) = fields.pop_first()?;
+        Some(Self { id, method, params })
+    }
+
+    pub(super) fn key(&self) -> Option<&str> {
+        self.params["key"].as_str()
+    }
+}
+
+pub(super) enum Input {
+    Opened,
+    /// The exact text, on which chain values depend, and its value.
+    Frame(String, Value),
+    Closed(Cause),
+}
+
+impl Input {
+    fn of(frame: Value) -> Self {
+        Self::Frame(frame.to_string(), frame)
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum KeyState {
+    Forwarded,
+    /// Its write has succeeded, and the client has not been told.
+    Committed,
+    Forgotten,
+}
+
+#[derive(Default)]
+pub(super) struct Proxy {
+    /// The chance of each fault, in percent.
+    rate: u64,
+    keys: BTreeMap<String, KeyState>,
+    offline_until: Instant,
+    link: Link,
+}
+
+/// The state of one connection.
+#[derive(Default)]
+struct Link {
+    socket: Option<ConnectionId>,
+    inputs: VecDeque<Input>,
+    /// Replies that pushes overtake, by their time of arrival and their id.
+    delayed: BTreeMap<(Instant, u64), Input>,
+    forwarded: BTreeMap<u64, Command>,
+    has_people: bool,
+    /// The client cannot notice a missing entry of a thread.
+    has_thread: bool,
+    /// Nothing passes any more, not even the end of the connection.
+    is_silent: bool,
+}
+
+impl Proxy {
+    pub(super) fn new(rate: u64) -> Self {
+        Self { rate, ..Self::default() }
+    }
+
+    fn injects(&self, turn: &mut Turn<'_, '_>) -> bool {
+        !turn.scene.is_at_rest && turn.percent(self.rate)
+    }
+
+    pub(super) fn dial(&mut self, turn: &mut Turn<'_, '_>, user: usize, edge: usize) {
+        assert!(self.link.socket.is_none(), "a client hangs up before it dials again");
+        if turn.now() < self.offline_until {
+            return self.cut();
+        }
+
+        let edges = &turn.world.edge_places;
+        let place = edges[edge % edges.len()];
+        self.link.socket = Some(turn.world.open_socket(user, place));
+        self.link.is_silent = self.injects(turn) && turn.percent(20);
+    }
+
+    pub(super) fn hang_up(&mut self, turn: &mut Turn<'_, '_>) {
+        if let Some(socket) = std::mem::take(&mut self.link).socket {
+            turn.world.close_socket(socket);
+        }
+    }
+
+    pub(super) fn cut(&mut self) {
+        self.link.inputs.push_back(Input::Closed(Cause::Transport("cut".into())));
+    }
+
+    /// Ends the connection in one of the ways after which a client must connect again.
+    pub(super) fn disturb(&mut self, turn: &mut Turn<'_, '_>) {
+        let input = match turn.scene.random.below(20) {
+            _ if self.link.socket.is_none() => return,
+            0 => {
+                turn.note("has a silent connection");
+                self.link.is_silent = true;
+                return;
+            }
+            1..4 => Input::of(json!({"push": {"going_away": {"delay_ms": 60, "jitter_ms": 40}}})),
+            4..6 => Input::of(json!({"error": error(ErrorCode::TokenExpired, 0)})),
+            6..9 => Input::Closed(Cause::CloseCode(turn.pick(&[1001, 3000, 3005, 3499]))),
+            _ => {
+                self.offline_until = turn.within_ms(500);
+                return self.cut();
+            }
+        };
+        self.link.inputs.push_back(input);
+    }
+
+    pub(super) fn send(&mut self, turn: &mut Turn<'_, '_>, mut frame: String, command: Option<Command>) {
+        let Some(socket) = self.link.socket.filter(|_| !self.link.is_silent) else { return };
+        let Some(mut command) = command else { return turn.world.write_socket(socket, frame) };
+        if let Some(error) = self.refusal(turn, &command) {
+            return self.link.inputs.push_back(Input::of(json!({"id": command.id, "error": error})));
+        }
+
+        let is_paged = ["history", "rooms", "blocks", "presence"].contains(&&*command.method);
+        if is_paged && self.link.has_people && !turn.scene.is_at_rest && turn.percent(4 * self.rate) {
+            let is_long = command.method == "history" && number(&command.params["limit"]) > 4;
+            command.params["limit"] = json!(if is_long { 4 } else { 1 });
+            frame = format!(r#"{{"id":{},"{}":{}}}"#, command.id, command.method, command.params);
+        }
+
+        if let Some(key) = command.key() {
+            self.keys.entry(key.into()).or_insert(KeyState::Forwarded);
+        }
+        self.link.has_thread |= command.method == "subscribe" && !command.params["thread"].is_null();
+        self.link.forwarded.insert(command.id, command);
+        turn.world.write_socket(socket, frame);
+    }
+
+    fn refusal(&mut self, turn: &mut Turn<'_, '_>, command: &Command) -> Option<Value> {
+        if let Some(error) = self.forget_key(turn, command) {
+            return Some(error);
+        }
+        if !self.injects(turn) {
+            return None;
+        }
+
+        let code = match &*command.method {
+            "publish" => turn.pick(&[ErrorCode::SlowMode, ErrorCode::RateLimited, ErrorCode::NoLeader]),
+            "connect" | "refresh" | "ping" | "unsubscribe" => ErrorCode::RateLimited,
+            _ => turn.pick(&[ErrorCode::RateLimited, ErrorCode::NoLeader]),
+        };
+        Some(error(code, turn.pick(&[0, 20, 150])))
+    }
+
+    /// Refuses a key as too old, if no attempt with it can still be on its way to the log.
+    fn forget_key(&mut self, turn: &mut Turn<'_, '_>, command: &Command) -> Option<Value> {
+        let has_body = ["publish", "edit"].contains(&&*command.method);
+        let key = command.key().filter(|key| has_body && !key.ends_with(OWN_KEY))?;
+        let mut error = error(ErrorCode::KeyTooOld, 0);
+        match self.keys.get(key) {
+            Some(KeyState::Forgotten) => {}
+            Some(KeyState::Committed) if !turn.scene.is_forked && turn.percent(60) => {}
+            None if self.injects(turn) => error["committed"] = json!(turn.percent(40).then_some(false)),
+            _ => return None,
+        }
+
+        self.keys.insert(key.into(), KeyState::Forgotten);
+        Some(error)
+    }
+
+    pub(super) fn receive(&mut self, turn: &mut Turn<'_, '_>) -> Option<Input> {
+        while let Some(input) = self.link.socket.and_then(|socket| turn.world.read_socket(socket)) {
+            match input {
+                _ if self.link.is_silent => {}
+                SocketInput::Opened => self.link.inputs.push_back(Input::Opened),
+                SocketInput::Closed => self.cut(),
+                SocketInput::Frame(frame) => self.on_frame(turn, frame),
+            }
+        }
+
+        let due = self.link.delayed.first_entry().filter(|reply| reply.key().0 <= turn.now());
+        due.map(|reply| reply.remove()).or_else(|| self.link.inputs.pop_front())
+    }
+
+    fn on_frame(&mut self, turn: &mut Turn<'_, '_>, frame: String) {
+        let value: Value = serde_json::from_str(&frame).expect("an edge sends JSON");
+        if value["push"]["event"].is_object() && self.injects(turn) {
+            return self.disturb_entry(turn, frame, value);
+        }
+        let Some(command) = self.link.forwarded.remove(&number(&value["id"])) else {
+            return self.link.inputs.push_back(Input::Frame(frame, value));
+        };
+        self.link.has_people |= items(&value["connect"]["features"]).contains(&json!("people"));
+
+        let is_read = ["history", "rooms", "blocks"].contains(&&*command.method);
+        match command.key() {
+            Some(key) if value["error"].is_null() && self.injects(turn) => {
+                self.keys.insert(key.into(), KeyState::Committed);
+                let unknown = error(ErrorCode::OutcomeUnknown, turn.pick(&[0, 20, 150]));
+                self.link.inputs.push_back(Input::of(json!({"id": command.id, "error": unknown})));
+            }
+            None if is_read && !turn.scene.is_at_rest && turn.percent(3 * self.rate) => {
+                self.link.delayed.insert((turn.within_ms(120), command.id), Input::Frame(frame, value));
+            }
+            _ => self.link.inputs.push_back(Input::Frame(frame, value)),
+        }
+    }
+
+    /// Loses the entry before this one, changes its body, or repeats it.
+    fn disturb_entry(&mut self, turn: &mut Turn<'_, '_>, mut frame: String, value: Value) {
+        let push = &value["push"];
+        let follows_entry = matches!(self.link.inputs.back(), Some(Input::Frame(_, last))
+            if last["push"]["event"].is_object() && last["push"]["room"] == push["room"]);
+
+        if follows_entry && !self.link.has_thread {
+            self.link.inputs.pop_back();
+        } else if !text(&push["event"]["body"]).is_empty() && turn.percent(5) {
+            turn.scene.altered.insert(number(&push["event"]["seq"]));
+            frame = frame.replace("mtext", ALTERED);
+        } else {
+            self.link.inputs.push_back(Input::Frame(frame.clone(), value.clone()));
+        }
+        self.link.inputs.push_back(Input::Frame(frame, value));
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.link.delayed.keys().next().map(|(at, _)| *at)
+    }
+}
+
+fn error(code: ErrorCode, retry_after_ms: u64) -> Value {
+    let entry = code.entry();
+    json!({
+        "code": entry.code,
+        "name": entry.name,
+        "temporary": entry.temporary,
+        "message": "from the proxy",
+        "retry_after_ms": retry_after_ms,
+    })
+}
+
+/// The error of a reply or of a `resync`.
+pub(super) fn code_of(error: &Value) -> Option<ErrorCode> {
+    ErrorCode::from_code(u32::try_from(number(&error["code"])).ok()?)
+}

@@ -1,0 +1,322 @@
+//! The store of an outbox, which can go back in time, and the rules that relate its writes to the frames.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+use tigerchat_client_sim::json::Hex;
+use tigerchat_client_sim::{ErrorCode, Failure, QueuedWrite, Receipt, Ticket, is_keyed};
+
+use super::proxy::{Command, code_of};
+use super::turn::{Turn, number, text};
+use crate::observe::history::UserId;
+use crate::observe::history::sessions::{Outcome, SessionEvent};
+
+/// A stored write or read marker.
+#[derive(Clone)]
+pub(super) struct Item {
+    pub(super) write: QueuedWrite,
+    pub(super) params: Value,
+    /// The error of its last attempt in this process.
+    pub(super) last_error: Option<ErrorCode>,
+    /// The number of its attempts in this process.
+    attempts: u32,
+    is_in_flight: bool,
+    /// An attempt with its current key had no answer, or an unknown outcome.
+    is_in_doubt: bool,
+    /// A marker has had its final answer.
+    is_answered: bool,
+}
+
+impl Item {
+    fn new(write: QueuedWrite) -> Self {
+        Self {
+            params: write.params.parse().expect("it is JSON"),
+            is_in_doubt: write.key.is_some(),
+            write,
+            last_error: None,
+            attempts: 0,
+            is_in_flight: false,
+            is_answered: false,
+        }
+    }
+
+    /// The body of a message or an edit, which identifies it.
+    pub(super) fn body(&self) -> Option<String> {
+        self.params.get("body").map(Value::to_string)
+    }
+
+    pub(super) fn room(&self) -> &str {
+        text(&self.params["room"])
+    }
+
+    fn epoch(&self) -> u64 {
+        number(&self.params["epoch"]).max(number(&self.params["known_epoch"]))
+    }
+
+    fn is_marker(&self) -> bool {
+        self.write.method == "read"
+    }
+
+    fn is_sent_as(&self, command: &Command) -> bool {
+        let own_key = self.params["key"].as_str().map(str::to_owned);
+        self.write.key.is_some_and(|key| command.key() == Some(&own_key.unwrap_or(Hex(&key).to_string())))
+    }
+
+    /// After a lost connection, a `read` without a position would mark what the user has not seen.
+    fn is_marked_by(&self, command: &Command) -> bool {
+        let seq = number(&command.params["seq"]);
+        command.method == "read" && (seq == number(&self.params["seq"]) || (seq == 0 && !self.is_in_doubt))
+    }
+
+    fn includes_marker(&self, other: &Self) -> bool {
+        let is_same_room = self.room() == other.room() && self.epoch() == other.epoch();
+        self.is_marker() && is_same_room && number(&self.params["seq"]) >= number(&other.params["seq"])
+    }
+}
+
+/// What the frames have told a client for certain about a room's epoch.
+#[derive(Clone, Copy, Debug)]
+enum Epoch {
+    AtLeast(u64),
+    Gone(u64),
+}
+
+#[derive(Default)]
+pub(super) struct Store {
+    pub(super) items: BTreeMap<Ticket, Item>,
+    /// The bodies of the messages that were refused since the application last looked.
+    pub(super) refused: Vec<String>,
+    /// The bodies that have come back with the backup.
+    pub(super) requeued: BTreeSet<String>,
+    /// Some fields of each write or marker that the application has asked for, until it is stored.
+    pub(super) expected: Vec<Value>,
+    user: u32,
+    pipeline: usize,
+    /// The writes that have left the store, and whose outcome comes next.
+    removed: BTreeMap<Ticket, Item>,
+    backup: Option<BTreeMap<Ticket, Item>>,
+    /// The last key of each body.
+    keys: BTreeMap<String, [u8; 16]>,
+    /// The keys that were refused as too old.
+    forgotten: BTreeSet<[u8; 16]>,
+    /// The rooms in which slow mode has refused a message.
+    slowed: BTreeSet<String>,
+    epochs: BTreeMap<String, Epoch>,
+}
+
+impl Store {
+    pub(super) fn new(user: usize, pipeline: usize) -> Self {
+        Self { user: user as u32, pipeline, ..Self::default() }
+    }
+
+    /// The writes for a new process, in an order that it must not rely on.
+    pub(super) fn load(&mut self) -> Vec<QueuedWrite> {
+        self.epochs.clear();
+        self.items.values_mut().for_each(|item| *item = Item::new(item.write.clone()));
+        self.items.values().rev().map(|item| item.write.clone()).collect()
+    }
+
+    pub(super) fn writes(&self) -> impl Iterator<Item = &Item> {
+        self.items.values().filter(|item| !item.is_marker())
+    }
+
+    pub(super) fn back_up(&mut self) {
+        if !self.items.is_empty() {
+            self.backup = Some(self.items.clone());
+        }
+    }
+
+    /// Replaces the store with its backup, as when a device is restored.
+    pub(super) fn go_back(&mut self, turn: &mut Turn<'_, '_>) {
+        let Some(backup) = self.backup.take() else { return };
+        for body in self.items.values().filter_map(Item::body) {
+            turn.report(SessionEvent::Abandoned { body });
+        }
+
+        self.items = backup;
+        for item in self.items.values() {
+            let Some(body) = item.body() else { continue };
+            let lacks_key = self.keys.get(&body).copied() != item.write.key;
+            self.requeued.insert(body.clone());
+            turn.report(SessionEvent::Requeued { body, lacks_key });
+        }
+    }
+
+    pub(super) fn save(&mut self, turn: &mut Turn<'_, '_>, write: QueuedWrite) -> Result<(), String> {
+        let Some(item) = self.items.get_mut(&write.ticket) else { return self.add(turn, Item::new(write)) };
+        let keeps_key = item.write.key.is_some_and(|key| !self.forgotten.contains(&key));
+        if item.write.params != write.params || keeps_key {
+            return Err(format!("replaces {:?} in its store with {write:?}", item.write));
+        }
+
+        self.keys.extend(item.body().zip(write.key));
+        item.write = write;
+        item.is_in_doubt = false;
+        Ok(())
+    }
+
+    fn add(&mut self, turn: &mut Turn<'_, '_>, item: Item) -> Result<(), String> {
+        if let Some(body) = item.body() {
+            turn.report(SessionEvent::Queued {
+                user: UserId(self.user),
+                room: item.room().into(),
+                body: body.clone(),
+            });
+            if self.pipeline > 1 {
+                turn.report(SessionEvent::Pipelined { body });
+            }
+        }
+        if item.write.method == "room_create" {
+            self.epochs.remove(item.room());
+        }
+
+        let known = self.epochs.get(item.room());
+        let is_right = match known {
+            _ if item.is_marker() => number(&item.params["seq"]) > 0,
+            _ if !item.params["epoch"].is_null() => true,
+            Some(Epoch::AtLeast(epoch)) => item.epoch() >= *epoch,
+            Some(Epoch::Gone(epoch)) => item.epoch() != *epoch,
+            None => true,
+        };
+        if !is_right {
+            return Err(format!("stores {:?}, when the room's epoch is {known:?}", item.write));
+        }
+
+        let has_field = |(name, value): (&String, &Value)| item.params[name] == *value;
+        self.expected.retain(|fields| !fields.as_object().into_iter().flatten().all(has_field));
+        self.items.insert(item.write.ticket, item);
+        Ok(())
+    }
+
+    pub(super) fn remove(&mut self, ticket: Ticket) -> Result<(), String> {
+        let item = self.items.remove(&ticket).ok_or("removes a write that its store does not have")?;
+        if !item.is_marker() {
+            self.removed.insert(ticket, item);
+        } else if !item.is_answered && !self.items.values().any(|other| other.includes_marker(&item)) {
+            return Err(format!("drops the unanswered marker {}", item.params));
+        }
+        Ok(())
+    }
+
+    pub(super) fn on_command(&mut self, command: &Command, has_conditions: bool) -> Result<(), String> {
+        let Command { method, params, .. } = command;
+        if !is_keyed(method) {
+            return Ok(());
+        }
+
+        let Some(item) = self.items.values_mut().find(|item| item.is_sent_as(command)) else {
+            return Err(format!("sends {method} {params}, whose key is not in its store"));
+        };
+        if has_conditions && number(&params["epoch"]) != item.epoch() {
+            return Err(format!("sends {method} {params}, which is bound to the epoch {}", item.epoch()));
+        }
+        item.is_in_flight = true;
+        item.attempts += 1;
+
+        let ticket = item.write.ticket;
+        let room = text(&params["room"]);
+        let earlier =
+            Vec::from_iter(self.writes().filter(|it| it.room() == room && it.write.ticket < ticket));
+        let is_pipelined =
+            |it: &&Item| it.write.method == "publish" && (it.is_in_flight || it.last_error.is_some());
+        let may_be_overtaken = |it: &&Item| {
+            ["publish", "edit", "react", "erase"].contains(&&*it.write.method)
+                && it.params["expect_seq"].is_null()
+        };
+        let is_promoted =
+            method == "erase" && self.slowed.contains(room) && earlier.iter().all(may_be_overtaken);
+        if is_promoted || (earlier.len() < self.pipeline && earlier.iter().all(is_pipelined)) {
+            return Ok(());
+        }
+        Err(format!("sends {method} {params} ahead of {:?}", earlier[0].write))
+    }
+
+    pub(super) fn on_frame(&mut self, frame: &Value, command: Option<&Command>) {
+        let error = &frame["error"];
+        self.follow_epochs(frame, command);
+        let Some(command) = command else { return };
+
+        for item in self.items.values_mut().filter(|item| item.room() == text(&command.params["room"])) {
+            item.is_answered |= item.is_marked_by(command) && error["temporary"] != true;
+            if !item.is_sent_as(command) {
+                continue;
+            }
+
+            item.is_in_flight = false;
+            item.last_error = code_of(error);
+            match item.last_error {
+                Some(ErrorCode::OutcomeUnknown) => item.is_in_doubt = true,
+                Some(ErrorCode::KeyTooOld) => self.forgotten.extend(item.write.key),
+                Some(ErrorCode::SlowMode) => _ = self.slowed.insert(item.room().into()),
+                _ => {}
+            }
+        }
+    }
+
+    fn follow_epochs(&mut self, frame: &Value, command: Option<&Command>) {
+        use ErrorCode::{ClusterReplaced, EpochMismatch, RoomDeleted, RoomUnknown};
+        let code = code_of(&frame["error"]).or(code_of(&frame["push"]["resync"]));
+        let is_gone = matches!(code, Some(EpochMismatch | RoomDeleted | RoomUnknown));
+        if is_gone || code == Some(ClusterReplaced) || frame["room_delete"].is_object() {
+            self.epochs.clear();
+        }
+
+        let Some(Command { method, params, .. }) = command else { return };
+        let room = text(&params["room"]).to_owned();
+        let epoch = number(&frame[method]["epoch"]);
+        if is_gone && is_keyed(method) && number(&params["epoch"]) > 0 {
+            self.epochs.insert(room, Epoch::Gone(number(&params["epoch"])));
+        } else if epoch > 0 && (is_keyed(method) || method == "subscribe") {
+            self.epochs.insert(room, Epoch::AtLeast(epoch));
+        } else if epoch > 0 && matches!(self.epochs.get(&room), Some(Epoch::Gone(_))) {
+            // The client learns from the reply to a call only if the call has not timed out.
+            self.epochs.remove(&room);
+        }
+    }
+
+    pub(super) fn on_hang_up(&mut self) {
+        for item in self.items.values_mut() {
+            item.is_in_doubt |= std::mem::take(&mut item.is_in_flight) || item.is_marker();
+        }
+    }
+
+    pub(super) fn on_outcome(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        ticket: Ticket,
+        result: &Result<Receipt, Failure>,
+    ) -> Result<(), String> {
+        if *result == Err(Failure::Closed) && self.items.contains_key(&ticket) {
+            return Ok(());
+        }
+        let item =
+            self.removed.remove(&ticket).ok_or("reports the outcome of a write that it has not removed")?;
+
+        // Only the room's history can tell what has become of a forgotten key.
+        let is_forgotten = item.write.key.is_some_and(|key| self.forgotten.contains(&key));
+        let may_be_absent = is_forgotten || !(item.is_in_doubt || item.is_in_flight);
+        let may_be_stored = is_forgotten
+            || item.is_in_doubt
+            || item.attempts > 1
+            || item.last_error.is_some_and(|code| code.entry().temporary);
+        let outcome = match result {
+            Ok(receipt) => Outcome::Stored { epoch: receipt.epoch, seq: receipt.seq },
+            Err(Failure::Cancelled) if may_be_absent => Outcome::Refused,
+            Err(Failure::Refused(error)) if may_be_absent && !error.temporary => {
+                self.refused.extend(item.body());
+                Outcome::Refused
+            }
+            Err(Failure::Uncertain(error)) if may_be_stored && !error.temporary => {
+                Outcome::Uncertain { code: error.code }
+            }
+            Err(failure) => {
+                return Err(format!("ends {:?} with {failure:?}, which its attempts contradict", item.write));
+            }
+        };
+
+        if let Some(body) = item.body() {
+            turn.report(SessionEvent::Resolved { body, outcome });
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,333 @@
+//! A timeline on an application's screen: the rules for each of its values, and its comparison with the room.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+use tigerchat_client_sim::views::{Delivery, Message, Timeline, TimelineOptions, TimelineValue, ViewStatus};
+use tigerchat_client_sim::{Client, Failure, Pending};
+
+use super::HALL;
+use super::device::Device;
+use super::inbox::same;
+use super::proxy::ALTERED;
+use super::store::{Item, Store};
+use super::truth::{Room, Truth};
+use super::turn::{Turn, VIEWS, items, number, ready, text};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Side {
+    Older,
+    Newer,
+}
+
+/// The pages that an audit loads, the last first. It compares the timeline after each.
+const TOUR: [Side; 6] = [Side::Newer, Side::Newer, Side::Newer, Side::Older, Side::Older, Side::Older];
+
+pub(super) struct TimelineScreen {
+    pub(super) room: &'static str,
+    pub(super) view: Timeline,
+    /// The last value of which the application was notified.
+    pub(super) shown: TimelineValue,
+    pub(super) has_ended: bool,
+    thread: Option<u64>,
+    limit: usize,
+    loads: Vec<Load>,
+    has_scrolled: bool,
+    /// The highest position that was listed at any `mark_read`.
+    marked: Option<u64>,
+    tour: Vec<Side>,
+    /// The messages whose key the application has chosen. The timeline recognizes them only by their receipts.
+    own_keys: BTreeSet<String>,
+    /// The timeline has had to learn that the messages before this one have expired.
+    expired_below: u64,
+}
+
+struct Load {
+    outcome: Pending<()>,
+    /// In an audit, the value that the page must change.
+    before: Option<TimelineValue>,
+}
+
+impl TimelineScreen {
+    pub(super) fn open(
+        turn: &mut Turn<'_, '_>,
+        client: &Client,
+        room: &'static str,
+        thread: Option<u64>,
+    ) -> Self {
+        let limit = turn.pick(&[2, 5, 12, 1000]);
+        let options = TimelineOptions::default()
+            .thread(thread.unwrap_or(0))
+            .limit(limit)
+            .page_size(turn.pick(&[1, 3, 10]));
+        turn.note(format_args!("opens a timeline of {room} with {options:?}"));
+        Self {
+            room,
+            view: client.timeline(room, options),
+            shown: TimelineValue::default(),
+            has_ended: false,
+            thread,
+            limit: limit as usize,
+            loads: Vec::new(),
+            has_scrolled: false,
+            marked: None,
+            tour: Vec::new(),
+            own_keys: BTreeSet::new(),
+            expired_below: 0,
+        }
+    }
+
+    pub(super) fn load(&mut self, turn: &mut Turn<'_, '_>, side: Side) {
+        turn.note(format_args!("loads {side:?} messages into {}", self.describe()));
+        let outcome = if side == Side::Older { self.view.load_older() } else { self.view.load_newer() };
+        self.loads.push(Load { outcome, before: turn.scene.is_at_rest.then(|| self.shown.clone()) });
+        self.has_scrolled = true;
+    }
+
+    pub(super) fn send(&self, turn: &mut Turn<'_, '_>, device: &mut Device) {
+        let body = turn.unique_text();
+        device.expect_write(json!({"room": self.room, "body": body, "parent": self.thread}));
+        drop(self.view.send(&body));
+    }
+
+    pub(super) fn retry(&self, device: &mut Device, failed: &Message) {
+        device.expect_write(json!({"room": self.room, "body": failed.text(), "parent": failed.parent}));
+        drop(self.view.retry(failed.id));
+    }
+
+    pub(super) fn mark_read(&mut self, user: &str, store: &mut Store) {
+        let newest = self.shown.messages.iter().max_by_key(|it| it.seq).filter(|it| it.seq > self.marked);
+        if let Some(newest) = newest {
+            self.marked = newest.seq;
+            // An own message counts only once its entry has arrived.
+            store
+                .expected
+                .extend((newest.author != user).then(|| json!({"room": self.room, "seq": newest.seq})));
+        }
+        drop(self.view.mark_read());
+    }
+
+    pub(super) fn is_loading(&self) -> bool {
+        !self.loads.is_empty()
+    }
+
+    fn describe(&self) -> String {
+        let TimelineValue { status, messages, has_older, has_newer, .. } = &self.shown;
+        let Self { room, thread, limit, .. } = self;
+        let list =
+            Vec::from_iter(messages.iter().map(|it| format!("{}@{}", it.id, it.seq.unwrap_or(0)))).join(" ");
+        format!(
+            "the timeline of {room} (thread {thread:?}, limit {limit}, {status:?}, older {has_older}, newer {has_newer}: {list})"
+        )
+    }
+
+    /// Takes the latest value and checks it, once the client has done all that is due.
+    pub(super) fn render(&mut self, turn: &mut Turn<'_, '_>, device: &Device) {
+        let mut before = None;
+        while let Some(value) = ready(self.view.next()).filter(|_| !self.has_ended) {
+            match value {
+                Some(value) => _ = before.get_or_insert(std::mem::replace(&mut self.shown, value)),
+                None => self.has_ended = true,
+            }
+        }
+
+        let store = &device.store;
+        self.own_keys.extend(store.writes().filter(|it| it.params["key"].is_string()).filter_map(Item::body));
+        let verdict = match &self.shown.status {
+            _ if device.is_closed => Ok(()),
+            ViewStatus::Failed(Failure::ChainBroken { seq }) if turn.scene.altered.contains(seq) => Ok(()),
+            _ if self.has_ended => Err("has ended".into()),
+            _ if self.view.current() != self.shown => Err("has changed without notice".into()),
+            _ => self.check_outbox(store).and(self.check_loads()).and_then(|()| {
+                before.map_or(Ok(()), |before| self.check_change(&before, store, turn.scene.is_forked))
+            }),
+        };
+        if let Err(what) = verdict {
+            turn.violate(VIEWS, format_args!("{} {what}", self.describe()));
+        }
+    }
+
+    fn check_loads(&mut self) -> Result<(), String> {
+        let mut verdict = Ok(());
+        self.loads.retain_mut(|load| {
+            let outcome = ready(&mut load.outcome);
+            if matches!(outcome, Some(Ok(()))) && load.before.as_ref() == Some(&self.shown) {
+                verdict = Err("is the same after a further page".into());
+            }
+            outcome.is_none()
+        });
+        verdict
+    }
+
+    /// The pending messages are those of the outbox, except that an entry may arrive before its receipt.
+    fn check_outbox(&self, store: &Store) -> Result<(), String> {
+        let pending = self.shown.messages.iter().filter(|it| matches!(it.delivery, Delivery::Pending(_)));
+        let mut pending = BTreeMap::from_iter(pending.map(|it| (body_of(it), &it.delivery)));
+
+        let belongs =
+            |it: &&Item| it.write.method == "publish" && it.room() == self.room && self.lists(&it.params);
+        for item in store.writes().filter(belongs) {
+            let is_delayed = item.last_error.is_some_and(|code| code.entry().temporary);
+            match pending.remove(&item.body()) {
+                None if item.write.key.is_none() => return Err(format!("lacks the unsent {}", item.params)),
+                Some(Delivery::Pending(None)) if is_delayed => {
+                    return Err(format!("hides why {} waits", item.params));
+                }
+                _ => {}
+            }
+        }
+        pending
+            .keys()
+            .next()
+            .map_or(Ok(()), |body| Err(format!("has {body:?} as pending, which is not in the outbox")))
+    }
+
+    fn check_change(&self, before: &TimelineValue, store: &Store, is_forked: bool) -> Result<(), String> {
+        let messages = &self.shown.messages;
+        if BTreeSet::from_iter(messages.iter().map(|it| it.id)).len() < messages.len() {
+            return Err("repeats an id".into());
+        }
+        if messages.iter().any(|it| it.body.as_ref().is_some_and(|body| body.as_str().contains(ALTERED))) {
+            return Err("has a body that does not match the chain".into());
+        }
+
+        for old in before.messages.iter().filter(|it| matches!(it.delivery, Delivery::Pending(_))) {
+            let body = body_of(old).unwrap_or_default();
+            let same_id = messages.iter().find(|it| it.id == old.id);
+            if store.refused.contains(&body)
+                && !same_id.is_some_and(|it| matches!(it.delivery, Delivery::Failed(_)))
+            {
+                return Err(format!("does not show that {body} was refused"));
+            }
+
+            // A timeline that starts again gives its messages new ids.
+            let is_steady = self.room == HALL && !is_forked && before.status == ViewStatus::Ready;
+            let is_known_by_key = !self.own_keys.contains(&body) && !store.requeued.contains(&body);
+            let is_twin =
+                |it: &Message| it.id != old.id && it.body == old.body && it.delivery == Delivery::Sent;
+            if is_steady && is_known_by_key && messages.iter().any(|it| is_twin(it)) {
+                return Err(format!("has the pending message {} under another id", old.id));
+            }
+        }
+        Ok(())
+    }
+
+    fn lists(&self, message: &Value) -> bool {
+        self.thread.is_none_or(|thread| number(&message["parent"]) == thread)
+    }
+
+    fn committed(&self) -> impl Iterator<Item = &Message> {
+        self.shown.messages.iter().map(|it| &**it).filter(|it| !matches!(it.delivery, Delivery::Failed(_)))
+    }
+
+    pub(super) fn begin_audit(&mut self, turn: &mut Turn<'_, '_>) {
+        // A tour that ends early leaves the timeline in the past for the next steps.
+        self.tour = TOUR[turn.pick(&[0, 0, 3, 6])..].to_vec();
+        self.expired_below = 0;
+    }
+
+    /// Loads the audit's next page. Returns false if there is none.
+    pub(super) fn continue_tour(&mut self, turn: &mut Turn<'_, '_>) -> bool {
+        while let Some(side) = self.tour.pop() {
+            if if side == Side::Older { self.shown.has_older } else { self.shown.has_newer } {
+                self.load(turn, side);
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Requires that the expired messages leave, as they must at a reconnect. Returns whether it lists any.
+    pub(super) fn require_expiry(&mut self, truth: &Truth) -> bool {
+        self.expired_below = truth.rooms.get(self.room).map_or(0, |room| room.first);
+        self.committed().any(|it| it.seq < Some(self.expired_below))
+    }
+
+    pub(super) fn compare(&self, truth: &Truth) -> Result<(), String> {
+        let has_failed =
+            matches!(self.shown.status, ViewStatus::Failed(_)) && self.committed().next().is_none();
+        let verdict = match truth.rooms.get(self.room) {
+            _ if self.is_loading() => Err("a page does not arrive".into()),
+            None if has_failed => Ok(()),
+            None => Err("the user cannot read the room".into()),
+            Some(room) if has_failed && self.lacks_thread(room) => Ok(()),
+            Some(_) if self.shown.status != ViewStatus::Ready => Err("the user can read the room".into()),
+            Some(room) => self.compare_messages(room, truth),
+        };
+        verdict.map_err(|what| format!("{}: {what}", self.describe()))
+    }
+
+    fn lacks_thread(&self, room: &Room) -> bool {
+        self.thread.is_some_and(|thread| {
+            !room.messages.iter().any(|it| self.lists(it) || number(&it["seq"]) == thread)
+        })
+    }
+
+    fn compare_messages(&self, room: &Room, truth: &Truth) -> Result<(), String> {
+        let TimelineValue { has_older, has_newer, .. } = self.shown;
+        if self.committed().count() > self.limit || (has_newer && !self.has_scrolled) {
+            return Err("it does not keep the newest messages up to its limit".into());
+        }
+
+        let may_be_expired =
+            |it: &&Message| it.seq.is_some_and(|seq| (self.expired_below..room.first).contains(&seq));
+        let shown = Vec::from_iter(self.committed().skip_while(may_be_expired));
+        let all = Vec::from_iter(room.messages.iter().filter(|it| self.lists(it)));
+        let start =
+            shown.first().map_or(0, |first| all.partition_point(|it| Some(number(&it["seq"])) < first.seq));
+        for (at, message) in shown.iter().enumerate() {
+            let answered = all.get(start + at).map(|it| answered_fields(it, truth));
+            same("a message", &shown_fields(message), &json!(answered))?;
+        }
+
+        let after = all.len() - start - shown.len();
+        if (start > 0 && !has_older) || (after > 0 && !has_newer) {
+            return Err(format!("the room has {start} messages before these, and {after} after them"));
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn body_of(message: &Message) -> Option<String> {
+    message.body.as_ref().map(ToString::to_string)
+}
+
+/// Emoji that differ only by a variation selector are one reaction.
+fn plain(emoji: &str) -> &str {
+    emoji.trim_end_matches('\u{fe0f}')
+}
+
+fn shown_fields(message: &Message) -> Value {
+    let reactions = message.reactions.iter().map(|it| json!([plain(&it.emoji), it.count, it.own]));
+    json!({
+        "seq": message.seq,
+        "time": message.time,
+        "author": message.author,
+        "blocked": message.blocked,
+        "body": message.text(),
+        "edited": message.edited.map_or([0, 0], |edit| [edit.seq, edit.time]),
+        "parent": message.parent.unwrap_or(0),
+        "thread_seq": message.thread_seq.unwrap_or(0),
+        "replies": message.replies,
+        "reactions": Vec::from_iter(reactions),
+    })
+}
+
+fn answered_fields(message: &Value, truth: &Truth) -> Value {
+    let mut reactions = Vec::from_iter(items(&message["reactions"]));
+    reactions.sort_by_key(|it| (std::cmp::Reverse(number(&it["count"])), plain(text(&it["emoji"]))));
+    let reactions =
+        reactions.iter().map(|it| json!([plain(text(&it["emoji"])), it["count"], it["own"] == true]));
+    json!({
+        "seq": number(&message["seq"]),
+        "time": number(&message["time"]),
+        "author": message["author"],
+        "blocked": truth.blocked.contains(text(&message["author"])),
+        "body": message["body"],
+        "edited": [number(&message["edited"]["seq"]), number(&message["edited"]["time"])],
+        "parent": number(&message["parent"]),
+        "thread_seq": number(&message["thread_seq"]),
+        "replies": number(&message["replies"]),
+        "reactions": Vec::from_iter(reactions),
+    })
+}
