@@ -11,22 +11,56 @@ use tigerchat_core::types::{Address, ReplicaId, TenantId};
 use tigerchat_core::vsr::replica::ShardConfig;
 
 use super::mix::{Mix, Operation, Workload};
+use super::recipe::Recipe;
 use super::simulation::Topology;
 use super::{ClockSteps, Clocks, Drawn, Plan, Shape};
+use crate::operator::upgrade::Rolling;
 use crate::world::CLUSTER;
 use crate::world::network::Place;
 use crate::world::node_clock::STEPS;
-use crate::world::random::{Ppm, Random};
+use crate::world::random::{ALWAYS, Ppm, Random};
 
 /// The replicas of each shard. The first nodes have those of shard 1.
 pub(crate) const REPLICAS: usize = 3;
 /// The residents' tenants: those that exist from the start, and those that the operator creates, in this order.
 pub(crate) const EXISTING: [TenantId; 2] = [TenantId(11), TenantId(12)];
-pub(crate) const CREATED: [TenantId; 2] = [TenantId(13), TenantId(14)];
+pub(crate) const CREATED: [TenantId; 2] = [TenantId(17), TenantId(18)];
 /// The factor by which the fault phase, and the time between two faults of a kind, are longer.
 pub(crate) const PACE: u32 = 4;
 /// The share of runs that keep their corruption. No disk is wiped in them, because it might hold the last intact copy.
 const WITH_CORRUPTION: Ppm = 350_000;
+/// About the time that an operation takes.
+const OPERATION_TIME: Duration = Duration::from_secs(4);
+/// The least size of a log that has workloads and mirrors. A mirror never catches up if it wraps in each round trip.
+const MIRRORED_SLOTS_MIN: u32 = 32;
+
+/// What happens to a cluster after it has healed and settled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LaterPhase {
+    /// The clients rest for so long that edges close the shards that they do not need.
+    Rest,
+    /// The operator restarts or wipes nodes in turn.
+    Restarts,
+    /// One shard is down.
+    Outage,
+}
+
+impl LaterPhase {
+    fn sample(plan: &Plan, topology: &Topology, random: &mut Random) -> Option<Self> {
+        match random.below(100) {
+            0..2 => topology.has("directory.rest").then_some(Self::Rest),
+            2..27 => (plan.fails_nodes() && topology.has("directory.restarts")).then_some(Self::Restarts),
+            27..60 => topology.has("directory.outage").then_some(Self::Outage),
+            _ => None,
+        }
+    }
+}
+
+impl Plan {
+    pub(super) fn fails_nodes(&self) -> bool {
+        self.crashes > 0 || self.partitions > 0
+    }
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NodeSetup {
@@ -55,18 +89,15 @@ pub struct Setup {
     pub(crate) dies: Option<Place>,
     /// A node without a cached directory formats a replica of shard 1, even if it is not a voter.
     pub(crate) joins_first_shard: bool,
+    /// The time under faults before the first operation, or before healing.
     pub(crate) fault_time: Duration,
-    /// After healing, the clients rest for so long that edges close the shards that they do not need.
-    pub(crate) rests: bool,
-    /// The operator restarts or wipes nodes in turn.
-    pub(crate) restarts: bool,
-    pub(crate) has_accident: bool,
-    /// The last nodes, which are not installed before the run's ordinary end.
+    pub(crate) later_phase: Option<LaterPhase>,
+    /// The last nodes, which are installed when the operator adds their region.
     pub(crate) standby_nodes: usize,
     /// It has the faults that need a directory.
     pub(crate) has_faults: bool,
     pub(crate) has_rivals: bool,
-    /// The most splits that the operator begins during the faults, and whether a resident reads the change stream.
+    /// The number of splits, and whether a resident reads the change stream.
     pub(crate) splits: usize,
     pub(crate) has_backend: bool,
     /// Seconds by which all clocks are ahead at the start.
@@ -85,24 +116,22 @@ impl Setup {
         crate::Simulation::cluster(seed).configure().1.expect("the plan has a directory")
     }
 
-    pub(super) fn sample(plan: &Plan, seed: u64, topology: &Topology) -> Self {
+    pub(super) fn sample(recipe: &Recipe, topology: &Topology) -> Self {
+        let Recipe { ref plan, seed, .. } = *recipe;
         let mut random = Random::new(seed, "cluster setup", 0);
-        let mix = topology.mix.clone().unwrap_or_else(|| Mix::sample(seed));
-        let has_standby = mix.does(Operation::Switch) || mix.does(Operation::Promotion);
-        let loses_nodes = mix.does(Operation::Recovery) || mix.does(Operation::Remount);
+        let mix = topology.mix_of(recipe);
+        let needs_standby = mix.does(Operation::Switch) || mix.does(Operation::Promotion);
+        let later_phase = LaterPhase::sample(plan, topology, &mut random);
         let mut has = |part, chance| random.chance(chance) && topology.has(part);
-        let is_faulty = plan.crashes > 0 || plan.partitions > 0;
         // Only the residents have no keys or tokens with the true time.
         let is_ahead = has("directory.wrong-time", plan.clocks) && mix.workloads.is_empty();
         let mut setup = Self {
             seed,
-            has_faults: is_faulty && topology.has("directory.faults"),
-            rests: has("directory.rest", 20_000),
-            restarts: has("directory.restarts", 300_000) && is_faulty,
-            has_accident: (has_standby || loses_nodes) && topology.has("directory.accident"),
+            has_faults: plan.fails_nodes() && topology.has("directory.faults"),
+            later_phase,
             has_rivals: has("directory.rivals", 500_000),
-            has_users: mix.has(Workload::Users) && topology.has("directory.users"),
-            has_model: mix.has(Workload::Model) && topology.has("directory.model"),
+            has_users: mix.has(Workload::Users),
+            has_model: mix.has(Workload::Model),
             mix,
             ahead_s: *random.pick(&STEPS[2..]) * i64::from(is_ahead),
             has_edge_node: random.chance(300_000),
@@ -113,28 +142,25 @@ impl Setup {
         setup.sample_shards(topology, &mut Random::new(seed, "cluster setup", 1));
         setup.sample_nodes(topology, &mut Random::new(seed, "cluster setup", 2));
         let mut random = Random::new(seed, "cluster setup", 4);
-        if topology.regions.map_or(setup.has_accident && has_standby, |regions| regions > 1) {
-            (setup.has_accident, setup.standby_nodes) =
-                (true, REPLICAS + usize::from(random.chance(200_000)));
+        if needs_standby || topology.regions == Some(2) {
+            setup.standby_nodes = REPLICAS + usize::from(random.chance(200_000));
             setup.nodes.extend((0..setup.standby_nodes).map(|at| NodeSetup {
                 zone: "",
                 has_edge: at != 1,
                 is_late: true,
             }));
         }
-        let drawn_splits = if setup.mix.does(Operation::Split) { *random.pick(&[1, 3]) } else { 0 };
-        let splits = topology.splits.unwrap_or(drawn_splits);
-        setup.splits = if topology.has("directory.splits") { splits.into() } else { 0 };
-        // The users' checkers compare ops, so their tenants must have one shard.
-        setup.has_users &= setup.first_shards.unwrap_or(1) == 1;
-        setup.has_model &= !setup.has_users;
+        if setup.mix.does(Operation::Split) {
+            setup.splits = topology.splits.unwrap_or(*random.pick(&[1, 1, 2, 3])).into();
+        }
         setup
     }
 
     fn sample_shards(&mut self, topology: &Topology, random: &mut Random) {
         let (first, added) = (random.chance(600_000).then(|| random.within(1..=3)), random.within(1..=3));
         let total = topology.shards.map_or(first.unwrap_or(1) + added, u64::from);
-        let first = first.map(|first| first.min(total));
+        // The users' checkers compare ops, so their tenants must have one shard.
+        let first = first.map(|first| if self.has_users { 1 } else { first.min(total) });
         let added = total - first.unwrap_or(1);
         self.has_unlisted_tenant = random.chance(400_000) && first.is_none();
         let is_dedicated = random.chance(600_000) && added > 0;
@@ -189,8 +215,7 @@ impl Setup {
             names: true,
             ..drawn.shape
         };
-        let least = if self.splits > 0 { 4_000 + 1_500 * self.splits as u64 } else { 1_200 };
-        drawn.faulty_for = (drawn.faulty_for * PACE).clamp(ms(least), ms(30_000));
+        self.fit_operations(drawn);
         // Its token has the true time.
         self.has_backend = self.splits > 0 && self.ahead_s == 0 && drawn.clocks.is_none();
         (self.fault_time, drawn.hears_once) = (drawn.faulty_for, true);
@@ -218,18 +243,43 @@ impl Setup {
             *time = *time.start()..=(*time.end() * longer).min(ms(5_000));
         }
         let (victim, slow) =
-            (self.dies.unwrap_or(random.index(self.nodes.len())), random.index(self.nodes.len()));
-        drawn.damage.take_if(|_| !random.chance(WITH_CORRUPTION) || self.standby_nodes > 0);
+            (self.dies.unwrap_or(random.index(self.standby().start)), random.index(self.nodes.len()));
+        // After a switch, a promotion would continue from the victim's files alone.
+        let promotes_victim = self.mix.does(Operation::Switch) && self.mix.does(Operation::Promotion);
+        drawn.damage.take_if(|_| !random.chance(WITH_CORRUPTION) || promotes_victim);
         drawn.damage.iter_mut().for_each(|damage| damage.victims = vec![victim as u8]);
         drawn.slow_disk.iter_mut().for_each(|disk| disk.replica = slow as u8);
-        self.has_accident &= drawn.damage.is_none();
         let work = &mut drawn.work;
         (work.operations, work.burst) = (work.operations.div_ceil(3), work.burst.min(4));
-        work.think = drawn.faulty_for * u32::from(work.users * work.burst) / work.operations;
+        work.think = self.expected_time() * u32::from(work.users * work.burst) / work.operations;
         if !self.has_users {
             (work.users, work.operations, work.line, work.hostile) = (0, 0, false, false);
             (drawn.erasures, drawn.keeping) = (None, None);
         }
+    }
+
+    fn fit_operations(&self, drawn: &mut Drawn) {
+        let chance = if self.mix.does(Operation::Upgrade) { ALWAYS } else { 0 };
+        drawn.rolling = Rolling::sample(chance, self.seed);
+
+        // Operations extend the fault phase by themselves.
+        let second = Duration::from_secs(1);
+        let time = if self.has_operations() { drawn.faulty_for + second } else { drawn.faulty_for * PACE };
+        drawn.faulty_for = time.clamp(Duration::from_millis(1_200), 30 * second);
+
+        if self.standby_nodes > 0 && !self.mix.workloads.is_empty() {
+            drawn.shape.wal_slots = drawn.shape.wal_slots.max(MIRRORED_SLOTS_MIN);
+        }
+    }
+
+    /// Whether the mix has an operation, or the operator adds a standby region.
+    pub(crate) fn has_operations(&self) -> bool {
+        !self.mix.operations.is_empty() || self.standby_nodes > 0
+    }
+
+    /// About the length of the fault phase with its operations.
+    pub(crate) fn expected_time(&self) -> Duration {
+        self.fault_time + OPERATION_TIME * self.mix.operations.len() as u32
     }
 
     /// The numbers of nodes that can have replicas, and of shards, when all have been added.

@@ -9,8 +9,8 @@ use std::fmt;
 use std::ops::RangeInclusive;
 
 use super::cluster::Setup;
-use super::mix::Mix;
-use super::recipe::Recipe;
+use super::mix::{Mix, Operation, Workload};
+use super::recipe::{OFF, Recipe};
 use super::{Drawn, Plan};
 
 /// The name of the `swarm` plan with a directory.
@@ -31,6 +31,18 @@ pub const PARTS: &[&str] = &[
     "directory.wrong-time",
     "directory.rivals",
     "directory.splits",
+    "directory.outage",
+    "directory.views",
+    "directory.devices",
+    "directory.bridge",
+    "directory.relays",
+    "directory.upgrade",
+    "directory.remount",
+    "directory.recovery",
+    "directory.switch",
+    "directory.promotion",
+    "directory.restore",
+    "directory.copy",
 ];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,9 +59,9 @@ pub struct Simulation {
 pub struct Topology {
     pub nodes: Option<u8>,
     pub shards: Option<u8>,
-    /// With 2, the run ends with a standby region in place of an accident.
+    /// With 2, the run has a standby region.
     pub regions: Option<u8>,
-    /// The most splits during the faults.
+    /// The number of splits.
     pub splits: Option<u8>,
     /// Exactly these workloads and operations.
     #[doc(hidden)]
@@ -62,6 +74,39 @@ impl Topology {
     pub(super) fn has(&self, part: &str) -> bool {
         assert!(PARTS.contains(&part), "{part} is not listed");
         !self.without.contains(part)
+    }
+
+    /// The workloads and operations that were named or sampled, with the numbers and the parts applied.
+    pub(super) fn mix_of(&self, recipe: &Recipe) -> Mix {
+        let mut mix = self.mix.clone().unwrap_or_else(|| self.sample_mix(recipe));
+        mix.operations.extend(self.splits.map(|_| Operation::Split));
+
+        let has_part = |name: &str| self.has(&format!("directory.{name}"));
+        let has_releases = recipe.off.iter().all(|knob| OFF[*knob].name != "releases");
+        mix.workloads.retain(|it| has_part(it.name()));
+        mix.operations.retain(|it| match it {
+            Operation::Split => has_part("splits") && self.splits != Some(0),
+            Operation::Switch | Operation::Promotion if self.regions == Some(1) => false,
+            Operation::Upgrade => has_part(it.name()) && has_releases,
+            _ => has_part(it.name()) && has_part("accident"),
+        });
+        mix
+    }
+
+    fn sample_mix(&self, recipe: &Recipe) -> Mix {
+        let mut mix = Mix::sample(recipe.seed);
+        mix.operations.retain(|it| match it {
+            Operation::Split => true,
+            Operation::Upgrade => recipe.plan.releases > 0,
+            _ => recipe.plan.fails_nodes(),
+        });
+
+        if self.regions == Some(2) {
+            mix.operations.extend([Operation::Switch, Operation::Promotion]);
+            // They send no cluster id, so they cannot notice a fork.
+            mix.workloads.remove(&Workload::Users);
+        }
+        mix
     }
 }
 
@@ -132,7 +177,7 @@ impl Simulation {
         let Some(topology) = &self.topology else { return (self.recipe.drawn(), None) };
         let recipe = Recipe { plan: Plan { drills: 0, ..self.recipe.plan.clone() }, ..self.recipe.clone() };
         let mut drawn = recipe.drawn();
-        let mut setup = Setup::sample(&recipe.plan, recipe.seed, topology);
+        let mut setup = Setup::sample(&recipe, topology);
         setup.fit(&mut drawn);
         (drawn, Some(setup))
     }
@@ -203,6 +248,20 @@ mod tests {
         {
             let simulation = Simulation::named(&format!("edge,nodes={nodes},shards={shards}"), seed).unwrap();
             assert_eq!(simulation.configure().1.unwrap().size(), (nodes, shards));
+        }
+    }
+
+    #[test]
+    fn the_numbers_of_regions_and_splits_change_a_named_mix() {
+        for (options, expected) in [
+            ("with=users+model+split,splits=0", "users+model"),
+            ("with=residents,splits=2", "split"),
+            ("with=recovery+switch,regions=1", "recovery"),
+            ("with=recovery,regions=2", "recovery"),
+        ] {
+            let setup = Simulation::named(&format!("calm,{options}"), 1).unwrap().configure().1.unwrap();
+            assert_eq!(setup.mix.to_string(), expected);
+            assert_eq!(setup.standby_nodes > 0, options.ends_with("regions=2"));
         }
     }
 

@@ -30,6 +30,7 @@ use tigerchat_core::types::{Instant, ShardId};
 use crate::disk::{Disk, Once};
 use crate::faults::Damage;
 use crate::nemesis::Trouble;
+use crate::observe::tally::Tally;
 use crate::world::random::{Ppm, Random};
 use crate::world::{CLUSTER, SHARD, World};
 
@@ -311,6 +312,9 @@ impl World<'_> {
     }
 
     fn damage_by(&mut self, place: usize, kind: Harm) {
+        if self.cluster.faults.spares_files && !kind.hits_any_replica() {
+            return self.tally(Tally::Excused("single-copy"));
+        }
         let (layout, shard) = (self.layout(), self.shard_at(place));
         let sealing = self.processes[place].sealing.clone();
         let sealing = sealing.as_deref().map(|sealing| sealing as &dyn Sealing);

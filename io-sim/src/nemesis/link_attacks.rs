@@ -168,7 +168,7 @@ impl World<'_> {
         }
     }
 
-    fn is_running(&self, node: NodeId) -> bool {
+    fn is_peer_up(&self, node: NodeId) -> bool {
         self.processes.get(node).is_some_and(|process| process.is_up())
     }
 
@@ -198,7 +198,7 @@ impl World<'_> {
         is_usable: impl Fn(&SignedFrame) -> bool,
     ) -> Option<(Command, SignedFrame)> {
         let primary = self.primary()?;
-        let backups = self.replicas_of(SHARD).filter(|place| *place != primary && self.is_running(*place));
+        let backups = self.replicas_of(SHARD).filter(|place| *place != primary && self.is_peer_up(*place));
         let choices = backups.flat_map(|backup| FORGED.map(|command| (command, backup)));
         let choices = choices.filter_map(|(command, backup)| {
             let (from, to) =
@@ -220,10 +220,10 @@ impl World<'_> {
                 }
                 _ => restarted == (false, false),
             };
-            fits && self.is_running(if attack == Attack::Reflect { sent.from } else { sent.to })
+            fits && self.is_peer_up(if attack == Attack::Reflect { sent.from } else { sent.to })
         };
         let sent = pick(&mut attacker.random, attacker.recorded.values().filter(is_usable))?.clone();
-        let is_third = |place: &Place| ![sent.from, sent.to].contains(place) && self.is_running(*place);
+        let is_third = |place: &Place| ![sent.from, sent.to].contains(place) && self.is_peer_up(*place);
         let (from, to) = match attack {
             Attack::Reflect => (sent.to, sent.from),
             Attack::Redirect => (sent.from, attacker.pick((0..self.processes.len()).filter(is_third))?),
@@ -236,7 +236,7 @@ impl World<'_> {
 
     fn misuse_edge_key(&self, attack: Attack, attacker: &mut Attacker, links: &mut Links) -> Option<Outcome> {
         let edges = self.nodes()..self.hosts();
-        let from = attacker.pick(edges.filter(|place| self.is_running(*place)))?;
+        let from = attacker.pick(edges.filter(|place| self.is_peer_up(*place)))?;
         let (to, frame) = self.frame_of_edge(attack, from, attacker, links)?;
         let sent = links.sign(from, from, &[(to, &frame)]).pop()?;
         let header = sent.frame_header();

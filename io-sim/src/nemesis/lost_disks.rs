@@ -34,6 +34,12 @@ impl LostDisks {
         self.rolled_back = Some(place);
     }
 
+    /// Records a disk that was missing, and has returned unchanged.
+    pub(crate) fn put_back(&mut self, place: Place) {
+        self.lost.remove(&place);
+        self.on_wrong_disk.remove(&place);
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.lost.is_empty()
     }

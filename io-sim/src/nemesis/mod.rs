@@ -167,7 +167,7 @@ impl World<'_> {
     pub(crate) fn begin_faults(&mut self) {
         if self.has_agents() {
             // Otherwise all would strike while the directory is being set up.
-            let delay = self.random.duration(&(Duration::ZERO..=self.drawn.faulty_for));
+            let delay = self.random.duration(&(Duration::ZERO..=self.cluster.setup.expected_time()));
             self.after(delay, ClusterEvent::Aim);
         } else {
             self.arm_crash_points();
@@ -245,8 +245,13 @@ impl World<'_> {
         !is_admitted
     }
 
-    /// Numbers and traces a fault. Returns false if the recipe leaves it out.
+    /// Like [`Self::number_fault`], but admits none during a lull.
     pub(crate) fn admit_fault(&mut self, label: &str) -> bool {
+        !self.is_in_lull() && self.number_fault(label)
+    }
+
+    /// Numbers and traces a fault. Returns false if the recipe leaves it out.
+    fn number_fault(&mut self, label: &str) -> bool {
         let Some(number) = self.scheduler.admit() else { return false };
         self.see(|| Sight::Trouble { number, kind: label.to_owned() });
         true

@@ -159,14 +159,13 @@ impl World<'_> {
             if is.is_some() {
                 self.cluster.seen.unsplit_map.get_or_insert_with(|| directory.shard_map());
             }
-            (self.cluster.seen.log, self.cluster.seen.directory) = (log.into(), directory);
+            self.cluster.seen.log = log.into();
+            let old = std::mem::replace(&mut self.cluster.seen.directory, directory);
             self.record(Record::Directory(self.cluster.seen.directory.clone()));
-            match (was, is) {
-                (Some((split, SplitStage::Clearing)), None) => {
-                    [split.from, split.to].into_iter().for_each(|it| self.search_grids(it));
-                }
-                _ if was != is => self.target_split(),
-                _ => {}
+            self.announce_forks();
+            self.target_stage(&old);
+            if let (Some((split, SplitStage::Clearing)), None) = (was, is) {
+                [split.from, split.to].into_iter().for_each(|it| self.search_grids(it));
             }
         }
     }

@@ -145,6 +145,12 @@ impl World<'_> {
         (first + 1..=newest).for_each(|op| self.report_holders(shard, op, newest, &covered));
     }
 
+    /// Whether a shard has executed this entry, and no other in its place.
+    pub(crate) fn has_executed(&self, shard: ShardId, header: &EntryHeader) -> bool {
+        let executed = self.groups[&shard].executed.get(header.op.get() as usize - 1);
+        executed.is_some_and(|trace| trace.is_none_or(|it| it.view == header.view.get()))
+    }
+
     /// The number of ops that some replica of the first shard has executed.
     pub(crate) fn executed(&self) -> usize {
         self.groups[&SHARD].executed.len()
@@ -220,11 +226,7 @@ impl World<'_> {
         if command == Command::Answer {
             self.record_answer(place);
         }
-        if self.processes[place].disk.is_none()
-            || matches!(to, Address::Edge(_))
-            || self.is_in_accident()
-            || self.is_copying(place)
-        {
+        if self.processes[place].disk.is_none() || matches!(to, Address::Edge(_)) || self.is_copying(place) {
             return;
         }
         let claims = self.evidence.claims[place];

@@ -47,11 +47,3 @@ pub struct Reconciliation {
     /// The files that the operator has read, and the result of each step.
     pub notes: Vec<String>,
 }
-
-impl Reconciliation {
-    /// Whether everything has been found.
-    pub(crate) fn is_complete(&self) -> bool {
-        self.restrictions.iter().all(|it| it.holds.is_some())
-            && self.newer.iter().all(|it| it.is_erased.is_some())
-    }
-}

@@ -67,6 +67,8 @@ pub enum Fault {
     AtProposal,
     /// One of the recurring faults that every run has.
     Recurring,
+    /// At a stage of an operation, one machine is delayed and another fails.
+    AtStage,
 }
 
 /// A user of a tenant. Each has one client.

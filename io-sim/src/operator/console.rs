@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tigerchat_core::fork::reconcile::{Shards, Unreadable};
 use tigerchat_core::machine::Machine as _;
-use tigerchat_core::types::{EdgeId, ShardId};
+use tigerchat_core::types::{EdgeId, Instant, ShardId};
 use tigerchat_core::vsr::replica::Status;
 use tigerchat_core::wire::chat::Outcome;
 use tigerchat_core::wire::codec::Reader;
@@ -19,23 +19,32 @@ use crate::world::network::Place;
 use crate::world::random::Random;
 
 const CLIENT: EdgeId = EdgeId(6);
-const POLL: Duration = Duration::from_millis(5);
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(15);
+/// How long a command is repeated after temporary refusals.
+const REFUSED_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) struct Console<'a, 'w> {
     pub(crate) world: &'a mut World<'w>,
     pub(crate) random: Random,
     /// All notes so far, for the message of a violation.
     pub(crate) notes: Vec<String>,
+    /// When it gives up. A command may still commit afterwards, so the console takes no further one.
+    pub(crate) deadline: Option<Instant>,
     nodes: Vec<Place>,
     sessions: BTreeMap<ShardId, OperatorSession>,
 }
 
 impl<'a, 'w> Console<'a, 'w> {
     pub(crate) fn new(world: &'a mut World<'w>, nodes: &[Place]) -> Self {
-        assert!(world.is_in_accident(), "it uses the key of the erasure operator, which must have finished");
         let random = Random::new(world.cluster.setup.seed, "console", world.now.0);
-        Self { world, random, notes: Vec::new(), nodes: nodes.to_vec(), sessions: BTreeMap::new() }
+        Self {
+            world,
+            random,
+            notes: Vec::new(),
+            deadline: None,
+            nodes: nodes.to_vec(),
+            sessions: BTreeMap::new(),
+        }
     }
 
     pub(crate) fn note(&mut self, text: String) {
@@ -43,35 +52,48 @@ impl<'a, 'w> Console<'a, 'w> {
         self.notes.push(text);
     }
 
+    /// A shard's primary, if it has executed all that the shard has committed.
     pub(crate) fn primary(&self, shard: ShardId) -> Option<Place> {
-        let files = self.nodes.iter().flat_map(|node| self.world.files_on(*node));
-        let members = files.filter(|it| self.world.shard_at(*it) == shard && !self.world.is_copying(*it));
-        let states = members.filter_map(|place| Some((place, self.world.view_of(place)?)));
+        let placed = &self.world.cluster.seen.directory.shards.get(&shard)?.replicas;
+        let near = placed.iter().filter(|it| self.nodes.contains(&it.node.0.into()));
+        let files = near.filter_map(|it| self.world.file_on(it.node.0.into(), (shard, it.id)));
+        let states = Vec::from_iter(files.filter_map(|place| Some((place, self.world.view_of(place)?))));
+
         let primaries =
-            states.filter(|(_, it)| it.is_primary && it.status == Status::Normal && !it.state_lost);
-        primaries.max_by_key(|(_, it)| it.view).map(|(place, _)| place)
+            states.iter().filter(|(_, it)| it.is_primary && it.status == Status::Normal && !it.state_lost);
+        let (place, state) = primaries.max_by_key(|(_, it)| it.view)?;
+        let replica = self.world.replica(*place)?;
+        let has_inherited_ops = state.commit < state.op
+            && replica.header(state.commit + 1).is_none_or(|next| next.view.get() < state.view);
+        let followers = states.iter().filter(|(_, it)| it.view == state.view).count();
+        (!has_inherited_ops && 2 * followers > replica.members().voters().count()).then_some(*place)
     }
 
-    /// Repeats a command until it succeeds, so it must be idempotent. `None` after a permanent refusal or a timeout.
-    ///
-    /// A command that has timed out may still commit, and its outcome would be taken for that of the next command.
+    /// Like [`Self::execute`], but a refusal is `None` too.
     pub(crate) fn commit(&mut self, shard: ShardId, command: &[u8]) -> Option<Outcome> {
-        let deadline = self.world.now.after(COMMAND_TIMEOUT);
-        let mut refusal = None;
-        while self.world.now < deadline && !self.world.stopped {
+        let outcome = self.execute(shard, command)?;
+        if let Some(error) = outcome.error {
+            self.note(format!("shard {} refuses a command: {error:?}", shard.0));
+            return None;
+        }
+        Some(outcome)
+    }
+
+    /// Repeats a command until it has an outcome, so it must be idempotent. `None` at the console's deadline, and if the
+    /// run has stopped.
+    pub(crate) fn execute(&mut self, shard: ShardId, command: &[u8]) -> Option<Outcome> {
+        let timer = self.world.begin_step();
+        let last_retry = self.world.now.after(REFUSED_MAX);
+        let obstacle = format!("a command to shard {}", shard.0);
+        while self.deadline.is_none_or(|deadline| self.world.now < deadline) {
             if let Some(outcome) = self.poll(shard, command) {
-                refusal = outcome.error;
-                match refusal {
-                    None => return Some(outcome),
-                    Some(error) if error.entry().temporary => {}
-                    Some(_) => break,
+                let is_temporary = outcome.error.is_some_and(|error| error.entry().temporary);
+                if !is_temporary || self.world.now >= last_retry {
+                    return Some(outcome);
                 }
             }
-            self.world.run_for(POLL);
+            self.world.prolong_step(&timer, POLL, &obstacle).then_some(())?;
         }
-
-        let primary = self.primary(shard).map(|place| self.world.id_at(place));
-        self.note(format!("a command to shard {} failed: refusal {refusal:?}, primary {primary:?}", shard.0));
         None
     }
 
@@ -79,7 +101,7 @@ impl<'a, 'w> Console<'a, 'w> {
     fn poll(&mut self, shard: ShardId, command: &[u8]) -> Option<Outcome> {
         let primary = self.primary(shard)?;
         let host = self.world.host_of(primary);
-        let client = self.world.links.as_ref().map_or(CLIENT, |links| links.operator_id(Operator::Erasure));
+        let client = self.world.links.as_ref().map_or(CLIENT, |links| links.operator_id(Operator::Console));
         let session = self.sessions.entry(shard).or_insert_with(|| OperatorSession::of(client));
 
         match session.next(self.world.replica(primary)?.sessions()) {

@@ -2,16 +2,17 @@
 
 pub(crate) mod console;
 pub(crate) mod erase;
+mod fleet;
 pub(crate) mod key_rotation;
 pub(crate) mod leader_transfer;
 pub(crate) mod membership;
 pub(crate) mod placement;
 mod purge;
-mod reconcile;
+pub(crate) mod reconcile;
 pub(crate) mod retention;
 mod rivals;
 mod rolling;
 mod roster;
 pub(crate) mod session;
-pub(crate) mod splits;
+mod splits;
 pub mod upgrade;

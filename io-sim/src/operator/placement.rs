@@ -106,10 +106,11 @@ impl World<'_> {
         self.plan_turn(place, self.now);
     }
 
-    /// The running machines that believe that they coordinate. They take turns at being the first.
+    /// The machines within reach that believe that they coordinate. They take turns at being the first.
     pub(crate) fn coordinators(&self) -> impl Iterator<Item = Place> {
         (0..self.nodes()).map(|at| (at + self.cluster.operator.turns) % self.nodes()).filter(|place| {
             self.processes[*place].paused_until <= self.now
+                && !self.cluster.machines[*place].is_out_of_reach
                 && self.agent(*place).is_some_and(Agent::coordinates)
         })
     }
@@ -169,7 +170,7 @@ impl World<'_> {
         self.follow_directory();
         self.follow_hold();
         self.run_rivals();
-        self.run_splits();
+        self.resume_faults();
         if self.cluster.operator.turns.is_multiple_of(STATUS_EVERY) {
             self.record_verdict();
         }

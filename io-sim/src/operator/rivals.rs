@@ -48,7 +48,7 @@ impl World<'_> {
                 None => {}
             }
         }
-        if self.healed || !self.cluster.setup.has_rivals {
+        if self.healed || self.is_in_lull() || !self.cluster.setup.has_rivals {
             return;
         }
         self.retire_one_too_many();

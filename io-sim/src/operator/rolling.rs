@@ -81,7 +81,7 @@ impl World<'_> {
     /// Call it when the cluster has settled. It has again afterwards.
     pub(crate) fn roll_through_nodes(&mut self) {
         let mut random = Random::new(self.cluster.setup.seed, "cluster rolling", 0);
-        if self.stopped || !self.cluster.setup.restarts {
+        if self.stopped {
             return;
         }
         let hosts =

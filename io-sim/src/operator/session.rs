@@ -79,7 +79,7 @@ impl World<'_> {
             digest: RequestHeader::digest_of(commands).into(),
         };
         let payload = [header.as_bytes(), commands].concat();
-        let pool = Pool::new(&[Class { size: 512, count: 1 }]);
+        let pool = Pool::new(&[Class { size: payload.len().next_multiple_of(512), count: 1 }]);
         let mut draft = pool.draft(payload.len()).expect("its only buffer");
         draft.extend(&payload).expect("a command is short");
         let shard = self.shard_at(primary);

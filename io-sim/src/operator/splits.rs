@@ -1,80 +1,165 @@
-//! The operator's splits of the residents' tenants. It begins them during the faults, and cancels some.
+//! The operator's splits. Each moves rooms that are in use, and some are cancelled first.
 
 use std::time::Duration;
 
-use tigerchat_core::directory::{Directory, Request, SplitPart, SplitStage};
+use tigerchat_core::directory::{Request, SplitPart, SplitStage};
 use tigerchat_core::shard::map::bucket_of;
+use tigerchat_core::types::{ShardId, TenantId};
 
 use crate::faults::cluster::EXISTING;
-use crate::nemesis::Trouble;
-use crate::nemesis::rare_branches::{How, Whom};
-use crate::observe::record::Record;
+use crate::faults::mix::{Operation, Workload};
+use crate::run::operations::LOOK;
+use crate::workload::notices::Notice;
 use crate::workload::residents;
+use crate::world::World;
 use crate::world::random::{Ppm, Random};
-use crate::world::{Event, World};
 
-/// The chance of a cancellation in one of the operator's intervals, and of a fault at the start of a stage.
-const CANCELS: Ppm = 25_000;
-const AIMED: Ppm = 400_000;
-/// About the time that the steps after a change of the directory take.
-const STAGE: Duration = Duration::from_millis(80);
-
-/// Most are for one tenant, so that new shards are split again.
-pub(crate) fn choose(directory: &Directory, random: &mut Random) -> Option<Request> {
-    let any = directory
-        .tenants
-        .get(random.index(directory.tenants.len().max(1)))
-        .filter(|it| residents::owns(it.id));
-    let tenant = any.filter(|_| random.chance(500_000)).or(directory.tenant(EXISTING[0]))?;
-    let shard = *random.pick(&tenant.shards);
-    let part = match random.below(5) {
-        0 => SplitPart::All(shard),
-        1 => SplitPart::Bucket(bucket_of(random.pick::<&str>(&["room0", "room1", "team0"]))),
-        _ => SplitPart::Half(shard),
-    };
-    Some(Request::Split { tenant: tenant.id, part, is_dedicated: false })
-}
+/// The chance that the operator cancels a first attempt.
+const CANCELS: Ppm = 200_000;
+/// Faults make a split cancel itself, and the operator then repeats it.
+const ATTEMPTS_MAX: u32 = 4;
+/// The chance that a tenant is chosen among those of the workloads, and not among the residents'.
+const OF_WORKLOADS: Ppm = 800_000;
+/// The chance that a further split is for the same tenant, so that new shards are split again.
+const SAME_TENANT: Ppm = 500_000;
+/// The checkers of [`Workload::Users`] compare ops, so their tenants, up to this one, stay on one shard.
+const LAST_OF_USERS: TenantId = TenantId(3);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+const STAGES: [SplitStage; 4] =
+    [SplitStage::Copying, SplitStage::Fencing, SplitStage::Decided, SplitStage::Clearing];
 
 impl World<'_> {
-    pub(super) fn run_splits(&mut self) {
-        let left = self.cluster.setup.splits.saturating_sub(self.cluster.seen.split_shards.len());
-        let Some(host) = self.coordinators().next().filter(|_| self.cluster.setup.splits > 0 && !self.healed)
-        else {
-            return;
+    pub(crate) fn run_splits(&mut self, random: &mut Random) -> Option<()> {
+        self.await_directory().then_some(())?;
+        let mut tenant = self.choose_tenant(random);
+        self.split(tenant, random)?;
+
+        for _ in 1..self.cluster.setup.splits {
+            self.run_for(random.duration(&(Duration::ZERO..=PAUSE_MAX)));
+            if !random.chance(SAME_TENANT) {
+                tenant = self.choose_tenant(random);
+            }
+            self.split(tenant, random)?;
+        }
+        Some(())
+    }
+
+    fn split(&mut self, tenant: TenantId, random: &mut Random) -> Option<()> {
+        self.announce(Notice::Begun(Operation::Split));
+        let done = self.cluster.seen.directory.splits().len();
+        for attempt in 0..ATTEMPTS_MAX {
+            self.begin_split(tenant, random)?;
+            if attempt == 0 && random.chance(CANCELS) {
+                self.await_stage(*random.pick(&STAGES[..2]))?;
+                self.run_for(random.duration(&(Duration::ZERO..=LOOK)));
+                // It is refused if the rooms have moved meanwhile.
+                _ = self.submit(&Request::CancelSplit(tenant));
+            }
+
+            self.await_end_of_split()?;
+            if self.cluster.seen.directory.splits().len() > done {
+                break;
+            }
+        }
+        self.finish_split(tenant)
+    }
+
+    /// Begins a split, and returns its tenant at a random stage. [`Self::finish_split`] must follow.
+    pub(crate) fn split_partly(&mut self, random: &mut Random) -> Option<TenantId> {
+        let tenant = self.choose_tenant(random);
+        self.announce(Notice::Begun(Operation::Split));
+        self.begin_split(tenant, random)?;
+        self.await_stage(*random.pick(&STAGES))?;
+        self.run_for(random.duration(&(Duration::ZERO..=LOOK)));
+        Some(tenant)
+    }
+
+    pub(crate) fn finish_split(&mut self, tenant: TenantId) -> Option<()> {
+        self.await_end_of_split()?;
+        self.end_operation(Operation::Split, Some(tenant));
+        Some(())
+    }
+
+    /// The tenant at which an operation is aimed.
+    pub(crate) fn choose_tenant(&self, random: &mut Random) -> TenantId {
+        let has_users = self.cluster.setup.mix.has(Workload::Users);
+        let listed = self.cluster.seen.directory.tenants.iter().map(|it| it.id);
+        let (mut of_residents, mut others): (Vec<TenantId>, Vec<TenantId>) =
+            listed.partition(|it| residents::owns(*it));
+
+        others.retain(|it| !has_users || *it > LAST_OF_USERS);
+        if !others.is_empty() && random.chance(OF_WORKLOADS) {
+            return *random.pick(&others);
+        }
+        // Half are for the tenant whose change stream is read.
+        of_residents.resize(2 * of_residents.len(), EXISTING[0]);
+        *random.pick(&of_residents)
+    }
+
+    /// The shard and the bucket of one of the tenant's rooms, as far as running replicas have any. Newer rooms are
+    /// preferred, because workloads leave their old ones.
+    fn choose_room(&self, tenant: TenantId, random: &mut Random) -> Option<(ShardId, u16)> {
+        let map = self.cluster.seen.directory.shard_map();
+        let mut rooms = Vec::new();
+        for &shard in map.shards_of(tenant) {
+            let running = self.replicas_of(shard).filter_map(|it| self.replica(it));
+            let Some(replica) = running.max_by_key(|it| it.observe().commit) else { continue };
+            let own = replica.machine().rooms().filter(|it| it.tenant == tenant && it.head > 0);
+            rooms.extend(own.map(|it| (it.epoch, it.name)));
+        }
+
+        rooms.sort_unstable();
+        let count = rooms.len().max(1);
+        let (_, room) = rooms.get(random.index(count).max(random.index(count)))?;
+        Some((map.shard_of(tenant, room)?, bucket_of(room)))
+    }
+
+    /// A part that has a room, if the tenant has any.
+    fn choose_part(&self, tenant: TenantId, random: &mut Random) -> SplitPart {
+        let directory = &self.cluster.seen.directory;
+        let Some((shard, bucket)) = self.choose_room(tenant, random) else {
+            return SplitPart::All(*random.pick(&directory.tenant(tenant).expect("it is listed").shards));
         };
-        let (directory, random) =
-            (self.agent(host).expect("it coordinates").directory().clone(), &mut self.cluster.faults.random);
-        let request = match directory.open_split() {
-            Some(open) => random.chance(CANCELS).then_some(Request::CancelSplit(open.split.tenant)),
-            None => choose(&directory, random).filter(|_| left > 0 && directory.is_complete),
-        };
-        if let Some(request) = request
-            && let Ok(Some(_)) = self.agent_mut(host).expect("it coordinates").request(&request)
-        {
-            self.record(Record::Note(format!("the operator wants {request:?}")));
-            self.plan_turn(host, self.now);
+
+        let owned = directory.buckets_on(tenant, shard);
+        let buckets = Vec::from_iter(owned.ranges().iter().flat_map(|(first, last)| *first..=*last));
+        let is_in_upper_half = buckets[buckets.len() / 2] <= bucket;
+        match random.below(3) {
+            _ if buckets.len() == 1 => SplitPart::All(shard),
+            0 => SplitPart::All(shard),
+            _ if is_in_upper_half => SplitPart::Half(shard),
+            _ => SplitPart::Bucket(bucket),
         }
     }
 
-    /// Fails a node of either shard while the rooms are frozen, or just after.
-    pub(crate) fn target_split(&mut self) {
-        let directory = self.cluster.seen.directory.clone();
-        let Some(open) = directory.open_split().filter(|it| it.stage != SplitStage::Copying) else { return };
-        if self.healed
-            || !self.cluster.setup.has_faults
-            || !self.cluster.faults.random.chance(AIMED)
-            || !self.admit_fault("fault in a split")
-        {
-            return;
+    fn begin_split(&mut self, tenant: TenantId, random: &mut Random) -> Option<()> {
+        let begun = self.cluster.seen.split_shards.len();
+        self.retry_step(|world| {
+            if world.cluster.seen.split_shards.len() > begun {
+                return Ok(());
+            }
+            let part = world.choose_part(tenant, random);
+            world.submit(&Request::Split { tenant, part, is_dedicated: false })?;
+            Err(format!("{part:?} has nothing to move"))
+        })
+    }
+
+    /// Returns as soon as the open split has reached or passed a stage.
+    fn await_stage(&mut self, stage: SplitStage) -> Option<()> {
+        let is_earlier =
+            |world: &Self| world.cluster.seen.directory.open_split().is_some_and(|it| it.stage < stage);
+        let timer = self.begin_step();
+        while is_earlier(self) {
+            self.check_step(&timer, &format!("the split's stage {stage:?}")).then_some(())?;
+            self.run_while(self.now.after(LOOK), is_earlier);
         }
-        let shard = directory
-            .hosted_shard(*self.random.pick(&[open.split.from, open.split.to]))
-            .expect("a split has both");
-        let (host, how) = (
-            self.random.pick(&shard.replicas).node.0.into(),
-            *self.random.pick(&[How::Crash, How::PowerCut, How::Isolation]),
-        );
-        let at = self.soon(STAGE);
-        self.schedule(at, Event::Trouble(Trouble::Branch(host, Whom::Itself, how)));
+        Some(())
+    }
+
+    /// Each stage is a step of its own, so that it begins under faults.
+    fn await_end_of_split(&mut self) -> Option<()> {
+        STAGES.into_iter().try_for_each(|stage| self.await_stage(stage))?;
+        self.await_step("the split's end", |world| world.cluster.seen.directory.open_split().is_none())
+            .then_some(())
     }
 }

@@ -16,8 +16,10 @@ use tigerchat_core::types::{FIRST_RELEASE, Now};
 use tigerchat_core::vsr::replica::{Replica, StartOptions, Timeouts};
 
 use crate::faults::Shape;
+use crate::faults::mix::Operation;
 use crate::nemesis::Trouble;
 use crate::operator::key_rotation::ROTATING_CYCLE;
+use crate::workload::notices::Notice;
 use crate::world::network::Place;
 use crate::world::pacing::Pacing;
 use crate::world::random::{Ppm, Random};
@@ -72,11 +74,14 @@ pub(crate) struct UpgradeWatch {
     has_begun: bool,
     /// With a directory, the old binary is [`PREVIOUS`], so the upgrade meets mirrors and splits.
     is_from_previous: bool,
+    /// With a directory, the operator is restarting nodes into either binary.
+    is_rolling: bool,
 }
 
 impl UpgradeWatch {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { has_begun: false, is_from_previous: Random::new(seed, "old binary", 0).chance(FROM_PREVIOUS) }
+        let is_from_previous = Random::new(seed, "old binary", 0).chance(FROM_PREVIOUS);
+        Self { has_begun: false, is_from_previous, is_rolling: false }
     }
 }
 
@@ -110,10 +115,48 @@ impl World<'_> {
         if self.begins_at_second_release() { Releases::OURS } else { NEW }
     }
 
+    /// Whether an upgrade must end before this operation. The second release has neither splits nor mirrors, and the
+    /// checkers know only what the newest does after a fork.
+    pub(crate) fn needs_upgrade(&self, operation: Operation) -> bool {
+        let keeps_history = matches!(operation, Operation::Split | Operation::Switch | Operation::Remount);
+        !(self.upgrade.is_from_previous && keeps_history)
+    }
+
+    /// Lets the operator of a cluster with a directory begin its restarts, unless it has.
+    pub(crate) fn begin_upgrade(&mut self) {
+        if !std::mem::replace(&mut self.upgrade.is_rolling, true) {
+            self.announce(Notice::Begun(Operation::Upgrade));
+        }
+    }
+
+    /// Upgrades the remaining nodes one after the other, and waits for the shards and the directory.
+    pub(crate) fn finish_upgrade(&mut self) {
+        self.upgrade.is_rolling = false;
+        self.await_step("the upgrade", |world| {
+            let Some(host) = (0..world.nodes()).find(|it| world.runs_old_binary(*it)) else {
+                let directory = &world.cluster.seen.directory;
+                let has_primary =
+                    |shard| world.groups.contains_key(shard) && world.primary_of(*shard).is_some();
+                return directory.is_upgraded()
+                    && directory.shards.keys().all(has_primary)
+                    && world.is_upgrade_complete();
+            };
+
+            world.swap(host, world.new_binary());
+            world.disturb_stage(&world.active_nodes());
+            false
+        });
+        self.end_operation(Operation::Upgrade, None);
+    }
+
     /// Upgrades or rolls back one replica.
     pub(crate) fn some_restart(&mut self) {
         let Some(knobs) = self.drawn.rolling.clone() else { return };
         self.schedule_fault(knobs.every, Trouble::Restart);
+        if self.has_agents() && !self.upgrade.is_rolling {
+            return;
+        }
+
         let blindly = self.random.chance(knobs.blindly);
         let back =
             blindly || self.random.chance(knobs.back) && !self.is_release_seen(self.first_new_release());
@@ -175,12 +218,16 @@ impl World<'_> {
 
     /// Upgrades a replica as it is healed.
     pub(crate) fn finish_rolling(&mut self, place: Place) {
-        let is_old = |it: Place| {
-            self.processes[it].binary == self.old_binary() && (it == place || self.processes[it].is_up())
-        };
-        if self.drawn.rolling.is_some() && self.places_with(place).into_iter().any(is_old) {
+        if self.drawn.rolling.is_some() && self.runs_old_binary(place) {
             self.swap(place, self.new_binary());
         }
+    }
+
+    fn runs_old_binary(&self, host: Place) -> bool {
+        let is_old = |it: Place| {
+            self.processes[it].binary == self.old_binary() && (it == host || self.processes[it].is_up())
+        };
+        self.places_with(host).into_iter().any(is_old)
     }
 
     /// Switches to the new binary after the old one exited or refused to start.

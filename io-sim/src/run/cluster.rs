@@ -1,5 +1,5 @@
-//! The phases that a run with a directory has between quiescence and its final checks: the placement settles, nodes
-//! restart, one shard has an outage, and then nothing may change for a while.
+//! The phases that a run with a directory has between quiescence and its final checks: the placement settles, the
+//! run has its [`LaterPhase`], and then nothing may change for a while.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use tigerchat_core::directory::balancer;
 use tigerchat_core::types::Instant;
 
 use crate::faults::FrameFaults;
-use crate::faults::cluster::EXISTING;
+use crate::faults::cluster::{EXISTING, LaterPhase};
 use crate::observe::record::{Phase, Record};
 use crate::world::World;
 use crate::world::random::Ppm;
@@ -39,18 +39,24 @@ impl World<'_> {
         self.start(0);
         EXISTING.into_iter().for_each(|tenant| self.start_residents(tenant));
         self.schedule_tasks();
+        self.begin_early_upgrade();
     }
 
     pub(super) fn run_cluster_phases(&mut self) {
         self.correct_time();
         self.probe_split_sources();
-        if self.cluster.setup.rests {
-            self.run_for(REST);
-            (0..self.hosts()).for_each(|host| self.break_connections(host));
-            self.settle_cluster();
+        self.record_block_copies();
+        match self.cluster.setup.later_phase {
+            Some(LaterPhase::Rest) => {
+                self.run_for(REST);
+                (0..self.hosts()).for_each(|host| self.break_connections(host));
+                self.settle_cluster();
+            }
+            Some(LaterPhase::Restarts) => self.roll_through_nodes(),
+            Some(LaterPhase::Outage) => self.run_outage(OUTAGE),
+            None => {}
         }
-        self.roll_through_nodes();
-        self.run_outage(OUTAGE);
+
         self.enter(Phase::Finishing);
         let (chance, time) = LAST_FRAME_FAULTS;
         self.network.relapse(Some(FrameFaults {
@@ -81,7 +87,6 @@ impl World<'_> {
         for shard in self.shards() {
             self.record(Record::ShardEnd(shard, self.final_state(shard, &self.core_of(shard))));
         }
-        self.run_accident();
     }
 
     /// Runs until nothing is left to do, or records what is left and stops the run.
@@ -124,7 +129,7 @@ impl World<'_> {
     }
 
     /// What the operator and the balancer still have to do.
-    fn placement_waits(&self) -> Vec<String> {
+    pub(super) fn placement_waits(&self) -> Vec<String> {
         let Some(agent) = self.coordinators().next().and_then(|place| self.agent(place)) else {
             return vec!["no node coordinates".into()];
         };

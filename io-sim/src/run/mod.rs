@@ -1,6 +1,8 @@
 //! The phases of a run: faults, healing, quiescence and final checks.
 
 mod cluster;
+pub(crate) mod forks;
+pub(crate) mod operations;
 
 use std::time::Duration;
 
@@ -96,6 +98,7 @@ impl Simulation {
         world.begin_faults_when_ready();
         world.torn_writes = TornWrites::sample(&world.drawn, recipe.seed);
         world.run_fault_phase(&mut sequences);
+        world.run_operations();
         if !world.healed {
             world.heal();
         }

@@ -35,6 +35,7 @@ pub struct Fork {
 
 impl World<'_> {
     pub(crate) fn announce(&mut self, notice: Notice) {
+        self.track_operations(notice);
         self.observe_client(ClientEvent::Notice(notice));
         self.users.views.iter_mut().for_each(|views| views.on_notice(notice));
         if let Notice::Ended(operation, tenant) = notice {

@@ -51,7 +51,7 @@ struct Client {
 }
 
 pub(crate) fn owns(tenant: TenantId) -> bool {
-    tenant >= EXISTING[0]
+    EXISTING.contains(&tenant) || CREATED.contains(&tenant)
 }
 
 /// The bodies of residents' messages in these bytes.
@@ -162,11 +162,6 @@ impl World<'_> {
         });
     }
 
-    /// Disconnects all other users, whose timers an accident stops.
-    pub(crate) fn keep_only_residents(&mut self) {
-        (0..self.cluster.residents.first).for_each(|user| self.disconnect(user));
-    }
-
     pub(crate) fn wake_resident(&mut self, user: usize) {
         let is_upgraded = self.cluster.seen.directory.is_upgraded();
         let (now, phase, client) = (self.now, self.cluster.phase, self.resident(user));
@@ -192,7 +187,7 @@ impl World<'_> {
     pub(crate) fn client_waits(&self) -> Vec<String> {
         let age =
             if self.cluster.phase == Phase::Healing { Duration::from_millis(100) } else { Duration::ZERO };
-        let others = (!self.is_in_accident() && !self.users.are_done()).then(|| "other users wait".into());
+        let others = (!self.users.are_done()).then(|| "other users wait".into());
         let clients = self.cluster.residents.clients.iter();
         clients.filter_map(|client| client.app.waits_for(self.now, age)).chain(others).collect()
     }

@@ -1,6 +1,6 @@
-//! A moderator whose ban, erasure and deletion of a user a promotion loses, and the users who write before and after it.
+//! A moderator whose ban, erasure and deletion of a user a fork loses, and the users who write before and after it.
 //!
-//! Invariant: no resident enters the room, and each promotion has new users, so nothing else changes their entries.
+//! Invariant: no resident enters the room, and each fork has new users, so nothing else changes their entries.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,8 +24,9 @@ const ROOM: &str = "moderated";
 const MODERATOR: &str = "moderator";
 const REVOKED_FOR_S: u32 = 3_600;
 /// The time that the mirrors get to copy the first messages.
-const COPIED_WITHIN: Duration = Duration::from_millis(600);
-const READS_MAX: u32 = 50;
+const COPIED_WITHIN: Duration = Duration::from_millis(300);
+/// The time that the nodes which are cut off get for the restrictions.
+const RESTRICTED_WITHIN: Duration = Duration::from_millis(1_500);
 const READ_PAUSE: Duration = Duration::from_millis(200);
 
 struct Message {
@@ -54,6 +55,15 @@ fn new_key(console: &mut Console<'_, '_>) -> Key {
 impl ModeratedRoom {
     fn shard(self, console: &Console<'_, '_>) -> Option<ShardId> {
         console.world.cluster.seen.directory.shard_map().shard_of(self.tenant, ROOM)
+    }
+
+    /// `None` if the run has stopped.
+    fn await_primary(self, console: &mut Console<'_, '_>) -> Option<()> {
+        let timer = console.world.begin_step();
+        while console.primary(self.shard(console)?).is_none() {
+            console.world.prolong_step(&timer, READ_PAUSE, "a primary of the moderated room").then_some(())?;
+        }
+        Some(())
     }
 
     fn entry<'a>(self, console: &mut Console<'_, '_>, user: &'a str, body: &'a str) -> Publish<'a> {
@@ -115,7 +125,7 @@ struct Acknowledged {
     op: u64,
 }
 
-/// The messages and restrictions around one promotion.
+/// The messages and restrictions around one fork.
 pub(crate) struct Moderation {
     room: ModeratedRoom,
     /// This message is erased, and its author is banned.
@@ -145,8 +155,9 @@ impl Moderation {
         Some(Self { room, spam, farewell, acknowledged: Vec::new(), newer: Vec::new() })
     }
 
-    /// Commits the restrictions in a region that is cut off, up to the first that fails.
+    /// Commits the restrictions on nodes that are cut off, up to the first that fails.
     pub(crate) fn restrict(&mut self, console: &mut Console<'_, '_>) {
+        console.deadline = Some(console.world.now.after(RESTRICTED_WITHIN));
         for restrict in [Self::ban, Self::erase, Self::delete_user] {
             let Some(acknowledged) = restrict(self, console) else { return };
             self.acknowledged.push(acknowledged);
@@ -200,9 +211,10 @@ impl Moderation {
         Some(Acknowledged { kind: RestrictionKind::UserDeletion, shard, op: outcome.op })
     }
 
-    /// Lets both users write in the promoted region. `None` if the fork has lost their first messages too, so that
+    /// Lets both users write in the new history. `None` if the fork has lost their first messages too, so that
     /// nothing is left to restrict.
     pub(crate) fn resume(mut self, console: &mut Console<'_, '_>) -> Option<Self> {
+        self.room.await_primary(console)?;
         self.room.is_erased(console, &self.farewell)?;
         for author in [&self.farewell.author, &self.spam.author] {
             let Some(message) = self.room.publish(console, author) else { break };
@@ -213,20 +225,10 @@ impl Moderation {
 
     /// Records what holds after the operator's procedure, which has read the old files up to `old_heads`.
     pub(crate) fn record(&self, console: &mut Console<'_, '_>, old_heads: &BTreeMap<ShardId, u64>) {
-        if self.acknowledged.iter().any(|it| it.kind == RestrictionKind::UserDeletion) {
-            console.await_comparison(self.room.tenant);
+        if self.room.await_primary(console).is_some() {
+            let found = self.inspect(console, old_heads);
+            console.world.record(Record::Reconciled(Box::new(found)));
         }
-
-        // The shard may be in a view change.
-        let mut found = self.inspect(console, old_heads);
-        for _ in 0..READS_MAX {
-            if found.is_complete() {
-                break;
-            }
-            console.world.run_for(READ_PAUSE);
-            found = self.inspect(console, old_heads);
-        }
-        console.world.record(Record::Reconciled(Box::new(found)));
     }
 
     fn inspect(&self, console: &mut Console<'_, '_>, old_heads: &BTreeMap<ShardId, u64>) -> Reconciliation {

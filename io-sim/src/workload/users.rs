@@ -210,6 +210,11 @@ impl User {
 impl Users {
     #[must_use]
     pub fn new(drawn: &Drawn, seed: u64) -> Self {
+        Self::sample(drawn, seed, false)
+    }
+
+    /// With `has_mix`, it samples none of the workloads that a mix can name.
+    pub(crate) fn sample(drawn: &Drawn, seed: u64, has_mix: bool) -> Self {
         let work = drawn.work;
         let mut random = Random::new(seed, "users", 0);
         let mut kinds = vec![Kind::App; work.users.into()];
@@ -234,7 +239,7 @@ impl Users {
         let crowd = Crowd::sample(drawn, seed, &mut users);
         let edge_options = EdgeOptions::sample(drawn, seed, crowd.is_some());
         Style::sample_all(seed, edge_options, &mut users);
-        let is_plain = crowd.is_none();
+        let is_plain = crowd.is_none() && !has_mix;
         let has_views = is_plain && Views::are_drawn(drawn, seed);
         let api = if is_plain && !has_views { ApiClients::sample(drawn, seed, &mut users) } else { None };
         let mut all = Self {
@@ -481,7 +486,7 @@ impl World<'_> {
     pub(crate) fn wake_user(&mut self, user: usize) {
         match self.users.users[user].kind {
             Kind::Resident => return self.wake_resident(user),
-            kind if kind == Kind::Prober || self.is_in_accident() => return,
+            Kind::Prober => return,
             Kind::Visitor => return self.wake_crowd(),
             Kind::Greedy => return self.wake_greedy(user),
             Kind::Model => return self.wake_model(user),

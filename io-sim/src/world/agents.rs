@@ -181,10 +181,13 @@ impl World<'_> {
         }
     }
 
-    /// No run reads such a file again, so it only stops being its replica's.
+    /// The file is read for the operator at once, because its place may get a new one.
     pub(crate) fn set_aside(&mut self, place: Place) {
         self.record(Record::Note(format!("the file of {:?} is set aside", self.key_at(place))));
-        self.cluster.settled_files.remove(&place);
+        if !self.cluster.settled_files.remove(&place) {
+            let file = self.read_old_file(place);
+            self.cluster.abandoned_files.extend(file);
+        }
         self.lost.lose(place);
     }
 

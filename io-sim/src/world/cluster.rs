@@ -16,6 +16,8 @@ use crate::observe::directory::Seen;
 use crate::observe::history::clients::ClientEvent;
 use crate::observe::record::{Phase, Record};
 use crate::operator::placement::{Operator, Task};
+use crate::operator::reconcile::OldFile;
+use crate::run::operations::Operations;
 use crate::workload::residents::Residents;
 use crate::world::World;
 use crate::world::network::Place;
@@ -29,10 +31,13 @@ pub(crate) struct Cluster {
     pub(crate) machines: Vec<Machine>,
     pub(crate) residents: Residents,
     pub(crate) operator: Operator,
+    pub(crate) operations: Operations,
     pub(crate) faults: Faults,
     pub(crate) seen: Seen,
     /// The old files whose lost changes a rejoin has repeated, until they become mirrors or are set aside.
     pub(crate) settled_files: BTreeSet<Place>,
+    /// What the files that were set aside show, until the operator repeats their lost changes.
+    pub(crate) abandoned_files: Vec<OldFile>,
 }
 
 #[derive(Default)]
@@ -48,6 +53,10 @@ pub(crate) struct Machine {
     /// It is meant to run: it has been installed, and has neither died nor been switched off.
     pub(crate) is_installed: bool,
     pub(crate) is_dead: bool,
+    /// An accident keeps it from starting.
+    pub(crate) is_held_down: bool,
+    /// An accident has cut it off from the operator.
+    pub(crate) is_out_of_reach: bool,
 }
 
 #[derive(Debug)]
@@ -74,6 +83,8 @@ impl Cluster {
             operator,
             seen,
             settled_files: BTreeSet::new(),
+            abandoned_files: Vec::new(),
+            operations: Operations::default(),
         }
     }
 }
@@ -138,10 +149,5 @@ impl World<'_> {
     /// Whether a replica is a mirror. It promises nothing yet, and is observed from its first turn as a voter.
     pub(crate) fn is_copying(&self, place: Place) -> bool {
         self.replica(place).is_some_and(|it| it.is_mirror())
-    }
-
-    /// Whether an accident has begun. It breaks the assumptions of every observation but the [`Record`]s.
-    pub(crate) fn is_in_accident(&self) -> bool {
-        self.cluster.phase.is_accident()
     }
 }

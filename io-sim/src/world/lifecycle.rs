@@ -27,7 +27,9 @@ impl World<'_> {
     pub fn start(&mut self, place: Place) {
         let host = self.host_of(place);
         match self.cluster.machines.get(host) {
-            Some(machine) if machine.is_installed => self.clock(host).start_process(self.now),
+            Some(machine) if machine.is_installed && !machine.is_held_down => {
+                self.clock(host).start_process(self.now)
+            }
             None if !self.lost.has_no_disk(host) => {}
             _ => return,
         }

@@ -42,9 +42,10 @@ pub(crate) enum Operator {
     Membership,
     Erasure,
     Retention,
+    Console,
 }
 
-const OPERATORS: usize = 3;
+const OPERATORS: usize = 4;
 
 /// Whether the run of this seed has signed links.
 pub(crate) fn sample(drawn: &Drawn, seed: u64) -> bool {

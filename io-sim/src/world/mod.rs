@@ -240,14 +240,14 @@ impl<'a> World<'a> {
     ) -> Self {
         let mut config = shard_config(&drawn.shape);
         if setup.is_some() {
-            (config.limits.rooms, config.limits.tenants) = (128, 12);
+            (config.limits.rooms, config.limits.tenants) = (256, 20);
         }
         let places =
             setup.as_ref().map_or(drawn.replicas() + usize::from(drawn.shape.edges), |it| it.probe() + 1);
         let network = Network::new(places, &drawn, Random::new(seed, "network", 0));
         let mut world = Self {
             now: Instant(0),
-            users: Users::new(&drawn, seed),
+            users: Users::sample(&drawn, seed, setup.is_some()),
             pacing: pacing::Pacing::sample(&drawn, seed),
             crash_points: CrashPoints::default(),
             connections: Connections::new(drawn.own_lines.then(|| Random::new(seed, "connections", 0))),
@@ -361,7 +361,7 @@ impl<'a> World<'a> {
 
     /// Passes an observation to the observer.
     pub fn observe(&mut self, what: What) {
-        if self.stopped || self.is_in_accident() {
+        if self.stopped {
             return;
         }
         if let Some(region) = &mut self.region {
@@ -376,7 +376,7 @@ impl<'a> World<'a> {
     pub(crate) fn observe_in(&mut self, shard: ShardId, what: What) {
         if shard == SHARD {
             self.observe(what);
-        } else if !self.is_in_accident() {
+        } else {
             self.record(Record::Shard(shard, what));
         }
     }

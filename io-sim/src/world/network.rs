@@ -26,6 +26,8 @@ pub struct Network {
     latency: Latency,
     faults: Option<FrameFaults>,
     bandwidth: Option<Bandwidth>,
+    /// The frame faults and the limit on bandwidth are suspended.
+    is_calm: bool,
     /// By `from * places + to`.
     links: Vec<Link>,
     random: Random,
@@ -95,6 +97,7 @@ impl Network {
             hosts: (0..places).collect(),
             faults: drawn.frames.clone(),
             bandwidth: drawn.bandwidth,
+            is_calm: false,
             latency,
             links,
             random,
@@ -121,7 +124,7 @@ impl Network {
         if self.links[link].is_cut() {
             return Some(self.drop(command, Fate::Dropped));
         }
-        let faults = self.faults_for(command).filter(|_| !sound);
+        let faults = self.faults_for(command).filter(|_| !sound && !self.is_calm);
         let rare = faults.is_some() && self.is_rare(command);
         let in_order = faults.as_ref().is_none_or(|faults| !faults.reorder);
         let narrow = self.bandwidth.is_some() && !sound && self.is_rare(command);
@@ -228,6 +231,10 @@ impl Network {
         }
     }
 
+    pub(crate) fn set_calm(&mut self, is_calm: bool) {
+        self.is_calm = is_calm;
+    }
+
     pub(crate) fn heal_all(&mut self) {
         self.links.iter_mut().for_each(|link| (link.cuts, link.sound) = (0, true));
     }
@@ -259,7 +266,9 @@ impl Network {
     /// When the link finishes transmitting a frame; `None` if its buffer is full.
     fn leave(&mut self, now: Instant, link: usize, len: usize) -> Option<Instant> {
         let link = &mut self.links[link];
-        let Some(bandwidth) = self.bandwidth.filter(|_| !link.sound) else { return Some(now) };
+        let Some(bandwidth) = self.bandwidth.filter(|_| !link.sound && !self.is_calm) else {
+            return Some(now);
+        };
         let begins = link.busy_until.max(now);
         let waiting = nanos(begins.since(now)) / 1_000 * bandwidth.rate / 1_000_000;
         if waiting > bandwidth.buffer {

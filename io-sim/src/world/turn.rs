@@ -82,9 +82,6 @@ impl World<'_> {
         if self.has_agents() {
             self.record_replica(place);
         }
-        if self.is_in_accident() {
-            return Vec::new();
-        }
         if self.is_copying(place) {
             // Corruption may strike the entries that it has copied.
             self.record_head(place);

@@ -46,13 +46,16 @@ pub(crate) enum Count {
     StrayRetries,
     Reconciliations,
     EmptyRestarts,
+    LostRegions,
+    Handovers,
+    AtStages,
 }
 
 /// In the order of [`Count`]: its name, and its minimum in 100 runs, which is about a third of the usual number.
-const ROWS: [(&str, u64); 31] = [
+const ROWS: [(&str, u64); 34] = [
     ("runs", 0),
     ("acknowledged messages", 7_500),
-    ("messages acknowledged during an outage", 1_400),
+    ("messages acknowledged during an outage", 400),
     ("delivered entries", 9_000),
     ("partial lists of rooms", 4),
     ("faults", 2_000),
@@ -65,8 +68,8 @@ const ROWS: [(&str, u64); 31] = [
     ("leader transfers", 80),
     ("removed nodes", 13),
     ("rooms refused by the wrong shard", 200),
-    ("starts without volumes", 2),
-    ("lost quorums", 8),
+    ("starts without volumes", 1),
+    ("lost quorums", 5),
     ("subscriptions that lost entries", 2),
     ("faults at a proposal", 28),
     ("superseded changes", 1),
@@ -76,11 +79,14 @@ const ROWS: [(&str, u64); 31] = [
     ("runs with transfer messages", 20),
     ("runs with support messages", 30),
     ("runs with refetch messages", 3),
-    ("splits", 4),
+    ("splits", 12),
     ("compactions of the directory", 5),
     ("retries refused by the wrong shard", 100),
-    ("rejoins that repeat every restriction", 3),
-    ("orders to restart a shard empty", 3),
+    ("rejoins that repeat every restriction", 1),
+    ("orders to restart a shard empty", 1),
+    ("lost regions", 1),
+    ("handovers", 3),
+    ("faults at a stage", 25),
 ];
 
 /// Whether a rejoin had each kind of restriction to repeat, and a newer message to spare.
@@ -128,6 +134,8 @@ impl Activity {
                 Fault::MissingVolume => &[Count::Faults, Count::MissingVolumes],
                 Fault::LostQuorum => &[Count::Faults, Count::LostQuorums],
                 Fault::AtProposal => &[Count::Faults, Count::AtProposals],
+                Fault::LostRegion => &[Count::Faults, Count::LostRegions],
+                Fault::AtStage => &[Count::Faults, Count::AtStages],
                 Fault::Death => &[Count::Faults, Count::Deaths],
                 Fault::LostDisk => &[Count::Faults, Count::LostDisks],
                 _ => &[Count::Faults],
@@ -136,6 +144,7 @@ impl Activity {
             Record::Step { text, .. } if text.starts_with("move the replica") => &[Count::Moves],
             Record::Step { text, .. } if text.starts_with("transfer the leadership") => &[Count::Transfers],
             Record::Step { text, .. } if text.starts_with("compact") => &[Count::Compactions],
+            Record::Step { text, .. } if text.starts_with("record the handover") => &[Count::Handovers],
             Record::Decided { is_committed: false, .. } => &[Count::Superseded],
             Record::Sent(NodeMessage::Clock) => &[Count::Clock],
             Record::Sent(NodeMessage::Heartbeat) => &[Count::Heartbeat],
@@ -162,8 +171,14 @@ impl Activity {
 }
 
 /// The sums over the cluster runs of a swarm.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Clusters([u64; ROWS.len()]);
+
+impl Default for Clusters {
+    fn default() -> Self {
+        Self([0; ROWS.len()])
+    }
+}
 
 impl Clusters {
     pub(crate) fn runs(&self) -> u64 {

@@ -3,18 +3,24 @@
 //! Invariant: a replica is destroyed only if its shard has started, and has replaced every replica that was destroyed
 //! before. Every other fault ends with healing.
 
-mod accident;
+mod files;
+mod promotion;
+mod recovery;
 mod regions;
+mod remount;
+mod stages;
 pub(crate) mod wrong_map;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tigerchat_core::directory::{NodeId, ShardEntry, SplitStage};
-use tigerchat_core::shard::map::NODES;
+use tigerchat_core::shard::lineage::ForkPlan;
+use tigerchat_core::shard::map::{DIRECTORY, NODES};
 use tigerchat_core::types::{Instant, ReplicaId, ShardId};
 
 use crate::faults::cluster::{REPLICAS, Setup};
+use crate::faults::mix::Operation;
 use crate::nemesis::Trouble;
 use crate::nemesis::rare_branches::{How, Whom};
 use crate::observe::record::{Fault, Phase, Record};
@@ -50,6 +56,13 @@ pub(crate) struct Faults {
     /// Until when a machine gets no frames of agents.
     stale_until: BTreeMap<Place, Instant>,
     awaits_proposal: bool,
+    /// Until when a machine is delayed at a stage of an operation.
+    delayed_until: Instant,
+    lull: Option<stages::Lull>,
+    /// No file is lost or corrupted, because an accident may leave a shard with a single copy.
+    pub(crate) spares_files: bool,
+    /// The forks that their nodes have refused, so that the operator must recover again.
+    failed_forks: Vec<ForkPlan>,
     /// While its edge runs.
     pub(crate) probe: Option<wrong_map::Probe>,
 }
@@ -67,6 +80,10 @@ impl Faults {
             muted: None,
             stale_until: BTreeMap::new(),
             awaits_proposal: false,
+            delayed_until: Instant(0),
+            lull: None,
+            spares_files: false,
+            failed_forks: Vec::new(),
             probe: None,
         }
     }
@@ -200,6 +217,11 @@ impl World<'_> {
     }
 
     fn may_destroy(&self, shard: ShardId) -> bool {
+        // In a switch, the directory's new group begins with one voter.
+        if self.cluster.faults.spares_files || (shard == DIRECTORY && self.is_running(Operation::Switch)) {
+            return false;
+        }
+
         let directory = &self.cluster.seen.directory;
         if directory.open_split().is_some_and(|it| (it.split.to, it.stage) == (shard, SplitStage::Copying)) {
             return true;
@@ -207,8 +229,10 @@ impl World<'_> {
         let Some(shard) = directory.shards.get(&shard).filter(|_| directory.is_complete) else {
             return false;
         };
-        self.has_started(shard)
-            && shard.replicas.iter().all(|placed| {
+        let is_first_group = directory.forks_of(shard.id).is_empty() && directory.standby().is_none();
+        let is_complete = if is_first_group { self.has_started(shard) } else { self.has_all_voters(shard) };
+        is_complete
+            && shard.replicas.iter().chain(directory.mirrors_of(shard.id)).all(|placed| {
                 self.member(shard.id, placed.id).is_none_or(|place| !self.lost.contains(place))
                     && !self.cluster.machines[usize::from(placed.node.0)].is_dead
             })
@@ -235,7 +259,12 @@ impl World<'_> {
             return;
         };
         let directory = self.cluster.seen.directory.clone();
+        // A dead node holds back the format of the directory that operations need, and a switch may choose it.
+        let blocks_operation = (self.cluster.setup.has_operations() && !directory.is_upgraded())
+            || self.is_running(Operation::Switch);
         if directory.is_complete
+            && !blocks_operation
+            && !self.cluster.faults.spares_files
             && directory.replicas_on(NodeId(host as u16)).all(|(it, _)| self.may_destroy(it.id))
         {
             self.record(Record::Fault { fault: Fault::Death, what: format!("machine {host}") });

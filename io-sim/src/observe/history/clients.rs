@@ -289,8 +289,7 @@ impl fmt::Display for ClientEvent {
 impl World<'_> {
     /// Passes an event to the client observer, if there is one.
     pub(crate) fn observe_client(&mut self, event: ClientEvent) {
-        let counts = !self.stopped && (!self.is_in_accident() || matches!(event, ClientEvent::Cluster(..)));
-        if let Some(observer) = self.client_observer.as_mut().filter(|_| counts) {
+        if let Some(observer) = self.client_observer.as_mut().filter(|_| !self.stopped) {
             self.stopped = observer(self.now, &event).is_break();
         }
     }

@@ -1,0 +1,193 @@
+//! The loss of the active region, the promotion of the standby, and the rejoin.
+
+use std::time::Duration;
+
+use tigerchat_core::directory::{Directory, NodeId, Recovery, RegionRequest};
+use tigerchat_core::shard::lineage::Survivor;
+use tigerchat_core::shard::map::DIRECTORY;
+
+use super::regions::Region;
+use crate::faults::mix::Operation;
+use crate::observe::record::{Fault, Record};
+use crate::operator::console::Console;
+use crate::run::forks::new_fork_id;
+use crate::run::operations::LOOK;
+use crate::workload::notices::Notice;
+use crate::workload::restrictions::Moderation;
+use crate::world::World;
+use crate::world::network::Place;
+use crate::world::random::{Ppm, Random};
+
+/// The longest time for which the old region commits alone before the promotion, and that mirrors get to catch up.
+const APART_MAX: Duration = Duration::from_millis(1_500);
+/// The chance that the old region stops. Otherwise it serves its clients until it meets the promoted region.
+const STOPS: Ppm = 600_000;
+/// The chance that the promoted region is lost too, in a run that allows it.
+const RECLAIMED: Ppm = 300_000;
+/// The time that an operator takes to repeat a command whose node has failed.
+const REPEATED_AFTER: Duration = Duration::from_secs(2);
+
+/// Whether the directory's own group is on these nodes.
+fn is_hosted_by(directory: &Directory, nodes: &[Place]) -> bool {
+    nodes.contains(&directory.shards[&DIRECTORY].replicas[0].node.0.into())
+}
+
+impl World<'_> {
+    pub(crate) fn run_promotion(&mut self, random: &mut Random) -> Option<()> {
+        self.await_redundancy().then_some(())?;
+        let nodes = self.active_nodes();
+        let moderation = Moderation::begin(&mut Console::new(self, &nodes));
+        self.await_regions()?;
+
+        let mix = self.cluster.setup.mix.clone();
+        let mut split_tenant = None;
+        match random.below(8) {
+            0..=2 if mix.does(Operation::Split) => split_tenant = self.split_partly(random),
+            3..=6 if mix.does(Operation::Switch) => self.hand_over_all()?,
+            7 => {
+                self.fall_behind(random);
+                self.watch_mirrors(random.duration(&(Duration::ZERO..=APART_MAX)));
+            }
+            _ => {}
+        }
+
+        self.promote_and_rejoin(moderation, random)?;
+        if self.is_running(Operation::Switch) {
+            self.end_operation(Operation::Switch, None);
+        }
+        split_tenant.map_or(Some(()), |tenant| self.finish_split(tenant))
+    }
+
+    /// Switches, and returns right after the last handover, before the old members have fetched anything.
+    fn hand_over_all(&mut self) -> Option<()> {
+        let new = self.active_region().other();
+        let is_under_way = |world: &Self| {
+            let directory = &world.cluster.seen.directory;
+            world.active_region() != new || directory.data_shards().any(|it| directory.is_displaced(it))
+        };
+
+        self.announce(Notice::Begun(Operation::Switch));
+        let timer = self.begin_step();
+        while is_under_way(self) {
+            let obstacle = self.submit(&new.request(RegionRequest::Switch)).err();
+            self.check_step(&timer, obstacle.as_deref().unwrap_or("the handovers")).then_some(())?;
+            self.run_while(self.now.after(LOOK), is_under_way);
+        }
+        Some(())
+    }
+
+    /// The active region is first cut off, so that it commits what the mirrors lack.
+    fn promote_and_rejoin(&mut self, mut moderation: Option<Moderation>, random: &mut Random) -> Option<()> {
+        let old = self.active_region();
+        let new = old.other();
+        self.announce(Notice::Begun(Operation::Promotion));
+        self.cut_off(old);
+        if let Some(moderation) = &mut moderation {
+            let nodes = self.nodes_in(old);
+            moderation.restrict(&mut Console::new(self, &nodes));
+        }
+        self.watch_mirrors(random.duration(&(Duration::ZERO..=APART_MAX)));
+        if random.chance(STOPS) {
+            self.hold_down(&self.machines_in(old));
+        }
+
+        self.promote_region(new, random)?;
+        let nodes = self.nodes_in(new);
+        Console::new(self, &nodes).reconcile_once();
+        self.reunite(&self.machines_in(old), &self.machines_in(new));
+
+        if random.chance(RECLAIMED) && self.may_reclaim(old) {
+            // The old region continues with its own restrictions.
+            moderation = None;
+            self.reclaim(old, random)?;
+        }
+
+        let lost = self.active_region().other();
+        self.repeat_lost_changes(&self.nodes_in(lost), moderation);
+        self.command_region(lost, RegionRequest::Rejoin)?;
+        self.await_redundancy().then_some(())?;
+        if self.is_running(Operation::Recovery) {
+            self.end_operation(Operation::Recovery, None);
+        }
+        self.end_operation(Operation::Promotion, None);
+        Some(())
+    }
+
+    fn cut_off(&mut self, region: Region) {
+        self.record(Record::Fault { fault: Fault::LostRegion, what: region.name().into() });
+        self.separate(&self.machines_in(region), &self.machines_in(region.other()));
+        self.cluster.seen.separated_at = Some(self.now);
+    }
+
+    /// Takes the steps of `tigerctl region promote`.
+    fn promote_region(&mut self, region: Region, random: &mut Random) -> Option<()> {
+        let request = region.request(RegionRequest::Promote(new_fork_id(random)));
+        let mut next_order = self.now;
+        self.retry_step(|world| {
+            if world.now >= next_order && world.recover_directory_in(region, random).is_some() {
+                next_order = world.now.after(REPEATED_AFTER);
+            }
+
+            // An order to a node that has failed since may yet replace the directory that has the promotion.
+            world.submit(&request)?;
+            world.check_regions()
+        })
+    }
+
+    /// Orders a new group for the directory. `None` if it is in this region already, or if too few nodes answer.
+    fn recover_directory_in(&mut self, region: Region, random: &mut Random) -> Option<()> {
+        let nodes = self.nodes_in(region);
+        let agents = nodes.iter().filter_map(|it| self.agent(*it));
+        let newest = agents.max_by_key(|it| it.directory().position())?;
+        let observed = self.survey(&nodes);
+        if is_hosted_by(newest.directory(), &nodes) || 2 * observed.nodes.len() <= nodes.len() {
+            return None;
+        }
+
+        let log = newest.log().clone();
+        let host = nodes.iter().find(|it| self.agent(**it).is_some())?;
+        let source = (NodeId(*host as u16), &Survivor::default());
+        let fork = (DIRECTORY, new_fork_id(random));
+        let now_s = self.operator_time().as_secs();
+        let mut recovery = Recovery::plan(log.directory(), &observed, fork, source, now_s).ok()?;
+        recovery.plan.source = None;
+        self.order_directory(&recovery, log);
+        Some(())
+    }
+
+    /// A reclaim brings back what the promotion has lost, which only the residents' checkers follow.
+    fn may_reclaim(&self, old: Region) -> bool {
+        let nodes = self.nodes_in(old);
+        let directory = &self.cluster.seen.directory;
+        self.cluster.setup.mix.workloads.is_empty()
+            && self.drawn.damage.is_none()
+            && !self.stopped
+            && directory.open_split().is_none()
+            && directory.data_shards().all(|it| self.best_survivor(&nodes, it.id, &[]).is_some())
+    }
+
+    /// The promoted region is lost before the rejoin, and the operator recovers the old one from its files.
+    fn reclaim(&mut self, old: Region, random: &mut Random) -> Option<()> {
+        self.announce(Notice::Begun(Operation::Recovery));
+        self.cut_off(old.other());
+        self.hold_down(&self.machines_in(old.other()));
+        self.run_for(REPEATED_AFTER);
+
+        let nodes = self.nodes_in(old);
+        self.retry_step(|world| {
+            let agents: Option<Vec<_>> = nodes.iter().map(|it| world.agent(*it)).collect();
+            let newest = agents.into_iter().flatten().max_by_key(|it| it.directory().position());
+            let log = newest.ok_or("a node of the old region is down")?.log().clone();
+            if is_hosted_by(log.directory(), &nodes) {
+                return world.check_regions();
+            }
+
+            let lost = Vec::from_iter(log.directory().shards.keys().copied());
+            let orders = world.plan_recovery(log, &nodes, &lost, random).map_err(|it| it.to_string())?;
+            world.order_recovery(orders);
+            Err("the reclaim is ordered".into())
+        })?;
+        self.reunite(&self.machines_in(old.other()), &self.machines_in(old));
+        Some(())
+    }
+}

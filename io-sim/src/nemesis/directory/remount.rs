@@ -1,0 +1,99 @@
+//! Nodes that start without their volumes, and get them back.
+//!
+//! Invariant: each shard either loses one replica, or has no quorum that could replace the missing ones.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use crate::disk::Image;
+use crate::faults::cluster::REPLICAS;
+use crate::faults::mix::Operation;
+use crate::observe::record::{Fault, Record};
+use crate::workload::notices::Notice;
+use crate::world::World;
+use crate::world::network::Place;
+use crate::world::random::{Ppm, Random};
+
+const MISSING_FOR: RangeInclusive<Duration> = Duration::from_millis(500)..=Duration::from_secs(4);
+/// The chance that only the data files are missing, and the cached directory is left.
+const KEEPS_CACHE: Ppm = 400_000;
+
+struct Volume {
+    host: Place,
+    files: Vec<VolumeFile>,
+    cached: Vec<u8>,
+}
+
+struct VolumeFile {
+    place: Place,
+    image: Image,
+    /// The number of its replica's starts so far.
+    life: u64,
+}
+
+impl World<'_> {
+    pub(crate) fn run_remount(&mut self, random: &mut Random) {
+        if !self.await_redundancy() {
+            return;
+        }
+        let hosts = self.choose_unmounted(random);
+        self.announce(Notice::Begun(Operation::Remount));
+        self.record(Record::Fault { fault: Fault::MissingVolume, what: format!("machines {hosts:?}") });
+
+        self.hold_down(&hosts);
+        let keeps_cache = random.chance(KEEPS_CACHE);
+        let volumes = Vec::from_iter(hosts.iter().map(|host| self.unmount(*host, keeps_cache)));
+        self.release(&hosts);
+        self.run_for(random.duration(&MISSING_FOR));
+
+        self.record(Record::Note("the volumes are back".into()));
+        self.hold_down(&hosts);
+        volumes.into_iter().for_each(|volume| self.mount(volume));
+        self.release(&hosts);
+        self.disturb_stage(&self.active_nodes());
+
+        self.await_redundancy();
+        self.end_operation(Operation::Remount, None);
+    }
+
+    /// All nodes, one, or two of three.
+    fn choose_unmounted(&self, random: &mut Random) -> Vec<Place> {
+        let nodes = self.active_nodes();
+        // The first is in every configuration, so a node without data finds the directory there.
+        let one = *random.pick(&nodes[1..]);
+        match random.below(4) {
+            0 if nodes.len() == REPLICAS => nodes[1..].into(),
+            0 | 1 if self.may_be_lost(one) => vec![one],
+            _ => nodes,
+        }
+    }
+
+    fn unmount(&mut self, host: Place, keeps_cache: bool) -> Volume {
+        let save = |place: Place| {
+            let process = &self.processes[place];
+            Some(VolumeFile { place, image: process.disk.as_ref()?.image(), life: process.life })
+        };
+        let files = self.files_on(host).into_iter().filter_map(save).collect();
+        self.wipe(host);
+
+        let machine = &mut self.cluster.machines[host];
+        let cached = if keeps_cache { machine.cached.clone() } else { std::mem::take(&mut machine.cached) };
+        Volume { host, files, cached }
+    }
+
+    /// The volume hides whatever its node has written meanwhile.
+    fn mount(&mut self, volume: Volume) {
+        self.wipe(volume.host);
+        self.cluster.machines[volume.host].cached = volume.cached;
+
+        for VolumeFile { place, image, life } in volume.files {
+            if self.processes[place].life == life {
+                self.lost.put_back(place);
+            } else {
+                // Its replica has run on another file, so its peers may reject this one.
+                self.lost.reformat(place);
+                self.processes[place].disk.as_mut().expect("replicas have disks").put_back(image);
+            }
+        }
+    }
+}
