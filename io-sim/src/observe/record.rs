@@ -27,11 +27,11 @@ pub enum Phase {
     Quiet,
     /// Every client lists its rooms for the last time.
     Listing,
-    /// After the end of some runs, volumes are missing or a quorum is lost.
+    /// No run enters it: accidents are part of [`Self::Faults`].
     Accident,
-    /// Clients complete what they have begun, and the run ends a second time.
+    /// No run enters it: clients complete their work in [`Self::Healing`].
     Aftermath,
-    /// Between the listing and any accident: the final checks that every run has.
+    /// After the listing: the final checks that every run has.
     Audit,
 }
 
