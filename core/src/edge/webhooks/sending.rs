@@ -15,6 +15,7 @@ use crate::edge::codec::documents;
 use crate::edge::upstream::{Answer, Purpose, Question, WebhookRead};
 use crate::errors::ErrorCode;
 use crate::shard::lineage::Lineage;
+use crate::shard::splits::Splits;
 use crate::types::{ClusterId, ShardId};
 use crate::wire::chat::{KIND_MESSAGE, Query};
 use crate::wire::page::{PageQuery, Span};
@@ -181,10 +182,8 @@ impl Sender<'_> {
             (data, (entry.place.0, entry.place.1.into()))
         };
         self.all.tickets += 1;
-        // An event keeps its id when its room moves.
-        let earlier = self.env.routing.splits().ancestry(self.upstream.id).take_while(|split| op <= split.op);
-        let shard = earlier.last().map_or(self.upstream.id, |split| split.from);
-        let cluster = cluster_at(self.env.lineage(), shard, op).unwrap_or(self.env.config.cluster).0;
+        let (shard, fork) = log_of(self.env.lineage(), self.env.routing.splits(), self.upstream.id, op);
+        let cluster = fork.unwrap_or(self.env.config.cluster).0;
         self.all.offered.push_back(Delivery {
             ticket: self.all.tickets,
             tenant: config.tenant,
@@ -230,8 +229,51 @@ impl Sender<'_> {
     }
 }
 
-/// The id of the fork that an op belongs to, which tells it from a lost op with the same number. Later forks that keep the
-/// op do not change it.
-fn cluster_at(lineage: &Lineage, shard: ShardId, op: u64) -> Option<ClusterId> {
-    lineage.forks().iter().rfind(|fork| fork.shard == shard && fork.op < op).map(|fork| fork.id)
+/// The shard that first executed an op of `shard`, and the id of the fork that the op belongs to. That id tells it from a
+/// lost op with the same number. Neither a later split nor a later fork that keeps the op changes them.
+fn log_of(lineage: &Lineage, splits: &Splits, mut shard: ShardId, op: u64) -> (ShardId, Option<ClusterId>) {
+    let last_fork = |shard: ShardId, count: usize| {
+        let forks = lineage.forks().iter().filter(|fork| fork.shard == shard).take(count);
+        forks.filter(|fork| fork.op < op).last().map(|fork| fork.id)
+    };
+
+    // Either side of a split can fork at an op from before the split, and then uses the shared ops again.
+    let mut fork = last_fork(shard, usize::MAX);
+    for split in splits.ancestry(shard) {
+        if fork.is_some() || op > split.op {
+            break;
+        }
+        shard = split.from;
+        fork = last_fork(shard, split.forks as usize);
+    }
+    (shard, fork)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shard::lineage::Fork;
+    use crate::shard::splits::Split;
+
+    const SOURCE: ShardId = ShardId(1);
+    const TARGET: ShardId = ShardId(2);
+    const FORK: ClusterId = ClusterId(7);
+
+    /// The log of the target's op 5, after a split at op 10 and a fork of `forked` at op 3.
+    fn log_after(forked: ShardId, forks_before_split: u32) -> (ShardId, Option<ClusterId>) {
+        let split = Split { from: SOURCE, to: TARGET, op: 10, forks: forks_before_split, ..Split::default() };
+        let splits = Splits { all: alloc::vec![split], ..Splits::default() };
+        log_of(&Lineage::from_iter([Fork::new(forked, 3, FORK)]), &splits, TARGET, 5)
+    }
+
+    #[test]
+    fn a_shard_that_forks_before_its_split_gives_new_ids() {
+        assert_eq!(log_after(TARGET, 0), (TARGET, Some(FORK)));
+    }
+
+    #[test]
+    fn a_moved_event_has_only_the_forks_from_before_its_split() {
+        assert_eq!(log_after(SOURCE, 1), (SOURCE, Some(FORK)));
+        assert_eq!(log_after(SOURCE, 0), (SOURCE, None));
+    }
 }
