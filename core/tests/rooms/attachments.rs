@@ -6,7 +6,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tigerchat_core::edge::{AttachmentLimits, AttachmentStore, Attachments, SignedUrl, UrlValidity};
+use tigerchat_core::machine::Machine as _;
+use tigerchat_core::store::history::reader::NoBlocks;
 use tigerchat_core::types::TenantId;
+use tigerchat_core::wire::stores::Origin;
 
 use super::{harness, harness_of_release, restart_from_checkpoint, team};
 use crate::support::gateway::Harness;
@@ -95,6 +98,26 @@ fn an_unused_upload_ends_on_an_idle_shard() {
     let late = json!({"room": "team", "body": 2, "attachments": [unused]});
     assert_eq!(ada.error(&mut harness, "publish", late), "attachment_unknown");
     ada.ok(&mut harness, "download", json!({"room": "team", "attachment": used}));
+}
+
+#[test]
+fn an_unused_upload_from_before_a_restore_is_due_for_removal_like_any_other() {
+    let mut harness = harness();
+    add_store(&mut harness, Duration::from_secs(1));
+    let (mut ada, _) = team(&mut harness);
+    let unused = upload(&mut harness, &mut ada);
+    sweep(&mut harness, |_| true);
+
+    let Origin(own) = Origin::of(harness.edge(0).config().cluster);
+    let [original, restored] = [own, !own].map(|origin| {
+        // The sweep query of `docs/reference/attachments-format.md`.
+        let query = [&[32_u8][..], &origin.to_le_bytes(), &[0; 16], &1_024_u32.to_le_bytes()].concat();
+        let mut page = Vec::<u8>::new();
+        harness.cluster.replica(0).machine().query(&query, &mut NoBlocks, &mut page).unwrap();
+        page
+    });
+    assert_eq!(restored, original);
+    assert_eq!(sweep(&mut harness, |_| false), BTreeSet::from([unused]));
 }
 
 #[test]

@@ -145,13 +145,17 @@ impl Search<'_, '_> {
             // One that has been forgotten is removed again, because its URL could still be used after the first time.
             let mut garbage = Garbage { due_s: due_s.into(), ..self.removal(&key, &value) };
             let tenant = TenantId(garbage.tenant.get());
+            let is_inherited = garbage.id.origin != self.sweep.origin;
             match chat.attachment(&mut self.source, tenant, &garbage.id) {
                 Some(it) if chat.serves_attachment(&mut self.source, &it) => {
                     garbage.removes = 0;
                     garbage.forgets = 0;
                 }
-                // This cluster was restored from a backup, and the original may have used the upload since.
-                Some(it) if it.is_unused() && garbage.id.origin != self.sweep.origin => garbage.removes = 0,
+                // This cluster was restored from a backup, and the original may have used the upload since. From
+                // release 4, the edge leaves the removal due until the cluster has taken the object over.
+                Some(it) if it.is_unused() && is_inherited && !chat.rules().recorded_stores => {
+                    garbage.removes = 0
+                }
                 Some(it)
                     if !it.is_unused()
                         && !chat.is_postponed(&mut self.source, tenant, it.owner, &garbage.id) =>
