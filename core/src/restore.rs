@@ -15,6 +15,7 @@ use zerocopy::{FromBytes, IntoBytes};
 use crate::chat::forest_shape;
 use crate::shard::SUFFIX_MAX;
 use crate::shard::lineage::HistoryId;
+use crate::shard::membership::Members;
 use crate::store::forest::tail::{GetBlock, Made, with_tail};
 use crate::store::layout::SECTOR;
 use crate::store::sealing::{Envelope, Sealer};
@@ -59,6 +60,14 @@ impl fmt::Display for Refused {
 }
 
 impl core::error::Error for Refused {}
+
+/// Gives a backup's shard the voters `members` in place of its own. Their config number exceeds any in the backup's log,
+/// so that executing that log does not bring the old members back.
+#[doc(hidden)]
+pub fn replace_members(backup: &mut Superblock, mut members: Members) {
+    members.number = backup.members.number + backup.config.layout.wal_slots + 1;
+    backup.members = members;
+}
 
 /// A restore in progress. Call [`Self::begin`], then [`Self::entry`] for each log entry, then
 /// [`Self::finish`].
@@ -210,7 +219,6 @@ mod tests {
 
     use super::*;
     use crate::shard::limits::Limits;
-    use crate::shard::membership::Members;
     use crate::store::layout::Layout;
     use crate::store::slot::{self, SlotFound};
     use crate::types::ShardId;

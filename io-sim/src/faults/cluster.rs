@@ -15,7 +15,6 @@ use super::recipe::Recipe;
 use super::simulation::Topology;
 use super::{ClockSteps, Clocks, Drawn, Plan, Shape};
 use crate::operator::upgrade::Rolling;
-use crate::world::CLUSTER;
 use crate::world::network::Place;
 use crate::world::node_clock::STEPS;
 use crate::world::random::{ALWAYS, Ppm, Random};
@@ -351,7 +350,7 @@ impl Setup {
         let limits = Limits { keys: 256, ..Limits::tiny() };
         let directory = ShardConfig { sessions: 4, limits, ..shard.clone() };
         AgentConfig {
-            cluster: CLUSTER,
+            cluster: shard.cluster,
             address,
             nodes: listed.map(|place| self.entry(place)).collect(),
             tenants: self.configured().map(|tenant| (tenant, format!("t{}", tenant.0))).collect(),

@@ -25,7 +25,7 @@ use tigerchat_core::store::sealing::Sealing;
 use tigerchat_core::store::sector::{Found, Place, Stamp, Zone, open};
 use tigerchat_core::store::slot::{SlotFound, examine};
 use tigerchat_core::store::superblock::Superblock;
-use tigerchat_core::types::{Instant, ShardId};
+use tigerchat_core::types::{ClusterId, Instant, ShardId};
 
 use crate::disk::{Disk, Once};
 use crate::faults::Damage;
@@ -110,12 +110,12 @@ pub fn harm(
     harm: Harm,
     random: &mut Random,
 ) -> bool {
-    harm_in(disk, log_place(SHARD, sealing), layout, harm, random)
+    harm_in(disk, log_place(CLUSTER, SHARD, sealing), layout, harm, random)
 }
 
 /// What opens the sectors of a shard's log.
-fn log_place(shard: ShardId, sealing: Option<&dyn Sealing>) -> Place<'_> {
-    Place { cluster: CLUSTER, shard, zone: Zone::Wal, sealing }
+fn log_place(cluster: ClusterId, shard: ShardId, sealing: Option<&dyn Sealing>) -> Place<'_> {
+    Place { cluster, shard, zone: Zone::Wal, sealing }
 }
 
 fn harm_in(disk: &mut Disk, place: Place<'_>, layout: &Layout, harm: Harm, random: &mut Random) -> bool {
@@ -319,7 +319,7 @@ impl World<'_> {
         let sealing = self.processes[place].sealing.clone();
         let sealing = sealing.as_deref().map(|sealing| sealing as &dyn Sealing);
         if let Some(disk) = &mut self.processes[place].disk {
-            harm_in(disk, log_place(shard, sealing), &layout, kind, &mut self.random);
+            harm_in(disk, log_place(self.config.cluster, shard, sealing), &layout, kind, &mut self.random);
         }
     }
 
@@ -341,7 +341,8 @@ impl World<'_> {
         let sealing = process.sealing.clone();
         let sealing = sealing.as_deref().map(|sealing| sealing as &dyn Sealing);
         let Some(disk) = &mut process.disk else { return };
-        let slots = entries(disk, log_place(process.shard, sealing), &layout).unwrap_or_default();
+        let slots = entries(disk, log_place(self.config.cluster, process.shard, sealing), &layout)
+            .unwrap_or_default();
         let lost = all_witnessed(&slots, &layout).into_iter().find(|slot| slot.stamp.op == op);
         if let Some(lost) = lost {
             disk.lose_write(slot_of(&layout, lost.number));

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use tigerchat_core::link::Rejection;
 use tigerchat_core::pool::{Class, Pool};
 use tigerchat_core::shard::membership::Change;
-use tigerchat_core::types::{Address, EdgeId, ReplicaId};
+use tigerchat_core::types::{Address, ClusterId, EdgeId, ReplicaId};
 use tigerchat_core::wire::chat::Command as ChatCommand;
 use tigerchat_core::wire::entry::{Digest, ENTRY_HEADER, EntryHeader, RequestHeader, RequestKind};
 use tigerchat_core::wire::frame::{Command, FRAME_HEADER, Frame, FrameHeader};
@@ -20,7 +20,7 @@ use crate::TENANT;
 use crate::world::links::{Freshness, Links, NodeId, SignedFrame};
 use crate::world::network::Place;
 use crate::world::random::Random;
-use crate::world::{CLUSTER, SHARD, World};
+use crate::world::{SHARD, World};
 
 /// An attack on a signed link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -279,7 +279,7 @@ impl World<'_> {
                 (Command::Request, 0, request(id, RequestKind::Commands, numbers, &keep_one_message()))
             }
         };
-        let header = FrameHeader { op: op.into(), ..FrameHeader::new(command, CLUSTER, SHARD) };
+        let header = FrameHeader { op: op.into(), ..FrameHeader::new(command, self.config.cluster, SHARD) };
         let last = attacker.last(links, claimed, primary).map(SignedFrame::frame_header);
         Some((primary, seal(header, &body, (Address::Edge(id), replica.address()), last)))
     }
@@ -290,8 +290,14 @@ impl World<'_> {
 fn forged(command: Command, last: &SignedFrame, head: EntryHeader) -> Vec<u8> {
     let genuine = last.frame_header();
     let FrameHeader { view, commit, config, release, sizes, .. } = genuine;
-    let mut header =
-        FrameHeader { view, commit, config, release, sizes, ..FrameHeader::new(command, CLUSTER, SHARD) };
+    let mut header = FrameHeader {
+        view,
+        commit,
+        config,
+        release,
+        sizes,
+        ..FrameHeader::new(command, ClusterId(genuine.cluster.get()), SHARD)
+    };
     let mut body = Vec::new();
     match command {
         Command::StartViewChange => header.op = view + 1,

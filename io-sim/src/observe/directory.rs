@@ -56,6 +56,12 @@ struct SeenShard {
 }
 
 impl Seen {
+    /// Keeps only what still holds for a cluster that is restored from this one.
+    pub(crate) fn forget_cluster(&mut self) {
+        let Self { messages, split_shards, .. } = std::mem::take(self);
+        *self = Self { messages, split_shards, ..Self::default() };
+    }
+
     fn observe_replica(
         &mut self,
         now: Instant,

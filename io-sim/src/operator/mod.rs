@@ -1,5 +1,6 @@
 //! Simulated operators: membership changes, erasure, retention, leader transfers, upgrades and key rotation.
 
+pub(crate) mod backup;
 pub(crate) mod console;
 pub(crate) mod erase;
 mod fleet;

@@ -46,6 +46,15 @@ pub(crate) struct Operator {
     pub(super) rivals: Rivals,
 }
 
+impl Operator {
+    /// Drops the requests that concern the machines of a cluster that is lost.
+    pub(super) fn forget_cluster(&mut self) {
+        self.retired = None;
+        self.proposal = None;
+        self.rivals = Rivals::default();
+    }
+}
+
 impl World<'_> {
     pub(crate) fn schedule_tasks(&mut self) {
         let (mut random, ms) =

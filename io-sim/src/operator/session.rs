@@ -12,8 +12,8 @@ use tigerchat_core::wire::entry::{RequestHeader, RequestKind};
 use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 use zerocopy::IntoBytes;
 
+use crate::world::World;
 use crate::world::network::Place;
-use crate::world::{CLUSTER, World};
 
 /// The progress of an operator's requests.
 #[derive(Debug)]
@@ -83,7 +83,7 @@ impl World<'_> {
         let mut draft = pool.draft(payload.len()).expect("its only buffer");
         draft.extend(&payload).expect("a command is short");
         let shard = self.shard_at(primary);
-        let header = FrameHeader::new(Command::Request, CLUSTER, shard);
+        let header = FrameHeader::new(Command::Request, self.config.cluster, shard);
         let mut frame = Frame { header, payload: Some(draft.seal()) };
         let to = Address::Replica { shard, replica: self.id_at(primary) };
         frame.seal(Address::Edge(operator.client), to, 1, self.events);

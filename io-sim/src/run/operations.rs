@@ -160,8 +160,8 @@ impl World<'_> {
             Operation::Recovery => _ = self.run_recovery(random),
             Operation::Switch => _ = self.run_switch(random),
             Operation::Promotion => _ = self.run_promotion(random),
-            Operation::Restore => {}
-            Operation::Copy => {}
+            Operation::Restore => self.run_restore(random),
+            Operation::Copy => self.run_copy(random),
         }
     }
 

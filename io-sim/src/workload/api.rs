@@ -194,7 +194,7 @@ impl ApiClients {
             let peers = ["us", "ap", "sa", "af"].map(String::from);
             edge.set_regions(Some(Regions::new("eu", &peers).expect("the names are valid")));
         }
-        edge.set_attachments(self.store.as_ref().and_then(|store| store.settings(edge.config().edge)));
+        edge.set_attachments(self.store.as_ref().and_then(|store| store.settings(edge.config())));
         accept_signed_tokens(edge);
     }
 
@@ -441,6 +441,7 @@ impl World<'_> {
         let (client, now) = (user - self.api().first, self.now);
         if let Some((reply, store)) = frame.get("upload").zip(self.api().store.as_mut()) {
             store.put(reply, now);
+            self.tally_upload(self.users.users[user].tenant);
         }
         self.drive_model(user, |workload, client, now| workload.received(client, &frame, now));
         if let Some(receipt) = frame.get("receipt") {

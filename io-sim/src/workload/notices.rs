@@ -38,6 +38,8 @@ impl World<'_> {
         self.track_operations(notice);
         self.observe_client(ClientEvent::Notice(notice));
         self.users.views.iter_mut().for_each(|views| views.on_notice(notice));
+        self.notify_store(notice);
+        self.notify_webhooks(notice);
         if let Notice::Ended(operation, tenant) = notice {
             self.tally(Tally::Operated(operation, tenant));
         }

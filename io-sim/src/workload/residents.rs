@@ -118,6 +118,7 @@ impl World<'_> {
         }
         // Its tenants would have no shards.
         users.greed = None;
+        users.webhooks = super::webhooks::Webhooks::sample_for_cluster(setup);
         users.api.iter_mut().for_each(|api| api.slow_down(PACE));
         setup.other_tenants =
             BTreeSet::from_iter(users.users.iter().map(|user| user.tenant)).into_iter().collect();

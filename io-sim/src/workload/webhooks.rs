@@ -3,6 +3,7 @@
 //! Invariant: the receiver has its own random stream, and is reported only as [`WebhookEvent`]s. It has no faults after
 //! healing, except for a few poisoned events.
 
+mod histories;
 mod offline;
 mod poison;
 
@@ -11,7 +12,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use tigerchat_core::edge::{Delivery, DeliveryOutcome, Edge, Webhook};
-use tigerchat_core::types::{Instant, ShardId, TenantId};
+use tigerchat_core::types::{ClusterId, Instant, ShardId, TenantId};
 use tigerchat_core::wire::chat::KIND_ERASURE;
 use tigerchat_core::wire::frame::{Command, FrameHeader};
 use tigerchat_core::wire::rooms::KIND_EDIT;
@@ -21,10 +22,13 @@ use zerocopy::FromBytes;
 
 use self::offline::OfflineReads;
 use crate::faults::Drawn;
+use crate::faults::cluster::{EXISTING, Setup};
+use crate::faults::mix::Operation;
 use crate::observe::history::clients::ClientEvent;
 use crate::observe::history::teams::TeamEvent;
 use crate::observe::history::webhooks::{EntryId, WebhookEvent};
 use crate::observe::observer::read_room;
+use crate::observe::tally::{Feature, Tally};
 use crate::workload::inspection::Inspected;
 use crate::workload::{api, tenants};
 use crate::world::network::Place;
@@ -34,6 +38,7 @@ use crate::world::{Event, World};
 
 /// The share of runs with webhooks, among those that can have them.
 const WITH_WEBHOOKS: Ppm = 250_000;
+const WITH_WEBHOOKS_IN_CLUSTER: Ppm = 400_000;
 const NAME: &str = "hook";
 /// So few events are poisoned that a ledger has space for them.
 const POISONED_MAX: usize = 2;
@@ -49,8 +54,9 @@ pub(crate) struct Webhooks {
     random: Random,
     /// The tenants that have a webhook. Others may exist.
     tenants: [TenantId; 2],
-    /// An op that each sender's feed has passed and when that was seen, by place, life and shard.
-    feeds: BTreeMap<((Place, u64), u32), (u64, Instant)>,
+    may_fork: bool,
+    /// An op that each sender's feed has passed and when that was seen, by place, life, cluster id and shard.
+    feeds: BTreeMap<((Place, u64), ClusterId, u32), (u64, Instant)>,
     offline: OfflineReads,
     /// The longest time of a request or an answer on its way.
     latency: Duration,
@@ -106,16 +112,27 @@ pub(crate) fn is_control_room(room: &str) -> bool {
     room.starts_with(CONTROL_ROOM)
 }
 
-fn event_id(tenant: TenantId, room: &str, (epoch, seq): (u64, u64), time: u64) -> EntryId {
-    (tenants::qualified(tenant, room), epoch, if seq == 0 { time } else { seq })
-}
-
 impl Webhooks {
     /// A small grid has no space for the cursors.
     pub(crate) fn sample(drawn: &Drawn, seed: u64, has_model: bool) -> Option<Self> {
         let mut random = Random::new(seed, "webhooks", 0);
         let fits = drawn.drill.is_none() && drawn.work.users > 0 && drawn.shape.spare_blocks == 0;
-        (fits && random.chance(WITH_WEBHOOKS)).then(|| Self {
+        let tenants = [tenants::nth(0), if has_model { api::TENANTS[0] } else { tenants::nth(1) }];
+        (fits && random.chance(WITH_WEBHOOKS)).then(|| Self::new(tenants, random))
+    }
+
+    /// One webhook is for the residents, and one for the model or else the users.
+    pub(crate) fn sample_for_cluster(setup: &Setup) -> Option<Self> {
+        let mut random = Random::new(setup.seed, "webhooks", 1);
+        let tenants = [EXISTING[0], if setup.has_model { api::TENANTS[0] } else { tenants::nth(0) }];
+        let may_fork = [Operation::Recovery, Operation::Promotion, Operation::Restore]
+            .iter()
+            .any(|it| setup.mix.does(*it));
+        random.chance(WITH_WEBHOOKS_IN_CLUSTER).then(|| Self { may_fork, ..Self::new(tenants, random) })
+    }
+
+    fn new(tenants: [TenantId; 2], mut random: Random) -> Self {
+        Self {
             latency: Duration::from_millis(*random.pick(&[1, 5, 30])),
             refusals: *random.pick(&[0, 20_000, 200_000]),
             down_until: Instant(0),
@@ -127,11 +144,12 @@ impl Webhooks {
             starts: BTreeMap::new(),
             control_rooms: BTreeMap::new(),
             is_over: false,
-            tenants: [tenants::nth(0), if has_model { api::TENANTS[0] } else { tenants::nth(1) }],
+            tenants,
+            may_fork: false,
             feeds: BTreeMap::new(),
             offline: OfflineReads::default(),
             random,
-        })
+        }
     }
 
     pub(crate) fn apply(&self, edge: &mut Edge) {
@@ -168,7 +186,8 @@ impl World<'_> {
                 continue;
             }
             self.webhooks().offline.on_query(edge, header, query);
-            if let Some(feed) = self.webhooks().feeds.get_mut(&(edge, header.shard.get()))
+            let cluster = self.cluster_seen_at(place);
+            if let Some(feed) = self.webhooks().feeds.get_mut(&(edge, cluster, header.shard.get()))
                 && query.windows(CONTROL_ROOM.len()).any(|it| it == CONTROL_ROOM.as_bytes())
             {
                 *feed = (header.op.get().saturating_sub(1), now);
@@ -179,7 +198,9 @@ impl World<'_> {
     /// Sends the attempts that an edge has offered in its turn.
     pub(crate) fn send_webhooks(&mut self, place: Place) {
         let edge = (place, self.processes[place].life);
-        while let Some(delivery) = self.edge_at(place).and_then(Edge::next_delivery) {
+        while self.users.webhooks.is_some()
+            && let Some(delivery) = self.edge_at(place).and_then(Edge::next_delivery)
+        {
             let attempt =
                 Attempt { edge, entry: self.observe_offer(&delivery, edge), delivery, outcome: None };
             if let Some(&(true, end)) = self.webhooks().pauses.get(&(edge, attempt.delivery.tenant))
@@ -198,25 +219,29 @@ impl World<'_> {
     /// Reports the text or the erasure in a new attempt, and returns its entry.
     fn observe_offer(&mut self, delivery: &Delivery, edge: (Place, u64)) -> EntryId {
         if delivery.event == "room.deleted" {
-            let data: serde_json::Value = serde_json::from_slice(&delivery.data).expect("JSON");
-            let epoch = data["epoch"].as_str().and_then(|it| it.parse().ok()).expect("an epoch");
-            return event_id(
-                delivery.tenant,
-                data["room"].as_str().expect("a name"),
-                (epoch, 0),
-                delivery.time,
-            );
+            let entry = self.webhooks().id_of_deletion(delivery);
+            self.locate_event(&entry, None, entry.1);
+            return entry;
         }
+
         let Data { room, event, offline, mentions } =
             serde_json::from_slice(&delivery.data).expect("the data of an event");
         let number = |digits: &str| digits.parse::<u64>().expect("a number");
-        let id = |seq: &str| (tenants::qualified(delivery.tenant, &room), number(&event.epoch), number(seq));
+        let position = (number(&event.epoch), number(&event.seq));
+        let entry = self.webhooks().event_id(delivery.tenant, &room, position, delivery.time);
+        self.locate_event(&entry, Some(ShardId(event.shard)), number(&event.op));
+
+        // The ops of a text and of its erasure can be compared only within one log.
+        let cluster = self.cluster_seen_at(edge.0);
+        let mut name = entry.0.clone();
+        name.extend(self.has_agents().then(|| format!(" in shard {} of {cluster}", event.shard)));
+        let id = |seq: &str| (name.clone(), position.0, number(seq));
+
         let now = self.now;
-        let (op, at) = *self.webhooks().feeds.entry((edge, event.shard)).or_insert((0, now));
+        let (op, at) = *self.webhooks().feeds.entry((edge, cluster, event.shard)).or_insert((0, now));
         // Within a turn, an attempt may precede the feed's events.
         let fed = if at < now { op } else { 0 };
-        let (subject, position) =
-            ((edge, delivery.tenant, room.clone()), (number(&event.epoch), number(&event.seq)));
+        let subject = (edge, delivery.tenant, room.clone());
         let lists = self.webhooks().offline.lists(&subject, position, &event.author);
         let bounds =
             self.webhooks().offline.mentions(&subject, position, (&event.author, event.body.as_ref()));
@@ -240,7 +265,7 @@ impl World<'_> {
             }
             None => {}
         }
-        id(&event.seq)
+        entry
     }
 
     pub(crate) fn on_attempt(&mut self, mut attempt: Box<Attempt>) {
@@ -288,6 +313,7 @@ impl World<'_> {
         let is_lost = has_faults && receiver.random.chance(receiver.refusals / 4);
         if is_accepted {
             receiver.accepted.insert(entry.clone());
+            self.tally(Tally::Used(delivery.tenant, Feature::Webhooks));
         }
         let (id, time) = (delivery.id.clone(), delivery.time);
         self.observe_client(ClientEvent::Webhook(WebhookEvent::Received { id, entry, time, is_accepted }));
@@ -333,6 +359,7 @@ impl World<'_> {
             return;
         }
         self.webhooks().poison = 0;
+        self.forget_moved_ledgers();
         self.outlast_poison();
         let mut owed = None;
         self.poll_webhooks(&mut |world| {
@@ -368,20 +395,32 @@ impl World<'_> {
 
     /// A replica's retained entries and listed deletions of some tenants, from their webhook's first cursor on.
     fn owed_entries(&self, place: Place, wants: impl Fn(TenantId) -> bool) -> Option<Vec<(EntryId, u64)>> {
-        let (chat, starts) = (self.replica(place)?.machine(), &self.users.webhooks.as_ref()?.starts);
-        let (mut owed, mut blocks) = (Vec::new(), self.blocks_of(self.shard_at(place)));
+        let chat = self.replica(place)?.machine();
+        let webhooks = self.users.webhooks.as_ref()?;
+        let shard = self.shard_at(place);
+
+        // After a split, each side has the other's rooms for a while.
+        let directory = &self.cluster.seen.directory;
+        let map = (!self.cluster.seen.split_shards.is_empty()).then(|| directory.shard_map());
+        let start_of = |tenant: TenantId, room: &str| {
+            let start = self.first_cursor(shard, tenant)?;
+            map.as_ref().is_none_or(|it| it.shard_of(tenant, room) == Some(shard)).then_some(start)
+        };
+
+        let mut owed = Vec::new();
+        let mut blocks = self.blocks_of(shard);
         for room in chat.rooms().filter(|room| wants(room.tenant)) {
-            let Some(start) = starts.get(&(self.shard_at(place), room.tenant)) else { continue };
+            let Some(start) = start_of(room.tenant, room.name) else { continue };
             read_room(chat, (room.tenant, room.name), &mut blocks, |entry| {
-                let id = (tenants::qualified(room.tenant, room.name), entry.epoch, entry.seq);
+                let id = webhooks.event_id(room.tenant, room.name, (entry.epoch, entry.seq), entry.time);
                 owed.extend(
-                    (entry.time >= *start && entry.kind != KIND_HANDSHAKE).then_some((id, entry.time)),
+                    (entry.time >= start && entry.kind != KIND_HANDSHAKE).then_some((id, entry.time)),
                 );
             });
         }
         for (tenant, room, epoch, time) in chat.deletions().filter(|it| wants(it.0)) {
-            let is_owed = starts.get(&(self.shard_at(place), tenant)).is_some_and(|start| time >= *start);
-            owed.extend(is_owed.then(|| (event_id(tenant, room, (epoch, 0), time), time)));
+            let is_owed = start_of(tenant, room).is_some_and(|start| time >= start);
+            owed.extend(is_owed.then(|| (webhooks.event_id(tenant, room, (epoch, 0), time), time)));
         }
         owed.sort_by(|(one, early), (other, late)| (&one.0, early).cmp(&(&other.0, late)));
         Some(owed)

@@ -16,11 +16,11 @@ use crate::faults::cluster::REPLICAS;
 use crate::observe::history::What;
 use crate::observe::mirrors::MirrorEvent;
 use crate::observe::record::{Fault, Record};
+use crate::world::World;
 use crate::world::network::Place;
 use crate::world::places::Group;
 use crate::world::process::{Act, TrapAt};
 use crate::world::routing::is_for_agent;
-use crate::world::{CLUSTER, World};
 
 /// The time over which a retired node sends its clients away.
 const DRAIN: Duration = Duration::from_millis(200);
@@ -59,11 +59,12 @@ impl World<'_> {
             return;
         };
         let process = &mut self.processes[host];
-        let (now, received) = (process.time(self.now), process.take_frames(is_for_agent));
+        let (now, received) =
+            (process.time(self.now), process.take_frames(|it| is_for_agent(self.config.cluster, it)));
         let mut clock = process.clock.as_ref().expect("it is a node").borrow_mut();
         let mut frames = agent.compare_clocks(&mut clock.node);
         for frame in received {
-            if NodeClock::takes(CLUSTER, &frame) {
+            if NodeClock::takes(self.config.cluster, &frame) {
                 frames.extend(clock.node.on_frame(&frame));
             } else if let Some(from) = frame.header.from() {
                 agent.on_frame(now, from, &frame);

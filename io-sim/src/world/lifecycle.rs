@@ -76,11 +76,11 @@ impl World<'_> {
 
     fn new_edge(&self, (place, number): (Place, usize), edge: EdgeId, seed: [u8; 32]) -> Edge {
         let mut config = edge_config(edge, &self.drawn);
+        config.cluster = self.config.cluster;
         if self.has_agents() {
             admit_residents(&mut config);
         }
         if self.region.is_some() {
-            config.cluster = self.config.cluster;
             admit_relays(&mut config);
         }
         if self.users.api.as_ref().is_some_and(|api| api.has_regions) {

@@ -646,7 +646,7 @@ impl<'a> World<'a> {
         assert_eq!(signed.is_some(), self.links.is_some(), "a run signs all frames or none");
         if let Some(signed) = &signed {
             self.outsider.record(command, signed);
-        } else if self.drawn.outsider.is_some() && !routing::is_for_agent(&bytes) {
+        } else if self.drawn.outsider.is_some() && !routing::is_for_agent(self.config.cluster, &bytes) {
             self.outsider.record_frame(from, to, &bytes);
         }
         let bytes = signed.as_ref().map_or(bytes, |signed| signed.bytes.clone());

@@ -223,7 +223,7 @@ impl Process {
     }
 
     /// Takes some frames out of the inbox, whatever their address.
-    pub(crate) fn take_frames(&mut self, is_wanted: fn(&[u8]) -> bool) -> Vec<Frame> {
+    pub(crate) fn take_frames(&mut self, is_wanted: impl Fn(&[u8]) -> bool) -> Vec<Frame> {
         let Self { pool, starved, refused, inbox, .. } = self;
         let (mut gate, mut frames) = (Gate { address: None, pool, starved, refused }, Vec::new());
         inbox.retain(|inbound| match inbound {

@@ -5,17 +5,17 @@
 
 use tigerchat_core::directory::{Directory, NodeId, NodeState};
 use tigerchat_core::shard::map::{FIRST_SHARD, NODES};
-use tigerchat_core::types::{Address, ShardId};
+use tigerchat_core::types::{Address, ClusterId, ShardId};
 use tigerchat_core::wire::frame::FrameHeader;
 use zerocopy::FromBytes as _;
 
+use crate::world::World;
 use crate::world::network::Place;
-use crate::world::{CLUSTER, World};
 
 /// Whether a frame is for a node's agent or its clock, whose frames have a cluster id of their own.
-pub(super) fn is_for_agent(frame: &[u8]) -> bool {
+pub(super) fn is_for_agent(cluster: ClusterId, frame: &[u8]) -> bool {
     FrameHeader::ref_from_prefix(frame)
-        .is_ok_and(|(header, _)| header.shard.get() == NODES.0 || header.cluster.get() != CLUSTER.0)
+        .is_ok_and(|(header, _)| header.shard.get() == NODES.0 || header.cluster.get() != cluster.0)
 }
 
 /// The node of a replica or an agent. Without a directory, each replica of shard 1 is on the node with its id.
@@ -39,7 +39,11 @@ impl World<'_> {
             (Address::Replica { shard, replica }, Some(machine)) => {
                 let host = node_of(&machine.routes, address).map(|node| usize::from(node.0));
                 let host = host.filter(|host| *host < self.nodes())?;
-                if is_for_agent(frame) { host } else { self.guest(host, (shard, replica))? }
+                if is_for_agent(self.config.cluster, frame) {
+                    host
+                } else {
+                    self.guest(host, (shard, replica))?
+                }
             }
         };
         self.trusts(from, to).then_some(to)

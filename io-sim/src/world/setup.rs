@@ -95,7 +95,7 @@ impl World<'_> {
     }
 
     /// The members with which a replica of the first shard is formatted. One that joins later knows none.
-    pub(super) fn first_members(&self, id: ReplicaId) -> Members {
+    pub(crate) fn first_members(&self, id: ReplicaId) -> Members {
         let quorums = self.drawn.shape.quorums();
         let first =
             Members::first(quorums.replicas, quorums.replication).expect("only safe quorums are drawn");

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-/// An entry, by its qualified room, epoch and sequence. A room's deletion has its time in place of a sequence.
+use tigerchat_core::types::ShardId;
+
+/// An entry, by its qualified room, epoch and sequence. A room's deletion has its time in place of a sequence. In a run
+/// with forks, which use positions again, an entry has its time in place of its epoch.
 pub type EntryId = (String, u64, u64);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -10,6 +13,10 @@ pub type EntryId = (String, u64, u64);
 pub enum WebhookEvent {
     /// A request reached the receiver, which qualifies the room by the webhook's tenant. `time` is the entry's.
     Received { id: String, entry: EntryId, time: u64, is_accepted: bool },
+    /// In a run with forks: an edge began an attempt with an entry of this op. A deletion has its room's epoch, and no shard.
+    Located { entry: EntryId, shard: Option<ShardId>, op: u64 },
+    /// A request of a restored copy of the cluster reached the receiver.
+    FromCopy { id: String },
     /// An edge began an attempt with the text of this entry, or of an edit of it, after its feed had passed op `fed`.
     TextOffered { entry: EntryId, fed: u64 },
     /// An edge began an attempt with the erasure of this entry.

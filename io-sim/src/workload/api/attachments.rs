@@ -4,27 +4,31 @@
 //! Invariant: at rest, its objects are exactly those of the messages that are served, and edges count their bytes (I95, I96).
 //! No edge removes an object while another cluster owns it (I101).
 
+mod custody;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
 use tigerchat_core::edge::{
-    AttachmentLimits, AttachmentStore, Attachments, LookedUp, SignedUrl, UrlValidity,
+    AttachmentLimits, AttachmentStore, Attachments, EdgeConfig, LookedUp, SignedUrl, UrlValidity,
 };
-use tigerchat_core::types::{EdgeId, Instant, TenantId};
-use tigerchat_core::wire::chat::KIND_MESSAGE;
+use tigerchat_core::types::{ClusterId, Instant, ShardId, TenantId};
+use tigerchat_core::wire::chat::{KIND_MESSAGE, Key};
 use tigerchat_core::wire::stores::{OWNER_MARKERS, StoreIdentity};
 use tigerchat_model::AttachmentRules;
 
+use self::custody::Custody;
 use super::{TENANTS, number, text};
 use crate::faults::Drawn;
 use crate::observe::history::clients::{ClientEvent, ModelEvent};
 use crate::observe::observer::read_room;
+use crate::observe::tally::{Feature, Tally};
 use crate::world::clock::wall;
 use crate::world::network::Place;
 use crate::world::random::{Ppm, Random};
-use crate::world::{CLUSTER, Event, World};
+use crate::world::{Event, World};
 
 /// The share of the model's runs that have a store, among those whose clocks are right.
 const WITH_STORE: Ppm = 400_000;
@@ -70,10 +74,37 @@ pub(crate) struct Store {
     down_until: Instant,
     /// The ids of its objects.
     objects: BTreeSet<String>,
-    /// The end of the URL of each that has ever been put, in Unix milliseconds.
-    uploads: BTreeMap<String, u64>,
+    /// Each object that has ever been put, by its id.
+    uploads: BTreeMap<String, Upload>,
+    custody: Custody,
     /// The edges no longer have it, so that the run can come to rest.
     is_over: bool,
+}
+
+#[derive(Debug)]
+struct Upload {
+    object: String,
+    /// When it was put, in Unix milliseconds.
+    put_ms: u64,
+    /// The end of its URL, in Unix milliseconds.
+    expires_ms: u64,
+    owner: ClusterId,
+    /// For each shard, the last op that can have caused its removal.
+    removed_by: BTreeMap<ShardId, u64>,
+    /// It was removed in a history that a fork or a restore has given up.
+    is_removal_lost: bool,
+}
+
+/// An attachment, and the served message that describes it.
+pub(crate) struct ServedFile {
+    pub(crate) shard: ShardId,
+    pub(crate) tenant: TenantId,
+    pub(crate) room: String,
+    pub(crate) epoch: u64,
+    pub(crate) seq: u64,
+    pub(crate) author: String,
+    pub(crate) key: Key,
+    size: u64,
 }
 
 /// A request on its way to the store, or its result on the way back.
@@ -96,6 +127,10 @@ fn id_of(object: &str) -> &str {
     object.rsplit('/').next().unwrap_or_default()
 }
 
+fn unix_ms(now: Instant) -> u64 {
+    wall(now).0 / 1_000_000
+}
+
 impl Store {
     pub(super) fn sample(drawn: &Drawn, random: &mut Random) -> Option<Self> {
         (drawn.clocks.is_none() && random.chance(WITH_STORE)).then(|| Self {
@@ -114,12 +149,13 @@ impl Store {
             down_until: Instant(0),
             objects: BTreeSet::new(),
             uploads: BTreeMap::new(),
+            custody: Custody::default(),
             is_over: false,
             random: Random::new(random.u64(), "store", 0),
         })
     }
 
-    pub(super) fn settings(&self, edge: EdgeId) -> Option<Attachments> {
+    pub(super) fn settings(&self, edge: &EdgeConfig) -> Option<Attachments> {
         let (mut settings, mut limits) = (Attachments::new(Arc::new(Signer)), AttachmentLimits::default());
         let AttachmentRules { size, types, tenant_bytes, user_bytes, unused } = self.rules;
         (limits.size, limits.tenant_bytes, limits.user_bytes) = (size, tenant_bytes, user_bytes);
@@ -128,31 +164,48 @@ impl Store {
             (URL_LIFETIME, unused, Duration::from_millis(500));
         settings.tenants = TENANTS.map(|tenant| (tenant, limits.clone())).into();
         settings.keep_deleted = self.keep_deleted;
-        settings.identity = Some(StoreIdentity::new(CLUSTER, &edge.0.to_string(), "store", "files"));
+        settings.identity =
+            Some(StoreIdentity::new(edge.cluster, &edge.edge.0.to_string(), "store", "files"));
         (!self.is_over).then_some(settings)
     }
 
     /// Uses the reply to `upload`, if its URL is still valid.
     pub(super) fn put(&mut self, reply: &Value, now: Instant) {
-        let (id, expires) = (id_of(text(&reply["url"])), number(&reply["expires_at"]));
-        if wall(now).0 / 1_000_000 + 2 < expires {
-            self.objects.insert(id.into());
-            self.uploads.insert(id.into(), expires);
+        let object = text(&reply["url"]);
+        let upload = Upload {
+            object: object.into(),
+            put_ms: unix_ms(now),
+            expires_ms: number(&reply["expires_at"]),
+            owner: self.custody.cluster,
+            removed_by: BTreeMap::new(),
+            is_removal_lost: false,
+        };
+
+        if upload.put_ms + 2 < upload.expires_ms {
+            self.objects.insert(id_of(object).into());
+            self.uploads.insert(id_of(object).into(), upload);
         }
+    }
+
+    fn look_up(&mut self, objects: Vec<String>, now: Instant, is_healed: bool) -> Option<Vec<LookedUp>> {
+        let fails = now < self.down_until || (!is_healed && self.random.chance(self.refusals));
+        (!fails).then(|| self.read(objects, !is_healed))
     }
 
     /// All edges have the same store, so they find each other's markers. They also find every sample, because no operator
     /// would adopt the store otherwise.
-    fn look_up(&mut self, objects: Vec<String>, now: Instant, is_healed: bool) -> Option<Vec<LookedUp>> {
-        let fails = now < self.down_until || (!is_healed && self.random.chance(self.refusals));
+    fn read(&self, objects: Vec<String>, has_faults: bool) -> Vec<LookedUp> {
         let result = |object: String| {
-            let is_foreign = self.is_borrowed && !is_healed && object.starts_with(OWNER_MARKERS);
-            LookedUp {
-                object,
-                content: Some(if is_foreign { "another".into() } else { CLUSTER.to_string() }),
-            }
+            let content = if !object.starts_with(OWNER_MARKERS) {
+                Some(String::new())
+            } else if self.is_borrowed && has_faults {
+                Some("another".into())
+            } else {
+                self.custody.markers.iter().find(|it| it.name == object).map(|it| it.content.clone())
+            };
+            LookedUp { object, content }
         };
-        (!fails).then(|| objects.into_iter().map(result).collect())
+        objects.into_iter().map(result).collect()
     }
 
     fn remove_all(&mut self, objects: Vec<String>, now: Instant, is_healed: bool) -> Step {
@@ -171,7 +224,7 @@ impl Store {
         if fails && is_healed {
             self.refusals /= 4;
         }
-        let can_return = self.uploads.get(id).is_some_and(|expires| wall(now).0 / 1_000_000 + 2 < *expires);
+        let can_return = self.uploads.get(id).is_some_and(|it| unix_ms(now) + 2 < it.expires_ms);
         if (!fails || self.random.chance(300_000)) && !(can_return && self.random.chance(PUTS_AGAIN)) {
             self.objects.remove(id);
         }
@@ -184,8 +237,20 @@ impl World<'_> {
         self.api().store.as_mut().expect("the run has a store")
     }
 
-    fn has_store(&self) -> bool {
+    pub(crate) fn has_store(&self) -> bool {
         self.users.api.as_ref().is_some_and(|api| api.store.is_some())
+    }
+
+    pub(crate) fn store_settings(&self, edge: &EdgeConfig) -> Option<Attachments> {
+        self.users.api.as_ref()?.store.as_ref()?.settings(edge)
+    }
+
+    pub(crate) fn tally_upload(&mut self, tenant: TenantId) {
+        self.tally(Tally::Used(tenant, Feature::Attachments));
+    }
+
+    fn fail_store(&mut self, what: String) {
+        self.observe_client(ClientEvent::Model(ModelEvent::Violated(what)));
     }
 
     /// Sends the lookups and removals that an edge has offered in its turn.
@@ -196,6 +261,9 @@ impl World<'_> {
             let lookup = edge.next_lookup().map(|it| (it.ticket, Step::LookUp(it.objects)));
             let next = lookup.or_else(|| edge.next_removal().map(|it| (it.ticket, Step::Remove(it.objects))));
             let Some((ticket, step)) = next else { return };
+            if let Step::Remove(objects) = &step {
+                self.observe_removal(place, objects);
+            }
             self.send_attempt(Box::new(Attempt { edge: (place, self.processes[place].life), ticket, step }));
         }
     }
@@ -210,10 +278,6 @@ impl World<'_> {
         let ((place, life), now, is_healed) = (attempt.edge, self.now, self.healed);
         attempt.step = match attempt.step {
             Step::LookUp(objects) => Step::LookedUp(self.store().look_up(objects, now, is_healed)),
-            Step::Remove(objects) if self.store().is_borrowed && !is_healed => {
-                let what = format!("an edge removes {objects:?}, which another cluster owns");
-                return self.observe_client(ClientEvent::Model(ModelEvent::Violated(what)));
-            }
             Step::Remove(objects) => self.store().remove_all(objects, now, is_healed),
             _ if self.processes[place].life != life => return,
             Step::LookedUp(results) => {
@@ -236,11 +300,12 @@ impl World<'_> {
             return;
         }
         let deadline = self.now.after(CATCH_UP);
-        while self.check_store().is_err() && !self.stopped && self.now < deadline {
+        while !(self.tidy_store() && self.check_store().is_ok()) && !self.stopped && self.now < deadline {
             self.run_until(self.now.after(POLL));
         }
-        if let Err(what) = self.check_store() {
-            self.observe_client(ClientEvent::Model(ModelEvent::Violated(what)));
+        match self.check_store() {
+            Ok(missing) => (0..missing).for_each(|_| self.tally(Tally::Excused("file-removed-before-fork"))),
+            Err(what) => self.fail_store(what),
         }
         self.store().is_over = true;
         for place in 0..self.processes.len() {
@@ -249,30 +314,36 @@ impl World<'_> {
         self.run_until(self.now.after(POLL));
     }
 
-    fn check_store(&self) -> Result<(), String> {
+    /// Returns the number of served files whose objects a lost history has removed.
+    fn check_store(&self) -> Result<usize, String> {
         let store = self.users.api.as_ref().and_then(|api| api.store.as_ref()).expect("the run has a store");
         let served = self.served_attachments().ok_or("a shard has no primary to compare the store with")?;
         if let Some(id) = store.objects.iter().find(|id| !served.contains_key(*id)) {
-            return Err(format!("the store keeps the object {id}, which no message has"));
+            return Err(format!(
+                "the store keeps the object {id}, which no message has: {:?}",
+                store.uploads[id]
+            ));
         }
-        if let Some(id) =
-            served.keys().find(|id| store.uploads.contains_key(*id) && !store.objects.contains(*id))
-        {
+
+        let is_missing = |id: &&String| store.uploads.contains_key(*id) && !store.objects.contains(*id);
+        let missing = Vec::from_iter(served.keys().filter(is_missing));
+        if let Some(id) = missing.iter().find(|id| !store.uploads[**id].is_removal_lost) {
             return Err(format!("the store has lost the object {id} of a message that is served"));
         }
-        let expected =
-            TENANTS.map(|tenant| served.values().filter(|it| it.0 == tenant).map(|it| it.1).sum::<u64>());
+
+        let expected = TENANTS
+            .map(|tenant| served.values().filter(|it| it.tenant == tenant).map(|it| it.size).sum::<u64>());
         let counted = Vec::from_iter(
             self.running_edges().map(|it| Vec::from_iter(it.attachment_bytes().map(|it| it.1))),
         );
         if counted.iter().all(|it| *it != expected) {
             return Err(format!("the edges count {counted:?} bytes of attachments, expected {expected:?}"));
         }
-        Ok(())
+        Ok(missing.len())
     }
 
-    /// The tenant and the size of each attachment that a served message describes.
-    fn served_attachments(&self) -> Option<BTreeMap<String, (TenantId, u64)>> {
+    /// Each attachment that a served message describes, by its id.
+    pub(crate) fn served_attachments(&self) -> Option<BTreeMap<String, ServedFile>> {
         let mut served = BTreeMap::new();
         for shard in self.shards() {
             let (chat, mut blocks) =
@@ -283,7 +354,17 @@ impl World<'_> {
                     let body: Value =
                         serde_json::from_slice(entry.body).ok().filter(|_| is_intact).unwrap_or_default();
                     for file in body["attachments"].as_array().into_iter().flatten() {
-                        served.insert(text(&file["id"]).into(), (room.tenant, number(&file["size"])));
+                        let found = ServedFile {
+                            shard,
+                            tenant: room.tenant,
+                            room: room.name.into(),
+                            epoch: entry.epoch,
+                            seq: entry.seq,
+                            author: entry.author.into(),
+                            key: entry.key,
+                            size: number(&file["size"]),
+                        };
+                        served.insert(text(&file["id"]).into(), found);
                     }
                 });
             }

@@ -10,8 +10,8 @@ use super::{number, text};
 use crate::observe::history::clients::ClientEvent;
 use crate::observe::history::teams::TeamEvent;
 use crate::workload::tenants::qualified;
+use crate::world::World;
 use crate::world::network::Place;
-use crate::world::{CLUSTER, World};
 
 /// A stand-in for Ed25519, which would cost more than the rest of a run.
 #[derive(Debug)]
@@ -48,7 +48,8 @@ impl World<'_> {
         let (room, epoch, seq) = (text(&receipt["room"]), number(&receipt["epoch"]), number(&receipt["seq"]));
         let chain = Digest(bytes(&receipt["chain"]));
         let shard = ShardId(number(&receipt["shard"]).try_into().expect("a shard's id"));
-        let message = Statement { cluster: CLUSTER, shard, tenant, room, epoch, seq, chain }.signed_bytes();
+        let message =
+            Statement { cluster: self.config.cluster, shard, tenant, room, epoch, seq, chain }.signed_bytes();
         let signer = |signature: &Value| {
             let replica = u16::try_from(number(&signature["replica"])).ok()?;
             (HashKey(ReplicaId(replica)).sign(&message) == bytes(&signature["signature"])).then_some(replica)

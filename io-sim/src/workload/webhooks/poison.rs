@@ -5,7 +5,7 @@ use std::time::Duration;
 use tigerchat_core::types::TenantId;
 use tigerchat_core::wire::webhooks::{Order, Row, State, control_room};
 
-use super::{NAME, event_id};
+use super::{NAME, Webhooks};
 use crate::observe::history::clients::ClientEvent;
 use crate::observe::history::webhooks::{EntryId, WebhookEvent};
 use crate::workload::tenants;
@@ -44,7 +44,7 @@ impl World<'_> {
         let (webhooks, mut held) = (self.users.webhooks.as_ref()?, Vec::new());
         for (&(shard, tenant), ledger) in &webhooks.ledgers {
             let is_skipped = |id: &EntryId| {
-                ledger.rows.iter().any(|row| row.state.is_skipped() && row_id(tenant, row) == *id)
+                ledger.rows.iter().any(|row| row.state.is_skipped() && row_id(webhooks, tenant, row) == *id)
             };
             let waits = |room: &str| webhooks.poisoned.iter().any(|id| id.0 == room && !is_skipped(id));
             let owed = self.owed_entries(self.primary_of(shard)?, |it| it == tenant)?.into_iter();
@@ -62,19 +62,21 @@ impl World<'_> {
         let mut rows =
             ledgers.flat_map(|(&(_, tenant), ledger)| ledger.rows.iter().map(move |row| (tenant, row)));
         let found = rows.find(|(tenant, row)| {
-            row.state == state && webhooks.poisoned.contains(&row_id(*tenant, row)) == is_skip
+            row.state == state && webhooks.poisoned.contains(&row_id(webhooks, *tenant, row)) == is_skip
         });
         let Some((tenant, row)) = found else { return self.submit_as_operator(None) };
         let nonce = webhooks.random.below(u64::MAX);
-        let (entry, command) =
-            (row_id(tenant, row), Order::new(row, is_skip).command(&control_room(tenant, NAME), nonce));
+        let (entry, command) = (
+            row_id(webhooks, tenant, row),
+            Order::new(row, is_skip).command(&control_room(tenant, NAME), nonce),
+        );
         self.observe_client(ClientEvent::Webhook(WebhookEvent::Ordered { entry, is_skip }));
         self.submit_as_operator(Some(command));
         true
     }
 }
 
-fn row_id(tenant: TenantId, row: &Row) -> EntryId {
+fn row_id(webhooks: &Webhooks, tenant: TenantId, row: &Row) -> EntryId {
     let event = row.failure.event;
-    event_id(tenant, &row.room, (event.epoch, event.seq), event.time)
+    webhooks.event_id(tenant, &row.room, (event.epoch, event.seq), event.time)
 }

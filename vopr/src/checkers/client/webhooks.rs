@@ -3,13 +3,17 @@
 //! that knows of an erasure begins no attempt with its text. `offline` is exact for the state that the edge has read.
 //! `mentions` has only users whom the author named and who want notifications, and all of them whose inbox counts it.
 //! A deletion is its room's last entry. A skipped event counts as accepted until it is replayed. A failing room holds back
-//! no other, and a sender keeps a pause that it was asked for.
+//! no other, and a sender keeps a pause that it was asked for. No id names two entries, also across forks and restores. An
+//! entry gets a further id only from a restore, or from a fork that kept it without having promised to.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use io_sim::faults::mix::Operation;
 use io_sim::observe::history::Violation;
 use io_sim::observe::history::clients::ClientEvent;
 use io_sim::observe::history::webhooks::{EntryId, WebhookEvent};
+use io_sim::workload::notices::{Fork, Notice};
+use tigerchat_core::types::ShardId;
 
 use crate::checkers::{Checker, violated};
 
@@ -18,16 +22,20 @@ const NAME: &str = "webhooks";
 #[derive(Debug, Default)]
 pub struct Webhooks {
     entries: BTreeMap<EntryId, Seen>,
-    ids: BTreeMap<String, EntryId>,
+    /// The entry of each id, or `None` if a restored copy has used the id.
+    ids: BTreeMap<String, Option<EntryId>>,
+    forks: Vec<Fork>,
+    /// The shards from which each entry was sent, with its op.
+    locations: BTreeMap<EntryId, BTreeSet<(Option<ShardId>, u64)>>,
     requests: u64,
     /// For each entry, the last op that an edge knew when it offered its text, and the op of its erasure.
     texts: BTreeMap<EntryId, (u64, u64)>,
 }
 
-/// An entry's id and time, and the numbers of the requests that first offered it and first had it accepted.
+/// An entry's ids and time, and the numbers of the requests that first offered it and first had it accepted.
 #[derive(Debug)]
 struct Seen {
-    id: String,
+    ids: BTreeSet<String>,
     time: u64,
     offered: u64,
     accepted: Option<u64>,
@@ -52,6 +60,15 @@ impl Checker for Webhooks {
         match event {
             ClientEvent::Webhook(WebhookEvent::Received { id, entry, time, is_accepted }) => {
                 self.received(id, entry, *time, *is_accepted)
+            }
+            ClientEvent::Webhook(WebhookEvent::FromCopy { id }) => self.claim(id, None),
+            ClientEvent::Webhook(WebhookEvent::Located { entry, shard, op }) => {
+                self.locations.entry(entry.clone()).or_default().insert((*shard, *op));
+                Ok(())
+            }
+            ClientEvent::Notice(Notice::Forked(fork)) => {
+                self.forks.push(*fork);
+                Ok(())
             }
             ClientEvent::Webhook(WebhookEvent::Owed(owed)) => self.check(owed),
             ClientEvent::Webhook(WebhookEvent::Passed(passed)) => self.check_passed(passed),
@@ -90,7 +107,7 @@ impl Webhooks {
     fn received(&mut self, id: &str, entry: &EntryId, time: u64, is_accepted: bool) -> Result<(), Violation> {
         self.requests += 1;
         let first = Seen {
-            id: id.into(),
+            ids: [id.into()].into(),
             time,
             offered: self.requests,
             accepted: None,
@@ -99,10 +116,37 @@ impl Webhooks {
         };
         let seen = self.entries.entry(entry.clone()).or_insert(first);
         seen.accepted = seen.accepted.or(is_accepted.then_some(self.requests));
-        if seen.id != id || self.ids.entry(id.into()).or_insert_with(|| entry.clone()) != entry {
-            return violated(NAME, format!("entry {entry:?} and the id {id} do not always come together"));
+
+        if seen.ids.insert(id.into()) {
+            let ids = seen.ids.clone();
+            if ids.len() > 1 + self.renaming_forks(entry) {
+                return violated(NAME, format!("entry {entry:?} has the ids {ids:?}"));
+            }
+            crate::exceptions::note("webhook-id-after-fork");
         }
-        Ok(())
+        self.claim(id, Some(entry))
+    }
+
+    fn claim(&mut self, id: &str, entry: Option<&EntryId>) -> Result<(), Violation> {
+        let first = self.ids.entry(id.into()).or_insert_with(|| entry.cloned());
+        if first.as_ref() == entry {
+            return Ok(());
+        }
+
+        let name =
+            |entry: Option<&EntryId>| entry.map_or("an event of the copy".into(), |it| format!("{it:?}"));
+        violated(NAME, format!("the id {id} names both {} and {}", name(first.as_ref()), name(entry)))
+    }
+
+    /// The number of forks that may have given an entry a further id.
+    fn renaming_forks(&self, entry: &EntryId) -> usize {
+        let renames = |fork: &&Fork| {
+            self.locations.get(entry).into_iter().flatten().any(|&(shard, op)| {
+                let is_kept = shard.is_none_or(|it| it == fork.shard) && op <= fork.op;
+                is_kept && (fork.cause == Operation::Restore || op > fork.certain_op)
+            })
+        };
+        self.forks.iter().filter(renames).count()
     }
 
     fn ordered(&mut self, entry: &EntryId, is_skip: bool) -> Result<(), Violation> {
@@ -192,7 +236,7 @@ mod tests {
         assert_eq!(verdict(&[("a", 1, false), ("a", 1, true), ("b", 2, true), ("a", 1, true)]), "");
         assert!(verdict(&[("a", 1, true), ("b", 2, false)]).contains("never delivered"));
         assert!(verdict(&[("a", 1, false), ("b", 2, true), ("a", 1, true)]).contains("was sent before"));
-        assert!(verdict(&[("a", 1, true), ("a", 2, true)]).contains("come together"));
-        assert!(verdict(&[("a", 1, true), ("c", 1, true)]).contains("come together"));
+        assert!(verdict(&[("a", 1, true), ("a", 2, true)]).contains("names both"));
+        assert!(verdict(&[("a", 1, true), ("c", 1, true)]).contains("has the ids"));
     }
 }

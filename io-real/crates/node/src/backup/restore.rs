@@ -13,7 +13,7 @@ use tigerchat_core::chat::forest_shape;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::fork;
 use tigerchat_core::offline::{FileBlocks, ReadError, Stopped, Verified, verify_sealed};
-use tigerchat_core::restore::{Reborn, Refused};
+use tigerchat_core::restore::{Reborn, Refused, replace_members};
 use tigerchat_core::sha256::Sha256;
 use tigerchat_core::shard::lineage::Survivor;
 use tigerchat_core::shard::map::FIRST_SHARD;
@@ -297,11 +297,9 @@ impl Backup {
         (!numbers.is_empty()).then(|| format!("shard {}", joined(&numbers, ", shard ")))
     }
 
-    /// Gives the shard the voters `members` in place of its own. Their config number exceeds any in the backup's log, so
-    /// that executing that log does not bring the old members back.
-    pub fn set_members(&mut self, mut members: Members) {
-        members.number = self.superblock.members.number + self.superblock.config.layout.wal_slots + 1;
-        self.superblock.members = members;
+    /// Gives the shard the voters `members` in place of its own.
+    pub fn set_members(&mut self, members: Members) {
+        replace_members(&mut self.superblock, members);
     }
 
     /// Without an `identity`, the file keeps the backup's.

@@ -1,0 +1,120 @@
+//! The backup of one replica's data file, and its restore with the production code.
+//!
+//! Invariant: a restored file has the state of its backup.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tigerchat_core::machine::Machine as _;
+use tigerchat_core::offline::{FileBlocks, Stopped};
+use tigerchat_core::restore::Reborn;
+use tigerchat_core::shard::membership::Members;
+use tigerchat_core::store::grid::block::{self, BlockRef};
+use tigerchat_core::store::sealing::{Sealer, Sealing};
+use tigerchat_core::store::sector::Zone;
+use tigerchat_core::store::superblock::{Birth, ShardConfig, Superblock};
+use tigerchat_core::wire::entry::Digest;
+
+use crate::world::World;
+use crate::world::network::Place;
+
+#[derive(Clone, Debug)]
+pub(crate) struct ShardBackup {
+    superblock: Superblock,
+    blocks: BTreeMap<BlockRef, Vec<u8>>,
+    /// The entries after the checkpoint.
+    log: Vec<Vec<u8>>,
+    /// The digest of the state at the head, unless the log was truncated.
+    state: Option<Digest>,
+}
+
+impl ShardBackup {
+    pub(crate) fn head(&self) -> u64 {
+        self.superblock.checkpoint.op() + self.log.len() as u64
+    }
+
+    pub(super) fn config(&self) -> &ShardConfig {
+        &self.superblock.config
+    }
+
+    /// Drops the entries after `op`, as if the file had been read before they were written.
+    pub(crate) fn truncate(&mut self, op: u64) {
+        if op < self.head() {
+            self.log.truncate(op.saturating_sub(self.superblock.checkpoint.op()) as usize);
+            self.state = None;
+        }
+    }
+
+    pub(super) fn set_members(&mut self, members: Members) {
+        tigerchat_core::restore::replace_members(&mut self.superblock, members);
+    }
+}
+
+fn state_of(file: &Stopped) -> Digest {
+    let mut encoded = Vec::new();
+    file.chat().encode(&mut encoded);
+    Digest::of(&encoded)
+}
+
+impl World<'_> {
+    /// Reads a data file as `tigerchat backup` does. `None` if that command would refuse the file.
+    pub(crate) fn back_up_replica(&self, place: Place) -> Option<ShardBackup> {
+        let disk = self.processes[place].disk.as_ref()?;
+        let sealing = self.current_keys(place);
+        let mut read = |offset, into: &mut [u8]| disk.read_now(offset, into).is_ok();
+
+        let file = Stopped::read_sealed(sealing.clone(), &mut read).ok()?;
+        let superblock = file.superblock.clone();
+        let has_joined = superblock.birth == Birth::Born && !superblock.members.is_unknown();
+        let is_damaged = file.missing(sealing.as_deref(), &mut read).iter().any(|it| it.is_damaged);
+        if !has_joined || is_damaged || file.is_state_lost() {
+            return None;
+        }
+
+        let mut log = Vec::new();
+        for (header, ..) in file.log().filter(|(header, ..)| header.op.get() <= file.executed()) {
+            log.push(file.entry(&header, sealing.as_deref(), &mut read)?);
+        }
+
+        let mut blocks = BTreeMap::new();
+        let mut grid = FileBlocks::new(&file.superblock.config, &mut read).under(sealing.as_deref());
+        for reference in file.references().filter(|_| superblock.checkpoint.number > 0) {
+            blocks.insert(*reference, grid.read(reference).ok()?.to_vec());
+        }
+        Some(ShardBackup { superblock, blocks, log, state: Some(state_of(&file)) })
+    }
+
+    /// Writes the file of a replica that has not started yet, for this run's cluster and under the replica's own key.
+    pub(crate) fn restore_replica(&mut self, place: Place, backup: &ShardBackup) {
+        let mut get = |reference: &BlockRef| backup.blocks.get(reference).cloned();
+        let begun = Reborn::begin(&backup.superblock, self.config.cluster, self.id_at(place), &mut get);
+        let (mut restored, renamed) = begun.expect("the backup is intact");
+
+        let process = &mut self.processes[place];
+        let sealing: Sealer = process.sealing.clone().map(|it| it as Arc<dyn Sealing>);
+        if let Some(cipher) = &process.sealing {
+            restored = restored.sealed(cipher.envelope(), sealing.clone());
+        }
+
+        let disk = process.disk.as_mut().expect("replicas have disks");
+        let grid = backup.config().layout.grid();
+        let mut image = vec![0; grid.block_bytes()];
+        for (reference, payload) in backup.blocks.iter().chain(renamed.iter().map(|it| (&it.0, &it.1))) {
+            let zone = restored.config().place(Zone::Grid).under(sealing.as_deref());
+            block::seal(zone, &grid, reference, payload, &mut image);
+            disk.write_now(grid.offset_of(reference.address), &image);
+        }
+
+        for entry in &backup.log {
+            let (offset, sectors) = restored.entry(entry).expect("the backup's log is intact");
+            disk.write_now(offset, &sectors);
+        }
+        disk.write_now(0, &restored.finish().zone());
+        disk.flush_now();
+
+        let mut read = |offset, into: &mut [u8]| disk.read_now(offset, into).is_ok();
+        let file = Stopped::read_sealed(sealing, &mut read).expect("a restored file opens");
+        assert_eq!(file.executed(), backup.head(), "a restored file ends at its backup's head");
+        assert!(backup.state.is_none_or(|it| it == state_of(&file)), "a restore has changed the state");
+    }
+}
