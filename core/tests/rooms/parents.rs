@@ -1,5 +1,7 @@
 //! The parents of replies, and the order of writes while the edge reads them.
 
+use std::time::Duration;
+
 use serde_json::json;
 
 use super::{harness, harness_of_release, team, upgrade};
@@ -47,6 +49,19 @@ fn a_retried_reply_of_release_2_keeps_its_first_result() {
     let first = ada.ok(harness, "publish", reply.clone());
     upgrade(harness);
     assert_eq!(ada.ok(harness, "publish", reply.clone())["seq"], first["seq"]);
+    harness.pass(1_500);
     reply["key"] = harness.key(2).into();
     assert_eq!(ada.error(harness, "publish", reply), "parent_unknown");
+}
+
+#[test]
+fn a_reply_from_before_the_upgrade_is_not_refused_while_its_first_attempt_may_arrive() {
+    let harness = &mut harness_of_release(2);
+    let mut ada = team(harness).0;
+    let reply = json!({"room": "team", "body": 1, "parent": 1, "key": harness.key(1)});
+    upgrade(harness);
+    assert_eq!(ada.error(harness, "publish", reply.clone()), "outcome_unknown");
+
+    harness.pass_in_steps(1_000, Duration::from_millis(10));
+    assert_eq!(harness.user(0, "ada").error(harness, "publish", reply), "parent_unknown");
 }

@@ -172,12 +172,25 @@ impl Edge {
                 (ErrorCode::KeyTooOld, Action::Plain(ChatCommand::Publish(publish))) if may_search => {
                     self.search_key(shard, ReplyTo { connection, id, method: Method::Publish }, &publish)
                 }
+                (ErrorCode::ParentUnknown, Action::Plain(ChatCommand::Publish(reply))) => {
+                    Err(self.refusal_of_reply(shard, &reply, outcome))
+                }
                 (ErrorCode::NotHome, _) => self.refuse_with_home(waiter, outcome),
                 (ErrorCode::SlowMode, _) => Err(Refusal::after(error, Duration::from_millis(outcome.seq))),
                 (_, action) => Err(refusal_of_write(error, outcome, &action)),
             },
         };
         self.conclude(connection, id, served);
+    }
+
+    #[cold]
+    fn refusal_of_reply(&self, shard: ShardId, reply: &Publish<'_>, outcome: &Outcome) -> Refusal {
+        let upstream = self.shards.upstream(shard);
+        if upstream.is_some_and(|it| it.support.doubts_refused_reply(&self.env, reply, outcome)) {
+            let cause = "the parent is not a message, but an attempt from before the shard's upgrade may still be stored";
+            return Refusal::because(ErrorCode::OutcomeUnknown, cause);
+        }
+        refusal_of_write(ErrorCode::ParentUnknown, outcome, &Action::Plain(ChatCommand::Publish(*reply)))
     }
 
     fn refuse_with_home(&mut self, Waiter { connection, id, .. }: Waiter, outcome: &Outcome) -> Served {

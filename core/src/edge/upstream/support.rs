@@ -13,8 +13,10 @@ use crate::edge::env::Env;
 use crate::errors::ErrorCode;
 use crate::shard::map::ShardMap;
 use crate::types::{Instant, TenantId};
-use crate::wire::chat::{AnswerHead, Command as ChatCommand, Publish};
-use crate::wire::rooms::{Action, Context, Guard, Guarded, Quotas, RoomCommand, RoomQuery, STRICT_RELEASE};
+use crate::wire::chat::{AnswerHead, Command as ChatCommand, Outcome, Publish};
+use crate::wire::rooms::{
+    Action, Context, Guard, Guarded, Quotas, RoomCommand, RoomQuery, STRICT_RELEASE, UnfitParent,
+};
 use crate::wire::rules::Rules;
 use crate::wire::shares::Terms;
 
@@ -43,6 +45,10 @@ pub(crate) struct Support {
     is_disabled: bool,
     /// The directory vouches for release 2.
     is_assumed: bool,
+    /// The op of the last answer from a release in which any entry can be a parent.
+    lenient_op: u64,
+    /// When the edge first had an answer from a later release.
+    strict_since: Option<Instant>,
 }
 
 impl Support {
@@ -62,6 +68,20 @@ impl Support {
     /// Whether the shard has answered that it executes no guards.
     pub(crate) fn is_lenient(&self) -> bool {
         self.is_loaded() && !self.rules().guards
+    }
+
+    /// Whether a reply that was refused for its parent's kind may be stored nevertheless. Its first attempt may wait at an
+    /// edge that had yet to learn of the upgrade, and the shard cannot tell that edge from one of an earlier version.
+    pub(crate) fn doubts_refused_reply(&self, env: &Env, reply: &Publish<'_>, outcome: &Outcome) -> bool {
+        if outcome.seq != UnfitParent::NoMessage as u64 || outcome.epoch > self.lenient_op {
+            return false;
+        }
+
+        let upgrade_age = self.strict_since.map_or(Duration::ZERO, |since| env.now.mono.since(since));
+        let key_age = Duration::from_millis(env.unix_ms().saturating_sub(reply.key.unix_ms()));
+        // Other edges learn of the upgrade up to one pause later.
+        let may_be_retry = reply.key.is_opaque() || key_age + PAUSE_MAX > upgrade_age;
+        may_be_retry && upgrade_age < env.timeouts.request
     }
 
     /// A shard gets tenants only once it runs release 2.
@@ -105,6 +125,12 @@ impl Support {
     /// Notes a page of revocations. Returns whether they are now complete.
     pub(crate) fn on_page(&mut self, from: u32, head: &AnswerHead, op: u64, now: Instant) -> bool {
         self.release = self.release.max(u32::try_from(head.epoch).unwrap_or(u32::MAX));
+        if self.rules().guards {
+            self.strict_since.get_or_insert(now);
+        } else {
+            self.lenient_op = op;
+        }
+
         if head.error.is_some() {
             (self.has_rooms, self.denied_at) = (self.has_rooms.or(Some(false)), Some(op));
         } else if head.more {

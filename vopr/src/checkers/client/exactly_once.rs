@@ -7,7 +7,7 @@ use std::sync::Arc;
 use io_sim::observe::history::{CallId, Final, Observation, SeenMessage, Violation, What};
 use io_sim::workload::calls::ByCall;
 use tigerchat_core::errors::ErrorCode;
-use tigerchat_core::wire::chat::{KIND_MESSAGE, Key};
+use tigerchat_core::wire::chat::Key;
 use tigerchat_core::wire::entry::Digest;
 
 use crate::checkers::ledger::{Ledger, furthest};
@@ -35,8 +35,6 @@ pub struct ExactlyOnce {
     refused: BTreeMap<Scope, Vec<(CallId, ErrorCode)>>,
     /// Calls that erase a message.
     erasures: BTreeSet<CallId>,
-    /// The rooms and positions of the entries that are no messages.
-    other_entries: BTreeSet<(String, u64)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,9 +86,6 @@ impl ExactlyOnce {
         let Some(scope) = self.calls.get(&call).map(|(scope, _)| scope.clone()) else {
             return violated(NAME, format!("call {} was acknowledged, but was never made", call.0));
         };
-        if self.erasures.contains(&call) {
-            self.other_entries.insert((scope.1.clone(), outcome.seq));
-        }
         let first = *self.acknowledged.entry(scope.clone()).or_insert(outcome);
         if first != outcome {
             return violated(
@@ -111,16 +106,11 @@ impl ExactlyOnce {
     ///   time advances and a primary's clock may lag.
     /// - A retry may find a free thread slot, because a thread ended in between.
     /// - The target of an erasure may be absent for one attempt and present for another.
-    /// - Before release 3, any entry can be a parent. An earlier attempt may be at an edge that has yet to learn of the
-    ///   upgrade, and the shard cannot tell that edge from one of an earlier version.
     /// - A temporary error is not final.
     fn refused(&mut self, call: CallId, error: ErrorCode, again: bool) -> Result<(), Violation> {
         let Some((scope, content)) = self.calls.get(&call) else { return Ok(()) };
         let of_its_time = [ErrorCode::KeyTooOld, ErrorCode::KeyFromFuture].contains(&error)
-            || error == ErrorCode::TooManyThreads && again
-            || error == ErrorCode::ParentUnknown
-                && again
-                && self.other_entries.contains(&(scope.1.clone(), content.1));
+            || error == ErrorCode::TooManyThreads && again;
         let of_its_place = [ErrorCode::PositionAhead, ErrorCode::PositionGone].contains(&error);
         if of_its_time || of_its_place && self.erasures.contains(&call) || error.entry().temporary {
             return Ok(());
@@ -137,9 +127,6 @@ impl ExactlyOnce {
             return Ok(());
         }
         let scope = (message.key, message.room.clone(), message.author.clone());
-        if message.kind != KIND_MESSAGE {
-            self.other_entries.insert((message.room.clone(), message.seq));
-        }
         let mut refused = self.refused.get(&scope).into_iter().flatten();
         if let Some((call, error)) = refused.find(|(call, _)| has_content(message, &self.calls[call].1)) {
             return refused_but_stored(*call, *error, message);
