@@ -50,16 +50,10 @@ const EXCEPTIONS: &[ErrorCode] = &[
     ErrorCode::ClockUncertain,
     // These need a bug, an earlier binary or an operator.
     ErrorCode::Internal,
-    ErrorCode::Unsupported,
     ErrorCode::KindUnknown,
     ErrorCode::ContentTypeInvalid,
     ErrorCode::NoLeader,
     ErrorCode::TooManyPolicies,
-    // These need a client that breaks the protocol. Nobody reads the hostile user's answers.
-    ErrorCode::NotConnected,
-    ErrorCode::AlreadyConnected,
-    ErrorCode::Unauthenticated,
-    ErrorCode::FrameTooLarge,
     // The model's clients meet no drain, restore or recovery.
     ErrorCode::GoingAway,
     ErrorCode::ClusterReplaced,

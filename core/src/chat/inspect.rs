@@ -95,6 +95,22 @@ impl Chat {
         }
     }
 
+    /// How many more rooms with settings the tables can hold.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn rooms_left(&self) -> u32 {
+        let rooms = tables::capacity(&self.forest).rooms - self.rooms.count();
+        let settings = self.forest.slots(tables::SettingsRow::TABLE) - self.settings.taken();
+        if self.is_extended() { rooms.min(settings) } else { rooms }
+    }
+
+    /// Whether half of the space for erasures is used, so that users and tenants have shares of the rest.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_short_of_erasures(&self) -> bool {
+        self.forest.scarce_erasures().is_some() || !self.has_task_space(2)
+    }
+
     /// Whether any room has an age-based retention rule.
     #[must_use]
     pub fn ages(&self) -> bool {

@@ -169,7 +169,7 @@ impl World<'_> {
             // Otherwise all would strike while the directory is being set up.
             let delay = self.random.duration(&(Duration::ZERO..=self.cluster.setup.expected_time()));
             self.after(delay, ClusterEvent::Aim);
-        } else {
+        } else if !self.postpones_crash_points() {
             self.arm_crash_points();
         }
         if self.cluster.setup.has_faults {
@@ -259,6 +259,11 @@ impl World<'_> {
 
     /// Postpones a recurring fault, in paced runs, until ops have been committed since the last one.
     fn is_postponed(&mut self, fault: &Trouble) -> bool {
+        if self.is_in_model_phase() {
+            let mean = self.mean_interval(fault).filter(|_| self.spares_model(fault));
+            mean.inspect(|mean| self.schedule_fault(*mean, fault.clone()));
+            return mean.is_some();
+        }
         if !self.drawn.timing.patient || self.mean_interval(fault).is_none() {
             return false;
         }

@@ -120,7 +120,7 @@ impl World<'_> {
     pub(crate) fn inject_at_branch(&mut self, place: Place, whom: Whom, how: How) {
         let may_end = self.now > Instant(0).after(self.drawn.faulty_for / 3) && !self.needs_more_wraps();
         // The operator of a cluster with a directory has tasks until the planned end.
-        let last = may_end && !self.has_agents() && self.random.chance(LAST);
+        let last = may_end && !self.has_agents() && !self.is_in_model_phase() && self.random.chance(LAST);
         // A run that is healed here usually gets no fault, so the decision has to play out alone.
         if !last || self.random.chance(400_000) {
             self.crash_targets(place, whom, how);

@@ -96,6 +96,7 @@ impl Simulation {
         }
         sequences.play_early(&mut world);
         world.begin_faults_when_ready();
+        world.run_model_phase();
         world.torn_writes = TornWrites::sample(&world.drawn, recipe.seed);
         world.run_fault_phase(&mut sequences);
         world.run_operations();

@@ -3,8 +3,11 @@
 //! Invariant: it has its own users, rooms and random stream, and is reported only as [`ModelEvent`]s.
 
 pub(crate) mod attachments;
+mod pacing;
 mod protobuf;
 pub(crate) mod receipts;
+mod refusals;
+mod reports;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,13 +17,15 @@ use serde_json::Value;
 use tigerchat_core::edge::{
     Claims, Edge, Encoding, Regions, TOKEN_LIFETIME_MAX, TokenError, TokenRules, TokenVerifier,
 };
-use tigerchat_core::types::{ConnectionId, Instant, ShardId, TenantId};
+use tigerchat_core::types::{ConnectionId, Instant, TenantId};
 use tigerchat_core::vsr::replica::Replica;
 use tigerchat_core::wire::frame::{Command, FrameHeader};
 use tigerchat_core::wire::rooms::{Asker, Quotas, STRICT_RELEASE};
-use tigerchat_model::{CLIENTS, Setup, Step, TERMINAL, Violation, Workload};
+use tigerchat_model::{CLIENTS, Release, Setup, Step, TERMINAL, Violation, Workload};
 
 use self::attachments::Store;
+use self::pacing::Pacing;
+use self::refusals::Refuser;
 use super::greed::MODEL_PERCENT;
 
 use crate::faults::Drawn;
@@ -33,6 +38,7 @@ use crate::world::clock::wall;
 use crate::world::network::Place;
 use crate::world::process::{Act, TrapAt};
 use crate::world::random::{Ppm, Random};
+use crate::world::setup::shard_config;
 use crate::world::{Event, World};
 
 /// Each has a workload, and both have the same names of rooms and users.
@@ -50,16 +56,19 @@ const FLOODS: Ppm = 600_000;
 const DELETES: Ppm = 300_000;
 /// The kind of the query for a user's data, and the chance that its edge crashes with one of its next requests.
 const ACCOUNT_QUERY: u8 = 22;
-const DELETER_CRASHES: Ppm = 800_000;
-/// Most calls come after the faults. This share of the runs with frame faults loses the feeds' frames during the last
-/// ones, so that edges skip ops.
+const DELETER_CRASHES: Ppm = 500_000;
+/// This share of the runs with frame faults loses the feeds' frames during the last calls, so that edges skip ops.
 const WITH_GAP: Ppm = 500_000;
 const GAP_CALLS: u32 = 50;
 const GAP_MAX: Duration = Duration::from_millis(400);
 /// Percentages that leave a user one room or two, in the runs that have a quota.
 const USER_QUOTAS: [u8; 8] = [0, 0, 0, 0, 0, 0, 3, 6];
-/// The calls of all tenants.
+/// The calls of all tenants, without those for operations.
 const CALLS: u32 = 220;
+/// A cluster has larger tables of rooms, and a longer fault phase.
+const CLUSTER_SCENES: u32 = 5;
+/// The timer's period. A round that is due also begins with the last answer of the one before.
+const PERIOD: Duration = Duration::from_millis(15);
 /// The timer's period once all calls are made.
 const IDLE: Duration = Duration::from_millis(100);
 /// How long the last pushes may take at quiescence.
@@ -70,7 +79,12 @@ pub(crate) struct ApiClients {
     workloads: Vec<Workload>,
     /// The index of its first client among the users.
     first: usize,
-    period: Duration,
+    pacing: Pacing,
+    refuser: Option<Refuser>,
+    /// Its shards have reached the release that the model describes.
+    has_rules: bool,
+    /// The commands that each replica had executed when its tables were last inspected.
+    inspected: BTreeMap<Place, u64>,
     gap: Gap,
     /// The clients of each workload that speak Protobuf.
     binary: Vec<usize>,
@@ -124,25 +138,18 @@ impl ApiClients {
     pub(crate) fn sample(drawn: &Drawn, seed: u64, users: &mut Vec<User>) -> Option<Self> {
         let mut random = Random::new(seed, "model", 0);
         let fits = drawn.drill.is_none() && drawn.work.users > 0 && drawn.shape.spare_blocks == 0;
+        // The model knows only the quotas of release 3.
         let quota = *Random::new(seed, "quota", 0).pick(&USER_QUOTAS);
-        let has_regions = Random::new(seed, "model regions", 0).chance(WITH_REGIONS);
-        let migrates = drawn.rolling.is_some() && quota == 0;
-        (fits && random.chance(WITH_MODEL)).then(|| Self {
-            quota,
-            has_regions,
-            ..Self::new(drawn, random, users, migrates)
-        })
-    }
-
-    pub(crate) fn slow_down(&mut self, factor: u32) {
-        self.period *= factor;
+        let fits = fits && (quota == 0 || drawn.rolling.is_none());
+        (fits && random.chance(WITH_MODEL)).then(|| Self { quota, ..Self::new(drawn, random, users, false) })
     }
 
     pub(crate) fn note_tenant_shares(&mut self) {
         self.workloads.iter_mut().for_each(Workload::note_tenant_shares);
     }
 
-    pub(crate) fn new(drawn: &Drawn, mut random: Random, users: &mut Vec<User>, migrates: bool) -> Self {
+    pub(crate) fn new(drawn: &Drawn, mut random: Random, users: &mut Vec<User>, in_cluster: bool) -> Self {
+        let migrates = drawn.rolling.is_some();
         let (first, count) = (users.len(), 1 + usize::from(random.chance(WITH_BOTH)));
         for id in first..first + count * CLIENTS {
             let mut user =
@@ -152,8 +159,11 @@ impl ApiClients {
             users.push(user);
         }
         let (mut setup, shape) = (Setup::default(), &drawn.shape);
+        let calls = if in_cluster { CALLS } else { CALLS.min(drawn.work.operations / 2) };
+        setup.extra_scenes = if in_cluster { CLUSTER_SCENES } else { 0 };
+        setup.focuses = true;
         (setup.methods, setup.calls, setup.has_small_tables) =
-            (Edge::methods().collect(), CALLS / count as u32, true);
+            (Edge::methods().collect(), calls / count as u32, true);
         (setup.typed, setup.has_terminal) = ((0..TERMINAL).filter(|_| random.chance(BINARY)).collect(), true);
         setup.floods_keys = shape.keys < CALLS && random.chance(FLOODS) && !migrates;
         (setup.upgrades, setup.repeats_signals) = (migrates, !drawn.hears_once);
@@ -165,18 +175,26 @@ impl ApiClients {
         };
         let store = Store::sample(drawn, &mut random);
         setup.attachments = store.as_ref().map(|it| it.rules);
-        let workload =
-            |index| Workload::new(setup.clone(), random.u64(), move |claims| format!("{index}.{claims}"));
+        let workload = |index: usize| {
+            setup.label = TENANTS[index].0.into();
+            let mut workload =
+                Workload::new(setup.clone(), random.u64(), move |claims| format!("{index}.{claims}"));
+            workload.expect_table_reports(shard_config(shape).limits.keys_per_author());
+            workload
+        };
         let workloads = (0..count).map(workload).collect();
-        let period = Duration::from_millis(*random.pick(&[2, 5, 15]));
         Self {
             workloads,
             first,
-            period,
+            pacing: Pacing::default(),
+            refuser: Refuser::sample(&mut random)
+                .filter(|_| drawn.crashes.is_some() || drawn.frames.is_some()),
+            has_rules: false,
+            inspected: BTreeMap::new(),
             gap: if random.chance(WITH_GAP) && drawn.frames.is_some() { Gap::Planned } else { Gap::None },
             binary: setup.typed,
             quota: 0,
-            has_regions: false,
+            has_regions: random.chance(WITH_REGIONS),
             firsts: Default::default(),
             fewest_voters: usize::MAX,
             migrates,
@@ -281,25 +299,28 @@ impl World<'_> {
 
     /// The timer of a workload's first client serves all of them.
     pub(crate) fn wake_model(&mut self, user: usize) {
-        let (now, healed, api) = (self.now, self.healed, self.api());
-        let (period, (workload, 0)) = (api.period, api.client(user)) else { return };
-        if healed {
-            workload.calm_down();
-        }
-        let pause = if workload.has_made_calls() { IDLE } else { period };
+        let now = self.now;
+        let (workload, 0) = self.api().client(user) else { return };
+        let pause = if workload.has_made_calls() { IDLE } else { PERIOD };
         self.schedule(now.after(pause), Event::User(user));
         for client in user..user + CLIENTS {
             if self.users.users[client].breaks_at.is_some_and(|at| at <= now) {
                 self.break_user_connection(client);
             }
         }
-        // Edges announce the features once the directory is extended, but the rules begin with each shard's own upgrade.
-        if self.has_agents() && !(self.is_upgrade_complete() && self.has_rules_of_model()) {
+
+        self.follow_phases();
+        if self.report_rules() == Release::Earlier && !self.api().migrates {
             return;
         }
         self.step_gap();
+        self.tick_model(user);
+    }
+
+    fn tick_model(&mut self, user: usize) {
         let mut verdict = Ok(());
         self.drive_model(user, |workload, _, now| verdict = workload.tick(now));
+        self.tally_model(user);
         self.report_verdict(verdict);
     }
 
@@ -307,27 +328,28 @@ impl World<'_> {
         !self.has_agents() && self.users.api.iter().flat_map(|api| &api.workloads).any(Workload::is_deleting)
     }
 
-    /// A deletion's work takes milliseconds, so random crashes would miss it.
+    /// A deletion's work takes milliseconds, so random crashes and calls would miss it.
     pub(crate) fn aim_at_deleter(&mut self, place: Place, acts: &[Act]) {
         let reads_account = |act: &Act| {
             matches!(act, Act::Send { command: Command::Query, bytes, .. }
                 if Asker::split(&bytes[size_of::<FrameHeader>()..]).1.starts_with(&[ACCOUNT_QUERY]))
         };
+        let mut workloads = self.users.api.iter().flat_map(|api| &api.workloads);
+        let Some(deleting) = workloads.position(Workload::is_deleting) else { return };
+        if !acts.iter().any(reads_account) {
+            return;
+        }
+
+        let api = self.api();
+        api.workloads[deleting].note_deletion_work();
+        let user = api.first + deleting * CLIENTS;
+        self.tick_model(user);
+
         let may_crash = !self.healed && self.drawn.crashes.is_some() && self.is_deleting_user();
-        if may_crash && acts.iter().any(reads_account) && self.random.chance(DELETER_CRASHES) {
+        if may_crash && self.random.chance(DELETER_CRASHES) {
             let requests = *self.random.pick(&[1, 2]);
             self.set_trap(place, TrapAt::Sent(Command::Request, requests), false);
         }
-    }
-
-    /// Whether each shard of the model's tenants has a replica at the release that the model describes.
-    fn has_rules_of_model(&self) -> bool {
-        let is_strict = |shard: &ShardId| {
-            let places = self.groups.get(shard).into_iter().flat_map(|group| &group.places);
-            places.filter_map(|place| self.view_of(*place)).any(|view| view.release >= STRICT_RELEASE)
-        };
-        let tenants = self.cluster.seen.directory.tenants.iter().filter(|it| TENANTS.contains(&it.id));
-        tenants.flat_map(|it| &it.shards).all(is_strict)
     }
 
     fn step_gap(&mut self) {
@@ -357,16 +379,6 @@ impl World<'_> {
         for workload in &mut self.api().workloads {
             workload.note_shares(least.max(1));
             workload.note_shares(rooms);
-        }
-    }
-
-    /// Tells the model if its two server tokens could overfill a small table of revocations.
-    pub(crate) fn report_revocations(&mut self, place: Place) {
-        let is_used = self.users.api.is_some() && self.shard_at(place) >= SHARD;
-        let Some(chat) = self.replica(place).filter(|_| is_used).map(|it| it.machine()) else { return };
-        let size = chat.capacity().revocations;
-        if (1..=16).contains(&size) && chat.occupancy().revocations + 2 > size {
-            self.api().workloads.iter_mut().for_each(Workload::end_revocations);
         }
     }
 
@@ -447,7 +459,11 @@ impl World<'_> {
         if let Some(receipt) = frame.get("receipt") {
             self.observe_receipt(self.users.users[user].tenant, receipt);
         }
+        let is_answer = !frame["id"].is_null();
         self.observe_client(ClientEvent::Model(ModelEvent::Received { client, frame }));
+        if is_answer {
+            self.tick_model(user);
+        }
     }
 
     /// At quiescence, waits for the last pushes, and reports what the model has judged.

@@ -32,7 +32,7 @@ impl World<'_> {
     /// Lets each workload look at a replica after its turn.
     pub(crate) fn inspect_for_workloads(&mut self, place: Place) {
         self.count_voters(place);
-        self.report_revocations(place);
+        self.report_tables(place);
         self.report_release(place);
         if self.shard_at(place) == SHARD {
             self.verify_wipe(place);

@@ -40,6 +40,7 @@ impl World<'_> {
         self.users.views.iter_mut().for_each(|views| views.on_notice(notice));
         self.notify_store(notice);
         self.notify_webhooks(notice);
+        self.pace_model(notice);
         if let Notice::Ended(operation, tenant) = notice {
             self.tally(Tally::Operated(operation, tenant));
         }

@@ -15,7 +15,7 @@ use tigerchat_core::types::{Instant, TenantId};
 use tigerchat_core::wire::entry::Digest;
 
 use self::app::App;
-use crate::faults::cluster::{CREATED, EXISTING, PACE, Setup};
+use crate::faults::cluster::{CREATED, EXISTING, Setup};
 use crate::faults::mix::Workload;
 use crate::observe::record::{Phase, Record, User};
 use crate::workload::api::ApiClients;
@@ -111,7 +111,7 @@ impl World<'_> {
         let (setup, users) = (&mut self.cluster.setup, &mut self.users);
         if setup.has_model {
             users.api =
-                Some(ApiClients::new(&self.drawn, Random::new(seed, "model", 0), &mut users.users, false));
+                Some(ApiClients::new(&self.drawn, Random::new(seed, "model", 0), &mut users.users, true));
         }
         if setup.mix.has(Workload::Views) && users.views.is_none() {
             Views::add_to(users, &self.drawn, setup.edges().len(), seed);
@@ -119,7 +119,6 @@ impl World<'_> {
         // Its tenants would have no shards.
         users.greed = None;
         users.webhooks = super::webhooks::Webhooks::sample_for_cluster(setup);
-        users.api.iter_mut().for_each(|api| api.slow_down(PACE));
         setup.other_tenants =
             BTreeSet::from_iter(users.users.iter().map(|user| user.tenant)).into_iter().collect();
         self.cluster.residents = Residents::new(setup, seed, &mut users.users);

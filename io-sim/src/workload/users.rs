@@ -465,6 +465,7 @@ impl World<'_> {
             .iter_mut()
             .filter(|_| self.users.greed.is_some())
             .for_each(ApiClients::note_tenant_shares);
+        self.begin_model();
         let first_visitor = self.users.crowd.as_ref().map(|crowd| crowd.visitors.start);
         for user in 0..self.users.count() {
             self.identify(user);

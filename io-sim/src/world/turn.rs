@@ -52,7 +52,8 @@ impl World<'_> {
         acted
     }
 
-    pub(crate) fn after_turn(&mut self, place: Place, acts: Vec<Act>) {
+    pub(crate) fn after_turn(&mut self, place: Place, mut acts: Vec<Act>) {
+        self.inject_refusals(&mut acts);
         self.observe_turn_for_clients(place, &acts);
         let transition_points = self.watch(place);
         transition_points.iter().for_each(|point| self.pass_point(place, *point, Side::Before));

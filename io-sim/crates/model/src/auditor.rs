@@ -140,7 +140,10 @@ impl Auditor {
         match seen {
             Seen::Connected(client, login) => drop(self.streams.insert(*client, Stream::new(login.clone()))),
             Seen::Closed(client, Login { token, .. }, error) => {
-                let is_revoked = self.shards.latest().is_revoked(&token.subject, token.issued);
+                let state = self.shards.latest();
+                let may_be_merged = setup.tables.may_have_merged_revocations()
+                    && state.revoked.values().any(|before| token.issued < *before);
+                let is_revoked = may_be_merged || state.is_revoked(&token.subject, token.issued);
                 require!(is_revoked || error.as_deref() != Some("token_revoked"), "{token:?} is not revoked");
                 require!(
                     token.is_expired_at(when.latest) || error.as_deref() != Some("token_expired"),

@@ -118,6 +118,12 @@ impl Call {
             || DEVICE_WRITES.contains(&self.method)
     }
 
+    pub(crate) fn takes_key(&self) -> bool {
+        self.is_write()
+            && !self.sets_state()
+            && !matches!(self.method, "read" | "upload" | "room_open" | "direct_open")
+    }
+
     /// Whether another call must not be in its round. A revocation would close its connection, and no reply tells the
     /// op of a first execution, of a block's copy, or of a report's read.
     pub(crate) fn excludes(&self, other: &Self) -> bool {

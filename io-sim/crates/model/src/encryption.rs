@@ -55,6 +55,8 @@ pub(crate) struct Device {
     certificate: String,
     last_resort: Option<String>,
     packages: VecDeque<String>,
+    /// A claim whose answer was lost may take a package at any time.
+    has_lost_claim: bool,
 }
 
 /// By user and id.
@@ -85,8 +87,9 @@ impl Devices {
         refusals
     }
 
-    pub(crate) fn apply(&mut self, call: &Call, result: &Value) -> Verdict {
+    pub(crate) fn apply(&mut self, call: &Call, result: &Value, is_repeated: bool) -> Verdict {
         let device = self.0.entry(named(call)).or_default();
+        device.has_lost_claim |= is_repeated && call.method == "key_package_claim";
         match call.method {
             "device_remove" => drop(self.0.remove(&named(call))),
             "key_package_claim" => return device.claim(result),
@@ -110,7 +113,12 @@ impl Devices {
                 let found = listed.iter().find(|it| it["device"] == id).unwrap_or(&Value::Null);
                 found.has("certificate", &*device.certificate)?;
                 found.has("version", device.version)?;
-                found.has("key_packages", device.packages.len())?;
+                let packages = device.packages.len() as u64;
+                found.has_between(
+                    "key_packages",
+                    if device.has_lost_claim { 0 } else { packages },
+                    packages,
+                )?;
                 found.has("last_resort", device.last_resort.is_some())?;
             }
         }

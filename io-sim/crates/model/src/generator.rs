@@ -4,6 +4,8 @@
 //! one cannot go untested.
 
 mod attachments;
+mod deletions;
+mod focus;
 
 use std::rc::Rc;
 
@@ -11,6 +13,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use serde_json::{Map, Value, json};
 
+use self::focus::Focus;
 use crate::auditor::{Auditor, SIGNAL_MAX};
 use crate::call::{Call, Login, Token, WRITES};
 use crate::global::{RELAY_METHODS, changes_regions};
@@ -28,10 +31,19 @@ const EMOJIS: [&str; 4] = ["\u{2764}", "\u{2764}\u{fe0f}", "👍", "👍🏽"];
 /// The id of a direct room that does not exist.
 const UNKNOWN_DIRECT: &str = "@00000000000000000000000000000000";
 const UNKNOWN_REGION: &str = "moon";
-const EARLY_CALLS: u32 = 80;
+const EARLY_CALLS: u32 = 60;
+/// The starts of the unique texts of entries, and of profiles and titles. A driver can search disks for them.
+const ENTRY_MARK: &str = "mtext";
+const FIELD_MARK: &str = "ptext";
+/// A frame is made too large only up to this limit, far below that at which a server stops reading it.
+const SMALL_FRAME: usize = 4096;
 const DAY_MS: u64 = 86_400_000;
 /// The methods that a request of its own cannot have.
 const OF_CONNECTIONS: [&str; 6] = ["refresh", "ping", "status", "subscribe", "unsubscribe", "signal"];
+
+pub(crate) fn is_marked(text: &str) -> bool {
+    text.starts_with(ENTRY_MARK) || text.starts_with(FIELD_MARK)
+}
 
 fn weight(method: &str) -> u64 {
     match method {
@@ -80,6 +92,8 @@ pub(crate) struct Generator {
     keyed: Vec<Call>,
     /// In a run with an upgrade, how many more calls may precede it.
     early_calls: Option<u32>,
+    label: u64,
+    focus: Focus,
 }
 
 /// What a call is chosen for.
@@ -128,13 +142,15 @@ impl Context<'_> {
 }
 
 impl Generator {
-    pub(crate) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64, label: u64) -> Self {
         Self {
             random: ChaCha8Rng::seed_from_u64(seed),
             scene: 0,
             serial: 0,
             keyed: Vec::new(),
             early_calls: None,
+            label,
+            focus: Focus::default(),
         }
     }
 
@@ -176,6 +192,16 @@ impl Generator {
         format!("{kind} {}", self.serial)
     }
 
+    fn marked(&mut self, mark: &str) -> String {
+        self.serial += 1;
+        format!("{mark}-{}-{:06}.", self.label, self.serial)
+    }
+
+    /// A unique text for an entry.
+    pub(crate) fn text(&mut self) -> String {
+        self.marked(ENTRY_MARK)
+    }
+
     /// Clients 0 to 2 are users, 3 is a backend, and 4 is a backend that has connected as a user.
     pub(crate) fn login(&mut self, client: usize, setup: &Setup, issued: u64) -> Login {
         let subject = self.name(if client < 3 { USERS[client] } else { "backend" });
@@ -212,7 +238,7 @@ impl Generator {
     }
 
     pub(crate) fn choose_early(&mut self, context: Context<'_>) -> Call {
-        self.early_calls = self.early_calls.map(|left| left - 1);
+        self.early_calls = self.early_calls.map(|left| left.saturating_sub(1));
         self.choose_addition(context)
     }
 
@@ -221,7 +247,7 @@ impl Generator {
         &mut self,
         Context { client, login, now, floors, auditor, .. }: Context<'_>,
     ) -> Call {
-        let (name, body) = (self.pick(&ROOMS), json!({"text": self.unique("text")}));
+        let (name, body) = (self.pick(self.focus.rooms()), json!({"text": self.text()}));
         let room = auditor.shards.latest().rooms.get(&self.name(name));
         let message =
             self.pick_any(room.into_iter().flat_map(|room| &room.entries).filter(|it| it.kind == MESSAGE));
@@ -311,6 +337,13 @@ impl Generator {
             ("publish", 0) => return call.members.as_object_mut()?.remove("body").map(|_| "body_missing"),
             ("publish", 1) => ("body", (0..40).fold(json!(1), |inner, _| json!([inner])), "body_unfit"),
             ("publish", 2) => ("body", "x".repeat(context.body_max).into(), "body_too_large"),
+            ("edit", 0) if context.frame_max <= SMALL_FRAME => {
+                ("body", "x".repeat(context.frame_max).into(), "frame_too_large")
+            }
+            ("refresh", _) if context.setup.focuses => {
+                call.new_token = None;
+                ("token", "no.valid.token".into(), "unauthenticated")
+            }
             ("member_set" | "member_remove", 0) => ("user", "two words".into(), "user_name_invalid"),
             ("block", 0) => ("user", "two words".into(), "user_name_invalid"),
             ("user_set", 0) => ("name", "two\nlines".into(), "malformed"),
@@ -353,7 +386,7 @@ impl Generator {
             0..2 => UNKNOWN_DIRECT.into(),
             2..16 if direct.is_some() => direct.cloned().unwrap_or_default(),
             _ => {
-                let name = self.pick(&ROOMS);
+                let name = self.pick(self.focus.rooms());
                 self.name(name)
             }
         }
@@ -407,7 +440,7 @@ impl Generator {
                 "signal" if !is_subscribed => 1,
                 _ => 10,
             };
-            (*row, weight(row.0) * factor)
+            (*row, self.focus.weight(context.setup, row.0, weight(row.0)) * factor)
         });
         let rows: Vec<(Method, u64)> = rows.collect();
         let mut left = self.below(rows.iter().map(|(_, weight)| weight).sum());
@@ -420,7 +453,20 @@ impl Generator {
     fn member(&mut self, context: Context<'_>, call: &mut Call, name: &str) -> Option<Value> {
         let empty = Room::default();
         let room = context.state().rooms.get(call.room()).map_or(&empty, |room| room);
+        if let Some(value) = self.of_focus(room, call, name) {
+            return Some(value);
+        }
+
         match name {
+            // Without an answer, it could void the tokens of any later scene.
+            "key" if call.is_set("all") => None,
+            "idempotency_key" if !call.gives("key") && (call.is_set("all") || context.setup.keeps_scene) => {
+                Some(self.unique("key").into())
+            }
+            "until_message" if context.setup.keeps_scene => None,
+            "seq" if call.method == "read" && context.setup.keeps_scene => Some(self.seq(room).into()),
+            // Just after an upgrade, the outcome of a reply to another entry stays unknown for seconds.
+            "parent" if context.setup.upgrades => self.percent(35).then(|| self.message(room).into()),
             _ if call.method == "changes" => self.of_changes(context, call, name),
             "key" => self.percent(70).then(|| {
                 let random = u128::from(self.random.next_u64());
@@ -431,7 +477,7 @@ impl Generator {
                 json!(format!("{:032x}", u128::from(context.now.saturating_add_signed(ahead)) << 80 | random))
             }),
             "idempotency_key" => {
-                self.percent(if call.gives("key") { 1 } else { 70 }).then(|| self.unique("key").into())
+                self.percent(if call.gives("key") { 1 } else { 85 }).then(|| self.unique("key").into())
             }
             "epoch" => self.percent(25).then(|| {
                 let former = context.state().deleted.iter().filter(|(name, _)| name == call.room());
@@ -459,7 +505,7 @@ impl Generator {
                 None
             }
             "body" if call.method == "signal" && self.percent(8) => Some("x".repeat(SIGNAL_MAX).into()),
-            "body" => Some(json!({"text": self.unique("text")})),
+            "body" => Some(json!({"text": self.text()})),
             "limit" => self.percent(75).then(|| json!(1 + self.below(5))),
             "before" if call.method == "rooms" => {
                 self.pick_any(context.state().rooms.values()).and_then(|room| self.time(room, 25))
@@ -574,6 +620,8 @@ impl Generator {
                 // Protobuf has no empty list.
                 (0..self.below(5).max(context.is_typed().into())).map(|_| self.user()).collect()
             }),
+            (_, "name") if self.percent(40) => Some(self.marked(FIELD_MARK).into()),
+            (_, "reason") if self.percent(40) => Some(self.text().into()),
             (_, "name" | "reason") => self.percent(75).then(|| self.pick(&["", "Ada L.", "\"🐯\""]).into()),
             (_, "avatar") => self.percent(50).then(|| "a".repeat(self.pick(&[0, 20, 300, 512])).into()),
             ("rooms", "hidden") | (_, "erase") => self.percent(25).then(|| self.percent(80).into()),
@@ -583,15 +631,6 @@ impl Generator {
             }
             _ => self.of_entries(context, room, call, name),
         }
-    }
-
-    /// The members of a `user_delete`, mostly for a user who has written much. `now` is in Unix milliseconds.
-    pub(crate) fn deletion(&mut self, state: &State, now: u64) -> Value {
-        let authors = state.rooms.values().flat_map(|room| &room.entries).map(|entry| &entry.author);
-        let author = self.pick_any(authors.filter(|it| USERS.iter().any(|user| it.starts_with(user))));
-        let (user, erases) = (author.cloned().unwrap_or_else(|| self.user()), self.percent(85));
-        let key = format!("{:032x}", u128::from(now) << 80 | u128::from(self.random.next_u64()));
-        json!({"user": user, "erase": erases, self.pick(&["key", "idempotency_key"]): key})
     }
 
     /// Most calls continue the latest page, and some an earlier one.
@@ -715,7 +754,8 @@ impl Generator {
                 .percent(if call.method == "room_create" { 85 } else { 15 })
                 .then(|| self.pick(&["open", "private"]).into()),
             "members" => self.percent(90).then(|| self.first_members()),
-            "title" => self.percent(2 * chance).then(|| self.pick(&["", "Team", "Launch 🐯"]).into()),
+            "title" if self.percent(chance) => Some(self.marked(FIELD_MARK).into()),
+            "title" => self.percent(chance).then(|| self.pick(&["", "Team", "Launch 🐯"]).into()),
             "meta" => {
                 self.percent(chance).then(|| self.pick(&[json!(null), json!({"topic": "x"}), json!([1])]))
             }

@@ -16,6 +16,7 @@
 //! | `encryption` | fences, handshakes, devices and key packages |
 //! | `attachments` | uploads, the messages that name them, and downloads |
 //! | `request` | refusals that depend only on the command and its token |
+//! | `tables` | refusals for a full table |
 //! | `terminal` | the client of the line protocol |
 //! | `shards` | each shard's states, and floors |
 //! | `state` | rooms, entries, members and keys |
@@ -36,6 +37,7 @@ mod request;
 mod shards;
 mod state;
 mod streams;
+mod tables;
 mod terminal;
 #[cfg(test)]
 mod tests;
@@ -46,7 +48,11 @@ use std::fmt;
 use std::time::Duration;
 
 pub use self::attachments::AttachmentRules;
+#[doc(hidden)]
+pub use self::tables::Table;
 pub use self::workload::{CLIENTS, Step, TERMINAL, Workload};
+#[doc(hidden)]
+pub use self::workload::{Release, Remark};
 
 /// A method's name, and those of its members.
 pub type Method = (&'static str, &'static [&'static str]);
@@ -85,6 +91,18 @@ pub struct Setup {
     pub deletes_in_faults: bool,
     /// `None` if the edges have no store.
     pub attachments: Option<AttachmentRules>,
+    /// Most seeds concentrate on a few methods, one or two rooms and small pages. It suits a driver with many seeds.
+    #[doc(hidden)]
+    pub focuses: bool,
+    /// It is part of each text, so that those of two workloads differ.
+    #[doc(hidden)]
+    pub label: u64,
+    /// The shards have space for the rooms of this many more scenes than usual.
+    #[doc(hidden)]
+    pub extra_scenes: u32,
+    /// No write may be such that the loss of its answer would end the scene.
+    keeps_scene: bool,
+    tables: tables::Tables,
     /// Each user's first share of rooms, and the largest since. `None` if no user can reach a quota.
     shares: Option<(usize, usize)>,
     /// The tenant's share of rooms depends on other tenants.

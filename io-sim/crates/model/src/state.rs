@@ -256,6 +256,12 @@ impl Room {
         own.map(|entry| &**entry).filter(has_text)
     }
 
+    /// The texts and titles of the erased entries.
+    pub(crate) fn erased_texts(&self) -> impl Iterator<Item = &str> {
+        let entries = self.erased.iter().filter_map(|seq| self.entry(*seq));
+        entries.map(|entry| entry.body.text(if entry.kind == SETTINGS { "title" } else { "text" }))
+    }
+
     /// The entries of one kind that name a message as their parent.
     pub(crate) fn children(&self, parent: u64, kind: u64) -> impl Iterator<Item = &Entry> {
         self.entries.iter().map(|entry| &**entry).filter(move |it| (it.parent, it.kind) == (parent, kind))

@@ -15,7 +15,7 @@ use crate::refusals::Refusals;
 use crate::shards::Shards;
 use crate::state::{EDIT, ERASURE, Entry, HANDSHAKE, MEMBER, MESSAGE, REACTION, Room};
 use crate::streams::Stream;
-use crate::{Verdict, require, writes};
+use crate::{Setup, Verdict, require, writes};
 
 pub(crate) const ERASED: &str = ": (erased)";
 const PAGE: u64 = 3;
@@ -49,6 +49,7 @@ pub(crate) fn error_name(line: &str) -> Option<&str> {
 
 impl Visit {
     pub(crate) fn plan(
+        setup: &Setup,
         shards: &Shards,
         login: Login,
         token: &str,
@@ -63,7 +64,13 @@ impl Visit {
             (format!("login {token} {floors}"), Refusals::default()),
             (format!("join {name}"), entered.err().map(Refusals::only).unwrap_or_default()),
         ]);
+        if generator.percent(20) {
+            script.push_front((format!("join {name}"), Refusals::only("not_connected")));
+        }
         if let Ok(room) = entered {
+            if generator.percent(20) {
+                script.push_back((format!("login {token}"), Refusals::only("already_connected")));
+            }
             // Only the answer to another command shows where a page ends.
             script.push_back((format!("history {PAGE}\nfloor"), Refusals::default()));
             let seq = generator.seq(room);
@@ -76,7 +83,7 @@ impl Visit {
                 let call = Call { login: login.clone(), method, members, ..Call::default() };
                 let mut refusals = writes::refusals_in(room, &state.people, &call, When::ANY);
                 refusals.when(!login.may("write", name), "forbidden");
-                writes::SHORTAGES.into_iter().for_each(|name| refusals.perhaps(true, name));
+                setup.tables.allow(&call, setup, &mut refusals);
                 script.extend(refusals.is_certain().then_some((line, refusals)));
             }
         }
@@ -114,7 +121,7 @@ impl Visit {
         let (user, room) = (self.login.user(), &self.room);
         verdict
             .map_err(|it| it.within(format_args!("{user} typed {command:?} for {room} and got {line:?}")))?;
-        if outcome.is_err() && command.starts_with("join") {
+        if outcome.is_err() && command.starts_with("join") && error_name(line) != Some("not_connected") {
             return Ok(Progress::Ended { is_refused: true });
         }
         self.script.pop_front();

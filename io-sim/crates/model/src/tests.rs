@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::auditor::{Auditor, Seen};
 use crate::call::{Answer, Call, Login, Token, When};
-use crate::{Method, Setup, Verdict};
+use crate::{Method, Setup, Table, Verdict};
 
 const METHODS: [Method; 6] = [
     ("room_open", &["room"]),
@@ -45,11 +45,14 @@ fn judge<const N: usize>(rounds: [Vec<Seen>; N]) -> Verdict {
 }
 
 fn judge_with<const N: usize>(has_small_tables: bool, rounds: [Vec<Seen>; N]) -> Verdict {
+    judge_in(Setup { has_small_tables, ..Setup::default() }, rounds)
+}
+
+fn judge_in<const N: usize>(setup: Setup, rounds: [Vec<Seen>; N]) -> Verdict {
     let created = json!({"room": "team", "epoch": 1, "head": 1, "op": 1, "shard": 1});
     let mut first: Vec<Seen> = (0..2).map(|client| Seen::Connected(client, login(client))).collect();
     first.push(answered(0, "room_create", json!({"members": ["bob"]}), Ok(created)));
-    let (mut auditor, setup) =
-        (Auditor::new(), Setup { methods: METHODS.into(), has_small_tables, ..Setup::default() });
+    let (mut auditor, setup) = (Auditor::new(), Setup { methods: METHODS.into(), ..setup });
     let when = When { earliest: 0, latest: 100 };
     [first].into_iter().chain(rounds).try_for_each(|round| auditor.judge_round(&setup, &round, when))
 }
@@ -79,6 +82,35 @@ fn a_repeated_key_must_get_its_first_result() {
     let first = || vec![publish(Ok(commit(2, 2)))];
     assert_eq!(judge([first(), vec![ban(3, 3)], vec![publish(Ok(repeated))]]), Ok(()));
     assert_violates(judge([first(), vec![publish(Ok(commit(3, 3)))]]), "`op` is 3, expected 2");
+}
+
+#[test]
+fn a_shortage_needs_a_full_table_that_the_write_uses() {
+    let with_full = |table| {
+        let mut setup = Setup { has_small_tables: true, ..Setup::default() };
+        setup.tables.user_keys = Some(10);
+        setup.tables.full_at.insert(table, 0);
+        setup
+    };
+    let open = || vec![answered(0, "room_open", json!({"room": "new"}), Err("too_many_rooms"))];
+
+    assert_eq!(judge_in(with_full(Table::Rooms), [open()]), Ok(()));
+    assert_violates(judge_in(with_full(Table::Keys), [open()]), "expected success");
+    assert_violates(
+        judge_in(with_full(Table::Rooms), [vec![publish(Err("too_many_rooms"))]]),
+        "expected success",
+    );
+}
+
+#[test]
+fn a_client_that_cannot_connect_fails_only_after_the_faults() {
+    let minute = 60 * crate::state::SECOND;
+    let mut workload = crate::Workload::new(Setup { calls: 1, ..Setup::default() }, 0, Value::to_string);
+    assert_eq!(workload.tick(minute), Ok(()));
+    assert_eq!(workload.tick(2 * minute), Ok(()));
+
+    workload.calm_down();
+    assert_violates(workload.tick(3 * minute), "still waits for its login");
 }
 
 #[test]

@@ -1,12 +1,22 @@
 //! Clients that make rounds of concurrent calls, for a driver that moves their frames.
 //!
-//! Invariant: a round is judged only if the effect of each of its writes is known. A write whose outcome stays
-//! unknown may still be executed later, so it ends the *scene*, and the next one has new users and rooms.
+//! Invariant: a round is judged only if the effect of each of its writes is known. A write whose outcome cannot be
+//! settled may still be executed later, so it ends the *scene*, and the next one has new users and rooms.
+
+mod deletion;
+mod doubts;
+mod pace;
+mod remarks;
+mod visits;
 
 use std::collections::{BTreeSet, VecDeque};
 
 use serde_json::{Value, json};
 
+use self::doubts::Doubt;
+use self::pace::Pace;
+pub use self::pace::Release;
+pub use self::remarks::Remark;
 use crate::auditor::{Auditor, Seen};
 use crate::call::{Answer, Call, Login, Token, When};
 use crate::generator::{Context, Generator};
@@ -14,8 +24,8 @@ use crate::global::Regions;
 use crate::json::{self, Members as _};
 use crate::people::deletion::Deletion;
 use crate::shards::Floors;
-use crate::terminal::{self, Progress, Visit};
-use crate::{Setup, Verdict, Violation, require};
+use crate::terminal::Visit;
+use crate::{Setup, Table, Verdict, Violation};
 
 /// The number of clients. A driver knows each by its index.
 pub const CLIENTS: usize = CALLERS + 1;
@@ -24,19 +34,16 @@ pub const TERMINAL: usize = CALLERS;
 const CALLERS: usize = 5;
 /// The client that deletes users.
 const BACKEND: usize = 3;
-/// Each scene leaves rooms behind. The last one waits until the faults have ended.
+/// Each scene leaves rooms behind. From this one on, a scene waits until the faults have ended.
 const SCENES: u32 = 4;
 const CONNECT_ID: u64 = 1;
 const MILLISECOND: u64 = 1_000_000;
-/// The pause before a write is sent again, or a client connects again.
+/// The longest pause before a write is sent again, or a client connects again.
 const BACKOFF: u64 = 100 * MILLISECOND;
+/// How often the clients of a round are chosen before it stays empty.
+const CHOICES_MAX: u32 = 4;
 /// After this long, the edge may have lost its session and sent a write again, whose reply is then a duplicate.
 const RESEND: u64 = 250 * MILLISECOND;
-/// The longest wait for the last pushes before a deletion, and for a deletion once the faults have ended.
-const SETTLING: u64 = 1_000 * MILLISECOND;
-const DELETION_MAX: u64 = 40_000 * MILLISECOND;
-/// The entries from which a scene is worth a deletion during the faults.
-const DELETION_ENTRIES: u64 = 6;
 /// The longest wait for the time of a key.
 const KEY_WAIT_MS: u64 = 2_000;
 /// The logins without faults after which a cluster counts as lacking the features of the model.
@@ -83,6 +90,8 @@ struct Client {
     offset: i64,
     /// Its call of this round, until that is answered.
     attempt: Option<Attempt>,
+    /// When it could last have made a call.
+    served_at: u64,
 }
 
 #[derive(Debug)]
@@ -115,6 +124,13 @@ pub struct Workload {
     is_calm: bool,
     old_servers: u32,
     covered: BTreeSet<String>,
+    pace: Pace,
+    doubts: Vec<Doubt>,
+    remarks: Vec<Remark>,
+    /// The marked texts that earlier scenes have erased.
+    erased_texts: Vec<String>,
+    /// A revocation of all tokens has an unknown outcome, and could void those of any later scene.
+    has_lost_tenant: bool,
 }
 
 impl std::fmt::Debug for Workload {
@@ -138,11 +154,12 @@ impl Workload {
                 cluster: None,
                 offset: 0,
                 attempt: None,
+                served_at: 0,
             }
         };
         let (steps, seen, covered) = Default::default();
         let (generator, auditor, clients) =
-            (Generator::new(seed), Auditor::new(), (0..CALLERS).map(client).collect());
+            (Generator::new(seed, setup.label), Auditor::new(), (0..CALLERS).map(client).collect());
         let (sign, began, last_id, scene, is_calm, old_servers) =
             (Box::new(sign), 0, CONNECT_ID, 1, false, 0);
         let mut workload = Self {
@@ -163,7 +180,13 @@ impl Workload {
             is_calm,
             old_servers,
             covered,
+            pace: Pace::default(),
+            doubts: Vec::new(),
+            remarks: Vec::new(),
+            erased_texts: Vec::new(),
+            has_lost_tenant: false,
         };
+        workload.generator.choose_focus(&workload.setup);
         workload.generator.begin_scene(scene);
         if workload.setup.upgrades {
             workload.generator.expect_upgrade();
@@ -198,6 +221,17 @@ impl Workload {
         self.setup.release_3_through = self.setup.release_3_through.max(op);
     }
 
+    /// Promises to report each full table. A shard remembers at least `user_keys` keys of one user.
+    #[doc(hidden)]
+    pub fn expect_table_reports(&mut self, user_keys: u32) {
+        self.setup.tables.user_keys = Some(user_keys);
+    }
+
+    #[doc(hidden)]
+    pub fn note_full_table(&mut self, table: Table, now: u64) {
+        self.setup.tables.full_at.insert(table, now);
+    }
+
     /// Makes no further revocation, because a full table would merge it with others and so end more tokens.
     pub fn end_revocations(&mut self) {
         (self.setup.has_full_revocations, self.setup.deletes_in_faults) = (true, false);
@@ -208,7 +242,12 @@ impl Workload {
     pub fn has_made_calls(&self) -> bool {
         let awaits_expiry = || self.clients.iter().any(|it| it.login.token.is_short());
         let deletes = self.setup.deletes_at_end || self.deletion.is_some();
-        self.has_given_up() || (self.setup.calls == 0 && self.is_round_over() && !awaits_expiry() && !deletes)
+        self.has_given_up()
+            || (self.setup.calls == 0
+                && self.is_round_over()
+                && !awaits_expiry()
+                && !deletes
+                && self.were_all_served())
     }
 
     fn is_round_over(&self) -> bool {
@@ -229,7 +268,7 @@ impl Workload {
     }
 
     fn has_given_up(&self) -> bool {
-        self.scene > SCENES || self.old_servers >= OLD_SERVERS_MAX
+        self.has_lost_tenant || self.old_servers >= OLD_SERVERS_MAX
     }
 
     /// Checks that all pushes have come. That may take a while after the last call.
@@ -250,23 +289,15 @@ impl Workload {
     /// Does what is due. Call it every few milliseconds.
     pub fn tick(&mut self, now: u64) -> Result<(), Violation> {
         self.verdict.clone()?;
-        if self.has_given_up() || (self.scene == SCENES && !self.is_calm) {
+        self.check_progress(now)?;
+        if self.has_given_up() || (self.scene >= SCENES + self.setup.extra_scenes && !self.is_calm) {
             return Ok(());
         }
         if self.deletion.is_some() {
             self.continue_deletion(now)?;
-        } else if self.is_round_over() {
+        } else if self.is_round_over() && !self.settle_doubts(now) {
             self.end_round(now)?;
-            let is_active = self.setup.calls > 0
-                && matches!(self.clients[0].link, Link::Ready)
-                && !self.clients[0].is_early;
-            if self.is_deletion_due(now) {
-                self.begin_deletion(now);
-            } else if self.setup.has_terminal && is_active && self.generator.percent(3) {
-                self.begin_visit(now);
-            } else {
-                self.begin_round(now);
-            }
+            self.begin_next(now);
         }
         for client in 0..CALLERS {
             match (&self.clients[client].link, &self.clients[client].attempt) {
@@ -283,6 +314,30 @@ impl Workload {
         Ok(())
     }
 
+    /// Begins what follows a judged round.
+    fn begin_next(&mut self, now: u64) {
+        if self.settle_doubts(now) {
+            return;
+        }
+        if self.is_deletion_due(now) { self.begin_deletion(now) } else { self.begin_calls(now) }
+    }
+
+    fn begin_calls(&mut self, now: u64) {
+        if !self.take_turn(now) {
+            return;
+        }
+
+        let has_features = matches!(self.clients[0].link, Link::Ready) && !self.clients[0].is_early;
+        if self.setup.has_terminal && has_features && self.generator.percent(3) {
+            return self.begin_visit(now);
+        }
+        for _ in 0..CHOICES_MAX {
+            if self.is_round_over() {
+                self.begin_round(now);
+            }
+        }
+    }
+
     fn end_round(&mut self, now: u64) -> Verdict {
         let skew = self.setup.skew.map_or(u64::MAX, |skew| skew.as_nanos() as u64);
         let when = When { earliest: self.began.saturating_sub(skew), latest: now.saturating_add(skew) };
@@ -290,29 +345,8 @@ impl Workload {
         self.auditor.judge_round(&self.setup, &seen, when)?;
         seen.iter().for_each(|it| self.cover(it));
         self.began = now;
+        self.setup.tables.round_began = now;
         Ok(())
-    }
-
-    fn cover(&mut self, seen: &Seen) {
-        let names = |value: &Value| {
-            value.as_object().into_iter().flat_map(|it| it.keys().cloned()).collect::<Vec<_>>()
-        };
-        match seen {
-            Seen::Answered(call, Answer { outcome: Ok(_), .. }) => {
-                let members =
-                    names(&call.members).into_iter().chain(call.new_token.as_ref().map(|_| "token".into()));
-                self.covered.extend(members.map(|name| format!("{}.{name}", call.method)));
-                self.covered.insert(call.method.into());
-            }
-            Seen::Answered(_, Answer { outcome: Err(error), .. }) => {
-                self.covered.insert(format!("error.{}", error.text("name")));
-            }
-            Seen::Closed(_, _, Some(error)) => drop(self.covered.insert(format!("error.{error}"))),
-            Seen::Pushed(_, push) => {
-                self.covered.extend(names(push).into_iter().map(|it| format!("push.{it}")));
-            }
-            _ => {}
-        }
     }
 
     fn begin_round(&mut self, now: u64) {
@@ -326,8 +360,12 @@ impl Workload {
                 continue;
             }
             if is_revoked
-                || self.generator.percent(2)
-                || (client.is_early && !self.generator.has_early_calls())
+                || self.generator.percent(if client.is_early && self.pace.release == Release::Current {
+                    30
+                } else {
+                    2
+                })
+                || (client.is_early && !self.has_early_calls())
             {
                 // The edge closes a connection whose token is revoked, but cannot close a request.
                 if !is_revoked || self.setup.stateless.contains(&index) {
@@ -338,18 +376,15 @@ impl Workload {
             let (setup, auditor, &Client { ref login, ref floors, body_max, frame_max, .. }) =
                 (&self.setup, &self.auditor, client);
             let ms = (now / MILLISECOND).saturating_add_signed(client.offset);
-            let choose = match client.is_early {
-                true => Generator::choose_early,
-                // Few calls fit between the faults, and one without a key could end the scene.
-                false if setup.deletes_in_faults && !self.is_calm => Generator::choose_addition,
-                false => Generator::choose,
-            };
+            let choose = if client.is_early { Generator::choose_early } else { Generator::choose };
             let call = choose(
                 &mut self.generator,
                 Context { setup, auditor, client: index, login, now: ms, floors, body_max, frame_max },
             );
             let mut others = self.clients.iter().filter_map(|client| client.attempt.as_ref());
-            if !others.any(|it| it.call.excludes(&call) || call.excludes(&it.call)) {
+            if !others.any(|it| it.call.excludes(&call) || call.excludes(&it.call))
+                && !self.disturbs_doubts(&call)
+            {
                 self.clients[index].attempt = Some(Attempt { call, sent: Err(0), follows_unknown: false });
                 self.setup.calls -= 1;
             }
@@ -371,6 +406,7 @@ impl Workload {
         call.acting.iter().for_each(|user| frame["as"] = json!(user));
         call.new_token.iter().for_each(|token| frame[call.method]["token"] = self.token(token).into());
         self.steps.push_back((client, Step::Send(frame)));
+        self.setup.tables.count_key(&call);
         self.seen.push(Seen::Sent(call));
     }
 
@@ -378,6 +414,13 @@ impl Workload {
     fn login(&mut self, index: usize, now: u64) -> Login {
         let revoked = self.auditor.shards.latest().revoked.values().max().map_or(0, |before| before + 1);
         self.generator.login(index, &self.setup, revoked.max(now / MILLISECOND))
+    }
+
+    /// A client's present login with new dates.
+    fn login_again(&mut self, index: usize, now: u64) -> Login {
+        let Token { issued, expires, .. } = self.login(index, now).token;
+        let login = self.clients[index].login.clone();
+        Login { token: Token { issued, expires, ..login.token }, ..login }
     }
 
     pub fn opened(&mut self, index: usize, now: u64) {
@@ -392,7 +435,9 @@ impl Workload {
             && !self.setup.stateless.contains(&index)
             && self.generator.percent(50);
         // A write is repeated with the rights of its first attempt.
-        if self.clients[index].attempt.is_none() && !tries_revoked {
+        if self.clients[index].attempt.is_some() {
+            self.clients[index].login = self.login_again(index, now);
+        } else if !tries_revoked {
             let mut login = self.login(index, now);
             let may_expire =
                 self.setup.skew.is_some() && self.setup.calls > 0 && !self.setup.stateless.contains(&index);
@@ -428,34 +473,42 @@ impl Workload {
         client.link = Link::Closed { until: now + BACKOFF / 4 };
         self.seen.push(Seen::Closed(index, client.login.clone(), error));
         match &client.attempt {
-            Some(Attempt { sent: Ok(_), .. }) => self.retry(index, now, true),
             Some(attempt) if !attempt.call.is_write() => client.attempt = None,
+            Some(Attempt { sent: Ok(_), .. }) => self.retry(index, now, true),
             _ => {}
         }
     }
 
-    /// Handles an attempt that has no final answer. A read is given up.
+    /// Handles an attempt that has no final answer. During faults, a read is given up.
     fn retry(&mut self, client: usize, now: u64, may_have_effect: bool) {
-        let Some(attempt) =
-            self.clients[client].attempt.take().filter(|it| it.call.is_write() && it.call.mistake.is_none())
-        else {
-            return;
-        };
+        let is_needed = |it: &Attempt| (it.call.is_write() || self.is_calm) && it.call.mistake.is_none();
+        let Some(attempt) = self.clients[client].attempt.take().filter(is_needed) else { return };
 
-        // An upload whose reply is lost is never used.
-        let is_harmless = attempt.call.key().is_some() || attempt.call.method == "upload";
-        if may_have_effect && (!is_harmless || attempt.call.method == "revoke") {
-            return self.next_scene(now);
+        let may_have_effect = may_have_effect && attempt.call.is_write();
+        if may_have_effect && !self.can_repeat(&attempt.call) {
+            return self.abandon_scene(now, "write-without-key");
         }
+
+        // The pause grows with the round.
+        let due = now + now.saturating_sub(self.began).min(BACKOFF);
         let follows_unknown = attempt.follows_unknown || may_have_effect;
-        self.clients[client].attempt = Some(Attempt { sent: Err(now + BACKOFF), follows_unknown, ..attempt });
+        self.clients[client].attempt = Some(Attempt { sent: Err(due), follows_unknown, ..attempt });
+    }
+
+    /// Ends a scene without judging its last round, under the exception of this name.
+    fn abandon_scene(&mut self, now: u64, exception: &'static str) {
+        self.excuse(exception);
+        self.next_scene(now);
     }
 
     fn next_scene(&mut self, now: u64) {
         self.setup.deletes_at_end &= self.setup.calls > 0;
-        let revokes_all = |it: &Seen| matches!(it, Seen::Sent(call) if call.is_set("all"));
-        // That revocation could void the tokens of any later scene.
-        self.scene = if self.seen.iter().any(revokes_all) { SCENES + 1 } else { self.scene + 1 };
+        self.has_lost_tenant |=
+            self.seen.iter().any(|it| matches!(it, Seen::Sent(call) if call.is_set("all")));
+        self.erased_texts = self.erased_texts().map(str::to_owned).collect();
+        self.doubts.clear();
+
+        self.scene += 1;
         self.generator.begin_scene(self.scene);
         self.setup.has_earlier_rooms = true;
         (self.auditor, self.seen, self.steps) = (Auditor::new(), Vec::new(), VecDeque::new());
@@ -490,9 +543,10 @@ impl Workload {
     }
 
     fn on_login(&mut self, index: usize, session: &Value, now: u64) {
-        let is_early = !json::items(&session["features"]).contains(&json!("conditions"));
-        if is_early && !self.generator.has_early_calls() {
-            self.old_servers += u32::from(self.is_calm);
+        let is_early = !json::items(&session["features"]).contains(&json!("conditions"))
+            || self.pace.release == Release::Earlier;
+        if is_early && !self.has_early_calls() {
+            self.count_old_server();
             self.hang_up(index, now + BACKOFF, None);
             return;
         }
@@ -506,155 +560,51 @@ impl Workload {
         self.seen.push(Seen::Connected(index, client.login.clone()));
     }
 
+    fn on_temporary_error(&mut self, index: usize, name: &str, now: u64) {
+        self.covered.insert(format!("error.{name}"));
+        let client = &self.clients[index];
+        let Attempt { call, follows_unknown, .. } = client.attempt.as_ref().expect("it was matched");
+
+        // A lost replica keeps its shard at an earlier release. No feature tells that a room can gain regions, or that a
+        // file has space for the change stream.
+        let may_stay_pending = client.is_early
+            || call.method == "changes"
+            || (call.method == "room_update" && call.gives("regions"));
+        if name == "upgrade_pending" && may_stay_pending {
+            if *follows_unknown {
+                self.abandon_scene(now, "unsettled-write");
+            }
+            self.clients[index].attempt = None;
+            return;
+        }
+
+        // A full key table takes no key from the future, and an edge's clock may be minutes ahead.
+        if name == "overloaded" && call.key_time() > Some(now / MILLISECOND + KEY_WAIT_MS) {
+            return self.abandon_scene(now, "unsettled-write");
+        }
+        self.retry(index, now, !WITHOUT_EFFECT.contains(&name));
+    }
+
     fn on_answer(&mut self, index: usize, frame: &Value, now: u64) {
         let (error, name) = (frame.get("error"), frame["error"].text("name"));
         // The model judges slow mode, and erasures may wait for a checkpoint that only other traffic brings.
         if frame["error"]["temporary"] == true && !["slow_mode", "too_many_erasures"].contains(&name) {
-            self.covered.insert(format!("error.{name}"));
-            let Client { is_early, attempt, .. } = &mut self.clients[index];
-            // A lost replica keeps its shard at an earlier release. No feature tells that a room can gain regions.
-            let adds_regions = |call: &Call| call.method == "room_update" && call.gives("regions");
-            if attempt
-                .take_if(|it| (*is_early || adds_regions(&it.call)) && name == "upgrade_pending")
-                .is_some_and(|it| it.follows_unknown)
-            {
-                return self.next_scene(now);
-            }
-            // A full key table takes no key from the future, and an edge's clock may be minutes ahead.
-            let made = self.clients[index].attempt.as_ref().and_then(|it| it.call.key_time());
-            if name == "overloaded" && made > Some(now / MILLISECOND + KEY_WAIT_MS) {
-                return self.next_scene(now);
-            }
-            return self.retry(index, now, !WITHOUT_EFFECT.contains(&name));
+            return self.on_temporary_error(index, name, now);
         }
         let client = &mut self.clients[index];
         let Attempt { call, follows_unknown, .. } = client.attempt.take().expect("it was matched");
-        if error.is_some() && follows_unknown {
-            return self.next_scene(now);
-        }
         let outcome = error.map_or_else(|| Ok(frame[call.method].clone()), |error| Err(error.clone()));
         client.floors.raise(&frame[call.method]);
         if let Some(token) = call.new_token.as_ref().filter(|_| outcome.is_ok()) {
             client.login.token = token.clone();
         }
+        if follows_unknown {
+            if error.is_some() && self.deletion.is_some() && call.method == "user_delete" {
+                return self.abandon_scene(now, "unsettled-write");
+            }
+            self.note_doubt(&call, error);
+        }
         let follows_unknown = follows_unknown || now.saturating_sub(self.began) >= RESEND;
         self.seen.push(Seen::Answered(call, Answer { outcome, follows_unknown }));
-    }
-}
-
-/// The deletion of a user.
-impl Workload {
-    fn is_deletion_due(&mut self, now: u64) -> bool {
-        let Client { link, is_early, .. } = &self.clients[BACKEND];
-        let is_possible = matches!(link, Link::Ready) && !is_early && !self.setup.has_full_revocations;
-        if self.setup.calls > 0 {
-            self.waits_since = now;
-            let entries = || self.auditor.shards.latest().rooms.values().map(|room| room.head()).sum::<u64>();
-            return is_possible
-                && self.setup.deletes_in_faults
-                && !self.is_calm
-                && entries() >= DELETION_ENTRIES;
-        }
-        // It must not hide a push that is missing.
-        self.setup.deletes_at_end &= now < self.waits_since + SETTLING;
-        is_possible && self.setup.deletes_at_end && self.check_settled().is_ok()
-    }
-
-    fn begin_deletion(&mut self, now: u64) {
-        let state = self.auditor.shards.latest();
-        self.deletion = Some(Deletion::plan(state, self.generator.deletion(state, now / MILLISECOND)));
-        self.setup.deletes_in_faults = false;
-        // Its token may lack a right.
-        self.hang_up(BACKEND, now, None);
-    }
-
-    fn continue_deletion(&mut self, now: u64) -> Verdict {
-        let seen = std::mem::take(&mut self.seen);
-        let answers = || seen.iter().filter(|it| matches!(it, Seen::Answered(..)));
-        answers().for_each(|it| self.cover(it));
-        let deletion = self.deletion.as_mut().expect("it has begun");
-        if let Some(Seen::Answered(call, answer)) = answers().next() {
-            deletion.judge(&self.setup, call, answer, now)?;
-        }
-        if !self.is_calm {
-            self.waits_since = now;
-        }
-        require!(
-            now < self.waits_since + DELETION_MAX,
-            "a deletion has not ended, or its user is still connected"
-        );
-        let is_connected = |(index, it): (usize, &Client)| {
-            matches!(it.link, Link::Ready)
-                && deletion.has_revoked(&it.login.token)
-                && !self.setup.stateless.contains(&index)
-        };
-        if deletion.is_judged() && !self.clients.iter().enumerate().any(is_connected) {
-            self.next_scene(now);
-        } else if let Client { link: Link::Ready, attempt: attempt @ None, .. } = &mut self.clients[BACKEND] {
-            let call = deletion.next_call(now).map(|call| Call { client: BACKEND, ..call.clone() });
-            *attempt = call.map(|call| Attempt { call, sent: Err(now), follows_unknown: false });
-        }
-        Ok(())
-    }
-}
-
-/// The terminal's connection.
-impl Workload {
-    fn begin_visit(&mut self, now: u64) {
-        self.auditor.streams.remove(&TERMINAL);
-        self.steps.push_back((TERMINAL, Step::Close));
-        // A line cannot connect as a user.
-        let client = self.generator.below(CALLERS as u64 - 1) as usize;
-        let mut login = self.login(client, now);
-        // During faults, writes without an answer would end many scenes.
-        login.token.cap = (!self.is_calm).then(|| [("*".to_owned(), json!(["read"]))].into_iter().collect());
-        let token = self.token(&login.token);
-        self.visit = Visit::plan(&self.auditor.shards, login, &token, &mut self.generator);
-        self.steps.extend(self.visit.as_ref().map(|_| (TERMINAL, Step::Open)));
-    }
-
-    fn continue_visit(&mut self) {
-        let Some(visit) = &self.visit else { return };
-        match visit.command() {
-            Some(command) => {
-                self.steps.extend(command.lines().map(|line| (TERMINAL, Step::Send(line.into()))));
-            }
-            None => drop(self.auditor.streams.insert(TERMINAL, visit.stream(&self.auditor.shards))),
-        }
-    }
-
-    fn end_visit(&mut self, now: u64, error: Option<&str>) {
-        self.steps.push_back((TERMINAL, Step::Close));
-        match self.visit.take() {
-            Some(visit) if visit.may_write() && error.is_none_or(|it| !WITHOUT_EFFECT.contains(&it)) => {
-                self.next_scene(now);
-            }
-            Some(visit) => self.seen.push(Seen::Closed(TERMINAL, visit.login, error.map(str::to_owned))),
-            None => {}
-        }
-    }
-
-    fn on_line(&mut self, line: &str, now: u64) {
-        let (Some(visit), error) = (&mut self.visit, terminal::error_name(line)) else { return };
-        if visit.command().is_none() {
-            let push = match error {
-                Some("not_member" | "banned" | "room_deleted" | "position_gone") => {
-                    json!({"room": visit.room, "resync": {"name": error}})
-                }
-                Some(_) => return self.end_visit(now, error),
-                None if line.starts_with('[') => json!({"room": visit.room, "line": line}),
-                None => return,
-            };
-            return self.seen.push(Seen::Pushed(TERMINAL, push));
-        }
-        match visit.judge(&self.auditor.shards, line) {
-            Ok(Progress::None) => {}
-            Ok(Progress::Answered) => self.continue_visit(),
-            Ok(Progress::Ended { is_refused }) => {
-                self.visit.take_if(|_| is_refused);
-                self.end_visit(now, error);
-            }
-            Err(violation) => self.verdict = self.verdict.clone().and(Err(violation)),
-        }
     }
 }

@@ -1,8 +1,8 @@
 //! A user's deletion, which ends a scene. A backend orders it, waits until it is done, and reads what is left.
 //!
-//! Invariant: no other call is made meanwhile, so every change since the last round is the deletion's.
+//! Invariant: only that backend calls meanwhile, so every other change since the last round is the deletion's.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ use crate::call::{Answer, Call, Token, When};
 use crate::json::{self, Members as _};
 use crate::refusals::Refusals;
 use crate::state::{ERASURE, MEMBER, REACTION, Role, Room, SECOND, State};
-use crate::writes::{self, SHORTAGES};
+use crate::writes;
 use crate::{Setup, Verdict, reads, require};
 
 const POLL: u64 = SECOND / 4;
@@ -31,6 +31,12 @@ pub(crate) struct Deletion {
     revoked: Option<u64>,
     /// The room and the body of each new entry.
     added: BTreeSet<(String, String)>,
+    /// The backend's writes for the time in which an edge works on the deletion.
+    overlapping: Vec<Call>,
+    /// The bodies of its new messages, by room and sequence.
+    published: BTreeMap<(String, u64), Value>,
+    /// The entries that it has tried to erase itself.
+    contested: BTreeSet<(String, u64)>,
 }
 
 fn call(method: &'static str, members: Value) -> Call {
@@ -63,7 +69,7 @@ fn without(mut state: State, user: &str, erases: bool) -> State {
 
 impl Deletion {
     /// `order` has the members of `user_delete`.
-    pub(crate) fn plan(state: &State, order: Value) -> Self {
+    pub(crate) fn plan(state: &State, order: Value, overlapping: Vec<Call>) -> Self {
         let (user, erases, people) = (order.text("user").to_owned(), order["erase"] == true, &state.people);
         let mut script = VecDeque::from([
             call("user_delete", order.clone()),
@@ -88,7 +94,47 @@ impl Deletion {
             people.blocked_by(&user).map(|it| acting(it, call("direct_open", json!({"users": [user]})))),
         );
         let (before, after) = (state.clone(), without(state.clone(), &user, erases));
-        Self { user, erases, before, after, script, due: 0, revoked: None, added: BTreeSet::new() }
+        Self {
+            user,
+            erases,
+            before,
+            after,
+            script,
+            due: 0,
+            revoked: None,
+            added: BTreeSet::new(),
+            overlapping,
+            published: BTreeMap::new(),
+            contested: BTreeSet::new(),
+        }
+    }
+
+    /// Makes the overlapping writes the next calls, if the script is between two polls. No call may be in flight.
+    pub(crate) fn overlap(&mut self) {
+        let polls = self.script.front().is_some_and(|it| it.method == "user_deletion");
+        if polls && !self.overlapping.is_empty() {
+            self.overlapping.drain(..).rev().for_each(|call| self.script.push_front(call));
+            self.due = 0;
+        }
+    }
+
+    /// The texts that a finished deletion has surely erased. It does not find those that retention has removed.
+    pub(crate) fn erased_texts(&self, setup: &Setup) -> Vec<&str> {
+        if !self.is_judged() || self.revoked.is_none() {
+            return Vec::new();
+        }
+
+        let mut texts = vec![self.before.people.profile(&self.user).text("name")];
+        if self.erases && setup.kept.is_none() {
+            let keeps_all = |room: &&Rc<Room>| {
+                room.removed.1 == 0 && room.settings.retain_bytes == 0 && !room.settings.retain_until_read
+            };
+            texts.extend(self.after.rooms.values().filter(keeps_all).flat_map(|room| room.erased_texts()));
+
+            let reports = self.before.people.reports.iter().filter(|it| it.call.user() == self.user);
+            texts.extend(reports.map(|it| it.call.text("reason")));
+        }
+        texts
     }
 
     pub(crate) fn next_call(&self, now: u64) -> Option<&Call> {
@@ -118,10 +164,16 @@ impl Deletion {
         outcome: &Result<Value, Value>,
         now: u64,
     ) -> Verdict {
+        if call.method == "erase" {
+            self.contested.insert((call.room().into(), call.members.number("seq")));
+        }
+
         let mut refusals = Refusals::default();
-        SHORTAGES
-            .into_iter()
-            .for_each(|name| refusals.perhaps(call.is_write() && setup.has_small_tables, name));
+        setup.tables.allow(call, setup, &mut refusals);
+        // The deletion competes for the entry, and its own entries move retention on.
+        for name in ["position_gone", "too_many_erasures"] {
+            refusals.perhaps(call.method == "erase", name);
+        }
         refusals.perhaps(call.method == "direct_open", "quota_exceeded");
         refusals.perhaps(call.gives("before"), "position_gone");
         let Some(result) = refusals.judge(outcome)? else {
@@ -147,7 +199,17 @@ impl Deletion {
                 let settings = &self.after.rooms[call.room()].settings;
                 result.has("title", &*settings.title).and(result.has("meta", settings.meta.clone()))
             }
-            "room_info" | "direct_open" => Ok(()),
+            "publish" => {
+                self.published
+                    .insert((call.room().into(), result.number("seq")), call.members["body"].clone());
+                Ok(())
+            }
+            "room_delete" => {
+                self.after.rooms.remove(call.room());
+                self.script.retain(|it| it.room() != call.room());
+                Ok(())
+            }
+            "room_info" | "direct_open" | "erase" => Ok(()),
             _ => reads::judge(&self.after, call, outcome, When::ANY),
         }
     }
@@ -196,7 +258,7 @@ impl Deletion {
         let items = json::items(&page["messages"]);
         for item in items {
             let Some(entry) = after.entry(item.number("seq")) else {
-                self.check_added(before, item)?;
+                self.check_added(call.room(), item)?;
                 require!(
                     self.added.insert((call.room().into(), item["body"].to_string())),
                     "{item} is a repeat"
@@ -215,8 +277,13 @@ impl Deletion {
         Ok(())
     }
 
-    /// A new entry is the user's departure, or the erasure of one of their texts.
-    fn check_added(&self, room: &Room, item: &Value) -> Verdict {
+    /// A new entry is the user's departure, the erasure of one of their texts, or a message of the backend.
+    fn check_added(&self, name: &str, item: &Value) -> Verdict {
+        if let Some(body) = self.published.get(&(name.into(), item.number("seq"))) {
+            return item.has("body", body.clone());
+        }
+
+        let room = &self.before.rooms[name];
         let (user, body) = (&*self.user, &item["body"]);
         let is_due = match item.number("kind") {
             MEMBER => room.standing(user).role.is_member() && *body == json!({"user": user, "role": "none"}),
@@ -224,6 +291,8 @@ impl Deletion {
             _ => false,
         };
         require!(is_due, "entry {} has no cause", item["seq"]);
-        item.has("author", user)
+
+        let is_contested = self.contested.contains(&(name.into(), body.number("erased")));
+        item.has_known("author", (!is_contested).then_some(user))
     }
 }

@@ -9,7 +9,7 @@ use crate::call::Call;
 use crate::json::Members as _;
 use crate::refusals::Refusals;
 use crate::state::{Entry, MESSAGE, State};
-use crate::writes::{self, SHORTAGES, Write};
+use crate::writes::{self, Write};
 use crate::{Verdict, require};
 
 pub(crate) const REPORTS: &str = "@reports";
@@ -40,7 +40,7 @@ pub(crate) fn judge(state: &State, write: Write<'_>) -> Verdict<Option<State>> {
         refusals.when(setup.kept.is_none(), "key_conflict");
         refusals.perhaps(true, "key_conflict");
     }
-    SHORTAGES.into_iter().for_each(|name| refusals.perhaps(setup.has_small_tables, name));
+    setup.tables.allow(call, setup, &mut refusals);
     refusals.perhaps(setup.has_tenant_share && reports.is_empty(), "quota_exceeded");
     let Some((result, entry)) = refusals.judge(&answer.outcome)?.zip(entry) else { return Ok(None) };
     if let Some(first) = first {

@@ -15,21 +15,8 @@ use crate::encryption::{self, DEVICE_WRITES};
 use crate::json::Members as _;
 use crate::people::{People, reports};
 use crate::refusals::Refusals;
-use crate::state::{Entry, HANDSHAKE, MESSAGE, Room, State, UsedKey};
+use crate::state::{EDIT, Entry, HANDSHAKE, MESSAGE, Room, State, UsedKey};
 use crate::{Setup, Verdict, attachments, global, request, require};
-
-/// The errors of a shard with small tables. They have no effect, and any write may get them.
-pub(crate) const SHORTAGES: [&str; 6] = [
-    "too_many_rooms",
-    "too_many_erasures",
-    "too_many_revocations",
-    "message_limit",
-    "key_too_old",
-    "key_from_future",
-];
-
-/// The same for release 2 alone.
-const EARLY_SHORTAGES: [&str; 3] = ["too_many_threads", "too_many_members", "too_many_annotations"];
 
 /// A write with its answer.
 #[derive(Clone, Copy)]
@@ -51,7 +38,9 @@ impl Write<'_> {
     pub(crate) fn successor(self, state: &State, result: &Value) -> Verdict<State> {
         let op = result.has_between("op", state.op.max(self.start.op + 1), u64::MAX)?;
         let (time, people) = (state.time.max(result.number("time")), self.tenant.people.clone());
-        Ok(State { op, time, people, may_be_early: self.call.sets_state(), ..state.clone() })
+        let may_be_early =
+            self.call.sets_state() || (self.call.method == "read" && self.answer.follows_unknown);
+        Ok(State { op, time, people, may_be_early, ..state.clone() })
     }
 }
 
@@ -90,12 +79,11 @@ pub(crate) fn judge(state: &State, mut write: Write<'_>) -> Verdict<Option<State
         "the history has the answer"
     );
     match outcome {
-        Err(error) if setup.has_small_tables && SHORTAGES.contains(&error.text("name")) => return Ok(None),
-        Err(error) if setup.upgrades && EARLY_SHORTAGES.contains(&error.text("name")) => return Ok(None),
         Ok(result) if result.get("time").is_some() => write.when = When::at(result.number("time")),
         _ => write.when.earliest = write.when.earliest.max(state.time),
     }
     let mut refusals = refusals(state, write);
+    setup.tables.allow(call, setup, &mut refusals);
     attachments::check_bytes(state, call, setup, &mut refusals);
     if setup.has_tenant_share {
         quotas::check_tenant(state, call, setup.has_earlier_rooms, &mut refusals);
@@ -117,6 +105,16 @@ pub(crate) fn judge(state: &State, mut write: Write<'_>) -> Verdict<Option<State
         rooms::retain(Rc::make_mut(room), setup, is_change || call.method == "read");
     }
     Ok(Some(next))
+}
+
+/// Whether a write could have an effect if it were executed in this state.
+pub(crate) fn may_execute(state: &State, setup: &Setup, call: &Call, when: When) -> bool {
+    let answer = &Answer { outcome: Ok(Value::Null), follows_unknown: true };
+    let write = Write { setup, call, answer, when, floor: 0, start: state, tenant: state };
+    let mut refusals = refusals(state, write);
+    setup.shares.inspect(|shares| quotas::check(state, call, *shares, &mut refusals));
+
+    !refusals.is_certain() && !state.keys.iter().any(|used| used.call.key() == call.key())
 }
 
 /// Whether the room's history surely tells what became of a publish whose key is forgotten.
@@ -187,6 +185,9 @@ fn refusals(state: &State, write: Write<'_>) -> Refusals {
         }
         Ok(room) => {
             let mut refusals = refusals_in(room, people, call, write.when);
+            // Release 2 has a limit of edits.
+            let was_edited = || room.children(call.members.number("seq"), EDIT).next().is_some();
+            refusals.perhaps(write.setup.upgrades && call.method == "edit" && was_edited(), "message_limit");
             global::check_peer_releases(room, call, write.setup, &mut refusals);
             refusals
         }
@@ -215,6 +216,7 @@ pub(crate) fn refusals_in(room: &Room, people: &People, call: &Call, when: When)
     encryption::check_basis(room, call, &mut refusals);
     match call.method {
         "publish" => messages::check_publish(room, call, when, &mut refusals),
+        "report" => _ = target(room, call, &mut refusals),
         "upload" => room.check_writer(call, when, &mut refusals),
         "edit" | "react" => messages::check_annotation(room, call, when, &mut refusals),
         "erase" => messages::check_erasure(room, call, when, &mut refusals),
@@ -236,7 +238,9 @@ fn apply(state: &mut State, write: Write<'_>, result: &Value) -> Verdict {
         }
         "user_set" => state.people_mut().set_profile(call),
         "block" | "unblock" => state.people_mut().set_block(call),
-        name if DEVICE_WRITES.contains(&name) => return state.people_mut().devices.apply(call, result),
+        name if DEVICE_WRITES.contains(&name) => {
+            return state.people_mut().devices.apply(call, result, write.answer.follows_unknown);
+        }
         "inbox_set" => members::set_inbox(state.room_mut(call.room()), call),
         "upload" => {
             return attachments::begin(state.room_mut(call.room()), call, (write.setup, write.when), result);

@@ -1,0 +1,182 @@
+//! How the model's calls are spread over a run.
+//!
+//! With one shard, the ordinary faults leave time for few commits, and the model needs one for most rounds. So its runs
+//! begin with a *model phase*, in which each fault waits for further calls. With a directory, the faults are further
+//! apart, and each stage of an operation gets calls of its own.
+//!
+//! Invariant: some calls are left when the faults end, so that every client has work after healing.
+
+use std::time::Duration;
+
+use tigerchat_model::Workload;
+
+use crate::faults::mix;
+use crate::nemesis::Trouble;
+use crate::workload::notices::Notice;
+use crate::world::World;
+
+/// The calls that follow healing. This and the next counts are for all tenants together.
+const HEALED_LEAST: u32 = 24;
+const HEALED_MOST: u32 = 60;
+/// The calls that the model phase leaves for the ordinary faults.
+const ORDINARY_CALLS: u32 = 20;
+/// The calls for each stage of an operation, and the time over which they are spread.
+const STAGE_CALLS: u32 = 50;
+const DURING_OPERATION: Duration = Duration::from_millis(1_500);
+const AFTER_OPERATION: Duration = Duration::from_millis(400);
+/// The most calls between two faults of the model phase.
+const FAULT_DISTANCE: u64 = 40;
+const PHASE_MAX: Duration = Duration::from_secs(3);
+/// The model phase ends if no call is judged for this long.
+const STALL_MAX: Duration = Duration::from_millis(1_200);
+const POLL: Duration = Duration::from_millis(50);
+
+#[derive(Debug, Default)]
+pub(super) struct Pacing {
+    /// The calls that the model makes in place of the other users, and those that it has judged.
+    pub(super) owed: u32,
+    pub(super) judged: u32,
+    /// In the model phase, the number of judged calls at which the next fault is due.
+    next_fault: Option<u32>,
+    is_calm: bool,
+}
+
+impl super::ApiClients {
+    /// The part of some calls that each tenant makes.
+    fn share(&self, calls: u32) -> u32 {
+        calls / self.workloads.len() as u32
+    }
+
+    pub(super) fn spread_calls(&mut self, reserve: u32, horizon: Duration) {
+        let reserve = self.share(reserve + HEALED_LEAST);
+        self.workloads.iter_mut().for_each(|workload| workload.spread_calls(reserve, horizon));
+    }
+
+    pub(super) fn postpone_deletion(&mut self, waits: bool) {
+        self.workloads.iter_mut().for_each(|workload| workload.postpone_deletion(waits));
+    }
+
+    fn calls_left(&self) -> u32 {
+        self.workloads.iter().map(Workload::calls_left).sum()
+    }
+}
+
+impl World<'_> {
+    pub(crate) fn begin_model(&mut self) {
+        let has_agents = self.has_agents();
+        let Some(api) = &mut self.users.api else { return };
+        api.has_regions |= self.cluster.setup.mix.has(mix::Workload::Relays);
+        api.postpone_deletion(true);
+        if has_agents {
+            api.spread_calls(0, self.drawn.faulty_for / 3);
+        } else {
+            api.spread_calls(ORDINARY_CALLS, Duration::ZERO);
+            api.pacing.owed = api.calls_left();
+            api.pacing.next_fault = Some(u32::from(!self.drawn.timing.troubled_birth));
+            self.users.left -= api.pacing.owed;
+        }
+    }
+
+    pub(crate) fn is_in_model_phase(&self) -> bool {
+        self.users.api.as_ref().is_some_and(|api| api.pacing.next_fault.is_some())
+    }
+
+    /// Crash points strike many times in a row. They follow the model phase, unless they are to hit bootstrap.
+    pub(crate) fn postpones_crash_points(&self) -> bool {
+        self.is_in_model_phase() && !self.drawn.timing.troubled_birth
+    }
+
+    pub(crate) fn run_model_phase(&mut self) {
+        if !self.is_in_model_phase() {
+            return;
+        }
+
+        // The other users keep their calls for the ordinary faults.
+        let kept_calls = std::mem::take(&mut self.users.left);
+        let end = self.now.after(PHASE_MAX);
+        let mut stalls_at = self.now.after(STALL_MAX);
+        while self.now < end.min(stalls_at)
+            && !self.stopped
+            && self.api().calls_left() > ORDINARY_CALLS + HEALED_LEAST
+        {
+            let judged = self.api().pacing.judged;
+            self.run_until(self.now.after(POLL));
+            if self.api().pacing.judged > judged {
+                stalls_at = self.now.after(STALL_MAX);
+            }
+        }
+        self.users.left += kept_calls;
+
+        if self.postpones_crash_points() {
+            self.arm_crash_points();
+        }
+        let horizon = self.drawn.faulty_for / 4;
+        let api = self.api();
+        api.pacing.next_fault = None;
+        api.spread_calls(0, horizon);
+        api.postpone_deletion(false);
+    }
+
+    /// Whether a recurring fault is skipped, because the model has made too few calls since the last one.
+    pub(crate) fn spares_model(&mut self, fault: &Trouble) -> bool {
+        let is_exempt = match fault {
+            // These stop no shard, and would take most turns.
+            Trouble::Intrusion | Trouble::Keep | Trouble::Clear => true,
+            // Most methods wait for the upgrade.
+            Trouble::Restart => !self.users.api.as_ref().is_some_and(|api| api.has_rules),
+            _ => false,
+        };
+        let Some(pacing) = self.users.api.as_mut().map(|api| &mut api.pacing).filter(|_| !is_exempt) else {
+            return false;
+        };
+        let Some(next_fault) = &mut pacing.next_fault else { return false };
+        if pacing.judged < *next_fault {
+            return true;
+        }
+
+        *next_fault = pacing.judged + self.random.below(FAULT_DISTANCE) as u32;
+        false
+    }
+
+    /// Gives the model calls for the stage of an operation that begins now.
+    pub(crate) fn pace_model(&mut self, notice: Notice) {
+        let Some(api) = &mut self.users.api else { return };
+        let horizon = match notice {
+            Notice::Begun(_) => DURING_OPERATION,
+            Notice::Forked(_) => {
+                api.workloads.iter_mut().for_each(Workload::forget_earlier_erasures);
+                DURING_OPERATION
+            }
+            Notice::Ended(..) => AFTER_OPERATION,
+        };
+        if self.healed {
+            return;
+        }
+
+        let least = api.share(STAGE_CALLS + HEALED_LEAST);
+        api.workloads.iter_mut().for_each(|it| it.set_calls_left(it.calls_left().max(least)));
+        api.spread_calls(0, horizon);
+        api.postpone_deletion(!matches!(notice, Notice::Begun(_)));
+    }
+
+    /// Adapts the calls to the run's progress.
+    pub(super) fn follow_phases(&mut self) {
+        let has_operations = self.operations_left() > 0;
+        let has_agents = self.has_agents();
+        let api = self.users.api.as_mut().expect("the run has the model");
+        api.workloads.iter_mut().for_each(|workload| workload.keep_scene(has_operations));
+        if has_agents && !has_operations && api.calls_left() < STAGE_CALLS + HEALED_LEAST {
+            api.postpone_deletion(false);
+        }
+
+        if self.healed && !std::mem::replace(&mut api.pacing.is_calm, true) {
+            let most = api.share(HEALED_MOST);
+            for workload in &mut api.workloads {
+                workload.set_calls_left(workload.calls_left().min(most));
+                workload.calm_down();
+            }
+            // The other users make the calls for which the faults left no time, in large batches.
+            self.users.left += api.pacing.owed.saturating_sub(api.pacing.judged + api.calls_left());
+        }
+    }
+}
