@@ -17,7 +17,6 @@ pub mod application;
 pub mod cluster;
 pub mod disk;
 pub mod drills;
-mod encrypted;
 pub mod faults;
 mod global;
 pub mod nemesis;

@@ -17,10 +17,11 @@ use std::panic::{self, AssertUnwindSafe};
 use std::time::Duration;
 
 use io_sim::faults::Drawn;
-use io_sim::observe::history::clients::{ApplicationEvent, ClientEvent, ClientObserver};
+use io_sim::faults::mix::Workload;
+use io_sim::observe::history::clients::{ApplicationEvent, ClientEvent};
 use io_sim::observe::history::{Observation, Violation};
 use io_sim::observe::trace::Tell;
-use io_sim::{Findings, Observer, Plan, Recipe, RunReport, Simulation, TENANT};
+use io_sim::{Findings, Plan, Recipe, RunReport, Simulation, TENANT};
 use tigerchat_core::wire::entry::Digest;
 use tigerchat_core::wire::frame::Command;
 
@@ -185,19 +186,6 @@ pub(crate) fn setup_of(drawn: &Drawn) -> Setup {
     }
 }
 
-/// The bridge's scenario is built on the simulator, which therefore cannot start it.
-fn simulate<'a>(
-    run: &Simulation,
-    observer: &'a mut Observer<'a>,
-    clients: &'a mut ClientObserver<'a>,
-    watch: Option<Tell<'a>>,
-) -> (RunReport, Findings) {
-    if run.recipe.plan == Plan::MATRIX {
-        return (tigerchat_matrix_scenarios::run(&run.recipe, Some(clients)), Findings::default());
-    }
-    run.run(observer, Some(clients), watch)
-}
-
 /// One run under all checkers. The error is a panic message.
 fn attempt(
     run: &Simulation,
@@ -230,12 +218,10 @@ fn attempt(
                 ClientEvent::Tally(tally) => tracker.observe(*tally),
                 ClientEvent::Cluster(_, record) => activity.observe(record),
                 ClientEvent::Global(region, event) => global.observe(*region, event),
-                ClientEvent::Application(ApplicationEvent::End(counts, _))
-                    if run.recipe.plan == Plan::MATRIX =>
-                {
+                ClientEvent::Application(ApplicationEvent::Counted(Workload::Bridge, counts)) => {
                     (matrix.runs, matrix.sums) = (1, counts.clone());
                 }
-                ClientEvent::Application(ApplicationEvent::End(counts, _)) => {
+                ClientEvent::Application(ApplicationEvent::Counted(_, counts)) => {
                     (encrypted.runs, encrypted.sums) = (1, counts.clone());
                 }
                 _ => {}
@@ -244,9 +230,10 @@ fn attempt(
             model.observe(event);
             judge.observe_client(event)
         };
-        let (report, findings) = simulate(run, &mut observer, &mut clients, watch);
-        // The final state of a run with global rooms or an application is among its events.
-        let has_no_end = run.recipe.plan == Plan::GLOBAL || Plan::APPLICATIONS.contains(&run.recipe.plan);
+        let bridge = tigerchat_matrix_scenarios::workload(run);
+        let (report, findings) = run.run_with(bridge, &mut observer, Some(&mut clients), watch);
+        // The final state of a run with global rooms is among its events.
+        let has_no_end = run.recipe.plan == Plan::GLOBAL;
         let verdict = if has_no_end { judge.verdict() } else { judge.finish(report.end.as_ref()) };
         let verdict = verdict.and_then(|()| simulator_checks(&report));
         let verdict = verdict.map_err(|violation| losses.explain(violation, &findings.lost_ops));

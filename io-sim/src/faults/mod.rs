@@ -6,6 +6,7 @@
 //!
 //! Invariant: every fault is a named knob with a range, and a disabled knob consumes no randomness.
 
+pub(crate) mod applications;
 mod clocks;
 pub(crate) mod cluster;
 mod links;
@@ -93,9 +94,7 @@ impl Plan {
         match drills::sample(self.drills, seed) {
             Some(story) => drills::set_up(Self::CALM.draw(seed), story),
             None if *self == Self::GLOBAL => crate::global::fit(self.sample_faults(seed), seed),
-            None if Self::APPLICATIONS.contains(self) => {
-                crate::application::fit(self.sample_faults(seed), seed)
-            }
+            None if Self::APPLICATIONS.contains(self) => applications::fit(self.sample_faults(seed)),
             None if self.long => long::stretch(self.sample_faults(seed).without_membership_conflicts(), seed),
             None => self.sample_faults(seed).without_membership_conflicts(),
         }

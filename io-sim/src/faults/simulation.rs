@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::RangeInclusive;
 
+use super::applications::OlderStore;
 use super::cluster::Setup;
 use super::mix::{Mix, Operation, Workload};
 use super::recipe::{OFF, Recipe};
@@ -51,6 +52,8 @@ pub struct Simulation {
     pub recipe: Recipe,
     /// `None` for one shard without a directory, where each replica and each edge is a process.
     pub topology: Option<Topology>,
+    /// The stores of its applications that go back in time.
+    pub older: BTreeSet<OlderStore>,
 }
 
 /// The size of a cluster with a directory at the end of its run. The seed chooses what is `None`.
@@ -112,7 +115,7 @@ impl Topology {
 
 impl From<Recipe> for Simulation {
     fn from(recipe: Recipe) -> Self {
-        Self { recipe, topology: None }
+        Self { recipe, topology: None, older: BTreeSet::new() }
     }
 }
 
@@ -120,7 +123,7 @@ impl Simulation {
     /// A seed of the `cluster` plan.
     #[must_use]
     pub fn cluster(seed: u64) -> Self {
-        Self { recipe: Recipe::of(&Plan::SWARM, seed), topology: Some(Topology::default()) }
+        Self { topology: Some(Topology::default()), ..Recipe::of(&Plan::SWARM, seed).into() }
     }
 
     /// A seed of the plan with this name.
@@ -130,7 +133,7 @@ impl Simulation {
     pub fn named(name: &str, seed: u64) -> Result<Self, String> {
         let mut parts = name.split(',');
         let name = parts.next().unwrap_or_default();
-        let mut simulation = match Plan::named(name) {
+        let mut simulation: Self = match Plan::named(name) {
             Some(plan) => Recipe::of(&plan, seed).into(),
             None if name == CLUSTER_PLAN => Self::cluster(seed),
             None => {
@@ -143,6 +146,10 @@ impl Simulation {
             }
         };
         for part in parts {
+            if let Some(names) = part.strip_prefix("older=") {
+                simulation.older = OlderStore::parse(names)?;
+                continue;
+            }
             let topology = simulation.topology.get_or_insert_default();
             let (number, range, text) = match part.split_once('=') {
                 _ if name == Plan::DRILLS.name => {
@@ -161,7 +168,7 @@ impl Simulation {
                 Some(("regions", text)) => (&mut topology.regions, 1..=2, text),
                 _ => {
                     return Err(format!(
-                        "expected nodes=N, shards=N, regions=N, splits=N or with=NAMES after the plan, not {part}"
+                        "expected nodes=N, shards=N, regions=N, splits=N, with=NAMES or older=NAMES after the plan, not {part}"
                     ));
                 }
             };
@@ -174,7 +181,8 @@ impl Simulation {
     /// The configuration of the run, and of its cluster if that has a directory.
     #[must_use]
     pub fn configure(&self) -> (Drawn, Option<Setup>) {
-        let Some(topology) = &self.topology else { return (self.recipe.drawn(), None) };
+        let topology = self.topology.clone().or_else(|| self.topology_for_restore());
+        let Some(topology) = &topology else { return (self.recipe.drawn(), None) };
         let recipe = Recipe { plan: Plan { drills: 0, ..self.recipe.plan.clone() }, ..self.recipe.clone() };
         let mut drawn = recipe.drawn();
         let mut setup = Setup::sample(&recipe, topology);
@@ -188,6 +196,7 @@ impl Simulation {
     /// A message with the line number, what was found and what was expected.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (mut topology, mut rest) = (None, String::new());
+        let mut older = BTreeSet::new();
         for (line, number) in text.lines().zip(1..) {
             let first = line.split_whitespace().next();
             for word in line.split_whitespace() {
@@ -195,6 +204,7 @@ impl Simulation {
                 if let Some(name) = word.strip_prefix("plan=").filter(|_| first == Some("world")) {
                     let named = Self::named(name, 0).map_err(|why| format!("line {number}: {why}"))?;
                     topology = named.topology;
+                    older = named.older;
                     rest.extend(["plan=", named.recipe.plan.name, " "]);
                 } else if let Some((topology, part)) = topology.as_mut().zip(part) {
                     topology.without.insert(part);
@@ -204,22 +214,24 @@ impl Simulation {
             }
             rest.push('\n');
         }
-        Ok(Self { recipe: Recipe::parse(&rest)?, topology })
+        Ok(Self { recipe: Recipe::parse(&rest)?, topology, older })
     }
 }
 
 impl fmt::Display for Simulation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some(Topology { nodes, shards, regions, splits, mix, without }) = &self.topology else {
-            return self.recipe.fmt(f);
-        };
         let plan = self.recipe.plan.name;
+        let older = OlderStore::option(&self.older);
+        let Some(Topology { nodes, shards, regions, splits, mix, without }) = &self.topology else {
+            return f.write_str(&self.recipe.to_string().replacen(plan, &format!("{plan}{older}"), 1));
+        };
         let mut name = if plan == Plan::SWARM.name { CLUSTER_PLAN } else { plan }.to_owned();
         name.extend(nodes.map(|nodes| format!(",nodes={nodes}")));
         name.extend(shards.map(|shards| format!(",shards={shards}")));
         name.extend(regions.map(|regions| format!(",regions={regions}")));
         name.extend(splits.map(|splits| format!(",splits={splits}")));
         name.extend(mix.iter().map(|mix| format!(",with={mix}")));
+        name.push_str(&older);
         f.write_str(&self.recipe.to_string().replacen(plan, &name, 1))?;
         without.iter().try_for_each(|part| writeln!(f, "without {part}"))
     }

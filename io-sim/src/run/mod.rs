@@ -16,6 +16,7 @@ use crate::observe::history::clients::ClientObserver;
 use crate::observe::history::{Final, What};
 use crate::observe::trace::Tell;
 use crate::report::{Findings, RunReport};
+use crate::workload::applications::Supplied;
 use crate::world::network::Place;
 use crate::world::{World, links};
 use crate::{Observer, Recipe, Simulation};
@@ -70,18 +71,26 @@ impl Simulation {
         clients: Option<&'a mut ClientObserver<'a>>,
         emit: Option<Tell<'a>>,
     ) -> (RunReport, Findings) {
-        if self.recipe.plan == Plan::ENCRYPTED {
-            return (
-                crate::application::run(&self.recipe, crate::encrypted::devices, clients),
-                Findings::default(),
-            );
-        }
+        self.run_with(None, observer, clients, emit)
+    }
+
+    /// Like [`Self::run`], with an application from another crate. Only so does a run get the Matrix bridge.
+    #[doc(hidden)]
+    pub fn run_with<'a>(
+        &self,
+        application: Option<Supplied>,
+        observer: &'a mut Observer<'a>,
+        clients: Option<&'a mut ClientObserver<'a>>,
+        emit: Option<Tell<'a>>,
+    ) -> (RunReport, Findings) {
         if self.recipe.plan == Plan::GLOBAL {
             return (crate::global::run(&self.recipe, clients), Findings::default());
         }
         let (recipe, (drawn, cluster)) = (&self.recipe, self.configure());
         let mut world = World::with_cluster(drawn, cluster, recipe.dice, observer);
         world.client_observer = clients;
+        world.add_applications(self, application);
+        world.add_store(recipe.dice);
         if links::sample(&world.drawn, recipe.seed) {
             world.sign_links(recipe.dice);
         }

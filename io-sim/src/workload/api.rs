@@ -96,6 +96,7 @@ pub(crate) struct ApiClients {
     fewest_voters: usize,
     /// The run upgrades from release 2, with calls before that.
     pub(crate) migrates: bool,
+    /// Until the run takes it, to share it with other workloads.
     store: Option<Store>,
 }
 
@@ -212,7 +213,6 @@ impl ApiClients {
             let peers = ["us", "ap", "sa", "af"].map(String::from);
             edge.set_regions(Some(Regions::new("eu", &peers).expect("the names are valid")));
         }
-        edge.set_attachments(self.store.as_ref().and_then(|store| store.settings(edge.config())));
         accept_signed_tokens(edge);
     }
 
@@ -451,7 +451,7 @@ impl World<'_> {
         }
         let frame = self.api().decode(user, payload);
         let (client, now) = (user - self.api().first, self.now);
-        if let Some((reply, store)) = frame.get("upload").zip(self.api().store.as_mut()) {
+        if let Some((reply, store)) = frame.get("upload").zip(self.users.store.as_mut()) {
             store.put(reply, now);
             self.tally_upload(self.users.users[user].tenant);
         }

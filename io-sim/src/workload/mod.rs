@@ -1,6 +1,7 @@
 //! Simulated clients and the calls that they make.
 
 pub(crate) mod api;
+pub(crate) mod applications;
 pub mod calls;
 pub(crate) mod client_codec;
 pub(crate) mod crowd;

@@ -41,6 +41,7 @@ impl World<'_> {
         self.notify_store(notice);
         self.notify_webhooks(notice);
         self.pace_model(notice);
+        self.users.applications.on_notice(notice);
         if let Notice::Ended(operation, tenant) = notice {
             self.tally(Tally::Operated(operation, tenant));
         }

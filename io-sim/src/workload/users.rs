@@ -23,6 +23,8 @@ use crate::observe::history::{Asked, CallId, UserId, Way, What};
 use crate::observe::interner::Interner;
 use crate::observe::situations::Situation;
 use crate::workload::api::ApiClients;
+use crate::workload::api::attachments::Store;
+use crate::workload::applications::Applications;
 use crate::workload::calls::ByCall;
 use crate::workload::client_codec::{self, key_text};
 use crate::workload::crowd::{Crowd, LOBBY};
@@ -76,6 +78,8 @@ pub struct Users {
     pub(crate) interner: Interner,
     pub(crate) erasers: Erasers,
     pub(crate) keys: Keys,
+    pub(crate) applications: Applications,
+    pub(crate) store: Option<Store>,
     pub(crate) crowd: Option<Crowd>,
     pub(crate) views: Option<Box<Views>>,
     pub(crate) api: Option<ApiClients>,
@@ -248,6 +252,8 @@ impl Users {
             api,
             views: None,
             keys,
+            applications: Applications::default(),
+            store: None,
             crowd,
             edge_options,
             users,
@@ -286,6 +292,7 @@ impl Users {
     #[must_use]
     pub fn are_done(&self) -> bool {
         self.left == 0
+            && self.applications.are_done()
             && self.users.iter().all(|user| self.is_served(user))
             && self.crowd.as_ref().is_none_or(|crowd| crowd.is_done(&self.users))
             && self.views.as_deref().is_none_or(Views::are_done)

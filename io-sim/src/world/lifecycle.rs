@@ -77,7 +77,7 @@ impl World<'_> {
     fn new_edge(&self, (place, number): (Place, usize), edge: EdgeId, seed: [u8; 32]) -> Edge {
         let mut config = edge_config(edge, &self.drawn);
         config.cluster = self.config.cluster;
-        if self.has_agents() {
+        if self.has_agents() || self.users.sockets.are_used() {
             admit_residents(&mut config);
         }
         if self.region.is_some() {
@@ -99,6 +99,7 @@ impl World<'_> {
         self.pacing.apply(&mut started, number);
         self.users.webhooks.iter().for_each(|webhooks| webhooks.apply(&mut started));
         self.users.api.iter().for_each(|api| api.apply(&mut started));
+        started.set_attachments(self.store_settings(started.config()));
         self.users.greed.iter().for_each(|greed| greed.apply(&mut started));
         if self.cluster.setup.has_backend || self.users.sockets.are_used() {
             crate::workload::api::accept_signed_tokens(&mut started);

@@ -71,7 +71,7 @@ use crate::workload::api::attachments;
 use crate::workload::residents;
 use crate::workload::users::Users;
 use crate::workload::webhooks::{self, Attempt};
-use crate::workload::{api, tenants, views};
+use crate::workload::{api, applications, tenants, views};
 use crate::world::cipher::Ledger;
 use crate::world::clock::wall;
 use crate::world::cluster::Cluster;
@@ -460,6 +460,9 @@ impl<'a> World<'a> {
         for replica in replicas.iter_mut().filter(|_| self.has_agents()) {
             let is_of_users = |tenant| tenant != SYSTEM && !residents::owns(tenant);
             replica.rooms.retain(|room| is_of_users(tenants::split(&room.room).0));
+        }
+        for replica in &mut replicas {
+            replica.rooms.retain(|room| !applications::owns(tenants::split(&room.room).0));
         }
         for replica in replicas.iter_mut().filter(|_| self.users.api.is_some()) {
             replica.rooms.retain(|room| !api::is_model_room(&room.room));

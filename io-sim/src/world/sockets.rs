@@ -54,6 +54,10 @@ struct Socket {
 }
 
 impl Sockets {
+    pub(crate) fn has_input(&self, id: ConnectionId) -> bool {
+        self.open.get(&id).is_some_and(|socket| !socket.inbox.is_empty())
+    }
+
     pub(crate) fn are_used(&self) -> bool {
         !self.owners.is_empty()
     }

@@ -4,7 +4,7 @@ use serde_json::json;
 use tigerchat_e2ee_core::envelope::{ERASURE, HANDSHAKE};
 use tigerchat_e2ee_core::{Command, Draft, Options};
 
-use crate::host::Host;
+use crate::host::{Backup, Host};
 use crate::link::Network;
 use crate::scenario::{Scenario, Suite, USERS};
 
@@ -20,6 +20,7 @@ impl<S: Suite> Scenario<S> {
         let at = self.pick((0..self.hosts.len()).filter(|at| self.hosts[*at].is_live()).collect())?;
         let (user, until) = (self.hosts[at].user.clone(), self.now + self.below(OFFLINE_MS));
         match self.below(100) {
+            16..22 if self.has_older_stores => self.put_back_store(network, at),
             0..16 if self.is_hostile => self.attack()?,
             0..52 => self.send(at, 0, false),
             52..62 => {
@@ -68,7 +69,7 @@ impl<S: Suite> Scenario<S> {
 
     pub(crate) fn add_host(&mut self, user: &str, mut options: Options) {
         (options.part_bytes, options.approval) = (Some(S::PART_BYTES), self.below(4) == 0);
-        self.hosts.push(Host::new(user, options));
+        self.hosts.push(Host::new(user, options, self.ledger.forks));
     }
 
     pub(crate) fn send(&mut self, at: usize, parent: u64, is_edit: bool) {
@@ -92,20 +93,82 @@ impl<S: Suite> Scenario<S> {
 
     /// Backs up a store, restores one that was backed up, or takes its groups away.
     fn damage_store(&mut self, network: &mut dyn Network, at: usize) {
-        let at = self.hosts.iter().position(|it| it.backup.is_some() && it.is_live()).unwrap_or(at);
-        let (loses_groups, host) = (self.below(4) == 0, &mut self.hosts[at]);
-        if loses_groups {
-            host.store.records.retain(|key, _| !key.contains("/group"));
-        } else if let Some(backup) = host.backup.take_if(|_| host.commands.is_empty()) {
+        let at = self.host_with_backup().unwrap_or(at);
+        if self.below(4) == 0 {
+            self.hosts[at].store.records.retain(|key, _| !key.contains("/group"));
+        } else if self.hosts[at].backup.is_some() && self.hosts[at].commands.is_empty() {
             // No message is in flight, which the restored device could not know of.
-            (host.store, host.was_restored) = (backup, true);
+            self.restore_store(at);
         } else {
-            host.backup.get_or_insert_with(|| host.store.clone());
-            return;
+            return self.back_up_store(at);
         }
-        host.reads_from = usize::MAX;
-        host.crash(network, self.now);
+
+        self.hosts[at].absences.on_damaged_store(self.ledger.drafts.len());
+        self.hosts[at].crash(network, self.now);
         self.count("damaged stores");
         self.send(at, 0, false);
+    }
+
+    /// Backs up a store, or restores one whatever its device is doing. The device must still get every message.
+    fn put_back_store(&mut self, network: &mut dyn Network, at: usize) {
+        let Some(at) = self.host_with_backup() else { return self.back_up_store(at) };
+        self.restore_store(at);
+        self.hosts[at].crash(network, self.now);
+        self.count("older stores");
+    }
+
+    fn host_with_backup(&self) -> Option<usize> {
+        self.hosts.iter().position(|it| it.backup.is_some() && it.is_live())
+    }
+
+    fn back_up_store(&mut self, at: usize) {
+        let Host { backup, store, commands, .. } = &mut self.hosts[at];
+        backup.get_or_insert_with(|| Backup {
+            store: store.clone(),
+            commands: commands.values().cloned().collect(),
+        });
+    }
+
+    fn restore_store(&mut self, at: usize) {
+        let host = &mut self.hosts[at];
+        let backup = host.backup.take().expect("the caller has checked");
+        host.store = backup.store;
+        host.was_restored = true;
+        self.ledger.on_interrupted(backup.commands.iter());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ModelCrypto;
+
+    struct Offline;
+
+    impl Network for Offline {
+        fn open(&mut self) -> u64 {
+            0
+        }
+
+        fn send(&mut self, _: u64, _: String) {}
+
+        fn receive(&mut self, _: u64) -> Option<Option<String>> {
+            Some(None)
+        }
+
+        fn close(&mut self, _: u64) {}
+    }
+
+    #[test]
+    fn an_older_store_lacks_later_records_and_excuses_nothing() {
+        let mut scenario = Scenario::new(ModelCrypto::new(1), 1);
+        scenario.hosts[0].is_ready = true;
+        for key in ["earlier", "later"] {
+            scenario.hosts[0].store.records.insert(key.into(), String::new());
+            scenario.put_back_store(&mut Offline, 0);
+        }
+
+        assert_eq!(Vec::from_iter(scenario.hosts[0].store.records.keys()), ["earlier"]);
+        assert_eq!(scenario.hosts[0].absences.exception(crate::absences::Point::default()), None);
     }
 }

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use tigerchat_e2ee_core::crypto::Crypto;
 use tigerchat_e2ee_core::{Call, Cause, Command, Device, Input, Options, Output, Records, Text, Write};
 
+use crate::absences::Absences;
 use crate::link::{Arrival, Link, Network, number};
 
 #[derive(Clone, Default)]
@@ -38,9 +39,21 @@ impl Store {
         ["/group0/", "/group1/"].map(under).into_iter().filter_map(|it| crypto.load_group(it)).collect()
     }
 
+    /// The device's record of the only room.
+    pub(crate) fn room_state(&self) -> Value {
+        let key = self.records.keys().rfind(|it| it.starts_with("room/") && it.ends_with("/state"));
+        key.map(|it| self.json(it)).unwrap_or_default()
+    }
+
     pub(crate) fn json(&self, key: &str) -> Value {
         self.records.get(key).and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default()
     }
+}
+
+pub(crate) struct Backup {
+    pub(crate) store: Store,
+    /// The commands that had no outcome yet.
+    pub(crate) commands: Vec<Command>,
 }
 
 pub(crate) struct Host<C: Crypto> {
@@ -48,13 +61,14 @@ pub(crate) struct Host<C: Crypto> {
     pub(crate) id: String,
     pub(crate) options: Options,
     pub(crate) store: Store,
-    pub(crate) backup: Option<Store>,
+    pub(crate) backup: Option<Backup>,
     pub(crate) device: Option<Device<C>>,
     /// The commands without an outcome. They are repeated after a crash, as by another tab.
     pub(crate) commands: BTreeMap<String, Command>,
     pub(crate) is_ready: bool,
     /// It must read the drafts from this number on.
     pub(crate) reads_from: usize,
+    pub(crate) absences: Absences,
     pub(crate) was_restored: bool,
     pub(crate) is_revoked: bool,
     pub(crate) has_stopped: bool,
@@ -65,7 +79,7 @@ pub(crate) struct Host<C: Crypto> {
 }
 
 impl<C: Crypto> Host<C> {
-    pub(crate) fn new(user: &str, options: Options) -> Self {
+    pub(crate) fn new(user: &str, options: Options, forks: usize) -> Self {
         Self {
             user: user.into(),
             id: String::new(),
@@ -76,6 +90,7 @@ impl<C: Crypto> Host<C> {
             commands: [(String::new(), Command::Describe)].into(),
             is_ready: false,
             reads_from: usize::MAX,
+            absences: Absences::after_forks(forks),
             was_restored: false,
             is_revoked: false,
             has_stopped: false,
@@ -100,6 +115,11 @@ impl<C: Crypto> Host<C> {
         (self.device, self.in_flight) = Default::default();
     }
 
+    /// How long the device sleeps from this time of its own clock on.
+    pub(crate) fn sleeps_for(&self, clock: u64) -> u64 {
+        if self.inputs.is_empty() && self.asleep.contains(&clock) { self.asleep.end - clock } else { 0 }
+    }
+
     /// Runs the device if it has input or a timer. `clock` is the time that it is told.
     pub(crate) fn step(
         &mut self,
@@ -108,6 +128,9 @@ impl<C: Crypto> Host<C> {
         crypto: impl Fn() -> C,
     ) -> Option<Output> {
         while let Some(arrival) = self.link.receive(network, now, &format!("demo:{}", self.user)) {
+            if let Arrival::Connected(session) = &arrival {
+                self.absences.on_login(session);
+            }
             match arrival {
                 Arrival::Connected(_) if self.device.is_none() => {
                     let device =
@@ -148,6 +171,9 @@ impl<C: Crypto> Host<C> {
                 .flatten()
                 .find(|(name, _)| *name != "id")
                 .expect("it is a reply");
+            if name == "room_info" || name == "history" {
+                self.absences.on_bounds(result, &self.store);
+            }
             let outcome = if name == "error" {
                 Err(serde_json::from_value(result.clone()).expect("it is an error"))
             } else {

@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+mod absences;
 mod actions;
 mod backend;
 mod checkers;
@@ -12,9 +13,11 @@ mod host;
 mod hostile;
 mod link;
 mod model;
+mod pace;
 mod scenario;
 
 pub use self::checkers::Violation;
 pub use self::link::{Arrival, Link, Network, number};
 pub use self::model::ModelCrypto;
+pub use self::pace::Pace;
 pub use self::scenario::{Scenario, Suite};

@@ -9,10 +9,11 @@ use serde_json::{Value, json};
 use tigerchat_e2ee_core::crypto::Crypto;
 use tigerchat_e2ee_core::{Cause, Command, Event, Failure, Options, Output, Write};
 
-use crate::backend::{Backend, Log};
+use crate::backend::{Backend, Log, Written};
 use crate::checkers::{Exclusion, Ledger, Verdict, integrity};
 use crate::host::Host;
 use crate::link::{Network, number};
+use crate::pace::Pace;
 
 pub(crate) const USERS: [&str; 4] = ["ada", "bob", "cy", "eve"];
 const ACTIONS: u32 = 120;
@@ -58,6 +59,7 @@ pub struct Scenario<S: Suite> {
     pub(crate) is_changing_members: bool,
     pub(crate) recovery_keys: BTreeMap<String, String>,
     pub(crate) is_hostile: bool,
+    pub(crate) has_older_stores: bool,
     pub(crate) now: u64,
     /// How far the devices' clocks have jumped.
     pub(crate) leap: u64,
@@ -67,6 +69,7 @@ pub struct Scenario<S: Suite> {
     /// The time of the next action, or the deadline of a calm phase.
     due: u64,
     actions_left: u32,
+    pace: Pace,
     serial: u64,
     earlier_log: Log,
 }
@@ -91,32 +94,34 @@ impl<S: Suite> Scenario<S> {
             is_changing_members: false,
             recovery_keys: BTreeMap::new(),
             is_hostile: seed % 2 == 1,
+            has_older_stores: false,
             now: 0,
             leap: 0,
             counts: BTreeMap::new(),
             random: ChaCha8Rng::seed_from_u64(seed),
             phase: Phase::Creation,
-            due: u64::MAX,
+            due: CALM_PHASE_MS,
             actions_left: ACTIONS,
+            pace: Pace::default(),
             serial: 0,
             earlier_log: Log::new(),
         };
         it.backend.room = format!("room{seed}");
-        it.ledger.has_losses = seed.is_multiple_of(5);
-        let retain_bytes = if it.ledger.has_losses { 10 * S::PART_BYTES } else { 0 };
-        it.backend.write(
-            None,
-            "room_create",
-            json!({"encrypted": true, "members": it.users, "retain_bytes": retain_bytes}),
-        );
+        it.ledger.has_retention = seed.is_multiple_of(5);
+        it.create_room();
         it.users.clone().iter().for_each(|user| it.add_host(user, Options::default()));
         it
     }
 
-    /// The share of its actions that it has taken, in percent. Faults of the cluster must end at 100.
-    #[must_use]
-    pub fn progress(&self) -> u32 {
-        100 - (100 * self.actions_left).div_ceil(ACTIONS)
+    /// Also puts back older stores at any moment, and excuses nothing that their devices then miss.
+    pub fn enable_older_stores(&mut self) {
+        self.has_older_stores = true;
+    }
+
+    fn create_room(&mut self) {
+        let retain_bytes = if self.ledger.has_retention { 10 * S::PART_BYTES } else { 0 };
+        self.backend
+            .create_room(json!({"encrypted": true, "members": self.users, "retain_bytes": retain_bytes}));
     }
 
     #[must_use]
@@ -124,18 +129,11 @@ impl<S: Suite> Scenario<S> {
         &self.counts
     }
 
-    /// The cluster has been replaced by a backup that has the room.
-    pub fn on_restore(&mut self) {
-        self.count("restores of the cluster");
-        self.backend.reread();
-        (self.ledger.has_losses, self.ledger.was_restored) = (true, true);
-    }
-
     /// Returns whether it has ended. `now` is in milliseconds.
     pub fn tick(&mut self, network: &mut dyn Network, now: u64) -> Verdict<bool> {
         self.now = now;
-        if let Some((write, reply)) = self.backend.step(network, now) {
-            self.on_written(&write, &reply);
+        if let Some(written) = self.backend.step(network, now) {
+            self.on_written(&written);
         }
         for at in 0..self.hosts.len() {
             let (host, clock) = (&mut self.hosts[at], now * SPEED + self.leap);
@@ -152,8 +150,9 @@ impl<S: Suite> Scenario<S> {
             (self.phase, self.due) = (Phase::Healing, now + CALM_PHASE_MS);
             self.backend.write(None, "room_update", json!({"retain_bytes": 0}));
             self.users.iter().for_each(|user| self.backend.write(None, "member_set", json!({"user": user})));
-        } else if now >= self.due {
-            (self.actions_left, self.due) = (self.actions_left - 1, now + self.below(ACTION_MS));
+        } else if now >= self.due && !self.pace.holds_back(self.actions_left) {
+            self.actions_left -= 1;
+            self.due = now + self.below(ACTION_MS) + self.pace.delay(self.actions_left, ACTION_MS / 2);
             self.act(network);
         }
         Ok(false)
@@ -161,6 +160,9 @@ impl<S: Suite> Scenario<S> {
 
     /// Begins the next phase once all is done.
     fn advance(&mut self) -> Verdict<bool> {
+        if self.pace.has_faults() {
+            self.due = self.now + CALM_PHASE_MS;
+        }
         let busy = self
             .hosts
             .iter()
@@ -216,6 +218,7 @@ impl<S: Suite> Scenario<S> {
         let crashes = self.phase == Phase::Actions && !output.writes.is_empty() && self.below(odds) == 0;
         if !crashes || self.below(2) == 0 {
             self.hosts[at].has_stopped = output.events.iter().any(|it| matches!(it, Event::Stopped { .. }));
+            self.backend.is_stale |= !output.writes.is_empty();
             for write in output.writes {
                 if let Write::Text { text } = &write {
                     self.count(if text.body.is_some() { "texts read" } else { "unreadable entries" });
@@ -229,7 +232,15 @@ impl<S: Suite> Scenario<S> {
             self.hosts[at].crash(network, self.now);
             return Ok(());
         }
-        self.ledger.on_position(&self.hosts[at], &self.backend.room)?;
+
+        let host = &mut self.hosts[at];
+        if host.has_stopped {
+            host.link.close(network, u64::MAX);
+        }
+        if let Some((_, Some(_))) = host.device.as_ref().and_then(|it| it.position(&self.backend.room)) {
+            host.absences.on_current(&host.store);
+        }
+        self.ledger.on_position(host, &self.backend.room)?;
         for call in &output.calls {
             self.ledger.on_call(&self.suite, &self.hosts[at], call)?;
             self.hosts[at].call(network, call);
@@ -268,7 +279,8 @@ impl<S: Suite> Scenario<S> {
                 );
             }
             (Some(Command::Send(draft)), Ok(position)) => {
-                self.ledger.on_sent(&draft, number(&position["seq"]));
+                let draft = self.ledger.on_sent(&draft, &position);
+                host.absences.on_sent(draft, number(&position["seq"]));
             }
             (Some(Command::Revoke(device)), Ok(_)) => {
                 self.ledger.exclude(&device, Exclusion::FromDraft(next));
@@ -290,9 +302,9 @@ impl<S: Suite> Scenario<S> {
             (Some(command), Err(error)) if !host.is_revoked => {
                 let is_of_race = ["not_member", "parent_unknown", "message_erased", "position_gone"]
                     .contains(&&*error.name);
-                let is_of_restore = self.ledger.was_restored && error.code < Cause::LinkRequired as u32;
+                let is_of_fork = self.ledger.forks > 0 && names_what_is_lost(&command, &error);
                 integrity::check_progress(
-                    self.phase <= Phase::Healing && (is_of_race || is_of_restore),
+                    self.phase <= Phase::Healing && (is_of_race || is_of_fork),
                     || format!("{command:?} has failed: {error}"),
                 )?;
             }
@@ -301,15 +313,22 @@ impl<S: Suite> Scenario<S> {
         Ok(())
     }
 
-    fn on_written(&mut self, write: &Value, reply: &Value) {
+    fn on_written(&mut self, written: &Written) {
+        let Written { command: write, reply, was_repeated } = written;
         if let Some(user) = write["member_set"]["user"].as_str() {
             self.is_changing_members = false;
+            // A fork has undone the user's return, or the operator has repeated a lost removal.
+            if self.ledger.forks > 0 && (*was_repeated || reply["member_set"]["duplicate"] != true) {
+                self.members.remove(user);
+            }
             self.members.entry(user.into()).or_insert(self.ledger.drafts.len());
             self.ledger.readmit(user, number(&reply["member_set"]["seq"]));
         } else if let Some(user) = write["member_remove"]["user"].as_str() {
             self.is_changing_members = false;
-            self.ledger.exclude(user, Exclusion::Between(number(&reply["member_remove"]["seq"]), u64::MAX));
+            self.ledger.on_removal(user, &reply["member_remove"]);
             self.count("removals");
+        } else if write["erase"].is_object() {
+            self.ledger.on_erasure(number(&write["erase"]["seq"]));
         } else if write["as"].is_string() && reply["error"].is_null() {
             self.count("hostile entries");
         }
@@ -335,5 +354,56 @@ impl<S: Suite> Scenario<S> {
 
     pub(crate) fn pick<T>(&mut self, mut items: Vec<T>) -> Option<T> {
         (!items.is_empty()).then(|| items.swap_remove(self.below(items.len() as u64) as usize))
+    }
+}
+
+/// Whether a command may have failed because a fork has taken its room or its parent away.
+fn names_what_is_lost(command: &Command, error: &Failure) -> bool {
+    match &*error.name {
+        "room_unknown" | "room_deleted" => true,
+        // Another entry may have the parent's position now.
+        "position_ahead" | "forbidden" => matches!(command, Command::Send(draft) if draft.parent > 0),
+        _ => false,
+    }
+}
+
+/// What a cluster with faults needs.
+impl<S: Suite> Scenario<S> {
+    /// The share of its actions that it has taken, in percent.
+    #[must_use]
+    pub fn progress(&self) -> u32 {
+        100 - (100 * self.actions_left).div_ceil(ACTIONS)
+    }
+
+    /// The cluster has a new id, and may have lost anything. All connections have ended.
+    pub fn on_restore(&mut self) {
+        self.count("restores of the cluster");
+        self.ledger.forks += 1;
+        for host in &mut self.hosts {
+            host.absences.on_fork();
+            self.ledger.on_interrupted(host.commands.values());
+        }
+
+        self.backend.reread();
+        self.create_room();
+    }
+
+    /// When it needs its next tick, unless a frame arrives before then.
+    #[must_use]
+    pub fn deadline(&self) -> u64 {
+        let clock = self.now * SPEED + self.leap;
+        let running = self.hosts.iter().filter(|it| !it.has_stopped);
+        let hosts = running.map(|it| it.link.deadline(self.now + it.sleeps_for(clock).div_ceil(SPEED)));
+        let action = (!self.pace.holds_back(self.actions_left)).then_some(self.due);
+        hosts.chain(action).fold(self.backend.deadline(), u64::min)
+    }
+
+    pub fn set_pace(&mut self, pace: Pace) {
+        self.pace = pace;
+    }
+
+    /// The name of an exception for each result that was excused since the last call.
+    pub fn take_exceptions(&mut self) -> Vec<&'static str> {
+        self.ledger.exceptions.take()
     }
 }

@@ -6,6 +6,7 @@ use io_sim::application::{Arrival, Link, Network, number};
 use serde_json::{Value, json};
 
 use crate::ledger::ROOMS;
+use crate::writes::Writes;
 
 const PAUSE_MS: u64 = 30;
 
@@ -27,6 +28,11 @@ struct Client {
 pub(crate) type Answered = ((Value, u64), Value);
 
 impl Client {
+    fn deadline(&self) -> u64 {
+        let has_work = self.asked.is_none() && !self.commands.is_empty();
+        self.link.deadline(if has_work { self.resume_at } else { u64::MAX })
+    }
+
     fn step(&mut self, cluster: &mut dyn Network, now: u64) -> Option<Answered> {
         while let Some(arrival) = self.link.receive(cluster, now, "demo-server:backend") {
             match arrival {
@@ -53,6 +59,10 @@ pub(crate) struct Backend {
     /// By room, the entries as they were first read.
     pub(crate) logs: [Log; 3],
     pub(crate) entries_read: u64,
+    /// The last page of the change stream was its end.
+    pub(crate) is_at_head: bool,
+    /// The entries from before the last fork, by their chain value.
+    earlier: BTreeMap<String, Value>,
     writer: Client,
     reader: Client,
     cursor: Option<String>,
@@ -74,21 +84,51 @@ impl Backend {
         self.writer.commands.is_empty()
     }
 
-    /// A write that is repeated in a restored cluster would be a second entry.
-    pub(crate) fn on_restore(&mut self) {
-        for client in [&mut self.writer, &mut self.reader] {
-            (client.commands, client.asked) = Default::default();
-        }
-        (self.logs, self.cursor) = Default::default();
+    /// Moves the newest command to the front. No command may be in flight.
+    pub(crate) fn hasten_last(&mut self) {
+        assert!(self.writer.asked.is_none());
+        self.writer.commands.rotate_right(1);
+    }
+
+    pub(crate) fn is_uploading(&self) -> bool {
+        self.writer.commands.front().is_some_and(|it| it.0["upload"].is_object())
+    }
+
+    pub(crate) fn deadline(&self) -> u64 {
+        self.writer.deadline().min(self.reader.deadline())
+    }
+
+    /// Reads the logs from their start again.
+    pub(crate) fn on_fork(&mut self, writes: &mut Writes) {
+        // Only a command that has been sent has an id.
+        self.writer.commands.retain(|(command, _)| {
+            if command["id"].is_null() {
+                return true;
+            }
+            writes.note(command, &Value::Null);
+            // A lost text stays in Matrix, so its repeat would be a second event.
+            command["publish"].is_null() && command["edit"].is_null()
+        });
+        self.writer.asked = None;
+
+        self.reader.commands.clear();
+        self.reader.asked = None;
+        self.cursor = None;
+        self.is_at_head = false;
+        let entries = std::mem::take(&mut self.logs).into_iter().flat_map(Log::into_values);
+        self.earlier.extend(entries.map(|it| (it["chain"].to_string(), it)));
     }
 
     pub(crate) fn step(&mut self, cluster: &mut dyn Network, now: u64) -> Option<Answered> {
         if let Some((_, frame)) = self.reader.step(cluster, now) {
+            self.is_at_head = frame["changes"]["more"] == false;
             self.cursor = frame["changes"]["cursor"].as_str().map(String::from);
             for item in frame["changes"]["items"].as_array().into_iter().flatten() {
                 let room = ROOMS.iter().position(|it| item["room"] == *it).expect("there is no other room");
                 if item["event"].is_object() {
-                    self.logs[room].insert(number(&item["event"]["seq"]), item["event"].clone());
+                    let earlier = self.earlier.remove(&item["event"]["chain"].to_string());
+                    let slot = self.logs[room].entry(number(&item["event"]["seq"]));
+                    slot.or_insert(earlier.unwrap_or_else(|| item["event"].clone()));
                     self.entries_read += 1;
                 }
             }

@@ -9,10 +9,12 @@ use std::rc::Rc;
 
 use io_sim::application::{Arrival, Link, Network, number};
 use serde_json::Value;
-use tigerchat_matrix_core::{Bridge, Failure, LinkStatus, Login, Names, Output, Store, Timing};
+use tigerchat_matrix_core::{
+    Bridge, Code, Failure, LinkStatus, Login, Names, Output, Report, Request, Store, Timing,
+};
 
 use crate::homeserver::Homeserver;
-use crate::ledger::{Ledger, SECRET};
+use crate::ledger::{Ledger, ROOMS, SECRET};
 
 /// Longer than the homeserver takes for a change of members. Nothing can recall a slower invitation.
 const RESTART_MS: u64 = 30;
@@ -21,9 +23,11 @@ pub(crate) fn names() -> Names {
     Names { server: "example.org".into(), prefix: "tc".into() }
 }
 
+pub(crate) type Rows = BTreeMap<String, String>;
+
 #[derive(Debug, Default)]
 struct Memory {
-    rows: RefCell<BTreeMap<String, String>>,
+    rows: RefCell<Rows>,
     /// The values before the uncommitted writes.
     undo: RefCell<Vec<(String, Option<String>)>>,
     text: RefCell<Option<String>>,
@@ -73,6 +77,14 @@ pub(crate) struct Host {
     /// The results of `link`, by ticket.
     pub(crate) linked: Vec<(u64, Result<LinkStatus, Failure>)>,
     pub(crate) starts: u64,
+    /// The rooms that the bridge has reported as missing after a fork.
+    pub(crate) replaced: Vec<usize>,
+    /// The messages, edits and reactions that earlier starts have carried.
+    carried: u64,
+    /// The commands in flight, by their id.
+    asked: BTreeMap<u64, Value>,
+    /// The results of `upload`, by their URL.
+    uploads: BTreeMap<String, Value>,
     store: Rc<Memory>,
     link: Link,
     starts_at: u64,
@@ -81,6 +93,27 @@ pub(crate) struct Host {
 impl Host {
     pub(crate) fn commit(&self) {
         self.store.undo.take();
+    }
+
+    pub(crate) fn rows(&self) -> Rows {
+        self.store.rows.borrow().clone()
+    }
+
+    /// Stops the bridge, and replaces its database.
+    pub(crate) fn put_back(&mut self, rows: Rows, cluster: &mut dyn Network, ledger: &mut Ledger) {
+        self.crash(cluster, ledger);
+        self.store.rows.replace(rows);
+    }
+
+    pub(crate) fn carried(&self) -> u64 {
+        self.carried + self.bridge.iter().flat_map(|it| it.totals().carried).sum::<u64>()
+    }
+
+    pub(crate) fn deadline(&self) -> u64 {
+        match &self.bridge {
+            Some(bridge) => bridge.deadline().unwrap_or(u64::MAX).min(self.link.deadline(u64::MAX)),
+            None => self.starts_at,
+        }
     }
 
     /// The keys of the rows that belong to links.
@@ -104,8 +137,21 @@ impl Host {
         let was_open = self.link.is_open;
         while let Some(arrival) = self.link.receive(cluster, now, "demo-server:matrix") {
             match arrival {
-                Arrival::Connected(session) => bridge.connected(now, login(&session)),
-                Arrival::Frame(frame) => bridge.receive(&frame.to_string()),
+                Arrival::Connected(session) => {
+                    self.asked.clear();
+                    // Under a new cluster id, its tasks restart.
+                    homeserver.forget_limits();
+                    bridge.connected(now, login(&session));
+                }
+                Arrival::Frame(frame) => {
+                    let command = self.asked.remove(&number(&frame["id"])).unwrap_or_default();
+                    ledger.writes.note(&command, &frame);
+                    ledger.writes.note_retention(&command, &frame);
+                    if let Some(url) = frame["upload"]["url"].as_str() {
+                        self.uploads.insert(url.into(), frame["upload"].clone());
+                    }
+                    bridge.receive(&frame.to_string());
+                }
             }
         }
         if was_open && !self.link.is_open {
@@ -147,15 +193,37 @@ impl Host {
     ) {
         match output {
             Output::Chat(frame) => {
-                self.link.send(cluster, &serde_json::from_str(&frame).expect("it is JSON"));
+                let command: Value = serde_json::from_str(&frame).expect("it is JSON");
+                ledger.writes.note(&command, &Value::Null);
+                self.link.send(cluster, &command);
+                self.asked.insert(number(&command["id"]), command);
+            }
+            Output::Matrix(id, request) if !self.use_store(&request, cluster) => {
+                ledger.notes.push(format!("the store refuses {request:?}"));
+                homeserver.refuse((self.starts, id), ledger.now);
             }
             Output::Matrix(id, request) => homeserver.submit((self.starts, id), request, ledger),
             Output::Reconnect => self.link.close(cluster, ledger.now),
             Output::Linked(ticket, result) => self.linked.push((ticket, result)),
             Output::Report(room, report) => {
                 ledger.notes.push(format!("the bridge reports for {room}: {report:?}"));
+                let room = ROOMS.iter().position(|it| *it == room).expect("there is no other room");
+                match &report {
+                    Report::Blocked(_, failure) if failure.is(Code::RoomReplaced) => self.replaced.push(room),
+                    Report::Upgraded(_) | Report::Deleted => ledger.link_changes[room] += 1,
+                    _ => {}
+                }
                 ledger.reports.push(report);
             }
+        }
+    }
+
+    /// Does a request's part in the store of attachments. Returns false if the store refuses it.
+    fn use_store(&self, request: &Request, cluster: &mut dyn Network) -> bool {
+        match request {
+            Request::CopyToMatrix { url, .. } => cluster.has_object(url),
+            Request::CopyToStore { url, .. } => cluster.put_object(&self.uploads[url]),
+            _ => true,
         }
     }
 
@@ -163,6 +231,8 @@ impl Host {
         ledger.count("crashes of the bridge");
         ledger.notes.push("the bridge crashes".into());
         self.store.roll_back();
+        self.carried = self.carried();
+        self.replaced.clear();
         let longest = if ledger.chance(25) { 1_000 } else { 60 };
         (self.bridge, self.is_doomed, self.starts_at) =
             (None, false, ledger.now + RESTART_MS + ledger.below(longest));

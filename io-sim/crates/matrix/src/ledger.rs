@@ -1,11 +1,14 @@
 //! What a run has done, for the checkers and the report, and its random numbers.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use serde_json::Value;
 use tigerchat_matrix_core::Report;
+
+use crate::writes::Writes;
 
 /// Every text and every emoji has it.
 pub(crate) const SECRET: &str = "secret-";
@@ -24,8 +27,9 @@ pub(crate) struct Draft {
     pub(crate) is_edit: bool,
     /// Whether its room had a link when it was written.
     pub(crate) is_linked: bool,
-    /// It was written after all faults, so it must arrive in any run.
-    pub(crate) is_calm: bool,
+    /// The numbers of changes to its room's link, and of the cluster's forks, before it was written.
+    pub(crate) link_changes: u32,
+    pub(crate) forks: usize,
 }
 
 /// An answered write, after which a Matrix user is a member of the private room, or is not.
@@ -35,6 +39,9 @@ pub(crate) struct Membership {
     pub(crate) is_member: bool,
     pub(crate) seq: u64,
     pub(crate) asked_at: u64,
+    pub(crate) result: Value,
+    /// The number of forks before its result.
+    pub(crate) forks: usize,
 }
 
 #[derive(Debug)]
@@ -43,11 +50,13 @@ pub(crate) struct Ledger {
     pub(crate) drafts: Vec<Draft>,
     pub(crate) memberships: Vec<Membership>,
     pub(crate) reports: Vec<Report>,
-    /// By room: whether retention, a restore or the end of a link may have kept something from crossing.
-    pub(crate) has_losses: [bool; 3],
+    pub(crate) writes: Writes,
+    /// By room, how often its link has begun, ended or moved to another Matrix room.
+    pub(crate) link_changes: [u32; 3],
+    /// The exceptions that have been used and not yet reported.
+    pub(crate) exceptions: RefCell<Vec<&'static str>>,
     /// When the operator has asked for the open room to be linked again.
     pub(crate) relinked_at: Vec<u64>,
-    pub(crate) was_restored: bool,
     pub(crate) has_retention: bool,
     /// A row of the bridge's store that had a text.
     pub(crate) stored_text: Option<String>,
@@ -63,9 +72,10 @@ impl Ledger {
             drafts: Vec::new(),
             memberships: Vec::new(),
             reports: Vec::new(),
-            has_losses: [false; 3],
+            writes: Writes::default(),
+            link_changes: [0; 3],
+            exceptions: RefCell::default(),
             relinked_at: Vec::new(),
-            was_restored: false,
             has_retention: false,
             stored_text: None,
             counts: BTreeMap::new(),
@@ -99,12 +109,16 @@ impl Ledger {
         *self.counts.entry(name).or_default() += count;
     }
 
-    /// Returns its text.
+    /// Returns its text, which begins with a mark for the search of disks.
     pub(crate) fn draft(&mut self, draft: Draft) -> String {
         self.count("drafts");
         self.drafts.push(draft);
-        format!("{SECRET}{}", self.drafts.len() - 1)
+        format!("mtext-10-{0:06}. {SECRET}{0}", self.drafts.len() - 1)
     }
+}
+
+pub(crate) fn draft_in_body(body: &Value) -> Option<usize> {
+    draft_in(body).or_else(|| draft_in(&body["text"]))
 }
 
 /// The number of the draft that a text ends with.

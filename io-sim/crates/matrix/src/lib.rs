@@ -10,12 +10,28 @@ mod checkers;
 mod homeserver;
 mod host;
 mod ledger;
+mod older;
 mod scenario;
+mod writes;
 
+use io_sim::application::Application;
+use io_sim::faults::mix::Workload;
 use io_sim::observe::history::clients::ClientObserver;
-use io_sim::{Recipe, RunReport};
+use io_sim::{Recipe, RunReport, Simulation};
 
-/// Runs a seed of the plan `matrix`. The last event has the checkers' verdict.
+/// Runs a seed of the plan `matrix`. The application's last event has the checkers' verdict.
 pub fn run(recipe: &Recipe, observer: Option<&mut ClientObserver<'_>>) -> RunReport {
-    io_sim::application::run(recipe, |seed, _| Box::new(scenario::Scenario::new(seed)), observer)
+    io_sim::application::run(recipe, |seed, _| Box::new(scenario::Scenario::new(seed, &[].into())), observer)
+}
+
+/// The bridge of a run, if it has that workload. The simulator cannot make it, because this crate is built on it.
+#[doc(hidden)]
+#[must_use]
+pub fn workload(run: &Simulation) -> Option<(Workload, Box<dyn Application>)> {
+    if !run.has_workload(Workload::Bridge) {
+        return None;
+    }
+
+    let [seed, _] = io_sim::application::seeds(&run.recipe);
+    Some((Workload::Bridge, Box::new(scenario::Scenario::new(seed, &run.older))))
 }

@@ -1,10 +1,10 @@
 //! The course of a scenario: the links, random actions and faults, a calm round, and the audit.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use io_sim::application::{Application, Network, Violation, number};
+use io_sim::application::{Application, Network, OlderStore, Pace, Violation, number};
 use serde_json::{Value, json};
-use tigerchat_matrix_core::{Code, LinkStatus, Timing};
+use tigerchat_matrix_core::{LinkStatus, Timing};
 
 use crate::actions::{ADMIN, CHAT_USERS, MATRIX_USERS};
 use crate::backend::{Answered, Backend};
@@ -13,9 +13,12 @@ use crate::homeserver::Homeserver;
 use crate::homeserver::rooms::{Event, LEVELS};
 use crate::host::{Host, names};
 use crate::ledger::{BOARD, LOBBY, Ledger, Membership, ROOMS, TEAM};
+use crate::older::Rollback;
 
 const ACTIONS: u32 = 160;
-const CALM_PHASE_MS: u64 = 60_000;
+const CALM_PHASE_MS: u64 = 40_000;
+/// How often it looks whether all is at rest, and the operator's pause after a failed `link`.
+const POLL_MS: u64 = 50;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
@@ -53,24 +56,30 @@ pub(crate) struct Scenario {
     pub(crate) on_the_way: Vec<(u64, Event)>,
     /// The commands of the uploads that no message has named, with their ids.
     pub(crate) uploads: Vec<(Value, Value)>,
+    /// A fork has hidden the open room's deletion from the bridge, so the operator has ended its link.
+    pub(crate) has_missed_deletion: bool,
+    pub(crate) rollbacks: Vec<Rollback>,
     pub(crate) phase: Phase,
     pub(crate) audits: [Audit; 3],
     /// The time of the next action, or the deadline of a calm phase.
     due: u64,
-    pace: u64,
+    /// The longest pause between two actions that race.
+    pause_max: u64,
+    pace: Pace,
+    polls_at: u64,
+    orders_at: u64,
     actions_left: u32,
     /// A number that changes with either side, and when it last did.
     activity: (u64, u64),
 }
 
 impl Scenario {
-    pub(crate) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64, older: &BTreeSet<OlderStore>) -> Self {
         let (mut ledger, mut host) = (Ledger::new(seed), Host::default());
         let (compare, page) = (500 + 700 * ledger.below(2), 2 + ledger.below(12) as usize);
         host.timing =
             Timing { scan: 400, compare, probe: 250, pause_max: 250, timeout: 3_000, hold: 60_000, page };
         ledger.has_retention = ledger.chance(15);
-        ledger.has_losses = [ledger.has_retention; 3];
         let mut it = Self {
             backend: Backend::default(),
             host,
@@ -81,21 +90,33 @@ impl Scenario {
             is_eventful: ledger.chance(30),
             on_the_way: Vec::new(),
             uploads: Vec::new(),
+            has_missed_deletion: false,
+            rollbacks: older.iter().filter_map(|it| Rollback::plan(*it, &mut ledger)).collect(),
             phase: Phase::Linking,
             audits: Default::default(),
             due: CALM_PHASE_MS,
-            pace: 30 << ledger.below(3),
+            pause_max: 30 << ledger.below(3),
+            pace: Pace::default(),
+            polls_at: 0,
+            orders_at: 0,
             actions_left: ACTIONS,
             activity: (0, 0),
             ledger,
         };
         it.create_rooms();
+        it.create_matrix_rooms();
         it
     }
 
+    /// Creates those that do not exist, before any other write.
     fn create_rooms(&mut self) {
-        let retain_bytes = if self.ledger.has_retention { 200 } else { 0 };
+        let retain_bytes = if self.ledger.has_retention { 300 } else { 0 };
         for (room, kind) in ROOMS.into_iter().zip(["private", "open", "open"]) {
+            if room == ROOMS[LOBBY] && self.links[LOBBY] == LinkState::Deleted {
+                self.backend.write(self.ledger.now, None, "room_delete", json!({"room": room}));
+                continue;
+            }
+
             let mut members = vec![json!(CHAT_USERS[1])];
             if kind == "private" {
                 members
@@ -104,7 +125,11 @@ impl Scenario {
             let settings =
                 json!({"room": room, "kind": kind, "members": members, "retain_bytes": retain_bytes});
             self.backend.write(0, Some(CHAT_USERS[0]), "room_create", settings);
+            self.backend.hasten_last();
         }
+    }
+
+    fn create_matrix_rooms(&mut self) {
         for room in [BOARD].into_iter().chain(self.adopts.then_some(LOBBY)) {
             let id = self.create_matrix_room();
             self.homeserver.rooms.store(Event::member(&id, MATRIX_USERS[1], MATRIX_USERS[1], "join"));
@@ -134,23 +159,17 @@ impl Scenario {
         for (ticket, result) in std::mem::take(&mut self.host.linked) {
             let room = ticket as usize;
             self.links[room] = result.as_ref().map_or(LinkState::Wanted(0), |_| LinkState::Linked);
+            self.ledger.link_changes[room] += 1;
+            self.orders_at = self.ledger.now + POLL_MS;
             let is_new = |id: &String| self.matrix_rooms[room].last() != Some(id);
             self.matrix_rooms[room].extend(result.ok().map(|it| it.matrix_room).filter(is_new));
         }
-        // A restore has hidden a deletion from the bridge, so the operator ends the link.
-        if let Some(bridge) = self.host.bridge.as_mut().filter(|_| self.ledger.was_restored)
-            && self.links[LOBBY] == LinkState::Deleted
-            && bridge
-                .links(self.ledger.now)
-                .iter()
-                .filter_map(|it| it.error.as_ref())
-                .any(|it| it.is(Code::RoomReplaced))
-        {
-            bridge.unlink(ROOMS[LOBBY]).expect("only the open room is ever deleted");
-        }
+        self.end_replaced_links();
+
         for room in [TEAM, LOBBY] {
             let to = (room == LOBBY && self.adopts).then(|| self.matrix_room(room));
-            let is_due = matches!(self.links[room], LinkState::Wanted(start) if start != self.host.starts);
+            let is_due = matches!(self.links[room], LinkState::Wanted(start) if start != self.host.starts)
+                && self.ledger.now >= self.orders_at;
             if let Some(bridge) = self.host.bridge.as_mut().filter(|_| is_due && self.backend.is_idle()) {
                 bridge.link(room as u64, ROOMS[room], to.as_deref());
                 self.links[room] = LinkState::Wanted(self.host.starts);
@@ -158,14 +177,44 @@ impl Scenario {
         }
     }
 
-    fn on_answer(&mut self, ((command, asked_at), frame): Answered) {
-        self.uploads.extend(frame["upload"].get("attachment").map(|id| (command.clone(), id.clone())));
+    /// Ends the links whose rooms a fork has lost, as their error tells the operator, and orders new ones.
+    fn end_replaced_links(&mut self) {
+        for room in std::mem::take(&mut self.host.replaced) {
+            let bridge = self.host.bridge.as_mut().expect("a crash clears the list");
+            bridge.unlink(ROOMS[room]).expect("it is linked");
+            self.host.commit();
+            self.homeserver.forget_limits();
+            self.ledger.link_changes[room] += 1;
+
+            match self.links[room] {
+                LinkState::Deleted => self.has_missed_deletion = true,
+                LinkState::Linked => self.links[room] = LinkState::Wanted(0),
+                LinkState::None | LinkState::Wanted(_) => {}
+            }
+        }
+    }
+
+    fn on_answer(&mut self, cluster: &mut dyn Network, ((command, asked_at), frame): Answered) {
+        self.ledger.writes.note(&command, &frame);
+        if let Some(upload) = frame.get("upload").filter(|it| cluster.put_object(it)) {
+            self.uploads.push((command.clone(), upload["attachment"].clone()));
+            if !self.backend.is_uploading() {
+                self.publish_files(&command);
+            }
+        }
         for method in ["member_set", "member_remove"] {
             let (asked, seq) = (&command[method], number(&frame[method]["seq"]));
             if asked["room"] == ROOMS[TEAM] && seq > 0 && asked.get("muted").is_none() {
                 let user = asked["user"].as_str().expect("it has one").into();
                 let is_member = method == "member_set" && asked["role"] != "banned";
-                self.ledger.memberships.push(Membership { user, is_member, seq, asked_at });
+                self.ledger.memberships.push(Membership {
+                    user,
+                    is_member,
+                    seq,
+                    asked_at,
+                    result: frame[method].clone(),
+                    forks: self.ledger.writes.forks(),
+                });
             }
         }
         let query = ["history", "members", "room_info"].into_iter().find(|it| command[it].is_object());
@@ -187,6 +236,7 @@ impl Scenario {
             !(self.backend.is_idle() && self.homeserver.is_idle() && self.on_the_way.is_empty() && is_done);
         let activity = self.backend.entries_read + self.homeserver.rooms.events.len() as u64;
         if is_busy
+            || !self.backend.is_at_head
             || activity != self.activity.0
             || self.links.iter().any(|it| matches!(it, LinkState::Wanted(_)))
         {
@@ -200,10 +250,18 @@ impl Scenario {
     /// Begins the next phase once all is done.
     fn advance(&mut self) -> Verdict<bool> {
         let now = self.ledger.now;
+        if now < self.polls_at {
+            return Ok(false);
+        }
+        self.polls_at = now + POLL_MS;
+        if self.pace.has_faults() {
+            self.due = now + CALM_PHASE_MS;
+        }
+
         let is_done = match self.phase {
             Phase::Linking => self.links[..BOARD] == [LinkState::Linked; 2],
             Phase::Audit => self.backend.is_idle(),
-            _ => now.is_multiple_of(20) && self.is_at_rest(),
+            _ => self.is_at_rest(),
         };
         if !is_done {
             let links = || self.host.bridge.as_ref().map(|it| it.links(now));
@@ -257,8 +315,9 @@ impl Application for Scenario {
     fn tick(&mut self, cluster: &mut dyn Network, now: u64) -> Result<bool, Violation> {
         self.ledger.now = now;
         if let Some(answered) = self.backend.step(cluster, now) {
-            self.on_answer(answered);
+            self.on_answer(cluster, answered);
         }
+        self.homeserver.rooms.now = now;
         self.receive_federated();
         self.homeserver.step(&mut self.ledger);
         self.order_links();
@@ -267,8 +326,12 @@ impl Application for Scenario {
             return self.advance();
         } else if self.actions_left == 0 {
             self.heal();
-        } else if now >= self.due {
-            (self.actions_left, self.due) = (self.actions_left - 1, now + self.ledger.below(self.pace));
+        } else if now >= self.due && !self.pace.holds_back(self.actions_left) {
+            self.actions_left -= 1;
+            self.due = now
+                + self.ledger.below(self.pause_max)
+                + self.pace.delay(self.actions_left, self.pause_max / 2);
+            self.roll_back_stores(cluster);
             self.act();
         }
         Ok(false)
@@ -280,9 +343,34 @@ impl Application for Scenario {
 
     fn on_restore(&mut self) {
         self.ledger.count("restores of the cluster");
-        (self.ledger.was_restored, self.ledger.has_losses) = (true, [true; 3]);
-        self.backend.on_restore();
-        self.homeserver.forget_limits();
+        self.ledger.notes.push("the cluster has a new id".into());
+        self.backend.on_fork(&mut self.ledger.writes);
+        self.ledger.writes.on_fork(self.ledger.now);
+        self.uploads.clear();
+        self.create_rooms();
+    }
+
+    fn deadline(&self) -> u64 {
+        let own = match self.phase {
+            Phase::Actions if self.pace.holds_back(self.actions_left) => u64::MAX,
+            Phase::Actions => self.due,
+            _ => self.polls_at,
+        };
+        let homeserver = self.homeserver.deadline(self.host.bridge.is_some());
+        let parties = [self.backend.deadline(), self.host.deadline(), homeserver];
+        self.on_the_way.iter().map(|it| it.0).chain(parties).fold(own, u64::min)
+    }
+
+    fn set_pace(&mut self, pace: Pace) {
+        self.pace = pace;
+    }
+
+    fn deliveries(&self) -> u64 {
+        self.host.carried()
+    }
+
+    fn take_exceptions(&mut self) -> Vec<&'static str> {
+        self.ledger.exceptions.take()
     }
 
     fn counts(&self) -> &BTreeMap<&'static str, u64> {

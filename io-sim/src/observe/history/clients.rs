@@ -36,6 +36,9 @@ pub enum ApplicationEvent {
     Note(String),
     /// What the application has counted, and what its checkers have found.
     End(BTreeMap<&'static str, u64>, Option<crate::application::Violation>),
+    /// The same counts with their workload, just before its end.
+    #[doc(hidden)]
+    Counted(crate::faults::mix::Workload, BTreeMap<&'static str, u64>),
 }
 
 impl fmt::Display for ApplicationEvent {
@@ -44,6 +47,7 @@ impl fmt::Display for ApplicationEvent {
             Self::Sent(connection, frame) => write!(f, "{connection} -> {frame}"),
             Self::Received(connection, frame) => write!(f, "{connection} <- {frame}"),
             Self::Note(note) => f.write_str(note),
+            Self::Counted(workload, _) => write!(f, "the workload `{}` ends", workload.name()),
             Self::End(counts, _) => write!(f, "the application has ended: {counts:?}"),
         }
     }

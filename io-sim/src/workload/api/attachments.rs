@@ -1,4 +1,4 @@
-//! The store of the model's attachments, which is slow, refuses, loses answers and has outages. Clients put each file
+//! The store of a run's attachments, which is slow, refuses, loses answers and has outages. Clients put each file
 //! there at once, and sometimes again after it was removed. Until the faults end, it may lock objects or have another owner.
 //!
 //! Invariant: at rest, its objects are exactly those of the messages that are served, and edges count their bytes (I95, I96).
@@ -25,6 +25,7 @@ use crate::faults::Drawn;
 use crate::observe::history::clients::{ClientEvent, ModelEvent};
 use crate::observe::observer::read_room;
 use crate::observe::tally::{Feature, Tally};
+use crate::workload::applications::BRIDGE;
 use crate::world::clock::wall;
 use crate::world::network::Place;
 use crate::world::random::{Ppm, Random};
@@ -62,7 +63,9 @@ pub(crate) fn without_objects(tenant: TenantId) -> Attachments {
 
 #[derive(Debug)]
 pub(crate) struct Store {
+    /// For the model's tenants. Others have the default limits.
     pub(super) rules: AttachmentRules,
+    tenants: Vec<TenantId>,
     random: Random,
     latency: Duration,
     refusals: Ppm,
@@ -133,7 +136,12 @@ fn unix_ms(now: Instant) -> u64 {
 
 impl Store {
     pub(super) fn sample(drawn: &Drawn, random: &mut Random) -> Option<Self> {
-        (drawn.clocks.is_none() && random.chance(WITH_STORE)).then(|| Self {
+        (drawn.clocks.is_none() && random.chance(WITH_STORE)).then(|| Self::new(TENANTS.into(), random))
+    }
+
+    fn new(tenants: Vec<TenantId>, random: &mut Random) -> Self {
+        Self {
+            tenants,
             rules: AttachmentRules {
                 size: 1_000,
                 types: "image/",
@@ -152,7 +160,7 @@ impl Store {
             custody: Custody::default(),
             is_over: false,
             random: Random::new(random.u64(), "store", 0),
-        })
+        }
     }
 
     pub(super) fn settings(&self, edge: &EdgeConfig) -> Option<Attachments> {
@@ -162,7 +170,9 @@ impl Store {
         limits.types.push(format!("{types}*"));
         (settings.url_lifetime, settings.unused, settings.sweep) =
             (URL_LIFETIME, unused, Duration::from_millis(500));
-        settings.tenants = TENANTS.map(|tenant| (tenant, limits.clone())).into();
+        let limits_of =
+            |tenant| if TENANTS.contains(tenant) { limits.clone() } else { AttachmentLimits::default() };
+        settings.tenants = self.tenants.iter().map(|tenant| (*tenant, limits_of(tenant))).collect();
         settings.keep_deleted = self.keep_deleted;
         settings.identity =
             Some(StoreIdentity::new(edge.cluster, &edge.edge.0.to_string(), "store", "files"));
@@ -233,16 +243,37 @@ impl Store {
 }
 
 impl World<'_> {
+    /// Gives the run the model's store, if that has one. The bridge always needs a store.
+    pub(crate) fn add_store(&mut self, seed: u64) {
+        let users = &mut self.users;
+        users.store = users.api.as_mut().and_then(|api| api.store.take());
+        if users.applications.has_bridge() {
+            let new = || Store::new(Vec::new(), &mut Random::new(seed, "bridge's store", 0));
+            users.store.get_or_insert_with(new).tenants.push(BRIDGE);
+        }
+    }
+
+    /// Uses the reply to `upload`. Returns whether the store has the object then.
+    pub(crate) fn put_object(&mut self, reply: &Value) -> bool {
+        let now = self.now;
+        self.store().put(reply, now);
+        self.has_object(text(&reply["url"]))
+    }
+
+    pub(crate) fn has_object(&mut self, url: &str) -> bool {
+        self.store().objects.contains(id_of(url))
+    }
+
     fn store(&mut self) -> &mut Store {
-        self.api().store.as_mut().expect("the run has a store")
+        self.users.store.as_mut().expect("the run has a store")
     }
 
     pub(crate) fn has_store(&self) -> bool {
-        self.users.api.as_ref().is_some_and(|api| api.store.is_some())
+        self.users.store.is_some()
     }
 
     pub(crate) fn store_settings(&self, edge: &EdgeConfig) -> Option<Attachments> {
-        self.users.api.as_ref()?.store.as_ref()?.settings(edge)
+        self.users.store.as_ref()?.settings(edge)
     }
 
     pub(crate) fn tally_upload(&mut self, tenant: TenantId) {
@@ -316,7 +347,7 @@ impl World<'_> {
 
     /// Returns the number of served files whose objects a lost history has removed.
     fn check_store(&self) -> Result<usize, String> {
-        let store = self.users.api.as_ref().and_then(|api| api.store.as_ref()).expect("the run has a store");
+        let store = self.users.store.as_ref().expect("the run has a store");
         let served = self.served_attachments().ok_or("a shard has no primary to compare the store with")?;
         if let Some(id) = store.objects.iter().find(|id| !served.contains_key(*id)) {
             return Err(format!(
@@ -331,8 +362,10 @@ impl World<'_> {
             return Err(format!("the store has lost the object {id} of a message that is served"));
         }
 
-        let expected = TENANTS
-            .map(|tenant| served.values().filter(|it| it.tenant == tenant).map(|it| it.size).sum::<u64>());
+        let bytes_of = |tenant: &TenantId| {
+            served.values().filter(|it| it.tenant == *tenant).map(|it| it.size).sum::<u64>()
+        };
+        let expected = Vec::from_iter(store.tenants.iter().map(bytes_of));
         let counted = Vec::from_iter(
             self.running_edges().map(|it| Vec::from_iter(it.attachment_bytes().map(|it| it.1))),
         );
@@ -344,11 +377,12 @@ impl World<'_> {
 
     /// Each attachment that a served message describes, by its id.
     pub(crate) fn served_attachments(&self) -> Option<BTreeMap<String, ServedFile>> {
+        let tenants = [TENANTS[0], TENANTS[1], BRIDGE];
         let mut served = BTreeMap::new();
         for shard in self.shards() {
             let (chat, mut blocks) =
                 (self.replica(self.primary_of(shard)?)?.machine(), self.blocks_of(shard));
-            for room in chat.rooms().filter(|room| TENANTS.contains(&room.tenant)) {
+            for room in chat.rooms().filter(|room| tenants.contains(&room.tenant)) {
                 read_room(chat, (room.tenant, room.name), &mut blocks, |entry| {
                     let is_intact = entry.kind == KIND_MESSAGE && entry.erased.is_none();
                     let body: Value =

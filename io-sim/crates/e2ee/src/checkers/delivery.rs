@@ -4,21 +4,22 @@
 use tigerchat_e2ee_core::Text;
 use tigerchat_e2ee_core::crypto::Crypto;
 
-use super::{Ledger, Verdict, require};
+use super::{Drafted, Ledger, Verdict, number_of, require};
+use crate::absences::Point;
 use crate::backend::Log;
 use crate::host::Host;
 
 const NAME: &str = "encrypted-delivery";
 
 impl Ledger {
-    /// A restored store sends a draft again if its entry is lost or has expired.
     pub(super) fn check_once(&self, host: &Host<impl Crypto>, text: &Text) -> Verdict {
         let twin = host
             .store
             .texts
             .values()
             .find(|it| it.body.is_some() && it.body == text.body && it.seq != text.seq);
-        require(NAME, twin.is_none() || self.has_losses, || {
+        let drafted = text.body.as_deref().and_then(number_of).map(|at| &self.drafts[at]);
+        require(NAME, twin.is_none() || drafted.is_some_and(|it| self.excuses_repeat(it)), || {
             format!("{} has both {twin:?} and {text:?}", host.user)
         })
     }
@@ -35,17 +36,32 @@ impl Ledger {
                 format!("{} still has {text:?}", host.user)
             })?;
         }
-        let from = if self.has_losses { usize::MAX } else { host.reads_from.max(member_from) };
+
+        let from = host.reads_from.max(member_from).min(self.calm_from);
         let mut required = 0;
-        for drafted in &self.drafts[from.min(self.calm_from)..] {
-            let Some(seq) = drafted.seq.filter(|seq| intact(seq).is_some()) else { continue };
-            let text = host.store.texts.get(&seq);
-            let has_it = text.is_some_and(|it| it.body == drafted.draft.body);
-            require(NAME, has_it, || {
-                format!("the device {} of {} has {text:?} for entry {seq}", host.id, host.user)
+        for (at, drafted) in self.drafts.iter().enumerate().skip(from) {
+            let point = drafted.position.as_ref().filter(|it| it.is_in(log)).map(|it| it.point);
+            let Some(point) = point.filter(|it| intact(&it.seq).is_some()) else { continue };
+
+            let text = host.store.texts.get(&point.seq);
+            if text.is_some_and(|it| it.body == drafted.draft.body) {
+                required += 1;
+                continue;
+            }
+
+            let exception = host.absences.exception(point).or_else(|| self.lost_erasure(drafted, point));
+            require(NAME, at < self.calm_from && self.excuses(exception), || {
+                let Host { id, user, absences, .. } = host;
+                format!("the device {id} of {user} has {text:?} for draft {at} at {point:?}; {absences:?}")
             })?;
-            required += 1;
         }
         Ok(required)
+    }
+
+    /// A device cannot get a text back when a fork undoes its erasure.
+    fn lost_erasure(&self, drafted: &Drafted, point: Point) -> Option<&'static str> {
+        let is_target = |seq| seq == point.seq || (drafted.draft.is_edit && seq == drafted.draft.parent);
+        let is_lost = |it: &Point| (point.forks..self.forks).contains(&it.forks) && is_target(it.seq);
+        self.erasures.iter().any(is_lost).then_some("device-keeps-lost-erasure")
     }
 }

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use serde_json::Value;
 use tigerchat_e2ee_core::crypto::{Crypto, Group as _};
 use tigerchat_e2ee_core::envelope::{Payload, digest, hex};
 
-use super::{Ledger, Verdict, number_of, require};
+use super::{Ledger, Position, Verdict, number_of, require};
 use crate::backend::Log;
 use crate::host::Store;
 use crate::link::{bytes, number};
@@ -24,11 +25,21 @@ pub(super) struct Theft {
     owner: String,
     store: Store,
     exclusion: Option<Exclusion>,
+    /// The cluster's forks before the theft.
+    forks: usize,
+    /// The entry that has removed the user.
+    removal: Option<Position>,
 }
 
 impl Ledger {
     pub(crate) fn steal(&mut self, owner: &str, store: &Store) {
-        self.thefts.push(Theft { owner: owner.into(), store: store.clone(), exclusion: None });
+        self.thefts.push(Theft {
+            owner: owner.into(),
+            store: store.clone(),
+            exclusion: None,
+            forks: self.forks,
+            removal: None,
+        });
     }
 
     pub(crate) fn exclude(&mut self, owner: &str, exclusion: Exclusion) {
@@ -38,23 +49,45 @@ impl Ledger {
             .for_each(|it| it.exclusion = Some(exclusion));
     }
 
+    /// Takes the result of `member_remove`, which is null if it was refused.
+    pub(crate) fn on_removal(&mut self, user: &str, result: &Value) {
+        if result.is_null() {
+            return;
+        }
+
+        let removal = self.position(result);
+        for theft in self.thefts.iter_mut().filter(|it| it.owner == user) {
+            theft.removal.get_or_insert_with(|| removal.clone());
+        }
+        self.exclude(user, Exclusion::Between(removal.point.seq, u64::MAX));
+    }
+
+    /// After a fork, a user may return at an earlier position than in the lost history.
     pub(crate) fn readmit(&mut self, user: &str, seq: u64) {
         for theft in self.thefts.iter_mut().filter(|it| it.owner == user) {
-            if let Some(Exclusion::Between(_, end @ u64::MAX)) = &mut theft.exclusion {
-                *end = seq;
+            if let Some(Exclusion::Between(_, end)) = &mut theft.exclusion {
+                *end = seq.min(*end);
             }
         }
     }
 
-    /// A restore can undo a removal.
+    /// A removal that a fork has undone excludes nobody.
     pub(super) fn check_exclusions(&self, crypto: &mut impl Crypto, log: &Log) -> Verdict {
-        self.thefts.iter().filter(|_| !self.was_restored).try_for_each(|it| it.check(crypto, log))
+        let is_kept = |it: &Position| it.point.forks == self.forks || it.is_in(log);
+        let mut thefts = self.thefts.iter().filter(|it| it.removal.as_ref().is_none_or(is_kept));
+        thefts.try_for_each(|it| it.check(self, crypto, log))
+    }
+
+    /// A fork may undo a revocation, and a device that is missing after one registers itself again.
+    fn excuses_revoked_reader(&self, theft: &Theft, draft: usize) -> bool {
+        let forks = self.drafts[draft].position.as_ref().map_or(self.forks, |it| it.point.forks);
+        self.excuses((forks > theft.forks).then_some("revoked-device-after-fork"))
     }
 }
 
 impl Theft {
     /// The thief keeps every epoch that it can reach.
-    fn check(&self, crypto: &mut impl Crypto, log: &Log) -> Verdict {
+    fn check(&self, ledger: &Ledger, crypto: &mut impl Crypto, log: &Log) -> Verdict {
         let (mut groups, mut parts) = (self.store.groups(crypto), BTreeMap::<Vec<u8>, Vec<u8>>::new());
         for (seq, entry) in log {
             let (data, message) = (bytes(&entry["body"]["data"]), bytes(&entry["body"]["mls"]));
@@ -75,7 +108,9 @@ impl Theft {
                 .find_map(|it| number_of(str::from_utf8(&it.decrypt(&message).ok()?.content).ok()?));
             let is_leak = match self.exclusion.zip(read) {
                 Some((Exclusion::Between(from, to), _)) => (from..to).contains(seq),
-                Some((Exclusion::FromDraft(first), draft)) => draft >= first,
+                Some((Exclusion::FromDraft(first), draft)) => {
+                    draft >= first && !ledger.excuses_revoked_reader(self, draft)
+                }
                 None => false,
             };
             require("encrypted-exclusion", !is_leak, || {

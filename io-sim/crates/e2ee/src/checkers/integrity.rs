@@ -14,7 +14,8 @@ impl Ledger {
     pub(super) fn check_authentic(&self, text: &Text) -> Verdict {
         let Some(body) = &text.body else { return Ok(()) };
         let is_authentic = number_of(body).and_then(|at| self.drafts.get(at)).is_some_and(|it| {
-            let is_in_place = self.has_losses || it.seq.is_none_or(|seq| seq == text.seq);
+            let is_in_place =
+                it.position.as_ref().is_none_or(|sent| sent.point.seq == text.seq) || self.excuses_repeat(it);
             is_in_place
                 && (&it.author, it.draft.parent, it.draft.is_edit)
                     == (&text.author, text.parent, text.message != text.seq)

@@ -7,15 +7,19 @@ mod fences;
 pub(crate) mod integrity;
 mod keys;
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+use serde_json::Value;
 use tigerchat_e2ee_core::crypto::Crypto;
-use tigerchat_e2ee_core::{Draft, Text};
+use tigerchat_e2ee_core::{Command, Draft, Text};
 
 pub(crate) use self::exclusion::Exclusion;
 use self::exclusion::Theft;
+use crate::absences::Point;
 use crate::backend::Log;
 use crate::host::Host;
+use crate::link::number;
 use crate::scenario::Suite;
 
 /// Every body begins so.
@@ -33,19 +37,37 @@ fn require(checker: &'static str, holds: bool, what: impl FnOnce() -> String) ->
     if holds { Ok(()) } else { Err(Violation { checker, what: what() }) }
 }
 
+/// An entry as it was acknowledged.
+#[derive(Clone, Debug)]
+struct Position {
+    point: Point,
+    chain: Value,
+}
+
+impl Position {
+    fn is_in(&self, log: &Log) -> bool {
+        log.get(&self.point.seq).is_some_and(|it| it["chain"] == self.chain)
+    }
+}
+
 pub(crate) struct Drafted {
     author: String,
     draft: Draft,
-    /// As acknowledged to its sender.
-    seq: Option<u64>,
+    position: Option<Position>,
+    /// It was in an outbox at a fork, or in that of a store that was restored.
+    was_interrupted: bool,
 }
 
 #[derive(Default)]
 pub(crate) struct Ledger {
     pub(crate) drafts: Vec<Drafted>,
-    /// Retention or a restore may take entries away before they are read.
-    pub(crate) has_losses: bool,
-    pub(crate) was_restored: bool,
+    pub(crate) has_retention: bool,
+    /// How often the cluster has got a new id.
+    pub(crate) forks: usize,
+    /// The exceptions that have been used and not yet reported.
+    pub(crate) exceptions: RefCell<Vec<&'static str>>,
+    /// The entries that the backend has erased.
+    erasures: Vec<Point>,
     /// Every device must read the drafts from this number on.
     pub(crate) calm_from: usize,
     /// The epoch after the entry of each time.
@@ -60,15 +82,56 @@ fn number_of(body: &str) -> Option<usize> {
     body.strip_prefix(MARK)?.strip_suffix('"')?.parse().ok()
 }
 
+fn number_of_draft(draft: &Draft) -> usize {
+    draft.body.as_deref().and_then(number_of).expect("it was drafted")
+}
+
 impl Ledger {
     pub(crate) fn draft(&mut self, author: &str, draft: Draft) -> Draft {
         let draft = Draft { body: Some(format!("{MARK}{}\"", self.drafts.len())), ..draft };
-        self.drafts.push(Drafted { author: author.into(), draft: draft.clone(), seq: None });
+        self.drafts.push(Drafted {
+            author: author.into(),
+            draft: draft.clone(),
+            position: None,
+            was_interrupted: false,
+        });
         draft
     }
 
-    pub(crate) fn on_sent(&mut self, draft: &Draft, seq: u64) {
-        self.drafts[draft.body.as_deref().and_then(number_of).expect("it was drafted")].seq = Some(seq);
+    fn position(&self, result: &Value) -> Position {
+        let point = Point { forks: self.forks, seq: number(&result["seq"]) };
+        Position { point, chain: result["chain"].clone() }
+    }
+
+    /// Returns the draft's number.
+    pub(crate) fn on_sent(&mut self, draft: &Draft, result: &Value) -> usize {
+        let at = number_of_draft(draft);
+        self.drafts[at].position = Some(self.position(result));
+        at
+    }
+
+    pub(crate) fn on_erasure(&mut self, seq: u64) {
+        self.erasures.push(Point { forks: self.forks, seq });
+    }
+
+    pub(crate) fn on_interrupted<'a>(&mut self, commands: impl Iterator<Item = &'a Command>) {
+        for command in commands {
+            if let Command::Send(draft) = command {
+                self.drafts[number_of_draft(draft)].was_interrupted = true;
+            }
+        }
+    }
+
+    /// Counts the use of an exception, and returns whether there is one.
+    fn excuses(&self, exception: Option<&'static str>) -> bool {
+        self.exceptions.borrow_mut().extend(exception);
+        exception.is_some()
+    }
+
+    /// A device sends an interrupted draft again if its entry is lost or has expired.
+    fn excuses_repeat(&self, drafted: &Drafted) -> bool {
+        let may_repeat = drafted.was_interrupted && (self.has_retention || self.forks > 0);
+        self.excuses(may_repeat.then_some("device-repeats-lost-draft"))
     }
 
     pub(crate) fn on_text(&self, host: &Host<impl Crypto>, text: &Text) -> Verdict {

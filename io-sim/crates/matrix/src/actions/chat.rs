@@ -7,6 +7,8 @@ use super::{CHAT_USERS, EMOJI, MATRIX_USERS};
 use crate::ledger::ROOMS;
 use crate::scenario::Scenario;
 
+const FILE_BYTES: u64 = 5;
+
 impl Scenario {
     fn write(&mut self, room: usize, user: Option<&str>, method: &str, mut members: Value) {
         members["room"] = ROOMS[room].into();
@@ -20,15 +22,24 @@ impl Scenario {
 
     pub(super) fn publish(&mut self, room: usize, user: &str, parent: u64) {
         let text = self.draft(room, user, false);
-        let mut body = if self.ledger.chance(20) { json!(text) } else { json!({"text": text, "ratio": 1.5}) };
-        let own =
-            self.uploads.extract_if(.., |it| it.0["as"] == user && it.0["upload"]["room"] == ROOMS[room]);
-        let ids = Vec::from_iter(own.take(3).map(|it| it.1));
-        if !ids.is_empty() {
-            let files = Vec::from_iter(ids.iter().map(|id| json!({"id": id, "name": id, "sha256": ""})));
-            body = json!({"text": text, "attachments": files});
-        }
+        let body = if self.ledger.chance(20) { json!(text) } else { json!({"text": text, "ratio": 1.5}) };
+        self.write(room, Some(user), "publish", json!({"body": body, "parent": parent}));
+    }
+
+    /// Publishes the files that a user has just uploaded, before the store's sweep takes them for unused.
+    pub(crate) fn publish_files(&mut self, upload: &Value) {
+        let room = ROOMS.iter().position(|it| upload["upload"]["room"] == *it).expect("it has one");
+        let user = upload["as"].as_str().expect("it has one");
+        let is_own = |it: &(Value, Value)| it.0["as"] == user && it.0["upload"]["room"] == ROOMS[room];
+        let ids = Vec::from_iter(self.uploads.drain(..).filter(is_own).take(3).map(|it| it.1));
+
+        let files = Vec::from_iter(
+            ids.iter().map(|id| json!({"id": id, "name": id, "size": FILE_BYTES, "sha256": ""})),
+        );
+        let body = json!({"text": self.draft(room, user, false), "attachments": files});
+        let parent = self.recent_entry(room, |it| it["kind"] == 1).filter(|_| self.ledger.chance(25));
         self.write(room, Some(user), "publish", json!({"body": body, "parent": parent, "attachments": ids}));
+        self.backend.hasten_last();
     }
 
     pub(super) fn act_in_chat(&mut self, room: usize) {
@@ -62,7 +73,7 @@ impl Scenario {
             }
             (71..77, _) => {
                 for _ in 0..=self.ledger.below(3) {
-                    let upload = json!({"room": ROOMS[room], "size": 0, "sha256": "0".repeat(64)});
+                    let upload = json!({"room": ROOMS[room], "size": FILE_BYTES, "sha256": "0".repeat(64)});
                     self.backend.call(self.ledger.now, Some(user), "upload", upload);
                 }
             }

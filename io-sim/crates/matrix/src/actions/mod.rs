@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::homeserver::rooms::Event;
 use crate::ledger::{BOARD, Draft, LOBBY, ROOMS, TEAM};
-use crate::scenario::{LinkState, Phase, Scenario};
+use crate::scenario::{LinkState, Scenario};
 
 /// The first owns all rooms.
 pub(crate) const CHAT_USERS: [&str; 3] = ["ada", "Cy", "dee"];
@@ -40,7 +40,8 @@ impl Scenario {
             is_from_matrix: author.starts_with('@'),
             is_edit,
             is_linked: self.links[room] != LinkState::None,
-            is_calm: self.phase == Phase::Greeting && self.links[room] == LinkState::Linked,
+            link_changes: self.ledger.link_changes[room],
+            forks: self.ledger.writes.forks(),
         })
     }
 
@@ -72,7 +73,7 @@ impl Scenario {
             }
             _ => return,
         }
-        self.ledger.has_losses[LOBBY] = true;
+        self.ledger.link_changes[LOBBY] += 1;
         self.homeserver.forget_limits();
     }
 

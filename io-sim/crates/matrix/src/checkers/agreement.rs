@@ -22,19 +22,19 @@ pub(super) fn check(end: &End<'_>) -> Verdict<u64> {
     for room in [TEAM, LOBBY] {
         if run.links[room] == LinkState::Linked {
             check_members(end, room)?;
-        } else if !run.ledger.was_restored {
+        } else {
             check_left(end, room)?;
         }
     }
-    for (draft, copies) in run.ledger.drafts.iter().zip(&end.copies) {
+    for (at, (draft, copies)) in run.ledger.drafts.iter().zip(&end.copies).enumerate() {
         let event = copies.events.iter().find(|it| it.is_visible());
         let message =
             copies.entries.first().and_then(|it| run.audits[draft.room].current.get(&number(&it.1["seq"])));
-        if let Some((event, message)) = event.zip(message).filter(|_| !run.ledger.has_losses[draft.room])
+        if let Some((event, message)) = event.zip(message)
             && !is_excused(end, draft.room, event, message)
         {
             compared += 1;
-            check_message(end, event, message)?;
+            end.excuse(check_message(end, event, message), || end.loss(at))?;
         }
     }
     Ok(compared)
@@ -127,7 +127,8 @@ fn check_members(end: &End<'_>, room: usize) -> Verdict {
 
 /// A Matrix room whose link has ended has neither the bot nor a ghost, and after a deletion nobody.
 fn check_left(end: &End<'_>, room: usize) -> Verdict {
-    let is_emptied = end.run.links[room] == LinkState::Deleted && !end.run.adopts;
+    let is_emptied =
+        end.run.links[room] == LinkState::Deleted && !end.run.adopts && !end.run.has_missed_deletion;
     let id = end.run.matrix_room(room);
     let joined = end.run.homeserver.rooms.all_state(&id).filter(|it| it.content["membership"] == "join");
     let left_behind =

@@ -4,10 +4,11 @@
 use io_sim::application::number;
 use tigerchat_matrix_core::Report;
 
-use super::{Copies, End, Verdict, draft_of_event, require};
+use super::{End, Verdict, draft_of_event, require};
 use crate::actions::CHAT_USERS;
 use crate::host::names;
-use crate::ledger::{Draft, LOBBY, ROOMS};
+use crate::ledger::{LOBBY, ROOMS};
+use crate::scenario::LinkState;
 
 const NAME: &str = "matrix-delivery";
 
@@ -20,25 +21,38 @@ pub(super) fn check(end: &End<'_>) -> Verdict<[u64; 2]> {
     let (ledger, mut required) = (&end.run.ledger, [0; 2]);
     for (at, (draft, copies)) in ledger.drafts.iter().zip(&end.copies).enumerate() {
         let describe = |what: &str| format!("draft {at} {what}: {draft:?}, {copies:?}");
-        // After a restore the position cannot be verified if it has expired.
-        let may_repeat = ledger.was_restored && ledger.has_retention;
-        let is_once = copies.entries.len() <= 1 && (copies.visible_events() <= 1 || may_repeat);
-        require(NAME, is_once, || describe("has arrived twice"))?;
-        if draft.is_edit || !draft.is_linked || (ledger.has_losses[draft.room] && !draft.is_calm) {
+        let is_once = copies.entries.len() <= 1 && copies.visible_events() <= 1;
+        end.excuse(require(NAME, is_once, || describe("has arrived twice")), || end.undone_expiry(at))?;
+
+        let is_deleted = end.run.links[draft.room] == LinkState::Deleted;
+        if draft.is_edit || !draft.is_linked || is_deleted {
             continue;
         }
-        if let Some(has_arrived) = has_arrived(end, draft, copies) {
-            required[usize::from(draft.is_from_matrix)] += 1;
-            require(NAME, has_arrived, || describe("is lost"))?;
+        if let Some(has_arrived) = has_arrived(end, at) {
+            required[usize::from(draft.is_from_matrix)] += u64::from(has_arrived);
+            end.excuse(require(NAME, has_arrived, || describe("is lost")), || {
+                end.loss(at).or_else(|| end.gap(at))
+            })?;
         }
     }
-    (0..ROOMS.len()).filter(|_| !ledger.was_restored).try_for_each(|room| check_order(end, room))?;
+    (0..ROOMS.len()).try_for_each(|room| check_order(end, room))?;
     Ok(required)
 }
 
 /// `None` if it need not arrive.
-fn has_arrived(end: &End<'_>, draft: &Draft, copies: &Copies<'_>) -> Option<bool> {
+fn has_arrived(end: &End<'_>, at: usize) -> Option<bool> {
+    let draft = &end.run.ledger.drafts[at];
+    let copies = &end.copies[at];
     let bot = names().bot();
+
+    // Only the commands tell what became of an entry that has expired.
+    let writes = || end.run.ledger.writes.of_room(draft.room);
+    let has_expired = copies.entries.iter().any(|it| it.2.is_none());
+    let was_erased = writes().any(|it| it.is_erasure && Some(it.target) == end.seq_of(at));
+    if has_expired && was_erased {
+        return None;
+    }
+
     if !draft.is_from_matrix {
         // A Matrix moderator without a role can redact it there.
         let is_shown = copies.events.iter().any(|it| it.redacted_by.as_ref() != Some(&bot));
@@ -47,15 +61,20 @@ fn has_arrived(end: &End<'_>, draft: &Draft, copies: &Copies<'_>) -> Option<bool
         let is_skipped =
             end.run.ledger.reports.iter().any(|it| matches!(it, Report::Skipped(seq, _) if is_of_draft(seq)));
         let is_excused = is_skipped && end.run.adopts && draft.room == LOBBY && draft.author == CHAT_USERS[1];
-        return (copies.live_entries() == 1 && !is_excused).then_some(is_shown);
+        return ((has_expired || copies.live_entries() == 1) && !is_excused).then_some(is_shown);
     }
     let event = copies.events.first().filter(|it| it.redacted_by.as_ref().is_none_or(|it| *it == bot))?;
+    let log = &end.run.backend.logs[draft.room];
     if event.is_visible() {
-        return Some(!copies.entries.is_empty());
+        let is_acknowledged = writes().any(|it| {
+            it.draft == Some(at) && !it.result.is_null() && it.forks == end.run.ledger.writes.forks()
+        });
+        return Some(is_acknowledged || !copies.entries.is_empty());
     }
     // The bot has redacted it, which takes a refusal or an erasure. The backend may have read the entry only after that.
     let is_erased = |it: &serde_json::Value| it["author"] == draft.author && it["erased"] == true;
-    let is_excused = end.was_refused(event) || end.run.audits[draft.room].entries.values().any(is_erased);
+    let is_excused = end.was_refused(event)
+        || end.run.audits[draft.room].entries.values().chain(log.values()).any(is_erased);
     Some(is_excused && copies.live_entries() == 0)
 }
 
@@ -68,7 +87,10 @@ fn check_order(end: &End<'_>, room: usize) -> Verdict {
         let entry = end.copies[at].entries.first().filter(|_| draft.room == room && !draft.is_edit);
         let Some(seq) = entry.map(|it| number(&it.1["seq"])) else { continue };
         let before = std::mem::replace(&mut last[usize::from(draft.is_from_matrix)], seq);
-        require(NAME, before <= seq, || format!("entry {seq} follows entry {before} in Matrix: {event:?}"))?;
+        let verdict = require(NAME, before <= seq, || {
+            format!("entry {seq} follows entry {before} in Matrix: {event:?}")
+        });
+        end.excuse(verdict, || end.undone_expiry(at))?;
     }
     Ok(())
 }

@@ -15,20 +15,18 @@ pub(super) fn check(end: &End<'_>) -> Verdict<u64> {
     let stored = &run.ledger.stored_text;
     require(NAME, stored.is_none(), || format!("the bridge has stored {stored:?}"))?;
     for (at, (draft, copies)) in run.ledger.drafts.iter().zip(&end.copies).enumerate() {
-        let Some((_, entry, Some(now))) =
-            copies.entries.first().filter(|_| !run.ledger.has_losses[draft.room])
-        else {
+        let Some((_, entry, Some(now))) = copies.entries.first() else {
             continue;
         };
         let describe = |side: &str| format!("draft {at} is still in {side}: {copies:?}");
         let is_withdrawn = |it: &&Event| it.redacted_by.as_ref() == Some(&it.sender) && draft.is_from_matrix;
         if now["erased"] == true && !copies.events.is_empty() {
             required += 1;
-            require(NAME, copies.visible_events() == 0, || describe("Matrix"))?;
+            end.excuse(require(NAME, copies.visible_events() == 0, || describe("Matrix")), || end.loss(at))?;
         } else if let Some(event) = copies.events.iter().copied().find(is_withdrawn) {
             let mut redactions = run.homeserver.rooms.events.iter().filter(|it| it.kind == REDACTION);
             let was_refused = redactions.any(|it| it.content["redacts"] == event.id && end.was_refused(it));
-            require(NAME, was_refused, || describe("TigerChat"))?;
+            end.excuse(require(NAME, was_refused, || describe("TigerChat")), || end.loss(at))?;
         }
         if now["erased"] == true && entry["kind"] == 1 {
             let is_edit = |it: &&Event| {
@@ -45,16 +43,16 @@ pub(super) fn check(end: &End<'_>) -> Verdict<u64> {
                 .filter(is_edit)
                 .filter(is_bridged)
                 .find(|it| it.is_visible());
-            require(NAME, edit.is_none(), || {
+            let verdict = require(NAME, edit.is_none(), || {
                 format!("an edit of the erased draft {at} is still in Matrix: {edit:?}")
-            })?;
+            });
+            end.excuse(verdict, || end.loss(at))?;
         }
     }
     let links = run.links.iter().filter(|it| **it == LinkState::Linked).count();
     let rows = run.host.rows_of_links();
     let with_rows =
         std::collections::BTreeSet::from_iter(rows.iter().filter_map(|it| it.split('/').next())).len();
-    let is_tidy = with_rows <= links || run.ledger.was_restored;
-    require(NAME, is_tidy, || format!("{with_rows} links have rows, but {links} are left"))?;
+    require(NAME, with_rows <= links, || format!("{with_rows} links have rows, but {links} are left"))?;
     Ok(required)
 }

@@ -11,9 +11,8 @@ const NAME: &str = "matrix-files";
 /// Returns the numbers of files that had to reach Matrix, and that have reached TigerChat.
 pub(super) fn check(end: &End<'_>) -> Verdict<[u64; 2]> {
     let (ledger, mut counts) = (&end.run.ledger, [0; 2]);
-    for (draft, copies) in ledger.drafts.iter().zip(&end.copies) {
-        let Some((_, entry, Some(now))) = copies.entries.first().filter(|_| !ledger.has_losses[draft.room])
-        else {
+    for (at, (draft, copies)) in ledger.drafts.iter().zip(&end.copies).enumerate() {
+        let Some((_, entry, Some(now))) = copies.entries.first() else {
             continue;
         };
         let files = entry["body"]["attachments"].as_array().filter(|_| !draft.is_edit);
@@ -27,11 +26,14 @@ pub(super) fn check(end: &End<'_>) -> Verdict<[u64; 2]> {
             let events = Vec::from_iter(all.filter(|it| it.content["filename"] == file["name"]));
             let visible = events.iter().filter(|it| it.is_visible()).count();
             let most = usize::from(now["erased"] != true);
-            require(NAME, visible <= most, || format!("{file} of {now} is visible as {events:?}"))?;
+            let verdict =
+                require(NAME, visible <= most, || format!("{file} of {now} is visible as {events:?}"));
+            end.excuse(verdict, || end.loss(at))?;
             if most > 0 && copies.visible_events() > 0 && !ledger.reports.iter().any(is_skipped) {
                 counts[0] += 1;
                 let has_crossed = events.iter().any(|it| it.redacted_by != Some(names().bot()));
-                require(NAME, has_crossed, || format!("{file} of {now} is lost"))?;
+                let verdict = require(NAME, has_crossed, || format!("{file} of {now} is lost"));
+                end.excuse(verdict, || end.loss(at))?;
             }
         }
     }

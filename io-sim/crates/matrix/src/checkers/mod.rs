@@ -5,6 +5,7 @@ mod delivery;
 mod erasure;
 mod files;
 mod loops;
+mod losses;
 mod privacy;
 mod rights;
 
@@ -15,7 +16,7 @@ use tigerchat_matrix_core::Report;
 pub(crate) use self::delivery::check_progress;
 use crate::backend::Log;
 use crate::homeserver::rooms::{Event, MESSAGE};
-use crate::ledger::draft_in;
+use crate::ledger::{draft_in, draft_in_body};
 use crate::scenario::Scenario;
 
 pub(crate) type Verdict<T = ()> = Result<T, Violation>;
@@ -59,7 +60,7 @@ impl Audit {
 }
 
 fn draft_of_entry(entry: &Value) -> Option<usize> {
-    draft_in(&entry["body"]).or_else(|| draft_in(&entry["body"]["text"]))
+    draft_in_body(&entry["body"])
 }
 
 fn draft_of_event(event: &Event) -> Option<usize> {

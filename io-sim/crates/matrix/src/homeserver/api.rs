@@ -24,8 +24,7 @@ impl Homeserver {
                 Ok(json!({}))
             }
             Request::CreateRoom { is_private, levels, state } => {
-                let (version, rule) =
-                    (11 + self.rooms.now / 2 % 2, if is_private { "invite" } else { "public" });
+                let (version, rule) = (11 + self.rooms.now % 2, if is_private { "invite" } else { "public" });
                 let room = self.rooms.create(&bot, version, levels, rule);
                 for (kind, content) in state {
                     self.rooms.store(Event::state(&room, &bot, kind, "", content));

@@ -40,6 +40,18 @@ pub(crate) struct Homeserver {
     up_at: u64,
 }
 
+/// A copy of what a homeserver has on its disk.
+#[derive(Debug)]
+pub(crate) struct Database {
+    rooms: Rooms,
+    names: BTreeMap<String, String>,
+    note: Option<Value>,
+    users: BTreeSet<String>,
+    aliases: BTreeMap<String, String>,
+    unsent: VecDeque<usize>,
+    queued: usize,
+}
+
 fn no_answer() -> Response {
     Err(Code::HomeserverUnavailable.failure("no answer"))
 }
@@ -51,6 +63,45 @@ impl Homeserver {
 
     pub(crate) fn is_idle(&self) -> bool {
         self.unsent.is_empty() && self.requests.iter().all(|it| it.1.is_some())
+    }
+
+    /// When it next has something to do. Its transactions wait while the bridge is down.
+    pub(crate) fn deadline(&self, is_bridge_up: bool) -> u64 {
+        let has_events = !self.unsent.is_empty() || self.queued < self.rooms.events.len();
+        let transaction = has_events.then_some(self.sends_at.max(self.up_at));
+        let for_bridge = self.responses.iter().map(|it| it.0).chain(transaction).filter(|_| is_bridge_up);
+        self.requests.iter().map(|it| it.0).chain(for_bridge).min().unwrap_or(u64::MAX)
+    }
+
+    pub(crate) fn database(&self) -> Database {
+        Database {
+            rooms: self.rooms.clone(),
+            names: self.names.clone(),
+            note: self.note.clone(),
+            users: self.users.clone(),
+            aliases: self.aliases.clone(),
+            unsent: self.unsent.clone(),
+            queued: self.queued,
+        }
+    }
+
+    /// Stops it with all its workers, and replaces its database.
+    pub(crate) fn put_back(&mut self, older: Database, ledger: &mut Ledger) {
+        self.crash(ledger);
+        self.requests.clear();
+
+        self.rooms.put_back(older.rooms);
+        self.names = older.names;
+        self.note = older.note;
+        self.users = older.users;
+        self.aliases = older.aliases;
+        self.unsent = older.unsent;
+        self.queued = older.queued;
+    }
+
+    /// Answers a copy of a file that the store of attachments has refused, as the bridge's HTTP client does.
+    pub(crate) fn refuse(&mut self, caller: Caller, now: u64) {
+        self.responses.push((now, caller, Err(Code::HomeserverRefused.failure("the store answered 403"))));
     }
 
     /// A restart of the link's tasks forgets a rate limit too.

@@ -81,7 +81,7 @@ impl Event {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Rooms {
     /// In the order of their arrival.
     pub(crate) events: Vec<Event>,
@@ -92,6 +92,11 @@ pub(crate) struct Rooms {
 }
 
 impl Rooms {
+    /// Real ids are hashes or random, so none is used again.
+    pub(super) fn put_back(&mut self, older: Self) {
+        *self = Self { now: self.now, ids: self.ids, ..older };
+    }
+
     pub(crate) fn new_id(&mut self, sigil: char) -> String {
         self.ids += 1;
         format!("{sigil}{}", self.ids)

@@ -1,0 +1,142 @@
+//! The parts of the room's log that a device may be unable to read.
+//!
+//! Invariant: an absence begins only with a fault that the scenario has seen, and ends when the device is in the group again.
+
+use serde_json::Value;
+
+use crate::host::Store;
+use crate::link::number;
+
+/// A place in the log, which is ordered across forks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Point {
+    /// The number of the cluster's forks before it.
+    pub(crate) forks: usize,
+    pub(crate) seq: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Cause {
+    /// Entries have expired before the device has read them.
+    Retention,
+    Fork,
+    /// Its store was restored or has lost its groups, just before the draft with this number.
+    Store(usize),
+}
+
+#[derive(Debug)]
+struct Absence {
+    cause: Cause,
+    from: Point,
+    until: Option<Point>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Absences {
+    all: Vec<Absence>,
+    forks: usize,
+    /// The cluster's id at the last login since the last fork.
+    cluster: Option<String>,
+    /// The room's first entry and its head, as the device was last sent them.
+    first: u64,
+    head: u64,
+}
+
+impl Absences {
+    pub(crate) fn after_forks(forks: usize) -> Self {
+        Self { forks, ..Self::default() }
+    }
+
+    fn point(&self, seq: u64) -> Point {
+        Point { forks: self.forks, seq }
+    }
+
+    pub(crate) fn on_login(&mut self, session: &Value) {
+        self.cluster = session["cluster"].as_str().map(String::from);
+    }
+
+    pub(crate) fn on_fork(&mut self) {
+        // The fork may bring back entries whose texts the device has dropped when they expired.
+        if self.first > 1 {
+            let until = Some(self.point(self.first - 1));
+            self.all.push(Absence { cause: Cause::Retention, from: Point::default(), until });
+        }
+
+        self.forks += 1;
+        self.cluster = None;
+        self.all.push(Absence { cause: Cause::Fork, from: self.point(0), until: None });
+    }
+
+    pub(crate) fn on_damaged_store(&mut self, next_draft: usize) {
+        self.all.push(Absence { cause: Cause::Store(next_draft), from: Point::default(), until: None });
+    }
+
+    /// Takes the result of `room_info` or `history`.
+    pub(crate) fn on_bounds(&mut self, result: &Value, store: &Store) {
+        self.first = number(&result["first"]);
+        self.head = number(&result["head"]);
+        if self.first > 1 && number(&store.room_state()["seq"]) + 1 < self.first {
+            // What it reads next may be from before a fork.
+            self.all.push(Absence { cause: Cause::Retention, from: Point::default(), until: None });
+        }
+    }
+
+    /// A device that could send has rejoined.
+    pub(crate) fn on_sent(&mut self, draft: usize, seq: u64) {
+        self.end(seq, |cause| matches!(cause, Cause::Store(next) if next <= draft));
+    }
+
+    /// Takes the store of a device that has the group's epoch.
+    pub(crate) fn on_current(&mut self, store: &Store) {
+        let is_absent = self.all.iter().any(|it| it.until.is_none());
+        let Some(cluster) = self.cluster.as_deref().filter(|_| is_absent) else { return };
+
+        let state = store.room_state();
+        let seq = number(&state["seq"]);
+        let is_registered = store.json("registration")["cluster"] == cluster;
+        let is_in_group = state["group_cluster"] == Value::from(cluster.as_bytes());
+        if is_registered && is_in_group && seq >= self.head {
+            self.end(seq, |cause| matches!(cause, Cause::Retention | Cause::Fork));
+        }
+    }
+
+    fn end(&mut self, seq: u64, is_over: impl Fn(Cause) -> bool) {
+        let point = self.point(seq);
+        for absence in self.all.iter_mut().filter(|it| is_over(it.cause)) {
+            absence.until.get_or_insert(point);
+        }
+    }
+
+    /// The exception under which the device may lack the text at this point.
+    pub(crate) fn exception(&self, point: Point) -> Option<&'static str> {
+        let covers = |it: &&Absence| it.from <= point && it.until.is_none_or(|until| point <= until);
+        Some(match self.all.iter().find(covers)?.cause {
+            Cause::Retention => "device-missed-expired-keys",
+            Cause::Fork => "device-rejoins-after-fork",
+            Cause::Store(_) => "device-store-was-damaged",
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fork_excuses_no_earlier_message() {
+        let mut absences = Absences::default();
+        absences.on_fork();
+        assert_eq!(absences.exception(Point { forks: 0, seq: 9 }), None);
+        assert_eq!(absences.exception(Point { forks: 1, seq: 3 }), Some("device-rejoins-after-fork"));
+    }
+
+    #[test]
+    fn a_damaged_store_is_excused_until_the_device_has_sent_a_later_draft() {
+        let mut absences = Absences::default();
+        absences.on_damaged_store(5);
+        absences.on_sent(4, 10);
+        absences.on_sent(5, 20);
+        assert!(absences.exception(Point { forks: 0, seq: 19 }).is_some());
+        assert_eq!(absences.exception(Point { forks: 0, seq: 21 }), None);
+    }
+}

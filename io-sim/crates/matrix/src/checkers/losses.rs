@@ -1,0 +1,80 @@
+//! The exceptions for a text that a fork, retention or the end of a link has affected. Each concerns one draft.
+
+use io_sim::application::number;
+use serde_json::Value;
+
+use super::{End, Verdict};
+use crate::writes::Write;
+
+impl End<'_> {
+    /// Counts an exception in place of a violation, if there is one.
+    pub(super) fn excuse(
+        &self,
+        verdict: Verdict,
+        exception: impl FnOnce() -> Option<&'static str>,
+    ) -> Verdict {
+        verdict.or_else(|violation| {
+            self.run.ledger.exceptions.borrow_mut().push(exception().ok_or(violation)?);
+            Ok(())
+        })
+    }
+
+    /// Why the two sides may differ about a draft.
+    pub(super) fn loss(&self, at: usize) -> Option<&'static str> {
+        let draft = &self.run.ledger.drafts[at];
+        if draft.link_changes < self.run.ledger.link_changes[draft.room] {
+            return Some("matrix-link-changed");
+        }
+
+        let mut lost = self
+            .run
+            .ledger
+            .writes
+            .of_room(draft.room)
+            .filter(|it| !self.is_kept(it.room, it.forks, &it.result));
+        lost.any(|it| self.concerns(it, at)).then_some("matrix-entry-lost").or_else(|| self.undone_expiry(at))
+    }
+
+    /// The bridge forgets an entry that has expired, and takes it for a new one if a fork brings it back.
+    pub(super) fn undone_expiry(&self, at: usize) -> Option<&'static str> {
+        let draft = &self.run.ledger.drafts[at];
+        let writes = &self.run.ledger.writes;
+        let had_expired = draft.forks < writes.forks() && self.seq_of(at)? < writes.first_at_fork[draft.room];
+        had_expired.then_some("matrix-expiry-undone")
+    }
+
+    /// Whether a draft's entry had expired when the bridge asked for it, or may have before the backend could read it.
+    pub(super) fn gap(&self, at: usize) -> Option<&'static str> {
+        let room = self.run.ledger.drafts[at].room;
+        let writes = &self.run.ledger.writes;
+        let has_expired = if let Some(seq) = self.seq_of(at) {
+            writes.gaps[room].iter().any(|it| it.contains(&seq))
+        } else {
+            let log = &self.run.backend.logs[room];
+            let has_gap = log.last_key_value().is_some_and(|(head, _)| (log.len() as u64) < *head);
+            has_gap && writes.of_room(room).any(|it| it.draft == Some(at))
+        };
+        has_expired.then_some("matrix-entry-expired")
+    }
+
+    /// Whether the last history has the entry of a result from after this many forks.
+    pub(super) fn is_kept(&self, room: usize, forks: usize, result: &Value) -> bool {
+        let entry = self.run.backend.logs[room].get(&number(&result["seq"]));
+        forks == self.run.ledger.writes.forks() || entry.is_some_and(|it| it["chain"] == result["chain"])
+    }
+
+    pub(super) fn seq_of(&self, at: usize) -> Option<u64> {
+        self.copies[at].entries.first().map(|it| number(&it.1["seq"]))
+    }
+
+    /// Whether a write has the draft's text, or changes its entry, its parent or one of its children.
+    fn concerns(&self, write: &Write, at: usize) -> bool {
+        let draft = &self.run.ledger.drafts[at];
+        let log = &self.run.backend.logs[draft.room];
+        let message_of =
+            |seq: u64| log.get(&seq).filter(|it| it["kind"] != 1).map_or(seq, |it| number(&it["parent"]));
+
+        let changes_it = self.seq_of(at).is_some_and(|seq| message_of(seq) == message_of(write.target));
+        write.draft == Some(at) || (changes_it && draft.forks <= write.forks)
+    }
+}

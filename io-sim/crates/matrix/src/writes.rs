@@ -1,0 +1,92 @@
+//! The writes of the backend and the bridge, and what the bridge was told of retention. The checkers learn from them
+//! what a fork or retention may have taken away.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use io_sim::application::number;
+use serde_json::Value;
+
+use crate::ledger::{ROOMS, draft_in_body};
+
+const METHODS: [&str; 4] = ["publish", "edit", "react", "erase"];
+
+/// A command with all its attempts between two forks.
+#[derive(Debug)]
+pub(crate) struct Write {
+    pub(crate) room: usize,
+    pub(crate) is_erasure: bool,
+    /// The entry that it changes, or zero.
+    pub(crate) target: u64,
+    pub(crate) draft: Option<usize>,
+    /// The number of forks before it.
+    pub(crate) forks: usize,
+    /// Null unless it was acknowledged.
+    pub(crate) result: Value,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Writes {
+    /// When the application has learned of each fork.
+    pub(crate) forked_at: Vec<u64>,
+    /// By room, the entries that had expired when the bridge asked for them.
+    pub(crate) gaps: [Vec<Range<u64>>; 3],
+    /// By room, the highest first entry that the bridge had been told of at the last fork.
+    pub(crate) first_at_fork: [u64; 3],
+    first: [u64; 3],
+    /// By the number of forks and the key.
+    all: BTreeMap<(usize, String), Write>,
+}
+
+fn room_of(params: &Value) -> Option<usize> {
+    ROOMS.iter().position(|it| params["room"] == *it)
+}
+
+impl Writes {
+    pub(crate) fn forks(&self) -> usize {
+        self.forked_at.len()
+    }
+
+    pub(crate) fn of_room(&self, room: usize) -> impl Iterator<Item = &Write> {
+        self.all.values().filter(move |it| it.room == room)
+    }
+
+    pub(crate) fn on_fork(&mut self, now: u64) {
+        self.forked_at.push(now);
+        self.first_at_fork = self.first;
+    }
+
+    /// Takes any command, with its reply or with null.
+    pub(crate) fn note(&mut self, command: &Value, reply: &Value) {
+        let Some(method) = METHODS.into_iter().find(|it| command[it].is_object()) else { return };
+        let params = &command[method];
+        let key = params.get("key").or(params.get("idempotency_key")).unwrap_or(params).to_string();
+
+        let forks = self.forks();
+        let write = self.all.entry((forks, key)).or_insert_with(|| Write {
+            room: room_of(params).expect("there is no other room"),
+            is_erasure: method == "erase",
+            target: number(&params["seq"]),
+            draft: draft_in_body(&params["body"]),
+            forks,
+            result: Value::Null,
+        });
+        if let Some(result) = reply.get(method) {
+            write.result = result.clone();
+        }
+    }
+
+    /// Takes any command of the bridge, with its reply.
+    pub(crate) fn note_retention(&mut self, command: &Value, reply: &Value) {
+        let query = &command["history"];
+        let Some(room) = room_of(query) else { return };
+        let is_gone = reply["error"]["name"] == "position_gone";
+        let first = number(if is_gone { &reply["error"]["seq"] } else { &reply["history"]["first"] });
+
+        self.first[room] = self.first[room].max(first);
+        // With a limit of one, it only looks an entry up.
+        if is_gone && query["limit"] != 1 {
+            self.gaps[room].push(number(&query["from"])..first);
+        }
+    }
+}
