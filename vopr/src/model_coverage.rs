@@ -37,6 +37,8 @@ const SELDOM: &[ErrorCode] = &[
     ErrorCode::SignalTooLarge,
     ErrorCode::RoomImmutable,
     ErrorCode::RoomChanged,
+    ErrorCode::PositionRetracted,
+    ErrorCode::WrongShard,
 ];
 /// The errors that a swarm need not reach. Every other one in the registry must occur.
 const EXCEPTIONS: &[ErrorCode] = &[
@@ -54,10 +56,9 @@ const EXCEPTIONS: &[ErrorCode] = &[
     ErrorCode::ContentTypeInvalid,
     ErrorCode::NoLeader,
     ErrorCode::TooManyPolicies,
-    // The model's clients meet no drain, restore or recovery.
+    // The model's clients meet no drain, and leave at a fork before they are sent away.
     ErrorCode::GoingAway,
-    ErrorCode::ClusterReplaced,
-    ErrorCode::PositionRetracted,
+    // This needs a fork in a room that retention has shortened.
     ErrorCode::PositionDiverged,
     // Runs seldom or never reach these limits.
     ErrorCode::TooManySubscriptions,
@@ -73,8 +74,7 @@ const EXCEPTIONS: &[ErrorCode] = &[
     ErrorCode::CursorExpired,
     // The model waits for the upgrade.
     ErrorCode::UpgradePending,
-    // These need a directory that changes during a call.
-    ErrorCode::WrongShard,
+    // This needs a directory that changes during a call.
     ErrorCode::TenantUnplaced,
     // These need an outage or a clock error that no size of swarm is known to guarantee.
     ErrorCode::OutcomeUnknown,

@@ -32,4 +32,4 @@ pub mod webhooks;
 pub(crate) use tigerchat_protocol::hex;
 
 #[doc(hidden)]
-pub use self::people::PersonChange;
+pub use self::people::{PersonChange, repair::Repair};

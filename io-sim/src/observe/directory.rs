@@ -168,6 +168,7 @@ impl World<'_> {
             self.cluster.seen.log = log.into();
             let old = std::mem::replace(&mut self.cluster.seen.directory, directory);
             self.record(Record::Directory(self.cluster.seen.directory.clone()));
+            self.report_directory();
             self.announce_forks();
             self.target_stage(&old);
             if let (Some((split, SplitStage::Clearing)), None) = (was, is) {

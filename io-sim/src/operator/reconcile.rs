@@ -67,6 +67,7 @@ impl World<'_> {
 
     /// The operator could read a shard's old history from `fork_op` up to the op `head`.
     fn note_witness(&mut self, shard: ShardId, fork_op: u64, head: u64) {
+        self.report_witness(shard, head);
         self.record(Record::Note(format!(
             "console: shard {} has a witness of ops {fork_op} to {head}",
             shard.0
@@ -75,6 +76,7 @@ impl World<'_> {
 
     /// The operator is about to send a command that repeats a lost change.
     fn note_repeat(&mut self, shard: ShardId, command: &[u8]) {
+        self.begin_model_repeat(command);
         self.record(Record::Note(format!(
             "console: an order of {} bytes for shard {}",
             command.len(),
@@ -204,7 +206,10 @@ impl Console<'_, '_> {
         let Order::Command { shard, command } = order else { panic!("a plan for the shards has {order:?}") };
         self.world.note_repeat(*shard, command);
         match self.execute(*shard, command) {
-            Some(outcome) => Verdict::after_refusal(outcome.error?, all),
+            Some(outcome) => {
+                self.world.end_model_repeat(*shard, command, &outcome);
+                Verdict::after_refusal(outcome.error?, all)
+            }
             None => Some(Verdict::Waits("the shard does not answer".into())),
         }
     }

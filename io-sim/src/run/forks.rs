@@ -4,11 +4,16 @@ use tigerchat_core::directory::Directory;
 use tigerchat_core::offline::Stopped;
 use tigerchat_core::shard::lineage::ForkPlan;
 use tigerchat_core::shard::map::DIRECTORY;
-use tigerchat_core::types::ClusterId;
+use tigerchat_core::types::{ClusterId, TenantId};
+use tigerchat_core::wire::chat::Command;
+use tigerchat_core::wire::codec::Reader;
+use tigerchat_core::wire::entry::{ENTRY_HEADER, Requests};
+use tigerchat_core::wire::rooms::{Action, RoomCommand};
 
 use crate::faults::mix::Operation;
 use crate::workload::notices::{Fork, Notice};
 use crate::world::World;
+use crate::world::network::Place;
 use crate::world::random::Random;
 
 /// A switch moves the directory without a loss. That fork has a version of the directory as its id, which is below this.
@@ -16,6 +21,17 @@ const FORK_ID_MIN: u128 = 1 << 64;
 
 pub(crate) fn new_fork_id(random: &mut Random) -> ClusterId {
     ClusterId(FORK_ID_MIN + u128::from(random.u64()))
+}
+
+fn has_write_of(entry: &[u8], tenant: TenantId) -> bool {
+    Requests::new(&entry[ENTRY_HEADER..]).any(|(_, commands)| {
+        let mut reader = Reader::new(commands);
+        let mut actions = std::iter::from_fn(|| RoomCommand::decode(&mut reader).ok()).map(|it| it.action);
+        actions.any(|action| {
+            let is_presence = matches!(action, Action::Plain(Command::Enter { .. } | Command::Leave { .. }));
+            action.subject().tenant == tenant && !is_presence
+        })
+    })
 }
 
 impl World<'_> {
@@ -37,15 +53,34 @@ impl World<'_> {
         }
     }
 
-    /// The last op beyond the plan's own that the old history has executed, and that the source's file has too.
-    fn last_kept_op(&self, directory: &Directory, plan: &ForkPlan) -> Option<u64> {
+    /// The place and the content of the file from which a data shard continues.
+    fn read_fork_source(&self, directory: &Directory, plan: &ForkPlan) -> Option<(Place, Stopped)> {
         let shard = Some(plan.fork.shard).filter(|it| *it != DIRECTORY)?;
         let host = directory.shards[&shard].replica(plan.first)?.node.0.into();
         let source = self.file_on(host, (shard, plan.source?))?;
         let disk = self.processes[source].disk.as_ref()?;
         let mut read = |offset, into: &mut [u8]| disk.read_now(offset, into).is_ok();
         let file = Stopped::read_sealed(self.current_keys(source), &mut read).ok()?;
+        Some((source, file))
+    }
 
+    /// Whether a recovery keeps a write of this tenant after the last op that both histories have.
+    pub(crate) fn keeps_strays(&self, fork: Fork, tenant: TenantId) -> bool {
+        let directory = &self.cluster.seen.directory;
+        let plan = directory.forks_of(fork.shard).pop().expect("it was announced");
+        let Some((source, file)) = self.read_fork_source(directory, &plan) else { return false };
+
+        let keys = self.current_keys(source);
+        let disk = self.processes[source].disk.as_ref().expect("it was read");
+        let mut read = |offset, into: &mut [u8]| disk.read_now(offset, into).is_ok();
+        let tail = file.log().map(|(header, ..)| header).filter(|it| it.op.get() > fork.op);
+        tail.filter_map(|it| file.entry(&it, keys.as_deref(), &mut read)).any(|it| has_write_of(&it, tenant))
+    }
+
+    /// The last op beyond the plan's own that the old history has executed, and that the source's file has too.
+    fn last_kept_op(&self, directory: &Directory, plan: &ForkPlan) -> Option<u64> {
+        let shard = plan.fork.shard;
+        let (_, file) = self.read_fork_source(directory, plan)?;
         let uncertain = plan.fork.op + 1..=file.executed();
         let tail = file.log().map(|(header, ..)| header).filter(|it| uncertain.contains(&it.op.get()));
         tail.take_while(|it| self.has_executed(shard, it)).last().map(|it| it.op.get())

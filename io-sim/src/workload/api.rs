@@ -3,6 +3,7 @@
 //! Invariant: it has its own users, rooms and random stream, and is reported only as [`ModelEvent`]s.
 
 pub(crate) mod attachments;
+mod forks;
 mod pacing;
 mod protobuf;
 pub(crate) mod receipts;
@@ -24,6 +25,7 @@ use tigerchat_core::wire::rooms::{Asker, Quotas, STRICT_RELEASE};
 use tigerchat_model::{CLIENTS, Release, Setup, Step, TERMINAL, Violation, Workload};
 
 use self::attachments::Store;
+use self::forks::Follower;
 use self::pacing::Pacing;
 use self::refusals::Refuser;
 use super::greed::MODEL_PERCENT;
@@ -80,6 +82,7 @@ pub(crate) struct ApiClients {
     /// The index of its first client among the users.
     first: usize,
     pacing: Pacing,
+    followers: [Follower; TENANTS.len()],
     refuser: Option<Refuser>,
     /// Its shards have reached the release that the model describes.
     has_rules: bool,
@@ -188,6 +191,7 @@ impl ApiClients {
             workloads,
             first,
             pacing: Pacing::default(),
+            followers: Default::default(),
             refuser: Refuser::sample(&mut random)
                 .filter(|_| drawn.crashes.is_some() || drawn.frames.is_some()),
             has_rules: false,
@@ -280,7 +284,7 @@ impl World<'_> {
             let user = user - own + client;
             match step {
                 Step::Open => {
-                    self.connect_to_any_edge(user);
+                    self.connect_model_client(user);
                     if self.users.users[user].attachment.is_none() {
                         self.api().client(user).0.closed(client, now);
                     }
@@ -314,6 +318,7 @@ impl World<'_> {
             return;
         }
         self.step_gap();
+        self.serve_audit(user);
         self.tick_model(user);
     }
 

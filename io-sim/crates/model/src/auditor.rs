@@ -9,6 +9,9 @@ use serde_json::Value;
 
 use crate::call::{Answer, Call, Login, When};
 use crate::changes::{self, Consumer, Truth};
+use crate::forks::repeats::{self, OPERATOR};
+use crate::forks::uncompared::Uncompared;
+use crate::forks::{Loss, positions};
 use crate::json::{self, Members as _};
 use crate::people::People;
 use crate::people::export::Export;
@@ -58,9 +61,12 @@ pub(crate) struct Auditor {
     pub(crate) export: Option<Export>,
     signals: BTreeMap<String, (String, String)>,
     /// The keys that were reported as not committed.
-    denied_keys: BTreeSet<String>,
+    pub(crate) denied_keys: BTreeSet<String>,
     /// The highest `first` that each room has shown, and at which op, by name and epoch.
-    firsts: BTreeMap<(String, u64), (u64, u64)>,
+    pub(crate) firsts: BTreeMap<(String, u64), (u64, u64)>,
+    /// One for each fork of the scene, oldest first.
+    pub(crate) losses: Vec<Loss>,
+    pub(crate) uncompared: Uncompared,
 }
 
 impl Auditor {
@@ -75,6 +81,8 @@ impl Auditor {
             signals,
             denied_keys,
             firsts,
+            losses: Vec::new(),
+            uncompared: Uncompared::default(),
         }
     }
 
@@ -84,9 +92,10 @@ impl Auditor {
                 if let Seen::Answered(call, answer) = it { Some((call, answer)) } else { None }
             })
         };
+        self.shards.follow(&setup.splits)?;
         let start = &self.shards.ops();
         let first_runs: Vec<_> = answered()
-            .filter_map(|(call, answer)| Some((call, first_run(call, answer, start, answered())?)))
+            .filter_map(|(call, answer)| Some((call, first_run(call, answer, &self.shards, answered())?)))
             .collect();
         let writes = || {
             answered()
@@ -171,7 +180,8 @@ impl Auditor {
                     self.positions.insert((*client, push.text("room").into()), (it.epoch, it.next - 1));
                 }
                 let shard = self.shards.home(push.text("room"));
-                push.get("event").map_or(Ok(()), |event| event.has("shard", shard))?;
+                push.get("event")
+                    .map_or(Ok(()), |event| self.shards.check_shard(push.text("room"), event))?;
                 if setup.repeats_signals {
                     stream.signals.clear();
                 }
@@ -184,6 +194,9 @@ impl Auditor {
                 if matches!(call.method, "block" | "unblock") {
                     self.owe_blocks(call, start);
                 }
+            }
+            Seen::Answered(call, Answer { outcome: Ok(result), .. }) if call.client == OPERATOR => {
+                repeats::check_cause(&self.losses, call, result)?;
             }
             Seen::Answered(call, Answer { outcome: Ok(_), .. }) => {
                 require!(
@@ -236,15 +249,7 @@ impl Auditor {
             return refusals.judge(outcome)?.map_or(Ok(()), |result| connection_result(stream, call, result));
         }
         if call.method == "changes" {
-            refusals.perhaps(
-                setup.has_small_tables && self.consumers.iter().any(|it| it.cursor == call.text("after")),
-                "cursor_expired",
-            );
-            let truth = Truth { shards: &self.shards, start, firsts: &self.firsts };
-            let next =
-                refusals.judge(outcome)?.map(|page| changes::judge(&self.consumers, truth, call, page));
-            self.consumers.extend(next.transpose()?);
-            return Ok(());
+            return self.judge_changes(setup, call, outcome, start);
         }
         if call.method == "user_export" {
             let page = refusals.judge(outcome)?.expect("no error is allowed");
@@ -256,23 +261,47 @@ impl Auditor {
         let floor = |shard| match subscription {
             // The edge may decide by its own copy of the user's state.
             Some(subscription) if call.method == "signal" && call.acting.is_none() => subscription.since,
-            _ => call.floors.of(shard).max(if is_latest { start.of(shard) } else { 0 }),
+            _ => self.shards.floor(&call.floors, shard).max(if is_latest { start.of(shard) } else { 0 }),
         };
         let shard = self.shards.home(call.room());
         let sources = match outcome {
-            Ok(result) if call.method == "rooms" => sources(result, &self.shards.ops())?,
-            Ok(result) if result.get("op").is_some() => vec![(result.number("shard"), result.number("op"))],
+            Ok(result) if call.method == "rooms" => sources(result, &self.shards)?,
+            Ok(result) if result.get("op").is_some() => {
+                vec![(self.shards.heir(call.room(), result)?, result.number("op"))]
+            }
             _ => vec![(shard, u64::MAX)],
         };
         let ranges: Vec<_> = sources.into_iter().map(|(shard, op)| [shard, floor(shard), op]).collect();
         self.shards.judge_some(&State::default(), &ranges, &|state| match call.method {
+            "subscribe" if call.members["since"].get("cluster").is_some() => {
+                positions::judge(setup, &self.losses, state, call, outcome)
+            }
             "subscribe" => streams::judge_subscription(state, call, outcome),
             "signal" => judge_signal(state, &self.shards.latest().people, call, outcome, when),
             _ => reads::judge(state, call, outcome, when),
         })?;
         if let (Ok(result), "subscribe") = (outcome, call.method) {
-            stream.subscribed(call, call.floors.of(shard), result);
+            stream.subscribed(call, self.shards.floor(&call.floors, shard), result);
         }
+        Ok(())
+    }
+
+    fn judge_changes(
+        &mut self,
+        setup: &Setup,
+        call: &Call,
+        outcome: &Result<Value, Value>,
+        start: &Floors,
+    ) -> Verdict {
+        let mut refusals = Refusals::default();
+        if let Some(consumer) = self.consumers.iter().rfind(|it| it.cursor == call.text("after")) {
+            refusals.perhaps(setup.has_small_tables, "cursor_expired");
+            consumer.check_cursor(&mut refusals);
+        }
+
+        let truth = Truth { shards: &self.shards, start, firsts: &self.firsts };
+        let next = refusals.judge(outcome)?.map(|page| changes::judge(&self.consumers, truth, call, page));
+        self.consumers.extend(next.transpose()?);
         Ok(())
     }
 
@@ -298,7 +327,7 @@ impl Auditor {
 }
 
 /// The room of a write, which `direct_open` has only in its result.
-fn room_of<'a>(call: &'a Call, answer: &'a Answer) -> &'a str {
+pub(crate) fn room_of<'a>(call: &'a Call, answer: &'a Answer) -> &'a str {
     if call.method == "report" {
         return REPORTS;
     }
@@ -310,11 +339,13 @@ fn room_of<'a>(call: &'a Call, answer: &'a Answer) -> &'a str {
 fn first_run<'a>(
     call: &Call,
     answer: &Answer,
-    start: &Floors,
+    shards: &Shards,
     mut round: impl Iterator<Item = (&'a Call, &'a Answer)>,
 ) -> Option<Answer> {
     let result = answer.outcome.as_ref().ok().filter(|_| call.method.ends_with("_open"))?;
-    let (room, shard, epoch) = (room_of(call, answer), result.number("shard"), result.number("epoch"));
+    let room = room_of(call, answer);
+    let shard = shards.heir(room, result).ok()?;
+    let epoch = result.number("epoch");
     let is_explained = round.any(|(call, it)| {
         let creates = call.method.ends_with("_open") || call.method == "room_create";
         creates && room_of(call, it) == room && it.outcome.as_ref().is_ok_and(|it| it.number("op") == epoch)
@@ -322,14 +353,16 @@ fn first_run<'a>(
     let head = u64::from(call.method == "direct_open");
     let outcome =
         Ok(serde_json::json!({"room": room, "shard": shard, "op": epoch, "epoch": epoch, "head": head}));
-    (epoch > start.of(shard) && !is_explained).then_some(Answer { outcome, follows_unknown: false })
+    (epoch > shards.get(shard).latest().op && !is_explained)
+        .then_some(Answer { outcome, follows_unknown: false })
 }
 
-/// The shards that a reply to `rooms` is from, each with its op. `used` has those with writes.
-fn sources(result: &Value, used: &Floors) -> Verdict<Vec<(u64, u64)>> {
+/// The shards that a reply to `rooms` is from, each with its op.
+fn sources(result: &Value, shards: &Shards) -> Verdict<Vec<(u64, u64)>> {
     let listed = result.get("ops").map_or(std::slice::from_ref(result), json::items);
-    let sources: Vec<_> = listed.iter().map(|it| (it.number("shard"), it.number("op"))).collect();
-    let is_complete = used.0.keys().all(|shard| sources.iter().any(|(it, _)| it == shard));
+    let mut sources: Vec<_> = listed.iter().map(|it| (it.number("shard"), it.number("op"))).collect();
+    shards.add_heirs(&mut sources);
+    let is_complete = shards.ops().0.keys().all(|shard| sources.iter().any(|(it, _)| it == shard));
     require!(is_complete || result["partial"] == true, "a shard is missing, but the list is not `partial`");
     Ok(sources)
 }

@@ -6,7 +6,9 @@ use std::rc::Rc;
 use serde_json::Value;
 
 use crate::call::Call;
+use crate::forks::Fork;
 use crate::json::{self, Members as _};
+use crate::refusals::Refusals;
 use crate::shards::{Floors, Shards};
 use crate::state::Room;
 use crate::{Verdict, Violation, reads, require};
@@ -21,6 +23,18 @@ pub(crate) struct Consumer {
     deleted: BTreeSet<(String, u64)>,
     /// The rooms of which it may have missed something: its filters hid them, or they changed while it asked for `now`.
     incomplete: BTreeSet<String>,
+    /// Each shard's last write by the end of the cursor's round. The cursor is before the next one.
+    read_through: Floors,
+    validity: Validity,
+}
+
+/// Whether a fork has lost ops that a cursor includes. Those may be ops of other tenants.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Validity {
+    #[default]
+    Valid,
+    Unknown,
+    Void,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -66,6 +80,8 @@ pub(crate) fn judge(
     };
     (consumer.cursor, consumer.prefix) = (page.text("cursor").into(), call.text("prefix").into());
     consumer.is_global = call.is_set("global");
+    consumer.read_through = truth.shards.ops();
+    consumer.validity = Validity::Valid;
     let is_shown = |name: &str| name.starts_with(call.text("prefix")) && call.login.may("read", name);
     consumer.incomplete.extend(truth.names().filter(|name| !is_shown(name)).cloned());
     let items = json::items(&page["items"]);
@@ -77,6 +93,9 @@ pub(crate) fn judge(
             item["deleted"] == true || item.get("head").is_some() == consumer.is_global,
             "{item} is of the other stream"
         );
+        let withholds = |room: Option<&Rc<Room>>| room.is_some_and(|it| it.withholds_text());
+        let is_withheld = withholds(truth.before(name)) && withholds(truth.shards.latest().rooms.get(name));
+        require!(!is_withheld || item.get("event").is_none(), "{name} waits for its peers");
         truth.shards.latest().people.report_in(item).map_or(Ok(()), |report| report.check(&item["event"]))?;
         // The others are rooms of earlier scenes.
         if truth.names().any(|known| known == name) {
@@ -122,18 +141,48 @@ fn check_item(truth: Truth<'_>, item: &Value) -> Verdict {
     let seq = event.has_between("seq", before.map_or(0, |room| room.removed.0) + 1, room.head())?;
     let is_erased = before.is_some_and(|room| room.erased.contains(&seq))
         || (event["erased"] == true && room.erased.contains(&seq));
-    event.has("shard", shard)?;
+    truth.shards.check_shard(name, event)?;
     reads::check_entry(room, room.entry(seq).expect("it was checked"), event, is_erased)
 }
 
 impl Consumer {
+    /// Decides what becomes of the cursor, while the shards still have the states that the fork loses.
+    pub(crate) fn meet_fork(&mut self, shards: &Shards, fork: &Fork) {
+        let versions = shards.get(fork.shard);
+        let kept = versions.since(fork.op).next().expect("every op has a state");
+        let is_exact = |name: &String| shards.home(name) == fork.shard && !self.incomplete.contains(name);
+        let has_lost_entry = self.rooms.iter().filter(|(name, _)| is_exact(name)).any(|(name, copy)| {
+            let room = kept.rooms.get(name).filter(|room| room.epoch == copy.epoch);
+            copy.epoch > fork.op || room.is_some_and(|room| copy.head > room.head())
+        });
+
+        let next_write = versions.since(shards.floor(&self.read_through, fork.shard)).nth(1);
+        let is_before_fork = next_write.is_some_and(|state| state.op <= fork.certain_op);
+        if has_lost_entry || fork.is_restore {
+            self.validity = Validity::Void;
+        } else if !is_before_fork {
+            self.validity = self.validity.max(Validity::Unknown);
+        }
+
+        // The splits are forgotten with the fork.
+        let inherited = |shard| (shard, shards.floor(&self.read_through, shard));
+        self.read_through = Floors(shards.ops().0.into_keys().map(inherited).collect());
+    }
+
+    pub(crate) fn check_cursor(&self, refusals: &mut Refusals) {
+        refusals.when(self.validity == Validity::Void, "cluster_replaced");
+        refusals.perhaps(self.validity == Validity::Unknown, "cluster_replaced");
+    }
+
     fn from_now(truth: Truth<'_>) -> Self {
         let (mut consumer, state) = (Self::default(), truth.shards.latest());
         for name in truth.names() {
             let shard = truth.shards.home(name);
             let extent = |room: &Rc<Room>| (room.epoch, room.head());
             let mut states = truth.shards.get(shard).since(truth.start.of(shard));
-            if states.any(|it| it.rooms.get(name).map(extent) != truth.before(name).map(extent)) {
+            // A room that waits for its peers is later given from its start.
+            let waits = truth.before(name).is_some_and(|room| room.withholds_text());
+            if waits || states.any(|it| it.rooms.get(name).map(extent) != truth.before(name).map(extent)) {
                 consumer.incomplete.insert(name.clone());
             }
         }
@@ -184,6 +233,9 @@ impl Consumer {
         let Some(room) = before.filter(|room| after.is_some_and(|it| it.epoch == room.epoch)) else {
             return Ok(());
         };
+        if room.withholds_text() && !self.is_global {
+            return Ok(());
+        }
         let (first, head) = copy.map_or((1, 0), |copy| (copy.first, copy.head));
         let is_listed = !self.is_global || room.regions.is_some();
         require!(head >= room.head() || !is_listed, "entry {} of {name} is missing", head + 1);

@@ -72,6 +72,15 @@ impl Devices {
         self.0.iter().filter(move |((owner, _), _)| owner == user).map(|((_, id), device)| (&**id, device))
     }
 
+    /// Each device's user and id.
+    pub(crate) fn ids(&self) -> impl Iterator<Item = &(String, String)> {
+        self.0.keys()
+    }
+
+    pub(crate) fn remove(&mut self, user: &str, id: &str) {
+        self.0.remove(&(user.into(), id.into()));
+    }
+
     pub(crate) fn remove_all(&mut self, user: &str) {
         self.0.retain(|(owner, _), _| owner != user);
     }

@@ -41,6 +41,28 @@ impl Regions {
     }
 }
 
+impl Room {
+    fn attached_peers(&self) -> impl Iterator<Item = &String> {
+        let peers = self.regions.iter().flat_map(|regions| &regions.peers);
+        peers.filter(|(_, is_detached)| !**is_detached).map(|(peer, _)| peer)
+    }
+
+    /// After a fork, a global room withholds its text until its peers have answered or are detached.
+    pub(crate) fn await_peers(&mut self) {
+        self.awaited = Some(self.attached_peers().cloned().collect());
+    }
+
+    /// No peer can have an erasure for an immutable room.
+    pub(crate) fn withholds_text(&self) -> bool {
+        let is_awaited = |peer| self.awaited.as_ref().is_some_and(|awaited| awaited.contains::<String>(peer));
+        !self.settings.is_immutable && self.attached_peers().any(is_awaited)
+    }
+
+    pub(crate) fn shown_title(&self) -> &str {
+        if self.withholds_text() { "" } else { &self.settings.title }
+    }
+}
+
 pub(crate) fn changes_regions(call: &Call) -> bool {
     call.method == "room_update" && ["regions", "detach", "home"].iter().any(|name| call.gives(name))
 }

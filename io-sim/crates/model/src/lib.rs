@@ -18,7 +18,9 @@
 //! | `request` | refusals that depend only on the command and its token |
 //! | `tables` | refusals for a full table |
 //! | `terminal` | the client of the line protocol |
-//! | `shards` | each shard's states, and floors |
+//! | `forks` | what a recovery, a promotion or a restore takes back, and what is then repeated |
+//! | `probes` | the audit after an operation |
+//! | `shards` | each shard's states, splits, and floors |
 //! | `state` | rooms, entries, members and keys |
 #![forbid(unsafe_code)]
 
@@ -27,10 +29,12 @@ mod auditor;
 mod call;
 mod changes;
 mod encryption;
+mod forks;
 mod generator;
 mod global;
 mod json;
 mod people;
+mod probes;
 mod reads;
 mod refusals;
 mod request;
@@ -48,6 +52,10 @@ use std::fmt;
 use std::time::Duration;
 
 pub use self::attachments::AttachmentRules;
+#[doc(hidden)]
+pub use self::forks::{Fork, repeats::Repeat};
+#[doc(hidden)]
+pub use self::shards::splits::Split;
 #[doc(hidden)]
 pub use self::tables::Table;
 pub use self::workload::{CLIENTS, Step, TERMINAL, Workload};
@@ -114,6 +122,9 @@ pub struct Setup {
     release_3_through: u64,
     /// As the logins have announced them.
     regions: Option<global::Regions>,
+    /// The tenant's splits since its last fork.
+    splits: Vec<Split>,
+    lineage: forks::lineage::Lineage,
 }
 
 /// A reply, refusal or push that the model does not allow.

@@ -1,11 +1,15 @@
 //! The states of each of the tenant's shards. Ops of different shards have no order.
 //!
-//! Invariant: a room's shard is the one that its first reply names. Until then the room has never existed.
+//! Invariant: a room's shard is the one that its first reply names, until a split moves it. Before that reply the room has
+//! never existed.
+
+pub(crate) mod splits;
 
 use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use self::splits::Split;
 use crate::json::{self, Members as _};
 use crate::state::{Room, State};
 use crate::{Verdict, require};
@@ -84,11 +88,18 @@ pub(crate) struct Shards {
     homes: BTreeMap<String, u64>,
     /// The union of the latest states, if there are several shards.
     union: Option<State>,
+    /// The splits since the last fork, oldest first.
+    splits: Vec<Split>,
 }
 
 impl Shards {
     pub(crate) fn new() -> Self {
-        Self { versions: [(NO_SHARD, Versions::default())].into(), homes: BTreeMap::new(), union: None }
+        Self {
+            versions: [(NO_SHARD, Versions::default())].into(),
+            homes: BTreeMap::new(),
+            union: None,
+            splits: Vec::new(),
+        }
     }
 
     pub(crate) fn home(&self, room: &str) -> u64 {
@@ -113,7 +124,7 @@ impl Shards {
 
     /// Learns a room's shard from the result of a write.
     pub(crate) fn locate(&mut self, room: &str, result: &Value) -> Verdict {
-        let shard = result.has_between("shard", NO_SHARD + 1, u64::MAX)?;
+        let shard = self.heir(room, result)?;
         let home = *self.homes.entry(room.into()).or_insert(shard);
         require!(home == shard, "{room} was on shard {home}, and is now on shard {shard}");
         Ok(())
@@ -121,9 +132,28 @@ impl Shards {
 
     pub(crate) fn extend(&mut self, shard: u64, states: Vec<State>) {
         self.versions.entry(shard).or_default().0.extend(states);
-        if self.versions.len() > 2 {
-            self.union = Some(self.versions.values().fold(State::default(), |all, it| all.with(it.latest())));
+        self.unite();
+    }
+
+    /// Drops a shard's states after an op. Returns the last state that stays, followed by the dropped ones.
+    pub(crate) fn truncate(&mut self, shard: u64, op: u64) -> Vec<State> {
+        let states = self.get(shard).since(op).cloned().collect();
+        self.versions.entry(shard).and_modify(|it| it.0.retain(|state| state.op <= op));
+        self.unite();
+        states
+    }
+
+    /// Changes a shard's latest state without a write.
+    pub(crate) fn amend(&mut self, shard: u64, change: impl FnOnce(&mut State)) {
+        if let Some(state) = self.versions.get_mut(&shard).and_then(|it| it.0.last_mut()) {
+            change(state);
         }
+        self.unite();
+    }
+
+    fn unite(&mut self) {
+        let union = || self.versions.values().fold(State::default(), |all, it| all.with(it.latest()));
+        self.union = (self.versions.len() > 2).then(union);
     }
 
     /// Requires `judge` to accept `base` with one state of each range, which is a shard, a floor and an op.

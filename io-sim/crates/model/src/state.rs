@@ -40,6 +40,8 @@ pub(crate) struct State {
     pub(crate) people: Rc<People>,
     /// An edge may have executed the last write at an earlier op too.
     pub(crate) may_be_early: bool,
+    /// The client or its edge may have sent the last write more than once.
+    pub(crate) may_be_resent: bool,
 }
 
 #[derive(Debug)]
@@ -144,6 +146,8 @@ pub(crate) struct Room {
     pub(crate) creators: BTreeSet<String>,
     pub(crate) settings: Settings,
     pub(crate) regions: Option<Regions>,
+    /// The peers that were attached at the last fork, if the room was global then.
+    pub(crate) awaited: Option<BTreeSet<String>>,
     pub(crate) users: BTreeMap<String, Standing>,
     pub(crate) entries: Vec<Rc<Entry>>,
     pub(crate) erased: BTreeSet<u64>,

@@ -1,5 +1,7 @@
 //! The auditor on short histories, each with one right and one wrong answer.
 
+mod operations;
+
 use serde_json::{Value, json};
 
 use crate::auditor::{Auditor, Seen};

@@ -5,8 +5,10 @@
 
 mod deletion;
 mod doubts;
+mod forks;
 mod pace;
 mod remarks;
+mod script;
 mod visits;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -14,9 +16,11 @@ use std::collections::{BTreeSet, VecDeque};
 use serde_json::{Value, json};
 
 use self::doubts::Doubt;
+use self::forks::Forks;
 use self::pace::Pace;
 pub use self::pace::Release;
 pub use self::remarks::Remark;
+use self::script::Script;
 use crate::auditor::{Auditor, Seen};
 use crate::call::{Answer, Call, Login, Token, When};
 use crate::generator::{Context, Generator};
@@ -126,6 +130,8 @@ pub struct Workload {
     covered: BTreeSet<String>,
     pace: Pace,
     doubts: Vec<Doubt>,
+    forks: Forks,
+    script: Script,
     remarks: Vec<Remark>,
     /// The marked texts that earlier scenes have erased.
     erased_texts: Vec<String>,
@@ -182,6 +188,8 @@ impl Workload {
             covered,
             pace: Pace::default(),
             doubts: Vec::new(),
+            forks: Forks::default(),
+            script: Script::default(),
             remarks: Vec::new(),
             erased_texts: Vec::new(),
             has_lost_tenant: false,
@@ -247,12 +255,14 @@ impl Workload {
                 && self.is_round_over()
                 && !awaits_expiry()
                 && !deletes
+                && !self.script.is_pending()
                 && self.were_all_served())
     }
 
     fn is_round_over(&self) -> bool {
         self.clients.iter().all(|it| it.attempt.is_none())
             && self.visit.as_ref().is_none_or(|it| it.command().is_none())
+            && self.forks.repeat.is_none()
     }
 
     /// Whether a user's deletion has been ordered, and is not judged yet.
@@ -297,7 +307,7 @@ impl Workload {
             self.continue_deletion(now)?;
         } else if self.is_round_over() && !self.settle_doubts(now) {
             self.end_round(now)?;
-            self.begin_next(now);
+            self.begin_next(now)?;
         }
         for client in 0..CALLERS {
             match (&self.clients[client].link, &self.clients[client].attempt) {
@@ -315,11 +325,16 @@ impl Workload {
     }
 
     /// Begins what follows a judged round.
-    fn begin_next(&mut self, now: u64) {
-        if self.settle_doubts(now) {
-            return;
+    fn begin_next(&mut self, now: u64) -> Verdict {
+        if self.settle_doubts(now) || self.continue_script(now)? {
+            return Ok(());
         }
-        if self.is_deletion_due(now) { self.begin_deletion(now) } else { self.begin_calls(now) }
+        if self.is_deletion_due(now) {
+            self.begin_deletion(now);
+        } else {
+            self.begin_calls(now);
+        }
+        Ok(())
     }
 
     fn begin_calls(&mut self, now: u64) {
@@ -328,7 +343,7 @@ impl Workload {
         }
 
         let has_features = matches!(self.clients[0].link, Link::Ready) && !self.clients[0].is_early;
-        if self.setup.has_terminal && has_features && self.generator.percent(3) {
+        if self.setup.has_terminal && has_features && !self.is_under_repair() && self.generator.percent(3) {
             return self.begin_visit(now);
         }
         for _ in 0..CHOICES_MAX {
@@ -342,6 +357,7 @@ impl Workload {
         let skew = self.setup.skew.map_or(u64::MAX, |skew| skew.as_nanos() as u64);
         let when = When { earliest: self.began.saturating_sub(skew), latest: now.saturating_add(skew) };
         let seen = std::mem::take(&mut self.seen);
+        self.note_probe_answer(&seen, now)?;
         self.auditor.judge_round(&self.setup, &seen, when)?;
         seen.iter().for_each(|it| self.cover(it));
         self.began = now;
@@ -384,6 +400,7 @@ impl Workload {
             let mut others = self.clients.iter().filter_map(|client| client.attempt.as_ref());
             if !others.any(|it| it.call.excludes(&call) || call.excludes(&it.call))
                 && !self.disturbs_doubts(&call)
+                && !self.auditor.uncompared.concern(&call)
             {
                 self.clients[index].attempt = Some(Attempt { call, sent: Err(0), follows_unknown: false });
                 self.setup.calls -= 1;
@@ -448,6 +465,7 @@ impl Workload {
             }
             self.clients[index].login = login;
         }
+        self.choose_probe_login(index, now);
         let Client { login, floors, cluster, .. } = &self.clients[index];
         let mut connect = json!({"token": self.token(&login.token), "as": login.acting, "cluster": cluster});
         if floors.0.keys().all(|shard| *shard == 1) && self.generator.percent(50) {
@@ -507,6 +525,8 @@ impl Workload {
             self.seen.iter().any(|it| matches!(it, Seen::Sent(call) if call.is_set("all")));
         self.erased_texts = self.erased_texts().map(str::to_owned).collect();
         self.doubts.clear();
+        self.script.cancel();
+        self.forks.repeat = None;
 
         self.scene += 1;
         self.generator.begin_scene(self.scene);
@@ -528,6 +548,7 @@ impl Workload {
         let (client, error) = (&mut self.clients[index], frame.get("error"));
         match (json::number(&frame["id"]), error) {
             (None | Some(CONNECT_ID), Some(error)) => {
+                self.on_login_error(index, error);
                 self.hang_up(index, now, Some(error.text("name").into()));
             }
             (Some(CONNECT_ID), None) => self.on_login(index, &frame["connect"], now),
@@ -543,6 +564,10 @@ impl Workload {
     }
 
     fn on_login(&mut self, index: usize, session: &Value, now: u64) {
+        if !self.is_login_current(index, session) {
+            return self.hang_up(index, now, None);
+        }
+
         let is_early = !json::items(&session["features"]).contains(&json!("conditions"))
             || self.pace.release == Release::Earlier;
         if is_early && !self.has_early_calls() {
@@ -570,11 +595,14 @@ impl Workload {
         let may_stay_pending = client.is_early
             || call.method == "changes"
             || (call.method == "room_update" && call.gives("regions"));
-        if name == "upgrade_pending" && may_stay_pending {
+        // The peers of global rooms never answer.
+        let awaits_peers = name == "peers_awaited" && self.setup.lineage.has_forks();
+        if awaits_peers || (name == "upgrade_pending" && may_stay_pending) {
             if *follows_unknown {
                 self.abandon_scene(now, "unsettled-write");
             }
             self.clients[index].attempt = None;
+            self.script.give_up_read();
             return;
         }
 

@@ -138,6 +138,7 @@ impl World<'_> {
     pub(super) fn separate(&mut self, lost: &[Place], kept: &[Place]) {
         self.set_cut(&links_across(lost, kept), true);
         lost.iter().for_each(|host| self.cluster.machines[*host].is_out_of_reach = true);
+        self.strand_model(lost);
     }
 
     /// Ends a separation, and starts the lost machines.

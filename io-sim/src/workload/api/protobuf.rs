@@ -72,6 +72,8 @@ fn encode_field(field: &Field, value: &Value, out: &mut Vec<u8>) {
         Type::Message if value.is_string() => encode(fields_of(field), &json!({"user": value})),
         Type::Message => encode(fields_of(field), value),
         Type::String => text(value).into(),
+        // Only a chain value is sent as bytes.
+        Type::Bytes => super::receipts::bytes::<32>(value).into(),
         _ => {
             encode_key(tag, WireType::Varint, out);
             return encode_varint(value.as_bool().map_or_else(|| number(value), u64::from), out);

@@ -28,7 +28,7 @@ impl ReceiptKey for HashKey {
     }
 }
 
-fn bytes<const N: usize>(digits: &Value) -> [u8; N] {
+pub(super) fn bytes<const N: usize>(digits: &Value) -> [u8; N] {
     std::array::from_fn(|at| {
         u8::from_str_radix(&text(digits)[2 * at..][..2], 16).expect("hexadecimal digits")
     })

@@ -68,10 +68,8 @@ impl Export {
         }
         for item in json::items(&page["entries"]) {
             in_round(item.text("room"), &|state| check_text(state, user, item))?;
-            require!(
-                export.items.insert(Item::entry(item.text("room"), &item["event"])),
-                "{item} has come before"
-            );
+            let is_new = export.items.insert(Item::entry(item.text("room"), &item["event"]));
+            require!(is_new || shards.is_new(shards.home(item.text("room"))), "{item} has come before");
         }
         if page["more"] == true {
             return Ok(Some(Self { cursor: page.text("cursor").into(), ..export }));
@@ -83,7 +81,7 @@ impl Export {
         for item in self.owed(setup, shards.latest()).difference(&self.items) {
             let shard =
                 shards.home(if let Item::Room(room) | Item::Entry(room, ..) = item { room } else { "" });
-            let mut states = shards.get(shard).since(self.began.of(shard));
+            let mut states = shards.get(shard).since(shards.floor(&self.began, shard));
             require!(states.any(|state| !self.owed(setup, state).contains(item)), "{item:?} is missing");
         }
         Ok(())

@@ -37,6 +37,18 @@ impl People {
         self.blocks.get(blocker).and_then(|all| all.get(user)).copied().unwrap_or(0)
     }
 
+    /// The blocker and the blocked user of each block that has ever begun.
+    pub(crate) fn block_pairs(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.blocks.iter().flat_map(|(blocker, all)| {
+            all.iter().filter(|(_, changes)| **changes > 0).map(move |(user, _)| (&**blocker, &**user))
+        })
+    }
+
+    /// The users who have set a profile or a block.
+    pub(crate) fn users(&self) -> impl Iterator<Item = &str> {
+        self.profiles.keys().chain(self.blocks.keys()).map(String::as_str)
+    }
+
     fn has_blocked(&self, blocker: &str, user: &str) -> bool {
         self.block_changes(blocker, user) % 2 == 1
     }

@@ -44,6 +44,7 @@ pub(super) fn judge(room: &Room, call: &Call, outcome: &Result<Value, Value>) ->
         room.check_retained(entries.last().map_or(parent, |reply| reply.seq), "position_gone", &mut refusals);
     }
     let Some(result) = refusals.judge(outcome)? else { return Ok(()) };
+    require!(!room.withholds_text(), "expected peers_awaited");
     let first = removed(check_extent(room, result)? - 1) + 1;
     result.has_known("chain", room.entries.last().and_then(|entry| entry.chain.clone()))?;
     if let Some(parent) = thread {

@@ -84,12 +84,13 @@ pub(super) fn check(state: &State, call: &Call, result: &Value, when: When) -> V
 fn check_room(room: &Room, user: &str, item: &Value, when: When) -> Verdict {
     item.has("kind", &*room.kind)?;
     item.has("encrypted", room.is_encrypted.then_some(true))?;
-    item.has("title", &*room.settings.title)?;
+    item.has("title", room.shown_title())?;
     item.has_known("time", time(room, user))?;
     let users: Vec<&str> = room.members().map(|(name, _)| name.as_str()).collect();
     item.has("users", (room.kind == "direct").then_some(users))?;
     check_own_state(room, user, item, when)?;
     match room.entries.iter().rfind(|entry| entry.kind == MESSAGE && entry.seq > room.removed.0) {
+        _ if room.withholds_text() => item.has("last", Value::Null),
         Some(last) if item["last"].is_null() && (last.seq <= room.removed.1 || room.was_vacant) => Ok(()),
         Some(last) => check_current(room, last, &item["last"]),
         None => item.has("last", Value::Null),

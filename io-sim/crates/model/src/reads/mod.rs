@@ -75,8 +75,8 @@ fn check_info(room: &Room, call: &Call, result: &Value, when: When) -> Verdict {
     global::check_info(room, result)?;
     encryption::check_info(room, call.user(), result)?;
     result.has("kind", &*room.kind)?;
-    result.has("title", &*settings.title)?;
-    result.has("meta", settings.meta.clone())?;
+    result.has("title", room.shown_title())?;
+    result.has("meta", (!room.withholds_text()).then(|| settings.meta.clone()))?;
     result.has("slow_mode", settings.slow_mode)?;
     result.has("retain_bytes", settings.retain_bytes)?;
     result.has("retain_until_read", settings.retain_until_read)?;

@@ -25,7 +25,10 @@ impl Workload {
 
     pub(super) fn is_deletion_due(&mut self, now: u64) -> bool {
         let Client { link, is_early, .. } = &self.clients[BACKEND];
-        let is_possible = matches!(link, Link::Ready) && !is_early && !self.setup.has_full_revocations;
+        let can_be_judged = !self.is_under_repair()
+            && !self.auditor.shards.latest().rooms.values().any(|room| room.withholds_text());
+        let is_possible =
+            matches!(link, Link::Ready) && !is_early && can_be_judged && !self.setup.has_full_revocations;
         if self.setup.calls > 0 {
             self.waits_since = now;
             let entries = || self.auditor.shards.latest().rooms.values().map(|room| room.head()).sum::<u64>();

@@ -3,6 +3,7 @@
 mod members;
 mod messages;
 mod quotas;
+mod repeats;
 mod rooms;
 
 use std::rc::Rc;
@@ -12,6 +13,7 @@ use serde_json::Value;
 pub(crate) use self::messages::{erase, target};
 use crate::call::{Answer, Call, When};
 use crate::encryption::{self, DEVICE_WRITES};
+use crate::forks::repeats::OPERATOR;
 use crate::json::Members as _;
 use crate::people::{People, reports};
 use crate::refusals::Refusals;
@@ -38,15 +40,18 @@ impl Write<'_> {
     pub(crate) fn successor(self, state: &State, result: &Value) -> Verdict<State> {
         let op = result.has_between("op", state.op.max(self.start.op + 1), u64::MAX)?;
         let (time, people) = (state.time.max(result.number("time")), self.tenant.people.clone());
-        let may_be_early =
-            self.call.sets_state() || (self.call.method == "read" && self.answer.follows_unknown);
-        Ok(State { op, time, people, may_be_early, ..state.clone() })
+        let may_be_resent = self.answer.follows_unknown && self.call.client != OPERATOR;
+        let may_be_early = self.call.sets_state() || (self.call.method == "read" && may_be_resent);
+        Ok(State { op, time, people, may_be_early, may_be_resent, ..state.clone() })
     }
 }
 
 /// Returns the state after the write, or `None` if it was refused or repeated.
 pub(crate) fn judge(state: &State, mut write: Write<'_>) -> Verdict<Option<State>> {
     let (Write { setup, call, .. }, outcome) = (write, &write.answer.outcome);
+    if let (OPERATOR, Ok(result)) = (call.client, outcome) {
+        return repeats::judge(state, write, result).map(Some);
+    }
     let early = request::refusals(call, setup);
     if early.is_certain() {
         return early.judge(outcome).map(|_| None);

@@ -1,0 +1,168 @@
+//! The lost changes that the operator repeats, by the table of `docs/operating/lost-changes.md`.
+//!
+//! Invariant: each repeated change is a write of its round, with a cause in a lost state. When the operator has finished,
+//! each restriction in a file that it has read is in force, or has been decided again.
+
+use serde_json::Value;
+
+use super::Loss;
+use crate::call::{Call, Login, Token};
+use crate::json::Members as _;
+use crate::state::{Entry, MEMBER, MESSAGE, Role, Room, SECOND, State};
+use crate::{Verdict, require};
+
+/// Stands for the operator in place of a client's index.
+pub(crate) const OPERATOR: usize = usize::MAX;
+/// A mute that lasts this much longer outlives any run.
+const LONG_MUTE: u64 = 300 * SECOND;
+
+/// A command of the operator, as the call of a backend that would have its effect. `room_delete` with `through` removes
+/// only the entries up to that sequence, and `revoke` has its time in `before`.
+#[derive(Clone, Debug)]
+pub struct Repeat {
+    pub author: String,
+    pub method: &'static str,
+    pub members: Value,
+}
+
+impl Repeat {
+    pub(crate) fn into_call(self) -> Call {
+        let token = Token { subject: self.author, is_server: true, ..Token::default() };
+        let login = Login { token, acting: None };
+        Call { client: OPERATOR, login, method: self.method, members: self.members, ..Call::default() }
+    }
+}
+
+fn same_room<'a>(state: &'a State, name: &str, epoch: u64) -> Option<&'a Room> {
+    state.rooms.get(name).map(|room| &**room).filter(|room| room.epoch == epoch)
+}
+
+/// The entries after the sequence `kept` that set a field of a member.
+fn decisions<'a>(
+    room: &'a Room,
+    kept: u64,
+    user: &'a str,
+    field: &'a str,
+) -> impl Iterator<Item = &'a Entry> {
+    let later = room.entries.iter().skip(kept as usize).map(|entry| &**entry);
+    later.filter(move |it| it.kind == MEMBER && it.body["user"] == user && it.body.get(field).is_some())
+}
+
+fn is_by_another_client(entry: &Entry) -> bool {
+    entry.body["user"] != *entry.author && entry.author != "operator"
+}
+
+/// Checks that a repeated change has a cause, and reaches only what existed at the fork.
+pub(crate) fn check_cause(losses: &[Loss], call: &Call, result: &Value) -> Verdict {
+    let has_cause = losses.iter().any(|loss| loss.explains(call, result.number("epoch")));
+    require!(has_cause, "the operator has repeated what was not lost, or was decided since: {call}");
+    Ok(())
+}
+
+impl Loss {
+    /// Whether a command of the operator is about this scene.
+    pub(crate) fn knows_subject(&self, call: &Call) -> bool {
+        self.kept().rooms.contains_key(call.room())
+            || (call.method == "revoke" && self.last().revoked.contains_key(call.text("user")))
+    }
+
+    fn explains(&self, call: &Call, epoch: u64) -> bool {
+        let name = call.room();
+        let user = call.text("user");
+        if self.is_uncertain(name) {
+            return true;
+        }
+        if call.method == "revoke" {
+            return self.states.iter().any(|it| it.revoked.get(user).copied() == call.number("before"));
+        }
+
+        let Some(kept) = same_room(self.kept(), name, epoch) else { return false };
+        let is_deleted = same_room(self.last(), name, epoch).is_none();
+        let mut lost = self.states.iter().filter_map(|state| same_room(state, name, epoch));
+        match call.method {
+            "room_delete" => is_deleted && call.members.number("through") <= kept.head(),
+            "erase" => {
+                let seq = call.members.number("seq");
+                seq <= kept.head() && (is_deleted || lost.any(|room| room.erased.contains(&seq)))
+            }
+            "room_update" => lost.any(|room| room.settings != kept.settings),
+            _ if call.gives("muted") => {
+                !self.was_decided_again(call, kept, "muted")
+                    && lost.map(|room| room.standing(user)).any(|it| it.muted_until > 0 || it.stays_reader)
+            }
+            _ => {
+                !self.was_decided_again(call, kept, "role")
+                    && lost.any(|room| room.standing(user).role.name() == call.text("role"))
+            }
+        }
+    }
+
+    /// Whether the operator's plan could see that somebody else had set the field since the fork.
+    fn was_decided_again(&self, call: &Call, kept: &Room, field: &str) -> bool {
+        let room = self.witness.as_ref().and_then(|it| same_room(&it.before_plan, call.room(), kept.epoch));
+        room.filter(|room| room.removed.1 == 0).is_some_and(|room| {
+            decisions(room, kept.head(), call.text("user"), field)
+                .any(|entry| is_by_another_client(entry) && !room.erased.contains(&entry.seq))
+        })
+    }
+
+    /// Checks that all that the operator had to repeat holds in the tenant's state `now`.
+    pub(crate) fn check_repeated(&self, now: &State) -> Verdict {
+        let Some(lost) = self.witnessed() else { return Ok(()) };
+        for (user, before) in &lost.revoked {
+            require!(now.is_revoked(user, before - 1), "the lost revocation of {user:?} was not repeated");
+        }
+
+        for (name, kept) in self.kept().rooms.iter().filter(|(name, _)| !self.is_uncertain(name)) {
+            let Some(now) = same_room(now, name, kept.epoch) else { continue };
+            let verdict = match same_room(lost, name, kept.epoch) {
+                // The file may no longer have the lost entries.
+                Some(room) if room.removed.1 > kept.head() => Ok(()),
+                Some(room) => check_room(kept, room, now, lost.time),
+                None => check_deletion(kept, now),
+            };
+            verdict.map_err(|it| it.within(format_args!("in {name}, after {:?}", self.fork)))?;
+        }
+        Ok(())
+    }
+}
+
+/// Whether an entry's text is gone, or may no longer be erased.
+fn is_settled(room: &Room, seq: u64) -> bool {
+    room.erased.contains(&seq) || seq <= room.removed.1 || room.settings.is_immutable
+}
+
+fn check_deletion(kept: &Room, now: &Room) -> Verdict {
+    require!(now.head() > kept.head(), "the lost deletion was not repeated");
+    for entry in kept.entries.iter().filter(|entry| entry.kind == MESSAGE) {
+        require!(is_settled(now, entry.seq), "entry {} has outlived the lost deletion", entry.seq);
+    }
+    Ok(())
+}
+
+fn check_room(kept: &Room, lost: &Room, now: &Room, time: u64) -> Verdict {
+    for seq in lost.erased.range(..=kept.head()) {
+        require!(is_settled(now, *seq), "the lost erasure of entry {seq} was not repeated");
+    }
+    require!(now.settings.is_immutable || !lost.settings.is_immutable, "`immutable` was not repeated");
+
+    for (user, wanted) in &lost.users {
+        let before = kept.standing(user);
+        let standing = now.standing(user);
+        let is_set_since = |field| decisions(now, kept.head(), user, field).any(is_by_another_client);
+
+        let has_role = match wanted.role {
+            Role::Banned => standing.role == Role::Banned,
+            // A room keeps its last owner.
+            role if role >= before.role || !before.role.is_member() || before.role == Role::Owner => true,
+            role => standing.role <= role || standing.joined != before.joined,
+        };
+        require!(has_role || is_set_since("role"), "{user} has not become {:?} again", wanted.role);
+
+        let is_muted = |until: u64| until > time + LONG_MUTE;
+        let has_mute = !is_muted(wanted.muted_until) || is_muted(standing.muted_until);
+        let has_new_mute = decisions(now, kept.head(), user, "muted").next().is_some();
+        require!(has_mute || has_new_mute, "the lost mute of {user} was not repeated");
+    }
+    Ok(())
+}

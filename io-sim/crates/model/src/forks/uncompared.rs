@@ -1,0 +1,157 @@
+//! The blocks and devices that a fork leaves in doubt. Edges and the operator repair them by a hash of the user's name,
+//! at ops that no reply tells.
+//!
+//! Invariant: no call that depends on one of them is made, until the shards have been compared and a read has resolved it.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use super::Loss;
+use crate::auditor::Auditor;
+use crate::call::Call;
+use crate::encryption::DEVICE_WRITES;
+use crate::json::{self, Members as _};
+use crate::people::People;
+use crate::state::State;
+use crate::{Verdict, require};
+
+#[derive(Debug, Default)]
+pub(crate) struct Uncompared {
+    /// The blockers and the blocked users of the blocks whose copies may differ.
+    blocks: BTreeSet<(String, String)>,
+    /// Those of them that the first shard has lost, and that may return.
+    lost_blocks: BTreeSet<(String, String)>,
+    /// The users and ids of the devices whose removal was lost.
+    devices: BTreeSet<(String, String)>,
+    /// The number of the scene's last losses that they are from.
+    losses: usize,
+}
+
+fn has_device(people: &People, user: &str, id: &str) -> bool {
+    people.devices.of(user).any(|(known, _)| known == id)
+}
+
+impl Uncompared {
+    /// `before` is from before the fork, and `is_home` says that the tenant's first shard has forked.
+    pub(super) fn add(&mut self, before: &People, loss: &Loss, is_home: bool) {
+        self.losses = if self.is_empty() { 1 } else { self.losses + 1 };
+
+        let kept = &loss.kept().people;
+        for (blocker, user) in before.block_pairs() {
+            self.blocks.insert((blocker.into(), user.into()));
+            if is_home && before.block_changes(blocker, user) != kept.block_changes(blocker, user) {
+                self.lost_blocks.insert((blocker.into(), user.into()));
+            }
+        }
+
+        for (user, id) in kept.devices.ids().filter(|_| is_home) {
+            if loss.states.iter().any(|state| !has_device(&state.people, user, id)) {
+                self.devices.insert((user.clone(), id.clone()));
+            }
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.blocks.is_empty() && self.devices.is_empty()
+    }
+
+    pub(crate) fn blockers(&self) -> BTreeSet<&str> {
+        self.blocks.iter().map(|(blocker, _)| blocker.as_str()).collect()
+    }
+
+    pub(crate) fn device_owners(&self) -> BTreeSet<&str> {
+        self.devices.iter().map(|(user, _)| user.as_str()).collect()
+    }
+
+    /// Whether a call's answer or effect could depend on one of them.
+    pub(crate) fn concern(&self, call: &Call) -> bool {
+        let names = |user: &str| call.members.to_string().contains(user);
+        if call.method == "devices" || DEVICE_WRITES.contains(&call.method) {
+            return self.devices.iter().any(|(user, _)| user == call.user() || names(user));
+        }
+
+        self.blocks.iter().any(|(blocker, user)| match call.method {
+            "blocks" | "block" | "unblock" => blocker == call.user(),
+            "user_export" => names(blocker),
+            _ if call.is_write() || call.method == "signal" => {
+                user == call.user() && (call.room().starts_with('@') || names(blocker))
+            }
+            _ => false,
+        })
+    }
+}
+
+impl Auditor {
+    /// Takes from a linearizable `blocks` or `devices` what has been repaired, and checks that nothing owed is missing.
+    pub(crate) fn learn_repairs(&mut self, call: &Call, result: &Value) -> Verdict {
+        let home = self.shards.home("");
+        let people = self.shards.latest().people.clone();
+        let version = people.version;
+        let mut next = State { people, may_be_early: true, ..self.shards.get(home).latest().clone() };
+        next.op = next.op.max(result.number("op"));
+
+        match call.method {
+            "blocks" => self.resolve_blocks(call, result, &mut next)?,
+            "devices" => self.resolve_devices(&result["users"][0], &mut next)?,
+            _ => {}
+        }
+        if next.people.version > version {
+            self.shards.extend(home, vec![next]);
+        }
+        Ok(())
+    }
+
+    fn resolve_blocks(&mut self, call: &Call, result: &Value, next: &mut State) -> Verdict {
+        for (blocker, user) in self.uncompared.lost_blocks.iter().filter(|(it, _)| it == call.user()) {
+            let has_it = |state: &State| state.people.blocked_by(blocker).any(|it| it == user);
+            let is_listed = json::names(&result["users"]).any(|it| it == user);
+            let is_owed = self.home_loss().is_some_and(|loss| {
+                loss.witnessed().is_some_and(|it| has_it(it) && has_it(loss.last()))
+                    || (has_it(loss.last()) && self.has_intact_copy())
+            });
+            require!(is_listed || !is_owed, "the lost block of {user} by {blocker} has not returned");
+
+            if is_listed && !has_it(next) {
+                let block = Call { method: "block", members: json!({"user": user}), ..call.clone() };
+                next.people_mut().set_block(&block);
+            }
+        }
+
+        self.uncompared.blocks.retain(|(blocker, _)| blocker != call.user());
+        self.uncompared.lost_blocks.retain(|(blocker, _)| blocker != call.user());
+        Ok(())
+    }
+
+    fn resolve_devices(&mut self, item: &Value, next: &mut State) -> Verdict {
+        let witnessed = self.home_loss().and_then(Loss::witnessed);
+        for (user, id) in self.uncompared.devices.iter().filter(|(it, _)| it == item.text("user")) {
+            let is_listed = json::items(&item["devices"]).iter().any(|it| it["device"] == **id);
+            let is_owed = witnessed.is_some_and(|state| !has_device(&state.people, user, id));
+            require!(!is_listed || !is_owed, "the lost removal of device {id} of {user} was not repeated");
+
+            if !is_listed {
+                next.people_mut().devices.remove(user, id);
+            }
+        }
+
+        self.uncompared.devices.retain(|(user, _)| user != item.text("user"));
+        Ok(())
+    }
+
+    fn uncompared_losses(&self) -> &[Loss] {
+        &self.losses[self.losses.len() - self.uncompared.losses..]
+    }
+
+    /// The last loss of the tenant's first shard, if all its writes about users are known.
+    fn home_loss(&self) -> Option<&Loss> {
+        let loss = self.uncompared_losses().iter().rfind(|it| it.fork.shard == self.shards.home(""))?;
+        (!loss.is_uncertain("")).then_some(loss)
+    }
+
+    /// Whether one of the shards that the tenant had at the forks has kept its copy of the blocks.
+    fn has_intact_copy(&self) -> bool {
+        let has_forked = |shard: u64| self.uncompared_losses().iter().any(|it| it.fork.shard == shard);
+        self.shards.ops().0.into_keys().any(|shard| !has_forked(shard) && !self.shards.is_new(shard))
+    }
+}

@@ -1,0 +1,190 @@
+//! What the driver reports about splits and forks, and how the clients find the new history.
+//!
+//! Invariant: a fork ends all connections, and leaves its round open. The round keeps the writes that the new history
+//! has, and its unanswered writes are sent there again.
+
+use serde_json::Value;
+
+use super::{CALLERS, Link, Workload};
+use crate::auditor::{Seen, room_of};
+use crate::call::{Answer, Call};
+use crate::forks::Fork;
+use crate::forks::repeats::Repeat;
+use crate::json::Members as _;
+use crate::shards::Floors;
+use crate::shards::splits::Split;
+use crate::{Verdict, Violation};
+
+#[derive(Debug, Default)]
+pub(super) struct Forks {
+    /// The cluster id of the last login.
+    cluster: String,
+    /// The tenant's shards that have forked in an operation that has not ended.
+    unsettled: Vec<u64>,
+    /// The operator's command in flight. The round does not end without it.
+    pub(super) repeat: Option<Call>,
+}
+
+#[doc(hidden)]
+impl Workload {
+    /// Reports a split, before the end of the first round in which the new shard answers.
+    pub fn note_split(&mut self, split: Split) {
+        self.setup.splits.push(split);
+    }
+
+    /// Reports that a recovered directory lacks a split. The rooms are back on the source, in a state of its own.
+    pub fn note_lost_split(&mut self, now: u64) {
+        self.give_up_scene("model-history-returns", now);
+        self.setup.splits.clear();
+        self.clients.iter_mut().for_each(|client| client.floors = Floors::default());
+    }
+
+    /// Reports a fork of any shard, before a client is answered from the new history.
+    pub fn note_fork(&mut self, fork: &Fork, now: u64) {
+        if fork.is_own {
+            let verdict = self.follow_fork(fork, now);
+            self.keep_verdict(verdict);
+            self.forks.unsettled.push(fork.shard);
+            // The fork may have lost the erasures of earlier scenes.
+            self.erased_texts.clear();
+
+            // An edge that knows of the fork knows of all earlier splits.
+            self.setup.splits.clear();
+            self.auditor.shards.forget_splits();
+        }
+        self.setup.lineage.0.push(fork.clone());
+    }
+
+    /// Reports that the operator has read a shard's lost history up to the op `head`, and will repeat its restrictions.
+    pub fn note_witness(&mut self, shard: u64, head: u64) {
+        self.auditor.note_witness(shard, head);
+    }
+
+    /// Reports a command that the operator is about to send.
+    pub fn begin_repeat(&mut self, repeat: Repeat) {
+        let call = repeat.into_call();
+        let is_of_scene = self.auditor.losses.iter().any(|loss| loss.knows_subject(&call));
+        self.forks.repeat = is_of_scene.then_some(call);
+    }
+
+    /// Reports the command's result or its refusal.
+    pub fn end_repeat(&mut self, outcome: Result<Value, Value>) {
+        if let Some(call) = self.forks.repeat.take().filter(|_| outcome.is_ok()) {
+            self.seen.push(Seen::Answered(call, Answer { outcome, follows_unknown: true }));
+        }
+    }
+
+    /// Reports that the operator has taken the last step after the forks.
+    pub fn settle_forks(&mut self) {
+        self.forks.unsettled.clear();
+    }
+}
+
+impl Workload {
+    /// Whether the operator or the edges may still change the tenant because of a fork.
+    pub(super) fn is_under_repair(&self) -> bool {
+        self.has_unsettled_forks() || !self.auditor.uncompared.is_empty()
+    }
+
+    pub(super) fn has_unsettled_forks(&self) -> bool {
+        !self.forks.unsettled.is_empty()
+    }
+
+    /// Keeps the first violation for the next tick.
+    pub(super) fn keep_verdict(&mut self, verdict: Verdict) {
+        self.verdict = self.verdict.clone().and(verdict);
+    }
+
+    fn give_up_scene(&mut self, exception: &'static str, now: u64) {
+        let mut attempts = self.clients.iter().filter_map(|client| client.attempt.as_ref());
+        self.has_lost_tenant |= attempts.any(|it| it.call.is_set("all"));
+        self.abandon_scene(now, exception);
+    }
+
+    fn follow_fork(&mut self, fork: &Fork, now: u64) -> Verdict {
+        self.script.cancel();
+        if self.forks.unsettled.contains(&fork.shard) {
+            // It may continue the history that the first fork gave up.
+            self.give_up_scene("model-history-returns", now);
+        } else if self.deletion.is_some() {
+            self.give_up_scene("model-fork-in-deletion", now);
+        }
+
+        self.end_visit(now, None);
+        for client in 0..CALLERS {
+            if !matches!(self.clients[client].link, Link::Closed { .. }) {
+                self.hang_up(client, now, None);
+            }
+        }
+        if self.is_round_over() && !self.settle_doubts(now) {
+            self.end_round(now)?;
+        }
+
+        self.auditor.shards.follow(&self.setup.splits)?;
+        let mut unjudged = self.prune_round(fork)?;
+        let may_be_stray = fork.keeps_strays && !unjudged.is_empty();
+        for attempt in self.clients.iter_mut().filter_map(|client| client.attempt.as_mut()) {
+            attempt.call.floors = Floors::default();
+            unjudged.push(attempt.call.clone());
+        }
+
+        let may_have_twin = self.auditor.fork(fork, self.forks.cluster.clone(), unjudged).may_have_twin();
+        let mut calls = self.clients.iter().filter_map(|client| client.attempt.as_ref()).map(|it| &it.call);
+        let is_in_doubt = calls.any(|call| !call.sets_state() && self.auditor.uncompared.concern(call));
+        if may_be_stray || may_have_twin || is_in_doubt {
+            self.give_up_scene("model-write-across-fork", now);
+        }
+        Ok(())
+    }
+
+    /// Leaves in the round only the successful writes that the new history has, and returns those that it lacks. Any
+    /// other answer may depend on a lost write.
+    fn prune_round(&mut self, fork: &Fork) -> Verdict<Vec<Call>> {
+        let mut lost = Vec::new();
+        for seen in std::mem::take(&mut self.seen) {
+            let Seen::Answered(call, mut answer) = seen else { continue };
+            let room = room_of(&call, &answer).to_owned();
+            let Some(result) = answer.outcome.as_mut().ok().filter(|_| call.is_write()) else { continue };
+
+            let shard = self.auditor.shards.heir(&room, result)?;
+            result["shard"] = shard.into();
+            if shard == fork.shard && result.number("op") > fork.op {
+                lost.push(call);
+            } else {
+                self.seen.push(Seen::Answered(call, answer));
+            }
+        }
+        Ok(lost)
+    }
+
+    /// Whether a login is to the newest history. An edge that is cut off still accepts an earlier id.
+    pub(super) fn is_login_current(&mut self, index: usize, session: &Value) -> bool {
+        let cluster = session.text("cluster");
+        if let Some(presented) = self.clients[index].cluster.clone().filter(|it| it != cluster) {
+            self.keep_verdict(Err(Violation(format!(
+                "the cluster {cluster} has accepted the id {presented}"
+            ))));
+        }
+
+        let is_current = self.setup.lineage.is_current(cluster);
+        if is_current {
+            cluster.clone_into(&mut self.forks.cluster);
+        }
+        is_current
+    }
+
+    /// Follows the advice of `cluster_replaced`, unless it comes from an edge that is behind.
+    pub(super) fn on_login_error(&mut self, index: usize, error: &Value) {
+        let cluster = error.text("cluster");
+        if error["name"] != "cluster_replaced" || !self.setup.lineage.is_current(cluster) {
+            return;
+        }
+
+        let client = &mut self.clients[index];
+        let presented = client.cluster.replace(cluster.into()).unwrap_or_default();
+        let verdict = self.setup.lineage.judge_replacement(&presented, error, &mut client.floors);
+        self.keep_verdict(
+            verdict.map_err(|it| it.within(format_args!("a login with {presented} got {error}"))),
+        );
+    }
+}
