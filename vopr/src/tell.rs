@@ -21,9 +21,12 @@ impl Event<'_> {
     pub fn describe(self) -> String {
         match self {
             Self::Observation(seen) => tell(seen),
-            Self::Client(at, ClientEvent::Cluster(_, Record::Shard(shard, what))) => {
-                format!("{:>12.6} s  shard {}: {}", seconds(at), shard.0, told(what))
-            }
+            Self::Client(at, ClientEvent::Cluster(_, record)) => match record.in_history().1 {
+                Record::Shard(shard, what) => {
+                    format!("{:>12.6} s  shard {}: {}", seconds(at), shard.0, told(what))
+                }
+                _ => format!("{:>12.6} s  {record}", seconds(at)),
+            },
             Self::Client(at, ClientEvent::Global(region, GlobalEvent::Replica(what))) => {
                 format!("{:>12.6} s  {}: {}", seconds(at), REGIONS[*region], told(what))
             }

@@ -8,7 +8,7 @@ use crate::world::random::{Ppm, Random};
 /// Clients that a run has in addition to its residents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Workload {
-    /// The users of a run with one shard.
+    /// The users of a run with one shard. They keep one floor and send no cluster id, so their shard never forks.
     Users,
     /// The clients of the reference model.
     Model,
@@ -113,7 +113,11 @@ impl Mix {
         let mut random = Random::new(seed, "mix", 0);
         let workloads = Workload::ALL.into_iter().filter(|it| random.chance(it.share())).collect();
         let operations = Operation::ALL.into_iter().filter(|it| random.chance(it.share())).collect();
-        Self { workloads, operations }
+        let mut mix = Self { workloads, operations };
+        if mix.forks() {
+            mix.workloads.remove(&Workload::Users);
+        }
+        mix
     }
 
     /// Reads names such as `model+split`.
@@ -130,7 +134,16 @@ impl Mix {
             mix.workloads.extend(workload);
             mix.operations.extend(operation);
         }
+
+        if mix.forks() && mix.has(Workload::Users) {
+            return Err("users cannot follow a recovery, a promotion or a restore; use model instead".into());
+        }
         Ok(mix)
+    }
+
+    /// Whether an operation can take back acknowledged entries.
+    pub(crate) fn forks(&self) -> bool {
+        [Operation::Recovery, Operation::Promotion, Operation::Restore].into_iter().any(|it| self.does(it))
     }
 
     #[must_use]

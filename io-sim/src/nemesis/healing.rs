@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tigerchat_core::types::{Instant, ShardId};
 
+use crate::observe::histories::History;
 use crate::observe::history::What;
 use crate::observe::record::Phase;
 use crate::operator::membership::id_of;
@@ -88,8 +89,15 @@ impl World<'_> {
             Some(place) => self.core.contains(&place) && !self.lost.contains(place),
             None => self.has_agents(),
         };
-        let core = (0..PLACES_MAX).map(id_of).filter(is_healed).collect();
-        self.observe_in(shard, What::Healed { core });
+        let first = self.cluster.seen.directory.forks_of(shard).last().map_or(0, |plan| plan.first.0);
+        let core = (0..usize::from(first) + PLACES_MAX).map(id_of).filter(is_healed).collect();
+
+        let history = self.histories.current(shard);
+        self.observe_in(history, What::Healed { core });
+        if shard == History::FIRST.shard && history != History::FIRST {
+            // Its checkers also time the clients, although none of its replicas is left.
+            self.observe(What::Healed { core: Vec::new() });
+        }
     }
 
     /// A healed backup that the quorum can do without for a while.

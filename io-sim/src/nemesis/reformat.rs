@@ -38,7 +38,7 @@ impl World<'_> {
         self.lost.reformat(place);
         self.reformat_disk(place);
         if is_standby && self.processes[place].first_members.is_unknown() {
-            self.observe_in(shard, What::Replaced { replica });
+            self.observe_at(place, What::Replaced { replica });
         }
         let delay = self.random.duration(&(Duration::ZERO..=Duration::from_millis(50)));
         self.start_after(place, delay);

@@ -11,6 +11,7 @@ use tigerchat_core::vsr::replica::{Replica, Status};
 use tigerchat_core::wire::chat::KIND_MESSAGE;
 use tigerchat_core::wire::frame::Frame;
 
+use crate::observe::histories::History;
 use crate::observe::observer::read_room;
 use crate::observe::record::{Entry, FinalNode, FinalReplica, NodeMessage, Record, Snapshot};
 use crate::workload::residents;
@@ -41,7 +42,7 @@ pub(crate) struct Seen {
     pub(crate) unsplit_map: Option<ShardMap>,
     /// The highest epoch and head of each room.
     heads: BTreeMap<(TenantId, String), (u64, u64)>,
-    shards: BTreeMap<ShardId, SeenShard>,
+    shards: BTreeMap<History, SeenShard>,
 }
 
 #[derive(Default)]
@@ -66,6 +67,7 @@ impl Seen {
         &mut self,
         now: Instant,
         node: NodeId,
+        history: History,
         replica: &Replica<Chat>,
         records: &mut Vec<Record>,
     ) {
@@ -74,7 +76,7 @@ impl Seen {
             return;
         }
         self.served.insert((shard, replica.config().replica));
-        let seen = self.shards.entry(shard).or_default();
+        let seen = self.shards.entry(history).or_default();
         if seen.config < Some(members.number) {
             seen.config = Some(members.number);
             let (voters, standbys) = members.ids().partition(|id| members.is_voter(*id));
@@ -117,9 +119,15 @@ impl World<'_> {
         if self.cluster.setup.standby_nodes > 0 && self.shard_at(place).0 > 0 {
             self.record_copy(place);
         }
+        // The checkers of the cluster compare these records with the newest directory.
+        if !self.is_current(place) {
+            return;
+        }
+
+        let history = self.history_at(place);
         let (node, mut records) = (NodeId(self.host_of(place) as u16), Vec::new());
         for (_, replica) in self.processes[place].node.iter().flat_map(|node| node.replicas()) {
-            self.cluster.seen.observe_replica(self.now, node, replica, &mut records);
+            self.cluster.seen.observe_replica(self.now, node, history, replica, &mut records);
         }
         for record in records {
             if let Record::Members { shard, voters, .. } = &record {
@@ -159,6 +167,7 @@ impl World<'_> {
         let directory = DirectoryLog::decode(log).expect("an agent stores a valid log").directory().clone();
         if directory.position() > self.cluster.seen.directory.position() {
             self.note_blocks_before_fork(&directory);
+            self.record_branches(&self.cluster.seen.directory.clone(), &directory);
             let [was, is] = [&self.cluster.seen.directory, &directory]
                 .map(|it| it.open_split().map(|it| (it.split, it.stage)));
             self.cluster.seen.split_shards.extend(is.map(|(split, _)| split.to));

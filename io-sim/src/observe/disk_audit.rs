@@ -28,7 +28,7 @@ impl World<'_> {
         }
         self.corrupt_cold_data();
         self.run_until(self.now.after(cycle + REPAIRED));
-        for place in self.all_core_members() {
+        for place in self.all_copies() {
             self.audit(place);
         }
     }

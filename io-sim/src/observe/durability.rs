@@ -15,13 +15,14 @@ use tigerchat_core::store::layout::{SECTOR, SUPERBLOCK_COPIES, SUPERBLOCK_COPY_S
 use tigerchat_core::store::sector::{self, Zone, sectors_for};
 use tigerchat_core::store::slot::{self, SlotFound};
 use tigerchat_core::store::superblock::Superblock;
-use tigerchat_core::types::{Address, ReplicaId, ShardId};
+use tigerchat_core::types::{Address, ReplicaId};
 use tigerchat_core::vsr::replica::{ReplicaInfo, Status};
 use tigerchat_core::wire::entry::{ENTRY_HEADER, EntryHeader};
 use tigerchat_core::wire::frame::{Command, FrameHeader};
 use zerocopy::FromBytes;
 
 use crate::disk::{Disk, Left};
+use crate::observe::histories::History;
 use crate::observe::history::What;
 
 use crate::world::network::Place;
@@ -126,7 +127,8 @@ impl World<'_> {
     /// After a replica's turn, reports which disks hold each newly executed op.
     pub(crate) fn report_executed(&mut self, place: Place) {
         let shard = self.shard_at(place);
-        let known = self.groups[&shard].executed.len() as u64;
+        let history = self.history_at(place);
+        let known = self.histories.executed(history).len() as u64;
         let Some(replica) = self.replica(place) else { return };
         let newest = replica.observe().commit;
         if newest <= known {
@@ -135,37 +137,41 @@ impl World<'_> {
         let new = (known + 1..=newest)
             .map(|op| Some(Trace::of(&replica.committed(op).filter(|(it, _)| it.shard == shard.0)?.0)));
         let new: Vec<_> = new.collect();
-        self.group_mut(shard).executed.extend(new);
+        // A later history begins with a checkpoint, whose ops are counted already.
+        self.group_mut(shard).executed +=
+            if history.number == 0 { new.len() } else { new.iter().flatten().count() };
+        self.histories.extend(history, new);
         // A durable entry may be overwritten later. So at each wrap, check the entire log again, and the op
         // before it, which only checkpoints hold.
         let slots = u64::from(self.layout().wal_slots);
         let again = newest / slots > known / slots;
         let first = if again { newest.saturating_sub(slots + 1) } else { known };
         let covered = vec![Covered::new(); self.processes.len()];
-        (first + 1..=newest).for_each(|op| self.report_holders(shard, op, newest, &covered));
+        (first + 1..=newest).for_each(|op| self.report_holders(history, op, newest, &covered));
     }
 
-    /// Whether a shard has executed this entry, and no other in its place.
-    pub(crate) fn has_executed(&self, shard: ShardId, header: &EntryHeader) -> bool {
-        let executed = self.groups[&shard].executed.get(header.op.get() as usize - 1);
+    /// Whether a history has executed this entry, and no other in its place.
+    pub(crate) fn has_executed(&self, history: History, header: &EntryHeader) -> bool {
+        let executed = self.histories.executed(history).get(header.op.get() as usize - 1);
         executed.is_some_and(|trace| trace.is_none_or(|it| it.view == header.view.get()))
     }
 
     /// The number of ops that some replica of the first shard has executed.
     pub(crate) fn executed(&self) -> usize {
-        self.groups[&SHARD].executed.len()
+        self.groups[&SHARD].executed
     }
 
     /// The executed ops that no disk holds intact. After healing, only the healed replicas count.
     pub(crate) fn lost_ops(&self) -> Vec<u64> {
         let covered = vec![Covered::new(); self.processes.len()];
+        let history = self.histories.current(SHARD);
         let is_held = |trace: &Trace| {
             let mut places =
-                self.replicas_of(SHARD).filter(|place| !self.healed || self.core.contains(place));
+                self.replicas_in(history).filter(|place| !self.healed || self.core.contains(place));
             places.any(|place| self.left_of(place, trace, &covered[place]) == Left::Whole)
         };
-        self.groups[&SHARD]
-            .executed
+        self.histories
+            .executed(history)
             .iter()
             .flatten()
             .filter(|trace| !is_held(trace))
@@ -173,18 +179,36 @@ impl World<'_> {
             .collect()
     }
 
-    fn report_holders(&mut self, shard: ShardId, op: u64, newest: u64, covered: &[Covered]) {
+    /// The last op up to which a disk has every executed entry after `op`.
+    pub(super) fn intact_through(&self, place: Place, op: u64) -> u64 {
+        let covered = Covered::new();
+        let is_intact = |trace: &&Option<Trace>| {
+            trace.is_some_and(|it| self.left_of(place, &it, &covered) == Left::Whole)
+        };
+        let later = self.histories.executed(self.history_at(place)).iter().skip(op as usize);
+        op + later.take_while(is_intact).count() as u64
+    }
+
+    /// Forgets what a file has claimed as a member.
+    pub(super) fn forget_claims(&mut self, place: Place) {
+        self.note_dependency(place, u64::MAX, 0);
+        self.evidence.claims[place] = Claims::default();
+        self.evidence.bound[place] = (0, 0);
+        self.evidence.bound_to[place].clear();
+    }
+
+    fn report_holders(&mut self, history: History, op: u64, newest: u64, covered: &[Covered]) {
         let at = usize::try_from(op - 1).expect("few ops");
-        let Some(trace) = self.groups[&shard].executed[at] else { return };
+        let Some(trace) = self.histories.executed(history)[at] else { return };
         let (mut whole, mut harmed) = (Vec::new(), Vec::new());
-        for place in self.replicas_of(shard) {
+        for place in self.replicas_in(history) {
             match self.left_of(place, &trace, &covered[place]) {
                 Left::Whole => whole.push(self.id_at(place)),
                 Left::Harmed => harmed.push(self.id_at(place)),
                 Left::Nothing => {}
             }
         }
-        self.observe_in(shard, What::OnDisks { op, newest, whole, harmed });
+        self.observe_in(history, What::OnDisks { op, newest, whole, harmed });
     }
 
     /// What a power cut would leave of an entry on a replica's disk, in its log or under its checkpoint.
@@ -414,7 +438,7 @@ impl World<'_> {
     /// The entries above a healed replica's checkpoint that are not intact on its own disk.
     pub(crate) fn entries_missing(&self, place: Place, above: u64, up_to: u64) -> Vec<u64> {
         let covered = Covered::from(0);
-        let traces = self.groups[&self.shard_at(place)].executed.iter().flatten();
+        let traces = self.histories.executed(self.history_at(place)).iter().flatten();
         let traces = traces.filter(|trace| (above + 1..=up_to).contains(&trace.op));
         let is_left = |trace: &Trace| self.left_of(place, trace, &covered) == Left::Whole;
         let missing = traces.filter(|trace| !is_left(trace) && !self.has_entry(place, trace));
@@ -572,7 +596,7 @@ mod tests {
         harm(&mut world);
         world.crash(2, true);
         world.run_until(Instant(1_500_000_000));
-        let executed = world.groups[&SHARD].executed.iter().flatten();
+        let executed = world.histories.executed(History::FIRST).iter().flatten();
         let (before, later): (Vec<&Trace>, Vec<&Trace>) = executed.partition(|trace| trace.op <= held);
         let left = |trace: &&Trace| world.left_of(2, trace, &Covered::new());
         assert!(before.len() > 5 && before.iter().all(|trace| left(trace) != Left::Nothing));
@@ -621,8 +645,13 @@ mod tests {
             world.run_until(Instant(world.now.0 + 10_000_000));
         }
         let op = world.view_of(0).expect("it is up").checkpoint;
-        let trace =
-            *world.groups[&SHARD].executed.iter().flatten().find(|trace| trace.op == op).expect("executed");
+        let trace = *world
+            .histories
+            .executed(History::FIRST)
+            .iter()
+            .flatten()
+            .find(|trace| trace.op == op)
+            .expect("executed");
         let layout = world.layout();
         let slot = u32::try_from(op % u64::from(layout.wal_slots)).unwrap();
         let first = usize::try_from(layout.slot_offset(slot)).unwrap() / SECTOR;

@@ -100,6 +100,25 @@ pub(crate) struct Recorded {
 }
 
 impl World<'_> {
+    /// Observes a mirror after its turn.
+    pub(crate) fn watch_mirror(&mut self, place: Place) {
+        let id = self.id_at(place);
+        let mut seen = Vec::new();
+        for (_, replica) in self.processes[place].node.iter().flat_map(|node| node.replicas()) {
+            self.watches[place].look_at_loads(id, replica, |what| seen.push(what));
+        }
+        seen.into_iter().for_each(|what| self.observe_at(place, what));
+
+        // Corruption may strike the entries that it has copied.
+        self.record_head(place);
+    }
+
+    /// The healed members of all shards, and their running mirrors.
+    pub(crate) fn all_copies(&self) -> Vec<Place> {
+        let mirrors = (0..self.processes.len()).filter(|place| self.is_copying(*place));
+        self.all_core_members().into_iter().chain(mirrors).collect()
+    }
+
     pub(crate) fn record_copy(&mut self, place: Place) {
         let ((shard, by), key) = (self.key_at(place), (place, self.processes[place].life));
         let Some(replica) = self.replica(place).filter(|it| it.observe().status != Status::Recovering) else {

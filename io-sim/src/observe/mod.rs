@@ -5,6 +5,8 @@ pub(crate) mod directory;
 pub(crate) mod disk_audit;
 pub(crate) mod durability;
 pub mod global;
+#[doc(hidden)]
+pub mod histories;
 pub mod history;
 pub(crate) mod interner;
 pub(crate) mod leak_check;

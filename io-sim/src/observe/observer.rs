@@ -107,13 +107,11 @@ impl Watch {
         assert_eq!(missed, 0, "replica {} has read rows that were not fetched", id.0);
     }
 
-    /// Reports what changed since the last call, and adds to `views` the view in which the replica is normal.
-    pub fn look(
+    /// The part of [`Self::look`] that applies to a mirror too.
+    pub(super) fn look_at_loads(
         &mut self,
         id: ReplicaId,
         replica: &Replica<Chat>,
-        sound_disk: bool,
-        views: &mut BTreeSet<u64>,
         mut emit: impl FnMut(What),
     ) {
         Self::assert_no_missed_rows(id, replica);
@@ -125,6 +123,19 @@ impl Watch {
                 emit(What::Fuller { at, load: *load });
             }
         }
+    }
+
+    /// Reports what changed since the last call, and adds to `views` the view in which the replica is normal.
+    pub fn look(
+        &mut self,
+        id: ReplicaId,
+        replica: &Replica<Chat>,
+        sound_disk: bool,
+        views: &mut BTreeSet<u64>,
+        mut emit: impl FnMut(What),
+    ) {
+        self.look_at_loads(id, replica, &mut emit);
+
         let now = replica.observe();
         if self.last == Some(now) || now.status == Status::Recovering {
             return;

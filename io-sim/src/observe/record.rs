@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use tigerchat_core::client::Discontinuity;
 use tigerchat_core::directory::{Directory, NodeId, Settings};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::{ReplicaId, ShardId, TenantId};
 use tigerchat_core::wire::entry::Digest;
 
+use super::histories::Branch;
 use super::history::{Final, What};
 use super::reconciliation::Reconciliation;
 
@@ -205,6 +207,27 @@ pub enum ClientEvent {
     Failed {
         what: String,
     },
+    /// The op of the `Acknowledged`, `Created` or `Received` that follows.
+    #[doc(hidden)]
+    Logged {
+        shard: ShardId,
+        op: u64,
+    },
+    /// The cause of the `Interrupted` that follows.
+    #[doc(hidden)]
+    Discontinued {
+        room: String,
+        cause: Discontinuity,
+    },
+    /// A write or a subscription was refused, because a room that the user has known or their membership does not exist.
+    #[doc(hidden)]
+    Missing {
+        room: String,
+        what: String,
+    },
+    /// The change stream has refused its cursor as one of another history. It reads from the start again.
+    #[doc(hidden)]
+    CursorReplaced,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -320,6 +343,24 @@ pub enum Record {
     Reconciled(Box<Reconciliation>),
     /// The operator gives up all data of a shard that has lost its quorum.
     RestartedEmpty(ShardId),
+    /// It precedes the version of the directory that has the fork.
+    #[doc(hidden)]
+    Branched(Branch),
+    /// A `Shard`, `ShardEnd` or `Decided` of the history with this number. Those of a first history stand alone.
+    #[doc(hidden)]
+    InHistory(usize, Box<Record>),
+}
+
+impl Record {
+    /// The number of its history, and the record without that number.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_history(&self) -> (usize, &Self) {
+        match self {
+            Self::InHistory(number, record) => (*number, record),
+            record => (0, record),
+        }
+    }
 }
 
 impl fmt::Display for Record {
@@ -350,6 +391,7 @@ impl fmt::Display for Record {
             Self::End(_) => f.write_str("the run ends"),
             Self::Shard(shard, what) => write!(f, "shard {}: {what:?}", shard.0),
             Self::ShardEnd(shard, _) => write!(f, "shard {} ends", shard.0),
+            Self::InHistory(number, record) => write!(f, "history {number}, {record}"),
             other => write!(f, "{other:?}"),
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tigerchat_core::directory::agent::{Outcome, Proposal};
 use tigerchat_core::directory::{NodeState, Request, Settings};
+use tigerchat_core::shard::map::DIRECTORY;
 
 use crate::faults::cluster::REPLICAS;
 use crate::observe::record::Record;
@@ -38,11 +39,11 @@ impl World<'_> {
                 Some(Outcome::Pending) => self.cluster.operator.rivals.undecided.push(asked),
                 Some(outcome) => {
                     let Undecided { version, settings, .. } = asked;
-                    self.record(Record::Decided {
-                        version,
-                        settings,
-                        is_committed: outcome == Outcome::Committed,
-                    });
+                    let is_committed = outcome == Outcome::Committed;
+                    let forks =
+                        self.agent(asked.host).expect("it has answered").directory().forks_of(DIRECTORY);
+                    let history = self.histories.after(DIRECTORY, &forks);
+                    self.record_in(history, Record::Decided { version, settings, is_committed });
                 }
                 // The operator's command ends with the node's process.
                 None => {}

@@ -85,7 +85,8 @@ impl World<'_> {
 
     pub(super) fn end_cluster(&mut self) {
         for shard in self.shards() {
-            self.record(Record::ShardEnd(shard, self.final_state(shard, &self.core_of(shard))));
+            let end = self.final_state(shard, &self.core_of(shard));
+            self.record_in(self.histories.current(shard), Record::ShardEnd(shard, end));
         }
     }
 

@@ -79,10 +79,9 @@ impl World<'_> {
 
     /// The last op beyond the plan's own that the old history has executed, and that the source's file has too.
     fn last_kept_op(&self, directory: &Directory, plan: &ForkPlan) -> Option<u64> {
-        let shard = plan.fork.shard;
-        let (_, file) = self.read_fork_source(directory, plan)?;
+        let (source, file) = self.read_fork_source(directory, plan)?;
         let uncertain = plan.fork.op + 1..=file.executed();
         let tail = file.log().map(|(header, ..)| header).filter(|it| uncertain.contains(&it.op.get()));
-        tail.take_while(|it| self.has_executed(shard, it)).last().map(|it| it.op.get())
+        tail.take_while(|it| self.has_executed(self.history_at(source), it)).last().map(|it| it.op.get())
     }
 }

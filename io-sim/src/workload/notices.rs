@@ -36,6 +36,8 @@ pub struct Fork {
 impl World<'_> {
     pub(crate) fn announce(&mut self, notice: Notice) {
         self.track_operations(notice);
+        self.histories.on_notice(notice);
+        self.cluster.residents.renew_steps();
         self.observe_client(ClientEvent::Notice(notice));
         self.users.views.iter_mut().for_each(|views| views.on_notice(notice));
         self.notify_store(notice);

@@ -1,5 +1,5 @@
 //! The residents: two client sessions for each of four tenants, which stay active through every phase of a run with a
-//! directory, including its accident.
+//! directory, and through every operation.
 //!
 //! Invariant: they have their own tenants and random streams, and are reported only as [`Record`]s.
 
@@ -31,8 +31,11 @@ pub(crate) const BACKEND: User = User { tenant: EXISTING[0], name: "backend" };
 const NEVER: Instant = Instant(u64::MAX);
 /// The mean time between two steps of a client.
 const THINK_TIME: Duration = Duration::from_millis(250);
-/// The most steps of a client outside the outage.
-const STEPS_MAX: u32 = 50;
+/// The steps that a client may take from its start, outside the outage.
+const FIRST_STEPS: u32 = 50;
+/// The steps that it may take after each stage of an operation. It then pauses, because a log here is so short that it can
+/// wrap in each round trip to a mirror.
+const FURTHER_STEPS: u32 = 20;
 
 #[derive(Default)]
 pub(crate) struct Residents {
@@ -43,7 +46,7 @@ pub(crate) struct Residents {
 
 struct Client {
     app: App,
-    steps: u32,
+    steps_left: u32,
     /// `None` until its tenant exists.
     step_at: Option<Instant>,
     /// The earliest timer event in the queue.
@@ -82,13 +85,19 @@ impl Residents {
         let (first, mut clients) = (users.len(), Vec::new());
         for (index, user) in (0..).zip(all().chain(setup.has_backend.then_some(BACKEND))) {
             let app = App::new(user, setup.edges(), Random::new(seed, "cluster client", index));
-            clients.push(Client { app, steps: 0, step_at: None, wake_at: NEVER });
+            clients.push(Client { app, steps_left: FIRST_STEPS, step_at: None, wake_at: NEVER });
             let mut added = users::User::new(users.len() as u32, user.name.into(), Kind::Resident);
             added.tenant = user.tenant;
             users.push(added);
         }
         users.push(users::User::new(users.len() as u32, "probe".into(), Kind::Prober));
         Self { first, clients }
+    }
+
+    pub(crate) fn renew_steps(&mut self) {
+        for client in &mut self.clients {
+            client.steps_left = client.steps_left.max(FURTHER_STEPS);
+        }
     }
 
     pub(crate) fn prober(&self) -> usize {
@@ -163,7 +172,7 @@ impl World<'_> {
     }
 
     pub(crate) fn wake_resident(&mut self, user: usize) {
-        let is_upgraded = self.cluster.seen.directory.is_upgraded();
+        let blocks = self.cluster.setup.mix.forks() && self.cluster.seen.directory.is_upgraded();
         let (now, phase, client) = (self.now, self.cluster.phase, self.resident(user));
         if client.wake_at > now {
             return;
@@ -172,11 +181,11 @@ impl World<'_> {
         if client.step_at <= Some(now) {
             client.step_at = Some(now.after(client.app.random.waiting(THINK_TIME)));
             match phase {
-                Phase::Faults | Phase::Healing if client.steps < STEPS_MAX => {
-                    client.steps += client.app.step(now);
+                Phase::Faults if blocks && client.steps_left > 0 && client.app.block(now) => {}
+                Phase::Faults | Phase::Healing if client.steps_left > 0 => {
+                    client.steps_left -= client.app.step(now);
                 }
-                Phase::Accident if is_upgraded && client.app.block(now) => {}
-                Phase::Outage(_) | Phase::Accident => client.steps += client.app.step(now),
+                Phase::Outage(_) => _ = client.app.step(now),
                 _ => {}
             }
         }

@@ -264,7 +264,7 @@ impl World<'_> {
         if let Some(place) = self.guest(host, (shard, replica)) {
             // A founder must be refused, whereas a standby may begin again.
             if members.is_unknown() {
-                self.observe_in(shard, What::Replaced { replica });
+                self.observe_at(place, What::Replaced { replica });
             }
             let places = &mut self.group_mut(shard).places;
             places.extend((!places.contains(&place)).then_some(place));

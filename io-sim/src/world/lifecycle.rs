@@ -64,6 +64,7 @@ impl World<'_> {
         };
         self.processes[place].node = Some(node);
         if let Role::Replica(replica) = self.processes[place].role {
+            self.join_history(place);
             self.watches[place].restarted();
             self.observe_at(place, What::Started { replica });
             self.report_clock(place);

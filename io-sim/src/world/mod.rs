@@ -57,10 +57,10 @@ use crate::nemesis::staged::stale_primary::StalePrimary;
 use crate::nemesis::torn_writes::TornWrites;
 use crate::observe::durability::Evidence;
 use crate::observe::global::GlobalEvent;
+use crate::observe::histories::{Histories, History};
 use crate::observe::history::clients::ClientObserver;
 use crate::observe::history::{Final, Observation, What};
 use crate::observe::observer::{DiskBlocks, EdgeWatch, Watch, final_of};
-use crate::observe::record::Record;
 use crate::observe::situations::Situations;
 use crate::observe::trace::{Sight, Tell, Tracer};
 use crate::operator::erase::EraseOperator;
@@ -211,6 +211,7 @@ pub struct World<'a> {
     pub(crate) config: ShardConfig,
     pub(crate) watches: Vec<Watch>,
     pub(crate) evidence: Evidence,
+    pub(crate) histories: Histories,
     edge_watches: Vec<EdgeWatch>,
     pub(crate) queue: Queue,
     arrivals: Vec<Arriving>,
@@ -291,6 +292,7 @@ impl<'a> World<'a> {
             config,
             watches: Vec::new(),
             evidence: Evidence::default(),
+            histories: Histories::default(),
             edge_watches: std::iter::repeat_with(EdgeWatch::default).take(places).collect(),
             queue: Queue::new(0),
             arrivals: Vec::new(),
@@ -370,19 +372,6 @@ impl<'a> World<'a> {
         self.situations.observe(&what);
         let seen = Observation { at: self.now, what };
         self.stopped = (self.observer)(&seen) == ControlFlow::Break(());
-    }
-
-    /// Passes on an observation of any shard.
-    pub(crate) fn observe_in(&mut self, shard: ShardId, what: What) {
-        if shard == SHARD {
-            self.observe(what);
-        } else {
-            self.record(Record::Shard(shard, what));
-        }
-    }
-
-    pub(crate) fn observe_at(&mut self, place: Place, what: What) {
-        self.observe_in(self.shard_at(place), what);
     }
 
     #[must_use]
@@ -689,10 +678,11 @@ impl<'a> World<'a> {
         })
     }
 
-    /// The numbers of frames sent and of disk operations submitted, or the first shard's share of them by ops.
+    /// The numbers of frames sent and of disk operations submitted, or the first history's share of them by ops.
     pub(crate) fn effort(&self) -> (u64, u64) {
-        let all: usize = self.groups.values().map(|group| group.executed.len()).sum();
-        let share = |work: u64| work * self.executed().max(1) as u64 / all.max(1) as u64;
+        let all: usize = self.groups.values().map(|group| group.executed).sum();
+        let first = self.histories.executed(History::FIRST).len();
+        let share = |work: u64| work * first.max(1) as u64 / all.max(first).max(1) as u64;
         (share(self.network.counts().total(Fate::Sent)), share(self.disk_work))
     }
 

@@ -15,7 +15,6 @@ use tigerchat_core::types::{ReplicaId, ShardId};
 use tigerchat_core::vsr::replica::ShardConfig;
 
 use crate::nemesis::staged::quorum_crash::NewViews;
-use crate::observe::durability::Trace;
 use crate::observe::observer::Watch;
 use crate::world::network::Place;
 use crate::world::process::{Process, Role};
@@ -32,8 +31,8 @@ const AT_KEY_SHARDS: Ppm = 400_000;
 pub(crate) struct Group {
     pub(crate) config: ShardConfig,
     pub(crate) places: Vec<Place>,
-    /// The on-disk identity of each executed op, from op 1.
-    pub(crate) executed: Vec<Option<Trace>>,
+    /// The number of ops that its histories have executed.
+    pub(crate) executed: usize,
     /// Views in which some replica was normal. Those of the first shard are in [`World::views`].
     pub(crate) views: BTreeSet<u64>,
     pub(crate) new_views: NewViews,
@@ -60,6 +59,7 @@ impl World<'_> {
             self.processes[host].guests.push(place);
             self.network.add_place(host);
         }
+        self.histories.add_place(process.shard);
         self.processes.push(process);
         self.watches.push(Watch::default());
         self.queue.add_place();
@@ -166,13 +166,13 @@ impl World<'_> {
 
     /// The primary of a shard's highest view, if it is up. The directory's is on the coordinator.
     pub(crate) fn primary_of(&self, shard: ShardId) -> Option<Place> {
-        let views = self.replicas_of(shard).filter_map(|place| Some((self.view_of(place)?, place)));
+        let views = self.current_replicas(shard).filter_map(|place| Some((self.view_of(place)?, place)));
         views.filter(|(view, _)| view.is_primary).max_by_key(|(view, _)| view.view).map(|(_, place)| place)
     }
 
     /// The membership with the highest config number that any running replica uses.
     pub(crate) fn members_of(&self, shard: ShardId) -> Option<&Members> {
-        let all = self.replicas_of(shard).filter_map(|place| Some(self.replica(place)?.members()));
+        let all = self.current_replicas(shard).filter_map(|place| Some(self.replica(place)?.members()));
         all.filter(|members| !members.is_unknown()).max_by_key(|members| members.number)
     }
 
@@ -183,7 +183,7 @@ impl World<'_> {
             Some(members) => {
                 members.ids().filter_map(|id| self.member(shard, id)).filter(is_healed).collect()
             }
-            None => self.replicas_of(shard).filter(is_healed).collect(),
+            None => self.current_replicas(shard).filter(is_healed).collect(),
         }
     }
 

@@ -84,8 +84,7 @@ impl World<'_> {
             self.record_replica(place);
         }
         if self.is_copying(place) {
-            // Corruption may strike the entries that it has copied.
-            self.record_head(place);
+            self.watch_mirror(place);
             return Vec::new();
         }
         let (mut seen, mut reached) = (Vec::new(), Marks::default());
@@ -104,8 +103,10 @@ impl World<'_> {
                 self.watches[place].look(id, replica, sound, views, |what| seen.push(what));
             }
         }
-        seen.into_iter().for_each(|what| self.observe_in(shard, what));
-        self.inspect_for_workloads(place);
+        seen.into_iter().for_each(|what| self.observe_at(place, what));
+        if self.is_current(place) {
+            self.inspect_for_workloads(place);
+        }
         self.watch_role(place);
         self.record_head(place);
         self.report_executed(place);

@@ -142,7 +142,8 @@ impl Suite {
     pub fn observe(&mut self, seen: &Observation) -> Result<(), Violation> {
         self.involved.observe(seen);
         let verdict = self.checkers.iter_mut().try_for_each(|checker| checker.observe(seen));
-        verdict.map_err(|violation| self.involved.explain_at(violation, seen))
+        verdict.map_err(|violation| self.involved.explain_at(violation, seen))?;
+        self.shards.observe_first(seen)
     }
 
     pub fn observe_client(&mut self, event: &ClientEvent) -> Result<(), Violation> {
@@ -155,6 +156,9 @@ impl Suite {
         if let ClientEvent::Application(event) = event {
             let ApplicationEvent::End(_, Some(found)) = event else { return Ok(()) };
             return Err(Violation { checker: found.checker, what: found.what.clone() });
+        }
+        if let ClientEvent::Notice(notice) = event {
+            self.cluster.on_notice(*notice);
         }
         self.involved.observe_client(event);
         let verdict = self.checkers.iter_mut().try_for_each(|checker| checker.observe_client(event));

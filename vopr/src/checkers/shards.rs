@@ -1,13 +1,15 @@
-//! The checkers of replication and storage, once for each shard of a run with a directory.
+//! The checkers of replication and storage, once for each history of each shard of a run with a directory.
 //!
-//! The first shard's observations go to the run's own [`Suite`](super::Suite), together with those of its users.
+//! The observations of the first shard's first history go to the run's own [`Suite`](super::Suite), together with those of its users.
 
 use std::collections::BTreeMap;
 
+use io_sim::observe::histories::History;
 use io_sim::observe::history::{Observation, Violation};
 use io_sim::observe::record::Record;
-use tigerchat_core::types::{Instant, ShardId};
+use tigerchat_core::types::Instant;
 
+use super::replication::lineage::Lineage;
 use super::replication::{
     agreement, bounds, chain, claims, convergence, membership, release, time, view, view_change,
 };
@@ -17,7 +19,8 @@ use super::{Checker, Setup};
 #[derive(Debug)]
 pub(super) struct Shards {
     setup: Setup,
-    checkers: BTreeMap<ShardId, Vec<Box<dyn Checker>>>,
+    checkers: BTreeMap<History, Vec<Box<dyn Checker>>>,
+    lineage: Lineage,
 }
 
 /// The checkers that need no observations of users.
@@ -41,30 +44,46 @@ fn of_one_shard(setup: Setup) -> Vec<Box<dyn Checker>> {
 
 impl Shards {
     pub(super) fn new(setup: Setup) -> Self {
-        Self { setup, checkers: BTreeMap::new() }
+        Self { setup, checkers: BTreeMap::new(), lineage: Lineage::default() }
+    }
+
+    pub(super) fn observe_first(&mut self, seen: &Observation) -> Result<(), Violation> {
+        self.lineage.observe(History::FIRST, &seen.what)
     }
 
     pub(super) fn check(&mut self, at: Instant, record: &Record) -> Result<(), Violation> {
+        let (number, record) = record.in_history();
         match record {
-            Record::Shard(shard, what) => {
-                let seen = Observation { at, what: what.clone() };
-                self.each(*shard, |checker| checker.observe(&seen))
+            Record::Branched(branch) => {
+                self.lineage.add(*branch);
+                Ok(())
             }
-            Record::ShardEnd(shard, end) => self.each(*shard, |checker| checker.finish(end)),
+            Record::Shard(shard, what) => {
+                let history = History { shard: *shard, number };
+                let seen = Observation { at, what: what.clone() };
+                self.each(history, |checker| checker.observe(&seen))?;
+                self.lineage.observe(history, what)
+            }
+            Record::ShardEnd(shard, end) => {
+                self.each(History { shard: *shard, number }, |checker| checker.finish(end))
+            }
             _ => Ok(()),
         }
     }
 
     fn each(
         &mut self,
-        shard: ShardId,
+        history: History,
         check: impl FnMut(&mut Box<dyn Checker>) -> Result<(), Violation>,
     ) -> Result<(), Violation> {
-        let checkers = self.checkers.entry(shard).or_insert_with(|| of_one_shard(self.setup));
+        let checkers = self.checkers.entry(history).or_insert_with(|| of_one_shard(self.setup));
         let verdict = checkers.iter_mut().try_for_each(check);
         verdict.map_err(|Violation { checker, what }| Violation {
             checker,
-            what: format!("in shard {}, {what}", shard.0),
+            what: match history.number {
+                0 => format!("in shard {}, {what}", history.shard.0),
+                number => format!("in shard {}, history {number}, {what}", history.shard.0),
+            },
         })
     }
 }
@@ -72,7 +91,7 @@ impl Shards {
 #[cfg(test)]
 mod tests {
     use io_sim::observe::history::What;
-    use tigerchat_core::types::ReplicaId;
+    use tigerchat_core::types::{ReplicaId, ShardId};
     use tigerchat_core::wire::entry::Digest;
 
     use super::*;

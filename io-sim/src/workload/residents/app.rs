@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tigerchat_core::client::{
-    Backoff, Cause, Config, EntryKind, Failure, Json, Output, Position, Session, Start, State, Ticket, Update,
+    Backoff, Cause, Config, EntryKind, Failure, Json, Output, Position, Receipt, Session, Start, State,
+    Ticket, Update,
 };
+use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::{Instant, ShardId};
 use tigerchat_core::wire::chat::Key;
 
@@ -35,7 +37,7 @@ enum Pending {
         room: String,
         is_alone: bool,
     },
-    Invite,
+    Invite(String),
     Publish {
         room: String,
         body: String,
@@ -75,6 +77,10 @@ pub(super) struct App {
     blocked: u32,
     /// The backend's cursor.
     after: Value,
+}
+
+fn code_of(failure: &Failure) -> Option<ErrorCode> {
+    failure.server_error()?.kind()
 }
 
 impl App {
@@ -126,8 +132,9 @@ impl App {
         match (self.random.below(100), known) {
             (0..12, _) if self.user.name == NAMES[0] && self.created < PRIVATE_ROOMS => self.create(now),
             (12..16, _) if !self.alone.is_empty() => {
-                let params = json!({"room": self.alone.pop_first(), "user": NAMES[1]});
-                self.write(now, "member_set", &params, Pending::Invite);
+                let room = self.alone.pop_first().expect("checked above");
+                let params = json!({"room": room, "user": NAMES[1]});
+                self.write(now, "member_set", &params, Pending::Invite(room));
             }
             (16..24, _) => self.list(now),
             (24..36, _) | (_, None) => {
@@ -263,23 +270,7 @@ impl App {
                     sent["key"] = write.key.map(|key| key_text(Key(key))).into();
                 }
             }
-            Output::Written(ticket, result) => match (self.resolve(ticket), result) {
-                (Pending::Publish { room, body, mut sent }, Ok(receipt)) => {
-                    // With a condition, a shard looks for the key before it looks for the room.
-                    if self.first_publishes.len().is_multiple_of(2) {
-                        sent["epoch"] = receipt.epoch.into();
-                    }
-                    self.first_publishes.entry(room.clone()).or_insert(sent);
-                    self.events.push(ClientEvent::Acknowledged { room, body, seq: receipt.seq });
-                }
-                (Pending::Create { room, is_alone }, Ok(_)) => {
-                    self.events.push(ClientEvent::Created { room: room.clone() });
-                    self.learn(now, &room);
-                    self.alone.extend(is_alone.then_some(room));
-                }
-                (_, Ok(_)) => {}
-                (pending, Err(failure)) => self.fail(format!("{pending:?}: {failure}")),
-            },
+            Output::Written(ticket, result) => self.on_written(now, ticket, result),
             Output::Answered(ticket, result) => match (self.resolve(ticket), result) {
                 // The checker reads the result from the shards.
                 (Pending::Block, _) => {}
@@ -289,6 +280,11 @@ impl App {
                     self.toggle_subscription(now, &room);
                 }
                 (Pending::Changes, Ok(page)) => self.on_changes(now, &page.parse().expect("it is JSON")),
+                (Pending::Changes, Err(failure)) if code_of(&failure) == Some(ErrorCode::ClusterReplaced) => {
+                    self.events.push(ClientEvent::CursorReplaced);
+                    self.after = "start".into();
+                    self.read_changes(now, json!({}));
+                }
                 (_, Ok(answer)) => self.on_list(now, &answer.parse().expect("it is JSON")),
                 (_, Err(Failure::TimedOut)) => {}
                 (_, Err(failure)) if failure.server_error().is_some_and(|error| error.temporary) => {}
@@ -311,6 +307,50 @@ impl App {
             Output::State(_) => self.is_connected = false,
             _ => {}
         }
+    }
+
+    fn on_written(&mut self, now: Instant, ticket: Ticket, result: Result<Receipt, Failure>) {
+        match (self.resolve(ticket), result) {
+            (Pending::Publish { room, body, mut sent }, Ok(receipt)) => {
+                // With a condition, a shard looks for the key before it looks for the room.
+                if self.first_publishes.len().is_multiple_of(2) {
+                    sent["epoch"] = receipt.epoch.into();
+                }
+                self.first_publishes.entry(room.clone()).or_insert(sent);
+
+                self.note_op(receipt.shard, receipt.op);
+                self.events.push(ClientEvent::Acknowledged { room, body, seq: receipt.seq });
+            }
+            (Pending::Create { room, is_alone }, Ok(receipt)) => {
+                self.note_op(receipt.shard, receipt.op);
+                self.events.push(ClientEvent::Created { room: room.clone() });
+                self.learn(now, &room);
+                self.alone.extend(is_alone.then_some(room));
+            }
+            (_, Ok(_)) => {}
+            (Pending::Publish { room, body, .. }, Err(failure)) => self.on_refusal(room, &body, &failure),
+            (Pending::Invite(room), Err(failure)) => self.on_refusal(room, "an invitation", &failure),
+            (pending, Err(failure)) => self.fail(format!("{pending:?}: {failure}")),
+        }
+    }
+
+    fn note_op(&mut self, shard: u32, op: u64) {
+        self.events.push(ClientEvent::Logged { shard: ShardId(shard), op });
+    }
+
+    /// Forgets a room that the user can no longer enter. The checkers decide whether a fork explains that.
+    fn on_refusal(&mut self, room: String, command: &str, failure: &Failure) {
+        let what = format!("{command} in {room}: {failure}");
+        if !matches!(
+            code_of(failure),
+            Some(ErrorCode::RoomUnknown | ErrorCode::RoomDeleted | ErrorCode::NotMember)
+        ) {
+            return self.fail(what);
+        }
+
+        // A subscription must end by itself.
+        self.rooms.retain(|name, known| *name != room || known.subscription.is_some());
+        self.events.push(ClientEvent::Missing { room, what });
     }
 
     fn resolve(&mut self, ticket: Ticket) -> Pending {
@@ -339,28 +379,30 @@ impl App {
         let subscribed = self.rooms.iter_mut().find(|(_, room)| room.subscription == Some(ticket));
         let (name, state) = subscribed.expect("only live subscriptions report");
         let room = name.clone();
-        if matches!(update, Ok(Update::Discontinuity(_)) | Err(_)) {
-            self.events.push(ClientEvent::Interrupted { room: room.clone() });
-            (state.subscription, state.position) = (update.is_ok().then_some(ticket), None);
-        }
-        let event = match update {
-            Ok(Update::Subscribed { next, .. }) => ClientEvent::Subscribed { room, next },
+
+        match update {
+            Ok(Update::Subscribed { next, .. }) => self.events.push(ClientEvent::Subscribed { room, next }),
             Ok(Update::Entry(entry)) => {
                 state.position = Some(entry.position());
-                let (shard, is_message) = (ShardId(entry.shard), entry.kind == EntryKind::Message);
+                self.note_op(entry.shard, entry.op);
+
+                let shard = ShardId(entry.shard);
+                let is_message = entry.kind == EntryKind::Message;
                 let body = entry.body.map(|body| body.to_string()).unwrap_or_default();
-                ClientEvent::Received {
-                    room,
-                    shard,
-                    entry: Entry { seq: entry.seq, author: entry.author, is_message, body },
-                }
+                let entry = Entry { seq: entry.seq, author: entry.author, is_message, body };
+                self.events.push(ClientEvent::Received { room, shard, entry });
             }
-            Ok(Update::Discontinuity(gap)) => {
-                ClientEvent::Failed { what: format!("following {room}: {gap:?}") }
+            Ok(Update::Discontinuity(cause)) => {
+                state.position = None;
+                self.events.push(ClientEvent::Discontinued { room: room.clone(), cause });
+                self.events.push(ClientEvent::Interrupted { room });
             }
-            Err(failure) => ClientEvent::Failed { what: format!("following {room}: {failure}") },
-            Ok(_) => return,
-        };
-        self.events.push(event);
+            Err(failure) => {
+                *state = Room::default();
+                self.events.push(ClientEvent::Unsubscribed { room: room.clone() });
+                self.on_refusal(room, "a subscription", &failure);
+            }
+            Ok(_) => {}
+        }
     }
 }

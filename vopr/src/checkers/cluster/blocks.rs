@@ -12,10 +12,6 @@ impl Checker for Blocks {
         "cluster-blocks"
     }
 
-    fn covers_accidents(&self) -> bool {
-        true
-    }
-
     fn check(&mut self, _: &Run, record: &Record) -> Result<(), String> {
         let Record::Blocks { tenant, shard, listed, copied } = record else { return Ok(()) };
         match listed.iter().find(|user| !copied.contains(user)) {

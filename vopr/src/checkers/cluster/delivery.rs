@@ -1,32 +1,105 @@
 //! The `cluster-delivery` checker (I61): every acknowledged message is stored once and where its acknowledgement says,
-//! and every subscriber gets each entry once and in order, and is at its room's head at the end.
+//! and every subscriber gets each entry once and in order, and is at its room's head at the end. A fork may take back only
+//! what is after its op.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use io_sim::cluster::record::{ClientEvent, Entry, Record, Snapshot, User};
+use tigerchat_core::client::Discontinuity;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::TenantId;
 
+use super::forks::Origin;
 use super::{Checker, Run, require};
 
 type RoomKey = (TenantId, String);
 
+#[derive(Debug)]
+struct Acknowledgement {
+    room: RoomKey,
+    seq: u64,
+    origin: Origin,
+}
+
+#[derive(Debug)]
+struct Received {
+    entry: Entry,
+    origin: Origin,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Delivery {
-    /// The room and sequence of each acknowledged body.
-    acknowledged: BTreeMap<String, (RoomKey, u64)>,
-    /// Every entry that some subscriber has received.
-    received: BTreeMap<(RoomKey, u64), Entry>,
+    /// By body.
+    acknowledged: BTreeMap<String, Acknowledgement>,
+    /// All that subscribers have received at each position.
+    received: BTreeMap<(RoomKey, u64), Vec<Received>>,
+    /// The first entry that each user has written to a room. It proves that the room exists, and that the user may enter it.
+    written: BTreeMap<(User, String), Origin>,
     /// The last sequence of each subscription. `None` until the edge has said where one from now on begins.
     subscriptions: BTreeMap<(User, String), Option<u64>>,
 }
 
 impl Delivery {
-    fn on_client(&mut self, user: User, event: &ClientEvent) -> Result<(), String> {
+    fn on_received(&mut self, run: &Run, user: User, room: &str, entry: &Entry) -> Result<(), String> {
+        let seq = entry.seq;
+        let last = self.subscriptions.insert((user, room.into()), Some(seq)).flatten();
+        require(last == Some(seq - 1), || format!("{user} received entry {seq} of {room} after {last:?}"))?;
+
+        let origin = run.forks.origin(user);
+        let is_kept = |origin| !run.may_be_lost(user.tenant, room, origin);
+        let earlier = self.received.entry(((user.tenant, room.into()), seq)).or_default();
+        if let Some(other) =
+            earlier.iter().find(|it| it.entry != *entry && is_kept(it.origin) && is_kept(origin))
+        {
+            return Err(format!("{user} received {entry:?} in {room}, and another user {:?}", other.entry));
+        }
+        earlier.push(Received { entry: entry.clone(), origin });
+        Ok(())
+    }
+
+    fn on_discontinuity(
+        &mut self,
+        run: &Run,
+        user: User,
+        room: &str,
+        cause: &Discontinuity,
+    ) -> Result<(), String> {
+        let has_forked = run.last_fork_of(user.tenant, room).is_some();
+        let is_explained = match *cause {
+            Discontinuity::Retracted { from } => {
+                // A position that an application has stored is checked against all forks of its session.
+                let is_past_fork = |it: &Received| {
+                    run.may_be_lost(user.tenant, room, Origin { known_forks: 0, ..it.origin })
+                };
+                let received = self.received.get(&((user.tenant, room.into()), from));
+                has_forked && received.is_none_or(|all| all.iter().any(is_past_fork))
+            }
+            Discontinuity::Deleted => self.may_be_missing(run, user, room),
+            Discontinuity::Restored => run.forks.restores > 0 || self.may_be_missing(run, user, room),
+            _ => false,
+        };
+
+        let last = if let Discontinuity::Retracted { from } = cause { Some(from - 1) } else { None };
+        self.subscriptions.insert((user, room.into()), last);
+        require(is_explained, || format!("{user} follows {room} and got {cause:?}, which no fork explains"))
+    }
+
+    /// Whether a fork may have lost a room's creation or the user's membership.
+    fn may_be_missing(&self, run: &Run, user: User, room: &str) -> bool {
+        let Some(forks) = run.last_fork_of(user.tenant, room) else { return false };
+        let first = self.written.get(&(user, room.into()));
+        first.is_none_or(|it| it.known_forks >= forks || run.may_be_lost(user.tenant, room, *it))
+    }
+
+    fn on_client(&mut self, run: &Run, user: User, event: &ClientEvent) -> Result<(), String> {
+        let origin = run.forks.origin(user);
         match event {
             ClientEvent::Acknowledged { room, body, seq } => {
-                self.acknowledged.insert(body.clone(), ((user.tenant, room.clone()), *seq));
+                self.written.entry((user, room.clone())).or_insert(origin);
+                let room = (user.tenant, room.clone());
+                self.acknowledged.insert(body.clone(), Acknowledgement { room, seq: *seq, origin });
             }
+            ClientEvent::Created { room } => _ = self.written.entry((user, room.clone())).or_insert(origin),
             ClientEvent::Subscribing { room, after } => {
                 self.subscriptions.insert((user, room.clone()), *after);
             }
@@ -40,29 +113,26 @@ impl Delivery {
                     format!("{user} has {room} up to {last}, but resumes at {next}")
                 })?;
             }
-            ClientEvent::Received { room, entry, .. } => {
-                let (seq, last) =
-                    (entry.seq, self.subscriptions.insert((user, room.clone()), Some(entry.seq)).flatten());
-                require(last == Some(seq - 1), || {
-                    format!("{user} received entry {seq} of {room} after {last:?}")
-                })?;
-                let first =
-                    self.received.entry(((user.tenant, room.clone()), seq)).or_insert_with(|| entry.clone());
-                require(first == entry, || {
-                    format!("{user} received {entry:?} in {room}, and another user {first:?}")
-                })?;
+            ClientEvent::Received { room, entry, .. } => self.on_received(run, user, room, entry)?,
+            ClientEvent::Discontinued { room, cause } => self.on_discontinuity(run, user, room, cause)?,
+            ClientEvent::Missing { room, .. } if self.may_be_missing(run, user, room) => {}
+            ClientEvent::Missing { what, .. } | ClientEvent::Failed { what } => {
+                return Err(format!("{user} got a permanent error for {what}"));
             }
-            ClientEvent::Failed { what } => return Err(format!("{user} got a permanent error for {what}")),
             _ => {}
         }
         Ok(())
     }
 
-    fn finish(&self, end: &Snapshot) -> Result<(), String> {
+    fn finish(&self, run: &Run, end: &Snapshot) -> Result<(), String> {
         let stored = |room: &RoomKey, seq: u64| end.rooms.get(room)?.iter().find(|entry| entry.seq == seq);
-        for (body, (room, seq)) in &self.acknowledged {
-            require(stored(room, *seq).is_some_and(|entry| entry.body == *body), || {
-                format!("{body} was acknowledged as entry {seq} of {}, but is not stored there", room.1)
+        for (body, Acknowledgement { room, seq, origin }) in &self.acknowledged {
+            let is_stored = stored(room, *seq).is_some_and(|entry| entry.body == *body);
+            require(is_stored || run.may_be_lost(room.0, &room.1, *origin), || {
+                format!(
+                    "{body} was acknowledged as entry {seq} of {}, but is not stored there: {origin:?}",
+                    room.1
+                )
             })?;
         }
         let mut bodies = BTreeSet::new();
@@ -72,10 +142,13 @@ impl Delivery {
                 format!("{body} is stored, but was never acknowledged")
             })?;
         }
-        for ((room, seq), entry) in &self.received {
-            require(stored(room, *seq) == Some(entry), || {
-                format!("{entry:?} was delivered in {}, but is not stored", room.1)
-            })?;
+        for ((room, seq), all) in &self.received {
+            let is_owed = |it: &&Received| {
+                stored(room, *seq) != Some(&it.entry) && !run.may_be_lost(room.0, &room.1, it.origin)
+            };
+            if let Some(lost) = all.iter().find(is_owed) {
+                return Err(format!("{lost:?} was delivered in {}, but is not stored", room.1));
+            }
         }
         self.subscriptions.iter().try_for_each(|((user, room), last)| {
             let head = end
@@ -94,9 +167,9 @@ impl Checker for Delivery {
         "cluster-delivery"
     }
 
-    fn check(&mut self, _: &Run, record: &Record) -> Result<(), String> {
+    fn check(&mut self, run: &Run, record: &Record) -> Result<(), String> {
         match record {
-            Record::Client(user, event) => self.on_client(*user, event),
+            Record::Client(user, event) => self.on_client(run, *user, event),
             Record::Unsettled { clients, .. } => {
                 Err(format!("long after healing, {}", clients.join(", and ")))
             }
@@ -107,7 +180,7 @@ impl Checker for Delivery {
             Record::StrayRetry(Some(error)) => require(error.entry().temporary, || {
                 format!("an acknowledged publish got {error:?} when it was repeated at the wrong shard")
             }),
-            Record::End(end) => self.finish(end),
+            Record::End(end) => self.finish(run, end),
             _ => Ok(()),
         }
     }

@@ -1,10 +1,11 @@
 //! The `cluster-inbox` checker (I61): `rooms` lacks no room unless it says `partial`, and at the end `rooms` and each
 //! connection's last `room_changed` agree with the rooms' entries.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use io_sim::cluster::record::{ClientEvent, Entry, Phase, Record, Snapshot, Standing, User};
 
+use super::forks::Origin;
 use super::{Checker, Run, require};
 
 type Standings = BTreeMap<String, Standing>;
@@ -17,8 +18,8 @@ pub(super) struct Inbox {
 #[derive(Debug, Default)]
 struct Known {
     /// The private rooms in which a write of the user has been acknowledged, now and when it last called `rooms`.
-    written: BTreeSet<String>,
-    expected: BTreeSet<String>,
+    written: Vec<(String, Origin)>,
+    expected: Vec<(String, Origin)>,
     /// The last push for each room on its current connection.
     pushed: Standings,
     /// The answer to its last call, if that was complete.
@@ -44,7 +45,7 @@ impl Known {
         match event {
             ClientEvent::Connected { .. } => self.pushed.clear(),
             ClientEvent::Created { room } | ClientEvent::Acknowledged { room, .. } if is_private(room) => {
-                self.written.insert(room.clone());
+                self.written.push((room.clone(), run.forks.origin(user)));
             }
             ClientEvent::RoomChanged { room, standing } => {
                 let standing = standing.ok_or_else(|| format!("{user} is told that it has left {room}"))?;
@@ -56,9 +57,10 @@ impl Known {
                 require(listed.len() == rooms.len(), || {
                     format!("the rooms of {user} have one twice: {rooms:?}")
                 })?;
-                if let Some(room) =
-                    self.expected.iter().find(|room| !is_partial && !listed.contains_key(*room))
-                {
+                let is_owed = |(room, origin): &&(String, Origin)| {
+                    !listed.contains_key(room) && !run.may_be_lost(user.tenant, room, *origin)
+                };
+                if let Some((room, _)) = self.expected.iter().find(is_owed).filter(|_| !is_partial) {
                     return Err(format!("the rooms of {user} lack {room}, but do not say `partial`"));
                 }
                 self.last_list = (run.phase == Phase::Listing && !is_partial).then_some(listed);

@@ -146,8 +146,8 @@ impl Checker for Mirrors {
         "cluster-mirrors"
     }
 
-    fn covers_accidents(&self) -> bool {
-        true
+    fn on_restore(&mut self) {
+        *self = Self::default();
     }
 
     fn check(&mut self, _: &Run, record: &Record) -> Result<(), String> {

@@ -6,6 +6,7 @@
 mod blocks;
 mod changes;
 mod delivery;
+mod forks;
 mod history;
 mod inbox;
 mod isolation;
@@ -26,9 +27,13 @@ use std::fmt;
 use std::sync::Arc;
 
 use io_sim::cluster::record::{Phase, Record};
+use io_sim::faults::mix::Operation;
 use io_sim::observe::history::Violation;
+use io_sim::workload::notices::Notice;
 use sha2::{Digest as _, Sha256};
 use tigerchat_core::directory::Directory;
+use tigerchat_core::shard::lineage::Fork;
+use tigerchat_core::shard::map::DIRECTORY;
 use tigerchat_core::types::{Instant, ShardId, TenantId};
 
 const BUCKETS: usize = 4096;
@@ -37,9 +42,8 @@ trait Checker: fmt::Debug {
     /// The name in reports.
     fn name(&self) -> &'static str;
 
-    fn covers_accidents(&self) -> bool {
-        false
-    }
+    /// Forgets what does not apply to a restored cluster, which reuses replica ids and versions of the directory.
+    fn on_restore(&mut self) {}
 
     /// Checks the next record, which `run` has taken in already. The error describes the violation.
     fn check(&mut self, run: &Run, record: &Record) -> Result<(), String>;
@@ -54,6 +58,7 @@ struct Run {
     directory: Arc<Directory>,
     /// The shards with which each tenant began.
     first_shards: BTreeMap<TenantId, Vec<ShardId>>,
+    forks: forks::Forks,
 }
 
 impl Run {
@@ -101,6 +106,7 @@ impl Suite {
                 phase: Phase::Faults,
                 directory: Arc::default(),
                 first_shards: BTreeMap::new(),
+                forks: forks::Forks::default(),
             },
             checkers: vec![
                 Box::new(ownership::Ownership::default()),
@@ -122,6 +128,19 @@ impl Suite {
         }
     }
 
+    /// Takes in a restore. All other forks are in the directory.
+    pub(crate) fn on_notice(&mut self, notice: Notice) {
+        let Notice::Forked(fork) = notice else { return };
+        match (fork.cause, fork.shard) {
+            (Operation::Restore, DIRECTORY) => {
+                self.run.forks.restores += 1;
+                self.checkers.iter_mut().for_each(|checker| checker.on_restore());
+            }
+            (Operation::Restore, shard) => self.run.forks.all.push(Fork::new(shard, fork.op, fork.cluster)),
+            _ => {}
+        }
+    }
+
     pub(crate) fn check(&mut self, now: Instant, record: &Record) -> Result<(), Violation> {
         self.run.now = now;
         match record {
@@ -134,13 +153,14 @@ impl Suite {
                     .filter(|tenant| directory.splits().iter().all(|it| it.tenant != tenant.id));
                 self.run.first_shards.extend(whole.map(|tenant| (tenant.id, tenant.shards.clone())));
             }
+            Record::Branched(branch) if branch.fork.shard == DIRECTORY => self.run.forks.of_directory += 1,
+            Record::Branched(branch) => self.run.forks.all.push(branch.fork),
+            Record::Client(user, event) => self.run.forks.on_client(*user, event),
             _ => {}
         }
-        let is_ordinary = !self.run.phase.is_accident();
-        self.checkers.iter_mut().filter(|checker| is_ordinary || checker.covers_accidents()).try_for_each(
-            |checker| {
-                checker.check(&self.run, record).map_err(|what| Violation { checker: checker.name(), what })
-            },
-        )
+
+        self.checkers.iter_mut().try_for_each(|checker| {
+            checker.check(&self.run, record).map_err(|what| Violation { checker: checker.name(), what })
+        })
     }
 }

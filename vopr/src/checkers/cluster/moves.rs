@@ -36,7 +36,8 @@ impl Moves {
         for shard in directory.shards.values() {
             for placed in &shard.replicas {
                 let host = Host { node: placed.node, can_cancel: directory.is_extended() };
-                self.hosts.entry((shard.id, placed.id)).or_insert(host);
+                // A recovery of the directory may lose a move, whose id is then given out again.
+                self.hosts.entry((shard.id, placed.id)).or_insert(host).node = placed.node;
             }
         }
     }
@@ -88,9 +89,21 @@ impl Checker for Moves {
         "cluster-moves"
     }
 
+    fn on_restore(&mut self) {
+        *self = Self::default();
+    }
+
     fn check(&mut self, run: &Run, record: &Record) -> Result<(), String> {
         match record {
             Record::Members { shard, voters, standbys } => self.check_members(*shard, voters, standbys),
+            Record::Branched(branch) => {
+                // The new group begins with one voter, and has removed none.
+                if let Some(group) = self.shards.get_mut(&branch.fork.shard) {
+                    group.voters.clear();
+                    group.members.clear();
+                }
+                Ok(())
+            }
             Record::Deleted { node, shard, replica } if run.directory.shards.contains_key(shard) => {
                 require(self.shards.get(shard).is_some_and(|group| !group.members.contains(replica)), || {
                     format!(

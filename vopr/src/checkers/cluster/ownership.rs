@@ -1,18 +1,18 @@
 //! The `cluster-ownership` checker (I59): only the shard that has a room's bucket creates or extends it, and every cached
-//! log of the directory is a prefix of the longest with as many compactions.
+//! log of the directory is a prefix of the longest with the same last recovery and as many compactions.
 
 use std::collections::BTreeMap;
 
 use io_sim::cluster::record::{ClientEvent, Record};
 use tigerchat_core::directory::DirectoryLog;
-use tigerchat_core::types::{ShardId, TenantId};
+use tigerchat_core::types::{ClusterId, ShardId, TenantId};
 
-use super::{Checker, Run, require};
+use super::{Checker, DIRECTORY, Run, require};
 
 #[derive(Debug, Default)]
 pub(super) struct Ownership {
     rooms: BTreeMap<(TenantId, String), ShardId>,
-    longest: BTreeMap<u64, Vec<u8>>,
+    longest: BTreeMap<(Option<ClusterId>, u64), Vec<u8>>,
 }
 
 fn check_owner(run: &Run, tenant: TenantId, room: &str, shard: ShardId) -> Result<(), String> {
@@ -33,6 +33,10 @@ impl Checker for Ownership {
         "cluster-ownership"
     }
 
+    fn on_restore(&mut self) {
+        *self = Self::default();
+    }
+
     fn check(&mut self, run: &Run, record: &Record) -> Result<(), String> {
         match record {
             Record::Room { shard, tenant, room } => {
@@ -48,10 +52,12 @@ impl Checker for Ownership {
                 check_any_owner(run, user.tenant, room, *shard)
             }
             Record::Cached { machine, log } => {
-                let longest = self
-                    .longest
-                    .entry(DirectoryLog::decode(log).map_or(0, |it| it.compactions()))
-                    .or_default();
+                let decoded = DirectoryLog::decode(log).ok();
+                let recovery =
+                    decoded.as_ref().and_then(|it| Some(it.directory().forks_of(DIRECTORY).last()?.fork.id));
+                let compactions = decoded.map_or(0, |it| it.compactions());
+                let longest = self.longest.entry((recovery, compactions)).or_default();
+
                 let differs = log.iter().zip(&*longest).position(|(ours, theirs)| ours != theirs);
                 if let Some(offset) = differs {
                     return Err(format!(

@@ -20,8 +20,9 @@ pub(super) struct Placement;
 struct End<'a> {
     directory: &'a Directory,
     snapshot: &'a Snapshot,
-    /// The nodes that are active and have not died.
+    /// The nodes that are active and have not died: those of the active region, and those of the standby.
     live: Vec<NodeId>,
+    standby: Vec<NodeId>,
 }
 
 fn hosts(shard: &ShardEntry) -> impl Iterator<Item = NodeId> {
@@ -84,13 +85,14 @@ impl End<'_> {
         if let Some(node) = self.directory.nodes.values().find(|node| node.state == NodeState::Retiring) {
             return Err(format!("node {} is still being removed", node.id.0));
         }
-        for id in &self.live {
+        for id in self.live.iter().chain(&self.standby) {
             let (node, newest) = (&self.snapshot.nodes[id], self.directory.version);
             require(node.version == newest, || {
                 format!("node {} ends with version {} of {newest}", id.0, node.version)
             })?;
             let is_placed = |(shard, replica): (ShardId, ReplicaId)| {
-                let mut all = self.directory.shards.get(&shard).into_iter().flat_map(|shard| &shard.replicas);
+                let members = self.directory.shards.get(&shard).into_iter().flat_map(|shard| &shard.replicas);
+                let mut all = members.chain(self.directory.mirrors_of(shard));
                 all.any(|placed| (placed.id, placed.node) == (replica, *id))
             };
             let files = node.files.iter().copied().filter(|file| !is_stray(*id, *file));
@@ -174,8 +176,9 @@ impl Checker for Placement {
             }
             Record::End(snapshot) => {
                 let active = run.directory.nodes.values().filter(|node| node.state == NodeState::Active);
-                let live = active.map(|node| node.id).filter(|id| snapshot.nodes.contains_key(id)).collect();
-                End { directory: &run.directory, snapshot, live }.check()
+                let alive = active.map(|node| node.id).filter(|id| snapshot.nodes.contains_key(id));
+                let (standby, live) = alive.partition(|id| run.directory.is_standby(*id));
+                End { directory: &run.directory, snapshot, live, standby }.check()
             }
             _ => Ok(()),
         }

@@ -28,10 +28,6 @@ impl Checker for Reconcile {
         "cluster-reconcile"
     }
 
-    fn covers_accidents(&self) -> bool {
-        true
-    }
-
     fn check(&mut self, _: &Run, record: &Record) -> Result<(), String> {
         let Record::Reconciled(found) = record else { return Ok(()) };
         judge(found).map_err(|what| {

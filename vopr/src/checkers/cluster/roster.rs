@@ -6,7 +6,7 @@ use std::sync::Arc;
 use io_sim::cluster::record::Record;
 use tigerchat_core::directory::{Directory, NodeState};
 
-use super::{Checker, Run, require};
+use super::{Checker, DIRECTORY, Run, require};
 
 /// The highest code of a change that release 0.1.1 applies.
 const OLD_CODES: u8 = 11;
@@ -43,6 +43,10 @@ impl Checker for Roster {
         "cluster-roster"
     }
 
+    fn on_restore(&mut self) {
+        *self = Self::default();
+    }
+
     fn check(&mut self, run: &Run, record: &Record) -> Result<(), String> {
         match record {
             Record::Cached { log, .. } => {
@@ -58,6 +62,11 @@ impl Checker for Roster {
                 require(has_left || self.highest_code <= OLD_CODES, || {
                     format!("node {} holds the release, but the log has change {}", node.0, self.highest_code)
                 })
+            }
+            // The new group may lack the last changes of the old one.
+            Record::Branched(branch) if branch.fork.shard == DIRECTORY => {
+                self.previous = Arc::default();
+                Ok(())
             }
             Record::Directory(new) => {
                 let old = std::mem::replace(&mut self.previous, Arc::clone(new));

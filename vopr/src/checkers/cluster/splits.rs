@@ -15,6 +15,8 @@ pub(super) struct Splits {
     /// The last entry of each room that the stream has given, and its tenant once it has been read to its end.
     streamed: BTreeMap<String, u64>,
     complete: Option<TenantId>,
+    /// How often its reader has had to begin again.
+    restarts: usize,
 }
 
 impl Splits {
@@ -43,10 +45,6 @@ impl Checker for Splits {
         "cluster-splits"
     }
 
-    fn covers_accidents(&self) -> bool {
-        true
-    }
-
     fn check(&mut self, run: &Run, record: &Record) -> Result<(), String> {
         match record {
             Record::Client(user, ClientEvent::Queued { room, body }) => {
@@ -60,6 +58,13 @@ impl Checker for Splits {
                     })?;
                 }
                 self.complete = (*is_last && run.phase == Phase::Listing).then_some(user.tenant);
+            }
+            Record::Client(user, ClientEvent::CursorReplaced) => {
+                require(self.restarts < run.forks.all.len(), || {
+                    format!("the cursor of {user} is refused without a new fork")
+                })?;
+                self.restarts += 1;
+                self.streamed.clear();
             }
             Record::Cleared { shard, bodies } => {
                 let is_foreign = |body: &&String| {

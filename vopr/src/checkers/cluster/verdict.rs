@@ -39,6 +39,10 @@ impl Checker for Verdict {
         "cluster-verdict"
     }
 
+    fn on_restore(&mut self) {
+        *self = Self::default();
+    }
+
     fn check(&mut self, run: &Run, record: &Record) -> Result<(), String> {
         if let Record::Members { shard, voters, .. } = record {
             self.voters.insert(*shard, voters.clone());

@@ -1,7 +1,8 @@
 //! The `membership` checker (I08, I29, H57). Each config number has one member list, quorums of consecutive
 //! configurations intersect, ids are not reused, and no replica returns to an older configuration.
+//! A handover instead replaces all members with replicas of which a majority has run as mirrors.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use io_sim::observe::history::{Observation, Violation, What};
 use tigerchat_core::shard::membership::Members;
@@ -16,6 +17,8 @@ pub struct Membership {
     chain: BTreeMap<u32, Members>,
     /// The highest config number that each replica has adopted.
     adopted: BTreeMap<ReplicaId, u32>,
+    /// The replicas that have begun again without a vote, as every mirror does.
+    replaced: BTreeSet<ReplicaId>,
 }
 
 impl Checker for Membership {
@@ -26,6 +29,7 @@ impl Checker for Membership {
     fn observe(&mut self, seen: &Observation) -> Result<(), Violation> {
         if let What::Replaced { replica } = seen.what {
             self.adopted.remove(&replica);
+            self.replaced.insert(replica);
         }
         let What::Members { replica, members } = &seen.what else { return Ok(()) };
         let (id, number) = (replica.0, members.number);
@@ -54,6 +58,11 @@ impl Checker for Membership {
 impl Membership {
     fn follow(&self, one: u32, next: u32) -> Result<(), Violation> {
         let (Some(one), Some(next)) = (self.chain.get(&one), self.chain.get(&next)) else { return Ok(()) };
+        let mirrors = next.ids().filter(|id| self.replaced.contains(id)).count();
+        if next.ids().all(|id| one.get(id).is_none()) && 2 * mirrors > next.ids().count() {
+            return Ok(());
+        }
+
         let number = next.number;
         let returned = next.ids().find(|id| *id <= one.highest && one.get(*id).is_none());
         if let Some(id) = returned {

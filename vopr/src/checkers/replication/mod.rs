@@ -6,6 +6,7 @@ pub mod chain;
 pub mod claims;
 pub mod convergence;
 pub(crate) mod idle;
+pub(super) mod lineage;
 pub mod liveness;
 pub mod membership;
 pub mod release;

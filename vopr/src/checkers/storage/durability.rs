@@ -4,8 +4,11 @@
 
 use std::collections::BTreeMap;
 
+use io_sim::observe::history::clients::ClientEvent;
 use io_sim::observe::history::{CallId, Final, Observation, Violation, What};
 use io_sim::workload::calls::ByCall;
+use io_sim::workload::notices::Notice;
+use io_sim::world::SHARD;
 use tigerchat_core::types::ReplicaId;
 use tigerchat_core::wire::chat::Key;
 use tigerchat_core::wire::entry::Digest;
@@ -34,6 +37,8 @@ pub struct Durability {
     executed: u64,
     /// The newest view that has a log.
     log_view: u64,
+    /// The final state is that of a later history, which has a checker of its own.
+    is_abandoned: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -79,9 +84,15 @@ impl Checker for Durability {
         }
     }
 
+    fn observe_client(&mut self, event: &ClientEvent) -> Result<(), Violation> {
+        self.is_abandoned |=
+            matches!(event, ClientEvent::Notice(Notice::Forked(fork)) if fork.shard == SHARD);
+        Ok(())
+    }
+
     fn finish(&mut self, end: &Final) -> Result<(), Violation> {
         let commit = furthest(end).map_or(0, |replica| replica.commit);
-        if commit < self.executed {
+        if commit < self.executed && !self.is_abandoned {
             let executed = self.executed;
             return violated(
                 NAME,
@@ -158,7 +169,9 @@ impl Durability {
         let quorum = if *next > new.len() / 2 { quorum.min(next) } else { quorum };
         let leaves = |id: &ReplicaId| old.contains(id) && !new.contains(id);
         let staying = holders.iter().filter(|id| old.contains(id) && !leaves(id)).count();
-        if !old.iter().any(leaves) || staying >= *quorum {
+        // In a handover none remains. The next op, which has just been found on a quorum of the new voters, includes it.
+        let is_handover = old.iter().all(leaves);
+        if is_handover || !old.iter().any(leaves) || staying >= *quorum {
             return Ok(());
         }
         let what = format!(

@@ -1,0 +1,75 @@
+//! The forks of a run, and which of the residents' entries they may have lost.
+//!
+//! Invariant: an entry may be lost only by a fork of a shard that had it, at a lower op, and of which the cluster id of its
+//! client did not know.
+
+use std::collections::BTreeMap;
+
+use io_sim::cluster::record::{ClientEvent, User};
+use tigerchat_core::shard::lineage::Fork;
+use tigerchat_core::types::{ShardId, TenantId};
+
+use super::Run;
+
+/// Where a client was told that an entry is in the log.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Origin {
+    /// The number of forks that the cluster id of its connection includes.
+    pub(super) known_forks: usize,
+    pub(super) shard: ShardId,
+    pub(super) op: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Forks {
+    /// Of the data shards, oldest first. A restore forks each of them.
+    pub(super) all: Vec<Fork>,
+    pub(super) restores: usize,
+    /// The number of times that the directory's log has got a new group.
+    pub(super) of_directory: usize,
+    /// Each client's connection, and the entry that it has reported last.
+    origins: BTreeMap<User, Origin>,
+}
+
+impl Forks {
+    pub(super) fn on_client(&mut self, user: User, event: &ClientEvent) {
+        let origin = self.origins.entry(user).or_default();
+        match event {
+            ClientEvent::Cluster { id } => {
+                let last = self.all.iter().rposition(|fork| fork.id.to_string() == *id);
+                origin.known_forks = last.map_or(0, |at| at + 1);
+            }
+            ClientEvent::Logged { shard, op } => {
+                origin.shard = *shard;
+                origin.op = *op;
+            }
+            _ => {}
+        }
+    }
+
+    /// The origin of the entry that this client is reporting.
+    pub(super) fn origin(&self, user: User) -> Origin {
+        self.origins.get(&user).copied().unwrap_or_default()
+    }
+}
+
+impl Run {
+    pub(super) fn may_be_lost(&self, tenant: TenantId, room: &str, origin: Origin) -> bool {
+        if self.forks.all.is_empty() && self.forks.of_directory == 0 {
+            return false;
+        }
+
+        // Otherwise a recovery of the directory has lost the tenant's creation or the split.
+        let owners = self.owners(tenant, room);
+        let Some(at) = owners.iter().position(|shard| *shard == origin.shard) else { return true };
+
+        let later = &self.forks.all[origin.known_forks..];
+        later.iter().any(|fork| owners[at..].contains(&fork.shard) && origin.op > fork.op)
+    }
+
+    /// The number of forks up to the last one of a shard that has had this room.
+    pub(super) fn last_fork_of(&self, tenant: TenantId, room: &str) -> Option<usize> {
+        let owners = self.owners(tenant, room);
+        self.forks.all.iter().rposition(|fork| owners.contains(&fork.shard)).map(|at| at + 1)
+    }
+}
